@@ -1,11 +1,12 @@
-//! Records the commit of the sources, for the failure reports of `quorate sim`. Sources without git build without it.
+//! Embeds the git commit hash in the binary, for the failure reports of `quorate sim`. The hash is
+//! omitted if the sources are not in a git checkout.
 
 use std::path::Path;
 use std::process::Command;
 
 fn main() {
     let sources = sources();
-    // Rerun only when sources change: a commit that touches none gives the same binary.
+    // Rerun only when a source file changes, so that unrelated commits do not change the binary.
     sources.iter().for_each(|path| println!("cargo::rerun-if-changed={path}"));
     if let Some(commit) = commit(&sources) {
         println!("cargo::rustc-env=QUORATE_COMMIT={commit}");
@@ -22,7 +23,8 @@ fn sources() -> Vec<String> {
     sources
 }
 
-/// `1c0ffee123`, or `1c0ffee123+` if the sources were changed since.
+/// Returns the short commit hash, such as `1c0ffee123`. A `+` is appended if the sources have
+/// uncommitted changes.
 fn commit(sources: &[String]) -> Option<String> {
     // Ignore an unrelated repository that contains a copy of the sources.
     if git(&["rev-parse", "--show-prefix"])? != "crates/quorate/" {

@@ -15,7 +15,7 @@ use std::thread;
 
 use quorate_crawler::{Url, links_of};
 
-/// Fetches every URL that can be reached from `start`, once, and at most `workers` at a time.
+/// Fetches each URL reachable from `start` exactly once, with at most `workers` concurrent fetches.
 pub(crate) fn crawl(start: Url, workers: usize) -> BTreeSet<Url> {
     let (mut seen, mut queue) = (BTreeSet::from([start.clone()]), vec![start]);
     let (sender, results) = mpsc::channel();
@@ -28,7 +28,8 @@ pub(crate) fn crawl(start: Url, workers: usize) -> BTreeSet<Url> {
             thread::spawn(move || sender.send((links_of(&url), url)).unwrap());
             fetching += 1;
         }
-        // Each worker sends one message, even after an error, so counting them finds the end.
+        // Each worker sends exactly one message, even after an error. The crawl is therefore
+        // complete when no messages are outstanding.
         if fetching == 0 {
             return seen;
         }

@@ -21,7 +21,7 @@ struct State {
     fetching: usize,
 }
 
-/// Fetches every URL that can be reached from `start`, once, and at most `workers` at a time.
+/// Fetches each URL reachable from `start` exactly once, with at most `workers` concurrent fetches.
 pub(crate) fn crawl(start: Url, workers: usize) -> BTreeSet<Url> {
     let state = Mutex::new(State { seen: [start.clone()].into(), queue: vec![start], fetching: 0 });
     let changed = Condvar::new();
@@ -35,11 +35,11 @@ pub(crate) fn crawl(start: Url, workers: usize) -> BTreeSet<Url> {
 
 fn work(state: &Mutex<State>, changed: &Condvar) {
     while let Some(url) = take_next(state, changed) {
-        // Fetch without the lock, or the threads would take turns.
+        // Do not hold the lock while fetching, or only one thread could fetch at a time.
         let links = links_of(&url).inspect_err(|error| eprintln!("{url}: {error}"));
         let mut state = state.lock().unwrap();
         for link in links.unwrap_or_default() {
-            // Test and set under one lock, or two threads could both find the link new.
+            // Test and set under one lock, or two threads could both queue the same link.
             if state.seen.insert(link.clone()) {
                 state.queue.push(link);
             }
@@ -49,7 +49,8 @@ fn work(state: &Mutex<State>, changed: &Condvar) {
     }
 }
 
-/// An empty queue is not the end while a fetch is running, because that page may have new links.
+/// Takes the next URL, or returns `None` if the crawl is complete. If the queue is empty, waits for
+/// the running fetches, because they may find new links.
 fn take_next(state: &Mutex<State>, changed: &Condvar) -> Option<Url> {
     let must_wait = |state: &mut State| state.queue.is_empty() && state.fetching > 0;
     let mut state = changed.wait_while(state.lock().unwrap(), must_wait).unwrap();

@@ -13,7 +13,7 @@ use std::error::Error;
 
 use quorate_crawler::{Url, links_of};
 
-/// Fetches every URL that can be reached from `start`, once.
+/// Fetches each URL reachable from `start` exactly once.
 pub(crate) fn crawl(start: Url) -> BTreeSet<Url> {
     let mut seen = BTreeSet::from([start.clone()]);
     let mut queue = vec![start];

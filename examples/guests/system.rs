@@ -1,4 +1,5 @@
-//! For the examples in Rust: inherited sockets, and the C library's `poll`.
+//! Helpers for the Rust examples: access to inherited sockets, and a wrapper for the C library's
+//! `poll`.
 
 use std::io;
 use std::mem::ManuallyDrop;
@@ -29,15 +30,15 @@ impl PollFd {
     }
 }
 
-/// Takes an inherited socket, which stays open for the next caller.
+/// Wraps an inherited listening socket. Dropping the result does not close the socket.
 pub fn listener(fd: RawFd) -> ManuallyDrop<TcpListener> {
     // SAFETY: the program is started with this descriptor open, and never closes it.
     ManuallyDrop::new(unsafe { TcpListener::from_raw_fd(fd) })
 }
 
-/// A negative timeout means none.
+/// Waits until a descriptor is ready or the timeout expires. A negative timeout waits indefinitely.
 pub fn wait(fds: &mut [PollFd], timeout_ms: i32) -> io::Result<()> {
-    // SAFETY: `PollFd` has the layout of `struct pollfd`, and the count is that of the slice.
+    // SAFETY: `PollFd` has the layout of `struct pollfd`, and the count is the slice's length.
     let ready = unsafe { poll(fds.as_mut_ptr(), fds.len(), timeout_ms) };
     if ready < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
 }

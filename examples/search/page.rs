@@ -51,7 +51,7 @@ impl Client {
         PollFd::new(self.socket.as_raw_fd(), self.output.is_empty(), !self.output.is_empty())
     }
 
-    /// Answers requests until the socket would block or the connection is over.
+    /// Answers requests until the socket would block or the connection is closed.
     fn serve(&mut self, site: &mut Site) -> io::Result<()> {
         let mut buffer = [0; 4096];
         loop {
@@ -225,7 +225,7 @@ fn read_length(redis: &mut impl BufRead, tag: char) -> io::Result<i32> {
         .ok_or_else(|| io::Error::other(line))
 }
 
-/// A missing value reads as an empty string.
+/// Reads a string from a Redis reply. A null value is returned as an empty string.
 fn read_string(redis: &mut impl BufRead) -> io::Result<String> {
     let Ok(length) = usize::try_from(read_length(redis, '$')?) else { return Ok(String::new()) };
     let mut bytes = vec![0; length + 2];

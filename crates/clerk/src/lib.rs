@@ -81,7 +81,7 @@ pub enum ClerkMessage {
     },
     /// A response from a server.
     Answer {
-        /// The attempt.
+        /// The attempt that this message answers.
         attempt: Attempt,
         /// The result of the attempt.
         result: Result<Box<Response>, Refusal>,

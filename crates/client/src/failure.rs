@@ -37,7 +37,7 @@ pub enum Refusal {
     /// The request exceeds the maximum packet size.
     #[error("the request is {bytes} bytes, but the packet limit is {limit}")]
     TooLarge {
-        /// Size of the request.
+        /// The size of the request.
         bytes: usize,
         /// The maximum packet size.
         limit: usize,

@@ -21,7 +21,8 @@ use quorate_crawler::Url;
 
 const PAGES: u64 = 60;
 
-/// The links of page `/SEED/PAGE`, with cycles and repetitions. Every tenth page is missing.
+/// Returns the links on page `/SEED/PAGE`. They include cycles and duplicates. Every tenth page is
+/// missing.
 fn links(seed: u64, page: u64) -> Option<Vec<u64>> {
     let mut random = Random::new(seed * PAGES + page);
     (page % 10 != 9).then(|| (0..1 + seed % 8).map(|_| random.below(PAGES)).collect())
@@ -59,7 +60,7 @@ fn answer(mut client: &TcpStream, requests: &Mutex<Requests>) {
     write!(client, "HTTP/1.0 {status} -\r\n\r\n{body}").unwrap();
 }
 
-/// CRAWL-2
+/// CRAWL-2: each example crawler fetches every reachable page exactly once.
 #[test]
 fn each_lesson_fetches_every_reachable_page_once() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();

@@ -19,7 +19,7 @@ use crate::cluster::ask_status_within;
 use crate::failure::{Done, Failure, Kind, say, tell};
 use crate::import::{Founded, count_keys, found_cluster};
 
-/// Save the znodes and keys of a running cluster to a file
+/// Save a running cluster's ZooKeeper, etcd and Redis data to a file
 #[derive(Args)]
 #[command(after_help = "Example:
   quorate backup --admin 127.0.0.1:8080 --to quorate.backup

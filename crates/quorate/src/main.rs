@@ -125,7 +125,7 @@ enum Verb {
     Guest(guest::Guest),
     /// Generate CA, node and client certificates
     Certs(certs::Certs),
-    /// Generate an access token for the admin port
+    /// Generate an access token for the admin port or WebHDFS
     Token(admin::token::Token),
     /// Back up a running cluster's ZooKeeper, etcd and Redis data (excludes files, jobs and guests)
     Backup(backup::Backup),

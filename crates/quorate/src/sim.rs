@@ -88,7 +88,7 @@ impl SeedArgs {
     }
 }
 
-/// A period of faults, followed by recovery
+/// Options for a run that injects faults and then lets the cluster recover
 #[derive(Args)]
 #[command(after_help = "Examples:
   quorate sim raft --seed 7
@@ -105,7 +105,7 @@ pub(crate) struct Storm {
     #[command(flatten)]
     files: TraceFiles,
 
-    /// Number of extra runs to spend shrinking the first failure (0 disables shrinking)
+    /// Maximum number of extra runs for shrinking the first failure (0 disables shrinking)
     #[arg(long, value_name = "N", default_value_t = 400)]
     shrink: u32,
 

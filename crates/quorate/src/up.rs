@@ -61,7 +61,7 @@ pub(crate) struct Up {
     #[arg(long)]
     playground: bool,
 
-    /// Let anyone who opens the dashboard change znodes and keys
+    /// Allow anyone with access to the dashboard to edit znodes and keys
     #[arg(long)]
     edit: bool,
 }
@@ -386,7 +386,7 @@ impl Children {
     }
 }
 
-/// Stops the nodes however `quorate up` exits, and kills any node that does not stop in time.
+/// Stops the nodes on every exit path of `quorate up`. A node that does not stop in time is killed.
 impl Drop for Children {
     fn drop(&mut self) {
         for (_, child) in &self.0 {

@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use std::path::PathBuf;
 use std::process::{Command, Output};
 
-/// A history in a file.
+/// A history stored in a temporary file.
 struct Kept(PathBuf);
 
 impl Kept {
@@ -52,7 +52,8 @@ const STALE: &str = r#"{"client":1,"f":"write","key":"x","value":1,"call":0,"ret
 {"client":2,"f":"read","key":"x","call":20,"return":30,"result":1}
 "#;
 
-/// A history that needs a long search: overlapping writes of few values, and a last read of a value never written.
+/// Builds a history that is expensive to check. It has many overlapping writes of a few values, and
+/// ends with a read of a value that was never written.
 fn hard() -> String {
     let mut lines = String::new();
     for client in 0..40 {
@@ -97,7 +98,7 @@ fn yes_no_and_undecided_are_exit_codes() {
     }
 }
 
-/// LIN-5: a stale read violates none of the weaker promises.
+/// LIN-5: a stale read does not violate any of the weaker guarantees.
 #[test]
 fn weaker_promises_have_the_same_exit_codes() {
     let stale = Kept::new("weaker", STALE.as_bytes());
@@ -120,7 +121,7 @@ fn nothing_is_linearizable() {
     }
 }
 
-/// LIN-3: a parse error gives the line and the reason.
+/// LIN-3: a parse error reports the line number and the reason.
 #[test]
 fn bad_input_is_named_by_line_and_reason() {
     let cut = &STALE[..STALE.len() - 20];

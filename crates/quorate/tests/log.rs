@@ -1,4 +1,4 @@
-//! Tests `quorate log` on a directory that a node wrote.
+//! Tests `quorate log` on a node's data directory.
 #![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "this is the real world")]
 
 use std::path::{Path, PathBuf};
@@ -33,7 +33,8 @@ impl Written {
         command.args(["log", verb]).arg(&self.0).output().expect("the binary runs")
     }
 
-    /// Flips a bit of the first byte of this text, and returns where.
+    /// Finds `text` in the log segment and flips a bit in its first byte. Returns that byte's
+    /// offset.
     fn damage(&self, text: &str) -> usize {
         let mut bytes = std::fs::read(self.segment()).expect("the segment reads");
         let found = bytes.windows(text.len()).position(|window| window == text.as_bytes());
@@ -97,7 +98,8 @@ fn a_whole_directory_is_shown_and_vouched_for() {
     assert!(stdout(&verified).contains("is whole: 3 entries in 3 batches"), "{verified:?}");
 }
 
-/// RAFT-16: damage is reported with file, byte, entry and remedy, and nothing is changed.
+/// RAFT-16: a damage report names the file, the byte offset, the entry and the remedy. The files
+/// are not modified.
 #[test]
 fn damage_is_named_with_file_byte_entry_and_the_way_out() {
     let written = Written::new("damaged");
@@ -126,7 +128,8 @@ fn a_directory_that_is_none_is_said_to_be_none() {
     assert_eq!(output.status.code(), Some(78), "{output:?}");
 }
 
-/// The output predicts a refused start and gives the remedy, also as JSON. A torn tail is not damage.
+/// Both the text and the JSON output predict whether the node would refuse to start. The text also
+/// gives the remedy. A torn tail does not count as damage.
 #[test]
 fn it_says_what_a_start_would_do() {
     let written = Written::new("start");

@@ -1,4 +1,5 @@
-//! The client library's recipes on clusters of real processes, some of which are killed meanwhile (ZK-14 to ZK-16).
+//! Tests the client library's recipes against clusters of real processes. Some tests kill nodes
+//! while the recipes run (ZK-14 to ZK-16).
 #![allow(
     clippy::print_stdout,
     reason = "the figures of the herd and of the counter are told with --nocapture"
@@ -25,7 +26,7 @@ use quorate_client::{Acl, Client, CreateMode, Options, Zxid};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
-/// Catches hangs, but allows for slow machines.
+/// A timeout that catches hangs but is long enough for slow machines.
 const PATIENCE: Duration = Duration::from_secs(240);
 
 async fn connect(cluster: &Cluster) -> Client {
@@ -46,13 +47,13 @@ async fn connect_many(cluster: &Cluster, count: usize) -> Vec<Client> {
     clients
 }
 
-/// Runs a test with a limit.
+/// Runs a test with a timeout.
 fn run(test: impl Future<Output = ()>) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async { tokio::time::timeout(PATIENCE, test).await.expect("it hangs") });
 }
 
-/// Kills the leader and starts it again, a few times, in a thread of its own, until told that the test is done.
+/// Starts a thread that kills and restarts the current leader up to `kills` times.
 fn storm(cluster: &Cluster, kills: usize) -> std::thread::JoinHandle<()> {
     let directory = cluster.directory.path.display().to_string();
     let nodes = directory.clone();
@@ -89,7 +90,8 @@ fn every_recipe_on_a_quiet_cluster() {
     });
 }
 
-/// ZK-14: exactly one of many creators wins, and the others learn which.
+/// ZK-14: when many clients race to create a znode, exactly one wins. The others learn the winner's
+/// name.
 async fn one_of_many_is_chosen(cluster: &Cluster) {
     let mut choosing = JoinSet::new();
     for (number, client) in connect_many(cluster, 20).await.into_iter().enumerate() {
@@ -136,7 +138,8 @@ async fn readers_share_and_writers_do_not(cluster: &Cluster) {
     assert!(locks[3].try_acquire().await.unwrap().is_some());
 }
 
-/// ZK-16: the first leads; when its session ends, the next one does, with a higher token.
+/// ZK-16: the first candidate becomes the leader. When its session ends, the next candidate takes
+/// over with a higher fencing token.
 async fn leaders_follow_each_other(cluster: &Cluster) {
     let clients = connect_many(cluster, 3).await;
     let watching = Election::new(&clients[2], "/election");
@@ -152,7 +155,8 @@ async fn leaders_follow_each_other(cluster: &Cluster) {
     first.lost().await;
 }
 
-/// ZK-16: a closed barrier blocks. A double barrier lets clients enter and leave only together.
+/// ZK-16: a closed barrier blocks clients. A double barrier lets clients enter and leave only
+/// together.
 async fn barriers_hold_and_open(cluster: &Cluster) {
     let clients = connect_many(cluster, 5).await;
     let barrier = Barrier::new(&clients[0], "/barrier");
@@ -226,7 +230,7 @@ async fn a_hundred_contenders_count(cluster: &Cluster) {
     println!("counter: 100 contenders, {all} collisions in all, {most} for the unluckiest");
 }
 
-/// A future that is dropped gives up its place in line.
+/// Dropping a pending `acquire` removes the caller from the lock's queue.
 async fn a_caller_who_goes_away_blocks_nobody(cluster: &Cluster) {
     let clients = connect_many(cluster, 2).await;
     let lock = Lock::new(&clients[0], "/locks/left");
@@ -307,7 +311,7 @@ fn a_release_wakes_the_next_one_only() {
         let in_line = in_line.await;
         println!("notifications a release, 100 waiters: simple {simple:?}, in line {in_line:?}");
         assert!(in_line.iter().all(|told| *told <= 1), "{in_line:?}");
-        // The first release wakes all that wait, the next one all but one, and so on.
+        // The first release wakes all 100 waiters, the second wakes the remaining 99, and so on.
         assert!(
             simple.iter().zip((0..=100).rev()).all(|(told, waiting)| *told >= waiting),
             "{simple:?}"
@@ -315,7 +319,8 @@ fn a_release_wakes_the_next_one_only() {
     });
 }
 
-/// One client holds the lock and the others wait. Returns the watches fired by each of ten releases.
+/// One client holds the lock and the others wait. Releases the lock five times, and returns the
+/// number of watches that each release fired.
 async fn per_release<F>(clients: &[Client], acquire: impl Fn(&Client) -> F) -> Vec<u64>
 where
     F: Future<Output = Held> + Send + 'static,
@@ -326,7 +331,7 @@ where
     for client in &clients[1..] {
         let (acquiring, holds) = (acquire(client), holds.clone());
         waiting.spawn(async move {
-            let _ = holds.send(acquiring.await); // the measurement is over
+            let _ = holds.send(acquiring.await); // fails once the measurement is over
         });
     }
     let notifications = || clients.iter().map(Client::notifications).sum::<u64>();
@@ -351,11 +356,13 @@ where
     told
 }
 
-/// ZK-15: a holder that pauses beyond its session timeout loses the lock unknowingly. Its fencing token reveals that.
+/// ZK-15: a holder that is paused for longer than its session timeout loses the lock without
+/// noticing. A resource can detect this from the stale fencing token.
 #[test]
 fn a_resource_refuses_a_holder_that_lost_its_session() {
     let cluster = Cluster::start(3);
-    // This runtime runs only when the test drives it, which pauses its client.
+    // This runtime runs only while the test drives it, so its client is paused the rest of the
+    // time.
     let stopped = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let servers = cluster.servers();
     let old = stopped.block_on(async {
@@ -378,7 +385,7 @@ fn a_resource_refuses_a_holder_that_lost_its_session() {
         .block_on(async { tokio::time::timeout(PATIENCE, old.lost()).await.expect("it is told") });
 }
 
-/// Keeps the highest token, and refuses lower ones.
+/// A resource that remembers the highest fencing token it has seen and rejects lower ones.
 #[derive(Default)]
 struct Fenced {
     highest: Zxid,
@@ -395,7 +402,8 @@ impl Fenced {
     }
 }
 
-/// Locks, counters, queues and configurations while the leader is killed with -9 again and again.
+/// Locks, counters, queues and configurations keep working while the leader is repeatedly killed
+/// with SIGKILL.
 #[test]
 fn recipes_outlive_leaders() {
     let cluster = Cluster::start(3);
@@ -439,7 +447,8 @@ async fn locked_sum(servers: &str) {
     assert_eq!(std::str::from_utf8(&sum), Ok("160"));
 }
 
-/// Increments with only the lock as protection. After a lost reply, checks whether the write happened.
+/// Increments `/sum` with a separate read and write, so the caller must hold the lock. After a lost
+/// reply, checks whether the write happened.
 async fn add_one_unprotected(client: &Client) {
     let (data, stat) = client.get_data("/sum").await.unwrap();
     let next = (std::str::from_utf8(&data).unwrap().parse::<u64>().unwrap() + 1).to_string();
@@ -456,7 +465,7 @@ async fn add_one_unprotected(client: &Client) {
     }
 }
 
-/// ZK-16: every addition counts once, also when its answer was lost.
+/// ZK-16: every addition is applied exactly once, even if its reply is lost.
 async fn counted(servers: &str) {
     let mut adding = JoinSet::new();
     for _ in 0..5 {
@@ -477,7 +486,7 @@ async fn counted(servers: &str) {
     assert_eq!(last, 300);
 }
 
-/// ZK-16: every item is taken once, and those of one producer in their order.
+/// ZK-16: every item is taken exactly once, and each producer's items are taken in order.
 async fn queued(servers: &str) {
     let mut working = JoinSet::new();
     for producer in 0..3 {

@@ -1,5 +1,6 @@
-//! Checks the house rules: the layering in ARCHITECTURE.md, the purity of the core, and small conventions. Each message
-//! says how to comply. To change a rule, change the picture, the table and the check in one commit.
+//! Checks the project's rules: the layering in ARCHITECTURE.md, the purity of the core, and small
+//! conventions. Each failure message explains how to fix the violation. To change a rule, update
+//! the diagram, the table and the check in one commit.
 
 #[path = "tidy/architecture.rs"]
 mod architecture;
@@ -46,10 +47,10 @@ const IMPURE_WORDS: [(&str, &str); 12] = [
 
 const LINES_MAX: usize = 800;
 
-/// The median function of a pure crate is shorter than this.
+/// The median function length in a pure crate must be below this many lines.
 const MEDIAN_FUNCTION_LINES: usize = 10;
 
-/// Fails with all complaints at once, each on a line of its own.
+/// Fails the test if there are any violations, and lists them one per line.
 fn report(complaints: &[String]) {
     assert!(complaints.is_empty(), "\n\n{}\n", complaints.join("\n"));
 }
@@ -213,7 +214,7 @@ fn every_script_opens_with_a_sentence() {
         for path in krate.scripts() {
             let file = Source::read(&path);
             let first = file.text.lines().next().unwrap_or_default();
-            // The sentence may go on over several comment lines.
+            // The sentence may span several comment lines.
             let sentence: String =
                 file.text.lines().take_while(|line| line.starts_with('#')).collect();
             if !first.starts_with("# ") || !sentence.contains('.') {

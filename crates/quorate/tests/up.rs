@@ -1,7 +1,7 @@
 //! Tests of `quorate up` with real processes, on free loopback ports and in temporary directories.
 //!
-//! They cover the command itself: its files, its errors and its child processes. `interop/` tests what real clients see
-//! while nodes die.
+//! They cover the command itself: its files, its errors and its child processes. The tests in
+//! `interop/` cover what real clients see when nodes fail.
 
 #[path = "up/cluster.rs"]
 mod cluster;
@@ -36,7 +36,8 @@ mod zoo_cfg;
 
 use cluster::{Cluster, Directory, ended, until};
 
-/// The README's first command: three nodes start, `cluster.json` and `status` describe them, and a client is served.
+/// Runs the README's first command. Three nodes start, `cluster.json` and `status` describe them,
+/// and a client is served.
 #[test]
 fn three_nodes_serve_and_stop_cleanly() {
     let mut cluster = Cluster::start(3);
@@ -150,7 +151,7 @@ fn nodes_die_with_up_and_the_data_goes_on() {
     assert_eq!((got.code, got.stdout.trim()), (0, "data"), "{got:?}");
 }
 
-/// A second `up` or node on the same directory fails with an explanation.
+/// Starting a second `up` or node in the same directory fails with an explanation.
 #[test]
 fn a_second_one_on_the_same_directory_is_refused() {
     let cluster = Cluster::start(1);
@@ -177,7 +178,8 @@ fn a_nodes_own_directory_is_refused() {
     assert!(!own.join("n1").exists());
 }
 
-/// Scripts compute their addresses from `--port-offset`, so with it a port that is in use is an error.
+/// With `--port-offset`, a port conflict is an error, because scripts compute their addresses from
+/// the offset.
 #[test]
 fn a_port_in_use_is_an_error_with_an_explicit_offset() {
     let (first, second) = (Cluster::start(1), Directory::new());
@@ -202,7 +204,8 @@ fn a_redis_port_in_use_moves_even_with_an_explicit_offset() {
     assert_eq!(redis::send(&cluster, 1, "PING"), "+PONG\r\n");
 }
 
-/// A damaged log is refused with file and byte, exit code 74, and its bytes stay as they are.
+/// A node with a damaged log refuses to start, with exit code 74. The error gives the file and byte
+/// offset, and the log is not modified.
 #[test]
 fn a_damaged_log_is_refused_and_left_as_it_is() {
     let mut cluster = Cluster::start(1);

@@ -1,4 +1,5 @@
-//! One connection, as lines of text. Its first bytes show whether it is a terminal or a browser.
+//! A client connection that sends and receives lines of text. The first bytes received show whether
+//! the client is a terminal or a browser.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
@@ -49,7 +50,8 @@ impl Client {
             self.input.len() + self.message.as_ref().map_or(0, Vec::len) > LINE_BYTES_MAX;
     }
 
-    /// Control characters are removed, so that nobody can send commands to another's terminal.
+    /// Returns the next line. Control characters are removed, so that users cannot send escape
+    /// sequences to each other's terminals.
     pub fn next_line(&mut self) -> Option<String> {
         if self.name.is_none() && self.input.starts_with(b"GET /") {
             self.answer_http()?;
@@ -69,7 +71,7 @@ impl Client {
         }
     }
 
-    /// Sends what the socket takes. Returns whether the client stays.
+    /// Writes as much output as the socket accepts. Returns whether to keep the connection open.
     pub fn flush(&mut self) -> bool {
         while !self.output.is_empty() {
             match self.socket.write(&self.output) {

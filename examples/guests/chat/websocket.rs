@@ -12,7 +12,8 @@ pub struct Frame {
 }
 
 impl Frame {
-    /// Removes the first frame from the input, if it is complete. One that is unmasked or too long counts as a close.
+    /// Removes the first frame from the input, if it is complete. An unmasked or oversized frame is
+    /// treated as a close frame.
     pub fn take(input: &mut Vec<u8>) -> Option<Self> {
         let (first, length, header) = match input[..] {
             [first, short @ 0x80..0xfe, ..] => (first, usize::from(short & 0x7f), 2),

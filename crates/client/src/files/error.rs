@@ -1,5 +1,5 @@
 //! Errors returned by the file client. After [`Error::Unknown`], a change may have taken effect.
-//! Every other error means that it did not.
+//! Any other error means that nothing changed.
 
 use std::io::{self, ErrorKind};
 

@@ -343,12 +343,12 @@ pub(super) async fn run(
                     let (servers, answered) = (servers.clone(), answered.clone());
                     tokio::spawn(async move {
                         let attempted = attempt(&servers, to, message).await;
-                        let _ = answered.send(attempted); // the Clerk may have ended
+                        let _ = answered.send(attempted); // the Clerk may have stopped
                     });
                 }
                 Output::Reply { reply: Told { id, answer }, .. } => {
                     if let Some(caller) = callers.remove(&id) {
-                        let _ = caller.send(answer); // the caller may have gone
+                        let _ = caller.send(answer); // the caller may have stopped waiting
                     }
                 }
                 _ => {}

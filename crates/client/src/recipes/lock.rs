@@ -71,7 +71,7 @@ impl Lock {
         let (stands, standing) = oneshot::channel();
         let (lock, data) = (self.clone(), data.to_vec());
         tokio::spawn(async move {
-            let _ = stands.send(lock.make_place(sharing, &data).await); // a drop leaves the queue
+            let _ = stands.send(lock.make_place(sharing, &data).await); // drop deletes the znode
         });
         standing.await.unwrap_or(Err(Failure::Refused(Refusal::Closed)))
     }
@@ -98,9 +98,9 @@ impl Lock {
         }
     }
 
-    /// Checks whether a create succeeded after its reply was lost, by looking for a znode with this
-    /// mark. The result is reliable because the sync runs after the session has reconnected. By
-    /// then, requests from the old connection can no longer take effect.
+    /// Looks for a znode with this mark, to find out whether a create whose reply was lost
+    /// succeeded. The result is reliable because the sync runs after the session has reconnected.
+    /// By then, requests from the old connection can no longer take effect.
     async fn find(&self, mark: &Mark) -> Result<Option<(Place, Zxid)>, Failure> {
         caught_up(&self.client, &self.root).await?;
         let names = self.names().await?;

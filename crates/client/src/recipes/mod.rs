@@ -13,9 +13,10 @@
 //! The `turn` and `back_off` modules contain the queue ordering and backoff logic, and perform no
 //! I/O.
 //!
-//! **Lost connections.** A create may have succeeded even though its reply was lost. Each contender therefore uses a
-//! unique znode name (`turn::Mark`) and looks for it before retrying. A transaction that must not run twice also
-//! updates a witness znode, which records whether it succeeded (`witness`).
+//! **Lost connections.** A create may have succeeded even though its reply was lost. Each contender
+//! therefore uses a unique znode name (`turn::Mark`) and checks whether that znode exists before
+//! retrying. A transaction that must not run twice also updates a witness znode, which records
+//! whether the transaction succeeded (`witness`).
 //!
 //! **Fresh reads.** Each server answers reads locally and may not yet have applied another client's
 //! writes. Read-only queries, such as checking a barrier or finding the leader, therefore call

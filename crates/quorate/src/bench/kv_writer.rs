@@ -23,7 +23,7 @@ const CONNECT_MAX: Duration = Duration::from_millis(250);
 /// The longer timeout for reading all keys back.
 const READ_MAX: Duration = Duration::from_secs(60);
 
-/// A writer.
+/// A client that writes numbered keys.
 pub(super) struct KvWriter {
     servers: Endpoints,
     /// How many times the writer has switched servers. The current server is derived from this

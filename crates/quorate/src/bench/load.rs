@@ -19,7 +19,7 @@ use crate::failure::{Done, say, tell};
 
 /// The number of digits in the numeric part of a key.
 const KEY_DIGITS: usize = 8;
-/// The number of distinct keys.
+/// The maximum number of distinct keys.
 pub(super) const KEYS_MAX: u64 = 10_u64.pow(KEY_DIGITS as u32);
 
 /// Builds the key with the given number. This avoids `format!`, which would take a tenth of the
@@ -33,7 +33,7 @@ pub(super) fn key(number: u64) -> [u8; 22] {
     key
 }
 
-/// The load
+/// Options that control the generated load
 #[derive(Args)]
 pub(super) struct Load {
     /// Number of clients (one connection each)

@@ -97,7 +97,7 @@ struct Session {
     census: Shared,
 }
 
-/// The results.
+/// The results of the failover.
 struct Storm {
     opened_in: Duration,
     /// The number of sessions that lost their connection to a server.

@@ -104,7 +104,7 @@ impl Watch {
         let missed = settle(&heard, written * self.watchers as u64).await;
         watchers.iter().for_each(tokio::task::JoinHandle::abort);
         for watcher in watchers {
-            drop(watcher.await); // it was told to stop
+            drop(watcher.await); // the watcher has been told to stop
         }
         accounting.await.map_err(io::Error::other)?;
         let measured = Rc::into_inner(measured).map(RefCell::into_inner);

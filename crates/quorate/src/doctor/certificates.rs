@@ -1,5 +1,5 @@
-//! Checks that each certificate is well formed, is valid, matches its key and will be trusted by
-//! the other members.
+//! Checks that each certificate is well formed, is within its validity period, matches its key and
+//! will be trusted by the other members.
 
 use std::time::{Duration, SystemTime};
 

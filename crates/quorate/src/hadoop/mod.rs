@@ -36,7 +36,7 @@ Example:
 #[derive(Args)]
 #[command(override_help = USAGE)]
 pub(crate) struct Hadoop {
-    /// Hadoop's command and its arguments
+    /// Hadoop command to run, followed by its arguments
     #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
     words: Vec<String>,
 }

@@ -47,7 +47,7 @@ pub(super) fn read(
         }
         let tree =
             Walk { client: &client, what: &what, tree: ImportedTree::default() }.run().await?;
-        let _ = client.close().await; // it would end by itself
+        let _ = client.close().await; // if this fails, the session expires
         Ok(tree)
     })
 }

@@ -139,7 +139,7 @@ pub(super) struct Run {
     /// Field separator for --sort-by and --partition-by [default: TAB]
     #[arg(long, value_name = "TEXT", help_heading = DATA)]
     separator: Option<String>,
-    /// Sort globally across all output files. To sample keys, the mapper first runs on your machine
+    /// Sort globally across all output files. The mapper is first run locally to sample the keys
     #[arg(long, help_heading = DATA)]
     total_order: bool,
     /// Compress the output files

@@ -10,7 +10,7 @@ use super::campaign::{Campaign, Total};
 use super::files::{self, TraceFiles};
 use crate::failure::{Done, Failure, Kind, tell};
 
-/// Tests, and their seeds
+/// The tests and seeds to run
 #[derive(Args)]
 #[command(after_help = "Examples:
   quorate sim lab

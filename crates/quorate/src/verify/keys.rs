@@ -26,7 +26,8 @@ pub(super) type Answered<T> = Result<Answer<T>, Unanswered>;
 
 /// The operations that the workload needs from a protocol.
 pub(super) trait Client: 'static {
-    /// Whether replies carry a revision. If so, serializable reads may return an old revision.
+    /// Whether replies carry a revision. If so, the workload also issues serializable reads, which
+    /// may be stale.
     const HAS_REVISIONS: bool;
 
     /// Creates a client that first connects to the server at index `first`.

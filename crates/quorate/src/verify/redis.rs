@@ -14,7 +14,7 @@ use crate::servers::Endpoints;
 /// The request timeout. It allows enough time for a replication chain to form or to replace a
 /// member.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// Errors which mean that the command did not run.
+/// Errors that guarantee that the command did not run.
 const REFUSALS: [&str; 7] =
     ["NOREPLICAS", "MASTERDOWN", "READONLY", "LOADING", "EXECABORT", "NOAUTH", "NOPERM"];
 

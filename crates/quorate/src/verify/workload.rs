@@ -74,7 +74,7 @@ impl Workload {
     }
 }
 
-/// The description of the failed action and the advice to show in error messages.
+/// The text for error messages: the action that failed, and advice for the user.
 const WHAT: &str = "verify the cluster";
 const IF_DOWN: &str = "are the servers running? choose them with --servers";
 

@@ -37,7 +37,7 @@ impl FromStr for Acl {
     type Err = String;
 
     /// Parses an access control list. A comma counts as a separator only after a complete entry,
-    /// because an id may itself contain colons (`digest`) or commas (`x509`).
+    /// because an `x509` id may itself contain commas.
     fn from_str(text: &str) -> Result<Self, String> {
         let (mut entries, mut start) = (Vec::new(), 0);
         for (comma, _) in text.match_indices(',') {

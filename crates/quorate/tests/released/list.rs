@@ -1,5 +1,6 @@
-//! Lists of the names that users' scripts, configurations and dashboards depend on, one per line. A listed name must
-//! never be removed. Before a release, `UPDATE_GOLDENFILES=1 cargo test -p quorate released` adds the new ones.
+//! Lists of the names that users' scripts, configurations and dashboards depend on, one per line. A
+//! listed name must never be removed. Before a release,
+//! `UPDATE_GOLDENFILES=1 cargo test -p quorate released` adds any new names to the lists.
 
 use std::collections::BTreeSet;
 use std::path::Path;

@@ -1,4 +1,5 @@
-//! ARCHITECTURE.md as data: the picture's rows and arrows, the crate table, the paragraphs.
+//! Parses ARCHITECTURE.md: the diagram's rows and arrows, the crate table, and each crate's
+//! section.
 //!
 //! ```text
 //!  worlds    server    client    scenarios -> sim       rows from top to bottom; arrows hold within a row
@@ -14,7 +15,7 @@ use super::Workspace;
 
 pub(crate) struct Architecture {
     rows: Vec<Row>,
-    /// What the table says that each crate uses.
+    /// Each crate's dependencies, according to the table.
     pub(crate) table: BTreeMap<String, BTreeSet<String>>,
     /// The text under each `### name`.
     pub(crate) paragraphs: BTreeMap<String, String>,
@@ -37,7 +38,7 @@ impl Architecture {
         self.rows.iter().position(|row| row.names.contains(name))
     }
 
-    /// Whether the picture lets one crate use another.
+    /// Whether the diagram allows the crate `name` to depend on `used`.
     pub(crate) fn may_use(&self, name: &str, used: &str) -> bool {
         match (self.row_of(name), self.row_of(used)) {
             (Some(from), Some(to)) if from == to => {
@@ -49,7 +50,8 @@ impl Architecture {
     }
 }
 
-/// The first ```text block: each line is a row's title and its crates.
+/// Parses the diagram, which is the first `text` code block. Each line has a row's title, followed
+/// by its crates.
 fn picture(text: &str) -> Vec<Row> {
     let lines = text
         .lines()
@@ -73,7 +75,7 @@ fn row(line: &str) -> Row {
     row
 }
 
-/// Rows whose first cell is a name in backticks and that have three cells.
+/// Parses the crate table. Its rows have three cells, the first of which is a name in backticks.
 fn table(text: &str) -> BTreeMap<String, BTreeSet<String>> {
     let rows = text.lines().filter(|line| line.starts_with("| `"));
     rows.filter_map(|line| {

@@ -1,11 +1,12 @@
-//! The promises of `docs/promises.md` by their ids (`RAFT-16`, `KV-3`): which are cited, and which are shown by a test.
+//! Cross-checks the promise ids in `docs/promises.md`, such as `RAFT-16` and `KV-3`. Every cited id
+//! must be defined there, and every promise must be covered by a test.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use super::{Source, Workspace};
 
-/// Where promises are cited.
+/// The directories that are searched for promise ids.
 const PLACES: [&str; 7] = [".ci", "bench", "crates", "docs", "interop", "mutants", "packaging"];
 
 /// Prefixes that look like promise ids but are not: `SHA-256`, `UTF-8`, and ZooKeeper's issues.
@@ -14,7 +15,7 @@ const OTHER_NAMES: [&str; 3] = ["SHA", "UTF", "ZOOKEEPER"];
 /// How many lines after a comment to search for its test.
 const LINES_TO_TEST: usize = 24;
 
-/// A complaint for each id that is cited and not on the page, and for each promise on the page that no test cites.
+/// Reports each id that is cited but not defined, and each promise that no test cites.
 pub(crate) fn complaints(workspace: &Workspace) -> Vec<String> {
     let (defined, shown) = (defined(), shown(workspace));
     let cited = cited().into_iter().filter(|(id, _)| !defined.contains(id));
@@ -33,7 +34,7 @@ pub(crate) fn complaints(workspace: &Workspace) -> Vec<String> {
     undefined.chain(untested).collect()
 }
 
-/// The first cells of the page's tables.
+/// Returns the ids in the first column of the tables in `docs/promises.md`.
 fn defined() -> BTreeSet<String> {
     let page = Source::read(&Workspace::root().join("docs/promises.md")).text;
     let rows = page.lines().filter_map(|line| line.strip_prefix("| ")?.split(" |").next());
@@ -76,7 +77,8 @@ fn guest_tests() -> Vec<PathBuf> {
     files
 }
 
-/// The ids that some test names: in the comment on a test, at the head of a file of tests, or in a golden script.
+/// Returns the ids that tests cite. A citation can be in a test's comment, at the top of a test
+/// file, or in a golden script.
 fn shown(workspace: &Workspace) -> BTreeSet<String> {
     let mut shown = BTreeSet::new();
     let files = workspace
@@ -100,7 +102,7 @@ fn shown(workspace: &Workspace) -> BTreeSet<String> {
     shown
 }
 
-/// `RAFT-16` in "RAFT-16, and more".
+/// Extracts promise ids, such as `RAFT-16`, from text.
 fn ids(text: &str) -> impl Iterator<Item = String> + '_ {
     let words = text.split(|c: char| !(c.is_ascii_alphanumeric() || c == '-' || c == '_'));
     let is_id = |word: &&str| {

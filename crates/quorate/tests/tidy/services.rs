@@ -1,10 +1,11 @@
-//! Checks that in `server`, only a service's own folder and `services/mod.rs` name it.
+//! Checks that each service in `server` is referenced only from its own folder and from the few
+//! files that wire the services together.
 
 use std::path::{Path, PathBuf};
 
 use super::{Source, Workspace};
 
-/// The files below `src` that may name services, and why.
+/// The files under `src` that may refer to any service, each with the reason.
 const MEETINGS: [(&str, &str); 3] = [
     ("services/mod.rs", "has the list"),
     ("lib.rs", "says what the binary may use of each"),
@@ -20,7 +21,7 @@ const OTHER_NAMES: [(&str, &[&str]); 2] = [
     ("etcd", &["KEY_VALUE", "etcd", "Etcd", "kv"]),
 ];
 
-/// A complaint for each line that names a service without permission. Tests are exempt.
+/// Reports each line that refers to a service from a file that is not allowed to. Tests are exempt.
 pub(crate) fn complaints(workspace: &Workspace) -> Vec<String> {
     let root = workspace.crates["server"].path("src");
     let services: Vec<String> = folders(&root.join("services"));
@@ -48,7 +49,8 @@ pub(crate) fn complaints(workspace: &Workspace) -> Vec<String> {
     complaints
 }
 
-/// The words by which code uses a service. Another service may have a field or a comment of that name, but not reach into it.
+/// Returns the identifiers that count as references to a service. Inside another service,
+/// `OTHER_NAMES` are allowed, but the service's module, field and crate are not.
 fn names(service: &str, in_other_service: bool) -> Vec<String> {
     let mut names = vec![
         format!("services::{service}"),

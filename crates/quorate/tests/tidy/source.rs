@@ -1,4 +1,4 @@
-//! One source file, and the search for words in its code (comments do not count).
+//! Reads a source file and searches its code for words. Comments are ignored.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -19,7 +19,7 @@ impl Source {
         Self { path: path.strip_prefix(root).map(Path::to_owned).unwrap_or(path), text }
     }
 
-    /// The file up to the tests at its end.
+    /// Strips the test module from the end of the file.
     pub(crate) fn without_tests(self) -> Self {
         let code = self.text.split("\nmod tests {").next().unwrap_or_default();
         Self { text: code.to_owned(), ..self }
@@ -61,7 +61,8 @@ fn begins_function(line: &str) -> bool {
     words.next() == Some("fn")
 }
 
-/// From the line with `fn` to the brace that ends the body; `None` for a declaration without one.
+/// Counts a function's lines, from `fn` to the closing brace. Returns `None` for a declaration
+/// without a body.
 fn lines_of_function(first: &str, rest: &[&str]) -> Option<usize> {
     if first.ends_with(';') {
         return None;
@@ -70,7 +71,8 @@ fn lines_of_function(first: &str, rest: &[&str]) -> Option<usize> {
         return Some(1);
     }
     let indent = &first[..first.len() - first.trim_start().len()];
-    // Back at the function's own indent: the brace, or the end of a declaration of several lines.
+    // The function ends at its own indentation level, with either a closing brace or the semicolon
+    // of a multi-line declaration.
     let at_end = |line: &&str| {
         let text = line.strip_prefix(indent).filter(|text| !text.starts_with(' '));
         text.is_some_and(|text| text == "}" || text.ends_with(';'))

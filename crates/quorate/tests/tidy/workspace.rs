@@ -1,4 +1,4 @@
-//! The workspace, from `cargo metadata`.
+//! Loads the workspace's crates and dependencies from `cargo metadata`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -13,9 +13,9 @@ pub(crate) struct Workspace {
 
 pub(crate) struct Krate {
     folder: PathBuf,
-    /// Its workspace dependencies, excluding those for tests.
+    /// The crate's workspace dependencies, excluding dev-dependencies.
     pub(crate) uses: BTreeSet<String>,
-    /// Its external dependencies, excluding those for tests.
+    /// The crate's external dependencies, excluding dev-dependencies.
     pub(crate) external: BTreeSet<String>,
 }
 
@@ -52,7 +52,7 @@ impl Workspace {
         found
     }
 
-    /// The crates that own no socket, file, clock, thread or random source.
+    /// The crates that must not use sockets, files, clocks, threads or system randomness.
     pub(crate) fn pure(&self) -> impl Iterator<Item = (&String, &Krate)> {
         self.crates.iter().filter(|(name, _)| !super::WORLDS.contains(&name.as_str()))
     }
@@ -95,7 +95,7 @@ impl Krate {
         self.folder.join(below)
     }
 
-    /// The Rust files below a folder of the crate, in order of their names.
+    /// The Rust files under one of the crate's folders, sorted by name.
     pub(crate) fn files(&self, below: &str) -> Vec<PathBuf> {
         let mut found = Vec::new();
         collect(&self.folder.join(below), "rs", &mut found);

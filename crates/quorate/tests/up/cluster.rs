@@ -1,4 +1,5 @@
-//! A test cluster of real processes, with its own directory and free ports. Dropping it cleans up.
+//! A test cluster of real processes, with its own directory and free ports. Dropping the cluster
+//! kills its processes and removes the directory.
 
 use std::collections::BTreeMap;
 use std::fs::{DirEntry, File};
@@ -10,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-/// Machines are shared and noisy.
+/// The timeout is generous, because test machines are shared and can be heavily loaded.
 const PATIENCE: Duration = Duration::from_secs(120);
 /// The default ports of node 1; node i adds i - 1.
 const FIRST_PORTS: [u16; 7] = [2181, 2379, 6379, 7400, 7600, 8080, 9870];
@@ -39,11 +40,11 @@ impl Directory {
     }
 
     fn file(&self, name: &str) -> PathBuf {
-        // Outside the directory, so that `up` finds only its own files there.
+        // Put the file outside the directory, so that `up` finds only its own files inside.
         self.path.with_extension(name)
     }
 
-    /// Runs the binary to its end.
+    /// Runs the binary and waits for it to exit.
     pub(crate) fn run(&self, words: &[&str]) -> Ran {
         let output = quorate().args(words).output().unwrap();
         Ran {
@@ -53,7 +54,7 @@ impl Directory {
         }
     }
 
-    /// Starts `quorate up` here.
+    /// Starts `quorate up` in this directory.
     pub(crate) fn up(&self, nodes: u64, offset: u16) -> Up {
         self.up_with(nodes, offset, &[])
     }
@@ -82,7 +83,7 @@ impl Drop for Directory {
     }
 }
 
-/// A running `quorate up`; killed when dropped, and its nodes with it.
+/// A running `quorate up` process. Dropping it kills the process and its nodes.
 pub(crate) struct Up {
     child: Child,
     stdout: PathBuf,
@@ -101,7 +102,7 @@ impl Up {
         status.and_then(|status| status.code())
     }
 
-    /// Waits until it ends by itself.
+    /// Waits for the process to exit on its own.
     pub(crate) fn wait(mut self) -> Ran {
         let mut status: Option<ExitStatus> = None;
         until("`quorate up` ends", || {
@@ -123,7 +124,7 @@ impl Drop for Up {
     }
 }
 
-/// A cluster that serves.
+/// A running cluster that is ready for requests.
 pub(crate) struct Cluster {
     up: Up,
     pub(crate) directory: Directory,
@@ -132,7 +133,8 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    /// Starts a cluster and waits until it serves. Retries with another offset if another test took a port.
+    /// Starts a cluster and waits until it is ready. Retries with another offset if another test
+    /// took a port.
     pub(crate) fn start(size: u64) -> Self {
         Self::start_with(size, &[])
     }
@@ -150,7 +152,7 @@ impl Cluster {
         panic!("no cluster came up, five times");
     }
 
-    /// Starts one node on the data that is in a directory.
+    /// Starts a single-node cluster from the existing data in a directory.
     pub(crate) fn start_on(directory: Directory) -> Self {
         Self::start_nodes_on(directory, 1)
     }
@@ -198,7 +200,7 @@ impl Cluster {
         status["nodes"].as_array().unwrap().clone()
     }
 
-    /// Where ZooKeeper's clients connect.
+    /// The nodes' ZooKeeper addresses, separated by commas.
     pub(crate) fn servers(&self) -> String {
         let nodes = self.nodes();
         let servers: Vec<&str> =
@@ -221,14 +223,14 @@ impl Cluster {
         self.up.interrupt()
     }
 
-    /// `kill -9` of `up` itself.
+    /// Kills the `up` process with SIGKILL.
     pub(crate) fn kill(&mut self) {
         kill(u64::from(self.up.child.id()));
         let _ = self.up.child.wait();
     }
 }
 
-/// The files of a directory.
+/// Returns the name and size of each file in a directory.
 pub(crate) fn names_and_sizes(directory: &Path) -> BTreeMap<String, u64> {
     let entries = std::fs::read_dir(directory).unwrap().map(Result::unwrap);
     let file = |entry: DirEntry| {
@@ -237,7 +239,7 @@ pub(crate) fn names_and_sizes(directory: &Path) -> BTreeMap<String, u64> {
     entries.map(file).collect()
 }
 
-/// `kill -9`.
+/// Kills a process with SIGKILL.
 pub(crate) fn kill(pid: u64) {
     signal(pid, rustix::process::Signal::KILL);
 }

@@ -1,5 +1,6 @@
-//! Tests that this build can use the data directories and backups of released builds. `interop/formats.py` made and
-//! describes them; docs/storage.md lists the formats.
+//! Tests that this build can use the data directories and backups of released builds. These
+//! fixtures are generated and documented by `interop/formats.py`. The formats are listed in
+//! docs/storage.md.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -56,7 +57,7 @@ impl Format {
         self.files.path.join(name).display().to_string()
     }
 
-    /// The data directory of a node in a place where `quorate up` finds it.
+    /// Moves a node's data directory to where `quorate up` expects it.
     fn node(&self, name: &str) -> (Directory, PathBuf) {
         let place = Directory::new();
         let node = place.path.join("n1");
@@ -64,7 +65,7 @@ impl Format {
         (place, node)
     }
 
-    /// Starts a cluster from a backup, restored with this command.
+    /// Restores a backup with the command `verb`, and starts a cluster from the result.
     fn restored(&self, name: &str, verb: &[&str]) -> Cluster {
         let place = Directory::new();
         let node = place.path.join("n1").display().to_string();
@@ -114,7 +115,7 @@ fn a_node_goes_on_with_the_data_of_each_format() {
     }
 }
 
-/// An observer that joined later has all data, and can be recovered alone.
+/// An observer that joined later has all the data, so the cluster can be recovered from it alone.
 #[test]
 fn an_observer_of_each_format_can_be_recovered() {
     for format in formats() {
@@ -141,7 +142,8 @@ fn an_observer_of_each_format_can_be_recovered() {
     }
 }
 
-/// All kinds of backup restore: complete ones, early ones with only znodes, and keys in etcd's format.
+/// Every kind of backup can be restored: full backups, older backups that contain only znodes, and
+/// snapshots in etcd's format.
 #[test]
 fn a_cluster_begins_with_the_backups_of_each_format() {
     for format in formats() {
@@ -157,7 +159,7 @@ fn a_cluster_begins_with_the_backups_of_each_format() {
     }
 }
 
-/// `interop/redis/fixture.py` made and describes these files.
+/// The fixtures are generated and documented by `interop/redis/fixture.py`.
 #[test]
 fn the_redis_data_of_each_format_is_read() {
     for format in formats_in("tests/redis-formats") {
@@ -175,7 +177,7 @@ fn the_redis_data_of_each_format_is_read() {
     }
 }
 
-/// `interop/files/fixture.py` made and describes these files.
+/// The fixtures are generated and documented by `interop/files/fixture.py`.
 #[test]
 fn the_file_system_of_each_format_is_read() {
     for format in formats_in("tests/files-formats") {
@@ -198,7 +200,7 @@ fn the_file_system_of_each_format_is_read() {
     }
 }
 
-/// The body of the reply.
+/// Sends a WebHDFS request and returns the response body.
 fn webhdfs(cluster: &Cluster, method: &str, target: &str, body: &str) -> String {
     let mut stream = TcpStream::connect(cluster.nodes()[0]["webhdfs"].as_str().unwrap()).unwrap();
     let head = format!(

@@ -8,12 +8,13 @@ use serde_json::{Value, json};
 
 use super::cluster::Cluster;
 
-/// Longer than anything here takes.
+/// A generous timeout that catches hangs.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// The client's frames are masked with this, which changes nothing (RFC 6455, section 5.3).
+/// The masking key for client frames (RFC 6455, section 5.3). An all-zero key leaves the payload
+/// unchanged.
 const MASK: [u8; 4] = [0; 4];
 
-/// A connection to the first node's port for etcd's clients.
+/// A connection to the first node's etcd port.
 struct Client(TcpStream);
 
 /// A response's status, headers and body so far.
@@ -44,7 +45,7 @@ impl Client {
         self.answer(method != "HEAD")
     }
 
-    /// Reads the next response; for a stream, only its first chunk.
+    /// Reads the next response. If the response is streamed, reads only its first chunk.
     fn answer(&mut self, has_body: bool) -> Answer {
         let head = self.until("\r\n\r\n");
         let code = head.split(' ').nth(1).unwrap().parse().unwrap();
@@ -63,7 +64,7 @@ impl Client {
         Answer { code, head, body }
     }
 
-    /// Reads a stream's next chunk, which is empty at the end.
+    /// Reads a stream's next chunk. An empty chunk marks the end of the stream.
     fn piece(&mut self) -> String {
         let length = self.until("\r\n");
         let length = usize::from_str_radix(length.trim(), 16).unwrap();
@@ -101,7 +102,7 @@ impl Client {
         self.0.write_all(&[&[0x81, 0x80 | length][..], &MASK, text.as_bytes()].concat()).unwrap();
     }
 
-    /// The next message, as JSON; `None` when the server closes.
+    /// Reads the next message as JSON. Returns `None` if the server closes the WebSocket.
     fn message(&mut self) -> Option<Value> {
         let mut head = [0; 2];
         self.0.read_exact(&mut head).unwrap();
@@ -134,7 +135,7 @@ fn put(cluster: &Cluster, key: &str) {
     assert_eq!(Client::new(cluster).ask("POST", "/v3/kv/put", &body).code, 200);
 }
 
-/// KV-8: the methods and paths that health checks and proxies use.
+/// KV-8: the gateway supports the HTTP methods and paths that health checks and proxies use.
 #[test]
 fn methods_and_paths_are_those_of_health_checks() {
     let cluster = Cluster::start(1);
@@ -191,7 +192,7 @@ fn connections_are_closed_by_clients() {
     assert_eq!(silent.ask("GET", "/version", "").code, 200);
 }
 
-/// KV-8: a message is handled on arrival, before its request ends.
+/// KV-8: each streamed message is handled as it arrives, before the request body is complete.
 #[test]
 fn streams_begin_before_their_request_ends() {
     let cluster = Cluster::start(1);
@@ -223,7 +224,8 @@ fn streams_begin_before_their_request_ends() {
     }
 }
 
-/// KV-8: a stream that is refused before its first message answers with an error's code, as `curl -f` and Patroni need it.
+/// KV-8: if a stream is rejected before its first message, the response has an HTTP error status.
+/// `curl -f` and Patroni depend on this.
 #[test]
 fn a_refused_stream_is_no_success() {
     let cluster = Cluster::start(1);
@@ -259,13 +261,13 @@ fn a_refused_stream_is_no_success() {
     }
 }
 
-/// KV-8: WebSockets carry bidirectional watches, and streams that the server ends.
+/// KV-8: WebSockets work both for bidirectional watches and for streams that the server closes.
 #[test]
 fn streams_are_websockets_too() {
     let cluster = Cluster::start(1);
     let mut watch = Client::new(&cluster);
     let head = watch.upgrade("/v3/watch", "");
-    // The example of RFC 6455, section 1.3.
+    // This value comes from the example in RFC 6455, section 1.3.
     assert!(
         head.starts_with("HTTP/1.1 101 ") && head.contains("s3pPLMBiTxaQ9kYGzzhZRbK+xOo="),
         "{head}"
@@ -288,7 +290,7 @@ fn streams_are_websockets_too() {
     assert_eq!(wrong.message().unwrap()["code"], 3);
     assert_eq!(wrong.message(), None);
 
-    // A cross-site page is refused under any host name.
+    // A cross-site request from a browser is rejected, regardless of the host name.
     let mut page = Client::new(&cluster);
     let head = page.upgrade("/v3/watch", "User-Agent: Mozilla/5.0\r\n");
     assert!(head.starts_with("HTTP/1.1 403 "), "{head}");

@@ -1,5 +1,6 @@
-//! Tests `quorate import` on the files of a killed ZooKeeper 3.8 and etcd 3.4, in `tests/import`. ZooKeeper has a
-//! separate `dataLogDir`, with the znodes `/w00` to `/w24`. Nearly all of etcd's writes are only in its log.
+//! Tests `quorate import` on the files in `tests/import`, which were left by ZooKeeper 3.8 and etcd
+//! 3.4 servers that were killed. ZooKeeper used a separate `dataLogDir`, which contains the znodes
+//! `/w00` to `/w24`. Nearly all of etcd's writes exist only in its write-ahead log.
 
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -43,7 +44,8 @@ fn a_log_that_is_elsewhere_is_missed_and_found() {
     assert_eq!(told(&import(&["zookeeper", "--zoo-cfg", &configuration, "--json"])), all);
 }
 
-/// ZK-19: a damaged snapshot is skipped in any compression, and the logs are replayed from the previous one.
+/// ZK-19: a damaged snapshot is skipped regardless of its compression format. The logs are then
+/// replayed on top of the previous snapshot.
 #[test]
 fn a_damaged_compressed_snapshot_is_passed_over() {
     let content = std::fs::read(files("zookeeper/data/version-2/snapshot.15")).unwrap();
@@ -77,7 +79,8 @@ fn a_damaged_compressed_snapshot_is_passed_over() {
     }
 }
 
-/// KV-8: users, leases and authorized writes that are only in a killed etcd's log are imported.
+/// KV-8: users, leases and authorized writes are imported even if they exist only in the
+/// write-ahead log of an etcd server that was killed.
 #[test]
 fn what_only_etcds_log_has_comes_over() {
     let member = files("etcd");

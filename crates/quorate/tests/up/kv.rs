@@ -16,7 +16,7 @@ use quorate_http2::{Connection, ErrorCode, Event, Field, Limits};
 
 use crate::cluster::{Cluster, kill, signal, until};
 
-/// Puts of one client while nodes die.
+/// The number of puts that one client makes while nodes are being killed.
 const PUTS: i64 = 400;
 
 fn run<T>(work: impl Future<Output = T>) -> T {
@@ -144,7 +144,8 @@ fn an_alarm_is_listed_and_disarmed() {
     run(async { client(std::slice::from_ref(&server)).put(put("k", "v")).await.unwrap() });
 }
 
-/// KV-1, KV-7: a range of many megabytes is complete, ordered and from one revision, despite concurrent writes.
+/// KV-1, KV-7: a multi-megabyte range read is complete and sorted. It reflects a single revision
+/// despite concurrent writes.
 #[test]
 fn a_large_range_is_of_one_revision() {
     let cluster = Cluster::start(1);
@@ -174,7 +175,8 @@ fn a_large_range_is_of_one_revision() {
         let newest = read.kvs.iter().map(|kv| kv.mod_revision).max();
         assert_eq!(newest, Some(revision), "what was written at {revision} is missing");
 
-        // Descending key order is also sent in pieces. Value order is sent in one piece.
+        // A range in descending key order is also sent in pieces. A range sorted by value is sent
+        // all at once.
         let sorted = async |sort_order: SortOrder, sort_target: SortTarget| {
             let (sort_order, sort_target) = (sort_order.into(), sort_target.into());
             kv.range(pb::RangeRequest { sort_order, sort_target, ..all.clone() }).await.unwrap().kvs
@@ -254,7 +256,8 @@ fn a_node_that_stops_says_goodbye() {
     assert!(matches!(said, Some(Event::GoAway { code: ErrorCode::NO_ERROR })), "{said:?}");
 }
 
-/// KV-8: a health watch on an unknown service reports that and stays open, as gRPC's health protocol requires.
+/// KV-8: a health watch on an unknown service reports the service as unknown and stays open, as
+/// gRPC's health protocol requires.
 #[test]
 fn the_health_of_an_unknown_service_can_be_watched() {
     let cluster = Cluster::start(1);
@@ -310,7 +313,7 @@ fn traffic_between_members_is_counted() {
     });
 }
 
-/// KV-8: probes by plain HTTP, and the JSON gateway, on the same port.
+/// KV-8: the etcd port also serves plain HTTP health probes and the JSON gateway.
 #[test]
 fn probes_and_json_are_answered_on_the_same_port() {
     let cluster = Cluster::start(1);

@@ -52,8 +52,8 @@ async fn queue(kv: &Kv, name: &str) -> Vec<quorate_client::kv::mvccpb::KeyValue>
     kv.range(pb::RangeRequest { key, range_end, ..Default::default() }).await.unwrap().kvs
 }
 
-/// KV-3: a paused server accepts connections but never answers. New calls move to the next server, even blocking ones,
-/// and pending calls fail.
+/// KV-3: a paused server accepts connections but never answers. New calls, including blocking ones,
+/// fail over to the next server. Pending calls fail.
 #[test]
 fn a_server_that_stands_still_is_left_for_the_next_one() {
     let cluster = Cluster::start(3);
@@ -87,7 +87,8 @@ fn a_server_that_stands_still_is_left_for_the_next_one() {
     });
 }
 
-/// KV-8: a cancelled call leaves the lock's queue. A late cancellation does not affect the same client's next call.
+/// KV-8: a cancelled call is removed from the lock's queue. A late cancellation does not affect the
+/// same client's next call.
 #[test]
 fn a_place_in_the_queue_is_the_last_calls() {
     let cluster = Cluster::start(3);
@@ -108,7 +109,7 @@ fn a_place_in_the_queue_is_the_last_calls() {
         let second = tokio::spawn(lock(clients[1].clone(), "l", other));
         until_async(async || queue(kv, "l").await.iter().any(|place| place.version == 2)).await;
         first.abort();
-        // The server sees the first call's cancellation before it answers this.
+        // The server sees the first call's cancellation before it answers this request.
         let also_waiting = lease(kv).await;
         let third = tokio::spawn(lock(kv.clone(), "l", also_waiting));
         until_async(async || queue(kv, "l").await.len() == 3).await;
@@ -119,8 +120,8 @@ fn a_place_in_the_queue_is_the_last_calls() {
     });
 }
 
-/// KV-1: a process that hangs while it waits keeps its call open, but stops renewing its lease. The lease expires, and
-/// removes its place in the queue and its other keys.
+/// KV-1: a process that hangs while it waits keeps its call open, but stops renewing its lease.
+/// When the lease expires, the process's queue entry and its other keys are deleted.
 #[test]
 fn a_lease_expires_while_its_client_waits_for_its_turn() {
     let cluster = Cluster::start(1);
@@ -151,7 +152,7 @@ fn a_lease_expires_while_its_client_waits_for_its_turn() {
     });
 }
 
-/// Losing the lease loses the lock, so the command is stopped.
+/// If the lease is lost, the lock is lost too, so the command is stopped.
 #[test]
 fn a_command_does_not_outlive_its_lock() {
     let cluster = Cluster::start(1);

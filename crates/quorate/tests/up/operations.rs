@@ -92,7 +92,8 @@ fn a_backup_has_znodes_and_keys() {
     assert_eq!(restored["founded"]["znodes"], told["znodes"], "{restored}");
 }
 
-/// ZK-19: without a majority, a backup might be stale. It fails quickly and gives the reason.
+/// ZK-19: without a majority, a backup might be stale. The command therefore fails quickly and
+/// gives the reason.
 #[test]
 fn a_backup_that_may_lack_writes_is_refused() {
     let cluster = Cluster::start(3);

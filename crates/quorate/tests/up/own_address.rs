@@ -1,4 +1,5 @@
-//! Nodes that list themselves as `0.0.0.0`, as the documentation of ZooKeeper's container image does.
+//! Tests nodes that list their own address as `0.0.0.0`, as shown in the documentation for
+//! ZooKeeper's container image.
 
 use std::fmt::Write;
 
@@ -7,7 +8,8 @@ use serde_json::Value;
 use super::cluster::until;
 use super::served::Served;
 
-/// A node's configuration. The others dial it as `localhost`, and it listens on loopback.
+/// A node's configuration. The node listens on loopback, and the other nodes connect to it as
+/// `localhost`.
 fn config(served: &Served, node: u16) -> String {
     let mut text = format!("node = {node}\ndata_dir = \"{}\"\n", served.data_dir(node));
     for id in 1..=3 {
@@ -29,8 +31,9 @@ fn config(served: &Served, node: u16) -> String {
     text
 }
 
-/// ZK-18: the first membership change creates the shared list. It must contain addresses that other hosts can dial, not
-/// the wildcard of the node that was asked.
+/// ZK-18: the first membership change creates the shared member list. The list must contain
+/// addresses that other hosts can connect to, not the wildcard address of the node that handled the
+/// request.
 #[test]
 fn the_list_has_addresses_that_others_can_use() {
     let mut served = Served::new(4);

@@ -1,4 +1,4 @@
-//! The Redis service with real processes: failover, the commands that show it, backups and recovery.
+//! Tests the Redis service on real processes: failover, status commands, backups and recovery.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -35,7 +35,7 @@ fn json(directory: &Directory, line: &str, code: i32) -> Value {
     serde_json::from_str(&run(directory, &format!("{line} --json"), code).stdout).unwrap()
 }
 
-/// Waits until this many nodes serve, and returns them from head to tail.
+/// Waits until the chain has `length` serving nodes, and returns them from head to tail.
 pub(crate) fn chain(cluster: &Cluster, length: usize) -> Vec<usize> {
     let mut serving = Vec::new();
     until("the chain has its length", || {
@@ -48,7 +48,7 @@ pub(crate) fn chain(cluster: &Cluster, length: usize) -> Vec<usize> {
     serving
 }
 
-/// A cluster whose key `counter` is 1.
+/// Starts a cluster in which the key `counter` is set to 1.
 fn counting(size: u64) -> Cluster {
     let cluster = Cluster::start(size);
     send(&cluster, 1, "DBSIZE");

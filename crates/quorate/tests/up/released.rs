@@ -34,7 +34,7 @@ fn every_key_of_the_configuration_is_read() {
     }
 }
 
-/// Routes are registered by literals.
+/// Finds the routes by searching the server's source for string literals passed to `.route(`.
 #[test]
 fn routes_of_the_administrators_port_are_kept() {
     let mut found = BTreeSet::new();
@@ -94,7 +94,8 @@ fn fields_and_metrics_are_kept() {
         let answer: Value = serde_json::from_str(&ran.stdout).unwrap_or_else(|_| panic!("{ran:?}"));
         add_fields(&mut fields, &format!("quorate {verb} "), &answer);
     }
-    // A page with links; their fields are ZooKeeper's own (`interop/admin.py`).
+    // `/commands` is a page of links. Only the links are checked here, because the commands' fields
+    // are defined by ZooKeeper (see `interop/admin.py`).
     let commands = get(&admin, "/commands");
     let links = commands.split("href=\"").skip(1).filter_map(|link| link.split('"').next());
     fields.extend(links.map(str::to_owned));
@@ -109,7 +110,7 @@ fn add_fields(found: &mut BTreeSet<String>, path: &str, value: &Value) {
     match value {
         Value::Object(fields) => {
             for (name, value) in fields {
-                // Members by their ids.
+                // Numeric keys are member ids, so replace them with a placeholder.
                 let name = if name.parse::<u64>().is_ok() { "{id}" } else { name };
                 let path = format!("{path}{}{name}", if path.ends_with(' ') { "" } else { "." });
                 add_fields(found, &path, value);

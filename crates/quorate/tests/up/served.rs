@@ -20,12 +20,12 @@ impl Served {
         Self { directory: Directory::new(), offset: free_offset(most), running: BTreeMap::new() }
     }
 
-    /// The port of a node, where node 1 would have `first` without an offset.
+    /// Returns a node's port. `first` is the default port of node 1, before the offset is added.
     pub(crate) fn port(&self, first: u16, node: u16) -> u16 {
         first + node - 1 + self.offset
     }
 
-    /// Makes a node's directory.
+    /// Initializes a node's data directory.
     pub(crate) fn format(&self, node: u16) {
         let (data, id) = (self.data_dir(node), node.to_string());
         let made = self.directory.run(&["format", "--dir", &data, "--node", &id, "--cluster", "7"]);
@@ -36,7 +36,7 @@ impl Served {
         self.directory.path.join(format!("n{node}")).display().to_string()
     }
 
-    /// Starts a node, or starts it again, with this configuration.
+    /// Starts or restarts a node with this configuration.
     pub(crate) fn start(&mut self, node: u16, config: &str) {
         self.stop(node);
         let file = self.directory.path.join(format!("n{node}.toml"));
@@ -46,7 +46,7 @@ impl Served {
         self.running.insert(node, serve.spawn().unwrap());
     }
 
-    /// Kills a node, if it runs.
+    /// Kills a node if it is running.
     pub(crate) fn stop(&mut self, node: u16) {
         if let Some(mut process) = self.running.remove(&node) {
             let _ = process.kill();

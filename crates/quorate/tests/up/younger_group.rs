@@ -5,8 +5,8 @@ use std::fmt::Write;
 use super::cluster::until;
 use super::served::Served;
 
-/// A node's configuration, which still lists the members from when it was added. `groups` simulates the groups of a
-/// newer build.
+/// Builds a node's configuration, with the member list as it was when the node was added. `groups`
+/// is the number of extra Raft groups, which simulate a newer build.
 fn config(served: &Served, node: u16, groups: u64) -> String {
     let data = served.data_dir(node);
     let mut text = format!("node = {node}\ndata_dir = \"{data}\"\nidle_groups = {groups}\n");
@@ -28,8 +28,8 @@ fn led(served: &Served, node: u16) -> Option<u64> {
     status["uptime_ms"].as_u64().map(|_| status["idle_groups_with_leader"].as_u64().unwrap_or(0))
 }
 
-/// RAFT-22: all founding members are replaced, and the new members are upgraded one by one. The new groups start once
-/// all three have them, and survive a restart.
+/// RAFT-22: all founding members are replaced, and the new members are upgraded one by one. The new
+/// groups start once all three members are upgraded, and they survive a restart.
 #[test]
 fn new_groups_begin_when_all_members_know_them() {
     let mut served = Served::new(6);

@@ -5,7 +5,7 @@ use std::process::{Child, Command, Stdio};
 
 use super::cluster::{Directory, free_offset, until};
 
-/// A node that ends with the test.
+/// A node process that is killed when the test ends.
 struct Node(Child);
 
 impl Drop for Node {
@@ -15,7 +15,8 @@ impl Drop for Node {
     }
 }
 
-/// ZK-18: with only `secureClientPort`, there is no plaintext port, nor any other that ZooKeeper would not open.
+/// ZK-18: if only `secureClientPort` is set, the node does not open a plaintext port or any other
+/// port that ZooKeeper would leave closed.
 #[test]
 fn only_the_configured_ports_are_open() {
     let (place, offset) = (Directory::new(), free_offset(1));
