@@ -57,7 +57,7 @@ pub(crate) struct Orders {
     pub(crate) fence: Fence,
     pub(crate) delete: Vec<ChunkId>,
     pub(crate) copy: Vec<CopyOrder>,
-    /// The nodes that send heartbeats, in order.
+    /// The nodes that are sending heartbeats, sorted by id.
     pub(crate) live: Vec<NodeId>,
 }
 

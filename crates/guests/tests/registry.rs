@@ -1,4 +1,4 @@
-//! The registry's rules and formats. The protocol's tests are in `guest/replication`.
+//! Tests of the registry's rules and formats. The protocol's tests are in `guest/replication`.
 
 use quorate_contracts::{Incarnation, LogIndex, NodeId, Random, StateMachine};
 use quorate_guests::codec::Codec;
@@ -24,7 +24,7 @@ fn change(from: u64, nodes: &[u64]) -> Action {
     Action::Change(Epoch(from), nodes.iter().map(member).collect())
 }
 
-/// Each command with its outcome. The first has log index 1.
+/// A sequence of commands, each with its expected outcome. The first command has log index 1.
 fn story() -> Vec<(Command, Result<(), Rejection>)> {
     let steps = [
         ("chat", Action::Create(spec(1)), Ok(())),
@@ -59,7 +59,8 @@ fn play() -> Registry {
     registry
 }
 
-/// VM-5: only one replica wins an epoch, and a late proposal cannot reach a new guest of the same name.
+/// VM-5: only one replica wins an epoch, and a late proposal cannot affect a new guest with the
+/// same name.
 #[test]
 fn one_change_wins_each_epoch() {
     let registry = play();
@@ -71,7 +72,7 @@ fn one_change_wins_each_epoch() {
     );
 }
 
-/// The fixtures hold the story's commands and its snapshot.
+/// The fixtures hold the encoded commands from `story` and the resulting snapshot.
 #[test]
 fn format_1_stays_readable() {
     let commands: Vec<Command> = story().into_iter().map(|(command, _)| command).collect();

@@ -186,8 +186,8 @@ pub struct Command {
     /// arguments.
     pub(crate) arity: i32,
     pub(crate) flags: u32,
-    /// The command's ACL categories. When the table is built, it adds the family's category and any
-    /// categories implied by the flags.
+    /// The command's ACL categories. The family's category and any categories implied by the flags
+    /// are added when the table is built.
     pub(crate) categories: u32,
     pub(crate) key_specs: [Option<(Keys, Access)>; 3],
     pub(crate) handler: Handler,

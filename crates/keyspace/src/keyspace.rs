@@ -51,7 +51,7 @@ pub enum Outcome {
     Done,
     /// The command must go through the log, for example because it encountered an expired key.
     NeedsLog,
-    /// The command waits for data.
+    /// The command must wait for data.
     Blocked(Block),
 }
 
@@ -233,7 +233,7 @@ impl Keyspace {
         conclude(result, reply, start)
     }
 
-    /// Prepares the CPU's cache for commands on these keys. This has no other effect.
+    /// Prefetches these keys into the CPU cache. This has no other effect.
     pub fn prefetch(&self, db: usize, keys: &[&[u8]]) {
         self.databases[db].prefetch(keys);
     }
@@ -244,14 +244,14 @@ impl Keyspace {
         self.random = Random::new(seed).into();
     }
 
-    /// The earliest time at which [`expire`](Self::expire) has a key to delete.
+    /// The earliest time at which [`expire`](Self::expire) will have a key to delete.
     pub fn next_expiry_ms(&self) -> Option<i64> {
         let (deadline_ms, ..) =
             self.first_to_expire().filter(|_| self.settings.expires_actively)?;
         Some(deadline_ms.saturating_add(1))
     }
 
-    /// Deletes up to `keys_max` expired keys, the oldest first.
+    /// Deletes up to `keys_max` expired keys, earliest deadline first.
     pub fn expire(&mut self, now_ms: i64, keys_max: usize, events: &mut Vec<Event>) {
         for _ in 0..keys_max {
             let due = self

@@ -1,4 +1,5 @@
-//! Scripts at their limits, on replicas with different histories, and our patterns against Lua's own.
+//! Tests scripts that hit their limits or run on replicas with different histories. Also compares
+//! our pattern matcher with Lua's own.
 
 #[expect(dead_code, reason = "each test uses a part of it")]
 mod support;
@@ -10,7 +11,8 @@ fn eval(session: &mut Session, code: &str) -> String {
     session.call(&["EVAL".into(), code.into(), "0".into()])
 }
 
-/// Runs a script on a new interpreter and on a used one, which must agree. Returns the reply and the key `n`.
+/// Runs a script on a new interpreter and on a used one, and checks that the results agree. Returns
+/// the reply and the value of the key `n`.
 fn on_two_replicas(steps_max: u32, code: &str) -> (String, String) {
     let warm_up =
         "local function deep(n) return n > 0 and deep(n - 1) .. n or '' end return #deep(300)";

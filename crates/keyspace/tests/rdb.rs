@@ -1,4 +1,5 @@
-//! RDB files: round trips, encodings that Redis 7.0 does not write, and damage. `scripts/dump.txt` has those it writes.
+//! Tests of RDB files: round trips, encodings that Redis 7.0 does not write, and damaged files.
+//! `scripts/dump.txt` covers the encodings that Redis 7.0 does write.
 
 #[expect(dead_code, reason = "each test uses a part of it")]
 mod support;
@@ -7,7 +8,8 @@ use quorate_contracts::Random;
 use quorate_keyspace::rdb::{self, Reader, Record};
 use support::{Session, command_on, split};
 
-/// A record for the key `k`, a command that shows it, and the reply.
+/// Each case has an RDB record for the key `k`, a command that reads the key, and the expected
+/// reply.
 const ENCODINGS: [(&[u8], &str, &str); 8] = [
     (b"\x03\x01k\x02\x01a\x031.5\x01b\xfe", "ZMSCORE k a b", r#"["1.5", "inf"]"#),
     (b"\x09\x01k\x08\x01\x01f\x01\x01v?\xff", "HGETALL k", r#"["f", "v"]"#),
@@ -23,7 +25,7 @@ const ENCODINGS: [(&[u8], &str, &str); 8] = [
     (b"\xf4\x01\x01\0\xfd\0\0\0\x70\xf8\x05\xf9\x05\0\x01k\x01v", "EXPIRETIME k", "1879048192"),
 ];
 
-/// A file without a checksum.
+/// Wraps records in an RDB file that has no checksum.
 fn file_of(records: &[u8]) -> Vec<u8> {
     [b"REDIS0012", records, b"\xff", &[0; 8]].concat()
 }
@@ -34,7 +36,8 @@ fn export(session: &Session) -> Vec<u8> {
     file
 }
 
-/// RESTORE must accept every payload that the reader returns.
+/// Imports an RDB file into a new session. RESTORE must accept every payload that the reader
+/// returns.
 fn import(file: &[u8]) -> Result<Session, String> {
     let mut session = Session::new();
     for record in Reader::new(file) {
@@ -64,7 +67,7 @@ fn dump_commands() -> impl Iterator<Item = Vec<Vec<u8>>> {
     include_str!("scripts/dump.txt").lines().filter_map(command_on)
 }
 
-/// A key of each type and a library.
+/// Creates a session with one key of each type and a function library.
 fn sample() -> Session {
     let mut session = Session::new();
     dump_commands().for_each(|words| drop(session.call(&words)));

@@ -1,16 +1,18 @@
-//! Golden scripts: each file in `scripts/` runs on a new keyspace, and holds the reply below each command.
+//! Runs the golden scripts. Each file in `scripts/` runs on a new keyspace, and contains the
+//! expected reply below each command.
 //!
 //! | line | meaning |
 //! | --- | --- |
 //! | `> SET k "a b\x00"` | a command |
 //! | `! SPOP k` | a command whose reply can differ from Redis' |
-//! | `@ advance 100` | lets milliseconds pass |
+//! | `@ advance 100` | advances the clock by 100 ms |
 //! | `@ expire`, `@ evict` | runs active expiry, or eviction |
 //! | `@ resp 3` | switches the protocol |
 //! | `@ events on` | shows events below the replies |
 //!
-//! `UPDATE_GOLDENFILES=1` rewrites the replies. `SCRIPT=lists` runs only the files with that in their name.
-//! `REDIS_SOCKET=path` also compares each reply with that of a real Redis, **whose data it deletes**.
+//! `UPDATE_GOLDENFILES=1` rewrites the replies. `SCRIPT=lists` runs only the files whose names
+//! contain `lists`. `REDIS_SOCKET=path` also compares each reply with that of a real Redis, **whose
+//! data it deletes**.
 
 mod support;
 

@@ -22,8 +22,8 @@ pub(crate) struct Part<'a> {
     path: String,
     /// The output file, which is created on the first write.
     file: Option<Box<dyn NewFile>>,
-    /// A local file that buffers the output of user code. A direct upload could time out if that
-    /// code paused for too long.
+    /// A local file that buffers the output of user code. A direct upload could time out if the
+    /// user code paused for too long.
     spool: Option<File>,
     batch: Vec<u8>,
     records: u64,

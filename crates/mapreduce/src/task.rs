@@ -18,7 +18,7 @@ use crate::sort::{self, MapOutput, Merge, Run};
 use crate::steps::{self, Role};
 use crate::{commit, side_files};
 
-/// Runs an attempt to completion, and returns its last report.
+/// Runs an attempt to completion, and returns its final report.
 pub fn run(order: &TaskOrder, host: Host<'_>, progress: Arc<Progress>) -> Report {
     attempt(order, host, progress).unwrap_or_else(|error| match error {
         Error::Damaged(Some(map)) => Report::BadSegment(map),

@@ -20,7 +20,7 @@ fn resident_bytes() -> u64 {
     1024 * words.nth(1).and_then(|kib| kib.parse::<u64>().ok()).expect("a number follows")
 }
 
-/// Names have 20 bytes, and a directory has 1,000 files.
+/// Returns the path of a file. Each name is 20 bytes long, and each directory holds 1,000 files.
 fn path(file: u64) -> String {
     format!("/data/{:04}/part-{file:07}.parquet", file / 1_000)
 }

@@ -57,7 +57,7 @@ impl Namespace {
         self.update_chunk(id, |chunk| chunk.sealed = true);
     }
 
-    /// The fence: new bytes become visible only while their chunk is open.
+    /// Enforces fencing: new bytes can be committed only while their chunk is open.
     pub(crate) fn check_open(&self, extents: &[Extent]) -> Result<()> {
         for &Extent { chunk, offset, length } in extents {
             let open = self.chunk(chunk).is_some_and(|chunk| !chunk.sealed);

@@ -44,8 +44,8 @@ pub enum Command {
     Allocate { replication: u16 },
     /// Seals chunks. Sealed and unknown chunks are skipped.
     Seal { chunks: Vec<ChunkId> },
-    /// Moves every extent within `from` to `to` during compaction. `to` must be in an open chunk
-    /// and hold a copy of the data.
+    /// Moves every extent in the range `from` to the range `to`, as part of compaction. `to` must
+    /// be in an open chunk and hold a copy of the data.
     Relocate { from: Extent, to: Extent },
     /// Performs a bounded amount of garbage collection. This includes freeing trash that expired at
     /// or before `unix_ms`.

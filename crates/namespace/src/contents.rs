@@ -112,7 +112,7 @@ impl Namespace {
         }
     }
 
-    /// Moves the extents within `from` to `to`, and returns whether there were any.
+    /// Moves the extents in the range `from` to the range `to`, and returns whether there were any.
     pub(crate) fn relocate(&mut self, from: Extent, to: Extent) -> Outcome {
         self.check_open(&[to])?;
         let is_copy = from.length == to.length && from.chunk != to.chunk;

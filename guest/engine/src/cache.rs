@@ -1,4 +1,5 @@
-//! Keeps machine code on disk, so that a new backup starts without compiling. A file holds a checksum and the code.
+//! Caches machine code on disk, so that a new backup starts without compiling. A file holds a
+//! checksum and the code.
 
 use std::fs::{self, DirBuilder, File};
 use std::hash::Hash;

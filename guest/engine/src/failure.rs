@@ -7,7 +7,7 @@ use wasmtime::{Trap, WasmBacktrace};
 /// The functions through which C and Rust report a failure.
 const RUNTIME: [&str; 4] = ["abort", "core::", "std::", "__rust"];
 
-/// A guest ended without a fault.
+/// How a guest ended without a fault.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum Exit {
     /// The guest exited, or returned from `main`.
@@ -18,10 +18,10 @@ pub enum Exit {
     Halted,
 }
 
-/// A guest could not start or continue.
+/// Why a guest could not start or continue.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum Failure {
-    /// The module is not acceptable.
+    /// The module cannot run as a guest.
     #[error(
         "the module cannot run as a guest: {0}. Build a command for WASI preview 1 (wasm32-wasip1), without threads"
     )]
@@ -69,8 +69,8 @@ impl From<wasmtime::Error> for Failure {
     }
 }
 
-/// The innermost functions on the stack, without those that only report a panic.
-/// Their names come from the module, so they are shortened and escaped.
+/// The innermost functions on the stack, excluding those that only report a panic. Their names come
+/// from the module, so they are shortened and escaped.
 fn functions(backtrace: &WasmBacktrace) -> String {
     let names = backtrace.frames().iter().map(|frame| match frame.func_name() {
         Some(name) => {

@@ -1,4 +1,4 @@
-//! One instance of a program: starts it, captures it once it has unwound, and restores it.
+//! Starts one instance of a program, captures it once it has unwound, and restores it.
 
 use bytes::Bytes;
 use quorate_contracts::Malformed;
@@ -17,7 +17,8 @@ pub(crate) struct Guest {
     store: Store<Host>,
     instance: Instance,
     memory: Memory,
-    /// Present if the module is instrumented.
+    /// The hash that identifies the instrumented module, or `None` if the module is not
+    /// instrumented.
     layout: Option<u64>,
 }
 
@@ -129,7 +130,7 @@ impl Guest {
         exports.filter_map(|export| export.into_global()).collect()
     }
 
-    /// The memory with the saved stack, and where the stack begins.
+    /// Returns the memory that holds the saved stack, and the offset at which the stack begins.
     fn saved_stack(&mut self) -> (Memory, usize) {
         let stack = self.instance.get_memory(&mut self.store, STACK);
         let top = self.instance.get_global(&mut self.store, TOP);

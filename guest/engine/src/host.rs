@@ -1,4 +1,4 @@
-//! Serves a guest's host calls, and hands its pauses to the hypervisor.
+//! Serves a guest's host calls, and calls the hypervisor at each pause.
 
 use bytes::Bytes;
 use quorate_kernel::{Call, Kernel, Step};
@@ -94,7 +94,7 @@ impl Host {
         }
     }
 
-    /// Returns at once unless the kernel is paused.
+    /// Waits for the next turn. Returns immediately if the kernel is not paused.
     fn await_turn(&mut self, memory: &[u8], can_capture: bool) -> Result<Next, Failure> {
         while let Some(idle_until_ns) = self.kernel.idle_until_ns() {
             self.kernel.take_outputs(&mut self.outputs);

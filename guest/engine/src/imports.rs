@@ -8,8 +8,9 @@ use crate::host::{Host, host_call};
 
 const WASI: &str = "wasi_snapshot_preview1";
 
-/// Whether this is a call in which a server waits for input. `fd_write` is left out: nearly every
-/// function can reach it through a panic or a log message, and would have to be instrumented.
+/// Whether this is a call in which a server waits for input. `fd_write` is excluded, because nearly
+/// every function can reach it through a panic or a log message. All those functions would have to
+/// be instrumented.
 pub(crate) fn can_capture_in(call: &str) -> bool {
     matches!(
         call,

@@ -9,8 +9,9 @@ const TABLE_ENTRIES_MAX: usize = 1 << 20;
 
 pub(crate) struct Limits {
     pub(crate) memory_bytes: u64,
-    /// Set while an instrumented module is instantiated, because its memory for saved stacks does not count. Such a
-    /// module has no start section, so none of its code runs before the check.
+    /// Defers the memory check while an instrumented module is being instantiated, because its
+    /// memory for saved stacks does not count towards the limit. Such a module has no start
+    /// section, so none of its code runs before the check.
     pub(crate) deferred: bool,
 }
 

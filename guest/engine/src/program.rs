@@ -76,7 +76,8 @@ impl Program {
         Ok(Self { source: Bytes::copy_from_slice(source), linked, layout: xxh3_64(wasm), obstacle })
     }
 
-    /// Hashes the module and its machine code. Replicas must agree on it, or their NaN bits and stack limits may differ.
+    /// Hashes the module and its machine code. Replicas must agree on this hash, or their NaN bits
+    /// and stack limits may differ.
     pub fn code_hash(&self) -> u64 {
         xxh3_64_with_seed(self.linked.module().text(), self.layout)
     }

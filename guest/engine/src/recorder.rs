@@ -1,4 +1,4 @@
-//! Writes a recording on a thread of its own. The guest never waits for the disk, and a turn is
+//! Writes a recording on a dedicated thread. The guest never waits for the disk, and a turn is
 //! recorded even if it sends the guest into an endless loop. If writing fails, the recording ends
 //! and the guest continues.
 

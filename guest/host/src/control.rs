@@ -1,4 +1,5 @@
-//! The packet socket to the node, which is this process's standard input. The process ends when the node does.
+//! The packet socket to the node, which is this process's standard input. The process exits when
+//! the node exits.
 
 use std::io::{self, IoSliceMut};
 use std::mem::MaybeUninit;

@@ -1,8 +1,9 @@
 //! The threads of a replica.
 //!
-//! On the primary, the guest's thread does the I/O between its turns, so a request costs no thread switch. The second
-//! thread steps in only during a long turn. On a backup, the second thread receives, acknowledges and relays, while the
-//! guest's thread replays.
+//! On the primary, the guest's thread does the I/O between its turns, so a request needs no context
+//! switch. The second thread takes over the I/O only during a long turn. On a backup, the second
+//! thread receives and acknowledges entries and relays output, while the guest's thread replays the
+//! log.
 
 use std::io;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
@@ -21,9 +22,9 @@ use crate::system::{Poller, Ticker, now, random, read_clock};
 
 /// How often a busy primary polls for input.
 const BUSY_POLL: Duration = Duration::from_micros(200);
-/// How often the second thread checks on a primary.
+/// How often the second thread checks whether the primary is in a long turn.
 const STAND_IN: Duration = Duration::from_millis(25);
-/// A backup batches entries for this long, to avoid one thread switch per entry.
+/// A backup batches entries for this long, to avoid one context switch per entry.
 const REPLAY_BATCH: Duration = Duration::from_millis(2);
 const NO_POISON: &str = "a panic ends the process";
 
@@ -177,8 +178,8 @@ impl Hypervisor for Host {
     }
 }
 
-/// A replica with one dead thread would look alive, so a panic ends the process. If memory runs out, the replica dies
-/// before its node.
+/// A replica with one dead thread would look alive, so a panic ends the process. Also raises the
+/// OOM score, so that the kernel kills the replica rather than its node if memory runs out.
 fn fail_stop() {
     let print = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {

@@ -16,14 +16,16 @@ use crate::system::{Poller, Token};
 
 const HEADER_BYTES: usize = 4;
 const MESSAGE_BYTES_MAX: usize = 1 << 20;
-/// Small messages travel in a circle from edge to primary to backup, so no reply carries TCP's acknowledgement. Linux
-/// then sends a separate one for each, unless it is told to delay them. It forgets that, so it is told again after this
-/// many reads.
+/// How many reads pass before delayed TCP ACKs are enabled again. Small messages flow in one
+/// direction, from edge to primary to backup, so there are no replies on which to piggyback ACKs.
+/// Linux then sends a separate ACK for each message unless delayed ACKs are enabled, and that
+/// setting does not persist.
 const DELAY_ACKS_EVERY: u64 = 32;
 const READ_BYTES: usize = 256 << 10;
 /// Non-urgent messages are buffered until their total size reaches this limit.
 const DEFERRED_BYTES_MAX: usize = 16 << 10;
-/// The limits of a link's send buffer. A member's edge may carry all connections with full windows.
+/// The limits of a link's send buffer. The limit for a member's edge allows every connection to
+/// fill its window.
 const MEMBER_BACKLOG_BYTES_MAX: usize = 2 * CONNECTIONS_MAX * WINDOW_BYTES;
 const REMOTE_BACKLOG_BYTES_MAX: usize = 32 << 20;
 

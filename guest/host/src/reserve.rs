@@ -1,5 +1,5 @@
-//! Memory for a capture. Page faults would dominate the guest's pause, so another thread prefaults
-//! the memory.
+//! Reserves memory for a capture. Page faults would dominate the guest's pause, so another thread
+//! prefaults the memory.
 
 use std::thread::{Builder, JoinHandle};
 

@@ -1,4 +1,4 @@
-//! A replica with its links. Whichever thread holds it does the I/O.
+//! A replica with its links. Whichever thread holds the lock on this state does the I/O.
 
 use std::time::Duration;
 

@@ -21,7 +21,7 @@ pub(crate) struct Stream {
 
 impl Stream {
     pub(crate) fn new(fd: OwnedFd, poller: &Poller, token: Token) -> io::Result<Self> {
-        // This fails on a Unix socket, which has no delay anyway.
+        // This fails on a Unix socket, which does not use Nagle's algorithm anyway.
         _ = rustix::net::sockopt::set_tcp_nodelay(&fd, true);
         poller.add(&fd, token)?;
         Ok(Self {

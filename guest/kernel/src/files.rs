@@ -69,7 +69,7 @@ impl Files {
     pub(crate) fn new(quota: u64) -> Self {
         let entries = Some(Entries::new());
         let root = Inode { entries, parent: ROOT, links: 1, descriptors: 1, ..Inode::default() };
-        // A saved file has a 32-bit length.
+        // Cap the quota, because a capture stores each file's length in 32 bits.
         let quota = quota.min(u32::MAX.into());
         Self { inodes: BTreeMap::from([(ROOT, root)]), last_inode: ROOT, quota, used: 0 }
     }

@@ -9,8 +9,8 @@ use crate::files::Files;
 use crate::network::Network;
 use crate::saved::saved_fields;
 
-/// A guest that never blocks must still see time pass, get input and release output. So a turn also ends when its
-/// work reaches this budget. A host call costs 1.
+/// A guest that never blocks must still see time pass, get input and release output. A turn
+/// therefore also ends when its work reaches this budget. A host call costs 1.
 const TURN_BUDGET: u64 = 4096;
 /// The extra cost of a call that suggests a busy wait: reading the clock, or getting `EAGAIN`.
 const SPIN_COST: u64 = 16;
@@ -49,7 +49,7 @@ pub enum Step {
 pub(crate) struct Attempt {
     /// When the call first paused.
     pub(crate) waiting_since_ns: Option<u64>,
-    /// How many bytes a blocking transfer has moved.
+    /// How many bytes a blocking transfer has completed so far.
     pub(crate) moved: u64,
 }
 saved_fields!(Attempt { waiting_since_ns, moved });
@@ -125,7 +125,7 @@ impl Kernel {
         xxh3_64(parts.map(u64::to_le_bytes).as_flattened())
     }
 
-    /// Moves the outputs so far to `outputs`. They are not part of the saved state.
+    /// Moves the pending outputs to `outputs`. They are not part of the saved state.
     pub fn take_outputs(&mut self, outputs: &mut Vec<Output>) {
         self.network.flush();
         outputs.append(&mut self.network.outputs);

@@ -19,7 +19,7 @@ const CONSUMED_STEP: u64 = WINDOW_BYTES as u64 / 4;
 #[derive(Default)]
 pub(crate) struct Connection {
     received: VecDeque<u8>,
-    /// Bytes read and not yet reported.
+    /// The number of bytes that the guest has read but that have not been reported yet.
     consumed: u64,
     room: u64,
     input_ended: bool,
@@ -47,7 +47,7 @@ impl Connection {
             .then_some(Ready { bytes: self.room, hung_up: self.reset })
     }
 
-    /// Copies received bytes from `offset` on, without consuming them.
+    /// Copies received bytes starting at `offset`, without consuming them.
     pub(crate) fn peek(&self, offset: usize, buffer: &mut [u8]) -> Result<usize, Errno> {
         if offset == self.received.len() && !buffer.is_empty() {
             require(!self.reset, Errno::ConnectionReset)?;

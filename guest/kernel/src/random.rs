@@ -12,7 +12,7 @@ const QUARTERS: [[usize; 4]; 8] = [
     [3, 4, 9, 14],
 ];
 
-/// Fills `out` from block `counter` on, and advances the counter.
+/// Fills `out` with the key stream, starting at block `counter`, and advances the counter.
 pub(crate) fn fill(seed: &[u8; 32], counter: &mut u64, out: &mut [u8]) {
     for chunk in out.chunks_mut(64) {
         chunk.copy_from_slice(&block(seed, *counter).as_flattened()[..chunk.len()]);

@@ -101,7 +101,7 @@ pub trait Hypervisor {
     /// Takes the outputs, waits for the next turn, and writes it to `turn`.
     fn pause(&mut self, pause: Pause<'_>, turn: &mut Turn) -> Next;
 
-    /// Memory for the next capture. Its content is overwritten.
+    /// Returns a buffer for the next capture. Its content is overwritten.
     fn capture_buffer(&mut self) -> Vec<u8> {
         Vec::new()
     }

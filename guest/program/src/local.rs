@@ -24,7 +24,8 @@ pub(crate) fn cache() -> Option<PathBuf> {
         .or_else(|| below("HOME", ".cache/quorate-guest"))
 }
 
-/// Ends the process if the guest computes for too long. Unlike the engine's fuel or epochs, it does not slow the guest.
+/// Ends the process if the guest computes for too long. Unlike the engine's fuel or epochs, the
+/// watchdog does not slow the guest down.
 pub(crate) struct Watchdog(Arc<AtomicBool>);
 
 impl Watchdog {

@@ -1,4 +1,4 @@
-//! `replay`: repeats a recording without sockets or clocks, up to any event.
+//! `replay`: replays a recording without sockets or clocks, and can stop at any event.
 
 use std::fmt;
 use std::io::Write;
@@ -179,7 +179,8 @@ fn memory_range(text: &str) -> Result<Range<usize>, &'static str> {
     text.split_once(':').and_then(range).ok_or("expected an address and a length, such as 0x400:64")
 }
 
-/// A closed pipe does not stop the replay, which may still have a dump to write.
+/// Prints a line. A closed pipe is ignored, because the replay may still have to write a memory
+/// dump.
 fn line(text: fmt::Arguments<'_>) {
     _ = writeln!(std::io::stdout(), "{text}");
 }

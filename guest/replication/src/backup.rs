@@ -73,7 +73,8 @@ impl Backup {
             self.log.push_back((cx.now, entry));
         }
         for (edge, items) in frame.relayed {
-            // An edge that loses this link resumes its session, so nothing is lost here.
+            // It is safe to drop this output if the edge has no link, because an edge that loses
+            // its link resumes its session.
             if let Some(link) = cx.link_of(edge) {
                 cx.send(link, Body::Down(frame.epoch, items));
             }

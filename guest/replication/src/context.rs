@@ -31,9 +31,9 @@ pub enum Effect {
     Boot(Origin),
     /// Start the guest from a captured state.
     Restore(Bytes),
-    /// Tell the operator why there is no backup.
+    /// Tell the operator why the guest has no backup.
     Warn(String),
-    /// End the process. A reason is given if a fault caused this.
+    /// End the process. A reason is given if the cause is a fault.
     Halt(Option<String>),
 }
 

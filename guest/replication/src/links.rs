@@ -6,14 +6,14 @@ use quorate_guests::Peer;
 
 use crate::message::Message;
 
-/// How often the driver calls `tick`. Timeouts count ticks, so a process that was paused reads its links before it gives
-/// up on them.
+/// How often the driver calls `tick`. Timeouts count ticks, so a process that was paused reads any
+/// pending messages before its links time out.
 pub const TICK: Duration = Duration::from_millis(100);
 
 /// A link is closed if it is silent for more than this many ticks.
 const SILENCE_TICKS: u32 = 10;
 
-/// The driver's name for a link. Ids are never reused.
+/// The id that the driver assigns to a link. Ids are never reused.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct LinkId(pub u64);
 

@@ -45,7 +45,7 @@ pub(crate) enum Body {
     Up(Epoch, Vec<Up>),
     /// From the primary of this epoch to an edge.
     Down(Epoch, Vec<Down>),
-    /// A primary looks for a backup that has machine code with this hash.
+    /// A primary offers the backup role to any spare whose machine code has this hash.
     Offer(u64),
     /// A spare accepts the offer.
     Accept(Incarnation),
@@ -92,7 +92,7 @@ pub(crate) enum Down {
     Stream(Socket, Signal),
     /// Asks for a connection to the upstream server.
     Dial,
-    /// The guest's standard output and error, from this offset.
+    /// The guest's standard output and error, starting at this offset.
     Print(u64, Bytes),
 }
 
@@ -101,11 +101,11 @@ codec!(enum Down { 1 => Stream(socket, signal), 2 => Dial, 3 => Print(offset, by
 /// An update about a connection, in either direction. Repeating a signal has no effect.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Signal {
-    /// Bytes from this offset.
+    /// Data that starts at this offset.
     Data(u64, Bytes),
     /// The stream ends at this offset.
     Finish(u64),
-    /// The stream ends at this offset, and the guest reads no more.
+    /// The stream ends at this offset, and the guest will not read any more input.
     Close(u64),
     /// The opposite stream's bytes before this offset will never be needed again.
     Confirm(u64),
@@ -191,10 +191,10 @@ codec!(enum Input { 1 => Open { edge, socket, is_upstream }, 2 => Stream(id, sig
 pub(crate) struct Frame {
     pub(crate) epoch: Epoch,
     pub(crate) entry: Option<Entry>,
-    /// Output that the backup passes on.
+    /// Output that the backup relays to edges.
     pub(crate) relayed: Vec<(EdgeId, Vec<Down>)>,
-    /// Whether output is waiting for the acknowledgement. Otherwise the backup's next heartbeat is
-    /// soon enough.
+    /// Whether output is waiting for the acknowledgement. If not, the backup can acknowledge in its
+    /// next heartbeat.
     pub(crate) is_urgent: bool,
 }
 

@@ -34,7 +34,7 @@ pub struct Replica {
     role: Role,
     cx: Context,
     announced: Standing,
-    /// Why the guest has ended, and the ticks that remain for its last output.
+    /// Why the guest has ended, and how many ticks remain to deliver its last output.
     ending: Option<(String, u32)>,
 }
 
@@ -58,7 +58,7 @@ impl Replica {
         Self { role: Role::Spare, cx, announced: Standing::Spare, ending: None }
     }
 
-    /// Takes the effects of all calls so far.
+    /// Drains the pending effects.
     pub fn effects(&mut self) -> std::vec::Drain<'_, Effect> {
         self.cx.effects.drain(..)
     }
@@ -68,7 +68,7 @@ impl Replica {
         matches!(self.role, Role::Primary(_))
     }
 
-    /// Sets the time for the following calls.
+    /// Sets the current time for subsequent calls.
     pub fn set_time(&mut self, now: Time) {
         self.cx.now = now;
     }

@@ -36,7 +36,8 @@ impl Retained {
         count
     }
 
-    /// The retained bytes from `offset` on, if any, with the offset of the first.
+    /// Returns the retained bytes at or after `offset`, if any, along with the offset at which they
+    /// start.
     pub(crate) fn since(&mut self, offset: u64) -> Option<(u64, Bytes)> {
         let at = self.position(offset);
         let start = self.start + at as u64;
@@ -49,7 +50,8 @@ impl Retained {
     }
 }
 
-/// The part of a segment that continues a stream of `have` bytes. `None` for a duplicate or after a gap.
+/// Returns the part of a segment that extends a stream of `have` bytes. Returns `None` if the
+/// segment is a duplicate or would leave a gap.
 pub(crate) fn continuation(have: u64, offset: u64, bytes: &Bytes) -> Option<Bytes> {
     let known = have.checked_sub(offset).filter(|known| *known < bytes.len() as u64)?;
     Some(bytes.slice(known as usize..))

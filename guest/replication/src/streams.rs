@@ -1,6 +1,6 @@
 //! The hypervisor's part of the replicated state: the edge that owns each connection, and the
 //! output that an edge may still need. Only log entries and the guest's outputs change it, so it is
-//! equal on both replicas after each turn.
+//! identical on both replicas after each turn.
 
 use std::collections::BTreeMap;
 
@@ -79,7 +79,8 @@ impl Streams {
         (pause.digest)(part) ^ self.sent_bytes
     }
 
-    /// Returns the guest's event. `None` means that nothing has changed, so the input need not be logged.
+    /// Applies an input, and returns the event to deliver to the guest. `None` means that nothing
+    /// has changed, so the input need not be logged.
     pub(crate) fn apply(&mut self, input: &Input) -> Option<Event> {
         match *input {
             Input::Open { edge, socket, is_upstream } => self.open(edge, socket, is_upstream),

@@ -56,7 +56,7 @@ pub(crate) struct Site {
     pub(crate) scope: ScopeId,
     /// The function's whole operand stack, including the arguments.
     pub(crate) operands: Vec<ValType>,
-    /// The arguments that need no saving, because the callee restores its own state.
+    /// The arguments that do not need to be saved, because the callee restores its own state.
     pub(crate) ignored: std::ops::Range<usize>,
 }
 
@@ -213,7 +213,7 @@ impl<'a> Reader<'a, '_> {
     }
 }
 
-/// Converts types that can be stored in memory.
+/// Converts value types. Fails for reference types, which cannot be stored in memory.
 fn numeric(types: impl IntoIterator<Item = wasmparser::ValType>) -> Result<Vec<ValType>, Error> {
     let convert = |ty| match ty {
         wasmparser::ValType::I32 => Ok(ValType::I32),

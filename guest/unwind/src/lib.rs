@@ -1,9 +1,10 @@
 //! Instruments a WebAssembly module so that its call stack can be saved to memory and rebuilt in another instance.
 //!
-//! The idea is that of Binaryen's Asyncify. To **unwind**, a host function sets [`ACTIVE`] and returns. Each function on
-//! the stack then pushes its live values and the number of its call site to [`STACK`], and returns too. To **rewind**,
-//! the host calls the entry point with [`ACTIVE`] still set. Each function jumps to its call site, pops its values and
-//! repeats the call, until the same host function runs and clears the flag.
+//! The technique is the same as in Binaryen's Asyncify. To **unwind**, a host function sets
+//! [`ACTIVE`] and returns. Each function on the stack then pushes its live values and the number of
+//! its call site to [`STACK`], and returns too. To **rewind**, the host calls the entry point with
+//! [`ACTIVE`] still set. Each function jumps to its call site, pops its values and repeats the
+//! call, until the same host function runs and clears the flag.
 //!
 //! Only functions that can reach a blocking import are rewritten (`reach.rs`). They test the flag
 //! on entry, after each call that may block, and at the top of each loop around such a call.

@@ -34,7 +34,7 @@ pub(crate) struct Module<'a> {
 pub(crate) struct AddedGlobals {
     pub(crate) active: u32,
     pub(crate) top: u32,
-    /// The call site that the current function is leaving or looking for.
+    /// The call site that the current function is unwinding from or rewinding to.
     pub(crate) site: u32,
 }
 
@@ -96,7 +96,8 @@ impl<'a> Module<'a> {
             Payload::StartSection { .. } => {
                 return Err(Error::Unsupported("it has a start section"));
             }
-            // Debug information refers to code offsets, which change.
+            // Drop debug information, because instrumentation changes the code offsets that it
+            // refers to.
             Payload::CustomSection(custom) if custom.name() != "name" => return Ok(()),
             _ => {}
         }

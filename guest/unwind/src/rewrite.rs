@@ -1,8 +1,9 @@
-//! Rewrites one function so that it can leave and re-enter at each of its sites.
+//! Rewrites one function so that it can unwind from and rewind to each of its blocking call sites.
 //!
-//! WebAssembly cannot jump into a block, but a block can begin earlier without changing its meaning. So every block that
-//! contains a site begins at the top of its *region*: the enclosing loop or function. An `if` becomes two such blocks.
-//! One `br_table` there then reaches each site of the region, and each inner loop that has sites.
+//! WebAssembly cannot jump into a block, but a block can begin earlier without changing its
+//! meaning. So every block that contains a site begins at the top of its *region*: the enclosing
+//! loop or function. An `if` becomes two such blocks. A single `br_table` at the top of the region
+//! can then jump to each site of the region, and each inner loop that has sites.
 //!
 //! ```text
 //! block $join  block $resume
@@ -228,7 +229,8 @@ impl Writer<'_> {
 
 /// Helpers that move values between the operand stack, locals and the saved stack.
 impl Writer<'_> {
-    /// Inside a scope with sites, the operands below this position are in locals.
+    /// Returns the operand stack height below a scope. Inside a scope with call sites, the operands
+    /// below this height are spilled to locals.
     fn base(&self, scope: ScopeId) -> usize {
         self.body.scopes[scope].below.len()
     }

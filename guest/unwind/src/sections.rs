@@ -9,7 +9,8 @@ use wasmparser::BinaryReader;
 use crate::module::{Module, STACK_MEMORY};
 use crate::{ACTIVE, Error, GLOBAL_PREFIX, STACK, TOP};
 
-/// 64 MiB, far more than the engine's native stack can fill. Untouched pages cost nothing.
+/// The size of the memory for saved stacks. At 64 MiB, it is far more than the engine's native
+/// stack can fill. Untouched pages cost nothing.
 const STACK_PAGES: u64 = 1024;
 
 const MEMORY: u8 = SectionId::Memory as u8;

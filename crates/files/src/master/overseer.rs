@@ -183,8 +183,8 @@ impl Overseer {
     }
 }
 
-/// Returns the command that registers or unregisters this server, if the replicated server list is
-/// out of date.
+/// Returns the command that registers or unregisters `server`, if the replicated server list is out
+/// of date.
 fn listing(server: &Server) -> Option<Item> {
     match (server.registered, server.is_chunkserver()) {
         (true, false) => Some(Item::Forget { node: server.node }),

@@ -29,7 +29,8 @@ impl Placement<'_> {
         avoid: &[NodeId],
         random: &mut Random,
     ) -> Result<Vec<NodeId>, Error> {
-        // A master that is still loading its snapshot would take itself for the whole cluster.
+        // A master that is still loading its snapshot does not know the other members yet, and
+        // would assume that it is the only node.
         if self.servers.masters.is_empty() {
             return Err(Error::Busy);
         }

@@ -68,7 +68,7 @@ impl Server {
         self.liveness == Liveness::Live
     }
 
-    /// Whether the server has a replica with all of the chunk's data, which is not being deleted.
+    /// Whether the server has a complete replica of the chunk that is not being deleted.
     pub(super) fn has_complete(&self, id: ChunkId, chunk: Chunk) -> bool {
         let holding = self.holdings.get(id).filter(|_| !self.doomed.contains_key(&id));
         holding.is_some_and(|it| it.length >= chunk.length || (it.growing && !chunk.sealed))

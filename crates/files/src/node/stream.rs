@@ -39,8 +39,8 @@ impl Chain {
         replicas.min_by_key(|(_, synced)| **synced).map(|(node, _)| *node)
     }
 
-    /// Returns when the chain last made progress, or when a replica began to lag if that was
-    /// earlier.
+    /// Returns the earlier of two times: when the chain last made progress, and when a replica
+    /// began to lag.
     fn stuck_since(&self) -> Option<Time> {
         let (_, first_synced) = self.sent.front()?;
         Some(first_synced.map_or(self.progressed, |at| at.min(self.progressed)))

@@ -118,7 +118,7 @@ impl Uploads {
         (bytes.len() > RECORD_BYTES_MAX as usize).then_some(Error::TooLarge).or(busy)
     }
 
-    /// Hands the body to a stream, once it is complete or known to be large.
+    /// Hands the body to a stream, once the body is complete or known to be large.
     fn dispatch(&mut self, cx: &mut Context, job: Job) {
         let Some(upload) = self.all.get_mut(&job) else { return };
         let is_large = upload.own_stream.is_some() || upload.held > cx.config.small_bytes as usize;

@@ -78,7 +78,7 @@ pub(super) fn locate(lua: &Lua, error: Error) -> Error {
 pub(super) fn explain(lua: &Lua, run: &Run, caught: Value) -> Result<Value> {
     // When Lua cannot double the size of a stack, it reports an ordinary error instead of a memory
     // error. That can happen only once the heap is about half full, so treat any error on a large
-    // shared heap as out of memory.
+    // shared heap as an out-of-memory error.
     if run.is_shared && lua.used_memory() > SHARED_BYTES_MAX / 3 {
         run.out_of_memory.set(true);
     }

@@ -138,8 +138,8 @@ impl Engine {
         &mut self,
         mut work: impl FnMut(&Interpreter) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
-        // Treat a panic as out of memory, because mlua sometimes panics when it cannot grow a
-        // stack.
+        // Treat a panic as an out-of-memory error, because mlua sometimes panics when it cannot
+        // grow a stack.
         let mut work = |interpreter: &Interpreter| {
             catch_unwind(AssertUnwindSafe(|| work(interpreter)))
                 .unwrap_or(Err(Failure::OutOfMemory))

@@ -35,8 +35,8 @@ fn read_item(input: &mut Cursor) -> Option<Vec<u8>> {
     input.take(length).map(<[u8]>::to_vec)
 }
 
-/// Returns the number of bytes in an item's size trailer, which stores seven bits per byte. From
-/// two bytes upwards, Redis switches to the next width one value earlier than necessary.
+/// Returns the number of bytes in an item's size trailer, which stores seven bits per byte. For
+/// widths above two bytes, Redis' size thresholds are one lower than necessary.
 fn trailer_width(size: usize) -> usize {
     1 + [1 << 7, (1 << 14) - 1, (1 << 21) - 1, (1 << 28) - 1]
         .iter()

@@ -86,7 +86,7 @@ pub(crate) struct Settings {
     /// False after `DEBUG SET-ACTIVE-EXPIRE 0`.
     pub(crate) expires_actively: bool,
 
-    // Parsed from the values.
+    // The limits, parsed from `values`.
     pub(crate) limits: Limits,
     pub(crate) policy: Policy,
     pub(crate) notifications: Notifications,
@@ -112,7 +112,7 @@ impl Settings {
         self.values.get(name)
     }
 
-    /// The values must come from [`Parameter::normalize`].
+    /// Applies changes to the settings. The values must come from [`Parameter::normalize`].
     pub(crate) fn update(&mut self, changes: BTreeMap<&'static str, String>) {
         self.values.0.extend(changes);
         *self =

@@ -47,8 +47,9 @@ impl<T: Keyed + Clone> Table<T> {
             .map(|at| *at as usize)
     }
 
-    /// Loads the items with these keys into the CPU's cache. A lookup has several cache misses that
-    /// depend on each other, so each stage runs for all keys in turn and their misses overlap.
+    /// Loads the items with these keys into the CPU's cache. A single lookup is a chain of
+    /// dependent cache misses. Running each stage for all keys before the next stage lets the
+    /// misses of different keys overlap.
     pub(crate) fn prefetch(&self, keys: &[&[u8]]) {
         let located: Vec<_> = keys.iter().map(|key| self.locate(key)).collect();
         let first = |(shard, hash): (usize, u64)| self.shards[shard].iter_hash(hash).next();

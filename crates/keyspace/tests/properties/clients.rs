@@ -1,4 +1,4 @@
-//! Watches and subscriber counts.
+//! Tests of watches and subscriber counts.
 
 use quorate_keyspace::{ClientId, Subscription};
 
@@ -9,7 +9,8 @@ const CLIENT: ClientId = ClientId { node: 1, client: 7 };
 
 #[test]
 fn a_watch_fails_exactly_when_its_key_changes() {
-    // Before the watch, after it, and whether the transaction must fail. 10 ms pass between the steps.
+    // Each case lists the commands to run before the watch, the commands to run after it, and
+    // whether the transaction must fail. The clock advances by 10 ms between steps.
     let cases = [
         ("SET k v", "GET k; TOUCH k; SET other v; SET k w NX", false),
         ("SET k v", "SET k v", true),

@@ -1,8 +1,9 @@
-//! Each eviction policy spares the keys that it should.
+//! Checks that each eviction policy keeps the right keys.
 
 use crate::support::Session;
 
-/// Fills memory with 200 hot and 200 cold keys, lowers the limit by a quarter, and counts the hot keys left.
+/// Fills memory with 200 hot and 200 cold keys, lowers the limit by a quarter, and counts the
+/// remaining hot keys.
 fn survivors(policy: &str, hot_option: &str) -> usize {
     let mut session = Session::new();
     session.run_all(&format!("CONFIG SET maxmemory-policy {policy}"));

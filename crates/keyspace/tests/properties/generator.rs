@@ -1,4 +1,5 @@
-//! Random commands. Random words alone rarely get past a parser, so most commands are mutations of the golden scripts.
+//! Generates random commands. Random words alone rarely get past a parser, so most commands are
+//! mutations of the golden scripts.
 
 use std::cell::Cell;
 
@@ -41,7 +42,8 @@ impl Generator {
         }
     }
 
-    /// Each command of the script, followed by a mutation of it and sometimes by any command of the table.
+    /// Returns a variation of the script. Each command is followed by a mutated copy, and sometimes
+    /// by a generated command from the command table.
     pub(crate) fn vary(&self, script: &[Words], random: &mut Random) -> Vec<Words> {
         let mut varied = Vec::new();
         for (at, words) in script.iter().enumerate() {
@@ -66,7 +68,8 @@ impl Generator {
         words
     }
 
-    /// The next command of the table, with a valid number of arguments. The first is likely to be a key that exists.
+    /// Generates the next command in the table, with a valid number of arguments. The first
+    /// argument is likely to be an existing key.
     fn invent(&self, recent: &[Words], random: &mut Random) -> Words {
         let mut words: Words = self.table[self.invented.get() % self.table.len()]
             .name

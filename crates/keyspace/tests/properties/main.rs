@@ -35,7 +35,7 @@ impl Session {
         self.call(&split(line))
     }
 
-    /// Runs commands that are separated by semicolons and must succeed.
+    /// Runs semicolon-separated commands, all of which must succeed.
     fn run_all(&mut self, lines: &str) {
         for line in lines.split_terminator(';') {
             let reply = self.run(line);
@@ -43,7 +43,7 @@ impl Session {
         }
     }
 
-    /// All strings in the reply. They must not hold quotes.
+    /// Runs a command and returns all strings in its reply. The strings must not contain quotes.
     fn strings(&mut self, line: &str) -> Vec<String> {
         self.run(line).split('"').skip(1).step_by(2).map(str::to_owned).collect()
     }

@@ -1,4 +1,5 @@
-//! The data structures against the standard library's, at sizes that span many nodes and chunks.
+//! Compares the data structures with the standard library's collections, at sizes that span many
+//! nodes and chunks.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,7 +25,7 @@ fn a_list_behaves_like_a_vector() {
     });
 }
 
-/// Changes the model, and returns the command that does the same.
+/// Changes the model, and returns the equivalent command.
 fn edit_list(model: &mut Vec<String>, random: &mut Random) -> String {
     let item = random.below(10).to_string().repeat(*pick(random, &[1, 9, 80, 254, 255, 256, 2100]));
     let at = below(random, model.len());

@@ -1,4 +1,4 @@
-//! Glob patterns and numbers.
+//! Tests of glob matching, and of number parsing and formatting.
 
 use quorate_keyspace::{Protocol, Reply, glob_matches};
 

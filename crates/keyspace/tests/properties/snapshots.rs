@@ -1,4 +1,4 @@
-//! Snapshots of many keys and of large values, and damaged snapshots.
+//! Tests of snapshots with many keys or large values, and of damaged snapshots.
 
 use quorate_contracts::{BadSnapshot, Progress};
 use quorate_keyspace::Keyspace;
@@ -13,7 +13,7 @@ pub(crate) fn restore(mut snapshot: &[u8]) -> Result<Keyspace, BadSnapshot> {
     Ok(keyspace)
 }
 
-/// Runs `writes` before each slice, and checks the size of the slices.
+/// Takes a snapshot, running `writes` before each slice. Also checks the size of the slices.
 fn snapshot(session: &mut Session, writes: &str) -> Vec<u8> {
     let (mut bytes, mut progress) = (Vec::new(), Progress::More);
     session.keyspace.begin_snapshot();
@@ -77,7 +77,7 @@ fn a_damaged_snapshot_is_refused_without_a_panic() {
         assert!(matches!(restore(&bytes[..at]), Err(BadSnapshot::Io(_))), "cut at {at}");
         let mut damaged = bytes.clone();
         damaged[at] ^= 0x81;
-        // The storage layer has the checksums, so damage to a value goes unnoticed here.
+        // Checksums are verified by the storage layer, so a damaged value is not detected here.
         assert_eq!(matches!(restore(&damaged), Err(BadSnapshot::Version { .. })), at < 4);
     }
 }

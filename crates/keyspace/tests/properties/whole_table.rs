@@ -1,5 +1,6 @@
-//! What replication relies on, for every command of the table: no command panics, each keeps to its route, and a
-//! restored snapshot behaves exactly like the original.
+//! Checks every command in the table for the properties that replication relies on: no command
+//! panics, each accesses only the state that its route allows, and a restored snapshot behaves
+//! exactly like the original.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -25,7 +26,8 @@ fn for_workloads(seeds: u64, mut test: impl FnMut(Session, &[Words], &mut Random
     });
 }
 
-/// Low limits keep strings short and bring the encodings of large collections into play.
+/// Creates a session with random settings. The low limits keep strings short and make even small
+/// collections use the large encodings.
 fn configured(random: &mut Random) -> Session {
     let mut session = Session::new();
     let policy = pick(random, &["allkeys-lru", "allkeys-lfu", "volatile-random", "volatile-ttl"]);
@@ -43,7 +45,7 @@ fn configured(random: &mut Random) -> Session {
     session
 }
 
-/// Runs a command under conditions that follow from `random`.
+/// Runs a command with a random seed, clock step, blocking mode and protocol version.
 fn call(session: &mut Session, words: &Words, random: &mut Random) -> String {
     session.keyspace.reseed(random.next_u64());
     session.caller.now_ms += pick(random, &[0, 0, 0, 1, -1, 50, 2000]);
@@ -122,7 +124,7 @@ fn contents(keyspace: &Keyspace) -> BTreeMap<(usize, Vec<u8>), (Vec<u8>, i64)> {
     contents
 }
 
-/// Reads at time zero, when no key has expired.
+/// Runs a read command at time zero, when no key has expired.
 fn peek(keyspace: &Keyspace, db: usize, args: &[&[u8]]) -> Vec<u8> {
     let (caller, mut reply) =
         (Caller { db, user: "default", now_ms: 0, may_block: false }, Reply::default());
@@ -162,7 +164,7 @@ fn a_snapshot_taken_during_writes_replays_identically() {
         };
         assert_eq!(copy.keyspace.digest(), digest);
         for (words, effect) in after.iter().zip(effects) {
-            // Only the copy serves local reads, which must leave no trace.
+            // Only the copy serves local reads, which must not change its state.
             peek(&copy.keyspace, 0, &[b"RANDOMKEY"]);
             assert_eq!(apply(&mut copy, words, &mut same_random), effect, "{}", join(words));
         }
@@ -170,7 +172,8 @@ fn a_snapshot_taken_during_writes_replays_identically() {
     });
 }
 
-/// Applies a log entry: the command, and one of the other things that a server logs. Returns what can be observed.
+/// Simulates a log entry by running the command, followed by a random operation such as a watch or
+/// an eviction. Returns the reply, the events and the memory usage.
 fn apply(session: &mut Session, words: &Words, random: &mut Random) -> (String, Vec<Event>, u64) {
     let mut reply = call(session, words, random);
     let Session { keyspace, caller, events, .. } = session;

@@ -1,4 +1,4 @@
-//! What the tests share: a client of one keyspace, and commands and replies as text.
+//! Shared test helpers: a client for one keyspace, and a text format for commands and replies.
 
 use std::io::BufRead;
 use std::path::PathBuf;
@@ -77,7 +77,7 @@ pub(crate) fn command_on(line: &str) -> Option<Words> {
     line.strip_prefix("> ").or(line.strip_prefix("! ")).map(split)
 }
 
-/// Splits at spaces. A word in double quotes can hold spaces and escapes.
+/// Splits a line at spaces. A word in double quotes can contain spaces and escapes.
 pub(crate) fn split(line: &str) -> Words {
     let (mut bytes, mut words) = (line.bytes(), Vec::new());
     while let Some(first) = bytes.find(|byte| *byte != b' ') {
@@ -115,7 +115,7 @@ pub(crate) fn quote(bytes: &[u8]) -> String {
     format!("\"{}\"", bytes.escape_ascii())
 }
 
-/// Reads one RESP reply and writes it on one line.
+/// Reads one RESP reply and formats it as a single line.
 pub(crate) fn read_reply(input: &mut dyn BufRead) -> String {
     let mut line = Vec::new();
     input.read_until(b'\n', &mut line).unwrap();

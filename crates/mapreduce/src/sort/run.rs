@@ -160,7 +160,7 @@ impl<'a> RunWriter<'a> {
 }
 
 pub(super) struct RunReader<'a> {
-    /// The part that has not been read.
+    /// The part of the run that has not been read yet.
     run: Run,
     file: File,
     progress: &'a Progress,

@@ -1,4 +1,5 @@
-//! Runs the user's executable: feeds its stdin, reads its stdout and stderr, and explains how it ended.
+//! Runs the user's executable: feeds its stdin, reads its stdout and stderr, and reports how it
+//! exited.
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};

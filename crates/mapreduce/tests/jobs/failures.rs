@@ -1,4 +1,4 @@
-//! Failing code, bad records, damaged map output, and repeated attempts.
+//! Tests of failing user code, bad records, damaged map output, and repeated attempts.
 
 use std::fs;
 use std::sync::Arc;
@@ -107,7 +107,8 @@ fn commit_of(scratch: &Scratch<'_>, winner: &TaskOrder) -> TaskOrder {
     commit
 }
 
-/// Runs a task twice, and hands over the commit of the second attempt and the cleanup.
+/// Runs two attempts of a map task. Then calls `test` with two task orders: one that commits the
+/// second attempt, and one that cleans up.
 fn after_two_attempts(test: impl Fn(&Folder, &TaskOrder, &TaskOrder)) {
     let folder = Folder::with_input("");
     let spec = folder.plan(streaming("-reducer NONE -mapper 'printenv mapred_task_id'")).unwrap();

@@ -13,7 +13,7 @@ use quorate_mapreduce::{Error, local};
 
 pub(crate) const QUIET: Host<'static> = Host { storage: &LocalDisk, log: &|_| {} };
 
-/// A job from Hadoop Streaming's options.
+/// Builds a job from Hadoop Streaming options.
 pub(crate) fn streaming(options: &str) -> Request {
     try_streaming(options).unwrap()
 }

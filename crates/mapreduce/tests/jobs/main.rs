@@ -1,4 +1,4 @@
-//! Whole jobs on the local disk, compared with sequential programs.
+//! Runs whole jobs on the local disk, and compares their output with that of sequential programs.
 
 mod failures;
 mod harness;

@@ -1,4 +1,4 @@
-//! MR-2: spills and merges give the result of a stable sort in memory.
+//! MR-2: spills and merges give the same result as a stable in-memory sort.
 
 use quorate_contracts::Random;
 use quorate_mapreduce::fields::KeyFields;
@@ -7,7 +7,8 @@ use quorate_mapreduce::standard;
 
 use crate::harness::{Folder, streaming};
 
-/// Keys that are often equal, prefixes of each other, or different only after many bytes.
+/// Generates a random key. Keys are often equal, are prefixes of each other, or differ only after
+/// many bytes.
 fn key(random: &mut Random) -> String {
     let common = "k".repeat([0, 5, 6, 13, 200][random.below(5) as usize]);
     (0..random.below(4)).fold(common, |key, _| key + ["\0", "k", "é"][random.below(3) as usize])
@@ -15,7 +16,8 @@ fn key(random: &mut Random) -> String {
 
 #[test]
 fn equal_keys_keep_the_order_of_the_input() {
-    // In memory; a few spills; more spills, and more maps, than one merge takes.
+    // The cases cover an in-memory sort, a few spills, too many spills for one merge, and too many
+    // maps for one merge.
     for (seed, maps, reduces, sort_bytes) in
         [(1, 1, 1, 1 << 20), (2, 3, 4, 9000), (3, 1, 1, 500), (4, 300, 1, 1 << 20)]
     {

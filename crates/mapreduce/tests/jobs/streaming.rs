@@ -1,4 +1,4 @@
-//! MR-1: any executable can map and reduce, under the rules of Hadoop Streaming.
+//! MR-1: any executable can act as a mapper or reducer, following the rules of Hadoop Streaming.
 
 use crate::harness::{Folder, streaming, try_streaming};
 

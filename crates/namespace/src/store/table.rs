@@ -13,7 +13,7 @@ pub(super) struct Table {
     pub(super) totals: Totals,
 }
 
-/// Sums over all rows. They do not depend on the order of changes or on the boundaries of pages.
+/// Sums over all rows. They do not depend on the order of changes or on page boundaries.
 #[derive(Clone, Copy, Default, Debug)]
 pub(super) struct Totals {
     pub(super) rows: u64,

@@ -1,4 +1,4 @@
-//! The chunk table: fencing, lifetimes and replication.
+//! Tests of the chunk table: fencing, lifetimes and replication.
 
 use quorate_namespace::{CallId, Change, ChunkId, Command, Edit, ErrorKind};
 
@@ -23,7 +23,7 @@ fn a_write_to_a_sealed_chunk_keeps_the_old_content_and_can_be_repeated_under_its
     assert_eq!(files.read("/f"), "new");
 }
 
-/// GFS-6: a deleted file keeps its chunks until its time in the trash is over.
+/// GFS-6: a deleted file keeps its chunks until its trash entry expires.
 #[test]
 fn chunks_outlive_their_file_until_the_trash_expires() {
     let mut files = Files::default();

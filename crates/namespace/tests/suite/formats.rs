@@ -1,5 +1,5 @@
-//! The formats of commands and snapshots. The files in `tests/formats/` were written by the first build with that
-//! version, and must never change.
+//! Tests of the command and snapshot formats. Each file in `tests/formats/` was written by the
+//! first build that used its format version, and must never change.
 
 use quorate_contracts::{BadSnapshot, LogIndex, Random, StateMachine, Wire, WireReader};
 use quorate_namespace::{

@@ -1,4 +1,4 @@
-//! Work that exceeds one page or one command.
+//! Tests of operations that span more than one page or command.
 
 use quorate_contracts::StateMachine;
 use quorate_namespace::{Answer, Ask, CallId, Change, Done, Edit, ErrorKind, Extent};

@@ -1,4 +1,5 @@
-//! The specification: a flat map of paths, in which a snapshot is a deep copy. `None` means that a change is refused.
+//! The reference model: a flat map of paths, in which a snapshot is a deep copy. `None` means that
+//! a change is refused.
 
 use std::collections::BTreeMap;
 

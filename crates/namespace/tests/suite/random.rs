@@ -1,4 +1,4 @@
-//! Random commands against the model. `SEEDS=1000` runs more of them.
+//! Runs random commands and compares the results with the model. `SEEDS=1000` runs more seeds.
 
 use quorate_contracts::{Progress, Random, StateMachine};
 use quorate_namespace::{Change, Done, Inode, Namespace, Outcome, RenameMode};
@@ -61,7 +61,7 @@ impl Run {
                     .change(&format!("{parent}/"), Change::DeleteSnapshot { name: name.into() });
                 return (outcome, model.cut(&format!("{parent}/.snapshot/{name}")).map(drop));
             }
-            // Enough files that their collection overlaps later commands.
+            // Create enough files that garbage collecting them overlaps with later commands.
             13 => {
                 let paths = || (0..20).map(|number| format!("{path}/{number}"));
                 let outcome = paths().map(|path| files.put(&path, text)).fold(DONE, Result::and);
@@ -100,7 +100,8 @@ impl Run {
         assert_eq!(tree, self.model.tree, "seed {}", self.seed);
     }
 
-    /// Returns the names and bytes that it found, without those in snapshots.
+    /// Reads a directory recursively into `tree`. Returns the number of names and bytes found,
+    /// excluding snapshots.
     fn read_directory(&self, path: &str, tree: &mut Tree) -> (u64, u64) {
         tree.insert(path.to_owned(), None);
         for (name, inode) in self.files.list(&format!("{path}/.snapshot")) {
@@ -148,7 +149,8 @@ fn the_namespace_agrees_with_the_model_and_frees_everything() {
         }
         run.delete_everything();
         assert_eq!(run.files.chunks.len(), 0, "seed {}", run.seed);
-        // Only the root is left. Its time and its epoch each take up to two more bytes.
+        // Only the root is left. Its timestamp and its epoch may each have grown by up to two
+        // bytes.
         let bytes_max = Namespace::default().snapshot_bytes_estimate() + 4;
         assert!(run.files.namespace.snapshot_bytes_estimate() <= bytes_max, "seed {}", run.seed);
     }

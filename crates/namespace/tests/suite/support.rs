@@ -92,7 +92,7 @@ impl Files {
         assert_eq!(self.namespace.chunk(chunk), None);
     }
 
-    /// Returns the number of commands that it took.
+    /// Collects all garbage that is due at `unix_ms`, and returns the number of commands needed.
     pub(crate) fn collect(&mut self, unix_ms: i64) -> usize {
         let before = self.log.len();
         while self.namespace.collect_due_ms().is_some_and(|due| due <= unix_ms) {
@@ -128,7 +128,7 @@ impl Files {
         extents.collect()
     }
 
-    /// Reads in two parts, to exercise ranges.
+    /// Reads a file in two parts, to exercise range reads.
     pub(crate) fn read(&self, path: &str) -> String {
         let extents = [self.extents(path, 0, 5), self.extents(path, 5, u64::MAX)].concat();
         extents.into_iter().map(|extent| self.bytes(extent)).collect()

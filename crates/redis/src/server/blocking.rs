@@ -38,8 +38,8 @@ struct Waiter {
     command: &'static Command,
     args: OwnedArgs,
     ticket: Ticket,
-    /// The keys that the client is blocked on. The list is empty until the first attempt has
-    /// failed.
+    /// The keys that the client is blocked on. The list is empty until the first attempt has found
+    /// no data.
     keys: Vec<Key>,
     deadline: Option<Time>,
     /// Whether an attempt is in flight. The waiter must not time out until the result arrives,

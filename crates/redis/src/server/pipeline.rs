@@ -179,9 +179,9 @@ impl Pipeline {
         self.next_request
     }
 
-    /// Seals the open batch, or drops it if there is no session. In that case, the batch contains
-    /// only cleanup operations for closed connections, and opening the next session performs the
-    /// same cleanup.
+    /// Seals the open batch, or drops it if there is no session. A dropped batch contains only
+    /// cleanup operations for closed connections, and opening the next session performs the same
+    /// cleanup.
     fn seal(&mut self) {
         if let Some((session, first)) = self.session {
             let id = self.take_request_id();

@@ -221,7 +221,7 @@ impl<'a> Execution<'a> {
         args: Args<'_>,
     ) -> Result<(), Malformed> {
         let sequence = integer(sequence).ok_or(Malformed("a sequence number is not a number"))?;
-        // Names are per user, so that no user can read another's reply.
+        // Client names are scoped to the user, so that no user can read another user's reply.
         let client = [self.origin.user.as_bytes(), name].join(&b' ');
         self.store.tags.expire(self.stamp.now_ms);
         if let Some(reply) = self.store.tags.answer(&client, sequence) {

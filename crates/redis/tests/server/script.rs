@@ -3,12 +3,12 @@
 //! | line | meaning |
 //! | --- | --- |
 //! | `1a> GET k; PING` | client `a` of node 1 sends a pipeline. Client `r` is remote, and `s` uses the Sentinel port |
-//! | `1a< $-1 +PONG` | all that it has received since the last check; `...` at the end matches any rest |
-//! | `1a ends`, `1a closes`, `1a reads` | it half-closes, disconnects, or drains its socket |
-//! | `hold`, `release` | proposals and strong read barriers wait in between |
+//! | `1a< $-1 +PONG` | the output expected since the last check; a trailing `...` matches anything |
+//! | `1a ends`, `1a closes`, `1a reads` | the client half-closes, disconnects, or drains its socket |
+//! | `hold`, `release` | delays proposals and strong read barriers until `release` |
 //! | `lose`, `refuse` | drops the waiting proposals; fails the waiting barriers |
 //! | `view 2 1` | the serving nodes, head first |
-//! | `wait 100` | milliseconds pass |
+//! | `wait 100` | advances the clock by 100 ms |
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;

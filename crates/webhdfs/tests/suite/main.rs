@@ -1,4 +1,4 @@
-//! Tests of WebHDFS on a namespace in memory.
+//! Tests of WebHDFS on an in-memory namespace.
 
 mod properties;
 mod scripts;

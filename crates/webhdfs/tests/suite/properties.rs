@@ -1,4 +1,4 @@
-//! Seeded tests of the parsers, and replies that are too large for a script.
+//! Seeded tests of the parsers, and tests of replies that are too large for a script.
 
 use quorate_contracts::Random;
 use quorate_webhdfs::Response;

@@ -16,7 +16,8 @@ pub(crate) fn all() -> Vec<PathBuf> {
     paths
 }
 
-/// Returns the reply as one line, if `line` is a request. JSON must be valid.
+/// If `line` is a request, runs it and returns the reply as one line. Also checks that any JSON in
+/// the reply is valid.
 pub(crate) fn play(server: &mut Server, line: &str) -> Option<String> {
     let (method, rest) = line.split_once(' ').filter(|_| !line.starts_with(['#', ' ']))?;
     let (target, body) = rest.split_once(' ').unwrap_or((rest, ""));

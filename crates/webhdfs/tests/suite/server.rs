@@ -71,7 +71,8 @@ impl Server {
         self.namespace.execute(&command)
     }
 
-    /// Applies the edit even if the early check settles it, and requires that both agree.
+    /// Applies the edit even if the admission query already gives its outcome, and checks that the
+    /// two results agree.
     fn upload(&mut self, mut edit: Edit, body: &[u8]) -> Outcome {
         let (early, chunk) =
             (self.namespace.query(&Query::admit(&edit)), self.namespace.next_chunk_id());

@@ -1,5 +1,6 @@
-//! Random programs that yield inside every kind of control flow, with values of every type in locals, in globals and
-//! on the operand stack. They fold what they compute into memory, where digests see it.
+//! Generates random programs that yield inside every kind of control flow, with values of every
+//! type in locals, in globals and on the operand stack. The programs mix their results into memory,
+//! so that the results affect the digests.
 
 use quorate_contracts::Random;
 
@@ -56,7 +57,8 @@ impl Generator {
         self.labels[self.random.below(self.labels.len() as u64) as usize].clone()
     }
 
-    /// Code that leaves one `i32`. In the templates, `@` stands for more such code and `?` for a random condition.
+    /// Generates code that leaves one `i32` on the stack. In the templates, `@` stands for more
+    /// such code and `?` for a random condition.
     fn value(&mut self, depth: u32) -> String {
         let (ty, from, to) = TYPES[self.random.below(5) as usize];
         let (outer, other, own) = (self.label(), self.label(), format!("$l{depth}"));

@@ -1,4 +1,4 @@
-//! Runs a guest against scripted turns, and notes all that it does.
+//! Runs a guest against scripted turns, and records everything that it does.
 
 use std::cell::RefCell;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! Real modules on the real engine.
+//! Tests that run real modules on the real engine.
 
 mod endings;
 mod generator;

@@ -1,4 +1,4 @@
-//! A recording repeats a run, up to the bug that ended it (VM-2, VM-8).
+//! Replaying a recording reproduces the run, including the bug that ended it (VM-2, VM-8).
 
 use std::path::Path;
 
@@ -10,10 +10,11 @@ use quorate_machine::{Event, Output};
 use crate::harness::Treatment::{self, Moved, Undisturbed};
 use crate::harness::{CLIENT, Trace, boot, compile, converse, module};
 
-/// Written by version 1 of both formats, by `a_moved_guest_records_from_its_state`.
+/// A recording in version 1 of both the recording and state formats. It was written by
+/// `a_moved_guest_records_from_its_state`.
 const RELEASED: Bytes = Bytes::from_static(include_bytes!("moved-1.recording"));
 
-/// Sends the messages and then the one that crashes the guest.
+/// Records a run that sends `messages`, followed by a message that crashes the guest.
 fn record(name: &str, messages: Vec<Bytes>, treatment: Treatment) -> (Trace, Bytes) {
     let path = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
     let messages =
@@ -56,7 +57,8 @@ fn a_long_recording_starts_again_from_a_state() {
     assert_eq!(replayed.result, trace.result);
 }
 
-/// VM-9: a turn costs 20 bytes, and a message 13 more than its length, whatever the guest does with it.
+/// VM-9: a turn costs 20 bytes, and a message costs its length plus 13 bytes, regardless of how the
+/// guest handles it.
 #[test]
 fn the_log_holds_only_input() {
     let (_, file) = record("sized", vec![vec![b'x'; 100].into(); 3], Undisturbed);

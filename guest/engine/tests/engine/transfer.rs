@@ -73,7 +73,7 @@ fn a_module_with_state_that_cannot_be_saved_still_runs() {
     }
 }
 
-/// VM-7: digests show a difference in memory alone.
+/// VM-7: digests differ even if the only difference is in memory.
 #[test]
 fn digests_differ_if_memory_does() {
     let pauses = |data| {

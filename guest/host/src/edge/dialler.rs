@@ -36,7 +36,8 @@ impl Dialler {
         Ok(Self { pending: BTreeSet::new(), outcomes: channel(), bell })
     }
 
-    /// Connects to the first address that answers, and sends the greeting. There is one attempt per target at a time.
+    /// Connects to the first address that answers, and sends the greeting. Only one attempt per
+    /// target runs at a time.
     pub(super) fn dial(&mut self, target: Target, addresses: Vec<String>, greeting: Vec<u8>) {
         let (outcomes, bell) = (self.outcomes.0.clone(), self.bell.clone());
         let attempt = move || {

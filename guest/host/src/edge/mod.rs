@@ -1,4 +1,4 @@
-//! The event loop of an edge, on a node or beside a client.
+//! The event loop of an edge, which runs on a node or on a client's host.
 
 mod dialler;
 mod sockets;
@@ -36,8 +36,8 @@ pub fn run_member_edge(listen: SocketAddr) -> io::Result<()> {
     }
 }
 
-/// Runs an edge outside the cluster. `nodes` are the nodes' ports for edges. `follows` is called
-/// whenever the primary changes.
+/// Runs an edge outside the cluster. `nodes` are the addresses at which the nodes accept edges.
+/// `follows` is called whenever the primary changes.
 pub fn run_remote_edge(
     listen: SocketAddr,
     name: &str,

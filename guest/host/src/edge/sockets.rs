@@ -1,4 +1,4 @@
-//! An edge's port, and the connections that it carries.
+//! An edge's listening socket, and the connections that the edge proxies.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
@@ -111,7 +111,7 @@ impl Sockets {
         self.streams.remove(&socket);
     }
 
-    /// The client sees a reset, so it cannot mistake a broken stream for a complete one.
+    /// Resets the connection, so that the client cannot mistake a broken stream for a complete one.
     pub(super) fn abort(&mut self, edge: &mut Edge, socket: Socket) {
         if let Some(stream) = self.streams.remove(&socket) {
             _ = sockopt::set_socket_linger(&stream.fd, Some(Duration::ZERO));

@@ -1,5 +1,5 @@
-//! `poll_oneoff`: level-triggered, with events in the order of the subscriptions. A bad subscription gets an event with
-//! an error, because Go aborts if the call itself fails.
+//! Implements `poll_oneoff`. It is level-triggered, and reports events in subscription order. A bad
+//! subscription gets an event with an error, because Go aborts if the call itself fails.
 
 use super::process::clock_origin;
 use crate::abi::{Errno, Memory, Outcome, Stop, require};

@@ -49,7 +49,8 @@ fn put_sizes(strings: &[String], memory: &mut Memory, count: u64, bytes: u64) ->
     memory.put_u32(bytes, strings.iter().map(|string| string.len() as u64 + 1).sum())
 }
 
-/// A clock's value when the guest started. The CPU clocks follow the monotonic one.
+/// Returns the value that a clock had when the guest started. The CPU clocks track the monotonic
+/// clock.
 pub(super) fn clock_origin(kernel: &Kernel, clock: u64) -> Result<u64, Errno> {
     match clock {
         0 => Ok(kernel.setup.origin.unix_ns),

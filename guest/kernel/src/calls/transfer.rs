@@ -169,7 +169,7 @@ fn write_socket(
     })
 }
 
-/// On a blocking socket, continues over as many turns as it takes to move all bytes.
+/// On a blocking socket, continues over as many turns as it takes to transfer all bytes.
 fn transfer_all(
     kernel: &mut Kernel,
     memory: &mut Memory,

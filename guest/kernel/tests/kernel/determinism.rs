@@ -1,5 +1,5 @@
-//! VM-2: random calls with random arguments never panic, and a kernel that is copied at every pause answers them like
-//! one that is not.
+//! VM-2: random calls with random arguments never panic. A kernel that is copied at every pause
+//! gives the same results as one that is never copied.
 
 use quorate_contracts::Random;
 use quorate_kernel::{CALLS, Step};

@@ -1,4 +1,4 @@
-//! The in-memory file system.
+//! Tests of the in-memory file system.
 
 use quorate_kernel::Step::{self, Return};
 

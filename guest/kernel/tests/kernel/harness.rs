@@ -1,4 +1,4 @@
-//! A guest whose host calls the test makes.
+//! A fake guest, through which a test makes host calls directly.
 
 use quorate_contracts::WireReader;
 use quorate_kernel::{Call, Kernel, Saved, Setup, Step};
@@ -44,7 +44,7 @@ impl Guest {
         outputs
     }
 
-    /// Begins a turn on a copy of the kernel, and returns the outputs of the previous one.
+    /// Begins a turn on a copy of the kernel, and returns the outputs of the previous turn.
     pub(crate) fn turn(&mut self, time_ns: u64, events: &[Event]) -> Vec<Output> {
         let (outputs, mut saved) = (self.outputs(), Vec::new());
         self.kernel.save(&mut saved);

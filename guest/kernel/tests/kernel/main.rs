@@ -1,4 +1,5 @@
-//! Host calls against the kernel, without an engine. The kernel is saved and loaded again at every pause.
+//! Tests that make host calls directly on the kernel, without an engine. The kernel is saved and
+//! loaded again at every pause.
 
 mod determinism;
 mod files;

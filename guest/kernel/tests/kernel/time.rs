@@ -1,4 +1,4 @@
-//! Virtual time and random numbers.
+//! Tests of virtual time and random numbers.
 
 use quorate_kernel::Step::Pause;
 
@@ -39,7 +39,7 @@ fn every_busy_loop_ends_its_turn() {
     }
 }
 
-/// The first two blocks for a key of zeros.
+/// The expected values are the first two ChaCha20 blocks for an all-zero key.
 #[test]
 fn random_numbers_are_the_chacha20_stream() {
     let mut guest = Guest::new();

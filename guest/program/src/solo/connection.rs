@@ -17,10 +17,11 @@ pub(super) struct Connection {
     input_ended: bool,
     /// The number of sent bytes that have not yet been credited to the guest's send window.
     sent: usize,
-    /// How many more bytes the guest can take.
+    /// How many more bytes the guest can receive.
     pub(super) credit: usize,
     pub(super) unsent: VecDeque<Bytes>,
-    /// Set when the guest shuts down its sending side or closes. Both take effect after the last unsent byte.
+    /// Set when the guest shuts down its sending side or closes the socket. Either takes effect
+    /// once all buffered bytes have been sent.
     pub(super) finishing: bool,
     pub(super) closing: bool,
 }

@@ -124,7 +124,7 @@ struct Solo {
     state: Option<Bytes>,
 }
 
-/// The sockets outlive each instance of the guest.
+/// A shared handle that lets the sockets outlive each instance of the guest.
 struct Shared(Rc<RefCell<Solo>>);
 
 impl Hypervisor for Shared {

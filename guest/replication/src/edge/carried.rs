@@ -13,7 +13,7 @@ use crate::retained::{Retained, continuation};
 pub(super) struct Carried {
     socket: Socket,
     is_upstream: bool,
-    /// Input that a new primary may lack.
+    /// Input that a new primary may not have received.
     input: Retained,
     is_input_finished: bool,
     /// The number of contiguous output bytes received, and the number written to the socket.
@@ -56,7 +56,7 @@ impl Carried {
             .then_some(Up::Stream(self.socket, Signal::Confirm(self.written)))
     }
 
-    /// Repeats everything that a primary may have missed.
+    /// Resends everything that a primary may have missed.
     pub(super) fn repeat(&mut self, out: &mut Vec<Up>) {
         out.push(Up::Open { socket: self.socket, is_upstream: self.is_upstream });
         let data = self.input.since(0).map(|(offset, bytes)| Signal::Data(offset, bytes));
@@ -95,7 +95,7 @@ impl Carried {
         }
     }
 
-    /// The end of the output, once everything before it is written.
+    /// Returns the effect that closes or half-closes the socket, once all output has been written.
     pub(super) fn take_end(&mut self) -> Option<EdgeEffect> {
         if self.close_at == Some(self.written) {
             return Some(EdgeEffect::Release(self.socket));

@@ -18,7 +18,7 @@ pub use effect::EdgeEffect;
 
 const HEARTBEAT_TICKS: u64 = 3;
 /// The edge gives up after this long without a primary. The guest may have been stopped, or the
-/// whole cluster replaced.
+/// whole cluster may have been replaced.
 const PATIENCE_TICKS: u64 = 600;
 
 struct Link {
@@ -46,7 +46,7 @@ pub struct Edge {
     newest: (Epoch, Epoch),
     sockets: BTreeMap<Socket, Carried>,
     last_socket: Socket,
-    /// The highest socket that has been announced to any primary.
+    /// The highest socket number that has been announced to any primary.
     last_announced: Socket,
     printed: u64,
     ticks: u64,
@@ -75,7 +75,7 @@ impl Edge {
         }
     }
 
-    /// Takes the effects of all calls so far. Input from all sockets is batched together.
+    /// Drains the pending effects. Input from all sockets is batched together.
     pub fn effects(&mut self) -> Vec<EdgeEffect> {
         while let Some(items) = take_batch(&mut self.outbox, Up::size) {
             if let Some(route) = self.route {
@@ -187,7 +187,8 @@ impl Edge {
         }
     }
 
-    /// A guest that has started again knows nothing of earlier connections, so they are reset.
+    /// Records a primary's epoch and run. If the guest has restarted, its earlier connections are
+    /// reset, because it has no state for them.
     fn learn(&mut self, epoch: Epoch, run: Epoch) {
         if run > self.newest.1 {
             let lost = self.sockets.extract_if(..=self.last_announced, |_, _| true);

@@ -1,4 +1,5 @@
-//! Output that waits until the backup holds the entries that produced it. The connections' windows bound its size.
+//! Holds output until the backup has the entries that produced it. The connections' windows limit
+//! how much output is held.
 
 use std::collections::VecDeque;
 

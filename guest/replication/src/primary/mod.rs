@@ -50,7 +50,8 @@ impl Primary {
         primary
     }
 
-    /// Held output is dropped, because every edge resumes its session in the new epoch.
+    /// Starts a new epoch. Held output is dropped, because every edge resumes its session in the
+    /// new epoch.
     pub(crate) fn enter_epoch(&mut self, cx: &mut Context) {
         self.sessions.clear();
         (self.gate, self.epoch_at) = (Gate::default(), cx.now);
@@ -78,7 +79,7 @@ impl Primary {
             (None, Body::Accept(life)) if is_target || !is_reserved => {
                 self.partner = Some(Partner::new(link, Member { node, life, ..cx.own }));
             }
-            // The target of a move is alive, so the backup makes room for it.
+            // The target of a move is alive, so remove the current backup to make room for it.
             (Some(partner), Body::Accept(_)) if is_target && partner.member.node != node => {
                 cx.propose_view(&[cx.own]);
                 cx.close(link);
@@ -88,7 +89,7 @@ impl Primary {
     }
 
     /// If the link to the partner is lost, output is held until a new view excludes the partner,
-    /// because it may be taking over as primary.
+    /// because the partner may be taking over as primary.
     pub(crate) fn settle(&mut self, cx: &mut Context) {
         let Some(partner) = &self.partner else { return };
         if !cx.is_open(partner.link) {

@@ -82,7 +82,7 @@ impl Partner {
         (!is_late && !is_full).then_some(excess / SLOWDOWN_DIVISOR)
     }
 
-    /// Sends a frame unless it says nothing.
+    /// Sends a frame unless it is empty and is neither urgent nor a heartbeat.
     pub(super) fn send(
         &mut self,
         cx: &mut Context,

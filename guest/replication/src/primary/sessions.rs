@@ -1,4 +1,5 @@
-//! The primary's sessions with edges. They are soft state: an edge resumes in each epoch and on each new link.
+//! The primary's sessions with edges. They are soft state: an edge resumes its session in each
+//! epoch and on each new link.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -12,8 +13,9 @@ use crate::links::LinkId;
 use crate::message::{BATCH_BYTES, Down, EdgeId, Input, Signal, Socket, Up, take_batch};
 use crate::streams::Streams;
 
-/// The backup relays a turn's output if it does not exceed this size. That saves the primary an
-/// acknowledgement and a send, and the client one hop. Larger output would burden the log channel.
+/// The backup relays a turn's output if it does not exceed this size. Relaying saves the primary an
+/// acknowledgement and a send, and removes one hop from the client's latency. Larger output would
+/// burden the log channel.
 const RELAY_BYTES_MAX: usize = 8 << 10;
 /// How long client connections are kept after their edge disconnects.
 const CLIENT_PATIENCE_TICKS: u32 = 300;
@@ -47,7 +49,7 @@ pub(super) struct Sessions {
     dial_at: Time,
 }
 
-/// The turn that is being put together.
+/// The turn that is being assembled.
 struct Draft<'a> {
     inputs: Vec<Input>,
     events: &'a mut Vec<Event>,
@@ -148,8 +150,8 @@ impl Sessions {
         let mut room = RELAY_BYTES_MAX;
         for (edge, session) in self.sessions.iter_mut().filter(|(_, it)| !it.outbox.is_empty()) {
             let size: usize = session.outbox.iter().map(Down::size).sum();
-            // The edge can only reorder connection data, so console output always goes through the
-            // gate.
+            // The edge can restore the order of connection data only, so console output always goes
+            // through the gate.
             let prints = session.outbox.iter().any(|item| matches!(item, Down::Print(..)));
             if session.reaches_backup && size <= room && !prints {
                 room -= size;

@@ -1,4 +1,4 @@
-//! An edge with clients, who check every byte that they receive.
+//! An edge with simulated clients that check every byte they receive.
 
 use std::collections::BTreeMap;
 
@@ -12,12 +12,12 @@ use crate::network::Network;
 
 const CLIENTS: usize = 2;
 
-/// The guest's hash after each reply of each run, as any client has seen it.
+/// The guest's hash after each reply of each run, as observed by the clients.
 pub(crate) type History = BTreeMap<(u64, u64), u64>;
 
 #[derive(Default)]
 struct Client {
-    /// Sent, and not echoed yet.
+    /// The bytes that have been sent but not echoed yet.
     expected: Vec<u8>,
     unparsed: Vec<u8>,
     /// Output that the edge still counts as unwritten.
@@ -99,7 +99,7 @@ impl Clients {
 }
 
 impl Client {
-    /// Returns whether the client stays.
+    /// Runs one step of the client, and returns whether it is still connected.
     fn act(
         &mut self,
         socket: Socket,
@@ -107,7 +107,7 @@ impl Client {
         network: &mut Network,
         is_active: bool,
     ) -> bool {
-        // Most clients never give up, since that would hide a stalled connection.
+        // Most clients never disconnect early, because that would hide a stalled connection.
         if is_active && socket.0.is_multiple_of(4) && network.one_in(1_000) {
             edge.forget(socket);
             return false;

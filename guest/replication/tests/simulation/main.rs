@@ -30,7 +30,8 @@ fn inject_fault(world: &mut World) {
     let [node, place] = [3, PLACES].map(|count| NodeId(1 + random.below(count)));
     let until = world.network.now_ms + ms;
     match random.below(9) {
-        // A move gives up the backup for a moment, so a crash during it is not covered.
+        // A move briefly leaves the guest without a backup, so the guest cannot survive a crash
+        // during a move.
         0..3 if world.pair().is_some() && world.record().target.is_none() => world.kill(node, coin),
         3 => _ = world.processes.entry(node).and_modify(|it| it.frozen_until_ms = until),
         4 => world.isolate(place, ms),
@@ -55,8 +56,9 @@ fn random_faults() {
     });
 }
 
-/// VM-2, VM-3: the same run is repeated, and the primary dies one step later each time: after each input, turn, flush and
-/// acknowledgement. Its last messages arrive in one variant, and may be lost in the other.
+/// VM-2, VM-3: the same run is repeated, and the primary dies one step later each time: after each
+/// input, turn, flush and acknowledgement. The primary's last messages arrive in one variant, and
+/// may be lost in the other.
 #[test]
 fn every_kill_point() {
     const POINTS: u64 = 300;
@@ -73,8 +75,8 @@ fn every_kill_point() {
     });
 }
 
-/// VM-6: a new backup comes by itself, from a capture or by replay. It can take over from the moment that it is in the
-/// view, even if it has not heard of that view.
+/// VM-6: a new backup is created automatically, from a capture or by replay. It can take over as
+/// soon as it is in the view, even if it has not received that view yet.
 #[test]
 fn new_backups() {
     for_seeds(40, |seed| {
@@ -150,7 +152,8 @@ fn divergence() {
     });
 }
 
-/// VM-8: the loss of both replicas is not covered. The guest starts again, and its old connections are reset.
+/// VM-8: the guest's state does not survive the loss of both replicas. The guest restarts, and its
+/// old connections are reset.
 #[test]
 fn total_loss() {
     for_seeds(40, |seed| {
@@ -166,7 +169,8 @@ fn total_loss() {
     });
 }
 
-/// Both sides drop the connections of an edge that is away for too long. It serves new clients when it is back.
+/// If an edge is unreachable for too long, both sides drop its connections. The edge serves new
+/// clients once it is reachable again.
 #[test]
 fn absent_edge() {
     for_seeds(6, |seed| {
@@ -184,7 +188,8 @@ fn absent_edge() {
     });
 }
 
-/// Anybody can be a remote edge. Whatever it sends, the guest and its other clients go on.
+/// Anyone can connect as a remote edge. Nothing that such an edge sends may disrupt the guest or
+/// its other clients.
 #[test]
 fn garbage_from_a_remote_edge() {
     for_seeds(5, |seed| {
@@ -192,7 +197,8 @@ fn garbage_from_a_remote_edge() {
         let pair = world.protected();
         let (link, epoch) = (LinkId(u64::MAX), world.record().view.epoch.0 as u8);
         for round in 0..100_000 {
-            // Small numbers make valid tags. Most messages start as one item for the primary of this epoch.
+            // Use small numbers, because they are likely to be valid tags. Most messages start with
+            // the header of a one-item `Up` message for the current epoch.
             let mut bytes =
                 if round % 4 > 0 { vec![3, epoch, 1] } else { vec![random.below(11) as u8] };
             bytes.extend(
@@ -208,7 +214,7 @@ fn garbage_from_a_remote_edge() {
             }
             world.run(1);
         }
-        // The connections that it opened expire.
+        // Wait for the connections that the remote edge opened to expire.
         world.run(32_000);
         assert_eq!(world.pair(), Some(pair));
         world.finish();

@@ -1,5 +1,5 @@
-//! A model guest. It echoes its input in stamped replies. The stamps form a hash chain over the time and the order of all
-//! replies, so clients notice if a new primary has lived a different past.
+//! A model guest. It echoes its input in stamped replies. The stamps form a hash chain over the
+//! time and the order of all replies, so clients notice if a new primary has a different history.
 
 use std::collections::{BTreeMap, VecDeque};
 

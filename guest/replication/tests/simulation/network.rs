@@ -1,4 +1,5 @@
-//! Links with delays, and partitions that hold their messages back as TCP does.
+//! Simulates links with delays. A partition delays messages instead of dropping them, as it does
+//! with TCP.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -18,7 +19,7 @@ struct End {
 pub(crate) struct Network {
     pub(crate) now_ms: u64,
     pub(crate) random: Random,
-    /// Until when nothing gets from the first place to the second.
+    /// For each (sender, receiver) pair, the time until which messages are blocked.
     pub(crate) cuts: BTreeMap<(NodeId, NodeId), u64>,
     /// Replicas that are running.
     pub(crate) listening: Vec<NodeId>,
@@ -71,7 +72,7 @@ impl Network {
         self.push(link.0 ^ 1, LinkEvent::Closed);
     }
 
-    /// Resets one link, and loses what is on its way.
+    /// Resets one link, and drops its in-flight messages.
     pub(crate) fn break_any(&mut self) {
         let index = self.random.below(self.ends.len() as u64 + 1) as usize;
         for id in self.ends.keys().nth(index).map(|id| [*id, id ^ 1]).into_iter().flatten() {
@@ -79,7 +80,8 @@ impl Network {
         }
     }
 
-    /// Ends a process. If its machine died, its last messages may be lost and nobody is told.
+    /// Ends a process. If its machine lost power, its last messages may be lost and its peers are
+    /// not notified.
     pub(crate) fn remove(&mut self, place: NodeId, has_lost_power: bool) {
         self.listening.retain(|node| *node != place);
         self.ends.retain(|_, end| end.owner != place);

@@ -12,7 +12,7 @@ use crate::network::Network;
 /// Why a process has ended.
 pub(crate) enum Exit {
     Halted(Option<String>),
-    /// Its fuse has run out.
+    /// The process was killed because its `fuse` counted down to zero.
     Killed,
 }
 

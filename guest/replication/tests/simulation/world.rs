@@ -1,5 +1,6 @@
-//! Three nodes, two edges and the registry, in steps of a millisecond. The registry stands for its Raft group: proposals
-//! reach it late, out of order or never, and nodes learn of changes late.
+//! Simulates three nodes, two edges and the registry in steps of one millisecond. The registry
+//! stands in for its Raft group: proposals reach it late, out of order or never, and nodes learn of
+//! changes late.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +16,7 @@ pub(crate) const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
 pub(crate) const REGISTRY: NodeId = NodeId(4);
 const EDGES: [(NodeId, Peer); 2] =
     [(NodeId(5), Peer::Member(NodeId(5))), (NodeId(6), Peer::Remote)];
-/// The nodes, the registry and the edges.
+/// The number of network endpoints: the nodes, the registry and the edges.
 pub(crate) const PLACES: u64 = 6;
 const NAME: &str = "model";
 
@@ -28,7 +29,7 @@ pub(crate) struct World {
     pub(crate) faults: Vec<String>,
     pub(crate) can_capture: bool,
     pub(crate) may_restart: bool,
-    /// How a process dies when its fuse runs out.
+    /// Whether a process that is killed by its `fuse` also loses power.
     pub(crate) kills_cut_power: bool,
     registry: Registry,
     proposals: Vec<(u64, Action)>,
@@ -74,14 +75,15 @@ impl World {
         (lives == pair.map(|it| Some(it.life))).then_some(pair.map(|it| it.node))
     }
 
-    /// Returns in the millisecond in which a backup enters the view.
+    /// Runs until the view has a backup, and returns the primary and the backup immediately.
     pub(crate) fn protected(&mut self) -> [NodeId; 2] {
         self.run_until("Repair: there is no backup", |world| world.pair().is_some());
         self.pair().expect("it is protected")
     }
 
-    /// Proposals in flight are lost. Otherwise the victim could still win and take the guest with it, which needs two
-    /// faults: a broken link and the crash.
+    /// Kills a process and drops all in-flight proposals. Otherwise the killed replica could still
+    /// win a view change and become the only replica, which would lose the guest. That case needs
+    /// two faults: a broken link and the crash.
     pub(crate) fn kill(&mut self, node: NodeId, has_lost_power: bool) {
         self.processes.remove(&node);
         self.network.remove(node, has_lost_power);

@@ -24,7 +24,7 @@ pub(super) enum Center<'a> {
     Member(&'a [u8]),
 }
 
-/// Which matches the client wants, and in what form.
+/// The options that select which matches to return, and in what form.
 #[derive(Default)]
 pub(super) struct Output<'a> {
     /// The sort order, if ASC or DESC was given.

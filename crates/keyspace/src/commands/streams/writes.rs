@@ -1,4 +1,4 @@
-//! Commands that add and remove the entries of a stream.
+//! Commands that add and remove stream entries.
 
 use super::{INVALID_ID, count_or_all, parse_id, parse_ids};
 use crate::args::Options;

@@ -14,7 +14,7 @@ use crate::settings::Limits;
 
 #[derive(Clone, Default)]
 pub(crate) struct Entries {
-    /// The nodes in ID order. They are never empty, and are shared with any snapshot in progress.
+    /// The nodes in ID order. No node is empty. The nodes are shared with any snapshot in progress.
     nodes: VecDeque<Rc<Node>>,
     len: usize,
     memory: usize,
