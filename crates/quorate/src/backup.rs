@@ -25,7 +25,7 @@ use crate::import::{Founded, count_keys, found_cluster};
   quorate backup --admin 127.0.0.1:8080 --to quorate.backup
 
 The cluster keeps accepting writes during a backup. The backup file is written atomically.
-It contains all znodes, keys, users and password hashes, regardless of access control lists. For that
+It contains all znodes, etcd and Redis keys, users and password hashes, regardless of ACLs. For that
 reason, a node sends a backup only over loopback or to a user with the admin role in `[admin_access]`.
 A backup does not include configuration files, certificates, the member list or the file system.
 To back up the file system, use `quorate fs get`.")]

@@ -49,7 +49,7 @@ enum Act {
         /// Member ID, as shown by `quorate member list`
         id: u64,
     },
-    /// Promote a learner that has caught up to a voting member
+    /// Make a learner a voting member. The learner must have caught up
     #[command(after_help = "Example:\n  quorate member promote 4")]
     Promote {
         /// Member ID, as shown by `quorate member list`

@@ -47,8 +47,8 @@ pub(crate) struct Up {
     nodes: u16,
 
     /// Add this offset to every port number. Without this option, a free port is chosen whenever a
-    /// default port is in use. With it, startup fails if a ZooKeeper, etcd, member or admin port is
-    /// in use
+    /// default port is in use. With this option, startup fails if any of these ports is in use:
+    /// ZooKeeper, etcd, member or admin
     #[arg(long, value_name = "K")]
     port_offset: Option<u16>,
 

@@ -88,8 +88,8 @@ fn every_crate_has_a_paragraph_and_says_what_is_absent() {
     for name in workspace.crates.keys() {
         match page.paragraphs.get(name) {
             None => complaints.push(format!("ARCHITECTURE.md: write a paragraph under `### {name}`")),
-            Some(text) if !text.contains("Absent:") => complaints.push(format!(
-                "ARCHITECTURE.md, `### {name}`: end with a sentence that begins with `Absent:` and tells what one would \
+            Some(text) if !text.contains("Out of scope:") => complaints.push(format!(
+                "ARCHITECTURE.md, `### {name}`: end with a sentence that begins with `Out of scope:` and tells what one would \
                  look for here in vain"
             )),
             Some(_) => {}
