@@ -37,7 +37,7 @@ impl Board {
         let members: List = after.iter().map(member).collect();
         let mut random = Random::new(seed);
         let mut piece = || Piece {
-            leader: NodeId(before[random.between(0, before.len() as u64 - 1) as usize]),
+            leader: NodeId(before[random.below(before.len() as u64) as usize]),
             seats: Seats { voters: nodes(before), learners: BTreeSet::new() },
         };
         let groups = vec![piece(), piece(), piece()];

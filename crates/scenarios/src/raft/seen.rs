@@ -113,7 +113,6 @@ mod tests {
         seen.reads(now, node, 1);
         seen.read(now, 1, Some(7));
         assert_eq!(seen.judge().expect_err("nobody wrote it").property, "linearizable");
-        seen.writes(now, node, 8);
         let mut seen = Seen::default();
         seen.writes(now, node, 8);
         seen.reads(now, node, 1);
