@@ -43,6 +43,8 @@ pub struct WorldOptions {
     pub limits: Limits,
     /// Enables lease reads.
     pub lease: Option<Lease>,
+    /// Whether servers detect silent members with `quorate_node::Detector`.
+    pub adaptive_detection: bool,
     /// The maximum clock drift, in parts per million.
     pub drift_ppm_max: u64,
     /// Whether servers receive the wall-clock time at startup and every second.
@@ -64,6 +66,7 @@ impl Default for WorldOptions {
             timing: Timing::default(),
             limits: Limits::default(),
             lease: None,
+            adaptive_detection: false,
             drift_ppm_max: 0,
             wall_clock: false,
             trace: false,
@@ -162,6 +165,7 @@ impl Cluster {
             self.scene.queue.push(self.scene.now, Event::Clock { node: id, life });
         }
         self.begin_looking(id);
+        self.begin_keepalives(id);
         self.schedule_wake(id);
     }
 

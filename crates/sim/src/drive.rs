@@ -12,6 +12,7 @@ use quorate_storage::StorageEvent;
 
 use crate::cluster::Cluster;
 use crate::group::AnyGroup;
+use crate::keepalives::Keepalive;
 use crate::scene::Scene;
 use crate::{Happening, Lane, Situation, Violation};
 
@@ -35,6 +36,8 @@ pub(crate) enum Event {
     Clock { node: NodeId, life: u64 },
     /// A server checks whether any of its peers have stopped responding.
     Look { node: NodeId, life: u64 },
+    /// A server takes a step of adaptive failure detection.
+    Keepalive { node: NodeId, life: u64, step: Keepalive },
     /// A disk operation completes or a timer fires in the real storage.
     Disk { node: NodeId, life: u64, lane: Option<Lane> },
     /// A group's store completes a read or snapshot operation.
@@ -54,6 +57,7 @@ impl Event {
             | Self::Synced { node, life, .. }
             | Self::Clock { node, life }
             | Self::Look { node, life }
+            | Self::Keepalive { node, life, .. }
             | Self::Die { node, life }
             | Self::Disk { node, life, .. }
             | Self::FromDisk { node, life, .. } => (*node, Some(*life)),
@@ -154,6 +158,7 @@ impl Cluster {
             Event::Synced { group, .. } => self.synced(node, group),
             Event::Clock { .. } => self.wall_clock(node),
             Event::Look { .. } => self.look(node),
+            Event::Keepalive { step, .. } => self.keepalive(node, step),
             Event::Die { .. } => {
                 if target.dies_in_write == Some(now) {
                     self.crash(node, false);

@@ -16,6 +16,7 @@ mod drive;
 mod group;
 mod harm;
 mod json;
+mod keepalives;
 mod lines;
 mod machine;
 mod members;

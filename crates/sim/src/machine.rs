@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use quorate_contracts::{EntryId, Incarnation, NodeId, Random, Time};
+use quorate_node::Detector;
 use quorate_roster::Roster;
 
 use crate::cluster::WorldOptions;
@@ -38,6 +39,8 @@ pub(crate) struct Machine {
     /// For each member that this server has heard from, the number of consecutive checks that found
     /// the member silent.
     pub(crate) lines: BTreeMap<NodeId, u32>,
+    /// The adaptive failure detector for each member that this server has heard from.
+    pub(crate) detectors: BTreeMap<NodeId, Detector>,
     /// The end of the current pause (SIGSTOP).
     pub(crate) paused_until: Time,
     /// Whether the server will crash during its next write.
@@ -74,6 +77,7 @@ impl Machine {
             due: None,
             wake_at: None,
             lines: BTreeMap::new(),
+            detectors: BTreeMap::new(),
             paused_until: Time::ZERO,
             doomed: false,
             dies_in_write: None,
