@@ -63,6 +63,10 @@ impl Caller {
         self.superuser || self.user == user
     }
 
+    pub(crate) fn is_in(&self, group: &str) -> bool {
+        self.groups.iter().any(|own| own == group)
+    }
+
     /// Checks the permissions of the first class that matches the caller. Classes are tried in this
     /// order: owner, named users, groups, others.
     fn is_granted(&self, inode: &Inode, wanted: u8) -> bool {
@@ -73,7 +77,7 @@ impl Caller {
         }
         let entries = || inode.acl.iter().filter(|entry| !entry.default);
         if entries().next().is_none() {
-            return grants(if self.groups.contains(&inode.group) { mask } else { other });
+            return grants(if self.is_in(&inode.group) { mask } else { other });
         }
         let mut matching = entries().filter(|entry| self.matches(entry, inode)).peekable();
         match matching.peek() {
@@ -86,8 +90,8 @@ impl Caller {
     fn matches(&self, entry: &AclEntry, inode: &Inode) -> bool {
         match entry.tag {
             AclTag::User => entry.name == self.user,
-            _ if entry.name.is_empty() => self.groups.contains(&inode.group),
-            _ => self.groups.contains(&entry.name),
+            _ if entry.name.is_empty() => self.is_in(&inode.group),
+            _ => self.is_in(&entry.name),
         }
     }
 }

@@ -5,6 +5,7 @@
 //! keys. Strings and lists start with their length.
 
 use quorate_contracts::Malformed;
+use smol_str::SmolStr;
 
 pub(crate) type Decoded<T> = Result<T, Malformed>;
 
@@ -40,15 +41,28 @@ pub(crate) fn get_bytes<'a>(input: &mut &'a [u8]) -> Decoded<&'a [u8]> {
     take(input, length)
 }
 
+/// Encodes a number. Returns a buffer, and the length of the encoding at its start.
+#[inline]
+pub(crate) fn encode_number(number: u64) -> ([u8; 9], usize) {
+    if number <= ONE_BYTE_MAX.into() {
+        return ([number as u8; 9], 1);
+    }
+    let zero_bytes = number.leading_zeros() / 8;
+    let mut buffer = [ONE_BYTE_MAX + (8 - zero_bytes) as u8; 9];
+    buffer[1..].copy_from_slice(&(number << (8 * zero_bytes)).to_be_bytes());
+    (buffer, 9 - zero_bytes as usize)
+}
+
 impl Field for u64 {
     #[inline]
     fn put(&self, out: &mut Vec<u8>) {
         if *self <= ONE_BYTE_MAX.into() {
             return out.push(*self as u8);
         }
-        let bytes = &self.to_be_bytes()[self.leading_zeros() as usize / 8..];
-        out.push(ONE_BYTE_MAX + bytes.len() as u8);
-        out.extend_from_slice(bytes);
+        // Copying a fixed number of bytes is faster than calling `memcpy`.
+        let ((buffer, length), start) = (encode_number(*self), out.len());
+        out.extend_from_slice(&buffer);
+        out.truncate(start + length);
     }
 
     #[inline]
@@ -96,8 +110,22 @@ impl Field for String {
     }
 
     fn get(input: &mut &[u8]) -> Decoded<Self> {
-        Self::from_utf8(get_bytes(input)?.to_vec()).map_err(|_| Malformed("text is not UTF-8"))
+        get_text(input).map(str::to_owned)
     }
+}
+
+impl Field for SmolStr {
+    fn put(&self, out: &mut Vec<u8>) {
+        put_bytes(self.as_bytes(), out);
+    }
+
+    fn get(input: &mut &[u8]) -> Decoded<Self> {
+        get_text(input).map(Self::new)
+    }
+}
+
+fn get_text<'a>(input: &mut &'a [u8]) -> Decoded<&'a str> {
+    str::from_utf8(get_bytes(input)?).map_err(|_| Malformed("text is not UTF-8"))
 }
 
 impl<T: Field> Field for Vec<T> {

@@ -1,5 +1,7 @@
 //! The attributes of files and directories. There are no hard links, so an inode is stored in its directory entry.
 
+use smol_str::SmolStr;
+
 use crate::acl::AclEntry;
 use crate::codec::{fields, variants};
 
@@ -11,9 +13,9 @@ pub struct Inode {
     /// The file id. It survives renames and is never reused.
     pub id: u64,
     /// The owning user.
-    pub owner: String,
+    pub owner: SmolStr,
     /// The owning group.
-    pub group: String,
+    pub group: SmolStr,
     /// POSIX permission bits and the sticky bit. If the inode has an access ACL, the group bits
     /// hold the ACL mask.
     pub permission: u16,

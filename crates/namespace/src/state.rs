@@ -23,8 +23,8 @@ impl Default for Namespace {
         let root = Inode {
             born: 0,
             id: ROOT_ID,
-            owner: "hdfs".to_owned(),
-            group: "supergroup".to_owned(),
+            owner: "hdfs".into(),
+            group: "supergroup".into(),
             permission: 0o755,
             acl: Vec::new(),
             modified_ms: 0,

@@ -26,16 +26,17 @@ pub(crate) struct Step<'a> {
 
 /// Splits an absolute path into components, starting with the root. Trailing slashes are ignored.
 pub(crate) fn steps(path: &str) -> Result<Vec<Step<'_>>> {
-    let short = path.len() <= PATH_BYTES_MAX && path.matches('/').count() <= DEPTH_MAX;
+    let depth = path.bytes().filter(|byte| *byte == b'/').count();
+    let short = path.len() <= PATH_BYTES_MAX && depth <= DEPTH_MAX;
     ensure!(short, Other, "Pathname too long. Limit {PATH_BYTES_MAX} bytes, {DEPTH_MAX} levels.");
     ensure!(path.starts_with('/') && !path.contains('\0'), InvalidPath, "Invalid path name {path}");
-    let mut start = 0;
-    let steps = path.trim_end_matches('/').split('/').map(|name| {
+    let (mut steps, mut start) = (Vec::with_capacity(depth + 1), 0);
+    for name in path.trim_end_matches('/').as_bytes().split(|byte| *byte == b'/') {
         let end = start + name.len();
+        steps.push(Step { name: &path[start..end], path: &path[..end.max(1)] });
         start = end + 1;
-        Step { name, path: &path[..end.max(1)] }
-    });
-    Ok(steps.collect())
+    }
+    Ok(steps)
 }
 
 /// Checks a new name in the directory `parent`. Errors mention `path`.
@@ -173,12 +174,13 @@ impl Namespace {
 
     /// Resolves a path without any checks. This is also used to refresh a trail after a write.
     pub(crate) fn follow<'a>(&self, steps: Vec<Step<'a>>) -> Trail<'a> {
-        let inodes = steps.iter().scan(ABOVE_ROOT, |parent, step| {
+        let mut inodes = Vec::with_capacity(steps.len());
+        inodes.extend(steps.iter().scan(ABOVE_ROOT, |parent, step| {
             let (inode, _) = self.child(*parent, CURRENT, step.name)?;
             *parent = inode.id;
             Some(inode)
-        });
-        Trail { inodes: inodes.collect(), steps }
+        }));
+        Trail { inodes, steps }
     }
 
     /// Sets the entry at the trail's level, updates its ancestors, and returns the previous inode.

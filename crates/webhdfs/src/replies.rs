@@ -126,10 +126,10 @@ impl Json for Status<'_> {
             r#","blockSize":"# (file.map_or(0, |file| file.block_size))
             r#","childrenNum":"# (directory.children)
             r#","fileId":"# (inode.id)
-            r#","group":"# (inode.group)
+            r#","group":"# (*inode.group)
             r#","length":"# (file.map_or(0, |file| file.length))
             r#","modificationTime":"# (inode.modified_ms)
-            r#","owner":"# (inode.owner)
+            r#","owner":"# (*inode.owner)
             r#","pathSuffix":"# (name)
             r#","permission":"# (Octal(inode.permission))
             r#","replication":"# (file.map_or(0, |file| file.replication)));
@@ -185,7 +185,7 @@ fn quota_usage(inode: &Inode) -> Response {
 
 fn acl_status(inode: &Inode) -> Response {
     reply!(r#"{"AclStatus":{"entries":["# (Each(inode.acl.iter().map(ToString::to_string)))
-        r#"],"group":"# (inode.group) r#","owner":"# (inode.owner)
+        r#"],"group":"# (*inode.group) r#","owner":"# (*inode.owner)
         r#","permission":"# (Octal(inode.permission))
         r#","stickyBit":"# (inode.permission > 0o777) "}}")
 }

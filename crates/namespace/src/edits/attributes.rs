@@ -48,16 +48,16 @@ impl Namespace {
         &mut self,
         caller: &Caller,
         trail: Trail<'_>,
-        owner: Option<&String>,
-        group: Option<&String>,
+        owner: Option<&str>,
+        group: Option<&str>,
     ) -> Outcome {
         let (inode, user) = (trail.owned(caller)?, &caller.user);
         let (owner, group) = (owner.unwrap_or(&inode.owner), group.unwrap_or(&inode.group));
         check_principal(owner).and(check_principal(group))?;
         ensure!(caller.acts_for(owner), Denied, "Non-super user cannot change owner: user={user}");
-        let member = caller.superuser || *group == inode.group || caller.groups.contains(group);
+        let member = caller.superuser || group == inode.group || caller.is_in(group);
         ensure!(member, Denied, "User {user} does not belong to {group}");
-        let names = (owner.clone(), group.clone());
+        let names = (owner.into(), group.into());
         self.update(trail, |inode| (inode.owner, inode.group) = names);
         DONE
     }

@@ -131,7 +131,7 @@ impl Namespace {
         Inode {
             born: 0,
             id: self.new_id(),
-            owner: edit.caller.user.clone(),
+            owner: edit.caller.user.as_str().into(),
             group: parent.group.clone(),
             permission: permission & if is_directory { 0o1777 } else { 0o777 },
             acl,

@@ -35,7 +35,7 @@ impl Namespace {
                 self.set_replication(caller, trail?, *replication)
             }
             Change::SetOwner { owner, group } => {
-                self.set_owner(caller, trail?, owner.as_ref(), group.as_ref())
+                self.set_owner(caller, trail?, owner.as_deref(), group.as_deref())
             }
             Change::SetPermission { permission } => {
                 self.set_permission(caller, trail?, *permission)

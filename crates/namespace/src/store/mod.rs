@@ -1,5 +1,6 @@
 //! Sorted tables with typed rows. All state lives here, so one digest and one snapshot format cover everything.
 
+mod fence;
 mod image;
 mod page;
 mod table;
@@ -7,28 +8,29 @@ mod table;
 use std::marker::PhantomData;
 
 pub(crate) use image::{Image, read_frame, write_frame};
+use smallvec::SmallVec;
 use table::Table;
 pub(crate) use table::hash;
 
-use crate::codec::Field;
+use crate::codec::{Field, encode_number};
 
 const TABLES: usize = 16;
 
 /// The key of a row with a value of type `V`, or a prefix of such keys.
 pub(crate) struct Key<V> {
     table: usize,
-    bytes: Vec<u8>,
+    bytes: SmallVec<[u8; 64]>,
     value: PhantomData<V>,
 }
 
 impl<V> Key<V> {
     pub(crate) fn table(table: usize) -> Self {
-        Self { table, bytes: Vec::with_capacity(56), value: PhantomData }
+        Self { table, bytes: SmallVec::new(), value: PhantomData }
     }
 
-    pub(crate) fn number(mut self, number: u64) -> Self {
-        number.put(&mut self.bytes);
-        self
+    pub(crate) fn number(self, number: u64) -> Self {
+        let (buffer, length) = encode_number(number);
+        self.bytes(&buffer[..length])
     }
 
     pub(crate) fn bytes(mut self, bytes: impl AsRef<[u8]>) -> Self {
@@ -78,6 +80,8 @@ fn stored<V: Field>(mut bytes: &[u8]) -> V {
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Store {
     tables: [Table; TABLES],
+    /// A reusable buffer for encoding values.
+    buffer: Vec<u8>,
 }
 
 impl Store {
@@ -86,7 +90,9 @@ impl Store {
     }
 
     pub(crate) fn put<V: Field>(&mut self, key: &Key<V>, value: &V) {
-        self.tables[key.table].put((&key.bytes, &value.encoded()));
+        self.buffer.clear();
+        value.put(&mut self.buffer);
+        self.tables[key.table].put((&key.bytes, &self.buffer));
     }
 
     pub(crate) fn remove<V>(&mut self, key: &Key<V>) {

@@ -1,15 +1,16 @@
 //! A sorted map of byte strings, packed into copy-on-write pages.
 
 use std::collections::BTreeMap;
-use std::ops::Bound::{self, Excluded, Included, Unbounded};
+use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 
+use super::fence::Fence;
 use super::page::{Page, Row};
 
 #[derive(Clone, Default, Debug)]
 pub(super) struct Table {
     /// The pages, keyed by the lower bound of their keys. No page is empty.
-    pages: BTreeMap<Box<[u8]>, Arc<Page>>,
+    pages: BTreeMap<Fence, Arc<Page>>,
     pub(super) totals: Totals,
 }
 
@@ -26,6 +27,12 @@ impl Totals {
         self.rows += 1;
         self.bytes += (key.len() + value.len()) as u64;
         self.digest ^= hash(hash(0, key), value);
+    }
+
+    fn replace(&mut self, (key, old): Row<'_>, new: &[u8]) {
+        let seed = hash(0, key);
+        self.bytes = self.bytes - old.len() as u64 + new.len() as u64;
+        self.digest ^= hash(seed, old) ^ hash(seed, new);
     }
 
     fn subtract(&mut self, (key, value): Row<'_>) {
@@ -48,10 +55,6 @@ pub(crate) fn hash(seed: u64, bytes: &[u8]) -> u64 {
     mix(mix(state, tail), bytes.len() as u64)
 }
 
-fn up_to(key: &[u8]) -> (Bound<&[u8]>, Bound<&[u8]>) {
-    (Unbounded, Included(key))
-}
-
 impl Table {
     pub(super) fn get(&self, key: &[u8]) -> Option<&[u8]> {
         let page = self.page_of(key)?;
@@ -62,23 +65,25 @@ impl Table {
     pub(super) fn rows<'a>(&'a self, start: &[u8]) -> impl Iterator<Item = Row<'a>> + use<'a> {
         let first =
             self.page_of(start).map(|page| (page, page.find(start).unwrap_or_else(|at| at)));
-        let later = self.pages.range::<[u8], _>((Excluded(start), Unbounded));
+        let later = self.pages.range((Excluded(Fence::new(start)), Unbounded));
         let pages = first.into_iter().chain(later.map(|(_, page)| (&**page, 0)));
         pages.flat_map(|(page, from)| page.rows(from))
     }
 
     pub(super) fn put(&mut self, row: Row<'_>) {
-        let page = match self.pages.range_mut::<[u8], _>(up_to(row.0)).next_back() {
+        let page = match self.pages.range_mut(..=Fence::new(row.0)).next_back() {
             Some((_, page)) => Arc::make_mut(page),
-            None => Arc::make_mut(self.pages.entry(Box::default()).or_default()),
+            None => Arc::make_mut(self.pages.entry(Fence::new(&[])).or_default()),
         };
-        self.totals.add(row);
         match page.find(row.0) {
             Ok(index) => {
-                self.totals.subtract(page.row(index));
+                self.totals.replace(page.row(index), row.1);
                 page.replace(index, row);
             }
-            Err(index) => page.insert(index, row),
+            Err(index) => {
+                self.totals.add(row);
+                page.insert(index, row);
+            }
         }
         if let Some(upper) = page.split_if_full() {
             self.link(upper);
@@ -86,7 +91,7 @@ impl Table {
     }
 
     pub(super) fn remove(&mut self, key: &[u8]) {
-        let Some((bound, page)) = self.pages.range_mut::<[u8], _>(up_to(key)).next_back() else {
+        let Some((bound, page)) = self.pages.range_mut(..=Fence::new(key)).next_back() else {
             return;
         };
         let Ok(index) = page.find(key) else { return };
@@ -115,11 +120,11 @@ impl Table {
     }
 
     fn link(&mut self, page: Page) {
-        self.pages.insert(page.row(0).0.into(), Arc::new(page));
+        self.pages.insert(Fence::new(page.row(0).0), Arc::new(page));
     }
 
     fn page_of(&self, key: &[u8]) -> Option<&Page> {
-        self.pages.range::<[u8], _>(up_to(key)).next_back().map(|(_, page)| &**page)
+        self.pages.range(..=Fence::new(key)).next_back().map(|(_, page)| &**page)
     }
 }
 
