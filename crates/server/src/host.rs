@@ -9,7 +9,6 @@
 //!
 //! The groups decode their own messages, and `quorate_node` tracks their deadlines.
 
-use std::pin::Pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -18,9 +17,9 @@ use quorate_node::Node;
 use quorate_roster::Roster;
 use quorate_storage::StorageEvent;
 use tokio::sync::Notify;
-use tokio::time::Sleep;
 
 use crate::admin::{NodeStatus, RoomName};
+use crate::alarm::Alarm;
 use crate::catching_up::Pace;
 use crate::clock::unix_ms;
 use crate::group::{Event, Hosted, Leaving, Shared};
@@ -45,9 +44,8 @@ pub(crate) struct Host {
     neighbours: Neighbours,
     inbox: Inbox,
     completions: Completions,
-    bell: Arc<Notify>,
     start: Instant,
-    alarm: Pin<Box<Sleep>>,
+    alarm: Alarm,
     now: Time,
     second_at: Time,
     pace: Pace,
@@ -73,9 +71,8 @@ impl Host {
             neighbours,
             inbox,
             completions,
-            bell,
             start: Instant::now(),
-            alarm: Box::pin(tokio::time::sleep(Duration::ZERO)),
+            alarm: Alarm::new(bell),
             now: Time::ZERO,
             second_at: Time::ZERO,
             pace: Pace::new(Instant::now()),
@@ -98,11 +95,11 @@ impl Host {
     /// Transfers leadership and answers pending requests before a shutdown. The caller must set a time limit.
     pub(crate) async fn wind_up(&mut self) {
         // First process the requests that have already arrived.
-        self.wake_at_once();
+        self.alarm.ring();
         self.next_round().await;
         for event in [|| Event::HandOver, || Event::Drain] {
             self.tell_all(event);
-            self.wake_at_once();
+            self.alarm.ring();
             while self.node.groups().any(|group| group.is_busy()) && self.failure.is_none() {
                 self.next_round().await;
             }
@@ -110,20 +107,14 @@ impl Host {
     }
 
     async fn next_round(&mut self) {
-        self.wait().await;
-        let is_catching_up = std::mem::take(&mut self.shared.is_catching_up);
-        if self.answers >= ROUNDS * CROWD {
-            // If all CPUs are busy, let waiting clients and members run first, so that their
-            // messages are handled in the same round. If a CPU is idle, `yield_now` returns
-            // immediately. Yield only once, because each yield could give a full time slice to a
-            // CPU-bound thread.
-            std::thread::yield_now();
-        } else if is_catching_up {
+        let is_busy = self.answers >= ROUNDS * CROWD;
+        let due = self.deadline().into();
+        self.alarm.wait(due, is_busy).await;
+        if std::mem::take(&mut self.shared.is_catching_up) && !is_busy {
             self.pace.pause();
+            // Read the messages that arrived during the pause.
+            tokio::task::yield_now().await;
         }
-        // Let the I/O driver and the socket tasks run, so that received messages are handled before
-        // any timer fires.
-        tokio::task::yield_now().await;
         if self.round() == Leaving::AnswerFirst {
             // Let the client's connection task send the reply.
             tokio::task::yield_now().await;
@@ -131,27 +122,10 @@ impl Host {
         }
     }
 
-    /// Makes the next round start without waiting.
-    fn wake_at_once(&self) {
-        self.bell.notify_one();
-    }
-
-    async fn wait(&mut self) {
+    fn deadline(&mut self) -> Instant {
         let storage = self.shared.storage.deadline();
         let others = [self.node.deadline(), storage, self.neighbours.deadline()];
-        let until = others.into_iter().flatten().fold(self.second_at, Time::min);
-        if until <= self.now() {
-            return;
-        }
-        // Resetting the timer costs system calls. Reset it only if it has fired or would fire too late.
-        let due = (self.start + until.since(Time::ZERO)).into();
-        if self.alarm.is_elapsed() || due < self.alarm.deadline() {
-            self.alarm.as_mut().reset(due);
-        }
-        tokio::select! {
-            () = self.bell.notified() => {}
-            () = self.alarm.as_mut() => {}
-        }
+        self.start + others.into_iter().flatten().fold(self.second_at, Time::min).since(Time::ZERO)
     }
 
     fn now(&self) -> Time {

@@ -14,7 +14,7 @@
 //! | `chains` | a chain replica on a thread of its own |
 //! | `calls` | calls between members, hosted beside the groups |
 //! | `idle` | empty groups, for measuring the overhead of a group |
-//! | `inbox` | the event loop's input queue |
+//! | `inbox`, `alarm` | the event loop's input queue, and its wait between rounds |
 //! | `threads` | connection threads, and messages between threads |
 //! | `disk`, `zeroing` | file I/O on dedicated threads |
 //! | `data_dir` | the data directory's identity and lock |
@@ -36,6 +36,7 @@
 #![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "this is the real world")]
 
 mod admin;
+mod alarm;
 mod calls;
 mod catching_up;
 mod chains;

@@ -22,6 +22,7 @@ use tokio::time::Instant;
 
 use super::log::{Durability, Log};
 use super::{ChainName, Directory, Front, Order};
+use crate::alarm::Alarm;
 use crate::clock::{since_boot, unix_ms};
 use crate::config::ServeConfig;
 use crate::data_dir::random_u64;
@@ -162,36 +163,17 @@ impl<'a, F: Front> Driver<'a, F> {
     }
 
     async fn run(mut self, orders: &mut Orders) -> io::Result<End> {
-        let mut alarm = std::pin::pin!(tokio::time::sleep(Duration::ZERO));
+        let mut alarm = Alarm::new(self.outlets.setup.bell.clone());
         loop {
-            // If all CPUs are busy, let clients and other replicas run first, so that the next
-            // round has a larger batch.
-            if std::mem::take(&mut self.outlets.replies) >= BUSY_REPLIES {
-                std::thread::yield_now();
-            }
-            // Yield so that the sockets are read before any timer fires.
-            tokio::task::yield_now().await;
+            let due = Instant::now() + self.deadline().since(self.now);
+            let is_busy = std::mem::take(&mut self.outlets.replies) >= BUSY_REPLIES;
+            alarm.wait(due, is_busy).await;
             self.round(orders)?;
             if self.replica().status().ahead {
                 return Ok(End::Ahead);
             }
             if self.has_stopped() {
                 return Ok(End::Stopped);
-            }
-            let delay = self.deadline().since(self.now);
-            if delay.is_zero() {
-                continue;
-            }
-            // Resetting the timer is expensive, so reset it only if it has fired or would fire too
-            // late.
-            let due = Instant::now() + delay;
-            if alarm.is_elapsed() || due + Duration::from_millis(1) < alarm.deadline() {
-                alarm.as_mut().reset(due);
-            }
-            tokio::select! {
-                biased;
-                () = self.outlets.setup.bell.notified() => {}
-                () = alarm.as_mut() => {}
             }
         }
     }

@@ -52,7 +52,7 @@ pub struct ChainName {
 }
 
 /// The adapter between a chain's service and its clients. It runs on the replica's thread.
-pub(crate) trait Front {
+pub(crate) trait Front: 'static {
     type Service: Service;
 
     /// Creates the service for a new replica. Any clients of the previous replica are disconnected.
@@ -133,7 +133,8 @@ impl Chain {
         };
         let thread = std::thread::Builder::new().name(name.name.into()).spawn(move || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build_local(LocalOptions::default());
-            let run = async { driver::run(&setup, orders, front(setup.bell.clone())?).await };
+            let run = async move { driver::run(&setup, orders, front(setup.bell.clone())?).await };
+            let run = async { tokio::task::spawn_local(run).await? };
             if let Err(error) = runtime.and_then(|runtime| runtime.block_on(run)) {
                 tracing::error!(service = name.name, %error, "the service has stopped on this node; fix the cause and restart the node");
             }

@@ -11,6 +11,7 @@ use tokio::time::Instant;
 use super::disks::Disks;
 use super::hub::{Hub, Order, Orders};
 use super::links::Links;
+use crate::alarm::Alarm;
 
 const BUSY_TRANSFERS: usize = 8;
 const TIDY_EVERY: Duration = Duration::from_secs(1);
@@ -32,30 +33,12 @@ impl Driver {
 
     pub(super) async fn run(mut self, mut orders: Orders) {
         let started = Instant::now();
-        let mut timer = std::pin::pin!(tokio::time::sleep_until(started));
+        let mut alarm = Alarm::new(self.hub.shared.bell.clone());
         loop {
-            // Yield the CPU to any clients that are waiting for it, so that their requests can be
-            // processed in one batch.
-            if self.hub.transfer_count() >= BUSY_TRANSFERS {
-                std::thread::yield_now();
-            }
-            // Yield so that the sockets are read before any timer fires.
-            tokio::task::yield_now().await;
             self.now = Time::ZERO + started.elapsed();
             self.round(&mut orders);
-            let deadline = self.node.deadline().unwrap_or(self.tidy_at);
-            if deadline <= self.now {
-                continue;
-            }
-            let due = started + deadline.since(Time::ZERO);
-            if timer.is_elapsed() || due < timer.deadline() {
-                timer.as_mut().reset(due);
-            }
-            tokio::select! {
-                biased;
-                () = self.hub.shared.bell.notified() => {}
-                () = timer.as_mut() => {}
-            }
+            let due = started + self.node.deadline().unwrap_or(self.tidy_at).since(Time::ZERO);
+            alarm.wait(due, self.hub.transfer_count() >= BUSY_TRANSFERS).await;
         }
     }
 

@@ -33,7 +33,7 @@ pub(super) struct Shared {
     orders: mpsc::UnboundedSender<Order>,
     activity: Mutex<Activity>,
     /// Wakes the data thread's event loop.
-    pub(super) bell: Notify,
+    pub(super) bell: Arc<Notify>,
     /// Starts the data thread.
     pub(super) needed: Notify,
     /// Whether the node is shutting down.
