@@ -16,6 +16,7 @@
 //! | `idle` | empty groups, for measuring the overhead of a group |
 //! | `inbox`, `alarm` | the event loop's input queue, and its wait between rounds |
 //! | `threads` | connection threads, and messages between threads |
+//! | `sync`, `permits` | locks, and a semaphore for backpressure between threads |
 //! | `disk`, `zeroing` | file I/O on dedicated threads |
 //! | `data_dir` | the data directory's identity and lock |
 //! | `found`, `recover`, `offline` | creates and repairs data directories offline |
@@ -59,12 +60,14 @@ mod node;
 mod offline;
 mod outbox;
 mod own_address;
+mod permits;
 mod ports;
 mod recover;
 mod registry;
 mod restored;
 mod service;
 mod services;
+mod sync;
 mod threads;
 mod tls;
 mod traces;

@@ -8,14 +8,14 @@
 use std::collections::VecDeque;
 use std::io;
 use std::rc::Rc;
-use std::sync::mpsc::{Receiver, sync_channel};
-use std::sync::{Arc, Mutex};
+use std::sync::mpsc::sync_channel;
 
 use tokio::runtime::{Builder, LocalOptions};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::spawn_local;
 
 use crate::inbox::Door;
+use crate::permits::Permits;
 
 /// A connection thread blocks once it has queued this many batches for the control thread.
 const BATCHES_MAX: usize = 8;
@@ -88,13 +88,12 @@ impl<T: 'static> Remote<T> {
         self,
         deliver: fn(&Rc<T>, R),
     ) -> impl Fn(VecDeque<R>) {
-        let (take_slot, slots) = sync_channel(BATCHES_MAX);
-        let slots = Arc::new(Mutex::new(slots));
+        let permits = Permits::new(BATCHES_MAX);
         move |batch| {
-            _ = take_slot.send(());
-            let slot = Slot(slots.clone());
+            // The permit is also returned if the job is dropped without running.
+            let permit = permits.acquire();
             self.run(move |value| {
-                drop(slot);
+                drop(permit);
                 batch.into_iter().for_each(|request| deliver(value, request));
             });
         }
@@ -121,16 +120,6 @@ impl<T> Jobs<T> {
         while let Some(job) = self.0.recv().await {
             job(&value);
         }
-    }
-}
-
-/// A permit for one in-flight batch. Dropping the permit unblocks the sender, even if the batch was
-/// never delivered.
-struct Slot(Arc<Mutex<Receiver<()>>>);
-
-impl Drop for Slot {
-    fn drop(&mut self) {
-        _ = self.0.lock().map(|slots| slots.recv());
     }
 }
 

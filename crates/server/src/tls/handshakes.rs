@@ -6,8 +6,7 @@
 //! handshakes.
 
 use std::io;
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use rustls::ServerConfig;
@@ -17,6 +16,8 @@ use tokio::sync::Semaphore;
 use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
+
+use crate::sync::{Mutex, lock};
 
 /// How long a client may take to start its handshake. A second timeout of the same length applies
 /// to finishing it. Time spent waiting in the queue does not count.
@@ -56,18 +57,18 @@ async fn shake_hands(
 
 /// Picks a worker in round-robin order. There is one worker for every two cores, and each is
 /// started on first use.
-fn next_worker() -> io::Result<&'static Handle> {
-    static WORKERS: OnceLock<Vec<OnceLock<Handle>>> = OnceLock::new();
-    static TURN: AtomicUsize = AtomicUsize::new(0);
-    let workers = WORKERS.get_or_init(|| {
+fn next_worker() -> io::Result<Handle> {
+    static COUNT: LazyLock<usize> = LazyLock::new(|| {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
-        vec![OnceLock::new(); (cores / 2).clamp(1, WORKERS_MAX)]
+        (cores / 2).clamp(1, WORKERS_MAX)
     });
-    let worker = &workers[TURN.fetch_add(1, Ordering::Relaxed) % workers.len()];
-    match worker.get() {
-        Some(handle) => Ok(handle),
-        None => start_worker().map(|handle| worker.get_or_init(|| handle)),
+    static WORKERS: Mutex<Vec<Handle>> = Mutex::new(Vec::new());
+    let mut workers = lock(&WORKERS);
+    if workers.len() < *COUNT {
+        workers.push(start_worker()?);
     }
+    workers.rotate_right(1);
+    Ok(workers[0].clone())
 }
 
 fn start_worker() -> io::Result<Handle> {

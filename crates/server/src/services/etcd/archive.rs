@@ -4,20 +4,17 @@
 //! restarted node rebuilds them from its snapshot and log. If the disk is slow or nearly full,
 //! pages stay in memory.
 
-use std::fs::File;
 use std::io;
-use std::ops::Range;
-use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_bulk::{shrink, write_behind};
 use quorate_etcd::store::{Archive, Page};
 use rustix::fs::statvfs;
 
+use super::archive_page::{FilePage, Place, Segment};
 use crate::disk::create_unlinked;
 
 /// The amount of recent history to keep in memory, since watches and paginated lists mostly read
@@ -30,28 +27,10 @@ const FILE_BYTES: u64 = 32 << 20;
 /// The disk space that the archive leaves free for the log. The archive also leaves twice its own
 /// size free for snapshots.
 const FREE_BYTES_MIN: u64 = 1 << 30;
-const READ_AHEAD_BYTES: usize = 16 << 10;
 const SWEEP_EVERY: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
-pub(super) struct FileArchive(Sender<Weak<Mutex<Content>>>);
-
-#[derive(Debug)]
-struct FilePage(Arc<Mutex<Content>>);
-
-#[derive(Debug)]
-enum Content {
-    Memory(Bytes),
-    Disk(Arc<Segment>, Range<u64>),
-}
-
-/// An archive file, shared by all the pages that are stored in it.
-#[derive(Debug)]
-struct Segment {
-    file: File,
-    /// The offset and result of the last read.
-    window: Mutex<(u64, Vec<u8>)>,
-}
+pub(super) struct FileArchive(Sender<Weak<Place>>);
 
 impl FileArchive {
     pub(super) fn start(directory: PathBuf) -> io::Result<Self> {
@@ -72,41 +51,9 @@ impl Archive for FileArchive {
     }
 
     fn store(&self, page: Bytes) -> Box<dyn Page> {
-        let content = Arc::new(Mutex::new(Content::Memory(page)));
-        _ = self.0.send(Arc::downgrade(&content));
-        Box::new(FilePage(content))
-    }
-}
-
-impl Page for FilePage {
-    fn read(&self, range: Range<usize>) -> io::Result<Vec<u8>> {
-        match &*lock(&self.0) {
-            Content::Memory(page) => page.read(range),
-            Content::Disk(segment, page) => {
-                segment.read(page.start + range.start as u64, range.len(), page.end)
-            }
-        }
-    }
-}
-
-impl Segment {
-    /// Reads `length` bytes at `offset`. If the access pattern looks sequential, also reads ahead,
-    /// but never beyond `end`.
-    fn read(&self, offset: u64, length: usize, end: u64) -> io::Result<Vec<u8>> {
-        let (start, window) = &mut *lock(&self.window);
-        let skip = offset.checked_sub(*start).map(|skip| skip as usize);
-        if let Some(cached) = skip.and_then(|skip| window.get(skip..skip + length)) {
-            return Ok(cached.to_vec());
-        }
-        let is_sequential = skip.is_some_and(|skip| skip <= window.len() + length);
-        let ahead = if is_sequential { READ_AHEAD_BYTES.min((end - offset) as usize) } else { 0 };
-        let mut data = vec![0; length.max(ahead)];
-        self.file.read_exact_at(&mut data, offset)?;
-        if length > READ_AHEAD_BYTES {
-            return Ok(data);
-        }
-        (*start, *window) = (offset, data);
-        Ok(window[..length].to_vec())
+        let page = FilePage::new(page);
+        _ = self.0.send(Arc::downgrade(&page.0));
+        Box::new(page)
     }
 }
 
@@ -123,7 +70,7 @@ impl Writer {
         Self { directory, free_bytes_min, segments: Vec::new(), open: None }
     }
 
-    fn run(mut self, pages: &Receiver<Weak<Mutex<Content>>>) {
+    fn run(mut self, pages: &Receiver<Weak<Place>>) {
         let mut is_failing = false;
         loop {
             match pages.recv_timeout(SWEEP_EVERY).map(|page| page.upgrade()) {
@@ -137,26 +84,17 @@ impl Writer {
                 Ok(None) | Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => return,
             }
-            self.delete_unused();
+            Segment::delete_unused(&mut self.segments);
         }
     }
 
-    /// Moves a page from memory to disk. The lock is released during the write, so the write never
-    /// blocks readers.
-    fn move_to_disk(&mut self, content: &Mutex<Content>) -> io::Result<()> {
-        let page = match &*lock(content) {
-            Content::Memory(page) => page.clone(),
-            Content::Disk(..) => return Ok(()),
-        };
+    fn move_to_disk(&mut self, page: &Place) -> io::Result<()> {
         let (segment, start) = match self.open.take() {
             Some(open) => open,
             None => (self.create_segment()?, 0),
         };
-        segment.file.write_all_at(&page, start)?;
-        let end = start + page.len() as u64;
-        write_behind(&segment.file, start..end);
-        self.open = (end < FILE_BYTES).then(|| (segment.clone(), end));
-        *lock(content) = Content::Disk(segment, start..end);
+        let end = page.move_to(&segment, start)?;
+        self.open = (end < FILE_BYTES).then_some((segment, end));
         Ok(())
     }
 
@@ -169,21 +107,10 @@ impl Writer {
                 needed >> 20
             )));
         }
-        let segment =
-            Arc::new(Segment { file: create_unlinked(&self.directory)?, window: Mutex::default() });
+        let segment = Segment::new(create_unlinked(&self.directory)?);
         self.segments.push(segment.clone());
         Ok(segment)
     }
-
-    fn delete_unused(&mut self) {
-        for segment in self.segments.extract_if(.., |segment| Arc::strong_count(segment) == 1) {
-            _ = shrink(&segment.file, 0);
-        }
-    }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]
@@ -193,7 +120,7 @@ mod tests {
     use super::*;
 
     fn page(data: &[u8]) -> FilePage {
-        FilePage(Arc::new(Mutex::new(Content::Memory(data.to_vec().into()))))
+        FilePage::new(data.to_vec().into())
     }
 
     #[test]
@@ -211,10 +138,10 @@ mod tests {
             }
         }
         writer.open = None;
-        writer.delete_unused();
+        Segment::delete_unused(&mut writer.segments);
         assert_eq!(writer.segments.len(), 1);
         drop(pages);
-        writer.delete_unused();
+        Segment::delete_unused(&mut writer.segments);
         assert!(writer.segments.is_empty());
     }
 

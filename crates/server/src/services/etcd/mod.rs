@@ -38,6 +38,7 @@
 mod about;
 mod api;
 mod archive;
+mod archive_page;
 mod arrival;
 mod body;
 mod calls;
