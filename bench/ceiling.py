@@ -32,34 +32,37 @@ def control_ns(pid: int) -> int:
     return int(Path(f"/proc/{pid}/task/{pid}/schedstat").read_text().split()[0])
 
 
-def measure(cluster: QuorateCluster, load: str, seconds: int) -> float:
+def measure(cluster: QuorateCluster, generator: str, load: str, seconds: int) -> float:
     """Microseconds per operation, including the load's setup."""
     name, port = ("kv", "etcd") if load.startswith("kv") else ("coordination", "zookeeper")
     leader = cluster.members()[next(group["leader"] for group in cluster.status()[1]["groups"] if group["name"] == name)]
     os.sched_setaffinity(leader["pid"], {max(CORES)})
     before = control_ns(leader["pid"])
     flags = f"bench {load} --servers {leader[port]} --keys 100 --seconds {seconds} --warmup 0 --json"
-    operations = json.loads(subprocess.check_output([cluster.binary, *flags.split()]))["operations"]
+    operations = json.loads(subprocess.check_output([generator, *flags.split()]))["operations"]
     used = control_ns(leader["pid"]) - before
     os.sched_setaffinity(leader["pid"], os.sched_getaffinity(0))
     return float(used / 1000 / operations)
 
 
-def measure_all(binary: str, threads: int, seconds: int) -> list[float]:
+def measure_all(options: argparse.Namespace, binary: str, settings: str) -> list[float]:
     with tempfile.NamedTemporaryFile("w", suffix=".toml") as config:
-        print(f"connection_threads = {threads}", file=config, flush=True)
+        print(settings, file=config, flush=True)
         with QuorateCluster(binary, config=config.name) as cluster:
-            return [measure(cluster, load, seconds) for load in LOADS.values()]
+            return [measure(cluster, options.quorate, load, options.seconds) for load in LOADS.values()]
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--quorate", required=True)
+    parser.add_argument("--before", help="an older build to measure as the single-threaded side")
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--seconds", type=int, default=2)
     options = parser.parse_args()
     os.sched_setaffinity(0, CORES - {max(CORES)})
-    rounds = [[measure_all(options.quorate, threads, options.seconds) for threads in (0, len(CORES) // 2)] for _ in range(options.rounds)]
+    single = (options.before, "") if options.before else (options.quorate, "connection_threads = 0")
+    threaded = (options.quorate, f"connection_threads = {len(CORES) // 2}")
+    rounds = [[measure_all(options, *side) for side in (single, threaded)] for _ in range(options.rounds)]
     print("| load | one thread, µs | ceiling, per s | with connection threads, µs | ceiling, per s | ratio |\n| --- |" + " --: |" * 5)
     for row, name in enumerate(LOADS):
         costs = [statistics.median(pair[side][row] for pair in rounds) for side in (0, 1)]

@@ -7,11 +7,10 @@ Then it kills the leader of a cluster that has thousands of TLS sessions. It end
 """
 
 import argparse
-import contextlib
+import asyncio
 import json
 import os
 import resource
-import socket
 import ssl
 import subprocess
 import sys
@@ -19,52 +18,64 @@ import tempfile
 import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from statistics import median
 
 from busy import busy_cores
 from cluster import QuorateCluster, Record
 
 
 def connect_all(address: str, clients: int, context: ssl.SSLContext) -> float:
-    """Sends the first handshake message of all clients, then finishes each. Returns the seconds until the last answer."""
-    # Real clients have processors of their own. On Linux this lowers only this thread's priority.
-    os.nice(19)
+    """Connects all clients at once, and lets each send one request. Returns the seconds until the last answer."""
+    # Real clients have processors of their own, so this thread uses only idle time. With `nice`, it would still finish its time slices.
+    os.sched_setscheduler(0, os.SCHED_IDLE, os.sched_param(0))
     host, port = address.split(":")
-    began, streams = time.monotonic(), []
-    for _ in range(clients):
-        plain = socket.create_connection((host, int(port)))
-        plain.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        plain.setblocking(False)
-        streams.append(context.wrap_socket(plain, server_hostname="localhost", do_handshake_on_connect=False))
-        with contextlib.suppress(ssl.SSLWantReadError):
-            streams[-1].do_handshake()
-    for stream in streams:
-        stream.settimeout(60)
-        stream.do_handshake()
-        stream.sendall(b"ruok")
-    assert all(stream.recv(4) == b"imok" for stream in streams)
-    return time.monotonic() - began
+
+    async def connect() -> asyncio.StreamWriter:
+        reader, writer = await asyncio.open_connection(host, int(port), ssl=context, server_hostname="localhost")
+        writer.write(b"ruok")
+        assert await reader.readexactly(4) == b"imok"
+        return writer
+
+    async def connect_together() -> float:
+        began = time.monotonic()
+        writers = await asyncio.wait_for(asyncio.gather(*(connect() for _ in range(clients))), 60)
+        seconds = time.monotonic() - began
+        for writer in writers:
+            writer.transport.abort()
+        return seconds
+
+    return asyncio.run(connect_together())
 
 
-def storm(cluster: QuorateCluster, clients: int, context: ssl.SSLContext) -> str:
+def storm(cluster: QuorateCluster, clients: int, context: ssl.SSLContext) -> list[float]:
+    """Returns the writers' p99 latency alone, beside busy loops and during the storm, and the storm's duration."""
     leader = cluster.members()[cluster.leader()]
 
-    def write() -> str:
+    def p99_ms() -> float:
         flags = f"bench zk --servers {leader['zookeeper']} --clients 4 --rate 1000 --seconds 5 --warmup 0 --json"
-        result = json.loads(subprocess.check_output([cluster.binary, *flags.split()]).splitlines()[-1])
-        return f"p99 {result['p99_ms']:.1f} ms, at most {result['max_ms']:.0f} ms"
+        return float(json.loads(subprocess.check_output([cluster.binary, *flags.split()]).splitlines()[-1])["p99_ms"])
 
     def terms() -> list[int]:
         return [group["term"] for node in cluster.status().values() for group in node["groups"]]
 
-    alone, before = write(), terms()
+    alone, before = p99_ms(), terms()
     with busy_cores():
-        busy = write()
+        busy = p99_ms()
     with ThreadPoolExecutor() as pool:
         seconds = pool.submit(connect_all, leader["zookeeper_tls"], clients, context)
-        during = write()
-    report = f"served in {seconds.result():.1f} s; writes before: {alone}; beside idle loops: {busy}; during: {during}"
-    assert terms() == before, f"there was an election; {report}"
-    return report
+        during = p99_ms()
+    assert terms() == before, "there was an election"
+    return [alone, busy, during, seconds.result()]
+
+
+def storms(options: argparse.Namespace, config: Path, context: ssl.SSLContext) -> str:
+    rounds = []
+    for _ in range(options.rounds):
+        with QuorateCluster(options.quorate, config=str(config)) as cluster:
+            rounds.append(storm(cluster, options.clients, context))
+    alone, busy, during, seconds = map(median, zip(*rounds, strict=True))
+    ratios = ", ".join(f"{it[2] / it[0]:.1f}" for it in rounds)
+    return f"served in {seconds:.1f} s; p99 before: {alone:.1f} ms, beside busy loops: {busy:.1f} ms, during: {during:.1f} ms (ratios {ratios})"
 
 
 def failover(cluster: QuorateCluster, sessions: int) -> str:
@@ -84,6 +95,7 @@ def main() -> int:
     parser.add_argument("--quorate", required=True)
     parser.add_argument("--clients", type=int, default=3000)
     parser.add_argument("--sessions", type=int, default=10_000)
+    parser.add_argument("--rounds", type=int, default=1, help="the number of storms; the report has their medians")
     options, record = parser.parse_args(), Record()
     _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
@@ -94,9 +106,10 @@ def main() -> int:
         config = Path(folder, "up.toml")
         tls = f'certificate = "{folder}/pem"\nkey = "{folder}/key"\nclient_certificate = "none"\n'
         config.write_text(f"[zookeeper.tls]\n{tls}")
-        with QuorateCluster(options.quorate, config=str(config)) as cluster:
-            context = ssl.create_default_context(cafile=f"{folder}/pem")
-            record.case(f"{options.clients} TLS clients cause no election", storm, cluster, options.clients, context)
+        context = ssl.create_default_context(cafile=f"{folder}/pem")
+        # Some systems prefer P-384, which costs more than the RSA signature.
+        context.set_ecdh_curve("prime256v1")
+        record.case(f"{options.clients} TLS clients cause no election", storms, options, config, context)
         config.write_text(f"[zookeeper.tls]\n{tls}[admin_tls]\n{tls}")
         os.environ.update(QUORATE_ADMIN_CA=f"{folder}/pem", QUORATE_ADMIN_NAME="localhost")
         with QuorateCluster(options.quorate, config=str(config)) as cluster:
