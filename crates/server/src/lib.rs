@@ -25,6 +25,7 @@
 //! | `clock` | the time of day |
 //! | `complaints` | rate-limits log lines about refused connections |
 //! | `service` | notifies the service manager of readiness and shutdown |
+//! | `open_files` | the limit on file descriptors, and their count |
 //! | `outbox` | a socket's send queue |
 //! | `admin` | HTTP for `quorate status` and for probes |
 //! | `figures` | rates and latencies between two status samples |
@@ -58,6 +59,7 @@ mod members;
 mod neighbours;
 mod node;
 mod offline;
+mod open_files;
 mod outbox;
 mod own_address;
 mod permits;
@@ -91,8 +93,9 @@ pub use data_dir::{
 pub use disk::RealDisk;
 pub use figures::{Figures, seconds_between};
 pub use found::{FoundError, Foundation};
-pub use node::{ServeError, Stop, raise_open_files, serve};
+pub use node::{ServeError, Stop, serve};
 pub use offline::OfflineError;
+pub use open_files::raise_open_files;
 pub use quorate_storage::SnapshotContent;
 pub use recover::{GroupStanding, RecoverError, Recovery, Survivor};
 pub use services::etcd::{

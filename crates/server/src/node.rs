@@ -331,15 +331,3 @@ fn tell_damage(damage: &[Damage], recovered: &AllRecovered) {
         tracing::warn!("this node does not lead until another member has sent the lost data");
     }
 }
-
-/// Raises the soft limit on open files to the hard limit, because each client needs a file
-/// descriptor.
-pub fn raise_open_files() {
-    use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-    let limit = getrlimit(Resource::Nofile);
-    if let Err(error) =
-        setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, maximum: limit.maximum })
-    {
-        tracing::warn!(%error, "cannot raise the limit of open files");
-    }
-}

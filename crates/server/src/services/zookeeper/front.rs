@@ -289,7 +289,7 @@ fn host_facts(uptime: Duration, voters: usize, room: Room, disk: &DiskGauge) -> 
     ];
     HostFacts {
         uptime_ms: uptime.as_millis() as u64,
-        open_files: std::fs::read_dir("/proc/self/fd").map_or(0, |files| files.count() as u64),
+        open_files: crate::open_files::count(),
         open_files_max: limit.unwrap_or(u64::MAX),
         environment: environment.map(|(key, value)| (key.to_string(), value)).into(),
         voters,
