@@ -9,7 +9,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
@@ -20,6 +20,7 @@ use quorate_storage::{Completion, Disk, FileInfo, Operation, Ticket};
 use rustix::fs::{Advice, FallocateFlags, fadvise, fallocate};
 use rustix::io::Errno;
 
+use crate::sync::lock;
 use crate::zeroing::Zeroing;
 
 /// A disk that is backed by a directory in the real file system.
@@ -67,7 +68,7 @@ pub(crate) struct Files {
 impl DiskGauge {
     /// The histogram of data sync latencies.
     pub(crate) fn syncs(&self) -> Histogram {
-        *self.syncs.lock().unwrap_or_else(PoisonError::into_inner)
+        *lock(&self.syncs)
     }
 
     /// Counts the readable files with this suffix.
@@ -81,7 +82,7 @@ impl DiskGauge {
     }
 
     fn synced(&self, took: Duration) {
-        self.syncs.lock().unwrap_or_else(PoisonError::into_inner).add(took);
+        lock(&self.syncs).add(took);
     }
 }
 

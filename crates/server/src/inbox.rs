@@ -4,7 +4,7 @@
 use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::rc::Rc;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -17,6 +17,7 @@ use tokio::sync::{Notify, oneshot};
 use crate::admin::NodeStatus;
 use crate::members::Line;
 use crate::registry::Progress;
+use crate::sync::lock;
 
 /// An input for the event loop.
 pub(crate) enum Incoming {
@@ -153,11 +154,11 @@ impl Completions {
     }
 
     pub(crate) fn push(&self, completion: Completion) {
-        self.done.lock().unwrap_or_else(PoisonError::into_inner).push(completion);
+        lock(&self.done).push(completion);
         self.bell.notify_one();
     }
 
     pub(crate) fn take(&self) -> Vec<Completion> {
-        std::mem::take(&mut *self.done.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut *lock(&self.done))
     }
 }

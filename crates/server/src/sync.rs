@@ -1,5 +1,5 @@
 //! The locks for memory that threads share. `tests/interleavings.rs` replaces this module with
-//! loom's locks, and then tries every order in which the threads can take them.
+//! loom's locks for the files that it includes.
 
 pub(crate) use std::sync::{Condvar, Mutex};
 use std::sync::{MutexGuard, PoisonError};

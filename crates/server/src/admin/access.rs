@@ -11,7 +11,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::SystemTime;
 
 use axum::extract::{ConnectInfo, Request, State};
@@ -26,6 +26,7 @@ use serde::{Deserialize, Serialize};
 use super::entrance::Peer;
 use super::json_type;
 use crate::config::ConfigError;
+use crate::sync::lock;
 
 /// A role on the admin port. Each role has all the permissions of the roles listed before it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
@@ -162,7 +163,7 @@ impl Tokens {
     /// Returns the current tokens. If the file is invalid, the previously loaded tokens stay in
     /// use.
     fn current(&self) -> Arc<[Token]> {
-        let mut known = self.read.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = lock(&self.read);
         let now = stamp(&self.path);
         if now != known.0 {
             known.0 = now;

@@ -5,7 +5,7 @@
 
 use std::io;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
@@ -21,6 +21,7 @@ use super::board::Board;
 use super::teller::Wanted;
 use crate::admin::Administrators;
 use crate::clock::unix_ms;
+use crate::sync::lock;
 
 /// The polling interval.
 const INTERVAL: Duration = Duration::from_millis(800);
@@ -70,7 +71,7 @@ impl Hub {
     }
 
     fn with_board<T>(&self, act: impl FnOnce(&mut Board) -> T) -> T {
-        act(&mut self.board.lock().unwrap_or_else(PoisonError::into_inner))
+        act(&mut lock(&self.board))
     }
 
     /// Opens a stream for a new page. Returns `None` if too many pages are open.

@@ -16,6 +16,7 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use super::inspect::CertificateUse;
 use super::{ClientTls, MemberTls, TlsError};
+use crate::sync::lock;
 
 /// The polling interval.
 const LOOK: Duration = Duration::from_secs(2);
@@ -257,7 +258,7 @@ impl Source {
 
 impl Certificates {
     fn lock(&self) -> std::sync::MutexGuard<'_, Vec<CertificateStatus>> {
-        self.statuses.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.statuses)
     }
 
     /// The status of each certificate.

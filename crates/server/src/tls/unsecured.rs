@@ -4,10 +4,11 @@
 use std::io::{self, ErrorKind};
 use std::mem::{Discriminant, discriminant};
 use std::net::SocketAddr;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::Instant;
 
 use crate::complaints::Complaints;
+use crate::sync::lock;
 
 /// The kind of error. It excludes details that vary between messages, such as timestamps and names.
 type Reason = (ErrorKind, Option<Discriminant<rustls::Error>>);
@@ -39,7 +40,7 @@ impl Unsecured {
     fn hear(&self, now: Instant, peer: SocketAddr, reason: &io::Error) -> Option<u64> {
         let inner = reason.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
         let kind = (reason.kind(), inner.map(discriminant));
-        let mut complaints = self.complaints.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut complaints = lock(&self.complaints);
         complaints.hear(now, peer.ip(), kind)
     }
 }

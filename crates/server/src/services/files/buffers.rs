@@ -1,10 +1,12 @@
 //! A pool of large buffers. Without the pool, the allocator would return freed buffers to the
 //! kernel, and the resulting page faults would cost more than copying the data.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
 use quorate_files::{BLOCK_BYTES, PIECE_BYTES_MAX};
+
+use crate::sync::lock;
 
 /// The size of a pooled buffer. It is large enough for a whole piece of a chunk, even if the piece
 /// does not start on a block boundary.
@@ -45,7 +47,7 @@ impl Buffers {
     }
 
     fn spare(&self) -> MutexGuard<'_, Vec<Vec<u8>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 }
 

@@ -7,7 +7,7 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use quorate_contracts::NodeId;
 use quorate_files::{Error, Input, Output, Reply, Request, Ticket, Transfer};
@@ -17,6 +17,7 @@ use tokio::sync::{Notify, mpsc, oneshot, watch};
 use super::buffers::Buffers;
 use super::status::Activity;
 use crate::channel::Detached;
+use crate::sync::lock;
 
 /// A message from the control thread to the data thread.
 pub(super) enum Order {
@@ -57,7 +58,7 @@ impl Shared {
     }
 
     pub(super) fn activity(&self) -> MutexGuard<'_, Activity> {
-        self.activity.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.activity)
     }
 }
 

@@ -1,7 +1,7 @@
 //! The `redis` section of `/status`, and the Redis metrics. The metrics have the same names as in
 //! the standard Redis exporter.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use quorate_chain::Replica;
 use quorate_contracts::Time;
@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::admin::Metrics;
 use crate::chains::Durability;
+use crate::sync::lock;
 
 /// The state of a node's chain replica.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -96,7 +97,7 @@ impl Published {
     }
 
     pub(super) fn read(&self, has_failed: bool) -> Status {
-        let status = self.0.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let status = lock(&self.0).clone();
         if has_failed { Status { state: State::Failed, ..status } } else { status }
     }
 
@@ -133,7 +134,7 @@ impl Published {
             },
             ..self.read(false)
         };
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = status;
+        *lock(&self.0) = status;
     }
 }
 
