@@ -10,9 +10,10 @@
 //! | `@ resp 3` | switches the protocol |
 //! | `@ events on` | shows events below the replies |
 //!
-//! `UPDATE_GOLDENFILES=1` rewrites the replies. `SCRIPT=lists` runs only the files whose names
-//! contain `lists`. `REDIS_SOCKET=path` also compares each reply with that of a real Redis, **whose
-//! data it deletes**.
+//! - `UPDATE_GOLDENFILES=1` updates the expected replies.
+//! - `SCRIPT=lists` runs only the files with `lists` in their name.
+//! - `REDIS_SOCKET=path` also runs each command on a real Redis and compares the replies.
+//!   **This deletes all data on that server.**
 
 mod support;
 

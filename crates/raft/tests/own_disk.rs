@@ -1,4 +1,4 @@
-//! Tests a leader whose disk hangs while the followers' disks keep working.
+//! Tests a disk stall on the leader. The followers' disks keep working.
 
 use std::collections::VecDeque;
 use std::time::Duration;

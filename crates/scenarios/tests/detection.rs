@@ -1,4 +1,5 @@
-//! Tests adaptive failure detection, which replaces a leader whose connections stay open.
+//! Tests adaptive failure detection. A leader can fail without closing its connections, and must
+//! still be replaced quickly.
 
 use std::time::Duration;
 

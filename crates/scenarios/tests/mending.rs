@@ -236,8 +236,8 @@ fn a_missing_older_segment_comes_back_from_the_leader() {
     assert!(is_whole(&world, broken), "what came back was written durably");
 }
 
-/// Returns a cluster, its leader, a follower whose log begins with a snapshot, and the name of that
-/// snapshot's file.
+/// Runs a cluster until a follower has a snapshot. Returns the cluster, the leader, that follower
+/// and the snapshot's file name.
 fn with_a_snapshot() -> (World<Clerk>, NodeId, NodeId, String) {
     let limits = Limits { snapshot_log_bytes: 500, trailing_entries: 2, ..Limits::default() };
     let mut world = cluster(7, limits);

@@ -45,7 +45,7 @@ pub(crate) enum Body {
     Up(Epoch, Vec<Up>),
     /// From the primary of this epoch to an edge.
     Down(Epoch, Vec<Down>),
-    /// A primary offers the backup role to any spare whose machine code has this hash.
+    /// A primary offers the backup role. A spare accepts only if its machine code has this hash.
     Offer(u64),
     /// A spare accepts the offer.
     Accept(Incarnation),

@@ -98,7 +98,7 @@ impl Lock {
         }
     }
 
-    /// Looks for a znode with this mark, to find out whether a create whose reply was lost
+    /// Looks for a znode with this mark. After a lost reply, this shows whether the create
     /// succeeded. The result is reliable because the sync runs after the session has reconnected.
     /// By then, requests from the old connection can no longer take effect.
     async fn find(&self, mark: &Mark) -> Result<Option<(Place, Zxid)>, Failure> {

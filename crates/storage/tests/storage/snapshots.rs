@@ -136,7 +136,7 @@ fn a_large_piece_leaves_in_parts() {
     assert_eq!(parts, 1 + 4 + 1);
 }
 
-/// Builds a log whose first entries have been compacted into a snapshot.
+/// Builds a log and compacts its first entries into a snapshot.
 fn with_a_log_behind_it() -> Bench {
     let mut bench = Bench::new(LARGE);
     bench.write(G1, 1, append(1..=6, 1));
