@@ -11,6 +11,7 @@ fi
 runner=$1; shift
 export QUORATE_TLS_DIR=$here/tls QUORATE_TLS_HOSTS=$CLUSTER_TLS_HOSTS QUORATE_SASL=1 QUORATE_READONLY=1
 export QUORATE_STOP=$CLUSTER_STOP QUORATE_START=$CLUSTER_START
+export PYTEST_ADDOPTS="-o pythonpath=$here/kazoo_plugins -p delayed_sasl"
 said=$("$runner" "$CLUSTER_HOSTS" "$@"); status=$?
 echo "$said"
 skipped=$(sed -n 's/.*skipped=\([0-9]*\).*/\1/p' <<<"$said" | tail -1)

@@ -105,6 +105,10 @@ impl Display for Failure {
 /// Prints a message to stderr. Ignores a closed pipe.
 pub(crate) fn say(text: &str) {
     use std::io::Write;
+    if cfg!(test) {
+        // The test harness captures only the printing macros.
+        return eprintln!("{text}");
+    }
     let _ = writeln!(std::io::stderr(), "{text}");
 }
 
