@@ -392,7 +392,7 @@ mod tests {
 
     #[test]
     #[should_panic(expected = "has ended before")]
-    fn an_operation_ends_once() {
+    fn completing_an_operation_twice_panics() {
         let mut history: History<(), ()> = History::new();
         let op = history.invoke(ClientId(1), Nanos(1), ());
         history.returned(op, Nanos(2), ());

@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn json_and_back() {
+    fn values_round_trip_through_json() {
         for text in ["null", "true", "-3", "\"x y\"", "[1,[null,\"a\"]]"] {
             let value: Value = serde_json::from_str(text).expect("it is JSON");
             assert_eq!(serde_json::to_string(&value).expect("values are JSON"), text);

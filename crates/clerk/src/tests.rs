@@ -80,7 +80,7 @@ fn open() -> Desk {
 
 /// KV-4: the Clerk registers its client id before the first write. Reads do not need a client id.
 #[test]
-fn an_id_is_opened_before_the_first_write() {
+fn a_client_id_is_opened_before_the_first_write() {
     let mut desk = Desk::new();
     desk.ask(1, Request::Range(pb::RangeRequest { key: "k".into(), ..Default::default() }));
     desk.ask(2, put());
@@ -121,7 +121,7 @@ fn the_member_that_answers_is_remembered() {
 
 /// KV-4: the Clerk acknowledges the responses it has received.
 #[test]
-fn answers_that_are_known_are_acknowledged() {
+fn writes_acknowledge_the_answers_received_so_far() {
     let mut desk = open();
     desk.ask(2, put());
     desk.ask(3, put());
@@ -165,7 +165,7 @@ fn a_refusal_is_final() {
 /// KV-4: if a write is rejected because a user was modified, the store permanently rejects that
 /// write's sequence number. The Clerk therefore retries with a new number.
 #[test]
-fn a_write_that_users_changed_under_is_made_again_under_a_new_number() {
+fn a_write_with_a_stale_auth_revision_is_retried_with_a_new_sequence_number() {
     let mut desk = open();
     desk.ask(2, put());
     assert_eq!(desk.last_tag(), (2, 2));
@@ -177,7 +177,7 @@ fn a_write_that_users_changed_under_is_made_again_under_a_new_number() {
 
 /// KV-4: an authentication failure on a retry does not prove that the earlier attempt failed.
 #[test]
-fn a_repeated_write_that_is_turned_away_at_the_door_is_unknown() {
+fn a_retried_write_with_an_invalid_auth_token_has_an_unknown_outcome() {
     for (repeated, answer) in
         [(false, Answer::Refused(Refusal::InvalidAuthToken)), (true, Answer::Unknown)]
     {
@@ -195,7 +195,7 @@ fn a_repeated_write_that_is_turned_away_at_the_door_is_unknown() {
 /// a retry is refused for that reason, an earlier attempt may have been applied, so the Clerk keeps
 /// trying until it learns the outcome or times out.
 #[test]
-fn a_repeated_write_that_meets_full_disks_is_not_refused() {
+fn a_full_disk_refuses_a_first_attempt_but_not_a_retried_write() {
     let mut desk = open();
     desk.ask(2, put());
     desk.answer(0, Err(Refusal::NoRoom));
@@ -220,7 +220,7 @@ fn a_repeated_write_that_meets_full_disks_is_not_refused() {
 /// KV-3: some servers, such as etcd, do not support sequence numbers. On such a server, writes fail
 /// after one attempt and have no effect.
 #[test]
-fn a_server_that_opens_no_ids_is_not_asked_for_ever() {
+fn writes_are_refused_if_the_server_does_not_support_client_ids() {
     let mut desk = Desk::new();
     desk.ask(1, put());
     desk.ask(2, put());
@@ -234,7 +234,7 @@ fn a_server_that_opens_no_ids_is_not_asked_for_ever() {
 /// KV-3: when a write times out, its outcome is unknown if it has been sent. If it was never sent,
 /// it is reported as refused.
 #[test]
-fn patience_ends() {
+fn sent_and_queued_writes_time_out() {
     let mut desk = open();
     (0..=WRITES_MAX).for_each(|n| desk.ask(2 + n, put()));
     assert_eq!(desk.sent.len() as u64, WRITES_MAX);

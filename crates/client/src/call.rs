@@ -224,7 +224,7 @@ mod tests {
 
     /// The server decodes this client's requests correctly.
     #[test]
-    fn requests_read_as_they_were_meant() {
+    fn the_server_decodes_encoded_requests() {
         let id = Some(WatchId(1));
         assert_eq!(
             served(&Call::exists("/a", id)),
@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn a_transaction_reads_as_it_was_meant() {
+    fn the_server_decodes_an_encoded_transaction() {
         let multi = Multi::new()
             .create("/a", b"x", CreateMode::Ephemeral, Acl::open())
             .set_data("/a", b"y", 0)

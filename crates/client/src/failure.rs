@@ -170,7 +170,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_failure_tells_whether_it_may_have_happened() {
+    fn error_codes_map_to_definite_or_unknown_outcomes() {
         assert!(Failure::answered(-101).is(ErrorCode::NoNode));
         assert_eq!(
             Failure::answered(-101).to_string(),

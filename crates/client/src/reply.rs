@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn a_transaction_tells_its_results_or_who_failed() {
+    fn a_transaction_reply_has_the_results_or_the_failed_operation() {
         let stat = Stat { version: 4, ..Stat::default() };
         let created = OpReply::Created { path: "/a".to_owned(), stat };
         assert_eq!(

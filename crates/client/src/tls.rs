@@ -97,7 +97,7 @@ mod tests {
     /// A server's certificate must match either the host that the client connects to or the
     /// configured server name.
     #[test]
-    fn a_certificate_is_for_the_host_that_was_dialled() {
+    fn the_server_name_defaults_to_the_dialled_host() {
         let name = |tls: &Tls, address| tls.name_of(address).map(|name| name.to_str().into_owned());
         let plain = tls(None);
         assert_eq!(name(&plain, "zk1.example:2281").unwrap(), "zk1.example");
@@ -109,7 +109,7 @@ mod tests {
 
     /// Certificate errors are distinguished from transient failures.
     #[test]
-    fn a_certificate_that_is_not_accepted_is_told_from_a_server_that_is_down() {
+    fn certificate_errors_are_distinguished_from_connection_errors() {
         let failed = |error: Error| is_distrust(&io::Error::new(io::ErrorKind::InvalidData, error));
         assert!(failed(Error::InvalidCertificate(CertificateError::UnknownIssuer)));
         assert!(failed(Error::AlertReceived(AlertDescription::CertificateRequired)));

@@ -152,7 +152,7 @@ mod tests {
 
     /// ZK-12: an event triggers only watches of the matching types, and each watch fires only once.
     #[test]
-    fn an_event_fires_its_tables_once() {
+    fn an_event_fires_matching_watches_once() {
         let mut watches = Watches::default();
         watches.add(Table::Data, "/a", WatchId(1));
         watches.add(Table::Children, "/a", WatchId(2));

@@ -86,7 +86,7 @@ mod tests {
 
     /// Every duration lies within the bounds of its bucket.
     #[test]
-    fn a_duration_is_known_to_a_quarter() {
+    fn bucket_bounds_are_within_25_percent_of_the_duration() {
         for us in (0..4_000).chain([65_535, 65_536, 1_000_000, 59_999_999]) {
             let at = bucket(us);
             assert!(us < end(at), "{us} us in bucket {at}, which ends at {}", end(at));
@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn what_takes_for_ever_is_counted_too() {
+    fn durations_beyond_the_range_count_in_the_last_bucket() {
         let mut histogram = Histogram::default();
         for took in [Duration::from_micros(250), Duration::from_micros(255), Duration::MAX] {
             histogram.add(took);
@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn quantiles_are_the_ends_of_buckets() {
+    fn quantiles_are_bucket_upper_bounds() {
         let mut histogram = Histogram::default();
         assert_eq!((histogram.quantile_us(0.5), histogram.count()), (0, 0));
         (0..98).for_each(|_| histogram.add(Duration::from_micros(3)));

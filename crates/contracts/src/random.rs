@@ -73,14 +73,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_numbers_of_seed_0_are_those_of_the_published_generator() {
+    fn seed_0_matches_the_reference_generator() {
         let mut random = Random::new(0);
         assert_eq!(random.next_u64(), 0x5317_5d61_490b_23df);
         assert_eq!(random.next_u64(), 0x61da_6f3d_c380_d507);
     }
 
     #[test]
-    fn a_derived_stream_does_not_move_its_parent() {
+    fn a_derived_stream_does_not_advance_its_parent() {
         let mut a = Random::new(7);
         let mut b = a.clone();
         let mut derived = a.derive("network");
@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn bounds_hold() {
+    fn random_numbers_stay_within_their_bounds() {
         let mut random = Random::new(3);
         for _ in 0..1_000 {
             assert!((5..8).contains(&random.between(5, 8)));

@@ -248,7 +248,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_length_beyond_the_buffer_is_refused_before_memory_is_taken() {
+    fn a_length_beyond_the_buffer_is_refused_before_allocation() {
         let mut reader = WireReader::from_slice(&[0xff, 0xff, 0xff, 0xff, 1]);
         assert_eq!(reader.bytes(), Err(Malformed("ends early")));
         let mut reader = WireReader::from_slice(&[0, 0, 0, 9, 1, 2]);
@@ -256,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn values_come_back_as_they_went() {
+    fn values_round_trip_through_the_wire_format() {
         let mut out = WireWriter::default();
         out.u8(7);
         out.bool(true);

@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn the_text_is_what_a_reader_sees() {
+    fn only_visible_text_is_extracted() {
         let page =
             parse("<title>A &amp;\r\nB</title><style>p{}</style><p>Hash<wbr>Map<td>1\t&lt; 2");
         assert_eq!((&*page.title, &*page.text, page.no_index), ("A & B", "HashMap 1 < 2", false));

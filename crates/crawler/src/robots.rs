@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn a_delay_is_in_seconds() {
+    fn crawl_delay_is_parsed_as_seconds() {
         for (value, millis) in [("2", 2000), ("0.5", 500), ("0,5", 500), ("-1", 0), ("NaN", 0)] {
             let robots = Robots::parse(&format!("User-agent: *\nCrawl-delay: {value}"));
             assert_eq!(robots.delay.as_millis(), millis, "{value}");
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn patterns_match_as_by_backtracking() {
+    fn pattern_matching_agrees_with_a_backtracking_reference() {
         fn slowly(pattern: &[u8], path: &[u8]) -> bool {
             match pattern {
                 [] => true,

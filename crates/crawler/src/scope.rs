@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn only_hosts_that_were_given_may_have_private_addresses() {
+    fn only_seed_hosts_may_have_private_addresses() {
         let scope = Scope { any_host: true, ..Scope::of(url("http://site.test/")) };
         let allows = |link, address: &str| scope.allows(&url(link), address.parse().unwrap());
         let private = "0.0.0.0 10.1.2.3 100.64.0.1 127.0.0.2 169.254.1.1 172.31.0.1 192.168.0.1 224.0.0.1 \
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn spellings_of_one_url_become_equal() {
+    fn equivalent_urls_have_the_same_canonical_form() {
         for path in ["/~é%2f#top", "/a/../%7e%c3%a9%2F", "/~%C3%A9%2F"] {
             let link = canonical(url(&format!("HTTP://Site.test:80{path}")));
             assert_eq!(link.as_str(), "http://site.test/~%C3%A9%2F");

@@ -276,7 +276,7 @@ mod tests {
     /// Servers accept every generated certificate and key, and only the owner can read the keys. A
     /// second run creates only the missing files.
     #[test]
-    fn what_is_made_is_usable_secret_and_stays() {
+    fn generated_keys_are_usable_private_and_never_overwritten() {
         let directory =
             std::env::temp_dir().join(format!("quorate-certs-test-{}", std::process::id()));
         let made = certs(&directory, &["app"]).make().unwrap();
@@ -310,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clients_name_cannot_be_a_path_or_a_nodes() {
+    fn a_client_name_cannot_be_a_path_or_a_reserved_name() {
         for name in ["", "../x", "a/b", "ca", "members-ca", "n1"] {
             assert!(client(name).is_err(), "{name}");
         }

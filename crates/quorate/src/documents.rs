@@ -29,7 +29,7 @@ fn words(line: &str) -> Vec<String> {
 }
 
 #[test]
-fn every_command_is_one_that_the_command_line_takes() {
+fn every_documented_command_parses() {
     let mut taken = 0;
     for (path, text) in pages() {
         for line in text.lines().filter(|line| line.starts_with("quorate ")) {
@@ -42,7 +42,7 @@ fn every_command_is_one_that_the_command_line_takes() {
 }
 
 #[test]
-fn every_link_to_a_file_leads_somewhere() {
+fn every_file_link_resolves() {
     for (path, text) in pages() {
         for (at, _) in text.match_indices("](") {
             let rest = &text[at + 2..];

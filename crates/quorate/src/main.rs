@@ -246,13 +246,13 @@ mod tests {
 
     /// Checks the command-line definition for mistakes such as conflicting argument names.
     #[test]
-    fn the_command_line_is_sound() {
+    fn the_clap_definition_is_valid() {
         Arguments::command().debug_assert();
     }
 
     /// RAFT-25: the replay command printed in a failure report can specify the number of servers.
     #[test]
-    fn a_storm_over_a_number_of_servers_is_understood() {
+    fn sim_accepts_a_positive_node_count_for_raft_but_not_for_zk() {
         let understood = |line: &str| Arguments::try_parse_from(line.split(' ')).is_ok();
         assert!(understood("quorate sim raft --nodes 5 --seed 7"));
         assert!(understood("quorate sim raft --seed 7"));

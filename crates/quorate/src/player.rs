@@ -57,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_that_is_no_trace_is_told_from_one() {
+    fn traces_are_distinguished_from_other_files() {
         assert!(is_trace("{\"t\":0,\"e\":\"healed\"}\n"));
         for other in ["", "hello\n", "{}\n", "{\"t\":\"0\",\"e\":\"healed\"}\n"] {
             assert!(!is_trace(other), "{other}");

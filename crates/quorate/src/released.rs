@@ -12,7 +12,7 @@ use crate::failure::Kind;
 mod list;
 
 #[test]
-fn verbs_and_flags_are_kept() {
+fn released_subcommands_and_flags_are_stable() {
     let (mut found, mut command) = (BTreeSet::new(), Arguments::command());
     // This propagates global flags to subcommands.
     command.build();
@@ -21,7 +21,7 @@ fn verbs_and_flags_are_kept() {
 }
 
 #[test]
-fn exit_codes_are_kept() {
+fn released_exit_codes_are_stable() {
     let kinds = [
         ("refused", Kind::Refused),
         ("unknown whether it happened", Kind::Unknown),

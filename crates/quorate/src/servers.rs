@@ -141,7 +141,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn clients_are_dealt_out_to_servers_however_these_are_written() {
+    fn clients_are_assigned_round_robin_to_servers_given_as_url_or_address() {
         let servers = ["http://e1:2379".to_string(), "e2:2379".to_string()];
         let servers = Servers { servers: servers.to_vec(), tls: false }.etcd().expect("no TLS");
         assert_eq!(

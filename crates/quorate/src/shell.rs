@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn every_verb_has_a_page_that_says_what_it_is_for() {
+    fn every_subcommand_has_a_man_page() {
         let name = format!("quorate-man-test-{}", std::process::id());
         let directory = std::env::temp_dir().join(name);
         std::fs::create_dir_all(&directory).unwrap();
@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn every_shell_completes_every_verb() {
+    fn every_shell_completes_every_subcommand() {
         for shell in [Shell::Bash, Shell::Zsh, Shell::Fish, Shell::Elvish, Shell::PowerShell] {
             let mut script = Vec::new();
             clap_complete::generate(shell, &mut Arguments::command(), "quorate", &mut script);

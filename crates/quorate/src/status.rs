@@ -197,7 +197,7 @@ mod tests {
     /// The exit code is 0 only if both services are available and there is a leader. The leader is
     /// checked separately, because nodes keep serving without one.
     #[test]
-    fn a_cluster_is_well_when_clients_of_every_service_get_answers() {
+    fn a_cluster_is_healthy_when_a_majority_serves_every_service() {
         let (good, down) = (|| row(true, Some(1)), Row::default);
         assert!(is_well(&[good(), good(), good()]));
         assert!(is_well(&[good(), good(), down()]));
@@ -235,7 +235,7 @@ mod tests {
 
     /// Two out of three voters form a majority, regardless of how many observers are down.
     #[test]
-    fn observers_are_missed_in_no_majority() {
+    fn observers_do_not_count_towards_the_majority() {
         let voter = |id| {
             let mut row = Row { id: Some(id), ..row(true, Some(1)) };
             let groups = row.status.iter_mut().flat_map(|status| &mut status.groups);

@@ -76,7 +76,7 @@ fn hard() -> String {
 
 /// LIN-2, LIN-3: the exit code gives the verdict, and a violation is located and explained.
 #[test]
-fn yes_no_and_undecided_are_exit_codes() {
+fn each_verdict_has_its_own_exit_code() {
     let good = Kept::new("good", GOOD.as_bytes()).check(&[]);
     assert_eq!(good.code, Some(0), "{good:?}");
     assert!(good.out.contains(": linearizable\n  2 operations of 1 key, kv model"), "{good:?}");
@@ -113,7 +113,7 @@ fn weaker_promises_have_the_same_exit_codes() {
 
 /// An empty history is linearizable in every model.
 #[test]
-fn nothing_is_linearizable() {
+fn an_empty_history_is_linearizable_in_every_model() {
     let empty = Kept::new("empty", b"\n");
     for model in ["register", "kv", "queue", "set", "lock", "expiring-lock", "txn"] {
         let answer = empty.check(&["--model", model]);

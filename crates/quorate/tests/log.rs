@@ -81,7 +81,7 @@ fn stdout(output: &Output) -> String {
 }
 
 #[test]
-fn a_whole_directory_is_shown_and_vouched_for() {
+fn an_intact_directory_passes_inspect_and_verify() {
     let written = Written::new("whole");
     let shown = written.quorate("inspect");
     let text = stdout(&shown);
@@ -101,7 +101,7 @@ fn a_whole_directory_is_shown_and_vouched_for() {
 /// RAFT-16: a damage report names the file, the byte offset, the entry and the remedy. The files
 /// are not modified.
 #[test]
-fn damage_is_named_with_file_byte_entry_and_the_way_out() {
+fn damage_is_reported_with_file_offset_entry_and_remedy() {
     let written = Written::new("damaged");
     let at = written.damage("set x=2");
     let before = std::fs::read(written.segment()).expect("the segment reads");
@@ -120,7 +120,7 @@ fn damage_is_named_with_file_byte_entry_and_the_way_out() {
 }
 
 #[test]
-fn a_directory_that_is_none_is_said_to_be_none() {
+fn a_missing_directory_is_a_configuration_error() {
     let output = Command::new(env!("CARGO_BIN_EXE_quorate"))
         .args(["log", "verify", "/nonexistent/quorate"])
         .output()
@@ -131,7 +131,7 @@ fn a_directory_that_is_none_is_said_to_be_none() {
 /// Both the text and the JSON output predict whether the node would refuse to start. The text also
 /// gives the remedy. A torn tail does not count as damage.
 #[test]
-fn it_says_what_a_start_would_do() {
+fn verify_predicts_whether_a_node_would_start_repair_or_refuse() {
     let written = Written::new("start");
     let whole = std::fs::read(written.segment()).expect("the segment reads");
     let json = |written: &Written| {
@@ -167,7 +167,7 @@ fn it_says_what_a_start_would_do() {
 
 /// Each directory that is commonly mistaken for a data directory gets its own advice.
 #[test]
-fn directories_that_are_none_are_told_apart() {
+fn each_kind_of_wrong_directory_gets_its_own_hint() {
     let written = Written::new("foreign");
     let dir = written.0.with_extension("others");
     let told = |path: &Path| {

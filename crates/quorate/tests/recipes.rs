@@ -77,7 +77,7 @@ fn storm(cluster: &Cluster, kills: usize) -> std::thread::JoinHandle<()> {
 }
 
 #[test]
-fn every_recipe_on_a_quiet_cluster() {
+fn every_recipe_works_on_a_cluster_without_faults() {
     let cluster = Cluster::start(3);
     run(async {
         one_of_many_is_chosen(&cluster).await;
@@ -247,7 +247,7 @@ async fn a_caller_who_goes_away_blocks_nobody(cluster: &Cluster) {
 
 /// ZK-8: recipes do not read stale state from a lagging follower.
 #[test]
-fn a_server_that_lags_behind_answers_no_recipe() {
+fn a_lagging_server_does_not_let_a_client_through_a_closed_barrier() {
     let cluster = Cluster::start_with(3, &["--playground"]);
     let nodes = cluster.status();
     let leader = nodes.iter().position(|node| node["role"] == "leader").unwrap();
@@ -295,7 +295,7 @@ fn cut_link(cluster: &Cluster, link: [usize; 2], cut: bool) {
 
 /// ZK-15: counts the notifications per release with a hundred waiters, to detect a thundering herd.
 #[test]
-fn a_release_wakes_the_next_one_only() {
+fn releasing_a_queued_lock_wakes_only_the_next_waiter() {
     let cluster = Cluster::start(3);
     run(async {
         let clients = connect_many(&cluster, 101).await;
@@ -405,7 +405,7 @@ impl Fenced {
 /// Locks, counters, queues and configurations keep working while the leader is repeatedly killed
 /// with SIGKILL.
 #[test]
-fn recipes_outlive_leaders() {
+fn recipes_survive_leader_failures() {
     let cluster = Cluster::start(3);
     let storm = storm(&cluster, 4);
     run(async {

@@ -82,7 +82,7 @@ fn every_crate_is_in_the_table_with_exactly_what_it_uses() {
 }
 
 #[test]
-fn every_crate_has_a_paragraph_and_says_what_is_absent() {
+fn every_crate_has_a_paragraph_that_says_what_is_out_of_scope() {
     let (workspace, page) = (Workspace::load(), Architecture::load());
     let mut complaints = Vec::new();
     for name in workspace.crates.keys() {
@@ -99,7 +99,7 @@ fn every_crate_has_a_paragraph_and_says_what_is_absent() {
 }
 
 #[test]
-fn dependencies_point_down_the_picture() {
+fn dependencies_follow_the_layers_of_the_architecture_diagram() {
     let (workspace, page) = (Workspace::load(), Architecture::load());
     let mut complaints = Vec::new();
     for (name, krate) in &workspace.crates {
@@ -117,7 +117,7 @@ fn dependencies_point_down_the_picture() {
 }
 
 #[test]
-fn pure_crates_cannot_touch_the_world() {
+fn pure_crates_use_no_impure_apis_or_dependencies() {
     let workspace = Workspace::load();
     let mut complaints = Vec::new();
     for (name, krate) in workspace.pure() {
@@ -141,7 +141,7 @@ fn pure_crates_cannot_touch_the_world() {
 }
 
 #[test]
-fn a_service_is_named_in_its_folder_and_the_list() {
+fn a_service_is_named_only_in_its_folder_and_the_service_list() {
     report(&services::complaints(&Workspace::load()));
 }
 
@@ -162,7 +162,7 @@ fn libraries_do_not_print() {
 }
 
 #[test]
-fn files_are_short_and_open_with_what_they_are() {
+fn files_are_short_and_start_with_a_module_comment() {
     let workspace = Workspace::load();
     let mut complaints = Vec::new();
     for krate in workspace.crates.values() {

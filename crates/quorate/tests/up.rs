@@ -117,7 +117,7 @@ fn a_killed_node_is_left_dead_until_it_is_started_again() {
 
 /// RAFT-23: an idle cluster hibernates. If its leader is then killed, another node takes over and serves clients.
 #[test]
-fn the_leader_of_a_sleeping_cluster_is_replaced() {
+fn the_killed_leader_of_a_quiescent_cluster_is_replaced() {
     let cluster = Cluster::start(3);
     let sleeps = |node: &serde_json::Value| {
         let groups = node["groups"].as_array();
@@ -137,7 +137,7 @@ fn the_leader_of_a_sleeping_cluster_is_replaced() {
 
 /// The nodes die with `up`, even after SIGKILL. The next `up` finds their data.
 #[test]
-fn nodes_die_with_up_and_the_data_goes_on() {
+fn killing_up_stops_its_nodes_and_keeps_their_data() {
     let mut cluster = Cluster::start(1);
     let servers = cluster.servers();
     let created = cluster.directory.run(&["zk", "--servers", &servers, "create", "/kept", "data"]);
@@ -153,7 +153,7 @@ fn nodes_die_with_up_and_the_data_goes_on() {
 
 /// Starting a second `up` or node in the same directory fails with an explanation.
 #[test]
-fn a_second_one_on_the_same_directory_is_refused() {
+fn a_second_up_or_serve_on_the_same_directory_is_refused() {
     let cluster = Cluster::start(1);
     let up = cluster.directory.up(1, cluster.offset).wait();
     assert_eq!(up.code, 74, "{up:?}");
@@ -167,7 +167,7 @@ fn a_second_one_on_the_same_directory_is_refused() {
 
 /// `up` refuses to create a cluster inside a node's data directory.
 #[test]
-fn a_nodes_own_directory_is_refused() {
+fn up_refuses_the_data_directory_of_a_node() {
     let cluster = Cluster::start(1);
     let own = cluster.directory.path.join("n1");
     for path in [own.clone(), own.join("log")] {
@@ -237,7 +237,7 @@ fn damage_entry(segment: &std::path::Path, znode: &str) -> Vec<u8> {
 /// RAFT-16: if the same entry is damaged on every node, none can repair it. No node leads or serves, and
 /// `quorate status` gives the cause and the remedy.
 #[test]
-fn without_a_whole_majority_nobody_serves_and_status_says_so() {
+fn status_reports_when_no_majority_has_undamaged_logs() {
     let mut cluster = Cluster::start(3);
     let servers = cluster.servers();
     for name in ["/a", "/b", "/c"] {
@@ -265,7 +265,7 @@ fn without_a_whole_majority_nobody_serves_and_status_says_so() {
 
 /// Bad arguments, a bad configuration and an unusable directory each have their own exit code and advice.
 #[test]
-fn what_cannot_be_done_is_told_with_its_own_exit_code() {
+fn each_kind_of_error_has_its_own_exit_code_and_hint() {
     let directory = Directory::new();
     let config = directory.path.join("bad.toml");
     std::fs::write(&config, "nonsense = 1\n").unwrap();

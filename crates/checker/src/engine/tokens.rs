@@ -71,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn text_comes_apart_in_one_way_or_not_at_all() {
+    fn text_splits_into_tokens_uniquely_or_not_at_all() {
         let values = ["x 1 y", "x 10 y", "z"].map(Value::from);
         let tokens = Tokens::of(&values.iter().collect::<Vec<_>>()).expect("none begins another");
         assert_eq!(tokens.take_apart(&"zx 10 yx 1 y".into()), Some(vec![2, 1, 0]));

@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn forms_of_every_kind() {
+    fn collections_comments_and_tagged_maps_are_parsed() {
         assert_eq!(
             one("[1 nil true \"a \\\"b\\\"\"]").to_value().to_string(),
             "[1 nil true \"a \\\"b\\\"\"]"

@@ -151,7 +151,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_circle_is_found_and_is_short() {
+    fn a_short_cycle_is_found() {
         let mut graph = Graph::new(5);
         for (one, other) in [(0, 1), (1, 2), (2, 3), (3, 1), (2, 1), (0, 4)] {
             graph.before(one, other, ());
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn real_time_orders_what_ended_before_the_other_began() {
+    fn real_time_edges_order_only_non_overlapping_operations() {
         let mut graph = Graph::new(3);
         let spans = [(0, 1, 2), (1, 3, 6), (2, 5, 8)].map(|(n, c, r)| (n, Moment(c), Moment(r)));
         graph.real_time(&spans, ());

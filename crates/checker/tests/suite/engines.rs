@@ -50,7 +50,7 @@ fn engines_agree<M: crate::generate::Invented>(model: M, again: M) {
 
 /// LIN-2: the chain engine agrees with a search that has no hints about reads or values.
 #[test]
-fn chains_and_search_agree() {
+fn the_chain_and_search_engines_agree() {
     engines_agree(UniqueRegister, UniqueRegister);
     engines_agree(GrowingText, GrowingText);
 }
@@ -70,7 +70,7 @@ fn a_long_well_behaved_history_takes_few_steps() {
 
 /// LIN-2: if a limit is reached, the checker answers "unknown" instead of guessing.
 #[test]
-fn limits_give_unknown() {
+fn exceeding_a_limit_gives_an_unknown_verdict() {
     let history = well_behaved(2000, 20, 1, false);
     for limits in [
         Limits::steps(100),
@@ -84,7 +84,7 @@ fn limits_give_unknown() {
 
 /// The search copes with 40 timed-out writes, some of which are read.
 #[test]
-fn many_timeouts_are_no_trouble() {
+fn a_history_with_many_timed_out_writes_is_decided() {
     let mut history: HistoryOf<Register> = History::new();
     let mut now = 0;
     for round in 0..40_i64 {

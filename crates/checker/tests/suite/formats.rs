@@ -12,7 +12,7 @@ fn register(text: &str) -> HistoryOf<Register> {
 
 /// Parsing the same operations from each format yields the same history.
 #[test]
-fn one_history_in_every_format() {
+fn every_format_parses_to_the_same_history() {
     let log = "INFO  jepsen.util - 0\t:invoke\t:write\t3\n\
                INFO  jepsen.core - something else\n\
                INFO  jepsen.util - 0\t:ok\t:write\t3\n\
@@ -47,7 +47,7 @@ fn one_history_in_every_format() {
 /// A timed-out write may have taken effect. An unanswered read adds no constraint. An operation that failed with an
 /// error had no effect.
 #[test]
-fn what_timed_out_is_unknown() {
+fn a_timed_out_write_may_have_taken_effect() {
     let history = register(
         "INFO  jepsen.util - 0\t:invoke\t:write\t3\nINFO  jepsen.util - 1\t:invoke\t:read\tnil\n\
          INFO  jepsen.util - 0\t:info\t:write\t:timed-out\nINFO  jepsen.util - 1\t:fail\t:read\t:timed-out\n\
@@ -73,7 +73,7 @@ fn independent_keys_are_recognised() {
 }
 
 #[test]
-fn what_is_written_is_read_again() {
+fn histories_round_trip_through_json_lines() {
     let text = r#"{"client":1,"f":"write","key":"x","value":"a","call":1,"return":5}
         {"client":2,"f":"read","key":"x","call":2,"return":6,"result":"a","server":"n2"}
         {"client":3,"f":"cas","key":"y","value":[null,"b"],"call":3}"#;
@@ -121,7 +121,7 @@ fn errors_name_the_line_and_the_reason() {
 
 /// In every format, an empty file is parsed as an empty history, which is linearizable.
 #[test]
-fn nothing_is_a_history() {
+fn blank_input_is_a_valid_history_in_every_format() {
     for format in [None, Some(Format::JepsenLog), Some(Format::Edn), Some(Format::JsonLines)] {
         let written = formats::read("\n \n", format).expect("nothing is wrong with it");
         let history =

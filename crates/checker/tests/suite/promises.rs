@@ -54,7 +54,7 @@ fn broken(operations: &[(u64, &str, &str, u64, u64, &str)]) -> Vec<&'static str>
 
 /// LIN-5: each anomaly violates exactly the promises that forbid it.
 #[test]
-fn each_promise_is_broken_by_what_it_forbids() {
+fn each_anomaly_breaks_exactly_the_expected_promises() {
     let two_writes = [(1, "write", "1", 0, 10, "a"), (1, "write", "2", 20, 30, "a")];
     let cases: [(&str, Vec<_>, &[&str]); 6] = [
         ("an old read of somebody else is allowed", vec![(2, "read", "1", 40, 50, "b")], &[]),
@@ -92,7 +92,7 @@ fn each_promise_is_broken_by_what_it_forbids() {
 
 /// LIN-5: two clients must not observe writes in opposite orders.
 #[test]
-fn writes_in_real_time_keep_their_order_for_everybody() {
+fn reads_of_overlapping_writes_break_no_promise() {
     let history = [
         (1, "write", "1", 0, 100, "a"),
         (2, "write", "2", 0, 100, "a"),
@@ -108,7 +108,7 @@ fn writes_in_real_time_keep_their_order_for_everybody() {
 
 /// LIN-5: reading a value that was never written violates linearizable writes.
 #[test]
-fn what_nobody_wrote_breaks_linearizable_writes() {
+fn reading_a_value_never_written_breaks_linearizable_writes() {
     let history = [(1, "write", "1", 0, 10, "a"), (2, "read", "7", 20, 30, "a")];
     assert_eq!(broken(&history), ["linearizable-writes"]);
 }
@@ -133,7 +133,7 @@ fn placed(operations: &[(u64, &str, &str, u64, u64, u64, u64)]) -> Vec<String> {
 /// LIN-5: zxids establish session order across servers and keys. The zxids that a client sees never
 /// decrease, and each read returns the state at its zxid.
 #[test]
-fn positions_tell_of_all_keys_at_once() {
+fn positions_reveal_ordering_violations_across_keys() {
     let writes = [(1, "write", "x", 1, 0, 10, 5), (1, "write", "y", 2, 20, 30, 6)];
     let with = |more: &[_]| placed(&[&writes, more].concat());
     assert!(with(&[(2, "read", "y", 2, 40, 50, 6), (2, "read", "x", 1, 60, 70, 6)]).is_empty());
@@ -171,7 +171,7 @@ fn kind(kept: &Kept) -> &str {
 
 /// LIN-5: transaction anomalies are reported by name.
 #[test]
-fn transactions_have_named_anomalies() {
+fn transaction_anomalies_are_classified_by_name() {
     let t = |client: u64, call: u64, ret: u64, asked: &str, answered: &str| {
         format!(
             r#"{{"client":{client},"f":"txn","value":{asked},"result":{answered},"call":{call},"return":{ret}}}"#
@@ -277,7 +277,7 @@ fn transactions_have_named_anomalies() {
 
 /// LIN-2, LIN-5: cycle detection and the complete search agree on strict serializability.
 #[test]
-fn cycles_agree_with_the_search() {
+fn cycle_detection_agrees_with_the_search_engine() {
     let mut yes = 0;
     for seed in 0..30_000 {
         let mut dice = Dice::new(seed);

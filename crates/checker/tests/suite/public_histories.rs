@@ -23,7 +23,7 @@ fn check_file(path: &Path) -> Verdict {
 
 /// LIN-7: checks the histories included in the repository. `.ci/run` checks the full set.
 #[test]
-fn known_verdicts() {
+fn public_histories_get_their_known_verdicts() {
     let folder = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/histories"));
     let list = std::fs::read_to_string(folder.join("verdicts.tsv")).expect("the list is there");
     for line in list.lines().skip(1) {

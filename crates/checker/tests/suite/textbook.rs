@@ -153,7 +153,7 @@ impl Script {
 
 /// Checks the LIN-6 cases and a few similar ones.
 #[test]
-fn the_checker_says_what_the_scripts_say() {
+fn verdicts_match_the_golden_scripts() {
     for script in scripts().into_iter().map(Script::read) {
         let history = script.history();
         let verdict = check(&Register::default(), &history, &Limits::default());
@@ -164,7 +164,7 @@ fn the_checker_says_what_the_scripts_say() {
 
 /// LIN-4, LIN-6: each script has a matching picture in `docs/pictures`.
 #[test]
-fn each_script_has_its_picture() {
+fn pictures_in_the_docs_match_their_scripts() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/pictures");
     for script in scripts().into_iter().map(Script::read) {
         let history = script.history();

@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn version_1_of_the_format_is_kept() {
+    fn version_1_of_the_record_format_is_stable() {
         let file = b"\xF5\x01\xC4\xDB\x06\x48\x02\0\0\0\xF5\0\0\0\0\0\0\0\0\x02\0\0\0\0\0\0\0hi";
         let record = Record { offset: 0, writer: 0xF5, number: 2, data: b"hi".to_vec() };
         assert_eq!(RecordReader::new(&file[..], 0..1).next().unwrap().unwrap(), record);

@@ -83,7 +83,7 @@ fn errors_say_whether_a_change_may_have_happened() {
 
 /// GFS-5: a batch whose outcome is unknown is sent again unchanged, before any later record.
 #[test]
-fn a_record_writer_settles_a_doubtful_batch_first() {
+fn a_record_writer_retries_an_in_doubt_batch_before_the_next_one() {
     let (found, done) = (reply(200, r#"{"FileStatus":{}}"#), reply(200, ""));
     let full = refusal(403, "IOException", "the disks are full");
     let (files, requests) = cluster(&[&[&found, LOST, &full, &done, &done]]);
@@ -111,7 +111,7 @@ fn a_file_that_shrinks_during_a_read_is_an_error() {
 }
 
 #[test]
-fn a_split_reads_on_to_the_end_of_the_file() {
+fn a_split_can_read_past_its_range_to_the_end_of_the_file() {
     let at_end = refusal(403, "IOException", "Offset=3 out of the range [0, 3)");
     for (second, expected) in [(reply(200, "lo"), "ello"), (at_end, "el")] {
         let (files, _) = cluster(&[&[&reply(200, "el"), &second]]);

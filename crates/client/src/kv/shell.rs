@@ -408,7 +408,7 @@ mod tests {
 
     /// KV-9: etcd uses the same status code for unknown outcomes and for writes rejected under load.
     #[test]
-    fn a_write_that_was_not_taken_is_not_unknown() {
+    fn a_rejected_write_does_not_have_an_unknown_outcome() {
         assert!(!leaves_open(&Refusal::TooManyRequests.into()));
         assert!(!leaves_open(&Refusal::LeaseNotFound.into()));
         assert!(leaves_open(&Refusal::Timeout.into()));

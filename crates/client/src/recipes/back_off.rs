@@ -37,7 +37,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn waits_grow_at_random_up_to_a_limit() {
+    fn delays_grow_exponentially_with_jitter_up_to_a_limit() {
         let mut back_off = BackOff::new(7);
         let mut window = FIRST;
         for _ in 0..40 {

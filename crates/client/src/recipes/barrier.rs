@@ -167,7 +167,7 @@ mod tests {
     /// ZK-16: a client that is leaving waits for only one other client. The client whose name sorts
     /// first leaves last.
     #[test]
-    fn who_waits_for_whom_on_the_way_out() {
+    fn on_leaving_the_lowest_member_waits_for_the_highest_and_others_for_the_lowest() {
         let names =
             |list: &[&str]| -> Vec<String> { list.iter().map(|n| (*n).to_owned()).collect() };
         let all = names(&["ready", "member-2", "member-1", "member-3"]);

@@ -93,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn items_come_in_the_order_in_which_they_were_put() {
+    fn items_are_sorted_by_sequence_number() {
         let names = ["witness-0", "item-0000000012", "item-10000000000", "item-0000000003"];
         let names = names.map(str::to_owned);
         let expected =

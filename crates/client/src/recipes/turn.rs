@@ -104,7 +104,7 @@ mod tests {
     /// ZK-15, ZK-16: checks the example from the module documentation, with the znodes in arbitrary
     /// order.
     #[test]
-    fn each_waits_for_the_one_that_blocks_it() {
+    fn each_contender_waits_for_its_nearest_conflicting_predecessor() {
         let names = names(&[
             "read-0c-0000000009",
             "write-e2-0000000012",
@@ -138,7 +138,7 @@ mod tests {
 
     /// Suffixes are compared numerically, so eleven-digit numbers sort after ten-digit ones.
     #[test]
-    fn numbers_beyond_ten_digits_come_after_the_others() {
+    fn sequence_numbers_beyond_ten_digits_sort_numerically() {
         let names = names(&["write-1-10000000000", "write-2-9999999999"]);
         assert_eq!(
             turn(&names, "write-1-10000000000"),

@@ -107,7 +107,7 @@ const LOST: Failure = Failure::Unknown(Cause::ConnectionLost);
 
 /// ZK-6: when many requests are in flight, each reply is matched to the oldest unanswered request.
 #[test]
-fn answers_go_to_requests_in_order() {
+fn replies_are_matched_to_requests_in_order() {
     let mut world = World::attached();
     assert_eq!(sent(&world.call(1, set_data())), [(1, 5)]);
     assert_eq!(sent(&world.call(2, Call::exists("/a", None))), [(2, 3)]);
@@ -129,7 +129,7 @@ fn an_answer_out_of_order_ends_the_connection() {
 /// ZK-7: the session reconnects with the highest zxid seen. In-flight reads are retried, and in-flight writes have an
 /// unknown outcome.
 #[test]
-fn a_lost_connection_moves_the_session() {
+fn the_session_resumes_on_a_new_connection_after_a_disconnect() {
     let mut world = World::attached();
     world.call(1, set_data());
     world.answer(1, 77, 0);
@@ -172,7 +172,7 @@ fn a_new_connection_begins_with_credentials_and_watches() {
 /// ZK-11: the client sends pings on schedule. It disconnects from an unresponsive server early
 /// enough to reach another one before the session expires.
 #[test]
-fn a_silent_server_is_left_in_time() {
+fn the_client_leaves_a_silent_server_before_the_session_expires() {
     let mut world = World::attached();
     assert_eq!(world.session.deadline().map(|(_, why)| why), Some("a ping"));
     assert_eq!(sent(&world.after(2000)), [(-2, 11)]);
@@ -183,7 +183,7 @@ fn a_silent_server_is_left_in_time() {
 
 /// ZK-13: when a session expires, all waiters are notified and further requests fail.
 #[test]
-fn an_expired_session_tells_everybody() {
+fn session_expiry_fails_requests_and_notifies_watches() {
     let mut world = World::attached();
     world.call(1, Call::get_data("/a", Some(WatchId(4))));
     world.receive(packet(ReplyHeader { xid: 1, zxid: Zxid(1), error: 0 }, |out| out.buffer(None)));
@@ -220,7 +220,7 @@ fn a_request_without_a_server_is_refused_after_a_while() {
 
 /// Servers are tried in round-robin order.
 #[test]
-fn servers_take_turns() {
+fn servers_are_tried_round_robin() {
     let mut world = World::new(3);
     let mut tried = Vec::new();
     for _ in 0..6 {
@@ -252,7 +252,7 @@ fn given_up_after(servers: usize, attempts: &[&[Input]]) -> Option<usize> {
 /// ZK-18: if every connection fails with a certificate error on either side, the client gives up
 /// after trying each server once. It keeps retrying servers that are merely down or not ready.
 #[test]
-fn certificates_that_are_not_accepted_end_the_first_round() {
+fn the_first_connect_gives_up_after_a_round_with_rejected_certificates() {
     let (down, distrusted): (&[Input], &[Input]) = (&[Input::Disconnected], &[Input::Distrusted]);
     let refused_late: &[Input] = &[Input::Connected, Input::Distrusted];
     let not_serving: &[Input] = &[Input::Connected, Input::Disconnected];
@@ -267,7 +267,7 @@ fn certificates_that_are_not_accepted_end_the_first_round() {
 /// ZK-11: an established session survives certificate errors, because a certificate renewal may be
 /// in progress.
 #[test]
-fn a_session_outlives_certificates_that_are_not_accepted() {
+fn an_established_session_survives_rejected_certificates() {
     let mut world = World::attached();
     for _ in 0..6 {
         world.step(Input::Distrusted);
@@ -281,7 +281,7 @@ fn a_session_outlives_certificates_that_are_not_accepted() {
 }
 
 #[test]
-fn closing_answers_what_came_before() {
+fn close_completes_pending_requests_and_refuses_new_ones() {
     let mut world = World::attached();
     world.call(1, set_data());
     assert_eq!(sent(&world.step(Input::Close(CallId(2)))), [(2, -11)]);
@@ -294,7 +294,7 @@ fn closing_answers_what_came_before() {
 
 /// ZK-20 for clients: a malformed packet closes the connection without a panic.
 #[test]
-fn nonsense_ends_the_connection() {
+fn malformed_replies_disconnect_and_oversized_requests_are_refused() {
     for nonsense in
         [&b""[..], b"x", b"\0\0\0\x07\0\0\0\0\0\0\0\0\0\0\0\0", b"\xff\xff\xff\xff0000000000000123"]
     {

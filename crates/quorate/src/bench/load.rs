@@ -382,7 +382,7 @@ mod tests {
     /// At a total rate of ten requests per second, two senders take turns, and each sends a request
     /// every 200 ms.
     #[test]
-    fn an_open_loop_is_due_at_fixed_times_however_late_it_is() {
+    fn an_open_loop_keeps_its_schedule_when_it_falls_behind() {
         let load = load(Some(10));
         let period = load.period();
         let (mut first, second) = (load.pace(0, 2, period), load.pace(1, 2, period));
@@ -401,7 +401,7 @@ mod tests {
     }
 
     #[test]
-    fn a_closed_loop_is_due_at_once_until_the_end() {
+    fn a_closed_loop_sends_without_delay_until_the_period_ends() {
         let load = load(None);
         let period = load.period();
         let mut pace = load.pace(0, 2, period);
@@ -411,7 +411,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_that_a_stall_holds_up_beyond_the_end_is_measured() {
+    fn latency_is_recorded_for_a_reply_that_arrives_after_the_period() {
         let from = Instant::now();
         let period = Period { from, until: from + Duration::from_millis(1) };
         let mut measured = Measured::new(period).expect("the bounds are right");
@@ -423,7 +423,7 @@ mod tests {
     }
 
     #[test]
-    fn this_process_has_used_time_and_memory() {
+    fn cpu_time_and_resident_memory_of_a_process_can_be_read() {
         assert!(cpu_time(std::process::id()).is_ok());
         assert!(resident_bytes(std::process::id()) > 1 << 20);
         assert_eq!(resident_bytes(0), 0);

@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn a_port_does_not_move_onto_another_of_the_cluster() {
+    fn a_moved_port_avoids_the_other_ports_of_the_cluster() {
         let layout = Layout::avoiding(&three(), |port| port == 8070).unwrap();
         assert_eq!(layout.playground(), Some(loopback(8090)), "8080 is the admin port");
     }
@@ -223,14 +223,14 @@ mod tests {
     }
 
     #[test]
-    fn a_fixed_member_port_stays() {
+    fn an_explicit_member_port_never_moves() {
         let shape = Shape { member_port: Some(7410), ..three() };
         let layout = Layout::avoiding(&shape, |port| port == 7410).unwrap();
         assert_eq!(layout.entries()[0].member, loopback(7410));
     }
 
     #[test]
-    fn ports_end_at_65535() {
+    fn a_layout_that_needs_ports_beyond_65535_fails() {
         let shape = Shape { offset: Some(u16::MAX - ADMIN_PORT - 1), ..three() };
         assert!(Layout::avoiding(&shape, |_| false).is_none());
         assert!(Layout::avoiding(&three(), |_| true).is_none());

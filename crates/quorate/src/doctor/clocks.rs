@@ -102,7 +102,7 @@ mod tests {
 
     /// A member that requires TLS or a token is not reported as down.
     #[test]
-    fn members_that_do_not_let_us_ask_are_told_from_those_that_are_down() {
+    fn members_that_drop_the_connection_are_reported_as_requiring_auth_or_tls() {
         let port = TcpListener::bind("127.0.0.1:0").unwrap();
         let mut config = would_be(Path::new("/nonexistent")).unwrap().remove(0);
         for member in &mut config.members {
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn members_of_another_cluster_are_told() {
+    fn members_of_another_cluster_are_reported() {
         let node = |id, cluster: &str| NodeStatus {
             id,
             cluster: cluster.to_string(),
@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn the_time_that_asking_took_is_no_difference() {
+    fn round_trip_time_does_not_count_as_clock_skew() {
         for (theirs, level) in [
             (1_000, Level::Ok),
             (1_800, Level::Ok),

@@ -171,7 +171,7 @@ mod tests {
     /// Files with the wrong owner are reported. Running `sudo quorate format` in the service user's
     /// directory creates such files.
     #[test]
-    fn files_of_another_user_are_told() {
+    fn files_owned_by_another_user_are_reported() {
         let directory =
             std::env::temp_dir().join(format!("quorate-doctor-owner-{}", std::process::id()));
         DataDir::format(&directory, ClusterId(1), NodeId(1)).unwrap();
@@ -187,7 +187,7 @@ mod tests {
 
     /// A port with TLS but no authentication is reported as lacking authentication.
     #[test]
-    fn what_an_open_port_lacks_is_named() {
+    fn an_exposed_port_without_tls_or_authentication_is_reported() {
         let mut config = would_be(Path::new("/nonexistent")).unwrap().remove(0);
         config.members[0].admin = "10.0.0.1:8080".parse().unwrap();
         let open = "10.0.0.1:8080 is open to administrators beyond loopback";

@@ -167,7 +167,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_disk_is_judged_by_its_tail() {
+    fn a_disk_is_rated_by_its_tail_latency() {
         let config = ServeConfig::default();
         for (half_us, worst_us, level) in [
             (300, 2_000, Level::Ok),
@@ -186,13 +186,13 @@ mod tests {
     /// For a read-only directory, the advice is to set `ReadWritePaths`. Changing the owner would
     /// not help, because the systemd unit mounts unlisted directories read-only.
     #[test]
-    fn a_directory_that_the_unit_does_not_name_is_told() {
+    fn a_read_only_directory_suggests_systemd_read_write_paths() {
         let error = io::Error::from(ErrorKind::ReadOnlyFilesystem);
         assert!(mend(&error, Path::new("/data/n1")).contains("`ReadWritePaths=/data/n1`"));
     }
 
     #[test]
-    fn the_way_to_a_directory_that_is_not_there_is_looked_at() {
+    fn a_missing_directory_falls_back_to_its_nearest_existing_ancestor() {
         assert_eq!(existing(Path::new("/nonexistent/a/b")), Path::new("/"));
     }
 }

@@ -74,13 +74,13 @@ mod tests {
                           Max open files            1024                 524288               files\n";
 
     #[test]
-    fn the_hard_limit_counts_since_a_node_raises_the_soft_one() {
+    fn the_hard_limit_is_parsed_rather_than_the_soft_limit() {
         assert_eq!(hard_limit(LIMITS, "Max open files"), Some(524_288));
         assert_eq!(hard_limit(LIMITS, "Max file size"), Some(u64::MAX));
     }
 
     #[test]
-    fn open_files_are_judged_by_the_clients_that_are_let_in() {
+    fn the_open_file_limit_is_rated_against_the_client_limit() {
         for (files, clients, level) in [
             (1_024, 0, Level::Bad),
             (10_000, 0, Level::Warn),

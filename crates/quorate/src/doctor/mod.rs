@@ -206,7 +206,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_wrong_is_followed_by_how_to_mend_it() {
+    fn each_problem_is_printed_with_its_fix() {
         let mut findings = Findings::about("disk");
         findings.ok("fast");
         findings.bad("full", "make room");
@@ -221,7 +221,7 @@ mod tests {
 
     /// Each configuration mistake is reported with a specific message.
     #[test]
-    fn mistakes_of_a_configuration_are_told() {
+    fn configuration_mistakes_are_reported() {
         let directory = std::env::temp_dir().join("quorate-doctor-nowhere");
         let config = would_be(&directory).unwrap().remove(0);
         let found = configuration::examine(&config);
@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn a_port_of_somebody_else_is_told_from_a_free_one() {
+    fn a_port_already_in_use_is_reported() {
         let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let mut config = would_be(Path::new("/nonexistent")).unwrap().remove(0);
         config.members[0].zookeeper = taken.local_addr().ok();
@@ -263,7 +263,7 @@ mod tests {
     /// A missing CA is reported for a port that requires client certificates, because `serve` would
     /// refuse to start.
     #[test]
-    fn a_missing_authority_of_clients_is_told() {
+    fn a_missing_client_ca_is_reported() {
         let mut config = would_be(Path::new("/nonexistent")).unwrap().remove(0);
         let file =
             |name: &str| Path::new(env!("CARGO_MANIFEST_DIR")).join("../../interop/tls").join(name);

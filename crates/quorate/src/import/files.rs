@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_that_ends_before_the_snapshot_is_another_one() {
+    fn a_log_that_ends_before_the_snapshot_is_detected() {
         let ends = |log: Option<i64>, snapshot| ends_before(log.map(Zxid), Zxid(snapshot));
         assert!(ends(None, 0) && ends(None, 7) && ends(Some(6), 7));
         assert!(!ends(Some(7), 7) && !ends(Some(9), 7));

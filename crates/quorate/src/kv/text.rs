@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_no_text_is_told_in_hexadecimal() {
+    fn binary_values_and_lease_ids_use_hexadecimal() {
         let kv = KeyValue { key: "k".into(), value: vec![0xff, 0].into(), ..Default::default() };
         let told = key_value(&kv);
         assert_eq!((told["key"].as_str(), told["value_hex"].as_str()), (Some("k"), Some("ff00")));

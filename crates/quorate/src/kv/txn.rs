@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_neither_is_told_with_what_it_should_be() {
+    fn malformed_comparisons_and_operations_are_refused() {
         for text in
             ["", "value", "value(k)", "value(k) ~ 3", "mod(k) = x", "age(k) = 1", "value(\"k) = 1"]
         {

@@ -153,7 +153,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_makes_no_sense_is_refused_in_words() {
+    fn invalid_actions_are_refused_with_a_reason() {
         let told = |what, state| allowed(Act { node: 2, what }, state).err().unwrap_or_default();
         for (what, state, expected) in [
             (What::Kill, State::Runs, ""),
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn an_act_is_read_as_the_page_writes_it() {
+    fn actions_are_parsed_from_the_json_that_the_page_sends() {
         let read = |text: &str| serde_json::from_str::<Act>(text).ok();
         assert_eq!(read(r#"{"node":1,"do":"kill"}"#), Some(Act { node: 1, what: What::Kill }));
         let slow = Act { node: 3, what: What::Slow(200) };
@@ -186,7 +186,7 @@ mod tests {
 
     /// Pauses, resumes and kills a child process, and checks its state each time.
     #[test]
-    fn the_state_of_a_process_is_what_the_kernel_says() {
+    fn process_state_follows_stop_continue_and_kill_signals() {
         let mut child = std::process::Command::new("sleep").arg("60").spawn().unwrap();
         let node = NodeEntry { pid: child.id(), ..NodeEntry::without_ports(1) };
         let becomes = |state| {

@@ -144,7 +144,7 @@ mod tests {
     /// A slow operation delays the check of batch 0, but not of batch 1. Each batch is checked,
     /// read again later and then discarded.
     #[test]
-    fn a_batch_is_judged_when_it_is_full_and_nothing_in_it_is_open() {
+    fn a_batch_is_checked_once_it_is_full_and_has_no_pending_operations() {
         let mut batches = Batches::default();
         let slow = write(&mut batches, 0);
         let quick = write(&mut batches, 1);
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn the_end_of_an_operation_of_a_forgotten_batch_is_no_matter() {
+    fn completing_an_operation_of_a_dropped_batch_is_ignored() {
         let mut batches = Batches::default();
         let open = write(&mut batches, 0);
         batches.forget(Number(0));
@@ -173,7 +173,7 @@ mod tests {
     /// If the final reads of a batch keep failing for a minute, the batch is discarded to keep
     /// memory use bounded.
     #[test]
-    fn batches_do_not_heap_up() {
+    fn too_many_pending_batches_signal_backpressure() {
         let mut batches = Batches::default();
         for number in 0..=BATCHES_MAX as u64 {
             assert!(!batches.is_late());

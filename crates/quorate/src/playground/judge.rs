@@ -159,7 +159,7 @@ mod tests {
     /// After a stale read, the checker explains the violation, saves the history and stops counting
     /// operations.
     #[test]
-    fn an_old_read_is_told_in_words() {
+    fn a_stale_read_is_explained_and_its_history_is_saved() {
         let directory = std::env::temp_dir().join(format!("quorate-judge-{}", std::process::id()));
         std::fs::create_dir_all(&directory).unwrap();
         let tally =
@@ -174,7 +174,7 @@ mod tests {
 
     /// An unanswered write may or may not have taken effect.
     #[test]
-    fn an_unknown_outcome_explains_both() {
+    fn a_write_with_an_unknown_outcome_allows_the_old_or_the_new_value() {
         for read in [2, 3] {
             let mut history = case(0, 2, false).history;
             let id = history.invoke(ClientId(3), Nanos(2), Input::new("r0", register::Input::Read));

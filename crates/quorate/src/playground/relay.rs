@@ -124,14 +124,14 @@ mod tests {
     }
 
     #[test]
-    fn a_hello_tells_who_dials() {
+    fn the_hello_identifies_the_dialling_node() {
         assert_eq!(who_dials(&hello(3)), 3);
     }
 
     /// An intact link forwards data. A cut link forwards nothing, and its connections stay open
     /// until it is restored. Other links are unaffected.
     #[tokio::test]
-    async fn a_cut_link_is_silent_and_closes_when_it_is_whole_again() {
+    async fn a_cut_link_drops_traffic_and_closes_its_connections_when_healed() {
         let member = bind(([127, 0, 0, 1], 0).into()).unwrap();
         let door = bind(([127, 0, 0, 1], 0).into()).unwrap();
         let (at, address) = (member.local_addr().unwrap(), door.local_addr().unwrap());

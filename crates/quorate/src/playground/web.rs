@@ -283,7 +283,7 @@ mod tests {
     /// Requests without the key are rejected. Cross-site requests are rejected even if they include
     /// the key.
     #[tokio::test]
-    async fn only_who_shows_the_key_is_answered() {
+    async fn api_requests_need_the_key_and_a_local_host_and_origin() {
         let (host, key) = ("Host: 127.0.0.1\r\n", "X-Quorate-Playground: k\r\n");
         let with = |more: &str| format!("{host}{key}{more}");
         for (request, headers, body, expected) in [

@@ -267,7 +267,7 @@ mod tests {
     /// RAFT-25: a trace, an HTML player and a history are saved automatically for the first failing
     /// seed. The report lists these files.
     #[test]
-    fn the_first_failure_leaves_its_files() {
+    fn only_the_first_failure_saves_its_trace_and_history() {
         let folder = std::env::temp_dir().join(format!("quorate-sim-{}", std::process::id()));
         let seeds = Seeds { first: 1, count: 4, threads: 2 };
         let options = RunOptions::default();

@@ -62,7 +62,7 @@ mod tests {
     /// n1 and n2 were removed, but n1 is still running. n4 and n5 were added, but n5 has not
     /// started.
     #[test]
-    fn members_are_those_of_the_list_whoever_was_named() {
+    fn rows_follow_the_member_list_rather_than_the_queried_nodes() {
         let member = |id| (id, MemberListed { votes: true, ..MemberListed::default() });
         let cluster = ClusterStatus {
             nodes: vec![node(3), node(4)],

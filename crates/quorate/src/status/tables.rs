@@ -344,7 +344,7 @@ n2 knows no leader for kv: writes wait until a majority of the members is up and
 
     /// A warning is shown if the nodes were formatted with different cluster ids.
     #[test]
-    fn nodes_of_different_clusters_are_told_so() {
+    fn mismatched_cluster_ids_are_reported() {
         let mut rows = [row(1, vec![]), row(2, vec![])];
         let mut name = |at: usize, cluster: &str| {
             rows[at].status.iter_mut().for_each(|status| status.cluster = cluster.to_string());
@@ -361,7 +361,7 @@ n2 knows no leader for kv: writes wait until a majority of the members is up and
 
     /// KV-8: `quorate status` shows why the store is refusing writes and how to fix the problem.
     #[test]
-    fn an_alarm_of_the_key_value_store_is_told_once() {
+    fn an_alarm_of_the_key_value_store_is_shown_once() {
         let mut rows = [row(1, vec![]), row(2, vec![])];
         for status in rows.iter_mut().filter_map(|row| row.status.as_mut()) {
             status.services.etcd.alarms =

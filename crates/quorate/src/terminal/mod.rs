@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sizes_and_durations_are_short() {
+    fn sizes_and_durations_are_formatted_compactly() {
         let sizes = [0, 1_023, 1_024, 11 << 20, 1_500 << 20, 3 << 40].map(bytes);
         assert_eq!(sizes, ["0 B", "1023 B", "1.0 K", "11 M", "1.5 G", "3.0 T"]);
         let durations = [999, 61_000, 7_260_000, 90_000_000].map(duration);
@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn without_colours_a_text_is_itself() {
+    fn escape_codes_are_added_only_when_colours_are_on() {
         assert_eq!(Tone::Bad.paint("down", false), "down");
         assert_eq!(Tone::Bad.paint("down", true), "\x1b[1;31mdown\x1b[0m");
         assert_eq!(Tone::Plain.paint("n1", true), "n1");

@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn columns_are_as_wide_as_their_cells_and_remarks_take_no_part() {
+    fn column_widths_fit_the_cells_and_ignore_remarks() {
         let expected =
             "node  role     term\nn1    leader  12345\nn2    no answer from 127.0.0.1:8081";
         assert_eq!(example().text(false), expected);
@@ -117,7 +117,7 @@ mod tests {
 
     /// Colours do not change the layout.
     #[test]
-    fn colours_move_nothing() {
+    fn colours_do_not_affect_alignment() {
         let painted = example().text(true);
         assert!(painted.contains("\x1b[32mleader\x1b[0m"), "{painted:?}");
         let mut plain = painted;

@@ -272,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn nodes_stand_above_their_busiest_clients() {
+    fn the_view_lists_nodes_and_then_the_busiest_clients() {
         let expected = "\
 node  leads    requests/s      p50      p99  waiting  commits/s  fsyncs/s  p99  clients  sessions  watches  memory  cpu
 n1    1 group        1100  0.32 ms  0.32 ms        0          0         0    -        2         0        0    11 M  0 %
@@ -287,7 +287,7 @@ client      at  service    session or user  requests/s  waiting     mean  watche
     }
 
     #[test]
-    fn a_key_changes_the_order_and_a_low_terminal_shows_fewer() {
+    fn a_key_press_changes_the_sort_order_and_a_short_terminal_shows_fewer_rows() {
         let mut figures = figures();
         figures.press('w');
         let text = figures.text(false, 7);

@@ -247,7 +247,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_answer_is_understood() {
+    fn a_range_response_yields_its_revision_and_value() {
         let kv = KeyValue { key: "x".into(), value: "12".into(), ..Default::default() };
         let header = Some(pb::ResponseHeader { revision: 7, ..Default::default() });
         let sent = pb::RangeResponse { header, kvs: vec![kv], ..Default::default() };

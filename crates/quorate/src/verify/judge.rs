@@ -201,7 +201,7 @@ mod tests {
 
     /// A plain read may be stale, but a read after `sync` must not be.
     #[test]
-    fn synced_reads_may_not_be_old() {
+    fn synced_reads_must_not_be_stale() {
         for (plain, expected) in [(true, 0), (false, 1)] {
             let recorder = Recorder::new();
             write(&recorder, 1);
@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn plain_reads_may_not_go_back_and_numbers_may_not_be_given_twice() {
+    fn non_monotonic_reads_and_duplicate_or_lost_znodes_are_reported() {
         let recorder = Recorder::new();
         write(&recorder, 1);
         write(&recorder, 2);
@@ -237,7 +237,7 @@ mod tests {
     /// The checks detect a reply that is inconsistent with its revision, and a transaction that
     /// observed only some of another transaction's writes.
     #[test]
-    fn what_etcd_promises_beyond_single_keys() {
+    fn etcd_revision_and_transaction_violations_are_reported() {
         let recorder = Recorder::new();
         let at = |position| By { server: None, position: Some(position) };
         let open = recorder.invoke(ClientId(1), "r0", Input::Write(1.into()), false);

@@ -84,7 +84,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_printed_list_parses_back() {
+    fn every_printed_acl_parses_back() {
         let identities = [
             ("world", "anyone"),
             ("auth", ""),

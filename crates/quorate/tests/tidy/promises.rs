@@ -118,7 +118,7 @@ fn ids(text: &str) -> impl Iterator<Item = String> + '_ {
 }
 
 #[test]
-fn ids_are_found_in_sentences() {
+fn promise_ids_are_extracted_from_comments() {
     let found: Vec<String> =
         ids("/// RAFT-16, RPC-3: by SHA-256; a half-written RAFT- is none, nor is X-1").collect();
     assert_eq!(found, ["RAFT-16", "RPC-3"]);

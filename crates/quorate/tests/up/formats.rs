@@ -81,7 +81,7 @@ fn run<T>(work: impl Future<Output = T>) -> T {
 
 /// A node keeps its sessions, ephemerals, keys, users and members. Its new writes survive a restart.
 #[test]
-fn a_node_goes_on_with_the_data_of_each_format() {
+fn a_node_starts_on_the_data_of_each_format() {
     for format in formats() {
         let (place, node) = format.node("n1");
         let verified = place.run(&["log", "verify", &node.display().to_string()]);
@@ -145,7 +145,7 @@ fn an_observer_of_each_format_can_be_recovered() {
 /// Every kind of backup can be restored: full backups, older backups that contain only znodes, and
 /// snapshots in etcd's format.
 #[test]
-fn a_cluster_begins_with_the_backups_of_each_format() {
+fn backups_of_each_format_can_be_restored() {
     for format in formats() {
         let whole = format.restored("whole.backup", &["restore"]);
         run(async {

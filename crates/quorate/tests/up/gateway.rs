@@ -137,7 +137,7 @@ fn put(cluster: &Cluster, key: &str) {
 
 /// KV-8: the gateway supports the HTTP methods and paths that health checks and proxies use.
 #[test]
-fn methods_and_paths_are_those_of_health_checks() {
+fn http_methods_and_unnormalised_paths_get_the_expected_status() {
     let cluster = Cluster::start(1);
     let mut client = Client::new(&cluster);
     for (method, path, code) in [
@@ -163,7 +163,7 @@ fn methods_and_paths_are_those_of_health_checks() {
 
 /// KV-8: a client can half-close after its request (`nc -N`), or keep an idle connection open indefinitely.
 #[test]
-fn connections_are_closed_by_clients() {
+fn idle_connections_stay_open_and_half_closed_ones_are_answered() {
     let cluster = Cluster::start(1);
     let (mut asked, mut silent) = (Client::new(&cluster), Client::new(&cluster));
     assert_eq!(asked.ask("GET", "/version", "").code, 200);
@@ -227,7 +227,7 @@ fn streams_begin_before_their_request_ends() {
 /// KV-8: if a stream is rejected before its first message, the response has an HTTP error status.
 /// `curl -f` and Patroni depend on this.
 #[test]
-fn a_refused_stream_is_no_success() {
+fn malformed_or_unauthenticated_streams_are_refused() {
     let cluster = Cluster::start(1);
     let mut client = Client::new(&cluster);
     let malformed = client.ask("POST", "/v3/watch", "[]");
@@ -263,7 +263,7 @@ fn a_refused_stream_is_no_success() {
 
 /// KV-8: WebSockets work both for bidirectional watches and for streams that the server closes.
 #[test]
-fn streams_are_websockets_too() {
+fn streams_and_unary_calls_work_over_websockets() {
     let cluster = Cluster::start(1);
     let mut watch = Client::new(&cluster);
     let head = watch.upgrade("/v3/watch", "");

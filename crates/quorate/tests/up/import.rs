@@ -25,7 +25,7 @@ fn told(ran: &Ran) -> Value {
 
 /// ZK-19: a separate `dataLogDir` is not skipped silently.
 #[test]
-fn a_log_that_is_elsewhere_is_missed_and_found() {
+fn a_separate_log_directory_is_reported_missing_until_it_is_given() {
     let (data, logs) = (files("zookeeper/data"), files("zookeeper/logs"));
     let refused = import(&["zookeeper", "--from", &data]);
     assert_eq!(refused.code, 65, "{refused:?}");
@@ -47,7 +47,7 @@ fn a_log_that_is_elsewhere_is_missed_and_found() {
 /// ZK-19: a damaged snapshot is skipped regardless of its compression format. The logs are then
 /// replayed on top of the previous snapshot.
 #[test]
-fn a_damaged_compressed_snapshot_is_passed_over() {
+fn a_damaged_compressed_snapshot_is_skipped() {
     let content = std::fs::read(files("zookeeper/data/version-2/snapshot.15")).unwrap();
     let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::default());
     encoder.write_all(&content).unwrap();
@@ -82,7 +82,7 @@ fn a_damaged_compressed_snapshot_is_passed_over() {
 /// KV-8: users, leases and authorized writes are imported even if they exist only in the
 /// write-ahead log of an etcd server that was killed.
 #[test]
-fn what_only_etcds_log_has_comes_over() {
+fn writes_found_only_in_the_etcd_wal_are_imported() {
     let member = files("etcd");
     let place = Directory::new();
     let database = place.path.join("db");

@@ -147,7 +147,7 @@ fn an_alarm_is_listed_and_disarmed() {
 /// KV-1, KV-7: a multi-megabyte range read is complete and sorted. It reflects a single revision
 /// despite concurrent writes.
 #[test]
-fn a_large_range_is_of_one_revision() {
+fn a_large_range_is_read_at_a_single_revision() {
     let cluster = Cluster::start(1);
     run(async {
         let kv = client(&endpoints(&cluster));
@@ -191,7 +191,7 @@ fn a_large_range_is_of_one_revision() {
 
 /// KV-1, KV-8: a large range can be streamed in separate messages. The last one has the totals.
 #[test]
-fn a_large_range_comes_in_messages_for_those_who_ask() {
+fn range_stream_splits_a_large_range_into_several_messages() {
     let cluster = Cluster::start(1);
     run(async {
         let kv = client(&endpoints(&cluster));
@@ -220,7 +220,7 @@ fn a_large_range_comes_in_messages_for_those_who_ask() {
 
 /// KV-8: in a graceful shutdown, a node tells its clients to use another node, without failing their calls.
 #[test]
-fn a_node_that_stops_says_goodbye() {
+fn graceful_shutdown_sends_goaway() {
     let cluster = Cluster::start(3);
     let node = cluster.nodes().remove(0);
     let mut socket = TcpStream::connect(node["etcd"].as_str().unwrap()).unwrap();

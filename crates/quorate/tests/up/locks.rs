@@ -55,7 +55,7 @@ async fn queue(kv: &Kv, name: &str) -> Vec<quorate_client::kv::mvccpb::KeyValue>
 /// KV-3: a paused server accepts connections but never answers. New calls, including blocking ones,
 /// fail over to the next server. Pending calls fail.
 #[test]
-fn a_server_that_stands_still_is_left_for_the_next_one() {
+fn the_client_fails_over_from_a_paused_server() {
     let cluster = Cluster::start(3);
     let leader = cluster.status()[0]["groups"][1]["leader"].clone();
     let mut nodes = cluster.nodes();
@@ -90,7 +90,7 @@ fn a_server_that_stands_still_is_left_for_the_next_one() {
 /// KV-8: a cancelled call is removed from the lock's queue. A late cancellation does not affect the
 /// same client's next call.
 #[test]
-fn a_place_in_the_queue_is_the_last_calls() {
+fn only_cancelling_the_latest_lock_call_removes_its_queue_entry() {
     let cluster = Cluster::start(3);
     run(async {
         let clients: Vec<Kv> =
@@ -175,7 +175,7 @@ fn a_command_does_not_outlive_its_lock() {
 
 /// `--user` applies to every server.
 #[test]
-fn status_is_told_to_those_who_say_who_they_are() {
+fn status_needs_credentials_when_auth_is_enabled() {
     let cluster = Cluster::start(1);
     let servers = endpoint(&cluster.nodes()[0]);
     run(async {

@@ -8,7 +8,7 @@ use super::cluster::{Cluster, Directory, kill, until};
 
 /// `doctor` recognizes a running cluster's own ports, and finds that its clocks agree.
 #[test]
-fn a_running_cluster_passes_its_doctor() {
+fn doctor_passes_on_a_running_cluster() {
     let cluster = Cluster::start(3);
     let directory = cluster.directory.path.display().to_string();
     let ran = cluster.directory.run(&["doctor", "--dir", &directory, "--json"]);
@@ -34,7 +34,7 @@ fn a_running_cluster_passes_its_doctor() {
 
 /// With `--log-format json`, each log line is a JSON object.
 #[test]
-fn a_log_for_programs_is_json() {
+fn log_format_json_writes_events_as_json() {
     let directory = Directory::new();
     let zoo = directory.path.join("zoo.cfg");
     let text = format!("dataDir={}\nclientPort=1\nforceSync=no\n", directory.path.display());
@@ -49,7 +49,7 @@ fn a_log_for_programs_is_json() {
 
 /// One node can take over the leadership of every group.
 #[test]
-fn a_node_is_asked_to_lead_every_group() {
+fn node_lead_transfers_leadership_of_every_group() {
     let cluster = Cluster::start(3);
     let directory = cluster.directory.path.display().to_string();
     for id in [2, 3] {

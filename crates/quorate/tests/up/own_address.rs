@@ -35,7 +35,7 @@ fn config(served: &Served, node: u16) -> String {
 /// addresses that other hosts can connect to, not the wildcard address of the node that handled the
 /// request.
 #[test]
-fn the_list_has_addresses_that_others_can_use() {
+fn the_member_list_never_holds_a_wildcard_address() {
     let mut served = Served::new(4);
     for node in 1..=3 {
         served.format(node);

@@ -17,7 +17,7 @@ mod list;
 const CONFIGURATION: &str = include_str!("../released/serve.toml");
 
 #[test]
-fn every_key_of_the_configuration_is_read() {
+fn every_released_configuration_key_is_accepted() {
     let place = Directory::new();
     let path = place.path.join("serve.toml");
     let read = |text: &str| {
@@ -36,7 +36,7 @@ fn every_key_of_the_configuration_is_read() {
 
 /// Finds the routes by searching the server's source for string literals passed to `.route(`.
 #[test]
-fn routes_of_the_administrators_port_are_kept() {
+fn released_admin_routes_are_stable() {
     let mut found = BTreeSet::new();
     add_routes(&mut found, &Path::new(env!("CARGO_MANIFEST_DIR")).join("../server/src"));
     list::check("routes.txt", found);
@@ -69,7 +69,7 @@ otlp = "http://127.0.0.1:1"
 
 /// Uses a node with certificates, traces and clients, so that all optional fields appear.
 #[test]
-fn fields_and_metrics_are_kept() {
+fn released_json_fields_and_metrics_are_stable() {
     let certs = Directory::new();
     let made = certs.run(&["certs", "--dir", &certs.path.display().to_string()]);
     assert_eq!(made.code, 0, "{made:?}");

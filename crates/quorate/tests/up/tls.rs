@@ -28,7 +28,7 @@ ca = "ca.pem"
 /// rejected if it has no certificate or presents a member's certificate. A client that trusts only
 /// the members' CA rejects the server.
 #[test]
-fn nodes_serve_with_the_certificates_of_certs() {
+fn nodes_serve_mutual_tls_with_generated_certificates() {
     let certs = Directory::new();
     let made = certs.run(&["certs", "--dir", &certs.path.display().to_string()]);
     assert_eq!(made.code, 0, "{made:?}");

@@ -31,7 +31,7 @@ fn led(served: &Served, node: u16) -> Option<u64> {
 /// RAFT-22: all founding members are replaced, and the new members are upgraded one by one. The new
 /// groups start once all three members are upgraded, and they survive a restart.
 #[test]
-fn new_groups_begin_when_all_members_know_them() {
+fn new_groups_start_only_after_all_members_are_upgraded() {
     let mut served = Served::new(6);
     for node in 1..=3 {
         served.format(node);

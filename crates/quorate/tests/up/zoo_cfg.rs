@@ -50,7 +50,7 @@ fn only_the_configured_ports_are_open() {
 
 /// If a security setting cannot be honoured, the node refuses to start and says what to do.
 #[test]
-fn a_demand_that_cannot_be_met_stops_the_start() {
+fn an_unsatisfiable_security_setting_prevents_startup() {
     let place = Directory::new();
     let file = place.path.join("zoo.cfg").display().to_string();
     let text = format!(
