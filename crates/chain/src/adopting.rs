@@ -185,7 +185,7 @@ mod tests {
     /// If the tail promotes a restarting newcomer and then crashes, the newcomer holds the only
     /// copy of the data.
     #[test]
-    fn a_newcomer_that_was_promoted_while_it_restarted_may_found_the_chain() {
+    fn a_joining_replica_promoted_during_its_restart_can_serve_alone() {
         use Role::{Joining, Serving};
         let joins = view(1, &[(1, Serving), (2, Joining)]);
         let promoted = view(2, &[(1, Serving), (2, Serving)]);
@@ -199,7 +199,7 @@ mod tests {
     /// A chain must restart without newcomers, because they may have received entries that the
     /// restarted replica never synced.
     #[test]
-    fn a_chain_is_founded_without_newcomers() {
+    fn a_restarted_replica_does_not_serve_while_the_view_has_joining_replicas() {
         use Role::{Joining, Serving};
         let views = [view(1, &[(2, Serving)]), view(2, &[(2, Serving), (3, Joining)])];
         let standing = after_restart(&views);
@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn a_newcomer_stands_below_the_tail() {
+    fn only_the_first_joining_replica_is_linked_after_the_tail() {
         use Role::{Joining, Serving};
         let view = view(1, &[(4, Serving), (1, Joining), (2, Serving), (3, Joining)]);
         let (head, tail) = (Some(NodeId(4)), Some(NodeId(2)));

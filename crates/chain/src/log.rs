@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn a_completion_of_the_old_log_says_nothing_of_the_new_one() {
+    fn a_write_completion_for_a_replaced_log_does_not_advance_the_durable_index() {
         let mut log = Log::recover(Recovered::default());
         let (old, _) = log.append(Time::ZERO, (1..=9).map(entry).collect());
         let base = EntryId::new(LogIndex(3), Term(2));
@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_are_found_behind_a_snapshot() {
+    fn entries_after_a_snapshot_stay_readable() {
         let mut log = Log::recover(Recovered::default());
         let (mark, _) = log.append(Time::ZERO, (1..=9).map(entry).collect());
         log.cut(Time::ZERO, entry(4).id);

@@ -268,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn messages_come_back_as_they_went() {
+    fn messages_round_trip_through_their_encoding() {
         let (last, bytes) = (LogIndex(9), Bytes::from_static(b"piece"));
         for body in [
             append(4, &[5, 6]),

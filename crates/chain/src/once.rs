@@ -289,7 +289,7 @@ mod tests {
     /// CR-9: a retry is answered from the client table, even after a restore from a snapshot.
     /// Outdated calls and calls from unknown clients are refused.
     #[test]
-    fn a_call_that_comes_again_counts_once() {
+    fn a_retried_call_is_applied_once() {
         let mut once = Once::<Sum>::default();
         let Told::Opened(client) = apply(&mut once, 1, &Call::Open) else {
             panic!("it was opened")
@@ -313,7 +313,7 @@ mod tests {
 
     /// The least recently active client is evicted first.
     #[test]
-    fn the_table_is_bounded() {
+    fn a_full_client_table_evicts_the_least_recently_active_client() {
         let mut once = Once::<Sum>::default();
         let open = |once: &mut Once<Sum>, at| match apply(once, at, &Call::Open) {
             Told::Opened(client) => client,

@@ -137,7 +137,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_changed_header_is_refused_or_decodes_to_what_it_says() {
+    fn a_mutated_header_is_refused_or_re_encodes_to_the_same_bytes() {
         let route = Route { chunk: ChunkId(7), primary: NodeId(1), rest: vec![NodeId(2)] };
         let heartbeat = Heartbeat { changes: vec![(ChunkId(7), None)], ..Heartbeat::default() };
         let heads = [

@@ -103,7 +103,7 @@ fn a_damaged_record_is_refused_or_decodes_consistently() {
 }
 
 #[test]
-fn names_are_safe_in_paths_and_fit_a_greeting() {
+fn unsafe_names_are_refused_and_valid_names_fit_in_a_greeting() {
     for name in ["", "..", "a/b", "a.b", "-a", "a\"", "é", &"a".repeat(65)] {
         assert!(check_name(name).is_err(), "{name}");
     }

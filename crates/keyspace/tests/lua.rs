@@ -29,7 +29,7 @@ fn on_two_replicas(steps_max: u32, code: &str) -> (String, String) {
 }
 
 #[test]
-fn nothing_escapes_the_budget() {
+fn runaway_scripts_are_stopped_by_the_step_limit() {
     for code in [
         "spin()",
         "while true do redis.pcall('incr', 'n') end",
@@ -113,7 +113,7 @@ fn deep_and_wide_values_do_not_overflow_a_stack() {
 }
 
 #[test]
-fn an_error_needs_no_message() {
+fn an_error_without_a_message_is_reported_as_unknown() {
     assert!(eval(&mut Session::new(), "error({})").starts_with("(error) ERR unknown error"));
 }
 
@@ -160,7 +160,7 @@ fn patterns_match_as_in_stock_lua() {
 }
 
 #[test]
-fn parsers_accept_or_refuse_any_input() {
+fn library_parsers_do_not_crash_on_random_input() {
     const PIECES: &str = "[ ] { } \" \\ \\u d83d : , 1 - e null % ( ) %b %f ^ c0 i 9 ! s \u{0} \u{91} \u{701} \u{3c1}";
     const USES: &str = "local a, b = unpack(ARGV)
         pcall(string.gsub, a, b, a) pcall(struct.unpack, a, b) pcall(struct.pack, a, 1, b) pcall(cmsgpack.unpack, a)

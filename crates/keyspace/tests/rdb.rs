@@ -106,7 +106,7 @@ fn encodings_of_other_versions_are_read() {
 }
 
 #[test]
-fn errors_say_where_and_why() {
+fn import_errors_report_the_offset_and_the_cause() {
     for (file, expected) in [
         (b"*1\r\n$4\r\nPING\r\n".to_vec(), "byte 9: this is not an RDB file"),
         (b"REDIS0013".to_vec(), "byte 9: RDB version 13 is not supported, only 1 to 12"),

@@ -268,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn requests_and_protocol_errors() {
+    fn valid_requests_parse_and_malformed_ones_give_protocol_errors() {
         let table: [(&str, &[&str]); 9] = [
             ("*2\r\n$3\r\nGET\r\n$0\r\n\r\nPING\n", &["GET|", "PING"]),
             ("*0\r\n*-1\r\n\r\n  a \t b\r\n", &["a|b"]),
@@ -287,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn any_input_parses_the_same_however_it_is_cut() {
+    fn parsing_does_not_depend_on_read_boundaries() {
         let parts =
             ["*1\r\n", "*2\r\n", "$1\r\na\r\n", "$", "7", "\r\n", "\"", "'", "\\x", " ", "b"];
         for seed in 0..5_000 {

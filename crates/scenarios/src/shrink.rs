@@ -46,7 +46,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn finds_the_two_that_matter_among_a_thousand() {
+    fn ddmin_finds_the_two_failure_inducing_items_among_a_thousand() {
         let mut asked = 0;
         let found = ddmin((0..1_000).collect(), |some: &[u32]| {
             asked += 1;
@@ -57,7 +57,7 @@ mod tests {
     }
 
     #[test]
-    fn needs_nothing_of_what_always_fails_and_stops_when_told_to() {
+    fn ddmin_drops_all_items_if_every_subset_fails_and_none_if_stopped() {
         assert_eq!(ddmin(vec![1, 2, 3], |_| Some(true)), Vec::<i32>::new());
         assert_eq!(ddmin(vec![1, 2, 3], |_| None), [1, 2, 3]);
     }

@@ -121,7 +121,7 @@ mod tests {
 
     /// RAFT-23: groups keep all their guarantees when they share a log, connections and timers.
     #[test]
-    fn all_groups_of_a_node_keep_their_promises() {
+    fn invariants_hold_for_groups_that_share_a_log_under_random_faults() {
         for seed in 1..=10 {
             if let Err(report) = run(seed, &RunOptions::default()) {
                 panic!("\n{report}");

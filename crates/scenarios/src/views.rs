@@ -219,7 +219,7 @@ mod tests {
 
     /// CR-5: runs a few seeds. Use `quorate sim` to run thousands.
     #[test]
-    fn nobody_acts_on_a_view_that_is_over() {
+    fn no_node_acts_on_a_superseded_view() {
         for seed in 1..=30 {
             if let Err(report) = run(seed, &RunOptions::default()) {
                 panic!("\n{report}");

@@ -69,7 +69,7 @@ fn a_busy_machine_or_a_slow_network_causes_no_election() {
 
 /// RAFT-1: wrong suspicions violate no safety property, and the servers agree on a term afterwards.
 #[test]
-fn suspicions_under_random_faults_are_safe() {
+fn the_cluster_converges_on_a_leader_after_random_pauses_and_partitions() {
     for seed in 0..50 {
         let (mut world, mut random) = (cluster(seed, NetworkOptions::default()), Random::new(seed));
         for _ in 0..50 {

@@ -73,7 +73,7 @@ fn refused(told: &[Told]) -> bool {
 /// RAFT-7: if only the leader's disk is full, the leader transfers leadership to a server with
 /// space, and no write is rejected.
 #[test]
-fn a_leader_with_a_full_disk_hands_over_to_one_with_room() {
+fn a_leader_with_a_full_disk_transfers_leadership_to_a_server_with_space() {
     let mut world = cluster(1);
     let full = world.leader().expect("somebody leads");
     fill(&world, full);
@@ -131,7 +131,7 @@ fn with_all_disks_full_writes_are_refused_and_reads_go_on() {
 /// Disks fill up and are freed again while servers crash and restart. Acknowledged writes survive,
 /// rejected writes never appear, and all servers converge.
 #[test]
-fn storms_of_full_disks_lose_nothing() {
+fn random_full_disks_and_crashes_lose_no_acknowledged_write() {
     let (mut refusals, mut writes) = (0, 0);
     for seed in 0..12 {
         let mut random = Random::new(seed);

@@ -30,7 +30,7 @@ fn judge(text: &str) -> Verdict {
 }
 
 #[test]
-fn a_kept_history_is_judged_again() {
+fn a_recorded_history_passes_the_linearizability_check() {
     for (name, scenario) in SCENARIOS {
         let text = kept(scenario);
         assert!(text.lines().count() > 40, "{name} has clients: {} lines", text.lines().count());
@@ -40,7 +40,7 @@ fn a_kept_history_is_judged_again() {
 
 /// Tests the check itself: a read of a value that was never written must be rejected.
 #[test]
-fn a_spoiled_history_is_refused() {
+fn a_history_with_an_impossible_read_is_not_linearizable() {
     for (name, scenario) in SCENARIOS {
         let text = kept(scenario);
         let reader = text.lines().rev().find(|line| line.contains(r#""f":"read""#));
@@ -59,7 +59,7 @@ fn a_spoiled_history_is_refused() {
 
 /// Histories are not kept by default.
 #[test]
-fn histories_are_kept_on_demand_only() {
+fn histories_are_not_recorded_by_default() {
     let summary =
         raft::run(3, &RunOptions::default()).unwrap_or_else(|report| panic!("\n{report}"));
     assert_eq!(summary.history, None);

@@ -107,7 +107,7 @@ fn assert_all_agree(world: &mut World<Clerk>) {
 /// While a follower is down, one of its committed entries is corrupted. The leader resends the
 /// entry, whether or not it noticed the crash. The repair survives another restart.
 #[test]
-fn a_rotten_committed_entry_comes_back_from_the_leader() {
+fn a_corrupt_committed_entry_is_repaired_from_the_leader() {
     for noticed in [true, false] {
         let (mut world, _, [rotten, _]) = with_values();
         world.crash(rotten, noticed);
@@ -127,7 +127,7 @@ fn a_rotten_committed_entry_comes_back_from_the_leader() {
 /// A server with a damaged entry can still vote, because it still has the entry ids. It helps elect
 /// the other follower, but does not become the leader itself.
 #[test]
-fn a_server_with_a_rotten_entry_votes_but_does_not_lead() {
+fn a_server_with_a_corrupt_entry_votes_but_does_not_lead() {
     let (mut world, leader, [rotten, other]) = with_values();
     world.crash(rotten, true);
     rot_data(&world, rotten, FIRST_VALUE + 4);
@@ -166,7 +166,7 @@ fn a_server_that_lost_headers_gives_no_vote_until_a_leader_confirms_its_log() {
 /// If every running server has a damaged log, no leader is elected until an intact server returns.
 /// No data is lost.
 #[test]
-fn without_a_whole_majority_nobody_leads_and_nothing_is_lost() {
+fn a_majority_with_corrupt_logs_elects_no_leader_and_loses_no_data() {
     let (mut world, leader, [one, two]) = with_values();
     world.ids().into_iter().for_each(|id| world.crash(id, true));
     for id in [one, two] {
@@ -204,7 +204,7 @@ fn a_server_without_its_newest_segment_refuses_to_start() {
 /// stored in a later segment. The server may have acknowledged the lost entries, so it does not
 /// vote until a leader restores them.
 #[test]
-fn a_missing_older_segment_comes_back_from_the_leader() {
+fn a_missing_older_segment_is_restored_from_the_leader() {
     let (mut world, leader, [broken, other]) = with_values();
     world.crash(broken, true);
     world.restart(broken);
@@ -257,7 +257,7 @@ fn with_a_snapshot() -> (World<Clerk>, NodeId, NodeId, String) {
 /// RAFT-16, RAFT-20: a follower starts with a corrupt snapshot header or body. It neither votes nor exposes incomplete
 /// state until the leader sends a new snapshot.
 #[test]
-fn a_rotten_snapshot_comes_back_from_the_leader() {
+fn a_corrupt_snapshot_is_restored_from_the_leader() {
     for byte in [20, 150] {
         let (mut world, leader, rotten, file) = with_a_snapshot();
         world.crash(rotten, true);
@@ -286,7 +286,7 @@ fn a_rotten_snapshot_comes_back_from_the_leader() {
 
 /// RAFT-16, RAFT-20: a missing snapshot is handled like a damaged one.
 #[test]
-fn a_lost_snapshot_comes_back_from_the_leader() {
+fn a_lost_snapshot_is_restored_from_the_leader() {
     let (mut world, leader, without, file) = with_a_snapshot();
     world.crash(without, true);
     world.disk(without).expect("it has a disk").lose_file(&file);
@@ -307,7 +307,7 @@ fn a_lost_snapshot_comes_back_from_the_leader() {
 /// A single server has no peer to repair its snapshot, so it refuses to start. The error names the
 /// damaged file.
 #[test]
-fn a_server_alone_refuses_a_rotten_snapshot() {
+fn a_single_server_with_a_corrupt_snapshot_refuses_to_start() {
     let mut disk = DiskOptions::default();
     disk.storage.alone = true;
     let limits = Limits { snapshot_log_bytes: 500, trailing_entries: 2, ..Limits::default() };
@@ -335,7 +335,7 @@ fn a_server_alone_refuses_a_rotten_snapshot() {
 /// Servers crash and restart on disks that lose, reorder and tear writes. Every acknowledged value must end up on every
 /// server.
 #[test]
-fn storms_on_real_storage_lose_nothing() {
+fn random_crashes_on_real_storage_lose_no_acknowledged_write() {
     let limits = Limits { snapshot_log_bytes: 2_000, trailing_entries: 10, ..Limits::default() };
     for seed in 0..12 {
         let mut random = Random::new(seed);

@@ -91,7 +91,7 @@ fn a_write_and_a_read_wake_a_sleeping_group() {
 /// RAFT-23, RAFT-25: injects crashes, pauses, cut links and late messages, mostly as groups enter hibernation.
 /// Acknowledged writes survive, and all writes succeed once faults stop.
 #[test]
-fn storms_leave_no_group_asleep_that_has_something_to_do() {
+fn random_faults_leave_no_group_hibernating_with_pending_work() {
     let late = Passage {
         loss_ppm: 20_000,
         duplicate_ppm: 50_000,

@@ -130,7 +130,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_acknowledged_is_on_both_disks() {
+    fn acknowledged_writes_are_on_both_disks() {
         for seed in 1..=50 {
             let writes = storm(seed).unwrap_or_else(|what| panic!("seed {seed}: {what}"));
             assert!(writes > 100, "seed {seed}: only {writes} writes");

@@ -55,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_deadline_is_due_when_the_true_time_comes() {
+    fn a_local_deadline_converts_back_to_global_time_despite_drift() {
         let mut random = Random::new(1);
         for _ in 0..1_000 {
             let clock = Clock::draw(&mut random, 100_000);

@@ -299,7 +299,7 @@ mod tests {
 
     /// Suppressing one fault must not change the others.
     #[test]
-    fn a_mishap_left_out_changes_nothing_else() {
+    fn omitting_one_message_fault_does_not_affect_other_messages() {
         let passage = Passage { loss_ppm: 300_000, duplicate_ppm: 300_000, ..Default::default() };
         let mut all = network(NetworkOptions::both(passage));
         all.record();

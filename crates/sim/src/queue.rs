@@ -79,7 +79,7 @@ mod tests {
 
     /// Checks the queue against a simple reference implementation that uses linear search.
     #[test]
-    fn events_come_by_time_and_then_as_they_were_scheduled() {
+    fn events_are_ordered_by_time_and_then_by_insertion() {
         let mut random = Random::new(1);
         let mut queue = Queue::new();
         let mut naive: Vec<(Time, u64)> = Vec::new();

@@ -349,7 +349,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_is_an_object_that_any_program_reads() {
+    fn a_trace_event_serializes_to_one_line_of_json() {
         let id = |index, term| EntryId::new(LogIndex(index), Term(term));
         let wrote = Happening::Wrote {
             node: NodeId(2),
@@ -369,7 +369,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_for_people_names_the_server_first() {
+    fn a_displayed_trace_event_starts_with_the_time_and_the_server() {
         let crashed = Happening::Crashed { node: NodeId(3), noticed: true };
         assert_eq!(event(crashed).to_string(), "   12.418000 n3  crashes; its connections close");
     }

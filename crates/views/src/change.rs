@@ -279,7 +279,7 @@ mod tests {
     /// The view waits for a removed member to stop serving even if that member has been added back,
     /// because the member may have missed both changes.
     #[test]
-    fn a_view_is_settled_once_all_have_left_that_served() {
+    fn a_view_stays_unsettled_until_all_removed_members_have_left() {
         let mut views = Views::default();
         change(&mut views, 1, 0, &[1, 2, 3]).expect("it is new");
         assert!(views.views["chain"].is_settled());
@@ -294,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn views_that_cannot_work_are_refused() {
+    fn empty_or_oversized_views_and_duplicate_members_are_refused() {
         let mut views = Views::default();
         let many: Vec<u64> = (1..=17).collect();
         for nodes in [&[][..], &[1, 1], &many] {
@@ -304,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_holds_all_of_it() {
+    fn views_round_trip_through_a_snapshot() {
         let mut views = Views::default();
         change(&mut views, 1, 0, &[1, 2, 3]).expect("it is new");
         change(&mut views, 2, 1, &[1, 3]).expect("the epoch is right");

@@ -122,7 +122,7 @@ mod tests {
     /// The holder considers its lease expired before the leader does, no matter how late the reply
     /// arrives.
     #[test]
-    fn a_lease_counts_from_when_it_was_asked_for() {
+    fn a_lease_starts_at_the_time_of_its_request() {
         let mut holder = Holder::new(TERMS, Nonce(70));
         let ask = holder.wake(Time::from_millis(100)).expect("it holds nothing");
         assert_eq!((ask.seen, holder.wake(Time::from_millis(399))), (LogIndex(0), None));
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_is_confirmed_at_once_and_older_news_are_ignored() {
+    fn a_view_change_is_acknowledged_at_once_and_older_updates_are_ignored() {
         let mut holder = Holder::new(TERMS, Nonce(0));
         holder.wake(Time::from_millis(100));
         holder.hear(news(Some(Nonce(0)), 0));

@@ -361,7 +361,7 @@ mod tests {
     /// CR-5: a view that removes a member is not settled until that member's lease expires. Later
     /// leases do not extend the wait, because they are sent together with the new view.
     #[test]
-    fn a_view_without_a_member_waits_for_its_lease() {
+    fn a_view_settles_only_after_the_lease_of_a_removed_member_expires() {
         let mut scene = Scene::new();
         scene.change(0, &[2, 3]);
         scene.run_until(1_500);
@@ -383,7 +383,7 @@ mod tests {
     /// If a member has acknowledged its removal, the leader does not wait for that member's lease
     /// to expire.
     #[test]
-    fn a_view_is_settled_at_once_if_the_old_member_agrees() {
+    fn a_view_settles_as_soon_as_the_removed_member_acknowledges_it() {
         let mut scene = Scene::new();
         scene.change(0, &[2, 3]);
         scene.ask(3, scene.views.as_of());
@@ -411,7 +411,7 @@ mod tests {
     /// The leader notifies the other nodes as soon as it is certain that a member's lease has
     /// expired.
     #[test]
-    fn nodes_hear_who_is_silent() {
+    fn live_nodes_are_notified_of_unresponsive_nodes() {
         let mut scene = Scene::new();
         scene.change(0, &[2, 3]);
         scene.run_until(900);
@@ -424,7 +424,7 @@ mod tests {
 
     /// A keeper without views sets no timer.
     #[test]
-    fn a_keeper_without_views_sleeps() {
+    fn a_keeper_without_views_sets_no_deadline() {
         let mut scene = Scene::new();
         scene.run_until(10);
         assert_eq!(scene.keeper.deadline(), None);

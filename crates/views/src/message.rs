@@ -104,7 +104,7 @@ mod tests {
     use crate::{Epoch, Member, Role};
 
     #[test]
-    fn messages_come_back_as_they_went() {
+    fn messages_round_trip_through_their_encoding() {
         let member = |node, role| Member { node: NodeId(node), life: Incarnation(9), role };
         let members = vec![member(1, Role::Serving), member(2, Role::Joining)];
         let leaving = BTreeMap::from([(NodeId(3), LogIndex(7))]);

@@ -69,7 +69,7 @@ impl Jobs {
 
 /// MR-3
 #[test]
-fn of_two_attempts_that_finish_together_one_counts() {
+fn only_one_of_two_concurrent_attempts_wins_and_is_counted() {
     let mut jobs = Jobs::with(spec("a", 1, 1));
     jobs.start("1-map-0.0", 1);
     jobs.run("1-map-0.1", 2, done());
@@ -81,7 +81,7 @@ fn of_two_attempts_that_finish_together_one_counts() {
 
 /// MR-4
 #[test]
-fn a_lost_worker_takes_its_maps_along_and_leaves_its_reduces() {
+fn losing_a_worker_discards_its_map_output_but_keeps_its_finished_reduces() {
     let mut jobs = Jobs::with(spec("a", 1, 2));
     jobs.run("1-map-0.0", 1, done());
     jobs.run("1-reduce-0.0", 1, done());
@@ -153,7 +153,7 @@ fn the_history_drops_the_jobs_that_ended_first() {
 }
 
 #[test]
-fn endings_are_shortened() {
+fn stderr_and_counters_of_an_attempt_are_truncated_to_their_limits() {
     let failure = TaskFailure { stderr: "é".repeat(9_000) + "end", ..TaskFailure::default() };
     let Ending::Failed(short) = Ending::Failed(failure).shortened() else { unreachable!() };
     assert!(short.stderr.len() <= STDERR_BYTES_MAX && short.stderr.ends_with("éend"));
@@ -180,7 +180,7 @@ fn random_command(random: &mut Random) -> Command {
 
 /// MR-5
 #[test]
-fn a_snapshot_holds_the_state_at_its_start_whatever_the_commands() {
+fn a_snapshot_is_unaffected_by_commands_applied_after_it_starts() {
     for seed in 0..40 {
         let (mut random, mut jobs) = (Random::new(seed), Jobs::default());
         (0..seed * 20).for_each(|_| _ = jobs.log(random_command(&mut random)));

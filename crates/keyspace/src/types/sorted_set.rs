@@ -271,7 +271,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn both_forms_agree_and_survive_a_snapshot() {
+    fn packed_and_indexed_encodings_agree_and_survive_a_snapshot() {
         let mut random = Random::new(1);
         let mut sets = [usize::MAX, 8].map(|zset_entries| {
             (SortedSet::default(), Limits { zset_entries, ..Limits::default() })

@@ -19,7 +19,7 @@ fn survivors(policy: &str, hot_option: &str) -> usize {
 }
 
 #[test]
-fn policies_spare_the_right_keys() {
+fn each_eviction_policy_keeps_the_expected_share_of_hot_keys() {
     for (policy, hot_option, expected) in [
         ("allkeys-lru", "", 180..=200),
         ("allkeys-lfu", "", 180..=200),

@@ -103,7 +103,7 @@ fn keys_expire_in_the_order_of_their_deadlines() {
 }
 
 #[test]
-fn a_scan_returns_everything_that_stays() {
+fn a_scan_returns_every_element_present_for_the_whole_iteration() {
     for_seeds(2, |random| {
         for (add, remove, scan) in [("INCR", "DEL", "SCAN"), ("SADD s", "SREM s", "SSCAN s")] {
             let mut session = Session::new();

@@ -21,7 +21,7 @@ fn succeeds(order: &TaskOrder) -> bool {
 
 /// MR-9
 #[test]
-fn a_failure_names_its_cause_and_leaves_nothing() {
+fn a_failed_job_reports_its_cause_and_leaves_no_files() {
     let folder = Folder::with_input("a\n");
     folder.write("in/_dos", "#!/bin/sh\r\ncat\r\n");
     for (options, message) in [

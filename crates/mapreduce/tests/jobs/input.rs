@@ -54,7 +54,7 @@ fn compressed_output_is_valid_input_unless_it_is_truncated() {
 }
 
 #[test]
-fn files_that_are_not_text_are_named() {
+fn non_text_input_fails_with_an_error_that_names_its_format() {
     for (bytes, cause) in [
         (&b"\xff\xfea\0"[..], "UTF-16"),
         (b"\x1f\x8b\x08", ".gz"),

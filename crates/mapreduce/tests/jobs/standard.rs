@@ -34,7 +34,7 @@ fn wordcount() {
 }
 
 #[test]
-fn frequency_of_a_field() {
+fn wordcount_can_count_the_values_of_one_field() {
     let seventh = TEXT.lines().filter_map(|line| line.split_whitespace().nth(6));
     assert_eq!(run(standard::wordcount(Some(7))).sorted_lines(), lines(&counts(seventh)));
 }

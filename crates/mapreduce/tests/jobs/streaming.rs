@@ -3,7 +3,7 @@
 use crate::harness::{Folder, streaming, try_streaming};
 
 #[test]
-fn options_shape_the_output() {
+fn hadoop_streaming_options_produce_the_expected_output() {
     let cases: &[(&str, &str, &[&str])] = &[
         ("-mapper cat -reducer cat", "b\t1\t2\na\n", &["a\t\nb\t1\t2\n"]),
         ("-mapper cat -reducer NONE", "b\na\n", &["b\t\na\t\n"]),
@@ -76,7 +76,7 @@ fn a_mapper_may_stop_reading() {
 }
 
 #[test]
-fn no_upload_waits_for_a_slow_command() {
+fn output_is_not_uploaded_while_the_command_runs() {
     let text = format!("k\t{}\n", "a".repeat(999)).repeat(1000);
     let mapper = "sh -c 'cat; test ! -e ${mapreduce_task_output_dir#file:}'";
     assert!(
@@ -116,7 +116,7 @@ fn files_folders_and_archives_appear_in_the_working_folder() {
 }
 
 #[test]
-fn a_damaged_zip_or_one_that_leaves_its_folder_is_refused() {
+fn a_zip_with_corruption_or_path_traversal_is_refused() {
     for (good, bad, cause) in [
         ("two", "owt", "checksum"),
         ("stored", "../red", "outside"),

@@ -78,7 +78,7 @@ fn replication_is_lowered_only_if_the_file_has_the_chunk_to_itself() {
 }
 
 #[test]
-fn ids_after_a_skip_are_beyond_those_of_a_lost_log() {
+fn skip_ids_advances_chunk_ids_past_those_of_a_lost_log() {
     let mut files = Files::default();
     files.run(Command::SkipIds).unwrap();
     assert_eq!(files.upload("x").chunk, ChunkId((1 << 32) + 1));

@@ -60,7 +60,7 @@ fn the_log_and_the_snapshot_of_version_1_keep_their_meaning() {
 }
 
 #[test]
-fn a_cut_changed_or_newer_snapshot_is_refused() {
+fn a_truncated_corrupt_or_newer_snapshot_is_refused() {
     let mut bytes = saved(&mut sample().namespace);
     for at in 0..bytes.len() {
         assert!(Namespace::restore(&mut &bytes[..at]).is_err(), "cut at {at}");
@@ -74,7 +74,7 @@ fn a_cut_changed_or_newer_snapshot_is_refused() {
 }
 
 #[test]
-fn changed_commands_leave_a_valid_state_and_refused_ones_leave_the_tree_alone() {
+fn mutated_commands_leave_a_valid_state_and_refused_ones_do_not_change_usage() {
     let (log, mut random) = (sample().log, Random::new(1));
     for _ in 0..500 {
         let mut namespace = Namespace::default();

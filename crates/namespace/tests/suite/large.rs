@@ -49,7 +49,7 @@ fn a_tree_vanishes_at_once_and_is_freed_over_many_commands() {
 }
 
 #[test]
-fn a_long_expunge_spares_what_is_deleted_after_it() {
+fn a_long_expunge_keeps_entries_trashed_after_it_started() {
     let (mut files, paths) = many_files();
     paths[..2_000].iter().for_each(|path| assert_eq!(files.change(path, TRASH), DONE));
     files.change("/", Change::Expunge).unwrap();
@@ -73,7 +73,7 @@ fn a_fragmented_file_is_read_in_pages_and_too_large_to_clone() {
 }
 
 #[test]
-fn only_the_least_recently_active_client_is_forgotten() {
+fn deduplication_evicts_only_the_least_recently_active_client() {
     let mut files = Files::default();
     let delete = |client, sequence| {
         Edit { id: Some(CallId { client, sequence }), ..edit("/f", PURGE) }.into()

@@ -71,7 +71,7 @@ fn the_oldest_connected_waiter_gets_the_element() {
 }
 
 #[test]
-fn a_push_wakes_more_waiters_than_one_wave() {
+fn one_push_of_many_elements_wakes_as_many_blocked_clients() {
     run("1a> BLPOP l 0
          1b> BLPOP l 0
          1c> BLPOP l 0
@@ -100,7 +100,7 @@ fn a_subscription_is_confirmed_once_all_nodes_know_it() {
 }
 
 #[test]
-fn a_removed_node_closes_the_connections_that_would_miss_something() {
+fn a_removed_node_disconnects_subscribed_blocked_and_watching_clients() {
     run("2a> SUBSCRIBE c
          2a< *3...
          2b> BLPOP l 0
@@ -151,7 +151,7 @@ fn removing_the_password_does_not_admit_a_waiting_remote_client() {
 }
 
 #[test]
-fn stale_reads_do_not_extend_to_passwords() {
+fn auth_rejects_a_revoked_password_even_if_stale_reads_are_allowed() {
     run("1a> ACL SETUSER ann on >old +@all
          2a> QUORATE STALENESS ANY
          hold
@@ -173,7 +173,7 @@ fn a_client_that_does_not_read_gets_no_more_replies() {
 }
 
 #[test]
-fn sentinel_names_the_head_and_announces_the_next() {
+fn sentinel_reports_the_head_as_master_and_announces_a_failover() {
     run("2s> SENTINEL GET-MASTER-ADDR-BY-NAME mymaster; GET k
          2s< *2 $2 n1 $4 6379 -ERR unknown command...
          2s> SUBSCRIBE +switch-master

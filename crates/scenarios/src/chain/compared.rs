@@ -418,7 +418,7 @@ mod tests {
     /// Checks a claim made in `docs/chain.md`: unlike in Raft, every node of a chain can serve
     /// reads without sending messages.
     #[test]
-    fn the_same_service_runs_on_both() {
+    fn a_read_at_another_node_costs_messages_on_raft_but_not_on_the_chain() {
         let Comparison { rows } = compare(1);
         let row = |what: &str| rows.iter().find(|row| row[0] == what).expect("it was measured");
         assert_eq!(row("messages for a read at another node")[2], "0.0");

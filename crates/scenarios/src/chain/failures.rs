@@ -167,7 +167,7 @@ fn writes_resume_after_the_death_of_the_head_the_middle_or_the_tail() {
 /// CR-5, rules 1 and 2: an isolated replica serves reads of clean objects only until its lease
 /// expires. The other replicas commit nothing until then.
 #[test]
-fn a_replica_that_is_cut_off_stops_before_the_others_go_on() {
+fn a_partitioned_replica_stops_serving_reads_before_writes_resume() {
     for place in 0..3 {
         let mut scene = Scene::new(7);
         let victim = scene.line()[place];
@@ -187,7 +187,7 @@ fn a_replica_that_is_cut_off_stops_before_the_others_go_on() {
 /// If two neighbours lose contact but can both still reach the configuration service, the
 /// downstream replica leaves the chain.
 #[test]
-fn writes_resume_when_two_neighbours_lose_each_other() {
+fn writes_resume_after_the_link_between_two_neighbours_fails() {
     for place in 0..2 {
         let mut scene = Scene::new(3);
         let line = scene.line();
@@ -234,7 +234,7 @@ fn a_replica_with_a_slow_disk_leaves() {
 
 /// Rule 10: a slow replica leaves only if the others confirm that they are serving.
 #[test]
-fn a_replica_with_a_slow_disk_does_not_leave_the_chain_to_the_dead() {
+fn a_replica_with_a_slow_disk_stays_if_all_other_replicas_are_down() {
     let mut scene = Scene::new(12);
     let line = scene.line();
     scene.run.peers.slow_disk(line[0], Duration::from_secs(3));

@@ -108,7 +108,7 @@ mod tests {
     /// CR-1, CR-2, CR-3, CR-4, CR-5, CR-6, CR-9: runs a sample of seeds. Use `quorate sim` to run
     /// thousands.
     #[test]
-    fn the_chain_keeps_its_promises_through_storms() {
+    fn chain_invariants_hold_under_random_faults() {
         // Seed 14,677 is included because it restarts a state transfer while a slow disk is still
         // writing the data from the previous transfer.
         for seed in (1..=200).chain([14_677]) {
@@ -120,7 +120,7 @@ mod tests {
 
     /// The same seed gives the same run.
     #[test]
-    fn a_run_is_a_function_of_its_seed() {
+    fn the_same_seed_gives_the_same_trace() {
         let hash = || run(7, &RunOptions::default()).map(|summary| summary.trace_hash);
         assert_eq!(hash(), hash());
     }

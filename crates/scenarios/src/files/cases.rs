@@ -125,7 +125,7 @@ impl Case {
 
 /// GFS-2, GFS-6, GFS-9, GFS-11: runs a sample of seeds. Use `quorate sim` to run thousands.
 #[test]
-fn files_stay_consistent_and_durable_through_storms() {
+fn files_stay_consistent_and_durable_under_random_faults() {
     // Seed 27 makes a master place a chunk while it is restarting. Seeds 58 and 1183 leave a stray
     // copy of a chunk on a failing disk.
     for seed in [1, 2, 3, 27, 58, 1183] {
@@ -164,7 +164,7 @@ fn a_flipped_bit_anywhere_is_found_and_repaired() {
 
 /// GFS-3
 #[test]
-fn damaged_replicas_add_up_unless_they_lack_the_same_block() {
+fn a_chunk_is_readable_unless_the_same_block_is_corrupt_on_all_replicas() {
     let mut case = Case::new(3);
     case.put("/a", 200_000);
     (1..=3).for_each(|node| case.rot(node, HEADER_BYTES + (node - 1) * u64::from(BLOCK_BYTES)));
@@ -228,7 +228,7 @@ fn heartbeats_keep_the_lease_of_a_slow_upload() {
 
 /// GFS-5
 #[test]
-fn records_from_all_nodes_meet_at_one_primary_and_count_once() {
+fn record_appends_from_all_nodes_share_one_chunk_and_are_deduplicated() {
     let mut case = Case::new(3);
     case.put("/log", 0);
     let record = |client| Change::Append {
@@ -262,7 +262,7 @@ fn small_files_share_a_chunk_that_is_compacted_when_most_are_gone() {
 
 /// GFS-7, GFS-11
 #[test]
-fn repair_starts_with_last_replicas_and_keeps_to_its_rate() {
+fn repair_prioritizes_chunks_with_one_replica_and_obeys_its_rate_limit() {
     let mut case =
         Case::with(&[0, 1, 1, 1, 1, 1], &Config { repair_rate: 200_000, ..quick_config() });
     case.put("/a", 8_000_000);
@@ -289,7 +289,7 @@ fn repair_starts_with_last_replicas_and_keeps_to_its_rate() {
 /// GFS-7: the test uses 300 chunks, so that a sweep over the chunks cannot finish in a single
 /// slice.
 #[test]
-fn a_restart_starts_no_copies() {
+fn a_restart_does_not_trigger_re_replication() {
     let mut case = Case::with(&[0, 1, 1, 1, 1], &Config { chunk_bytes: 1_000, ..quick_config() });
     case.put("/a", 300_000);
     case.settle();

@@ -156,7 +156,7 @@ mod tests {
     /// LIN-5: the check detects a partly visible transfer and a read that misses an acknowledged
     /// transfer.
     #[test]
-    fn half_a_transfer_and_an_old_look_are_found() {
+    fn partial_transfers_and_stale_reads_are_detected() {
         let names = ["a", "b"].map(str::to_owned);
         let looks = [
             (vec![account("a", 5), account("b", 5)], true),

@@ -676,7 +676,7 @@ mod tests {
     /// KV-10: runs every public scenario of lab 3. `quorate sim kv-lab --seeds 100` runs more seeds
     /// of each.
     #[test]
-    fn the_whole_catalogue() {
+    fn every_kv_lab_passes() {
         for row in CATALOGUE {
             if let Err(report) = row.run(1, &RunOptions { trace: true, ..Default::default() }) {
                 panic!("\n{report}");

@@ -75,7 +75,7 @@ mod tests {
     /// no events. This holds under all faults, including lost, late and duplicated Clerk messages.
     /// Use the command line to run thousands of seeds.
     #[test]
-    fn thirty_seeds_keep_every_promise() {
+    fn kv_invariants_hold_under_random_faults() {
         for seed in 1..=30 {
             if let Err(report) = run(seed, &RunOptions::default()) {
                 panic!("\n{report}");
@@ -102,7 +102,7 @@ mod tests {
 
     /// A shrunk run still violates the same property.
     #[test]
-    fn a_failure_is_made_smaller() {
+    fn shrinking_reproduces_a_failure_with_fewer_actions() {
         let failed = |seed, shrink_runs| {
             let options = RunOptions { shrink_runs, ..RunOptions::default() };
             run_planted(seed, &options, Planted::Unnumbered).err()
@@ -122,7 +122,7 @@ mod tests {
     /// transfer with an unknown outcome was treated as never written, even though a client had
     /// observed it.
     #[test]
-    fn seeds_that_found_something_once() {
+    fn regression_seeds_pass() {
         for seed in [1034, 34, 88, 120] {
             if let Err(report) = run(seed, &RunOptions::default()) {
                 panic!("\n{report}");

@@ -172,7 +172,7 @@ mod tests {
     /// RAFT-24: runs every public scenario of the labs. `quorate sim lab --seeds 100` runs more
     /// seeds of each.
     #[test]
-    fn the_whole_catalogue() {
+    fn every_raft_lab_passes() {
         for row in CATALOGUE {
             for seed in 1..=3 {
                 if let Err(report) =
@@ -186,7 +186,7 @@ mod tests {
 
     /// RAFT-24: the tester's assertions fail when a test cannot succeed.
     #[test]
-    fn without_a_majority_no_lab_passes() {
+    fn the_basic_agreement_lab_fails_without_a_majority() {
         let broken = row("TestBasicAgree2B", 3, RELIABLE, |lab| {
             let cut = lab.servers().into_iter().skip(1);
             lab.disconnect(cut);

@@ -743,7 +743,7 @@ mod tests {
     /// Runs a few seeds of every lesson, covering RAFT-6, RAFT-7, RAFT-16, RAFT-21 and others.
     /// `quorate sim lesson --seeds 100` runs more.
     #[test]
-    fn all_lessons() {
+    fn every_lesson_passes() {
         for row in CATALOGUE {
             for seed in 1..=3 {
                 let options = RunOptions { trace: true, ..Default::default() };

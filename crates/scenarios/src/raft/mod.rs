@@ -59,7 +59,7 @@ mod tests {
     /// RAFT-25: tests a sample of fault combinations. Use `quorate sim` to test thousands. RAFT-2:
     /// Leader Completeness is checked at every election.
     #[test]
-    fn a_hundred_seeds_keep_every_promise() {
+    fn raft_invariants_hold_under_random_faults() {
         must_pass(1..=100);
     }
 
@@ -68,7 +68,7 @@ mod tests {
     /// were read from disk just after the preceding entry was compacted, so they were sent without
     /// a predecessor.
     #[test]
-    fn seeds_that_found_something_once() {
+    fn regression_seeds_pass() {
         must_pass([3718, 7978]);
     }
 

@@ -85,7 +85,7 @@ mod tests {
     /// RAFT-21, LIN-3: the checker detects a read that misses a previously acknowledged write. A
     /// read is allowed to miss a concurrent write.
     #[test]
-    fn an_old_read_is_found() {
+    fn a_stale_read_is_detected() {
         for (asked_ms, fine) in [(1, true), (30, false)] {
             let at = |ms| Time::ZERO + Duration::from_millis(ms);
             let mut seen = Seen::default();
@@ -105,7 +105,7 @@ mod tests {
     /// A read must never return the value of a rejected write, but may return the value of an
     /// unanswered one.
     #[test]
-    fn refused_and_unknown_writes_are_told_apart() {
+    fn a_read_may_see_a_write_of_unknown_outcome_but_not_a_refused_write() {
         let mut seen = Seen::default();
         let (now, node) = (Time::ZERO, NodeId(1));
         seen.writes(now, node, 7);

@@ -355,7 +355,7 @@ mod tests {
     /// RAFT-22, RAFT-23: runs a few seeds plus the regression seeds. Use `quorate sim` to run
     /// thousands.
     #[test]
-    fn every_group_follows_the_list_through_storms() {
+    fn every_group_converges_to_the_member_list_under_random_faults() {
         for seed in (1..=30).chain(FOUND) {
             if let Err(report) = run(seed, &RunOptions::default()) {
                 panic!("\n{report}");
@@ -365,7 +365,7 @@ mod tests {
 
     /// RAFT-22: a group introduced by a new build starts once all current members have that build.
     #[test]
-    fn a_younger_group_begins_at_the_end_of_an_upgrade() {
+    fn a_new_group_starts_after_a_rolling_upgrade() {
         // The two regression seeds exposed a bug in which hibernating learners were not admitted.
         for seed in (1..=20).chain([2708, 2966]) {
             if let Err(report) = run_upgrade(seed, &RunOptions::default()) {

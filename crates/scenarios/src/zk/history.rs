@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_that_goes_back_in_time_is_seen() {
+    fn a_write_with_a_decreasing_zxid_is_detected() {
         let mut history = History::default();
         history.wrote(A, "/a", 5, 0, Some("x")).expect("the first write");
         assert!(property(history.wrote(A, "/a", 4, history.floor(), None)).starts_with("ZK-5"));
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn a_read_older_than_its_own_zxid_is_seen_at_the_end() {
+    fn the_final_check_detects_a_read_older_than_its_own_zxid() {
         let mut history = History::default();
         history.read(A, "/a", (3, 9), "old").expect("nothing is known yet");
         history.wrote(A, "/a", 7, 0, Some("new")).expect("a write");
@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn an_event_after_its_effect_is_seen() {
+    fn a_watch_event_delivered_after_the_changed_data_is_detected() {
         let mut history = History::default();
         history.wrote(A, "/a", 7, 0, Some("new")).expect("a write");
         history.watch_ended(A, "/a", Watch { set_at: 3, seen: 6 });
@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn a_time_that_goes_back_is_seen() {
+    fn a_timestamp_that_decreases_with_the_zxid_is_detected() {
         let mut history = History::default();
         let stat = |czxid, ctime, mzxid, mtime| Stat {
             czxid: Zxid(czxid),
@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn a_number_given_twice_or_out_of_order_is_seen() {
+    fn a_duplicate_or_out_of_order_sequence_number_is_detected() {
         let mut history = History::default();
         history.numbered(1, 10).expect("the first");
         history.numbered(3, 30).expect("the third");

@@ -337,7 +337,7 @@ mod tests {
 
     /// ZK-12: runs only the ready-file protocol, to exercise it more often. Some reads must succeed despite the faults.
     #[test]
-    fn ten_storms_over_the_ready_file() {
+    fn the_ready_file_recipe_stays_consistent_under_random_faults() {
         for seed in 1..=10 {
             let options = RunOptions { trace: true, ..Default::default() };
             if let Err(report) = run_ready_file(seed, &options) {
@@ -355,7 +355,7 @@ mod tests {
     /// ZK-2, ZK-3, ZK-5 to ZK-8, ZK-11, ZK-12: runs a few seeds. Use `quorate sim` to run
     /// thousands.
     #[test]
-    fn twenty_storms_keep_every_promise() {
+    fn zk_invariants_hold_under_random_faults() {
         for seed in 1..=20 {
             if let Err(report) = run(seed, &RunOptions { trace: true, ..Default::default() }) {
                 panic!("\n{report}");

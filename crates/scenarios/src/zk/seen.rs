@@ -159,7 +159,7 @@ mod tests {
 
     /// ZK-8, LIN-5: a plain read may be stale, but a read that follows a `sync` must be up to date.
     #[test]
-    fn a_synced_read_is_up_to_date() {
+    fn a_stale_read_is_a_violation_only_after_a_sync() {
         for (synced, expected) in [(false, None), (true, Some("linearizable".to_owned()))] {
             let mut seen = Seen::default();
             written(&mut seen, "old", 5);
@@ -172,7 +172,7 @@ mod tests {
     /// ZK-7, LIN-5: the check detects a client that reads older data after switching servers. It
     /// also detects a read whose data does not match its zxid.
     #[test]
-    fn nobody_goes_back_from_server_to_server() {
+    fn a_non_monotonic_read_after_switching_servers_is_detected() {
         let mut seen = Seen::default();
         written(&mut seen, "old", 5);
         written(&mut seen, "new", 6);
@@ -188,7 +188,7 @@ mod tests {
 
     /// ZK-3: two clients cannot both increment the counter from the same version.
     #[test]
-    fn one_step_is_taken_once() {
+    fn two_successful_increments_from_the_same_value_are_detected() {
         for (second, fine) in [(false, true), (true, false)] {
             let mut seen = Seen::default();
             let (one, other) = (seen.increments(A, 0), seen.increments(B, 0));

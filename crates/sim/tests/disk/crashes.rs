@@ -10,7 +10,7 @@ use quorate_storage::Operation;
 /// each sector. Recovery must find a log prefix that includes all acknowledged records. The node
 /// must then be able to write and restart.
 #[test]
-fn a_crash_at_every_sector_boundary_of_a_run_keeps_what_was_vouched_for() {
+fn a_crash_at_any_sector_boundary_loses_no_acknowledged_write() {
     let mut node = Node::new(DiskFaults::default(), 1);
     let mut random = Random::new(2);
     let (mut writes, mut crashes) = (0, 0);
@@ -67,7 +67,7 @@ fn write_on(mut node: Node) {
 /// RAFT-15, RAFT-16, RAFT-17: a node survives repeated crashes with lost, reordered and torn sectors, lost directory
 /// entries and unfinished snapshots.
 #[test]
-fn many_lives_lose_nothing_that_was_vouched_for() {
+fn repeated_crashes_lose_no_acknowledged_write() {
     for seed in 0..150 {
         let mut random = Random::new(seed);
         let mut node = Node::new(DiskFaults::default(), seed);
@@ -86,7 +86,7 @@ fn many_lives_lose_nothing_that_was_vouched_for() {
 /// in the page cache. The process treats recovered data as durable, so that data must survive a
 /// later power loss.
 #[test]
-fn what_a_start_finds_outlives_the_power() {
+fn data_recovered_after_a_kill_survives_a_power_failure() {
     let faults = DiskFaults { sync_failure_ppm: 20_000, ..DiskFaults::default() };
     for seed in 0..150 {
         let mut random = Random::new(seed);

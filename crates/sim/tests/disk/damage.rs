@@ -47,7 +47,7 @@ fn used(disk: &SimDisk, file: &FileInfo) -> u64 {
 /// RAFT-16: once the log has been idle, a flipped bit in any byte is detected. This covers segment and batch headers,
 /// records, and the data of commands, memberships and no-ops.
 #[test]
-fn every_rotten_byte_of_an_idle_log_is_noticed() {
+fn every_corrupt_byte_of_an_idle_log_is_detected() {
     let mut node = written();
     let entries = node.histories.values().flat_map(|history| history.now.entries.values());
     let kinds: BTreeSet<EntryKind> = entries.map(|entry| entry.kind).collect();
@@ -79,7 +79,7 @@ fn every_rotten_byte_of_an_idle_log_is_noticed() {
 /// RAFT-16: corruption can be mistaken for a torn write only in the last batch, and only until the
 /// log becomes idle.
 #[test]
-fn rot_is_taken_for_a_tear_in_the_last_batch_only() {
+fn corruption_is_treated_as_a_torn_write_only_in_the_last_batch() {
     let node = written();
     let good = open(node.disk.fork()).expect("it opens");
     let files = segments(&node.disk);

@@ -7,7 +7,7 @@ use quorate_sim::{DiskFaults, Lane};
 /// RAFT-15: after a failed sync, no further writes are acknowledged, even if their data is in the
 /// page cache. All previously acknowledged data is recovered.
 #[test]
-fn after_a_failed_sync_nothing_is_vouched_for_and_nothing_is_lost() {
+fn a_failed_sync_stops_acknowledgements_and_loses_no_acknowledged_write() {
     let (mut failed, faults) = (0, DiskFaults { sync_failure_ppm: 30_000, ..Default::default() });
     for seed in 0..200 {
         let mut random = Random::new(seed);
@@ -32,7 +32,7 @@ fn after_a_failed_sync_nothing_is_vouched_for_and_nothing_is_lost() {
 
 /// On a full disk, writes wait until there is space. No acknowledged data is lost, even in a crash.
 #[test]
-fn a_full_disk_is_waited_out() {
+fn writes_stall_on_a_full_disk_and_resume_when_space_is_freed() {
     let full = DiskFaults { capacity_bytes: 40 << 10, ..DiskFaults::default() };
     let mut node = Node::new(full, 1);
     for i in 0..60 {
@@ -72,7 +72,7 @@ fn no_deadline_has_passed_after_a_flush() {
 
 /// A read error at run time stops the node.
 #[test]
-fn a_failed_read_ends_it() {
+fn a_read_error_marks_the_storage_as_failed() {
     let mut node = Node::new(DiskFaults::default(), 1);
     node.persist(GROUPS[0], append(1, 3, 1, 100));
     node.settle();

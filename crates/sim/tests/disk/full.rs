@@ -16,7 +16,7 @@ const KEPT: StorageOptions =
 /// acknowledged data is lost, and **the term and vote are always written**. All writes complete
 /// once there is space.
 #[test]
-fn a_disk_that_fills_up_at_any_moment_loses_nothing_and_always_takes_a_vote() {
+fn a_disk_that_fills_up_at_any_moment_loses_nothing_and_can_still_persist_a_vote() {
     let (mut short, mut on_reserve, mut full_starts) = (0, 0, 0);
     for seed in 0..200 {
         let mut random = Random::new(seed);

@@ -34,7 +34,7 @@ pub(crate) fn play(server: &mut Server, line: &str) -> Option<String> {
 
 /// GFS-10: the replies of WebHDFS. GFS-5: a record is appended once. GFS-6: undelete. GFS-8: snapshots.
 #[test]
-fn scripts_give_their_replies() {
+fn scripts_give_their_recorded_replies() {
     for path in all() {
         let (script, mut server) = (fs::read_to_string(&path).unwrap(), Server::default());
         let inputs = script.lines().filter(|line| !line.starts_with(' '));

@@ -123,7 +123,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn both_encodings_hold_the_same_registers() {
+    fn sparse_and_dense_encodings_hold_the_same_registers() {
         let (mut sparse, mut dense) = (empty(), empty());
         for element in (0..2_000_u32).map(u32::to_le_bytes) {
             assert_eq!(add(&mut sparse, &element, usize::MAX), add(&mut dense, &element, 0));

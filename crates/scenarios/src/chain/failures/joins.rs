@@ -25,7 +25,7 @@ impl Scene {
 }
 
 #[test]
-fn a_newcomer_stays_while_it_loads_slowly() {
+fn a_joining_replica_is_not_removed_during_a_slow_state_transfer() {
     let mut scene = Scene::new(1);
     let newcomer = scene.lose_tail();
     scene.start_joining(newcomer);
@@ -36,7 +36,7 @@ fn a_newcomer_stays_while_it_loads_slowly() {
 }
 
 #[test]
-fn a_newcomer_whose_disk_fills_makes_way_for_the_next() {
+fn a_joining_replica_with_a_full_disk_does_not_block_the_next_join() {
     let mut scene = Scene::new(1);
     let (full, next) = (scene.lose_tail(), scene.lose_tail());
     scene.start_joining(full);
@@ -46,7 +46,7 @@ fn a_newcomer_whose_disk_fills_makes_way_for_the_next() {
 }
 
 #[test]
-fn a_newcomer_gets_entries_that_have_left_memory() {
+fn a_joining_replica_receives_entries_evicted_from_memory() {
     let mut scene = Scene::new(1);
     let (newcomer, tail) = (scene.lose_tail(), scene.line()[1]);
     (0..6_000).for_each(|_| _ = scene.write(tail));

@@ -227,7 +227,7 @@ mod tests {
 
     /// CR-8, CR-9: runs a sample of seeds. Use `quorate sim` to run thousands.
     #[test]
-    fn redis_keeps_its_promises_under_faults() {
+    fn redis_invariants_hold_under_random_faults() {
         for seed in 1..=40 {
             if let Err(report) = run(seed, &RunOptions::default()) {
                 panic!("\n{report}");
