@@ -183,7 +183,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn fields_are_found_by_name_the_first_of_several() {
+    fn lookup_by_name_returns_the_first_match() {
         let mut fields = Fields::default();
         for (name, value) in [("a", "1"), ("b", ""), ("a", "2")] {
             fields.push(name.as_bytes(), value.as_bytes());
@@ -196,7 +196,7 @@ mod tests {
 
     /// The size limit applies to a header list no matter how well the list compresses.
     #[test]
-    fn what_is_too_much_is_left_out_and_told() {
+    fn fields_over_the_size_limit_are_dropped_and_flagged() {
         let mut fields = Fields::default();
         for _ in 0..100 {
             fields.push(b"name", &[b'x'; 1000]);

@@ -104,7 +104,7 @@ mod tests {
 
     /// Each row tests one rule from sections 8.2 and 8.3.
     #[test]
-    fn what_makes_a_request() {
+    fn request_headers_are_validated() {
         assert!(is_request(&fields(&REQUEST)));
         let odd_authority = [&REQUEST[..], &[(":authority", "http://127.0.0.1:2379")]].concat();
         assert!(is_request(&fields(&odd_authority)), "as Go's etcd clients write it");
@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn what_makes_a_response_and_trailers() {
+    fn response_headers_and_trailers_are_validated() {
         assert!(is_response(&fields(&[(":status", "200"), ("content-type", "text/plain")])));
         assert!(!is_response(&fields(&REQUEST)));
         assert!(!is_response(&fields(&[])));
@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn a_length_is_a_number() {
+    fn content_length_accepts_only_digits() {
         assert_eq!(content_length(&fields(&[])), Ok(None));
         assert_eq!(content_length(&fields(&[("content-length", "12")])), Ok(Some(12)));
         assert_eq!(content_length(&fields(&[("content-length", "+12")])), Err(()));

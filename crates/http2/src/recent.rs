@@ -32,7 +32,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_oldest_goes() {
+    fn pushing_past_capacity_evicts_the_oldest_item() {
         let mut recent = Recent::<_, 2>::default();
         assert_eq!(recent.iter().count(), 0);
         (1..=3).for_each(|thing| recent.push(thing));

@@ -138,7 +138,7 @@ mod tests {
 
     /// Section 6.9: window updates are batched to limit their overhead.
     #[test]
-    fn a_window_is_given_back_by_halves() {
+    fn a_window_update_is_due_once_half_the_window_is_consumed() {
         let mut window = Window::new(100);
         assert!(window.came(100));
         assert_eq!(window.taken(49), None);

@@ -79,7 +79,7 @@ fn words(event: &Event) -> String {
 }
 
 #[test]
-fn a_call_and_its_answer() {
+fn a_request_and_its_response_arrive_and_close_the_stream() {
     let mut pair = Pair::new(LIMITS);
     let stream = pair.ask("/a.B/C");
     pair.client.send_data(stream, Bytes::from("hello"), true);
@@ -102,7 +102,7 @@ fn a_call_and_its_answer() {
 /// RFC 7541, section 2.3.3: table indexes shift as entries are added, so the same bytes can decode
 /// to `/a` first and to `/b` later.
 #[test]
-fn the_same_bytes_may_mean_something_else() {
+fn repeated_header_blocks_decode_correctly_after_the_table_changes() {
     let mut pair = Pair::new(LIMITS);
     for path in ["/a", "/a", "/a", "/b", "/b", "/b", "/a"] {
         let stream = pair.ask(path);
@@ -128,7 +128,7 @@ fn an_early_answer_ends_the_stream() {
 /// Section 6.9: the sender stops when the window is exhausted, and resumes as the receiver consumes
 /// data.
 #[test]
-fn data_waits_for_its_window() {
+fn data_is_held_back_until_the_flow_control_window_opens() {
     let mut pair = Pair::new(Limits { stream_window_bytes: 20_000, ..LIMITS });
     let stream = pair.ask("/");
     pair.client.send_data(stream, Bytes::from(vec![b'x'; 50_000]), false);
@@ -166,7 +166,7 @@ fn trailers_come_last() {
 /// While the peer is not reading, data stays in the stream queues. When the peer resumes reading,
 /// the streams take turns sending.
 #[test]
-fn a_peer_that_does_not_read_fills_no_memory_but_what_was_given() {
+fn the_output_buffer_stays_bounded_when_the_peer_stops_reading() {
     let mut pair = Pair::new(LIMITS);
     let many: Vec<StreamId> = (0..8).map(|_| pair.ask("/")).collect();
     for stream in &many {
@@ -186,7 +186,7 @@ fn a_peer_that_does_not_read_fills_no_memory_but_what_was_given() {
 }
 
 #[test]
-fn a_stream_that_is_given_up_is_gone_at_both_ends() {
+fn a_reset_reaches_the_peer_and_a_late_response_is_harmless() {
     let mut pair = Pair::new(LIMITS);
     let stream = pair.ask("/");
     pair.client.reset(stream, ErrorCode::CANCEL);
@@ -201,7 +201,7 @@ fn a_stream_that_is_given_up_is_gone_at_both_ends() {
 
 /// Section 5.1.2: the client respects the server's stream limit.
 #[test]
-fn streams_are_counted() {
+fn the_concurrent_stream_limit_is_enforced() {
     let mut pair = Pair::new(Limits { streams: 2, ..LIMITS });
     pair.ask("/");
     let second = pair.ask("/");
@@ -213,7 +213,7 @@ fn streams_are_counted() {
 
 /// Section 6.8: after GOAWAY, open streams can finish, but no new streams can be opened.
 #[test]
-fn a_server_that_leaves_answers_what_it_has() {
+fn goaway_blocks_new_streams_and_lets_open_ones_finish() {
     let mut pair = Pair::new(LIMITS);
     let stream = pair.ask("/");
     pair.server.leave();
@@ -239,7 +239,7 @@ fn conversation() -> Vec<u8> {
 
 /// The events do not depend on how the input is split.
 #[test]
-fn bytes_may_come_in_any_pieces() {
+fn fragmented_input_produces_the_same_events() {
     let bytes = conversation();
     let mut whole = Connection::server(LIMITS);
     whole.receive(&bytes);
@@ -255,7 +255,7 @@ fn bytes_may_come_in_any_pieces() {
 
 /// Sections 5 and 6: each protocol violation gets the correct error code.
 #[test]
-fn faults_of_a_peer() {
+fn protocol_violations_send_goaway_with_the_matching_error_code() {
     let settings = [0, 0, 0, 4, 0, 0, 0, 0, 0];
     let table: [(&str, &[u8], u32); 9] = [
         ("a frame before settings", &[0, 0, 8, 6, 0, 0, 0, 0, 0, 1, 2, 3, 4, 5, 6, 7, 8], 1),
@@ -288,7 +288,7 @@ fn faults_of_a_peer() {
 
 /// An endless header block is rejected.
 #[test]
-fn headers_without_end_are_refused() {
+fn a_continuation_flood_ends_the_connection() {
     let mut server = Connection::server(LIMITS);
     server.receive(PREFACE);
     server.receive(&[0, 0, 0, 4, 0, 0, 0, 0, 0]);
@@ -303,7 +303,7 @@ fn headers_without_end_are_refused() {
 /// Empty DATA frames produce no events. Such frames bypass flow control, so a client could
 /// otherwise use them to exhaust memory.
 #[test]
-fn data_that_say_nothing_are_not_told() {
+fn empty_data_frames_produce_no_event_unless_they_end_the_stream() {
     let mut pair = Pair::new(LIMITS);
     let stream = pair.ask("/");
     for end in [false, false, true] {
@@ -316,7 +316,7 @@ fn data_that_say_nothing_are_not_told() {
 /// Section 6.9.2: changes to the initial window size are limited, because they are cheap to send but affect every
 /// stream.
 #[test]
-fn windows_that_never_rest_end_the_connection() {
+fn a_flood_of_window_size_changes_ends_the_connection() {
     let mut server = Connection::server(LIMITS);
     server.receive(PREFACE);
     let mut change = |times: u16| {
@@ -334,7 +334,7 @@ fn windows_that_never_rest_end_the_connection() {
 /// only one byte to send, but the server could otherwise store it in full for each of thousands of
 /// requests.
 #[test]
-fn a_few_bytes_do_not_become_many_headers() {
+fn an_hpack_bomb_resets_the_stream() {
     let mut pair = Pair::new(LIMITS);
     let token = [b'x'; 3_000];
     let with_tokens = |tokens: usize| {
@@ -366,7 +366,7 @@ proptest! {
 
     /// Corrupting any single byte of a conversation causes no panic.
     #[test]
-    fn no_changed_byte_harms(at in 0usize..1300, to in any::<u8>()) {
+    fn a_corrupted_byte_never_causes_a_panic(at in 0usize..1300, to in any::<u8>()) {
         let mut bytes = conversation();
         let at = at % bytes.len();
         bytes[at] = to;

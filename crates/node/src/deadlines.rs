@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn a_deadline_that_moves_away_leaves_one_alarm_however_often_it_moves() {
+    fn a_repeatedly_postponed_deadline_keeps_one_queue_entry() {
         let mut deadlines = Deadlines::default();
         for millis in 100..1_000 {
             deadlines.set(0, at(millis));
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn a_deadline_that_comes_nearer_or_goes_is_obeyed() {
+    fn a_deadline_can_be_moved_earlier_or_cancelled() {
         let mut deadlines = Deadlines::default();
         deadlines.set(0, at(100));
         deadlines.set(0, at(50));

@@ -124,7 +124,7 @@ mod tests {
     /// RAFT-6: when a node resumes after a pause, it does not assume that its leader has failed,
     /// however long the pause was.
     #[test]
-    fn a_local_pause_is_not_silence() {
+    fn a_local_pause_does_not_make_the_peer_suspect() {
         for pause_ms in 0..3_000 {
             let mut detector = Detector::new(Time::ZERO, 100 * MS);
             assert!(!detector.check(Time::ZERO + pause_ms * MS));

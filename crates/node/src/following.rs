@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn an_older_list_changes_nothing() {
+    fn an_older_roster_is_ignored() {
         let mut following = Following::new(NodeId(1), list(3, &[1, 2]));
         assert_eq!(following.take(at(0), list(2, &[1])), Taken::Known);
         assert_eq!(following.take(at(0), list(3, &[1, 2])), Taken::Known);
@@ -164,7 +164,7 @@ mod tests {
 
     /// RAFT-22: the roster is confirmed repeatedly until all groups match it. Clients are notified once.
     #[test]
-    fn the_list_is_confirmed_until_the_groups_are_as_it_says() {
+    fn the_roster_is_reconfirmed_until_the_groups_match_it() {
         let mut following = Following::new(NodeId(1), list(0, &[1]));
         assert!(!following.is_due(at(0)));
         following.take(at(0), list(1, &[1, 2]));
@@ -179,7 +179,7 @@ mod tests {
     /// Checks continue after a change appears complete, because a lagging node may first see an
     /// older membership that happens to match the roster.
     #[test]
-    fn a_group_that_was_taken_for_complete_too_early_is_found_out() {
+    fn a_periodic_recheck_detects_a_group_marked_complete_too_early() {
         let mut following = Following::new(NodeId(1), list(3, &[1, 2]));
         following.reached(at(0), Standing::Complete, true);
         assert!(!following.is_due(at(900)) && following.is_due(at(1_000)));
@@ -190,7 +190,7 @@ mod tests {
     /// A removed node must not wait forever, because the other nodes may have finished the change
     /// and stopped contacting it.
     #[test]
-    fn a_node_that_left_and_hears_no_leader_is_done() {
+    fn a_removed_node_without_a_leader_completes_after_a_timeout() {
         let mut following = Following::new(NodeId(1), list(1, &[1, 2]));
         following.take(at(0), list(2, &[2]));
         following.reached(at(4_000), Standing::Unsettled, false);

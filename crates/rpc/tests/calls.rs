@@ -69,7 +69,7 @@ fn reply() -> Outcome {
 /// RPC-3: a duplicate is ignored while the call runs, and gets the cached answer afterwards. The answer is dropped once
 /// the caller acknowledges it.
 #[test]
-fn a_duplicate_is_answered_with_the_kept_reply() {
+fn a_duplicate_call_gets_the_cached_reply() {
     let mut pair = Pair::new();
     let (call, ticket) = pair.running();
     assert_eq!(pair.deliver(), Taken::Nothing);
@@ -90,7 +90,7 @@ fn a_duplicate_is_answered_with_the_kept_reply() {
 
 /// RPC-1: the caller can distinguish every kind of failure.
 #[test]
-fn what_became_of_a_call_is_told_apart() {
+fn unreached_timed_out_failed_and_refused_calls_get_distinct_errors() {
     let mut pair = Pair::new();
     let unheard = pair.call(0, Repeat::AtMostOnce).unwrap();
     pair.caller.wake(at(2_000), &mut pair.out, &mut pair.done);
@@ -126,7 +126,7 @@ fn what_became_of_a_call_is_told_apart() {
 /// RPC-1, RPC-3: an overloaded callee refuses calls explicitly. A late copy of a refused call never runs, even if there
 /// is capacity by then.
 #[test]
-fn a_refused_call_has_not_happened() {
+fn a_call_refused_by_the_callee_never_runs() {
     let mut pair = Pair::new();
     let (call, _) = pair.running();
     let Some((_, Message::Call(first))) = pair.out.last().cloned() else { panic!("a call") };
@@ -156,7 +156,7 @@ fn a_refused_call_has_not_happened() {
 
 /// RPC-1: a refusal after a restart does not prove that the previous incarnation never ran the call.
 #[test]
-fn a_refusal_after_a_restart_does_not_tell_that_nothing_happened() {
+fn a_refusal_after_a_callee_restart_is_reported_as_restarted() {
     let mut pair = Pair::new();
     let call = pair.call(0, Repeat::Idempotent).unwrap();
     let introduced = pair.deliver();
@@ -195,7 +195,7 @@ fn a_restart_makes_a_call_unknown_unless_it_is_idempotent() {
 /// RPC-6: every call terminates, cancellation frees state on both sides, and a misbehaving caller cannot exceed the
 /// limit.
 #[test]
-fn nothing_is_held_for_ever() {
+fn cancelled_calls_are_released_and_callee_state_is_bounded() {
     let mut pair = Pair::new();
     let (call, ticket) = pair.running();
     pair.caller.cancel(call);
@@ -215,7 +215,7 @@ fn nothing_is_held_for_ever() {
 /// RPC-3, RPC-5: a late call from a caller's previous incarnation never runs, even if it was that
 /// incarnation's first call. The current incarnation is unaffected.
 #[test]
-fn a_late_call_of_an_earlier_life_neither_runs_nor_silences_the_living_one() {
+fn a_late_call_from_an_old_incarnation_neither_runs_nor_blocks_the_new_one() {
     for came_in_time in [true, false] {
         let mut pair = Pair::new();
         pair.call(0, Repeat::AtMostOnce).unwrap();
@@ -399,7 +399,7 @@ impl World {
 /// RPC-5: despite network faults and restarts on either side, the at-most-once guarantee holds and
 /// every call ends with an accurate result. Calls succeed once the network recovers.
 #[test]
-fn a_bad_network_breaks_none_of_it() {
+fn call_guarantees_hold_under_message_loss_and_restarts() {
     for seed in 0..100 {
         let mut world = World::new(seed);
         for _ in 0..600 {
@@ -432,7 +432,7 @@ fn a_bad_network_breaks_none_of_it() {
 
 /// RPC-7: malformed input causes an error, never a panic.
 #[test]
-fn hostile_bytes_are_refused() {
+fn truncated_messages_are_rejected_and_corrupt_ones_never_panic() {
     let mut random = Random::new(1);
     let mut pair = Pair::new();
     pair.call(0, Repeat::AtMostOnce).unwrap();

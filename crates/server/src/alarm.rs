@@ -76,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rings_before_a_round_cause_one_round_and_a_later_ring_causes_another() {
+    fn pending_notifications_coalesce_and_a_later_one_wakes_again() {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
         runtime.block_on(async {
             let (bell, never) =

@@ -306,7 +306,7 @@ mod tests {
     /// An unknown request gets an error reply, and the connection stays open. Rolling upgrades
     /// depend on this.
     #[test]
-    fn questions_come_as_they_were_asked() {
+    fn member_requests_round_trip_and_unknown_ones_are_rejected() {
         for ask in [
             Ask::Clients,
             Ask::Watches(Watched { group: GroupId(7), what: Bytes::from_static(b"x") }),
@@ -321,7 +321,7 @@ mod tests {
     /// RPC-6: a call that hangs is cancelled when its caller times out. A call that finishes in
     /// time is unaffected.
     #[test]
-    fn a_call_ends_when_its_caller_gives_up() {
+    fn a_call_fails_when_its_timeout_expires() {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
         let runtime = runtime.expect("a runtime can be made");
         let never = runtime.block_on(in_time(1, std::future::pending()));

@@ -60,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pauses_are_long_only_while_others_wait_for_a_processor() {
+    fn pauses_are_long_only_under_cpu_contention() {
         let start = Instant::now();
         let mut pace = Pace::new(start);
         let millis = Duration::from_millis;

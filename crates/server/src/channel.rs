@@ -346,7 +346,7 @@ pub(crate) mod tests {
     /// RPC-8: the handshake fails if the client has no certificate, has a certificate from another
     /// CA, or does not use TLS.
     #[test]
-    fn strangers_are_refused_in_the_handshake() {
+    fn untrusted_and_plaintext_clients_fail_the_handshake() {
         let (ours, theirs) = (Authority::new(), Authority::new());
         for (need, dials, taken) in [
             (ClientCertificate::Need, client(&ours), true),

@@ -57,7 +57,7 @@ mod tests {
 
     /// RPC-8: refusals are logged, but cannot flood the log.
     #[test]
-    fn each_refusal_is_told_once_a_minute() {
+    fn refusals_are_logged_once_a_minute_per_host_and_reason() {
         let (mut complaints, began) = (Complaints::default(), Instant::now());
         let peer = |n: u32| IpAddr::from(n.to_be_bytes());
         let at = |seconds| began + Duration::from_secs(seconds);

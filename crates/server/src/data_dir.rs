@@ -463,7 +463,7 @@ mod tests {
     /// Founding members are identified only by id, as are nodes that joined while running an older
     /// build.
     #[test]
-    fn who_joined_stays_another_one_than_who_had_its_id_before() {
+    fn a_joining_node_keeps_its_own_incarnation_across_restarts() {
         let path = std::env::temp_dir().join(format!("quorate-joined-{}", random_u64().unwrap()));
         DataDir::format(&path, ClusterId(7), NodeId(2)).unwrap();
         let open = || DataDir::open(&path, NodeId(2)).unwrap();
@@ -487,7 +487,7 @@ mod tests {
     /// A relative path is resolved against the configuration file's directory. An existing data
     /// directory is also found relative to the working directory.
     #[test]
-    fn a_relative_directory_counts_from_its_configuration() {
+    fn a_relative_data_dir_resolves_against_the_config_directory() {
         let beside = std::env::temp_dir().join(format!("quorate-beside-{}", random_u64().unwrap()));
         assert_eq!(DataDir::locate(&beside, Path::new("data")), beside.join("data"));
         assert_eq!(DataDir::locate(&beside, Path::new("/data")), Path::new("/data"));
@@ -503,7 +503,7 @@ mod tests {
     /// An unreadable directory must not be reported as "not a data directory", because the operator
     /// might then format it or abandon the node.
     #[test]
-    fn a_directory_that_cannot_be_looked_into_is_not_one_without_data() {
+    fn an_unreadable_directory_is_an_io_error_rather_than_unformatted() {
         let found = |path: &str| DataDir::identity_of(Path::new(path)).unwrap_err();
         assert!(matches!(found("/nonexistent"), DataDirError::NotFormatted { .. }));
         assert!(matches!(found("/dev/null"), DataDirError::Io { .. }));

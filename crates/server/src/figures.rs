@@ -131,7 +131,7 @@ mod tests {
     /// The 90 replies in the first sample must be ignored. Another 100 replies were sent in the
     /// following two seconds, and one of them was slow.
     #[test]
-    fn rates_and_percentiles_are_those_since_the_last_look() {
+    fn rates_and_percentiles_cover_the_interval_since_the_last_sample() {
         let before = status(1_000, vec![(8, 90)]);
         let now = status(3_000, vec![(8, 90), (256, 99), (4_096, 1)]);
         let figures = Figures::between(&now, Some(&before));
@@ -143,7 +143,7 @@ mod tests {
 
     /// Latencies are shown even if only the key/value store is used.
     #[test]
-    fn clients_of_all_services_are_timed() {
+    fn rates_and_latencies_include_all_services() {
         let (before, mut now) = (status(1_000, vec![(8, 1)]), status(2_000, vec![(8, 2)]));
         now.services.etcd.clients.answers_us = vec![(8, 1), (512, 8)];
         let figures = Figures::between(&now, Some(&before));
@@ -153,7 +153,7 @@ mod tests {
 
     /// A restart resets the counters, so samples from before and after it cannot be compared.
     #[test]
-    fn a_restart_gives_no_rates() {
+    fn rates_are_zero_across_a_restart() {
         let (before, mut now) = (status(60_000, vec![(8, 90)]), status(2_000, vec![(8, 100)]));
         assert_eq!(Figures::between(&now, Some(&before)).requests_per_s, 0.0);
         (now.pid, now.uptime_ms) = (8, 61_000);

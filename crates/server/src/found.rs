@@ -158,7 +158,7 @@ mod tests {
     /// ZK-19, KV-8: each service's state can be recovered from every directory. A second attempt to
     /// create the cluster fails.
     #[test]
-    fn every_directory_holds_the_states_and_their_members() {
+    fn founding_writes_snapshots_and_membership_to_every_directory() {
         let root = std::env::temp_dir().join(format!("quorate-found-{}", std::process::id()));
         let directories: Vec<_> =
             (1..=3).map(|id| (NodeId(id), root.join(format!("n{id}")))).collect();

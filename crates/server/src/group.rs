@@ -339,7 +339,7 @@ mod tests {
     /// The wait for an unreachable new member is logged only once, although the leader retries
     /// every 50 ms.
     #[test]
-    fn a_new_member_that_does_not_come_is_told_of_once() {
+    fn a_new_member_that_fails_to_catch_up_is_reported_once() {
         let mut overseer = Overseer::new(GroupId(1), None);
         let behind = |node, last| ChangeOutcome::NotCaughtUp {
             node: NodeId(node),
@@ -354,7 +354,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lone_answer_leaves_before_members_hear_that_it_is_committed() {
+    fn a_single_reply_is_sent_before_the_commit_heartbeats() {
         let leaving =
             |replies, heartbeats, messages| Said { replies, heartbeats, messages }.leaving();
         assert_eq!(leaving(1, 2, 0), Leaving::AnswerFirst);

@@ -93,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_address_of_every_interface_is_none_for_others() {
+    fn wildcard_member_addresses_are_flagged_except_for_new_observers() {
         let member = |id, address: &str, votes| {
             (NodeId(id), Member { votes, address: address.to_string(), ..Member::default() })
         };

@@ -129,7 +129,7 @@ mod tests {
     /// ZK-11: the listen backlog is large enough for all the clients that reconnect when a leader
     /// fails.
     #[tokio::test]
-    async fn more_clients_may_knock_than_the_default_queue_holds() {
+    async fn the_listen_backlog_is_larger_than_the_default() {
         const CLIENTS: usize = 1_500;
         let most = std::fs::read_to_string("/proc/sys/net/core/somaxconn").unwrap_or_default();
         if most.trim().parse().unwrap_or(0) < CLIENTS {

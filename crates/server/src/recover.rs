@@ -350,7 +350,7 @@ mod tests {
     /// RAFT-22: after an offline recovery, every group still has its state and its log, but is in a
     /// new term and has a single voter. The cluster has a new id.
     #[test]
-    fn the_survivor_is_alone_with_what_it_had() {
+    fn recovery_makes_the_survivor_the_only_voter_and_keeps_its_data() {
         let config = directory("recover");
         let survivor = Survivor::open(&config).unwrap();
         assert_eq!(survivor.others(), [1, 2]);
@@ -386,7 +386,7 @@ mod tests {
     /// If a recovery is interrupted before it replaces the identity file, the old state remains
     /// intact and the recovery can be run again.
     #[test]
-    fn an_attempt_that_was_cut_off_changed_nothing() {
+    fn an_interrupted_recovery_changes_nothing() {
         let config = directory("recover-cut");
         let mut survivor = Survivor::open(&config).unwrap();
         let life = survivor.data_dir.another_life(ClusterId(8)).unwrap();
@@ -405,7 +405,7 @@ mod tests {
 
     /// The operator must name all other members, and none of them may be reachable.
     #[test]
-    fn nobody_is_given_up_by_mistake() {
+    fn recovery_refuses_a_wrong_member_list_or_a_reachable_member() {
         let mut config = directory("recover-refused");
         for named in [&[][..], &[1], &[1, 2, 3], &[1, 4]] {
             let refused = Survivor::open(&config).unwrap().recover(named);

@@ -36,7 +36,7 @@ mod tests {
     }
 
     #[test]
-    fn a_manager_hears_it_at_a_path_and_at_an_abstract_name() {
+    fn systemd_notifications_reach_path_and_abstract_sockets() {
         let name = format!("quorate-notify-test-{}", std::process::id());
         let path = std::env::temp_dir().join(&name);
         let socket = UnixDatagram::bind(&path).unwrap();

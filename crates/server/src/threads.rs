@@ -174,7 +174,7 @@ mod tests {
     type Numbers = RefCell<Vec<usize>>;
 
     #[test]
-    fn the_default_depends_on_the_cores() {
+    fn the_default_thread_count_depends_on_the_core_count() {
         assert_eq!([1, 2, 3, 4, 8, 64].map(default_count), [0, 0, 0, 2, 4, 8]);
     }
 

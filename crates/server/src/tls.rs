@@ -361,7 +361,7 @@ pub(crate) mod tests {
     /// ZK-18: a revoked certificate is refused, whether the revocation list is in PEM or DER
     /// format. A file that contains no list is rejected, because it would revoke nothing.
     #[test]
-    fn who_was_taken_back_is_not_let_in() {
+    fn a_revoked_certificate_is_rejected() {
         let authority = Authority::new();
         let MemberTls { certificate, ca, .. } = authority.certify("client");
         let certificate = certificates(&certificate).unwrap().remove(0);
@@ -385,7 +385,7 @@ pub(crate) mod tests {
     /// KV-8: a client can authenticate with the CA's own certificate, unless it has expired.
     /// Another CA's certificate is refused.
     #[test]
-    fn an_authority_may_come_itself() {
+    fn a_trusted_ca_certificate_is_accepted_as_a_client_certificate() {
         let (authority, other) = (Authority::new(), Authority::new());
         let ca = |authority: &Authority| authority.directory.join("ca.pem");
         let verifier = verifier(&ca(&authority), None, false).unwrap();
@@ -401,7 +401,7 @@ pub(crate) mod tests {
 
     /// ZK-18: when TLS setup fails, the error message says which file is at fault.
     #[test]
-    fn what_is_missing_or_wrong_is_named() {
+    fn a_missing_ca_key_or_certificate_gives_a_specific_error() {
         let authority = Authority::new();
         let MemberTls { certificate, key, .. } = authority.certify("server");
         let mut tls = ClientTls {

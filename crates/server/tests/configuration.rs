@@ -88,7 +88,7 @@ fn in_words(value: &toml::Value) -> String {
 }
 
 #[test]
-fn every_key_is_on_the_page_with_its_default() {
+fn every_key_is_documented_with_its_default() {
     let files = "certificate = \"c\"\nkey = \"k\"\n";
     let member = "id = 1\nmember = \"a:1\"\nadmin = \"127.0.0.1:2\"\n";
     let node = format!("node = 1\ndata_dir = \"/x\"\n[[members]]\n{member}");

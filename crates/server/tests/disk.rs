@@ -39,7 +39,7 @@ fn a_file_that_does_not_fit_is_not_left_behind() {
 
 /// `read_at` and `open_at` both return the written data, starting at the given offset.
 #[test]
-fn what_was_written_is_read() {
+fn written_data_is_read_back() {
     let (directory, mut disk, completions) = disk("read");
     let name = || "000001.log".to_string();
     disk.submit(Ticket(1), Operation::Create { name: name(), bytes: 4_096 });
@@ -57,7 +57,7 @@ fn what_was_written_is_read() {
 
 /// Removing a file does not truncate its other hard links, which backups may use.
 #[test]
-fn what_is_removed_stays_whole_under_another_name() {
+fn removing_a_file_leaves_its_hard_links_intact() {
     let (directory, mut disk, completions) = disk("remove");
     let name = || "000001.log".to_string();
     let (data, kept) = (vec![7; 5 << 20], directory.join("kept"));
@@ -123,7 +123,7 @@ fn write_padded(
 /// RAFT-16, on real files: no matter where the last write is torn, all earlier entries survive and
 /// the log is considered intact. Bit rot in an earlier entry is reported as damage.
 #[test]
-fn cuts_and_rot_of_real_files_are_told_apart() {
+fn torn_writes_and_bit_rot_in_real_files_are_distinguished() {
     let (directory, disk, _completions) = disk("cuts");
     drop(disk);
     let (mut storage, completions, ..) = open(&directory);

@@ -310,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_comes_back_as_it_went() {
+    fn a_batch_round_trips() {
         assert_eq!(read(&encoded()), Some(sample()));
         let header = Header::read(&encoded(), 77).expect("it has one");
         assert_eq!((header.number, header.durable, header.kind), (12, 11, Kind::Batch));
@@ -329,7 +329,7 @@ mod tests {
 
     /// RAFT-16: truncation at any byte is detected.
     #[test]
-    fn a_cut_batch_is_not_read() {
+    fn a_truncated_batch_is_rejected() {
         let good = encoded();
         for end in 0..good.len() {
             assert_eq!(read(&good.slice(..end)), None, "cut at {end}");
@@ -337,7 +337,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bad_body_is_told_from_a_bad_header() {
+    fn a_corrupt_entry_body_is_reported_and_the_headers_still_decode() {
         let mut bytes = encoded().to_vec();
         let at = bytes.windows(7).position(|text| text == b"set y=2").expect("it is in there");
         bytes[at] ^= 1;

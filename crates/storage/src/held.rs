@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_written_is_never_trimmed() {
+    fn trimming_a_segment_keeps_its_written_bytes() {
         let mut held = Held::new([(1, Footprint { written: 64, bytes: 64 })].into());
         held.leave(2, Footprint { written: 128, bytes: 640 });
         assert_eq!(held.trim(), [(2, 128)]);

@@ -340,7 +340,7 @@ mod tests {
     /// RAFT-16: after a lost batch, a record that only repairs existing entries does not indicate
     /// where the log ended.
     #[test]
-    fn copies_do_not_tell_what_was_lost() {
+    fn copied_entries_do_not_set_the_lost_index() {
         let mut index = GroupIndex::default();
         index.take(&append(&index, 1..=3), SOMEWHERE);
         let mut ahead = index.clone();
@@ -356,7 +356,7 @@ mod tests {
     /// RAFT-16: every record carries the loss marker until a leader repairs the log. The marker
     /// therefore survives a crash as long as any one of those records does.
     #[test]
-    fn what_is_lost_is_told_until_it_is_back() {
+    fn the_lost_index_is_recorded_until_recovery_is_confirmed() {
         let mut index = GroupIndex::default();
         index.take(&append(&index, 1..=3), SOMEWHERE);
         index.lost = Some(LogIndex(9));

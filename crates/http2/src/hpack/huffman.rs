@@ -118,7 +118,7 @@ mod tests {
 
     /// Decodes the examples in RFC 7541, appendices C.4 and C.6.
     #[test]
-    fn the_examples_of_the_standard() {
+    fn rfc_7541_huffman_examples_decode() {
         for (coded, text) in [
             (
                 &[0xf1, 0xe3, 0xc2, 0xe5, 0xf2, 0x3a, 0x6b, 0xa0, 0xab, 0x90, 0xf4, 0xff][..],
@@ -135,7 +135,7 @@ mod tests {
     /// Section 5.2: a string is invalid if it contains the EOS symbol, or if its padding is longer
     /// than seven bits or contains a zero bit.
     #[test]
-    fn what_is_no_code_is_refused() {
+    fn invalid_huffman_codes_and_padding_are_rejected() {
         assert_eq!(decoded(&[]).as_deref(), Ok(""));
         assert_eq!(decoded(&[0b0001_1111]).as_deref(), Ok("a"), "five bits and three of padding");
         for coded in [&[0b0001_1000][..], &[0b0001_1111, 0xff], &[0xff, 0xff, 0xff, 0xff]] {

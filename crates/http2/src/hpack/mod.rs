@@ -59,7 +59,7 @@ mod tests {
 
     /// RFC 7541, C.4: three Huffman-coded requests on one connection.
     #[test]
-    fn the_requests_of_the_standard() {
+    fn rfc_7541_request_examples_decode() {
         let mut decoder = Decoder::new();
         #[rustfmt::skip]
         let blocks: [&[u8]; 3] = [
@@ -89,7 +89,7 @@ mod tests {
 
     /// A repeated field takes one byte, but a never-indexed field is always sent as a literal.
     #[test]
-    fn what_comes_again_is_an_index() {
+    fn repeated_fields_are_indexed_unless_marked_never_indexed() {
         let (mut encoder, mut decoder) = (Encoder::new(), Decoder::new());
         let fields =
             [Field::new("content-type", b"application/grpc"), Field::once("token", b"secret")];
@@ -119,7 +119,7 @@ mod tests {
 
     /// Sections 2.3.3, 5.1 and 6.3: invalid indexes, integers and table sizes are rejected.
     #[test]
-    fn what_cannot_be_read_is_refused() {
+    fn malformed_header_blocks_are_rejected() {
         for (block, error) in [
             (&[0x80][..], HpackError::Index),
             (&[0xbe], HpackError::Index),
@@ -145,7 +145,7 @@ mod tests {
         /// Encoding and then decoding a block returns the original fields, even when fields or
         /// whole blocks are repeated.
         #[test]
-        fn blocks_come_out_as_they_went_in(
+        fn header_blocks_round_trip(
             blocks in prop::collection::vec(prop::collection::vec(("[a-c]{1,3}", "[ -~]{0,2}|[ -~]{200}", any::<bool>()), 0..6), 1..20),
             order in prop::collection::vec(any::<(prop::sample::Index, bool)>(), 1..60),
         ) {
@@ -162,7 +162,7 @@ mod tests {
 
         /// The decoder terminates and uses a bounded amount of memory on any input.
         #[test]
-        fn no_block_harms(block in prop::collection::vec(any::<u8>(), 0..300)) {
+        fn decoding_random_bytes_never_panics(block in prop::collection::vec(any::<u8>(), 0..300)) {
             let mut fields = Fields::default();
             let _ = Decoder::new().decode(&block, &mut fields);
         }

@@ -122,7 +122,7 @@ mod tests {
 
     /// Section 4: each entry has 32 bytes of overhead, and the oldest is evicted first.
     #[test]
-    fn older_entries_make_room() {
+    fn a_full_table_evicts_its_oldest_entries() {
         let mut table = Table::new(2 * (2 + OVERHEAD_BYTES));
         table.insert(b"a", b"1");
         table.insert(b"b", b"2");
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn the_static_table_is_where_the_standard_has_it() {
+    fn static_table_indexes_match_rfc_7541() {
         let table = Table::new(0);
         assert_eq!(table.get(0), None);
         assert_eq!(table.get(8), Some((&b":status"[..], &b"200"[..])));

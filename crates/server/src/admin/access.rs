@@ -344,7 +344,7 @@ mod tests {
 
     /// Each kind of credential grants the expected role.
     #[test]
-    fn a_token_or_a_certificate_says_who_asks() {
+    fn a_token_or_a_certificate_determines_the_callers_role() {
         let path = file(&[
             "# ours".into(),
             token_line(Role::Admin, "alice", "open sesame"),
@@ -401,7 +401,7 @@ mod tests {
     }
 
     #[test]
-    fn who_changes_something_must_be_an_admin() {
+    fn changes_and_backups_require_the_admin_role() {
         assert_eq!(needed(&Method::GET, "/health"), None);
         assert_eq!(needed(&Method::GET, "/status"), Some(Role::Viewer));
         assert_eq!(needed(&Method::GET, "/backup"), Some(Role::Admin));

@@ -198,7 +198,7 @@ mod tests {
 
     /// The addresses shown come from the member list, and are reachable from other hosts.
     #[test]
-    fn a_member_is_shown_as_the_list_has_it() {
+    fn a_wildcard_admin_address_is_listed_with_the_members_host() {
         for (published, shown) in [
             (None, None),
             (Some("127.0.0.1:8080"), Some("127.0.0.1:8080")),

@@ -204,7 +204,7 @@ mod tests {
 
     /// Histogram buckets are cumulative.
     #[test]
-    fn waits_are_a_histogram() {
+    fn latencies_are_exported_as_histograms() {
         let mut status = NodeStatus::default();
         let clients = &mut status.services.etcd.clients;
         clients.answers_us = vec![(5, 1), (128, 2), (160, 3), (1 << 26, 4)];

@@ -393,7 +393,7 @@ mod tests {
 
     /// Requests with an unknown host name are refused, which prevents DNS rebinding.
     #[test]
-    fn only_addresses_localhost_and_our_own_names_are_answered() {
+    fn unknown_host_names_and_foreign_origins_are_refused() {
         let names = ["zk1.example".to_string()];
         for (host, origin, answered) in [
             ("localhost:8080", None, true),
@@ -415,7 +415,7 @@ mod tests {
     /// Another site can link to the admin port's pages, but cannot embed them in an image or a
     /// frame.
     #[test]
-    fn what_another_sites_page_embeds_is_refused() {
+    fn cross_site_requests_are_refused_except_navigation() {
         for (site, mode, answered) in [
             ("same-origin", "cors", true),
             ("none", "navigate", true),

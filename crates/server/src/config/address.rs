@@ -20,7 +20,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_mistake_is_named() {
+    fn invalid_address_errors_name_the_cause() {
         for good in ["zk1.example:2181", "10.0.0.1:1", "[::1]:65535"] {
             assert_eq!(check_address(good), Ok(()), "{good}");
         }

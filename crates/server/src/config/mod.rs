@@ -353,7 +353,7 @@ mod tests {
     /// Paths must be absolute, because `quorate up --config base.toml` copies them into files in
     /// other directories.
     #[test]
-    fn a_file_without_a_directory_is_in_the_one_where_we_are() {
+    fn a_relative_config_path_resolves_against_the_working_directory() {
         let here = std::env::current_dir().unwrap();
         assert_eq!(directory_of(Path::new("base.toml")), here);
         assert_eq!(directory_of(Path::new("etc/base.toml")), here.join("etc"));
@@ -363,7 +363,7 @@ mod tests {
     /// The configuration check fails if the secret file is missing, so that `quorate doctor` can
     /// report the problem before the node is started.
     #[test]
-    fn a_members_secret_that_is_missing_is_a_mistake_of_the_configuration() {
+    fn a_missing_member_secret_file_fails_validation() {
         let text = "node = 1\ndata_dir = \"/x\"\nmember_secret_file = \"/nonexistent/secret\"\n\
                     members = [{ id = 1, member = \"localhost:1\", zookeeper = \"127.0.0.1:2\", admin = \"127.0.0.1:3\" }]";
         let error = parse(text).unwrap().check().unwrap_err();
@@ -373,7 +373,7 @@ mod tests {
     /// KV-2: lease reads, which depend on clocks, are enabled only if the configuration sets a
     /// maximum clock drift.
     #[test]
-    fn reads_by_lease_are_asked_for() {
+    fn lease_reads_are_opt_in() {
         let raft = |text| parse(text).unwrap().raft(Incarnation::FOUNDER);
         assert_eq!(raft("node = 1").lease, None);
         let lease = raft("node = 1\nread_lease_drift_ppm = 500").lease;

@@ -132,7 +132,7 @@ mod tests {
 
     /// A key and its alias have the same effect.
     #[test]
-    fn keys_of_services_may_stand_outside_of_their_tables() {
+    fn service_keys_are_accepted_at_top_level_or_in_their_tables() {
         let flat = "session_timeout_min_ms = 7\nkv_quota_bytes = 8\nsasl_passwords = { ann = \"x\" }\n\
                     [etcd_tls]\ncertificate = \"c\"\nkey = \"k\"\n";
         let tables = "[zookeeper]\nsession_timeout_min_ms = 7\nsasl_passwords.ann = \"x\"\n\
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_that_is_given_twice_is_told_with_both_places() {
+    fn a_duplicate_key_error_names_both_lines() {
         let told = wrong("node = 1\nclient_tls = {}\n\n[zookeeper]\ntls = {}\n");
         assert_eq!(
             told,
@@ -158,7 +158,7 @@ mod tests {
 
     /// Every alias refers to an existing key, and belongs to only one service.
     #[test]
-    fn keys_outside_lead_to_keys_that_exist() {
+    fn top_level_aliases_map_to_existing_service_keys() {
         let mut seen = std::collections::BTreeSet::new();
         for (service, (outside, inside)) in services::ALL
             .iter()
@@ -177,7 +177,7 @@ mod tests {
 
     /// A configuration is unchanged after `quorate up` writes it and the node reads it back.
     #[test]
-    fn a_configuration_reads_as_it_was_written() {
+    fn a_configuration_round_trips_through_toml() {
         let text = "node = 3\nkv_quota_bytes = 8\nsasl_passwords = { ann = \"x\" }\nclient_tls = { certificate = \"c\", key = \"k\" }\n";
         let written = toml::to_string(&parse(text).unwrap()).unwrap();
         let again = toml::to_string(&parse(&written).unwrap()).unwrap();
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn passwords_are_not_repeated() {
+    fn parse_errors_do_not_leak_passwords() {
         for text in [
             "node = 1\nsuper_digest = \"root:hunter2\nnode = 2\n",
             "node = 1\nsuper_digest = [\"root:hunter2\"]\n",
@@ -223,13 +223,13 @@ mod tests {
     }
 
     #[test]
-    fn everything_else_is_shown_as_it_stands() {
+    fn parse_errors_quote_lines_without_secrets() {
         let told = wrong("node = 1\nheartbeat_ms = \"often\"\n");
         assert!(told.contains("line 2") && told.contains("heartbeat_ms = \"often\""), "{told}");
     }
 
     #[test]
-    fn an_unknown_key_is_told_with_where_it_may_belong() {
+    fn an_unknown_top_level_key_error_suggests_service_tables() {
         let told = wrong("node = 1\nsuper_digst = \"x\"\n");
         assert!(
             told.contains("unknown field `super_digst`") && told.contains("`[zookeeper]`"),

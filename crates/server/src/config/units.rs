@@ -76,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_cannot_be_meant_is_refused_with_the_unit_that_was_read() {
+    fn implausibly_small_values_are_rejected_with_a_unit_hint() {
         for (setting, told) in [
             (ms("x_ms", 40, 1_000), Some("`x_ms = 40` is 40 milliseconds")),
             (bytes("x_bytes", 64, KIB), Some("were MiB meant?")),
@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn the_defaults_can_be_meant() {
+    fn the_defaults_pass_the_unit_check() {
         assert!(check(of_node(&ServeConfig::default())).is_ok());
     }
 }

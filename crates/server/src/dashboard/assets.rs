@@ -151,7 +151,7 @@ mod tests {
     /// The pages must not contain inline code or external URLs, because the Content Security Policy
     /// would block them.
     #[test]
-    fn pages_hold_no_script_style_or_address_of_another_place() {
+    fn assets_contain_no_inline_script_inline_style_or_external_url() {
         for (name, text) in texts() {
             for bad in [
                 "<script>",
@@ -170,7 +170,7 @@ mod tests {
 
     /// Every file that a page or script references exists.
     #[test]
-    fn every_file_that_is_named_is_in_the_binary() {
+    fn every_referenced_asset_is_embedded() {
         for (of, text) in texts() {
             let named = text.split(['"', '\'']).filter(|word| {
                 word.ends_with(".js") || word.ends_with(".css") || word.ends_with(".html")

@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn a_step_leads_from_each_value_to_each_other() {
+    fn applying_a_diff_to_the_old_value_yields_the_new_one() {
         let values = [
             json!({}),
             json!({ "a": 1, "b": [1, 2, { "c": null }] }),
@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn pages_that_know_everything_are_told_what_changed() {
+    fn up_to_date_pages_receive_only_the_diff() {
         let mut board = Board::new(1);
         board.take(100_000, said(5_000, 8, &json!([[2_000, 1], [4_000, 2]])));
         assert_eq!(board.seen()[&1], Seen { life: 7, through_ms: 4_000 });
@@ -185,7 +185,7 @@ mod tests {
 
     /// Only the last few minutes of data are kept, no matter how long pages stay open.
     #[test]
-    fn old_points_go() {
+    fn the_oldest_points_are_dropped_at_the_limit() {
         let mut board = Board::new(1);
         for at in 1..=POINTS_MAX as u64 + 10 {
             board.take(at * 2_000, said(at * 2_000, 1, &json!([[at * 2_000, at]])));

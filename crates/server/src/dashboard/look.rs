@@ -107,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_clients_of_all_services_make_one_list() {
+    fn client_lists_of_all_services_are_merged() {
         let one = json!({ "clients": [1, 2], "clients_total": 7, "sessions_total": 3 });
         let other = json!({ "clients": [3], "clients_total": 1 });
         let told = json!({ "clients": [1, 2, 3], "clients_total": 8, "sessions_total": 3 });

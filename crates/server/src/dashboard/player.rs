@@ -46,7 +46,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_page_holds_its_trace_and_asks_for_nothing() {
+    fn the_player_page_is_self_contained_and_escapes_its_trace() {
         let page = player_page("a <b>", "{\"t\":0,\"text\":\"</script><b>\"}\n");
         assert!(page.contains("a &lt;b>") && page.contains("\\u003c/script>\\u003cb>"));
         assert!(

@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_leader_is_noted_once_a_term_and_the_oldest_go() {
+    fn leader_history_keeps_one_entry_per_term_and_drops_the_oldest() {
         let mut reigns = Reigns::default();
         for term in 1..=10 {
             reigns.heard(Term(term), NodeId(term % 3 + 1));

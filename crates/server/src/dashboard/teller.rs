@@ -314,7 +314,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_point_is_short_and_says_what_was_not_measured() {
+    fn a_point_has_rounded_values_and_null_for_missing_ones() {
         let figures = Figures {
             requests_per_s: 1234.567,
             p50_us: Some(320),
@@ -330,7 +330,7 @@ mod tests {
     /// The status is filtered because it consists mostly of histograms and counters that the
     /// dashboard does not use.
     #[test]
-    fn pages_are_told_what_they_use() {
+    fn the_dashboard_status_contains_only_the_fields_that_pages_use() {
         let mut status = NodeStatus::default();
         status.services.zookeeper.clients.answers_us = vec![(8, 1); 100];
         status.services.zookeeper.zxid = "0x1".into();

@@ -336,7 +336,7 @@ mod tests {
 
     /// RPC-8: if a secret is configured, both sides must prove that they know it.
     #[test]
-    fn the_secret_keeps_strangers_out() {
+    fn the_handshake_requires_matching_secrets() {
         let own = Own::new();
         assert_eq!(own.meets(member(), None, None).0, Ok(NodeId(2)));
         assert_eq!(own.meets(member(), Some("alike"), Some("alike")), (Ok(NodeId(2)), true));
@@ -353,7 +353,7 @@ mod tests {
 
     /// RPC-8: identities are checked even without a secret.
     #[test]
-    fn only_members_of_this_cluster_in_their_first_life_are_let_in() {
+    fn a_wrong_cluster_node_id_or_incarnation_is_refused() {
         let own = Own::new();
         assert_eq!(own.meets(member(), None, None).0, Ok(NodeId(2)));
         for (identity, reason) in [
@@ -370,7 +370,7 @@ mod tests {
     /// RPC-8, RAFT-22: a node that joined a running cluster may reuse the id of an earlier member.
     /// Raft decides whether that node's vote counts.
     #[test]
-    fn who_joined_is_let_in_under_an_id_that_another_one_had() {
+    fn a_joined_node_may_reuse_a_former_members_id() {
         let own = Own::new();
         assert_eq!(own.meets(member(), None, None).0, Ok(NodeId(2)));
         let identity = Identity { incarnation: Incarnation(21), ..member() };
@@ -382,7 +382,7 @@ mod tests {
 
     /// A proof cannot be replayed by the other side or in another handshake.
     #[test]
-    fn a_proof_cannot_be_used_again() {
+    fn a_proof_cannot_be_replayed() {
         let secret = Secret::new(b"a secret of sixteen bytes");
         let (hello, dials, dialled) = ([1; HELLO_BYTES], [2; NONCE_BYTES], [3; NONCE_BYTES]);
         let proof = secret.prove(Prover::Dials, &hello, &dials, &dialled);

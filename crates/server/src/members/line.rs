@@ -312,7 +312,7 @@ mod tests {
 
     /// RAFT-23: an idle connection times out unless it receives keepalives.
     #[test]
-    fn a_line_that_falls_silent_is_over() {
+    fn a_silent_connection_times_out() {
         assert!(!passes(None, 60_000));
         assert!(passes(Some(1), 500));
     }
@@ -320,7 +320,7 @@ mod tests {
     /// RPC-7: the connection is closed if a frame has an invalid checksum or length. Keepalives are
     /// not delivered to any group.
     #[test]
-    fn frames_are_checked_before_anything_is_made_of_them() {
+    fn frames_with_a_bad_length_or_checksum_are_rejected() {
         let inbox = Inbox::new(Arc::new(Notify::new()));
         let line = Rc::new(Line::new(NodeId(2)));
         let take = |bytes: &[u8]| {

@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_is_verified_as_the_others_will() {
+    fn member_certificates_are_checked_for_name_issuer_key_and_expiry() {
         let (authority, other) = (Authority::new(), Authority::new());
         let now = SystemTime::now();
         let good = used(authority.certify("n1"), "127.0.0.1");

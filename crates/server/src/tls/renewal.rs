@@ -296,7 +296,7 @@ mod tests {
     /// The node keeps its old certificate if the new key has not been written yet, or if the new
     /// files are damaged.
     #[test]
-    fn new_files_are_taken_when_they_fit_and_have_settled() {
+    fn certificates_reload_once_the_files_are_stable_and_the_key_matches() {
         let authority = Authority::new();
         let (old, new) = (authority.certify("renewal-old"), authority.certify("renewal-new"));
         let tls = ClientTls {

@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn special_letters_are_escaped_wherever_they_are() {
+    fn special_characters_are_escaped_at_any_position() {
         for (plain, escaped) in [
             ("plain", "plain"),
             ("a,b", r"a\,b"),

@@ -55,7 +55,7 @@ mod tests {
 
     /// A thousand probes produce only two log lines, even if they come from different source ports.
     #[test]
-    fn each_reason_is_told_once_a_minute() {
+    fn handshake_failures_are_logged_once_a_minute_per_reason() {
         let (unsecured, began) = (Unsecured::new("a client"), Instant::now());
         let told = |port: u16, after_s: u64, error: Error| {
             let reason = io::Error::new(ErrorKind::InvalidData, error);

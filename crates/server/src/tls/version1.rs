@@ -239,7 +239,7 @@ pub(super) mod tests {
 
     /// The key must match the certificate, even though rustls cannot parse the certificate.
     #[test]
-    fn a_key_belongs_to_its_certificate_of_version_1() {
+    fn a_version_1_certificate_requires_its_matching_key() {
         let authority = Authority::new();
         let (own, other) = (authority.certify_version1("a"), authority.certify_version1("b"));
         let (chain, key) = identity(&own.certificate, &other.key).expect("they were just made");
@@ -250,7 +250,7 @@ pub(super) mod tests {
     /// ZK-18: a version 1 certificate is refused if it is outside its validity period, has been
     /// revoked, or is used as an intermediate.
     #[test]
-    fn a_certificate_of_version_1_is_no_exception_otherwise() {
+    fn version_1_certificates_are_checked_for_validity_revocation_and_signature() {
         let authority = Authority::new();
         let own = authority.certify_version1("client");
         let certificate = certificates(&own.certificate).expect("it was just made").remove(0);

@@ -237,7 +237,7 @@ mod tests {
     /// If the queue is full, spans are dropped and counted, so that a write never waits for the
     /// collector.
     #[test]
-    fn a_full_queue_drops_and_counts() {
+    fn a_full_queue_drops_spans_and_counts_them() {
         let (exporter, spans) = Exporter::for_test(2);
         (1..=5).for_each(|id| exporter.tell(span(id)));
         assert_eq!(exporter.counts(), SpanCounts { sent: 0, dropped: 3 });
@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn a_collector_is_where_opentelemetry_says() {
+    fn the_collector_url_must_be_http_and_gets_the_otlp_traces_path() {
         let uri = collector("http://127.0.0.1:4318/").map(|uri| uri.to_string());
         assert_eq!(uri.as_deref(), Ok("http://127.0.0.1:4318/v1/traces"));
         for wrong in ["https://collector:4318", "127.0.0.1:4318", "collector"] {

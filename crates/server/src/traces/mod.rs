@@ -300,7 +300,7 @@ mod tests {
     /// When a follower forwards a write to the leader, the spans from both nodes end up in the same
     /// trace without any coordination.
     #[test]
-    fn members_tell_parts_of_one_trace() {
+    fn leader_and_follower_spans_belong_to_one_trace() {
         let ((mut follower, at_follower), (mut leader, at_leader)) =
             (tracer(2, 1.0), tracer(1, 1.0));
         let entry = entry(5, 2, 900);
@@ -340,7 +340,7 @@ mod tests {
 
     /// Every member samples the same writes without coordination.
     #[test]
-    fn a_share_of_the_writes_is_the_same_everywhere() {
+    fn every_node_samples_the_same_writes() {
         let chosen = |node| {
             let (tracer, _spans) = tracer(node, 0.25);
             let is_traced = |request: &u64| tracer.traced(&entry(1, 1, *request).data).is_some();

@@ -62,7 +62,7 @@ fn assert_only_entries_are_lost(found: &Groups, whole: &Groups, why: &str) {
 /// segment is missing, only entries are lost, because each segment repeats all terms and votes. A
 /// standalone server refuses to start in both cases.
 #[test]
-fn a_missing_older_segment_costs_entries_and_no_vote() {
+fn a_missing_older_segment_loses_entries_but_not_the_vote() {
     let (files, whole) = written();
     let (newest, older) = segments(&files);
     let why = refusal(without(&files, &newest), SMALL);
@@ -80,7 +80,7 @@ fn a_missing_older_segment_costs_entries_and_no_vote() {
 /// RAFT-16: a loss is reported after every restart until a leader repairs it. Once a snapshot covers the gap, the
 /// segment is not reported as missing either.
 #[test]
-fn what_a_missing_segment_held_comes_back_for_good() {
+fn entries_of_a_missing_segment_are_restored_durably() {
     let (files, _) = written();
     let (mut bench, found) = Bench::open(without(&files, "000002.log"), SMALL).expect("it opens");
     let next = found[&G1].last.index.0 + 1;
@@ -135,7 +135,7 @@ fn an_older_segment_is_read_without_its_header() {
 /// RAFT-4, RAFT-16: a crash leaves an empty segment. Recovery must detect the loss of the preceding
 /// segment, which holds the latest term and vote.
 #[test]
-fn the_newest_segment_is_missed_also_behind_one_that_was_never_written_to() {
+fn a_missing_newest_segment_is_detected_even_if_an_empty_one_follows() {
     let mut bench = Bench::new(LARGE);
     bench.write(G1, 1, vote(3, 2));
     let mut files = bench.disk.found();
@@ -151,7 +151,7 @@ fn the_newest_segment_is_missed_also_behind_one_that_was_never_written_to() {
 /// could miss a group, and the server could then vote twice in the same term. To guard against
 /// this, the second batch of a new log also lists all groups.
 #[test]
-fn a_group_that_nothing_else_tells_of_is_not_forgotten() {
+fn a_group_recorded_only_in_damaged_batches_is_not_silently_dropped() {
     let mut bench = Bench::new(LARGE);
     bench.write(G2, 1, vote(7, 3));
     (1..=3).for_each(|mark| bench.write(G1, mark, append(mark..=mark, 1)));
@@ -197,7 +197,7 @@ fn a_group_that_began_in_a_damaged_batch_is_not_taken_for_a_new_one() {
 /// RAFT-16: a busy log writes no idle marks. Damage in its newest segment is still repairable, because periodic batches
 /// record the state of quiet groups.
 #[test]
-fn a_busy_log_tells_before_long_how_a_quiet_group_stands() {
+fn a_busy_log_periodically_rewrites_an_idle_groups_state() {
     let options = StorageOptions { segment_bytes: 4 << 20, ..LARGE };
     let mut bench = Bench::new(options);
     bench.write(G1, 1, append(1..=1, 1));
@@ -215,7 +215,7 @@ fn a_busy_log_tells_before_long_how_a_quiet_group_stands() {
 /// RAFT-16, RAFT-22: a corrupt membership entry prevents startup unless a snapshot covers it. The
 /// error gives the entry's file, offset and index, even if there is other damage.
 #[test]
-fn rotten_members_are_refused_unless_a_snapshot_covers_them() {
+fn a_corrupt_membership_entry_is_fatal_unless_a_snapshot_covers_it() {
     let mut bench = Bench::new(LARGE);
     bench.write(G1, 1, append(1..=1, 1));
     let members = Entry::new(id(2, 1), EntryKind::Membership, Bytes::from_static(b"n1 n2 n3"));

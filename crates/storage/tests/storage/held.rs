@@ -36,7 +36,7 @@ fn segments(files: &Files) -> (usize, usize) {
 /// RAFT-17, RAFT-23: a node crashes 200 times. One group writes after each restart, and another only at the beginning.
 /// Disk usage and recovery work stay bounded, and the quiet group takes only a few snapshots.
 #[test]
-fn a_quiet_group_does_not_hold_the_log_back_through_many_restarts() {
+fn the_log_stays_bounded_with_an_idle_group_across_many_restarts() {
     let mut bench = Bench::new(LARGE);
     bench.write(G2, 1, append(1..=3, 1));
     let mut last = BTreeMap::from([(G1, 0), (G2, 3)]);
@@ -61,7 +61,7 @@ fn a_quiet_group_does_not_hold_the_log_back_through_many_restarts() {
 /// RAFT-18: a group with a large state may pin as many bytes of the log as its snapshot occupies. A
 /// group with a small state may pin only a few segments.
 #[test]
-fn what_is_held_is_weighed_against_the_size_of_the_state() {
+fn log_retention_scales_with_the_size_of_the_state() {
     let mut bench = Bench::new(LARGE);
     bench.write(G2, 1, append(1..=3, 1));
     let piece = &*"x".repeat(1 << 19).leak();
@@ -87,7 +87,7 @@ fn what_is_held_is_weighed_against_the_size_of_the_state() {
 /// RAFT-16: trimming a finished segment frees only unwritten space. It keeps the idle mark and any apparently torn
 /// write.
 #[test]
-fn a_segment_that_is_left_keeps_all_that_was_written() {
+fn a_segment_trimmed_after_a_restart_keeps_all_written_bytes() {
     let mut bench = Bench::new(LARGE);
     bench.write(G1, 1, append(1..=3, 1));
     bench.flush_at(Time::ZERO + LARGE.idle);

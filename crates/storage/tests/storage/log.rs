@@ -32,7 +32,7 @@ fn a_hundred_records_of_two_groups_share_one_sync() {
 
 /// RAFT-15: the acknowledged term, vote and log survive a restart.
 #[test]
-fn what_was_written_is_found_again() {
+fn entries_and_votes_survive_a_restart() {
     let mut bench = Bench::new(SMALL);
     bench.write(G1, 1, vote(1, 2));
     bench.write(G1, 2, append(1..=5, 1));
@@ -48,7 +48,7 @@ fn what_was_written_is_found_again() {
 /// RAFT-16: wherever the last write is torn, recovery finds all earlier records and either all or none of the last one.
 /// The log remains writable.
 #[test]
-fn a_tail_torn_at_any_byte_is_left_out() {
+fn a_tail_torn_at_any_byte_is_discarded() {
     let mut bench = Bench::new(LARGE);
     bench.write(G1, 1, append(1..=3, 1));
     bench.persist(G1, 2, append(4..=6, 1));
@@ -76,7 +76,7 @@ fn a_tail_torn_at_any_byte_is_left_out() {
 /// RAFT-16: damage to acknowledged data causes an error that names the file. Damage in the last
 /// batch can be mistaken for a torn write only until an idle mark is written.
 #[test]
-fn every_flipped_bit_of_an_idle_log_is_refused() {
+fn every_flipped_bit_of_an_idle_log_is_detected() {
     let mut bench = Bench::new(LARGE);
     bench.write(G1, 1, append(1..=2, 1));
     bench.write(G1, 2, append(3..=3, 1));
@@ -106,7 +106,7 @@ fn used(bench: &Bench) -> usize {
 
 /// RAFT-15: after a failed sync, no write is acknowledged or retried.
 #[test]
-fn a_failed_sync_ends_it() {
+fn a_failed_sync_stops_the_storage() {
     let mut bench = Bench::new(LARGE);
     bench.settle();
     bench.persist(G1, 1, vote(1, 2));
@@ -127,7 +127,7 @@ fn a_failed_sync_ends_it() {
 
 /// A failed preallocation loses no data. It is retried with backoff, and writes resume once there is space.
 #[test]
-fn no_space_for_the_next_segment_is_waited_out() {
+fn segment_creation_on_a_full_disk_is_retried_with_backoff() {
     let mut bench = Bench::new(LARGE);
     bench.persist(G1, 1, vote(1, 2));
     let mut tries = Vec::new();
@@ -158,7 +158,7 @@ fn no_space_for_the_next_segment_is_waited_out() {
 
 /// RAFT-15: a failed rename has an unknown outcome and is not retried.
 #[test]
-fn a_failed_rename_ends_it() {
+fn a_failed_rename_stops_the_storage() {
     let mut bench = Bench::new(LARGE);
     bench.settle();
     bench.persist(G1, 1, vote(1, 2));
@@ -219,7 +219,7 @@ fn entries_are_read_back_from_the_disk() {
 
 /// RAFT-16: repairing a corrupt entry while it is being read does not count as new damage.
 #[test]
-fn an_entry_that_was_mended_meanwhile_is_asked_for_again() {
+fn an_entry_repaired_during_a_read_is_returned_by_the_next_read() {
     let mut bench = Bench::new(LARGE);
     (1..=3).for_each(|index| bench.write(G1, index, append(index..=index, 1)));
     bench.disk.files.borrow_mut().values_mut().for_each(|file| {
@@ -251,7 +251,7 @@ fn an_entry_that_was_mended_meanwhile_is_asked_for_again() {
 /// RAFT-16: three groups write randomly until a crash at a random operation and byte. Recovery finds a prefix of the
 /// writes that includes every acknowledged record.
 #[test]
-fn a_crash_anywhere_loses_nothing_that_was_vouched_for() {
+fn a_crash_at_any_point_loses_no_acknowledged_write() {
     for seed in 0..400 {
         let mut random = Random::new(seed);
         let mut bench = Bench::new(SMALL);

@@ -50,7 +50,7 @@ fn entries_that_a_snapshot_replaced_never_come_back() {
 
 /// RAFT-16: two damaged batches at the end are not a torn tail, because the second proves that the first was durable.
 #[test]
-fn two_damaged_batches_at_the_end_are_no_torn_tail() {
+fn two_damaged_batches_at_the_end_are_not_mistaken_for_a_torn_tail() {
     let mut bench = Bench::new(LARGE);
     (1..=3).for_each(|mark| bench.write(G1, mark, append(mark..=mark, 1)));
     let mut files = bench.disk.found();
@@ -66,7 +66,7 @@ fn two_damaged_batches_at_the_end_are_no_torn_tail() {
 
 /// RAFT-18: a snapshot that starts while the previous one is finishing gets its own file.
 #[test]
-fn a_snapshot_begun_while_another_is_named_disturbs_nothing() {
+fn starting_a_snapshot_does_not_disturb_one_being_renamed() {
     let mut bench = Bench::new(LARGE);
     bench.write(G1, 1, append(1..=9, 1));
     let begin = |index| SnapshotOutput::Begin { meta: crate::support::meta(id(index, 1)) };

@@ -38,7 +38,7 @@ fn write_on(bench: &mut Bench, from: u64, to: u64) -> BTreeMap<&'static str, u32
 
 /// RAFT-17: in steady state, the log creates and deletes no files.
 #[test]
-fn a_log_that_goes_round_makes_no_files() {
+fn a_log_in_steady_state_recycles_its_segment_files() {
     let mut bench = Bench::new(MANY);
     assert!(write_on(&mut bench, 1, 1_000)["made"] > 0);
     let done = write_on(&mut bench, 1_001, 2_000);
@@ -48,7 +48,7 @@ fn a_log_that_goes_round_makes_no_files() {
 
 /// RAFT-16: after a crash at any byte in a recycled segment, recovery finds all durable data and no stale batches.
 #[test]
-fn what_an_older_segment_left_behind_is_never_read() {
+fn stale_data_in_a_recycled_segment_is_never_read() {
     let mut bench = Bench::new(MANY);
     write_on(&mut bench, 1, 1_000);
     for last in 1_001..=1_100 {

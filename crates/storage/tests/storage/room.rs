@@ -54,7 +54,7 @@ fn files(bench: &Bench, end: &str) -> usize {
 /// all entries. Votes can still be written to the reserve. The next segment and the reserve are
 /// recreated once there is space.
 #[test]
-fn a_full_disk_is_told_of_in_time_and_leaves_room_for_votes() {
+fn a_full_disk_is_reported_early_and_leaves_room_for_votes() {
     let mut bench = Bench::new(KEPT);
     settle(&mut bench, u64::MAX);
     assert_eq!(files(&bench, "reserve"), 1);
@@ -106,7 +106,7 @@ fn a_node_that_starts_on_a_full_disk_can_vote() {
 /// RAFT-15: more records arrive while the reserve is being renamed. They must not be written past
 /// the end of the reserve, because that write would fail on a full disk and stop the node.
 #[test]
-fn what_comes_while_a_segment_is_begun_does_not_burst_it() {
+fn writes_queued_during_a_segment_switch_do_not_overflow_the_reserve() {
     let mut bench = Bench::new(KEPT);
     settle(&mut bench, u64::MAX);
     let mut mark = 0;
@@ -141,7 +141,7 @@ fn what_comes_while_a_segment_is_begun_does_not_burst_it() {
 /// RAFT-18: after a snapshot on a full disk, the log uses the reserve as its next segment. Writing
 /// that segment's header releases the obsolete segments.
 #[test]
-fn a_snapshot_on_a_full_disk_lets_old_segments_go() {
+fn a_snapshot_on_a_full_disk_frees_old_segments() {
     let mut bench = Bench::new(KEPT);
     settle(&mut bench, u64::MAX);
     let mut mark = 0;
@@ -172,7 +172,7 @@ fn a_snapshot_on_a_full_disk_lets_old_segments_go() {
 /// A disk counts as full if allocating another segment would leave less than `free_bytes_min` bytes
 /// free.
 #[test]
-fn no_segment_is_made_that_would_leave_too_little_free() {
+fn segment_creation_respects_the_free_space_minimum() {
     let options = StorageOptions { free_bytes_min: 100 << 10, ..KEPT };
     let mut bench = Bench::new(options);
     settle(&mut bench, u64::MAX);
@@ -194,7 +194,7 @@ fn no_segment_is_made_that_would_leave_too_little_free() {
 /// A log that is waiting for space must not request unnecessary wake-ups. Otherwise the node would
 /// busy-loop.
 #[test]
-fn what_waits_for_room_waits_quietly() {
+fn waiting_for_disk_space_does_not_busy_loop() {
     let options = StorageOptions { reserve_bytes: 0, ..KEPT };
     let mut bench = Bench::new(options);
     settle(&mut bench, u64::MAX);

@@ -35,7 +35,7 @@ fn take(bench: &mut Bench, index: u64, pieces: &[&'static str]) {
 
 /// RAFT-17: a restart finds the newest snapshot, and the log after it.
 #[test]
-fn the_newest_snapshot_is_found_again() {
+fn the_newest_snapshot_survives_a_restart() {
     let mut bench = Bench::new(LARGE);
     bench.write(G1, 1, append(1..=9, 1));
     take(&mut bench, 4, &["one ", "two"]);
@@ -51,7 +51,7 @@ fn the_newest_snapshot_is_found_again() {
 
 /// RAFT-18, RAFT-20: a crash at any operation leaves the old snapshot or the new one.
 #[test]
-fn a_crash_leaves_one_or_the_other() {
+fn a_crash_leaves_either_the_old_or_the_new_snapshot() {
     let operations = 9;
     for crash_after in 0..=operations {
         let mut bench = Bench::new(LARGE);
@@ -94,7 +94,7 @@ fn a_snapshot_beyond_the_log_replaces_it() {
 
 /// Chunks can be read back unchanged, so that they can be sent to other members.
 #[test]
-fn pieces_are_read_for_members() {
+fn a_snapshot_piece_is_read_for_a_member_at_the_requested_offset() {
     let mut bench = Bench::new(LARGE);
     take(&mut bench, 4, &["one ", "two"]);
     bench.events.clear();
@@ -111,7 +111,7 @@ fn pieces_are_read_for_members() {
 
 /// RAFT-20: a read returns at most the requested size, even if the file's chunks are larger.
 #[test]
-fn a_large_piece_leaves_in_parts() {
+fn a_piece_larger_than_the_read_limit_is_sent_in_parts() {
     let mut bench = Bench::new(LARGE);
     take(&mut bench, 4, &["one ", "piece that is longer than the others", "."]);
     let (mut content, mut parts) = (Vec::new(), 0);
@@ -180,7 +180,7 @@ fn every_flipped_bit_of_a_snapshot_is_noticed() {
 /// RAFT-16, RAFT-20: a damaged snapshot is kept across restarts until a leader replaces it. Repair completes once the
 /// leader has restored all acknowledged entries.
 #[test]
-fn a_damaged_snapshot_is_kept_until_a_new_one_is_there() {
+fn a_damaged_snapshot_is_kept_until_a_new_one_is_installed() {
     let name = "snapshot-1-4-1.snap";
     let bad = flip(&with_a_log_behind_it(), name, 480);
     let (mut bench, _) = Bench::open(bad, LARGE).expect("it opens");
@@ -242,7 +242,7 @@ fn a_missing_snapshot_comes_back_from_a_leader() {
 
 /// A damaged snapshot causes no data loss if an older snapshot and the log cover the same entries.
 #[test]
-fn an_older_snapshot_and_the_log_do_for_a_damaged_one() {
+fn a_damaged_snapshot_falls_back_to_an_older_one_and_the_log() {
     let mut bench = Bench::new(LARGE);
     bench.write(G1, 1, append(1..=9, 1));
     take(&mut bench, 4, &["older"]);
@@ -262,7 +262,7 @@ fn an_older_snapshot_and_the_log_do_for_a_damaged_one() {
 /// A full disk cancels only the current snapshot. The log and the previous snapshot are unaffected,
 /// and a later snapshot can succeed.
 #[test]
-fn no_space_for_a_snapshot_gives_up_the_snapshot_only() {
+fn a_full_disk_during_a_snapshot_cancels_only_the_snapshot() {
     for fails in 0..4 {
         let mut bench = Bench::new(LARGE);
         bench.write(G1, 1, append(1..=9, 1));
@@ -297,7 +297,7 @@ fn no_space_for_a_snapshot_gives_up_the_snapshot_only() {
 /// RAFT-15: if a chunk write fails while the trailer is being written, the file does not become the
 /// group's snapshot.
 #[test]
-fn a_file_that_lacks_a_piece_gets_no_name() {
+fn a_snapshot_with_a_failed_write_is_never_finalized() {
     for (error, stops) in [(io::ErrorKind::StorageFull, false), (io::ErrorKind::Other, true)] {
         let mut bench = Bench::new(LARGE);
         bench.write(G1, 1, append(1..=9, 1));
@@ -321,7 +321,7 @@ fn a_file_that_lacks_a_piece_gets_no_name() {
 
 /// Each snapshot chunk is synced separately, after the previous one is durable. Log writes continue in parallel.
 #[test]
-fn each_piece_has_a_sync_of_its_own_beside_the_log() {
+fn snapshot_pieces_are_synced_separately_without_blocking_the_log() {
     let mut bench = Bench::new(LARGE);
     bench.settle();
     let mut synced = Vec::new();
@@ -387,7 +387,7 @@ fn snapshots_are_paced() {
 
 /// ZK-19: a finished snapshot can be read on its own as a backup. Any corrupt or missing byte is detected.
 #[test]
-fn a_file_that_left_its_directory_is_checked_whole() {
+fn reading_an_exported_snapshot_detects_truncation_and_corruption() {
     let mut bench = Bench::new(LARGE);
     bench.write(G1, 1, append(1..=4, 1));
     take(&mut bench, 4, &["one ", "two"]);

@@ -167,7 +167,7 @@ mod tests {
     /// KV-8: the order of errors matters, because scripts read the first one that `endpoint status`
     /// prints.
     #[test]
-    fn a_missing_leader_is_told_before_alarms() {
+    fn a_missing_leader_is_reported_before_alarms() {
         let alarms = [(2, pb::AlarmType::Nospace.into())];
         let alarm = "memberID:2 alarm:NOSPACE ";
         assert_eq!(errors(false, &alarms), ["etcdserver: no leader", alarm]);

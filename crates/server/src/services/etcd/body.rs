@@ -186,7 +186,7 @@ mod tests {
 
     /// KV-8: chunking preserves the text.
     #[test]
-    fn a_text_is_handed_over_in_pieces() {
+    fn a_large_body_is_split_into_chunks() {
         let text = Bytes::from(vec![7_u8; 2 * PIECE_BYTES + 1]);
         let mut left = Some(text.clone());
         let pieces: Vec<Bytes> = std::iter::from_fn(|| next_piece(&mut left)).collect();

@@ -316,7 +316,7 @@ mod tests {
     /// ZK-20 (applied to etcd): cancelled calls keep running, so they count against the
     /// connection's limit.
     #[test]
-    fn calls_that_were_given_up_count_until_they_are_done() {
+    fn cancelled_calls_still_count_toward_the_in_flight_limit() {
         let (api, door) = api();
         let (wire, connected) = (Wire::new(Duration::MAX), Rc::<Connected>::default());
         let connection = connected.register("10.0.0.7:4711".parse().unwrap());

@@ -403,7 +403,7 @@ mod tests {
 
     /// KV-9: a member has exactly one peer URL, with a scheme and a port.
     #[test]
-    fn urls_of_members() {
+    fn a_member_needs_exactly_one_valid_peer_url() {
         let good = [("http://h:1", "h:1"), ("https://[::1]:7400/", "[::1]:7400")];
         for (url, expected) in good {
             assert_eq!(address(&[url.to_string()]), Ok(expected.to_string()));

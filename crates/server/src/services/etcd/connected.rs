@@ -166,7 +166,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_client_is_listed_with_what_it_waits_for_until_it_goes() {
+    fn a_client_is_listed_with_its_open_calls_until_it_disconnects() {
         let connected = Rc::new(Connected::default());
         let peer: SocketAddr = "10.0.0.7:4711".parse().unwrap();
         let (first, other) = (connected.register(peer), connected.register(peer));

@@ -200,7 +200,7 @@ mod tests {
 
     /// KV-8: HTTP clients can pass a token and require a leader through metadata headers.
     #[test]
-    fn metadata_have_a_prefix() {
+    fn grpc_metadata_is_read_from_prefixed_headers() {
         let mut headers = HeaderMap::new();
         headers.insert("grpc-metadata-hasleader", HeaderValue::from_static("true"));
         headers.insert("grpc-metadata-token", HeaderValue::from_static("secret"));
@@ -212,7 +212,7 @@ mod tests {
     /// KV-8: a stream error includes the fields used by both old and new versions of etcd's
     /// gateway.
     #[test]
-    fn the_end_of_a_stream_has_a_code() {
+    fn a_stream_error_carries_grpc_and_http_codes() {
         let line = error(&Refusal::NoLeader.into());
         let line: serde_json::Value = serde_json::from_slice(&line).unwrap();
         let error = &line["error"];

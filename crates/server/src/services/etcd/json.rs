@@ -130,7 +130,7 @@ mod tests {
     /// KV-8: as in etcd, a unary call reads only one JSON value, and an empty body is treated as an
     /// empty message.
     #[test]
-    fn only_the_first_value_counts() {
+    fn parsing_ignores_trailing_data_and_rejects_malformed_json() {
         let range = request("/etcdserverpb.KV/Range");
         let first = parse(br#"{"key":"YQ=="}"#, &range);
         assert!(first.is_ok());

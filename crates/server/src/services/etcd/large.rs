@@ -208,7 +208,7 @@ pub(super) mod tests {
 
     /// KV-1, KV-8: large ranges also need a permit when they come through the gateway or in a transaction.
     #[test]
-    fn large_replies_take_places_whichever_way_they_are_asked_for() {
+    fn large_gateway_and_txn_replies_take_a_permit() {
         let (api, door) = api();
         let large = KeyValue { value: vec![b'x'; 2 << 20].into(), ..Default::default() };
         let range = pb::RangeResponse { kvs: vec![large], ..Default::default() };
@@ -283,7 +283,7 @@ pub(super) mod tests {
 
     /// KV-7: writes and small reads never wait behind slow readers.
     #[test]
-    fn few_keys_need_no_place() {
+    fn only_requests_that_may_return_many_keys_need_a_permit() {
         let one = || pb::RangeRequest { range_end: Bytes::new(), ..all() };
         let delete = |prev_kv| {
             let pb::RangeRequest { key, range_end, .. } = all();

@@ -111,7 +111,7 @@ mod tests {
 
     /// KV-9: as in gRPC, an unknown method and an unknown service produce different error messages.
     #[test]
-    fn what_is_not_offered_is_named() {
+    fn errors_name_the_unknown_method_or_service() {
         let text = |method| unknown(method).message.into_owned();
         let method = "unknown method Migrate for service etcdserverpb.KV";
         assert_eq!(text("/etcdserverpb.KV/Migrate"), method);

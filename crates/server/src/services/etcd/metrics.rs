@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn syncs_are_counted_in_buckets_that_hold_all_below() {
+    fn fsync_histogram_buckets_are_cumulative() {
         let text = syncs(&[(100, 5), (1_900, 2), (9_000_000, 1)], 8_500_000);
         let name = "etcd_disk_wal_fsync_duration_seconds";
         for line in [
@@ -122,7 +122,7 @@ mod tests {
 
     /// KV-8: etcd's standard alerts use these counters to detect members that are down.
     #[test]
-    fn traffic_is_told_for_each_member() {
+    fn peer_traffic_is_reported_per_member() {
         let member = MemberTraffic { id: 10, sent_bytes: 7, received_bytes: 8, lost: 9 };
         let text = peers(&[member, MemberTraffic { id: 2, ..MemberTraffic::default() }]);
         for line in [

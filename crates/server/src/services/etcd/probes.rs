@@ -147,7 +147,7 @@ mod tests {
 
     /// KV-8: a probe's path selects either all checks or a single check.
     #[test]
-    fn a_path_stands_for_checks() {
+    fn probe_paths_select_their_checks() {
         assert_eq!(checks("/livez"), Some(Check::ALIVE.to_vec()));
         assert_eq!(checks("/readyz"), Some(Check::READY.to_vec()));
         assert_eq!(checks("/readyz/non_learner"), Some(vec![Check::NonLearner]));
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn a_query_may_say_a_name_often_and_without_a_value() {
+    fn query_parameters_may_repeat_or_have_no_value() {
         let values: Vec<_> = asked("exclude=a&verbose&exclude=b", "exclude").collect();
         assert_eq!(values, ["a", "b"]);
         assert_eq!(asked("verbose", "verbose").next(), Some(""));

@@ -269,7 +269,7 @@ mod tests {
     /// KV-9: unsupported options fail with the same error messages as in etcd, even if only a count
     /// is requested.
     #[test]
-    fn orders_and_filters_are_not_streamed() {
+    fn range_stream_rejects_custom_sort_orders_and_revision_filters() {
         let all = pb::RangeRequest { key: "a".into(), ..Default::default() };
         let ordered = |target: SortTarget, order: SortOrder| pb::RangeRequest {
             sort_target: target.into(),

@@ -64,7 +64,7 @@ mod tests {
 
     /// KV-8: an alarm that blocks writes is visible in the metrics.
     #[test]
-    fn alarms_are_metrics() {
+    fn alarms_are_exported_as_metrics() {
         let status = Status { alarms: vec![(2, AlarmType::Nospace as i32)], ..Status::default() };
         let mut metrics = Metrics::default();
         status.add_metrics(&mut metrics);

@@ -62,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_without_a_snapshot_says_so() {
+    fn last_snapshot_reports_the_zxid_or_minus_one_without_a_snapshot() {
         let told = last_snapshot(&NodeStatus::default(), Path::new("/nonexistent"));
         assert_eq!((&told["zxid"], &told["timestamp"]), (&json!("ffffffffffffffff"), &json!(-1)));
         let mut status = NodeStatus::default();

@@ -313,7 +313,7 @@ mod tests {
 
     /// ZK-18: a promoted observer is listed as a participant.
     #[test]
-    fn a_server_is_published_in_its_role() {
+    fn a_server_line_shows_the_members_current_role() {
         let line = ServerLine::parse("server.4=h4:1:2:observer;c4:3").expect("a valid server line");
         let mut members = list(vec![line]);
         members.entry(NodeId(4)).and_modify(|member| member.votes = true);
@@ -323,7 +323,7 @@ mod tests {
 
     /// ZK-18: clients read back the server lines that they wrote, with the roster's version.
     #[test]
-    fn a_server_is_published_as_it_was_given() {
+    fn server_lines_are_published_as_configured() {
         let lines = ["server.4=h4:1:2:observer;c4:3", "server.1=h1:1:2:participant;0.0.0.0:3"];
         let lines = lines.map(|line| ServerLine::parse(line).expect("a valid server line"));
         let mut members = list(lines.to_vec());

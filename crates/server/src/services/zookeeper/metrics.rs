@@ -49,7 +49,7 @@ mod tests {
 
     /// ZK-18: metrics keep ZooKeeper's names, so existing dashboards work.
     #[test]
-    fn numbers_keep_their_names_and_texts_are_left_out() {
+    fn numeric_mntr_values_become_gauges_and_strings_are_omitted() {
         let text = text("zk_version\t3.9.3\nzk_avg_latency\t0.5\nzk_znode_count\t5\n");
         assert!(text.contains("# TYPE znode_count gauge\nznode_count 5\n"), "{text}");
         assert!(text.contains("\navg_latency 0.5\n"), "{text}");
@@ -58,7 +58,7 @@ mod tests {
 
     /// ZK-18: summaries match ZooKeeper's, so `rate(fsynctime_sum) / rate(fsynctime_count)` works.
     #[test]
-    fn distributions_are_summaries() {
+    fn distributions_are_exported_as_summaries() {
         let text = text(
             "zk_max_latency\t7\nzk_avg_fsynctime\t1.5\nzk_min_fsynctime\t1\nzk_max_fsynctime\t2\n\
              zk_cnt_fsynctime\t2\nzk_sum_fsynctime\t3\nzk_p50_fsynctime\t1\nzk_p99_fsynctime\t2\n",

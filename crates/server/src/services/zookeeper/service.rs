@@ -271,7 +271,7 @@ mod tests {
     /// ZK-18: ZooKeeper clients see a member's new address even if the address was changed through
     /// another API.
     #[test]
-    fn a_member_moves_for_all_services() {
+    fn changing_a_members_address_updates_its_server_line() {
         let line = "h1:1:2:participant;c1:3".to_string();
         let published = [(ZooKeeper.name().to_string(), line)].into();
         let member = Member { address: "h1:1".into(), votes: true, published };

@@ -86,7 +86,7 @@ mod tests {
     /// An edit must specify a revision, because it could otherwise overwrite a value that the user
     /// has not seen.
     #[test]
-    fn a_change_names_the_revision_that_it_was_made_for() {
+    fn an_edit_requires_the_expected_mod_revision() {
         let edit = |text: &str| serde_json::from_str::<Edit>(text).ok();
         let put = edit(r#"{"act": "put_key", "key": "a", "value": "eA==", "mod_revision": 0}"#);
         let expected = Edit::Put { key: "a".into(), value: b"x".to_vec(), mod_revision: 0 };

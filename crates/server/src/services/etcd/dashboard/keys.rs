@@ -176,7 +176,7 @@ mod tests {
 
     /// Pagination returns exactly the keys that have the prefix, in order and without duplicates.
     #[test]
-    fn a_long_list_goes_on_where_it_ended() {
+    fn pagination_returns_every_key_once() {
         let mut store = Store::default();
         let names: Vec<String> = (0..250).map(|at| format!("a/{at:03}")).collect();
         for (at, name) in (1..).zip(names.iter().map(|name| &**name).chain(["b"])) {
@@ -195,7 +195,7 @@ mod tests {
 
     /// A key that is not valid UTF-8 is listed both as lossy text and as exact bytes.
     #[test]
-    fn a_key_that_is_no_text_is_read_by_its_bytes() {
+    fn a_non_utf8_key_is_read_by_its_raw_bytes() {
         let mut store = Store::default();
         let key = vec![b'a', 0xff].into();
         let put = PutRequest { key, value: b"x".to_vec().into(), ..Default::default() };
@@ -208,7 +208,7 @@ mod tests {
 
     /// Reading keys without an etcd password requires permission to back up the whole store.
     #[test]
-    fn with_authentication_on_keys_are_for_admins() {
+    fn only_admins_see_keys_when_authentication_is_enabled() {
         let mut store = filled();
         let (name, role, user) = ("root".to_string(), "root".to_string(), "root".to_string());
         let hashed_password = "x".to_string();

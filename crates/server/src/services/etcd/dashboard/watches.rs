@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn watches_are_listed_that_have_to_do_with_a_prefix() {
+    fn watches_that_overlap_a_prefix_are_listed() {
         let server = watching(&[("a/1", ""), ("a/1", ""), ("b", ""), ("a/", "a0"), ("\0", "\0")]);
         let told = |prefix: &str| watches(prefix, false, &Store::default(), &server);
         assert_eq!(keys(&told("")), ["a/1", "b", "\0", "a/"]);
@@ -90,7 +90,7 @@ mod tests {
 
     /// The response fits in one RPC, regardless of the number and length of keys.
     #[test]
-    fn an_answer_is_bounded() {
+    fn the_watch_list_is_bounded_in_count_and_size() {
         let names: Vec<String> =
             (0..300).map(|at| format!("{at:03}{}", "\u{1}".repeat(4_000))).collect();
         let watched: Vec<_> = names.iter().map(|name| (name.as_str(), "\0")).collect();

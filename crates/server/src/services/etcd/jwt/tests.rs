@@ -95,7 +95,7 @@ fn a_verified_token_identifies_its_user() {
 }
 
 #[test]
-fn a_token_is_good_for_its_time() {
+fn a_token_is_valid_until_it_expires() {
     let secret = file(&directory(), "secret", "a secret of some length, the same on all members");
     let keys = jwt(Algorithm::HS256, &None, &secret).keys().unwrap();
     let token = |exp| {
@@ -108,7 +108,7 @@ fn a_token_is_good_for_its_time() {
 
 /// Rotating the key clears the cache of verified tokens.
 #[test]
-fn a_new_key_makes_old_tokens_void() {
+fn key_rotation_invalidates_old_tokens() {
     let directory = directory();
     let secret = file(&directory, "secret", "a secret of some length, the same on all members");
     let mut renewal = Renewal::default();

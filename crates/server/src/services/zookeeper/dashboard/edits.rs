@@ -207,7 +207,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_change_names_the_version_that_it_was_made_for() {
+    fn an_edit_requires_the_expected_version() {
         let edit = |text: &str| serde_json::from_str::<Edit>(text).ok();
         let set = edit(r#"{"act": "set_znode", "path": "/a", "data": "eA==", "version": 3}"#);
         let expected = Edit::Set { path: "/a".into(), data: b"x".to_vec(), version: 3 };

@@ -145,7 +145,7 @@ mod tests {
 
     /// The plain and TLS ports bind the same addresses as in ZooKeeper.
     #[test]
-    fn nothing_listens_where_zookeeper_did_not() {
+    fn client_listen_addresses_match_zookeepers() {
         const SECURE: &str = "ssl.keyStore.location=a.pem\nssl.clientAuth=none\n";
         for (text, plain, tls) in [
             ("clientPort=2181\nclientPortAddress=localhost\n", Some("127.0.0.1:2181"), None),
@@ -207,7 +207,7 @@ mod tests {
 
     /// The `server.N` lines of other servers may omit the client address.
     #[test]
-    fn only_the_own_port_must_be_known() {
+    fn only_the_local_server_needs_a_client_port() {
         let text =
             "dataDir=HERE\nserver.1=localhost:2888:3888;2181\nserver.2=localhost:2889:3889\n";
         let ZooCfg { config, .. } = read(&[("myid", "1"), ("zoo.cfg", text)]);

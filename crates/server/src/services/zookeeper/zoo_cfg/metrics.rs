@@ -57,7 +57,7 @@ mod tests {
 
     /// ZK-18: metrics are served at the same address that ZooKeeper would use.
     #[test]
-    fn metrics_have_zookeepers_port() {
+    fn the_metrics_address_follows_the_metrics_provider_settings() {
         let provider = "metricsProvider.className=org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider\n";
         let at = |more: &str| {
             let ZooCfg { config, .. } =

@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_are_counted_as_editors_count_them() {
+    fn line_numbers_count_comments_continuations_and_all_line_endings() {
         let read = read("# a comment \\\na=1\r\n\r\n  ! another\rb=2\\\n  3\nc=4");
         let lines: Vec<_> =
             read.iter().map(|(key, value, line)| (&key[..], &value[..], *line)).collect();

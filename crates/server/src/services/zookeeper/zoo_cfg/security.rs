@@ -226,7 +226,7 @@ mod tests {
     /// ZK-18: a requirement that cannot be enforced prevents startup. The error identifies the line
     /// and suggests an alternative.
     #[test]
-    fn demands_that_cannot_be_met_stop_the_start() {
+    fn unsupported_security_settings_prevent_startup() {
         for (ports, demand, told) in [
             (PLAIN, "sslQuorum=True", "`sslQuorum=true` needs `ssl.quorum.keyStore.location`"),
             (PLAIN, "sslQuorum=", "line 3: sslQuorum=: write `true` or `false`"),
@@ -279,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn demands_that_are_met_are_taken() {
+    fn supported_security_settings_are_accepted() {
         for (ports, demand) in [
             (MEMBERS, "quorum.auth.enableSasl=true\nquorum.auth.serverRequireSasl=true"),
             (

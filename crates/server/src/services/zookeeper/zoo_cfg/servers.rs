@@ -186,7 +186,7 @@ mod tests {
     /// Roles and weights determine which servers vote. Roles are case-insensitive, and `server.0`
     /// is renumbered.
     #[test]
-    fn voters_are_those_that_decided_in_zookeeper() {
+    fn voter_and_observer_roles_match_zookeepers() {
         let ensemble = |lines: &str| {
             let text = format!("dataDir=HERE\nclientPort=2181\n{lines}\n");
             let ZooCfg { config, warnings } = read(&[("myid", "0"), ("zoo.cfg", &text)]);

@@ -91,7 +91,7 @@ fn a_dynamic_file_holds_the_servers() {
 }
 
 #[test]
-fn a_server_alone_needs_neither_servers_nor_myid() {
+fn a_standalone_server_needs_neither_server_lines_nor_myid() {
     let ZooCfg { config, .. } = read(&[("zoo.cfg", "dataDir = HERE\nclientPort = 2181\n")]);
     config.check().unwrap();
     assert_eq!((config.node, config.members.len()), (1, 1));
@@ -100,7 +100,7 @@ fn a_server_alone_needs_neither_servers_nor_myid() {
 
 /// ZK-18: key stores and trust stores in PEM format are converted to TLS settings.
 #[test]
-fn pem_stores_become_tls() {
+fn pem_key_and_trust_stores_configure_tls() {
     let ZooCfg { config, warnings } = read(&[(
         "zoo.cfg",
         "dataDir=HERE\nclientPort=2181\nsecureClientPort=2281\nssl.keyStore.location=server.pem\n\
@@ -118,7 +118,7 @@ fn pem_stores_become_tls() {
 
 /// ZK-18: the superusers and the allowed four-letter words are read from `zoo.cfg`.
 #[test]
-fn superusers_and_open_words_are_taken_over() {
+fn superusers_and_the_four_letter_word_whitelist_are_imported() {
     let ZooCfg { config, warnings } = read(&[(
         "zoo.cfg",
         "dataDir=HERE\nclientPort=2181\n4lw.commands.whitelist=ruok, srvr,gtmk\nenforceQuota=true\nextendedTypesEnabled=true\n\
@@ -134,7 +134,7 @@ fn superusers_and_open_words_are_taken_over() {
 
 /// Each ignored setting causes a warning that says what happens instead. No warning reveals a password.
 #[test]
-fn what_has_no_effect_is_said() {
+fn ignored_settings_produce_warnings() {
     let ZooCfg { warnings, .. } = read(&[(
         "zoo.cfg",
         "dataDir=HERE\nclientPort=2181\nforceSync=no\nfancyNewKey=1\ndataLogDir=/log\nskipACL=no\nsnapCount=10\nenforceQuota=false\n\
@@ -184,7 +184,7 @@ const THREE: &str =
 
 /// ZK-18: every variant of the properties syntax gives the same configuration.
 #[test]
-fn a_file_means_the_same_in_every_form() {
+fn equivalent_syntax_gives_the_same_configuration() {
     let plain = format!("tickTime=2000\ndataDir=HERE\nclientPort=2181\n{THREE}");
     let told = |text: &str| {
         let ZooCfg { config, warnings } = read(&[("myid", "1\n"), ("zoo.cfg", text)]);
