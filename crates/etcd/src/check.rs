@@ -197,7 +197,7 @@ mod tests {
 
     /// KV-9: merging ranges does not change which keys they cover.
     #[test]
-    fn deletes_hold_what_each_of_them_holds() {
+    fn merged_delete_ranges_contain_exactly_the_keys_of_their_parts() {
         let all =
             [("d", "f"), ("a", "b"), ("f", "g"), ("k", ""), ("c", "e"), ("z", "y"), ("x", "\0")];
         let ranges = all.map(|(key, end)| KeyRange::of(key.as_bytes(), end.as_bytes()));
@@ -225,7 +225,7 @@ mod tests {
 
     /// KV-9: even the largest transaction is validated quickly. Comparing its keys pairwise would stall the server.
     #[test]
-    fn many_puts_and_deletes_are_checked_at_once() {
+    fn a_huge_txn_of_disjoint_puts_and_deletes_passes_the_check() {
         let mut number = 0_u32;
         let mut key = || {
             number += 1;

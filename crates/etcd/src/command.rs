@@ -377,7 +377,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_command_comes_back_as_it_went() {
+    fn every_command_round_trips() {
         let put =
             pb::PutRequest { key: "k".into(), value: "v".into(), lease: 7, ..Default::default() };
         let user = pb::AuthUserAddRequest { name: "bob".into(), ..Default::default() };

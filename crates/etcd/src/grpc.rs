@@ -233,7 +233,7 @@ mod tests {
 
     /// Messages are decoded correctly no matter where the stream is split.
     #[test]
-    fn messages_come_out_as_they_went_in_wherever_the_stream_is_cut() {
+    fn messages_are_reassembled_wherever_the_stream_is_split() {
         let stream: Vec<u8> = [&b"one"[..], b"", b"three"].map(frame).concat();
         for cut in 0..stream.len() {
             let mut unframer = Unframer::new(5);
@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn one_frame_is_told_from_less_and_from_more() {
+    fn only_message_accepts_exactly_one_uncompressed_frame() {
         let framed = frame(b"one");
         assert_eq!(only_message(&framed).as_deref(), Some(&b"one"[..]));
         for other in [
@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn a_status_message_survives_a_header() {
+    fn status_messages_round_trip_through_percent_encoding() {
         for text in ["plain", "100 % of \u{fc}ber\n", "", "%41"] {
             assert_eq!(unescape(&escape(text)), text);
         }

@@ -165,14 +165,14 @@ mod tests {
     }
 
     #[test]
-    fn a_prefix_ends_after_its_last_byte_that_can_grow() {
+    fn prefix_end_increments_the_last_byte_below_0xff() {
         assert_eq!(prefix_end(b"ab"), b"ac");
         assert_eq!(prefix_end(b"a\xff"), b"b");
         assert_eq!(prefix_end(b"\xff\xff"), [0]);
     }
 
     #[test]
-    fn ranges_meet_where_they_have_keys_in_common() {
+    fn ranges_overlap_only_if_they_share_a_key() {
         let table = [
             (("a", "c"), ("b", "d"), true),
             (("a", "b"), ("b", "c"), false),
@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn a_range_covers_what_lies_in_it() {
+    fn a_range_covers_only_its_subranges() {
         let range = |a, b| KeyRange::of(a, b);
         assert!(range(b"a", b"c").covers(&range(b"a", b"b")));
         assert!(range(b"a", b"c").covers(&range(b"b", b"")));

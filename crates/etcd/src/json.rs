@@ -129,7 +129,7 @@ mod tests {
 
     /// KV-8: a value ends at its closing bracket, regardless of chunk boundaries.
     #[test]
-    fn values_are_cut_at_their_ends() {
+    fn a_json_stream_is_split_at_value_boundaries() {
         let cases: [(&str, &[&str], Option<&str>); 8] = [
             (r#" {"a":{"b":[1]}} {"c":2}"#, &[r#"{"a":{"b":[1]}}"#, r#"{"c":2}"#], None),
             (r#"{"a":1}{}"#, &[r#"{"a":1}"#, "{}"], None),
@@ -154,7 +154,7 @@ mod tests {
 
     /// KV-7: memory use stays bounded even if a value never ends.
     #[test]
-    fn a_value_has_a_limit() {
+    fn an_oversized_json_value_is_refused() {
         let mut values = Values::new(10);
         values.push(br#"{"a":"#);
         assert_eq!(values.next_value(), Ok(None));

@@ -120,7 +120,7 @@ mod tests {
 
     /// KV-8: requests and replies survive a round trip between client and server.
     #[test]
-    fn requests_and_replies_come_back_as_they_went() {
+    fn requests_and_replies_round_trip() {
         let put = pb::PutRequest { key: "k".into(), value: "v".into(), ..Default::default() };
         let user = pb::AuthUserAddRequest { name: "bob".into(), ..Default::default() };
         for request in [Request::Put(put), Request::AuthChange(AuthChange::UserAdd(user))] {

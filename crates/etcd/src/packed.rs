@@ -109,7 +109,7 @@ mod tests {
     proptest! {
         /// KV-8: the output is identical to that of the generated code.
         #[test]
-        fn a_reply_is_packed_as_protobuf_says(
+        fn a_packed_range_reply_matches_the_protobuf_encoding(
             header in prop::option::of([any_number(), any_number(), any_number(), any_number()]),
             kvs in prop::collection::vec(("[a-z]{0,3}", prop::collection::vec(any::<u8>(), 0..200), [any_number(), any_number(), any_number(), any_number()]), 0..4),
             more: bool,

@@ -175,7 +175,7 @@ mod tests {
 
     /// RAFT-21: the lease gets shorter as the allowed clock drift increases.
     #[test]
-    fn a_lease_is_shorter_than_what_voters_wait() {
+    fn a_lease_is_shortened_by_the_clock_drift_bound() {
         let length = |ppm| Lease { drift_ppm: ppm }.length(Duration::from_secs(1));
         assert_eq!(length(0), Duration::from_secs(1));
         assert_eq!(length(250_000), Duration::from_millis(800));

@@ -345,7 +345,7 @@ mod tests {
     /// RAFT-18: a leader dies while sending its snapshot, and its successor still has the missing entries. If the
     /// follower kept waiting for the next chunk, it would never take a snapshot and its log would grow without bound.
     #[test]
-    fn a_snapshot_that_is_not_needed_any_more_is_not_waited_for() {
+    fn a_partial_snapshot_is_abandoned_once_the_log_catches_up() {
         let servers = [1, 2, 3].map(NodeId);
         let mut raft = Raft::new(Config::new(servers[1], servers), Recovered::default(), 1);
         let noop = |index| {
@@ -372,7 +372,7 @@ mod tests {
     /// continuing would spread the damage.
     #[test]
     #[should_panic(expected = "Election Safety")]
-    fn a_second_leader_of_one_term_ends_the_server() {
+    fn a_follower_panics_on_a_second_leader_in_one_term() {
         let servers = [1, 2, 3].map(NodeId);
         let mut raft = Raft::new(Config::new(servers[1], servers), Recovered::default(), 1);
         for leader in [servers[0], servers[2]] {

@@ -325,7 +325,7 @@ mod tests {
     /// notified, and it has no election timer. Unless the learner looks for the leader, it remains
     /// leaderless until another server wakes the group.
     #[test]
-    fn a_learner_that_loses_its_sleeping_leader_asks_for_it() {
+    fn a_learner_sends_awake_when_it_loses_its_hibernating_leader() {
         let (leader, learner) = (NodeId(1), NodeId(2));
         let config = Config { learners: vec![learner], ..Config::new(learner, [leader]) };
         let mut raft = Raft::new(config, Recovered::default(), 1);
@@ -346,7 +346,7 @@ mod tests {
     /// for the leader. Otherwise it would never learn the commit index, because it has no election
     /// timer.
     #[test]
-    fn a_learner_that_starts_asks_for_its_leader() {
+    fn a_starting_learner_keeps_sending_awake_while_unanswered() {
         let (leader, learner) = (NodeId(1), NodeId(2));
         let mut config = Config { learners: vec![learner], ..Config::new(learner, [leader]) };
         config.timing.hibernate_after = Some(Duration::from_secs(1));

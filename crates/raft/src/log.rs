@@ -272,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn every_index_knows_its_term() {
+    fn term_lookups_stay_correct_after_truncation_and_compaction() {
         let mut log = log(&[1, 1, 2, 4, 4]);
         assert_eq!(terms(&log), [1, 1, 2, 4, 4]);
         assert_eq!(log.term_at(LogIndex(6)), None);
@@ -303,7 +303,7 @@ mod tests {
 
     /// Memory use drops again after a burst.
     #[test]
-    fn what_a_burst_took_is_given_back() {
+    fn memory_allocated_for_a_burst_is_released() {
         let mut log = log(&[1; 100_000]);
         assert!(log.memory.capacity() >= 100_000);
         log.shed(0, LogIndex(99_999));
@@ -311,7 +311,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_shed_is_on_disk() {
+    fn evicted_entries_are_reported_as_on_disk() {
         let mut log = log(&[1, 1, 1, 2]);
         log.shed(2 * cost(log.in_memory(LogIndex(1)).expect("in memory")), LogIndex(4));
         assert!(matches!(log.slice(LogIndex(2), LogIndex(4), 1_000), Slice::OnDisk));
@@ -324,7 +324,7 @@ mod tests {
 
     /// RAFT-10: the search for a matching entry skips one term at a time.
     #[test]
-    fn the_hint_skips_whole_terms() {
+    fn the_conflict_hint_skips_whole_terms() {
         let log = log(&[1, 1, 2, 2, 2, 5]);
         let hint = |index, term| log.last_not_above(LogIndex(index), Term(term)).to_string();
         assert_eq!(hint(9, 4), "5@2");

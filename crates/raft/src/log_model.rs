@@ -203,7 +203,7 @@ impl Both {
 proptest! {
     /// RAFT-9, RAFT-12, RAFT-18: the log matches the model after any sequence of operations.
     #[test]
-    fn the_log_is_what_a_naive_one_would_be(operations in prop::collection::vec(operation(), 1..60)) {
+    fn the_log_matches_a_naive_model(operations in prop::collection::vec(operation(), 1..60)) {
         let real = Log::new(EntryId::ZERO, EntryId::ZERO, Vec::new(), Vec::new());
         let mut both = Both { real, naive: Naive::default(), term: 1 };
         for operation in &operations {

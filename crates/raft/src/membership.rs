@@ -227,7 +227,7 @@ mod tests {
     /// RAFT-1: a quorum is a majority of all voters, including those that are down. This holds for
     /// both odd and even group sizes.
     #[test]
-    fn the_majority_of_each_size() {
+    fn a_quorum_is_a_strict_majority_for_every_group_size() {
         for (voters, needed) in [(1, 1), (2, 2), (3, 2), (4, 3), (5, 3), (6, 4), (7, 4)] {
             let group = Membership::of_voters((1..=voters).map(NodeId));
             assert!(group.is_quorum(|n| n.0 <= needed), "{needed} of {voters}");
@@ -263,7 +263,7 @@ mod tests {
 
     /// RAFT-22: in a joint change both majorities must agree.
     #[test]
-    fn joint_majorities() {
+    fn a_joint_quorum_needs_a_majority_of_both_configurations() {
         let joint = Membership {
             voters: nodes(&[3, 4, 5]),
             outgoing: nodes(&[1, 2, 3]),
@@ -277,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_one_in_the_log_is_in_force() {
+    fn the_newest_membership_in_the_log_is_in_effect() {
         let (a, b) = (Membership::of_voters([NodeId(1)]), Membership::of_voters([NodeId(2)]));
         let mut log = Memberships::new(a.clone());
         log.append(LogIndex(5), &b.to_bytes());

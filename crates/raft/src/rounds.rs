@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_round_began_when_it_did() {
+    fn start_times_are_kept_for_a_bounded_number_of_rounds() {
         let mut rounds = Rounds::default();
         assert_eq!((rounds.newest(), rounds.began(0)), (0, None));
         for at in 1..=3 {

@@ -303,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn every_message_comes_back_as_it_went() {
+    fn every_message_round_trips() {
         for body in one_of_each() {
             for life in [Incarnation::FOUNDER, Incarnation(7)] {
                 let message = Message { term: Term(3), life, body: body.clone() };
@@ -314,7 +314,7 @@ mod tests {
 
     /// RPC-7: a truncated message is always rejected.
     #[test]
-    fn a_message_that_was_cut_is_malformed() {
+    fn a_truncated_message_is_malformed() {
         for body in one_of_each() {
             let bytes = Message { term: Term(3), life: Incarnation(7), body }.to_bytes();
             for end in 0..bytes.len() {

@@ -138,7 +138,7 @@ fn a_barrier_without_an_answer_is_refused() {
 /// RAFT-22: a service learns the membership at startup and after each completed change, but never
 /// sees a joint membership.
 #[test]
-fn a_service_is_told_of_the_members() {
+fn a_service_is_notified_of_committed_non_joint_memberships() {
     let mut follower = Follower::new();
     let first = "since 0: voters [n1, n2, n3], learners []";
     assert_eq!(follower.step(1, Input::WallClock { unix_ms: 0 }), [first]);
@@ -161,7 +161,7 @@ fn a_service_is_told_of_the_members() {
 /// RAFT-20: a snapshot arrives while an older one is still loading. The replica ends up with the
 /// newer state, regardless of which load completes first.
 #[test]
-fn of_two_snapshots_that_are_read_the_newer_one_counts() {
+fn the_newer_of_two_snapshots_wins_in_either_load_order() {
     let snapshot = |index| SnapshotMeta {
         last: EntryId::new(LogIndex(index), Term(1)),
         membership: Membership::of_voters([LEADER, ME, NodeId(3)]).to_bytes(),

@@ -53,7 +53,7 @@ impl Service for Counter {
 
 /// A single server becomes leader and appends two commands before applying either.
 #[test]
-fn a_service_may_fit_a_command_to_the_one_before_it() {
+fn before_append_can_rewrite_a_command_based_on_the_previous_one() {
     let config = Config::new(ME, [ME]);
     let mut replica = Replica::new(config, Recovered::default(), NoState, Counter, 1);
     let (mut now, mut out) = (Time::ZERO, Vec::new());

@@ -88,7 +88,7 @@ fn forwarded(out: Vec<Output<Replica<Again>>>) -> Vec<(NodeId, Vec<u64>)> {
 /// ZK-6: after a leader change, queued proposals must not overtake those already sent. The service proposes all of them
 /// again, in order.
 #[test]
-fn what_waited_for_the_old_leader_does_not_overtake() {
+fn forwarded_proposals_stay_in_order_across_a_leader_change() {
     let config = Config::new(ME, [NodeId(1), ME, NodeId(3)]);
     let mut replica = Replica::new(config, Recovered::default(), NoState, Again::default(), 1);
     let mut step = |input| {
@@ -111,7 +111,7 @@ fn request(number: u64) -> Input<Replica<Again>> {
 /// RPC-7: a large batch is split into several messages. An oversized frame would cause the
 /// connection to be closed, and every retry would fail in the same way.
 #[test]
-fn much_at_once_leaves_in_several_messages() {
+fn a_large_batch_is_forwarded_in_several_messages() {
     let mut config = Config::new(ME, [NodeId(1), ME, NodeId(3)]);
     config.limits.append_bytes = 50;
     let mut replica = Replica::new(config, Recovered::default(), NoState, Again::default(), 1);
@@ -129,7 +129,7 @@ fn much_at_once_leaves_in_several_messages() {
 /// After a leader with a full disk refuses a proposal, the follower refuses further writes locally.
 /// It still forwards vital commands and periodically probes the leader for space.
 #[test]
-fn what_a_full_leader_would_refuse_does_not_leave() {
+fn only_vital_proposals_are_forwarded_while_the_leaders_disk_is_full() {
     let config = Config::new(ME, [NodeId(1), ME, NodeId(3)]);
     let mut replica = Replica::new(config, Recovered::default(), NoState, Again::default(), 1);
     let mut now = Time::ZERO;
@@ -167,7 +167,7 @@ fn what_a_full_leader_would_refuse_does_not_leave() {
 /// A leader that is low on space accepts only vital proposals, local or forwarded. When only the
 /// reserve is left, it refuses all proposals.
 #[test]
-fn a_full_leader_takes_only_what_is_vital() {
+fn a_leader_low_on_disk_space_accepts_only_vital_proposals() {
     let config = Config::new(ME, [ME]);
     let mut replica = Replica::new(config, Recovered::default(), NoState, Again::default(), 1);
     let (mut now, mut out) = (Time::ZERO, Vec::new());

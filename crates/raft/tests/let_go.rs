@@ -119,7 +119,7 @@ impl Alone {
 /// RAFT-18: a quiet group rarely takes snapshots and keeps thousands of trailing entries. When
 /// asked to release entries, it takes a snapshot and compacts the log up to the requested index.
 #[test]
-fn a_quiet_group_takes_a_snapshot_and_lets_its_log_go() {
+fn an_idle_group_takes_a_snapshot_to_compact_its_log() {
     let mut group = Alone::with(50);
     group.let_go(40);
     assert_eq!((group.begun.len(), group.base()), (1, 40));
@@ -131,7 +131,7 @@ fn a_quiet_group_takes_a_snapshot_and_lets_its_log_go() {
 /// If an existing snapshot covers the entries, the group compacts them without taking a new
 /// snapshot.
 #[test]
-fn what_a_snapshot_covers_goes_without_another_one() {
+fn entries_covered_by_a_snapshot_are_compacted_without_a_new_one() {
     let mut group = Alone::with(50);
     group.step(Input::Requested(ReplicaRequest::TakeSnapshot));
     assert_eq!((group.begun.len(), group.base()), (1, 0), "all of it trails");
@@ -142,7 +142,7 @@ fn what_a_snapshot_covers_goes_without_another_one() {
 /// The snapshot is postponed until the entries to release have been applied. The request does not
 /// need to be repeated.
 #[test]
-fn a_snapshot_waits_until_it_can_cover_what_is_to_go() {
+fn a_snapshot_waits_until_the_compaction_index_is_applied() {
     let mut group = Alone::with(50);
     group.let_go(52);
     assert_eq!((group.begun.len(), group.base()), (0, 0));
@@ -154,7 +154,7 @@ fn a_snapshot_waits_until_it_can_cover_what_is_to_go() {
 /// If the snapshot fails for lack of space, it is retried only on the next request, which storage
 /// sends when it starts a new log segment.
 #[test]
-fn without_space_it_is_tried_once_for_each_word() {
+fn on_a_full_disk_each_compaction_request_tries_one_snapshot() {
     let mut group = Alone::with(50);
     group.full = true;
     group.let_go(40);
@@ -169,7 +169,7 @@ fn without_space_it_is_tried_once_for_each_word() {
 /// it. A transfer to a learner with a full disk never finishes, so the delay must end before the
 /// leader's disk fills up too.
 #[test]
-fn a_snapshot_that_never_arrives_does_not_keep_the_log() {
+fn a_stalled_snapshot_transfer_does_not_block_new_snapshots_forever() {
     let config = Config { learners: vec![LEARNER], ..Config::new(ME, [ME]) };
     let mut group = Alone::begin(config, 50);
     group.let_go(45);

@@ -114,7 +114,7 @@ impl Server {
 /// RAFT-20: each slice is scheduled for a later time, so other work can run in between. The old state stays in place
 /// until the last slice.
 #[test]
-fn a_snapshot_is_read_part_by_part() {
+fn a_snapshot_is_loaded_incrementally() {
     let mut server = Server::new();
     assert_eq!(server.step(Input::Wake), 1, "the disk is asked");
     server.load(10, "a state");
@@ -132,7 +132,7 @@ fn a_snapshot_is_read_part_by_part() {
 
 /// RAFT-20: loading restarts when a newer snapshot replaces the file.
 #[test]
-fn a_newer_snapshot_is_read_instead() {
+fn a_newer_snapshot_replaces_the_one_being_loaded() {
     let mut server = Server::new();
     server.step(Input::Wake);
     server.load(10, "an old state");

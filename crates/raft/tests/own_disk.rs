@@ -82,7 +82,7 @@ impl Leader {
 /// RAFT-13: entries can commit without the leader's disk, but stay in its memory until they are durable there. A leader
 /// with a hung disk therefore limits proposals and transfers leadership.
 #[test]
-fn a_leader_whose_disk_hangs_takes_only_so_much_and_hands_over() {
+fn a_leader_with_a_hung_disk_limits_proposals_and_transfers_leadership() {
     let mut leader = Leader::new();
     (0..4).for_each(|_| leader.rest());
     leader.hangs = true;

@@ -371,7 +371,7 @@ mod tests {
     /// ZK-18: the first change is applied to the configured roster, and each change creates a new
     /// version. A change that expects an outdated version is refused.
     #[test]
-    fn each_change_makes_a_version() {
+    fn each_change_creates_a_version_and_stale_versions_are_refused() {
         let mut registry = Registry::default();
         assert_eq!(registry.roster(), None);
         assert_eq!(apply(&mut registry, (5, 1), Some(0), merge(&[(4, false)], &[])), Ok(5));
@@ -388,7 +388,7 @@ mod tests {
 
     /// A proposal takes effect only once, even if it is repeated.
     #[test]
-    fn the_same_change_twice_is_one() {
+    fn a_retried_change_is_applied_once() {
         let mut registry = Registry::default();
         let join = || merge(&[(4, true)], &[]);
         assert_eq!(apply(&mut registry, (5, 1), None, join()), Ok(5));
@@ -399,7 +399,7 @@ mod tests {
     /// Published details are merged into the member's entry, whether or not the edit creates a new
     /// roster version. Details cannot be published for a non-member.
     #[test]
-    fn a_member_tells_what_is_published_of_it() {
+    fn only_members_can_publish_service_addresses() {
         let mut registry = Registry::default();
         let publish = |id, service: &str, another| Edit::Publish {
             member: NodeId(id),
@@ -419,7 +419,7 @@ mod tests {
     /// RAFT-22: a group's initial members are set by the first bootstrap request that names the
     /// current roster version. The request does not change the roster.
     #[test]
-    fn a_younger_group_begins_once() {
+    fn a_group_added_later_is_bootstrapped_only_once() {
         let mut registry = Registry::default();
         let bootstrap = |groups: &[u64], members: &'static str| Edit::Bootstrap {
             groups: groups.iter().copied().map(GroupId).collect(),
@@ -438,7 +438,7 @@ mod tests {
     }
 
     #[test]
-    fn lists_that_cannot_work_are_refused() {
+    fn invalid_member_lists_are_refused() {
         let mut registry = Registry::default();
         let twice = || {
             let mut list = list(&[(4, true)]);
@@ -455,7 +455,7 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_holds_all_of_it() {
+    fn the_registry_round_trips_through_a_snapshot() {
         let mut registry = Registry::default();
         let restored = |registry: &mut Registry| {
             let mut bytes = Vec::new();

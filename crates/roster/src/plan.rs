@@ -164,7 +164,7 @@ mod tests {
 
     /// ZK-18: each step depends on which members have caught up.
     #[test]
-    fn newcomers_learn_first_and_leavers_go_last() {
+    fn new_members_join_as_learners_and_removals_come_last() {
         let three = || seats(&[1, 2, 3], &[]);
         let growing = || seats(&[1, 2, 3], &[4, 5]);
         let five = || roster(&[1, 2, 3, 4, 5], &[]);
@@ -214,7 +214,7 @@ mod tests {
     /// ZK-18, RAFT-22: a leader that is being removed transfers leadership first. If all current
     /// voters are being removed, it promotes new voters before the transfer.
     #[test]
-    fn a_leader_that_leaves_hands_over_first() {
+    fn a_departing_leader_transfers_leadership_first() {
         let replaced = || seats(&[1, 2, 3], &[4, 5, 6]);
         let six = || seats(&[1, 2, 3, 4, 6], &[5]);
         let new = || roster(&[4, 5, 6], &[]);
@@ -272,7 +272,7 @@ mod tests {
 
     /// ZK-18: until removals are allowed, new members are added but no member is removed.
     #[test]
-    fn nobody_leaves_before_the_other_groups_are_through() {
+    fn no_member_is_removed_before_the_other_groups_are_ready() {
         let now = || seats(&[1, 2, 3], &[4, 9]);
         let wanted = || roster(&[2, 3, 4], &[]);
         check(&[
@@ -291,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn how_far_a_group_has_come() {
+    fn standing_reflects_a_groups_progress_toward_the_roster() {
         let wanted = roster(&[1, 2, 3, 4], &[9]);
         for (now, expected) in [
             (seats(&[1, 2, 3, 4], &[9]), Standing::Complete),

@@ -276,7 +276,7 @@ mod tests {
     /// The registrar reports the new roster before it reports the result of the change. A lost
     /// proposal is retried and takes effect only once.
     #[test]
-    fn a_change_is_told_when_it_is_in_force() {
+    fn a_change_is_retried_and_answered_once_it_commits() {
         let mut scene = Scene::new();
         assert_eq!(scene.ask(7, joins(4)).len(), 1, "proposed, and lost");
         let (again, replies) = scene.pass(AGAIN);

@@ -112,7 +112,7 @@ const CHANGES: [(&[u64], &[u64]); 5] = [
 
 /// ZK-18, RAFT-22: every group eventually converges, and no leader removes itself.
 #[test]
-fn every_group_follows_whoever_leads_it() {
+fn every_group_converges_on_the_roster_under_any_leader() {
     for (before, after) in CHANGES {
         for seed in 0..200 {
             let reached = Board::new(before, after, seed).play();

@@ -263,7 +263,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_command_comes_back_as_it_went() {
+    fn every_command_round_trips() {
         let identity = Identity { scheme: "digest".into(), id: "bob:x".into() };
         let acl = vec![AclEntry { perms: 31, identity: identity.clone() }];
         let ops = vec![

@@ -115,7 +115,7 @@ mod tests {
     /// ZK-18: parsing and formatting a valid line reproduces it with the defaults filled in.
     /// Invalid lines are rejected.
     #[test]
-    fn a_servers_line() {
+    fn server_lines_are_parsed_and_malformed_ones_refused() {
         for (line, as_written) in [
             ("server.1=h:1:2:participant;c:3", None),
             ("server.100=0.0.0.0:1:2:observer;0.0.0.0:3", None),

@@ -44,7 +44,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn which_paths_are_valid() {
+    fn paths_are_validated_by_zookeepers_rules() {
         for good in ["/", "/a", "/a/b", "/a.b", "/...", "/ü", "/a b"] {
             assert!(is_valid(good), "{good:?}");
         }
@@ -66,7 +66,7 @@ mod tests {
     }
 
     #[test]
-    fn parents_and_names() {
+    fn a_path_splits_into_parent_and_name() {
         assert_eq!((parent("/"), parent("/a"), parent("/a/b")), (None, Some("/"), Some("/a")));
         assert_eq!((name("/a"), name("/a/b")), ("a", "b"));
     }

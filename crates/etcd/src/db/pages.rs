@@ -271,7 +271,7 @@ mod tests {
     /// trees range from empty to several levels deep, and include keys and values larger than a
     /// page.
     #[test]
-    fn a_tree_comes_back_as_it_went() {
+    fn a_bucket_round_trips_through_a_database_file() {
         for (count, key_bytes, value_bytes) in [
             (0, 8, 0),
             (1, 8, 0),
@@ -296,7 +296,7 @@ mod tests {
     /// Checks the exact bytes of a minimal file. `interop/etcd_snapshot.py` checks the format with
     /// bbolt's tools.
     #[test]
-    fn the_bytes_are_these() {
+    fn pages_have_the_bbolt_byte_layout() {
         let file = file(&[(b"k".to_vec(), b"vv".to_vec())]).into_inner();
         assert_eq!(file.len(), 5 * PAGE);
         let leaf = [3, 0, 0, 0, 0, 0, 0, 0, 2, 0, 1, 0, 0, 0, 0, 0];

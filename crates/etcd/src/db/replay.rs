@@ -196,7 +196,7 @@ mod tests {
 
     /// KV-8: logged writes, leases and users are applied. Rejected requests and membership entries have no effect.
     #[test]
-    fn what_only_the_log_has_is_carried_out() {
+    fn wal_entries_newer_than_the_database_are_replayed() {
         let mut writer = Writer::default().next();
         let old = OldRequest {
             method: "PUT".to_owned(),

@@ -150,7 +150,7 @@ mod tests {
 
     /// The output is sorted by revision regardless of the run size.
     #[test]
-    fn runs_come_together_in_order() {
+    fn sorted_runs_are_merged_in_order() {
         for run_bytes in [1, 500, 20_000, 1 << 30] {
             let mut sorter = Sorter::new(Cursor::new(Vec::new()), run_bytes);
             let mut wanted = Vec::new();

@@ -282,7 +282,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_torn_end_is_left_out_and_damage_is_refused() {
+    fn a_torn_tail_is_dropped_and_corruption_is_refused() {
         let mut writer = Writer::default().next();
         writer.entry(1, 1, "whole");
         let whole = writer.bytes.len();

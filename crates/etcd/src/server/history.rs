@@ -57,7 +57,7 @@ mod tests {
 
     /// Checks which revision can be compacted at each point in time.
     #[test]
-    fn what_was_the_newest_so_long_ago() {
+    fn a_revision_is_due_for_compaction_after_the_retention_period() {
         let (mut past, keep) = (Past::default(), Duration::from_secs(100));
         let mut forgotten = Vec::new();
         for second in 0..=125 {

@@ -322,7 +322,7 @@ mod tests {
 
     /// KV-4: even when the cache is full, a retry returns the call's outcome, such as the granted lease id.
     #[test]
-    fn a_full_table_keeps_how_calls_came_out() {
+    fn a_full_reply_cache_still_keeps_the_outcome_of_each_call() {
         let mut clients = Clients::default();
         let is_short = |clients: &Clients, tag: &Tag| {
             let client = clients.open.get(tag.client).expect("it is open");
@@ -354,7 +354,7 @@ mod tests {
     /// KV-6: a table written by the previous release can still be loaded, although it has no
     /// summaries. Where possible, a reply is reconstructed from the retried request.
     #[test]
-    fn an_older_table_is_read() {
+    fn a_client_table_in_the_older_format_is_still_readable() {
         let mut out = WireWriter::default();
         out.u32(0); // no expired clients
         out.u32(1);

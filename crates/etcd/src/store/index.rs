@@ -417,7 +417,7 @@ mod tests {
     /// KV-1: lookups and counts match a reference map as nodes are split and merged and keys are
     /// removed.
     #[test]
-    fn the_index_is_a_map_that_counts() {
+    fn the_index_matches_a_model_map_under_random_changes() {
         for (seed, removes) in [(1, 10), (2, 60), (3, 45)] {
             let mut random = Random::new(seed);
             let mut pair = Pair::default();
@@ -442,7 +442,7 @@ mod tests {
 
     /// KV-6: a bulk-loaded index is equivalent to one built incrementally.
     #[test]
-    fn an_index_is_built_at_once() {
+    fn a_bulk_loaded_index_matches_a_model_map() {
         for keys in [0, 1, 95, 96, 97, 5_000, 20_000] {
             let mut pair = Pair::default();
             (0..keys).for_each(|number| pair.set(&key(number), number % 7 != 0));

@@ -299,7 +299,7 @@ mod tests {
     /// result matches the measured size. The test covers old revisions, limits, keys-only reads and
     /// descending order.
     #[test]
-    fn a_range_in_pieces_is_the_range() {
+    fn a_range_read_in_chunks_equals_a_single_read() {
         let store = store(200);
         let all = RangeRequest { key: "k".into(), range_end: "l".into(), ..Default::default() };
         let descending = RangeRequest { sort_order: SortOrder::Descend.into(), ..all.clone() };
@@ -325,7 +325,7 @@ mod tests {
     }
 
     #[test]
-    fn a_measure_goes_on_where_it_stopped() {
+    fn measuring_a_range_resumes_where_it_stopped() {
         let store = store(50);
         let mut request =
             RangeRequest { key: "k".into(), range_end: "l".into(), ..Default::default() };
@@ -344,7 +344,7 @@ mod tests {
 
     /// A scan of archived versions is split into short steps, even if the reply is small.
     #[test]
-    fn a_step_reads_little_from_the_archive() {
+    fn archive_reads_are_bounded_per_range_step() {
         let mut mvcc = Mvcc::default();
         mvcc.versions.pages.archive = Some(std::sync::Arc::new(crate::store::EagerArchive));
         for (revision, sub) in [2, 3]

@@ -165,7 +165,7 @@ mod tests {
     /// KV-6: a snapshot reflects the map as it was when the snapshot started, despite concurrent
     /// inserts, updates and removals.
     #[test]
-    fn a_snapshot_is_the_map_when_it_began() {
+    fn a_snapshot_ignores_writes_made_after_it_began() {
         let mut random = Random::new(1);
         let mut map = of(300);
         for slice in [1, 50, 700, 100_000] {
@@ -193,7 +193,7 @@ mod tests {
     /// only if the snapshot has not yet written it. The cost is the same for a hundred entries as
     /// for fifty thousand.
     #[test]
-    fn no_write_pays_for_the_size_of_the_map() {
+    fn write_cost_during_a_snapshot_is_independent_of_map_size() {
         let work = |count| {
             let mut map = of(count);
             map.begin_snapshot();

@@ -207,7 +207,7 @@ mod tests {
 
     /// RAFT-19: the cost of starting a snapshot does not depend on the number of leases and clients.
     #[test]
-    fn beginning_a_snapshot_costs_the_same_whatever_there_is() {
+    fn the_cost_of_beginning_a_snapshot_is_independent_of_store_size() {
         let made = |count| {
             let mut store = store(count);
             store.begin_snapshot();
@@ -218,7 +218,7 @@ mod tests {
 
     /// KV-6: the format is byte-compatible with the previous release.
     #[test]
-    fn a_snapshot_has_the_form_that_it_always_had() {
+    fn the_snapshot_format_is_stable() {
         let mut store = store(1);
         let mut head = encode_numbers(&store);
         head.u32(1); // leases

@@ -426,7 +426,7 @@ mod tests {
     }
 
     #[test]
-    fn a_version_comes_back_as_it_went() {
+    fn versions_and_tombstones_round_trip() {
         let mut versions = Versions::default();
         for original in [version(b"k", 300, 2), version(b"k", 301, 0)] {
             let id = versions.add(&original);
@@ -436,7 +436,7 @@ mod tests {
     }
 
     #[test]
-    fn a_small_version_costs_few_bytes_beside_its_content() {
+    fn a_small_version_has_only_a_few_bytes_of_overhead() {
         let mut versions = Versions::default();
         versions.add(&version(b"k", 1_000_000, 1));
         assert_eq!(
@@ -448,7 +448,7 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_holds_what_was_there_when_it_began() {
+    fn a_snapshot_holds_the_versions_that_existed_when_it_began() {
         let mut versions = Versions::default();
         let ids: Vec<_> = (1..=4).map(|r| versions.add(&version(b"k", r, 1))).collect();
         versions.drop_version(ids[1]);
@@ -467,7 +467,7 @@ mod tests {
     /// saves only the versions that it frees. The cost is the same for a hundred versions as for
     /// fifty thousand.
     #[test]
-    fn no_write_pays_for_the_size_of_the_store() {
+    fn write_cost_during_a_snapshot_is_independent_of_store_size() {
         let aside = |versions: &Versions| {
             versions.snapshotting.as_ref().map(|snapshotting| snapshotting.aside.len())
         };

@@ -108,7 +108,7 @@ fn leased_by_root(house: &mut House) -> (String, String) {
 }
 
 #[test]
-fn a_user_authenticates_and_is_known_by_a_token() {
+fn a_correct_password_yields_a_token_that_expires() {
     let mut house = guarded();
     assert_eq!(house.with_token(None, Request::Put(put("a", "1"))), Err(Refusal::UserEmpty));
     assert_eq!(
@@ -129,7 +129,7 @@ fn a_user_authenticates_and_is_known_by_a_token() {
 /// KV-8: as in etcd, a token survives changes to other users and to roles. It is revoked when its
 /// own user is deleted or gets a new password.
 #[test]
-fn a_token_is_void_when_its_own_user_changes() {
+fn changing_a_user_invalidates_only_that_users_tokens() {
     let mut house = guarded();
     let root = house.authenticate("root", "secret").expect("that is the password");
     let bob = house.authenticate("bob", "bob's").expect("that is the password");
@@ -145,7 +145,7 @@ fn a_token_is_void_when_its_own_user_changes() {
 
 /// No token is issued if the user's password changes while the old one is being verified.
 #[test]
-fn a_password_that_changes_meanwhile_is_compared_again() {
+fn a_password_changed_during_authentication_is_checked_again() {
     let mut house = guarded();
     let root = house.authenticate("root", "secret").expect("that is the password");
     let (name, password) = ("bob".to_string(), "bob's".to_string());
@@ -162,7 +162,7 @@ fn a_password_that_changes_meanwhile_is_compared_again() {
 /// KV-8: a signed token carries an auth revision. Key access requires the current revision, but administrative calls do
 /// not.
 #[test]
-fn a_signed_token_ages() {
+fn a_signed_token_with_an_old_auth_revision_cannot_write_keys() {
     let mut house = guarded();
     let auth_revision = house.store.auth().revision();
     let root = Some(Token::Signed(Caller { user: "root".into(), auth_revision }));
@@ -175,7 +175,7 @@ fn a_signed_token_ages() {
 
 /// KV-8: concurrent administrative changes do not conflict.
 #[test]
-fn changes_of_users_and_roles_may_meet_in_the_log() {
+fn concurrent_role_changes_both_succeed() {
     let mut house = guarded();
     let root = house.authenticate("root", "secret").expect("that is the password");
     house.lost = Some(Vec::new());
@@ -192,7 +192,7 @@ fn changes_of_users_and_roles_may_meet_in_the_log() {
 /// KV-9: the server ignores a hash that the client supplies. It also ignores the password of a user
 /// that is created with `no_password`.
 #[test]
-fn hashes_are_made_here() {
+fn client_supplied_password_hashes_are_ignored() {
     let mut house = House::new();
     for (name, no_password) in [("ann", false), ("certified", true)] {
         let user = pb::AuthUserAddRequest {
@@ -214,7 +214,7 @@ fn hashes_are_made_here() {
 
 /// KV-9: calls are rejected if the client's certificate names a user that does not exist.
 #[test]
-fn who_is_no_user_is_told_so() {
+fn a_certificate_for_an_unknown_user_is_refused() {
     let mut house = guarded();
     let certified = Context { certified: Some("stranger".to_string()), ..Default::default() };
     for (request, refusal) in [
@@ -228,7 +228,7 @@ fn who_is_no_user_is_told_so() {
 
 /// KV-8: as in etcd 3.6 and later, calls require authentication, and some require root.
 #[test]
-fn who_may_ask_what() {
+fn each_request_type_requires_the_right_permission() {
     let mut house = guarded();
     let (root, bob) = leased_by_root(&mut house);
     let keys = |keys| Request::LeaseTimeToLive(pb::LeaseTimeToLiveRequest { id: 5, keys });
@@ -258,7 +258,7 @@ fn who_may_ask_what() {
 
 /// KV-8: renewing a lease requires write access to its keys.
 #[test]
-fn a_lease_is_kept_alive_by_those_who_may_write_its_keys() {
+fn keep_alive_requires_write_permission_on_the_leased_keys() {
     let mut house = guarded();
     let (root, bob) = leased_by_root(&mut house);
     let stream = StreamId(5);
@@ -282,7 +282,7 @@ fn a_lease_is_kept_alive_by_those_who_may_write_its_keys() {
 /// The server can raise the space alarm even when authentication is enabled and only root may raise
 /// alarms.
 #[test]
-fn the_alarm_is_raised_among_users_too() {
+fn the_no_space_alarm_is_raised_with_auth_enabled() {
     let mut house = guard(House::with(|config| config.quota_bytes = 2_000_000));
     let root = house.authenticate("root", "secret").expect("that is the password");
     let large = put("a", &"x".repeat(1 << 20));
@@ -295,7 +295,7 @@ fn the_alarm_is_raised_among_users_too() {
 /// KV-8, KV-9: a watch with an invalid token gets the error text that Go's client expects. As in etcd, an invalid
 /// revision is reported first.
 #[test]
-fn a_watch_is_refused_in_the_words_of_a_status() {
+fn a_watch_with_an_invalid_token_is_canceled_with_the_grpc_status_text() {
     let mut house = guarded();
     let token = Some(Token::Secret("forgotten".to_string()));
     house.open_watches(1, Context { token, ..Default::default() });

@@ -68,7 +68,7 @@ fn a_linearizable_read_waits_for_its_barrier() {
 /// KV-5: if no leader confirms a read's barrier, the read is never served from the local state,
 /// which may be stale.
 #[test]
-fn a_read_without_a_leader_is_never_answered_from_here() {
+fn a_linearizable_read_without_a_leader_times_out() {
     let mut house = House::new();
     house.put("a", "1");
     house.barriers = Some(Vec::new());
@@ -83,7 +83,7 @@ fn a_read_without_a_leader_is_never_answered_from_here() {
 
 /// KV-5: a refused proposal is retried when there is a leader, and is applied only once.
 #[test]
-fn a_refused_proposal_is_made_again() {
+fn a_refused_proposal_is_retried() {
     let mut house = House::new();
     house.elect(None, 2);
     house.lost = Some(Vec::new());
@@ -99,7 +99,7 @@ fn a_refused_proposal_is_made_again() {
 /// KV-3: after a leader change, a call with a sequence number is retried and applied once. A call
 /// without one is not retried.
 #[test]
-fn only_numbered_calls_survive_their_leader() {
+fn only_numbered_calls_are_retried_after_a_leader_change() {
     let mut house = House::new();
     house.call(Request::OpenClient(ClientId(9))).expect("it is new");
     house.lost = Some(Vec::new());
@@ -116,7 +116,7 @@ fn only_numbered_calls_survive_their_leader() {
 }
 
 #[test]
-fn a_call_whose_outcome_is_not_known_is_told_so() {
+fn a_call_with_an_unknown_outcome_times_out() {
     let mut house = House::new();
     house.lost = Some(Vec::new());
     let first = house.ask(Context::default(), Request::Put(put("a", "1")));
@@ -132,7 +132,7 @@ fn a_call_whose_outcome_is_not_known_is_told_so() {
 /// KV-4: if a reply is too large to cache, its revision and outcome are still kept and returned to
 /// a retry.
 #[test]
-fn a_large_reply_is_kept_as_how_it_came_out() {
+fn a_retry_of_a_call_with_a_large_reply_gets_only_the_outcome() {
     let mut house = House::new();
     house.call(Request::OpenClient(ClientId(9))).expect("it is new");
     let large = "x".repeat(5_000);
@@ -170,7 +170,7 @@ fn a_large_reply_is_kept_as_how_it_came_out() {
 /// KV-4: if a reply is large only because it contains many small responses, it is fully
 /// reconstructed from the retried request.
 #[test]
-fn a_large_reply_without_keys_is_given_again() {
+fn a_retry_gets_a_large_reply_in_full_if_it_has_no_keys() {
     let mut house = House::new();
     house.call(Request::OpenClient(ClientId(9))).expect("it is new");
     let op = |at| pb::RequestOp { request: Some(Op::RequestPut(put(&format!("k{at}"), "1"))) };
@@ -184,7 +184,7 @@ fn a_large_reply_without_keys_is_given_again() {
 
 /// KV-4: retrying a completed write succeeds even when the store is out of space.
 #[test]
-fn a_write_that_was_done_is_answered_so_when_there_is_no_space() {
+fn a_retry_of_an_applied_write_succeeds_despite_the_quota() {
     let mut house = House::with(|config| config.quota_bytes = 2_000_000);
     house.call(Request::OpenClient(ClientId(9))).expect("it is new");
     let large = "x".repeat(1_000_000);
@@ -201,7 +201,7 @@ fn a_write_that_was_done_is_answered_so_when_there_is_no_space() {
 /// the outcome is reported as unknown. A call without a sequence number is never treated as a
 /// retry.
 #[test]
-fn a_repeated_write_on_a_full_disk_is_told_what_became_of_the_first_try() {
+fn a_retry_on_a_full_disk_gets_the_outcome_of_the_first_attempt() {
     let mut house = House::new();
     house.call(Request::OpenClient(ClientId(9))).expect("it is new");
     let first = house.ask(tagged(1), Request::Put(put("a", "1")));
@@ -291,7 +291,7 @@ fn a_full_store_grants_no_lease() {
 
 /// KV-9: requests that exceed the size limit or the quota change nothing.
 #[test]
-fn requests_have_limits() {
+fn the_request_size_limit_and_the_storage_quota_are_enforced() {
     let mut house = House::with(|config| config.quota_bytes = 2_000_000);
     let large = "x".repeat(1_600_000);
     assert_eq!(house.call(Request::Put(put("a", &large))), Err(Refusal::RequestTooLarge));
@@ -334,7 +334,7 @@ fn a_physical_compaction_waits_until_the_space_is_free() {
 
 /// KV-9: activating the `NONE` alarm has no effect, and the node stays healthy.
 #[test]
-fn an_alarm_that_is_none_is_not_raised() {
+fn activating_alarm_type_none_raises_no_alarm() {
     let mut house = House::new();
     let action = pb::alarm_request::AlarmAction::Activate.into();
     let none = pb::AlarmRequest { action, member_id: 1, ..Default::default() };
@@ -361,7 +361,7 @@ fn calls_that_require_a_leader_wait_for_an_election() {
 /// KV-2: if the server has had no leader for a long time, calls that require a leader are rejected
 /// and never run.
 #[test]
-fn without_a_leader_for_long_those_who_require_one_are_refused() {
+fn calls_that_require_a_leader_fail_after_a_long_time_without_one() {
     let mut house = House::new();
     house.elect(None, 2);
     let context = || Context { requires_leader: true, ..Default::default() };

@@ -62,7 +62,7 @@ fn a_lease_expires_with_its_keys() {
 
 /// KV-1: a lease lasts for its full TTL, regardless of when the leader last read its clock.
 #[test]
-fn a_lease_never_ends_before_its_time() {
+fn a_lease_never_expires_before_its_ttl() {
     let mut house = House::new();
     house.pass(Duration::from_millis(240));
     let lease = grant(&mut house, 2);
@@ -78,7 +78,7 @@ fn a_lease_never_ends_before_its_time() {
 /// KV-1: a new leader gives every lease its full TTL, plus a grace period in which clients can
 /// reconnect.
 #[test]
-fn a_new_leader_grants_leases_their_full_time() {
+fn a_new_leader_resets_leases_to_their_full_ttl() {
     let mut house = House::new();
     let lease = grant(&mut house, 10);
     put_leased(&mut house, "a", lease);
@@ -94,7 +94,7 @@ fn a_new_leader_grants_leases_their_full_time() {
 
 /// KV-5: a renewal waits for a barrier, so a deposed leader cannot confirm it.
 #[test]
-fn a_lease_is_renewed_only_by_a_leader_that_knows_it_leads() {
+fn a_lease_is_renewed_only_after_leadership_is_confirmed() {
     let mut house = House::new();
     let lease = grant(&mut house, 10);
     house.barriers = Some(Vec::new());
@@ -134,7 +134,7 @@ fn a_keep_alive_that_requires_a_leader_ends_without_one() {
 
 /// KV-1: the reported TTL never exceeds the actual remaining time.
 #[test]
-fn time_to_live_is_whole_seconds_that_are_left() {
+fn the_remaining_ttl_is_rounded_down_to_whole_seconds() {
     let mut house = House::new();
     let id = grant(&mut house, 10);
     house.pass(Duration::from_millis(500));
@@ -143,7 +143,7 @@ fn time_to_live_is_whole_seconds_that_are_left() {
 
 /// KV-2: reading a lease's keys is linearizable, even on a lagging follower.
 #[test]
-fn the_keys_of_a_lease_wait_for_a_barrier() {
+fn listing_the_keys_of_a_lease_waits_for_a_read_barrier() {
     let (mut house, leader) = (House::new(), NodeId(2));
     let id = grant(&mut house, 10);
     house.elect(Some(leader), 2);
@@ -166,7 +166,7 @@ fn the_keys_of_a_lease_wait_for_a_barrier() {
 }
 
 #[test]
-fn leases_are_listed_and_numbered() {
+fn granted_leases_get_positive_ids_and_are_listed() {
     let mut house = House::new();
     let ids = [grant(&mut house, 10), grant(&mut house, 20)];
     let Ok(Response::LeaseLeases(reply)) =

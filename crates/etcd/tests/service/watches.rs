@@ -30,7 +30,7 @@ fn compact(house: &mut House, revision: i64) {
 
 /// KV-1: a transaction's events arrive in one response.
 #[test]
-fn the_events_of_one_revision_are_told_together() {
+fn the_events_of_one_revision_arrive_in_one_response() {
     let mut house = watching(prefix("a"));
     let op = |key: &str| pb::RequestOp {
         request: Some(pb::request_op::Request::RequestPut(put(key, "1"))),
@@ -82,7 +82,7 @@ fn filters_leave_out_puts_or_deletes() {
 
 /// KV-9: invalid watches are rejected with a reason.
 #[test]
-fn a_watch_that_cannot_be_set_is_told_why() {
+fn an_invalid_watch_is_canceled_with_a_reason() {
     let mut house = watching(pb::WatchCreateRequest { watch_id: 5, ..prefix("a") });
     house.watch(1, pb::WatchCreateRequest { watch_id: 5, ..prefix("a") });
     house.watch(1, pb::WatchCreateRequest { range_end: "a".into(), ..prefix("b") });
@@ -128,7 +128,7 @@ fn a_watch_below_the_compacted_revision_ends() {
 /// KV-1: a slow consumer eventually receives every event, and the server buffers little data for it
 /// in the meantime.
 #[test]
-fn a_slow_watcher_misses_nothing_and_costs_little() {
+fn a_slow_watcher_gets_every_event_with_bounded_buffering() {
     let mut house = watching(prefix("k"));
     let large = "x".repeat(100_000);
     for n in 0..100 {
@@ -167,7 +167,7 @@ fn a_slow_watcher_misses_nothing_and_costs_little() {
 
 /// KV-9: a slow consumer gets an error if its pending events are compacted.
 #[test]
-fn a_slow_watcher_overtaken_by_compaction_is_told() {
+fn a_slow_watcher_overtaken_by_compaction_is_canceled() {
     let mut house = watching(prefix("k"));
     let large = "x".repeat(600_000);
     for n in 0..5 {
@@ -181,7 +181,7 @@ fn a_slow_watcher_overtaken_by_compaction_is_told() {
 
 /// KV-1: a revision's events can be fragmented if the client allows it.
 #[test]
-fn a_large_revision_comes_in_pieces() {
+fn a_large_revision_is_fragmented_only_on_request() {
     let mut house = House::with(|config| config.request_bytes_max = 100);
     house.open_watches(1, Context::default());
     house.watch(1, pb::WatchCreateRequest { fragment: true, ..prefix("k") });
@@ -218,7 +218,7 @@ fn a_large_revision_comes_in_pieces() {
 /// KV-1: a progress notification is sent on request. Idle watches can also receive them
 /// periodically.
 #[test]
-fn progress_says_what_was_not_missed() {
+fn progress_notifications_report_the_current_revision() {
     let mut house = watching(pb::WatchCreateRequest { progress_notify: true, ..prefix("a") });
     house.put("b", "1");
     house.ask_watch(1, RequestUnion::ProgressRequest(pb::WatchProgressRequest {}));
@@ -232,7 +232,7 @@ fn progress_says_what_was_not_missed() {
 /// KV-1: a watch gets no progress notification before its start revision. Otherwise its client would resume too early
 /// and receive unwanted events.
 #[test]
-fn no_progress_is_told_before_a_watch_begins() {
+fn no_progress_is_reported_before_the_start_revision() {
     let later = pb::WatchCreateRequest { start_revision: 4, ..prefix("a") };
     let mut house = watching(pb::WatchCreateRequest { progress_notify: true, ..later });
     let ask = RequestUnion::ProgressRequest(pb::WatchProgressRequest {});
@@ -289,7 +289,7 @@ fn a_watch_that_requires_a_leader_begins_during_an_election() {
 /// KV-2: if a server has had no leader for a long time, it immediately rejects new streams that
 /// require a leader.
 #[test]
-fn no_watch_that_requires_a_leader_begins_long_after_the_last_one() {
+fn a_watch_that_requires_a_leader_is_refused_after_a_long_time_without_one() {
     let mut house = House::new();
     house.elect(None, 2);
     house.pass(Duration::from_secs(4));

@@ -86,7 +86,7 @@ fn database(store: &mut Store) -> Cursor<Vec<u8>> {
 
 /// KV-6, KV-8: export followed by import preserves all client-visible state.
 #[test]
-fn a_database_file_holds_all_that_the_store_holds() {
+fn a_store_round_trips_through_a_database_file() {
     let mut store = filled().store;
     let mut restored = import(&mut Database::open(database(&mut store)).unwrap()).unwrap();
     assert_eq!(restored.revision(), store.revision());
@@ -124,7 +124,7 @@ fn a_database_file_holds_all_that_the_store_holds() {
 
 /// The export records the snapshot's origin in etcd's metadata format.
 #[test]
-fn a_database_file_says_where_it_comes_from() {
+fn a_database_file_records_its_index_term_and_members() {
     let mut file = Database::open(database(&mut filled().store)).unwrap();
     let mut meta = Vec::new();
     let mut visit = |key: &[u8], value: &[u8]| {
@@ -155,7 +155,7 @@ fn a_database_file_says_where_it_comes_from() {
 
 /// KV-9: exporting a truncated snapshot fails.
 #[test]
-fn a_snapshot_that_is_cut_is_not_exported() {
+fn a_truncated_snapshot_is_not_exported() {
     let mut bytes = snapshot(&mut filled().store);
     bytes.truncate(bytes.len() - 1);
     let (scratch, out) = (Cursor::new(Vec::new()), Cursor::new(Vec::new()));

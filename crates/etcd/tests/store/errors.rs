@@ -4,7 +4,7 @@ use quorate_etcd::Refusal;
 
 /// KV-9: clients compare error messages, so they must never change.
 #[test]
-fn errors_have_etcds_codes_and_words() {
+fn errors_have_etcds_codes_and_messages() {
     let table: Vec<(u8, u8, &str)> = include_str!("errors.txt")
         .lines()
         .map(|line| {
@@ -21,7 +21,7 @@ fn errors_have_etcds_codes_and_words() {
 }
 
 #[test]
-fn a_refusal_is_known_by_its_number() {
+fn every_refusal_round_trips_through_its_number() {
     for refusal in Refusal::ALL {
         assert_eq!(Refusal::from_u8(*refusal as u8), Some(*refusal));
     }

@@ -25,7 +25,7 @@ use quorate_etcd::store::{EagerArchive, Store};
 use quorate_etcd::{ClientId, LeaseId, Refusal, Sequence, check, prefix_end};
 
 #[test]
-fn scripts_come_out_as_written() {
+fn scripts_match_their_golden_output() {
     let directory = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/scripts");
     let mut paths: Vec<_> = std::fs::read_dir(directory)
         .expect("there are scripts")

@@ -18,7 +18,7 @@ fn put(key: String) -> Command {
 
 /// KV-6: a snapshot reflects the state at its start, despite concurrent writes, deletes and compactions.
 #[test]
-fn a_snapshot_is_of_one_moment() {
+fn a_snapshot_is_unaffected_by_concurrent_writes_and_compaction() {
     let mut player = Player::default();
     (0..500).for_each(|n| drop(player.apply(put(format!("k{:03}", n % 300)))));
     player.store.begin_snapshot();
@@ -97,7 +97,7 @@ fn a_snapshot_cut_short_is_refused() {
 /// KV-1: leases still expire after a backup is restored, even though the new cluster's term is
 /// lower. Clients must register their ids again.
 #[test]
-fn a_new_cluster_goes_on_with_a_backups_keys() {
+fn a_cluster_restored_from_a_backup_keeps_keys_but_not_clients_or_terms() {
     let mut player = Player::default();
     player.apply(put("k".to_string()));
     player.apply(Command::of_server(Body::OpenClient(ClientId(7))));

@@ -34,7 +34,7 @@ fn nested(success: Vec<pb::RequestOp>, failure: Vec<pb::RequestOp>) -> pb::Reque
 
 /// KV-9: transactions that would write a key twice are rejected.
 #[test]
-fn a_key_may_be_written_once() {
+fn a_transaction_may_not_write_a_key_twice() {
     let duplicate = Err(Refusal::DuplicateKey);
     let table = [
         (txn(vec![put("a"), put("b")], vec![put("a")]), Ok(())),

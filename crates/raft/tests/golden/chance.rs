@@ -21,7 +21,7 @@ const STEPS: u64 = 2_500;
 /// survive and reads are never stale. This holds with hibernation and with one damaged disk at a time. Once the faults
 /// stop, the cluster elects a leader and converges.
 #[test]
-fn chance_breaks_nothing() {
+fn random_schedules_preserve_the_invariants() {
     let mut seen = Seen::default();
     for seed in 1..=SEEDS {
         let mut run = Run::new(seed);

@@ -22,7 +22,7 @@ use commands::Runner;
 use script::Script;
 
 #[test]
-fn every_script_tells_what_happens() {
+fn scripts_match_their_golden_output() {
     let update = std::env::var_os("UPDATE_GOLDENFILES").is_some();
     let mut differing = Vec::new();
     for path in scripts() {

@@ -47,7 +47,7 @@ mod tests {
 
     /// Checks a known value and an input long enough to need a modulo reduction.
     #[test]
-    fn it_is_adler_32() {
+    fn checksums_match_the_adler_32_definition() {
         assert_eq!(adler(b"Wikipedia"), 0x11e6_0398);
         let mut by_parts = Adler::new();
         let bytes = vec![0xff; 3 * RUN + 7];

@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_newest_snapshot_and_the_logs_from_it_on() {
+    fn snapshots_are_chosen_newest_first_with_the_logs_that_follow() {
         let names = [
             "log.1",
             "log.100000001",

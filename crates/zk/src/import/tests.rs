@@ -120,7 +120,7 @@ fn delete(path: &str) -> Vec<u8> {
 
 /// ZK-19: a snapshot's data, ACLs, znode kinds, sessions and counters are all imported.
 #[test]
-fn a_snapshot_is_read_whole() {
+fn a_snapshot_is_imported_with_every_znode_type() {
     let ttl = 0xff00_0000_0000_0000_u64 as i64 | 5_000;
     let bytes = snapshot(|out| {
         znode(out, "/a", b"one", 1, 0, 7, 5);
@@ -293,7 +293,7 @@ fn a_torn_tail_is_cut_and_damage_is_refused() {
 /// Gaps in the zxids reveal missing transactions. The zxid counter restarts at 1 with each new
 /// leader.
 #[test]
-fn gaps_between_logs_are_seen() {
+fn zxid_gaps_in_the_logs_are_detected() {
     let read = |zxids: &[&[i64]]| {
         let mut tree = read_snapshot(Zxid(0x10), &snapshot(|_| {})).expect("it is whole");
         let logs = zxids.iter().map(|zxids| {
@@ -313,7 +313,7 @@ fn gaps_between_logs_are_seen() {
 /// A file with a corrupt or missing byte at any offset is rejected. Reading it must not hang or
 /// allocate excessive memory.
 #[test]
-fn no_broken_file_is_taken_for_a_whole_one() {
+fn corrupt_snapshots_are_refused_and_corrupt_logs_do_not_panic() {
     let whole = snapshot(|out| znode(out, "/a", b"one", 1, 0, 7, 5));
     for at in 0..whole.len() {
         let mut bytes = whole.clone();
@@ -334,7 +334,7 @@ fn no_broken_file_is_taken_for_a_whole_one() {
 /// ZK-19: the new cluster's zxids are higher than those of the old cluster. Ephemeral znodes are
 /// dropped and their parents are updated.
 #[test]
-fn a_founded_tree_goes_on_above_the_imported_one() {
+fn an_imported_tree_continues_with_higher_zxids() {
     let bytes = snapshot(|out| {
         znode(out, "/a", b"one", 1, 0, 7, 0x5_0000_0004);
         znode(out, "/locks", b"", -1, 0, 4, 6);
@@ -373,7 +373,7 @@ fn a_founded_tree_goes_on_above_the_imported_one() {
 
 /// A znode with a missing parent or ACL is reported as an error.
 #[test]
-fn files_that_do_not_belong_together_are_refused() {
+fn a_missing_parent_or_acl_is_reported_as_a_flaw() {
     let tree = |path: &'static str, list| {
         read_snapshot(Zxid(3), &snapshot(|out| znode(out, path, b"", list, 0, 0, 5)))
             .expect("it reads")
@@ -385,7 +385,7 @@ fn files_that_do_not_belong_together_are_refused() {
 }
 
 #[test]
-fn differences_are_told_by_path() {
+fn differences_are_reported_by_path() {
     let tree = |data: &'static [u8], extra: bool| {
         let bytes = snapshot(|out| {
             znode(out, "/a", data, -1, 0, 0, 5);

@@ -114,7 +114,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn dates_are_written_as_by_java() {
+    fn dates_use_javas_format() {
         for (unix_ms, expected) in [
             (0, "Thu Jan 01 00:00:00 UTC 1970"),
             (951_782_400_000, "Tue Feb 29 00:00:00 UTC 2000"),

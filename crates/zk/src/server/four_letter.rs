@@ -281,7 +281,7 @@ pub(super) fn decimal(number: f64) -> String {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn numbers_have_a_fraction_and_no_idle_zeros() {
+    fn decimals_have_one_to_four_fraction_digits() {
         let numbers = [0.0, 8.625, 1.0 / 3.0, 12.0].map(super::decimal);
         assert_eq!(numbers, ["0.0", "8.625", "0.3333", "12.0"]);
     }

@@ -79,7 +79,7 @@ mod tests {
 
     /// The layout matches ZooKeeper 3.9.3.
     #[test]
-    fn text_is_laid_out_as_by_zookeeper() {
+    fn json_is_pretty_printed_like_zookeepers() {
         let value = json!({
             "connections": [{ "session_id": 216_172_796_008_136_704_i64, "avg_latency": 0.0 }, { "x": 1 }],
             "observers": [],

@@ -291,7 +291,7 @@ mod tests {
     /// The expiry check of an active session is rescheduled, and a shorter timeout takes effect
     /// immediately.
     #[test]
-    fn when_a_session_is_silent() {
+    fn a_silent_session_expires_after_its_latest_timeout() {
         let mut liveness = Liveness::default();
         let session = SessionId(1);
         let pass = |liveness: &mut Liveness, ms| liveness.steady += Duration::from_millis(ms);

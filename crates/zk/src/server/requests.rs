@@ -398,7 +398,7 @@ pub(crate) fn digest_identity(user_and_password: &str) -> Identity {
 mod tests {
     /// ZooKeeper's documentation gives this digest for `super:test`.
     #[test]
-    fn digests_are_zookeepers() {
+    fn digest_identities_match_zookeepers() {
         let identity = super::digest_identity("super:test");
         assert_eq!(identity.id, "super:D/InIHSb7yEEbrWz8b9l71RjZJU=");
         assert!(super::digest_identity("nobody").id.starts_with("nobody:"));

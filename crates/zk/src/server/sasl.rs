@@ -158,7 +158,7 @@ mod tests {
 
     /// Reproduces the example in section 4 of RFC 2831.
     #[test]
-    fn the_arithmetic_is_that_of_the_rfc() {
+    fn the_digest_md5_formula_reproduces_the_rfc_example() {
         let a1 = Md5::digest("chris:elwood.innosoft.com:secret").to_vec();
         let a1: Vec<u8> = a1.into_iter().chain(*b":OA6MG9tEQGm2hh:OA6MHXh6VqTrRk").collect();
         let a2 = hex(&Md5::digest("AUTHENTICATE:imap/elwood.innosoft.com"));
@@ -171,7 +171,7 @@ mod tests {
     /// ZK-18: the correct password is accepted. A wrong password, unknown user, wrong nonce or replayed response is
     /// rejected.
     #[test]
-    fn only_a_fresh_proof_of_the_password_counts() {
+    fn only_a_response_with_the_right_password_and_nonce_is_accepted() {
         let exchange = Exchange::new("n1".into());
         let judge = |text: &str| exchange.judge(text.as_bytes(), &passwords());
         let proven = judge(&response("bob", "secret", "n1", "00000001")).expect("it is right");
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn directives_read_as_they_are_quoted() {
+    fn quoted_directives_are_parsed_and_malformed_ones_refused() {
         let read = |text| directives(text).map(|found| found.into_iter().collect::<Vec<_>>());
         let pair = |key: &str, value: &str| (key.to_string(), value.to_string());
         assert_eq!(read(r#"a=1, b="x,\"y""#), Some(vec![pair("a", "1"), pair("b", "x,\"y")]));

@@ -75,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_counts_on_between_two_settings() {
+    fn the_time_of_day_advances_between_clock_updates() {
         let clock = TimeOfDay::set(Time::from_millis(500), 9_000);
         assert_eq!(clock.unix_ms(Time::from_millis(1_499)), 9_999);
         assert_eq!(TimeOfDay::default().unix_ms(Time::from_millis(5)), 0);
@@ -84,7 +84,7 @@ mod tests {
     /// ZK-1: timestamps never decrease or run ahead of the leader's clock. Adjusting a timestamp
     /// leaves the rest of the command unchanged.
     #[test]
-    fn a_command_gets_a_time_between_the_one_before_it_and_the_leaders_clock() {
+    fn a_timestamp_is_clamped_between_the_previous_one_and_the_leaders_clock() {
         let now = 100 * DAY_MS;
         for (what, made_at, newest, expected) in [
             ("in order", now - 5, now - 9, now - 5),
@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn a_proposal_that_others_hold_too_keeps_its_bytes_there() {
+    fn restamping_a_shared_proposal_leaves_other_copies_unchanged() {
         let (mine, theirs) = (made(10), made(10));
         let held = mine.clone();
         assert_eq!((dated(mine, 20, 30), held), (made(20), theirs));

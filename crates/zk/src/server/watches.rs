@@ -209,7 +209,7 @@ mod tests {
     /// ZK-12: a one-shot watch fires only once. When a znode is deleted, each connection gets one
     /// notification even if it has several watches on that znode.
     #[test]
-    fn one_event_a_connection() {
+    fn a_change_fires_at_most_one_event_per_connection() {
         let mut watches = Watches::default();
         watches.add(A, Table::Data, "/x");
         watches.add(A, Table::Child, "/x");
@@ -222,7 +222,7 @@ mod tests {
     /// ZK-12: persistent watches remain set after they fire. Recursive watches cover the whole
     /// subtree but do not receive children-changed events.
     #[test]
-    fn persistent_watches_stay() {
+    fn persistent_watches_fire_until_removed() {
         let mut watches = Watches::default();
         watches.add(A, Table::Persistent, "/x");
         watches.add(B, Table::Recursive, "/x");

@@ -63,7 +63,7 @@ mod tests {
 
     /// ZK-18: safe commands are allowed by default, and an explicit list replaces that default.
     #[test]
-    fn words_are_open_as_the_list_says() {
+    fn the_whitelist_decides_which_four_letter_words_are_enabled() {
         let safe = OpenWords::default();
         assert!(safe.contains(*b"ruok") && safe.contains(*b"mntr") && !safe.contains(*b"wchc"));
         let few = OpenWords::named(["ruok", "wchp"]).unwrap();

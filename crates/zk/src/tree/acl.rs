@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn who_may_what() {
+    fn an_acl_entry_grants_its_permissions_only_to_matching_identities() {
         let bob = [id("digest", "bob:h"), id("ip", "10.1.2.3")];
         let cases = [
             (entry(1, "world", "anyone"), 1, true),
@@ -242,13 +242,13 @@ mod tests {
 
     /// An empty ACL grants access only to a superuser.
     #[test]
-    fn an_empty_list_lets_nobody_in() {
+    fn an_empty_acl_admits_only_the_superuser() {
         assert!(!permits(&[], &[id("digest", "bob:h")], perms::READ));
         assert!(permits(&[], &[id("super", "")], perms::READ));
     }
 
     #[test]
-    fn auth_stands_for_what_was_proven_and_duplicates_go() {
+    fn fix_up_expands_auth_drops_duplicates_and_refuses_invalid_entries() {
         let bob = [id("super", ""), id("digest", "bob:h"), id("ip", "10.1.2.3")];
         let twice = [entry(31, "auth", ""), entry(1, "ip", "10.0.0.0/8"), entry(31, "auth", "")];
         let fixed = fix_up(&twice, &bob).expect("it is valid");
@@ -267,7 +267,7 @@ mod tests {
 
     /// ZK-20: an oversized ACL is rejected without taking quadratic time.
     #[test]
-    fn a_list_has_a_limit() {
+    fn an_acl_with_too_many_entries_is_refused() {
         let list = |n: usize| (0..n).map(|i| entry(1, "digest", &format!("u{i}:h"))).collect();
         let (most, more): (Vec<_>, Vec<_>) = (list(ENTRIES_MAX), list(ENTRIES_MAX + 1));
         assert!(fix_up(&most, &[]).is_ok());
@@ -277,7 +277,7 @@ mod tests {
     /// A new list always gets the lowest free id. Lookups must not scan the table, because scanning
     /// would take minutes with 100,000 lists.
     #[test]
-    fn distinct_lists_are_numbered_by_what_is_in_use() {
+    fn freed_acl_ids_are_reused_in_the_same_order_after_a_restore() {
         let list = |i: usize| -> AclList { [entry(1, "digest", &format!("u{i}:h"))].into() };
         let mut table = AclTable::default();
         let ids: Vec<AclId> = (0..100_000).map(|i| table.intern(&list(i))).collect();

@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn whose_limits() {
+    fn a_path_is_governed_by_its_nearest_quota() {
         assert_eq!(subject("/zookeeper/quota/a/b/zookeeper_limits", LIMITS), Some("/a/b"));
         assert_eq!(subject("/zookeeper/quota/zookeeper_limits", LIMITS), None);
         assert_eq!(subject("/a/zookeeper_limits", LIMITS), None);

@@ -129,7 +129,7 @@ impl Driver {
 }
 
 #[test]
-fn a_snapshot_is_the_state_at_its_beginning() {
+fn a_snapshot_ignores_writes_made_after_it_began() {
     for seed in 0..200 {
         let mut random = Random::new(seed);
         let mut driver = Driver::new();
@@ -157,7 +157,7 @@ fn a_snapshot_is_the_state_at_its_beginning() {
 /// change later. A slice exceeds its budget by at most one item, and a command copies only its own
 /// session.
 #[test]
-fn sessions_and_lists_are_written_in_slices_too() {
+fn sessions_and_acls_are_snapshotted_in_bounded_slices() {
     const SLICE: usize = 1_000;
     let mut driver = Driver::new();
     let mut sessions: Vec<_> = (0..2_000).map(|n| driver.another_session(n)).collect();
@@ -210,7 +210,7 @@ fn sessions_and_lists_are_written_in_slices_too() {
 /// A restored tree and the original still have equal digests after the same operations are applied
 /// to both.
 #[test]
-fn a_restored_tree_goes_on_like_the_one_it_was_taken_from() {
+fn a_restored_tree_behaves_like_the_original() {
     for seed in 0..50 {
         let mut random = Random::new(seed);
         let mut driver = Driver::new();
@@ -235,7 +235,7 @@ fn a_restored_tree_goes_on_like_the_one_it_was_taken_from() {
 /// RAFT-20: regardless of the size of the tree, each step of a restore reads no more than its byte
 /// budget plus the read-ahead.
 #[test]
-fn a_tree_is_read_in_slices() {
+fn a_tree_is_restored_in_bounded_slices() {
     const SLICE: usize = 1_000;
     let mut driver = Driver::new();
     driver.fill(5_000);
@@ -272,7 +272,7 @@ fn a_damaged_snapshot_is_refused() {
 /// RAFT-19: during a snapshot, a write copies only the znodes it touches, including the parent. The cost is the same
 /// with 100 znodes as with 50,000.
 #[test]
-fn no_write_pays_for_the_size_of_the_tree() {
+fn write_cost_is_independent_of_tree_size() {
     let work = |znodes| {
         let mut driver = Driver::new();
         driver.fill(znodes);

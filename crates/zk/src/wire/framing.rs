@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn packets_come_one_by_one_and_halves_wait() {
+    fn complete_packets_are_returned_and_partial_ones_buffered() {
         let packet = |text: &'static str| Frame::Packet(Bytes::from_static(text.as_bytes()));
         assert_eq!(
             frames(b"\0\0\0\x02ab\0\0\0\x01c\0\0\0\x05xy"),

@@ -178,7 +178,7 @@ mod tests {
     /// The reply is byte-for-byte the same as that of ZooKeeper 3.8.0 and 3.9.3. The multi in this
     /// test consists of a create, a failing check and a delete.
     #[test]
-    fn a_failed_multi_tells_what_zookeeper_tells() {
+    fn a_failed_multi_reply_matches_zookeepers_bytes() {
         let failure = MultiFailure { at: 1, ops: 3, error: ErrorCode::NoNode };
         let mut out = JuteWriter::with_capacity(64);
         multi_reply(&Err(failure), &[1, 13, 2], &mut out);

@@ -37,7 +37,7 @@ fn add_watch(bench: &mut Bench, client: Client, path: &str, mode: i32) {
 
 /// ZK-18: only clients that may read a znode receive its events, including its deletion.
 #[test]
-fn a_hidden_znode_goes_unseen() {
+fn watch_events_require_read_permission() {
     let mut bench = Bench::new(1);
     let (owner, stranger) = owner_and_stranger(&mut bench);
     add_watch(&mut bench, stranger, "/secret", 0);
@@ -53,7 +53,7 @@ fn a_hidden_znode_goes_unseen() {
 
 /// ZK-18: an ACL id can be reused within a transaction. Each event is still checked against its own znode's ACL.
 #[test]
-fn an_event_is_judged_by_its_own_list() {
+fn each_event_of_a_multi_is_checked_against_its_own_znodes_acl() {
     let mut bench = Bench::new(1);
     let (owner, stranger) = owner_and_stranger(&mut bench);
     bench.write(owner, 1, opcode::CREATE, &secret("/secret"));
@@ -72,7 +72,7 @@ fn an_event_is_judged_by_its_own_list() {
 
 /// ZK-12, ZK-18: restoring watches reveals nothing about unreadable znodes.
 #[test]
-fn watches_set_again_show_nothing_hidden() {
+fn set_watches_sends_no_events_for_unreadable_znodes() {
     let mut bench = Bench::new(1);
     let (owner, stranger) = owner_and_stranger(&mut bench);
     for (xid, path) in [(1, "/data"), (2, "/exist"), (3, "/child"), (4, "/child/c")] {
@@ -96,7 +96,7 @@ fn watches_set_again_show_nothing_hidden() {
 /// ZK-18: `auth` expands to the caller's identities. It excludes the superuser identity, because
 /// all superusers share that identity.
 #[test]
-fn auth_does_not_stand_for_the_superuser() {
+fn the_auth_scheme_does_not_expand_to_the_super_identity() {
     let mut bench = Bench::new(1);
     let (root, _) = bench.client(0);
     bench.auth(root, "super:test");
@@ -169,7 +169,7 @@ fn checks_come_in_zookeepers_order() {
 /// ZK-3: as in ZooKeeper, a multi that contains setACL or another forbidden operation is rejected
 /// (-5). Invalid flags are reported as an error of the operation that has them (-8).
 #[test]
-fn a_multi_holds_only_what_it_may() {
+fn a_multi_with_an_invalid_operation_changes_nothing() {
     let mut bench = Bench::new(1);
     let (client, _) = bench.client(0);
     let made = create("/a", CreateMode::Persistent);
@@ -199,7 +199,7 @@ fn a_multi_holds_only_what_it_may() {
 
 /// ZK-18: an invalid SASL response closes the connection (-115).
 #[test]
-fn sasl_without_a_proof() {
+fn an_incomplete_sasl_response_fails_and_closes_the_connection() {
     let mut bench = Bench::new(1);
     let (client, _) = bench.client(0);
     bench.ask(client, 1, opcode::SASL, |out| out.buffer(Some(b"")));
@@ -215,7 +215,7 @@ fn sasl_without_a_proof() {
 /// ZK-17: the reply to an auth request echoes the request's xid. Most clients use xid -4, but one
 /// Rust client uses an ordinary xid.
 #[test]
-fn auth_is_answered_under_the_number_that_it_came_with() {
+fn an_auth_reply_echoes_the_xid_of_its_request() {
     let mut bench = Bench::new(1);
     let (client, _) = bench.client(0);
     for xid in [-4, 7] {
@@ -231,7 +231,7 @@ fn auth_is_answered_under_the_number_that_it_came_with() {
 /// ZK-18: digest authentication accepts credentials without a colon. Authenticating with `world` or
 /// an unknown scheme closes the connection.
 #[test]
-fn schemes_of_auth() {
+fn unsupported_auth_schemes_fail_and_close_the_connection() {
     let mut bench = Bench::new(1);
     for (scheme, data, expected) in [
         ("digest", "nocolon", "-4 ok"),
@@ -254,7 +254,7 @@ fn schemes_of_auth() {
 /// ZK-18: a certificate's subject is the client's `x509` identity, and `auth` expands to that
 /// identity. Other clients are denied access.
 #[test]
-fn a_certificate_is_an_identity() {
+fn a_client_certificate_grants_an_x509_identity() {
     let mut bench = Bench::new(1);
     let owner = bench.client_with_certificate(0, "CN=app,O=Example");
     let stranger = bench.client_with_certificate(0, "CN=other,O=Example");
@@ -277,7 +277,7 @@ fn a_certificate_is_an_identity() {
 
 /// ZK-18: the superuser's certificate bypasses all ACLs.
 #[test]
-fn the_owner_of_one_certificate_is_the_superuser() {
+fn the_configured_x509_subject_is_the_superuser() {
     let subject = "CN=root,O=Example";
     let mut bench = Bench::configured(1, |config| config.x509_super_user = Some(subject.into()));
     let root = bench.client_with_certificate(0, subject);

@@ -77,7 +77,7 @@ fn shapes<'a>(lines: impl Iterator<Item = &'a str>) -> (Vec<String>, BTreeSet<St
 /// Each four-letter command prints the same lines as ZooKeeper, in the same order. The exception is
 /// `mntr`, which may use a different order and print extra lines.
 #[test]
-fn words_have_zookeepers_lines() {
+fn four_letter_words_print_the_same_lines_as_zookeeper() {
     for role in ["leader", "follower", "standalone"] {
         let (mut bench, server) = bench(role);
         for (word, lines) in reference(role)["words"].as_object().unwrap() {
@@ -142,7 +142,7 @@ fn admin_commands_have_zookeepers_fields() {
 
 /// Admin commands report the correct ids and modes. Scripts depend on these values.
 #[test]
-fn admin_commands_say_what_is_so() {
+fn admin_commands_report_the_actual_server_state() {
     let (mut bench, server) = bench("follower");
     let mut told =
         |name: &str| -> Value { serde_json::from_str(&bench.admin_command(server, name)).unwrap() };

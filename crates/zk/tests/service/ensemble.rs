@@ -47,7 +47,7 @@ fn publish(bench: &mut Bench, config: &str) {
 /// ZK-18: errors have the same codes as in ZooKeeper. They are checked in the same order: reconfig
 /// disabled, wrong version, malformed request, then no write permission on `/zookeeper/config`.
 #[test]
-fn what_is_refused_at_once() {
+fn invalid_reconfigs_are_refused_before_they_reach_the_driver() {
     let mut off = Bench::new(2);
     let client = root(&mut off);
     reconfig(&mut off, client, 1, (JOINING, ""), -1);
@@ -115,7 +115,7 @@ fn a_reconfig_is_answered_once_it_is_published() {
 /// ZK-18: if the driver rejects a reconfig, the client gets the driver's error code and the
 /// connection stays open.
 #[test]
-fn what_the_driver_refuses() {
+fn a_reconfig_refused_by_the_driver_does_not_block_later_writes() {
     let mut bench = bench();
     let client = root(&mut bench);
     for (xid, error) in [(1, ErrorCode::NewConfigNoQuorum), (3, ErrorCode::ReconfigInProgress)] {
@@ -131,7 +131,7 @@ fn what_the_driver_refuses() {
 
 /// ZK-18: an observer serves clients and reports its mode. A removed server accepts no clients.
 #[test]
-fn observers_and_those_that_left() {
+fn observers_serve_clients_and_removed_servers_disconnect_them() {
     let mut bench = bench();
     bench.members(&[1], &[2]);
     let (client, _) = bench.client(1);

@@ -40,7 +40,7 @@ fn writes_are_refused_at_once_and_leave_no_gap() {
 /// A write that was already forwarded may have taken effect, so it is not failed. It waits until
 /// space is freed, and so do the writes queued behind it.
 #[test]
-fn a_write_that_had_left_waits_for_room() {
+fn a_write_of_unknown_outcome_is_retried_until_there_is_space() {
     let mut bench = Bench::new(1);
     let (client, _) = bench.client(0);
     bench.keep_proposals = true;
@@ -77,7 +77,7 @@ fn a_write_of_unknown_outcome_does_not_wait_for_ever() {
 /// ZK-11: a server with only its reserved disk space left refuses to create or attach sessions
 /// until space is freed. Existing sessions and monitoring keep working.
 #[test]
-fn a_server_on_its_reserve_sends_new_clients_away() {
+fn a_server_on_its_disk_reserve_refuses_new_clients() {
     let mut bench = Bench::new(1);
     let (old, _) = bench.client(0);
     let knock = |bench: &mut Bench, session| {
@@ -100,7 +100,7 @@ fn a_server_on_its_reserve_sends_new_clients_away() {
 /// A server with only its reserved space left also disconnects clients in the middle of a
 /// handshake, because it cannot store their sessions' log entries.
 #[test]
-fn who_waits_to_be_let_in_is_sent_away_with_the_reserve() {
+fn pending_handshakes_are_closed_when_the_disk_reserve_is_reached() {
     let mut bench = Bench::new(1);
     let (old, _) = bench.client(0);
     bench.keep_proposals = true;
@@ -119,7 +119,7 @@ fn who_waits_to_be_let_in_is_sent_away_with_the_reserve() {
 
 /// When the disk is almost full, the remaining space is used only to create, move and end sessions.
 #[test]
-fn what_sessions_need_is_vital_and_writes_are_not() {
+fn session_commands_are_vital_and_writes_are_not() {
     let mut bench = Bench::new(1);
     bench.keep_proposals = true;
     let vital = |bench: &mut Bench| {

@@ -67,7 +67,7 @@ fn any_packet(corpus: &[(&str, Vec<u8>)], random: &mut Random) -> Vec<u8> {
 
 /// Every packet in the corpus can be decoded, so mutations start from valid packets.
 #[test]
-fn the_corpus_makes_sense() {
+fn every_corpus_packet_is_well_formed() {
     for (name, packet) in corpus() {
         if name.starts_with("connect") {
             assert!(ConnectRequest::decode(&packet).is_ok(), "{name}");
@@ -81,7 +81,7 @@ fn the_corpus_makes_sense() {
 
 /// ZK-20: no input makes a client or server decoder panic.
 #[test]
-fn decoders_take_whatever_comes() {
+fn decoders_do_not_panic_on_fuzzed_packets() {
     let (corpus, mut random) = (corpus(), random("decoders"));
     for _ in 0..from_environment("FUZZ_ROUNDS", 20_000) {
         let packet = any_packet(&corpus, &mut random);
@@ -104,7 +104,7 @@ struct Hostile {
 /// ZK-20: misbehaving clients send arbitrary packets, disconnect and reconnect. No server panics,
 /// all trees stay identical, and a well-behaved client is served throughout.
 #[test]
-fn sessions_take_whatever_comes() {
+fn sessions_survive_fuzzed_packets() {
     let (corpus, mut random) = (corpus(), random("sessions"));
     let rounds = from_environment("FUZZ_ROUNDS", 20_000) / 1_000;
     for round in 0..rounds.max(1) {

@@ -20,7 +20,7 @@ fn requests_in_flight_are_answered_before_the_connection_ends() {
 }
 
 #[test]
-fn a_client_without_open_requests_is_gone_and_keeps_its_session() {
+fn an_idle_half_closed_client_is_disconnected_but_keeps_its_session() {
     let mut bench = Bench::new(1);
     let (client, _) = bench.client(0);
     bench.read(client, 1, opcode::EXISTS, "/", true);
@@ -34,7 +34,7 @@ fn a_client_without_open_requests_is_gone_and_keeps_its_session() {
 /// Requests that arrive together with the handshake are answered too. If a client half-closes
 /// during the handshake without sending any requests, its session ends immediately.
 #[test]
-fn requests_behind_the_first_packet_are_answered_too() {
+fn requests_pipelined_behind_the_handshake_are_answered() {
     let hello = ConnectRequest { timeout_ms: 6_000, password: vec![0; 16], ..Default::default() };
     let mut bench = Bench::new(1);
     let (talks, leaves) = (bench.open(0), bench.open(0));

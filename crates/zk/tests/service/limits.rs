@@ -20,7 +20,7 @@ fn names(bench: &mut Bench, client: Client, after: &str) -> Vec<String> {
 /// ZK-4: if a list of children is too large for a client's buffer, the request fails and sets no
 /// watch. The client can read the list in pages instead.
 #[test]
-fn a_huge_directory_breaks_nobodys_buffer() {
+fn an_oversized_child_listing_is_refused_but_can_be_paged() {
     let mut bench = Bench::configured(1, |config| config.listing_bytes_max = 400);
     let (client, _) = bench.client(0);
     bench.write(client, 1, opcode::CREATE, &create("/p", CreateMode::Persistent));

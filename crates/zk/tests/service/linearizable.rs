@@ -17,7 +17,7 @@ fn wish(bench: &mut Bench, client: Client, wish: &str) -> Vec<String> {
 /// ZK-8: after a client authenticates with the scheme `quorate` and the credential `linearizable`,
 /// each of its reads waits for a new barrier. Other sessions still read locally.
 #[test]
-fn a_session_asks_for_linearizable_reads() {
+fn a_session_can_opt_in_to_linearizable_reads() {
     let mut bench = Bench::new(2);
     let (plain, _) = bench.client(1);
     let (client, _) = bench.client(1);
@@ -67,7 +67,7 @@ fn a_linearizable_read_keeps_its_place_between_writes() {
 
 /// A failed barrier is retried unless its client has disconnected.
 #[test]
-fn a_refused_barrier_is_asked_for_again() {
+fn a_refused_barrier_is_retried() {
     let mut bench = Bench::configured(1, |config| config.linearizable_reads = true);
     let (client, _) = bench.client(0);
     bench.read(client, 1, opcode::EXISTS, "/", false);
@@ -86,7 +86,7 @@ fn a_refused_barrier_is_asked_for_again() {
 
 /// ZK-19: a backup can wait until the server has applied all acknowledged writes.
 #[test]
-fn a_barrier_alone_is_told_when_it_is_passed() {
+fn a_standalone_barrier_is_answered_once_it_completes() {
     let mut bench = Bench::new(2);
     let connection = ConnectionId(u64::MAX);
     let copier = Client { connection, server: 1 };

@@ -33,7 +33,7 @@ fn a_pipeline_is_answered_in_order() {
 /// ZK-6: pending writes are proposed again after a leader change. Those that were already committed
 /// take effect only once.
 #[test]
-fn writes_in_flight_survive_a_leader_change_once() {
+fn writes_in_flight_are_applied_exactly_once_across_a_leader_change() {
     let mut bench = Bench::new(2);
     let (client, _) = bench.client(1);
     bench.write(client, 1, opcode::CREATE, &create("/n-", CreateMode::PersistentSequential));
@@ -50,7 +50,7 @@ fn writes_in_flight_survive_a_leader_change_once() {
 
 /// ZK-6: if a write is lost but a later one reaches the log, both are proposed again, in order.
 #[test]
-fn a_gap_is_filled() {
+fn a_lost_write_is_proposed_again_before_later_ones_apply() {
     let mut bench = Bench::new(1);
     let (client, _) = bench.client(0);
     bench.write(client, 1, opcode::CREATE, &create("/a", CreateMode::Persistent));
@@ -66,7 +66,7 @@ fn a_gap_is_filled() {
 /// ZK-6: if the retry of a write is lost after a leader change, a later write reveals the gap and
 /// both writes succeed.
 #[test]
-fn a_gap_after_a_leader_change() {
+fn a_write_lost_after_a_leader_change_is_proposed_again() {
     let mut bench = Bench::new(2);
     let (client, _) = bench.client(1);
     bench.set(client, 1, "/zookeeper", "a");
@@ -80,7 +80,7 @@ fn a_gap_after_a_leader_change() {
 
 /// ZK-6: if a busy leader refuses part of a pipeline, the client sees only a delay.
 #[test]
-fn a_refusal_in_the_middle_of_a_pipeline() {
+fn a_refused_proposal_is_retried_without_reordering_the_pipeline() {
     let mut bench = Bench::new(2);
     let (client, _) = bench.client(1);
     let paths = ["/a", "/a/b", "/a/b/c", "/a/b/c/d"];
@@ -108,7 +108,7 @@ fn a_refusal_in_the_middle_of_a_pipeline() {
 /// ZK-1, ZK-2: as in ZooKeeper, cversion counts creations and deletions, while the sequential suffix counts only
 /// creations.
 #[test]
-fn stats_and_suffixes() {
+fn sequence_suffixes_count_creates_and_cversion_also_counts_deletes() {
     let mut bench = Bench::new(1);
     let (client, _) = bench.client(0);
     bench.write(client, 1, opcode::CREATE, &create("/d", CreateMode::Persistent));
@@ -163,7 +163,7 @@ fn refusals_have_zookeepers_codes() {
 
 /// ZK-3: as in ZooKeeper, `exists` rejects a path with a NUL and sets no watch.
 #[test]
-fn a_path_with_a_nul() {
+fn a_path_with_a_nul_byte_is_refused() {
     let mut bench = Bench::new(1);
     let (client, _) = bench.client(0);
     bench.read(client, 1, opcode::EXISTS, "/a\0b", true);
@@ -173,7 +173,7 @@ fn a_path_with_a_nul() {
 /// ZK-20: a request with a malformed body gets error -5. A packet without a header closes the
 /// connection. An unknown opcode gets an error reply, and the connection is then closed.
 #[test]
-fn nonsense_ends_its_own_connection_only() {
+fn malformed_packets_affect_only_their_own_connection() {
     let mut bench = Bench::new(1);
     let (bystander, _) = bench.client(0);
     let (client, _) = bench.client(0);
@@ -197,7 +197,7 @@ fn nonsense_ends_its_own_connection_only() {
 /// ZK-20: if a client has too many requests or bytes in flight, its connection is paused until the
 /// requests are answered.
 #[test]
-fn back_pressure() {
+fn too_many_pending_requests_or_bytes_pause_the_connection() {
     let mut bench = Bench::new(1);
     let (many, _) = bench.client(0);
     let (large, _) = bench.client(0);
@@ -252,7 +252,7 @@ fn replies_wait_for_a_slow_client() {
 
 /// ZK-20: a client that stops reading is disconnected once its backlog exceeds the limit.
 #[test]
-fn a_client_that_never_reads() {
+fn a_client_that_never_reads_is_disconnected() {
     let mut bench = Bench::new(1);
     let (deaf, _) = bench.client(0);
     let (writer, _) = bench.client(0);
@@ -292,7 +292,7 @@ fn four_letter_words() {
 /// ZK-18: the commands that list all watches are always available over HTTP. On the client port,
 /// they must be enabled explicitly.
 #[test]
-fn words_of_watches_are_open_to_administrators() {
+fn wchc_and_wchp_are_restricted_to_administrators_by_default() {
     let mut bench = Bench::new(1);
     let (client, session) = bench.client(0);
     bench.read(client, 1, opcode::EXISTS, "/a", true);
@@ -312,7 +312,7 @@ fn words_of_watches_are_open_to_administrators() {
 
 /// ZK-18: latencies and proposal sizes are reported under ZooKeeper's metric names.
 #[test]
-fn distributions_in_words() {
+fn mntr_and_srvr_report_latencies_and_proposal_sizes() {
     let mut bench = Bench::new(2);
     let (client, _) = bench.client(0);
     bench.set(client, 1, "/zookeeper", "x");
@@ -333,7 +333,7 @@ fn distributions_in_words() {
 
 /// ZK-18: connections are listed with their statistics.
 #[test]
-fn connections_in_words() {
+fn cons_and_stat_report_connection_counters_and_crst_resets_them() {
     let mut bench = Bench::new(1);
     let (client, session) = bench.client(0);
     bench.set(client, 0x1a, "/zookeeper", "x");
@@ -354,7 +354,7 @@ fn connections_in_words() {
 
 /// ZK-18: a server without a leader reports that it is not serving and shows no mode.
 #[test]
-fn words_without_a_leader() {
+fn four_letter_words_report_not_serving_without_a_leader() {
     let mut bench = Bench::without_leader(2);
     for word in [b"srvr", b"stat", b"mntr", b"cons", b"dump", b"wchs"] {
         let answer = bench.word(0, *word);
@@ -366,7 +366,7 @@ fn words_without_a_leader() {
 
 /// ZK-9: a follower answers a write only after applying it locally, even if the leader has already applied it.
 #[test]
-fn the_server_that_was_asked_answers_after_it_has_applied() {
+fn a_write_is_answered_only_after_the_clients_server_applies_it() {
     let mut bench = Bench::new(2);
     let (client, _) = bench.client(1);
     bench.write(client, 1, opcode::CREATE, &create("/a", CreateMode::Persistent));

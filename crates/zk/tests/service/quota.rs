@@ -44,7 +44,7 @@ fn limited(limits: &str) -> (Bench, Client) {
 /// ZK-18: a soft limit never rejects a write. The usage znode reflects every change, but its
 /// version stays the same.
 #[test]
-fn a_soft_limit_counts() {
+fn a_soft_quota_tracks_usage_without_refusing_writes() {
     let (mut bench, client) = limited("count=3,bytes=20");
     assert_eq!(usage(&mut bench, client), ("count=2,bytes=6".into(), 0));
     for path in ["/q/a", "/q/b", "/q/a/c"] {
@@ -61,7 +61,7 @@ fn a_soft_limit_counts() {
 /// ZK-18: a write or multi that would exceed a hard limit fails (-125). Writes that reduce usage
 /// are always allowed.
 #[test]
-fn a_hard_limit_refuses() {
+fn a_hard_quota_refuses_writes_that_exceed_it() {
     let (mut bench, client) = limited("count=-1,bytes=-1=;byteHardLimit=10;countHardLimit=4");
     assert_eq!(set(&mut bench, client, "/q/z", "123456"), "1 error -125");
     assert_eq!(set(&mut bench, client, "/q/z", "12345"), "1 ok");

@@ -13,7 +13,7 @@ fn request(read_only: Option<bool>) -> ConnectRequest {
 /// ZK-18: without a quorum, read-only clients can read but not write, and other clients are rejected. Once there is a
 /// leader, read-only clients are disconnected so that they regain full access.
 #[test]
-fn clients_that_ask_for_it_read_while_there_is_no_quorum() {
+fn read_only_clients_can_read_without_a_quorum() {
     let mut bench = Bench::configured_without_leader(1, |config| config.read_only_mode = true);
     bench.pass(3_000);
     assert_eq!(bench.word(0, *b"isro"), "ro");
@@ -42,7 +42,7 @@ fn clients_that_ask_for_it_read_while_there_is_no_quorum() {
 /// ZK-18: an existing session keeps its id in read-only mode if the password matches. A normal
 /// election does not trigger read-only mode.
 #[test]
-fn a_session_goes_on_reading() {
+fn an_existing_session_can_reconnect_in_read_only_mode() {
     let mut bench = Bench::configured(1, |config| config.read_only_mode = true);
     bench.tell(0, ClientRequest::Serving);
     let (_, session) = bench.client(0);

@@ -35,7 +35,7 @@ fn a_minute(bench: &mut Bench, client: Client) {
 /// ZK-2: a container is deleted once its last child is removed. A container that never had a child
 /// is kept.
 #[test]
-fn containers_go_when_they_are_empty_again() {
+fn a_container_is_deleted_after_its_last_child() {
     let mut bench = Bench::new(2);
     let (client, _) = bench.client(1);
     for path in ["/used", "/unused", "/busy"] {
@@ -58,7 +58,7 @@ fn containers_go_when_they_are_empty_again() {
 
 /// ZK-2: a childless TTL znode is deleted once its data has been unmodified for the TTL.
 #[test]
-fn times_to_live_end() {
+fn childless_ttl_znodes_are_deleted_when_they_expire() {
     let mut bench = Bench::new(1);
     let (client, _) = bench.client(0);
     for (path, ttl) in [("/short", 50_000), ("/set", 70_000), ("/parent", 10), ("/long", 1 << 39)] {
@@ -83,7 +83,7 @@ fn times_to_live_end() {
 
 /// ZK-2: the deletion condition is checked again when the command is applied.
 #[test]
-fn a_child_that_comes_in_between_keeps_its_parent() {
+fn a_child_created_during_reaping_keeps_its_container_alive() {
     let mut bench = Bench::new(1);
     let (client, _) = bench.client(0);
     made(&mut bench, client, "/box", CreateMode::Container);
@@ -105,7 +105,7 @@ fn a_child_that_comes_in_between_keeps_its_parent() {
 
 /// ZK-3: TTLs must be within bounds, and createTTL accepts only TTL modes.
 #[test]
-fn times_to_live_have_bounds() {
+fn out_of_range_ttls_are_refused() {
     let mut bench = Bench::new(1);
     let (client, _) = bench.client(0);
     for (ttl, expected) in [(0, "1 error -8"), (-1, "1 error -8"), (1 << 40, "1 error -8")] {

@@ -20,7 +20,7 @@ fn again(session: &ConnectResponse) -> ConnectRequest {
 
 /// ZK-11: each session gets a negotiated timeout, a unique id and its own password.
 #[test]
-fn a_session_is_created() {
+fn a_new_session_gets_a_timeout_within_the_servers_bounds() {
     let mut bench = Bench::new(1);
     for (asked, granted) in [(1, 4_000), (6_000, 6_000), (1_000_000, 40_000), (-5, 4_000)] {
         let client = bench.open(0);
@@ -35,7 +35,7 @@ fn a_session_is_created() {
 
 /// ZK-11: a session keeps its ephemerals when it moves. Writes on its old connection fail and have no effect.
 #[test]
-fn a_session_moves() {
+fn a_moved_session_refuses_writes_from_its_old_connection() {
     let mut bench = Bench::new(2);
     let (old, session) = bench.client(0);
     bench.write(old, 1, opcode::CREATE, &create("/e", CreateMode::Ephemeral));
@@ -55,7 +55,7 @@ fn a_session_moves() {
 
 /// ZK-13: a wrong password or unknown session gets the response that clients interpret as expiry.
 #[test]
-fn a_session_is_refused() {
+fn a_wrong_password_or_unknown_session_id_is_refused() {
     let mut bench = Bench::new(1);
     let (_, session) = bench.client(0);
     let wrong = ConnectRequest { password: vec![9; 16], ..again(&session) };
@@ -71,7 +71,7 @@ fn a_session_is_refused() {
 
 /// ZK-7: a client that has seen a newer state waits for the server to catch up, or is disconnected without a reply.
 #[test]
-fn nobody_is_shown_the_past() {
+fn a_server_does_not_admit_a_client_that_has_seen_a_newer_zxid() {
     let mut bench = Bench::new(1);
     let (client, _) = bench.client(0);
     let ahead = |bench: &Bench| ConnectRequest {
@@ -96,7 +96,7 @@ fn nobody_is_shown_the_past() {
 /// Java Netty client does. These packets are processed once the session exists, even if the server
 /// must catch up first.
 #[test]
-fn a_client_may_speak_before_it_is_answered() {
+fn requests_may_be_sent_before_the_handshake_completes() {
     let mut bench = Bench::new(1);
     let (other, _) = bench.client(0);
     for (ahead, path) in [(0, "/a"), (1, "/b")] {
@@ -126,7 +126,7 @@ fn a_client_may_speak_before_it_is_answered() {
 /// ZK-2, ZK-11, ZK-13: an idle session expires, and its ephemeral znodes are deleted on all
 /// servers. Pings keep a session alive.
 #[test]
-fn silence_ends_a_session() {
+fn a_silent_session_expires_with_its_ephemeral_znodes() {
     let mut bench = Bench::new(2);
     let (silent, _) = bench.client(1);
     let (lively, _) = bench.client(1);
@@ -149,7 +149,7 @@ fn silence_ends_a_session() {
 
 /// ZK-11: a session never expires early, regardless of when the leader last read its clock.
 #[test]
-fn a_session_never_ends_before_its_time() {
+fn a_session_never_expires_before_its_timeout() {
     let mut bench = Bench::new(1);
     bench.now += Duration::from_millis(249);
     let (client, _) = bench.client(0);
@@ -163,7 +163,7 @@ fn a_session_never_ends_before_its_time() {
 
 /// ZK-11: a new leader grants every session a full timeout.
 #[test]
-fn a_leader_change_expires_nobody() {
+fn a_leader_change_restarts_session_timeouts() {
     let mut bench = Bench::new(2);
     let (client, _) = bench.client(1);
     bench.hang_up(client);
@@ -177,7 +177,7 @@ fn a_leader_change_expires_nobody() {
 
 /// ZK-11: closing a session ends it at once.
 #[test]
-fn a_client_closes_its_session() {
+fn closing_a_session_deletes_its_ephemeral_znodes() {
     let mut bench = Bench::new(1);
     let (client, _) = bench.client(0);
     bench.write(client, 1, opcode::CREATE, &create("/e", CreateMode::Ephemeral));
@@ -190,7 +190,7 @@ fn a_client_closes_its_session() {
 /// ZK-11: a duplicate proposal does not create a second session. A client that disconnects during
 /// the handshake leaves no session behind.
 #[test]
-fn a_session_is_created_once() {
+fn a_session_is_created_only_once_across_a_leader_change() {
     let mut bench = Bench::new(2);
     let request = ConnectRequest { timeout_ms: 6_000, password: vec![0; 16], ..Default::default() };
     let (patient, gone) = (bench.open(1), bench.open(1));
@@ -207,7 +207,7 @@ fn a_session_is_created_once() {
 
 /// ZK-11: a duplicate attach proposal does not move a session back to its previous server.
 #[test]
-fn an_old_attachment_does_not_come_back() {
+fn a_delayed_duplicate_attach_does_not_move_the_session_back() {
     let mut bench = Bench::new(2);
     let (_, session) = bench.client(0);
     let first = bench.open(0);
@@ -226,7 +226,7 @@ fn an_old_attachment_does_not_come_back() {
 /// ZK-20: an idle connection is closed if its client never sent a handshake, or if its session has
 /// moved to another connection.
 #[test]
-fn silent_connections_end() {
+fn silent_connections_are_closed() {
     let mut bench = Bench::new(2);
     let (left, session) = bench.client(0);
     let new = bench.open(1);
@@ -242,7 +242,7 @@ fn silent_connections_end() {
 
 /// ZK-11: a session does not expire while backpressure pauses its connection.
 #[test]
-fn back_pressure_expires_nobody() {
+fn a_session_paused_by_backpressure_does_not_expire() {
     let mut bench = Bench::new(2);
     let (client, _) = bench.client(1);
     bench.lossy = true;
@@ -258,7 +258,7 @@ fn back_pressure_expires_nobody() {
 
 /// ZK-11: if a session reattaches with a shorter timeout, the new timeout applies immediately.
 #[test]
-fn a_shorter_timeout_counts_at_once() {
+fn a_shorter_timeout_takes_effect_on_reconnect() {
     let mut bench = Bench::new(1);
     let client = bench.open(0);
     let long = ConnectRequest { timeout_ms: 40_000, password: vec![0; 16], ..Default::default() };
@@ -275,7 +275,7 @@ fn a_shorter_timeout_counts_at_once() {
 
 /// ZK-11, ZK-20: a client that is paused because it stopped reading still times out.
 #[test]
-fn a_client_that_takes_nothing_is_silent() {
+fn the_session_of_a_client_that_stops_reading_expires() {
     let mut bench = Bench::new(1);
     let (client, _) = bench.client(0);
     bench.set(client, 1, "/zookeeper", &"x".repeat(15_000));

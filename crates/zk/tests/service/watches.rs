@@ -34,7 +34,7 @@ fn the_event_comes_before_its_effect_is_seen() {
 /// ZK-12, the ready-file protocol: on any server, a client watching `ready` is notified before it can read the new
 /// configuration.
 #[test]
-fn the_ready_file() {
+fn a_reader_sees_the_ready_znode_deleted_before_it_sees_new_data() {
     let mut bench = Bench::new(2);
     let (writer, _) = bench.client(0);
     let (reader, _) = bench.client(1);
@@ -52,7 +52,7 @@ fn the_ready_file() {
 /// ZK-12: after a reconnect, watches on znodes that have changed fire immediately. The remaining
 /// watches are restored.
 #[test]
-fn watches_are_set_again_elsewhere() {
+fn set_watches_fires_missed_events_and_restores_the_other_watches() {
     let mut bench = Bench::new(1);
     let (client, _) = bench.client(0);
     ["/kept", "/changed", "/parent"].iter().for_each(|path| made(&mut bench, client, path));
@@ -85,7 +85,7 @@ fn made_without_reading(bench: &mut Bench, client: Client, path: &str) {
 
 /// ZK-12: persistent and recursive watches stay until they are removed.
 #[test]
-fn watches_that_stay() {
+fn persistent_and_recursive_watches_keep_firing_and_can_be_removed() {
     let mut bench = Bench::new(1);
     let (client, _) = bench.client(0);
     made(&mut bench, client, "/p");
@@ -137,7 +137,7 @@ fn watches_have_a_limit() {
 
 /// ZK-18: clients can read and watch the server list in `/zookeeper/config`.
 #[test]
-fn the_servers_are_published() {
+fn the_ensemble_is_published_in_the_config_znode() {
     let ensemble = "server.1=h:1:1:participant;h:2";
     let mut bench = Bench::configured(2, |config| config.ensemble = ensemble.to_string());
     let (client, _) = bench.client(1);
