@@ -165,6 +165,10 @@ def run_seed(seed, ops, args):
         step = operations.next()
         history.append(step)
         difference = comparison.run(step)
+        if difference and ensemble and difference[0] == ("closed",):
+            # See follow_closing(). The request may or may not have taken effect, so later replies cannot be compared.
+            print("seed %d ends at operation %d, which the reference did not answer" % (seed, len(history)))
+            break
         if difference:
             print("seed %d, operation %d differs" % (seed, len(history)))
             for earlier in history[-args.context:]:
@@ -195,6 +199,8 @@ def main():
         count, same = run_seed(seed, args.ops, args)
         total, failed = total + count, failed + (not same)
     print("%d operations in %.0f s" % (total, time.monotonic() - began))
+    if not failed and total < args.seeds * args.ops / 2:
+        sys.exit("the reference ended too many seeds early")
     print("%d passed, %d failed" % (args.seeds - failed, failed), flush=True)
     return 1 if failed else 0
 
