@@ -122,6 +122,7 @@ def main():
     parser.add_argument("--rate", type=int, default=1000, help="writes a second")
     parser.add_argument("--rounds", type=int, default=1, help="how often every server is restarted")
     parser.add_argument("--gap-max-s", type=float, default=0.5, help="how long a client may wait for a write")
+    parser.add_argument("--lease-early-s", type=float, default=0.0, help="how early the older binary may expire a lease")
     args = parser.parse_args()
     if not args.quorate:
         parser.error("servers are stopped by their process ids: say --quorate BINARY")
@@ -136,7 +137,7 @@ def main():
         keys = []
         if args.to:
             older, cluster.binary = cluster.binary, os.path.abspath(args.to)
-            keys = key_value_loads(cluster, older)
+            keys = key_value_loads(cluster, older, args.lease_early_s)
         loads += keys
         wait_for_progress(loads)
         began = time.monotonic()
@@ -187,14 +188,15 @@ class Counted(Workers):
         return "%d calls, %d of unknown outcome" % (self.done, self.unknown)
 
 
-def key_value_loads(cluster, older):
+def key_value_loads(cluster, older, lease_early_s):
     """Clients of the key/value service; histories are judged by the binary that comes."""
     endpoints = [node["etcd"] for _, node in sorted(cluster.members().items()) if node.get("etcd")]
     if not endpoints:
         print("no load on the key/value service: the older binary has none")
         return []
     callers = lambda count: [Caller(endpoints, i) for i in range(count)]
-    return [Keys(callers(3), cluster.binary, cluster.place), KeptAlive(callers(2)), Holders(callers(3)), Counted(endpoints, older)]
+    holders = Holders(callers(3), lease_early_s)
+    return [Keys(callers(3), cluster.binary, cluster.place), KeptAlive(callers(2)), holders, Counted(endpoints, older)]
 
 
 def same_keys(cluster):
