@@ -144,8 +144,10 @@ impl Leader {
         if let Some(progress) = self.progress.get_mut(&from)
             && progress.life.replace(life).is_some_and(|before| before != life)
         {
+            // A removed id stays removed, whichever server answers for it.
+            let leaving = progress.leaving;
             *progress = Progress::new(cx.log.last().index, now, self.rounds.begin(now));
-            progress.life = Some(life);
+            (progress.life, progress.leaving) = (Some(life), leaving);
         }
     }
 

@@ -149,7 +149,7 @@ impl Cluster {
         wanted: &Roster,
     ) -> Result<(), String> {
         let leader = self.servers.leader_of(id).and_then(|id| self.servers.replica(group, id));
-        let leader = leader.ok_or("nobody leads")?;
+        let leader = leader.ok_or_else(|| format!("nobody leads{}", self.describe(group)))?;
         let seats = seats(leader.raft());
         if !leader.raft().has_settled_membership() || standing(&seats, wanted) != Standing::Complete
         {
@@ -168,6 +168,18 @@ impl Cluster {
             }
         }
         Ok(())
+    }
+
+    /// Lists the state of a group's replicas, because the trace covers only the system group.
+    fn describe<S: Service + 'static>(&self, group: &Handle<S>) -> String {
+        let line = |id| {
+            let replica = self.servers.replica(group, id)?;
+            let raft = replica.raft();
+            let (term, last, commit) = (raft.term(), raft.last(), raft.commit());
+            let members = raft.membership();
+            Some(format!("\n  {id}: term {term}, last {last}, commit {commit}, {members:?}"))
+        };
+        self.servers.ids().into_iter().filter_map(line).collect()
     }
 
     /// Checks that a ledger contains each of these values exactly once.

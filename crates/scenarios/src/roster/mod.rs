@@ -366,8 +366,9 @@ mod tests {
     /// RAFT-22: a group introduced by a new build starts once all current members have that build.
     #[test]
     fn a_new_group_starts_after_a_rolling_upgrade() {
-        // The two regression seeds exposed a bug in which hibernating learners were not admitted.
-        for seed in (1..=20).chain([2708, 2966]) {
+        // Regression seeds: with 645, the leader never stopped replicating to a removed server.
+        // With the other two, hibernating learners were not admitted.
+        for seed in (1..=20).chain([645, 2708, 2966]) {
             if let Err(report) = run_upgrade(seed, &RunOptions::default()) {
                 panic!("\n{report}");
             }
