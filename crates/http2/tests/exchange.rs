@@ -353,9 +353,9 @@ fn an_hpack_bomb_resets_the_stream() {
 }
 
 proptest! {
-    /// Arbitrary input causes no panic and stays within the memory limits.
+    /// Arbitrary input causes no panic.
     #[test]
-    fn no_bytes_harm(noise in prop::collection::vec(any::<u8>(), 0..2000), settled in any::<bool>()) {
+    fn random_input_never_causes_a_panic(noise in prop::collection::vec(any::<u8>(), 0..2000), settled in any::<bool>()) {
         let mut server = Connection::server(LIMITS);
         if settled {
             server.receive(&conversation());

@@ -27,14 +27,19 @@ pub fn raise_open_files() {
     }
 }
 
-/// Returns the number of open files. Before Linux 6.2, a large count is the one that the previous
-/// call requested.
+/// Returns the number of open files.
 pub(crate) fn count() -> u64 {
-    static LISTED: AtomicU64 = AtomicU64::new(0);
     // Since Linux 6.2, the directory's size is the number of descriptors.
-    if let Ok(count @ 1..) = std::fs::metadata(DIRECTORY).map(|directory| directory.len()) {
-        return count;
+    match std::fs::metadata(DIRECTORY).map(|directory| directory.len()) {
+        Ok(count @ 1..) => count,
+        _ => count_by_listing(),
     }
+}
+
+/// Counts the directory's entries. A large count is refreshed in the background, so the result is
+/// one call out of date.
+fn count_by_listing() -> u64 {
+    static LISTED: AtomicU64 = AtomicU64::new(0);
     let list = || {
         LISTED.store(std::fs::read_dir(DIRECTORY).map_or(0, Iterator::count) as u64, Relaxed);
     };
@@ -61,7 +66,10 @@ mod tests {
 
     #[tokio::test]
     async fn open_files_are_counted() {
-        let files: Vec<_> = (0..100).map(|_| File::open("/dev/null").unwrap()).collect();
-        assert!(count() >= files.len() as u64);
+        let files: Vec<_> = (0..300).map(|_| File::open("/dev/null").unwrap()).collect();
+        // The last call finds a large count and takes the background path.
+        for count in [count(), count_by_listing(), count_by_listing()] {
+            assert!(count >= files.len() as u64);
+        }
     }
 }

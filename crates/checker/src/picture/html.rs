@@ -34,9 +34,7 @@ mod tests {
         let page = Picture::of("a <title>", &Register::default(), &history, &verdict).to_html();
         assert_eq!(page.matches("</script>").count(), 2, "one for the data, one for the script");
         assert!(page.contains("a &lt;title>"));
-        assert!(
-            !page.contains("http://") || page.contains("http://www.w3.org/2000/svg"),
-            "no network"
-        );
+        let without_namespace = page.replace("http://www.w3.org/2000/svg", "");
+        assert!(!without_namespace.contains("://"), "the page refers to the network");
     }
 }

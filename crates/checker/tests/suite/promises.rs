@@ -90,7 +90,7 @@ fn each_anomaly_breaks_exactly_the_expected_promises() {
     }
 }
 
-/// LIN-5: two clients must not observe writes in opposite orders.
+/// LIN-5: a client with stale reads may see overlapping writes one after the other.
 #[test]
 fn reads_of_overlapping_writes_break_no_promise() {
     let history = [

@@ -10,7 +10,7 @@ use quorate_storage::{Completion, OpenError, Operation, StorageEvent};
 /// RAFT-15, RAFT-23, ZK-10: all groups' queued records share one sync. Records that arrive during
 /// the write share the next sync.
 #[test]
-fn a_hundred_records_of_two_groups_share_one_sync() {
+fn a_hundred_records_of_two_groups_need_only_two_syncs() {
     let mut bench = Bench::new(LARGE);
     bench.write(G1, 1, vote(1, 1));
     let before = bench.storage.counters().syncs;

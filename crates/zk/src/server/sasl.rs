@@ -59,6 +59,7 @@ impl Exchange {
             && word("digest-uri").is_some_and(|uri| uri.starts_with("zookeeper/"));
         let terms = Terms {
             user,
+            realm: REALM,
             password,
             nonce: &self.nonce,
             cnonce: word("cnonce").ok_or(NotProven)?,
@@ -76,6 +77,7 @@ impl Exchange {
 /// The inputs of a digest (RFC 2831, 2.1.2.1).
 struct Terms<'a> {
     user: &'a str,
+    realm: &'a str,
     password: &'a str,
     nonce: &'a str,
     cnonce: &'a str,
@@ -86,8 +88,8 @@ struct Terms<'a> {
 impl Terms<'_> {
     /// Computes the digest. `who` is `AUTHENTICATE` for the client and empty for the server.
     fn digest(&self, who: &str) -> String {
-        let Self { user, password, nonce, cnonce, uri, authzid } = self;
-        let mut a1 = Md5::digest(format!("{user}:{REALM}:{password}")).to_vec();
+        let Self { user, realm, password, nonce, cnonce, uri, authzid } = self;
+        let mut a1 = Md5::digest(format!("{user}:{realm}:{password}")).to_vec();
         a1.extend(format!(":{nonce}:{cnonce}").bytes());
         a1.extend(authzid.iter().flat_map(|id| format!(":{id}").into_bytes()));
         let (a1, a2) = (hex(&Md5::digest(a1)), hex(&Md5::digest(format!("{who}:{uri}"))));
@@ -148,7 +150,7 @@ mod tests {
     /// Builds a client's response to a challenge.
     fn response(user: &str, password: &str, nonce: &str, nc: &str) -> String {
         let (cnonce, uri) = ("c", "zookeeper/zk-sasl-md5");
-        let terms = Terms { user, password, nonce, cnonce, uri, authzid: None };
+        let terms = Terms { user, realm: REALM, password, nonce, cnonce, uri, authzid: None };
         let proof = terms.digest("AUTHENTICATE");
         format!(
             "charset=utf-8,username=\"{user}\",realm=\"{REALM}\",nonce=\"{nonce}\",nc={nc},\
@@ -159,13 +161,17 @@ mod tests {
     /// Reproduces the example in section 4 of RFC 2831.
     #[test]
     fn the_digest_md5_formula_reproduces_the_rfc_example() {
-        let a1 = Md5::digest("chris:elwood.innosoft.com:secret").to_vec();
-        let a1: Vec<u8> = a1.into_iter().chain(*b":OA6MG9tEQGm2hh:OA6MHXh6VqTrRk").collect();
-        let a2 = hex(&Md5::digest("AUTHENTICATE:imap/elwood.innosoft.com"));
-        let a1 = hex(&Md5::digest(a1));
-        let proof =
-            hex(&Md5::digest(format!("{a1}:OA6MG9tEQGm2hh:00000001:OA6MHXh6VqTrRk:auth:{a2}")));
-        assert_eq!(proof, "d388dad90d4bbd760a152321f2143af7");
+        let terms = Terms {
+            user: "chris",
+            realm: "elwood.innosoft.com",
+            password: "secret",
+            nonce: "OA6MG9tEQGm2hh",
+            cnonce: "OA6MHXh6VqTrRk",
+            uri: "imap/elwood.innosoft.com",
+            authzid: None,
+        };
+        assert_eq!(terms.digest("AUTHENTICATE"), "d388dad90d4bbd760a152321f2143af7");
+        assert_eq!(terms.digest(""), "ea40f60335c427b5527b84dbabcdfffd");
     }
 
     /// ZK-18: the correct password is accepted. A wrong password, unknown user, wrong nonce or replayed response is
@@ -196,8 +202,8 @@ mod tests {
         let read = |text| directives(text).map(|found| found.into_iter().collect::<Vec<_>>());
         let pair = |key: &str, value: &str| (key.to_string(), value.to_string());
         assert_eq!(read(r#"a=1, b="x,\"y""#), Some(vec![pair("a", "1"), pair("b", "x,\"y")]));
-        for bad in ["a", "a=1 b=2\"", "a=\"x", "a=1,a=2", "a=\"x\"y"] {
-            assert!(bad == "a=1 b=2\"" || read(bad).is_none(), "{bad}");
+        for bad in ["a", "a=\"x", "a=1,a=2", "a=\"x\"y"] {
+            assert!(read(bad).is_none(), "{bad}");
         }
     }
 }

@@ -84,7 +84,7 @@ fn a_server_does_not_admit_a_client_that_has_seen_a_newer_zxid() {
     assert_eq!(bench.join(patient, &request), None);
     bench.set(client, 1, "/zookeeper", "something happens");
     bench.settle();
-    assert!(!bench.heard(patient).is_empty() || !bench.is_closed(patient), "it was let in");
+    assert!(!bench.heard(patient).is_empty() && !bench.is_closed(patient), "it is admitted");
     let (hopeless, request) = (bench.open(0), ahead(&bench));
     let request = ConnectRequest { last_zxid_seen: request.last_zxid_seen + 1_000, ..request };
     assert_eq!(bench.join(hopeless, &request), None);
