@@ -105,8 +105,8 @@ impl Display for Failure {
 /// Prints a message to stderr. Ignores a closed pipe.
 pub(crate) fn say(text: &str) {
     use std::io::Write;
+    #[expect(clippy::print_stderr, reason = "the test harness captures only the printing macros")]
     if cfg!(test) {
-        // The test harness captures only the printing macros.
         return eprintln!("{text}");
     }
     let _ = writeln!(std::io::stderr(), "{text}");
