@@ -109,12 +109,12 @@ def nothing_old_is_told(cluster, side, outside):
     outside.set(side.root + "/value", b"new")
     written, read = side.patient.set_async(side.root + "/value", b"lost?"), side.reader.get_async(side.root + "/value")
     time.sleep(1.5)
+    with cluster.network.at(cluster.lonely):
+        # The others can elect a leader well before this one's election timeout makes it step down.
+        wait_until("the lonely server to step down", lambda: srvr_mode(cluster.host(cluster.lonely)) != "leader", 5)
+        said = cluster.quorate("status", "--servers", cluster.admin(cluster.lonely), expect=(1,))
     for what, asked in (("write was acknowledged", written), ("linearizable read was answered", read)):
         assert not asked.ready() or asked.exception is not None, "a %s without a majority: %r" % (what, asked.value)
-    with cluster.network.at(cluster.lonely):
-        mode = srvr_mode(cluster.host(cluster.lonely))
-        said = cluster.quorate("status", "--servers", cluster.admin(cluster.lonely), expect=(1,))
-    assert mode != "leader", "the lonely server still says that it leads"
     assert "no leader" in said, "its status does not say that nobody leads: %s" % said
 
 
