@@ -46,7 +46,8 @@ def cli(host, *lines):
 
 def fill(host, znodes):
     """A tree with everything that an import must carry over; while it grows, the server takes snapshots."""
-    client = connect(host)
+    # The session must outlast the first comparison, because its end changes the parent of its ephemeral znode.
+    client = connect(host, timeout=20.0)
     client.add_auth("digest", "bob:secret")
     client.create("/plain", b"data")
     client.create("/empty", b"")
