@@ -10,6 +10,16 @@ from kazoo.client import KazooClient
 from cluster import QuorateCluster
 
 EDIT = {"Content-Type": "application/json", "X-Quorate-Edit": "1"}
+LATE_VALUE = """(async () => {
+  const [ask, late] = [window.fetch, {}];
+  window.fetch = () => new Promise((resolve) => (late.answer = resolve));
+  document.querySelector("#keys button").click();
+  window.fetch = ask;
+  document.querySelector("#keys-actions button").click();
+  late.answer({ json: () => ({ keys: [] }) });
+  await new Promise((resolve) => setTimeout(resolve));
+  return document.getElementById("edit-name") !== null;
+})()"""
 
 
 class Editing:
@@ -31,7 +41,8 @@ class Editing:
         self.page.run("(() => { const e = document.getElementById('%s'); e.value = %s; e.dispatchEvent(new Event('input')); })()" % (field, json.dumps(text)))
 
     def says(self, place, text):
-        self.page.wait("`%s`" % text, "document.querySelector('#%s')?.textContent.includes(%s)" % (place, json.dumps(text)))
+        messages = "[...document.querySelectorAll('#%s .notice, #%s .error')]" % (place, place)
+        self.page.wait("`%s`" % text, "%s.some((e) => e.textContent.includes(%s))" % (messages, json.dumps(text)))
 
     def znode(self, path):
         self.page.run("location.hash = '#znodes'")
@@ -64,8 +75,10 @@ class Editing:
         self.click("znode", "New child")
         self.write("edit-name", "grüße")
         self.write("edit-text", "hello\n")
+        self.page.run("window.draws = 0; new MutationObserver((all) => (draws += all.length)).observe(document.getElementById('znode'), { childList: true })")
         self.click("znode", "Create")
         self.says("znode", "Created")
+        assert self.page.run("draws") == 1, "a second drawing would discard a form that was opened on the first"
         assert self.held("/settings/grüße") == b"hello\n"
         self.page.wait("its place in the tree", "document.querySelector('#znode-tree [aria-selected=true]')?.path === '/settings/grüße'")
         self.click("znode", "Delete")
@@ -108,6 +121,11 @@ class Editing:
         self.says("key", "Restored as a new")
         assert not self.page.problems, self.page.problems
 
+    def late_value(self):
+        """A value that arrives after the user has opened a form does not replace the form."""
+        self.page.wait("the key in the list", "document.querySelector('#keys button')?.textContent === 'colour'")
+        assert self.page.run(LATE_VALUE), "the form is gone"
+
 
 def refused(url, body, headers, code):
     request = urllib.request.Request(url + "dashboard/edits", json.dumps(body).encode(), headers)
@@ -127,6 +145,7 @@ def changes(binary, browser):
         editing = Editing(cluster, page)
         editing.znodes()
         editing.keys()
+        editing.late_value()
         create = {"act": "create_znode", "path": "/forged", "data": ""}
         for site in ({"Origin": "http://evil.example"}, {"Origin": "null"}, {"Sec-Fetch-Site": "cross-site"}, {"Host": "evil.example"}):
             refused(url, create, {**EDIT, **site}, 403)

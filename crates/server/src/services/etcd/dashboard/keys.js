@@ -11,6 +11,8 @@ let begun = false;
 let turned = [{ from: null, before: 0 }];
 /** The first page. Later pages use its revision, so no key is missed or repeated. */
 let first = null;
+/** Counts requests for a value, so that a late response does not replace a newer one, or a form opened on it. */
+let requests = 0;
 
 export const SERVICE = "etcd";
 
@@ -30,7 +32,7 @@ export function openPage() {
     });
     byId("keys-on").addEventListener("click", (event) => turn(event.target.next));
     byId("keys-back").addEventListener("click", () => turn(null));
-    actions(byId("keys-actions"), [["New key", () => byId("key").replaceChildren(create())]]);
+    actions(byId("keys-actions"), [["New key", showCreateForm]]);
   }
   list();
 }
@@ -144,7 +146,9 @@ function inWords(told) {
 
 /** Shows a key's value with `note` above it. `raw` holds the bytes of a key that is not UTF-8. */
 async function open(key, note = null, raw = null) {
+  const request = ++requests;
   const told = await ask("key", key, revision(), raw ? `?raw=${raw}` : "").catch(() => ({ error: "The node did not respond. Try again." }));
+  if (request !== requests) return;
   const work = make("div", { class: "bar actions" });
   const head = make("div", { class: "title" }, make("h2", { class: "mono", text: key }), work);
   const kv = told.keys?.[0];
@@ -184,6 +188,11 @@ function change({ key, value, mod_revision: changed }) {
     return before;
   };
   return editor({ before, save, newest, cancel: () => open(key) });
+}
+
+function showCreateForm() {
+  requests += 1;
+  byId("key").replaceChildren(create());
 }
 
 function create() {

@@ -6,7 +6,8 @@ import { actions, confirm, editor, notice, send } from "./edits.js";
 import { summarizeGroup } from "./services.js";
 import { askWatches } from "./watches.js";
 
-let chosen = "/";
+/** Counts requests for details, so that a late response does not replace a newer one, or a form opened on it. */
+let requests = 0;
 let root = null;
 
 export const SERVICE = "ZooKeeper";
@@ -82,25 +83,25 @@ function setOpen(element, isOpen) {
   element.querySelector(".twist").textContent = isOpen ? "▾" : "▸";
 }
 
-async function choose(element) {
+async function choose(element, note = null) {
   for (const other of byId("znode-tree").querySelectorAll("[aria-selected='true']")) other.setAttribute("aria-selected", "false");
   for (const other of byId("znode-tree").querySelectorAll("[tabindex='0']")) other.tabIndex = -1;
   element.setAttribute("aria-selected", "true");
   element.tabIndex = 0;
-  await show(element.path);
+  await show(element.path, note);
 }
 
-/** Expands every ancestor of a path. Returns the path's tree item, if there is one. */
-async function reveal(path) {
+/** Reloads every ancestor of a path, and shows the znode with `note` above it. Returns its tree item, if there is one. */
+async function reveal(path, note = null) {
   let element = root;
   for (const name of path.split("/").filter(Boolean)) {
     await open(element);
     const next = [...element.querySelectorAll(":scope > ul > li")].find((child) => child.path?.split("/").at(-1) === name);
-    if (!next) return void (await show(path));
+    if (!next) return void (await show(path, note));
     element = next;
   }
-  await choose(element);
   element.focus();
+  await choose(element, note);
   return element;
 }
 
@@ -128,15 +129,15 @@ function onKey(event) {
 
 /** Shows a znode with `note` above it. */
 async function show(path, note = null) {
-  chosen = path;
+  const request = ++requests;
   byId("znode-path").value = path;
   const place = byId("znode");
   try {
     const znode = await ask(path);
-    if (chosen !== path) return;
+    if (request !== requests) return;
     place.replaceChildren(...(note ? [note] : []), ...(znode.error || znode.hidden ? nothing(path, znode) : describe(znode)));
   } catch (error) {
-    if (chosen === path) place.replaceChildren(...nothing(path, { error: error.message }));
+    if (request === requests) place.replaceChildren(...nothing(path, { error: error.message }));
   }
 }
 
@@ -240,7 +241,6 @@ function remove({ path, data, data_bytes: size, stat, acl }, cancel) {
 
 /** Reloads the tree after an edit and shows a path. */
 async function settle(path, note) {
-  const element = await reveal(path);
+  const element = await reveal(path, note);
   if (element) await open(element);
-  await show(path, note);
 }
