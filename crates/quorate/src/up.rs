@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use quorate_contracts::{ClusterId, NodeId};
 use quorate_server::{
-    DashboardEdits, DataDir, LockError, ServeConfig, absolute, lock_file, random_u64,
+    DashboardEdits, DataDir, LockError, NodeStatus, ServeConfig, absolute, lock_file, random_u64,
 };
 use rustix::process::{Pid, Signal, kill_process};
 use signal_hook::consts::{SIGINT, SIGTERM};
@@ -77,6 +77,9 @@ use NotStarted::{Ended, Late};
 
 /// How long nodes may take to start serving.
 const PATIENCE: Duration = Duration::from_secs(60);
+/// How long to wait for every group to have a leader. After that, it is enough that clients are
+/// served, and `quorate status` names the groups without a leader.
+const ELECTIONS_PATIENCE: Duration = Duration::from_secs(10);
 const POLL: Duration = Duration::from_millis(20);
 
 impl Up {
@@ -330,6 +333,11 @@ impl Stop {
     }
 }
 
+/// Whether to announce a node, `waited` after its start.
+fn is_ready(status: &NodeStatus, waited: Duration) -> bool {
+    status.serves_all() && (status.leaderless().next().is_none() || waited > ELECTIONS_PATIENCE)
+}
+
 /// The nodes that `up` started.
 #[derive(Default)]
 struct Children(Vec<(u64, Child)>);
@@ -342,11 +350,11 @@ impl Children {
         cluster: &ClusterFile,
         stop: &Stop,
     ) -> Result<bool, Failure> {
-        let end = Instant::now() + PATIENCE;
+        let began = Instant::now();
         for entry in &cluster.nodes {
             // Check the pid, because a node from another cluster may be listening on this port.
             while !ask_status(entry.admin)
-                .is_ok_and(|status| status.serves_all() && status.pid == entry.pid)
+                .is_ok_and(|status| is_ready(&status, began.elapsed()) && status.pid == entry.pid)
             {
                 if stop.is_wanted() {
                     return Ok(false);
@@ -354,7 +362,7 @@ impl Children {
                 if let Some((id, status)) = self.ended() {
                     return Err(did_not_start(directory, id, Ended(status)));
                 }
-                if Instant::now() > end {
+                if began.elapsed() > PATIENCE {
                     return Err(did_not_start(directory, entry.id, Late));
                 }
                 std::thread::sleep(POLL);
@@ -539,4 +547,26 @@ fn stop_all(directory: &Path, children: Children) -> Result<(), Failure> {
         interrupt(pid);
     }
     ClusterFile { up_pid: None, ..cluster }.write(directory)
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_server::GroupStatus;
+
+    use super::*;
+
+    /// Otherwise `quorate status` would fail right after `quorate up` has announced the cluster.
+    #[test]
+    fn a_node_is_announced_once_every_group_has_a_leader() {
+        let node = |leader| {
+            let groups = vec![GroupStatus { leader, ..Default::default() }];
+            let mut status = NodeStatus { groups, ..Default::default() };
+            status.services.zookeeper.clients.serving = true;
+            status.services.etcd.clients.serving = true;
+            status
+        };
+        assert!(is_ready(&node(Some(1)), Duration::ZERO));
+        assert!(!is_ready(&node(None), Duration::ZERO));
+        assert!(is_ready(&node(None), PATIENCE));
+    }
 }
