@@ -28,17 +28,27 @@ use crate::value::Value;
 
 /// Checks the history. Returns `None` if the algorithm does not apply to it.
 pub(super) fn decide<M: Model>(model: &M, problem: &Problem<'_, M>) -> Option<Found> {
-    let accesses: Vec<_> =
+    let mut accesses: Vec<_> =
         problem.calls.iter().map(|call| model.access(call.input, call.output)).collect();
-    let initial = model.initial_value()?;
-    let is_append = |access: &Access<'_>| matches!(access, Access::Appends(_));
-    let values = if accesses.iter().any(is_append) {
-        Values::from_appends(problem, &accesses, &initial)?
-    } else {
-        Values::from_writes(problem, &accesses, &initial)?
-    };
+    let values = Values::of(problem, &accesses, &model.initial_value()?).or_else(|| {
+        // Tests often clear the variable first, which repeats the initial value. That write is
+        // equivalent to starting with its value and reading it.
+        let initial = setup_write(problem, &accesses)?;
+        accesses[0] = Access::Reads(initial);
+        Values::of(problem, &accesses, initial)
+    })?;
     let order = values.and_then(|values| values.chains(problem)).and_then(in_order);
     Some(order.map_or(Found::Stuck(None), Found::Order))
+}
+
+/// The value of the first operation, if it is a write that returned before any other operation was called.
+fn setup_write<'a, M: Model>(
+    problem: &Problem<'_, M>,
+    accesses: &[Access<'a>],
+) -> Option<&'a Value> {
+    let (first, others) = problem.calls.split_first()?;
+    let Access::Writes(value) = accesses[0] else { return None };
+    others.iter().all(|other| first.ret < other.call).then_some(value)
 }
 
 /// The variable's values. Index 0 is the initial value.
@@ -62,6 +72,18 @@ const INITIAL: u32 = 0;
 type Contradiction<T> = Option<T>;
 
 impl Values {
+    fn of<'a, M: Model>(
+        problem: &Problem<'_, M>,
+        accesses: &[Access<'a>],
+        initial: &'a Value,
+    ) -> Option<Contradiction<Self>> {
+        if accesses.iter().any(|access| matches!(access, Access::Appends(_))) {
+            Self::from_appends(problem, accesses, initial)
+        } else {
+            Self::from_writes(problem, accesses, initial)
+        }
+    }
+
     fn from_writes<'a, M: Model>(
         problem: &Problem<'_, M>,
         accesses: &[Access<'a>],

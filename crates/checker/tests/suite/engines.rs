@@ -68,6 +68,42 @@ fn a_long_well_behaved_history_takes_few_steps() {
     assert!(unique.is_linearizable() && unique.steps == 0, "{} steps", unique.steps);
 }
 
+/// Clears a variable, lets five clients append concurrently in each of ten rounds, and reads once.
+/// The read leaves out the append with the number `lost`.
+fn cleared_then_appended(lost: Option<u64>) -> HistoryOf<Register> {
+    let mut history = History::new();
+    let clear = history.invoke(ClientId(0), Nanos(0), Input::Write("".into()));
+    history.returned(clear, Nanos(1), Output::Done);
+    let piece = |round, client| format!("x {client} {round} y");
+    let mut seen = String::new();
+    for round in 1..=10 {
+        let appends = [0, 1, 2, 3, 4].map(|client| {
+            let append = Input::Append(piece(round, client).as_str().into());
+            history.invoke(ClientId(client), Nanos(10 * round), append)
+        });
+        for append in appends {
+            history.returned(append, Nanos(10 * round + 1), Output::Done);
+        }
+        let applied = (0..5).rev().filter(|client| Some(5 * round + client) != lost);
+        seen.extend(applied.map(|client| piece(round, client)));
+    }
+    let read = history.invoke(ClientId(0), Nanos(200), Input::Read);
+    history.returned(read, Nanos(201), Output::Value(seen.as_str().into()));
+    history
+}
+
+/// LIN-2: clearing a variable before a test does not force a search through the 120¹⁰ orders of the appends.
+#[test]
+fn appends_to_a_cleared_variable_need_no_search() {
+    for initial in [Value::Nil, "".into()] {
+        let model = Register { initial };
+        for (lost, answer) in [(None, Answer::Linearizable), (Some(17), Answer::NotLinearizable)] {
+            let verdict = check(&model, &cleared_then_appended(lost), &Limits::steps(100_000));
+            assert_eq!((verdict.answer, verdict.parts[0].engine), (answer, Engine::Chains));
+        }
+    }
+}
+
 /// LIN-2: if a limit is reached, the checker answers "unknown" instead of guessing.
 #[test]
 fn exceeding_a_limit_gives_an_unknown_verdict() {

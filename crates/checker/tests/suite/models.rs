@@ -126,6 +126,7 @@ impl Invented for GrowingText {
     fn input(&self, dice: &mut Dice, number: i64) -> register::Input {
         let letter = Value::from(["a", "b", "c", "d", "e", "f", "g", "h"][number as usize % 8]);
         match dice.below(8) {
+            0..2 if number == 1 => register::Input::Write("".into()),
             0..3 => register::Input::Read,
             3 => register::Input::Write(letter),
             _ => register::Input::Append(letter),
