@@ -117,7 +117,7 @@ def is_allowed():
         return "left out: there is no strace"
     allowed = set()
     for rule in Unit().settings["SystemCallFilter"]:
-        calls = calls_of(rule.lstrip("~"))
+        calls = calls_of(rule.lstrip("~").split())
         allowed = allowed - calls if rule.startswith("~") else allowed | calls
     unit = Unit()
     unit.start(wrap=["strace", "-f", "-qq", "-o", TRACE])
@@ -138,12 +138,13 @@ def is_allowed():
     return "%d system calls of %d that are allowed" % (len(made), len(allowed))
 
 
-def calls_of(group):
+def calls_of(names):
+    """Expands a list of system calls and @groups."""
     calls = set()
-    for line in run("systemd-analyze", "syscall-filter", group).splitlines()[1:]:
-        name = line.strip()
+    for name in names:
         if name.startswith("@"):
-            calls |= calls_of(name)
+            lines = run("systemd-analyze", "syscall-filter", name).splitlines()[1:]
+            calls |= calls_of(line.strip() for line in lines)
         elif name and not name.startswith("#"):
             calls.add(name)
     return calls
