@@ -1,6 +1,6 @@
 //! All client-visible errors. Codes and messages match etcd's, because clients compare the text.
 //!
-//! The golden test is in `tests/store/errors.rs`. The discriminants must never change, because
+//! The golden test is in `tests/suite/store/errors.rs`. The discriminants must never change, because
 //! snapshots store them in cached replies.
 
 use std::fmt;

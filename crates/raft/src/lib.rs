@@ -47,7 +47,7 @@
 //! **Ids can be reused.** A voter is identified by id and incarnation, so a server with an empty disk is never mistaken
 //! for its predecessor. `membership` explains why this is safe.
 //!
-//! The golden scripts in `tests/scripts/*.txt` walk through the important scenarios. `tests/golden/chance.rs` generates
+//! The golden scripts in `tests/scripts/*.txt` walk through the important scenarios. `tests/suite/golden/chance.rs` generates
 //! random ones.
 //!
 //! Not implemented: single-server membership changes (thesis, 4.1; joint consensus covers them),

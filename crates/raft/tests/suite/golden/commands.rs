@@ -46,9 +46,9 @@ use bytes::Bytes;
 use quorate_contracts::{HardState, Input, LogIndex, NodeId, Process, RequestId, Room, Term, Time};
 use quorate_raft::{Lease, Members, Request, RoleName};
 
-use crate::cluster::{Cluster, Given, InFlight, Setting};
-use crate::disk::Disk;
-use crate::event::{self, View};
+use super::cluster::{Cluster, Given, InFlight, Setting};
+use super::disk::Disk;
+use super::event::{self, View};
 
 /// Executes a script.
 #[derive(Default)]

@@ -6,8 +6,8 @@ use std::cell::Cell;
 use quorate_contracts::Random;
 use quorate_keyspace::{Command, commands, lookup};
 
+use super::{below, pick};
 use crate::support::{Words, command_on, scripts, split};
-use crate::{below, pick};
 
 const BOUNDARIES: &str = r#""" "\x00\xff\r\n" 0 1 2 3 -1 -2 -0 15 16 63 64 255 256 65536 2147483647 -2147483648 4294967295
     4294967296 4611686018427387904 9223372036854775 9223372036854775807 -9223372036854775807 -9223372036854775808

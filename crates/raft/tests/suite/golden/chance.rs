@@ -11,7 +11,7 @@ use bytes::Bytes;
 use quorate_contracts::{EntryId, Input, LogIndex, NodeId, Process, Random, RequestId, Term};
 use quorate_raft::{Members, Request};
 
-use crate::cluster::{Cluster, InFlight, Setting};
+use super::cluster::{Cluster, InFlight, Setting};
 
 const SERVERS: u64 = 6;
 const SEEDS: u64 = 300;

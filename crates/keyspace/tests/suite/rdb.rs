@@ -1,12 +1,10 @@
 //! Tests of RDB files: round trips, encodings that Redis 7.0 does not write, and damaged files.
 //! `scripts/dump.txt` covers the encodings that Redis 7.0 does write.
 
+use crate::support::{Session, command_on, split};
 #[expect(dead_code, reason = "each test uses a part of it")]
-mod support;
-
 use quorate_contracts::Random;
 use quorate_keyspace::rdb::{self, Reader, Record};
-use support::{Session, command_on, split};
 
 /// Each case has an RDB record for the key `k`, a command that reads the key, and the expected
 /// reply.
@@ -64,7 +62,7 @@ fn import(file: &[u8]) -> Result<Session, String> {
 }
 
 fn dump_commands() -> impl Iterator<Item = Vec<Vec<u8>>> {
-    include_str!("scripts/dump.txt").lines().filter_map(command_on)
+    include_str!("../scripts/dump.txt").lines().filter_map(command_on)
 }
 
 /// Creates a session with one key of each type and a function library.

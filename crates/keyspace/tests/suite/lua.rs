@@ -1,11 +1,9 @@
 //! Tests scripts that hit their limits or run on replicas with different histories. Also compares
 //! our pattern matcher with Lua's own.
 
+use crate::support::{Session, quote, split};
 #[expect(dead_code, reason = "each test uses a part of it")]
-mod support;
-
 use quorate_contracts::Random;
-use support::{Session, quote, split};
 
 fn eval(session: &mut Session, code: &str) -> String {
     session.call(&["EVAL".into(), code.into(), "0".into()])

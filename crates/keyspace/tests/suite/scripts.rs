@@ -15,15 +15,13 @@
 //! - `REDIS_SOCKET=path` also runs each command on a real Redis and compares the replies.
 //!   **This deletes all data on that server.**
 
-mod support;
-
 use std::env;
 use std::io::{BufReader, Write};
 use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
+use crate::support::{Session, command_on, quote, read_reply, scripts, split};
 use quorate_keyspace::{Event, Protocol, Reply};
-use support::{Session, command_on, quote, read_reply, scripts, split};
 
 #[test]
 fn scripts_give_their_recorded_replies() {

@@ -6,14 +6,13 @@ mod generator;
 mod models;
 mod parsers;
 mod snapshots;
-#[path = "../support/mod.rs"]
-mod support;
 mod whole_table;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use quorate_contracts::Random;
-use support::{Session, split};
+
+use crate::support::{Session, split};
 
 fn for_seeds(default: u64, mut test: impl FnMut(&mut Random)) {
     for seed in 0..std::env::var("SEEDS").map_or(default, |seeds| seeds.parse().unwrap()) {

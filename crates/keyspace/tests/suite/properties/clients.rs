@@ -2,7 +2,7 @@
 
 use quorate_keyspace::{ClientId, Subscription};
 
-use crate::snapshots::restored;
+use super::snapshots::restored;
 use crate::support::Session;
 
 const CLIENT: ClientId = ClientId { node: 1, client: 7 };

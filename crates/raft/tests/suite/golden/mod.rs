@@ -2,7 +2,7 @@
 //!
 //! A script consists of paragraphs of commands, each followed by its expected output. The output
 //! comes from typed events, never from log lines.
-//! `UPDATE_GOLDENFILES=1 cargo test -p quorate-raft --test golden` overwrites the expected output.
+//! `UPDATE_GOLDENFILES=1 cargo test -p quorate-raft golden` overwrites the expected output.
 //! Use it only if you can explain the difference. The commands are listed at the top of
 //! `commands.rs`.
 //!
@@ -39,7 +39,7 @@ fn scripts_match_their_golden_output() {
     }
     assert!(
         differing.is_empty(),
-        "\n{}\nIf that is what should happen: UPDATE_GOLDENFILES=1 cargo test -p quorate-raft --test golden",
+        "\n{}\nIf that is what should happen: UPDATE_GOLDENFILES=1 cargo test -p quorate-raft golden",
         differing.join("\n")
     );
 }

@@ -12,8 +12,8 @@ use quorate_contracts::{
 };
 use quorate_raft::{ChangeOutcome, Config, Lease, Limits, Message, Raft, Reply, Request, Timing};
 
-use crate::disk::Disk;
-use crate::event::{self, View};
+use super::disk::Disk;
+use super::event::{self, View};
 
 /// The initial contents of a server's disk.
 #[derive(Clone, Default)]

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_contracts::Random;
 
+use super::{below, for_seeds, pick};
 use crate::support::Session;
-use crate::{below, for_seeds, pick};
 
 #[test]
 fn a_list_behaves_like_a_vector() {

@@ -11,10 +11,10 @@ use quorate_keyspace::{
     lookup,
 };
 
-use crate::generator::{Generator, command_of};
-use crate::snapshots::restore;
+use super::generator::{Generator, command_of};
+use super::snapshots::restore;
+use super::{below, for_seeds, pick};
 use crate::support::{Session, Words, join, quote};
-use crate::{below, for_seeds, pick};
 
 /// Calls `test` with a new session and a variation of each golden script.
 fn for_workloads(seeds: u64, mut test: impl FnMut(Session, &[Words], &mut Random)) {

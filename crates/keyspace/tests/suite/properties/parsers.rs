@@ -2,8 +2,8 @@
 
 use quorate_keyspace::{Protocol, Reply, glob_matches};
 
+use super::{for_seeds, pick};
 use crate::support::Session;
-use crate::{for_seeds, pick};
 
 #[test]
 fn globs_have_classes_and_escapes() {

@@ -1,0 +1,7 @@
+//! Tests of the keyspace through its public interface.
+
+mod lua;
+mod properties;
+mod rdb;
+mod scripts;
+mod support;

@@ -1,0 +1,7 @@
+//! Directed simulations: each test sets up one situation that random faults rarely reach.
+
+mod detection;
+mod full_disk;
+mod histories;
+mod mending;
+mod sleep;
