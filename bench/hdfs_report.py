@@ -27,7 +27,7 @@ Quorate syncs file data before it replies; HDFS and SeaweedFS do not. The "plain
 Each measurement follows a warm-up. The HDFS warm-up lasts twice as long as the measurement, but may still be too short for the JIT compiler.
 Requests go to Quorate's master leader, the HDFS NameNode or the SeaweedFS filer. Figures are medians of {len(rounds)} alternating runs.
 
-| workload | compared with | Quorate | other | ratio (range) |
+| workload | compared with | Quorate | other | [ratio](README.md#ratios) (range) |
 | --- | --- | --: | --: | --: |
 {rows}"""
 

@@ -60,7 +60,7 @@ def save(rounds: Rounds, options: argparse.Namespace) -> str:
 `bench/compare jobs --job-mb {options.job_mb} --rounds {len(rounds)}` compares Quorate (profile `{Path(options.quorate).parent.name}`) \
 with Hadoop {hadoop}, {versions}.
 All processes share {os.cpu_count()} cores ({report.cpu()}). Figures are medians over the rounds. Times cover the whole command.
-Brackets show the ratio to Quorate's figure.
+Brackets show the [ratio](README.md#ratios) to Quorate.
 
 {table(rounds, options.job_mb)}
 Quorate has three nodes. Hadoop runs two tasks at a time in one JVM, without YARN, over HDFS with three DataNodes. Both clusters start before timing begins.

@@ -31,7 +31,7 @@ def page(rounds: Rounds, version: str, options: argparse.Namespace) -> str:
 `bench/compare redis --seconds {options.seconds}` compares Quorate (profile `{Path(options.quorate).parent.name}`) \
 with a Redis {version} primary and two replicas. \
 All servers and the load generator share {os.cpu_count()} cores ({report.cpu()}).
-The load uses 50 connections and 100-byte values. Figures are medians of {len(rounds)} alternating runs. The lowest and highest ratios are in brackets.
+The load uses 50 connections and 100-byte values. Figures are medians of {len(rounds)} alternating runs. Brackets show the range of each [ratio](README.md#ratios).
 
 In the `always` rows, Redis runs with `appendfsync always`. In all SET rows, its clients send `WAIT 2` after each pipeline.
 `WAIT` confirms that the replicas have received a write.
@@ -45,7 +45,7 @@ It does not make Redis failover safe or prevent stale reads from replicas; see [
 | --- | --: | --: | --: |
 {row(rounds, "reads per CPU second of the busiest node, reading from all nodes (A) or only the tail (B)", "all capacity 0", "tail capacity 0")}
 {row(rounds, "ZooKeeper `setData` p99 in ms at 1,000/s, with (A) and without (B) `redis-benchmark`", "zookeeper beside", "zookeeper alone")}
-{row(rounds, "the same, with `redis-benchmark` (A) or [busy loops](README.md#the-machine) (B)", "zookeeper beside", "zookeeper busy")}
+{row(rounds, "the same, with `redis-benchmark` (A) or [busy loops](README.md#the-machines) (B)", "zookeeper beside", "zookeeper busy")}
 
 Number of elections during `redis-benchmark`: {sum(seen["elections"] for seen in rounds):.0f}.
 
