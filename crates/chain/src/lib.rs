@@ -25,7 +25,6 @@
 //! | `snapshots` | takes, sends and loads snapshots | |
 //! | `log` | entries after the newest snapshot | |
 //! | `leased` | combines a replica with its node's lease holder | |
-//! | `once` | exactly-once calls | |
 //!
 //! The 2004 paper states two invariants. A replica's log is a prefix of its predecessor's (*Update
 //! Propagation*). A replica keeps every entry that its successor may lack (*Inprocess Requests*).
@@ -54,7 +53,6 @@ mod leased;
 mod link;
 mod log;
 mod message;
-mod once;
 mod plan;
 mod proposing;
 mod reading;
@@ -66,6 +64,5 @@ mod snapshots;
 pub use config::Config;
 pub use leased::{Leased, LeasedReply, LeasedRequest};
 pub use message::{Body, Message};
-pub use once::{Call, ClientId, Once, Told};
 pub use replica::Replica;
 pub use request::{ChainReply, ChainRequest, Outlook, Status};

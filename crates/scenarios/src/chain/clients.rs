@@ -4,13 +4,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_chain::{ClientId, Config, Told};
+use quorate_chain::Config;
 use quorate_checker::models::Kv;
 use quorate_checker::models::kv;
 use quorate_checker::models::register::{Input, Output};
 use quorate_checker::{History, HistoryOf, Nanos, OpId, Value};
 use quorate_contracts::{LogIndex, NodeId, Random, Time};
 
+use super::once::{ClientId, Told};
 use super::register::{Answer, Ask, Did, Front, Key, Op, Reply, Ticket};
 use super::weather::Weather;
 use super::workload::Workload;

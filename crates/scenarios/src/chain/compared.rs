@@ -6,10 +6,10 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-use quorate_chain::{ClientId, Once, Told};
 use quorate_contracts::{NodeId, Time};
 use quorate_sim::{Happening, StoreOptions, TraceEvent, World, WorldOptions};
 
+use super::once::{ClientId, Once, Told};
 use super::register::{Answer, Ask, Front, Key, Op, Reply, Ticket};
 use super::run::Run;
 use super::server::Request;

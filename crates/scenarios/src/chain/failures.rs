@@ -6,9 +6,9 @@ mod joins;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_chain::{ClientId, Told};
 use quorate_contracts::{NodeId, Time};
 
+use super::once::{ClientId, Told};
 use super::register::{Answer, Ask, Key, Op, Ticket};
 use super::run::Run;
 use super::server::{KEEPER, Request};

@@ -1,4 +1,4 @@
-//! Tests chain replication under all fault types (CR-1 to CR-6, CR-9). Clients send requests to
+//! Tests chain replication under all fault types (CR-1 to CR-6). Clients send requests to
 //! every node while the simulator injects crashes, pauses, partitions and overlapping view changes.
 //! In addition, clocks drift and jump, and disks slow down or fill up.
 //!
@@ -9,6 +9,7 @@
 //! | file | what is in it |
 //! | --- | --- |
 //! | `register` | the state machine, and the service in front of it |
+//! | `once` | exactly-once calls for the registers |
 //! | `server` | the chain nodes, and the server that stores the views |
 //! | `workload` | the interface that a service implements to run in this scenario |
 //! | `clients` | the registers' workload and its history |
@@ -23,6 +24,7 @@ mod clients;
 mod compared;
 #[cfg(test)]
 mod failures;
+mod once;
 pub mod redis;
 mod register;
 mod run;
@@ -105,7 +107,7 @@ fn report<W: Workload>(seed: u64, run: &Run<W>, options: &RunOptions, failure: F
 mod tests {
     use super::*;
 
-    /// CR-1, CR-2, CR-3, CR-4, CR-5, CR-6, CR-9: runs a sample of seeds. Use `quorate sim` to run
+    /// CR-1, CR-2, CR-3, CR-4, CR-5, CR-6: runs a sample of seeds. Use `quorate sim` to run
     /// thousands.
     #[test]
     fn chain_invariants_hold_under_random_faults() {

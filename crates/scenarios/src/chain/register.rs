@@ -6,11 +6,12 @@ use std::convert::Infallible;
 use std::io::Read;
 use std::time::Duration;
 
-use quorate_chain::{Call, ClientId, Once, Told};
 use quorate_contracts::{
     BadSnapshot, LogIndex, Malformed, NodeId, Object, Progress, Proposal, ReadOptions, RequestId,
     Service, ServiceInput, ServiceOutput, StateMachine, Time, Wire, WireReader, WireWriter,
 };
+
+use super::once::{Call, ClientId, Once, Told};
 
 /// Names a register or a list.
 pub(super) type Key = u8;

@@ -1,4 +1,6 @@
-//! A wrapper that adds exactly-once calls to any state machine.
+//! A wrapper that adds exactly-once calls to a state machine, so that the registers' clients can
+//! retry their writes. The Redis server has its own deduplication, which [`redis`](super::redis)
+//! tests.
 //!
 //! A client first registers to obtain an id. It then makes one call at a time, and numbers its
 //! calls starting at 1. Each client's last result is part of the replicated state and its
@@ -20,11 +22,11 @@ const CLIENTS_MAX: usize = 10_000;
 
 /// A client's id, which is the index of the log entry that registered the client.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub struct ClientId(pub LogIndex);
+pub(super) struct ClientId(pub(super) LogIndex);
 
 /// A call as it is stored in the log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Call<'a> {
+pub(super) enum Call<'a> {
     /// A new client requests an id.
     Open,
     /// A command.
@@ -40,7 +42,7 @@ pub enum Call<'a> {
 
 /// The result of a call.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Told<O> {
+pub(super) enum Told<O> {
     /// The new client's id.
     Opened(ClientId),
     /// The call's result, whether the call ran just now or earlier.
@@ -58,7 +60,7 @@ struct Client<O> {
 }
 
 /// The client table and the wrapped state machine.
-pub struct Once<M: StateMachine> {
+pub(super) struct Once<M: StateMachine> {
     inner: M,
     clients: BTreeMap<ClientId, Client<M::Outcome>>,
     /// The same clients, least recently active first.
@@ -82,7 +84,7 @@ impl<M: StateMachine> Default for Once<M> {
 
 impl<M: StateMachine> Once<M> {
     /// The wrapped state machine.
-    pub fn inner(&self) -> &M {
+    pub(super) fn inner(&self) -> &M {
         &self.inner
     }
 
@@ -202,7 +204,7 @@ where
 
 impl<'a> Call<'a> {
     /// Appends the encoded call to `out`.
-    pub fn encode(&self, out: &mut WireWriter) {
+    pub(super) fn encode(&self, out: &mut WireWriter) {
         match self {
             Self::Open => out.u8(1),
             Self::Do { client, number, command } => {
@@ -215,7 +217,7 @@ impl<'a> Call<'a> {
     }
 
     /// Decodes a call that fills the whole buffer.
-    pub fn decode(bytes: &'a [u8]) -> Result<Self, Malformed> {
+    pub(super) fn decode(bytes: &'a [u8]) -> Result<Self, Malformed> {
         let mut input = WireReader::from_slice(bytes);
         match input.u8()? {
             1 => Ok(Self::Open),
@@ -286,7 +288,7 @@ mod tests {
         once.apply(LogIndex(at), &bytes.finish(), &mut Vec::new())
     }
 
-    /// CR-9: a retry is answered from the client table, even after a restore from a snapshot.
+    /// A retry is answered from the client table, even after a restore from a snapshot.
     /// Outdated calls and calls from unknown clients are refused.
     #[test]
     fn a_retried_call_is_applied_once() {
