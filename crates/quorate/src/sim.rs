@@ -45,6 +45,9 @@ pub(crate) enum Sim {
     /// Test chain replication under faults for linearizability, exactly-once writes and eventual
     /// repair
     Chain(Recorded),
+    /// Test chain replication together with the Raft group that grants its leases, on the same
+    /// hosts
+    ChainViews(Recorded),
     /// Test Redis under faults with pipelines, transactions, retries, blocking pops and Pub/Sub
     Redis(Recorded),
     /// Test the membership, coordination and key-value services on a shared log under faults
@@ -130,6 +133,9 @@ impl Sim {
             }
             Self::Views(storm) => storm.run(views::NAME, None, &views::run),
             Self::Chain(recorded) => recorded.run(chain::NAME, &chain::run),
+            Self::ChainViews(recorded) => {
+                recorded.run(chain::on_views::NAME, &chain::on_views::run)
+            }
             Self::Redis(recorded) => recorded.run(chain::redis::NAME, &chain::redis::run),
             Self::Together(storm) => storm.run(together::NAME, None, &together::run),
             Self::Jobs(storm) => storm.run(jobs::NAME, None, &jobs::run),

@@ -59,6 +59,7 @@ fn run(scenario: &str, seed: u64, nodes: Option<u64>) -> Result<Summary, Box<Rep
     match scenario {
         chain::NAME => chain::run(seed, &options),
         chain::redis::NAME => chain::redis::run(seed, &options),
+        chain::on_views::NAME => chain::on_views::run(seed, &options),
         files::NAME => files::run(seed, &options),
         kv::NAME => kv::run(seed, &options),
         jobs::NAME => jobs::run(seed, &options),

@@ -11,6 +11,7 @@
 //! | [`kv`] | the key/value service with Clerks and watchers, under all faults |
 //! | [`chain`] | chain replication: clients at every node, while members and views change |
 //! | [`chain::redis`] | the Redis server on a chain, under the same faults |
+//! | [`chain::on_views`] | a chain whose views and leases come from the `views` Raft group on the same hosts |
 //! | [`files`] | the file system: masters, chunkservers and their disks, under all faults |
 //! | [`views`] | the configuration service on Raft: no node acts on an obsolete view |
 //! | [`jobs`] | MapReduce jobs under all faults, MIT 6.824 lab 1, and the paper's experiments |

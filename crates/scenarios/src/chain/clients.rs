@@ -13,6 +13,7 @@ use quorate_contracts::{LogIndex, NodeId, Random, Time};
 
 use super::once::{ClientId, Told};
 use super::register::{Answer, Ask, Did, Front, Key, Op, Reply, Ticket};
+use super::server::Setting;
 use super::weather::Weather;
 use super::workload::Workload;
 use crate::Failure;
@@ -48,7 +49,7 @@ struct Client {
 pub(super) struct Clients {
     random: Random,
     clients: Vec<Client>,
-    nodes: u64,
+    setting: Setting,
     next: u64,
     tickets: BTreeMap<Ticket, usize>,
     history: HistoryOf<Kv>,
@@ -73,7 +74,7 @@ impl Workload for Clients {
         Self {
             random,
             clients: std::iter::repeat_with(client).take(weather.clients).collect(),
-            nodes: weather.nodes,
+            setting: weather.setting(),
             next: 1,
             tickets: BTreeMap::new(),
             history: History::new(),
@@ -165,7 +166,7 @@ impl Clients {
         calling.asked_at = now;
         self.clients[client].calling = Some(calling);
         self.tickets.insert(calling.ticket, client);
-        let node = NodeId(2 + self.random.below(self.nodes));
+        let node = self.setting.any_member(&mut self.random);
         Some((node, (calling.ticket, calling.ask)))
     }
 

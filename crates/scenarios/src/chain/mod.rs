@@ -11,6 +11,8 @@
 //! | `register` | the state machine, and the service in front of it |
 //! | `once` | exactly-once calls for the registers |
 //! | `server` | the chain nodes, and the server that stores the views |
+//! | `views_group` | the production `views` Raft group, which can replace that server |
+//! | [`on_views`] | the scenario that runs on that group |
 //! | `workload` | the interface that a service implements to run in this scenario |
 //! | `clients` | the registers' workload and its history |
 //! | [`redis`] | the Redis server's workload |
@@ -24,18 +26,19 @@ mod clients;
 mod compared;
 #[cfg(test)]
 mod failures;
+pub mod on_views;
 mod once;
 pub mod redis;
 mod register;
 mod run;
 mod server;
 mod traces;
+mod views_group;
 mod weather;
 mod workload;
 
 use quorate_checker::formats::json_lines;
 use quorate_checker::models::Kv;
-use quorate_contracts::Random;
 
 use crate::{Failure, Report, RunOptions, Summary, guarded};
 pub use compared::{Comparison, compare, trace_chain, trace_raft};
@@ -56,27 +59,36 @@ fn run_workload<W: Workload>(
     writes_min: usize,
     options: &RunOptions,
 ) -> Result<Summary, Box<Report>> {
-    let mut weather = Weather::draw(&mut Random::new(seed).derive("weather"));
+    let mut weather = Weather::of_seed(seed);
     weather.writes_min = writes_min;
+    run_in::<W>(W::NAME, seed, weather, options)
+}
+
+fn run_in<W: Workload>(
+    name: &str,
+    seed: u64,
+    weather: Weather,
+    options: &RunOptions,
+) -> Result<Summary, Box<Report>> {
     let mut run = Run::<W>::new(seed, weather);
     if options.trace {
         run.start_trace();
     }
     match guarded(|| run.run()) {
         Ok(()) => Ok(summary(seed, &run, options)),
-        Err(failure) => Err(Box::new(report(seed, &run, options, failure))),
+        Err(failure) => Err(Box::new(report(name, seed, &run, options, failure))),
     }
 }
 
 fn summary<W: Workload>(seed: u64, run: &Run<W>, options: &RunOptions) -> Summary {
     Summary {
         seed,
-        events: run.peers.steps(),
-        trace_hash: run.hash,
+        events: run.events(),
+        trace_hash: run.trace_hash(),
         virtual_ms: run.peers.now().as_nanos() / 1_000_000,
         elections: run.epochs.0,
         committed: run.clients.writes(),
-        situations: Default::default(),
+        situations: run.group.as_ref().map(|group| group.world.situations()).unwrap_or_default(),
         trace: if options.trace { run.trace() } else { Vec::new() },
         history: options.history.then(|| history(run)),
     }
@@ -87,15 +99,21 @@ fn history(run: &Run<impl Workload>) -> String {
     json_lines::write(&Kv::default(), run.clients.history())
 }
 
-fn report<W: Workload>(seed: u64, run: &Run<W>, options: &RunOptions, failure: Failure) -> Report {
+fn report<W: Workload>(
+    name: &str,
+    seed: u64,
+    run: &Run<W>,
+    options: &RunOptions,
+    failure: Failure,
+) -> Report {
     Report {
-        scenario: W::NAME.to_string(),
+        scenario: name.to_string(),
         seed,
         commit: None,
         failure,
         setting: run.weather.to_string(),
         at_ms: run.peers.now().as_nanos() / 1_000_000,
-        events: run.peers.steps(),
+        events: run.events(),
         shrunk: None,
         trace: run.trace(),
         history: options.history.then(|| history(run)),

@@ -13,8 +13,9 @@ use quorate_sim::{Clock, Happening, Peers, TraceEvent, TraceHash};
 use quorate_views::{Epoch, Member, Role, View};
 
 use super::clients::Clients;
-use super::server::{KEEPER, Request, Server, Setting};
+use super::server::{Reply, Request, Server, Setting, ViewStore};
 use super::traces;
+use super::views_group::{CHANNEL_DELAY_MAX, ViewsGroup};
 use super::weather::Weather;
 use super::workload::{ReplyOf, Workload};
 use crate::{Failure, judged};
@@ -24,11 +25,15 @@ const TICK: Duration = Duration::from_millis(5);
 const STORM: Duration = Duration::from_secs(8);
 /// The time limit for recovery.
 const CALM_MAX: Duration = Duration::from_secs(30);
+/// Marks an election in the trace if the chain was reconfiguring at the time.
+pub(super) const DURING_VIEW_CHANGE: &str = ", during a view change";
 
 pub(super) struct Run<W: Workload = Clients> {
     pub(super) weather: Weather,
     pub(super) setting: Setting,
     pub(super) peers: Peers<Server<W>>,
+    /// The Raft group that stores the views, if the run has one.
+    pub(super) group: Option<ViewsGroup>,
     pub(super) clients: W,
     pub(super) replies: Vec<ReplyOf<W>>,
     random: Random,
@@ -36,7 +41,7 @@ pub(super) struct Run<W: Workload = Clients> {
     applied: BTreeMap<LogIndex, EntryId>,
     /// The newest epoch that each node has adopted. It is kept across restarts.
     adopted: BTreeMap<NodeId, Epoch>,
-    pub(super) hash: TraceHash,
+    hash: TraceHash,
     pub(super) epochs: Epoch,
     down_since: BTreeMap<NodeId, Time>,
     /// Whether any link is cut.
@@ -49,17 +54,19 @@ impl<W: Workload> Run<W> {
     pub(super) fn new(seed: u64, weather: Weather) -> Self {
         let random = Random::new(seed);
         let (setting, lives) = (weather.setting(), Cell::new(0));
-        let peers = Peers::with_files(seed, 1 + weather.nodes, weather.network(), {
+        let peers = Peers::with_files(seed, setting.server_count(), weather.network(), {
             move |id, disk| {
                 lives.set(lives.get() + 1);
                 setting.start(id, lives.get(), disk)
             }
         });
         let clients = W::new(random.derive("clients"), &weather);
+        let has_group = weather.view_store == ViewStore::RaftGroup;
         let mut run = Self {
             weather,
             setting,
             peers,
+            group: has_group.then(|| ViewsGroup::new(seed, &weather)),
             clients,
             replies: Vec::new(),
             random: random.derive("faults"),
@@ -71,7 +78,7 @@ impl<W: Workload> Run<W> {
             is_cut: false,
             story: Vec::new(),
         };
-        for id in (1..=1 + weather.nodes).map(NodeId) {
+        for id in setting.servers() {
             let clock = Clock::draw(&mut run.random, u64::from(weather.drift_ppm));
             run.peers.set_clock(id, clock);
         }
@@ -83,6 +90,7 @@ impl<W: Workload> Run<W> {
         while self.peers.now() < Time::ZERO + STORM {
             self.tick()?;
             self.harm();
+            self.harm_views_leader()?;
         }
         self.calm()?;
         judged::linearizable(&Kv::default(), self.clients.history())
@@ -95,6 +103,17 @@ impl<W: Workload> Run<W> {
 
     pub(super) fn trace(&self) -> Vec<TraceEvent> {
         traces::merge(self.peers.trace(), &self.story)
+    }
+
+    /// The number of steps on all servers.
+    pub(super) fn events(&self) -> u64 {
+        self.peers.steps() + self.group.as_ref().map_or(0, |group| group.world.events())
+    }
+
+    pub(super) fn trace_hash(&self) -> TraceHash {
+        let mut hash = self.hash;
+        self.group.iter().for_each(|group| hash.combine(group.world.trace_hash()));
+        hash
     }
 
     /// Advances by one tick and checks the results.
@@ -111,9 +130,41 @@ impl<W: Workload> Run<W> {
 
     /// Runs the servers for `duration` and collects their replies.
     pub(super) fn step(&mut self, duration: Duration) -> Result<(), Failure> {
-        self.peers.run_for(duration);
-        self.replies.extend(self.peers.take_replies().into_iter().map(|(_, reply)| reply));
+        let end = self.peers.now() + duration;
+        let slice = if self.group.is_some() { CHANNEL_DELAY_MAX } else { duration };
+        while self.peers.now() < end {
+            self.peers.run_for(slice.min(end.since(self.peers.now())));
+            self.advance_group()?;
+            self.route_replies()?;
+        }
         self.compare()
+    }
+
+    /// Runs the `views` group up to the replicas' time, and passes each keeper's updates to the
+    /// replica on its host.
+    fn advance_group(&mut self) -> Result<(), Failure> {
+        let Some(group) = &mut self.group else { return Ok(()) };
+        group.world.run_until(self.peers.now())?;
+        for (node, news) in group.world.take_replies() {
+            self.peers.request(node, Request::News(news));
+        }
+        if let Some((leader, term)) = group.take_new_leader() {
+            let note = if group.is_reconfiguring(leader) { DURING_VIEW_CHANGE } else { "" };
+            self.say(leader, format!("leads the views group in term {}{note}", term.0));
+        }
+        Ok(())
+    }
+
+    /// Collects the replies to clients, and passes each replica's requests to its local keeper.
+    fn route_replies(&mut self) -> Result<(), Failure> {
+        for (node, reply) in self.peers.take_replies() {
+            match (reply, &mut self.group) {
+                (Reply::Client(reply), _) => self.replies.push(reply),
+                (Reply::Views(request), Some(group)) => _ = group.world.request(node, request)?,
+                (Reply::Views(_), None) => unreachable!("{node} has no local keeper"),
+            }
+        }
+        Ok(())
     }
 
     pub(super) fn status(&self, id: NodeId) -> Option<Status> {
@@ -220,14 +271,14 @@ impl<W: Workload> Run<W> {
     /// Stops the faults and waits until every node is serving and every client has received its
     /// reply.
     fn calm(&mut self) -> Result<(), Failure> {
-        self.tell(Happening::Healed);
-        self.peers.network().heal();
+        self.heal();
         self.peers.network().options = Default::default();
-        for id in (1..=1 + self.weather.nodes).map(NodeId) {
+        self.group.iter_mut().for_each(|group| group.world.stop_faults());
+        for id in self.setting.servers() {
             self.peers.resume(id);
             self.restart(id);
             self.peers.slow_disk(id, Duration::ZERO);
-            if id != KEEPER {
+            if !self.setting.is_keeper(id) {
                 self.peers.fill_disk(id, false);
             }
         }

@@ -1,5 +1,5 @@
-//! The servers of the scenario. One of them, the keeper, stores the views. The others are nodes
-//! that may belong to the chain.
+//! The servers of the scenario: the nodes that may belong to the chain and, unless the views are
+//! stored in a Raft group (`views_group`), one keeper that stores them.
 //!
 //! The keeper uses a single-server log in place of a Raft group. The chain relies on three
 //! guarantees of that group: commits are permanent, only a leader completes read barriers, and a
@@ -11,16 +11,27 @@ use std::convert::Infallible;
 
 use quorate_chain::{Config, Leased, LeasedReply, LeasedRequest, Replica};
 use quorate_contracts::{
-    EntryId, Input, LogIndex, NodeId, Output, Process, Proposal, Record, Recovered, RequestId,
-    Service, ServiceInput, ServiceOutput, StateMachine, Term, Time, When, WriteMark,
+    EntryId, Input, LogIndex, NodeId, Output, Process, Proposal, Random, Record, Recovered,
+    RequestId, Service, ServiceInput, ServiceOutput, StateMachine, Term, Time, When, WriteMark,
 };
 use quorate_sim::DiskContent;
-use quorate_views::{Keeper, LeaseTerms, Message as ViewsMessage, Nonce, View, Views};
+use quorate_views::{
+    Keeper, KeeperRequest, LeaseTerms, Message as ViewsMessage, News, Nonce, View, Views,
+};
 
 use super::workload::{ReplyOf, RequestOf, Workload};
 
 pub(super) const KEEPER: NodeId = NodeId(1);
 pub(super) const CHAIN: &str = "chain";
+
+/// Where the views are stored.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum ViewStore {
+    /// On the server [`KEEPER`], which hosts no chain replica.
+    SingleServer,
+    /// In a Raft group with a member on every node.
+    RaftGroup,
+}
 
 /// A message between servers.
 #[derive(Clone)]
@@ -36,6 +47,15 @@ pub(super) enum Request<R> {
     WallClock(i64),
     /// An operator wants this node to leave the chain.
     Remove(NodeId),
+    /// An update from this host's member of the `views` group.
+    News(News),
+}
+
+/// A reply from a server.
+pub(super) enum Reply<R> {
+    Client(R),
+    /// A request to this host's member of the `views` group.
+    Views(KeeperRequest),
 }
 
 /// A durable record.
@@ -64,6 +84,7 @@ pub(super) struct Host {
 /// A node of the chain.
 pub(super) struct Node<W: Workload> {
     leased: Leased<W::Service>,
+    view_store: ViewStore,
     out: Vec<Output<Leased<W::Service>>>,
 }
 
@@ -76,11 +97,32 @@ pub(super) struct Setting {
     /// The template for a node's configuration. `node` and `life` are set at startup.
     pub(super) config: Config,
     pub(super) nodes: u64,
+    pub(super) view_store: ViewStore,
 }
 
 impl Setting {
+    /// The number of servers, including the keeper if there is one.
+    pub(super) fn server_count(&self) -> u64 {
+        self.nodes + u64::from(self.view_store == ViewStore::SingleServer)
+    }
+
+    pub(super) fn servers(&self) -> impl Iterator<Item = NodeId> + use<> {
+        (1..=self.server_count()).map(NodeId)
+    }
+
+    /// The servers that host a chain replica.
     pub(super) fn members(&self) -> impl Iterator<Item = NodeId> + use<> {
-        (2..2 + self.nodes).map(NodeId)
+        let setting = *self;
+        self.servers().filter(move |id| !setting.is_keeper(*id))
+    }
+
+    pub(super) fn any_member(&self, random: &mut Random) -> NodeId {
+        let first = 1 + self.server_count() - self.nodes;
+        NodeId(first + random.below(self.nodes))
+    }
+
+    pub(super) fn is_keeper(&self, id: NodeId) -> bool {
+        self.view_store == ViewStore::SingleServer && id == KEEPER
     }
 
     /// Builds a server from its disk content. `life` keeps its ids unique across restarts.
@@ -90,14 +132,14 @@ impl Setting {
         life: u64,
         disk: &DiskContent<Kept>,
     ) -> Server<W> {
-        if id == KEEPER {
+        if self.is_keeper(id) {
             return Server::Keeper(Box::new(Host::start(self, life, disk)));
         }
         let config = Config { node: id, life: disk.incarnation, ..self.config };
         let replica =
             Replica::new(config, recovered(disk), Default::default(), W::service(&config, life));
         let leased = Leased::new(CHAIN, replica, self.terms, Nonce(life << 32));
-        Server::Node(Box::new(Node { leased, out: Vec::new() }))
+        Server::Node(Box::new(Node { leased, view_store: self.view_store, out: Vec::new() }))
     }
 }
 
@@ -121,7 +163,7 @@ fn recovered(disk: &DiskContent<Kept>) -> Recovered {
 impl<W: Workload> Process for Server<W> {
     type Message = Message;
     type Request = Request<RequestOf<W>>;
-    type Reply = ReplyOf<W>;
+    type Reply = Reply<ReplyOf<W>>;
     type Record = Kept;
 
     fn deadline(&self) -> Option<(Time, &'static str)> {
@@ -233,9 +275,8 @@ impl<W: Workload> Node<W> {
     fn step(&mut self, now: Time, input: Input<Server<W>>, out: &mut Outputs<W>) {
         let input = match input {
             Input::Wake => Input::Wake,
-            Input::Received { message: Message::Views(ViewsMessage::News(news)), .. } => {
-                Input::Requested(LeasedRequest::News(news))
-            }
+            Input::Received { message: Message::Views(ViewsMessage::News(news)), .. }
+            | Input::Requested(Request::News(news)) => Input::Requested(LeasedRequest::News(news)),
             Input::Received { from, message: Message::Chain(message) } => {
                 Input::Received { from, message }
             }
@@ -260,11 +301,24 @@ impl<W: Workload> Node<W> {
             Output::ReadLog { from, to, bytes_max } => Output::ReadLog { from, to, bytes_max },
             Output::Snapshot(work) => Output::Snapshot(work),
             Output::Reply { when, reply: LeasedReply::Client(reply) } => {
-                Output::Reply { when, reply }
+                Output::Reply { when, reply: Reply::Client(reply) }
             }
-            Output::Reply { when, reply: LeasedReply::Views(message) } => {
-                Output::Send { when, to: KEEPER, message: Message::Views(message) }
-            }
+            Output::Reply { when, reply: LeasedReply::Views(message) } => match self.view_store {
+                ViewStore::SingleServer => {
+                    Output::Send { when, to: KEEPER, message: Message::Views(message) }
+                }
+                ViewStore::RaftGroup => {
+                    Output::Reply { when, reply: Reply::Views(keeper_request(message)) }
+                }
+            },
         }));
+    }
+}
+
+fn keeper_request(message: ViewsMessage) -> KeeperRequest {
+    match message {
+        ViewsMessage::Ask(ask) => KeeperRequest::Ask(ask),
+        ViewsMessage::Change(change) => KeeperRequest::Change(change),
+        ViewsMessage::News(_) => unreachable!("only a keeper sends updates"),
     }
 }

@@ -9,18 +9,19 @@ use quorate_contracts::{Incarnation, NodeId, Random};
 use quorate_sim::{NetworkOptions, Passage};
 use quorate_views::LeaseTerms;
 
-use super::server::Setting;
+use super::server::{Setting, ViewStore};
 
 /// The fault settings of one run. Probabilities are per tick, in parts per million.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Weather {
     pub(super) nodes: u64,
+    pub(super) view_store: ViewStore,
     pub(super) clients: usize,
     loss_ppm: u32,
     duplicate_ppm: u32,
     late_ppm: u32,
-    /// The maximum clock drift. Clock jumps affect only chain nodes, because a jump on the keeper
-    /// would make leases expire early.
+    /// The maximum clock drift. Clock jumps affect only chain replicas, because a jump on a
+    /// keeper would make leases expire early.
     pub(super) drift_ppm: u32,
     pub(super) jump_ppm: u32,
     pub(super) crash_ppm: u32,
@@ -46,7 +47,8 @@ pub(super) struct Weather {
 }
 
 impl Weather {
-    pub(super) fn draw(random: &mut Random) -> Self {
+    pub(super) fn of_seed(seed: u64) -> Self {
+        let random = &mut Random::new(seed).derive("weather");
         let mut some = |ppm_max| some_of(random, ppm_max);
         let (loss_ppm, duplicate_ppm, late_ppm) = (some(100_000), some(100_000), some(200_000));
         let (drift_ppm, jump_ppm) = (some(200_000), some(10_000));
@@ -55,6 +57,7 @@ impl Weather {
         let (slow_disk_ppm, full_disk_ppm, remove_ppm) = (some(10_000), some(10_000), some(20_000));
         Self {
             nodes: [3, 3, 3, 2, 4, 5][random.below(6) as usize],
+            view_store: ViewStore::SingleServer,
             clients: random.between(3, 9) as usize,
             loss_ppm,
             duplicate_ppm,
@@ -89,6 +92,7 @@ impl Weather {
     pub(super) fn quiet(nodes: u64, lease: Duration) -> Self {
         Self {
             nodes,
+            view_store: ViewStore::SingleServer,
             clients: 0,
             loss_ppm: 0,
             duplicate_ppm: 0,
@@ -128,7 +132,7 @@ impl Weather {
         let length = Duration::from_millis(self.lease_ms);
         // Add a margin, because the exact drift is never known.
         let terms = LeaseTerms { length, drift_ppm: self.drift_ppm + 100 };
-        Setting { terms, config, nodes: self.nodes }
+        Setting { terms, config, nodes: self.nodes, view_store: self.view_store }
     }
 
     pub(super) fn network(&self) -> NetworkOptions {

@@ -1,22 +1,26 @@
-//! Injects the faults of one tick.
+//! Injects the faults of one tick. Crashes, pauses and partitions hit a whole host: its chain replica
+//! and, if the run has a `views` group, its member of that group. Clock jumps, full disks and disk
+//! losses hit only the replica, which has its own directory.
 
 use std::time::Duration;
 
 use quorate_contracts::NodeId;
 use quorate_sim::Happening;
-use quorate_views::Member;
+use quorate_views::{Member, View};
 
 use super::Run;
+use crate::Failure;
 use crate::chain::server::{KEEPER, Request, Server};
+use crate::chain::views_group::LeaderFault;
 use crate::chain::workload::Workload;
 
 impl<W: Workload> Run<W> {
     fn any_node(&mut self) -> NodeId {
-        NodeId(2 + self.random.below(self.weather.nodes))
+        self.setting.any_member(&mut self.random)
     }
 
     fn any_server(&mut self) -> NodeId {
-        NodeId(1 + self.random.below(1 + self.weather.nodes))
+        NodeId(1 + self.random.below(self.setting.server_count()))
     }
 
     pub(super) fn harm(&mut self) {
@@ -47,18 +51,16 @@ impl<W: Workload> Run<W> {
         if pause {
             self.say(server, "stands still".to_owned());
             self.peers.pause(server);
+            self.group.iter_mut().for_each(|group| group.pause(server));
         }
         if resume {
             self.peers.resume(server);
         }
         if one_way && server != other {
-            self.tell(Happening::Link { from: server, to: other, cut: true });
-            self.peers.network().cut_one_way(server, other);
-            self.is_cut = true;
+            self.cut_one_way(server, other);
         }
         if heal && std::mem::take(&mut self.is_cut) {
-            self.tell(Happening::Healed);
-            self.peers.network().heal();
+            self.heal();
         }
         if remove && (weather.disk_loss_ppm == 0 || self.others_serve(node)) {
             self.say(other, format!("is told to take {node} out of the chain"));
@@ -73,11 +75,24 @@ impl<W: Workload> Run<W> {
         self.cut_off(server);
     }
 
+    /// Occasionally replaces the leader of the `views` group right after it has changed the view.
+    pub(super) fn harm_views_leader(&mut self) -> Result<(), Failure> {
+        let Some(group) = &mut self.group else { return Ok(()) };
+        match group.draw_leader_fault() {
+            Some((leader, LeaderFault::Crash)) => self.crash(leader),
+            Some((leader, LeaderFault::Isolate)) => self.partition(|id| id == leader),
+            Some((leader, LeaderFault::Transfer)) => group.world.transfer(leader, None)?,
+            None => {}
+        }
+        Ok(())
+    }
+
     pub(in crate::chain) fn crash(&mut self, node: NodeId) {
         if self.peers.process(node).is_some() {
             self.down_since.insert(node, self.peers.now());
             self.tell(Happening::Crashed { node, noticed: false });
             self.peers.crash(node);
+            self.group.iter_mut().for_each(|group| group.crash(node));
             self.clients.set_running(node, false);
         }
     }
@@ -87,6 +102,7 @@ impl<W: Workload> Run<W> {
             self.down_since.remove(&node);
             self.tell(Happening::Restarted { node });
             self.peers.restart(node);
+            self.group.iter_mut().for_each(|group| group.world.restart(node));
             self.announce_start(node);
         }
     }
@@ -95,6 +111,7 @@ impl<W: Workload> Run<W> {
         if self.random.chance_ppm(self.weather.slow_disk_ppm) {
             let by = Duration::from_millis(self.random.below(1_500));
             self.peers.slow_disk(node, by);
+            self.group.iter_mut().for_each(|group| group.slow_disk(node, by));
         }
         if self.random.chance_ppm(self.weather.full_disk_ppm) {
             let is_full = self.random.chance_ppm(400_000);
@@ -117,8 +134,7 @@ impl<W: Workload> Run<W> {
 
     /// Whether another replica is serving in the current view.
     fn others_serve(&self, node: NodeId) -> bool {
-        let Some(Server::Keeper(keeper)) = self.peers.process(KEEPER) else { return false };
-        let Some(view) = keeper.view() else { return false };
+        let Some(view) = self.committed_view() else { return false };
         let serves = |member: &Member| {
             let status = self.status(member.node).filter(|status| status.epoch == view.epoch);
             member.node != node && status.is_some_and(|status| status.serving)
@@ -126,21 +142,44 @@ impl<W: Workload> Run<W> {
         view.serving().any(serves)
     }
 
+    fn committed_view(&self) -> Option<&View> {
+        match (&self.group, self.peers.process(KEEPER)) {
+            (Some(group), _) => group.stable_view(),
+            (None, Some(Server::Keeper(keeper))) => keeper.view(),
+            (None, _) => None,
+        }
+    }
+
     /// Occasionally partitions the servers into two groups.
     fn cut_off(&mut self, server: NodeId) {
-        if !self.random.chance_ppm(self.weather.partition_ppm) {
-            return;
+        if self.random.chance_ppm(self.weather.partition_ppm) {
+            let sides: Vec<bool> =
+                self.setting.servers().map(|_| self.random.below(2) == 0).collect();
+            self.partition(|id| id == server || sides[id.0 as usize - 1]);
         }
+    }
+
+    /// Cuts all links between servers on different sides.
+    fn partition(&mut self, side: impl Fn(NodeId) -> bool) {
         self.is_cut = true;
-        let sides: Vec<bool> =
-            (0..=self.weather.nodes).map(|_| self.random.below(2) == 0).collect();
-        let side = |id: NodeId| id == server || sides[id.0 as usize - 1];
-        for a in (1..=1 + self.weather.nodes).map(NodeId) {
+        for a in self.setting.servers() {
             for b in (1..a.0).map(NodeId).filter(|b| side(a) != side(*b)) {
-                self.tell(Happening::Link { from: a, to: b, cut: true });
-                self.tell(Happening::Link { from: b, to: a, cut: true });
-                self.peers.network().cut(a, b);
+                self.cut_one_way(a, b);
+                self.cut_one_way(b, a);
             }
         }
+    }
+
+    fn cut_one_way(&mut self, from: NodeId, to: NodeId) {
+        self.is_cut = true;
+        self.tell(Happening::Link { from, to, cut: true });
+        self.peers.network().cut_one_way(from, to);
+        self.group.iter_mut().for_each(|group| group.world.cut_one_way(from, to));
+    }
+
+    pub(super) fn heal(&mut self) {
+        self.tell(Happening::Healed);
+        self.peers.network().heal();
+        self.group.iter_mut().for_each(|group| group.world.heal());
     }
 }
