@@ -9,7 +9,8 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use quorate_scenarios::{
-    RunOptions, Situation, chain, jobs, kv, labs, lessons, raft, roster, together, views, zk,
+    CHECKER_STEPS, RunOptions, Situation, chain, jobs, kv, labs, lessons, raft, roster, together,
+    views, zk,
 };
 
 use crate::failure::{Done, Failure, tell};
@@ -17,10 +18,14 @@ use campaign::{Campaign, Scenario, Seeds, Total};
 use catalogue::Catalogue;
 use files::TraceFiles;
 
-/// Run a scenario in the simulator. Exits with 1 if a guarantee is violated
+/// Run a scenario in the simulator. Exits with 1 if a guarantee is violated, and with 2 if a run
+/// is undecided
 ///
 /// The first failing seed is rerun to save its trace, an HTML replay and the client history under
 /// target/sim. The report shows the exact directory.
+///
+/// A run is undecided if the checker reaches its limit on the client history. Repeat it with a
+/// higher --checker-steps.
 #[derive(Subcommand)]
 pub(crate) enum Sim {
     /// Test Raft under crashes, partitions, message loss, slow disks and clock faults
@@ -78,6 +83,16 @@ pub(crate) struct SeedArgs {
     /// Number of parallel runs [default: one per core]
     #[arg(long, value_name = "N")]
     threads: Option<usize>,
+
+    /// Maximum number of search steps for checking a client history. A run that needs more is
+    /// undecided
+    #[arg(
+        long,
+        value_name = "N",
+        default_value_t = CHECKER_STEPS,
+        value_parser = clap::value_parser!(u64).range(1..)
+    )]
+    checker_steps: u64,
 
     /// Print JSON; the last line is the summary
     #[arg(long)]
@@ -185,7 +200,8 @@ impl Storm {
     ) -> Result<Done, Failure> {
         let (first, folder) = (self.seeds.seed, files::FOLDER.into());
         let (trace, shrink_runs) = (self.files.are_wanted(), self.shrink);
-        let options = RunOptions { trace, history: history.is_some(), shrink_runs };
+        let checker_steps = self.seeds.checker_steps;
+        let options = RunOptions { trace, history: history.is_some(), shrink_runs, checker_steps };
         let campaign =
             Campaign { seeds: self.seeds.seeds(), options, json: self.seeds.json, folder };
         let total = campaign.run(scenario);
@@ -199,7 +215,7 @@ impl Storm {
         } else {
             self.tell(&total);
         }
-        Ok(if total.passed() { Done::Yes } else { Done::No })
+        Ok(total.done())
     }
 
     fn tell(&self, total: &Total) {
@@ -217,6 +233,7 @@ impl Storm {
             total.committed,
             total.hash,
         ));
+        total.tell_first_undecided();
         if self.situations {
             for situation in Situation::ALL {
                 let count = total.situations.count(*situation);

@@ -1,4 +1,4 @@
-//! Tests the output and the exit codes of `quorate check`.
+//! Tests the output and the exit codes of `quorate check`, and of the checker in `quorate sim`.
 #![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "this is the real world")]
 
 use std::fmt::Write as _;
@@ -96,6 +96,36 @@ fn each_verdict_has_its_own_exit_code() {
         assert_eq!(undecided.code, Some(2), "{limit:?}: {undecided:?}");
         assert!(undecided.out.contains("unknown"), "{limit:?}: {undecided:?}");
     }
+}
+
+/// Runs the `zk` scenario, whose counter has a history that the checker must search.
+fn simulate(arguments: &[&str]) -> Answer {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    Answer::of(&command.args(["sim", "zk"]).args(arguments).output().expect("the binary runs"))
+}
+
+/// LIN-3: a simulated run does not pass if the checker cannot decide its history.
+#[test]
+fn an_undecided_simulation_is_counted_and_exits_with_2() {
+    let replay = "quorate sim zk --checker-steps 1 --seed 1";
+    let text = simulate(&["--seeds", "2", "--checker-steps", "1"]);
+    assert_eq!(text.code, Some(2), "{text:?}");
+    assert!(text.out.starts_with("2 seeds from 1: 2 undecided\n"), "{text:?}");
+    assert!(text.out.contains(replay), "{text:?}");
+
+    let json = simulate(&["--checker-steps", "1", "--json"]);
+    assert_eq!(json.code, Some(2), "{json:?}");
+    let parse = |line: &str| serde_json::from_str(line).expect("each line is JSON");
+    let lines: Vec<serde_json::Value> = json.out.lines().map(parse).collect();
+    let [run, summary] = &lines[..] else { panic!("{json:?}") };
+    assert_eq!(run["kind"], "undecided");
+    assert_eq!(run["replay"], replay);
+    assert_eq!(summary["passed"], false);
+    assert_eq!(summary["failed"], 0);
+    assert_eq!(summary["undecided"], 1);
+
+    let decided = simulate(&[]);
+    assert_eq!(decided.code, Some(0), "the default budget is enough: {decided:?}");
 }
 
 /// LIN-5: a stale read does not violate any of the weaker guarantees.

@@ -2,7 +2,8 @@
 //! `quorate`.
 //!
 //! `seeds SCENARIO FIRST COUNT [SERVERS]` runs until a seed fails, prints its report without shrinking, and exits with
-//! status 1. `SERVERS` applies only to `raft`.
+//! status 1. An undecided seed is reported and counted, and the search continues. If no seed fails but some are
+//! undecided, the status is 2. `SERVERS` applies only to `raft`.
 #![allow(clippy::print_stdout, reason = "it is a program")]
 
 use std::process::ExitCode;
@@ -27,12 +28,17 @@ fn main() -> ExitCode {
     std::panic::set_hook(Box::new(|_| {}));
     let (mut events, mut hash) = (0, TraceHash::default());
     let mut situations = Situations::default();
+    let mut undecided = 0;
     for seed in first..first + count {
         match run(scenario, seed, nodes) {
             Ok(summary) => {
                 events += summary.events;
                 hash.combine(summary.trace_hash);
                 situations.add(&summary.situations);
+            }
+            Err(report) if report.failure.is_undecided() => {
+                println!("{report}");
+                undecided += 1;
             }
             Err(report) => {
                 println!(
@@ -44,6 +50,10 @@ fn main() -> ExitCode {
             }
         }
     }
+    if undecided > 0 {
+        println!("{undecided} of {count} seeds are undecided, and none failed");
+        return ExitCode::from(2);
+    }
     println!("{count} seeds passed: {events} events; trace {hash}");
     for situation in situations.never() {
         println!("never reached: {}", situation.name());
@@ -54,6 +64,9 @@ fn main() -> ExitCode {
 fn run(scenario: &str, seed: u64, nodes: Option<u64>) -> Result<Summary, Box<Report>> {
     let options = RunOptions::default();
     if let Some(lab) = jobs::labs::CATALOGUE.iter().find(|lab| lab.name() == scenario) {
+        return lab.run(seed, &options);
+    }
+    if let Some(lab) = kv::labs::CATALOGUE.iter().find(|lab| lab.name() == scenario) {
         return lab.run(seed, &options);
     }
     match scenario {

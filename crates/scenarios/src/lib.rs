@@ -22,6 +22,9 @@
 //! that plan their faults in advance ([`raft`], [`roster`], [`views`], [`zk`], [`kv`], [`together`]) first shrink the
 //! failure, within the budget of [`RunOptions::shrink_runs`]. The short catalogue tests and [`chain`] runs are not
 //! shrunk.
+//!
+//! If the checker cannot decide a history, the run does not pass. It produces a [`Report`] of kind
+//! [`FailureKind::Undecided`], unless another check finds a violation.
 
 pub mod chain;
 pub mod files;
@@ -42,6 +45,6 @@ pub mod views;
 pub mod zk;
 
 pub use quorate_sim::{Situation, Situations, TraceEvent, TraceHash};
-pub use report::{Failure, FailureKind, Report, RunOptions, Shrunk, Summary, Test};
+pub use report::{CHECKER_STEPS, Failure, FailureKind, Report, RunOptions, Shrunk, Summary, Test};
 
 pub(crate) use report::guarded;

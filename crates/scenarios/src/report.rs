@@ -1,13 +1,19 @@
 //! The results of a run: a machine-readable summary if it passed, or a human-readable report if it
-//! failed.
+//! failed or is undecided.
 
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
+use quorate_contracts::Time;
 use quorate_sim::{Cluster, Happening, Situations, TraceEvent, TraceHash, Violation};
 
+/// The checker's default step budget per history. Limiting steps rather than time keeps a seed's
+/// verdict the same on every machine. Most scenarios write unique values, so their histories can be
+/// checked without a search.
+pub const CHECKER_STEPS: u64 = 5_000_000;
+
 /// How to run a seed.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct RunOptions {
     /// Whether to record a full trace.
     pub trace: bool,
@@ -16,6 +22,14 @@ pub struct RunOptions {
     /// The maximum number of runs to spend on shrinking a failure, or 0 to disable shrinking. Catalogue tests are short
     /// and are never shrunk.
     pub shrink_runs: u32,
+    /// The checker's step budget per history. If a history needs more, the run is undecided.
+    pub checker_steps: u64,
+}
+
+impl Default for RunOptions {
+    fn default() -> Self {
+        Self { trace: false, history: false, shrink_runs: 0, checker_steps: CHECKER_STEPS }
+    }
 }
 
 /// One test of a catalogue.
@@ -75,16 +89,31 @@ pub enum FailureKind {
     Liveness,
     /// An assertion in the code failed.
     Panic,
+    /// The checker could not decide a history, and no other check found a violation. The run has
+    /// not passed, but it is no evidence of a bug either.
+    Undecided,
 }
 
-/// A violated property.
+impl FailureKind {
+    /// The category's name in reports.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Safety => "safety",
+            Self::Liveness => "liveness",
+            Self::Panic => "panic",
+            Self::Undecided => "undecided",
+        }
+    }
+}
+
+/// A property that was violated or could not be decided.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Failure {
     /// The failure's category.
     pub kind: FailureKind,
     /// The property's name, taken from the paper where possible.
     pub property: String,
-    /// A description of the violation.
+    /// A description of the violation, or the reason why the check is undecided.
     pub what: String,
 }
 
@@ -97,6 +126,31 @@ impl Failure {
     /// Creates a liveness failure.
     pub(crate) fn liveness(property: &str, what: String) -> Self {
         Self { kind: FailureKind::Liveness, property: property.to_string(), what }
+    }
+
+    /// Creates the result of a check that could not be decided.
+    pub(crate) fn undecided(property: &str, what: String) -> Self {
+        Self { kind: FailureKind::Undecided, property: property.to_string(), what }
+    }
+
+    /// Whether the check is undecided, as opposed to a violation.
+    pub fn is_undecided(&self) -> bool {
+        self.kind == FailureKind::Undecided
+    }
+
+    /// Appends the failure to a trace, unless the trace already ends with a violation. The player
+    /// takes its verdict from this event.
+    pub(crate) fn end_trace(&self, trace: &mut Vec<TraceEvent>, at: Time) {
+        if trace.last().is_some_and(|event| matches!(event.what, Happening::Violated { .. })) {
+            return;
+        }
+        let text = format!("{}: {}", self.property, self.what);
+        let what = if self.is_undecided() {
+            Happening::Undecided { text }
+        } else {
+            Happening::Violated { text }
+        };
+        trace.push(TraceEvent { at, what });
     }
 
     /// Whether another failure violates the same property. The shrinker accepts a smaller run only
@@ -146,7 +200,7 @@ pub struct Shrunk {
     pub deeds: Vec<String>,
 }
 
-/// The information needed to investigate a failed run.
+/// The information needed to investigate a failed or undecided run.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Report {
     /// The scenario's name on the command line.
@@ -155,7 +209,7 @@ pub struct Report {
     pub seed: u64,
     /// The source commit, if the caller knows it.
     pub commit: Option<String>,
-    /// The violated property.
+    /// The property that was violated or could not be decided.
     pub failure: Failure,
     /// A description of the fault settings.
     pub setting: String,
@@ -183,10 +237,8 @@ impl Report {
         world: &Cluster,
     ) -> Self {
         let mut trace = world.trace().to_vec();
-        let told = trace.last().is_some_and(|e| matches!(e.what, Happening::Violated { .. }));
-        if world.keeps_trace() && !told {
-            let text = format!("{}: {}", failure.property, failure.what);
-            trace.push(TraceEvent { at: world.now(), what: Happening::Violated { text } });
+        if world.keeps_trace() {
+            failure.end_trace(&mut trace, world.now());
         }
         Self {
             scenario,
@@ -202,6 +254,11 @@ impl Report {
             files: Vec::new(),
         }
     }
+
+    /// The command that repeats the run.
+    pub fn replay(&self) -> String {
+        format!("quorate sim {} --seed {}", self.scenario, self.seed)
+    }
 }
 
 /// The maximum number of trace lines or actions shown in a report.
@@ -210,15 +267,17 @@ const LINES_MAX: usize = 40;
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Failure { kind, property, what } = &self.failure;
-        let kind = match kind {
-            FailureKind::Safety => "safety",
-            FailureKind::Liveness => "liveness",
-            FailureKind::Panic => "panic",
-        };
+        let verdict = if self.failure.is_undecided() { "UNDECIDED" } else { "FAIL " };
         let commit = self.commit.iter().map(|commit| format!("  commit {commit}"));
-        writeln!(f, "FAIL   {}  seed {}{}", self.scenario, self.seed, commit.collect::<String>())?;
-        writeln!(f, "kind   {kind} · {property}: {what}")?;
-        writeln!(f, "replay quorate sim {} --seed {}", self.scenario, self.seed)?;
+        writeln!(
+            f,
+            "{verdict}  {}  seed {}{}",
+            self.scenario,
+            self.seed,
+            commit.collect::<String>()
+        )?;
+        writeln!(f, "kind   {} · {property}: {what}", kind.name())?;
+        writeln!(f, "replay {}", self.replay())?;
         let (seconds, millis) = (self.at_ms / 1_000, self.at_ms % 1_000);
         writeln!(f, "at     {seconds}.{millis:03} s, {} events", self.events)?;
         writeln!(f, "world  {}", self.setting)?;
@@ -231,6 +290,10 @@ impl fmt::Display for Report {
         }
         for file in &self.files {
             writeln!(f, "file   {file}")?;
+        }
+        if self.failure.is_undecided() {
+            // The last events say nothing about the checker's limit.
+            return Ok(());
         }
         let headlines: Vec<_> = self.trace.iter().filter(|e| e.what.is_headline()).collect();
         for event in &headlines[headlines.len().saturating_sub(LINES_MAX)..] {

@@ -10,7 +10,7 @@ use crate::raft::STORM;
 use crate::raft::plan::{self, Planned};
 use crate::raft::weather::Weather;
 use crate::shrinking::shrink;
-use crate::{Failure, Report, RunOptions, Summary, guarded};
+use crate::{CHECKER_STEPS, Failure, Report, RunOptions, Summary, guarded};
 
 /// The complete input of a run.
 #[derive(Clone, Debug)]
@@ -22,6 +22,8 @@ pub(crate) struct Script {
     pub(crate) plan: Vec<Planned>,
     /// If set, only these message faults are injected.
     pub(crate) mishaps: Option<BTreeSet<MessageFault>>,
+    /// The checker's step budget per history.
+    pub(crate) checker_steps: u64,
 }
 
 /// Recording options for a run.
@@ -37,7 +39,7 @@ impl Script {
     /// Generates a script from a seed and fault settings.
     pub(crate) fn draw(name: String, seed: u64, weather: Weather) -> Self {
         let plan = plan::draw(&weather, &Random::new(seed), Time::ZERO + STORM);
-        Self { name, seed, weather, plan, mishaps: None }
+        Self { name, seed, weather, plan, mishaps: None, checker_steps: CHECKER_STEPS }
     }
 
     /// Configures a new world's network to filter and record message faults as requested.
@@ -67,18 +69,20 @@ pub(crate) trait Scripted {
     fn report(&self, failure: Failure) -> Report;
 }
 
-/// Runs a script, shrinking any failure if `options` allows it.
+/// Runs a script, shrinking any violation if `options` allows it. An undecided run is not shrunk,
+/// because a smaller run would be easier to decide.
 pub(crate) fn run<R: Scripted>(
     script: Script,
     options: &RunOptions,
     make: impl Fn(Script, Keep) -> R,
 ) -> Result<Summary, Box<Report>> {
+    let script = Script { checker_steps: options.checker_steps, ..script };
     let mut run = make(script.clone(), Keep { trace: options.trace, mishaps: false });
     let outcome = guarded(|| run.run());
     let history = if options.history { run.history() } else { None };
     match outcome {
         Ok(()) => Ok(Summary { history, ..run.summary() }),
-        Err(failure) if options.shrink_runs > 0 => {
+        Err(failure) if options.shrink_runs > 0 && !failure.is_undecided() => {
             let report = shrink(script, &failure, options.shrink_runs, &make);
             Err(Box::new(Report { history, ..report }))
         }

@@ -48,8 +48,9 @@ pub(crate) fn shrink<R: Scripted>(
     rest = shrinking.ddmin(rest, <[_]>::to_vec);
 
     let mut run = make(shrinking.with(&rest), Keep { trace: true, mishaps: false });
-    let again = guarded(|| run.run()).err().unwrap_or_else(|| failure.clone());
-    let mut report = run.report(again);
+    // The original run is a violation, even if the checker cannot decide the smaller one.
+    let again = guarded(|| run.run()).err().filter(|again| !again.is_undecided());
+    let mut report = run.report(again.unwrap_or_else(|| failure.clone()));
     let deeds = rest.iter().map(ToString::to_string).collect();
     report.shrunk = Some(Shrunk { before, runs: runs_max - shrinking.runs, deeds });
     report

@@ -15,7 +15,7 @@ use crate::raft::STORM;
 use crate::raft::plan::Planned;
 use crate::raft::weather::Weather;
 use crate::script::{self, Keep, Script, Scripted};
-use crate::{Failure, Report, RunOptions, Summary, kv, zk};
+use crate::{Failure, Report, RunOptions, Summary, judged, kv, zk};
 
 /// The scenario's name.
 pub const NAME: &str = "together";
@@ -81,10 +81,11 @@ impl Scripted for Run {
         }
         self.live_until(Time::ZERO + STORM)?;
         self.coordination.calm()?;
-        self.coordination.judge()?;
-        self.keys(|keys| {
-            keys.calm()?;
-            keys.check()
+        judged::both(self.coordination.judge(), || {
+            self.keys(|keys| {
+                keys.calm()?;
+                keys.check()
+            })
         })
     }
 

@@ -132,6 +132,11 @@ pub enum Happening {
         /// A description of the violation.
         text: String,
     },
+    /// The run has ended without a violation, but a check could not be decided.
+    Undecided {
+        /// The check, and why it is undecided.
+        text: String,
+    },
 }
 
 /// A server's role in its protocol.
@@ -201,7 +206,7 @@ impl Happening {
             | Self::Stopped { node, .. }
             | Self::Link { from: node, .. } => Some(*node),
             Self::Said { node, .. } => *node,
-            Self::Healed | Self::Violated { .. } => None,
+            Self::Healed | Self::Violated { .. } | Self::Undecided { .. } => None,
         }
     }
 }
@@ -257,6 +262,9 @@ impl TraceEvent {
             }
             Happening::Violated { text } => {
                 line.word("e", "violated").text("text", text);
+            }
+            Happening::Undecided { text } => {
+                line.word("e", "undecided").text("text", text);
             }
         }
         line.finish()
@@ -328,6 +336,7 @@ impl fmt::Display for Happening {
             Self::Healed => f.write_str("all links work again"),
             Self::Said { text, .. } => f.write_str(text),
             Self::Violated { text } => write!(f, "VIOLATED {text}"),
+            Self::Undecided { text } => write!(f, "UNDECIDED {text}"),
         }
     }
 }

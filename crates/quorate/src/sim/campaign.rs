@@ -1,5 +1,5 @@
 //! Runs many seeds in parallel, and merges the results in seed order. The first failing seed is run again with full
-//! recording, and its files are saved.
+//! recording, and its files are saved. Undecided seeds are counted apart from passes and failures.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -7,12 +7,14 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
-use quorate_scenarios::{Report, RunOptions, Situations, Summary, TraceEvent, TraceHash};
+use quorate_scenarios::{
+    CHECKER_STEPS, Report, RunOptions, Situations, Summary, TraceEvent, TraceHash,
+};
 use serde_json::{Value, json};
 
 use super::files;
 use crate::bench::cpu_seconds;
-use crate::failure::{say, tell};
+use crate::failure::{Done, say, tell};
 
 /// The result of running the scenario with one seed.
 type Outcome = Result<Summary, Box<Report>>;
@@ -30,10 +32,10 @@ pub(super) struct Seeds {
 /// A run of one scenario over many seeds.
 pub(super) struct Campaign {
     pub(super) seeds: Seeds,
-    /// Controls what is recorded for the first seed, and how many runs may be used to shrink the
-    /// first failure.
+    /// Controls what is recorded for the first seed, how many runs may be used to shrink the first
+    /// failure, and the checker's budget for every seed.
     pub(super) options: RunOptions,
-    /// Whether to also print failures to stdout as JSON.
+    /// Whether to also print failed and undecided runs to stdout as JSON.
     pub(super) json: bool,
     /// The output directory. Files for the first failing seed are saved in a subdirectory.
     pub(super) folder: PathBuf,
@@ -52,6 +54,10 @@ pub(super) struct Total {
     pub(super) failures: u64,
     /// The first seed that failed.
     pub(super) failed: Option<u64>,
+    /// The number of runs that neither passed nor failed, because the checker could not decide.
+    undecided: u64,
+    /// The command that replays the first undecided run.
+    first_undecided: Option<String>,
     pub(super) seconds: f64,
     /// The CPU time of all threads.
     pub(super) cpu_seconds: f64,
@@ -96,8 +102,11 @@ impl Campaign {
 
     /// Runs the scenario with one seed. Recording is enabled only for the first seed.
     fn try_seed(&self, nth: u64, one: &Scenario<'_>) -> Outcome {
-        let kept = if nth == 0 { self.options } else { RunOptions::default() };
-        one(self.seeds.first + nth, &RunOptions { shrink_runs: 0, ..kept })
+        let mut options = RunOptions { shrink_runs: 0, ..self.options };
+        if nth > 0 {
+            (options.trace, options.history) = (false, false);
+        }
+        one(self.seeds.first + nth, &options)
     }
 
     /// Processes the outcomes in seed order, so that the hash does not depend on thread scheduling.
@@ -115,13 +124,15 @@ impl Campaign {
                 total.seeds += 1;
                 match outcome {
                     Ok(summary) => total.add(summary),
+                    Err(report) if report.failure.is_undecided() => self.undecided(report, total),
                     Err(report) => self.failed(report, one, total),
                 }
             }
             if told.elapsed() > Duration::from_secs(2) {
                 told = Instant::now();
-                let (seeds, failures) = (total.seeds, total.failures);
-                say(&format!("{seeds} of {} seeds, {failures} failed", self.seeds.count));
+                let Total { seeds, failures, undecided, .. } = total;
+                let count = self.seeds.count;
+                say(&format!("{seeds} of {count} seeds, {failures} failed, {undecided} undecided"));
             }
         }
     }
@@ -130,16 +141,33 @@ impl Campaign {
         if total.failures == 0 {
             report = self.look_closer(report, one);
         }
-        report.commit = option_env!("QUORATE_COMMIT").map(str::to_string);
-        say(&report.to_string());
-        if self.json {
-            tell(&failure(&report).to_string());
-        }
+        self.print(&mut report);
         if total.failures == 0 {
             (total.trace, total.history) = (report.trace, report.history);
             total.failed = Some(report.seed);
         }
         total.failures += 1;
+    }
+
+    fn undecided(&self, mut report: Box<Report>, total: &mut Total) {
+        self.print(&mut report);
+        total.undecided += 1;
+        total.first_undecided.get_or_insert_with(|| report.replay());
+        total.events += report.events;
+        total.virtual_ms += report.at_ms;
+        total.keep_recording(report.trace, report.history);
+    }
+
+    /// Completes a report with what is needed to replay it, and prints it.
+    fn print(&self, report: &mut Report) {
+        report.commit = option_env!("QUORATE_COMMIT").map(str::to_string);
+        if self.options.checker_steps != CHECKER_STEPS {
+            report.scenario += &format!(" --checker-steps {}", self.options.checker_steps);
+        }
+        say(&report.to_string());
+        if self.json {
+            tell(&failure(report).to_string());
+        }
     }
 
     /// Reruns a failed seed with full recording, shrinks the failure, and writes the output files.
@@ -171,11 +199,16 @@ impl Total {
         self.virtual_ms += summary.virtual_ms;
         self.hash.combine(summary.trace_hash);
         self.situations.add(&summary.situations);
+        self.keep_recording(summary.trace, summary.history);
+    }
+
+    /// Keeps the first trace and history that were recorded, unless a seed has failed.
+    fn keep_recording(&mut self, trace: Vec<TraceEvent>, history: Option<String>) {
         if self.trace.is_empty() && self.failures == 0 {
-            self.trace = summary.trace;
+            self.trace = trace;
         }
         if self.failures == 0 {
-            self.history = self.history.take().or(summary.history);
+            self.history = self.history.take().or(history);
         }
     }
 
@@ -192,21 +225,36 @@ impl Total {
         self.hash.combine(other.hash);
         self.situations.add(&other.situations);
         self.failures += other.failures;
+        self.undecided += other.undecided;
+        self.first_undecided = self.first_undecided.take().or(other.first_undecided);
         self.seconds += other.seconds;
         self.cpu_seconds += other.cpu_seconds;
     }
 
-    pub(super) fn passed(&self) -> bool {
-        self.failures == 0
+    /// The result of the command. A failure takes precedence over an undecided run.
+    pub(super) fn done(&self) -> Done {
+        match (self.failures, self.undecided) {
+            (0, 0) => Done::Yes,
+            (0, _) => Done::Undecided,
+            _ => Done::No,
+        }
     }
 
-    /// Returns `every promise kept` if all seeds passed, or otherwise a message with the number of
-    /// failed seeds.
+    /// Returns `every promise kept` if all seeds passed, or otherwise a message with the numbers of
+    /// failed and undecided seeds.
     pub(super) fn verdict(&self) -> String {
-        if self.passed() {
-            "every promise kept".to_string()
-        } else {
-            format!("{} failed", self.failures)
+        match (self.failures, self.undecided) {
+            (0, 0) => "every promise kept".to_string(),
+            (failures, 0) => format!("{failures} failed"),
+            (0, undecided) => format!("{undecided} undecided"),
+            (failures, undecided) => format!("{failures} failed, {undecided} undecided"),
+        }
+    }
+
+    /// Prints the command that replays the first undecided run, if there is one.
+    pub(super) fn tell_first_undecided(&self) {
+        if let Some(replay) = &self.first_undecided {
+            tell(&format!("first undecided run: {replay}"));
         }
     }
 
@@ -218,8 +266,9 @@ impl Total {
     pub(super) fn to_json(&self, scenario: &str, first: u64) -> Value {
         let never: Vec<_> = self.situations.never().map(|situation| situation.name()).collect();
         json!({
-            "scenario": scenario, "seed": first, "seeds": self.seeds, "passed": self.passed(),
-            "failed": self.failures, "events": self.events, "trace_hash": self.hash.to_string(),
+            "scenario": scenario, "seed": first, "seeds": self.seeds,
+            "passed": self.done() == Done::Yes, "failed": self.failures, "undecided": self.undecided,
+            "events": self.events, "trace_hash": self.hash.to_string(),
             "cpu_seconds": self.cpu_seconds, "never_reached": never,
         })
     }
@@ -229,7 +278,7 @@ fn failure(report: &Report) -> Value {
     json!({
         "seed": report.seed, "passed": false, "property": report.failure.property,
         "what": report.failure.what, "events": report.events, "commit": report.commit,
-        "files": report.files,
+        "files": report.files, "kind": report.failure.kind.name(), "replay": report.replay(),
     })
 }
 
@@ -262,6 +311,30 @@ mod tests {
             files: Vec::new(),
         });
         if seed < 3 { Ok(run) } else { Err(failed) }
+    }
+
+    #[test]
+    fn an_undecided_seed_is_not_a_pass_and_does_not_hide_a_failure() {
+        let undecided_at_3 = |seed: u64, options: &RunOptions| {
+            let mut outcome = fails_from_3_on(seed, options);
+            if let (3, Err(report)) = (seed, &mut outcome) {
+                report.failure.kind = FailureKind::Undecided;
+            }
+            outcome
+        };
+        let folder = std::env::temp_dir().join(format!("quorate-undecided-{}", std::process::id()));
+        for (count, done, verdict, failed) in [
+            (1, Done::Yes, "every promise kept", None),
+            (2, Done::Undecided, "1 undecided", None),
+            (3, Done::No, "1 failed, 1 undecided", Some(4)),
+        ] {
+            let (seeds, options) = (Seeds { first: 2, count, threads: 2 }, RunOptions::default());
+            let campaign = Campaign { seeds, options, json: false, folder: folder.clone() };
+            let mut total = Total::default();
+            total.merge(campaign.run(&undecided_at_3));
+            assert_eq!((total.done(), &*total.verdict(), total.failed), (done, verdict, failed));
+        }
+        std::fs::remove_dir_all(folder).expect("the failure's files were saved");
     }
 
     /// RAFT-25: a trace, an HTML player and a history are saved automatically for the first failing

@@ -34,7 +34,8 @@ impl Catalogue {
     /// Runs the tests of the named catalogue.
     pub(super) fn run<T: Test>(&self, name: &str, rows: &'static [T]) -> Result<Done, Failure> {
         let mut whole = Total::default();
-        let options = RunOptions { trace: self.files.are_wanted(), ..RunOptions::default() };
+        let (trace, checker_steps) = (self.files.are_wanted(), self.seeds.checker_steps);
+        let options = RunOptions { trace, checker_steps, ..RunOptions::default() };
         let (seeds, json) = (self.seeds.seeds(), self.seeds.json);
         let campaign = Campaign { seeds, options, json, folder: files::FOLDER.into() };
         for row in self.chosen(name, rows)? {
@@ -68,8 +69,9 @@ impl Catalogue {
                 whole.seconds,
                 whole.hash
             ));
+            whole.tell_first_undecided();
         }
-        Ok(if whole.passed() { Done::Yes } else { Done::No })
+        Ok(whole.done())
     }
 
     fn chosen<T: Test>(&self, kind: &str, rows: &'static [T]) -> Result<Vec<&'static T>, Failure> {

@@ -74,7 +74,7 @@ fn run_in<W: Workload>(
     if options.trace {
         run.start_trace();
     }
-    match guarded(|| run.run()) {
+    match guarded(|| run.run(options.checker_steps)) {
         Ok(()) => Ok(summary(seed, &run, options)),
         Err(failure) => Err(Box::new(report(name, seed, &run, options, failure))),
     }
@@ -106,6 +106,8 @@ fn report<W: Workload>(
     options: &RunOptions,
     failure: Failure,
 ) -> Report {
+    let mut trace = run.trace();
+    failure.end_trace(&mut trace, run.peers.now());
     Report {
         scenario: name.to_string(),
         seed,
@@ -115,7 +117,7 @@ fn report<W: Workload>(
         at_ms: run.peers.now().as_nanos() / 1_000_000,
         events: run.events(),
         shrunk: None,
-        trace: run.trace(),
+        trace,
         history: options.history.then(|| history(run)),
         files: Vec::new(),
     }

@@ -86,14 +86,14 @@ impl<W: Workload> Run<W> {
         run
     }
 
-    pub(super) fn run(&mut self) -> Result<(), Failure> {
+    pub(super) fn run(&mut self, checker_steps: u64) -> Result<(), Failure> {
         while self.peers.now() < Time::ZERO + STORM {
             self.tick()?;
             self.harm();
             self.harm_views_leader()?;
         }
         self.calm()?;
-        judged::linearizable(&Kv::default(), self.clients.history())
+        judged::linearizable(&Kv::default(), self.clients.history(), checker_steps)
     }
 
     /// Adds messages and roles to the trace.

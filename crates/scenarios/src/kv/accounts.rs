@@ -98,13 +98,13 @@ impl Accounts {
     }
 
     /// Checks that the transactions are strictly serializable.
-    pub(crate) fn judge(&self) -> Result<(), Failure> {
+    pub(crate) fn judge(&self, steps_max: u64) -> Result<(), Failure> {
         let seen: BTreeSet<_> =
             self.over.iter().filter_map(|it| it.outcome.output()).flatten().collect();
         let took_place = self.unknown.iter().filter(|(number, _)| seen.contains(number));
         let all = self.over.iter().chain(took_place.map(|(_, transfer)| transfer));
         let history: HistoryOf<Txn> = History::from_intervals(all.cloned().collect());
-        judged::strictly_serializable(&history)
+        judged::strictly_serializable(&history, steps_max)
     }
 }
 
@@ -138,6 +138,13 @@ fn version(transfer: i64) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::CHECKER_STEPS;
+
+    fn is_serializable(accounts: &Accounts) -> bool {
+        let result = accounts.judge(CHECKER_STEPS);
+        assert!(!result.as_ref().is_err_and(Failure::is_undecided), "{result:?}");
+        result.is_ok()
+    }
 
     fn span(who: Who, asked_ms: u64, told_ms: u64) -> Span {
         let at = |ms| Time::ZERO + Duration::from_millis(ms);
@@ -167,7 +174,7 @@ mod tests {
             let mut accounts = Accounts::default();
             accounts.transferred(span(1, 0, 10), &transfer(5, 0));
             accounts.looked(span(2, 20, 30), &names, &found);
-            assert_eq!(accounts.judge().is_ok(), fine, "{found:?}");
+            assert_eq!(is_serializable(&accounts), fine, "{found:?}");
         }
     }
 
@@ -195,7 +202,7 @@ mod tests {
                 &transfer(6, found),
             );
             accounts.looked(span(3, at - 1, at), &names, &seen);
-            assert_eq!(accounts.judge().is_ok(), fine, "{seen:?} at {at}, found {found}");
+            assert_eq!(is_serializable(&accounts), fine, "{seen:?} at {at}, found {found}");
         }
     }
 }

@@ -130,7 +130,9 @@ impl Test for Row {
 
     fn run(&self, seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
         let mut lab = Lab::new(*self, seed, options.trace);
-        match guarded(|| (self.test)(&mut lab).and_then(|()| lab.check_history())) {
+        match guarded(|| {
+            (self.test)(&mut lab).and_then(|()| lab.check_history(options.checker_steps))
+        }) {
             Ok(()) => Ok(Summary::of(seed, &lab.world)),
             Err(failure) => {
                 let setting = format!("{} clerks, {} servers", self.clients, self.servers);
@@ -489,8 +491,8 @@ impl Lab {
         Ok(())
     }
 
-    fn check_history(&self) -> Checked {
-        judged::linearizable(&Kv { missing: Value::Text("".into()) }, &self.history)
+    fn check_history(&self, steps_max: u64) -> Checked {
+        judged::linearizable(&Kv { missing: Value::Text("".into()) }, &self.history, steps_max)
     }
 
     /// A thousand sequential appends must complete at a rate of at least three per heartbeat

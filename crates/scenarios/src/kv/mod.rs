@@ -71,6 +71,13 @@ fn run_planted(seed: u64, options: &RunOptions, planted: Planted) -> Result<Summ
 mod tests {
     use super::*;
 
+    /// Runs a seed with a planted bug, and returns the report of a violation, if any.
+    fn violation(seed: u64, options: &RunOptions, planted: Planted) -> Option<Box<Report>> {
+        let report = run_planted(seed, options, planted).err()?;
+        assert!(!report.failure.is_undecided(), "\n{report}");
+        Some(report)
+    }
+
     /// KV-10, RPC-4, RPC-5: calls are linearizable and take effect exactly once, and watches miss
     /// no events. This holds under all faults, including lost, late and duplicated Clerk messages.
     /// Use the command line to run thousands of seeds.
@@ -93,8 +100,7 @@ mod tests {
             (Planted::Stale, &["linearizable"]),
         ];
         for (planted, names) in planted {
-            let found =
-                (1..=60).find_map(|seed| run_planted(seed, &RunOptions::default(), planted).err());
+            let found = (1..=60).find_map(|seed| violation(seed, &RunOptions::default(), planted));
             let property = found.map(|report| report.failure.property).unwrap_or_default();
             assert!(names.contains(&property.as_str()), "{planted:?} is found as {property:?}");
         }
@@ -105,7 +111,7 @@ mod tests {
     fn shrinking_reproduces_a_failure_with_fewer_actions() {
         let failed = |seed, shrink_runs| {
             let options = RunOptions { shrink_runs, ..RunOptions::default() };
-            run_planted(seed, &options, Planted::Unnumbered).err()
+            violation(seed, &options, Planted::Unnumbered)
         };
         let (seed, whole) = (1..=60)
             .find_map(|seed| Some((seed, failed(seed, 0)?)))

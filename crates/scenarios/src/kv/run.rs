@@ -227,8 +227,10 @@ impl Run {
         self.check_chronicle(store)?;
         self.readers.check(&self.watchers.chronicle)?;
         self.writers.check(store)?;
-        judged::linearizable(&Kv::default(), &self.work.history)?;
-        self.work.accounts.judge()
+        let steps_max = self.script.checker_steps;
+        judged::both(judged::linearizable(&Kv::default(), &self.work.history, steps_max), || {
+            self.work.accounts.judge(steps_max)
+        })
     }
 
     /// Checks that each append was applied exactly once and in order.

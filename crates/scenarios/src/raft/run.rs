@@ -225,7 +225,7 @@ impl Scripted for Run {
     fn run(&mut self) -> Result<(), Failure> {
         self.storm()?;
         self.calm()?;
-        self.seen.judge()
+        self.seen.judge(self.script.checker_steps)
     }
 
     fn now(&self) -> Time {

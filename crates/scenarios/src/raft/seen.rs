@@ -63,8 +63,8 @@ impl Seen {
     }
 
     /// Checks that the history is linearizable.
-    pub(super) fn judge(&self) -> Result<(), Failure> {
-        judged::linearizable(&Register::default(), &self.history)
+    pub(super) fn judge(&self, steps_max: u64) -> Result<(), Failure> {
+        judged::linearizable(&Register::default(), &self.history, steps_max)
     }
 }
 
@@ -81,6 +81,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
+    use crate::{CHECKER_STEPS, FailureKind};
 
     /// RAFT-21, LIN-3: the checker detects a read that misses a previously acknowledged write. A
     /// read is allowed to miss a concurrent write.
@@ -98,7 +99,8 @@ mod tests {
                 seen.reads(at(30), NodeId(2), 1);
             }
             seen.read(at(40), 1, None);
-            assert_eq!(seen.judge().is_ok(), fine, "asked at {asked_ms} ms");
+            let found = seen.judge(CHECKER_STEPS).err().map(|failure| failure.kind);
+            assert_eq!(found, (!fine).then_some(FailureKind::Safety), "asked at {asked_ms} ms");
         }
     }
 
@@ -112,11 +114,12 @@ mod tests {
         seen.write_refused(now, 7);
         seen.reads(now, node, 1);
         seen.read(now, 1, Some(7));
-        assert_eq!(seen.judge().expect_err("nobody wrote it").property, "linearizable");
+        let failure = seen.judge(CHECKER_STEPS).expect_err("nobody wrote it");
+        assert_eq!((failure.kind, &*failure.property), (FailureKind::Safety, "linearizable"));
         let mut seen = Seen::default();
         seen.writes(now, node, 8);
         seen.reads(now, node, 1);
         seen.read(now, 1, Some(8));
-        seen.judge().expect("it may have happened");
+        seen.judge(CHECKER_STEPS).expect("it may have happened");
     }
 }

@@ -167,7 +167,7 @@ impl History {
     }
 
     /// Runs the checks that need the complete history.
-    pub(super) fn adds_up(&self) -> Result<(), Failure> {
+    pub(super) fn adds_up(&self, checker_steps: u64) -> Result<(), Failure> {
         for Read { client, path, mzxid, zxid } in &self.reads {
             if let Some(missed) = self.written_between(path, *mzxid, *zxid) {
                 let what = format!(
@@ -184,7 +184,7 @@ impl History {
                 return broken("ZK-12: the event before its effect", what);
             }
         }
-        self.seen.judge()
+        self.seen.judge(checker_steps)
     }
 }
 
@@ -193,6 +193,7 @@ mod tests {
     use quorate_zk::command::Zxid;
 
     use super::*;
+    use crate::CHECKER_STEPS;
 
     const A: ClientId = ClientId(0);
 
@@ -213,7 +214,7 @@ mod tests {
         let mut history = History::default();
         history.read(A, "/a", (3, 9), "old").expect("nothing is known yet");
         history.wrote(A, "/a", 7, 0, Some("new")).expect("a write");
-        assert!(property(history.adds_up()).starts_with("ZK-7"));
+        assert!(property(history.adds_up(CHECKER_STEPS)).starts_with("ZK-7"));
     }
 
     #[test]
@@ -221,9 +222,9 @@ mod tests {
         let mut history = History::default();
         history.wrote(A, "/a", 7, 0, Some("new")).expect("a write");
         history.watch_ended(A, "/a", Watch { set_at: 3, seen: 6 });
-        history.adds_up().expect("told before anything newer was seen");
+        history.adds_up(CHECKER_STEPS).expect("told before anything newer was seen");
         history.watch_ended(A, "/a", Watch { set_at: 3, seen: 7 });
-        assert!(property(history.adds_up()).starts_with("ZK-12"));
+        assert!(property(history.adds_up(CHECKER_STEPS)).starts_with("ZK-12"));
     }
 
     #[test]

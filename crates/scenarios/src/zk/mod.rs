@@ -175,7 +175,7 @@ impl Run {
 
     /// Runs the final checks on the client history.
     pub(crate) fn judge(&mut self) -> Result<(), Failure> {
-        self.history.adds_up()
+        self.history.adds_up(self.script.checker_steps)
     }
 
     /// ZK-11: checks that every ephemeral znode on every server belongs to an existing session.
@@ -333,6 +333,8 @@ impl Scripted for Run {
 
 #[cfg(test)]
 mod tests {
+    use quorate_sim::Happening;
+
     use super::*;
 
     /// ZK-12: runs only the ready-file protocol, to exercise it more often. Some reads must succeed despite the faults.
@@ -350,6 +352,16 @@ mod tests {
         run.run().expect("without faults it goes well");
         let read = run.history.configurations;
         assert!(read > 100, "{read} configurations were read whole");
+    }
+
+    /// The counter's history needs a search, which one step cannot finish.
+    #[test]
+    fn a_run_that_exceeds_the_checkers_budget_is_undecided_and_is_not_shrunk() {
+        let options = RunOptions { trace: true, history: false, shrink_runs: 10, checker_steps: 1 };
+        let Err(report) = run(1, &options) else { panic!("the run passed") };
+        assert!(report.failure.is_undecided() && report.shrunk.is_none(), "{report}");
+        let last = report.trace.last().map(|event| &event.what);
+        assert!(matches!(last, Some(Happening::Undecided { .. })), "{last:?}");
     }
 
     /// ZK-2, ZK-3, ZK-5 to ZK-8, ZK-11, ZK-12: runs a few seeds. Use `quorate sim` to run

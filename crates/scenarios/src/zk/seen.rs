@@ -120,9 +120,10 @@ impl Seen {
     }
 
     /// Runs the checker on both histories.
-    pub(super) fn judge(&self) -> Result<(), Failure> {
-        judged::linearizable(&Kv::default(), &self.strict)?;
-        judged::promised(&Kv::default(), &self.all, &Promise::OF_ZOOKEEPER)
+    pub(super) fn judge(&self, steps_max: u64) -> Result<(), Failure> {
+        judged::both(judged::linearizable(&Kv::default(), &self.strict, steps_max), || {
+            judged::promised(&Kv::default(), &self.all, &Promise::OF_ZOOKEEPER)
+        })
     }
 }
 
@@ -135,6 +136,7 @@ pub(super) fn counted(version: i32) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::{CHECKER_STEPS, FailureKind};
 
     const A: Who = Who(0);
     const B: Who = Who(1);
@@ -154,7 +156,9 @@ mod tests {
     }
 
     fn broken(seen: &Seen) -> Option<String> {
-        seen.judge().err().map(|failure| failure.property)
+        let failure = seen.judge(CHECKER_STEPS).err()?;
+        assert!(!failure.is_undecided(), "{failure:?}");
+        Some(failure.property)
     }
 
     /// ZK-8, LIN-5: a plain read may be stale, but a read that follows a `sync` must be up to date.
@@ -184,6 +188,23 @@ mod tests {
         written(&mut seen, "new", 6);
         read(&mut seen, B, false, "old", by(3, 6));
         assert_eq!(broken(&seen).as_deref(), Some("session-order"));
+    }
+
+    #[test]
+    fn an_undecided_counter_does_not_hide_a_violation_of_session_guarantees() {
+        let mut seen = Seen::default();
+        for version in 0..20 {
+            let (one, other) = (seen.increments(A, version), seen.increments(B, version));
+            seen.swapped(one, true, by(1, 1));
+            seen.swapped(other, false, by(2, 1));
+        }
+        let kind = |seen: &Seen| seen.judge(1).err().map(|failure| failure.kind);
+        assert_eq!(kind(&seen), Some(FailureKind::Undecided));
+        written(&mut seen, "old", 5);
+        written(&mut seen, "new", 6);
+        read(&mut seen, B, false, "new", by(2, 6));
+        read(&mut seen, B, false, "old", by(3, 5));
+        assert_eq!(kind(&seen), Some(FailureKind::Safety));
     }
 
     /// ZK-3: two clients cannot both increment the counter from the same version.

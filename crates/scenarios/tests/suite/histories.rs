@@ -2,8 +2,8 @@
 
 use quorate_checker::formats::{self, Guess};
 use quorate_checker::models::{Kv, Register, Spoken};
-use quorate_checker::{Limits, Verdict, check};
-use quorate_scenarios::{Report, RunOptions, Summary, kv, raft, zk};
+use quorate_checker::{Answer, Limits, Verdict, check};
+use quorate_scenarios::{CHECKER_STEPS, Report, RunOptions, Summary, kv, raft, zk};
 
 type Scenario = fn(u64, &RunOptions) -> Result<Summary, Box<Report>>;
 
@@ -17,7 +17,7 @@ fn kept(scenario: Scenario) -> String {
 
 fn judged<M: Spoken>(model: &M, written: formats::Written) -> Verdict {
     let history = formats::understand(model, written).expect("the model knows these operations");
-    check(model, &history, &Limits::steps(5_000_000))
+    check(model, &history, &Limits::steps(CHECKER_STEPS))
 }
 
 fn judge(text: &str) -> Verdict {
@@ -53,7 +53,7 @@ fn a_history_with_an_impossible_read_is_not_linearizable() {
              {{\"type\":\"ok\",\"client\":99,\"time\":{last},\"value\":\"never\"}}\n",
             key.unwrap_or_default()
         );
-        assert!(!judge(&spoiled).is_linearizable(), "{name}");
+        assert_eq!(judge(&spoiled).answer, Answer::NotLinearizable, "{name}");
     }
 }
 

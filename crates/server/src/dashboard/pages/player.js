@@ -44,13 +44,14 @@ function spanFor(trace) {
 
 function tellRun(trace, name) {
   const verdict = byId("verdict");
-  verdict.className = `pill ${trace.violation ? "bad" : "good"}`;
-  say(verdict, trace.violation ? "a property was violated" : "every promise kept");
+  verdict.className = `pill ${trace.violation ? "bad" : trace.undecided ? "warn" : "good"}`;
+  say(verdict, trace.violation ? "a property was violated" : trace.undecided ? "a check is undecided" : "every promise kept");
   const elected = trace.story.filter((item) => item.text.includes("elected")).length;
   say(byId("summary"), `${name}: ${trace.nodes.length} servers, ${(trace.end / 1000).toFixed(1)} s, ${whole(trace.messages.length)} messages, ${elected} elections`);
   document.title = `${name} – Quorate`;
-  byId("violation").hidden = !trace.violation;
+  byId("violation").hidden = !trace.violation && !trace.undecided;
   if (trace.violation) byId("violation").replaceChildren(make("b", { text: `At ${seconds(trace.violation.t)}: ` }), trace.violation.text);
+  else if (trace.undecided) byId("violation").replaceChildren(make("b", { text: "Undecided: " }), trace.undecided);
 }
 
 function seconds(t) {

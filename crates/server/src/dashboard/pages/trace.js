@@ -3,7 +3,7 @@
 
 /** Reads the JSON lines of a trace; unknown lines and kinds are skipped, as the format requires. */
 export function readTrace(text) {
-  const trace = { nodes: [], end: 0, events: [], messages: [], lives: new Map(), cuts: [], story: [], violation: null, skipped: 0, slowest: 1 };
+  const trace = { nodes: [], end: 0, events: [], messages: [], lives: new Map(), cuts: [], story: [], violation: null, undecided: null, skipped: 0, slowest: 1 };
   const reader = { trace, cut: new Set(), sent: new Map(), batch: null };
   for (const line of text.split("\n")) {
     if (!line.trim()) continue;
@@ -52,6 +52,7 @@ function takeEvent(reader, event) {
 const TAKE = {
   state: takeState, wrote: takeWrote, durable: () => {}, sent: takeSent, arrived: takeArrived, crashed: takeCrashed,
   restarted: takeRestarted, stopped: takeStopped, cut: takeLink, joined: takeLink, healed: takeHealed, said: takeSaid, violated: takeViolated,
+  undecided: takeUndecided,
 };
 
 function tell(trace, t, kind, n, text) {
@@ -212,6 +213,10 @@ function takeHealed(reader, event) {
 function takeSaid({ trace }, event) {
   if (event.n === undefined) tell(trace, event.t, "fault", null, event.text);
   else tell(trace, event.t, "client", event.n, `n${event.n} ${event.text}`);
+}
+
+function takeUndecided({ trace }, event) {
+  trace.undecided = event.text;
 }
 
 function takeViolated({ trace }, event) {
