@@ -80,13 +80,13 @@ function rate(operations) {
 function showVerdict({ linearizable, unknown, undecided, reread, broken }) {
   const number = (count) => count.toLocaleString("en");
   const perSecond = rate(linearizable);
-  byId("verdict").className = `card verdict ${broken ? "bad" : linearizable ? "good" : ""}`;
+  byId("verdict").className = `card verdict ${broken ? "bad" : undecided ? "undecided" : linearizable ? "good" : ""}`;
   if (broken) say(byId("answer"), `Not linearizable, after ${number(linearizable)} operations that were.`);
+  else if (undecided) say(byId("answer"), `Undecided: ${number(undecided)} operations are unchecked, and ${number(linearizable)} are linearizable.`);
   else if (linearizable) say(byId("answer"), `linearizable so far: ${number(linearizable)} operations`);
   const figures = [
     perSecond === null || broken ? null : perSecond < 1 ? "nothing is answered just now" : `${whole(perSecond)} a second`,
     `${number(unknown)} of unknown outcome`, `${number(reread)} batches read again`,
-    undecided ? `${number(undecided)} could not be decided in time` : null,
   ];
   say(byId("figures"), figures.filter(Boolean).join(" · "));
   byId("why").hidden = !broken;
