@@ -48,13 +48,18 @@ impl Namespace {
 
     pub(crate) fn allocate(&mut self, replication: u16) -> ChunkId {
         let id = self.next_chunk_id();
+        let used = self.chunks_from(id).next().map(|(used, _)| used);
+        assert!(used.is_none(), "Fresh chunk ids: the new id {id} must be above {used:?}");
         self.counters.chunk = id.0;
         self.store.put(&schema::chunks().number(id.0), &Chunk { replication, ..Chunk::default() });
         id
     }
 
+    /// Seals a chunk. A late or repeated command may name a chunk that has been freed.
     pub(crate) fn seal(&mut self, id: ChunkId) {
-        self.update_chunk(id, |chunk| chunk.sealed = true);
+        if self.chunk(id).is_some() {
+            self.update_chunk(id, |chunk| chunk.sealed = true);
+        }
     }
 
     /// Enforces fencing: new bytes can be committed only while their chunk is open.
@@ -80,15 +85,31 @@ impl Namespace {
 
     pub(crate) fn remove_use(&mut self, (content, end): Place, extent: Extent) {
         let key = schema::uses(extent.chunk).number(extent.offset.into());
-        self.store.remove(&key.number(content).number(end));
-        self.update_chunk(extent.chunk, |chunk| chunk.live_bytes -= u64::from(extent.length));
+        let indexed = self.store.take(&key.number(content).number(end));
+        assert!(
+            indexed == Some(extent.length),
+            "Live chunks: the index must list {extent:?} of content {content}, and has {indexed:?}"
+        );
+        self.update_chunk(extent.chunk, |chunk| {
+            let (live, freed) = (chunk.live_bytes, u64::from(extent.length));
+            assert!(live >= freed, "Live chunks: the {live} live bytes must include {extent:?}");
+            chunk.live_bytes = live - freed;
+        });
     }
 
+    /// Changes a chunk that must exist, and frees it if it is sealed and has no live bytes.
     pub(crate) fn update_chunk(&mut self, id: ChunkId, update: impl FnOnce(&mut Chunk)) {
         let key = schema::chunks().number(id.0);
-        let Some(mut chunk) = self.store.get(&key) else { return };
+        let Some(mut chunk) = self.store.get(&key) else {
+            panic!("Live chunks: {id} must exist while an extent refers to it")
+        };
         update(&mut chunk);
         if chunk.sealed && chunk.live_bytes == 0 {
+            let used = self.uses(id, 0).next();
+            assert!(
+                used.is_none(),
+                "Live chunks: {id} must be unused to be freed, and has {used:?}"
+            );
             return self.store.remove(&key);
         }
         self.store.put(&key, &chunk);

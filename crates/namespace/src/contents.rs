@@ -49,6 +49,13 @@ impl Namespace {
     }
 
     pub(crate) fn extend_content(&mut self, mut file: File, extents: &[Extent]) -> File {
+        let File { content, length, .. } = file;
+        let later = self.store.scan(schema::extents(content), &(length + 1).encoded()).next();
+        let end = later.map(|row| row.key::<u64>());
+        assert!(
+            end.is_none(),
+            "Append only: content {content} must end at {length}, and has an extent up to {end:?}"
+        );
         for &extent in extents.iter().filter(|extent| extent.length > 0) {
             self.push_extent(file, extent);
             file.length += u64::from(extent.length);

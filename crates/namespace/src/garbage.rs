@@ -16,11 +16,20 @@ impl Namespace {
 
     /// Frees the contents of an inode that is no longer in the tree or the trash.
     pub(crate) fn destroy(&mut self, inode: &Inode) {
-        let Kind::File(file) = inode.kind else { return self.discard(&Garbage::Entries(inode.id)) };
+        let Kind::File(file) = inode.kind else { return self.destroy_directory(inode.id) };
         if self.store.first(schema::writers(inode.id)).is_some() {
             self.discard(&Garbage::Writers(inode.id));
         }
         self.release_content(file);
+    }
+
+    fn destroy_directory(&mut self, id: u64) {
+        let snapshot = self.store.first(schema::snapshots(id)).map(|row| row.name());
+        assert!(
+            snapshot.is_none(),
+            "Frozen snapshots: directory {id} must outlive its snapshot {snapshot:?}"
+        );
+        self.discard(&Garbage::Entries(id));
     }
 
     /// Runs up to `steps` steps of garbage collection. If `unix_ms` is given, this also frees
@@ -63,6 +72,11 @@ impl Namespace {
     }
 
     fn free_extent(&mut self, content: u64) -> Option<()> {
+        let shares = self.store.get(&schema::shares(content));
+        assert!(
+            shares.is_none(),
+            "Shared content: content {content} must be unused to be freed, and has {shares:?} shares"
+        );
         let row = self.store.first(schema::extents(content))?;
         self.remove_extent((content, row.key()), row.value());
         self.discard(&Garbage::Extents(content));

@@ -3,6 +3,15 @@
 //! A file is a list of [`Extent`]s in append-only chunks. A writer first syncs the bytes on all replicas, and then makes
 //! them visible with one [`Command`]. That command fails if the chunk has been sealed in the meantime.
 //!
+//! These invariants are asserted before a row is written or freed, also in release builds. No
+//! command can violate them, because an invalid command is refused first.
+//!
+//! 1. Every extent is in its chunk's index, and a chunk is freed only when that index is empty.
+//! 2. Chunk ids are never reused.
+//! 3. An extent list only grows at its end, and is freed only when no version of a file shares it.
+//! 4. An entry that a snapshot retains is never overwritten, and a directory is freed only when it
+//!    has no snapshots.
+//!
 //! | layer | files |
 //! | --- | --- |
 //! | interface | `command.rs`, `query.rs`, `error.rs`, `inode.rs`, `extent.rs`, `machine.rs` |
@@ -22,6 +31,8 @@ mod error;
 mod extent;
 mod garbage;
 mod inode;
+#[cfg(test)]
+mod invariant_tests;
 mod machine;
 mod query;
 mod reading;

@@ -70,7 +70,12 @@ impl Namespace {
     pub(crate) fn preserve(&mut self, directory: u64, name: &str, inode: &Inode) {
         let epoch = self.counters.epoch;
         if self.is_pinned(directory, inode.born..epoch) {
-            self.store.put(&schema::old_entries(directory).name(name).number(epoch), inode);
+            let key = schema::old_entries(directory).name(name).number(epoch);
+            assert!(
+                self.store.get(&key).is_none(),
+                "Frozen snapshots: {name:?} in directory {directory} is saved only once in epoch {epoch}"
+            );
+            self.store.put(&key, inode);
             match inode.kind {
                 Kind::File(file) => self.share_content(file),
                 Kind::Directory(_) => self.pin(inode.id),
