@@ -15,6 +15,10 @@
 //!    deleted.
 //! 4. A leader deletes a surplus replica only after the servers holding the remaining replicas have
 //!    stopped accepting instructions from older leaders.
+//!
+//! The code asserts these rules before it writes, commits or deletes data, also in release builds.
+//! Only a bug can fail an assertion. Bad messages, damaged files and I/O errors are handled as
+//! ordinary failures.
 
 mod codec;
 mod config;

@@ -128,6 +128,7 @@ impl Overseer {
         let (servers, config) = (&self.servers, &self.config);
         let scene = Scene { now, names: state.namespace(), servers, config };
         let delete = repair::deletions(&scene, &mut self.sweep.found, server, fence.term);
+        delete.iter().for_each(|id| repair::check_deletion(&scene, *id, node, fence.term));
         let copy = repair::copies(&scene, &mut self.sweep.found, server, &mut self.random);
         let server = self.servers.by_id.get_mut(&node)?;
         server.doomed.extend(delete.iter().map(|chunk| (*chunk, fence)));

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use quorate_contracts::{Random, Time};
+use quorate_contracts::{NodeId, Random, Time};
 use quorate_namespace::{ChunkId, Extent, Namespace};
 
 use super::servers::Server;
@@ -38,6 +38,23 @@ pub(super) fn deletions(
     listed
         .filter(|id| scene.is_orphan(*id) || scene.standing(*id).is_some_and(is_surplus))
         .collect()
+}
+
+/// Asserts that a replica's deletion loses no data. Either the chunk has been freed, or it is
+/// sealed and has a complete replica on another server that follows the leader of `term`.
+pub(super) fn check_deletion(scene: &Scene<'_>, id: ChunkId, node: NodeId, term: u64) {
+    let next = scene.names.next_chunk_id();
+    assert!(
+        id < next,
+        "Safe deletion: the master knows only the chunks below {next}, and {node} would delete {id}"
+    );
+    let Some(chunk) = scene.names.chunk(id) else { return };
+    assert!(chunk.sealed, "Safe deletion: {id} must be sealed before {node} deletes it");
+    let mut others = scene.servers.all().filter(|other| other.node != node);
+    assert!(
+        others.any(|other| other.has_complete(id, chunk) && other.last.obeyed.term == term),
+        "Safe deletion: {id} needs a complete replica besides the one on {node} in term {term}"
+    );
 }
 
 /// Chooses the chunks that a server should start copying, subject to the per-server and
@@ -108,5 +125,59 @@ impl Progress {
     pub(super) fn estimate(&self, now: Time) -> Option<Duration> {
         let seconds = now.since(self.began).as_secs_f64() * self.left as f64 / self.done as f64;
         Duration::try_from_secs_f64(seconds).ok()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_namespace::{Caller, Change, Command, CreateOptions, Edit};
+
+    use super::*;
+    use crate::config::Config;
+    use crate::heartbeat::{Fence, Heartbeat, Holding};
+    use crate::master::servers::Servers;
+
+    const CHUNK: ChunkId = ChunkId(1);
+
+    /// Checks a deletion on n1 in term 2. Node n1 has all 100 bytes of a file's chunk. Node n2 has
+    /// `length` bytes, and follows the leader of `term`.
+    fn delete(chunk: ChunkId, sealed: &[ChunkId], length: u32, term: u64) {
+        let extents = vec![Extent { chunk: CHUNK, offset: 0, length: 100 }];
+        let change = Change::Create { options: CreateOptions::default(), extents };
+        let caller = Caller::superuser("hdfs");
+        let edit = Edit { id: None, unix_ms: 0, caller, path: "/f".into(), change };
+        let (mut names, mut servers) = (Namespace::default(), Servers::new(0));
+        for command in [
+            Command::Allocate { replication: 1 },
+            edit.into(),
+            Command::Seal { chunks: sealed.to_vec() },
+        ] {
+            names.execute(&command).unwrap();
+        }
+        for (node, length, term) in [(1, 100, 2), (2, length, term)] {
+            let changes = vec![(CHUNK, Some(Holding { length, growing: false }))];
+            let obeyed = Fence { term, serial: 1 };
+            let beat =
+                Heartbeat { sequence: 1, session: node, obeyed, changes, ..Heartbeat::default() };
+            servers.hear(Time::ZERO, NodeId(node), beat);
+        }
+        let config = &Config::default();
+        let scene = Scene { now: Time::ZERO, names: &names, servers: &servers, config };
+        check_deletion(&scene, chunk, NodeId(1), 2);
+    }
+
+    /// GFS-7
+    #[test]
+    fn a_deletion_that_could_lose_data_panics() {
+        for (case, chunk, sealed, length, term, panics) in [
+            ("a surplus replica", CHUNK, &[CHUNK][..], 100, 2, false),
+            ("a chunk that the master does not know yet", ChunkId(2), &[CHUNK], 100, 2, true),
+            ("an open chunk", CHUNK, &[], 100, 2, true),
+            ("the other replica is short", CHUNK, &[CHUNK], 99, 2, true),
+            ("an old leader could delete the other replica", CHUNK, &[CHUNK], 100, 1, true),
+        ] {
+            let result = std::panic::catch_unwind(|| delete(chunk, sealed, length, term));
+            assert_eq!(result.is_err(), panics, "{case}");
+        }
     }
 }

@@ -92,16 +92,21 @@ impl Appends {
     pub(super) fn flush(&mut self, cx: &mut Context, store: &mut Store) {
         while let Some(chunk) = self.due.pop_first() {
             match store.replicas.get(&chunk).filter(|it| it.growing && store.has_room(it.disk)) {
-                Some(&Replica { disk, .. }) => self.write(cx, store, chunk, disk),
+                Some(&replica) => self.write(cx, store, chunk, replica),
                 None => self.fail(cx, store, chunk),
             }
         }
     }
 
-    fn write(&mut self, cx: &mut Context, store: &mut Store, chunk: ChunkId, disk: usize) {
+    fn write(&mut self, cx: &mut Context, store: &mut Store, chunk: ChunkId, replica: Replica) {
+        let Replica { disk, size, .. } = replica;
         let Some(open) = self.open.get_mut(&chunk) else { return };
         let Some(start) = open.queue.first().map(|piece| piece.offset) else { return };
         if store.locked.insert(chunk) {
+            assert!(
+                start == size,
+                "Append only: {chunk} has {size} bytes, and a write starts at {start}"
+            );
             let count = open.queue.partition_point(|piece| piece.offset < start + SYNC_BYTES);
             open.slot = 1 - open.slot;
             let pieces = open.queue.drain(..count).collect();
@@ -160,5 +165,24 @@ impl Appends {
             cx.tell(primary, Head::Broken { chunk, at });
             self.close(store, chunk);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    #[should_panic(expected = "Append only: c7 has 100 bytes, and a write starts at 0")]
+    fn a_write_over_stored_bytes_panics() {
+        let (mut cx, mut store, mut appends) =
+            (Context::default(), Store::new(1), Appends::default());
+        let (chunk, tail) = (ChunkId(7), Tail::default());
+        let route = Route { chunk, primary: NodeId(1), rest: Vec::new() };
+        let queue = vec![Piece::after(tail, "again".into())];
+        appends.open.insert(chunk, Open { route, tail, queue, slot: 0 });
+        appends.due.insert(chunk);
+        store.set(chunk, Some(Replica { growing: true, ..Replica::new(&mut cx, 0, 100) }));
+        appends.flush(&mut cx, &mut store);
     }
 }

@@ -90,12 +90,13 @@ impl Copies {
     /// until that replica is deleted.
     pub(super) fn published(&mut self, cx: &mut Context, store: &mut Store, chunk: ChunkId) {
         let Some(copy) = self.all.remove(&chunk) else { return };
-        match store.replicas.get(&chunk).map(|old| old.disk).filter(|disk| *disk != copy.disk) {
+        let old_disk = store.replicas.get(&chunk).map(|old| old.disk);
+        store.set(chunk, Some(Replica::new(cx, copy.disk, copy.length)));
+        store.has_news = true;
+        match old_disk.filter(|disk| *disk != copy.disk) {
             Some(disk) => store.submit(cx, disk, Work::Remove { chunk, name: file_name(chunk) }),
             None => drop(store.locked.remove(&chunk)),
         }
-        store.set(chunk, Some(Replica::new(cx, copy.disk, copy.length)));
-        store.has_news = true;
     }
 
     pub(super) fn abandon(&mut self, cx: &mut Context, store: &mut Store, chunk: ChunkId) {

@@ -101,8 +101,33 @@ impl Store {
     }
 
     pub(super) fn submit(&mut self, cx: &mut Context, disk: usize, work: Work) {
+        self.check_change(disk, &work);
         self.disks[disk].jobs += 1;
         cx.out.push(Output::Disk(DiskJob { disk, work }));
+    }
+
+    /// Jobs run concurrently, so a job that changes a chunk's files needs the chunk's lock. A
+    /// replica must leave the table before its file is removed, because the masters count it.
+    fn check_change(&self, disk: usize, work: &Work) {
+        if let Work::Append { chunk, .. } | Work::Stage { chunk, .. } | Work::Remove { chunk, .. } =
+            work
+        {
+            assert!(
+                self.locked.contains(chunk),
+                "One writer: a job on disk {disk} needs the lock of {chunk}"
+            );
+        }
+        if let Work::Remove { chunk, name } = work {
+            assert!(
+                !self.is_replica(disk, *chunk, name),
+                "Safe deletion: {name} on disk {disk} must leave the replica table first"
+            );
+        }
+    }
+
+    /// Whether the replica table refers to this file.
+    fn is_replica(&self, disk: usize, chunk: ChunkId, name: &str) -> bool {
+        name == file_name(chunk) && self.replicas.get(&chunk).is_some_and(|it| it.disk == disk)
     }
 
     /// Adds, updates or removes an entry in the replica table.
@@ -192,9 +217,7 @@ impl Store {
 
     fn delete_strays(&mut self, cx: &mut Context, disk: usize) {
         for (chunk, name) in std::mem::take(&mut self.disks[disk].strays) {
-            if name == file_name(chunk)
-                && self.replicas.get(&chunk).is_some_and(|it| it.disk == disk)
-            {
+            if self.is_replica(disk, chunk, &name) {
                 continue;
             }
             if self.locked.insert(chunk) {
@@ -272,5 +295,32 @@ impl Disk {
             Err(ErrorKind::StorageFull | ErrorKind::QuotaExceeded) => self.health.free = 0,
             Err(_) => self.health.failed |= !job.is_read(),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const CHUNK: ChunkId = ChunkId(7);
+
+    fn removal() -> Work {
+        Work::Remove { chunk: CHUNK, name: file_name(CHUNK) }
+    }
+
+    #[test]
+    #[should_panic(expected = "One writer: a job on disk 0 needs the lock of c7")]
+    fn a_change_without_the_lock_panics() {
+        Store::new(1).submit(&mut Context::default(), 0, removal());
+    }
+
+    #[test]
+    #[should_panic(expected = "Safe deletion: 0000000000000007.chunk on disk 1")]
+    fn removing_the_file_of_a_listed_replica_panics() {
+        let (mut cx, mut store) = (Context::default(), Store::new(2));
+        store.set(CHUNK, Some(Replica::new(&mut cx, 1, 100)));
+        store.locked.insert(CHUNK);
+        store.submit(&mut cx, 0, removal());
+        store.submit(&mut cx, 1, removal());
     }
 }

@@ -65,6 +65,16 @@ impl Chain {
         (length > 0).then_some(Extent { chunk: self.route.chunk, offset, length })
     }
 
+    /// An extent may be committed only if every replica has synced it.
+    fn check_durable(&self, extent: &Extent) {
+        let (synced, end) = (&self.synced, extent.end());
+        assert!(
+            synced.iter().all(|length| *length >= end),
+            "Durable before commit: every replica of {} must have {end} bytes, and they have {synced:?}",
+            extent.chunk
+        );
+    }
+
     fn send(&mut self, cx: &mut Context, bytes: Bytes) {
         if self.sent.is_empty() {
             self.progressed = cx.now;
@@ -148,6 +158,10 @@ impl Stream {
     }
 
     pub(super) fn open(&mut self, cx: &Context, chunk: ChunkId, rest: Vec<NodeId>) {
+        // Replacing an open chain would drop its unacknowledged bytes, and later bytes would be
+        // credited to their uploads.
+        let old = self.chunk();
+        assert!(old.is_none(), "Whole upload: a stream must close {old:?} before it opens {chunk}");
         self.allocating = false;
         self.chain = Some(Chain {
             synced: vec![0; rest.len()],
@@ -168,8 +182,9 @@ impl Stream {
 
     /// Handles a replica's report, and returns the extents that have become durable as a result.
     pub(super) fn synced(&mut self, now: Time, from: NodeId, length: u32) -> Vec<(Job, Extent)> {
-        let durable = self.chain.as_mut().and_then(|chain| chain.hear(now, from, length));
-        let Some(mut durable) = durable else { return Vec::new() };
+        let Some(chain) = &mut self.chain else { return Vec::new() };
+        let Some(mut durable) = chain.hear(now, from, length) else { return Vec::new() };
+        chain.check_durable(&durable);
         (self.active, self.strikes) = (now, 0);
         let mut shares = Vec::new();
         while let Some((job, left)) = self.owners.front_mut().filter(|_| durable.length > 0) {
@@ -179,6 +194,7 @@ impl Stream {
             *left -= length as usize;
             self.owners.pop_front_if(|(_, left)| *left == 0);
         }
+        assert!(durable.length == 0, "Whole upload: {durable:?} must belong to an upload");
         shares
     }
 
@@ -238,4 +254,19 @@ fn next_piece(waiting: &mut VecDeque<Bytes>, mut room: usize) -> Option<Bytes> {
         waiting.pop_front_if(|rest| rest.is_empty());
     }
     (!parts.is_empty()).then(|| join(&parts))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    #[should_panic(
+        expected = "Whole upload: a stream must close Some(ChunkId(7)) before it opens c8"
+    )]
+    fn replacing_an_open_chain_panics() {
+        let (cx, mut stream) = (Context::default(), Stream::new(1, 3));
+        stream.open(&cx, ChunkId(7), vec![NodeId(1)]);
+        stream.open(&cx, ChunkId(8), vec![NodeId(1)]);
+    }
 }

@@ -24,6 +24,8 @@ struct Upload {
     /// The whole body, unless the upload has its own stream.
     body: Vec<Bytes>,
     own_stream: Option<u64>,
+    /// The bytes received from the writer.
+    received: u64,
     /// The bytes that the upload keeps in memory.
     held: usize,
     /// The bytes that are not durable yet.
@@ -106,6 +108,7 @@ impl Uploads {
             self.all.entry(job).or_insert_with(|| Upload { replication, ..Upload::default() });
         self.held += bytes.len();
         upload.held += bytes.len();
+        upload.received += bytes.len() as u64;
         upload.body.push(bytes);
         (upload.wants_more, upload.command) = (command.is_none(), command);
         self.dispatch(cx, job);
@@ -149,6 +152,11 @@ impl Uploads {
             cx.out.push(Output::More(Transfer(id)));
         }
         if upload.unsynced == 0 && upload.command.is_some() {
+            let (received, durable) = (upload.received, Extent::total(&upload.extents));
+            assert!(
+                durable == received,
+                "Whole upload: {job:?} received {received} bytes, and would commit {durable}"
+            );
             upload.own_stream.into_iter().for_each(|stream| self.streams.remove(cx, stream));
             match upload.completed_command() {
                 Some(command) => cx.call(Call::Commit(job, command)),
@@ -218,5 +226,20 @@ impl Uploads {
         self.held -= upload.held;
         upload.own_stream.into_iter().for_each(|stream| self.streams.remove(cx, stream));
         upload.extents.iter().for_each(|extent| self.streams.leases.release(cx, extent.chunk));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    #[should_panic(expected = "Whole upload: Client(1) received 4 bytes, and would commit 0")]
+    fn committing_an_upload_that_lost_bytes_panics() {
+        let (mut cx, mut uploads, job) = (Context::default(), Uploads::default(), Job::Client(1));
+        uploads.write(&mut cx, (job, 3), "lost".into(), None);
+        uploads.all.get_mut(&job).unwrap().body.clear();
+        let command = Command::Relocate { from: Extent::default(), to: Extent::default() };
+        uploads.write(&mut cx, (job, 3), Bytes::new(), Some(command));
     }
 }
