@@ -10,6 +10,13 @@
 //! state with its local knowledge, and proposes commands to reconcile the two. Every command is
 //! idempotent, so no recovery is needed after a lost message or a leader change.
 //!
+//! A job's output is exact because of these invariants, which are asserted in release builds too:
+//!
+//! 1. A task has at most one winning attempt. An attempt's result is final, except that a winner
+//!    can lose its output.
+//! 2. A reduce task starts only when it has the output of every map task.
+//! 3. A commit publishes one winner for every task. A commit or cleanup runs alone.
+//!
 //! | file | what it does |
 //! | --- | --- |
 //! | [`api`], [`task`] | the contracts with clients and with task processes |

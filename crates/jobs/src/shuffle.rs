@@ -22,6 +22,8 @@ const REPORTS_MAX: usize = 3;
 pub(crate) struct Shuffle {
     /// The map tasks that still need to be fetched, excluding fetches in progress.
     missing: BTreeSet<u32>,
+    /// The number of map outputs that the driver has copied.
+    copied: usize,
     sources: BTreeMap<u64, Source>,
     reported: BTreeSet<AttemptId>,
 }
@@ -35,11 +37,21 @@ struct Source {
 
 impl Shuffle {
     pub(crate) fn new(maps: u32) -> Self {
-        Self { missing: (0..maps).collect(), sources: BTreeMap::new(), reported: BTreeSet::new() }
+        let (sources, reported) = Default::default();
+        Self { missing: (0..maps).collect(), copied: 0, sources, reported }
     }
 
     pub(crate) fn is_complete(&self) -> bool {
         self.missing.is_empty() && self.sources.values().all(|source| source.in_flight.is_empty())
+    }
+
+    /// If a map's output were missing or repeated, the reduce task would write wrong output.
+    pub(crate) fn check_input(&self, reduce: AttemptId, maps: u32) {
+        let copied = self.copied;
+        assert!(
+            copied == maps as usize,
+            "Whole input: {reduce} needs {maps} map outputs, and has {copied}"
+        );
     }
 
     pub(crate) fn fetch(&mut self, now: Time, reduce: AttemptId, job: &Job, out: &mut Vec<Action>) {
@@ -66,6 +78,7 @@ impl Shuffle {
         count: usize,
     ) -> Result<Vec<AttemptId>, TaskFailure> {
         let source = self.sources.entry(node).or_default();
+        self.copied += count.min(source.in_flight.len());
         let rest: Vec<_> = source.in_flight.drain(..).skip(count).collect();
         self.missing.extend(rest.iter().map(|map| map.task));
         if count > 0 {
@@ -88,5 +101,20 @@ impl Shuffle {
 
     fn reports_of(&self, map: AttemptId) -> usize {
         self.reported.range(AttemptId { number: 0, ..map }..=map).count()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    #[should_panic(expected = "Whole input: 1-reduce-0.0 needs 2 map outputs, and has 1")]
+    fn a_reduce_without_all_map_output_panics() {
+        let mut shuffle = Shuffle::new(2);
+        let in_flight = ["1-map-0.0", "1-map-1.0"].map(|id| id.parse().unwrap()).into();
+        shuffle.sources.insert(1, Source { in_flight, ..Source::default() });
+        shuffle.fetched(Time::ZERO, 1, 1).unwrap();
+        shuffle.check_input("1-reduce-0.0".parse().unwrap(), 2);
     }
 }

@@ -163,6 +163,7 @@ impl Worker {
             if let Stage::Fetching(shuffle) = stage {
                 shuffle.fetch(now, id, job, &mut self.actions);
                 if shuffle.is_complete() {
+                    shuffle.check_input(id, job.phase(Kind::Map).total());
                     *stage = Stage::Queued;
                 }
             }

@@ -133,9 +133,26 @@ impl Job {
             && (id.kind.takes_slot() || self.running().next().is_none())
     }
 
+    /// A commit or cleanup moves or deletes the files of other attempts, so they must have ended.
+    fn check_alone(&self, id: AttemptId) {
+        let other = self.running().map(|(other, _)| other).find(|other| *other != id);
+        assert!(other.is_none(), "Exclusive commit: {id} must wait for {other:?}");
+    }
+
+    /// The attempts whose files a commit publishes: one for each task that writes output.
+    fn outputs(&self, commit: AttemptId) -> Vec<AttemptId> {
+        let winners: Vec<_> = self.winners(self.last_kind()).map(|(id, _)| id).collect();
+        let (won, tasks) = (winners.len(), self.phase(self.last_kind()).tasks.len());
+        assert!(won == tasks, "Whole output: {commit} needs {tasks} winners, and has {won}");
+        winners
+    }
+
+    /// Describes the work of an attempt whose process is about to start.
     pub(crate) fn assignment(&self, id: AttemptId) -> Assignment {
+        if !id.kind.takes_slot() {
+            self.check_alone(id);
+        }
         let task = self.phase(id.kind).task(id.task);
-        let winners = self.winners(self.last_kind()).map(|(id, _)| id);
         Assignment {
             id,
             user: self.spec.user.clone(),
@@ -144,7 +161,7 @@ impl Job {
             maps: self.phase(Kind::Map).total(),
             reduces: self.spec.reduces,
             input: task.split.input.clone(),
-            winners: if id.kind == Kind::Commit { winners.collect() } else { Vec::new() },
+            winners: if id.kind == Kind::Commit { self.outputs(id) } else { Vec::new() },
             skip: task.skip.clone(),
             tracks_records: self.policy(id.kind).skips_max > 0 && task.has(AttemptState::Failed),
             timeout_ms: if id.kind.takes_slot() {

@@ -72,6 +72,8 @@ impl Job {
     }
 
     fn win(&mut self, id: AttemptId, counters: &Counters, ran_ms: u64) {
+        let winner = self.winner(id.kind, id.task);
+        assert!(winner.is_none(), "One winner: {id} would win beside {winner:?}");
         // Skip the counters of a rerun map task, because they were added when the task first won.
         if self.task(id).is_some_and(|task| !task.has(AttemptState::OutputLost)) {
             add_counters(&mut self.counters, counters);
@@ -165,6 +167,7 @@ impl Job {
     fn close(&mut self, id: AttemptId, state: AttemptState) {
         let now = self.clock_ms;
         self.update_attempt(id, |attempt| {
+            check_transition(id, attempt.state, state);
             attempt.state = state;
             attempt.ended_ms.get_or_insert(now);
         });
@@ -180,5 +183,54 @@ impl Job {
 
     fn update_attempt(&mut self, id: AttemptId, change: impl FnOnce(&mut Attempt)) {
         self.update(id, |task| change(&mut task.attempts[id.number as usize]));
+    }
+}
+
+/// Only a running attempt can end, and only a winner can lose its output.
+fn check_transition(id: AttemptId, old: AttemptState, new: AttemptState) {
+    let from =
+        if new == AttemptState::OutputLost { AttemptState::Won } else { AttemptState::Running };
+    assert!(old == from, "Final results: {id} must be {from:?} to become {new:?}, and is {old:?}");
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::api::Split;
+
+    /// A map-only job with two tasks. In the first, attempt 0 has won and attempt 1 is running.
+    fn job() -> Job {
+        let mut job =
+            Job::new(1, JobSpec { splits: vec![Split::default(); 2], ..JobSpec::default() }, 0);
+        let worker = WorkerId { node: 1, session: 7 };
+        (0..2).for_each(|number| job.start(Start { id: job.name(Kind::Map, 0, number), worker }));
+        job.win(job.name(Kind::Map, 0, 0), &Counters::new(), 5);
+        job
+    }
+
+    #[test]
+    #[should_panic(expected = "One winner: 1-map-0.1 would win")]
+    fn a_second_winner_panics() {
+        job().win("1-map-0.1".parse().unwrap(), &Counters::new(), 5);
+    }
+
+    #[test]
+    #[should_panic(expected = "1-map-0.0 must be Running to become Failed, and is Won")]
+    fn changing_the_result_of_an_attempt_panics() {
+        job().fail("1-map-0.0".parse().unwrap(), TaskFailure::new("exit code 1"));
+    }
+
+    #[test]
+    #[should_panic(expected = "Whole output: 1-commit-0.0 needs 2 winners, and has 1")]
+    fn a_commit_without_all_winners_panics() {
+        let mut job = job();
+        job.end("1-map-0.1".parse().unwrap(), Ending::Stopped);
+        job.assignment("1-commit-0.0".parse().unwrap());
+    }
+
+    #[test]
+    #[should_panic(expected = "Exclusive commit: 1-cleanup-0.0 must wait for Some(1-map-0.1)")]
+    fn a_cleanup_beside_a_running_attempt_panics() {
+        job().assignment("1-cleanup-0.0".parse().unwrap());
     }
 }
