@@ -89,9 +89,18 @@ impl Views {
         let leaves = |member: &&Member| !new.members.contains(member);
         new.leaving.extend(old.serving().filter(leaves).map(|member| (member.node, at)));
         let epoch = new.epoch;
+        let forgotten = old.leaving.keys().find(|node| !new.leaving.contains_key(node));
+        assert!(forgotten.is_none(), "Settled views: {epoch} must still wait for {forgotten:?}");
+        self.advance(at);
         self.views.insert(change.name, new);
-        self.as_of = at;
         Ok(epoch)
+    }
+
+    /// Records a change's index. A holder acknowledges all changes up to an index, so a change with
+    /// an old index would count as acknowledged before any node had seen it.
+    fn advance(&mut self, at: LogIndex) {
+        assert!(at > self.as_of, "Ordered views: entry {at} must come after entry {}", self.as_of);
+        self.as_of = at;
     }
 
     /// Records that the given nodes have stopped serving the view. A node is skipped if a later
@@ -101,7 +110,7 @@ impl Views {
         let before = view.leaving.len();
         view.leaving.retain(|node, since| left.get(node) != Some(since));
         if view.leaving.len() < before {
-            self.as_of = at;
+            self.advance(at);
         }
     }
 }
@@ -313,5 +322,13 @@ mod tests {
         assert_eq!(views.snapshot_slice(1, &mut bytes), Progress::Done);
         let restored = Views::restore(&mut &bytes[..]).expect("it reads");
         assert_eq!((restored.digest(), &restored), (views.digest(), &views));
+    }
+
+    #[test]
+    #[should_panic(expected = "Ordered views: entry 3 must come after entry 3")]
+    fn a_change_with_an_old_index_panics() {
+        let mut views = Views::default();
+        change(&mut views, 3, 0, &[1, 2]).expect("it is new");
+        _ = change(&mut views, 3, 1, &[1]);
     }
 }

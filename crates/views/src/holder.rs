@@ -98,7 +98,20 @@ impl Holder {
         if news.as_of > self.news.as_of {
             self.ask_soon();
         }
+        self.check_epochs(&news);
         self.news = news;
+    }
+
+    /// A node that returned to an older view could serve in a role that it has given up.
+    fn check_epochs(&self, news: &News) {
+        for (name, View { epoch: old, .. }) in &self.news.views {
+            let new = news.views.get(name).map(|view| view.epoch);
+            assert!(
+                new >= Some(*old),
+                "Ordered views: {name} has reached {old}, and update {} has {new:?}",
+                news.as_of
+            );
+        }
     }
 
     /// The latest log index reflected in the local views.
@@ -112,6 +125,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
+    use crate::Epoch;
 
     const TERMS: LeaseTerms = LeaseTerms { length: Duration::from_millis(900), drift_ppm: 0 };
 
@@ -156,5 +170,17 @@ mod tests {
         holder.hear(news(Some(ask.nonce), 4));
         assert_eq!((holder.as_of(), holder.until()), (LogIndex(5), Time::from_millis(1_001)));
         assert_eq!(holder.wake(Time::from_millis(102)), None);
+    }
+
+    #[test]
+    #[should_panic(expected = "Ordered views: chain has reached e2, and update 6 has Some(e1)")]
+    fn a_newer_update_with_an_older_epoch_panics() {
+        let mut holder = Holder::new(TERMS, Nonce(0));
+        holder.wake(Time::from_millis(100));
+        for (as_of, epoch) in [(5, 2), (6, 1)] {
+            let views =
+                [("chain".to_owned(), View { epoch: Epoch(epoch), ..View::default() })].into();
+            holder.hear(News { views, ..news(Some(Nonce(0)), as_of) });
+        }
     }
 }

@@ -117,8 +117,9 @@ impl Keeper {
     fn grant(&mut self, now: Time, id: RequestId, views: &Views, out: &mut Outputs) {
         let Some(reign) = &mut self.reign else { return };
         let Some((to, ask)) = reign.asked.remove(&id) else { return };
-        reign.leases.grant(now, to, ask.seen);
         let news = News { granted: Some(ask.nonce), ..reign.news(now, views) };
+        reign.check_grant(to, news.as_of);
+        reign.leases.grant(now, to, ask.seen);
         self.tell(to, news, out);
         self.go_on(now, views, out);
     }
@@ -164,6 +165,18 @@ impl Reign {
         for (key, since) in all {
             let end = self.leases.end(key.1);
             self.leaving.entry(key).or_insert(Leaving { since, end, propose_at: Time::ZERO });
+        }
+    }
+
+    /// A view settles without waiting for leases granted after a removal, so each of those grants
+    /// must tell its holder about the removal.
+    fn check_grant(&self, to: NodeId, as_of: LogIndex) {
+        for ((name, _), Leaving { since, .. }) in self.leaving.iter().filter(|(key, _)| key.1 == to)
+        {
+            assert!(
+                as_of >= *since,
+                "Settled views: entry {since} removed {to} from {name}, and its lease is as of {as_of}"
+            );
         }
     }
 
@@ -391,6 +404,19 @@ mod tests {
         assert!(!scene.is_settled());
         scene.ask(3, scene.views.as_of());
         assert!(scene.is_settled());
+    }
+
+    #[test]
+    #[should_panic(
+        expected = "Settled views: entry 2 removed n3 from chain, and its lease is as of 1"
+    )]
+    fn a_lease_that_omits_the_removal_of_its_holder_panics() {
+        let mut scene = Scene::new();
+        scene.change(0, &[2, 3]);
+        let old = scene.views.clone();
+        scene.change(1, &[2]);
+        scene.views = old;
+        scene.ask(3, LogIndex(0));
     }
 
     /// A new leader does not know which leases its predecessor granted, so it assumes that every node holds one.

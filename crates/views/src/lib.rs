@@ -25,6 +25,10 @@
 //! 6. A node ignores updates until it is granted its first lease, so it never goes back to older
 //!    views, even after a restart.
 //!
+//! Assertions guard these rules in release builds too. A change has a higher index than the one
+//! before it and keeps the departing nodes, a grant includes its holder's removals, and a holder's
+//! epochs never go back.
+//!
 //! | file | what it does |
 //! | --- | --- |
 //! | `view` | epochs, members, views |
