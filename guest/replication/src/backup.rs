@@ -111,6 +111,16 @@ impl Backup {
         Ok(())
     }
 
+    /// Clients may have seen the output of every acknowledged turn, so the backup must execute them
+    /// all before it goes live.
+    pub(crate) fn check_caught_up(&self, cx: &Context) {
+        let (executed, received) = (cx.streams.turns, self.ack.received);
+        assert!(
+            executed == received,
+            "Whole log: the backup received {received} turns, and executed {executed}"
+        );
+    }
+
     /// Prepares the next turn, or returns false if the log is empty. An error means divergence (VM-7).
     pub(crate) fn replay(
         &mut self,

@@ -16,6 +16,9 @@
 //! 5. Both ends keep a stream's bytes until the other end has confirmed them. In each epoch they
 //!    resume from a byte offset.
 //!
+//! Rules 2 to 5 are asserted in release builds too, before output is released, a role changes or
+//! bytes are confirmed. No message from an edge can fail an assertion.
+//!
 //! Safety does not depend on clocks. Timeouts only decide when a replica asks for a new view.
 //!
 //! | file | what it does |

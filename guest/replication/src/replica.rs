@@ -145,6 +145,7 @@ impl Replica {
             match backup.replay(cx, pause, turn) {
                 Ok(true) => return Poll::Run,
                 Ok(false) if cx.record.primary() == Some(cx.own) => {
+                    backup.check_caught_up(cx);
                     self.role = Role::Primary(Primary::start(cx));
                     self.settle();
                 }
@@ -301,4 +302,78 @@ impl Replica {
 fn shortened(mut reason: String) -> String {
     reason.truncate(reason.floor_char_boundary(REASON_BYTES_MAX));
     reason
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_views::{Epoch, View};
+
+    use super::*;
+    use crate::message::{Socket, Transfer, Up};
+
+    const LINK: LinkId = LinkId(1);
+
+    fn record(epoch: u64, nodes: &[u64]) -> Record {
+        let (life, role) = (Incarnation(7), quorate_views::Role::Serving);
+        let members = nodes.iter().map(|node| Member { node: NodeId(*node), life, role }).collect();
+        Record {
+            view: View { epoch: Epoch(epoch), members, ..View::default() },
+            ..Record::default()
+        }
+    }
+
+    /// Node n1's replica in epoch 1, after these messages from n2.
+    fn replica(nodes: &[u64], bodies: impl IntoIterator<Item = Body>) -> Replica {
+        let mut replica = Replica::new(NodeId(1), Incarnation(7), [0; 32]);
+        replica.update(record(1, nodes), Vec::new(), 0);
+        replica.link(LINK, LinkEvent::Opened(Peer::Member(NodeId(2))));
+        bodies.into_iter().for_each(|body| replica.link(LINK, LinkEvent::Received(Message(body))));
+        replica
+    }
+
+    fn pause(replica: &mut Replica) {
+        let (outputs, digest) = (&mut Vec::new(), &mut |_| 0);
+        let mut pause =
+            Pause { call: 0, idle_until_ns: u64::MAX, can_capture: true, outputs, digest };
+        replica.pause(&mut pause, &mut Turn::default());
+    }
+
+    #[test]
+    #[should_panic(
+        expected = "Output Rule: the backup on n2 needs 0 turns, and has acknowledged None"
+    )]
+    fn output_that_bypasses_the_backup_of_the_view_panics() {
+        // The guest has not asked for an upstream connection, so the primary answers with a reset.
+        let items = vec![
+            Up::Resume { sockets: Vec::new(), reaches_backup: false },
+            Up::Open { socket: Socket(1), is_upstream: true },
+        ];
+        pause(&mut replica(&[1, 2], [Body::Attach(EdgeId(5)), Body::Up(Epoch(1), items)]));
+    }
+
+    #[test]
+    #[should_panic(expected = "One primary")]
+    fn a_deposed_primary_that_keeps_running_panics() {
+        let mut replica = replica(&[1], []);
+        replica.cx.record = record(2, &[2]);
+        replica.tick();
+    }
+
+    #[test]
+    #[should_panic(expected = "Whole log: the backup received 3 turns, and executed 0")]
+    fn a_backup_that_goes_live_without_its_log_panics() {
+        let transfer = Transfer {
+            epoch: Epoch(1),
+            run: Epoch(0),
+            origin: ([0; 32], 0),
+            turns: 3,
+            time_ns: 0,
+            is_history: true,
+            bytes: 1,
+        };
+        let mut replica = replica(&[2], [Body::Transfer(transfer)]);
+        pause(&mut replica);
+        replica.update(record(3, &[1]), Vec::new(), 0);
+        pause(&mut replica);
+    }
 }

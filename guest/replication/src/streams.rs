@@ -189,6 +189,26 @@ impl Incoming {
     fn consume(&mut self, count: u32) -> Option<Signal> {
         let step = self.consumed / CONFIRM_BYTES;
         self.consumed += u64::from(count);
+        // The edge drops confirmed input.
+        let Self { received, consumed, .. } = *self;
+        assert!(
+            consumed <= received,
+            "Safe confirmation: the guest received {received} bytes, and consumed {consumed}"
+        );
         (self.consumed / CONFIRM_BYTES > step).then_some(Signal::Confirm(self.consumed))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    #[should_panic(expected = "Safe confirmation: the guest received 4 bytes, and consumed 5")]
+    fn confirming_input_that_has_not_arrived_panics() {
+        let mut streams = Streams::default();
+        streams.apply(&Input::Open { edge: EdgeId(5), socket: Socket(1), is_upstream: false });
+        streams.apply(&Input::Stream(1, Signal::Data(0, "ping".into())));
+        streams.absorb(Output::Consumed(ConnectionId(1), 5));
     }
 }

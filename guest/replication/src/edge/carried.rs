@@ -52,6 +52,12 @@ impl Carried {
     pub(super) fn written(&mut self, count: usize) -> Option<Up> {
         let step = self.written / CONFIRM_BYTES;
         self.written += count as u64;
+        // Both replicas drop confirmed output.
+        let Self { socket, received, written, .. } = *self;
+        assert!(
+            written <= received,
+            "Safe confirmation: {socket:?} received {received} bytes, and wrote {written}"
+        );
         (self.written / CONFIRM_BYTES > step)
             .then_some(Up::Stream(self.socket, Signal::Confirm(self.written)))
     }
@@ -101,5 +107,18 @@ impl Carried {
             return Some(EdgeEffect::Release(self.socket));
         }
         self.finish_at.take_if(|at| *at == self.written).map(|_| EdgeEffect::Finish(self.socket))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    #[should_panic(expected = "Safe confirmation: Socket(1) received 4 bytes, and wrote 5")]
+    fn confirming_output_that_has_not_arrived_panics() {
+        let mut carried = Carried::new(Socket(1), false);
+        carried.deliver(Signal::Data(0, "pong".into()), &mut Vec::new());
+        carried.written(5);
     }
 }

@@ -3,14 +3,13 @@
 
 use std::collections::VecDeque;
 
-use crate::context::Context;
 use crate::links::LinkId;
-use crate::message::{Body, Down};
+use crate::message::Down;
 
-struct Held {
-    turns: u64,
-    link: LinkId,
-    items: Vec<Down>,
+pub(super) struct Held {
+    pub(super) turns: u64,
+    pub(super) link: LinkId,
+    pub(super) items: Vec<Down>,
 }
 
 #[derive(Default)]
@@ -21,11 +20,9 @@ impl Gate {
         self.0.push_back(Held { turns, link, items });
     }
 
-    /// Sends the output of the first `safe` turns.
-    pub(super) fn release(&mut self, cx: &mut Context, safe: u64) {
-        while let Some(held) = self.0.pop_front_if(|held| held.turns <= safe) {
-            cx.send(held.link, Body::Down(cx.epoch(), held.items));
-        }
+    /// Removes the oldest output if it comes from the first `safe` turns.
+    pub(super) fn pop(&mut self, safe: u64) -> Option<Held> {
+        self.0.pop_front_if(|held| held.turns <= safe)
     }
 
     /// The acknowledgement that would empty the gate.

@@ -31,6 +31,8 @@ const RESERVATION: Duration = Duration::from_secs(1);
 pub(crate) struct Primary {
     sessions: Sessions,
     gate: Gate,
+    /// The turn count of the latest output that has left the gate.
+    released: u64,
     partner: Option<Partner>,
     /// The entry of the running turn. It is sent together with the turn's output.
     running: Option<Entry>,
@@ -73,8 +75,8 @@ impl Primary {
         let is_reserved = cx.record.target.is_some() && cx.now < self.epoch_at + RESERVATION;
         match (&mut self.partner, body) {
             (Some(partner), Body::Ack(ack)) if partner.link == link => {
-                partner.acknowledged(cx, ack, logged);
-                self.gate.release(cx, ack.received);
+                partner.acknowledged(cx, ack, logged, self.released);
+                self.release(cx, ack.received);
             }
             (None, Body::Accept(life)) if is_target || !is_reserved => {
                 self.partner = Some(Partner::new(link, Member { node, life, ..cx.own }));
@@ -177,15 +179,37 @@ impl Primary {
     /// Sends an entry, and relays, holds or releases all pending output according to the Output
     /// Rule (VM-3).
     fn flush(&mut self, cx: &mut Context, entry: Option<Entry>, is_heartbeat: bool) {
+        check_role(cx);
         let logged = self.logged(cx);
         let mut frame = Frame { epoch: cx.epoch(), entry, relayed: Vec::new(), is_urgent: false };
         self.sessions
             .dispatch(&mut frame.relayed, |link, items| self.gate.hold(logged, link, items));
-        self.gate.release(cx, self.partner.as_ref().map_or(logged, |partner| partner.safe(logged)));
+        self.release(cx, self.partner.as_ref().map_or(logged, |partner| partner.safe(logged)));
         let Some(partner) = &mut self.partner else { return };
         frame.entry.take_if(|_| partner.needs_state());
         self.log_bytes += frame.entry.as_ref().map_or(0, Entry::size);
         partner.send(cx, frame, self.gate.awaited(), is_heartbeat);
+    }
+
+    /// Sends the output of the first `safe` turns.
+    fn release(&mut self, cx: &mut Context, safe: u64) {
+        while let Some(held) = self.gate.pop(safe) {
+            self.check_output_rule(cx, held.turns);
+            self.released = held.turns;
+            cx.send(held.link, Body::Down(cx.epoch(), held.items));
+        }
+    }
+
+    /// A backup in the view can take over at any time, so it must be able to reproduce the output.
+    fn check_output_rule(&self, cx: &Context, turns: u64) {
+        let Some(backup) = cx.record.backup() else { return };
+        let partner = self.partner.as_ref().filter(|partner| partner.member == backup);
+        let received = partner.map(Partner::received);
+        assert!(
+            received >= Some(turns),
+            "Output Rule: the backup on {} needs {turns} turns, and has acknowledged {received:?}",
+            backup.node
+        );
     }
 
     pub(crate) fn captured(&mut self, cx: &mut Context, state: Result<Bytes, String>) {
@@ -217,4 +241,14 @@ impl Primary {
             ..Figures::default()
         }
     }
+}
+
+/// Only the view's primary may send entries and output.
+fn check_role(cx: &Context) {
+    let (own, primary) = (cx.own, cx.record.primary());
+    assert!(
+        primary == Some(own),
+        "One primary: {own:?} is running, and the primary of {} is {primary:?}",
+        cx.epoch()
+    );
 }

@@ -66,6 +66,11 @@ impl Partner {
         Duration::from_micros(self.ack.lag_us.unwrap_or(0))
     }
 
+    /// The number of turns whose entries the partner has acknowledged.
+    pub(super) fn received(&self) -> u64 {
+        self.ack.received
+    }
+
     /// How many of the logged turns may release their output.
     pub(super) fn safe(&self, logged: u64) -> u64 {
         match self.stage {
@@ -102,7 +107,8 @@ impl Partner {
         }
     }
 
-    pub(super) fn acknowledged(&mut self, cx: &mut Context, ack: Ack, logged: u64) {
+    /// Handles an acknowledgement. Edges have been sent the output of the first `shown` turns.
+    pub(super) fn acknowledged(&mut self, cx: &mut Context, ack: Ack, logged: u64, shown: u64) {
         self.ack = ack;
         let (sizes, sum) = &mut self.in_flight;
         let arrived = sizes.len().saturating_sub(logged.saturating_sub(ack.received) as usize);
@@ -113,6 +119,11 @@ impl Partner {
         }
         let has_all = matches!(self.stage, Stage::Gating(released) if ack.received >= released);
         if has_all && cx.record.backup().is_none() && cx.proposal.is_none() {
+            let received = ack.received;
+            assert!(
+                received >= shown,
+                "Output Rule: a new backup needs {shown} turns, and has {received}"
+            );
             cx.propose_view(&[cx.own, self.member]);
         }
     }
