@@ -3,7 +3,7 @@
 //!
 //! This lock suffers from the herd effect: all waiters watch the same znode, so a release wakes
 //! them all. It exists for comparison with [`Lock`](super::Lock). The tests in
-//! `crates/quorate/tests/recipes.rs` count the notifications that each lock causes.
+//! `crates/quorate/tests/suite/up/recipes.rs` count the notifications that each lock causes.
 
 use quorate_zk::command::{CreateMode, ErrorCode};
 

@@ -3,35 +3,21 @@
 //! They cover the command itself: its files, its errors and its child processes. The tests in
 //! `interop/` cover what real clients see when nodes fail.
 
-#[path = "up/cluster.rs"]
 mod cluster;
-#[path = "up/formats.rs"]
 mod formats;
-#[path = "up/gateway.rs"]
 mod gateway;
-#[path = "up/half_closed.rs"]
 mod half_closed;
-#[path = "up/import.rs"]
 mod import;
-#[path = "up/kv.rs"]
 mod kv;
-#[path = "up/locks.rs"]
 mod locks;
-#[path = "up/operations.rs"]
 mod operations;
-#[path = "up/own_address.rs"]
 mod own_address;
-#[path = "up/redis.rs"]
+mod recipes;
 mod redis;
-#[path = "up/released.rs"]
 mod released;
-#[path = "up/served.rs"]
 mod served;
-#[path = "up/tls.rs"]
 mod tls;
-#[path = "up/younger_group.rs"]
 mod younger_group;
-#[path = "up/zoo_cfg.rs"]
 mod zoo_cfg;
 
 use cluster::{Cluster, Directory, ended, until};

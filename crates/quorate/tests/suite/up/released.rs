@@ -11,10 +11,10 @@ use serde_json::Value;
 use super::cluster::{Cluster, Directory, until};
 use super::redis;
 
-#[path = "../released/list.rs"]
+#[path = "../../released/list.rs"]
 mod list;
 
-const CONFIGURATION: &str = include_str!("../released/serve.toml");
+const CONFIGURATION: &str = include_str!("../../released/serve.toml");
 
 #[test]
 fn every_released_configuration_key_is_accepted() {

@@ -8,7 +8,7 @@ use quorate_etcd::command::AuthChange;
 use quorate_etcd::server::Request;
 use rustix::process::Signal;
 
-use crate::cluster::{Cluster, ended, signal, until};
+use super::cluster::{Cluster, ended, signal, until};
 
 /// A generous timeout that catches hangs.
 const PATIENCE: Duration = Duration::from_secs(120);

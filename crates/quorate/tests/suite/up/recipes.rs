@@ -5,10 +5,6 @@
     reason = "the figures of the herd and of the counter are told with --nocapture"
 )]
 
-#[path = "up/cluster.rs"]
-#[allow(dead_code, reason = "the tests of `up` use more of it")]
-mod cluster;
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -17,7 +13,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
-use cluster::{Cluster, kill};
 use quorate_client::recipes::{
     Barrier, Choice, Counter, DoubleBarrier, Election, Group, Held, Lock, Queue, ReadyConfig,
     Sharing, SimpleLock,
@@ -25,6 +20,8 @@ use quorate_client::recipes::{
 use quorate_client::{Acl, Client, CreateMode, Options, Zxid};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
+
+use super::cluster::{Cluster, kill};
 
 /// A timeout that catches hangs but is long enough for slow machines.
 const PATIENCE: Duration = Duration::from_secs(240);

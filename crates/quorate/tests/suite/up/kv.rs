@@ -14,7 +14,7 @@ use quorate_etcd::messages::health::health_check_response::ServingStatus;
 use quorate_etcd::messages::health::{HealthCheckRequest, HealthCheckResponse};
 use quorate_http2::{Connection, ErrorCode, Event, Field, Limits};
 
-use crate::cluster::{Cluster, kill, signal, until};
+use super::cluster::{Cluster, kill, signal, until};
 
 /// The number of puts that one client makes while nodes are being killed.
 const PUTS: i64 = 400;

@@ -1,0 +1,5 @@
+//! Tests that run the `quorate` binary.
+
+mod check;
+mod log;
+mod up;
