@@ -265,17 +265,29 @@ def alive(pid):
         return False
 
 
+class Missing(Exception):
+    """A case cannot run without this program or feature, so it is skipped."""
+
+
+def require(program: str) -> None:
+    """Skips the current case unless the program is installed."""
+    if not shutil.which(program):
+        raise Missing(program)
+
+
 class Record:
     """Runs cases and counts them; the closing line is what CI reads."""
 
     def __init__(self):
-        self.passed = 0
+        self.passed = self.skipped = 0
         self.failed = []
 
     def case(self, name, run, *args):
         began = time.monotonic()
         try:
             note = run(*args)
+        except Missing as missing:
+            self.skip(name, str(missing))
         except Exception:
             self.failed.append(name)
             print("FAIL  %s\n%s" % (name, traceback.format_exc()), flush=True)
@@ -283,11 +295,19 @@ class Record:
             self.passed += 1
             print("ok    %-58s %5.1f s  %s" % (name, time.monotonic() - began, note or ""), flush=True)
 
+    def skip(self, name: str, missing: str) -> None:
+        """Prints the line that `.ci/steps.sh` collects."""
+        self.skipped += 1
+        print("SKIP  %s [needs %s]" % (name, missing), flush=True)
+
     def close(self):
+        """Returns the exit code: 1 if a case failed or there was none, 77 if one was skipped."""
         for name in self.failed:
             print("failed: %s" % name)
-        print("%d passed, %d failed" % (self.passed, len(self.failed)), flush=True)
-        return 1 if self.failed else 0
+        print("%d passed, %d failed, %d skipped" % (self.passed, len(self.failed), self.skipped), flush=True)
+        if self.failed or self.passed + self.skipped == 0:
+            return 1
+        return 77 if self.skipped else 0
 
 
 def add_arguments(parser):

@@ -19,7 +19,7 @@ import sys
 import time
 
 import namespaces
-from cluster import Record, wait_until
+from cluster import Record, require, wait_until
 
 UNIT = "/usr/lib/systemd/system/quorate.service"
 DATA, CONFIG, NOTIFY = "/var/lib/quorate", "/etc/quorate/serve.toml", "/run/quorate-notify"
@@ -113,8 +113,7 @@ def runs():
 
 def is_allowed():
     """The system calls of a node that starts, serves and stops are those that the unit lets it make."""
-    if not shutil.which("strace"):
-        return "left out: there is no strace"
+    require("strace")
     allowed = set()
     for rule in Unit().settings["SystemCallFilter"]:
         calls = calls_of(rule.lstrip("~").split())

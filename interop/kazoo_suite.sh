@@ -15,6 +15,5 @@ export PYTEST_ADDOPTS="-o pythonpath=$here/kazoo_plugins -p delayed_sasl"
 said=$("$runner" "$CLUSTER_HOSTS" "$@"); status=$?
 echo "$said"
 skipped=$(sed -n 's/.*skipped=\([0-9]*\).*/\1/p' <<<"$said" | tail -1)
-# A selection leaves out what it leaves out.
-[ $# -gt 0 ] || [ "${skipped:-99}" -le "${SKIPS_MAX:-4}" ] || { echo "more than ${SKIPS_MAX:-4} tests were skipped"; exit 1; }
+[ "${skipped:-99}" -le "${SKIPS_MAX:-4}" ] || { echo "more than ${SKIPS_MAX:-4} tests were skipped"; exit 1; }
 exit $status

@@ -5,11 +5,15 @@ of it away when the test ends, however it ends.
 import contextlib
 import ctypes
 import os
+import shutil
 import signal
 import subprocess
 import sys
 import tempfile
 
+from cluster import Record
+
+ROOT = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
 INSIDE = "QUORATE_TEST_INSIDE"
 CLONE_NEWNET = 0x40000000
 
@@ -25,9 +29,10 @@ def enter():
         os.environ["TMPDIR"] = tempfile.tempdir = "/run"
         return
     flags = ["--mount", "--net", "--pid", "--fork", "--kill-child", "--mount-proc"] + ([] if os.geteuid() == 0 else ["--map-root-user"])
-    if subprocess.run(["unshare", *flags, "true"]).returncode != 0:
-        print("skipped: this machine lets nobody make namespaces\n0 passed, 0 failed")
-        sys.exit(0)
+    if not shutil.which("unshare") or subprocess.run(["unshare", *flags, "true"]).returncode != 0:
+        record = Record()
+        record.skip(os.path.relpath(sys.argv[0], ROOT), "namespaces")
+        sys.exit(record.close())
     os.environ[INSIDE] = "1"
     os.execvp("unshare", ["unshare", *flags, sys.executable, os.path.abspath(sys.argv[0]), *sys.argv[1:]])
 

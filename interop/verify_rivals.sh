@@ -3,11 +3,11 @@
 #
 # `quorate verify` against Apache ZooKeeper and etcd, three servers each, undisturbed and while their leaders are killed with -9: the test
 # of the test, since what they promise they keep. RIVALS is the folder with zk-ensemble.sh and etcd-cluster.sh.
-# Ends with `N passed, M failed`; exit 1 if any failed.
+# Ends with `N passed, M failed, K skipped`; exit 1 if any failed, 77 if any was skipped.
 set -u
 binary=${1:?} rivals=${2:?}
 seconds=${VERIFY_SECONDS:-20}
-passed=0 failed=0
+passed=0 failed=0 skipped=0
 place=$(mktemp -d /tmp/quorate-rivals.XXXXXX)
 base=$((21000 + RANDOM % 8000))
 
@@ -52,7 +52,7 @@ if [ -x "$rivals/zk-ensemble.sh" ] && [ -e /usr/share/java/zookeeper.jar ]; then
   check "its kept history" 0 "$binary" check "$place/zk.jsonl"
   "$rivals/zk-ensemble.sh" stop "$place/zk"
 else
-  echo "left out: Apache ZooKeeper is not here"
+  skipped=$((skipped + 1)); echo "SKIP  verify against Apache ZooKeeper [needs zookeeper]"
 fi
 
 if [ -x "$rivals/etcd-cluster.sh" ] && command -v etcd >/dev/null; then
@@ -64,8 +64,9 @@ if [ -x "$rivals/etcd-cluster.sh" ] && command -v etcd >/dev/null; then
   check "its kept history" 0 "$binary" check "$place/etcd.jsonl"
   check "its kept history, by revisions" 0 "$binary" check "$place/etcd.jsonl" --promise session-order
 else
-  echo "left out: etcd is not here"
+  skipped=$((skipped + 1)); echo "SKIP  verify against etcd [needs etcd]"
 fi
 
-echo "$passed passed, $failed failed"
-[ $failed = 0 ]
+echo "$passed passed, $failed failed, $skipped skipped"
+[ $failed = 0 ] || exit 1
+[ $skipped = 0 ] || exit 77

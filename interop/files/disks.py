@@ -6,12 +6,11 @@ It runs in namespaces of its own, where it mounts small file systems. It needs `
 """
 
 import re
-import shutil
 import subprocess
 from functools import partial
 from pathlib import Path
 
-from file_cluster import MIB, UNKNOWN, FileNodes, Refused, namespaces, refused, run_cases, wait_until
+from file_cluster import MIB, UNKNOWN, FileNodes, Refused, namespaces, refused, require, run_cases, wait_until
 from workload import content
 
 HEADER_BYTES = 8192
@@ -108,8 +107,7 @@ def failed_disk(binary: str) -> None:
 
 def traced_syncs(binary: str) -> str:
     """every replica syncs before the acknowledgement"""
-    if not shutil.which("strace"):
-        return "skipped: no strace"
+    require("strace")
     with FileNodes(binary) as nodes:
         # Slow syncs make a missing wait visible.
         calls = ["-e", "trace=pwrite64,fdatasync,fsync,write,writev,sendto", "-e", "inject=fdatasync,fsync:delay_enter=20000"]

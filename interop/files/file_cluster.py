@@ -20,10 +20,12 @@ from typing import Any, Self
 sys.path.append(str(Path(__file__).resolve().parent.parent))
 
 import namespaces
-from cluster import WEBHDFS_BASE, QuorateCluster, Record, wait_until
+from cluster import WEBHDFS_BASE, QuorateCluster, Record, require, wait_until
 from nodes import MEMBER, Nodes
 
-__all__ = ["MIB", "UNKNOWN", "FileNodes", "QuorateCluster", "Record", "Refused", "WebHdfs", "addresses", "namespaces", "refused", "run_cases", "wait_until"]
+__all__ = [
+    "MIB", "UNKNOWN", "FileNodes", "QuorateCluster", "Record", "Refused", "WebHdfs", "addresses", "namespaces", "refused", "require", "run_cases", "wait_until",
+]
 
 MIB = 1 << 20
 # After these errors, a request may or may not have taken effect.

@@ -90,14 +90,14 @@ def nothing_is_left(user: User) -> None:
 
 def main() -> int:
     parser = arguments(__doc__)
-    parser.add_argument("--program", type=Path, help="the example `wordcount` of the crate quorate-mapreduce")
+    parser.add_argument("--program", type=Path, default="target/debug/examples/wordcount", help="the example `wordcount` of the crate quorate-mapreduce")
     options = parser.parse_args()
-    rust = [("rust_program", partial(rust_program, options.program.resolve()))] if options.program else []
+    rust = ("rust_program", partial(rust_program, options.program.resolve()))
     cases = (local_files, shell_commands, framed_records, side_output, failing_mapper, mistakes, kill_and_interrupt, nothing_is_left)
     with session(options.quorate) as user:
         for name, text in {"text": "to be or\r\nnot to be\n", "numbers": "1\ntwo\n3\nfour\nfive\n", "add.py": NUMBERS}.items():
             user.write(name, text)
-        return run_cases(user, [*rust, *((case.__name__, case) for case in cases)], options.only)
+        return run_cases(user, [rust, *((case.__name__, case) for case in cases)], options.only)
 
 
 if __name__ == "__main__":

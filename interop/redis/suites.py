@@ -48,6 +48,7 @@ class Results:
 
     passed: list[str] = field(default_factory=list)
     failed: list[tuple[str, str]] = field(default_factory=list)
+    skipped: int = 0
 
 
 def main() -> int:
@@ -59,7 +60,8 @@ def main() -> int:
     for unit in args.units or UNITS[args.suite]:
         began = time.monotonic()
         results = run_unit(args, place, unit)
-        print(f"{unit:22} {len(results.passed):4} pass {len(results.failed):3} fail {time.monotonic() - began:6.1f} s", flush=True)
+        counts = f"{len(results.passed):4} pass {len(results.failed):3} fail {results.skipped:3} do not apply"
+        print(f"{unit:22} {counts} {time.monotonic() - began:6.1f} s", flush=True)
         passed += len(results.passed)
         failed += len(results.failed)
         for surprise in compare(unit, results, known):
@@ -121,6 +123,7 @@ def run_tcl(place: Path, unit: str, port: int, timeout_s: int, log: Path) -> Res
     results = Results(
         passed=re.findall(r"^\[ok\]: (.*?) *\(\d+ ms\)$", output, re.MULTILINE),
         failed=re.findall(r"^\[err\]: (.*?) *(?:in tests/\S+)?$(?=\n(.*))", output, re.MULTILINE),
+        skipped=len(re.findall(r"^\[(skip|ignore)\]: ", output, re.MULTILINE)),
     )
     if not end or "[TIMEOUT]" in output:
         results.failed.append((UNFINISHED, output.strip()[-300:]))
@@ -142,6 +145,8 @@ def run_redis_py(place: Path, unit: str, port: int, protocol: str, timeout_s: in
             results.failed.append((name, problems[0].get("message", "")))
         elif case.find("skipped") is None:
             results.passed.append(name)
+        else:
+            results.skipped += 1
     return results
 
 
@@ -163,6 +168,8 @@ def read_known(path: Path) -> set[str]:
 
 def compare(unit: str, results: Results, known: set[str]) -> Iterator[str]:
     """A message for each result that contradicts the known failures."""
+    if not results.passed and not results.failed:
+        yield f"FAIL  {unit}: no test ran"
     for name, message in results.failed:
         if known.isdisjoint({f"{unit}: {name}", f"sometimes {unit}: {name}"}):
             yield f"FAIL  {unit}: {name}\n      {message[:300]}"
