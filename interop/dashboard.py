@@ -1,6 +1,6 @@
 """The dashboard in a real browser, on real processes.
 
-    dashboard.py --quorate target/release/quorate [--within-s 2]
+    dashboard.py --quorate target/release/quorate [--within-s 2] [--cost]
 
 Pages render at desktop and phone width without a console error, and are read and used without a mouse; what clients put into znodes stays text; a killed leader shows
 in time; a page whose node dies finds it again, with what it missed; an open page costs little, with five busy members too; the clients of all nodes
@@ -533,6 +533,7 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__.split("\n")[0])
     parser.add_argument("--quorate", metavar="BINARY", required=True)
     parser.add_argument("--within-s", type=float, default=2.0, help="a killed leader shows within so many seconds")
+    parser.add_argument("--cost", action="store_true", help="also measure what an open page costs, which takes a minute")
     args = parser.parse_args()
     record = Record()
     with QuorateCluster(args.quorate) as cluster, Browser() as browser:
@@ -562,7 +563,7 @@ def main():
             client.stop()
             client.close()
         record.case("where passwords are needed keys are for admins", with_passwords, args.quorate, browser)
-    for nodes in (3, 5):
+    for nodes in (3, 5) if args.cost else ():
         record.case("an open page of %d members costs little" % nodes, cost, args.quorate, nodes)
     record.case("members that come and go show", members_come_and_go, args.quorate)
     return record.close()

@@ -1,6 +1,6 @@
 """etcdctl against Quorate and against etcd itself: the same commands to both, and what they print must be the same.
 
-    etcdctl.py --quorate target/release/quorate [--etcd BINARY] [--etcdctl BINARY]
+    etcdctl.py --quorate target/release/quorate [--etcd BINARY] [--etcdctl BINARY] [--perf]
 
 Starts three nodes of each on free ports. Ids of members, leases and clusters, terms and times differ by nature: they are
 replaced before the comparison; revisions and counts are not. What has nothing to compare with is checked by itself: that all
@@ -17,6 +17,7 @@ import subprocess
 import sys
 import tempfile
 import time
+import urllib.request
 
 from cluster import QuorateCluster, wait_until
 
@@ -213,10 +214,18 @@ def available(process):
         return ""
 
 
+def count_watchers(ctl: Ctl) -> int:
+    direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+    metrics = "".join(direct.open("http://%s/metrics" % endpoint, timeout=10).read().decode() for endpoint in ctl.cluster.endpoints)
+    return sum(map(int, re.findall(r"(?m)^etcd_debugging_mvcc_watcher_total (\d+)", metrics)))
+
+
 def watched(ctl, words, changes, lines):
     """What a watcher prints while changes are made, errors included."""
+    wait_until("the end of earlier watches", lambda: count_watchers(ctl) == 0)
     watcher = ctl.start(["watch", *words], stderr=subprocess.STDOUT)
-    time.sleep(1)
+    if changes:
+        wait_until("the start of the watch", lambda: count_watchers(ctl) == 1)
     for change in changes:
         ctl.run(change)
     end = time.monotonic() + 10
@@ -264,7 +273,7 @@ def locks(judge, ctls):
         first = ctl.start(["lock", "l"])
         key = first.stdout.readline()
         second = ctl.start(["lock", "l"])
-        time.sleep(1)
+        wait_until("the second contender's key", lambda: len(ctl.run(["get", "--prefix", "--keys-only", "l/"])[0].split()) == 2)
         os.set_blocking(second.stdout.fileno(), False)
         waits = not available(second)
         first.terminate()
@@ -317,6 +326,7 @@ def main():
     parser.add_argument("--quorate", metavar="BINARY", required=True)
     parser.add_argument("--etcdctl", default=shutil.which("etcdctl"))
     parser.add_argument("--etcd", metavar="BINARY", default=shutil.which("etcd"))
+    parser.add_argument("--perf", action="store_true", help="also run `etcdctl check perf`, which takes a minute")
     args = parser.parse_args()
     if not args.etcdctl or not args.etcd:
         sys.exit("etcdctl.py: install etcd-client and etcd-server, or name them with --etcdctl and --etcd")
@@ -342,7 +352,8 @@ def main():
         locks(judge, ctls)
         leases(judge, ctls[0])
         alone(judge, ctls[0])
-        perf(judge, ctls[0])
+        if args.perf:
+            perf(judge, ctls[0])
     print("%d passed, %d failed" % (judge.passed, judge.failed))
     return 1 if judge.failed else 0
 

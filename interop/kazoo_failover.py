@@ -92,6 +92,11 @@ def verify(cluster, load, i):
         close(reader)
 
 
+def wait_for_writes(probes: list[Probe], count: int) -> None:
+    for probe, goal in [(probe, len(probe.acknowledged) + count) for probe in probes]:
+        wait_until("%d writes at %s" % (count, probe.host), lambda: len(probe.acknowledged) >= goal, 60)
+
+
 def gap(cluster, gap_max_s):
     """The longest time without an acknowledged write at a server that stayed up."""
     leader = cluster.leader()
@@ -100,10 +105,10 @@ def gap(cluster, gap_max_s):
     connect_first.ensure_path(root)
     close(connect_first)
     probes = [Probe(cluster, i, root) for i in cluster.ids if i != leader]
-    time.sleep(1.5)
+    wait_for_writes(probes, 100)
     killed = time.monotonic()
     cluster.kill(leader)
-    time.sleep(4)
+    wait_for_writes(probes, 500)
     gaps = [probe.gap_since(killed) for probe in probes]
     for probe in probes:
         probe.stop()

@@ -25,13 +25,14 @@ field() { python3 -c 'import json, sys; print(eval("d" + sys.argv[1], {"d": json
 
 failover() {
   local report leader=""
-  "$binary" bench failover --servers "$hosts" --seconds 8 --json >"$dir/failover.out" &
+  "$binary" bench failover --servers "$hosts" --seconds 5 --json >"$dir/failover.out" &
   local bench=$!
-  sleep 3
+  until zk stat "/quorate-failover-$bench/100" >/dev/null 2>&1; do kill -0 "$bench" || return 1; sleep 0.05; done
   leader=$("$binary" status --dir "$dir" --json | field '["nodes"]' | python3 -c \
     'import sys; print(next(n["id"] for n in eval(sys.stdin.read()) if n["role"] == "leader"))') || return 1
   kill -9 "$(python3 -c 'import json, sys; print(next(n["pid"] for n in json.load(open(sys.argv[1]))["nodes"] if n["id"] == int(sys.argv[2])))' \
     "$dir/cluster.json" "$leader")"
+  kill -0 "$bench" || { echo "the benchmark ended before the leader was killed"; return 1; }
   wait "$bench"; local status=$?
   report=$(cat "$dir/failover.out")
   echo "$report"

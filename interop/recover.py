@@ -9,6 +9,7 @@ at two fresh members; sessions and their ephemerals go on; a lost member that co
 
 import argparse
 import json
+import glob
 import logging
 import os
 import random
@@ -52,7 +53,8 @@ class Znodes(threading.Thread):
 
 
 def lose_the_majority(nodes, clients, copy):
-    time.sleep(4)
+    wait_until("a snapshot at the survivor", lambda: glob.glob(nodes.directory(SURVIVOR) + "/log/*.snap"), 60)
+    wait_until("writes of every client", lambda: all(len(client.acknowledged) > 50 for client in clients))
     for i in LOST:
         nodes.kill(i)
     shutil.copytree(nodes.directory(1), copy)
@@ -61,7 +63,6 @@ def lose_the_majority(nodes, clients, copy):
     time.sleep(1.5)
     for client in clients:
         client.stopped = True
-    assert all(len(client.acknowledged) > 50 for client in clients), [len(client.acknowledged) for client in clients]
     wait_until("the survivor not serving", lambda: srvr_mode(nodes.host(SURVIVOR)) is None or not serves(nodes), 20)
     return "%s writes acknowledged" % " and ".join(str(len(client.acknowledged)) for client in clients)
 

@@ -8,15 +8,16 @@ trap 'rm -f "$out"' EXIT
 root=/cli_mt-$$
 passed=0 failed=0
 
-# It reads commands faster than answers come, so they are typed with pauses.
+wait_for() { for _ in $(seq 600); do grep -qF -- "$1" "$out" && return; sleep 0.05; done; }
+
+# The shell does not wait for its connection or for replies, so its input must.
 {
-  sleep 1
-  for line in "create $root" "create +e $root/e" "create +s $root/s-" "set $root hello" "get $root" "ls $root" "stat $root" \
-    "myid" "sync $root" "delete $root/s-0000000001" "exists $root/s-0000000001" "quit"; do
-    echo "$line"
-    sleep 0.3
-  done
-} | timeout 60 "$cli" "$hosts" >"$out" 2>&1
+  wait_for CONNECTED_STATE
+  printf '%s\n' "create $root" "create +e $root/e" "create +s $root/s-" "set $root hello" "get $root" "ls $root" "stat $root" \
+    "myid" "sync $root" "delete $root/s-0000000001" "exists $root/s-0000000001"
+  wait_for "Error -101"
+  echo quit
+} | timeout 90 "$cli" "$hosts" >"$out" 2>&1
 
 expect() {
   local name=$1 text=$2
