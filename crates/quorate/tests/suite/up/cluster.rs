@@ -1,11 +1,12 @@
 //! A test cluster of real processes, with its own directory and free ports. Dropping the cluster
 //! kills its processes and removes the directory.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{DirEntry, File};
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::{Duration, Instant};
 
@@ -14,7 +15,7 @@ use serde_json::Value;
 /// The timeout is generous, because test machines are shared and can be heavily loaded.
 const PATIENCE: Duration = Duration::from_secs(120);
 /// The default ports of node 1; node i adds i - 1.
-const FIRST_PORTS: [u16; 7] = [2181, 2379, 6379, 7400, 7600, 8080, 9870];
+const FIRST_PORTS: [u16; 8] = [2181, 2281, 2379, 6379, 7400, 7600, 8080, 9870];
 
 /// The exit code and output of a command.
 #[derive(Debug)]
@@ -275,17 +276,19 @@ fn read(path: &Path) -> String {
     std::fs::read_to_string(path).unwrap_or_default()
 }
 
-/// An offset at which all ports of a cluster are currently free. Tests in one process get different offsets.
+/// An offset at which all ports of a cluster are currently free. No two tests of this process get
+/// the same port, because a test's port looks free while its node is down.
 pub(crate) fn free_offset(size: u64) -> u16 {
-    static NEXT: AtomicU16 = AtomicU16::new(0);
-    let start = 10_000 + (std::process::id() % 1_000) as u16 * 10;
-    for _ in 0..1_000 {
-        let offset = start + NEXT.fetch_add(10, Ordering::Relaxed) % 12_000;
-        let ports =
-            FIRST_PORTS.iter().flat_map(|port| (0..size as u16).map(move |i| port + i + offset));
-        if ports.into_iter().all(|port| TcpListener::bind(("127.0.0.1", port)).is_ok()) {
-            return offset;
-        }
-    }
-    panic!("no free range of ports from offset {start} on");
+    static TAKEN: Mutex<BTreeSet<u16>> = Mutex::new(BTreeSet::new());
+    let mut taken = TAKEN.lock().unwrap();
+    let start = 10_000 + (std::process::id() % 500) as u16 * 10;
+    let ports = |offset| {
+        FIRST_PORTS.iter().flat_map(move |port| (0..size as u16).map(move |i| port + i + offset))
+    };
+    let is_free = |port| !taken.contains(&port) && TcpListener::bind(("127.0.0.1", port)).is_ok();
+    // The ports stay below 32768, where the range for outgoing connections begins.
+    let offset = (start..22_000).step_by(10).find(|offset| ports(*offset).all(is_free));
+    let offset = offset.unwrap_or_else(|| panic!("no free range of ports from offset {start} on"));
+    taken.extend(ports(offset));
+    offset
 }
