@@ -75,7 +75,7 @@ const FIRST_ROUND: u64 = 1 << 14;
 /// an expensive part from hiding an obvious violation in another part. The loop ends when all parts
 /// are decided, a limit is reached, or a round has found a violation.
 fn decide<M: Model>(model: &M, parts: &mut [Work<'_, M>], limits: &Limits<'_>) {
-    let mut budget = FIRST_ROUND.min(limits.steps_max);
+    let mut budget = limits.steps_max.clamp(1, FIRST_ROUND);
     loop {
         for i in 0..parts.len() {
             if at_limit(parts, limits) {
