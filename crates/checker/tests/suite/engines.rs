@@ -41,7 +41,8 @@ fn engines_agree<M: crate::generate::Invented>(model: M, again: M) {
             check(&plain, &history, &Limits::steps(2_000_000)),
         );
         chained += u32::from(one.parts[0].engine == Engine::Chains);
-        assert!(other.answer == one.answer || other.answer == Answer::Unknown, "seed {seed}");
+        assert_ne!(one.answer, Answer::Unknown, "seed {seed}");
+        assert_eq!(other.answer, one.answer, "seed {seed}");
     }
     // The chain engine cannot decide every history, because the generator sometimes picks the same
     // letter twice or swaps a value for itself.
@@ -109,6 +110,7 @@ fn appends_to_a_cleared_variable_need_no_search() {
 fn exceeding_a_limit_gives_an_unknown_verdict() {
     let history = well_behaved(2000, 20, 1, false);
     for limits in [
+        Limits::steps(0),
         Limits::steps(100),
         Limits { expired: &|| true, ..Limits::default() },
         Limits { bytes_max: 1000, ..Limits::default() },

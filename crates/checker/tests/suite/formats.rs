@@ -2,7 +2,7 @@
 
 use quorate_checker::formats::{self, Format, Guess, guess_model, json_lines};
 use quorate_checker::models::{Kv, Register};
-use quorate_checker::{HistoryOf, Limits, Value, check};
+use quorate_checker::{Answer, HistoryOf, Limits, Value, check};
 
 fn register(text: &str) -> HistoryOf<Register> {
     let written = formats::read(text, None).expect("it can be read");
@@ -40,7 +40,8 @@ fn every_format_parses_to_the_same_history() {
             "[(0, Write(Int(3)), Returned(Done)), (1, Cas(Int(3), Int(4)), Returned(Swapped(false)))]",
             "{text}"
         );
-        assert!(!check(&Register::default(), &history, &Limits::default()).is_linearizable());
+        let verdict = check(&Register::default(), &history, &Limits::default());
+        assert_eq!(verdict.answer, Answer::NotLinearizable, "{text}");
     }
 }
 

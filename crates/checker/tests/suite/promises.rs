@@ -3,7 +3,7 @@
 use quorate_checker::formats;
 use quorate_checker::models::{Kv, Txn};
 use quorate_checker::promises::{Kept, Promise, keeps, serializable};
-use quorate_checker::{HistoryOf, Limits, check};
+use quorate_checker::{Answer, HistoryOf, Limits, check};
 
 use crate::generate::{Dice, history};
 use crate::models::Appends;
@@ -282,8 +282,11 @@ fn cycle_detection_agrees_with_the_search_engine() {
     for seed in 0..30_000 {
         let mut dice = Dice::new(seed);
         let history = history(&Appends, &mut dice, 2 + seed % 5);
-        let by_search = check(&Txn, &history, &Limits::default()).is_linearizable();
+        let verdict = check(&Txn, &history, &Limits::default());
+        assert_ne!(verdict.answer, Answer::Unknown, "seed {seed}");
+        let by_search = verdict.is_linearizable();
         let [serializable, strictly] = answers(&history);
+        assert!(kind(&serializable) != "unknown" && kind(&strictly) != "unknown", "seed {seed}");
         yes += u64::from(by_search);
         assert_eq!(strictly == Kept::Yes, by_search, "seed {seed}: {strictly:?}");
         assert!(serializable == Kept::Yes || !by_search, "seed {seed}: {serializable:?}");

@@ -185,6 +185,9 @@ mod tests {
 
     fn broken_of(api: Api, recorder: &Recorder) -> Vec<String> {
         let (_, findings) = findings(api, &recorder.take(), &Limits::default());
+        for Finding { what, answer, details } in &findings {
+            assert_ne!(*answer, Done::Undecided, "{what}: {details:?}");
+        }
         let broken = findings.into_iter().filter(|finding| finding.answer == Done::No);
         broken.map(|finding| finding.what).collect()
     }

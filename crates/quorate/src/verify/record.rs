@@ -220,7 +220,7 @@ pub(crate) fn tell<I, O: Clone>(
 
 #[cfg(test)]
 mod tests {
-    use quorate_checker::{Limits, check};
+    use quorate_checker::{Answer, Limits, check};
 
     use super::*;
 
@@ -234,7 +234,8 @@ mod tests {
                 let op = history.invoke(ClientId(at), Nanos(10 * at), ());
                 history.returned(op, Nanos(10 * at + 5), number);
             }
-            assert_eq!(check(&Sequence, &history, &Limits::default()).is_linearizable(), fine);
+            let expected = if fine { Answer::Linearizable } else { Answer::NotLinearizable };
+            assert_eq!(check(&Sequence, &history, &Limits::default()).answer, expected);
         }
     }
 }
