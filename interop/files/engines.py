@@ -1,10 +1,10 @@
 #!/usr/bin/env python3
-"""Unmodified clients against the WebHDFS port: Hadoop's shell, Spark, DuckDB and opendal's behaviour suite (GFS-10).
+"""Unmodified clients against the WebHDFS port: Hadoop's shell, Spark, DuckDB and opendal (GFS-10).
 
     engines.py --quorate BINARY [NAME...]
     engines.py --address HOST:PORT [NAME...]     against a server that runs already, such as Apache HDFS
 
-setup-engines installs the clients. opendal runs by default only if OPENDAL_GIT is set.
+setup-engines installs the clients.
 """
 
 import argparse
@@ -55,11 +55,8 @@ def job(engine: str, script: str, address: str) -> str:
         return run([python, HERE / "clients" / script, address], folder, variables).strip()
 
 
-def opendal(more: dict[str, str], address: str) -> str:
-    settings = {"ROOT": "/", "ENDPOINT": f"http://{address}", "ATOMIC_WRITE_DIR": ".opendal_tmp/", **more}
-    variables = {f"OPENDAL_WEBHDFS_{name}": value for name, value in settings.items()}
-    folder = installed("opendal")
-    return run([folder / "behavior"], folder / "core", variables | {"OPENDAL_TEST": "webhdfs"}).strip().splitlines()[-1]
+def opendal(settings: list[str], address: str) -> str:
+    return run([installed("opendal") / "debug/opendal-webhdfs", address, *settings], ".", {}).strip().splitlines()[-1]
 
 
 CASES: dict[str, Callable[[str], str]] = {
@@ -68,9 +65,9 @@ CASES: dict[str, Callable[[str], str]] = {
     "spark-3.5": partial(job, "spark-3.5", "spark_job.py"),
     "spark-4.3": partial(job, "spark-4.3", "spark_job.py"),
     "duckdb": partial(job, "duckdb", "duckdb_job.py"),
-    "opendal": partial(opendal, {}),
-    "opendal-unbatched": partial(opendal, {"DISABLE_LIST_BATCH": "true"}),
-    "opendal-user": partial(opendal, {"USER_NAME": getpass.getuser()}),
+    "opendal": partial(opendal, []),
+    "opendal-unbatched": partial(opendal, ["disable_list_batch=true"]),
+    "opendal-user": partial(opendal, [f"user_name={getpass.getuser()}"]),
 }
 
 
@@ -81,10 +78,9 @@ def main() -> int:
     server.add_argument("--address", metavar="HOST:PORT")
     parser.add_argument("names", nargs="*", metavar="NAME", help=", ".join(CASES))
     options, record = parser.parse_args(), Record()
-    usual = [name for name in CASES if "OPENDAL_GIT" in os.environ or not name.startswith("opendal")]
     with contextlib.ExitStack() as stack:
         address = options.address or addresses(stack.enter_context(QuorateCluster(options.quorate)))[1]
-        for name in options.names or usual:
+        for name in options.names or CASES:
             record.case(name, CASES[name], address)
     return int(record.close())
 

@@ -3,41 +3,47 @@
 
     python_suites.py --quorate BINARY [hdfs] [fsspec]
 
-The package of `hdfs` lacks some test files. Its suite runs only if HDFSCLI_GIT names a clone of github.com/mtth/hdfs.
+Both suites come from the packages on PyPI, which setup-engines installs.
 """
 
-import os
-import subprocess
+import re
+import shutil
 import tempfile
 from pathlib import Path
 
 from engines import HERE, installed, run
 from file_cluster import QuorateCluster, addresses, run_cases
 
-# The suite pauses for half a second before each test, as a workaround for HttpFS.
-NO_PAUSES = "from test.util import _IntegrationTest\n_IntegrationTest.delay = 0\n"
+# The other files use no server, except for test_examples.py, whose example programs are not in the package.
+HDFS_TESTS = ["test_client.py", "test_main.py", "test_ext_avro.py", "test_ext_dataframe.py"]
+# The authors of `hdfs` have disabled this many of these tests. Others skip themselves if a module or a server feature is missing.
+HDFS_DISABLED = 3
 
 
-def pytest(tests: str | Path, folder: str, variables: dict[str, str]) -> str:
-    command: list[str | Path] = [installed("python-suites") / "bin/python", "-B", "-m", "pytest", "-q", "--tb=short", "-p", "no:cacheprovider", tests]
-    return run(command, folder, variables).strip().splitlines()[-1]
+def pytest(package: str, arguments: list[str | Path], folder: str, binary: str) -> str:
+    """Runs pytest against a new cluster, and returns its summary."""
+    command: list[str | Path] = [installed(package) / "bin/python", "-B", "-m", "pytest", "-q", "--tb=short", "-p", "no:cacheprovider", *arguments]
+    with QuorateCluster(binary) as cluster:
+        return run(command, folder, {"WEBHDFS": addresses(cluster)[1]}).strip().splitlines()[-1]
 
 
 def hdfs(binary: str) -> str:
     """the test suite of hdfs"""
-    archive = subprocess.check_output(["git", "-C", os.environ["HDFSCLI_GIT"], "archive", "HEAD"])
-    with QuorateCluster(binary) as cluster, tempfile.TemporaryDirectory() as folder:
-        subprocess.run(["tar", "-x", "-C", folder], input=archive, check=True)
-        Path(folder, "conftest.py").write_text(NO_PAUSES)
-        return pytest("test", folder, {"HDFSCLI_TEST_URL": f"http://{addresses(cluster)[1]}"})
+    place = installed("hdfs")
+    with tempfile.TemporaryDirectory() as folder:
+        tests = shutil.copytree(place / "test", Path(folder, "test"))
+        (tests / "__init__.py").touch()
+        shutil.copy(HERE / "clients/hdfs_util.py", tests / "util.py")
+        run([place / "bin/python", tests / "util.py"], folder, {})
+        summary = pytest("hdfs", [tests / name for name in HDFS_TESTS], folder, binary)
+    assert re.search(rf"\b{HDFS_DISABLED} skipped", summary), f"expected {HDFS_DISABLED} skipped tests: {summary}"
+    return summary
 
 
 def fsspec(binary: str) -> str:
     """the test suite of fsspec"""
-    with QuorateCluster(binary) as cluster, tempfile.TemporaryDirectory() as folder:
-        return pytest(HERE / "clients/fsspec_suite.py", folder, {"WEBHDFS": addresses(cluster)[1]})
+    with tempfile.TemporaryDirectory() as folder:
+        return pytest("fsspec", [HERE / "clients/fsspec_suite.py"], folder, binary)
 
 
-if "HDFSCLI_GIT" not in os.environ:
-    print("left out: the test suite of hdfs, because HDFSCLI_GIT is not set")
-run_cases(__doc__, fsspec, *([hdfs] if "HDFSCLI_GIT" in os.environ else []))
+run_cases(__doc__, fsspec, hdfs)
