@@ -57,9 +57,11 @@ pub(crate) fn promised(
     history: &HistoryOf<Kv>,
     promises: &[Promise],
 ) -> Result<(), Failure> {
-    promises.iter().fold(Ok(()), |earlier, promise| {
-        both(earlier, || conclude(*promise, keeps(model, history, *promise)))
-    })
+    let mut result = Ok(());
+    for promise in promises {
+        result = both(result, || conclude(*promise, keeps(model, history, *promise)));
+    }
+    result
 }
 
 /// LIN-5: checks that multi-key transactions are strictly serializable.
