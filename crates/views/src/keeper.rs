@@ -117,9 +117,9 @@ impl Keeper {
     fn grant(&mut self, now: Time, id: RequestId, views: &Views, out: &mut Outputs) {
         let Some(reign) = &mut self.reign else { return };
         let Some((to, ask)) = reign.asked.remove(&id) else { return };
+        reign.leases.grant(now, to, ask.seen);
         let news = News { granted: Some(ask.nonce), ..reign.news(now, views) };
         reign.check_grant(to, news.as_of);
-        reign.leases.grant(now, to, ask.seen);
         self.tell(to, news, out);
         self.go_on(now, views, out);
     }
