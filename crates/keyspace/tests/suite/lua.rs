@@ -2,7 +2,6 @@
 //! our pattern matcher with Lua's own.
 
 use crate::support::{Session, quote, split};
-#[expect(dead_code, reason = "each test uses a part of it")]
 use quorate_contracts::Random;
 
 fn eval(session: &mut Session, code: &str) -> String {

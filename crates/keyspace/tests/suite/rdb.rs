@@ -2,7 +2,6 @@
 //! `scripts/dump.txt` covers the encodings that Redis 7.0 does write.
 
 use crate::support::{Session, command_on, split};
-#[expect(dead_code, reason = "each test uses a part of it")]
 use quorate_contracts::Random;
 use quorate_keyspace::rdb::{self, Reader, Record};
 
