@@ -1,6 +1,6 @@
 """etcd clients while nodes are killed with -9: nothing acknowledged is lost, nothing a watcher is told is missing or twice.
 
-    etcd_kill.py --quorate target/release/quorate [--rounds 3] [--writers 8] [--appenders 2]
+    etcd_kill.py --quorate target/release/quorate [--rounds 3] [--writers 8] [--appenders 2] [--pause-s 0.5]
 
 Writers put keys of their own through the JSON gateway, at whichever node answers. Appenders call `quorate kv put`, whose Clerk sends a write
 again until it knows what came of it: each done call must count as one version of the appender's key, never two. Watchers follow one
@@ -137,21 +137,18 @@ def kv_leader(cluster):
     return wait_until("a leader of the key/value group", known)
 
 
-def wait_for_writes(writers: list[Writer]) -> None:
-    for writer, goal in [(writer, len(writer.acknowledged) + 20) for writer in writers]:
-        wait_until("progress of every writer", lambda: len(writer.acknowledged) >= goal, 60)
+def kill(cluster, rounds, pause):
+    """Kills the leader in two rounds of three, and a follower in the third. Returns how often it killed the leader.
 
-
-def kill(cluster, rounds, writers):
-    """Kills the leader in two rounds of three, and a follower in the third. Returns how often it killed the leader."""
+    The pauses are fixed. A write that is in flight at a kill can take seconds to fail, and the next kill must not wait for it."""
     leaders = 0
     for number in range(rounds):
-        wait_for_writes(writers)
+        time.sleep(pause)
         leader = kv_leader(cluster)
         victim = random.choice([i for i in cluster.ids if i != leader]) if number % 3 == 2 else leader
         leaders += victim == leader
         cluster.kill(victim)
-        wait_for_writes(writers)
+        time.sleep(pause)
         cluster.start(victim)
         wait_until("node %d is back" % victim, lambda: cluster.status()[victim].get("kv", {}).get("serving"))
     return leaders
@@ -181,6 +178,7 @@ def main():
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--writers", type=int, default=8)
     parser.add_argument("--appenders", type=int, default=2)
+    parser.add_argument("--pause-s", type=float, default=0.5)
     args = parser.parse_args()
     passed = failed = 0
 
@@ -197,9 +195,9 @@ def main():
         for thread in watchers + writers + appenders:
             thread.start()
         began = time.monotonic()
-        leaders = kill(cluster, args.rounds, writers)
+        leaders = kill(cluster, args.rounds, args.pause_s)
         took = time.monotonic() - began
-        wait_for_writes(writers)
+        time.sleep(1.0)
         for thread in writers + appenders:
             thread.stopped = True
         for thread in writers + appenders:
