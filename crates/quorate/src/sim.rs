@@ -233,7 +233,7 @@ impl Storm {
             total.committed,
             total.hash,
         ));
-        total.tell_first_undecided();
+        total.print_first_undecided();
         if self.situations {
             for situation in Situation::ALL {
                 let count = total.situations.count(*situation);

@@ -252,7 +252,7 @@ impl Total {
     }
 
     /// Prints the command that replays the first undecided run, if there is one.
-    pub(super) fn tell_first_undecided(&self) {
+    pub(super) fn print_first_undecided(&self) {
         if let Some(replay) = &self.first_undecided {
             tell(&format!("first undecided run: {replay}"));
         }

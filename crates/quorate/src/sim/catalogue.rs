@@ -69,7 +69,7 @@ impl Catalogue {
                 whole.seconds,
                 whole.hash
             ));
-            whole.tell_first_undecided();
+            whole.print_first_undecided();
         }
         Ok(whole.done())
     }
