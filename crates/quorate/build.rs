@@ -15,12 +15,22 @@ fn main() {
 
 /// The binary's source paths, relative to this crate.
 fn sources() -> Vec<String> {
-    let crates = Path::new("..").read_dir().into_iter().flatten().flatten();
-    let folders = crates.map(|folder| folder.path().join("src")).filter(|folder| folder.is_dir());
-    let mut sources: Vec<String> = folders.map(|folder| folder.display().to_string()).collect();
+    let mut sources = Vec::new();
+    add_source_folders(Path::new(".."), &mut sources);
     sources.push("../../Cargo.lock".to_string());
     sources.sort_unstable();
     sources
+}
+
+/// Adds the `src` folder of each crate under `parent`.
+fn add_source_folders(parent: &Path, sources: &mut Vec<String>) {
+    for entry in parent.read_dir().into_iter().flatten().flatten() {
+        match entry.file_name().to_str() {
+            Some("src") => sources.push(entry.path().display().to_string()),
+            Some("tests") => {}
+            _ => add_source_folders(&entry.path(), sources),
+        }
+    }
 }
 
 /// Returns the short commit hash, such as `1c0ffee123`. A `+` is appended if the sources have

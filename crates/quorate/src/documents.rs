@@ -75,7 +75,7 @@ fn the_summary_names_every_page() {
 /// `docs/wire.md` lists every Raft message, and its message numbers match those in the code.
 #[test]
 fn every_raft_message_is_documented() {
-    let code = std::fs::read_to_string(root().join("crates/raft/src/wire.rs")).unwrap();
+    let code = std::fs::read_to_string(root().join("crates/replication/raft/src/wire.rs")).unwrap();
     let page = std::fs::read_to_string(root().join("docs/wire.md")).unwrap();
     let tags = code.split_once("mod tag {").unwrap().1.split_once('}').unwrap().0;
     let tags = tags.lines().filter_map(|line| line.trim().strip_prefix("pub(super) const "));

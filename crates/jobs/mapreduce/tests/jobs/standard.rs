@@ -7,7 +7,7 @@ use quorate_mapreduce::standard;
 
 use crate::harness::{Folder, Ran};
 
-const TEXT: &str = include_str!("../../../../LICENSE");
+const TEXT: &str = include_str!("../../../../../LICENSE");
 
 fn run(mut request: Request) -> Ran {
     request.splitting.maps = Some(4);

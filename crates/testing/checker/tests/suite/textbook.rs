@@ -165,7 +165,7 @@ fn verdicts_match_the_golden_scripts() {
 /// LIN-4, LIN-6: each script has a matching picture in `docs/pictures`.
 #[test]
 fn pictures_in_the_docs_match_their_scripts() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/pictures");
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../docs/pictures");
     for script in scripts().into_iter().map(Script::read) {
         let history = script.history();
         let verdict = check(&Register::default(), &history, &Limits::default());
