@@ -7,10 +7,12 @@ mod bench;
 mod certs;
 mod check;
 mod cluster;
-mod crawl;
-mod doctor;
 #[cfg(test)]
-mod documents;
+mod compatibility_tests;
+mod crawl;
+#[cfg(test)]
+mod docs_tests;
+mod doctor;
 mod export;
 mod failure;
 mod fs;
@@ -25,8 +27,6 @@ mod node;
 mod player;
 mod playground;
 mod recover;
-#[cfg(test)]
-mod released;
 mod resp;
 mod serve;
 mod servers;
@@ -35,11 +35,11 @@ mod sim;
 mod status;
 mod terminal;
 mod top;
-mod turns;
 mod up;
 mod verify;
 mod view;
 mod zk;
+mod zk_lock;
 
 use std::process::ExitCode;
 

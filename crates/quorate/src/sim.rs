@@ -9,8 +9,8 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use quorate_scenarios::{
-    CHECKER_STEPS, RunOptions, Situation, chain, jobs, kv, labs, lessons, raft, roster, together,
-    views, zk,
+    CHECKER_STEPS, RunOptions, Situation, all_services, chain, jobs, kv, labs, lessons, raft,
+    roster, views, zk,
 };
 
 use crate::failure::{Done, Failure, tell};
@@ -152,7 +152,7 @@ impl Sim {
                 recorded.run(chain::on_views::NAME, &chain::on_views::run)
             }
             Self::Redis(recorded) => recorded.run(chain::redis::NAME, &chain::redis::run),
-            Self::Together(storm) => storm.run(together::NAME, None, &together::run),
+            Self::Together(storm) => storm.run(all_services::NAME, None, &all_services::run),
             Self::Jobs(storm) => storm.run(jobs::NAME, None, &jobs::run),
             Self::JobsLab(tests) => tests.run(jobs::labs::NAME, jobs::labs::CATALOGUE),
             Self::KvLab(tests) => tests.run(kv::labs::NAME, kv::labs::CATALOGUE),

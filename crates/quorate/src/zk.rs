@@ -11,7 +11,7 @@ use serde_json::json;
 
 use crate::failure::{Done, Failure, Kind, say, tell};
 use crate::servers::{IF_DISK_FULL, credentials, next_step};
-use crate::turns::{self, Session};
+use crate::zk_lock::{self, Session};
 use acl::Acl;
 
 /// Read and write znodes on any ZooKeeper-compatible server
@@ -58,9 +58,9 @@ enum Act {
     /// Start an interactive session
     Shell,
     /// Run a command while holding a lock
-    Lock(turns::Lock),
+    Lock(zk_lock::Lock),
     /// Wait to be elected leader, then run a command
-    Elect(turns::Elect),
+    Elect(zk_lock::Elect),
     #[command(flatten)]
     Command(Command),
 }

@@ -17,7 +17,7 @@ use quorate_replication::{Poll, Replica, TICK};
 use rustix::time::ClockId;
 
 use crate::control;
-use crate::station::{Launch, Station};
+use crate::replica_io::{Launch, Station};
 use crate::system::{Poller, Ticker, now, random, read_clock};
 
 /// How often a busy primary polls for input.

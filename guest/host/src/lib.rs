@@ -14,11 +14,11 @@ mod control;
 mod edge;
 mod host;
 mod links;
+mod replica_io;
 mod reserve;
-mod station;
 mod stream;
 mod system;
 
 pub use edge::{run_member_edge, run_remote_edge};
 pub use host::Host;
-pub use station::Launch;
+pub use replica_io::Launch;

@@ -3,7 +3,7 @@
 use quorate_zk::command::{CreateMode, ErrorCode, Zxid};
 use tokio::sync::oneshot;
 
-use super::turn::{Mark, Turn, Wish, in_line, turn};
+use super::lock_queue::{Mark, Turn, Wish, in_line, turn};
 use super::{Held, PAUSE, Place, caught_up, drawn, known, made, woken};
 use crate::call::Acl;
 use crate::client::Client;

@@ -14,7 +14,7 @@
 //! I/O.
 //!
 //! **Lost connections.** A create may have succeeded even though its reply was lost. Each contender
-//! therefore uses a unique znode name (`turn::Mark`) and checks whether that znode exists before
+//! therefore uses a unique znode name (`lock_queue::Mark`) and checks whether that znode exists before
 //! retrying. A transaction that must not run twice also updates a witness znode, which records
 //! whether the transaction succeeded (`witness`).
 //!
@@ -31,10 +31,10 @@ mod barrier;
 mod counter;
 mod group;
 mod lock;
+mod lock_queue;
 mod queue;
 mod ready;
 mod simple;
-mod turn;
 mod witness;
 
 use std::time::Duration;

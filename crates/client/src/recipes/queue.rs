@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use quorate_zk::command::{CreateMode, ErrorCode};
 
-use super::turn::sequence;
+use super::lock_queue::sequence;
 use super::witness::Witness;
 use super::{caught_up, known, woken};
 use crate::call::{Acl, Multi};

@@ -14,7 +14,7 @@
 //!
 //! Connections, gRPC and watches are handled by the driver.
 
-mod flight;
+mod in_flight;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::convert::Infallible;
@@ -25,7 +25,7 @@ use quorate_etcd::command::Tag;
 use quorate_etcd::server::{Request, Response};
 use quorate_etcd::{ClientId, Refusal, Sequence, store};
 
-use flight::{Flight, Verdict};
+use in_flight::{Flight, Verdict};
 
 /// Identifies a request. The caller assigns ids and must not reuse them.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]

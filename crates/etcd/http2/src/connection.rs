@@ -7,6 +7,7 @@ use bytes::Bytes;
 use rustc_hash::FxHashMap;
 
 use crate::StreamId;
+use crate::block_cache::{KnownBlocks, Role};
 use crate::fields::{FieldList, Fields, LIST_BYTES_MAX};
 use crate::frame::{
     ErrorCode, FrameHead, HEAD_BYTES, PAYLOAD_BYTES_MAX, PREFACE, WINDOW_BYTES, WINDOW_BYTES_MAX,
@@ -14,7 +15,6 @@ use crate::frame::{
 };
 use crate::head;
 use crate::hpack::{Decoder, Encoder};
-use crate::known::{KnownBlocks, Role};
 use crate::stream::{Stream, Theirs, Window};
 
 /// The number of streams to remember after we reset them, so that we can ignore frames that were

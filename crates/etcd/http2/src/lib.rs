@@ -22,14 +22,14 @@
 //! Server push, `CONNECT` and `Upgrade` from HTTP/1.1 are not supported. Priorities, which the RFC deprecates, are
 //! parsed and ignored. `:authority` is not validated, because Go's etcd clients put a whole URL there.
 
+mod block_cache;
 mod connection;
 mod fields;
+mod flow_control;
 mod frame;
 mod head;
 mod hpack;
-mod known;
 mod recent;
-mod sending;
 mod stream;
 
 pub use connection::{Connection, Event, Limits};

@@ -16,7 +16,7 @@
 //! | --- | --- |
 //! | interface | `command.rs`, `query.rs`, `error.rs`, `inode.rs`, `extent.rs`, `machine.rs` |
 //! | operations | `edits/`, `reading.rs`, `retries.rs`, `garbage.rs` |
-//! | paths and permissions | `trail.rs`, `access.rs`, `acl.rs` |
+//! | paths and permissions | `resolve.rs`, `access.rs`, `acl.rs` |
 //! | directory entries, file contents, chunks | `versions.rs`, `contents.rs`, `chunks.rs` |
 //! | sorted tables of packed rows | `schema.rs`, `store/`, `codec.rs` |
 
@@ -36,11 +36,11 @@ mod invariant_tests;
 mod machine;
 mod query;
 mod reading;
+mod resolve;
 mod retries;
 mod schema;
 mod state;
 mod store;
-mod trail;
 mod versions;
 
 pub use acl::{AclChange, AclEntry, AclTag, parse_rwx};

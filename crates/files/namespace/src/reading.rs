@@ -8,9 +8,9 @@ use crate::error::{Result, ensure, error};
 use crate::extent::Extent;
 use crate::inode::File;
 use crate::query::{Answer, Ask, Query, Slice, WalkedFile};
+use crate::resolve::{SNAPSHOTS, open_file, steps};
 use crate::schema;
 use crate::state::Namespace;
-use crate::trail::{SNAPSHOTS, open_file, steps};
 use crate::versions::{CURRENT, Version, successor};
 
 const PAGE_ENTRIES: usize = 1_000;

@@ -29,13 +29,13 @@
 //! | `server`, `driver` | the service that combines them, and its inputs and outputs |
 
 pub mod api;
-mod calls;
 mod command;
 mod driver;
 mod heartbeat;
 mod ids;
 pub mod limits;
 mod machine;
+mod pending_calls;
 mod scheduler;
 mod server;
 mod shuffle;

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use quorate_contracts::{NodeId, Proposal, RequestId, Service, ServiceInput, ServiceOutput, Time};
 
-use crate::calls::{BACKOFF, Calls};
 use crate::command::{Command, is_submission, stamp};
 use crate::driver::{Reply, Request};
 use crate::heartbeat::{self, Heartbeat, Workers};
 use crate::ids::WorkerId;
 use crate::machine::Jobs;
+use crate::pending_calls::{BACKOFF, Calls};
 use crate::scheduler::Scheduler;
 use crate::status::View;
 use crate::worker::{REPEAT, Worker};

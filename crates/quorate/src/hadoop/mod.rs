@@ -3,11 +3,11 @@
 
 mod call;
 mod changing;
-mod copying;
 mod install;
 mod jar;
 mod listing;
 mod shell;
+mod transfer;
 
 use std::ffi::OsString;
 use std::path::Path;

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use quorate_client::files::Result;
 
 use super::call::{Call, Words};
-use super::{changing, copying, listing};
+use super::{changing, listing, transfer};
 use crate::failure::{say, tell};
 use crate::fs::session::Session;
 
@@ -20,41 +20,41 @@ const GET: &str = "[-f] [-ignoreCrc] [-t=threads] <src>... [<localdst>]";
 /// The supported commands. The parser derives each command's flags and number of operands from its
 /// usage string.
 const COMMANDS: &[Command] = &[
-    ("appendToFile", "<localsrc>... <dst>", copying::append),
-    ("cat", "[-ignoreCrc] <src>...", copying::cat),
+    ("appendToFile", "<localsrc>... <dst>", transfer::append),
+    ("cat", "[-ignoreCrc] <src>...", transfer::cat),
     ("checksum", "<src>...", listing::checksum),
     ("chgrp", "[-R] <group> <path>...", changing::chown),
     ("chmod", "[-R] <mode> <path>...", changing::chmod),
     ("chown", "[-R] <owner:group> <path>...", changing::chown),
     ("concat", "<target> <src>...", changing::concat),
-    ("copyFromLocal", PUT, copying::put),
-    ("copyToLocal", GET, copying::get),
+    ("copyFromLocal", PUT, transfer::put),
+    ("copyToLocal", GET, transfer::get),
     ("count", "[-q] [-h] [-v] <path>...", listing::count),
-    ("cp", "[-f] [-d] <src>... <dst>", copying::cp),
+    ("cp", "[-f] [-d] <src>... <dst>", transfer::cp),
     ("createSnapshot", "<snapshotDir> [<snapshotName>]", changing::create_snapshot),
     ("deleteSnapshot", "<snapshotDir> <snapshotName>", changing::delete_snapshot),
     ("df", "[-h] [<path>...]", listing::df),
     ("du", "[-s] [-h] [<path>...]", listing::du),
     ("dus", "[-h] [<path>...]", listing::du),
     ("expunge", "[-immediate]", changing::expunge),
-    ("get", GET, copying::get),
-    ("getmerge", "[-nl] [-skip-empty-file] <src>... <localdst>", copying::merge),
-    ("head", "<file>", copying::head),
+    ("get", GET, transfer::get),
+    ("getmerge", "[-nl] [-skip-empty-file] <src>... <localdst>", transfer::merge),
+    ("head", "<file>", transfer::head),
     ("ls", "[-C] [-d] [-h] [-R] [-t] [-S] [-r] [<path>...]", listing::ls),
     ("lsr", "[<path>...]", listing::ls),
     ("mkdir", "[-p] <path>...", changing::mkdir),
-    ("moveFromLocal", PUT, copying::move_from_local),
+    ("moveFromLocal", PUT, transfer::move_from_local),
     ("mv", "<src>... <dst>", changing::mv),
-    ("put", PUT, copying::put),
+    ("put", PUT, transfer::put),
     ("renameSnapshot", "<snapshotDir> <oldName> <newName>", changing::rename_snapshot),
     ("rm", "[-f] [-r] [-R] [-skipTrash] <src>...", changing::rm),
     ("rmdir", "[--ignore-fail-on-non-empty] <dir>...", changing::rmdir),
     ("rmr", "[-f] [-skipTrash] <src>...", changing::rm),
     ("setrep", "[-R] [-w] <rep> <path>...", changing::setrep),
     ("stat", "[<format>] <path>...", listing::stat),
-    ("tail", "[-f] <file>", copying::tail),
+    ("tail", "[-f] <file>", transfer::tail),
     ("test", "[-d] [-e] [-f] [-s] [-z] <path>", listing::test),
-    ("text", "[-ignoreCrc] <src>...", copying::cat),
+    ("text", "[-ignoreCrc] <src>...", transfer::cat),
     ("touch", "<path>...", changing::touch),
     ("touchz", "<path>...", changing::touch),
     ("truncate", "[-w] <length> <path>...", changing::truncate),

@@ -9,7 +9,7 @@ use std::time::Duration;
 use quorate_client::kv::{Options, Refusal, pb};
 use tokio::task::JoinSet;
 
-use super::acts::status_of;
+use super::subcommands::status_of;
 use crate::failure::{Failure, Kind};
 
 const TIMEOUT: Duration = Duration::from_secs(2);

@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 use super::explain;
 use super::text::{key_value, print, shown};
 use crate::failure::{Done, Failure, say};
-use crate::turns::Running;
+use crate::zk_lock::Running;
 
 /// The pause before trying the next server.
 const PAUSE: Duration = Duration::from_millis(200);

@@ -3,10 +3,10 @@
 //! Writes are sent through the client library's Clerk, which ensures that a retried write takes
 //! effect only once.
 
-mod acts;
 mod alarm;
 mod diagnose;
 mod lock;
+mod subcommands;
 mod text;
 mod txn;
 

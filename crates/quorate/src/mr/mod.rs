@@ -4,16 +4,16 @@ mod arguments;
 mod coordinator;
 mod inspect;
 mod interrupt;
-mod places;
 mod run;
+mod storage;
 mod submission;
 pub(crate) mod task;
 pub(crate) mod text;
 
 use clap::{Args, Subcommand};
 pub(crate) use coordinator::Coordinator;
-pub(crate) use places::{Places, Plain};
 use quorate_jobs::JobId;
+pub(crate) use storage::{Places, Plain};
 pub(crate) use submission::{Prepared, failure};
 
 use crate::failure::{Done, Failure};

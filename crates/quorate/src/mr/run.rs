@@ -7,7 +7,7 @@ use serde_json::json;
 
 use super::arguments::Run;
 use super::coordinator::Coordinator;
-use super::places::{Places, Plain};
+use super::storage::{Places, Plain};
 use super::submission::{Prepared, failure};
 use super::{inspect, interrupt, text};
 use crate::failure::{Done, Failure, say, tell};

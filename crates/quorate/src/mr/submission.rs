@@ -8,7 +8,7 @@ use quorate_mapreduce::storage::{self, Entry, LOCAL, Storage};
 
 use super::coordinator::Coordinator;
 use super::interrupt;
-use super::places::Places;
+use super::storage::Places;
 use crate::failure::{Failure, Kind};
 
 /// A job whose files are in the cluster.

@@ -9,7 +9,7 @@ use quorate_jobs::task::Report;
 use quorate_mapreduce::task::{self, Progress};
 use serde_json::json;
 
-use super::places::Places;
+use super::storage::Places;
 use crate::failure::{Done, Failure, Kind, tell};
 use crate::servers::host_and_port;
 

@@ -22,7 +22,7 @@
 //! is generated for each run. This prevents other web pages and other local users from stopping a
 //! node.
 
-mod acts;
+mod actions;
 mod batches;
 mod judge;
 mod load;
@@ -38,7 +38,7 @@ use quorate_server::{random_u64, unix_ms};
 use serde::Serialize;
 use tokio::sync::{mpsc, oneshot};
 
-pub(crate) use acts::{Act, Nodes, delay_file};
+pub(crate) use actions::{Act, Nodes, delay_file};
 use judge::Tally;
 use relay::Cuts;
 

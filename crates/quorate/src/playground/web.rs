@@ -30,7 +30,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::sync::{Mutex, mpsc, oneshot};
 
-use super::acts::{self, delay_ms};
+use super::actions::{self, delay_ms};
 use super::relay::Link;
 use super::{Act, Done, Order, Shared};
 use crate::cluster::{ClusterFile, NodeEntry, ask_status_within};
@@ -66,7 +66,7 @@ struct ClusterSeen {
 #[derive(Clone, Serialize)]
 struct Process {
     pid: u32,
-    state: acts::State,
+    state: actions::State,
     delay_ms: u32,
 }
 
@@ -130,7 +130,7 @@ impl Web {
         let mut found = ClusterStatus::default();
         let mut processes = BTreeMap::new();
         for (node, asked) in nodes.iter().zip(asked) {
-            let (state, status) = asked.await.unwrap_or((acts::State::Stopped, None));
+            let (state, status) = asked.await.unwrap_or((actions::State::Stopped, None));
             match status {
                 Some(status) => found.nodes.push(status),
                 None => found.unreachable.push(node.id),
@@ -153,14 +153,14 @@ impl Web {
 
 /// Returns a node's process state and status. A paused node is not queried, because it cannot
 /// respond.
-async fn ask(node: NodeEntry) -> (acts::State, Option<NodeStatus>) {
-    let state = acts::State::of(node.pid);
+async fn ask(node: NodeEntry) -> (actions::State, Option<NodeStatus>) {
+    let state = actions::State::of(node.pid);
     let asked = async move |admin: SocketAddr| {
         let asked = tokio::task::spawn_blocking(move || ask_status_within(admin, PATIENCE));
         asked.await.ok()?.ok().filter(|status| status.pid == node.pid)
     };
     match state {
-        acts::State::Runs => (state, asked(node.admin).await),
+        actions::State::Runs => (state, asked(node.admin).await),
         _ => (state, None),
     }
 }

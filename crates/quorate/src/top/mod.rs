@@ -1,7 +1,7 @@
 //! `quorate top`: a live view of each node and its busiest clients. The command polls the admin
 //! ports for counters. The `figures` module turns two samples into rates, and `view` draws them.
 
-mod figures;
+mod rates;
 mod view;
 
 use std::time::Duration;
@@ -12,7 +12,7 @@ use crate::cluster::ask_admin;
 use crate::failure::{Done, Failure};
 use crate::status::nodes::{Nodes, Row};
 use crate::terminal::{Pace, View as _, watch};
-use figures::{ClientCounts, Clients, Look};
+use rates::{ClientCounts, Clients, Look};
 use view::Figures;
 
 /// Monitor request rates, latencies and the busiest clients on each node

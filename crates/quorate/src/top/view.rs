@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::figures::{ClientFigures, Look, NodeFigures, of_clients, of_node};
+use super::rates::{ClientFigures, Look, NodeFigures, of_clients, of_node};
 use crate::failure::Failure;
 use crate::status::tables::without_status;
 use crate::terminal::{Cell, Table, Tone, View, bytes, left, right};
@@ -219,7 +219,7 @@ mod tests {
 
     use quorate_server::{GroupStatus, NodeStatus};
 
-    use super::super::figures::ClientCounts;
+    use super::super::rates::ClientCounts;
     use super::*;
 
     fn look(seconds: u64) -> Look {

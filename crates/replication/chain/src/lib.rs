@@ -45,11 +45,9 @@
 //!
 //! This crate does not handle sockets, files, the clock or the assignment of keys to chains.
 
-mod adopting;
 mod config;
-mod copying;
 mod dirty;
-mod leased;
+mod leased_replica;
 mod link;
 mod log;
 mod message;
@@ -60,9 +58,11 @@ mod replica;
 mod replication;
 mod request;
 mod snapshots;
+mod state_transfer;
+mod view_change;
 
 pub use config::Config;
-pub use leased::{Leased, LeasedReply, LeasedRequest};
+pub use leased_replica::{Leased, LeasedReply, LeasedRequest};
 pub use message::{Body, Message};
 pub use replica::Replica;
 pub use request::{ChainReply, ChainRequest, Outlook, Status};

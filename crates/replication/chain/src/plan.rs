@@ -4,8 +4,8 @@
 use quorate_contracts::{LogIndex, NodeId, Output, Room, Service, StateMachine, Time};
 use quorate_views::{Epoch, Member, Role, View};
 
-use crate::adopting::Standing;
 use crate::replica::now_reply;
+use crate::view_change::Standing;
 use crate::{Body, ChainReply, Replica};
 
 /// Another replica's answer to a roll call.

@@ -11,7 +11,6 @@ use quorate_contracts::{
 };
 use quorate_views::{Epoch, View};
 
-use crate::adopting::{Place, Standing};
 use crate::dirty::Dirty;
 use crate::link::Link;
 use crate::log::Log;
@@ -20,6 +19,7 @@ use crate::proposing::{changes, proposal};
 use crate::reading::Reads;
 use crate::replication::Above;
 use crate::snapshots::Files;
+use crate::view_change::{Place, Standing};
 use crate::{Body, ChainReply, ChainRequest, Config, Message, Outlook, Status};
 
 /// A replica.

@@ -16,7 +16,7 @@ use quorate_raft::{
 };
 use quorate_roster::{Act, Roster, Seats, Standing, View, next_act, standing};
 
-use crate::gated::{Gated, Outlet};
+use crate::gated_process::{Gated, Outlet};
 
 /// The capacity that the request buffer keeps between rounds. Keeping it avoids allocating and
 /// freeing a large block in every round, which is slow because the allocator then scans all its

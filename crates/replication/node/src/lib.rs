@@ -23,14 +23,14 @@
 
 mod deadlines;
 mod detector;
-mod following;
-mod gated;
+mod gated_process;
 mod group;
+mod group_bootstrap;
+mod membership_tracker;
 mod node;
-mod younger;
 
 pub use detector::Detector;
-pub use following::{Due, Following, Taken};
-pub use gated::{Gated, Outlet};
+pub use gated_process::{Gated, Outlet};
 pub use group::{Environment, Event, Front, Group, Hosted, Probe};
+pub use membership_tracker::{Due, Following, Taken};
 pub use node::Node;

@@ -9,8 +9,8 @@ use quorate_roster::{Roster, Standing};
 use quorate_storage::StorageEvent;
 
 use crate::deadlines::{Deadlines, Slot};
-use crate::following::{Following, Taken};
 use crate::group::{Event, Hosted};
+use crate::membership_tracker::{Following, Taken};
 
 /// Hosts groups that share one log, one connection per member and one timer queue (RAFT-23). `G` is the driver's group
 /// type, which implements [`Hosted`].

@@ -20,9 +20,9 @@ use quorate_contracts::{
     SnapshotInput, SnapshotOutput, StateMachine, Term, Time, When,
 };
 
+use crate::disk_full::LeaderFull;
 use crate::loading::Loading;
-use crate::room::LeaderFull;
-use crate::taking::Taking;
+use crate::snapshot_create::Taking;
 use crate::{
     Body, ChangeOutcome, Config, Members, Membership, Message, Missing, Raft, Reply, Request,
     RoleName, TransferOutcome,

@@ -4,8 +4,8 @@
 use quorate_contracts::{EntryId, GroupId, HardState, LogIndex, WriteMark};
 
 use crate::index::GroupIndex;
+use crate::log_scan::{Damage, Extent, Step, walk};
 use crate::recovery::{ANY_SNAPSHOT, Scan};
-use crate::walk::{Damage, Extent, Step, walk};
 use crate::{Disk, FileInfo, Identity, OpenError, segment, snapshot};
 
 /// A report on a data directory.

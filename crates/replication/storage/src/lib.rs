@@ -23,24 +23,24 @@
 mod batch;
 mod content;
 mod disk;
-mod held;
 mod index;
 mod inspect;
+mod log_scan;
 mod recovery;
+mod retention;
 mod reuse;
 mod segment;
 mod snapshot;
 mod space;
 mod storage;
-mod walk;
 
 pub use content::SnapshotContent;
 pub use disk::{Completion, Disk, FileInfo, Operation, Ticket};
 pub use inspect::{
     GroupReport, Inspection, Problem, SegmentReport, SnapshotReport, Start, TornReport, inspect,
 };
+pub use log_scan::Damage;
 pub use recovery::OpenError;
 pub use snapshot::finished_name;
 pub use space::SpaceReport;
 pub use storage::{Counters, Identity, Storage, StorageEvent, StorageOptions};
-pub use walk::Damage;

@@ -15,8 +15,8 @@ use thiserror::Error;
 
 use crate::batch::{self, Decoded, GroupRecord, Header};
 use crate::index::{GroupIndex, Location};
+use crate::log_scan::{Damage, Step, read_at, walk};
 use crate::snapshot::{DamagedFile, Snapshots};
-use crate::walk::{Damage, Step, read_at, walk};
 use crate::{Disk, FileInfo, Identity, Storage, StorageOptions, segment};
 
 /// The reason why a directory cannot be opened. The directory is left unchanged.

@@ -20,7 +20,7 @@ use quorate_contracts::{
 };
 
 use crate::disk::is_full;
-use crate::walk::read_at;
+use crate::log_scan::read_at;
 use crate::{Disk, FileInfo, Identity, OpenError, Operation, Storage, StorageEvent, Ticket};
 
 const MAGIC: &[u8; 8] = b"QRTESNP1";

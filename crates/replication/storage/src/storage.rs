@@ -10,13 +10,13 @@ use quorate_contracts::{
 };
 
 use crate::batch::{self, GroupRecord, Kind};
-use crate::held::{Footprint, Held};
 use crate::index::{GroupIndex, Location, select};
+use crate::log_scan::{Damage, Extent};
 use crate::recovery::entries_in;
+use crate::retention::{Footprint, Held};
 use crate::reuse::Spare;
 use crate::snapshot::Snapshots;
 use crate::space::{NextSegment, RESERVE, Space};
-use crate::walk::{Damage, Extent};
 use crate::{Completion, Disk, Operation, Ticket, segment};
 
 /// The owner of a data directory.

@@ -46,14 +46,14 @@
 
 mod change;
 mod holder;
-mod keeper;
 mod lease;
 mod message;
 mod view;
+mod view_server;
 
 pub use change::{Change, NotChanged, Views};
 pub use holder::Holder;
-pub use keeper::{Keeper, KeeperRequest};
 pub use lease::LeaseTerms;
 pub use message::{Ask, Message, News, Nonce};
 pub use view::{Epoch, Member, Role, View};
+pub use view_server::{Keeper, KeeperRequest};

@@ -7,7 +7,7 @@ use crate::history::Moment;
 use crate::limits::Limits;
 use crate::model::{Model, Step};
 use crate::verdict::Breach;
-use crate::{core, words};
+use crate::{core, messages};
 
 /// Explains why a part is not linearizable. Also returns an order for its longest linearizable
 /// prefix.
@@ -27,7 +27,7 @@ pub(crate) fn explain<'h, M: Model>(
     let stuck = problem.call(at).id;
     let breach = Breach {
         stuck,
-        why: words::why(model, history, stuck, core.as_deref()),
+        why: messages::why(model, history, stuck, core.as_deref()),
         core,
         refused: refused(model, problem, &order, end),
     };

@@ -31,13 +31,13 @@ mod explain;
 pub mod formats;
 pub mod history;
 pub mod limits;
+mod messages;
 pub mod model;
 pub mod models;
 pub mod picture;
 pub mod promises;
 pub mod value;
 pub mod verdict;
-mod words;
 
 pub use check::{HistoryOf, check};
 pub use engine::Engine;

@@ -9,8 +9,8 @@
 use std::process::ExitCode;
 
 use quorate_scenarios::{
-    Report, RunOptions, Situations, Summary, Test, TraceHash, chain, files, jobs, kv, labs,
-    lessons, raft, roster, together, views, zk,
+    Report, RunOptions, Situations, Summary, Test, TraceHash, all_services, chain, files, jobs, kv,
+    labs, lessons, raft, roster, views, zk,
 };
 
 fn main() -> ExitCode {
@@ -79,7 +79,7 @@ fn run(scenario: &str, seed: u64, nodes: Option<u64>) -> Result<Summary, Box<Rep
         raft::NAME => raft::run_over(nodes, seed, &options),
         roster::NAME => roster::run(seed, &options),
         roster::UPGRADE => roster::run_upgrade(seed, &options),
-        together::NAME => together::run(seed, &options),
+        all_services::NAME => all_services::run(seed, &options),
         views::NAME => views::run(seed, &options),
         zk::NAME => zk::run(seed, &options),
         zk::READY_FILE => zk::run_ready_file(seed, &options),

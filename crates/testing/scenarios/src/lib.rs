@@ -26,10 +26,11 @@
 //! If the checker cannot decide a history, the run does not pass. It produces a [`Report`] of kind
 //! [`FailureKind::Undecided`], unless another check finds a violation.
 
+pub mod all_services;
 pub mod chain;
+mod check_history;
 pub mod files;
 pub mod jobs;
-mod judged;
 pub mod kv;
 pub mod labs;
 pub mod ledger;
@@ -40,7 +41,6 @@ pub mod roster;
 mod script;
 mod shrink;
 mod shrinking;
-pub mod together;
 pub mod views;
 pub mod zk;
 

@@ -7,8 +7,8 @@ use quorate_contracts::{Random, Time};
 use quorate_sim::{Cluster, MessageFault};
 
 use crate::raft::STORM;
+use crate::raft::fault_profile::Weather;
 use crate::raft::plan::{self, Planned};
-use crate::raft::weather::Weather;
 use crate::shrinking::shrink;
 use crate::{CHECKER_STEPS, Failure, Report, RunOptions, Summary, guarded};
 

@@ -16,8 +16,8 @@ use quorate_views::{
 };
 
 use crate::raft::STORM;
+use crate::raft::fault_profile::Weather;
 use crate::raft::plan::{Deed, Planned};
-use crate::raft::weather::Weather;
 use crate::script::{self, Keep, Script, Scripted};
 use crate::{Failure, Report, RunOptions, Summary};
 

@@ -9,14 +9,14 @@ use quorate_node::Node;
 use quorate_raft::{Config, Lease, Limits, Members, Raft, Timing};
 
 use crate::drive::{Checked, Event};
+use crate::environment::Scene;
 use crate::group::{AnyGroup, Groups, Start};
+use crate::invariants::Watched;
 use crate::machine::Machine;
 use crate::members::Listed;
 use crate::queue::Queue;
-use crate::scene::Scene;
 use crate::servers::Servers;
 use crate::store::CrashFate;
-use crate::watching::Watched;
 use crate::{
     Clock, DiskFaults, DiskOptions, Happening, MemoryStore, Network, NetworkOptions, Safety,
     Situation, Situations, StoreOptions, TraceEvent, TraceHash, Traffic,

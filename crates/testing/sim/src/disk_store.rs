@@ -13,9 +13,9 @@ use quorate_contracts::{
 use quorate_storage::{Identity, OpenError, Storage, StorageEvent, StorageOptions};
 
 use crate::cluster::Cluster;
+use crate::disk_damage::Harm;
 use crate::drive::{Checked, Event};
-use crate::harm::Harm;
-use crate::scene::Scene;
+use crate::environment::Scene;
 use crate::{DiskFaults, Lane, SimDisk, Situation, Violation};
 
 /// Settings for the real storage and its simulated disk.

@@ -11,9 +11,9 @@ use quorate_raft::Members;
 use quorate_storage::StorageEvent;
 
 use crate::cluster::Cluster;
+use crate::environment::Scene;
 use crate::group::AnyGroup;
 use crate::keepalives::Keepalive;
-use crate::scene::Scene;
 use crate::{Happening, Lane, Situation, Violation};
 
 /// The threshold for detecting a livelock. If this many events occur at the same instant, a server

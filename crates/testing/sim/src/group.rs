@@ -11,9 +11,9 @@ use quorate_node::{Front, Group, Hosted};
 use quorate_raft::{Config, Raft, Replica};
 use quorate_roster::{List, Registrar, Registry};
 
+use crate::environment::Scene;
+use crate::invariants::Checks;
 use crate::members::Listed;
-use crate::scene::Scene;
-use crate::watching::Checks;
 
 /// Replies to clients, each with the server that sent it.
 type Replies<R> = Rc<RefCell<Vec<(NodeId, R)>>>;

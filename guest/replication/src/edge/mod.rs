@@ -1,7 +1,7 @@
 //! The edge holds clients' connections. It keeps a link to the replica on every node, and follows the primary with the
 //! highest epoch.
 
-mod carried;
+mod connection;
 mod effect;
 
 use std::collections::BTreeMap;
@@ -13,7 +13,7 @@ use quorate_views::Epoch;
 use crate::links::{LinkEvent, LinkId, Silence};
 use crate::message::{Body, Down, EdgeId, Message, Signal, Socket, Standing, Up, take_batch};
 use crate::retained::continuation;
-use carried::Carried;
+use connection::Carried;
 pub use effect::EdgeEffect;
 
 const HEARTBEAT_TICKS: u64 = 3;

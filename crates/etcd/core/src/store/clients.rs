@@ -17,7 +17,7 @@ use bytes::Bytes;
 use quorate_contracts::{LogIndex, Malformed, Progress, WireReader, WireWriter};
 
 use super::sliced::{Entry, SlicedMap};
-use super::{mix, short};
+use super::{mix, reply_summary};
 use crate::command::{Body, Outcome, Tag};
 use crate::{ClientId, Refusal, Revision, Sequence};
 
@@ -129,7 +129,7 @@ impl Clients {
             && self.replies.whole_bytes + reply.len() <= KEPT_BYTES_MAX;
         let kept = match &outcome.result {
             Ok(whole) if !fits => {
-                let result = Ok(short::short(whole));
+                let result = Ok(reply_summary::short(whole));
                 let reply = Outcome { result, ..*outcome }.encode_result();
                 Kept { revision: outcome.revision, is_short: true, reply }
             }
@@ -288,7 +288,7 @@ impl Kept {
     fn outcome(&self, body: &Body) -> Outcome {
         let kept = Outcome::decode_result(&self.reply);
         if self.is_short {
-            return short::outcome(self.revision, kept.and_then(Result::ok), body);
+            return reply_summary::outcome(self.revision, kept.and_then(Result::ok), body);
         }
         Outcome { revision: self.revision, result: kept.unwrap_or(Err(Refusal::DoneBefore)) }
     }

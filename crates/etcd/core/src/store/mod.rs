@@ -28,7 +28,7 @@ mod lease;
 mod mvcc;
 mod permits;
 mod range;
-mod short;
+mod reply_summary;
 mod sliced;
 mod snapshot;
 mod txn;

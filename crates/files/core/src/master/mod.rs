@@ -1,15 +1,15 @@
 //! The master service, which runs on each member of the Raft group. Every master accepts all kinds
 //! of requests (GFS-2).
 
-mod holdings;
+mod chunk_health;
+mod chunk_manager;
 mod io;
-mod overseer;
 mod placement;
 mod proposals;
 mod queries;
 mod repair;
+mod replica_table;
 mod servers;
-mod standing;
 mod sweep;
 
 use std::convert::Infallible;
@@ -21,8 +21,8 @@ use crate::config::Config;
 use crate::health::Health;
 use crate::link::{Call, FromMaster, Notice, ToMaster};
 use crate::state::{Item, Proposer, State};
+use chunk_manager::Overseer;
 pub use io::{Reply, Request, Ticket};
-use overseer::Overseer;
 use proposals::{Proposals, Waiter};
 use queries::Queries;
 

@@ -9,8 +9,8 @@ use std::time::Duration;
 use quorate_contracts::{NodeId, Random, Time};
 use quorate_namespace::{ChunkId, Extent, Namespace};
 
+use super::chunk_health::Standing;
 use super::servers::Server;
-use super::standing::Standing;
 use super::sweep::{Findings, Scene};
 use crate::config::RECORD_BYTES_MAX;
 use crate::heartbeat::CopyOrder;

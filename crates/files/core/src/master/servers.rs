@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use quorate_contracts::{NodeId, Time};
 use quorate_namespace::{Chunk, ChunkId};
 
-use super::holdings::Holdings;
+use super::replica_table::Holdings;
 use crate::config::Config;
 use crate::health::{DiskHealth, Liveness, ServerHealth};
 use crate::heartbeat::{Fence, Heartbeat};

@@ -9,8 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_contracts::{NodeId, Time};
 use quorate_namespace::{Chunk, ChunkId, Namespace};
 
+use super::chunk_health::{Need, Standing};
 use super::servers::{Server, Servers};
-use super::standing::{Need, Standing};
 use crate::config::Config;
 use crate::health::Census;
 

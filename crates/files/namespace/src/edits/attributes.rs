@@ -5,8 +5,8 @@ use crate::acl::AclChange;
 use crate::command::{Caller, DONE, Done, Outcome};
 use crate::error::{Result, ensure, error};
 use crate::inode::{Directory, File, Inode, Kind};
+use crate::resolve::{NAME_BYTES_MAX, Trail};
 use crate::state::Namespace;
-use crate::trail::{NAME_BYTES_MAX, Trail};
 
 const REPLICATION_MAX: u16 = 512;
 

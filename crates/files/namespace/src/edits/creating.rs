@@ -8,8 +8,8 @@ use crate::error::{Result, ensure};
 use crate::extent::Extent;
 use crate::inode::{Directory, File, Inode, Kind, Usage};
 use crate::query::{Ask, Query};
+use crate::resolve::{Trail, open_file};
 use crate::state::Namespace;
-use crate::trail::{Trail, open_file};
 
 /// The minimum block size, as in HDFS. It limits the number of block digests in a file checksum.
 const BLOCK_BYTES_MIN: u64 = 1 << 20;

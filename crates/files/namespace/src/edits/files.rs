@@ -8,9 +8,9 @@ use crate::command::{CallId, Caller, DONE, Done, Edit, Outcome};
 use crate::error::{Result, ensure};
 use crate::extent::Extent;
 use crate::inode::{File, Kind};
+use crate::resolve::Trail;
 use crate::schema;
 use crate::state::Namespace;
-use crate::trail::Trail;
 
 /// The maximum total number of path components in the sources of a concatenation. This limits how
 /// long the command can block the state machine.

@@ -4,8 +4,8 @@
 use crate::command::{DONE, Done, Edit, Outcome, RenameMode};
 use crate::error::{Result, ensure, error};
 use crate::inode::Inode;
+use crate::resolve::Trail;
 use crate::state::Namespace;
-use crate::trail::Trail;
 
 impl Namespace {
     pub(super) fn rename(

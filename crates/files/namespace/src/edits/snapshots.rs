@@ -4,9 +4,9 @@
 use crate::command::{Caller, DONE, Done, Edit, Outcome};
 use crate::error::{Result, ensure, error};
 use crate::inode::{Directory, Inode, Kind, Usage};
+use crate::resolve::{Trail, check_name};
 use crate::schema;
 use crate::state::Namespace;
-use crate::trail::{Trail, check_name};
 
 const SNAPSHOTS_MAX: u64 = 65_536;
 

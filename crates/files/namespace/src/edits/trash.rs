@@ -6,10 +6,10 @@ use crate::command::{Caller, DONE, Done, Edit, Outcome};
 use crate::error::{Result, ensure, error};
 use crate::inode::Inode;
 use crate::query::Trashed;
+use crate::resolve::Trail;
 use crate::schema::{self, Expunge, Garbage};
 use crate::state::Namespace;
 use crate::store::Key;
-use crate::trail::Trail;
 use crate::versions::CURRENT;
 
 /// A recursive deletion checks the permissions of at most this many entries. The check is skipped

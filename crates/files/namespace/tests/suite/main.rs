@@ -2,7 +2,7 @@
 
 mod chunks;
 mod formats;
-mod large;
 mod model;
+mod paging;
 mod random;
 mod support;

@@ -4,6 +4,7 @@
 //! `interop/` cover what real clients see when nodes fail.
 
 mod cluster;
+mod compatibility;
 mod formats;
 mod gateway;
 mod half_closed;
@@ -14,7 +15,6 @@ mod operations;
 mod own_address;
 mod recipes;
 mod redis;
-mod released;
 mod served;
 mod tls;
 mod younger_group;

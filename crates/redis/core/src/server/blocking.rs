@@ -12,8 +12,8 @@ use quorate_contracts::Time;
 use quorate_keyspace::{Block, Caller, Command, Reply, lookup};
 
 use super::connection::{Connection, DEFAULT_USER, OwnedArgs, Wait, borrow};
+use super::executor::Turn;
 use super::pipeline::Pending;
-use super::turn::Turn;
 use super::{ConnectionId, Server};
 use crate::Store;
 use crate::store::Ending;

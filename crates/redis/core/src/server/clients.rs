@@ -4,8 +4,8 @@ use quorate_keyspace::{Args, Protocol, Reply};
 
 use super::ConnectionId;
 use super::connection::{Connection, Labels, Wait};
+use super::executor::Turn;
 use super::local::{Handled, SYNTAX, is, number};
-use super::turn::Turn;
 
 const LABEL_BYTES_MAX: usize = 1 << 10;
 

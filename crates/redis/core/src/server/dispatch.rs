@@ -8,9 +8,9 @@ use quorate_keyspace::{Args, Caller, Command, Outcome, Protocol, Route, lookup};
 
 use super::Port;
 use super::connection::{Access, Wait, own};
+use super::executor::{Stop, Turn};
 use super::local::{is, number};
 use super::pipeline::Pending;
-use super::turn::{Stop, Turn};
 use crate::entry::{Operation, key_hash};
 
 const TAG_BYTES_MAX: usize = 128;

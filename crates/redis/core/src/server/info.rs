@@ -6,9 +6,9 @@ use quorate_contracts::Time;
 use quorate_keyspace::Args;
 
 use super::Port;
+use super::executor::Turn;
 use super::local::is;
 use super::sentinel::{MASTER_NAME, host_and_port};
-use super::turn::Turn;
 
 /// The Redis version that this server emulates. Clients use it to decide which features are
 /// available.

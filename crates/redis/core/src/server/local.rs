@@ -8,9 +8,9 @@ use subtle::ConstantTimeEq;
 use super::Port;
 use super::clients::label;
 use super::connection::{Access, DEFAULT_USER};
+use super::executor::{Stop, Turn, USERS};
 use super::info::REDIS_VERSION;
 use super::pubsub::Kind;
-use super::turn::{Stop, Turn, USERS};
 use crate::request::integer;
 
 pub(super) const SYNTAX: &str = "ERR syntax error";

@@ -26,6 +26,7 @@ mod chain;
 mod clients;
 mod connection;
 mod dispatch;
+mod executor;
 mod info;
 mod interface;
 mod local;
@@ -36,7 +37,6 @@ mod sentinel;
 mod settings;
 mod statistics;
 mod transaction;
-mod turn;
 
 use std::collections::{BTreeSet, VecDeque};
 use std::convert::Infallible;
@@ -50,9 +50,9 @@ use rustc_hash::FxHashMap;
 use crate::entry::{Entry, Stamp};
 use crate::{Applied, Store};
 use connection::{Connection, Wait};
+use executor::Turn;
 pub use interface::{Config, ConnectionId, Peer, Port, Request, Response};
 pub use statistics::Counters;
-use turn::Turn;
 
 /// How long a write may wait for the chain. After this timeout, the server refuses the write or
 /// closes its connection.

@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_keyspace::{Args, glob_matches, lookup};
 
 use super::connection::{Connection, own};
+use super::executor::Turn;
 use super::pipeline::Pending;
-use super::turn::Turn;
 use super::{ConnectionId, Port, Server};
 use crate::Store;
 use crate::entry::Operation;

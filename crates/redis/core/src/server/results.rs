@@ -4,8 +4,8 @@ use quorate_contracts::RequestId;
 use quorate_keyspace::Event;
 
 use super::connection::Wait;
+use super::executor::Turn;
 use super::pipeline::Pending;
-use super::turn::Turn;
 use super::{Outputs, Port, Server};
 use crate::Store;
 use crate::store::{Ending, Results};

@@ -6,8 +6,8 @@
 use quorate_contracts::NodeId;
 use quorate_keyspace::{Args, Command, Reply};
 
+use super::executor::{Stop, Turn, USERS};
 use super::local::is;
-use super::turn::{Stop, Turn, USERS};
 use super::{Port, Server};
 use crate::{Addresses, Store};
 

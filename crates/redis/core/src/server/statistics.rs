@@ -10,8 +10,8 @@ use quorate_contracts::{Time, WireReader};
 use quorate_keyspace::{Args, Command, commands};
 
 use super::connection::{Connection, OwnedArgs};
+use super::executor::Turn;
 use super::local::{Handled, is, number};
-use super::turn::Turn;
 use super::{ConnectionId, Server};
 use crate::entry::{Entry, Operation, Origin};
 

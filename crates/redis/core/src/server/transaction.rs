@@ -4,9 +4,9 @@
 use quorate_keyspace::{Args, Command, Route};
 
 use super::connection::{OwnedArgs, Wait, borrow, own};
+use super::executor::{Stop, Turn};
 use super::local::Handled;
 use super::pipeline::Pending;
-use super::turn::{Stop, Turn};
 use crate::entry::Operation;
 use crate::request::REQUEST_BYTES_MAX;
 use crate::store::Ending;

@@ -2,8 +2,8 @@
 
 mod barrier;
 mod before_append;
+mod compaction_request;
 mod forward;
 mod golden;
-mod let_go;
 mod loading;
 mod own_disk;

@@ -1,10 +1,10 @@
 //! Storage tests on a disk with crashes, I/O errors and corruption.
 
 mod damage;
-mod held;
+mod disk_full;
 mod log;
 mod restarts;
+mod retention;
 mod reuse;
-mod room;
 mod snapshots;
 mod support;

@@ -17,9 +17,9 @@ use serde::Serialize;
 use crate::check::HistoryOf;
 use crate::engine::{Problem, states_after_each};
 use crate::history::{History, OpId, Operation, Outcome};
+use crate::messages::{label, short};
 use crate::model::Model;
 use crate::verdict::{Part, Verdict};
-use crate::words::{label, short};
 
 /// The maximum number of bars. A larger timeline would be unreadable and would slow down the
 /// browser.

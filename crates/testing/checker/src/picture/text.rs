@@ -12,8 +12,8 @@ use std::collections::BTreeMap;
 
 use crate::check::HistoryOf;
 use crate::history::{Moment, OpId};
+use crate::messages::{label, short};
 use crate::model::Model;
-use crate::words::{label, short};
 
 /// Renders a timeline with a row for each client.
 pub fn timeline<M: Model>(model: &M, history: &HistoryOf<M>, ids: &[OpId]) -> Vec<String> {

@@ -14,9 +14,9 @@ use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use super::Broken;
 use crate::check::{HistoryOf, split};
 use crate::history::{ClientId, OpId, Operation, Position};
+use crate::messages::tell;
 use crate::model::{Access, Model};
 use crate::value::Value;
-use crate::words::tell;
 
 /// Finds contradictions between the reported order and client observations. It reports at most one
 /// for each key and one for each client.

@@ -11,9 +11,9 @@ use super::graph::Graph;
 use super::{Broken, Kept, Promise, positions};
 use crate::check::{HistoryOf, split};
 use crate::history::{ClientId, OpId, Operation, Outcome};
+use crate::messages::tell;
 use crate::model::{Access, Model};
 use crate::value::Value;
-use crate::words::tell;
 
 /// Checks that a promise holds for every client. The model must implement [`Model::access`]; for transactions, use
 /// [`serializable`](super::serializable).

@@ -24,12 +24,12 @@ use super::{Broken, Kept, Promise};
 use crate::check::{HistoryOf, check};
 use crate::history::{History, Moment, OpId, Outcome};
 use crate::limits::Limits;
+use crate::messages::tell;
 use crate::model::{Model, Step};
 use crate::models::Txn;
 use crate::models::txn::Micro;
 use crate::value::Value;
 use crate::verdict::Answer;
-use crate::words::tell;
 
 /// Checks whether a history is serializable or strictly serializable.
 pub fn serializable(history: &HistoryOf<Txn>, promise: Promise, limits: &Limits<'_>) -> Kept {

@@ -11,10 +11,10 @@ use quorate_checker::models::register::{Input, Output};
 use quorate_checker::{History, HistoryOf, Nanos, OpId, Value};
 use quorate_contracts::{LogIndex, NodeId, Random, Time};
 
-use super::once::{ClientId, Told};
+use super::exactly_once::{ClientId, Told};
+use super::fault_profile::Weather;
 use super::register::{Answer, Ask, Did, Front, Key, Op, Reply, Ticket};
 use super::server::Setting;
-use super::weather::Weather;
 use super::workload::Workload;
 use crate::Failure;
 

@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use quorate_contracts::{NodeId, Time};
 
-use super::once::{ClientId, Told};
+use super::exactly_once::{ClientId, Told};
+use super::fault_profile::Weather;
 use super::register::{Answer, Ask, Key, Op, Ticket};
 use super::run::Run;
 use super::server::{KEEPER, Request};
-use super::weather::Weather;
 
 const TICK: Duration = Duration::from_millis(1);
 const LEASE: Duration = Duration::from_millis(1_000);

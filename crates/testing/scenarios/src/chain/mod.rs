@@ -23,27 +23,27 @@
 //! | `failures` | tests of single failures |
 
 mod clients;
-mod compared;
+mod comparison;
+mod exactly_once;
 #[cfg(test)]
 mod failures;
+mod fault_profile;
 pub mod on_views;
-mod once;
 pub mod redis;
 mod register;
 mod run;
 mod server;
 mod traces;
 mod views_group;
-mod weather;
 mod workload;
 
 use quorate_checker::formats::json_lines;
 use quorate_checker::models::Kv;
 
 use crate::{Failure, Report, RunOptions, Summary, guarded};
-pub use compared::{Comparison, compare, trace_chain, trace_raft};
+pub use comparison::{Comparison, compare, trace_chain, trace_raft};
+use fault_profile::Weather;
 use run::Run;
-use weather::Weather;
 use workload::Workload;
 
 /// The scenario's name.

@@ -6,8 +6,8 @@
 //! properties. Traces show the group's elections, but not its messages.
 
 use super::clients::Clients;
+use super::fault_profile::Weather;
 use super::server::ViewStore;
-use super::weather::Weather;
 use crate::{Report, RunOptions, Summary};
 
 /// The scenario's name.

@@ -11,7 +11,7 @@ use quorate_contracts::{
     Service, ServiceInput, ServiceOutput, StateMachine, Time, Wire, WireReader, WireWriter,
 };
 
-use super::once::{Call, ClientId, Once, Told};
+use super::exactly_once::{Call, ClientId, Once, Told};
 
 /// Names a register or a list.
 pub(super) type Key = u8;

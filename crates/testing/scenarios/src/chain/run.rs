@@ -13,12 +13,12 @@ use quorate_sim::{Clock, Happening, Peers, TraceEvent, TraceHash};
 use quorate_views::{Epoch, Member, Role, View};
 
 use super::clients::Clients;
+use super::fault_profile::Weather;
 use super::server::{Reply, Request, Server, Setting, ViewStore};
 use super::traces;
 use super::views_group::{CHANNEL_DELAY_MAX, ViewsGroup};
-use super::weather::Weather;
 use super::workload::{ReplyOf, Workload};
-use crate::{Failure, judged};
+use crate::{Failure, check_history};
 
 const TICK: Duration = Duration::from_millis(5);
 /// The length of the fault phase.
@@ -93,7 +93,7 @@ impl<W: Workload> Run<W> {
             self.harm_views_leader()?;
         }
         self.calm()?;
-        judged::linearizable(&Kv::default(), self.clients.history(), checker_steps)
+        check_history::linearizable(&Kv::default(), self.clients.history(), checker_steps)
     }
 
     /// Adds messages and roles to the trace.

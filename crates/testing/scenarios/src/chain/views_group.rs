@@ -20,8 +20,8 @@ use quorate_raft::{Limits, Timing};
 use quorate_sim::{StoreOptions, World, WorldOptions};
 use quorate_views::{Epoch, Keeper, Role, View, Views};
 
+use super::fault_profile::Weather;
 use super::server::CHAIN;
-use super::weather::Weather;
 
 /// The maximum delay of the channels between a replica and its local keeper.
 pub(super) const CHANNEL_DELAY_MAX: Duration = Duration::from_millis(1);

@@ -7,7 +7,7 @@ use quorate_checker::HistoryOf;
 use quorate_checker::models::Kv;
 use quorate_contracts::{NodeId, Random, Service, Time};
 
-use super::weather::Weather;
+use super::fault_profile::Weather;
 use crate::Failure;
 
 pub(super) type RequestOf<W> = <<W as Workload>::Service as Service>::Request;

@@ -25,7 +25,7 @@ mod volume;
 
 use quorate_contracts::Random;
 
-use crate::raft::weather::Weather;
+use crate::raft::fault_profile::Weather;
 use crate::script::{self, Script};
 use crate::{Report, RunOptions, Summary};
 

@@ -9,8 +9,8 @@ use quorate_jobs::Kind;
 use quorate_jobs::api::{AttemptState, AttemptStatus, JobStatus};
 use quorate_sim::WorldOptions;
 
+use super::harness::Rig;
 use super::program::Program;
-use super::rig::Rig;
 use crate::{Failure, Report, RunOptions, Summary, Test, guarded};
 
 /// The catalogue's name.

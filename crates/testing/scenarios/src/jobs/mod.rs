@@ -9,10 +9,10 @@
 //! | `storm` | several jobs under all faults |
 //! | [`labs`] | the tests of MIT 6.824 lab 1, and the paper's experiments |
 
+mod harness;
 mod hosts;
 pub mod labs;
 mod program;
-mod rig;
-mod storm;
+mod random_faults;
 
-pub use storm::{NAME, run};
+pub use random_faults::{NAME, run};

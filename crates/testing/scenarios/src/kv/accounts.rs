@@ -18,7 +18,7 @@ use quorate_contracts::Time;
 use quorate_etcd::messages::mvccpb::KeyValue;
 
 use super::clients::Who;
-use crate::{Failure, judged};
+use crate::{Failure, check_history};
 
 /// A transfer of money between two accounts.
 pub(crate) struct Transfer {
@@ -104,7 +104,7 @@ impl Accounts {
         let took_place = self.unknown.iter().filter(|(number, _)| seen.contains(number));
         let all = self.over.iter().chain(took_place.map(|(_, transfer)| transfer));
         let history: HistoryOf<Txn> = History::from_intervals(all.cloned().collect());
-        judged::strictly_serializable(&history, steps_max)
+        check_history::strictly_serializable(&history, steps_max)
     }
 }
 

@@ -20,7 +20,7 @@ use quorate_raft::{Limits as RaftLimits, Timing};
 use quorate_sim::{NetworkOptions, StoreOptions, World, WorldOptions};
 
 use super::clients::{Clients, Who};
-use crate::{Failure, Report, RunOptions, Summary, Test, guarded, judged};
+use crate::{Failure, Report, RunOptions, Summary, Test, check_history, guarded};
 
 /// The catalogue's name.
 pub const NAME: &str = "kv-lab";
@@ -492,7 +492,11 @@ impl Lab {
     }
 
     fn check_history(&self, steps_max: u64) -> Checked {
-        judged::linearizable(&Kv { missing: Value::Text("".into()) }, &self.history, steps_max)
+        check_history::linearizable(
+            &Kv { missing: Value::Text("".into()) },
+            &self.history,
+            steps_max,
+        )
     }
 
     /// A thousand sequential appends must complete at a rate of at least three per heartbeat

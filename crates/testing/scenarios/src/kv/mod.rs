@@ -22,10 +22,10 @@
 //! | `run` | fault phase, recovery phase and checks |
 
 mod accounts;
-mod bookmarks;
 mod clients;
-mod keepers;
 pub mod labs;
+mod lease_owners;
+mod progress_watchers;
 pub(crate) mod run;
 mod watchers;
 mod work;
@@ -33,7 +33,7 @@ mod writers;
 
 use quorate_contracts::Random;
 
-use crate::raft::weather::Weather;
+use crate::raft::fault_profile::Weather;
 use crate::script::{self, Script};
 use crate::{Report, RunOptions, Summary};
 use run::Run;

@@ -15,16 +15,16 @@ use quorate_etcd::store::{EagerArchive, Store};
 use quorate_sim::{MessageFault, World};
 
 use super::Planted;
-use super::bookmarks::Readers;
 use super::clients::Clients;
-use super::keepers::Keepers;
+use super::lease_owners::Keepers;
+use super::progress_watchers::Readers;
 use super::watchers::Watchers;
 use super::work::{Work, log_key};
 use super::writers::Writers;
 use crate::raft::STORM;
 use crate::raft::plan::{self, Deed, Planned};
 use crate::script::{Keep, Script, Scripted};
-use crate::{Failure, Report, Summary, judged};
+use crate::{Failure, Report, Summary, check_history};
 
 /// How long recovery may take once faults have stopped.
 const CALM_MAX: Duration = Duration::from_secs(200);
@@ -228,9 +228,10 @@ impl Run {
         self.readers.check(&self.watchers.chronicle)?;
         self.writers.check(store)?;
         let steps_max = self.script.checker_steps;
-        judged::both(judged::linearizable(&Kv::default(), &self.work.history, steps_max), || {
-            self.work.accounts.judge(steps_max)
-        })
+        check_history::both(
+            check_history::linearizable(&Kv::default(), &self.work.history, steps_max),
+            || self.work.accounts.judge(steps_max),
+        )
     }
 
     /// Checks that each append was applied exactly once and in order.

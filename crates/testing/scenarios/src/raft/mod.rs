@@ -5,11 +5,11 @@
 //! accept new values within a time limit (`run`). All servers must end up with the same log and
 //! state, and no acknowledged value may be lost. The client history must be linearizable (`seen`).
 
-mod aimed;
+pub(crate) mod fault_profile;
 pub(crate) mod plan;
+mod recorder;
 mod run;
-mod seen;
-pub(crate) mod weather;
+mod targeted_faults;
 
 use std::time::Duration;
 
@@ -17,8 +17,8 @@ use quorate_contracts::Random;
 
 use crate::script::{self, Script};
 use crate::{Report, RunOptions, Summary};
+use fault_profile::Weather;
 use run::Run;
-use weather::Weather;
 
 /// The scenario's name.
 pub const NAME: &str = "raft";

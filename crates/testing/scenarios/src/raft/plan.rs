@@ -9,8 +9,8 @@ use quorate_contracts::{GroupId, NodeId, Random, Time};
 use quorate_raft::Members;
 use quorate_sim::{Cluster, Violation};
 
-use super::aimed::Aim;
-use super::weather::Weather;
+use super::fault_profile::Weather;
+use super::targeted_faults::Aim;
 
 /// How often the fault injector and the writers act.
 pub(crate) const TICK: Duration = Duration::from_millis(20);

@@ -8,7 +8,7 @@ use quorate_sim::{MessageFault, World};
 
 use super::STORM;
 use super::plan::{self, Deed, Planned, TICK};
-use super::seen::Seen;
+use super::recorder::Seen;
 use crate::ledger::{Ask, Clerk, Ledger, Told};
 use crate::script::{Keep, Script, Scripted};
 use crate::{Failure, Report, Summary};

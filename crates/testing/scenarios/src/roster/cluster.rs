@@ -14,8 +14,8 @@ use quorate_sim::{Groups, Handle, Violation, WorldOptions};
 
 use super::{FOUNDERS, member};
 use crate::ledger::{Ask, Clerk, Ledger, Told};
+use crate::raft::fault_profile::Weather;
 use crate::raft::plan::Deed;
-use crate::raft::weather::Weather;
 use crate::{Failure, Report, Summary};
 
 type Checked = Result<(), Violation>;

@@ -25,8 +25,8 @@ use quorate_sim::MessageFault;
 
 use crate::ledger::{Ask, Told};
 use crate::raft::STORM;
+use crate::raft::fault_profile::Weather;
 use crate::raft::plan::{Deed, TICK};
-use crate::raft::weather::Weather;
 use crate::script::{self, Keep, Script, Scripted};
 use crate::{Failure, Report, RunOptions, Summary};
 use cluster::Cluster;

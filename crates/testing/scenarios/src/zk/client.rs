@@ -13,7 +13,7 @@ use quorate_zk::wire::{
 };
 
 use super::history::{ClientId, History, Watch};
-use super::seen::{Answerer, Op as Seen, counted};
+use super::recorder::{Answerer, Op as Seen, counted};
 use crate::Failure;
 
 /// The requested session timeout.

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use quorate_zk::command::Stat;
 
-use super::seen::Seen;
+use super::recorder::Seen;
 use crate::Failure;
 
 /// A client of the scenario.

@@ -9,10 +9,10 @@
 //! faults stop, all clients must be served, all servers must have the same tree, and no watch may
 //! be lost. Ephemeral znodes must exist exactly as long as their sessions (ZK-11).
 
-mod cables;
 mod client;
+mod connections;
 mod history;
-mod seen;
+mod recorder;
 
 use std::time::Duration;
 
@@ -22,13 +22,13 @@ use quorate_zk::server::{Server, ServerConfig};
 use quorate_zk::tree::Tree;
 
 use crate::raft::STORM;
+use crate::raft::fault_profile::Weather;
 use crate::raft::plan::{self, Deed, Planned};
-use crate::raft::weather::Weather;
 use crate::script::{self, Keep, Script, Scripted};
 use crate::{Failure, Report, RunOptions, Summary};
-use cables::{Arrived, Cables};
 pub(crate) use client::Diet;
 use client::{COUNTER, Client, Wish};
+use connections::{Arrived, Cables};
 use history::{ClientId, History};
 
 /// The scenario's name.

@@ -3,5 +3,5 @@
 mod detection;
 mod full_disk;
 mod histories;
-mod mending;
+mod log_repair;
 mod sleep;

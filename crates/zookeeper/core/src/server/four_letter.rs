@@ -5,10 +5,10 @@ use std::fmt::Write;
 
 use quorate_contracts::{Histogram, Room, Time};
 
+use super::allowlist::Word;
 use super::connection::Connection;
 use super::monitor::Precision;
 use super::statistics::{Statistics, operation_name};
-use super::words::Word;
 use super::{ConnectionId, Part, Server};
 use crate::tree::{CONFIG, Tree};
 

@@ -30,8 +30,10 @@
 //! The driver handles sockets, framing and the log.
 
 mod admin;
+mod allowlist;
 mod applied;
 mod connection;
+mod disk_full;
 mod dump;
 mod four_letter;
 mod handshake;
@@ -39,7 +41,6 @@ mod json;
 mod liveness;
 mod messages;
 mod monitor;
-mod no_room;
 mod pipeline;
 mod read_only;
 mod reads;
@@ -50,7 +51,6 @@ mod statistics;
 mod time_of_day;
 mod views;
 mod watches;
-mod words;
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -68,6 +68,7 @@ use crate::ensemble::{Reconfiguration, config_version};
 use crate::tree::{CONFIG, Tree};
 use crate::wire::framing::PACKET_BYTES_MAX;
 pub use admin::admin_commands;
+pub use allowlist::{OpenWords, Word};
 use connection::{Connection, Stage};
 pub use four_letter::HostFacts;
 use liveness::Liveness;
@@ -77,7 +78,6 @@ pub use statistics::Statistics;
 use time_of_day::{TimeOfDay, dated};
 pub use views::{ClientView, WatchView};
 use watches::Watches;
-pub use words::{OpenWords, Word};
 
 /// The id of a client connection. The driver assigns ids and never reuses them.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -637,7 +637,7 @@ impl Service for Server {
     type Reply = ClientReply;
 
     fn is_vital(command: &[u8]) -> bool {
-        no_room::is_vital(command)
+        disk_full::is_vital(command)
     }
 
     fn before_append(

@@ -7,7 +7,7 @@
 //! Connections and watches are handled by the `server` module.
 
 mod acl;
-mod found;
+mod bootstrap;
 mod node;
 mod perform;
 mod plan;
@@ -29,7 +29,7 @@ use quorate_contracts::{BadSnapshot, LogIndex, NodeId, Progress, RequestId, Stat
 pub(crate) use acl::masked;
 use acl::{AclId, AclTable};
 pub use acl::{anyone, permits, perms};
-pub use found::Founding;
+pub use bootstrap::Founding;
 use node::{Kind, Node, Nodes, Slot};
 pub use read::Znode;
 use restore::Restoring;

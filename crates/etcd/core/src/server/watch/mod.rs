@@ -15,9 +15,9 @@
 //! | `tell` | delivers new events to up-to-date watches |
 //! | `laggards` | catches up lagging watches from history |
 
-mod laggards;
+mod catch_up;
+mod deliver;
 mod requests;
-mod tell;
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -9,7 +9,7 @@ use quorate_etcd::server::{
     ClientReply, ClientRequest, Context, NewToken, Request, Response, StreamId, Token,
 };
 
-use super::house::{House, prefix, put};
+use super::fixture::{House, prefix, put};
 
 /// A readable stand-in for the driver's password hash.
 fn hash(password: &str) -> String {

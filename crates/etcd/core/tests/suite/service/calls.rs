@@ -11,7 +11,7 @@ use quorate_etcd::messages::etcdserverpb::request_op::Request as Op;
 use quorate_etcd::server::{Context, Request, Response};
 use quorate_etcd::{ClientId, Refusal, Sequence};
 
-use super::house::{House, ME, put};
+use super::fixture::{House, ME, put};
 
 fn get(key: &'static str, serializable: bool) -> Request {
     Request::Range(pb::RangeRequest { key: key.into(), serializable, ..Default::default() })

@@ -9,7 +9,7 @@ use quorate_etcd::server::{
     ClientReply, ClientRequest, Context, Request, Response, ServerMessage, StreamId,
 };
 
-use super::house::{House, ME, put};
+use super::fixture::{House, ME, put};
 
 fn grant(house: &mut House, ttl: i64) -> i64 {
     match house.call(Request::LeaseGrant(pb::LeaseGrantRequest { ttl, id: 0 })) {

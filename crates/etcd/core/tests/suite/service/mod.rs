@@ -2,6 +2,6 @@
 
 mod auth;
 mod calls;
-mod house;
+mod fixture;
 mod leases;
 mod watches;

@@ -8,7 +8,7 @@ use quorate_etcd::messages::etcdserverpb::watch_request::RequestUnion;
 use quorate_etcd::server::{ClientReply, Context, Request, StreamId};
 use std::time::Duration;
 
-use super::house::{House, ME, lines, prefix, put};
+use super::fixture::{House, ME, lines, prefix, put};
 
 fn watching(create: pb::WatchCreateRequest) -> House {
     let mut house = House::new();

@@ -9,7 +9,7 @@ use quorate_checker::Value;
 use quorate_contracts::{NodeId, Random, Time};
 use quorate_redis::ConnectionId;
 
-use super::calls::{Command, Key};
+use super::commands::{Command, Key};
 use super::record::{Call, Record, numbers};
 use super::resp;
 use crate::Failure;

@@ -6,7 +6,7 @@
 //! `BLPOP` call, and all subscribers must see the same sequence of messages. Expiry and `SPOP` must
 //! leave all replicas with the same digest.
 
-mod calls;
+mod commands;
 mod connection;
 mod record;
 mod resp;
@@ -19,10 +19,10 @@ use quorate_checker::{ClientId, HistoryOf};
 use quorate_contracts::{NodeId, Random, Time};
 use quorate_redis::{Config, ConnectionId, Peer, Port, Request, Response, Server};
 
-use super::weather::Weather;
+use super::fault_profile::Weather;
 use super::workload::Workload;
 use crate::{Failure, Report, RunOptions, Summary};
-use calls::Command;
+use commands::Command;
 use connection::Connection;
 use record::{Call, Record};
 

@@ -7,7 +7,7 @@ use quorate_checker::models::register::Output;
 use quorate_checker::{ClientId, HistoryOf, Nanos, OpId, Value};
 use quorate_contracts::Time;
 
-use super::calls::Command;
+use super::commands::Command;
 use crate::Failure;
 
 /// An unanswered command.

@@ -3,7 +3,7 @@
 use prost::Message;
 use quorate_contracts::Time;
 
-use super::tell::Telling;
+use super::deliver::Telling;
 use super::{Watch, WatchRef};
 use crate::messages::etcdserverpb as pb;
 use crate::messages::mvccpb::Event;

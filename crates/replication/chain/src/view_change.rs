@@ -3,9 +3,9 @@
 use quorate_contracts::{NodeId, Output, Service, Time};
 use quorate_views::{Epoch, Role, View};
 
-use crate::copying::Copying;
 use crate::link::Link;
 use crate::replication::Above;
+use crate::state_transfer::Copying;
 use crate::{Config, Outlook, Replica};
 
 /// A replica's actual state, which may differ from its role in the view.

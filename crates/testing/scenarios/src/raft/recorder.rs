@@ -10,7 +10,7 @@ use quorate_checker::models::register::{Input, Output};
 use quorate_checker::{ClientId, HistoryOf, Nanos, OpId, Value};
 use quorate_contracts::{NodeId, Time};
 
-use crate::{Failure, judged};
+use crate::{Failure, check_history};
 
 /// The history and its pending operations. All clients of a server are recorded as a single client
 /// that pipelines its requests.
@@ -64,7 +64,7 @@ impl Seen {
 
     /// Checks that the history is linearizable.
     pub(super) fn judge(&self, steps_max: u64) -> Result<(), Failure> {
-        judged::linearizable(&Register::default(), &self.history, steps_max)
+        check_history::linearizable(&Register::default(), &self.history, steps_max)
     }
 }
 

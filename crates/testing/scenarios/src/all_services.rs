@@ -12,10 +12,10 @@ use quorate_roster::{List, Member};
 use quorate_sim::{Cluster, Groups, MessageFault, World, WorldOptions};
 
 use crate::raft::STORM;
+use crate::raft::fault_profile::Weather;
 use crate::raft::plan::Planned;
-use crate::raft::weather::Weather;
 use crate::script::{self, Keep, Script, Scripted};
-use crate::{Failure, Report, RunOptions, Summary, judged, kv, zk};
+use crate::{Failure, Report, RunOptions, Summary, check_history, kv, zk};
 
 /// The scenario's name.
 pub const NAME: &str = "together";
@@ -81,7 +81,7 @@ impl Scripted for Run {
         }
         self.live_until(Time::ZERO + STORM)?;
         self.coordination.calm()?;
-        judged::both(self.coordination.judge(), || {
+        check_history::both(self.coordination.judge(), || {
             self.keys(|keys| {
                 keys.calm()?;
                 keys.check()

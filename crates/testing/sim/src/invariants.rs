@@ -6,10 +6,10 @@ use quorate_contracts::{Time, When, WriteMark};
 use quorate_node::Probe;
 use quorate_raft::{Body, ChangeOutcome, Message, Replica, ReplicaMessage, TransferOutcome};
 
+use crate::coverage::Seen;
 use crate::drive::Checked;
-use crate::scene::Scene;
+use crate::environment::Scene;
 use crate::servers::Servers;
-use crate::situations::Seen;
 use crate::{Happening, NodeRole, NodeState, Safety, Situation, Situations, Violation};
 
 /// The observer's state for one group.

@@ -11,7 +11,7 @@ use quorate_checker::{ClientId, HistoryOf, Nanos, OpId, Position, Value};
 use quorate_contracts::{NodeId, Time};
 
 use super::history::ClientId as Who;
-use crate::{Failure, judged};
+use crate::{Failure, check_history};
 
 /// Two histories of one run.
 #[derive(Debug, Default)]
@@ -121,9 +121,10 @@ impl Seen {
 
     /// Runs the checker on both histories.
     pub(super) fn judge(&self, steps_max: u64) -> Result<(), Failure> {
-        judged::both(judged::linearizable(&Kv::default(), &self.strict, steps_max), || {
-            judged::promised(&Kv::default(), &self.all, &Promise::OF_ZOOKEEPER)
-        })
+        check_history::both(
+            check_history::linearizable(&Kv::default(), &self.strict, steps_max),
+            || check_history::promised(&Kv::default(), &self.all, &Promise::OF_ZOOKEEPER),
+        )
     }
 }
 

@@ -12,11 +12,11 @@ use quorate_raft::{Body, ReplicaMessage};
 use crate::cluster::WorldOptions;
 use crate::disk_store::DiskStore;
 use crate::drive::{Checked, DiskNews, Event};
+use crate::invariants::Watched;
 use crate::machine::Machine;
 use crate::queue::Queue;
 use crate::servers::Servers;
 use crate::traffic::{describe, is_request};
-use crate::watching::Watched;
 use crate::{
     Happening, MemoryStore, Network, NodeState, Situation, TraceEvent, TraceHash, Traffic,
     Violation,

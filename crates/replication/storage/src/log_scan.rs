@@ -17,8 +17,8 @@ use std::io;
 use bytes::Bytes;
 
 use crate::batch::{self, Decoded, Kind};
-use crate::held::Footprint;
 use crate::index::Location;
+use crate::retention::Footprint;
 use crate::reuse::Spare;
 use crate::segment::{self, BadHeader};
 use crate::space::RESERVE;

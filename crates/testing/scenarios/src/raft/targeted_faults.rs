@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use quorate_contracts::{Random, Time};
 
+use super::fault_profile::Weather;
 use super::plan::{Deed, Planned, TICK};
-use super::weather::Weather;
 
 /// Generates targeted faults from a separate random stream.
 pub(super) struct Aim<'a> {

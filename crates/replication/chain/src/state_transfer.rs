@@ -7,7 +7,7 @@ use quorate_contracts::{
     EntryId, NodeId, Output, Service, ServiceInput, SnapshotMeta, SnapshotOutput, Time,
 };
 
-use crate::adopting::Standing;
+use crate::view_change::Standing;
 use crate::{Body, Replica};
 
 /// The progress of a transfer.

@@ -9,12 +9,12 @@ use std::time::Duration;
 use quorate_contracts::{NodeId, Time};
 use quorate_sim::{Happening, StoreOptions, TraceEvent, World, WorldOptions};
 
-use super::once::{ClientId, Once, Told};
+use super::exactly_once::{ClientId, Once, Told};
+use super::fault_profile::Weather;
 use super::register::{Answer, Ask, Front, Key, Op, Reply, Ticket};
 use super::run::Run;
 use super::server::Request;
 use super::traces::merge;
-use super::weather::Weather;
 
 const TICK: Duration = Duration::from_micros(100);
 /// The number of calls over which each measurement is averaged.

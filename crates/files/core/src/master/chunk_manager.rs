@@ -4,10 +4,10 @@
 use quorate_contracts::{NodeId, Random, Time, Wire};
 use quorate_namespace::{ChunkId, Command};
 
+use super::chunk_health::Standing;
 use super::placement::Placement;
 use super::repair::{self, Progress};
 use super::servers::{Server, Servers};
-use super::standing::Standing;
 use super::sweep::{Scene, Sweep};
 use crate::config::Config;
 use crate::error::Error;

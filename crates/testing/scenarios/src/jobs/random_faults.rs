@@ -7,11 +7,11 @@ use std::time::Duration;
 use quorate_contracts::{Random, Time};
 use quorate_sim::MessageFault;
 
+use super::harness::Rig;
 use super::program::{Program, RECORDS};
-use super::rig::Rig;
 use crate::raft::STORM;
+use crate::raft::fault_profile::Weather;
 use crate::raft::plan::{Deed, Planned};
-use crate::raft::weather::Weather;
 use crate::script::{self, Keep, Script, Scripted};
 use crate::{Failure, Report, RunOptions, Summary};
 
