@@ -73,10 +73,16 @@ impl Client {
         options: Options,
     ) -> Result<Self, ConnectError> {
         let servers = addresses(servers)?;
-        let (told, state) = watch::channel(State::Connecting);
+        let (state_sender, state) = watch::channel(State::Connecting);
         let session = Session::new(session_options(servers.len(), &options)?);
         let (commands, requests) = mpsc::channel(QUEUE_MAX);
-        let task = Task::new(session, servers.clone(), options.tls, options.packet_bytes_max, told);
+        let task = Task::new(
+            session,
+            servers.clone(),
+            options.tls,
+            options.packet_bytes_max,
+            state_sender,
+        );
         let (notifications, distrust) = (task.notifications(), task.distrust());
         tokio::spawn(task.run(requests));
         let mut client = Self {

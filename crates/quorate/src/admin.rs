@@ -44,16 +44,19 @@ pub(crate) const HELP: &str = "Environment variables for TLS and authentication 
 `quorate zk`, `kv`, `fs`, `member`, `import`, `bench` and `verify` use the same variables with --tls.";
 
 /// TLS settings and credentials for admin requests.
-struct Manner {
+struct ConnectOptions {
     tls: Option<Tls>,
     token: Option<String>,
 }
 
-impl Manner {
+impl ConnectOptions {
     /// Returns the settings, which are read from the environment on the first call.
     fn of_environment() -> io::Result<&'static Self> {
-        static MANNER: OnceLock<Result<Manner, String>> = OnceLock::new();
-        MANNER.get_or_init(Self::read).as_ref().map_err(|error| io::Error::other(error.clone()))
+        static CONNECT_OPTIONS: OnceLock<Result<ConnectOptions, String>> = OnceLock::new();
+        CONNECT_OPTIONS
+            .get_or_init(Self::read)
+            .as_ref()
+            .map_err(|error| io::Error::other(error.clone()))
     }
 
     fn read() -> Result<Self, String> {
@@ -99,8 +102,9 @@ pub(crate) fn tls(wanted: bool) -> Result<Option<Tls>, Failure> {
         );
         Failure::new(Kind::Usage, "use TLS", cause, help)
     };
-    let manner = Manner::of_environment().map_err(|error| failed(error.to_string()))?;
-    manner
+    let connect_options =
+        ConnectOptions::of_environment().map_err(|error| failed(error.to_string()))?;
+    connect_options
         .tls
         .clone()
         .map(Some)
@@ -162,9 +166,9 @@ impl Answer {
 pub(crate) fn request(
     admin: impl Into<Address>,
     request: &str,
-    patience: Duration,
+    timeout: Duration,
 ) -> io::Result<Answer> {
-    send(admin.into(), request, &[], patience)
+    send(admin.into(), request, &[], timeout)
 }
 
 /// Sends a request. TLS and authentication errors are printed once in addition to being returned,
@@ -173,15 +177,21 @@ pub(crate) fn send(
     admin: Address,
     request: &str,
     body: &[u8],
-    patience: Duration,
+    timeout: Duration,
 ) -> io::Result<Answer> {
-    let manner = Manner::of_environment().inspect_err(|error| tell_once(&error.to_string()))?;
+    let connect_options =
+        ConnectOptions::of_environment().inspect_err(|error| tell_once(&error.to_string()))?;
     let Address { socket, written: admin } = admin;
     let attempt = |name: &str| {
-        let stream = TcpStream::connect_timeout(&socket, patience.min(Duration::from_secs(5)))?;
-        stream.set_read_timeout(Some(patience))?;
-        stream.set_write_timeout(Some(patience))?;
-        manner.ask(socket, request, body, through(manner.tls.as_ref(), name, stream)?)
+        let stream = TcpStream::connect_timeout(&socket, timeout.min(Duration::from_secs(5)))?;
+        stream.set_read_timeout(Some(timeout))?;
+        stream.set_write_timeout(Some(timeout))?;
+        connect_options.ask(
+            socket,
+            request,
+            body,
+            through(connect_options.tls.as_ref(), name, stream)?,
+        )
     };
     // The certificate may name either the host or its IP address, so try both.
     let answer = match attempt(&admin) {
@@ -194,7 +204,7 @@ pub(crate) fn send(
         Ok(answer) if answer.status.starts_with("401") => tell_once(&format!(
             "{admin} requires authentication: set {TOKEN_FILE} to a file with a token; `quorate token` makes one"
         )),
-        Err(error) if error.kind() == ErrorKind::InvalidData && manner.tls.is_some() => {
+        Err(error) if error.kind() == ErrorKind::InvalidData && connect_options.tls.is_some() => {
             tell_once(&format!("TLS with {admin} failed: {error}"));
         }
         Err(error) if error.kind() == ErrorKind::InvalidData => tell_once(&format!(
@@ -215,7 +225,7 @@ pub(crate) fn is_closed(error: &io::Error) -> bool {
     )
 }
 
-impl Manner {
+impl ConnectOptions {
     fn ask(
         &self,
         admin: SocketAddr,

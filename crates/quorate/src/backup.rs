@@ -11,7 +11,7 @@ use clap::Args;
 use quorate_contracts::{GroupId, StateMachine};
 use quorate_etcd::store::Store;
 use quorate_server::{REDIS_CHAIN, SnapshotContent, absolute};
-use quorate_zk::tree::{Founding, Tree};
+use quorate_zk::tree::{StartPosition, Tree};
 use serde_json::json;
 
 use crate::admin::{self, Address};
@@ -68,7 +68,7 @@ pub(crate) struct Restore {
 }
 
 /// The timeout is long because a node takes its snapshot before it sends anything.
-const PATIENCE: Duration = Duration::from_secs(620);
+const TIMEOUT: Duration = Duration::from_secs(620);
 
 impl Backup {
     pub(crate) fn run(self) -> Result<Done, Failure> {
@@ -104,7 +104,7 @@ pub(crate) fn create_private(path: &Path) -> io::Result<File> {
 /// Downloads a backup and syncs it to disk. Only the owner can read the file, because access
 /// control lists do not protect the data in a backup.
 fn fetch(admin: Address, path: &Path) -> io::Result<()> {
-    let answer = admin::request(admin, "GET /backup", PATIENCE)?;
+    let answer = admin::request(admin, "GET /backup", TIMEOUT)?;
     if !answer.is_good() {
         return Err(io::Error::other(reason(&answer.text()?)));
     }
@@ -226,8 +226,8 @@ impl Restore {
         let mut backup = Contents::read(&self.from)?;
         let (told, read) = (backup.json(), backup.text());
         let (sessions, ephemerals) = (backup.tree.sessions().len(), backup.tree.ephemerals());
-        let founding = Founding::above(backup.tree.last_zxid());
-        backup.tree.begin_anew(founding);
+        let start_position = StartPosition::after(backup.tree.last_zxid());
+        backup.tree.begin_anew(start_position);
         backup.store.iter_mut().for_each(Store::begin_anew);
         let cluster = found_cluster(
             &self.to,
@@ -237,7 +237,7 @@ impl Restore {
         )?;
         let founded = Founded {
             cluster,
-            zxid: founding.zxid,
+            zxid: start_position.zxid,
             directories: self.to.iter().map(|path| absolute(path)).collect(),
             znodes: backup.tree.znodes(),
             keys: backup.store.as_ref().map_or(0, Store::keys),

@@ -190,9 +190,9 @@ pub(crate) fn ask_status(admin: SocketAddr) -> std::io::Result<NodeStatus> {
 /// Fetches a node's status with the given timeout.
 pub(crate) fn ask_status_within(
     admin: impl Into<Address>,
-    patience: Duration,
+    timeout: Duration,
 ) -> std::io::Result<NodeStatus> {
-    let answer = admin::request(admin, "GET /status", patience)?;
+    let answer = admin::request(admin, "GET /status", timeout)?;
     if answer.is_refusal() {
         return Err(ErrorKind::PermissionDenied.into());
     }
@@ -209,9 +209,9 @@ pub(crate) fn ask_cluster(admin: impl Into<Address>) -> std::io::Result<ClusterS
 pub(crate) fn ask_admin(
     admin: impl Into<Address>,
     request: &str,
-    patience: Duration,
+    timeout: Duration,
 ) -> std::io::Result<(bool, String)> {
-    let answer = admin::request(admin, request, patience)?;
+    let answer = admin::request(admin, request, timeout)?;
     Ok((answer.is_good(), answer.text()?))
 }
 

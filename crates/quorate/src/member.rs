@@ -26,11 +26,11 @@ pub(crate) struct Member {
     reach: Reach,
 
     #[command(subcommand)]
-    act: Act,
+    act: Action,
 }
 
 #[derive(Subcommand)]
-enum Act {
+enum Action {
     /// List members and show whether each has started
     List,
     /// Add a member and print the next steps
@@ -73,7 +73,7 @@ impl Member {
     }
 }
 
-impl Act {
+impl Action {
     async fn run(self, client: &Client, json: bool) -> Result<Done, Failure> {
         let what = self.what();
         let members = self.ask(client, json).await.map_err(|error| explain(&what, error))?;

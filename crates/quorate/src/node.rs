@@ -45,7 +45,7 @@ pub(crate) struct Start {
     id: u64,
 }
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 impl Node {
     pub(crate) fn run(self) -> Result<Done, Failure> {
@@ -110,7 +110,7 @@ impl Start {
         }
         let mut child = start(&directory, self.id, Some(up.unwrap_or(0)))?;
         let pid = child.id();
-        let end = Instant::now() + PATIENCE;
+        let end = Instant::now() + TIMEOUT;
         while !ask_status(entry.admin).is_ok_and(|status| status.serves_all() && status.pid == pid)
         {
             if let Ok(Some(status)) = child.try_wait() {

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use quorate_scenarios::{
-    CHECKER_STEPS, RunOptions, Situation, all_services, chain, jobs, kv, labs, lessons, raft,
+    CHECKER_STEPS, CoveragePoint, RunOptions, all_services, chain, jobs, kv, labs, lessons, raft,
     roster, views, zk,
 };
 
@@ -235,7 +235,7 @@ impl Storm {
         ));
         total.print_first_undecided();
         if self.situations {
-            for situation in Situation::ALL {
+            for situation in CoveragePoint::ALL {
                 let count = total.situations.count(*situation);
                 tell(&format!("{count:>12}  {}", situation.name()));
             }

@@ -56,16 +56,16 @@ pub(crate) struct Status {
 }
 
 /// The timeout of a status request.
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 /// The shorter timeout for `--watch`.
-const PATIENCE_LIVE: Duration = Duration::from_secs(1);
+const LIVE_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Status {
     pub(crate) fn run(self) -> Result<Done, Failure> {
-        let rows = self.rows(PATIENCE)?;
+        let rows = self.rows(TIMEOUT)?;
         if self.watch {
             let view = Live { rows: Ok(rows), json: self.json };
-            watch(view, self.pace, move || self.rows(PATIENCE_LIVE))?;
+            watch(view, self.pace, move || self.rows(LIVE_TIMEOUT))?;
             return Ok(Done::Yes);
         }
         tell(&if self.json { as_json(&rows).to_string() } else { tables::text(&rows, colours()) });
@@ -73,11 +73,11 @@ impl Status {
         Ok(if passes { Done::Yes } else { Done::No })
     }
 
-    fn rows(&self, patience: Duration) -> Result<Vec<Row>, Failure> {
+    fn rows(&self, timeout: Duration) -> Result<Vec<Row>, Failure> {
         match &self.via {
             Some(via) => rows_via(via),
-            None if self.strict => self.nodes.ask(patience).map(listed::with_all_members),
-            None => self.nodes.ask(patience),
+            None if self.strict => self.nodes.ask(timeout).map(listed::with_all_members),
+            None => self.nodes.ask(timeout),
         }
     }
 }
@@ -118,11 +118,11 @@ struct Live {
 }
 
 impl View for Live {
-    type News = Result<Vec<Row>, Failure>;
+    type Update = Result<Vec<Row>, Failure>;
 
     const KEYS: &str = "";
 
-    fn take(&mut self, rows: Self::News) {
+    fn take(&mut self, rows: Self::Update) {
         self.rows = rows;
     }
 

@@ -27,7 +27,7 @@ use crate::cluster::{
     ClusterFile, DEFAULT_DIRECTORY, ask_status, is_alive, local_config, node_config, node_directory,
 };
 use crate::failure::{Done, Failure, Kind, say, tell};
-use crate::playground::{Nodes, Order, Playground, delay_file};
+use crate::playground::{ActionRequest, Nodes, Playground, delay_file};
 use crate::serve::{explain_data_dir, read_config};
 
 /// Start a cluster on this machine and keep it running until Ctrl-C
@@ -76,10 +76,10 @@ fn nodes(text: &str) -> Result<u16, String> {
 use NotStarted::{Ended, Late};
 
 /// How long nodes may take to start serving.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// How long to wait for every group to have a leader. After that, it is enough that clients are
 /// served, and `quorate status` names the groups without a leader.
-const ELECTIONS_PATIENCE: Duration = Duration::from_secs(10);
+const ELECTIONS_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL: Duration = Duration::from_millis(20);
 
 impl Up {
@@ -335,7 +335,7 @@ impl Stop {
 
 /// Whether to announce a node, `waited` after its start.
 fn is_ready(status: &NodeStatus, waited: Duration) -> bool {
-    status.serves_all() && (status.leaderless().next().is_none() || waited > ELECTIONS_PATIENCE)
+    status.serves_all() && (status.leaderless().next().is_none() || waited > ELECTIONS_TIMEOUT)
 }
 
 /// The nodes that `up` started.
@@ -362,7 +362,7 @@ impl Children {
                 if let Some((id, status)) = self.ended() {
                     return Err(did_not_start(directory, id, Ended(status)));
                 }
-                if began.elapsed() > PATIENCE {
+                if began.elapsed() > TIMEOUT {
                     return Err(did_not_start(directory, entry.id, Late));
                 }
                 std::thread::sleep(POLL);
@@ -495,7 +495,7 @@ fn require_admin_credentials(base: &ServeConfig) -> Result<(), Failure> {
 
 /// Waits for the next action requested from the playground. Never returns if there is no
 /// playground.
-async fn next(playground: &mut Option<Playground>) -> Option<Order> {
+async fn next(playground: &mut Option<Playground>) -> Option<ActionRequest> {
     match playground {
         Some(playground) => playground.order().await,
         None => std::future::pending().await,
@@ -567,6 +567,6 @@ mod tests {
         };
         assert!(is_ready(&node(Some(1)), Duration::ZERO));
         assert!(!is_ready(&node(None), Duration::ZERO));
-        assert!(is_ready(&node(None), PATIENCE));
+        assert!(is_ready(&node(None), TIMEOUT));
     }
 }

@@ -11,7 +11,7 @@ use crate::failure::{Done, Failure, Kind, tell};
 use crate::status::nodes::Nodes;
 use crate::terminal::{Cell, Table, colours, left, right};
 
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 const NONE_YET: &str = "There are no views yet. The first Redis client makes one.";
 
 #[derive(Subcommand)]
@@ -59,7 +59,7 @@ impl View {
 
 /// Queries the nodes and returns the newest view reported for each chain.
 fn newest_views(nodes: &Nodes) -> Result<Vec<ViewStatus>, Failure> {
-    let answers: Vec<_> = nodes.ask(PATIENCE)?.into_iter().filter_map(|row| row.status).collect();
+    let answers: Vec<_> = nodes.ask(TIMEOUT)?.into_iter().filter_map(|row| row.status).collect();
     if answers.is_empty() {
         let help = "`quorate status` with the same options shows why";
         return Err(Failure::new(Kind::Unreachable, "read the views", "no node answers", help));

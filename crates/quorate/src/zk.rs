@@ -50,11 +50,11 @@ pub(crate) struct Zk {
     json: bool,
 
     #[command(subcommand)]
-    act: Act,
+    act: Action,
 }
 
 #[derive(Subcommand)]
-enum Act {
+enum Action {
     /// Start an interactive session
     Shell,
     /// Run a command while holding a lock
@@ -158,7 +158,7 @@ enum Command {
 /// A line typed in the shell.
 #[derive(Parser)]
 #[command(no_binary_name = true, disable_help_flag = true)]
-struct Line {
+struct ShellLine {
     #[command(subcommand)]
     command: Command,
 }
@@ -172,8 +172,8 @@ impl Zk {
         let digest = user.map(|(name, password)| format!("{name}:{password}"));
         let session = Session { servers: &self.servers, tls, digest };
         match &self.act {
-            Act::Lock(lock) => return lock.run(session),
-            Act::Elect(elect) => return elect.run(session),
+            Action::Lock(lock) => return lock.run(session),
+            Action::Elect(elect) => return elect.run(session),
             _ => {}
         }
         let mut connection =
@@ -183,9 +183,9 @@ impl Zk {
             connection.authenticate("digest", digest.as_bytes()).map_err(explain)?;
         }
         match &self.act {
-            Act::Shell => shell(&mut connection, self.json),
-            Act::Lock(_) | Act::Elect(_) => {}
-            Act::Command(command) => command.run(&mut connection, self.json).map_err(explain)?,
+            Action::Shell => shell(&mut connection, self.json),
+            Action::Lock(_) | Action::Elect(_) => {}
+            Action::Command(command) => command.run(&mut connection, self.json).map_err(explain)?,
         }
         connection.close().map_err(explain)?;
         Ok(Done::Yes)
@@ -234,8 +234,8 @@ fn shell(connection: &mut Connection, json: bool) {
         if line.trim().is_empty() {
             continue;
         }
-        match Line::try_parse_from(line.split_whitespace()) {
-            Ok(Line { command }) => match command.run(connection, json) {
+        match ShellLine::try_parse_from(line.split_whitespace()) {
+            Ok(ShellLine { command }) => match command.run(connection, json) {
                 Ok(()) => {}
                 Err(error @ ClientError::Unknown(_)) => return say(&error.to_string()),
                 Err(error) => say(&error.to_string()),
@@ -301,7 +301,7 @@ fn print(as_json: bool, value: serde_json::Value, text: &str) {
     if as_json { tell(&value.to_string()) } else { tell(text) }
 }
 
-fn below(parent: &str, name: &str) -> String {
+fn child_path(parent: &str, name: &str) -> String {
     if parent == "/" { format!("/{name}") } else { format!("{parent}/{name}") }
 }
 
@@ -310,11 +310,11 @@ fn list(c: &mut Connection, path: &str, recursive: bool, json: bool) -> Result<(
     while let Some(parent) = open.pop() {
         let names = c.children(&parent, false)?;
         for name in &names {
-            let full = below(&parent, name);
+            let full = child_path(&parent, name);
             print(json, json!({"path": full}), if recursive { &full } else { name });
         }
         if recursive {
-            open.extend(names.iter().rev().map(|name| below(&parent, name)));
+            open.extend(names.iter().rev().map(|name| child_path(&parent, name)));
         }
     }
     Ok(())
@@ -329,7 +329,7 @@ fn remove(
     let mut removed = 0;
     if recursive {
         for name in c.children(path, false)? {
-            removed += remove(c, &below(path, &name), true, -1)?;
+            removed += remove(c, &child_path(path, &name), true, -1)?;
         }
     }
     c.delete(path, version)?;

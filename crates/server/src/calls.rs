@@ -8,11 +8,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_contracts::{GroupId, Malformed, NodeId, Time, Wire, WireReader, WireWriter};
+use quorate_contracts::{
+    GroupId, Malformed, NodeId, Time, WireFormat as Wire, WireReader, WireWriter,
+};
 use quorate_raft::TransferOutcome;
 use quorate_rpc::{
-    Answer, CallId, Callee, Caller, CallerId, Failure, Life, Message, Outcome, Repeat, Taken,
-    Ticket,
+    Answer, CallAction as Taken, CallId, Callee, Caller, CallerId, Failure, Incarnation as Life,
+    Message, Outcome, Repeat, Ticket,
 };
 use serde::Serialize;
 use tokio::sync::oneshot;
@@ -215,7 +217,9 @@ impl Calls {
 
     fn called(&mut self, from: NodeId, call: quorate_rpc::Call) {
         match self.callee.received(from, call) {
-            Taken::Run { ticket, body, patience_ms } => self.run(ticket, &body, patience_ms),
+            Taken::Run { ticket, body, timeout_ms: patience_ms } => {
+                self.run(ticket, &body, patience_ms)
+            }
             Taken::Answer(answer) => self.out.push((from, Message::Answer(answer))),
             Taken::Nothing => {}
         }

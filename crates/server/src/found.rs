@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use quorate_contracts::{
     ClusterId, EntryId, GroupId, HardState, LogIndex, NodeId, Progress, Record, SnapshotMeta,
-    StateMachine, Term, Wire, WriteMark,
+    StateMachine, Term, WireFormat as Wire, WriteMark,
 };
 use quorate_raft::Membership;
 use quorate_storage::{Identity, StorageOptions};
@@ -150,7 +150,7 @@ mod tests {
     use quorate_storage::Storage;
     use quorate_zk::command::Zxid;
     use quorate_zk::import::ImportedTree;
-    use quorate_zk::tree::{Founding, Tree};
+    use quorate_zk::tree::{StartPosition as Founding, Tree};
 
     use super::*;
     use crate::disk::RealDisk;
@@ -162,7 +162,7 @@ mod tests {
         let root = std::env::temp_dir().join(format!("quorate-found-{}", std::process::id()));
         let directories: Vec<_> =
             (1..=3).map(|id| (NodeId(id), root.join(format!("n{id}")))).collect();
-        let founding = Founding::above(Zxid(0x3_0000_0007));
+        let founding = Founding::after(Zxid(0x3_0000_0007));
         let imported = ImportedTree::default();
         let mut tree = Tree::found(&imported, founding).unwrap();
         let mut foundation = Foundation::begin(ClusterId(7), &directories).unwrap();

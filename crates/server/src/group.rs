@@ -2,14 +2,14 @@
 
 use quorate_contracts::{
     EntryId, GroupId, LogIndex, NodeId, Record, Service, SnapshotInput, SnapshotOutput, Time, When,
-    Wire, WriteMark,
+    WireFormat as Wire, WriteMark,
 };
 use quorate_node::{Environment, Group, Probe};
 use quorate_raft::{ChangeOutcome, Raft, Replica, ReplicaMessage, TransferOutcome};
 use quorate_storage::{Storage, StorageEvent};
 use tokio::sync::oneshot;
 
-pub(crate) use quorate_node::{Event, Front};
+pub(crate) use quorate_node::{ClientAdapter as Front, Event};
 
 use crate::admin::{Backups, NodeStatus};
 use crate::dashboard::{Looking, Reigns};

@@ -12,7 +12,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use quorate_contracts::{GroupId, NodeId, Room, SnapshotInput, Time};
+use quorate_contracts::{DiskSpace as Room, GroupId, NodeId, SnapshotInput, Time};
 use quorate_node::Node;
 use quorate_roster::Roster;
 use quorate_storage::StorageEvent;
@@ -212,18 +212,18 @@ impl Host {
 
     fn take_roster(&mut self, roster: Roster) {
         let taken = self.node.take_roster(self.now, roster);
-        self.neighbours.take(taken, self.node.following(), &self.shared.members);
+        self.neighbours.take(taken, self.node.tracker(), &self.shared.members);
     }
 
     /// Advances any membership change that is under way, and reports the groups' progress.
     fn follow(&mut self) {
-        if !self.node.following().is_due(self.now) && !self.neighbours.is_busy() {
+        if !self.node.tracker().is_due(self.now) && !self.neighbours.is_busy() {
             return;
         }
         if self.node.follow(self.now, &mut self.shared) {
             self.neighbours.confirm();
         }
-        self.neighbours.answer(self.now, self.node.following(), &self.shared.members);
+        self.neighbours.answer(self.now, self.node.tracker(), &self.shared.members);
     }
 
     fn tell(&mut self, group: GroupId, event: Event) {
@@ -267,7 +267,7 @@ impl Host {
         let unix_ms = unix_ms().cast_signed();
         let uptime = self.start.elapsed();
         self.tell_all(|| Event::Second { unix_ms, uptime });
-        self.neighbours.second(self.node.following(), &self.shared.members);
+        self.neighbours.second(self.node.tracker(), &self.shared.members);
     }
 
     fn status(&self) -> NodeStatus {
@@ -284,7 +284,7 @@ impl Host {
             rejections: self.shared.members.rejections(),
             unix_ms: unix_ms(),
             uptime_ms: self.start.elapsed().as_millis() as u64,
-            roster_version: self.node.following().roster().version.0,
+            roster_version: self.node.tracker().roster().version.0,
             cpu_ms: cpu_ms(),
             resident_bytes: resident_bytes(),
             syncs_us: syncs.counts().collect(),

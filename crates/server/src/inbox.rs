@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_contracts::{EntryId, GroupId, NodeId};
 use quorate_raft::TransferOutcome;
-use quorate_roster::{Roster, RosterVersion, Standing, Younger};
+use quorate_roster::{Convergence as Standing, InitialMembers as Younger, Roster, RosterVersion};
 use quorate_storage::Completion;
 use tokio::sync::{Notify, oneshot};
 

@@ -7,8 +7,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use quorate_contracts::{NodeId, Time};
-use quorate_node::{Following, Taken};
-use quorate_roster::{Change, Edit, Member, Roster, RosterVersion, Standing};
+use quorate_node::{MembershipTracker as Following, RosterComparison as Taken};
+use quorate_roster::{Change, Convergence as Standing, Edit, Member, Roster, RosterVersion};
 use tokio::sync::oneshot;
 
 use crate::config::MemberAddress;
@@ -119,7 +119,7 @@ impl Neighbours {
     /// Replies to each waiting caller once the groups have reached the requested stage or the wait
     /// has timed out.
     pub(crate) fn answer(&mut self, now: Time, following: &Following, members: &Members) {
-        let (version, standing) = (following.roster().version, following.standing());
+        let (version, standing) = (following.roster().version, following.convergence());
         let is_over = |waiting: &mut Waiting| {
             let done = waiting.version.is_none_or(|wanted| wanted < version)
                 || waiting.version == Some(version) && standing >= waiting.far;
@@ -158,7 +158,7 @@ impl Neighbours {
     /// Disconnects removed members after a grace period. If this node was itself removed, it stops
     /// connecting to the others. This method is called once a second.
     pub(crate) fn second(&mut self, following: &Following, members: &Members) {
-        let (roster, standing) = (following.roster(), following.standing());
+        let (roster, standing) = (following.roster(), following.convergence());
         if standing > Standing::Unsettled {
             self.publish(roster);
         }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_contracts::{GroupId, NoState, NodeId, Recovered};
-use quorate_node::{Following, Node};
+use quorate_node::{MembershipTracker as Following, Node};
 use quorate_roster::{Registrar, Roster};
 use quorate_storage::{Damage, OpenError, Storage, StorageOptions};
 use thiserror::Error;

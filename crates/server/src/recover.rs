@@ -20,7 +20,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_contracts::{
     ClusterId, Entry, EntryId, EntryKind, GroupId, HardState, LogIndex, NodeId, Record, Recovered,
-    RequestId, SnapshotMeta, Term, Wire, WriteMark,
+    RequestId, SnapshotMeta, Term, WireFormat as Wire, WriteMark,
 };
 use quorate_raft::Membership;
 use quorate_roster::{List, Member, Roster, RosterVersion, replacement};

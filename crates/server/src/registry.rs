@@ -9,8 +9,8 @@ use std::time::Duration;
 use quorate_contracts::{GroupId, NodeId};
 use quorate_raft::Replica;
 use quorate_roster::{
-    Change, Edit, NotChanged, Registrar, RegistrarReply, RegistrarRequest, Roster, RosterVersion,
-    Standing, Ticket,
+    Change, Convergence as Standing, Edit, NotChanged, Registrar, RegistrarReply, RegistrarRequest,
+    Roster, RosterVersion, Ticket,
 };
 use tokio::sync::oneshot;
 

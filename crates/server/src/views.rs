@@ -7,7 +7,10 @@ use std::rc::Rc;
 
 use quorate_contracts::{GroupId, NodeId};
 use quorate_raft::{Replica, Timing};
-use quorate_views::{Keeper, KeeperRequest, LeaseTerms, News, Role, View, Views};
+use quorate_views::{
+    LeaseTerms, Role, View, ViewServer as Keeper, ViewServerRequest as KeeperRequest,
+    ViewUpdate as News, Views,
+};
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 

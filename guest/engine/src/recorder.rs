@@ -11,7 +11,7 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_contracts::{Wire, WireWriter};
+use quorate_contracts::{WireFormat, WireWriter};
 use quorate_machine::Turn;
 
 use crate::recording::{Start, write_frame, write_header};

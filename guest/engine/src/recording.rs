@@ -5,7 +5,7 @@
 use std::io::{self, Write};
 
 use bytes::{Buf, Bytes};
-use quorate_contracts::{Malformed, Wire, WireReader};
+use quorate_contracts::{Malformed, WireFormat, WireReader};
 use quorate_kernel::{Saved, Setup};
 use quorate_machine::Turn;
 use xxhash_rust::xxh3::xxh3_64;

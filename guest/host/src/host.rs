@@ -17,7 +17,7 @@ use quorate_replication::{Poll, Replica, TICK};
 use rustix::time::ClockId;
 
 use crate::control;
-use crate::replica_io::{Launch, Station};
+use crate::replica_io::{Launch, ReplicaIo};
 use crate::system::{Poller, Ticker, now, random, read_clock};
 
 /// How often a busy primary polls for input.
@@ -31,7 +31,7 @@ const NO_POISON: &str = "a panic ends the process";
 /// The hypervisor of a replicated guest. It ends the process when the replica halts or the node is gone.
 #[derive(Clone)]
 pub struct Host {
-    station: Arc<Mutex<Station>>,
+    replica_io: Arc<Mutex<ReplicaIo>>,
     changed: Arc<Condvar>,
 }
 
@@ -42,14 +42,15 @@ impl Host {
         fail_stop();
         let poller = Poller::new()?;
         let update = control::connect(&poller)?;
-        let (spec, life) = (update.0.spec.clone(), Incarnation(u64::from_be_bytes(random()?)));
-        let mut station = Station::new(
-            Replica::new(NodeId(node), life, random()?),
+        let (spec, incarnation) =
+            (update.0.spec.clone(), Incarnation(u64::from_be_bytes(random()?)));
+        let mut replica_io = ReplicaIo::new(
+            Replica::new(NodeId(node), incarnation, random()?),
             poller.clone(),
             Ticker::start(&poller)?,
         );
-        station.update(update);
-        let host = Self { station: Arc::new(Mutex::new(station)), changed: Arc::default() };
+        replica_io.update(update);
+        let host = Self { replica_io: Arc::new(Mutex::new(replica_io)), changed: Arc::default() };
         let (second, cpu_seconds) = (host.clone(), spec.cpu_seconds);
         std::thread::Builder::new().name("links".into()).spawn(move || {
             second.serve_until_primary(&poller);
@@ -60,13 +61,13 @@ impl Host {
 
     /// Reports the hash of the machine code, and waits until this replica is needed.
     pub fn await_launch(&self, code: u64) -> Launch {
-        let mut station = self.lock();
-        station.replica.compiled(code);
-        station.act();
+        let mut replica_io = self.lock();
+        replica_io.replica.compiled(code);
+        replica_io.act();
         loop {
-            match station.launch.take() {
+            match replica_io.launch.take() {
                 Some(launch) => return launch,
-                None => station = self.changed.wait(station).expect(NO_POISON),
+                None => replica_io = self.changed.wait(replica_io).expect(NO_POISON),
             }
         }
     }
@@ -95,22 +96,22 @@ impl Host {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Station> {
-        self.station.lock().expect(NO_POISON)
+    fn lock(&self) -> MutexGuard<'_, ReplicaIo> {
+        self.replica_io.lock().expect(NO_POISON)
     }
 
     fn serve_until_primary(&self, poller: &Poller) {
         let mut events = Vec::new();
         loop {
-            let mut station = self.lock();
-            station.handle(&events);
-            if station.is_guest_asleep {
+            let mut replica_io = self.lock();
+            replica_io.handle(&events);
+            if replica_io.is_guest_asleep {
                 self.changed.notify_one();
             }
-            if station.replica.is_primary() {
+            if replica_io.replica.is_primary() {
                 return;
             }
-            drop(station);
+            drop(replica_io);
             poller.wait(None, &mut events);
         }
     }
@@ -120,48 +121,50 @@ impl Host {
         let mut busy = (u64::MAX, Time::ZERO);
         loop {
             std::thread::sleep(STAND_IN);
-            let Ok(mut station) = self.station.try_lock() else { continue };
+            let Ok(mut replica_io) = self.replica_io.try_lock() else { continue };
             let cpu = read_clock(ClockId::ProcessCPUTime);
-            if station.progress != busy.0 {
-                busy = (station.progress, cpu);
+            if replica_io.progress != busy.0 {
+                busy = (replica_io.progress, cpu);
                 continue;
             }
             if cpu.since(busy.1).as_secs() >= cpu_seconds {
-                station.replica.abort(format!(
+                replica_io.replica.abort(format!(
                     "it computed for {cpu_seconds} s without waiting for input, and may be in an endless loop. Raise --cpu if it needs longer"
                 ));
             }
-            station.poll(Some(Duration::ZERO));
+            replica_io.poll(Some(Duration::ZERO));
         }
     }
 }
 
 impl Hypervisor for Host {
     fn pause(&mut self, mut pause: Pause<'_>, turn: &mut Turn) -> Next {
-        let (mut station, mut time) = (self.lock(), now());
-        station.progress += u64::from(pause.idle_until_ns > 0);
-        station.is_guest_asleep = false;
+        let (mut replica_io, mut time) = (self.lock(), now());
+        replica_io.progress += u64::from(pause.idle_until_ns > 0);
+        replica_io.is_guest_asleep = false;
         loop {
-            match (station.pause(time, &mut pause, turn), station.replica.is_primary()) {
+            match (replica_io.pause(time, &mut pause, turn), replica_io.replica.is_primary()) {
                 (Poll::Capture, _) => return Next::Capture,
                 (Poll::Run, is_primary) => {
-                    if is_primary && time.since(station.polled_at) >= BUSY_POLL {
-                        station.poll(Some(Duration::ZERO));
+                    if is_primary && time.since(replica_io.polled_at) >= BUSY_POLL {
+                        replica_io.poll(Some(Duration::ZERO));
                     }
-                    station.progress += turn.events.len() as u64;
+                    replica_io.progress += turn.events.len() as u64;
                     return Next::Run;
                 }
                 (Poll::Wait(until), true) => {
-                    station.poll(until.map(|until| until.since(time)).filter(|wait| *wait <= TICK));
-                    time = station.polled_at;
+                    replica_io
+                        .poll(until.map(|until| until.since(time)).filter(|wait| *wait <= TICK));
+                    time = replica_io.polled_at;
                 }
-                (Poll::Wait(_), false) if station.is_guest_asleep => {
-                    station = self.changed.wait(station).expect(NO_POISON);
+                (Poll::Wait(_), false) if replica_io.is_guest_asleep => {
+                    replica_io = self.changed.wait(replica_io).expect(NO_POISON);
                     time = now();
                 }
                 (Poll::Wait(_), false) => {
-                    station = self.changed.wait_timeout(station, REPLAY_BATCH).expect(NO_POISON).0;
-                    (station.is_guest_asleep, time) = (true, now());
+                    replica_io =
+                        self.changed.wait_timeout(replica_io, REPLAY_BATCH).expect(NO_POISON).0;
+                    (replica_io.is_guest_asleep, time) = (true, now());
                 }
             }
         }
@@ -172,9 +175,9 @@ impl Hypervisor for Host {
     }
 
     fn captured(&mut self, state: Result<Bytes, String>) {
-        let mut station = self.lock();
-        station.replica.set_time(now());
-        station.replica.captured(state);
+        let mut replica_io = self.lock();
+        replica_io.replica.set_time(now());
+        replica_io.replica.captured(state);
     }
 }
 

@@ -4,7 +4,7 @@
 //! | file | what it does |
 //! | --- | --- |
 //! | `host` | a replica's two threads: the guest's, and one that serves the links while the guest is busy |
-//! | `station` | the state that both threads share |
+//! | `replica_io` | the state that both threads share |
 //! | `reserve` | memory for a capture |
 //! | `edge/` | an edge's event loop |
 //! | `control` | the socket to the node |

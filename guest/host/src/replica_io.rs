@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_contracts::Time;
-use quorate_guests::{Figures, Report};
+use quorate_guests::{ReplicaStats, Report};
 use quorate_machine::{Origin, Pause, Turn};
 use quorate_replication::{Effect, Poll, Replica};
 use rustix::time::ClockId;
@@ -23,7 +23,7 @@ pub enum Launch {
     Restore(Bytes),
 }
 
-pub(crate) struct Station {
+pub(crate) struct ReplicaIo {
     pub(crate) replica: Replica,
     pub(crate) launch: Option<Launch>,
     pub(crate) reserve: Reserve,
@@ -36,10 +36,10 @@ pub(crate) struct Station {
     ticker: Ticker,
     links: Links,
     events: Vec<Event>,
-    reported: Figures,
+    reported: ReplicaStats,
 }
 
-impl Station {
+impl ReplicaIo {
     pub(crate) fn new(replica: Replica, poller: Poller, ticker: Ticker) -> Self {
         Self {
             replica,
@@ -52,7 +52,7 @@ impl Station {
             links: Links::new(poller.clone()),
             poller,
             events: Vec::new(),
-            reported: Figures::default(),
+            reported: ReplicaStats::default(),
         }
     }
 
@@ -101,10 +101,10 @@ impl Station {
     }
 
     fn tick(&mut self) {
-        let figures = self.replica.figures();
-        if figures != self.reported {
-            self.reported = figures.clone();
-            control::report(&Report::Figures(figures));
+        let stats = self.replica.stats();
+        if stats != self.reported {
+            self.reported = stats.clone();
+            control::report(&Report::Figures(stats));
         }
         self.replica.tick();
         self.act();

@@ -5,7 +5,7 @@
 //! everything that it does, including where each turn ends.
 
 use bytes::Bytes;
-use quorate_contracts::{Malformed, Wire, WireReader, WireWriter};
+use quorate_contracts::{Malformed, WireFormat, WireReader, WireWriter};
 
 /// The maximum number of unconsumed bytes per connection, in each direction.
 pub const WINDOW_BYTES: usize = 256 << 10;
@@ -110,7 +110,7 @@ pub trait Hypervisor {
     fn captured(&mut self, state: Result<Bytes, String>);
 }
 
-impl Wire for Origin {
+impl WireFormat for Origin {
     fn encode(&self, out: &mut WireWriter) {
         out.raw(&self.seed);
         out.u64(self.unix_ns);
@@ -121,7 +121,7 @@ impl Wire for Origin {
     }
 }
 
-impl Wire for Turn {
+impl WireFormat for Turn {
     fn encode(&self, out: &mut WireWriter) {
         out.u64(self.call);
         out.u64(self.time_ns);
@@ -137,7 +137,7 @@ impl Wire for Turn {
     }
 }
 
-impl Wire for Event {
+impl WireFormat for Event {
     fn encode(&self, out: &mut WireWriter) {
         let (tag, id) = match self {
             Self::Opened(id) => (1, id),

@@ -40,7 +40,7 @@ pub(crate) enum Body {
     /// An edge's first message, and its heartbeat.
     Attach(EdgeId),
     /// A replica's reply to `Attach`. It is also sent when the replica's role or epoch changes.
-    Standing(Standing),
+    Standing(ReplicaState),
     /// From an edge to the primary of this epoch.
     Up(Epoch, Vec<Up>),
     /// From the primary of this epoch to an edge.
@@ -57,18 +57,18 @@ pub(crate) enum Body {
 }
 
 codec!(enum Body {
-    1 => Attach(edge), 2 => Standing(standing), 3 => Up(epoch, items), 4 => Down(epoch, items), 5 => Offer(code),
-    6 => Accept(life), 7 => Transfer(transfer), 8 => Chunk(bytes), 9 => Log(frame), 10 => Ack(ack),
+    1 => Attach(edge), 2 => Standing(replica_state), 3 => Up(epoch, items), 4 => Down(epoch, items), 5 => Offer(code),
+    6 => Accept(incarnation), 7 => Transfer(transfer), 8 => Chunk(bytes), 9 => Log(frame), 10 => Ack(ack),
 });
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Standing {
+pub(crate) enum ReplicaState {
     Spare,
     Backup { epoch: Epoch },
     Primary { epoch: Epoch, run: Epoch },
 }
 
-codec!(enum Standing { 1 => Spare, 2 => Backup { epoch }, 3 => Primary { epoch, run } });
+codec!(enum ReplicaState { 1 => Spare, 2 => Backup { epoch }, 3 => Primary { epoch, run } });
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Up {

@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use quorate_contracts::{Incarnation, NodeId, Time};
-use quorate_guests::{Action, Figures, Peer, Record};
+use quorate_guests::{Action, Peer, Record, ReplicaStats};
 use quorate_machine::{ConnectionId, Origin, Output, Pause, Turn};
 use quorate_views::Member;
 
 use crate::backup::Backup;
 use crate::context::{Context, Effect, Link, Poll};
 use crate::links::{LinkEvent, LinkId, Silence};
-use crate::message::{Ack, Body, EdgeId, Message, Standing};
+use crate::message::{Ack, Body, EdgeId, Message, ReplicaState};
 use crate::primary::Primary;
 use crate::streams::Streams;
 
@@ -33,17 +33,17 @@ enum Role {
 pub struct Replica {
     role: Role,
     cx: Context,
-    announced: Standing,
+    announced: ReplicaState,
     /// Why the guest has ended, and how many ticks remain to deliver its last output.
     ending: Option<(String, u32)>,
 }
 
 impl Replica {
-    /// Creates a spare. `life` and `seed` are random.
-    pub fn new(node: NodeId, life: Incarnation, seed: [u8; 32]) -> Self {
+    /// Creates a spare. `incarnation` and `seed` are random.
+    pub fn new(node: NodeId, incarnation: Incarnation, seed: [u8; 32]) -> Self {
         let cx = Context {
             now: Time::ZERO,
-            own: Member { node, life, role: quorate_views::Role::Serving },
+            own: Member { node, incarnation, role: quorate_views::Role::Serving },
             record: Record::default(),
             nodes: Vec::new(),
             code: None,
@@ -55,7 +55,7 @@ impl Replica {
             proposal: None,
             effects: Vec::new(),
         };
-        Self { role: Role::Spare, cx, announced: Standing::Spare, ending: None }
+        Self { role: Role::Spare, cx, announced: ReplicaState::Spare, ending: None }
     }
 
     /// Drains the pending effects.
@@ -184,16 +184,16 @@ impl Replica {
     }
 
     /// The current statistics.
-    pub fn figures(&self) -> Figures {
-        let (role, figures) = match &self.role {
-            Role::Primary(primary) => ("primary", primary.figures()),
-            Role::Backup(_) if self.is_in_view() => ("backup", Figures::default()),
-            Role::Backup(_) => ("joining", Figures::default()),
-            _ if self.cx.code.is_none() => ("compiling", Figures::default()),
-            _ => ("spare", Figures::default()),
+    pub fn stats(&self) -> ReplicaStats {
+        let (role, stats) = match &self.role {
+            Role::Primary(primary) => ("primary", primary.stats()),
+            Role::Backup(_) if self.is_in_view() => ("backup", ReplicaStats::default()),
+            Role::Backup(_) => ("joining", ReplicaStats::default()),
+            _ if self.cx.code.is_none() => ("compiling", ReplicaStats::default()),
+            _ => ("spare", ReplicaStats::default()),
         };
         let connections = self.cx.streams.connections().len() as u64;
-        Figures { role: role.into(), turns: self.cx.streams.turns, connections, ..figures }
+        ReplicaStats { role: role.into(), turns: self.cx.streams.turns, connections, ..stats }
     }
 
     fn is_in_view(&self) -> bool {
@@ -225,7 +225,7 @@ impl Replica {
             }
             (Role::Backup(backup), Peer::Member(_), body) => backup.receive(cx, link, body),
             (Role::Spare, Peer::Member(_), Body::Offer(code)) if cx.code == Some(code) => {
-                cx.send(link, Body::Accept(cx.own.life));
+                cx.send(link, Body::Accept(cx.own.incarnation));
             }
             (Role::Spare, Peer::Member(node), Body::Offer(_)) if cx.code.is_some() => {
                 cx.effects.push(Effect::Warn(format!(
@@ -278,16 +278,17 @@ impl Replica {
 
     fn announce(&mut self) {
         let epoch = self.cx.epoch();
-        let standing = match self.role {
-            Role::Primary(_) => Standing::Primary { epoch, run: self.cx.record.run },
+        let replica_state = match self.role {
+            Role::Primary(_) => ReplicaState::Primary { epoch, run: self.cx.record.run },
             Role::Backup(_) if self.cx.record.backup() == Some(self.cx.own) => {
-                Standing::Backup { epoch }
+                ReplicaState::Backup { epoch }
             }
-            _ => Standing::Spare,
+            _ => ReplicaState::Spare,
         };
-        if std::mem::replace(&mut self.announced, standing) != standing {
+        if std::mem::replace(&mut self.announced, replica_state) != replica_state {
             let edges = self.cx.links.iter().filter(|(_, link)| link.edge.is_some());
-            let send = |(id, _): (&LinkId, _)| Effect::Send(*id, Message(Body::Standing(standing)));
+            let send =
+                |(id, _): (&LinkId, _)| Effect::Send(*id, Message(Body::Standing(replica_state)));
             self.cx.effects.extend(edges.map(send));
         }
     }
@@ -314,8 +315,9 @@ mod tests {
     const LINK: LinkId = LinkId(1);
 
     fn record(epoch: u64, nodes: &[u64]) -> Record {
-        let (life, role) = (Incarnation(7), quorate_views::Role::Serving);
-        let members = nodes.iter().map(|node| Member { node: NodeId(*node), life, role }).collect();
+        let (incarnation, role) = (Incarnation(7), quorate_views::Role::Serving);
+        let members =
+            nodes.iter().map(|node| Member { node: NodeId(*node), incarnation, role }).collect();
         Record {
             view: View { epoch: Epoch(epoch), members, ..View::default() },
             ..Record::default()

@@ -10,7 +10,7 @@ use crate::reach::Reach;
 /// An index into [`Body::scopes`].
 pub(crate) type ScopeId = usize;
 /// An index into [`Body::sites`].
-pub(crate) type SiteId = usize;
+pub(crate) type CallSiteId = usize;
 
 /// The scope of the whole function.
 pub(crate) const FUNCTION: ScopeId = 0;
@@ -27,7 +27,7 @@ pub(crate) enum Op {
     Leave,
     Get(u32),
     Set(u32),
-    Site(SiteId),
+    Site(CallSiteId),
     Other,
 }
 
@@ -48,11 +48,11 @@ pub(crate) struct Scope {
     pub(crate) results: Vec<ValType>,
     pub(crate) has_else: bool,
     /// The call sites inside this scope, at any depth.
-    pub(crate) sites: std::ops::Range<SiteId>,
+    pub(crate) sites: std::ops::Range<CallSiteId>,
 }
 
 /// A call that may block.
-pub(crate) struct Site {
+pub(crate) struct CallSite {
     pub(crate) scope: ScopeId,
     /// The function's whole operand stack, including the arguments.
     pub(crate) operands: Vec<ValType>,
@@ -65,7 +65,7 @@ pub(crate) struct Body<'a> {
     /// Each operator with its original encoding.
     pub(crate) ops: Vec<(Op, &'a [u8])>,
     pub(crate) scopes: Vec<Scope>,
-    pub(crate) sites: Vec<Site>,
+    pub(crate) sites: Vec<CallSite>,
     /// The types of the parameters, then those of the other locals.
     pub(crate) locals: Vec<ValType>,
     pub(crate) parameters: usize,
@@ -208,7 +208,7 @@ impl<'a> Reader<'a, '_> {
             }
             _ => return Err(Error::Unsupported("it waits inside a tail call")),
         };
-        self.body.sites.push(Site { scope: self.target(0), operands, ignored });
+        self.body.sites.push(CallSite { scope: self.target(0), operands, ignored });
         Ok(Op::Site(self.body.sites.len() - 1))
     }
 }

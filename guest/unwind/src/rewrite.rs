@@ -23,14 +23,14 @@ use std::collections::BTreeMap;
 
 use wasm_encoder::{BlockType, Function, InstructionSink, MemArg, ValType};
 
-use crate::body::{Body, FUNCTION, Kind, Op, ScopeId, SiteId};
+use crate::body::{Body, CallSiteId, FUNCTION, Kind, Op, ScopeId};
 use crate::liveness::Liveness;
 use crate::module::{AddedGlobals, STACK_MEMORY};
 
 /// A place that rewinding jumps to.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Entry {
-    Site(SiteId),
+    Site(CallSiteId),
     Loop(ScopeId),
 }
 
@@ -186,7 +186,7 @@ impl Writer<'_> {
         self.reload(&operands[self.base(scope.parent)..]);
     }
 
-    fn site(&mut self, id: SiteId, call: &[u8]) {
+    fn site(&mut self, id: CallSiteId, call: &[u8]) {
         let site = &self.body.sites[id];
         let (operands, base) = (self.spill_locals(&site.operands), self.base(site.scope));
         let mut saved = operands.clone();

@@ -22,7 +22,7 @@ use crate::stream::Stream;
 use crate::tls::Tls;
 
 /// The connection timeout.
-const CONNECT_PATIENCE: Duration = Duration::from_secs(2);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The maximum size of a received message.
 const MESSAGE_BYTES_MAX: usize = 1 << 30;
 
@@ -151,7 +151,7 @@ impl Channel {
         if let Some(open) = connection.as_ref().filter(|open| !open.is_closed()) {
             return Ok(open.clone());
         }
-        let open = tokio::time::timeout(CONNECT_PATIENCE, connect(&self.address, self.tls.clone()));
+        let open = tokio::time::timeout(CONNECT_TIMEOUT, connect(&self.address, self.tls.clone()));
         let open = open.await.map_err(|_| "it does not answer in time".to_string()).flatten();
         let open = open.map_err(|cause| format!("{}: {cause}", self.address))?;
         Ok(connection.insert(open).clone())

@@ -227,8 +227,8 @@ impl Kv {
             let done = tokio::time::timeout(self.patience, self.servers.write_once(&request));
             return done.await.unwrap_or(Err(KvError::Unknown));
         }
-        let (told, answer) = oneshot::channel();
-        let asked = Asked { request, patience: self.patience, told };
+        let (reply_to, answer) = oneshot::channel();
+        let asked = Asked { request, timeout: self.patience, reply_to };
         self.asked.send(asked).map_err(|_| KvError::Unknown)?;
         match answer.await.unwrap_or(Answer::Unknown) {
             Answer::Done(response) => Ok(*response),

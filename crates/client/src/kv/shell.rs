@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use quorate_clerk::{Answer, Ask, AskId, Clerk, ClerkMessage, SILENCE, Told};
+use quorate_clerk::{Answer, Ask, AskId, Clerk, ClerkMessage, ClerkReply, SILENCE};
 use quorate_contracts::{Input, NodeId, Output, Process, Time};
 use quorate_etcd::command::Tag;
 use quorate_etcd::grpc::{CLIENT_ID_KEY, Left, SEQUENCE_KEY, Status, sequence_text};
@@ -30,8 +30,8 @@ const HEALTH: &str = "/grpc.health.v1.Health/Check";
 /// A request from the caller.
 pub(super) struct Asked {
     pub(super) request: Request,
-    pub(super) patience: Duration,
-    pub(super) told: oneshot::Sender<Answer>,
+    pub(super) timeout: Duration,
+    pub(super) reply_to: oneshot::Sender<Answer>,
 }
 
 /// The servers, in the order in which they are tried.
@@ -324,9 +324,9 @@ pub(super) async fn run(
         let wait = clerk.deadline().map_or(Duration::MAX, |(at, _)| at.since(now()));
         tokio::select! {
             asked = asks.recv() => {
-                let Some(Asked { request, patience, told }) = asked else { return };
-                callers.insert(next, told);
-                clerk.step(now(), Input::Requested(Ask { id: next, request, patience }), &mut out);
+                let Some(Asked { request, timeout, reply_to }) = asked else { return };
+                callers.insert(next, reply_to);
+                clerk.step(now(), Input::Requested(Ask { id: next, request, timeout }), &mut out);
                 next = AskId(next.0 + 1);
             }
             Some(Attempted { from, message, lost }) = answers.recv() => {
@@ -346,7 +346,7 @@ pub(super) async fn run(
                         let _ = answered.send(attempted); // the Clerk may have stopped
                     });
                 }
-                Output::Reply { reply: Told { id, answer }, .. } => {
+                Output::Reply { reply: ClerkReply { id, answer }, .. } => {
                     if let Some(caller) = callers.remove(&id) {
                         let _ = caller.send(answer); // the caller may have stopped waiting
                     }

@@ -73,7 +73,7 @@ impl Counter {
             let text = value.to_string();
             let path = &self.path;
             let set = || Multi::new().set_data(path, text.as_bytes(), version);
-            match self.witness.carry_out(set).await? {
+            match self.witness.execute(set).await? {
                 Ok(()) => return Ok(Added { value, collisions }),
                 Err(refused) if refused.error.0 == ErrorCode::BadVersion as i32 => {
                     tokio::time::sleep(self.back_off.next()).await;

@@ -3,7 +3,7 @@
 use quorate_zk::command::{CreateMode, ErrorCode, Zxid};
 use tokio::sync::oneshot;
 
-use super::lock_queue::{Mark, Turn, Wish, in_line, turn};
+use super::lock_queue::{LockMode, Mark, Turn, in_line, turn};
 use super::{Held, PAUSE, Place, caught_up, drawn, known, made, woken};
 use crate::call::Acl;
 use crate::client::Client;
@@ -77,8 +77,8 @@ impl Lock {
     }
 
     async fn make_place(&self, sharing: Sharing, data: &[u8]) -> Result<(Place, Zxid), Failure> {
-        let wish = if sharing == Sharing::Alone { Wish::Write } else { Wish::Read };
-        let mark = Mark::new(wish, drawn());
+        let lock_mode = if sharing == Sharing::Alone { LockMode::Write } else { LockMode::Read };
+        let mark = Mark::new(lock_mode, drawn());
         let prefix = format!("{}/{mark}", self.root);
         loop {
             let mode = CreateMode::EphemeralSequential;

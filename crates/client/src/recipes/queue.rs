@@ -41,7 +41,7 @@ impl Queue {
         let path = format!("{}/{ITEM}", self.root);
         let create =
             || Multi::new().create(&path, data, CreateMode::PersistentSequential, Acl::open());
-        self.witness.carry_out(create).await?.map_err(|refused| Failure::answered(refused.error.0))
+        self.witness.execute(create).await?.map_err(|refused| Failure::answered(refused.error.0))
     }
 
     /// Removes and returns the first item, waiting if the queue is empty.
@@ -68,7 +68,7 @@ impl Queue {
                 Err(failure) if failure.is(ErrorCode::NoNode) => continue,
                 Err(failure) => return Err(failure),
             };
-            match self.witness.carry_out(|| Multi::new().delete(&path, -1)).await? {
+            match self.witness.execute(|| Multi::new().delete(&path, -1)).await? {
                 Ok(()) => return Ok(Some(QueueItem { number, data })),
                 // Another consumer took this item first, so try the next one.
                 Err(refused) if refused.error.0 == ErrorCode::NoNode as i32 => {}

@@ -38,7 +38,7 @@ impl Witness {
     }
 
     /// Runs a transaction exactly once. `multi` is called again only if the previous attempt definitely had no effect.
-    pub(super) async fn carry_out(
+    pub(super) async fn execute(
         &mut self,
         multi: impl Fn() -> Multi,
     ) -> Result<Result<(), MultiRefused>, Failure> {

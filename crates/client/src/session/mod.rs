@@ -243,12 +243,12 @@ impl Session {
             }
             Phase::Over(_) => return None,
         };
-        let patience = self.queue.front().map(|waiting| {
+        let request_deadline = self.queue.front().map(|waiting| {
             (waiting.since + self.options.patience, "a request that waited too long")
         });
         let closing =
             self.closing.map(|(_, since)| (since + CLOSE_TIMEOUT, "the end of the session"));
-        [Some(phase), patience, closing].into_iter().flatten().min()
+        [Some(phase), request_deadline, closing].into_iter().flatten().min()
     }
 
     fn ping_interval(&self) -> Duration {

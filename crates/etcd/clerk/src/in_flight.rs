@@ -8,7 +8,7 @@ use crate::{Answer, AskId};
 
 /// An in-flight request.
 #[derive(Debug)]
-pub(crate) struct Flight {
+pub(crate) struct InFlight {
     /// The caller's request id, or `None` if the Clerk made this request itself to register its
     /// client id.
     pub(crate) ask: Option<AskId>,
@@ -43,7 +43,7 @@ pub(crate) enum Verdict {
     },
 }
 
-impl Flight {
+impl InFlight {
     pub(crate) fn new(ask: Option<AskId>, request: Request, until: Time) -> Self {
         let (to, retry_at) = (NodeId(0), until);
         Self { ask, request, number: None, until, to, retry_at, attempts: 0 }

@@ -25,7 +25,7 @@ use quorate_etcd::command::Tag;
 use quorate_etcd::server::{Request, Response};
 use quorate_etcd::{ClientId, Refusal, Sequence, store};
 
-use in_flight::{Flight, Verdict};
+use in_flight::{InFlight, Verdict};
 
 /// Identifies a request. The caller assigns ids and must not reuse them.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -43,12 +43,12 @@ pub struct Ask {
     /// The operation to perform.
     pub request: Request,
     /// The timeout for the request, including retries.
-    pub patience: Duration,
+    pub timeout: Duration,
 }
 
 /// The reply to the caller. Each request gets exactly one reply.
 #[derive(Clone, PartialEq, Debug)]
-pub struct Told {
+pub struct ClerkReply {
     /// The request's id.
     pub id: AskId,
     /// The outcome.
@@ -111,8 +111,8 @@ pub struct Clerk {
     next_sequence: Sequence,
     next_attempt: Attempt,
     /// The writes that have not been sent yet.
-    waiting: VecDeque<Flight>,
-    flights: BTreeMap<Attempt, Flight>,
+    waiting: VecDeque<InFlight>,
+    flights: BTreeMap<Attempt, InFlight>,
 }
 
 impl Clerk {
@@ -146,7 +146,7 @@ impl Clerk {
     }
 
     fn ask(&mut self, now: Time, ask: Ask, out: &mut Outputs) {
-        let flight = Flight::new(Some(ask.id), ask.request, now + ask.patience);
+        let flight = InFlight::new(Some(ask.id), ask.request, now + ask.timeout);
         if flight.is_write() {
             self.waiting.push_back(flight);
         } else {
@@ -163,7 +163,7 @@ impl Clerk {
         if !self.open {
             if !self.flights.values().any(|flight| flight.ask.is_none()) {
                 let until = Time::from_nanos(u64::MAX);
-                self.send(now, Flight::new(None, Request::OpenClient(self.client), until), out);
+                self.send(now, InFlight::new(None, Request::OpenClient(self.client), until), out);
             }
             return;
         }
@@ -184,7 +184,7 @@ impl Clerk {
         own.min().unwrap_or(self.next_sequence)
     }
 
-    fn send(&mut self, now: Time, mut flight: Flight, out: &mut Outputs) {
+    fn send(&mut self, now: Time, mut flight: InFlight, out: &mut Outputs) {
         let attempt = self.next_attempt;
         self.next_attempt.0 += 1;
         let to = self.members[self.preferred];
@@ -235,7 +235,7 @@ impl Clerk {
             }
             Verdict::TryAnother => {
                 self.turn_from(from);
-                self.flights.insert(attempt, Flight { retry_at: now + PAUSE, ..flight });
+                self.flights.insert(attempt, InFlight { retry_at: now + PAUSE, ..flight });
             }
             Verdict::Anew => self.waiting.push_back(flight.anew()),
             Verdict::ClientGone { done } => {
@@ -258,7 +258,7 @@ impl Clerk {
     }
 
     /// Replaces an expired client id. The new id is generated from the old one, which is secret.
-    fn begin_again(&mut self, flight: &Flight) {
+    fn begin_again(&mut self, flight: &InFlight) {
         let is_current = flight.number.is_none_or(|(client, _)| client == self.client);
         if is_current {
             let mut random =
@@ -270,9 +270,9 @@ impl Clerk {
         }
     }
 
-    fn tell(&self, flight: Flight, answer: Answer, out: &mut Outputs) {
+    fn tell(&self, flight: InFlight, answer: Answer, out: &mut Outputs) {
         if let Some(id) = flight.ask {
-            out.push(Output::Reply { when: When::Now, reply: Told { id, answer } });
+            out.push(Output::Reply { when: When::Now, reply: ClerkReply { id, answer } });
         }
     }
 
@@ -318,13 +318,13 @@ impl Clerk {
 impl Process for Clerk {
     type Message = ClerkMessage;
     type Request = Ask;
-    type Reply = Told;
+    type Reply = ClerkReply;
     /// The Clerk never writes anything to disk.
     type Record = Infallible;
 
     fn deadline(&self) -> Option<(Time, &'static str)> {
         let waiting = self.waiting.iter().map(|flight| flight.until);
-        let flying = self.flights.values().map(Flight::due);
+        let flying = self.flights.values().map(InFlight::due);
         waiting.chain(flying).min().map(|at| (at, "an answer that does not come"))
     }
 

@@ -5,15 +5,15 @@ use quorate_etcd::messages::etcdserverpb as pb;
 
 const MEMBERS: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
 
-struct Desk {
+struct Fixture {
     clerk: Clerk,
     now: Time,
     /// The destination, attempt and tag of each call sent.
     sent: Vec<(NodeId, Attempt, Option<Tag>)>,
-    told: Vec<Told>,
+    told: Vec<ClerkReply>,
 }
 
-impl Desk {
+impl Fixture {
     fn new() -> Self {
         let clerk = Clerk::new(MEMBERS.to_vec(), ClientId(42));
         Self { clerk, now: Time::from_millis(1), sent: Vec::new(), told: Vec::new() }
@@ -34,8 +34,8 @@ impl Desk {
     }
 
     fn ask(&mut self, id: u64, request: Request) {
-        let patience = Duration::from_secs(30);
-        self.step(Input::Requested(Ask { id: AskId(id), request, patience }));
+        let timeout = Duration::from_secs(30);
+        self.step(Input::Requested(Ask { id: AskId(id), request, timeout }));
     }
 
     fn answer(&mut self, nth: usize, result: Result<Response, Refusal>) {
@@ -68,111 +68,114 @@ fn done() -> Result<Response, Refusal> {
 }
 
 /// Returns a fixture in which the client id is already registered.
-fn open() -> Desk {
-    let mut desk = Desk::new();
-    desk.ask(1, put());
-    desk.answer(0, done());
-    desk.answer(1, done());
-    assert_eq!(desk.told.len(), 1);
-    (desk.sent, desk.told) = (Vec::new(), Vec::new());
-    desk
+fn open() -> Fixture {
+    let mut fixture = Fixture::new();
+    fixture.ask(1, put());
+    fixture.answer(0, done());
+    fixture.answer(1, done());
+    assert_eq!(fixture.told.len(), 1);
+    (fixture.sent, fixture.told) = (Vec::new(), Vec::new());
+    fixture
 }
 
 /// KV-4: the Clerk registers its client id before the first write. Reads do not need a client id.
 #[test]
 fn a_client_id_is_opened_before_the_first_write() {
-    let mut desk = Desk::new();
-    desk.ask(1, Request::Range(pb::RangeRequest { key: "k".into(), ..Default::default() }));
-    desk.ask(2, put());
-    assert_eq!(desk.sent.len(), 2, "the read, and the opening; the write waits");
-    desk.answer(1, done());
-    assert_eq!(desk.last_tag(), (1, 1));
+    let mut fixture = Fixture::new();
+    fixture.ask(1, Request::Range(pb::RangeRequest { key: "k".into(), ..Default::default() }));
+    fixture.ask(2, put());
+    assert_eq!(fixture.sent.len(), 2, "the read, and the opening; the write waits");
+    fixture.answer(1, done());
+    assert_eq!(fixture.last_tag(), (1, 1));
 }
 
 /// KV-3: after a timeout, a lost connection or an "unavailable" error, the Clerk retries a write on
 /// another member. The retry uses the same sequence number.
 #[test]
 fn a_write_is_repeated_until_it_is_answered() {
-    let mut desk = open();
-    desk.ask(2, put());
-    desk.pass(SILENCE);
-    desk.step(Input::MemberLost { member: NodeId(2) });
-    desk.pass(Duration::ZERO);
-    desk.answer(2, Err(Refusal::NoLeader));
-    desk.pass(PAUSE);
-    assert_eq!(desk.to(), [1, 2, 3, 1]);
-    assert!(desk.sent.iter().all(|(.., tag)| *tag == desk.sent[0].2), "{:?}", desk.sent);
-    desk.answer(1, done());
-    assert_eq!(desk.told, [], "an attempt that was given up");
-    desk.answer(3, done());
-    assert!(matches!(desk.told[..], [Told { answer: Answer::Done(_), .. }]));
+    let mut fixture = open();
+    fixture.ask(2, put());
+    fixture.pass(SILENCE);
+    fixture.step(Input::MemberLost { member: NodeId(2) });
+    fixture.pass(Duration::ZERO);
+    fixture.answer(2, Err(Refusal::NoLeader));
+    fixture.pass(PAUSE);
+    assert_eq!(fixture.to(), [1, 2, 3, 1]);
+    assert!(fixture.sent.iter().all(|(.., tag)| *tag == fixture.sent[0].2), "{:?}", fixture.sent);
+    fixture.answer(1, done());
+    assert_eq!(fixture.told, [], "an attempt that was given up");
+    fixture.answer(3, done());
+    assert!(matches!(fixture.told[..], [ClerkReply { answer: Answer::Done(_), .. }]));
 }
 
 /// KV-3: the Clerk prefers the member that answered last.
 #[test]
 fn the_member_that_answers_is_remembered() {
-    let mut desk = open();
-    desk.ask(2, put());
-    desk.pass(SILENCE);
-    desk.answer(1, done());
-    desk.ask(3, put());
-    assert_eq!(desk.to(), [1, 2, 2]);
+    let mut fixture = open();
+    fixture.ask(2, put());
+    fixture.pass(SILENCE);
+    fixture.answer(1, done());
+    fixture.ask(3, put());
+    assert_eq!(fixture.to(), [1, 2, 2]);
 }
 
 /// KV-4: the Clerk acknowledges the responses it has received.
 #[test]
 fn writes_acknowledge_the_answers_received_so_far() {
-    let mut desk = open();
-    desk.ask(2, put());
-    desk.ask(3, put());
-    assert_eq!(desk.last_tag(), (3, 2));
-    desk.answer(1, done());
-    desk.ask(4, put());
-    assert_eq!(desk.last_tag(), (4, 2), "2 is not answered yet");
-    desk.answer(0, done());
-    desk.ask(5, put());
-    assert_eq!(desk.last_tag(), (5, 4));
+    let mut fixture = open();
+    fixture.ask(2, put());
+    fixture.ask(3, put());
+    assert_eq!(fixture.last_tag(), (3, 2));
+    fixture.answer(1, done());
+    fixture.ask(4, put());
+    assert_eq!(fixture.last_tag(), (4, 2), "2 is not answered yet");
+    fixture.answer(0, done());
+    fixture.ask(5, put());
+    assert_eq!(fixture.last_tag(), (5, 4));
 }
 
 /// KV-4: when the client id expires, a write that was sent only once is retried under a new id. If
 /// the write was sent more than once, its outcome is reported as unknown.
 #[test]
 fn an_expired_id_makes_repeated_writes_unknown() {
-    let mut desk = open();
-    let first = desk.clerk.client();
-    desk.ask(2, put());
-    desk.pass(SILENCE);
-    desk.ask(3, put());
-    desk.answer(1, Err(Refusal::ClientUnknown));
-    assert_eq!(desk.told, [Told { id: AskId(2), answer: Answer::Unknown }]);
-    desk.answer(2, Err(Refusal::ClientUnknown));
-    assert_ne!(desk.clerk.client(), first);
-    desk.answer(3, done());
-    assert_eq!(desk.last_tag(), (1, 1));
-    desk.answer(4, done());
-    assert_eq!(desk.told.len(), 2);
+    let mut fixture = open();
+    let first = fixture.clerk.client();
+    fixture.ask(2, put());
+    fixture.pass(SILENCE);
+    fixture.ask(3, put());
+    fixture.answer(1, Err(Refusal::ClientUnknown));
+    assert_eq!(fixture.told, [ClerkReply { id: AskId(2), answer: Answer::Unknown }]);
+    fixture.answer(2, Err(Refusal::ClientUnknown));
+    assert_ne!(fixture.clerk.client(), first);
+    fixture.answer(3, done());
+    assert_eq!(fixture.last_tag(), (1, 1));
+    fixture.answer(4, done());
+    assert_eq!(fixture.told.len(), 2);
 }
 
 /// KV-9: a rejection is passed to the caller unchanged.
 #[test]
 fn a_refusal_is_final() {
-    let mut desk = open();
-    desk.ask(2, put());
-    desk.answer(0, Err(Refusal::LeaseNotFound));
-    assert_eq!(desk.told, [Told { id: AskId(2), answer: Answer::Refused(Refusal::LeaseNotFound) }]);
+    let mut fixture = open();
+    fixture.ask(2, put());
+    fixture.answer(0, Err(Refusal::LeaseNotFound));
+    assert_eq!(
+        fixture.told,
+        [ClerkReply { id: AskId(2), answer: Answer::Refused(Refusal::LeaseNotFound) }]
+    );
 }
 
 /// KV-4: if a write is rejected because a user was modified, the store permanently rejects that
 /// write's sequence number. The Clerk therefore retries with a new number.
 #[test]
 fn a_write_with_a_stale_auth_revision_is_retried_with_a_new_sequence_number() {
-    let mut desk = open();
-    desk.ask(2, put());
-    assert_eq!(desk.last_tag(), (2, 2));
-    desk.answer(0, Err(Refusal::AuthOldRevision));
-    assert_eq!((desk.last_tag(), desk.told.len()), ((3, 3), 0));
-    desk.answer(1, done());
-    assert!(matches!(desk.told[..], [Told { answer: Answer::Done(_), .. }]));
+    let mut fixture = open();
+    fixture.ask(2, put());
+    assert_eq!(fixture.last_tag(), (2, 2));
+    fixture.answer(0, Err(Refusal::AuthOldRevision));
+    assert_eq!((fixture.last_tag(), fixture.told.len()), ((3, 3), 0));
+    fixture.answer(1, done());
+    assert!(matches!(fixture.told[..], [ClerkReply { answer: Answer::Done(_), .. }]));
 }
 
 /// KV-4: an authentication failure on a retry does not prove that the earlier attempt failed.
@@ -181,13 +184,13 @@ fn a_retried_write_with_an_invalid_auth_token_has_an_unknown_outcome() {
     for (repeated, answer) in
         [(false, Answer::Refused(Refusal::InvalidAuthToken)), (true, Answer::Unknown)]
     {
-        let mut desk = open();
-        desk.ask(2, put());
+        let mut fixture = open();
+        fixture.ask(2, put());
         if repeated {
-            desk.pass(SILENCE);
+            fixture.pass(SILENCE);
         }
-        desk.answer(usize::from(repeated), Err(Refusal::InvalidAuthToken));
-        assert_eq!(desk.told, [Told { id: AskId(2), answer }]);
+        fixture.answer(usize::from(repeated), Err(Refusal::InvalidAuthToken));
+        assert_eq!(fixture.told, [ClerkReply { id: AskId(2), answer }]);
     }
 }
 
@@ -196,23 +199,26 @@ fn a_retried_write_with_an_invalid_auth_token_has_an_unknown_outcome() {
 /// trying until it learns the outcome or times out.
 #[test]
 fn a_full_disk_refuses_a_first_attempt_but_not_a_retried_write() {
-    let mut desk = open();
-    desk.ask(2, put());
-    desk.answer(0, Err(Refusal::NoRoom));
-    assert_eq!(desk.told, [Told { id: AskId(2), answer: Answer::Refused(Refusal::NoSpace) }]);
+    let mut fixture = open();
+    fixture.ask(2, put());
+    fixture.answer(0, Err(Refusal::NoRoom));
+    assert_eq!(
+        fixture.told,
+        [ClerkReply { id: AskId(2), answer: Answer::Refused(Refusal::NoSpace) }]
+    );
     for known in [true, false] {
-        let mut desk = open();
-        desk.ask(2, put());
-        desk.pass(SILENCE);
-        desk.answer(1, Err(Refusal::NoRoom));
-        assert_eq!(desk.told, []);
-        desk.pass(PAUSE);
+        let mut fixture = open();
+        fixture.ask(2, put());
+        fixture.pass(SILENCE);
+        fixture.answer(1, Err(Refusal::NoRoom));
+        assert_eq!(fixture.told, []);
+        fixture.pass(PAUSE);
         if known {
-            desk.answer(2, done());
-            assert!(matches!(desk.told[..], [Told { answer: Answer::Done(_), .. }]));
+            fixture.answer(2, done());
+            assert!(matches!(fixture.told[..], [ClerkReply { answer: Answer::Done(_), .. }]));
         } else {
-            desk.pass(Duration::from_secs(30));
-            assert_eq!(desk.told, [Told { id: AskId(2), answer: Answer::Unknown }]);
+            fixture.pass(Duration::from_secs(30));
+            assert_eq!(fixture.told, [ClerkReply { id: AskId(2), answer: Answer::Unknown }]);
         }
     }
 }
@@ -221,25 +227,26 @@ fn a_full_disk_refuses_a_first_attempt_but_not_a_retried_write() {
 /// after one attempt and have no effect.
 #[test]
 fn writes_are_refused_if_the_server_does_not_support_client_ids() {
-    let mut desk = Desk::new();
-    desk.ask(1, put());
-    desk.ask(2, put());
-    desk.answer(0, Err(Refusal::CallsNotCounted));
-    assert_eq!(desk.sent.len(), 1);
-    let refused = |id| Told { id: AskId(id), answer: Answer::Refused(Refusal::CallsNotCounted) };
-    assert_eq!(desk.told, [refused(1), refused(2)]);
-    assert_eq!(desk.clerk.open_questions(), 0);
+    let mut fixture = Fixture::new();
+    fixture.ask(1, put());
+    fixture.ask(2, put());
+    fixture.answer(0, Err(Refusal::CallsNotCounted));
+    assert_eq!(fixture.sent.len(), 1);
+    let refused =
+        |id| ClerkReply { id: AskId(id), answer: Answer::Refused(Refusal::CallsNotCounted) };
+    assert_eq!(fixture.told, [refused(1), refused(2)]);
+    assert_eq!(fixture.clerk.open_questions(), 0);
 }
 
 /// KV-3: when a write times out, its outcome is unknown if it has been sent. If it was never sent,
 /// it is reported as refused.
 #[test]
 fn sent_and_queued_writes_time_out() {
-    let mut desk = open();
-    (0..=WRITES_MAX).for_each(|n| desk.ask(2 + n, put()));
-    assert_eq!(desk.sent.len() as u64, WRITES_MAX);
-    desk.pass(Duration::from_secs(31));
-    let unknown = desk.told.iter().filter(|told| told.answer == Answer::Unknown).count();
-    assert_eq!((unknown as u64, desk.told.len() as u64), (WRITES_MAX, WRITES_MAX + 1));
-    assert_eq!(desk.clerk.open_questions(), 0);
+    let mut fixture = open();
+    (0..=WRITES_MAX).for_each(|n| fixture.ask(2 + n, put()));
+    assert_eq!(fixture.sent.len() as u64, WRITES_MAX);
+    fixture.pass(Duration::from_secs(31));
+    let unknown = fixture.told.iter().filter(|told| told.answer == Answer::Unknown).count();
+    assert_eq!((unknown as u64, fixture.told.len() as u64), (WRITES_MAX, WRITES_MAX + 1));
+    assert_eq!(fixture.clerk.open_questions(), 0);
 }

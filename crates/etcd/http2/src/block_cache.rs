@@ -25,25 +25,26 @@ pub(crate) enum Role {
 
 /// Blocks that have been decoded and validated.
 #[derive(Default)]
-pub(crate) struct KnownBlocks {
-    blocks: Recent<Known, BLOCKS_MAX>,
+pub(crate) struct BlockCache {
+    blocks: Recent<DecodedBlock, BLOCKS_MAX>,
     /// The value of the dynamic table's change counter when these blocks were cached.
     changes: u64,
 }
 
-struct Known {
+struct DecodedBlock {
     role: Role,
     length: u8,
     packed: [u8; PACKED_BYTES_MAX],
     fields: Arc<Fields>,
 }
 
-impl KnownBlocks {
+impl BlockCache {
     /// Looks up a block's fields in the cache. An entry is used only if it was validated for the
     /// same role and the dynamic table has not changed since.
     pub(crate) fn find(&self, role: Role, packed: &[u8], changes: u64) -> Option<Arc<Fields>> {
-        let same =
-            |known: &&Known| known.role == role && known.packed[..known.length.into()] == *packed;
+        let same = |known: &&DecodedBlock| {
+            known.role == role && known.packed[..known.length.into()] == *packed
+        };
         let found = self.blocks.iter().filter(|_| self.changes == changes).find(same);
         found.map(|known| known.fields.clone())
     }
@@ -64,6 +65,11 @@ impl KnownBlocks {
         }
         let mut packed = [0; PACKED_BYTES_MAX];
         packed[..block.len()].copy_from_slice(block);
-        self.blocks.push(Known { role, length: block.len() as u8, packed, fields: fields.clone() });
+        self.blocks.push(DecodedBlock {
+            role,
+            length: block.len() as u8,
+            packed,
+            fields: fields.clone(),
+        });
     }
 }

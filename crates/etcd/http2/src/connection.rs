@@ -7,7 +7,7 @@ use bytes::Bytes;
 use rustc_hash::FxHashMap;
 
 use crate::StreamId;
-use crate::block_cache::{KnownBlocks, Role};
+use crate::block_cache::{BlockCache, Role};
 use crate::fields::{FieldList, Fields, LIST_BYTES_MAX};
 use crate::frame::{
     ErrorCode, FrameHead, HEAD_BYTES, PAYLOAD_BYTES_MAX, PREFACE, WINDOW_BYTES, WINDOW_BYTES_MAX,
@@ -15,7 +15,7 @@ use crate::frame::{
 };
 use crate::head;
 use crate::hpack::{Decoder, Encoder};
-use crate::stream::{Stream, Theirs, Window};
+use crate::stream::{PeerState, Stream, Window};
 
 /// The number of streams to remember after we reset them, so that we can ignore frames that were
 /// already in flight.
@@ -91,7 +91,7 @@ pub enum Event {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Fatal(pub(crate) ErrorCode, pub(crate) &'static str);
 
-type Taken = Result<(), Fatal>;
+type FrameResult = Result<(), Fatal>;
 
 /// A header block that continues in another frame.
 struct Block {
@@ -125,7 +125,7 @@ pub struct Connection {
     held: Vec<u8>,
     block: Option<Block>,
     decoder: Decoder,
-    known: KnownBlocks,
+    known: BlockCache,
     pub(crate) encoder: Encoder,
     /// The open streams. This is a hash map because most connections have one stream at a time, and
     /// a B-tree would keep allocating and freeing a large node. An attacker gains little from hash
@@ -195,7 +195,7 @@ impl Connection {
             held: Vec::new(),
             block: None,
             decoder: Decoder::new(),
-            known: KnownBlocks::default(),
+            known: BlockCache::default(),
             encoder: Encoder::new(),
             streams: FxHashMap::default(),
             last_theirs: CONNECTION,
@@ -256,7 +256,7 @@ impl Connection {
     /// Reports that the caller has consumed a stream's data, which lets the peer send more.
     pub fn taken(&mut self, stream: StreamId, bytes: usize) {
         let Some(state) = self.streams.get_mut(&stream) else { return };
-        if state.theirs != Theirs::Ended
+        if state.theirs != PeerState::Ended
             && let Some(more) = state.receiving.taken(bytes)
         {
             put(kind::WINDOW_UPDATE, 0, stream, &more.to_be_bytes(), &mut self.output);
@@ -291,7 +291,7 @@ impl Connection {
         put(kind::PING, 0, CONNECTION, b"quorate?", &mut self.output);
     }
 
-    fn take(&mut self, bytes: &[u8]) -> Taken {
+    fn take(&mut self, bytes: &[u8]) -> FrameResult {
         let mut held = std::mem::take(&mut self.held);
         let mut rest = if held.is_empty() {
             bytes
@@ -322,7 +322,7 @@ impl Connection {
         Ok(rest)
     }
 
-    fn frame(&mut self, head: FrameHead, payload: &[u8]) -> Taken {
+    fn frame(&mut self, head: FrameHead, payload: &[u8]) -> FrameResult {
         if self.block.is_some() != (head.kind == kind::CONTINUATION) {
             return Err(protocol("a block of headers does not go on as it must"));
         }
@@ -345,7 +345,7 @@ impl Connection {
         }
     }
 
-    fn data(&mut self, head: FrameHead, payload: &[u8]) -> Taken {
+    fn data(&mut self, head: FrameHead, payload: &[u8]) -> FrameResult {
         self.existing(head.stream)?;
         if !self.receiving.came(payload.len()) {
             return Err(Fatal(ErrorCode::FLOW_CONTROL_ERROR, "more data than was allowed"));
@@ -360,7 +360,7 @@ impl Connection {
         let Some(state) = self.streams.get_mut(&stream) else {
             return self.unexpected(stream);
         };
-        if state.theirs != Theirs::Begun {
+        if state.theirs != PeerState::Begun {
             return self.refuse(stream, ErrorCode::STREAM_CLOSED);
         }
         if !state.receiving.came(payload.len()) {
@@ -370,7 +370,7 @@ impl Connection {
             return self.refuse(stream, ErrorCode::PROTOCOL_ERROR);
         }
         if end {
-            state.theirs = Theirs::Ended;
+            state.theirs = PeerState::Ended;
         }
         let (padding, data) = (payload.len() - data.len(), Bytes::copy_from_slice(data));
         self.taken(stream, padding);
@@ -382,7 +382,7 @@ impl Connection {
         Ok(())
     }
 
-    fn headers(&mut self, head: FrameHead, payload: &[u8]) -> Taken {
+    fn headers(&mut self, head: FrameHead, payload: &[u8]) -> FrameResult {
         if head.stream == CONNECTION || (!self.is_client && head.stream.0.is_multiple_of(2)) {
             return Err(protocol("headers of a stream that cannot be"));
         }
@@ -404,7 +404,7 @@ impl Connection {
         Ok(())
     }
 
-    fn continuation(&mut self, head: FrameHead, payload: &[u8]) -> Taken {
+    fn continuation(&mut self, head: FrameHead, payload: &[u8]) -> FrameResult {
         let Some(mut block) = self.block.take().filter(|block| block.stream == head.stream) else {
             return Err(protocol("headers of another stream between"));
         };
@@ -428,7 +428,7 @@ impl Connection {
         end: bool,
         depends_on_itself: bool,
         packed: &[u8],
-    ) -> Taken {
+    ) -> FrameResult {
         let block = self.unpack(stream, packed)?;
         if self.streams.contains_key(&stream) {
             return self.second_block(stream, end, packed, block);
@@ -459,7 +459,7 @@ impl Connection {
         if depends_on_itself || wrong_length || length.is_err() || !is_request {
             return self.refuse(stream, ErrorCode::PROTOCOL_ERROR);
         }
-        let theirs = if end { Theirs::Ended } else { Theirs::Begun };
+        let theirs = if end { PeerState::Ended } else { PeerState::Begun };
         let mut state =
             Stream::new(theirs, self.limits.stream_window_bytes, i64::from(self.peer.window));
         state.length_left = length.unwrap_or_default();
@@ -473,8 +473,8 @@ impl Connection {
     fn unpack(&mut self, stream: StreamId, packed: &[u8]) -> Result<Unpacked, Fatal> {
         let role = match self.streams.get(&stream).map(|state| state.theirs) {
             None => Role::Request,
-            Some(Theirs::Awaited) => Role::Response,
-            Some(Theirs::Begun | Theirs::Ended) => Role::Trailers,
+            Some(PeerState::Awaited) => Role::Response,
+            Some(PeerState::Begun | PeerState::Ended) => Role::Trailers,
         };
         let changes = self.decoder.changes();
         if let Some(fields) = self.known.find(role, packed, changes) {
@@ -505,13 +505,13 @@ impl Connection {
         end: bool,
         packed: &[u8],
         block: Unpacked,
-    ) -> Taken {
+    ) -> FrameResult {
         let Some(state) = self.streams.get_mut(&stream) else { return Ok(()) };
         let Unpacked { fields, is_known, .. } = &block;
         let good = match state.theirs {
-            Theirs::Ended => return self.refuse(stream, ErrorCode::STREAM_CLOSED),
-            Theirs::Awaited => *is_known || head::is_response(fields),
-            Theirs::Begun => {
+            PeerState::Ended => return self.refuse(stream, ErrorCode::STREAM_CLOSED),
+            PeerState::Awaited => *is_known || head::is_response(fields),
+            PeerState::Begun => {
                 end && (*is_known || head::are_trailers(fields)) && state.body(0, true)
             }
         };
@@ -521,11 +521,11 @@ impl Connection {
         // A cached block needs no check here, because informational responses are never cached.
         let is_informational =
             !is_known && fields.get(":status").is_some_and(|status| status.starts_with(b"1"));
-        let was_awaited = state.theirs == Theirs::Awaited;
+        let was_awaited = state.theirs == PeerState::Awaited;
         if was_awaited && is_informational {
             return Ok(());
         }
-        state.theirs = if end { Theirs::Ended } else { Theirs::Begun };
+        state.theirs = if end { PeerState::Ended } else { PeerState::Begun };
         let fields = self.found_good(packed, block);
         self.events.push_back(if was_awaited {
             Event::Head { stream, fields, end }
@@ -536,7 +536,7 @@ impl Connection {
         Ok(())
     }
 
-    fn priority(&mut self, head: FrameHead, payload: &[u8]) -> Taken {
+    fn priority(&mut self, head: FrameHead, payload: &[u8]) -> FrameResult {
         if head.stream == CONNECTION {
             return Err(protocol("a priority of no stream"));
         }
@@ -549,14 +549,14 @@ impl Connection {
         }
     }
 
-    fn rst_stream(&mut self, head: FrameHead, payload: &[u8]) -> Taken {
+    fn rst_stream(&mut self, head: FrameHead, payload: &[u8]) -> FrameResult {
         self.existing(head.stream)?;
         let code = u32_of(payload)?;
         self.gone(head.stream, ErrorCode(code));
         Ok(())
     }
 
-    fn settings(&mut self, head: FrameHead, payload: &[u8]) -> Taken {
+    fn settings(&mut self, head: FrameHead, payload: &[u8]) -> FrameResult {
         if head.stream != CONNECTION {
             return Err(protocol("settings of a stream"));
         }
@@ -577,7 +577,7 @@ impl Connection {
         Ok(())
     }
 
-    fn set(&mut self, number: u16, value: u32) -> Taken {
+    fn set(&mut self, number: u16, value: u32) -> FrameResult {
         match number {
             setting::HEADER_TABLE_SIZE => self.encoder.table_bytes_max(value as usize),
             setting::ENABLE_PUSH if value > 1 => return Err(protocol("pushes neither on nor off")),
@@ -594,7 +594,7 @@ impl Connection {
 
     /// Sets the initial window size, and adjusts the windows of open streams to match (section
     /// 6.9.2).
-    fn set_window(&mut self, value: u32) -> Taken {
+    fn set_window(&mut self, value: u32) -> FrameResult {
         let by = i64::from(value) - i64::from(self.peer.window);
         let too_large = || Fatal(ErrorCode::FLOW_CONTROL_ERROR, "a window that is too large");
         if i64::from(value) > WINDOW_BYTES_MAX {
@@ -620,7 +620,7 @@ impl Connection {
         Ok(())
     }
 
-    fn pinged(&mut self, head: FrameHead, payload: &[u8]) -> Taken {
+    fn pinged(&mut self, head: FrameHead, payload: &[u8]) -> FrameResult {
         if head.stream != CONNECTION {
             return Err(protocol("a ping of a stream"));
         }
@@ -633,7 +633,7 @@ impl Connection {
         Ok(())
     }
 
-    fn go_away(&mut self, head: FrameHead, payload: &[u8]) -> Taken {
+    fn go_away(&mut self, head: FrameHead, payload: &[u8]) -> FrameResult {
         if head.stream != CONNECTION {
             return Err(protocol("the end of a connection, of a stream"));
         }
@@ -653,7 +653,7 @@ impl Connection {
         Ok(())
     }
 
-    fn window_update(&mut self, head: FrameHead, payload: &[u8]) -> Taken {
+    fn window_update(&mut self, head: FrameHead, payload: &[u8]) -> FrameResult {
         self.existing_or_connection(head.stream)?;
         let more = i64::from(u32_of(payload)? & 0x7fff_ffff);
         if head.stream == CONNECTION {
@@ -681,7 +681,7 @@ impl Connection {
     }
 
     /// Returns a connection error if the stream was never opened (section 5.1).
-    fn existing(&self, stream: StreamId) -> Taken {
+    fn existing(&self, stream: StreamId) -> FrameResult {
         let begun = if self.is_client {
             stream < self.next_ours && !stream.0.is_multiple_of(2)
         } else {
@@ -690,13 +690,13 @@ impl Connection {
         if begun { Ok(()) } else { Err(protocol("a frame of a stream that was never begun")) }
     }
 
-    fn existing_or_connection(&self, stream: StreamId) -> Taken {
+    fn existing_or_connection(&self, stream: StreamId) -> FrameResult {
         if stream == CONNECTION { Ok(()) } else { self.existing(stream) }
     }
 
     /// Handles a frame on a closed stream. Such a frame is an error unless we reset that stream
     /// recently.
-    fn unexpected(&mut self, stream: StreamId) -> Taken {
+    fn unexpected(&mut self, stream: StreamId) -> FrameResult {
         if self.forgotten.contains(&stream) {
             return Ok(());
         }
@@ -704,7 +704,7 @@ impl Connection {
     }
 
     /// Resets a stream on which the peer has caused an error.
-    fn refuse(&mut self, stream: StreamId, code: ErrorCode) -> Taken {
+    fn refuse(&mut self, stream: StreamId, code: ErrorCode) -> FrameResult {
         self.gone(stream, code);
         self.forget(stream, code);
         Ok(())
@@ -731,7 +731,7 @@ impl Connection {
     /// point, the peer is sent `RST_STREAM`.
     pub(crate) fn close_if_done(&mut self, stream: StreamId) {
         let Some(state) = self.streams.get(&stream) else { return };
-        let (ours, theirs) = (state.ours_ended, state.theirs == Theirs::Ended);
+        let (ours, theirs) = (state.ours_ended, state.theirs == PeerState::Ended);
         let answered = if self.is_client { theirs } else { ours };
         if answered {
             if let Some(state) = self.streams.remove(&stream) {
@@ -754,7 +754,7 @@ impl Connection {
         self.next_ours.0 += 2;
         let window = self.limits.stream_window_bytes;
         self.streams
-            .insert(stream, Stream::new(Theirs::Awaited, window, i64::from(self.peer.window)));
+            .insert(stream, Stream::new(PeerState::Awaited, window, i64::from(self.peer.window)));
         self.send_head(stream, fields, end);
         Some(stream)
     }

@@ -9,7 +9,7 @@ use crate::fields::Field;
 
 /// The state of the peer's side of a stream.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Theirs {
+pub(crate) enum PeerState {
     /// The client has opened the stream and is waiting for the response headers.
     Awaited,
     /// The peer's headers have arrived.
@@ -75,7 +75,7 @@ impl Window {
 /// An open or half-closed stream.
 #[derive(Debug)]
 pub(crate) struct Stream {
-    pub(crate) theirs: Theirs,
+    pub(crate) theirs: PeerState,
     /// Whether we have ended our side.
     pub(crate) ours_ended: bool,
     pub(crate) receiving: Window,
@@ -93,7 +93,7 @@ pub(crate) struct Stream {
 }
 
 impl Stream {
-    pub(crate) fn new(theirs: Theirs, receive_window: u32, send_window: i64) -> Self {
+    pub(crate) fn new(theirs: PeerState, receive_window: u32, send_window: i64) -> Self {
         Self {
             theirs,
             ours_ended: false,

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use quorate_contracts::{Malformed, NodeId, WireReader, WireWriter};
 use quorate_namespace::{ChunkId, Extent};
 
-/// A local equivalent of `contracts::Wire`. Defining the trait here lets us implement it for
+/// A local equivalent of `contracts::WireFormat`. Defining the trait here lets us implement it for
 /// numbers, lists and id types from other crates.
 pub(crate) trait Field: Sized {
     fn put(&self, out: &mut WireWriter);

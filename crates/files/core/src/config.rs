@@ -46,7 +46,7 @@ pub struct Config {
     /// An open chunk is sealed if no primary has renewed its lease for this long.
     pub lease: Duration,
     /// How long a request is retried without progress before it fails.
-    pub patience: Duration,
+    pub timeout: Duration,
     /// How long to keep the replicas of an unreferenced chunk, so that reads in progress can
     /// finish.
     pub collect_after: Duration,
@@ -79,7 +79,7 @@ impl Default for Config {
             stale_after: Duration::from_secs(5),
             dead_after: Duration::from_secs(60),
             lease: Duration::from_secs(60),
-            patience: Duration::from_secs(20),
+            timeout: Duration::from_secs(20),
             collect_after: Duration::from_secs(30),
             copies_per_server: 2,
             copies_max: 64,

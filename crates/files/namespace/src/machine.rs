@@ -8,7 +8,7 @@ use std::convert::Infallible;
 use std::io::Read;
 
 use quorate_contracts::{
-    BadSnapshot, LogIndex, Malformed, Progress, StateMachine, Wire, WireReader, WireWriter,
+    BadSnapshot, LogIndex, Malformed, Progress, StateMachine, WireFormat, WireReader, WireWriter,
 };
 
 use crate::codec::Field;
@@ -137,7 +137,7 @@ impl StateMachine for Namespace {
 /// compactly encoded value as a byte string.
 macro_rules! wire {
     ($($type:ty),+) => {$(
-        impl Wire for $type {
+        impl WireFormat for $type {
             fn encode(&self, out: &mut WireWriter) {
                 out.u8(FORMAT);
                 out.bytes(&self.encoded());

@@ -57,13 +57,13 @@ pub(crate) fn check_name(name: &str, parent: &str, path: &str) -> Result<()> {
 
 /// A path together with the inodes of its existing components. Writing through one trail
 /// invalidates all others.
-pub(crate) struct Trail<'a> {
+pub(crate) struct ResolvedPath<'a> {
     pub(crate) steps: Vec<Step<'a>>,
     /// The existing inodes along the path, starting with the root.
     pub(crate) inodes: Vec<Inode>,
 }
 
-impl<'a> Trail<'a> {
+impl<'a> ResolvedPath<'a> {
     pub(crate) fn last(&self) -> Step<'a> {
         self.steps[self.steps.len() - 1]
     }
@@ -126,7 +126,7 @@ impl<'a> Trail<'a> {
 
     /// Checks that an edit would not exceed any ancestor's quota. The edit changes the target's
     /// usage to `new`, and removes the targets of `leaving`.
-    pub(crate) fn check_quota(&self, mut new: Usage, leaving: &[Trail<'_>]) -> Result<()> {
+    pub(crate) fn check_quota(&self, mut new: Usage, leaving: &[ResolvedPath<'_>]) -> Result<()> {
         new.directories += self.missing_parents();
         for (inode, Step { path, .. }) in self.inodes[..self.level()].iter().zip(&self.steps) {
             let Some(directory) = inode.directory() else { continue };
@@ -161,7 +161,7 @@ pub(crate) fn open_file(inode: &Inode, caller: &Caller, wanted: u8, path: &str) 
 impl Namespace {
     /// Resolves a path in the current tree. The caller must have permission to traverse every
     /// directory in the path.
-    pub(crate) fn trail<'a>(&self, caller: &Caller, path: &'a str) -> Result<Trail<'a>> {
+    pub(crate) fn trail<'a>(&self, caller: &Caller, path: &'a str) -> Result<ResolvedPath<'a>> {
         let steps = steps(path)?;
         let frozen = steps.iter().rev().skip(1).any(|step| step.name == SNAPSHOTS);
         ensure!(!frozen, ReadOnly, "Modification on a read-only snapshot is disallowed");
@@ -173,20 +173,20 @@ impl Namespace {
     }
 
     /// Resolves a path without any checks. This is also used to refresh a trail after a write.
-    pub(crate) fn follow<'a>(&self, steps: Vec<Step<'a>>) -> Trail<'a> {
+    pub(crate) fn follow<'a>(&self, steps: Vec<Step<'a>>) -> ResolvedPath<'a> {
         let mut inodes = Vec::with_capacity(steps.len());
         inodes.extend(steps.iter().scan(ABOVE_ROOT, |parent, step| {
             let (inode, _) = self.child(*parent, CURRENT, step.name)?;
             *parent = inode.id;
             Some(inode)
         }));
-        Trail { inodes, steps }
+        ResolvedPath { inodes, steps }
     }
 
     /// Sets the entry at the trail's level, updates its ancestors, and returns the previous inode.
     pub(crate) fn write(
         &mut self,
-        mut trail: Trail<'_>,
+        mut trail: ResolvedPath<'_>,
         new: Option<Inode>,
         unix_ms: i64,
     ) -> Option<Inode> {
@@ -214,14 +214,14 @@ impl Namespace {
     }
 
     /// Like `write`, but frees the previous inode.
-    pub(crate) fn overwrite(&mut self, trail: Trail<'_>, new: Option<Inode>, unix_ms: i64) {
+    pub(crate) fn overwrite(&mut self, trail: ResolvedPath<'_>, new: Option<Inode>, unix_ms: i64) {
         if let Some(old) = self.write(trail, new, unix_ms) {
             self.destroy(&old);
         }
     }
 
     /// Changes the attributes of an existing target.
-    pub(crate) fn update(&mut self, trail: Trail<'_>, change: impl FnOnce(&mut Inode)) {
+    pub(crate) fn update(&mut self, trail: ResolvedPath<'_>, change: impl FnOnce(&mut Inode)) {
         let mut inode = trail.target().expect("the edit has checked its target").clone();
         change(&mut inode);
         self.write(trail, Some(inode), 0);

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
-use quorate_contracts::{Incarnation, NodeId, Wire};
+use quorate_contracts::{Incarnation, NodeId, WireFormat};
 pub use quorate_contracts::{Malformed, WireReader};
 use quorate_views::{Epoch, Member, View};
 

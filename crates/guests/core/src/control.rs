@@ -51,7 +51,7 @@ pub enum Report {
     /// Asks for a change to the record. The proposal may be lost.
     Propose(Action),
     /// The replica's statistics.
-    Figures(Figures),
+    Figures(ReplicaStats),
     /// The edge has opened its port.
     Listening,
     /// The guest's standard output and error.
@@ -60,11 +60,11 @@ pub enum Report {
     Problem(String),
 }
 
-codec!(enum Report { 1 => Dial(node), 2 => Propose(action), 3 => Figures(figures), 4 => Listening, 5 => Printed(bytes), 6 => Problem(text) });
+codec!(enum Report { 1 => Dial(node), 2 => Propose(action), 3 => Figures(stats), 4 => Listening, 5 => Printed(bytes), 6 => Problem(text) });
 
 /// A replica's statistics.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Figures {
+pub struct ReplicaStats {
     /// `compiling`, `spare`, `joining`, `backup` or `primary`.
     pub role: String,
     /// The number of turns that the guest has run.
@@ -81,7 +81,7 @@ pub struct Figures {
     pub pause_us: u64,
 }
 
-codec!(struct Figures { role, turns, connections, lag_us, gate_bytes, log_bytes, pause_us });
+codec!(struct ReplicaStats { role, turns, connections, lag_us, gate_bytes, log_bytes, pause_us });
 
 /// The first message on a connection to a node. It states the purpose of the connection.
 #[derive(Clone, PartialEq, Eq, Debug)]

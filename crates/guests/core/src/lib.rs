@@ -15,7 +15,9 @@ mod record;
 mod registrar;
 mod registry;
 
-pub use control::{CONTROL_BYTES_MAX, CONTROL_VERSION, Figures, Greeting, Order, Peer, Report};
+pub use control::{
+    CONTROL_BYTES_MAX, CONTROL_VERSION, Greeting, Order, Peer, ReplicaStats, Report,
+};
 pub use record::{EXITED_WELL, MODULE_BYTES_MAX, Record, Spec, check_name};
 pub use registrar::{Notice, Registrar, Request};
 pub use registry::{Action, Command, Registry, Rejection};

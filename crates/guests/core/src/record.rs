@@ -70,7 +70,7 @@ pub fn check_name(name: &str) -> Result<(), &'static str> {
 pub struct Record {
     /// The guest's settings.
     pub spec: Spec,
-    /// The guest's replicas, with the primary first and the backup second. A member's `life`
+    /// The guest's replicas, with the primary first and the backup second. A member's `incarnation`
     /// identifies a single process, because a replica keeps its state only in memory.
     pub view: View,
     /// The epoch in which the guest last started from scratch.

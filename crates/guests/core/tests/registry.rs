@@ -19,8 +19,11 @@ fn spec(id: u64) -> Spec {
 }
 
 fn change(from: u64, nodes: &[u64]) -> Action {
-    let member =
-        |node: &u64| Member { node: NodeId(*node), life: Incarnation(9), role: Role::Serving };
+    let member = |node: &u64| Member {
+        node: NodeId(*node),
+        incarnation: Incarnation(9),
+        role: Role::Serving,
+    };
     Action::Change(Epoch(from), nodes.iter().map(member).collect())
 }
 

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_contracts::{Malformed, Time, Wire, WireReader, WireWriter};
+use quorate_contracts::{Malformed, Time, WireFormat, WireReader, WireWriter};
 use serde::{Deserialize, Serialize};
 
 use crate::command::to_json;
@@ -32,7 +32,7 @@ pub(crate) struct Pace {
     pub(crate) stalled_ms: u64,
 }
 
-impl Wire for Heartbeat {
+impl WireFormat for Heartbeat {
     fn encode(&self, out: &mut WireWriter) {
         out.bytes(&to_json(self));
     }
@@ -55,7 +55,7 @@ impl Workers {
 
     /// Records a heartbeat. The heartbeat is ignored if the worker's replica is stuck before index
     /// `applied`, because such a worker cannot see its assignments.
-    pub(crate) fn hear(&mut self, now: Time, beat: Heartbeat, applied: u64) {
+    pub(crate) fn receive(&mut self, now: Time, beat: Heartbeat, applied: u64) {
         let last = self.heard.get(&beat.worker.node).map(|(_, last)| (last.worker, last.applied));
         if beat.applied >= applied || last != Some((beat.worker, beat.applied)) {
             self.heard.insert(beat.worker.node, (now, beat));

@@ -126,7 +126,7 @@ impl Server {
             let beat = self.worker.heartbeat(now, jobs);
             let others = self.members.iter().filter(|to| **to != self.node);
             out.extend(others.map(|&to| ServiceOutput::Tell { to, message: beat.clone() }));
-            self.workers.hear(now, beat, jobs.applied());
+            self.workers.receive(now, beat, jobs.applied());
         }
     }
 
@@ -190,7 +190,7 @@ impl Service for Server {
             }
             ServiceInput::Received { message, .. } => {
                 self.has_news |= self.is_leader;
-                return self.workers.hear(now, message, jobs.applied());
+                return self.workers.receive(now, message, jobs.applied());
             }
             ServiceInput::Requested(Request::Call(number, call)) => {
                 let id = self.next_request();

@@ -11,7 +11,7 @@ use std::io::{self, ErrorKind};
 use quorate_jobs::AttemptId;
 
 use crate::context::Context;
-use crate::error::{Doing, Error, Result};
+use crate::error::{Error, IoContext, Result};
 use crate::job::Job;
 use crate::output::part_name;
 use crate::parallel;

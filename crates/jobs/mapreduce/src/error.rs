@@ -45,11 +45,11 @@ pub enum Error {
 }
 
 /// Adds context to an I/O error by naming the failed action and its target.
-pub(crate) trait Doing<T> {
+pub(crate) trait IoContext<T> {
     fn doing(self, verb: &str, object: impl Display) -> Result<T>;
 }
 
-impl<T> Doing<T> for io::Result<T> {
+impl<T> IoContext<T> for io::Result<T> {
     #[inline]
     fn doing(self, verb: &str, object: impl Display) -> Result<T> {
         self.map_err(|source| Error::Io { what: format!("{verb} {object}"), source })

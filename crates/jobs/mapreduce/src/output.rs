@@ -6,7 +6,7 @@ use std::io::{self, Read, Seek, Write};
 use quorate_bulk::{shrink, sync_behind};
 
 use crate::context::Context;
-use crate::error::{Doing, Result};
+use crate::error::{IoContext, Result};
 use crate::job::{Compression, Job, Step};
 use crate::record::Sink;
 use crate::storage::NewFile;

@@ -8,7 +8,7 @@ use quorate_jobs::api::JobSpec;
 use quorate_jobs::task::{Assignment, TaskOrder};
 use quorate_jobs::{AttemptId, Kind};
 
-use crate::error::{Doing, Result};
+use crate::error::{IoContext, Result};
 
 /// A private folder in `TMPDIR` for one job. It is deleted when dropped.
 pub struct Scratch<'a> {

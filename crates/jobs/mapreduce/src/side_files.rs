@@ -9,7 +9,7 @@ use std::os::unix::fs::{FileExt, OpenOptionsExt, symlink};
 use std::path::{Path, PathBuf};
 
 use crate::context::Context;
-use crate::error::{Doing, Error, Result};
+use crate::error::{Error, IoContext, Result};
 use crate::input::{Metered, stored_at};
 use crate::job::{Compression, SideFile};
 use crate::storage::{Entry, Reader, name};

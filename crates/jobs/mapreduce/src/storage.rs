@@ -8,7 +8,7 @@ use std::ops::Range;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-use crate::error::{Doing, Result};
+use crate::error::{IoContext, Result};
 
 /// The prefix of paths on the local disk.
 pub const LOCAL: &str = "file:";

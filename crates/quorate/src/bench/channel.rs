@@ -34,7 +34,7 @@ thread_local! {
 
 /// An event received on a call's stream.
 #[derive(Debug)]
-pub(super) enum Came {
+pub(super) enum StreamEvent {
     /// A message.
     Message(StreamId, Bytes),
     /// The end of the call, with its status.
@@ -98,7 +98,7 @@ impl Channel {
     }
 
     /// Sends pending output and waits for the next event. Cancel-safe.
-    pub(super) async fn next(&mut self) -> io::Result<Came> {
+    pub(super) async fn next(&mut self) -> io::Result<StreamEvent> {
         loop {
             if let Some(came) = self.at_hand()? {
                 return Ok(came);
@@ -108,23 +108,25 @@ impl Channel {
     }
 
     /// Returns the next event if one has already arrived.
-    pub(super) fn at_hand(&mut self) -> io::Result<Option<Came>> {
+    pub(super) fn at_hand(&mut self) -> io::Result<Option<StreamEvent>> {
         while let Some(event) = self.http.next_event() {
             let came = match event {
                 Event::Head { stream, fields, end } => {
-                    end.then(|| Came::End(stream, outcome(&fields)))
+                    end.then(|| StreamEvent::End(stream, outcome(&fields)))
                 }
-                Event::Trailers { stream, fields } => Some(Came::End(stream, outcome(&fields))),
-                Event::Reset { stream, code } => Some(Came::End(
+                Event::Trailers { stream, fields } => {
+                    Some(StreamEvent::End(stream, outcome(&fields)))
+                }
+                Event::Reset { stream, code } => Some(StreamEvent::End(
                     stream,
                     Err(format!("the server ended the call (code {})", code.0)),
                 )),
                 Event::Data { stream, data, .. } => {
-                    self.data(stream, &data)?.map(|message| Came::Message(stream, message))
+                    self.data(stream, &data)?.map(|message| StreamEvent::Message(stream, message))
                 }
                 Event::Room { .. } | Event::GoAway { .. } => None,
             };
-            if let Some(Came::End(stream, _)) = &came {
+            if let Some(StreamEvent::End(stream, _)) = &came {
                 self.partial.remove(stream);
             }
             if came.is_some() {
@@ -164,8 +166,8 @@ impl Channel {
         let mut answer = None;
         loop {
             match self.next().await? {
-                Came::Message(stream, message) if stream == own => answer = Some(message),
-                Came::End(stream, outcome) if stream == own => {
+                StreamEvent::Message(stream, message) if stream == own => answer = Some(message),
+                StreamEvent::End(stream, outcome) if stream == own => {
                     outcome.map_err(io::Error::other)?;
                     return answer.ok_or_else(|| io::Error::other("no answer"));
                 }

@@ -39,7 +39,7 @@ pub(crate) struct Failover {
 
 /// The writer's observations.
 #[derive(Default)]
-struct Seen {
+struct Observations {
     acknowledged: Vec<u64>,
     unknown: u64,
     refused: u64,
@@ -65,7 +65,7 @@ impl Failover {
         Ok(if lost.is_empty() && !seen.acknowledged.is_empty() { Done::Yes } else { Done::No })
     }
 
-    async fn measure(&self) -> Result<(Seen, Vec<u64>), Failure> {
+    async fn measure(&self) -> Result<(Observations, Vec<u64>), Failure> {
         let Endpoints { addresses, tls } = self.servers.zookeeper()?;
         let client = Client::connect(&addresses, Options { tls, ..Options::default() })
             .await
@@ -81,8 +81,8 @@ impl Failover {
         Ok((seen, lost))
     }
 
-    async fn write(&self, client: &Client, root: &str) -> Seen {
-        let mut seen = Seen::default();
+    async fn write(&self, client: &Client, root: &str) -> Observations {
+        let mut seen = Observations::default();
         let start = Instant::now();
         let mut last = start;
         for number in 0.. {
@@ -105,8 +105,8 @@ impl Failover {
         seen
     }
 
-    async fn measure_kv(&self, servers: Endpoints) -> std::io::Result<(Seen, Vec<u64>)> {
-        let (mut writer, mut seen) = (KvWriter::new(servers), Seen::default());
+    async fn measure_kv(&self, servers: Endpoints) -> std::io::Result<(Observations, Vec<u64>)> {
+        let (mut writer, mut seen) = (KvWriter::new(servers), Observations::default());
         let start = Instant::now();
         let mut last = start;
         for number in 0.. {
@@ -129,7 +129,7 @@ impl Failover {
         Ok((seen, lost))
     }
 
-    fn report(&self, seen: &Seen, lost: &[u64]) {
+    fn report(&self, seen: &Observations, lost: &[u64]) {
         let gap_ms = seen.longest_gap.as_secs_f64() * 1000.0;
         if self.json {
             let report = json!({
@@ -162,7 +162,7 @@ impl Failover {
     }
 }
 
-impl Seen {
+impl Observations {
     /// Returns the writes that were acknowledged but are missing from `there`.
     fn lost(&self, there: &BTreeSet<u64>) -> Vec<u64> {
         self.acknowledged.iter().copied().filter(|number| !there.contains(number)).collect()
@@ -186,7 +186,7 @@ async fn create(client: &Client, path: &str) -> Result<(), Refused> {
 }
 
 /// Finds writes that were acknowledged but are missing from the cluster.
-async fn lost(client: &Client, root: &str, seen: &Seen) -> Result<Vec<u64>, Refused> {
+async fn lost(client: &Client, root: &str, seen: &Observations) -> Result<Vec<u64>, Refused> {
     client.sync(root).await?;
     let (names, _) = client.children(root).await?;
     let there: BTreeSet<u64> = names.iter().filter_map(|name| name.parse().ok()).collect();

@@ -51,7 +51,7 @@ struct Used {
     resident_bytes: u64,
 }
 
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 const POLL: Duration = Duration::from_millis(50);
 
 impl Groups {
@@ -133,14 +133,14 @@ impl OwnCluster {
     /// Waits until every node knows the leader of every group.
     fn wait_for_leaders(&self, groups: u64) -> Result<Vec<NodeEntry>, Failure> {
         let data = self.directory.join("data");
-        let end = Instant::now() + PATIENCE;
+        let end = Instant::now() + TIMEOUT;
         while Instant::now() < end {
             if let Some(nodes) = nodes_with_leaders(&data, groups) {
                 return Ok(nodes);
             }
             std::thread::sleep(POLL);
         }
-        let cause = format!("not every group has a leader after {} s", PATIENCE.as_secs());
+        let cause = format!("not every group has a leader after {} s", TIMEOUT.as_secs());
         let help = "see the cluster's output above";
         Err(Failure::new(Kind::Unreachable, "measure idle groups", cause, help))
     }

@@ -18,7 +18,7 @@ use rustc_hash::FxHashMap;
 use serde_json::json;
 
 use super::block_on;
-use super::channel::{Came, Channel};
+use super::channel::{Channel, StreamEvent};
 use super::load::{self, KEYS_MAX, Load, Measured, Pace, at};
 use crate::failure::{Done, Failure, say};
 use crate::servers::{Endpoints, Servers};
@@ -111,7 +111,7 @@ pub(super) async fn fill(channels: &mut [Channel], keys: u64, size: usize) -> io
                 if in_flight == 0 {
                     return Ok(());
                 }
-                if let Came::End(_, outcome) = channel.next().await? {
+                if let StreamEvent::End(_, outcome) = channel.next().await? {
                     outcome.map_err(io::Error::other)?;
                     in_flight -= 1;
                 }
@@ -220,10 +220,10 @@ impl Client {
 
     /// Handles `came` and any other events that have already arrived, before the client sends more
     /// requests. Returns whether all completed calls succeeded.
-    fn take(&mut self, came: Came, measured: &RefCell<Measured>) -> io::Result<bool> {
+    fn take(&mut self, came: StreamEvent, measured: &RefCell<Measured>) -> io::Result<bool> {
         let (mut came, mut good) = (Some(came), true);
         while let Some(one) = came {
-            if let Came::End(stream, outcome) = one
+            if let StreamEvent::End(stream, outcome) = one
                 && let Some(due) = self.sent.remove(&stream)
             {
                 measured.borrow_mut().answered(due, outcome.is_ok());

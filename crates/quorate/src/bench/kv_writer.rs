@@ -89,7 +89,7 @@ impl KvWriter {
         &mut self,
         method: &'static str,
         request: &impl Message,
-        patience: Duration,
+        time_limit: Duration,
     ) -> io::Result<Bytes> {
         let late = |_| io::Error::from(io::ErrorKind::TimedOut);
         let attempt = async {
@@ -101,7 +101,7 @@ impl KvWriter {
                 }
             };
             let answer = channel.call(method, request);
-            let answer = timeout(patience, answer).await.map_err(late).flatten()?;
+            let answer = timeout(time_limit, answer).await.map_err(late).flatten()?;
             Ok((answer, channel))
         };
         match attempt.await {

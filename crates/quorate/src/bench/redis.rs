@@ -27,7 +27,7 @@ const FILL_BYTES: usize = 1 << 20;
 /// The pause after an error reply.
 const PAUSE: Duration = Duration::from_millis(100);
 /// How long to wait for the first reply, and for outstanding replies at the end of the run.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Measure SET and GET
 #[derive(Args)]
@@ -79,7 +79,7 @@ impl Redis {
         let mut clients = Vec::new();
         for number in 0..self.load.clients {
             clients.push(Client {
-                connection: timeout(PATIENCE, connect(servers, number)).await??,
+                connection: timeout(TIMEOUT, connect(servers, number)).await??,
                 work: work.clone(),
                 random: Random::new(number as u64),
                 sent: VecDeque::new(),
@@ -90,7 +90,7 @@ impl Redis {
         if let Some(first) = clients.first_mut().filter(|_| self.fill) {
             work.fill(&mut first.connection).await?;
         }
-        let limit = Duration::from_secs(self.load.warmup + self.load.seconds) + PATIENCE;
+        let limit = Duration::from_secs(self.load.warmup + self.load.seconds) + TIMEOUT;
         let run = |client: Client, pace, measured| async move {
             timeout(limit, client.run(pace, measured)).await?
         };

@@ -62,7 +62,7 @@ pub(crate) struct Sessions {
 }
 
 /// The timeout for opening all sessions, and for reconnecting them.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 const POLL: Duration = Duration::from_millis(5);
 /// The longest pause before a client tries the next server.
 const PAUSE_MAX_MS: u64 = 100;
@@ -153,7 +153,7 @@ impl Sessions {
         say(&format!("kill -9 of node {}, which leads", leader.id));
         kill(leader.pid);
         let killed = Instant::now();
-        while census.borrow().lost == 0 && killed.elapsed() < PATIENCE {
+        while census.borrow().lost == 0 && killed.elapsed() < TIMEOUT {
             tokio::time::sleep(POLL).await;
         }
         self.wait(&census, "serve all sessions again", self.sessions).await?;
@@ -191,11 +191,11 @@ impl Sessions {
         what: &str,
         done: impl Fn(&Census) -> bool,
     ) -> Result<(), Failure> {
-        let end = Instant::now() + PATIENCE;
+        let end = Instant::now() + TIMEOUT;
         while !done(&census.borrow()) {
             if Instant::now() > end {
                 let served = census.borrow().served;
-                let cause = format!("{served} of {} are served after {PATIENCE:?}", self.sessions);
+                let cause = format!("{served} of {} are served after {TIMEOUT:?}", self.sessions);
                 let help = "check the nodes' logs and the limit of open files (`ulimit -n`)";
                 return Err(Failure::new(Kind::Unreachable, what, cause, help));
             }
@@ -276,8 +276,8 @@ impl Session {
                 census.timeout_ms,
             )
         };
-        let patience = Duration::from_millis(timeout_ms.into()) / 3;
-        let joined = tokio::time::timeout(patience, async {
+        let timeout = Duration::from_millis(timeout_ms.into()) / 3;
+        let joined = tokio::time::timeout(timeout, async {
             let mut stream = Stream::dial(server, tls).await?;
             let request = ConnectRequest {
                 last_zxid_seen: self.last_zxid,

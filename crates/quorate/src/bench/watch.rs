@@ -17,13 +17,13 @@ use quorate_etcd::messages::etcdserverpb::watch_request::RequestUnion;
 use serde_json::json;
 
 use super::block_on;
-use super::channel::{Came, Channel};
+use super::channel::{Channel, StreamEvent};
 use super::load::{Load, Measured, Period, account};
 use crate::failure::{Done, Failure, say};
 use crate::servers::{Endpoints, Servers};
 
 /// How long to wait for events after the last write.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 const KEY: &[u8] = b"quorate-bench-watched";
 
 /// Measure how long a write takes to reach the watchers of its key
@@ -66,7 +66,7 @@ impl Watch {
         let load = self.load();
         let (measured, missed) = block_on(self.drive(&self.servers.etcd()?, &load))?;
         if missed != 0 {
-            say(&format!("{missed} events did not arrive within {PATIENCE:?}"));
+            say(&format!("{missed} events did not arrive within {TIMEOUT:?}"));
         }
         let more =
             json!({ "watchers": self.watchers, "connections": self.connections, "missed": missed });
@@ -122,7 +122,7 @@ async fn watch(channel: &mut Channel, watches: usize) -> io::Result<()> {
             .ok_or_else(|| io::Error::other("the server takes no more watches on a connection"))?;
     }
     for _ in 0..watches {
-        if let Came::End(_, outcome) = channel.next().await? {
+        if let StreamEvent::End(_, outcome) = channel.next().await? {
             let why = outcome.err().unwrap_or_default();
             return Err(io::Error::other(format!("a watch was refused: {why}")));
         }
@@ -154,7 +154,7 @@ async fn listen(
     heard: Rc<RefCell<u64>>,
     measured: Rc<RefCell<Measured>>,
 ) {
-    while let Ok(Came::Message(_, message)) = channel.next().await {
+    while let Ok(StreamEvent::Message(_, message)) = channel.next().await {
         let Ok(response) = pb::WatchResponse::decode(message) else { break };
         for kv in response.events.iter().filter_map(|event| event.kv.as_ref()) {
             let sent = kv.value.first_chunk().map_or(0, |nanos| u64::from_be_bytes(*nanos));
@@ -166,7 +166,7 @@ async fn listen(
 
 /// Waits for the expected events, and returns the number that did not arrive.
 async fn settle(heard: &RefCell<u64>, expected: u64) -> u64 {
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + TIMEOUT;
     while *heard.borrow() < expected && Instant::now() < end {
         tokio::time::sleep(Duration::from_millis(20)).await;
     }

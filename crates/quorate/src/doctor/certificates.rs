@@ -26,9 +26,9 @@ pub(super) fn examine(config: &ServeConfig) -> Findings {
 fn ports(found: &mut Findings, config: &ServeConfig) {
     for (table, tls) in config.client_tls() {
         if let Err(error) = tls.check() {
-            let mend =
+            let remedy =
                 "correct `ca` or `crl`; with `client_certificate = \"none\"` neither is needed";
-            found.bad(format!("{table}: {error}"), mend);
+            found.bad(format!("{table}: {error}"), remedy);
         }
     }
 }
@@ -55,8 +55,8 @@ fn look_at(found: &mut Findings, used: &CertificateUse, now: SystemTime) {
         );
     };
     if let Err(error) = used.verify(now) {
-        let mend = "the certificate must belong to the key, be signed by `ca`, and be valid for the host in this member's `member` address";
-        return found.bad(format!("{name}: {error}"), mend);
+        let remedy = "the certificate must belong to the key, be signed by `ca`, and be valid for the host in this member's `member` address";
+        return found.bad(format!("{name}: {error}"), remedy);
     }
     let days = left.as_secs() / DAY.as_secs();
     if days < SOON {

@@ -29,12 +29,12 @@ pub(super) fn examine(config: &ServeConfig) -> Findings {
         compare(&mut found, node, began, ended);
     }
     if nodes.is_empty() && config.members.len() > 1 {
-        let (why, mend) = if closed {
+        let (why, remedy) = if closed {
             ("they require authentication or TLS", "see `quorate --help` for TLS and tokens")
         } else {
             ("none answers", "run this again while the cluster runs")
         };
-        found.warn(format!("the other members' clocks were not compared: {why}"), mend);
+        found.warn(format!("the other members' clocks were not compared: {why}"), remedy);
     }
     if let Ok(identity) = DataDir::identity_of(&config.data_dir) {
         found.all.extend(strangers(&format!("{:x}", identity.cluster.0), &nodes).all);
@@ -51,8 +51,8 @@ fn strangers(own: &str, nodes: &[NodeStatus]) -> Findings {
         let what = format!(
             "node {id} belongs to cluster {cluster}, this one to cluster {own}: they refuse each other"
         );
-        let mend = "of the two, remove the data directory that is new and still empty, and make it again with `quorate format --cluster` and the other cluster's id";
-        found.bad(what, mend);
+        let remedy = "of the two, remove the data directory that is new and still empty, and make it again with `quorate format --cluster` and the other cluster's id";
+        found.bad(what, remedy);
     }
     found
 }

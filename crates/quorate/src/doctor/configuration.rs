@@ -22,9 +22,12 @@ pub(super) fn examine(config: &ServeConfig) -> Findings {
         config.members.len()
     ));
     if voters.is_multiple_of(2) {
-        let mend =
+        let remedy =
             format!("add one, or make one an `observer`: {} survive as many failures", voters - 1);
-        found.warn(format!("{voters} voting members need {} for a majority", voters / 2 + 1), mend);
+        found.warn(
+            format!("{voters} voting members need {} for a majority", voters / 2 + 1),
+            remedy,
+        );
     }
     data_directory(&mut found, config);
     exposure(&mut found, config);
@@ -61,8 +64,8 @@ fn data_directory(found: &mut Findings, config: &ServeConfig) {
             ));
         }
         Err(error @ DataDirError::NotFormatted { .. }) => {
-            let mend = "`quorate format` makes a new data directory; if there was one before, its data is lost: remove the member and add a new one";
-            found.bad(error.to_string(), mend);
+            let remedy = "`quorate format` makes a new data directory; if there was one before, its data is lost: remove the member and add a new one";
+            found.bad(error.to_string(), remedy);
         }
         Err(error @ DataDirError::Io { .. }) => found.bad(error.to_string(), AS_THE_NODE),
         Err(error @ DataDirError::Version { .. }) => {
@@ -88,8 +91,8 @@ fn ownership(found: &mut Findings, directory: &Path, owner: u32) {
             file.path().display(),
             directory.display()
         );
-        let mend = format!("chown -R --reference={0} {0}", directory.display());
-        found.warn(what, mend);
+        let remedy = format!("chown -R --reference={0} {0}", directory.display());
+        found.warn(what, remedy);
     }
 }
 
@@ -118,13 +121,13 @@ fn exposure(found: &mut Findings, config: &ServeConfig) {
         };
         let Some(lack) = lack else { continue };
         let what = format!("{address} is open to {who} beyond loopback {lack}");
-        let mend = match who {
+        let remedy = match who {
             "administrators" => "bind it to loopback, or set `admin_tls` and `admin_access`",
             _ => {
                 "use TLS (`[zookeeper.tls]`, `[etcd.tls]`), or make sure that a firewall admits only your clients"
             }
         };
-        found.warn(what, mend);
+        found.warn(what, remedy);
     }
 }
 

@@ -14,7 +14,7 @@ use super::{AS_THE_NODE, Findings};
 /// The number of writes in the latency test. This is enough to compute a percentile, yet takes only
 /// seconds on a slow disk.
 const WRITES: usize = 200;
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 /// The approximate size of a group commit.
 const BLOCK_BYTES: usize = 4096;
 /// The latency above which syncs are considered slow. The threshold comes from etcd's
@@ -38,7 +38,7 @@ pub(super) fn examine(config: &ServeConfig) -> Findings {
         Ok(times) => speed(&mut found, config, &times),
         Err(error) => {
             let what = format!("cannot write in {}: {error}", directory.display());
-            found.bad(what, mend(&error, &directory));
+            found.bad(what, remedy(&error, &directory));
         }
     }
     let files = &config.services.files;
@@ -57,7 +57,7 @@ fn chunks(found: &mut Findings, directory: &Path, reserve_bytes: u64) {
     match space.map(|space| space.f_bavail.saturating_mul(space.f_frsize)) {
         Err(error) => found.warn(
             format!("cannot store chunks in {place}: {error}"),
-            mend(&error.into(), directory),
+            remedy(&error.into(), directory),
         ),
         Ok(free) if free <= reserve_bytes => found.warn(
             format!("no space for chunks at {place}"),
@@ -69,7 +69,7 @@ fn chunks(found: &mut Findings, directory: &Path, reserve_bytes: u64) {
     }
 }
 
-fn mend(error: &io::Error, directory: &Path) -> String {
+fn remedy(error: &io::Error, directory: &Path) -> String {
     match error.kind() {
         ErrorKind::ReadOnlyFilesystem => format!(
             "mount it for writing; the systemd unit lets the node write in /var/lib/quorate alone, unless `systemctl edit quorate` adds \
@@ -93,9 +93,9 @@ fn room(found: &mut Findings, config: &ServeConfig, directory: &Path) {
     let (mib, needed) = (free >> 20, config.disk_free_bytes_min + 2 * config.segment_bytes);
     let what = format!("{mib} MiB free at {}", directory.display());
     if free < needed {
-        let mend =
+        let remedy =
             format!("free some space: with less than {} MiB the node refuses writes", needed >> 20);
-        found.bad(what, mend);
+        found.bad(what, remedy);
     } else if free < needed * 4 {
         found.warn(what, "a snapshot needs as much space as the data: provide more");
     } else {
@@ -129,7 +129,7 @@ fn time_syncs(path: &Path) -> io::Result<Vec<Duration>> {
         file.write_all_at(&block, (at * BLOCK_BYTES) as u64)?;
         file.sync_data()?;
         times.push(one.elapsed());
-        if began.elapsed() > PATIENCE {
+        if began.elapsed() > TIMEOUT {
             break;
         }
     }
@@ -146,16 +146,16 @@ fn speed(found: &mut Findings, config: &ServeConfig, times: &[Duration]) {
     );
     let timeout = Duration::from_millis(config.election_timeout_min_ms);
     if worst > timeout / 2 {
-        let mend = "followers will consider such a leader dead: use another disk, or raise `election_timeout_min_ms` and `_max_ms`";
-        found.bad(what, mend);
+        let remedy = "followers will consider such a leader dead: use another disk, or raise `election_timeout_min_ms` and `_max_ms`";
+        found.bad(what, remedy);
     } else if worst > SLOW {
         found.warn(
             what,
             "every write waits for it: use a separate disk for the log, preferably an SSD",
         );
     } else if half < TOO_FAST {
-        let mend = "no disk is that fast: check that the cache of the disk or the virtual machine is not `unsafe`";
-        found.warn(what, mend);
+        let remedy = "no disk is that fast: check that the cache of the disk or the virtual machine is not `unsafe`";
+        found.warn(what, remedy);
     } else {
         found.ok(what);
     }
@@ -188,7 +188,7 @@ mod tests {
     #[test]
     fn a_read_only_directory_suggests_systemd_read_write_paths() {
         let error = io::Error::from(ErrorKind::ReadOnlyFilesystem);
-        assert!(mend(&error, Path::new("/data/n1")).contains("`ReadWritePaths=/data/n1`"));
+        assert!(remedy(&error, Path::new("/data/n1")).contains("`ReadWritePaths=/data/n1`"));
     }
 
     #[test]

@@ -81,7 +81,7 @@ struct Finding {
     topic: &'static str,
     what: String,
     #[serde(skip_serializing_if = "Option::is_none")]
-    mend: Option<String>,
+    remedy: Option<String>,
 }
 
 /// The findings about one topic.
@@ -101,20 +101,20 @@ impl Findings {
             level: Level::Ok,
             topic: self.topic,
             what: what.into(),
-            mend: None,
+            remedy: None,
         });
     }
 
-    fn warn(&mut self, what: impl Into<String>, mend: impl Into<String>) {
-        self.wrong(Level::Warn, what.into(), mend.into());
+    fn warn(&mut self, what: impl Into<String>, remedy: impl Into<String>) {
+        self.wrong(Level::Warn, what.into(), remedy.into());
     }
 
-    fn bad(&mut self, what: impl Into<String>, mend: impl Into<String>) {
-        self.wrong(Level::Bad, what.into(), mend.into());
+    fn bad(&mut self, what: impl Into<String>, remedy: impl Into<String>) {
+        self.wrong(Level::Bad, what.into(), remedy.into());
     }
 
-    fn wrong(&mut self, level: Level, what: String, mend: String) {
-        self.all.push(Finding { level, topic: self.topic, what, mend: Some(mend) });
+    fn wrong(&mut self, level: Level, what: String, remedy: String) {
+        self.all.push(Finding { level, topic: self.topic, what, remedy: Some(remedy) });
     }
 }
 
@@ -186,15 +186,15 @@ fn running(config: &ServeConfig) -> Option<u32> {
 
 fn in_words(findings: &[Finding]) -> String {
     let mut text = String::new();
-    for Finding { level, topic, what, mend } in findings {
+    for Finding { level, topic, what, remedy } in findings {
         let mark = match level {
             Level::Ok => "ok",
             Level::Warn => "WARN",
             Level::Bad => "BAD",
         };
         text += &format!("{mark:<5}{topic:<14}{what}\n");
-        if let Some(mend) = mend {
-            text += &format!("{:19}fix: {mend}\n", "");
+        if let Some(remedy) = remedy {
+            text += &format!("{:19}fix: {remedy}\n", "");
         }
     }
     let count = |level| findings.iter().filter(|finding| finding.level == level).count();

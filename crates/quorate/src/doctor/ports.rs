@@ -8,7 +8,7 @@ use quorate_server::{MemberAddress, ServeConfig};
 
 use super::{Findings, running};
 
-const PATIENCE: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) fn examine(config: &ServeConfig) -> Findings {
     let mut found = Findings::about("ports");
@@ -24,7 +24,7 @@ pub(super) fn examine(config: &ServeConfig) -> Findings {
                         config.node
                     ));
                 }
-                _ => found.bad(format!("{address} ({what}): {error}"), mend(&error, &address)),
+                _ => found.bad(format!("{address} ({what}): {error}"), remedy(&error, &address)),
             },
         }
     }
@@ -51,7 +51,7 @@ fn own_ports(config: &ServeConfig, own: &MemberAddress) -> Vec<(&'static str, St
     ports
 }
 
-fn mend(error: &io::Error, address: &str) -> String {
+fn remedy(error: &io::Error, address: &str) -> String {
     let port = address.rsplit_once(':').map_or("", |(_, port)| port);
     match error.kind() {
         ErrorKind::AddrInUse => format!("another process uses it (`ss -ltnp 'sport = :{port}'` shows which): stop it, or choose another port"),
@@ -75,11 +75,11 @@ fn reach(found: &mut Findings, member: &MemberAddress) {
         }
     };
     let reached = addresses.next().ok_or_else(|| io::Error::other("the name has no address"));
-    match reached.and_then(|address| TcpStream::connect_timeout(&address, PATIENCE)) {
+    match reached.and_then(|address| TcpStream::connect_timeout(&address, TIMEOUT)) {
         Ok(_) => found.ok(format!("{who} answers")),
         Err(error) => {
-            let mend = "is it running? if so, check the firewalls: members must reach each other on these ports";
-            found.warn(format!("{who}: {error}"), mend);
+            let remedy = "is it running? if so, check the firewalls: members must reach each other on these ports";
+            found.warn(format!("{who}: {error}"), remedy);
         }
     }
 }

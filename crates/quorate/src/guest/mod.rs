@@ -16,9 +16,9 @@ use crate::failure::{Done, Failure, Kind, say, tell};
 use crate::status::guests::{Survey, survey, table};
 use crate::status::nodes::Nodes;
 use crate::terminal::colours;
-use target::{STATUS_PATIENCE, Target, placement};
+use target::{STATUS_TIMEOUT, Target, placement};
 
-const MOVE_PATIENCE: Duration = Duration::from_secs(60);
+const MOVE_TIMEOUT: Duration = Duration::from_secs(60);
 const FOLLOW_INTERVAL: Duration = Duration::from_millis(250);
 
 #[derive(Subcommand)]
@@ -108,7 +108,7 @@ impl Guest {
 }
 
 fn list(nodes: &Nodes, as_json: bool) -> Result<(), Failure> {
-    let rows = nodes.ask(STATUS_PATIENCE)?;
+    let rows = nodes.ask(STATUS_TIMEOUT)?;
     if rows.iter().all(|row| row.status.is_none()) {
         return Err(target::no_node("list the guests"));
     }
@@ -152,7 +152,7 @@ fn logs(target: &Target, follow: bool) -> Result<(), Failure> {
 
 fn relocate(target: &Target, to: u64) -> Result<(), Failure> {
     target.call("move", ("POST", &format!("/move/{to}")), &[])?;
-    let moved = target.wait(MOVE_PATIENCE, |guest, is_alone| {
+    let moved = target.wait(MOVE_TIMEOUT, |guest, is_alone| {
         let is_protected = is_alone || guest.record.backup.is_some();
         (guest.record.primary == Some(to) && is_protected).then(|| placement(guest))
     })?;

@@ -17,9 +17,9 @@ use crate::status::guests::Survey;
 
 /// How long to wait for a guest to start. Compiling a large module can take minutes on a small
 /// machine.
-const START_PATIENCE: Duration = Duration::from_secs(600);
+const START_TIMEOUT: Duration = Duration::from_secs(600);
 /// How long to keep waiting for a guest to start while no node is compiling its module.
-const STALL_PATIENCE: Duration = Duration::from_secs(15);
+const STALL_TIMEOUT: Duration = Duration::from_secs(15);
 
 #[derive(Args)]
 #[command(after_help = "Examples:
@@ -79,7 +79,7 @@ impl Run {
         let (_, answer) =
             self.target.call("run", ("PUT", ""), &[spec.encoded(), module].concat())?;
         let mut progress_at = Instant::now();
-        let verdict = self.target.wait(START_PATIENCE, |guest, is_alone| {
+        let verdict = self.target.wait(START_TIMEOUT, |guest, is_alone| {
             if guest.reports.values().any(|report| report.role == "compiling") {
                 progress_at = Instant::now();
             }
@@ -87,7 +87,7 @@ impl Run {
             // same name.
             let is_current = Some(guest.record.epoch) >= answer["epoch"].as_u64();
             let verdict = is_current.then(|| self.judge(guest, is_alone)).flatten();
-            verdict.or((progress_at.elapsed() > STALL_PATIENCE)
+            verdict.or((progress_at.elapsed() > STALL_TIMEOUT)
                 .then(|| Err(self.not_ready(guest.problems().next()))))
         })?;
         tell(&verdict.unwrap_or_else(|| Err(self.not_ready(None)))?);

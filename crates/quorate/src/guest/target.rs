@@ -10,10 +10,10 @@ use crate::failure::{Failure, Kind};
 use crate::status::guests::{Survey, survey};
 use crate::status::nodes::{Nodes, Row};
 
-pub(super) const STATUS_PATIENCE: Duration = Duration::from_secs(2);
+pub(super) const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 /// The request timeout. It allows time for an election, or for a new cluster to start the Raft
 /// group that manages guests.
-const CALL_PATIENCE: Duration = Duration::from_secs(15);
+const CALL_TIMEOUT: Duration = Duration::from_secs(15);
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// An HTTP method, and a path relative to the guest's URL.
@@ -72,7 +72,7 @@ impl Target {
         request: Request<'_>,
         body: &[u8],
     ) -> Result<(Address, Value), Failure> {
-        let rows = self.nodes.ask(STATUS_PATIENCE)?;
+        let rows = self.nodes.ask(STATUS_TIMEOUT)?;
         let is_host = |row: &Row| row.status.as_ref().map(|it| it.services.guests.listen.is_some());
         let has_hosts = rows.iter().any(|row| is_host(row) == Some(true));
         let rows = rows.into_iter().filter(|row| is_host(row) == Some(has_hosts));
@@ -84,7 +84,7 @@ impl Target {
                 Err(error) => error,
             };
             may_have_happened |= kind == Kind::Unknown && request.0 != "GET";
-            if !matches!(kind, Kind::Unknown | Kind::Unreachable) || began.elapsed() > CALL_PATIENCE
+            if !matches!(kind, Kind::Unknown | Kind::Unreachable) || began.elapsed() > CALL_TIMEOUT
             {
                 return Err(self.failure(
                     if may_have_happened { Kind::Unknown } else { kind },
@@ -105,7 +105,7 @@ impl Target {
     ) -> Result<Value, (Kind, String)> {
         let request = format!("{method} /guests/{}{path}", self.name);
         let text =
-            admin::send(node.clone(), &request, body, CALL_PATIENCE).and_then(admin::Answer::text);
+            admin::send(node.clone(), &request, body, CALL_TIMEOUT).and_then(admin::Answer::text);
         let answer = text.and_then(|text| Ok(serde_json::from_str::<Value>(&text)?));
         let answer = answer.map_err(|error| (Kind::Unknown, format!("{node}: {error}")))?;
         let Some(error) = answer["error"].as_str() else { return Ok(answer) };
@@ -122,12 +122,12 @@ impl Target {
     /// true if the cluster has only one member.
     pub(super) fn wait<T>(
         &self,
-        patience: Duration,
+        timeout: Duration,
         mut judge: impl FnMut(&Survey<'_>, bool) -> Option<T>,
     ) -> Result<Option<T>, Failure> {
         let began = Instant::now();
-        while began.elapsed() < patience {
-            let rows = self.nodes.ask(STATUS_PATIENCE)?;
+        while began.elapsed() < timeout {
+            let rows = self.nodes.ask(STATUS_TIMEOUT)?;
             let mut groups = rows.iter().flat_map(|row| &row.status).flat_map(|node| &node.groups);
             let is_alone = groups.all(|group| group.voters.len() + group.learners.len() == 1);
             if let Some(verdict) = survey(&rows).get(&*self.name).and_then(|it| judge(it, is_alone))

@@ -17,9 +17,9 @@ pub(super) struct Completeness {
 
 /// Signs that acknowledged writes are missing, each with a suggested remedy.
 #[derive(Debug, Default)]
-pub(super) struct Lacks(Vec<(String, &'static str)>);
+pub(super) struct MissingWrites(Vec<(String, &'static str)>);
 
-impl Lacks {
+impl MissingWrites {
     pub(super) fn add(&mut self, cause: impl Display, help: &'static str) {
         self.0.push((cause.to_string(), help));
     }
@@ -40,7 +40,7 @@ impl Lacks {
 
 impl Completeness {
     /// Fails if the import is incomplete, unless `--allow-incomplete` was given.
-    pub(super) fn check(self, what: &str, lacks: &Lacks) -> Result<(), Failure> {
+    pub(super) fn check(self, what: &str, lacks: &MissingWrites) -> Result<(), Failure> {
         let Some((cause, help)) = lacks.0.first().filter(|_| !self.allow_incomplete) else {
             return Ok(());
         };

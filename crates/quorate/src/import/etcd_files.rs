@@ -12,7 +12,7 @@ use quorate_etcd::store::Store;
 use quorate_server::hash_password;
 use ring::digest;
 
-use super::complete::Lacks;
+use super::complete::MissingWrites;
 use crate::failure::{Failure, Kind};
 
 /// A saved snapshot consists of blocks of this size, followed by a 32-byte checksum. A member's
@@ -24,7 +24,7 @@ pub(super) struct Found {
     pub(super) store: Store,
     /// Lines for the import report that describe any sources other than the database.
     pub(super) lines: Vec<String>,
-    pub(super) lacks: Lacks,
+    pub(super) lacks: MissingWrites,
 }
 
 const NO_LOG: &str =
@@ -39,7 +39,7 @@ pub(super) fn read(from: &Path, log: Option<&Path>) -> Result<Found, Failure> {
         let help = "give a file that `etcdctl snapshot save` wrote; nothing was changed";
         Failure::new(Kind::BadInput, format!("import {}", path.display()), error, help)
     })?;
-    let mut found = Found { store, lines: Vec::new(), lacks: Lacks::default() };
+    let mut found = Found { store, lines: Vec::new(), lacks: MissingWrites::default() };
     let Some(applied) = applied else { return Ok(found) };
     if is_in_use(&path) {
         let cause = format!("a running etcd has {} open, and is still writing", path.display());

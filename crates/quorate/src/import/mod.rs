@@ -17,7 +17,7 @@ use quorate_etcd::store::Store;
 use quorate_server::{FoundError, Foundation, REDIS_CHAIN, ZooCfg, absolute, random_u64};
 use quorate_zk::command::Zxid;
 use quorate_zk::import::{Difference, ImportedTree, compare};
-use quorate_zk::tree::{Founding, Tree};
+use quorate_zk::tree::{StartPosition, Tree};
 use serde_json::json;
 
 use crate::admin;
@@ -225,13 +225,13 @@ impl Zookeeper {
         mut store: Option<Store>,
         mut redis: Option<quorate_redis::Store>,
     ) -> Result<Founded, Failure> {
-        let founding = Founding::above(imported.last_zxid);
-        let mut tree = Tree::found(imported, founding).map_err(|flaw| {
+        let start_position = StartPosition::after(imported.last_zxid);
+        let mut tree = Tree::found(imported, start_position).map_err(|flaw| {
             Failure::new(Kind::BadInput, "import this tree", flaw, "nothing was written")
         })?;
         let cluster = found_cluster(&self.to, Some(&mut tree), store.as_mut(), redis.as_mut())?;
         let directories = self.to.iter().map(|path| absolute(path)).collect();
-        let zxid = founding.zxid;
+        let zxid = start_position.zxid;
         let keys = store.as_ref().map_or(0, Store::keys);
         Ok(Founded { cluster, zxid, directories, znodes: tree.znodes(), keys })
     }

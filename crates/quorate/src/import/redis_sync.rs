@@ -10,7 +10,7 @@ use crate::resp::{Connection, encode};
 use crate::servers::Endpoints;
 
 /// The read timeout. Redis sends an empty line each second while it prepares the file.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Starts the download and returns a reader positioned at the start of the RDB file. The length
 /// announced by the server is ignored, because the file has its own end marker.
@@ -39,7 +39,7 @@ async fn request(server: &Endpoints) -> io::Result<Connection> {
 }
 
 fn wait<T>(runtime: &Runtime, work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
-    runtime.block_on(async { timeout(PATIENCE, work).await? })
+    runtime.block_on(async { timeout(TIMEOUT, work).await? })
 }
 
 struct Download {

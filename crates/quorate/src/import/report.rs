@@ -6,7 +6,7 @@ use quorate_zk::command::Zxid;
 use quorate_zk::import::{Difference, Summary};
 use serde_json::json;
 
-use super::complete::Lacks;
+use super::complete::MissingWrites;
 use crate::failure::tell;
 
 /// The maximum number of differences to print. Any others are only counted.
@@ -18,7 +18,7 @@ pub(super) struct Report {
     /// One line for each file read.
     pub(super) lines: Vec<String>,
     /// Signs that acknowledged writes are missing.
-    pub(super) lacks: Lacks,
+    pub(super) lacks: MissingWrites,
     pub(super) summary: Summary,
     /// A summary of the etcd snapshot, if there was one.
     pub(super) keys: Option<String>,

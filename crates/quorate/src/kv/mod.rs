@@ -33,7 +33,7 @@ pub(crate) struct Kv {
     reach: Reach,
 
     #[command(subcommand)]
-    act: Act,
+    act: Action,
 }
 
 /// Connection and output options.
@@ -74,7 +74,7 @@ pub(crate) struct Reach {
 }
 
 #[derive(Subcommand)]
-enum Act {
+enum Action {
     /// Set a key
     #[command(after_help = "Example:\n  quorate kv put --lease 694d7a1c greeting hello")]
     Put {

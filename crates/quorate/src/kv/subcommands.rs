@@ -9,10 +9,10 @@ use serde_json::{Value, json};
 
 use super::lock::Wanted;
 use super::text::{event, key_value, print, shown};
-use super::{Act, Get, Lease, explain, lock, txn};
+use super::{Action, Get, Lease, explain, lock, txn};
 use crate::failure::{Done, Failure, Kind};
 
-impl Act {
+impl Action {
     pub(super) async fn run(
         self,
         client: &Client,

@@ -11,7 +11,8 @@ use crate::cluster::{ClusterFile, NodeEntry, is_alive, node_directory};
 /// An action on a node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Deserialize)]
 #[serde(rename_all = "lowercase", deny_unknown_fields)]
-pub(crate) struct Act {
+#[serde(expecting = "struct Act")]
+pub(crate) struct NodeAction {
     /// The node's id.
     pub(crate) node: u64,
     /// The action.
@@ -75,7 +76,7 @@ impl Nodes<'_> {
     /// callback, so that the node runs as a child process of `quorate up`.
     pub(crate) fn act(
         &self,
-        act: Act,
+        act: NodeAction,
         start: impl FnOnce(u64) -> Result<u32, String>,
     ) -> Result<String, String> {
         let node = self.node(act.node)?;
@@ -115,7 +116,7 @@ impl Nodes<'_> {
 }
 
 /// Checks that the action is possible in this state.
-fn allowed(act: Act, state: State) -> Result<(), String> {
+fn allowed(act: NodeAction, state: State) -> Result<(), String> {
     let id = act.node;
     match (act.what, state) {
         (What::Slow(ms), _) if ms > DELAY_MAX_MS => {
@@ -154,7 +155,8 @@ mod tests {
 
     #[test]
     fn invalid_actions_are_refused_with_a_reason() {
-        let told = |what, state| allowed(Act { node: 2, what }, state).err().unwrap_or_default();
+        let told =
+            |what, state| allowed(NodeAction { node: 2, what }, state).err().unwrap_or_default();
         for (what, state, expected) in [
             (What::Kill, State::Runs, ""),
             (What::Kill, State::Paused, ""),
@@ -175,9 +177,12 @@ mod tests {
 
     #[test]
     fn actions_are_parsed_from_the_json_that_the_page_sends() {
-        let read = |text: &str| serde_json::from_str::<Act>(text).ok();
-        assert_eq!(read(r#"{"node":1,"do":"kill"}"#), Some(Act { node: 1, what: What::Kill }));
-        let slow = Act { node: 3, what: What::Slow(200) };
+        let read = |text: &str| serde_json::from_str::<NodeAction>(text).ok();
+        assert_eq!(
+            read(r#"{"node":1,"do":"kill"}"#),
+            Some(NodeAction { node: 1, what: What::Kill })
+        );
+        let slow = NodeAction { node: 3, what: What::Slow(200) };
         assert_eq!(read(r#"{"node":3,"do":{"slow":200}}"#), Some(slow));
         for wrong in [r#"{"node":1}"#, r#"{"node":1,"do":"melt"}"#, r#"{"node":-1,"do":"kill"}"#] {
             assert_eq!(read(wrong), None, "{wrong}");

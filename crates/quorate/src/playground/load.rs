@@ -27,7 +27,7 @@ const KEYS: u64 = 3;
 const REST_MAX_MS: u64 = 20;
 /// The request timeout. It is short, because a batch cannot be checked until all of its operations
 /// have ended.
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 /// The pause after a refused request.
 const REFUSED_REST: Duration = Duration::from_millis(200);
 /// How often to poll for batches to check.
@@ -150,7 +150,7 @@ impl Worker {
         Self {
             load: load.clone(),
             id: ClientId(id),
-            client: KvClient::new(&load.servers, id as usize).within(PATIENCE),
+            client: KvClient::new(&load.servers, id as usize).within(TIMEOUT),
             random: Random::new(id),
             seen: (Number::default(), [None; KEYS as usize]),
         }

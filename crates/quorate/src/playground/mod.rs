@@ -38,7 +38,7 @@ use quorate_server::{random_u64, unix_ms};
 use serde::Serialize;
 use tokio::sync::{mpsc, oneshot};
 
-pub(crate) use actions::{Act, Nodes, delay_file};
+pub(crate) use actions::{NodeAction, Nodes, delay_file};
 use judge::Tally;
 use relay::Cuts;
 
@@ -51,8 +51,8 @@ const ORDERS_MAX: usize = 16;
 const STORY_MAX: usize = 60;
 
 /// A request to perform an action on a node, with a channel for returning the result.
-pub(crate) struct Order {
-    pub(crate) act: Act,
+pub(crate) struct ActionRequest {
+    pub(crate) act: NodeAction,
     pub(crate) answer: oneshot::Sender<Result<String, String>>,
 }
 
@@ -95,7 +95,7 @@ impl Shared {
 
 /// A running playground.
 pub(crate) struct Playground {
-    orders: mpsc::Receiver<Order>,
+    orders: mpsc::Receiver<ActionRequest>,
     shared: Shared,
     directory: Arc<Path>,
     servers: Vec<String>,
@@ -149,7 +149,7 @@ impl Playground {
     }
 
     /// Waits for the next action requested from the web page.
-    pub(crate) async fn order(&mut self) -> Option<Order> {
+    pub(crate) async fn order(&mut self) -> Option<ActionRequest> {
         self.orders.recv().await
     }
 }

@@ -21,7 +21,7 @@ use crate::cluster::NodeEntry;
 /// `"QRTM" | version 4 | cluster 8 | node 8 | incarnation 8 | to node 8`.
 const HELLO_BYTES: usize = 40;
 /// How long to wait for the hello message.
-const HELLO_PATIENCE: Duration = Duration::from_secs(5);
+const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A pair of members, with the smaller id first. Cutting a link affects both directions.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -68,8 +68,8 @@ pub(super) fn open(
     cuts: &Cuts,
 ) -> io::Result<Vec<impl Future<Output = ()> + Send + use<>>> {
     let own = |node: &NodeEntry| Some((node.id, node.member, node.member_listen?));
-    let relay = |(id, door, member): (u64, SocketAddr, SocketAddr)| {
-        Ok(relay(bind(door)?, id, member, cuts.clone()))
+    let relay = |(id, listener, member): (u64, SocketAddr, SocketAddr)| {
+        Ok(relay(bind(listener)?, id, member, cuts.clone()))
     };
     nodes.iter().filter_map(own).map(relay).collect()
 }
@@ -87,7 +87,7 @@ async fn relay(listener: TcpListener, to: u64, member: SocketAddr, cuts: Cuts) {
 /// after being cut. If an error occurs, the member will reconnect.
 async fn carry(mut dials: TcpStream, to: u64, member: SocketAddr, cuts: Cuts) -> io::Result<()> {
     let mut hello = [0; HELLO_BYTES];
-    tokio::time::timeout(HELLO_PATIENCE, dials.read_exact(&mut hello)).await??;
+    tokio::time::timeout(HELLO_TIMEOUT, dials.read_exact(&mut hello)).await??;
     let link = Link::between(who_dials(&hello), to);
     if cuts.are(link) {
         // The link is cut, so do not forward even the hello message.
@@ -133,10 +133,10 @@ mod tests {
     #[tokio::test]
     async fn a_cut_link_drops_traffic_and_closes_its_connections_when_healed() {
         let member = bind(([127, 0, 0, 1], 0).into()).unwrap();
-        let door = bind(([127, 0, 0, 1], 0).into()).unwrap();
-        let (at, address) = (member.local_addr().unwrap(), door.local_addr().unwrap());
+        let listener = bind(([127, 0, 0, 1], 0).into()).unwrap();
+        let (at, address) = (member.local_addr().unwrap(), listener.local_addr().unwrap());
         let cuts = Cuts::default();
-        tokio::spawn(relay(door, 2, at, cuts.clone()));
+        tokio::spawn(relay(listener, 2, at, cuts.clone()));
 
         let (mut said, mut one) = ([0; HELLO_BYTES], [0; 1]);
         let mut first = TcpStream::connect(address).await.unwrap();

@@ -6,7 +6,7 @@
 //! | `/` | the page; the key is in the URL's fragment, which browsers do not send |
 //! | `/dashboard/FILE` | its scripts and styles |
 //! | `/state` | JSON: each node's status, processes, cut links, results and past actions |
-//! | `POST /nodes` | an [`Act`](super::Act) |
+//! | `POST /nodes` | an [`NodeAction`](super::NodeAction) |
 //! | `POST /links` | cuts or heals a link |
 //!
 //! `/state` and both `POST` endpoints require the key in a custom header, which a cross-site
@@ -32,7 +32,7 @@ use tokio::sync::{Mutex, mpsc, oneshot};
 
 use super::actions::{self, delay_ms};
 use super::relay::Link;
-use super::{Act, Done, Order, Shared};
+use super::{ActionRequest, Done, NodeAction, Shared};
 use crate::cluster::{ClusterFile, NodeEntry, ask_status_within};
 
 /// The header that holds the key.
@@ -40,7 +40,7 @@ const KEY: &str = "x-quorate-playground";
 /// How long the cluster's state is cached.
 const FRESH: Duration = Duration::from_millis(250);
 /// A running node that does not answer within this time counts as busy or starting.
-const PATIENCE: Duration = Duration::from_millis(500);
+const TIMEOUT: Duration = Duration::from_millis(500);
 /// The maximum size of a request body. All valid requests are smaller.
 const BODY_BYTES_MAX: usize = 4096;
 
@@ -50,7 +50,7 @@ pub(super) struct Web {
     directory: Arc<Path>,
     key: Arc<str>,
     shared: Shared,
-    orders: mpsc::Sender<Order>,
+    orders: mpsc::Sender<ActionRequest>,
     seen: Arc<Mutex<Option<(Instant, ClusterSeen)>>>,
 }
 
@@ -71,7 +71,7 @@ struct Process {
 }
 
 #[derive(Serialize)]
-struct Told<'a> {
+struct StateReply<'a> {
     #[serde(flatten)]
     seen: &'a ClusterSeen,
     cuts: Vec<[u64; 2]>,
@@ -82,7 +82,8 @@ struct Told<'a> {
 /// A request to cut or heal a link.
 #[derive(Deserialize)]
 #[serde(rename_all = "lowercase", deny_unknown_fields)]
-struct Tie {
+#[serde(expecting = "struct Tie")]
+struct LinkRequest {
     link: [u64; 2],
     cut: bool,
 }
@@ -92,7 +93,7 @@ impl Web {
         directory: Arc<Path>,
         key: String,
         shared: Shared,
-        orders: mpsc::Sender<Order>,
+        orders: mpsc::Sender<ActionRequest>,
     ) -> Self {
         Self { directory, key: key.into(), shared, orders, seen: Arc::default() }
     }
@@ -156,7 +157,7 @@ impl Web {
 async fn ask(node: NodeEntry) -> (actions::State, Option<NodeStatus>) {
     let state = actions::State::of(node.pid);
     let asked = async move |admin: SocketAddr| {
-        let asked = tokio::task::spawn_blocking(move || ask_status_within(admin, PATIENCE));
+        let asked = tokio::task::spawn_blocking(move || ask_status_within(admin, TIMEOUT));
         asked.await.ok()?.ok().filter(|status| status.pid == node.pid)
     };
     match state {
@@ -170,7 +171,7 @@ async fn state(State(web): State<Web>) -> Response {
     let shared = &web.shared;
     answer(
         StatusCode::OK,
-        json!(Told {
+        json!(StateReply {
             seen: &seen,
             cuts: shared.cuts.all(),
             tally: shared.tally(),
@@ -180,12 +181,12 @@ async fn state(State(web): State<Web>) -> Response {
 }
 
 async fn act(State(web): State<Web>, request: Request) -> Response {
-    let order: Act = match read(request).await {
+    let order: NodeAction = match read(request).await {
         Ok(order) => order,
         Err(refusal) => return refusal,
     };
     let (answers, answered) = oneshot::channel();
-    if web.orders.send(Order { act: order, answer: answers }).await.is_err() {
+    if web.orders.send(ActionRequest { act: order, answer: answers }).await.is_err() {
         return told(&web, Err("`quorate up` is stopping".to_owned())).await;
     }
     let done = answered.await.unwrap_or_else(|_| Err("`quorate up` is stopping".to_owned()));
@@ -193,7 +194,7 @@ async fn act(State(web): State<Web>, request: Request) -> Response {
 }
 
 async fn tie(State(web): State<Web>, request: Request) -> Response {
-    let Tie { link: [a, b], cut } = match read(request).await {
+    let LinkRequest { link: [a, b], cut } = match read(request).await {
         Ok(tie) => tie,
         Err(refusal) => return refusal,
     };

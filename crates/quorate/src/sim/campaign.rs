@@ -8,7 +8,7 @@ use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
 use quorate_scenarios::{
-    CHECKER_STEPS, Report, RunOptions, Situations, Summary, TraceEvent, TraceHash,
+    CHECKER_STEPS, Coverage, Report, RunOptions, Summary, TraceEvent, TraceHash,
 };
 use serde_json::{Value, json};
 
@@ -50,7 +50,7 @@ pub(super) struct Total {
     pub(super) committed: u64,
     pub(super) virtual_ms: u64,
     pub(super) hash: TraceHash,
-    pub(super) situations: Situations,
+    pub(super) situations: Coverage,
     pub(super) failures: u64,
     /// The first seed that failed.
     pub(super) failed: Option<u64>,

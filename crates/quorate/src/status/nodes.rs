@@ -47,7 +47,7 @@ impl Row {
 
 impl Nodes {
     /// Asks every node for its status. A node that does not answer in time counts as down.
-    pub(crate) fn ask(&self, patience: Duration) -> Result<Vec<Row>, Failure> {
+    pub(crate) fn ask(&self, timeout: Duration) -> Result<Vec<Row>, Failure> {
         let nodes = if !self.admin.is_empty() {
             let given = self.admin.iter().filter(|admin| !admin.is_empty());
             given
@@ -57,16 +57,16 @@ impl Nodes {
             let nodes = ClusterFile::read(directory)?.nodes;
             nodes.iter().map(|node| (Some(node.id), node.admin.into())).collect()
         } else {
-            return local_cluster(patience);
+            return local_cluster(timeout);
         };
-        Ok(listed::complete(ask_all(nodes, patience)))
+        Ok(listed::complete(ask_all(nodes, timeout)))
     }
 }
 
 /// Queries the nodes in parallel.
-fn ask_all(nodes: Vec<(Option<u64>, Address)>, patience: Duration) -> Vec<Row> {
+fn ask_all(nodes: Vec<(Option<u64>, Address)>, timeout: Duration) -> Vec<Row> {
     let ask = |(id, admin): (Option<u64>, Address)| {
-        let answer = ask_status_within(admin.clone(), patience);
+        let answer = ask_status_within(admin.clone(), timeout);
         let closed = answer.as_ref().is_err_and(is_closed);
         // Any JSON object parses as a status, so require a nonzero id to confirm that the reply
         // came from a Quorate node.
@@ -81,14 +81,14 @@ fn ask_all(nodes: Vec<(Option<u64>, Address)>, patience: Duration) -> Vec<Row> {
 }
 
 /// Queries the default admin addresses of this machine.
-pub(crate) fn ask_local(patience: Duration) -> Vec<Row> {
-    ask_all(local_addresses().into_iter().map(|admin| (None, admin.into())).collect(), patience)
+pub(crate) fn ask_local(timeout: Duration) -> Vec<Row> {
+    ask_all(local_addresses().into_iter().map(|admin| (None, admin.into())).collect(), timeout)
 }
 
 /// Finds the first local node that responds, and returns all members of its cluster, including
 /// those on other machines.
-fn local_cluster(patience: Duration) -> Result<Vec<Row>, Failure> {
-    let mut rows = ask_local(patience);
+fn local_cluster(timeout: Duration) -> Result<Vec<Row>, Failure> {
+    let mut rows = ask_local(timeout);
     match rows.iter().find_map(|row| Some(row.status.as_ref()?.cluster.clone())) {
         Some(id) => rows.retain(|row| row.status.as_ref().is_some_and(|node| node.cluster == id)),
         None => rows.retain(|row| row.closed),

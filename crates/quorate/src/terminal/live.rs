@@ -41,13 +41,13 @@ fn seconds(text: &str) -> Result<f64, String> {
 /// A view that is redrawn periodically.
 pub(crate) trait View {
     /// The data fetched in each round.
-    type News: Send + 'static;
+    type Update: Send + 'static;
 
     /// The help line that lists the view's keyboard shortcuts, except for `q`.
     const KEYS: &str;
 
     /// Stores new data.
-    fn take(&mut self, news: Self::News);
+    fn take(&mut self, news: Self::Update);
 
     /// Renders the view to fit a height of roughly `lines` rows.
     fn text(&self, colours: bool, lines: usize) -> String;
@@ -65,7 +65,7 @@ const LINES: usize = 60;
 pub(crate) fn watch<V: View>(
     view: V,
     pace: Pace,
-    ask: impl FnMut() -> V::News + Send + 'static,
+    ask: impl FnMut() -> V::Update + Send + 'static,
 ) -> Result<(), Failure> {
     let news = ask_in_turn(pace, ask);
     let shown = match io::stdin().is_terminal() && io::stdout().is_terminal() {
@@ -99,7 +99,7 @@ fn ask_in_turn<N: Send + 'static>(
     news
 }
 
-fn below_each_other<V: View>(mut view: V, news: &Receiver<V::News>) -> io::Result<()> {
+fn below_each_other<V: View>(mut view: V, news: &Receiver<V::Update>) -> io::Result<()> {
     for news in news {
         view.take(news);
         writeln!(io::stdout(), "{}\n", view.text(super::colours(), LINES))?;
@@ -107,7 +107,7 @@ fn below_each_other<V: View>(mut view: V, news: &Receiver<V::News>) -> io::Resul
     Ok(())
 }
 
-fn on_a_screen<V: View>(mut view: V, news: &Receiver<V::News>) -> io::Result<()> {
+fn on_a_screen<V: View>(mut view: V, news: &Receiver<V::Update>) -> io::Result<()> {
     let screen = Screen::open()?;
     while !screen.told_to_stop() {
         let mut changed = false;

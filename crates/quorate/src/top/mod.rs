@@ -12,8 +12,8 @@ use crate::cluster::ask_admin;
 use crate::failure::{Done, Failure};
 use crate::status::nodes::{Nodes, Row};
 use crate::terminal::{Pace, View as _, watch};
-use rates::{ClientCounts, Clients, Look};
-use view::Figures;
+use rates::{ClientCounts, Clients, Sample};
+use view::Samples;
 
 /// Monitor request rates, latencies and the busiest clients on each node
 #[derive(Args)]
@@ -37,14 +37,14 @@ pub(crate) struct Top {
 }
 
 /// The timeout of a status request.
-const PATIENCE: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(1);
 /// The delay between the first two samples. It is short because rates cannot be computed from a
 /// single sample.
 const FIRST: Duration = Duration::from_millis(300);
 
 impl Top {
     pub(crate) fn run(self) -> Result<Done, Failure> {
-        let mut view = Figures::new(self.json);
+        let mut view = Samples::new(self.json);
         view.take(look(&self.nodes));
         if let Some(failure) = view.failure() {
             return Err(failure.clone());
@@ -56,22 +56,22 @@ impl Top {
 }
 
 /// Samples every node's status and client counters.
-fn look(nodes: &Nodes) -> Result<Vec<Look>, Failure> {
-    let rows = nodes.ask(PATIENCE)?;
+fn look(nodes: &Nodes) -> Result<Vec<Sample>, Failure> {
+    let rows = nodes.ask(TIMEOUT)?;
     Ok(std::thread::scope(|scope| {
         let asked: Vec<_> = rows.into_iter().map(|row| scope.spawn(|| with_clients(row))).collect();
         asked.into_iter().filter_map(|look| look.join().ok()).collect()
     }))
 }
 
-fn with_clients(row: Row) -> Look {
+fn with_clients(row: Row) -> Sample {
     let asked = row.admin.clone().filter(|_| row.status.is_some());
-    let answer = asked.and_then(|at| ask_admin(at, "GET /dashboard/clients", PATIENCE).ok());
+    let answer = asked.and_then(|at| ask_admin(at, "GET /dashboard/clients", TIMEOUT).ok());
     let clients: Option<Clients> =
         answer.filter(|(good, _)| *good).and_then(|(_, body)| serde_json::from_str(&body).ok());
     let Clients { clients, clients_total } = clients.unwrap_or_default();
     let clients = clients.into_iter().map(|client| (client.address(), client)).collect();
-    Look { node: row.name(), status: row.status, closed: row.closed, clients, clients_total }
+    Sample { node: row.name(), status: row.status, closed: row.closed, clients, clients_total }
 }
 
 impl ClientCounts {

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 /// One sample of a node.
 #[derive(Default)]
-pub(super) struct Look {
+pub(super) struct Sample {
     /// The node's name, such as `n1`.
     pub(super) node: String,
     /// The node's status, or `None` if the node did not respond.
@@ -46,7 +46,7 @@ pub(super) struct ClientCounts {
 
 /// A node's rates.
 #[derive(Debug, Default, PartialEq, Serialize)]
-pub(super) struct NodeFigures {
+pub(super) struct NodeRates {
     pub(super) node: String,
     #[serde(flatten)]
     pub(super) did: Figures,
@@ -54,7 +54,7 @@ pub(super) struct NodeFigures {
 
 /// A client's rates.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
-pub(super) struct ClientFigures {
+pub(super) struct ClientRates {
     pub(super) address: String,
     pub(super) node: String,
     /// `zookeeper` or `etcd`.
@@ -76,14 +76,14 @@ pub(super) struct ClientFigures {
 
 /// Computes a node's rates from two samples. If there is no earlier sample, only the current values
 /// are filled in.
-pub(super) fn of_node(now: &Look, before: Option<&Look>) -> Option<NodeFigures> {
+pub(super) fn of_node(now: &Sample, before: Option<&Sample>) -> Option<NodeRates> {
     let before = before.and_then(|before| before.status.as_ref());
     let did = Figures::between(now.status.as_ref()?, before);
-    Some(NodeFigures { node: now.node.clone(), did })
+    Some(NodeRates { node: now.node.clone(), did })
 }
 
 /// The rates of a node's clients between two samples.
-pub(super) fn of_clients(now: &Look, before: Option<&Look>) -> Vec<ClientFigures> {
+pub(super) fn of_clients(now: &Sample, before: Option<&Sample>) -> Vec<ClientRates> {
     let Some(status) = &now.status else { return Vec::new() };
     let seconds = before.and_then(|before| seconds_between(status, before.status.as_ref()?));
     let figures = |(address, client): (&String, &ClientCounts)| {
@@ -91,7 +91,7 @@ pub(super) fn of_clients(now: &Look, before: Option<&Look>) -> Vec<ClientFigures
         // started at zero.
         let earlier = before.and_then(|before| before.clients.get(address));
         let asked = client.received.saturating_sub(earlier.map_or(0, |earlier| earlier.received));
-        ClientFigures {
+        ClientRates {
             address: address.clone(),
             node: now.node.clone(),
             service: client.service.clone(),
@@ -111,15 +111,15 @@ pub(super) fn of_clients(now: &Look, before: Option<&Look>) -> Vec<ClientFigures
 mod tests {
     use super::*;
 
-    fn look(uptime_ms: u64, received: u64) -> Look {
+    fn look(uptime_ms: u64, received: u64) -> Sample {
         let status = NodeStatus { pid: 7, uptime_ms, ..NodeStatus::default() };
         let client = ClientCounts { received, ..ClientCounts::default() };
-        Look {
+        Sample {
             node: "n1".to_string(),
             status: Some(status),
             clients: [("127.0.0.1:9".to_string(), client)].into(),
             clients_total: 1,
-            ..Look::default()
+            ..Sample::default()
         }
     }
 

@@ -2,22 +2,22 @@
 
 use serde_json::json;
 
-use super::rates::{ClientFigures, Look, NodeFigures, of_clients, of_node};
+use super::rates::{ClientRates, NodeRates, Sample, of_clients, of_node};
 use crate::failure::Failure;
 use crate::status::tables::without_status;
 use crate::terminal::{Cell, Table, Tone, View, bytes, left, right};
 
 /// The column by which clients are sorted, in descending order.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Order {
+enum SortColumn {
     Requests,
     Waiting,
     Latency,
     Watches,
 }
 
-impl Order {
-    fn of(self, client: &ClientFigures) -> f64 {
+impl SortColumn {
+    fn of(self, client: &ClientRates) -> f64 {
         match self {
             Self::Requests => client.requests_per_s,
             Self::Waiting => client.outstanding as f64,
@@ -37,19 +37,19 @@ impl Order {
 }
 
 /// The last two samples of the cluster.
-pub(super) struct Figures {
-    now: Result<Vec<Look>, Failure>,
-    before: Vec<Look>,
-    order: Order,
+pub(super) struct Samples {
+    now: Result<Vec<Sample>, Failure>,
+    before: Vec<Sample>,
+    order: SortColumn,
     json: bool,
 }
 
-impl View for Figures {
-    type News = Result<Vec<Look>, Failure>;
+impl View for Samples {
+    type Update = Result<Vec<Sample>, Failure>;
 
     const KEYS: &str = "clients by: r requests   w waiting   l latency   a watches";
 
-    fn take(&mut self, news: Self::News) {
+    fn take(&mut self, news: Self::Update) {
         if let Ok(before) = std::mem::replace(&mut self.now, news) {
             self.before = before;
         }
@@ -65,18 +65,18 @@ impl View for Figures {
 
     fn press(&mut self, key: char) {
         self.order = match key {
-            'r' => Order::Requests,
-            'w' => Order::Waiting,
-            'l' => Order::Latency,
-            'a' => Order::Watches,
+            'r' => SortColumn::Requests,
+            'w' => SortColumn::Waiting,
+            'l' => SortColumn::Latency,
+            'a' => SortColumn::Watches,
             _ => self.order,
         };
     }
 }
 
-impl Figures {
+impl Samples {
     pub(super) fn new(json: bool) -> Self {
-        Self { now: Ok(Vec::new()), before: Vec::new(), order: Order::Requests, json }
+        Self { now: Ok(Vec::new()), before: Vec::new(), order: SortColumn::Requests, json }
     }
 
     /// Returns the error if the most recent poll failed.
@@ -84,12 +84,12 @@ impl Figures {
         self.now.as_ref().err()
     }
 
-    fn before(&self, look: &Look) -> Option<&Look> {
+    fn before(&self, look: &Sample) -> Option<&Sample> {
         self.before.iter().find(|before| before.node == look.node)
     }
 
-    fn clients(&self, looks: &[Look]) -> Vec<ClientFigures> {
-        let mut clients: Vec<ClientFigures> =
+    fn clients(&self, looks: &[Sample]) -> Vec<ClientRates> {
+        let mut clients: Vec<ClientRates> =
             looks.iter().flat_map(|look| of_clients(look, self.before(look))).collect();
         clients.sort_by(|a, b| self.order.of(b).total_cmp(&self.order.of(a)));
         clients
@@ -97,14 +97,14 @@ impl Figures {
 
     fn as_json(&self) -> String {
         let looks = self.now.as_deref().unwrap_or_default();
-        let nodes: Vec<NodeFigures> =
+        let nodes: Vec<NodeRates> =
             looks.iter().filter_map(|look| of_node(look, self.before(look))).collect();
         let silent: Vec<&str> =
             looks.iter().filter(|l| l.status.is_none()).map(|l| l.node.as_str()).collect();
         json!({ "nodes": nodes, "down": silent, "clients": self.clients(looks) }).to_string()
     }
 
-    fn as_tables(&self, looks: &[Look], colours: bool, lines: usize) -> String {
+    fn as_tables(&self, looks: &[Sample], colours: bool, lines: usize) -> String {
         let nodes = self.nodes(looks).text(colours);
         let clients = self.clients(looks);
         // Leave room for an empty line, a heading and the table's header.
@@ -120,7 +120,7 @@ impl Figures {
         format!("{nodes}\n\n{heading}\n{}", table_of(&clients[..shown]).text(colours))
     }
 
-    fn nodes(&self, looks: &[Look]) -> Table<14> {
+    fn nodes(&self, looks: &[Sample]) -> Table<14> {
         let mut table = Table::new([
             left("node"),
             left("leads"),
@@ -139,7 +139,7 @@ impl Figures {
         ]);
         for look in looks {
             let node = Cell::new(&look.node, Tone::Strong);
-            let Some(NodeFigures { did: figures, .. }) = of_node(look, self.before(look)) else {
+            let Some(NodeRates { did: figures, .. }) = of_node(look, self.before(look)) else {
                 table.remark(vec![node, without_status(look.closed)]);
                 continue;
             };
@@ -171,7 +171,7 @@ impl Figures {
     }
 }
 
-fn table_of(clients: &[ClientFigures]) -> Table<9> {
+fn table_of(clients: &[ClientRates]) -> Table<9> {
     let mut table = Table::new([
         left("client"),
         left("at"),
@@ -222,7 +222,7 @@ mod tests {
     use super::super::rates::ClientCounts;
     use super::*;
 
-    fn look(seconds: u64) -> Look {
+    fn look(seconds: u64) -> Sample {
         let client = |received, outstanding| ClientCounts {
             received: received * seconds,
             outstanding,
@@ -253,19 +253,20 @@ mod tests {
             ("10.0.0.2:6", client(1_000, 1)),
             ("10.0.0.3:7", etcd),
         ];
-        Look {
+        Sample {
             node: "n1".to_string(),
             status: Some(status),
             clients: clients.map(|(at, client)| (at.to_string(), client)).into(),
             clients_total: 3,
-            ..Look::default()
+            ..Sample::default()
         }
     }
 
-    fn figures() -> Figures {
-        let mut figures = Figures::new(false);
+    fn figures() -> Samples {
+        let mut figures = Samples::new(false);
         for seconds in [1, 2] {
-            let gone = Look { node: "n2".to_string(), clients: BTreeMap::new(), ..Look::default() };
+            let gone =
+                Sample { node: "n2".to_string(), clients: BTreeMap::new(), ..Sample::default() };
             figures.take(Ok(vec![look(seconds), gone]));
         }
         figures

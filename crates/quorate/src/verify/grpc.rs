@@ -55,14 +55,14 @@ type Answered<T> = Result<Answer<T>, Unanswered>;
 pub(crate) struct KvClient {
     servers: Vec<Channel>,
     at: usize,
-    patience: Duration,
+    time_limit: Duration,
 }
 
 impl KvClient {
     /// Creates a client that first connects to the server at index `first`.
     pub(crate) fn new(servers: &[String], first: usize) -> Self {
         let servers: Vec<Channel> = servers.iter().map(|server| Channel::new(server)).collect();
-        Self { at: first % servers.len().max(1), servers, patience: CALL_MAX }
+        Self { at: first % servers.len().max(1), servers, time_limit: CALL_MAX }
     }
 
     /// Enables TLS if `tls` is set.
@@ -72,8 +72,8 @@ impl KvClient {
     }
 
     /// Sets the call timeout.
-    pub(crate) fn within(self, patience: Duration) -> Self {
-        Self { patience, ..self }
+    pub(crate) fn within(self, time_limit: Duration) -> Self {
+        Self { time_limit, ..self }
     }
 
     /// The current server.
@@ -170,9 +170,9 @@ impl KvClient {
         let (metadata, mut why) = (Metadata::new(), "there is no server".to_owned());
         for _ in 0..self.servers.len() {
             let call = self.servers[self.at].unary(&method, &metadata, &message);
-            let Ok(answer) = timeout(self.patience, call).await else {
+            let Ok(answer) = timeout(self.time_limit, call).await else {
                 self.move_on();
-                let why = format!("no answer within {:?}", self.patience);
+                let why = format!("no answer within {:?}", self.time_limit);
                 return Err(Unanswered::Unknown(why));
             };
             match answer {

@@ -59,7 +59,7 @@ pub(crate) struct Verify {
 
     /// Kill and pause nodes during the test, one at a time
     #[arg(long, value_name = "MODE", default_value = "none")]
-    faults: WhoseFaults,
+    faults: FaultSource,
 
     /// Directory of the local cluster, for --faults local
     #[arg(long, value_name = "DIR", default_value = "quorate-data")]
@@ -98,7 +98,7 @@ enum Api {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
-enum WhoseFaults {
+enum FaultSource {
     /// No faults
     None,
     /// Kill, restart, pause and resume the nodes of the local cluster in --dir
@@ -108,8 +108,8 @@ enum WhoseFaults {
 impl Verify {
     pub(crate) fn run(&self) -> Result<Done, Failure> {
         let faults = match self.faults {
-            WhoseFaults::None => None,
-            WhoseFaults::Local => Some(Faults::prepare(&self.dir, self.seed)?),
+            FaultSource::None => None,
+            FaultSource::Local => Some(Faults::prepare(&self.dir, self.seed)?),
         };
         let workload = Workload {
             api: self.api,

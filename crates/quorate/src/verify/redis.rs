@@ -13,7 +13,7 @@ use crate::servers::Endpoints;
 
 /// The request timeout. It allows enough time for a replication chain to form or to replace a
 /// member.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 /// Errors that guarantee that the command did not run.
 const REFUSALS: [&str; 7] =
     ["NOREPLICAS", "MASTERDOWN", "READONLY", "LOADING", "EXECABORT", "NOAUTH", "NOPERM"];
@@ -122,7 +122,7 @@ impl Client for RedisClient {
 }
 
 async fn in_time<T>(work: impl Future<Output = io::Result<T>>) -> Result<T, String> {
-    timeout(PATIENCE, work)
+    timeout(TIMEOUT, work)
         .await
         .map_err(|_| "no answer in time")?
         .map_err(|error| error.to_string())

@@ -16,7 +16,7 @@ use crate::failure::{Failure, say};
 use crate::servers::Endpoints;
 
 /// A request counts as refused if no server accepts it within this time.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How many times cleanup is retried after a lost connection.
 const CLEANING_REPEATS: usize = 3;
@@ -101,7 +101,7 @@ async fn connect(workload: &Workload, first: usize) -> Result<Client, Failure> {
     let Endpoints { mut addresses, tls } = workload.servers.clone();
     let count = addresses.len().max(1);
     addresses.rotate_left(first % count);
-    let options = Options { patience: PATIENCE, tls, ..Options::default() };
+    let options = Options { patience: TIMEOUT, tls, ..Options::default() };
     Client::connect(&addresses, options).await.map_err(|error| unreached(&error))
 }
 

@@ -6,9 +6,9 @@ use std::path::PathBuf;
 use std::process::{Command, Output};
 
 /// A history stored in a temporary file.
-struct Kept(PathBuf);
+struct HistoryFile(PathBuf);
 
-impl Kept {
+impl HistoryFile {
     fn new(test: &str, history: &[u8]) -> Self {
         let path =
             std::env::temp_dir().join(format!("quorate-check-{test}-{}", std::process::id()));
@@ -23,7 +23,7 @@ impl Kept {
     }
 }
 
-impl Drop for Kept {
+impl Drop for HistoryFile {
     fn drop(&mut self) {
         let _ = std::fs::remove_file(&self.0);
     }
@@ -77,11 +77,11 @@ fn hard() -> String {
 /// LIN-2, LIN-3: the exit code gives the verdict, and a violation is located and explained.
 #[test]
 fn each_verdict_has_its_own_exit_code() {
-    let good = Kept::new("good", GOOD.as_bytes()).check(&[]);
+    let good = HistoryFile::new("good", GOOD.as_bytes()).check(&[]);
     assert_eq!(good.code, Some(0), "{good:?}");
     assert!(good.out.contains(": linearizable\n  2 operations of 1 key, kv model"), "{good:?}");
 
-    let stale = Kept::new("stale", STALE.as_bytes());
+    let stale = HistoryFile::new("stale", STALE.as_bytes());
     let no = stale.check(&[]);
     assert_eq!(no.code, Some(1), "{no:?}");
     assert!(no.out.contains("key x: A stale read: c2 saw 1"), "{no:?}");
@@ -90,7 +90,7 @@ fn each_verdict_has_its_own_exit_code() {
     assert_eq!(told["answer"], "not linearizable");
     assert_eq!(told["parts"][0]["breach"]["stuck"]["client"], 2);
 
-    let hard = Kept::new("hard", hard().as_bytes());
+    let hard = HistoryFile::new("hard", hard().as_bytes());
     for limit in [["--timeout", "0"], ["--memory", "0"]] {
         let undecided = hard.check(&limit);
         assert_eq!(undecided.code, Some(2), "{limit:?}: {undecided:?}");
@@ -131,7 +131,7 @@ fn an_undecided_simulation_is_counted_and_exits_with_2() {
 /// LIN-5: a stale read does not violate any of the weaker guarantees.
 #[test]
 fn weaker_promises_have_the_same_exit_codes() {
-    let stale = Kept::new("weaker", STALE.as_bytes());
+    let stale = HistoryFile::new("weaker", STALE.as_bytes());
     let kept =
         stale.check(&["--promise", "linearizable-writes,fifo,monotonic-reads,read-your-writes"]);
     assert_eq!(kept.code, Some(0), "{kept:?}");
@@ -144,7 +144,7 @@ fn weaker_promises_have_the_same_exit_codes() {
 /// An empty history is linearizable in every model.
 #[test]
 fn an_empty_history_is_linearizable_in_every_model() {
-    let empty = Kept::new("empty", b"\n");
+    let empty = HistoryFile::new("empty", b"\n");
     for model in ["register", "kv", "queue", "set", "lock", "expiring-lock", "txn"] {
         let answer = empty.check(&["--model", model]);
         assert_eq!(answer.code, Some(0), "{model}: {answer:?}");
@@ -169,16 +169,16 @@ fn bad_input_is_named_by_line_and_reason() {
         ),
     ];
     for (name, history, reason) in cases {
-        let answer = Kept::new(name, history).check(&[]);
+        let answer = HistoryFile::new(name, history).check(&[]);
         assert_eq!(answer.code, Some(65), "{name}: {:?} {}", answer.code, answer.out);
         assert!(answer.talk.contains(reason), "{name}: {}", answer.talk);
         assert!(answer.talk.contains("docs/histories.md"), "{name}: a next step");
         assert!(answer.talk.len() < 1000, "{name}: the message is short");
         assert!(answer.out.is_empty(), "{name}: data goes to stdout, and there is none");
     }
-    let missing = Kept(PathBuf::from("/nowhere/history.edn")).check(&[]);
+    let missing = HistoryFile(PathBuf::from("/nowhere/history.edn")).check(&[]);
     assert_eq!(missing.code, Some(74), "{missing:?}");
-    let usage = Kept::new("usage", b"").check(&["--model", "bicycle"]);
+    let usage = HistoryFile::new("usage", b"").check(&["--model", "bicycle"]);
     assert_eq!(usage.code, Some(64), "{usage:?}");
     assert!(usage.talk.contains("register, kv, queue"), "{usage:?}");
 }
@@ -191,7 +191,7 @@ fn a_huge_line_is_read() {
         "{{\"client\":1,\"f\":\"write\",\"value\":\"{value}\",\"call\":0,\"return\":1}}\n\
          {{\"client\":2,\"f\":\"read\",\"call\":2,\"return\":3,\"result\":\"{value}\"}}\n"
     );
-    let kept = Kept::new("megabytes", history.as_bytes());
+    let kept = HistoryFile::new("megabytes", history.as_bytes());
     let page = kept.0.with_extension("html");
     let answer = kept.check(&["--html", page.to_str().expect("a plain path")]);
     let drawn = std::fs::read_to_string(&page).expect("there is a picture");

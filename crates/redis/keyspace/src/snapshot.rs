@@ -17,7 +17,7 @@ use std::collections::VecDeque;
 use std::io::{self, Read};
 use std::rc::Rc;
 
-use quorate_contracts::{BadSnapshot, Malformed, Progress, Wire, WireReader, WireWriter};
+use quorate_contracts::{BadSnapshot, Malformed, Progress, WireFormat, WireReader, WireWriter};
 use sha1::{Digest, Sha1};
 
 use crate::parts::{Frame, PART};
@@ -265,11 +265,11 @@ impl Keyspace {
     }
 
     fn decode_header(&mut self, input: &mut WireReader) -> Result<(), Malformed> {
-        self.settings = Wire::decode(input)?;
-        self.watches = Wire::decode(input)?;
-        self.subscriptions = Wire::decode(input)?;
-        self.users = Wire::decode(input)?;
-        self.scripts = Wire::decode(input)?;
+        self.settings = WireFormat::decode(input)?;
+        self.watches = WireFormat::decode(input)?;
+        self.subscriptions = WireFormat::decode(input)?;
+        self.users = WireFormat::decode(input)?;
+        self.scripts = WireFormat::decode(input)?;
         Ok(())
     }
 }

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_contracts::{Malformed, Wire, WireReader, WireWriter};
+use quorate_contracts::{Malformed, WireFormat, WireReader, WireWriter};
 
 use crate::Keyspace;
 
@@ -53,7 +53,7 @@ impl Keyspace {
     }
 }
 
-impl Wire for Subscriptions {
+impl WireFormat for Subscriptions {
     fn encode(&self, out: &mut WireWriter) {
         for names in &self.0 {
             out.u32(names.values().map(|nodes| nodes.len() as u32).sum());

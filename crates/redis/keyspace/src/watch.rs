@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_contracts::{Malformed, Wire, WireReader, WireWriter};
+use quorate_contracts::{Malformed, WireFormat, WireReader, WireWriter};
 
 use crate::snapshot::decode_db;
 use crate::store::Database;
@@ -99,7 +99,7 @@ impl Keyspace {
     }
 }
 
-impl Wire for Watches {
+impl WireFormat for Watches {
     fn encode(&self, out: &mut WireWriter) {
         out.u32(self.by_client.values().map(|keys| keys.len() as u32).sum());
         for (client, keys) in &self.by_client {

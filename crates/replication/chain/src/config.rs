@@ -10,15 +10,15 @@ pub struct Config {
     /// This node.
     pub node: NodeId,
     /// Identifies the data directory. A node with a new directory must join again.
-    pub life: Incarnation,
+    pub incarnation: Incarnation,
     /// Whether this replica tries to join the chain. Setting this to false does not make an
     /// existing member leave.
     pub joins: bool,
     /// The retry interval for unanswered messages.
-    pub again: Duration,
+    pub retry_interval: Duration,
     /// How long this replica waits for an unresponsive successor before proposing to remove it. The
     /// timeout has an effect only if it is shorter than the lease duration.
-    pub patience: Duration,
+    pub successor_timeout: Duration,
     /// A replica leaves the chain if a disk write takes this long and enough other replicas are
     /// serving.
     pub slow_disk: Duration,
@@ -29,7 +29,7 @@ pub struct Config {
     /// The delay before a removed replica joins again.
     pub rejoin: Duration,
     /// How long a read may wait before it is refused.
-    pub read_patience: Duration,
+    pub read_timeout: Duration,
     /// The maximum size of the entries in one message.
     pub append_bytes: usize,
     /// The head refuses writes while the total size of the uncommitted entries exceeds this limit.
@@ -45,18 +45,18 @@ pub struct Config {
 
 impl Config {
     /// Returns default settings that suit replicas within a single data center.
-    pub fn new(node: NodeId, life: Incarnation) -> Self {
+    pub fn new(node: NodeId, incarnation: Incarnation) -> Self {
         Self {
             node,
-            life,
+            incarnation,
             joins: true,
-            again: Duration::from_millis(50),
-            patience: Duration::from_millis(600),
+            retry_interval: Duration::from_millis(50),
+            successor_timeout: Duration::from_millis(600),
             slow_disk: Duration::from_millis(500),
             writes_min: 1,
             replicas_min: 2,
             rejoin: Duration::from_secs(2),
-            read_patience: Duration::from_secs(5),
+            read_timeout: Duration::from_secs(5),
             append_bytes: 64 << 10,
             in_flight_bytes_max: 16 << 20,
             snapshot_log_bytes: 16 << 20,

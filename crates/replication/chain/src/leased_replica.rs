@@ -5,16 +5,18 @@
 use std::time::Duration;
 
 use quorate_contracts::{Input, NodeId, Output, Process, Record, Service, Time, When};
-use quorate_views::{Change, Epoch, Holder, LeaseTerms, Member, Message as ViewsMessage, News};
+use quorate_views::{
+    Change, Epoch, Holder, LeaseTerms, Member, Message as ViewsMessage, ViewUpdate,
+};
 use quorate_views::{Nonce, Role};
 
-use crate::{ChainReply, ChainRequest, Message, Outlook, Replica};
+use crate::{ChainReply, ChainRequest, LeasedView, Message, Replica};
 
 /// The retry interval for a proposal to create the chain.
 const FOUND_AGAIN: Duration = Duration::from_millis(300);
 
 /// A replica that holds its node's lease.
-pub struct Leased<S: Service> {
+pub struct LeasedReplica<S: Service> {
     name: String,
     replica: Replica<S>,
     holder: Holder,
@@ -28,7 +30,7 @@ pub enum LeasedRequest<R> {
     /// A client request.
     Client(R),
     /// An update from the configuration service.
-    News(News),
+    News(ViewUpdate),
     /// Removes a member from the chain. The member will rejoin if it has `Config::joins` set.
     Remove(NodeId),
 }
@@ -42,7 +44,7 @@ pub enum LeasedReply<R> {
     Views(ViewsMessage),
 }
 
-impl<S: Service> Leased<S> {
+impl<S: Service> LeasedReplica<S> {
     /// Wraps a replica of the named chain. `first` is the first lease nonce, and its upper 32 bits
     /// are random.
     pub fn new(
@@ -62,13 +64,13 @@ impl<S: Service> Leased<S> {
 
     /// Passes a configuration update to the replica before the lease holder acknowledges the
     /// update.
-    fn hear(&mut self, now: Time, news: News, out: &mut Vec<Output<Self>>) {
-        self.holder.hear(news);
+    fn receive(&mut self, now: Time, news: ViewUpdate, out: &mut Vec<Output<Self>>) {
+        self.holder.receive(news);
         match self.holder.views().get(&self.name).cloned() {
             Some(view) => {
                 let (silent, lease_until) = (self.holder.silent().clone(), self.holder.until());
-                let outlook = Outlook { view, silent, lease_until };
-                self.drive(now, Input::Requested(ChainRequest::Outlook(outlook)), out);
+                let leased_view = LeasedView { view, silent, lease_until };
+                self.drive(now, Input::Requested(ChainRequest::Outlook(leased_view)), out);
             }
             None if now >= self.found_at && now < self.holder.until() => {
                 self.found_at = now + FOUND_AGAIN;
@@ -117,11 +119,11 @@ impl<S: Service> Leased<S> {
     }
 }
 
-fn reply<S: Service>(reply: LeasedReply<S::Reply>) -> Output<Leased<S>> {
+fn reply<S: Service>(reply: LeasedReply<S::Reply>) -> Output<LeasedReplica<S>> {
     Output::Reply { when: When::Now, reply }
 }
 
-impl<S: Service> Process for Leased<S> {
+impl<S: Service> Process for LeasedReplica<S> {
     type Message = Message<S::Message>;
     type Request = LeasedRequest<S::Request>;
     type Reply = LeasedReply<S::Reply>;
@@ -134,7 +136,7 @@ impl<S: Service> Process for Leased<S> {
 
     fn step(&mut self, now: Time, input: Input<Self>, out: &mut Vec<Output<Self>>) {
         let input = match input {
-            Input::Requested(LeasedRequest::News(news)) => return self.hear(now, news, out),
+            Input::Requested(LeasedRequest::News(news)) => return self.receive(now, news, out),
             Input::Requested(LeasedRequest::Remove(node)) => return self.remove(node, out),
             Input::Requested(LeasedRequest::Client(request)) => {
                 Input::Requested(ChainRequest::Client(request))
@@ -154,7 +156,7 @@ impl<S: Service> Process for Leased<S> {
             Input::Read { from, entries } => Input::Read { from, entries },
             Input::Snapshot(news) => Input::Snapshot(news),
             Input::Room(room) => Input::Room(room),
-            Input::LetGo { through } => Input::LetGo { through },
+            Input::CompactionRequest { through } => Input::CompactionRequest { through },
             Input::DiskFailed { reason } => Input::DiskFailed { reason },
         };
         self.drive(now, input, out);

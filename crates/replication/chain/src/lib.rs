@@ -62,7 +62,7 @@ mod state_transfer;
 mod view_change;
 
 pub use config::Config;
-pub use leased_replica::{Leased, LeasedReply, LeasedRequest};
+pub use leased_replica::{LeasedReplica, LeasedReply, LeasedRequest};
 pub use message::{Body, Message};
 pub use replica::Replica;
-pub use request::{ChainReply, ChainRequest, Outlook, Status};
+pub use request::{ChainReply, ChainRequest, LeasedView, Status};

@@ -5,18 +5,18 @@ use std::time::Duration;
 
 use quorate_contracts::{LogIndex, NodeId, Time};
 
-/// The successor's progress. The log entries after `have` correspond to the paper's `Sent` list.
+/// The successor's progress. The log entries after `acked` correspond to the paper's `Sent` list.
 #[derive(Debug)]
 pub(crate) struct Link {
     pub(crate) to: NodeId,
     /// Whether the successor is a newcomer.
     pub(crate) joins: bool,
     /// The positions that the successor acknowledged in this epoch.
-    pub(crate) have: Option<Have>,
+    pub(crate) acked: Option<AckedPosition>,
     /// The index of the last entry sent.
     pub(crate) sent: LogIndex,
     /// The synced and committed positions last sent to the successor.
-    pub(crate) told: (LogIndex, LogIndex),
+    pub(crate) announced: (LogIndex, LogIndex),
     /// Whether the newcomer has almost caught up. From then on, the tail commits only entries that
     /// the newcomer has synced.
     pub(crate) is_close: bool,
@@ -29,7 +29,7 @@ pub(crate) struct Link {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Have {
+pub(crate) struct AckedPosition {
     pub(crate) last: LogIndex,
     pub(crate) synced: LogIndex,
 }
@@ -39,9 +39,9 @@ impl Link {
         Self {
             to,
             joins,
-            have: None,
+            acked: None,
             sent: LogIndex::ZERO,
-            told: Default::default(),
+            announced: Default::default(),
             is_close: false,
             unanswered_since: None,
             heard_at: now,
@@ -64,31 +64,31 @@ impl Link {
 
     /// Records an acknowledgement. If entries must be resent, resets `sent` to the successor's last
     /// entry.
-    pub(crate) fn acknowledged(&mut self, have: Have, resend: bool) {
-        if resend || self.have.is_none() {
-            (self.have, self.sent, self.told) = (Some(have), have.last, Default::default());
+    pub(crate) fn acknowledged(&mut self, acked: AckedPosition, resend: bool) {
+        if resend || self.acked.is_none() {
+            (self.acked, self.sent, self.announced) = (Some(acked), acked.last, Default::default());
             return;
         }
-        let known = self.have.get_or_insert(have);
-        known.last = known.last.max(have.last);
-        known.synced = known.synced.max(have.synced);
+        let known = self.acked.get_or_insert(acked);
+        known.last = known.last.max(acked.last);
+        known.synced = known.synced.max(acked.synced);
     }
 
     /// The synced position that the successor acknowledged in this epoch.
     pub(crate) fn synced(&self) -> LogIndex {
-        self.have.map_or(LogIndex::ZERO, |have| have.synced)
+        self.acked.map_or(LogIndex::ZERO, |acked| acked.synced)
     }
 
     /// Whether more entries may be sent to the successor. A newcomer is sent one message at a time.
     /// Full members need no such limit, because the head already limits the entries in flight.
     pub(crate) fn takes_more(&self) -> bool {
-        self.have.is_some_and(|have| !self.joins || have.last >= self.sent)
+        self.acked.is_some_and(|acked| !self.joins || acked.last >= self.sent)
     }
 
     /// Whether the successor has been silent long enough to be removed. A newcomer is expected to
     /// keep requesting snapshot pieces.
-    pub(crate) fn is_mute(&self, now: Time, patience: Duration) -> bool {
+    pub(crate) fn is_unresponsive(&self, now: Time, timeout: Duration) -> bool {
         let probed_for = self.unanswered_since.map_or(Duration::ZERO, |since| now.since(since));
-        probed_for >= patience || (self.joins && now.since(self.heard_at) >= 4 * patience)
+        probed_for >= timeout || (self.joins && now.since(self.heard_at) >= 4 * timeout)
     }
 }

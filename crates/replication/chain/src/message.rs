@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use quorate_contracts::{
-    Entry, EntryId, LogIndex, Malformed, Refusal, RequestId, Wire, WireReader, WireWriter,
+    Entry, EntryId, LogIndex, Malformed, Refusal, RequestId, WireFormat, WireReader, WireWriter,
 };
 use quorate_views::Epoch;
 
@@ -110,7 +110,7 @@ pub enum Body<M> {
 /// The minimum encoded size of an entry.
 const ENTRY_BYTES_MIN: usize = 25;
 
-impl<M: Wire> Wire for Message<M> {
+impl<M: WireFormat> WireFormat for Message<M> {
     fn encode(&self, out: &mut WireWriter) {
         out.u64(self.epoch.0);
         self.body.encode(out);
@@ -121,7 +121,7 @@ impl<M: Wire> Wire for Message<M> {
     }
 }
 
-impl<M: Wire> Wire for Body<M> {
+impl<M: WireFormat> WireFormat for Body<M> {
     fn encode(&self, out: &mut WireWriter) {
         match self {
             Self::Append { prev, entries, synced, commit } => {
@@ -248,7 +248,7 @@ mod tests {
     #[derive(Clone, PartialEq, Eq, Debug)]
     struct Word(u64);
 
-    impl Wire for Word {
+    impl WireFormat for Word {
         fn encode(&self, out: &mut WireWriter) {
             out.u64(self.0);
         }

@@ -1,11 +1,11 @@
 //! Decides which view to propose next. Each proposal is a compare-and-set on the epoch, so only one
 //! of several concurrent proposals can succeed.
 
-use quorate_contracts::{LogIndex, NodeId, Output, Room, Service, StateMachine, Time};
+use quorate_contracts::{DiskSpace, LogIndex, NodeId, Output, Service, StateMachine, Time};
 use quorate_views::{Epoch, Member, Role, View};
 
 use crate::replica::now_reply;
-use crate::view_change::Standing;
+use crate::view_change::ReplicaState;
 use crate::{Body, ChainReply, Replica};
 
 /// Another replica's answer to a roll call.
@@ -17,7 +17,7 @@ pub(crate) struct Answer {
 
 impl<S: Service> Replica<S> {
     pub(crate) fn presence(&self) -> Body<S::Message> {
-        let may_found = matches!(self.standing, Standing::Restarted { .. });
+        let may_found = matches!(self.replica_state, ReplicaState::Restarted { .. });
         let last = if may_found { self.log.last().index } else { LogIndex::ZERO };
         Body::Present { serving: self.is_serving(), last }
     }
@@ -28,18 +28,18 @@ impl<S: Service> Replica<S> {
             return;
         }
         if let Some(members) = self.next_members(now) {
-            self.propose_at = now + 2 * self.config.again;
+            self.propose_at = now + 2 * self.config.retry_interval;
             out.push(now_reply(ChainReply::Change { from: self.epoch(), members }));
         }
     }
 
     fn next_members(&self, now: Time) -> Option<Vec<Member>> {
-        let (view, node) = (&self.outlook.view, self.config.node);
-        match &self.standing {
-            Standing::Restarted { .. } if view.serving().all(|member| member.node != node) => {
+        let (view, node) = (&self.leased_view.view, self.config.node);
+        match &self.replica_state {
+            ReplicaState::Restarted { .. } if view.serving().all(|member| member.node != node) => {
                 self.joined(now, now)
             }
-            Standing::Restarted { .. } => {
+            ReplicaState::Restarted { .. } => {
                 let others = || view.serving().filter(|member| member.node != node);
                 let answer = |member: &Member| self.roll.get(&member.node);
                 if others().any(|member| answer(member).is_some_and(|it| it.serving)) {
@@ -50,20 +50,20 @@ impl<S: Service> Replica<S> {
                 // write.
                 let is_shorter = |it: &Answer| it.last <= self.log.last().index;
                 let is_out = |member: &Member| {
-                    self.outlook.silent.contains(&member.node)
+                    self.leased_view.silent.contains(&member.node)
                         || answer(member).is_some_and(is_shorter)
                 };
                 let founds = self.files.is_usable() && others().all(is_out);
                 founds.then(|| vec![self.as_member(Role::Serving)])
             }
-            Standing::Outside { join_at } => self.joined(now, *join_at),
-            Standing::Serving if self.has_lease(now) => self.repaired(now),
+            ReplicaState::Outside { join_at } => self.joined(now, *join_at),
+            ReplicaState::Serving if self.has_lease(now) => self.repaired(now),
             // Leave if the disk has failed or is low on space. A stuck newcomer would prevent other
             // replicas from joining and force the tail to keep its whole log.
-            Standing::Copying(_) if self.disk_failed || self.room < Room::Enough => {
+            ReplicaState::Copying(_) if self.disk_failed || self.room < DiskSpace::Enough => {
                 Some(without(view, |member| member == node))
             }
-            Standing::Serving | Standing::Copying(_) | Standing::Following => None,
+            ReplicaState::Serving | ReplicaState::Copying(_) | ReplicaState::Following => None,
         }
     }
 
@@ -77,20 +77,20 @@ impl<S: Service> Replica<S> {
     /// Whether the log uses so much memory that the newcomer must be removed. The tail keeps every
     /// entry in memory during a state transfer, so a stuck newcomer could exhaust the tail's
     /// memory.
-    fn holds_too_much(&self) -> bool {
+    fn exceeds_memory_limit(&self) -> bool {
         let least = 16 * self.config.in_flight_bytes_max as u64;
         self.log.memory_bytes() as u64 > least.max(self.machine.snapshot_bytes_estimate())
     }
 
     fn as_member(&self, role: Role) -> Member {
-        Member { node: self.config.node, life: self.config.life, role }
+        Member { node: self.config.node, incarnation: self.config.incarnation, role }
     }
 
     /// Returns the member list with this replica added as a newcomer, unless another replica is
     /// already joining. Any stale record of this replica is removed either way, because that record
     /// may be stalling the chain.
     fn joined(&self, now: Time, join_at: Time) -> Option<Vec<Member>> {
-        let (view, node) = (&self.outlook.view, self.config.node);
+        let (view, node) = (&self.leased_view.view, self.config.node);
         let mut members = without(view, |member| member == node);
         let is_listed = members.len() < view.members.len();
         let is_free = members.iter().all(|member| member.role == Role::Serving);
@@ -105,13 +105,14 @@ impl<S: Service> Replica<S> {
 
     /// Removes failed or slow members, or promotes the newcomer to tail.
     fn repaired(&self, now: Time) -> Option<Vec<Member>> {
-        let (view, node) = (&self.outlook.view, self.config.node);
-        let mute = self.below.as_ref().filter(|link| {
-            link.is_mute(now, self.config.patience) || (link.joins && self.holds_too_much())
+        let (view, node) = (&self.leased_view.view, self.config.node);
+        let mute = self.successor.as_ref().filter(|link| {
+            link.is_unresponsive(now, self.config.successor_timeout)
+                || (link.joins && self.exceeds_memory_limit())
         });
         let mute = mute.map(|link| link.to);
         let is_gone = |member: NodeId| {
-            member != node && (self.outlook.silent.contains(&member) || mute == Some(member))
+            member != node && (self.leased_view.silent.contains(&member) || mute == Some(member))
         };
         if view.members.iter().any(|member| is_gone(member.node)) {
             return Some(without(view, is_gone));
@@ -119,9 +120,9 @@ impl<S: Service> Replica<S> {
         if self.is_slow(now) && self.present(now) >= self.config.replicas_min {
             return Some(without(view, |member| member == node));
         }
-        let heir = self.heir()?;
+        let next_tail = self.next_tail()?;
         let mut members = view.members.clone();
-        let joined = members.iter_mut().filter(|member| member.node == heir);
+        let joined = members.iter_mut().filter(|member| member.node == next_tail);
         joined.for_each(|member| member.role = Role::Serving);
         Some(members)
     }
@@ -129,22 +130,22 @@ impl<S: Service> Replica<S> {
     /// Whether the disk is slow enough to stall the whole chain.
     fn is_slow(&self, now: Time) -> bool {
         let owes = self.log.waits_since().is_some_and(|at| now.since(at) >= self.config.slow_disk);
-        owes || self.disk_failed || self.room < Room::Enough
+        owes || self.disk_failed || self.room < DiskSpace::Enough
     }
 
     /// Counts the other replicas that recently confirmed that they are serving.
     fn present(&self, now: Time) -> usize {
-        let recent = 4 * self.config.again;
+        let recent = 4 * self.config.retry_interval;
         let serves = |it: &&Answer| it.serving && now.since(it.at) <= recent;
         self.roll.values().filter(serves).count()
     }
 
     /// Asks the other members whether they are serving, if this replica has restarted or needs to
     /// leave the chain.
-    pub(crate) fn call_roll(&self, now: Time, out: &mut Vec<Output<Self>>) {
-        let restarted = matches!(self.standing, Standing::Restarted { .. });
+    pub(crate) fn poll_members(&self, now: Time, out: &mut Vec<Output<Self>>) {
+        let restarted = matches!(self.replica_state, ReplicaState::Restarted { .. });
         if restarted || (self.is_serving() && self.is_slow(now)) {
-            let others = self.outlook.view.serving().filter(|m| m.node != self.config.node);
+            let others = self.leased_view.view.serving().filter(|m| m.node != self.config.node);
             others.for_each(|member| self.send(member.node, Body::RollCall, out));
         }
     }

@@ -3,8 +3,8 @@
 
 use bytes::Bytes;
 use quorate_contracts::{
-    Entry, EntryId, EntryKind, NodeId, Object, Output, Proposal, Refusal, RequestId, Room, Service,
-    ServiceInput, Time,
+    DiskSpace, Entry, EntryId, EntryKind, NodeId, Object, Output, Proposal, Refusal, RequestId,
+    Service, ServiceInput, Time,
 };
 
 use crate::dirty::Dirty;
@@ -20,14 +20,14 @@ impl<S: Service> Replica<S> {
 
     /// Returns the reason why proposals must currently be refused, if there is one.
     fn refuses(&self) -> Option<Refusal> {
-        let is_head = self.is_serving() && self.place.above.is_none();
+        let is_head = self.is_serving() && self.place.predecessor.is_none();
         match self.place.head {
             None => Some(Refusal::NoLeader),
             Some(_) if !is_head => None,
-            Some(_) if self.outlook.view.serving().count() < self.config.writes_min => {
+            Some(_) if self.leased_view.view.serving().count() < self.config.writes_min => {
                 Some(Refusal::TooFewReplicas)
             }
-            Some(_) if self.room < Room::Enough => Some(Refusal::NoRoom),
+            Some(_) if self.room < DiskSpace::Enough => Some(Refusal::NoRoom),
             Some(_) if self.in_flight_bytes > self.config.in_flight_bytes_max => {
                 Some(Refusal::Busy)
             }
@@ -42,7 +42,7 @@ impl<S: Service> Replica<S> {
         out: &mut Vec<Output<Self>>,
     ) {
         let proposals = proposals.into_iter().filter_map(Proposal::from_data);
-        let is_head = self.is_serving() && self.place.above.is_none();
+        let is_head = self.is_serving() && self.place.predecessor.is_none();
         match self.refuses().or((!is_head).then_some(Refusal::NoLeader)) {
             None => self.batch.extend(proposals),
             Some(reason) => {

@@ -60,9 +60,9 @@ impl Reads {
 
     /// Schedules unanswered version queries to be resent, and returns the reads that have timed
     /// out.
-    pub(crate) fn tick(&mut self, now: Time, patience: Duration) -> Vec<RequestId> {
+    pub(crate) fn tick(&mut self, now: Time, timeout: Duration) -> Vec<RequestId> {
         self.ask_again();
-        let late = self.waiting.extract_if(.., |read| now.since(read.since) >= patience);
+        let late = self.waiting.extract_if(.., |read| now.since(read.since) >= timeout);
         late.map(|read| read.id).collect()
     }
 }
@@ -70,10 +70,11 @@ impl Reads {
 impl<S: Service> Replica<S> {
     /// Advances `fresh_at`. If the state had all committed writes after the last step, it remained
     /// up to date for as long as the lease was valid.
-    pub(crate) fn freshen(&mut self, now: Time) {
+    pub(crate) fn advance_fresh_at(&mut self, now: Time) {
         let is_complete = self.is_answering_tail() || self.dirty.is_clean(None);
         if self.is_serving() && self.files.is_usable() && is_complete {
-            self.reads.fresh_at = self.reads.fresh_at.max(Some(now.min(self.outlook.lease_until)));
+            self.reads.fresh_at =
+                self.reads.fresh_at.max(Some(now.min(self.leased_view.lease_until)));
         }
     }
 
@@ -128,7 +129,7 @@ impl<S: Service> Replica<S> {
     }
 
     /// Answers a version query, if this tail knows the chain's commit index.
-    pub(crate) fn tell_version(
+    pub(crate) fn answer_version_query(
         &self,
         now: Time,
         to: NodeId,

@@ -6,8 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_contracts::{
-    Entry, EntryId, Input, LogIndex, NodeId, Output, Process, Proposal, Record, Recovered, Refusal,
-    Room, Service, ServiceInput, ServiceOutput, StateMachine, Time, When,
+    DiskSpace, Entry, EntryId, Input, LogIndex, NodeId, Output, Process, Proposal, Record,
+    Recovered, Refusal, Service, ServiceInput, ServiceOutput, StateMachine, Time, When,
 };
 use quorate_views::{Epoch, View};
 
@@ -17,18 +17,18 @@ use crate::log::Log;
 use crate::plan::Answer;
 use crate::proposing::{changes, proposal};
 use crate::reading::Reads;
-use crate::replication::Above;
+use crate::replication::Predecessor;
 use crate::snapshots::Files;
-use crate::view_change::{Place, Standing};
-use crate::{Body, ChainReply, ChainRequest, Config, Message, Outlook, Status};
+use crate::view_change::{Place, ReplicaState};
+use crate::{Body, ChainReply, ChainRequest, Config, LeasedView, Message, Status};
 
 /// A replica.
 pub struct Replica<S: Service> {
     pub(crate) config: Config,
     pub(crate) machine: S::Machine,
     pub(crate) service: S,
-    pub(crate) outlook: Outlook,
-    pub(crate) standing: Standing,
+    pub(crate) leased_view: LeasedView,
+    pub(crate) replica_state: ReplicaState,
     pub(crate) place: Place,
     pub(crate) log: Log,
     pub(crate) dirty: Dirty,
@@ -36,9 +36,9 @@ pub struct Replica<S: Service> {
     pub(crate) commit: LogIndex,
     pub(crate) applied: EntryId,
     /// The predecessor's progress.
-    pub(crate) above: Above,
+    pub(crate) predecessor: Predecessor,
     /// The successor's progress.
-    pub(crate) below: Option<Link>,
+    pub(crate) successor: Option<Link>,
     /// The last log index at the time this view was adopted. The previous tail may have committed
     /// entries up to this index.
     pub(crate) inherited: LogIndex,
@@ -49,7 +49,7 @@ pub struct Replica<S: Service> {
     pub(crate) roll: BTreeMap<NodeId, Answer>,
     pub(crate) reads: Reads,
     pub(crate) files: Files<S::Machine>,
-    pub(crate) room: Room,
+    pub(crate) room: DiskSpace,
     pub(crate) disk_failed: bool,
     /// See [`Status::ahead`].
     is_ahead: bool,
@@ -74,13 +74,13 @@ impl<S: Service> Process for Replica<S> {
         }
         let service = if self.files.is_usable() { self.service.deadline() } else { None };
         let tick = self.tick_at.map(|at| (at, "something is not answered"));
-        let gap = self.above.ask_at.map(|at| (at, "entries are missing"));
+        let gap = self.predecessor.ask_at.map(|at| (at, "entries are missing"));
         [service, tick, gap].into_iter().flatten().min()
     }
 
     fn step(&mut self, now: Time, input: Input<Self>, out: &mut Vec<Output<Self>>) {
         self.apply_committed(now);
-        self.freshen(now);
+        self.advance_fresh_at(now);
         let known_commit = self.commit;
         match input {
             Input::Wake => self.wake(now, out),
@@ -89,11 +89,13 @@ impl<S: Service> Process for Replica<S> {
             Input::Requested(ChainRequest::Client(request)) => {
                 self.serve(now, ServiceInput::Requested(request));
             }
-            Input::Requested(ChainRequest::Outlook(outlook)) => self.look(now, outlook, out),
+            Input::Requested(ChainRequest::Outlook(leased_view)) => {
+                self.look(now, leased_view, out)
+            }
             Input::Persisted { mark } => self.persisted(mark, out),
             Input::Snapshot(news) => self.snapshot_news(now, news, out),
             Input::Room(room) => self.room = room,
-            Input::LetGo { .. } => self.files.want(),
+            Input::CompactionRequest { .. } => self.files.want(),
             Input::DiskFailed { .. } => self.disk_failed = true,
             // Lost connections are ignored, because failures are detected through leases. `Read` is
             // ignored because a chain replica never asks to read its log from disk.
@@ -116,21 +118,21 @@ impl<S: Service> Replica<S> {
             config,
             machine,
             service,
-            outlook: Outlook::default(),
-            standing: Standing::restarted(),
+            leased_view: LeasedView::default(),
+            replica_state: ReplicaState::restarted(),
             place: Place::default(),
             log,
             dirty,
             commit: applied.index,
             applied,
-            above: Above::default(),
-            below: None,
+            predecessor: Predecessor::default(),
+            successor: None,
             inherited: LogIndex::ZERO,
             knows_commits: false,
             roll: BTreeMap::new(),
             reads: Reads::default(),
             files,
-            room: Room::default(),
+            room: DiskSpace::default(),
             disk_failed: false,
             is_ahead: false,
             in_flight_bytes: entries.iter().map(|entry| entry.data.len()).sum(),
@@ -153,7 +155,7 @@ impl<S: Service> Replica<S> {
 
     /// The current view.
     pub fn view(&self) -> &View {
-        &self.outlook.view
+        &self.leased_view.view
     }
 
     /// The id of an entry in memory.
@@ -167,13 +169,13 @@ impl<S: Service> Replica<S> {
         Status {
             epoch: self.epoch(),
             serving,
-            head: serving && self.place.above.is_none(),
+            head: serving && self.place.predecessor.is_none(),
             tail: self.is_tail(),
-            successor: self.place.below.map(|(node, _)| node),
+            successor: self.place.successor.map(|(node, _)| node),
             last: self.log.last(),
             applied: self.applied,
             snapshot: self.files.newest(),
-            lease_until: self.outlook.lease_until,
+            lease_until: self.leased_view.lease_until,
             version_queries: self.reads.queries,
             ahead: self.is_ahead,
         }
@@ -191,11 +193,11 @@ impl<S: Service> Replica<S> {
     }
 
     pub(crate) fn epoch(&self) -> Epoch {
-        self.outlook.view.epoch
+        self.leased_view.view.epoch
     }
 
     pub(crate) fn has_lease(&self, now: Time) -> bool {
-        now < self.outlook.lease_until
+        now < self.leased_view.lease_until
     }
 
     pub(crate) fn serve(&mut self, now: Time, input: ServiceInput<'_, S>) {
@@ -211,11 +213,11 @@ impl<S: Service> Replica<S> {
         self.load_more(now, out);
         if self.files.is_usable() && self.service.deadline().is_some_and(|(at, _)| at <= now) {
             self.serve(now, ServiceInput::Wake);
-            self.carry_out(now, out);
+            self.execute(now, out);
         }
         self.send_batch(now, out);
-        if self.above.ask_at.is_some_and(|at| at <= now) {
-            self.above.ask_at = Some(now + self.config.again);
+        if self.predecessor.ask_at.is_some_and(|at| at <= now) {
+            self.predecessor.ask_at = Some(now + self.config.retry_interval);
             self.acknowledge(true, out);
         }
         if self.tick_at.is_some_and(|at| at <= now) {
@@ -236,35 +238,35 @@ impl<S: Service> Replica<S> {
             _ if message.epoch > self.epoch() => out.push(now_reply(ChainReply::AskView)),
             // The sender will get the new view from the configuration service.
             _ if message.epoch < self.epoch() => {}
-            body => self.hear(now, from, body, out),
+            body => self.handle_message(now, from, body, out),
         }
     }
 
     /// Handles a message from the current epoch.
-    fn hear(
+    fn handle_message(
         &mut self,
         now: Time,
         from: NodeId,
         body: Body<S::Message>,
         out: &mut Vec<Output<Self>>,
     ) {
-        self.below.iter_mut().filter(|link| link.to == from).for_each(|link| link.heard(now));
+        self.successor.iter_mut().filter(|link| link.to == from).for_each(|link| link.heard(now));
         match body {
             Body::Append { prev, entries, synced, commit } => {
-                if self.place.above == Some(from) {
+                if self.place.predecessor == Some(from) {
                     self.append(now, (prev, entries), (synced, commit), out);
                 }
             }
             // Answer probes during a state transfer. Otherwise the tail would remove this newcomer
             // as unresponsive while it loads a large snapshot.
-            Body::Probe if matches!(self.standing, Standing::Copying(_)) => {
+            Body::Probe if matches!(self.replica_state, ReplicaState::Copying(_)) => {
                 self.send(from, self.presence(), out);
             }
-            Body::Probe if self.place.above == Some(from) => self.acknowledge(true, out),
+            Body::Probe if self.place.predecessor == Some(from) => self.acknowledge(true, out),
             Body::Ack { last, synced, commit, resend } => {
                 self.acknowledged(now, from, (last, synced, commit), resend, out);
             }
-            Body::AskVersion { number } => self.tell_version(now, from, number, out),
+            Body::AskVersion { number } => self.answer_version_query(now, from, number, out),
             Body::Version { number, commit } => self.reads.version(number, commit),
             Body::Forward(proposals) => self.take_forwarded(from, proposals, out),
             Body::NotTaken { ids, reason } => {
@@ -284,7 +286,7 @@ impl<S: Service> Replica<S> {
                 self.take_piece(copy, (offset, bytes, last), out);
             }
             Body::CopyAgain { last } => self.copy_again(now, last),
-            Body::Behind => self.is_ahead |= matches!(self.standing, Standing::Copying(_)),
+            Body::Behind => self.is_ahead |= matches!(self.replica_state, ReplicaState::Copying(_)),
             Body::Probe | Body::Service(_) => {}
         }
     }
@@ -297,13 +299,16 @@ impl<S: Service> Replica<S> {
     /// that all replicas apply the entries in parallel.
     fn settle(&mut self, now: Time, known_commit: LogIndex, out: &mut Vec<Output<Self>>) {
         loop {
-            self.carry_out(now, out);
+            self.execute(now, out);
             let commit = self.commit;
             self.commit_at_tail(now);
             if self.commit > commit {
                 self.acknowledge(false, out);
             }
-            if self.commit > known_commit && self.place.above.is_some() && self.reads.is_empty() {
+            if self.commit > known_commit
+                && self.place.predecessor.is_some()
+                && self.reads.is_empty()
+            {
                 break;
             }
             self.apply_committed(now);
@@ -317,7 +322,7 @@ impl<S: Service> Replica<S> {
         self.take_snapshot(out);
         self.release_entries();
         if self.tick_at.is_none() && self.waits_for_something() {
-            self.tick_at = Some(now + self.config.again);
+            self.tick_at = Some(now + self.config.retry_interval);
         }
     }
 
@@ -343,7 +348,7 @@ impl<S: Service> Replica<S> {
     }
 
     /// Handles the service's outputs until none remain.
-    fn carry_out(&mut self, now: Time, out: &mut Vec<Output<Self>>) {
+    fn execute(&mut self, now: Time, out: &mut Vec<Output<Self>>) {
         while !self.service_out.is_empty() {
             for output in std::mem::take(&mut self.service_out) {
                 match output {
@@ -372,7 +377,7 @@ impl<S: Service> Replica<S> {
         let (leader, term) = (self.place.head, self.epoch().as_term());
         self.serve(now, ServiceInput::Leader { leader, term });
         let members = |role| {
-            let members = self.outlook.view.members.iter().filter(move |m| m.role == role);
+            let members = self.leased_view.view.members.iter().filter(move |m| m.role == role);
             members.map(|member| member.node).collect::<BTreeSet<_>>().into_iter().collect()
         };
         let voters = members(quorate_views::Role::Serving);
@@ -384,9 +389,9 @@ impl<S: Service> Replica<S> {
     /// Resends unanswered messages, and refuses reads that have timed out.
     fn tick(&mut self, now: Time, out: &mut Vec<Output<Self>>) {
         self.probe(now, out);
-        self.call_roll(now, out);
+        self.poll_members(now, out);
         self.want_copy(out);
-        for id in self.reads.tick(now, self.config.read_patience) {
+        for id in self.reads.tick(now, self.config.read_timeout) {
             self.serve(now, ServiceInput::ReadRefused { id, reason: Refusal::NoLeader });
         }
     }
@@ -394,12 +399,12 @@ impl<S: Service> Replica<S> {
     fn waits_for_something(&self) -> bool {
         let has_view = self.epoch() > Epoch(0);
         let is_settled = if self.is_serving() {
-            self.outlook.silent.is_empty()
+            self.leased_view.silent.is_empty()
         } else {
             !self.config.joins && self.place.head.is_none()
         };
         let in_flight = self.commit < self.log.last().index || self.log.waits_since().is_some();
-        let greets = self.below.as_ref().is_some_and(|link| link.joins || link.have.is_none());
+        let greets = self.successor.as_ref().is_some_and(|link| link.joins || link.acked.is_none());
         !self.reads.is_empty() || (has_view && (!is_settled || in_flight || greets))
     }
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use quorate_contracts::{Entry, EntryId, LogIndex, NodeId, Output, Service, Time, WriteMark};
 
-use crate::link::{Have, Link};
+use crate::link::{AckedPosition, Link};
 use crate::{Body, Replica};
 
 /// How long to wait before requesting missing entries, in case they were merely reordered in
@@ -22,7 +22,7 @@ const EARLY_MAX: usize = 10_000;
 
 /// The predecessor's progress in this epoch.
 #[derive(Debug, Default)]
-pub(crate) struct Above {
+pub(crate) struct Predecessor {
     /// The highest index that all predecessors have synced.
     pub(crate) synced: LogIndex,
     /// The last index that the predecessor has sent.
@@ -33,7 +33,7 @@ pub(crate) struct Above {
     early: BTreeMap<LogIndex, Entry>,
 }
 
-impl Above {
+impl Predecessor {
     /// Returns the initial state for the head, which has no predecessor.
     pub(crate) fn nobody() -> Self {
         Self { synced: LogIndex(u64::MAX), ..Self::default() }
@@ -58,7 +58,7 @@ impl Above {
 impl<S: Service> Replica<S> {
     /// The highest index that this replica and all its predecessors have synced.
     fn synced(&self) -> LogIndex {
-        self.above.synced.min(self.log.durable())
+        self.predecessor.synced.min(self.log.durable())
     }
 
     /// Appends the predecessor's entries. Duplicates are dropped, and entries after a gap are
@@ -70,22 +70,23 @@ impl<S: Service> Replica<S> {
         (synced, commit): (LogIndex, LogIndex),
         out: &mut Vec<Output<Self>>,
     ) {
-        if !self.is_in_line() {
+        if !self.accepts_entries() {
             return;
         }
         self.check_prefix(prev, &entries);
-        self.above.synced = self.above.synced.max(synced);
-        self.above.seen = self.above.seen.max(entries.last().map_or(prev, |entry| entry.id).index);
-        let entries = self.above.in_order(self.log.last().index, entries);
+        self.predecessor.synced = self.predecessor.synced.max(synced);
+        self.predecessor.seen =
+            self.predecessor.seen.max(entries.last().map_or(prev, |entry| entry.id).index);
+        let entries = self.predecessor.in_order(self.log.last().index, entries);
         if !entries.is_empty() {
             self.extend(now, entries, out);
         }
-        if self.log.last().index >= self.above.seen {
-            self.above.ask_at = None;
+        if self.log.last().index >= self.predecessor.seen {
+            self.predecessor.ask_at = None;
         } else {
-            self.above.ask_at.get_or_insert(now + OVERTAKEN);
+            self.predecessor.ask_at.get_or_insert(now + OVERTAKEN);
         }
-        if self.standing.is_following() {
+        if self.replica_state.is_following() {
             self.commit = self.commit.max(commit.min(self.log.last().index));
         }
     }
@@ -100,7 +101,7 @@ impl<S: Service> Replica<S> {
 
     /// Reports progress to the predecessor.
     pub(crate) fn acknowledge(&self, resend: bool, out: &mut Vec<Output<Self>>) {
-        if let (Some(to), true) = (self.place.above, self.is_in_line()) {
+        if let (Some(to), true) = (self.place.predecessor, self.accepts_entries()) {
             let (last, synced) = (self.log.last().index, self.log.durable());
             self.send(to, Body::Ack { last, synced, commit: self.commit, resend }, out);
         }
@@ -116,12 +117,12 @@ impl<S: Service> Replica<S> {
         out: &mut Vec<Output<Self>>,
     ) {
         let (own, base) = (self.log.last().index, self.log.base().index);
-        let Some(link) = self.below.as_mut().filter(|link| link.to == from) else { return };
+        let Some(link) = self.successor.as_mut().filter(|link| link.to == from) else { return };
         link.acknowledged_at = now;
         if link.joins && last < base {
             // The newcomer needs entries that have been discarded, so tell it to start over. Skip
             // this if a newer acknowledgement shows that it already has them.
-            if link.have.is_none_or(|have| have.last < base) {
+            if link.acked.is_none_or(|acked| acked.last < base) {
                 self.send(from, Body::CopyAgain { last }, out);
             }
             return;
@@ -133,7 +134,7 @@ impl<S: Service> Replica<S> {
             last <= own,
             "Inprocess Requests: {from} has entry {last}, and the last here is {own}"
         );
-        link.acknowledged(Have { last, synced }, resend);
+        link.acknowledged(AckedPosition { last, synced }, resend);
         if !link.joins && commit > self.commit {
             self.commit = commit;
             self.acknowledge(false, out);
@@ -142,7 +143,7 @@ impl<S: Service> Replica<S> {
 
     pub(crate) fn persisted(&mut self, mark: WriteMark, out: &mut Vec<Output<Self>>) {
         self.log.persisted(mark);
-        if self.standing.is_following() {
+        if self.replica_state.is_following() {
             self.acknowledge(false, out);
         }
     }
@@ -150,12 +151,12 @@ impl<S: Service> Replica<S> {
     /// Commits the entries that all replicas have synced. Nothing is committed while any replica
     /// can still serve reads under an older view.
     pub(crate) fn commit_at_tail(&mut self, now: Time) {
-        let may_commit = self.has_lease(now) && self.outlook.view.is_settled();
+        let may_commit = self.has_lease(now) && self.leased_view.view.is_settled();
         if !self.is_tail() || !may_commit {
             return;
         }
         // A newcomer that is about to become the tail must have every committed entry.
-        let newcomer = self.below.as_ref().filter(|link| link.is_close);
+        let newcomer = self.successor.as_ref().filter(|link| link.is_close);
         let bound = newcomer.map_or(LogIndex(u64::MAX), Link::synced);
         self.commit = self.commit.max(self.synced().min(bound));
         self.knows_commits |= self.commit >= self.inherited;
@@ -165,43 +166,49 @@ impl<S: Service> Replica<S> {
     /// committed entries and that new commits wait for it. The old tail can keep committing until
     /// the view changes, because the new tail commits only entries that this replica forwards in
     /// the new view.
-    pub(crate) fn heir(&self) -> Option<NodeId> {
-        let newcomer = self.below.as_ref().filter(|link| link.is_close)?;
+    pub(crate) fn next_tail(&self) -> Option<NodeId> {
+        let newcomer = self.successor.as_ref().filter(|link| link.is_close)?;
         (self.knows_commits && newcomer.synced() >= self.commit).then_some(newcomer.to)
     }
 
     /// Sends new entries and positions to the successor.
     pub(crate) fn send_down(&mut self, out: &mut Vec<Output<Self>>) {
-        let Some(mut link) = self.below.take() else { return };
-        let mut told = (self.synced(), self.commit);
+        let Some(mut link) = self.successor.take() else { return };
+        let mut announced = (self.synced(), self.commit);
         if !link.joins {
-            told.1 = LogIndex::ZERO;
+            announced.1 = LogIndex::ZERO;
         }
-        while link.takes_more() && (link.sent < self.log.last().index || link.told != told) {
+        while link.takes_more()
+            && (link.sent < self.log.last().index || link.announced != announced)
+        {
             let Some(prev) = self.log.id_at(link.sent) else {
                 assert!(
                     link.joins,
                     "{} lacks entries after {}, and is no newcomer",
                     link.to, link.sent
                 );
-                link.have = None;
+                link.acked = None;
                 self.send(link.to, Body::CopyAgain { last: link.sent }, out);
                 break;
             };
             let entries = self.log.after(link.sent, self.config.append_bytes);
             link.sent = entries.last().map_or(prev, |entry| entry.id).index;
-            link.told = told;
-            self.send(link.to, Body::Append { prev, entries, synced: told.0, commit: told.1 }, out);
+            link.announced = announced;
+            self.send(
+                link.to,
+                Body::Append { prev, entries, synced: announced.0, commit: announced.1 },
+                out,
+            );
         }
-        link.is_close |= link.joins && link.have.is_some() && link.sent == self.log.last().index;
-        self.below = Some(link);
+        link.is_close |= link.joins && link.acked.is_some() && link.sent == self.log.last().index;
+        self.successor = Some(link);
     }
 
     /// Probes the successor if an acknowledgement is overdue.
     pub(crate) fn probe(&mut self, now: Time, out: &mut Vec<Output<Self>>) {
-        let (owes, again) = (self.commit < self.log.last().index, self.config.again);
-        let Some(link) = &mut self.below else { return };
-        if (owes || link.joins || link.have.is_none()) && link.is_quiet(now, again) {
+        let (owes, again) = (self.commit < self.log.last().index, self.config.retry_interval);
+        let Some(link) = &mut self.successor else { return };
+        if (owes || link.joins || link.acked.is_none()) && link.is_quiet(now, again) {
             link.probed(now);
             let to = link.to;
             self.send(to, Body::Probe, out);

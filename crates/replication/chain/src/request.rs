@@ -7,7 +7,7 @@ use quorate_views::{Epoch, Member, View};
 
 /// The latest view and lease that a node has received from the configuration service.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Outlook {
+pub struct LeasedView {
     /// The chain's membership.
     pub view: View,
     /// Members that are known to hold no lease.
@@ -22,7 +22,7 @@ pub enum ChainRequest<R> {
     /// A client request.
     Client(R),
     /// A new view or lease. The node must pass this to the replica before it acknowledges the view.
-    Outlook(Outlook),
+    Outlook(LeasedView),
 }
 
 /// An output of a replica.

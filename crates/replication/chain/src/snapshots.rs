@@ -71,12 +71,13 @@ impl<S: Service> Replica<S> {
     /// Starts a snapshot if one is due. Automatic snapshots are suspended while a newcomer is
     /// joining, so that the log keeps the entries that the newcomer needs.
     pub(crate) fn take_snapshot(&mut self, out: &mut Vec<Output<Self>>) {
-        let joins = self.below.as_ref().is_some_and(|link| link.joins);
+        let joins = self.successor.as_ref().is_some_and(|link| link.joins);
         let estimate = self.machine.snapshot_bytes_estimate();
         let due =
             self.config.snapshot_log_bytes.max(usize::try_from(estimate).unwrap_or(usize::MAX));
         let is_due = self.files.wanted || (!joins && self.log.bytes() >= due);
-        let is_free = self.files.is_usable() && self.files.taking.is_none() && self.is_in_line();
+        let is_free =
+            self.files.is_usable() && self.files.taking.is_none() && self.accepts_entries();
         let is_covered = self.applied == self.files.newest.unwrap_or_default();
         if !is_due || !is_free || (is_covered && !self.files.wanted) {
             return;
@@ -92,7 +93,7 @@ impl<S: Service> Replica<S> {
     /// Evicts applied entries from memory, unless a newcomer is joining. All full members already
     /// have these entries.
     pub(crate) fn release_entries(&mut self) {
-        if self.below.as_ref().is_none_or(|link| !link.joins) {
+        if self.successor.as_ref().is_none_or(|link| !link.joins) {
             self.log.release(self.applied.index, self.config.kept_bytes);
         }
     }

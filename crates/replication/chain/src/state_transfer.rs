@@ -7,7 +7,7 @@ use quorate_contracts::{
     EntryId, NodeId, Output, Service, ServiceInput, SnapshotMeta, SnapshotOutput, Time,
 };
 
-use crate::view_change::Standing;
+use crate::view_change::ReplicaState;
 use crate::{Body, Replica};
 
 /// The progress of a transfer.
@@ -24,8 +24,8 @@ pub(crate) struct Copying {
 
 impl<S: Service> Replica<S> {
     fn copying(&mut self) -> Option<&mut Copying> {
-        match &mut self.standing {
-            Standing::Copying(copying) => Some(copying),
+        match &mut self.replica_state {
+            ReplicaState::Copying(copying) => Some(copying),
             _ => None,
         }
     }
@@ -33,7 +33,7 @@ impl<S: Service> Replica<S> {
     /// Requests the next piece of the snapshot. The request is repeated on every tick.
     pub(crate) fn want_copy(&mut self, out: &mut Vec<Output<Self>>) {
         // The copy must not be older than the local state, or stale reads would go back in time.
-        let (tail, at_least) = (self.place.above, self.applied.index);
+        let (tail, at_least) = (self.place.predecessor, self.applied.index);
         let Some(Copying { copy, written, writing: None, is_whole: false }) = self.copying() else {
             return;
         };
@@ -90,7 +90,7 @@ impl<S: Service> Replica<S> {
 
     /// Whether `file` is the snapshot that this replica has just finished receiving.
     pub(crate) fn is_copy(&self, file: EntryId) -> bool {
-        let Standing::Copying(Copying { copy, is_whole, .. }) = &self.standing else {
+        let ReplicaState::Copying(Copying { copy, is_whole, .. }) = &self.replica_state else {
             return false;
         };
         *is_whole && *copy == Some(file)
@@ -102,7 +102,8 @@ impl<S: Service> Replica<S> {
         let (mark, record) = self.log.replace(now, base);
         out.push(Output::Persist { mark, record });
         self.forget_in_flight();
-        (self.applied, self.commit, self.standing) = (base, base.index, Standing::Following);
+        (self.applied, self.commit, self.replica_state) =
+            (base, base.index, ReplicaState::Following);
         self.serve(now, ServiceInput::Restored);
         self.tell_head(now);
         self.acknowledge(true, out);
@@ -111,8 +112,8 @@ impl<S: Service> Replica<S> {
     /// Makes this newcomer start over, because the tail has discarded entries that it needs. The
     /// newcomer rejoins in a new epoch, so that its earlier acknowledgements are ignored.
     pub(crate) fn copy_again(&mut self, now: Time, last: quorate_contracts::LogIndex) {
-        if self.standing.is_following() && self.log.last().index == last {
-            self.standing = Standing::Outside { join_at: now };
+        if self.replica_state.is_following() && self.log.last().index == last {
+            self.replica_state = ReplicaState::Outside { join_at: now };
         }
     }
 
@@ -130,7 +131,7 @@ impl<S: Service> Replica<S> {
         (copy, offset): (Option<EntryId>, u64),
         out: &mut Vec<Output<Self>>,
     ) {
-        if self.below.as_ref().is_none_or(|link| link.to != to || !link.joins) {
+        if self.successor.as_ref().is_none_or(|link| link.to != to || !link.joins) {
             return;
         }
         if at_least > self.log.last().index {

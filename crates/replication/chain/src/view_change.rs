@@ -4,13 +4,13 @@ use quorate_contracts::{NodeId, Output, Service, Time};
 use quorate_views::{Epoch, Role, View};
 
 use crate::link::Link;
-use crate::replication::Above;
+use crate::replication::Predecessor;
 use crate::state_transfer::Copying;
-use crate::{Config, Outlook, Replica};
+use crate::{Config, LeasedView, Replica};
 
 /// A replica's actual state, which may differ from its role in the view.
 #[derive(Debug)]
-pub(crate) enum Standing {
+pub(crate) enum ReplicaState {
     /// The replica has restarted. It may have lost entries that it had forwarded, so it cannot
     /// resume its old position.
     Restarted {
@@ -31,7 +31,7 @@ pub(crate) enum Standing {
     Serving,
 }
 
-impl Standing {
+impl ReplicaState {
     pub(crate) fn restarted() -> Self {
         Self::Restarted { first: None }
     }
@@ -81,9 +81,9 @@ pub(crate) struct Place {
     pub(crate) head: Option<NodeId>,
     pub(crate) tail: Option<NodeId>,
     /// The predecessor. For a newcomer, this is the tail.
-    pub(crate) above: Option<NodeId>,
+    pub(crate) predecessor: Option<NodeId>,
     /// The successor. For the tail, this is the newcomer, if any.
-    pub(crate) below: Option<(NodeId, Role)>,
+    pub(crate) successor: Option<(NodeId, Role)>,
 }
 
 impl Place {
@@ -98,8 +98,8 @@ impl Place {
         Self {
             head: serving.first().copied(),
             tail: serving.last().copied(),
-            above: at.checked_sub(1).map(|before| line[before].0),
-            below: line.get(at + 1).copied(),
+            predecessor: at.checked_sub(1).map(|before| line[before].0),
+            successor: line.get(at + 1).copied(),
         }
     }
 }
@@ -107,7 +107,7 @@ impl Place {
 impl<S: Service> Replica<S> {
     /// Whether this replica is a full member and has every acknowledged write.
     pub(crate) fn is_serving(&self) -> bool {
-        matches!(self.standing, Standing::Serving)
+        matches!(self.replica_state, ReplicaState::Serving)
     }
 
     pub(crate) fn is_tail(&self) -> bool {
@@ -115,34 +115,40 @@ impl<S: Service> Replica<S> {
     }
 
     /// Whether this replica accepts entries from its predecessor.
-    pub(crate) fn is_in_line(&self) -> bool {
-        self.is_serving() || self.standing.is_following()
+    pub(crate) fn accepts_entries(&self) -> bool {
+        self.is_serving() || self.replica_state.is_following()
     }
 
     /// Handles an update from the configuration service.
-    pub(crate) fn look(&mut self, now: Time, outlook: Outlook, out: &mut Vec<Output<Self>>) {
+    pub(crate) fn look(&mut self, now: Time, leased_view: LeasedView, out: &mut Vec<Output<Self>>) {
         let known = self.epoch();
-        assert!(outlook.view.epoch >= known, "the view went back from {known}");
-        let is_new = outlook.view.epoch > known;
-        self.outlook = outlook;
+        assert!(leased_view.view.epoch >= known, "the view went back from {known}");
+        let is_new = leased_view.view.epoch > known;
+        self.leased_view = leased_view;
         if is_new {
             self.adopt(now, out);
         }
     }
 
     fn adopt(&mut self, now: Time, out: &mut Vec<Output<Self>>) {
-        let Config { node, life, .. } = self.config;
-        let view = &self.outlook.view;
-        let role = view.member(node, life).map(|member| member.role);
+        let Config { node, incarnation, .. } = self.config;
+        let view = &self.leased_view.view;
+        let role = view.member(node, incarnation).map(|member| member.role);
         let knew = self.is_tail() && self.knows_commits;
-        let standing = std::mem::replace(&mut self.standing, Standing::Serving);
-        self.standing = standing.with(now, role, view, &self.config);
-        let has_place =
-            !matches!(self.standing, Standing::Restarted { .. } | Standing::Outside { .. });
+        let replica_state = std::mem::replace(&mut self.replica_state, ReplicaState::Serving);
+        self.replica_state = replica_state.with(now, role, view, &self.config);
+        let has_place = !matches!(
+            self.replica_state,
+            ReplicaState::Restarted { .. } | ReplicaState::Outside { .. }
+        );
         self.place = if has_place { Place::of(node, view) } else { Place::default() };
-        self.above = if self.place.above.is_none() { Above::nobody() } else { Above::default() };
-        let below = self.place.below.filter(|_| self.is_serving());
-        self.below = below.map(|(to, role)| Link::new(now, to, role == Role::Joining));
+        self.predecessor = if self.place.predecessor.is_none() {
+            Predecessor::nobody()
+        } else {
+            Predecessor::default()
+        };
+        let successor = self.place.successor.filter(|_| self.is_serving());
+        self.successor = successor.map(|(to, role)| Link::new(now, to, role == Role::Joining));
         // A replica that remains the tail still knows the commit index. Even if it missed a view in
         // which another replica was the tail, nothing can have committed in that view.
         self.knows_commits = knew && self.is_tail();
@@ -166,7 +172,7 @@ mod tests {
     fn view(epoch: u64, members: &[(u64, Role)]) -> View {
         let member = |(node, role): &(u64, Role)| Member {
             node: NodeId(*node),
-            life: Incarnation(1),
+            incarnation: Incarnation(1),
             role: *role,
         };
         let members = members.iter().map(member).collect();
@@ -174,11 +180,11 @@ mod tests {
     }
 
     /// Returns the state of node 2 after it restarts and adopts `views` in order.
-    fn after_restart(views: &[View]) -> Standing {
+    fn after_restart(views: &[View]) -> ReplicaState {
         let config = Config::new(NodeId(2), Incarnation(1));
-        views.iter().fold(Standing::restarted(), |standing, view| {
-            let role = view.member(config.node, config.life).map(|member| member.role);
-            standing.with(Time::ZERO, role, view, &config)
+        views.iter().fold(ReplicaState::restarted(), |replica_state, view| {
+            let role = view.member(config.node, config.incarnation).map(|member| member.role);
+            replica_state.with(Time::ZERO, role, view, &config)
         })
     }
 
@@ -190,10 +196,10 @@ mod tests {
         let joins = view(1, &[(1, Serving), (2, Joining)]);
         let promoted = view(2, &[(1, Serving), (2, Serving)]);
         let alone = view(3, &[(2, Serving)]);
-        let standing = after_restart(&[joins.clone(), promoted, alone]);
-        assert!(matches!(standing, Standing::Serving), "{standing:?}");
-        let standing = after_restart(&[joins, view(2, &[(1, Serving), (2, Joining)])]);
-        assert!(matches!(standing, Standing::Copying(_)), "{standing:?}");
+        let replica_state = after_restart(&[joins.clone(), promoted, alone]);
+        assert!(matches!(replica_state, ReplicaState::Serving), "{replica_state:?}");
+        let replica_state = after_restart(&[joins, view(2, &[(1, Serving), (2, Joining)])]);
+        assert!(matches!(replica_state, ReplicaState::Copying(_)), "{replica_state:?}");
     }
 
     /// A chain must restart without newcomers, because they may have received entries that the
@@ -202,17 +208,23 @@ mod tests {
     fn a_restarted_replica_does_not_serve_while_the_view_has_joining_replicas() {
         use Role::{Joining, Serving};
         let views = [view(1, &[(2, Serving)]), view(2, &[(2, Serving), (3, Joining)])];
-        let standing = after_restart(&views);
-        assert!(matches!(standing, Standing::Restarted { .. }), "{standing:?}");
+        let replica_state = after_restart(&views);
+        assert!(matches!(replica_state, ReplicaState::Restarted { .. }), "{replica_state:?}");
     }
 
     #[test]
     fn a_removed_replica_rejoins_at_once_only_if_writes_wait_for_it() {
         for (writes_min, at_ms) in [(1, 2_000), (2, 0)] {
             let config = Config { writes_min, ..Config::new(NodeId(2), Incarnation(1)) };
-            let standing =
-                Standing::Serving.with(Time::ZERO, None, &view(2, &[(1, Role::Serving)]), &config);
-            let Standing::Outside { join_at } = standing else { panic!("{standing:?}") };
+            let replica_state = ReplicaState::Serving.with(
+                Time::ZERO,
+                None,
+                &view(2, &[(1, Role::Serving)]),
+                &config,
+            );
+            let ReplicaState::Outside { join_at } = replica_state else {
+                panic!("{replica_state:?}")
+            };
             assert_eq!(join_at, Time::from_millis(at_ms));
         }
     }
@@ -222,7 +234,7 @@ mod tests {
         use Role::{Joining, Serving};
         let view = view(1, &[(4, Serving), (1, Joining), (2, Serving), (3, Joining)]);
         let (head, tail) = (Some(NodeId(4)), Some(NodeId(2)));
-        let place = |above, below| Place { head, tail, above, below };
+        let place = |predecessor, successor| Place { head, tail, predecessor, successor };
         let expected = [
             place(tail, None),
             place(head, Some((NodeId(1), Role::Joining))),

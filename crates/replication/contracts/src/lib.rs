@@ -30,8 +30,8 @@ pub use histogram::Histogram;
 pub use ids::{ClusterId, GroupId, Incarnation, NodeId, RequestId};
 pub use items::Items;
 pub use log::{
-    Entry, EntryId, EntryKind, HardState, LogIndex, Record, Recovered, Room, SnapshotMeta, Term,
-    WriteMark,
+    DiskSpace, Entry, EntryId, EntryKind, HardState, LogIndex, Record, Recovered, SnapshotMeta,
+    Term, WriteMark,
 };
 pub use machine::{BadSnapshot, NoState, Progress, StateMachine};
 pub use process::{Input, Output, Process, SnapshotInput, SnapshotOutput, When};
@@ -41,4 +41,4 @@ pub use service::{
     ServiceOutput,
 };
 pub use time::Time;
-pub use wire::{Malformed, Wire, WireReader, WireWriter};
+pub use wire::{Malformed, WireFormat, WireReader, WireWriter};

@@ -177,7 +177,7 @@ impl Record {
 
 /// How much disk space is available for the log. The variants are ordered from least to most space.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
-pub enum Room {
+pub enum DiskSpace {
     /// Only the reserved space is left. The server can persist its term, vote and log base, but
     /// accepts no entries.
     Reserve,

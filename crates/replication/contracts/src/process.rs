@@ -16,7 +16,7 @@ use std::io::Read;
 
 use bytes::Bytes;
 
-use crate::{Entry, LogIndex, NodeId, Room, SnapshotMeta, Time, WriteMark};
+use crate::{DiskSpace, Entry, LogIndex, NodeId, SnapshotMeta, Time, WriteMark};
 
 /// A participant in a protocol. It does not own any sockets, files, clocks, threads or sources of
 /// randomness.
@@ -80,10 +80,10 @@ pub enum Input<P: Process> {
     Snapshot(SnapshotInput),
     /// The disk space available for the log has changed. At startup, the process should assume that
     /// there is enough space. A record that does not fit may be delayed until space is freed.
-    Room(Room),
+    Room(DiskSpace),
     /// This process's log entries are preventing too many old segments from being deleted. The
     /// process should compact its log up to `through`, taking a snapshot first if necessary.
-    LetGo {
+    CompactionRequest {
         /// The last entry to discard.
         through: LogIndex,
     },

@@ -14,14 +14,16 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::{EntryId, LogIndex, NodeId, RequestId, StateMachine, Term, Time, Wire, WireWriter};
+use crate::{
+    EntryId, LogIndex, NodeId, RequestId, StateMachine, Term, Time, WireFormat, WireWriter,
+};
 
 /// The part of a server that connects clients to a replicated state machine.
 pub trait Service: Sized {
     /// The replicated state machine.
     type Machine: StateMachine;
     /// A message between the services of two servers. It bypasses the log and may be lost.
-    type Message: Wire;
+    type Message: WireFormat;
     /// A request from a client of this server.
     type Request;
     /// A reply to a client.

@@ -11,7 +11,7 @@ use thiserror::Error;
 use crate::{Entry, EntryId, EntryKind, LogIndex, Refusal, Term};
 
 /// A value with a binary encoding.
-pub trait Wire: Sized {
+pub trait WireFormat: Sized {
     /// Appends the value.
     fn encode(&self, out: &mut WireWriter);
     /// Decodes a value, leaving any subsequent bytes in the reader.
@@ -33,7 +33,7 @@ pub trait Wire: Sized {
 }
 
 /// The message type of services that exchange no messages.
-impl Wire for Infallible {
+impl WireFormat for Infallible {
     fn encode(&self, _: &mut WireWriter) {
         match *self {}
     }
@@ -43,7 +43,7 @@ impl Wire for Infallible {
     }
 }
 
-impl Wire for Entry {
+impl WireFormat for Entry {
     fn encode(&self, out: &mut WireWriter) {
         out.entry_id(self.id);
         out.u8(self.kind as u8);
@@ -71,7 +71,7 @@ const REFUSALS: [Refusal; 6] = [
     Refusal::TooFewReplicas,
 ];
 
-impl Wire for Refusal {
+impl WireFormat for Refusal {
     fn encode(&self, out: &mut WireWriter) {
         let at = REFUSALS.iter().position(|refusal| refusal == self);
         out.u8(at.map_or(0, |at| at as u8 + 1));

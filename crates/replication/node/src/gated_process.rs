@@ -7,8 +7,8 @@ use quorate_contracts::{
 
 /// Receives the outputs of a process. Each driver has a single implementation, which serves all
 /// protocols.
-pub trait Outlet<P: Process> {
-    /// Writes a record. [`Gated::persisted`] must be called once it is durable.
+pub trait OutputSink<P: Process> {
+    /// Writes a record. [`GatedProcess::persisted`] must be called once it is durable.
     fn persist(&mut self, process: &P, mark: WriteMark, record: P::Record);
 
     /// Called when the process emits a message. The message may be held back before it is passed to
@@ -37,23 +37,23 @@ enum Leaving<P: Process> {
 }
 
 impl<P: Process> Leaving<P> {
-    fn leave(self, when: When, outlet: &mut impl Outlet<P>) {
+    fn leave(self, when: When, sink: &mut impl OutputSink<P>) {
         match self {
-            Self::Send(to, message) => outlet.send(when, to, message),
-            Self::Reply(reply) => outlet.reply(when, reply),
+            Self::Send(to, message) => sink.send(when, to, message),
+            Self::Reply(reply) => sink.reply(when, reply),
         }
     }
 }
 
 /// A process, together with the outputs that are held back until a disk write completes.
-pub struct Gated<P: Process> {
+pub struct GatedProcess<P: Process> {
     process: P,
     gate: Gate<Leaving<P>>,
     /// A reusable buffer for outputs. It is empty between steps.
     out: Vec<Output<P>>,
 }
 
-impl<P: Process> Gated<P> {
+impl<P: Process> GatedProcess<P> {
     /// Wraps a recovered process whose writes are durable up to `durable`.
     pub fn new(process: P, durable: WriteMark) -> Self {
         let mut gate = Gate::default();
@@ -67,38 +67,38 @@ impl<P: Process> Gated<P> {
     }
 
     /// Passes one input to the process and executes the resulting outputs.
-    pub fn step(&mut self, now: Time, input: Input<P>, outlet: &mut impl Outlet<P>) {
+    pub fn step(&mut self, now: Time, input: Input<P>, sink: &mut impl OutputSink<P>) {
         let mut out = std::mem::take(&mut self.out);
         self.process.step(now, input, &mut out);
         for output in out.drain(..) {
-            self.carry_out(output, outlet);
+            self.execute(output, sink);
         }
         self.out = out;
     }
 
     /// Releases the outputs that were waiting for `mark` to become durable, then notifies the
     /// process.
-    pub fn persisted(&mut self, now: Time, mark: WriteMark, outlet: &mut impl Outlet<P>) {
-        self.gate.open(mark, |held, leaving| leaving.leave(When::Durable(held), outlet));
-        self.step(now, Input::Persisted { mark }, outlet);
+    pub fn persisted(&mut self, now: Time, mark: WriteMark, sink: &mut impl OutputSink<P>) {
+        self.gate.open(mark, |held, leaving| leaving.leave(When::Durable(held), sink));
+        self.step(now, Input::Persisted { mark }, sink);
     }
 
-    fn carry_out(&mut self, output: Output<P>, outlet: &mut impl Outlet<P>) {
+    fn execute(&mut self, output: Output<P>, sink: &mut impl OutputSink<P>) {
         match output {
-            Output::Persist { mark, record } => outlet.persist(&self.process, mark, record),
+            Output::Persist { mark, record } => sink.persist(&self.process, mark, record),
             Output::Send { when, to, message } => {
-                outlet.made(&self.process, when, &message);
-                self.pass(when, Leaving::Send(to, message), outlet);
+                sink.made(&self.process, when, &message);
+                self.pass(when, Leaving::Send(to, message), sink);
             }
-            Output::Reply { when, reply } => self.pass(when, Leaving::Reply(reply), outlet),
-            Output::ReadLog { from, to, bytes_max } => outlet.read_log(from, to, bytes_max),
-            Output::Snapshot(work) => outlet.snapshot(work),
+            Output::Reply { when, reply } => self.pass(when, Leaving::Reply(reply), sink),
+            Output::ReadLog { from, to, bytes_max } => sink.read_log(from, to, bytes_max),
+            Output::Snapshot(work) => sink.snapshot(work),
         }
     }
 
-    fn pass(&mut self, when: When, leaving: Leaving<P>, outlet: &mut impl Outlet<P>) {
+    fn pass(&mut self, when: When, leaving: Leaving<P>, sink: &mut impl OutputSink<P>) {
         if let Some(leaving) = self.gate.pass(when, leaving) {
-            leaving.leave(when, outlet);
+            leaving.leave(when, sink);
         }
     }
 }

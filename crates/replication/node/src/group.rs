@@ -1,4 +1,4 @@
-//! A Raft group as it runs on one node. It consists of a replica and a [`Front`], which connects
+//! A Raft group as it runs on one node. It consists of a replica and a [`ClientAdapter`], which connects
 //! the replica's service to clients. The replica's outputs are held back until the writes they
 //! depend on are durable.
 
@@ -7,16 +7,18 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_contracts::{
-    Entry, GroupId, Input, LogIndex, Malformed, NodeId, Record, Room, Service, SnapshotInput,
-    SnapshotOutput, Time, When, Wire, WriteMark,
+    DiskSpace, Entry, GroupId, Input, LogIndex, Malformed, NodeId, Record, Service, SnapshotInput,
+    SnapshotOutput, Time, When, WireFormat, WriteMark,
 };
 use quorate_raft::{
     ChangeOutcome, Members, Membership, Replica, ReplicaMessage, ReplicaReply, ReplicaRequest,
     TransferOutcome,
 };
-use quorate_roster::{Act, Roster, Seats, Standing, View, next_act, standing};
+use quorate_roster::{
+    Convergence, GroupMembers, LeaderAction, Roster, View, convergence, next_act,
+};
 
-use crate::gated_process::{Gated, Outlet};
+use crate::gated_process::{GatedProcess, OutputSink};
 
 /// The capacity that the request buffer keeps between rounds. Keeping it avoids allocating and
 /// freeing a large block in every round, which is slow because the allocator then scans all its
@@ -38,14 +40,20 @@ pub trait Environment {
 
     /// Sends a group's message to a member. Delivery is not guaranteed. `when` says which disk
     /// write, if any, the message had to wait for.
-    fn send<M: Wire>(&mut self, group: GroupId, when: When, to: NodeId, message: ReplicaMessage<M>);
+    fn send<M: WireFormat>(
+        &mut self,
+        group: GroupId,
+        when: When,
+        to: NodeId,
+        message: ReplicaMessage<M>,
+    );
 
     /// Called before a reply is sent to a local client.
     fn replied(&mut self, group: GroupId, when: When);
 }
 
 /// The adapter between a group's service and its client connections.
-pub trait Front<S: Service> {
+pub trait ClientAdapter<S: Service> {
     /// Appends the requests that have arrived since the last call.
     fn requests(&mut self, requests: &mut Vec<S::Request>);
 
@@ -145,7 +153,7 @@ pub enum Event {
         /// The node's uptime.
         uptime: Duration,
     },
-    /// Client requests are waiting to be collected from the group's [`Front`].
+    /// Client requests are waiting to be collected from the group's [`ClientAdapter`].
     Requests,
     /// The connection to a member was lost.
     MemberLost(NodeId),
@@ -163,10 +171,10 @@ pub enum Event {
     /// Take a snapshot of the current state.
     TakeSnapshot,
     /// The available disk space has changed.
-    Room(Room),
+    Room(DiskSpace),
     /// The group should release its old entries, because they prevent too much of the shared log
     /// from being deleted.
-    LetGo {
+    CompactionRequest {
         /// The last entry to release.
         through: LogIndex,
     },
@@ -213,8 +221,8 @@ pub trait Hosted<E> {
     fn flush(&mut self) {}
 
     /// The group's progress in applying the roster.
-    fn standing(&self, _wanted: &Roster) -> Standing {
-        Standing::Complete
+    fn convergence(&self, _wanted: &Roster) -> Convergence {
+        Convergence::Complete
     }
 
     /// Whether this group has finished removing the members that are no longer in the roster. A
@@ -256,10 +264,10 @@ pub trait Hosted<E> {
     }
 }
 
-/// A replica, together with its client adapter ([`Front`]) and its observer ([`Probe`]).
+/// A replica, together with its client adapter ([`ClientAdapter`]) and its observer ([`Probe`]).
 pub struct Group<S: Service, F, P> {
     id: GroupId,
-    replica: Gated<Replica<S>>,
+    replica: GatedProcess<Replica<S>>,
     front: F,
     probe: P,
     requests: Vec<S::Request>,
@@ -273,7 +281,7 @@ impl<S: Service, F, P> Group<S, F, P> {
     pub fn new(id: GroupId, replica: Replica<S>, durable: WriteMark, front: F, probe: P) -> Self {
         Self {
             id,
-            replica: Gated::new(replica, durable),
+            replica: GatedProcess::new(replica, durable),
             front,
             probe,
             requests: Vec::new(),
@@ -309,9 +317,9 @@ impl<S: Service, F, P> Group<S, F, P> {
     }
 
     /// The current voters and learners.
-    fn seats(&self) -> Seats {
+    fn group_members(&self) -> GroupMembers {
         let membership = self.replica().raft().membership();
-        Seats { voters: membership.voters.clone(), learners: membership.learners.clone() }
+        GroupMembers { voters: membership.voters.clone(), learners: membership.learners.clone() }
     }
 
     /// Passes one input to the replica and executes the resulting outputs.
@@ -321,7 +329,7 @@ impl<S: Service, F, P> Group<S, F, P> {
         input: Input<Replica<S>>,
         environment: &mut E,
     ) where
-        F: Front<S>,
+        F: ClientAdapter<S>,
         P: Probe<S, E>,
     {
         self.probe.stepping();
@@ -332,7 +340,7 @@ impl<S: Service, F, P> Group<S, F, P> {
 
     fn persisted<E: Environment>(&mut self, now: Time, mark: WriteMark, environment: &mut E)
     where
-        F: Front<S>,
+        F: ClientAdapter<S>,
         P: Probe<S, E>,
     {
         self.probe.durable(mark, environment);
@@ -345,16 +353,16 @@ impl<S: Service, F, P> Group<S, F, P> {
     fn ways<'a, E>(
         &'a mut self,
         environment: &'a mut E,
-    ) -> (&'a mut Gated<Replica<S>>, Ways<'a, F, P, E>) {
+    ) -> (&'a mut GatedProcess<Replica<S>>, OutputRouter<'a, F, P, E>) {
         let Self { id, replica, front, probe, is_handing_over, .. } = self;
-        (replica, Ways { id: *id, front, probe, is_handing_over, environment })
+        (replica, OutputRouter { id: *id, front, probe, is_handing_over, environment })
     }
 
     /// Notifies the probe after a step, and starts accepting clients once the replica can serve
     /// them.
     fn settle<E: Environment>(&mut self, now: Time, environment: &mut E)
     where
-        F: Front<S>,
+        F: ClientAdapter<S>,
         P: Probe<S, E>,
     {
         let replica = self.replica.process();
@@ -368,7 +376,7 @@ impl<S: Service, F, P> Group<S, F, P> {
     /// Passes pending client requests to the replica.
     fn take_requests<E: Environment>(&mut self, now: Time, environment: &mut E)
     where
-        F: Front<S>,
+        F: ClientAdapter<S>,
         P: Probe<S, E>,
     {
         self.probe.requested();
@@ -383,7 +391,7 @@ impl<S: Service, F, P> Group<S, F, P> {
 
     fn hand_over<E: Environment>(&mut self, now: Time, environment: &mut E)
     where
-        F: Front<S>,
+        F: ClientAdapter<S>,
         P: Probe<S, E>,
     {
         if self.replica().raft().is_leader() {
@@ -394,7 +402,7 @@ impl<S: Service, F, P> Group<S, F, P> {
 }
 
 /// Routes a replica's outputs to the front, probe and environment.
-struct Ways<'a, F, P, E> {
+struct OutputRouter<'a, F, P, E> {
     id: GroupId,
     front: &'a mut F,
     probe: &'a mut P,
@@ -402,10 +410,10 @@ struct Ways<'a, F, P, E> {
     environment: &'a mut E,
 }
 
-impl<S, F, P, E> Outlet<Replica<S>> for Ways<'_, F, P, E>
+impl<S, F, P, E> OutputSink<Replica<S>> for OutputRouter<'_, F, P, E>
 where
     S: Service,
-    F: Front<S>,
+    F: ClientAdapter<S>,
     P: Probe<S, E>,
     E: Environment,
 {
@@ -450,7 +458,7 @@ where
 impl<S, F, P, E> Hosted<E> for Group<S, F, P>
 where
     S: Service,
-    F: Front<S>,
+    F: ClientAdapter<S>,
     P: Probe<S, E>,
     E: Environment,
 {
@@ -481,7 +489,7 @@ where
             }
             Event::TakeSnapshot => Input::Requested(ReplicaRequest::TakeSnapshot),
             Event::Room(room) => Input::Room(room),
-            Event::LetGo { through } => Input::LetGo { through },
+            Event::CompactionRequest { through } => Input::CompactionRequest { through },
             Event::DiskFailed(reason) => Input::DiskFailed { reason },
             Event::Transfer(to) => Input::Requested(ReplicaRequest::Transfer(to)),
             Event::ChangeMembers(members) => {
@@ -517,17 +525,17 @@ where
         self.probe.flushed();
     }
 
-    fn standing(&self, wanted: &Roster) -> Standing {
+    fn convergence(&self, wanted: &Roster) -> Convergence {
         if Hosted::<E>::is_waiting(self) {
-            return Standing::Complete;
+            return Convergence::Complete;
         }
         // Count a membership only once it is committed, because until then it can be rolled back.
         let settled = self.replica().raft().has_settled_membership();
-        if settled { standing(&self.seats(), wanted) } else { Standing::Unsettled }
+        if settled { convergence(&self.group_members(), wanted) } else { Convergence::Unsettled }
     }
 
     fn is_through(&self, wanted: &Roster) -> bool {
-        let settled = || Hosted::<E>::standing(self, wanted) > Standing::Unsettled;
+        let settled = || Hosted::<E>::convergence(self, wanted) > Convergence::Unsettled;
         Hosted::<E>::is_waiting(self) || (self.replica().is_up_to_date() && settled())
     }
 
@@ -542,7 +550,7 @@ where
     fn leads_all_of(&self, roster: &Roster) -> Option<Membership> {
         let raft = self.replica().raft();
         let members = raft.membership();
-        let is_complete = || Hosted::<E>::standing(self, roster) == Standing::Complete;
+        let is_complete = || Hosted::<E>::convergence(self, roster) == Convergence::Complete;
         let everyone = members.everyone();
         let are_alone = || raft.followers().iter().all(|other| everyone.contains(&other.node));
         (raft.is_leader() && is_complete() && are_alone()).then(|| members.clone())
@@ -557,13 +565,13 @@ where
         if !raft.is_leader() || !raft.has_settled_membership() {
             return;
         }
-        let seats = self.seats();
+        let group_members = self.group_members();
         let (leader, asleep) = (raft.node(), raft.is_hibernating());
-        let view = View { leader, now: &seats, wanted, may_part, asleep };
+        let view = View { leader, now: &group_members, wanted, may_part, asleep };
         let request = match next_act(view, |node| raft.has_caught_up(now, node)) {
             None => return,
-            Some(Act::HandOver(to)) => ReplicaRequest::Transfer(Some(to)),
-            Some(Act::Change(Seats { voters, learners })) => {
+            Some(LeaderAction::HandOver(to)) => ReplicaRequest::Transfer(Some(to)),
+            Some(LeaderAction::Change(GroupMembers { voters, learners })) => {
                 ReplicaRequest::ChangeMembers(Members { voters, learners })
             }
         };

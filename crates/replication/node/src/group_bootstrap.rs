@@ -7,9 +7,9 @@
 
 use std::time::Duration;
 
-use quorate_contracts::{GroupId, NodeId, Time, Wire};
+use quorate_contracts::{GroupId, NodeId, Time, WireFormat};
 use quorate_raft::Membership;
-use quorate_roster::{Change, Edit, Younger};
+use quorate_roster::{Change, Edit, InitialMembers};
 
 use crate::group::{Event, Hosted};
 use crate::node::Node;
@@ -32,8 +32,8 @@ impl<G: ?Sized> Node<G> {
         let waiting: Vec<GroupId> =
             self.groups().filter(|group| group.is_waiting()).map(Hosted::id).collect();
         self.announce_at = (!waiting.is_empty()).then_some(now + ANNOUNCE);
-        let roster = self.following().roster();
-        let (from, own) = (Some(roster.version), self.following().node());
+        let roster = self.tracker().roster();
+        let (from, own) = (Some(roster.version), self.tracker().node());
         let others: Vec<NodeId> = roster.members.keys().copied().filter(|id| *id != own).collect();
         let first = self.group(GroupId::SYSTEM).and_then(|system| system.leads_all_of(roster));
         for group in &waiting {
@@ -47,11 +47,11 @@ impl<G: ?Sized> Node<G> {
     }
 
     /// Bootstraps each of these groups with its initial members.
-    pub fn begin<E>(&mut self, now: Time, younger: &Younger, environment: &mut E)
+    pub fn begin<E>(&mut self, now: Time, initial_members: &InitialMembers, environment: &mut E)
     where
         G: Hosted<E>,
     {
-        for (group, members) in younger {
+        for (group, members) in initial_members {
             let members = Membership::from_bytes(members)
                 .unwrap_or_else(|error| panic!("first members of group {group}: {error}"));
             self.step(now, *group, Event::Bootstrap(members), environment);

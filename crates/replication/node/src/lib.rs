@@ -8,8 +8,8 @@
 //! | `node` | routes events and timers to a node's groups |
 //! | `deadlines` | the timers of many groups in one structure |
 //! | `detector` | decides when a silent member is suspected |
-//! | `following` | applies changes in the member list to the groups |
-//! | `younger` | adds groups to an existing cluster |
+//! | `tracker` | applies changes in the member list to the groups |
+//! | `initial_members` | adds groups to an existing cluster |
 //!
 //! ```text
 //!   messages, requests, storage events ──▶ Node ─▶ Group ─▶ Gated<Replica> ─▶ Environment: log, members
@@ -30,7 +30,7 @@ mod membership_tracker;
 mod node;
 
 pub use detector::Detector;
-pub use gated_process::{Gated, Outlet};
-pub use group::{Environment, Event, Front, Group, Hosted, Probe};
-pub use membership_tracker::{Due, Following, Taken};
+pub use gated_process::{GatedProcess, OutputSink};
+pub use group::{ClientAdapter, Environment, Event, Group, Hosted, Probe};
+pub use membership_tracker::{Due, MembershipTracker, RosterComparison};
 pub use node::Node;

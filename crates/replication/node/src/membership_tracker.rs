@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use quorate_contracts::{NodeId, Time};
-use quorate_roster::{Roster, RosterVersion, Standing};
+use quorate_roster::{Convergence, Roster, RosterVersion};
 
 /// The interval between steps during a membership change.
 const STEP: Duration = Duration::from_millis(50);
@@ -24,7 +24,7 @@ const PARTING: Duration = Duration::from_secs(5);
 
 /// How a received roster compares with the known one.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Taken {
+pub enum RosterComparison {
     /// The received roster is identical or older.
     Known,
     /// The received roster has the same version, but contains more information about the members.
@@ -45,29 +45,29 @@ pub struct Due {
 
 /// The newest roster that a node knows of, and the node's progress in applying it.
 #[derive(Clone, Debug)]
-pub struct Following {
+pub struct MembershipTracker {
     node: NodeId,
     roster: Roster,
     /// When the node received this roster.
     taken_at: Time,
-    standing: Standing,
+    convergence: Convergence,
     /// The last roster version that was reported to the groups' client adapters.
-    told: RosterVersion,
+    announced: RosterVersion,
     /// The time of the next progress check. `None` if the roster has never changed.
     look_at: Option<Time>,
 }
 
-impl Following {
+impl MembershipTracker {
     /// Creates the tracker from the configured roster, or from a newer one that was saved to disk.
     pub fn new(node: NodeId, roster: Roster) -> Self {
         // The node may have restarted during a membership change, so schedule a progress check to
         // resume the change.
-        let (standing, look_at) = match roster.version {
-            RosterVersion(0) => (Standing::Complete, None),
-            _ => (Standing::Unsettled, Some(Time::ZERO)),
+        let (convergence, look_at) = match roster.version {
+            RosterVersion(0) => (Convergence::Complete, None),
+            _ => (Convergence::Unsettled, Some(Time::ZERO)),
         };
-        let (taken_at, told) = (Time::ZERO, RosterVersion(0));
-        Self { node, roster, taken_at, standing, told, look_at }
+        let (taken_at, announced) = (Time::ZERO, RosterVersion(0));
+        Self { node, roster, taken_at, convergence, announced, look_at }
     }
 
     /// The id of this node.
@@ -81,8 +81,8 @@ impl Following {
     }
 
     /// The groups' progress at the last check.
-    pub fn standing(&self) -> Standing {
-        self.standing
+    pub fn convergence(&self) -> Convergence {
+        self.convergence
     }
 
     /// Whether this node is in the roster.
@@ -93,7 +93,7 @@ impl Following {
     /// Whether a progress check is due. During a membership change, this is always true.
     /// Afterwards, checks are due at regular intervals.
     pub fn is_due(&self, now: Time) -> bool {
-        self.look_at.is_some_and(|at| at <= now || self.standing != Standing::Complete)
+        self.look_at.is_some_and(|at| at <= now || self.convergence != Convergence::Complete)
     }
 
     /// The time of the next progress check.
@@ -102,36 +102,36 @@ impl Following {
     }
 
     /// Switches to the given roster, unless this node already has a newer one.
-    pub fn take(&mut self, now: Time, roster: Roster) -> Taken {
+    pub fn take(&mut self, now: Time, roster: Roster) -> RosterComparison {
         if roster.version < self.roster.version || roster == self.roster {
-            return Taken::Known;
+            return RosterComparison::Known;
         }
         let is_newer = roster.version > self.roster.version;
         self.roster = roster;
         if !is_newer {
-            return Taken::Amended;
+            return RosterComparison::Amended;
         }
         self.taken_at = now;
-        self.standing = Standing::Unsettled;
+        self.convergence = Convergence::Unsettled;
         self.look_at = Some(Time::ZERO);
-        Taken::Newer
+        RosterComparison::Newer
     }
 
     /// Records the groups' progress and returns the actions that are due. `is_led` says whether any
     /// group has a known leader.
-    pub fn reached(&mut self, now: Time, standing: Standing, is_led: bool) -> Due {
+    pub fn reached(&mut self, now: Time, convergence: Convergence, is_led: bool) -> Due {
         let parted = !is_led && !self.is_member() && self.taken_at + PARTING <= now;
-        self.standing = if parted { Standing::Complete } else { standing };
+        self.convergence = if parted { Convergence::Complete } else { convergence };
         let mut due = Due::default();
-        if self.standing == Standing::Complete {
+        if self.convergence == Convergence::Complete {
             self.look_at = self.look_at.map(|_| now + REVIEW);
         } else if self.look_at.is_none_or(|at| at <= now) {
             let soon = now < self.taken_at + SOON;
             self.look_at = Some(now + if soon { STEP } else { LATE_STEP });
             due.confirm = true;
         }
-        if self.standing >= Standing::Settled && self.told < self.roster.version {
-            self.told = self.roster.version;
+        if self.convergence >= Convergence::Settled && self.announced < self.roster.version {
+            self.announced = self.roster.version;
             due.tell = true;
         }
         due
@@ -155,47 +155,47 @@ mod tests {
 
     #[test]
     fn an_older_roster_is_ignored() {
-        let mut following = Following::new(NodeId(1), list(3, &[1, 2]));
-        assert_eq!(following.take(at(0), list(2, &[1])), Taken::Known);
-        assert_eq!(following.take(at(0), list(3, &[1, 2])), Taken::Known);
-        assert_eq!(following.take(at(0), list(4, &[1, 2, 3])), Taken::Newer);
-        assert_eq!(following.roster().version, RosterVersion(4));
+        let mut tracker = MembershipTracker::new(NodeId(1), list(3, &[1, 2]));
+        assert_eq!(tracker.take(at(0), list(2, &[1])), RosterComparison::Known);
+        assert_eq!(tracker.take(at(0), list(3, &[1, 2])), RosterComparison::Known);
+        assert_eq!(tracker.take(at(0), list(4, &[1, 2, 3])), RosterComparison::Newer);
+        assert_eq!(tracker.roster().version, RosterVersion(4));
     }
 
     /// RAFT-22: the roster is confirmed repeatedly until all groups match it. Clients are notified once.
     #[test]
     fn the_roster_is_reconfirmed_until_the_groups_match_it() {
-        let mut following = Following::new(NodeId(1), list(0, &[1]));
-        assert!(!following.is_due(at(0)));
-        following.take(at(0), list(1, &[1, 2]));
+        let mut tracker = MembershipTracker::new(NodeId(1), list(0, &[1]));
+        assert!(!tracker.is_due(at(0)));
+        tracker.take(at(0), list(1, &[1, 2]));
         let due = |confirm, tell| Due { confirm, tell };
-        assert_eq!(following.reached(at(0), Standing::Unsettled, true), due(true, false));
-        assert_eq!(following.reached(at(10), Standing::Unsettled, true), due(false, false));
-        assert_eq!(following.reached(at(60), Standing::Settled, true), due(true, true));
-        assert_eq!(following.reached(at(70), Standing::Complete, true), due(false, false));
-        assert!(!following.is_due(at(80)));
+        assert_eq!(tracker.reached(at(0), Convergence::Unsettled, true), due(true, false));
+        assert_eq!(tracker.reached(at(10), Convergence::Unsettled, true), due(false, false));
+        assert_eq!(tracker.reached(at(60), Convergence::Settled, true), due(true, true));
+        assert_eq!(tracker.reached(at(70), Convergence::Complete, true), due(false, false));
+        assert!(!tracker.is_due(at(80)));
     }
 
     /// Checks continue after a change appears complete, because a lagging node may first see an
     /// older membership that happens to match the roster.
     #[test]
     fn a_periodic_recheck_detects_a_group_marked_complete_too_early() {
-        let mut following = Following::new(NodeId(1), list(3, &[1, 2]));
-        following.reached(at(0), Standing::Complete, true);
-        assert!(!following.is_due(at(900)) && following.is_due(at(1_000)));
-        assert!(following.reached(at(1_000), Standing::Unsettled, true).confirm);
-        assert!(following.is_due(at(1_010)));
+        let mut tracker = MembershipTracker::new(NodeId(1), list(3, &[1, 2]));
+        tracker.reached(at(0), Convergence::Complete, true);
+        assert!(!tracker.is_due(at(900)) && tracker.is_due(at(1_000)));
+        assert!(tracker.reached(at(1_000), Convergence::Unsettled, true).confirm);
+        assert!(tracker.is_due(at(1_010)));
     }
 
     /// A removed node must not wait forever, because the other nodes may have finished the change
     /// and stopped contacting it.
     #[test]
     fn a_removed_node_without_a_leader_completes_after_a_timeout() {
-        let mut following = Following::new(NodeId(1), list(1, &[1, 2]));
-        following.take(at(0), list(2, &[2]));
-        following.reached(at(4_000), Standing::Unsettled, false);
-        assert_eq!(following.standing(), Standing::Unsettled);
-        following.reached(at(6_000), Standing::Unsettled, false);
-        assert_eq!(following.standing(), Standing::Complete);
+        let mut tracker = MembershipTracker::new(NodeId(1), list(1, &[1, 2]));
+        tracker.take(at(0), list(2, &[2]));
+        tracker.reached(at(4_000), Convergence::Unsettled, false);
+        assert_eq!(tracker.convergence(), Convergence::Unsettled);
+        tracker.reached(at(6_000), Convergence::Unsettled, false);
+        assert_eq!(tracker.convergence(), Convergence::Complete);
     }
 }

@@ -5,12 +5,12 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use quorate_contracts::{GroupId, Malformed, NodeId, Time};
-use quorate_roster::{Roster, Standing};
+use quorate_roster::{Convergence, Roster};
 use quorate_storage::StorageEvent;
 
 use crate::deadlines::{Deadlines, Slot};
 use crate::group::{Event, Hosted};
-use crate::membership_tracker::{Following, Taken};
+use crate::membership_tracker::{MembershipTracker, RosterComparison};
 
 /// Hosts groups that share one log, one connection per member and one timer queue (RAFT-23). `G` is the driver's group
 /// type, which implements [`Hosted`].
@@ -27,14 +27,14 @@ pub struct Node<G: ?Sized> {
     /// The number of entries in `touched` whose deadlines have been recorded.
     noted: usize,
     due: Vec<Slot>,
-    following: Following,
+    tracker: MembershipTracker,
     /// The time of the next announcement, if any group is waiting to be bootstrapped.
     pub(crate) announce_at: Option<Time>,
 }
 
 impl<G: ?Sized> Node<G> {
     /// Creates a node with these groups and this roster.
-    pub fn new<E>(groups: Vec<Box<G>>, following: Following) -> Self
+    pub fn new<E>(groups: Vec<Box<G>>, tracker: MembershipTracker) -> Self
     where
         G: Hosted<E>,
     {
@@ -46,7 +46,7 @@ impl<G: ?Sized> Node<G> {
             groups,
             deadlines: Deadlines::default(),
             due: Vec::new(),
-            following,
+            tracker,
             announce_at: is_waiting.then_some(Time::ZERO),
         }
     }
@@ -70,8 +70,8 @@ impl<G: ?Sized> Node<G> {
     }
 
     /// This node's roster, and its progress in applying that roster.
-    pub fn following(&self) -> &Following {
-        &self.following
+    pub fn tracker(&self) -> &MembershipTracker {
+        &self.tracker
     }
 
     /// Delivers an event to a group. Events for unknown groups are ignored.
@@ -125,7 +125,9 @@ impl<G: ?Sized> Node<G> {
             StorageEvent::Persisted { group, mark } => (group, Event::Persisted(mark)),
             StorageEvent::Read { group, from, entries } => (group, Event::Read { from, entries }),
             StorageEvent::Snapshot { group, news } => (group, Event::Snapshot(news)),
-            StorageEvent::LetGo { group, through } => (group, Event::LetGo { through }),
+            StorageEvent::CompactionRequest { group, through } => {
+                (group, Event::CompactionRequest { through })
+            }
             StorageEvent::Room { room, .. } => {
                 return self.step_all(now, || Event::Room(room), environment);
             }
@@ -144,7 +146,7 @@ impl<G: ?Sized> Node<G> {
         G: Hosted<E>,
     {
         self.note_deadlines();
-        let others = [self.following.deadline(), self.announce_at];
+        let others = [self.tracker.deadline(), self.announce_at];
         self.deadlines.next().into_iter().chain(others.into_iter().flatten()).min()
     }
 
@@ -191,8 +193,8 @@ impl<G: ?Sized> Node<G> {
     }
 
     /// Switches to the given roster, unless this node already has a newer one.
-    pub fn take_roster(&mut self, now: Time, roster: Roster) -> Taken {
-        self.following.take(now, roster)
+    pub fn take_roster(&mut self, now: Time, roster: Roster) -> RosterComparison {
+        self.tracker.take(now, roster)
     }
 
     /// Takes the next step of the membership change in each group that this node leads. `roster`
@@ -202,7 +204,7 @@ impl<G: ?Sized> Node<G> {
     where
         G: Hosted<E>,
     {
-        let newest = self.following.roster();
+        let newest = self.tracker.roster();
         let mut others = self.groups.iter().filter(|group| group.id() != GroupId::SYSTEM);
         let others_are_through = others.all(|group| group.is_through(newest));
         for slot in 0..self.groups.len() {
@@ -214,17 +216,17 @@ impl<G: ?Sized> Node<G> {
     }
 
     /// The slowest group's progress in applying the roster.
-    pub fn standing<E>(&self) -> Standing
+    pub fn convergence<E>(&self) -> Convergence
     where
         G: Hosted<E>,
     {
-        let roster = self.following.roster();
-        let groups = self.groups.iter().map(|group| match group.standing(roster) {
+        let roster = self.tracker.roster();
+        let groups = self.groups.iter().map(|group| match group.convergence(roster) {
             // A lagging replica may see an older membership that happens to match the roster.
-            Standing::Complete if !group.is_through(roster) => Standing::Settled,
-            standing => standing,
+            Convergence::Complete if !group.is_through(roster) => Convergence::Settled,
+            convergence => convergence,
         });
-        groups.min().unwrap_or(Standing::Complete)
+        groups.min().unwrap_or(Convergence::Complete)
     }
 
     /// Checks the groups' progress. Returns true if the caller must ask the system group to confirm
@@ -233,11 +235,11 @@ impl<G: ?Sized> Node<G> {
     where
         G: Hosted<E>,
     {
-        let standing = self.standing();
+        let convergence = self.convergence();
         let is_led = self.groups.iter().any(|group| group.is_led());
-        let due = self.following.reached(now, standing, is_led);
+        let due = self.tracker.reached(now, convergence, is_led);
         if due.tell {
-            let roster = Rc::new(self.following.roster().clone());
+            let roster = Rc::new(self.tracker.roster().clone());
             self.step_all(now, || Event::Members(roster.clone()), environment);
         }
         due.confirm

@@ -44,7 +44,8 @@ impl Raft {
         let votes = BTreeMap::from([(self.config.node, true)]);
         self.role = Role::Candidate(Candidate { pre_vote: true, votes, own_vote: WriteMark(0) });
         let body = Body::RequestVote { pre_vote: true, transfer: false, last: self.log.last() };
-        let message = Message { term: self.term().next(), life: self.config.life, body };
+        let message =
+            Message { term: self.term().next(), incarnation: self.config.incarnation, body };
         self.ask_voters(When::Now, &message, out);
         self.count_votes(now, out);
     }
@@ -70,7 +71,7 @@ impl Raft {
         self.role =
             Role::Candidate(Candidate { pre_vote: false, votes: BTreeMap::new(), own_vote });
         let body = Body::RequestVote { pre_vote: false, transfer, last: self.log.last() };
-        let message = Message { term: self.term(), life: self.config.life, body };
+        let message = Message { term: self.term(), incarnation: self.config.incarnation, body };
         self.ask_voters(When::Durable(own_vote), &message, out);
     }
 
@@ -97,7 +98,7 @@ impl Raft {
     /// Whether this server refuses to vote for `from` because it recently heard from a leader
     /// (thesis, 6.4.1). A request from that same leader is not refused, because the request shows
     /// that the leader has stepped down.
-    pub(crate) fn protects_leader(&self, now: Time, from: NodeId) -> bool {
+    pub(crate) fn refuses_vote_for(&self, now: Time, from: NodeId) -> bool {
         let lately = now < self.leader_heard_at + self.config.timing.election_min;
         match self.leader {
             Some(leader) if leader == from => false,
@@ -122,14 +123,14 @@ impl Raft {
         out: &mut Outputs,
     ) {
         let granted = campaign_term > self.term()
-            && self.mending.may_vote()
-            && !self.protects_leader(now, from)
+            && self.log_repair.may_vote()
+            && !self.refuses_vote_for(now, from)
             && self.is_up_to_date(last);
         // A granted pre-vote echoes the requested term. A refusal carries this server's term.
         let term = if granted { campaign_term } else { self.term() };
         let when = self.gate_on_term(out);
         let body = Body::Vote { pre_vote: true, granted };
-        let message = Message { term, life: self.config.life, body };
+        let message = Message { term, incarnation: self.config.incarnation, body };
         out.push(Output::Send { when, to: from, message });
     }
 
@@ -138,16 +139,16 @@ impl Raft {
     pub(crate) fn handle_vote_request(
         &mut self,
         now: Time,
-        (from, life): (NodeId, Incarnation),
+        (from, incarnation): (NodeId, Incarnation),
         last: EntryId,
         transfer: bool,
         out: &mut Outputs,
     ) {
-        let candidate = Some((from, life));
+        let candidate = Some((from, incarnation));
         let free = (self.hard_state.voted_for.is_none() || self.vote_told == candidate)
             && self.leader.is_none()
-            && (transfer || !self.protects_leader(now, from));
-        let granted = free && self.mending.may_vote() && self.is_up_to_date(last);
+            && (transfer || !self.refuses_vote_for(now, from));
+        let granted = free && self.log_repair.may_vote() && self.is_up_to_date(last);
         if granted && self.hard_state.voted_for.is_none() {
             self.hard_state.voted_for = Some(from);
             self.vote_told = candidate;

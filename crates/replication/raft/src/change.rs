@@ -24,11 +24,11 @@
 
 use std::collections::BTreeSet;
 
-use quorate_contracts::{EntryId, EntryKind, Incarnation, LogIndex, NodeId, Time, Wire};
+use quorate_contracts::{EntryId, EntryKind, Incarnation, LogIndex, NodeId, Time, WireFormat};
 
 use crate::config::Config;
 use crate::context::Context;
-use crate::leader::{Leader, Tenure};
+use crate::leader::{Leader, Leadership};
 use crate::membership::Memberships;
 use crate::node::{Outputs, Raft};
 use crate::progress::Progress;
@@ -95,16 +95,18 @@ impl Membership {
         let Members { voters, learners } = wanted;
         let same = voters == self.voters;
         let outgoing = if same { BTreeSet::new() } else { self.voters.clone() };
-        let life = |node: &NodeId| (*node, self.life_of(*node).unwrap_or_else(|| heard(*node)));
-        let lives = voters.union(&outgoing).map(life);
-        let lives = lives.filter(|(_, life)| *life != Incarnation::FOUNDER).collect();
-        Self { voters, outgoing, learners, lives }
+        let incarnation =
+            |node: &NodeId| (*node, self.incarnation_of(*node).unwrap_or_else(|| heard(*node)));
+        let incarnations = voters.union(&outgoing).map(incarnation);
+        let incarnations =
+            incarnations.filter(|(_, incarnation)| *incarnation != Incarnation::FOUNDER).collect();
+        Self { voters, outgoing, learners, incarnations }
     }
 
     /// Returns the final membership of a joint change, without the outgoing voters.
     fn left(&self) -> Self {
         let mut left = Self { outgoing: BTreeSet::new(), ..self.clone() };
-        left.lives.retain(|node, _| left.voters.contains(node));
+        left.incarnations.retain(|node, _| left.voters.contains(node));
         left
     }
 }
@@ -144,7 +146,7 @@ impl Leader {
                 ChangeOutcome::Done { at: cx.memberships.newest().0 }
             }
             None => {
-                let heard = |node| self.life_heard(node);
+                let heard = |node| self.reported_incarnation(node);
                 let next = current.towards(wanted, heard);
                 self.append_membership(cx, now, next);
                 self.change_asked = true;
@@ -176,7 +178,7 @@ impl Leader {
     }
 
     fn has_caught_up(&self, config: &Config, last: LogIndex, now: Time, node: NodeId) -> bool {
-        let (lag, patience) = (config.limits.promotion_lag, config.timing.election_min);
+        let (lag, timeout) = (config.limits.promotion_lag, config.timing.election_min);
         self.progress.get(&node).is_some_and(|progress| {
             // Require at least one acknowledgement. Otherwise, with a short log, even a server that
             // has never responded would appear to have caught up.
@@ -184,14 +186,14 @@ impl Leader {
             let known = progress.matched != LogIndex::ZERO;
             // A hibernating server is up to date but sends no messages, so treat it as reachable
             // until its connection is lost.
-            let is_there = progress.asleep || now < progress.heard + patience;
+            let is_there = progress.asleep || now < progress.heard + timeout;
             known && behind <= lag && is_there
         })
     }
 
     /// Returns the incarnation that `node` reported in its responses.
-    fn life_heard(&self, node: NodeId) -> Incarnation {
-        let heard = self.progress.get(&node).and_then(|progress| progress.life);
+    fn reported_incarnation(&self, node: NodeId) -> Incarnation {
+        let heard = self.progress.get(&node).and_then(|progress| progress.incarnation);
         heard.unwrap_or(Incarnation::FOUNDER)
     }
 
@@ -236,15 +238,15 @@ impl Leader {
         cx: &mut Context<'_>,
         now: Time,
         out: &mut Outputs,
-    ) -> Tenure {
+    ) -> Leadership {
         if !self.change_is_due(cx.config.node, cx.memberships, *cx.commit) {
-            return Tenure::Continues;
+            return Leadership::Continues;
         }
         let (at, membership) = cx.memberships.newest();
         if membership.is_joint() {
             let next = membership.left();
             self.append_membership(cx, now, next);
-            return Tenure::Continues;
+            return Leadership::Continues;
         }
         let removed = !membership.voters.contains(&cx.config.node);
         if std::mem::take(&mut self.change_asked) {
@@ -252,9 +254,9 @@ impl Leader {
         }
         if removed {
             self.resign(cx, now, out);
-            return Tenure::Ends;
+            return Leadership::Ends;
         }
-        Tenure::Continues
+        Leadership::Continues
     }
 
     /// Prepares a removed leader to step down. Sends the commit index to all followers and asks the most
@@ -272,7 +274,7 @@ impl Leader {
         let (since, _) = cx.memberships.newest();
         self.progress.retain(|_, progress| match progress.leaving {
             Some(until) => {
-                now < until && (progress.matched < since || progress.told_commit < since)
+                now < until && (progress.matched < since || progress.announced_commit < since)
             }
             None => true,
         });

@@ -130,7 +130,7 @@ pub struct Config {
     /// The server's incarnation, which distinguishes it from other servers that have used the same
     /// id. A server added with an empty disk gets a unique incarnation, which must stay the same
     /// across restarts.
-    pub life: Incarnation,
+    pub incarnation: Incarnation,
     /// The initial voters. They are ignored if the log or a snapshot contains a membership.
     pub voters: Vec<NodeId>,
     /// The initial learners.
@@ -148,7 +148,7 @@ impl Config {
     pub fn new(node: NodeId, voters: impl IntoIterator<Item = NodeId>) -> Self {
         Self {
             node,
-            life: Incarnation::FOUNDER,
+            incarnation: Incarnation::FOUNDER,
             voters: voters.into_iter().collect(),
             learners: Vec::new(),
             timing: Timing::default(),

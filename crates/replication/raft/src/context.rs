@@ -1,7 +1,7 @@
 //! Gives the [`Leader`] access to the state that all roles share, so that leader code never has to
 //! check the role.
 
-use quorate_contracts::{LogIndex, NodeId, Output, Room, SnapshotMeta, Term, When};
+use quorate_contracts::{DiskSpace, LogIndex, NodeId, Output, SnapshotMeta, Term, When};
 
 use crate::durability::Durability;
 use crate::leader::Leader;
@@ -16,7 +16,7 @@ use crate::{Body, Config, Membership, Message, Raft, Reply};
 pub(crate) struct Context<'a> {
     pub(crate) config: &'a Config,
     pub(crate) term: Term,
-    pub(crate) room: Room,
+    pub(crate) room: DiskSpace,
     pub(crate) durability: &'a Durability,
     pub(crate) snapshot: Option<&'a SnapshotMeta>,
     pub(crate) log: &'a mut Log,
@@ -66,7 +66,7 @@ impl Context<'_> {
     /// Sends a message without waiting for the disk. This is safe because a leader's term is
     /// already durable.
     pub(crate) fn send(&self, out: &mut Outputs, to: NodeId, body: Body) {
-        let message = Message { term: self.term, life: self.config.life, body };
+        let message = Message { term: self.term, incarnation: self.config.incarnation, body };
         out.push(Output::Send { when: When::Now, to, message });
     }
 }

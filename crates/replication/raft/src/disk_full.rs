@@ -26,7 +26,7 @@
 use std::time::Duration;
 
 use quorate_contracts::{
-    Entry, Input, LogIndex, NodeId, Output, Proposal, Refusal, Room, Service, Time, When,
+    DiskSpace, Entry, Input, LogIndex, NodeId, Output, Proposal, Refusal, Service, Time, When,
 };
 
 use crate::context::Context;
@@ -40,43 +40,43 @@ const ASK_EVERY: Duration = Duration::from_millis(250);
 
 impl Raft {
     /// The disk space available for the log.
-    pub fn room(&self) -> Room {
+    pub fn room(&self) -> DiskSpace {
         self.room
     }
 
-    pub(crate) fn set_room(&mut self, now: Time, room: Room, out: &mut Outputs) {
+    pub(crate) fn set_room(&mut self, now: Time, room: DiskSpace, out: &mut Outputs) {
         self.room = room;
-        self.lead(|leader, _| leader.stir());
+        self.lead(|leader, _| leader.record_activity());
         self.wake_leader(now, out);
     }
 
     /// The space level that applies to new proposals. It is the lower of the leader's own level and
     /// the level that a majority of the voters have.
-    pub(crate) fn room_to_commit(&self) -> Room {
+    pub(crate) fn room_to_commit(&self) -> DiskSpace {
         let Some(leader) = self.as_leader() else { return self.room };
-        if leader.progress.values().all(|progress| progress.disk == Room::Enough) {
+        if leader.progress.values().all(|progress| progress.disk == DiskSpace::Enough) {
             return self.room;
         }
         let room = |node: NodeId| match leader.progress.get(&node) {
             Some(progress) => progress.disk,
             None if node == self.config.node => self.room,
-            None => Room::Enough,
+            None => DiskSpace::Enough,
         };
         self.room.min(self.membership().quorum_value(room))
     }
 
     /// Discards the entries if only the reserved disk space is left. The leader resends them later.
     pub(crate) fn with_room_for(&self, entries: Vec<Entry>) -> Vec<Entry> {
-        if self.room == Room::Reserve { Vec::new() } else { entries }
+        if self.room == DiskSpace::Reserve { Vec::new() } else { entries }
     }
 
     /// Builds the acknowledgement for entries up to `matched`. If disk space is low, the message
     /// reports that too.
     pub(crate) fn acceptance(&self, matched: LogIndex, round: u64) -> Body {
         match self.room {
-            Room::Enough => Body::Accepted { matched, round },
-            Room::Little => Body::Full { matched, round, takes: true },
-            Room::Reserve => Body::Full { matched, round, takes: false },
+            DiskSpace::Enough => Body::Accepted { matched, round },
+            DiskSpace::Little => Body::Full { matched, round, takes: true },
+            DiskSpace::Reserve => Body::Full { matched, round, takes: false },
         }
     }
 }
@@ -93,7 +93,7 @@ impl Leader {
     ) {
         self.handle_accepted(cx, from, matched, round);
         let Some(progress) = self.progress.get_mut(&from) else { return };
-        progress.disk = if takes { Room::Little } else { Room::Reserve };
+        progress.disk = if takes { DiskSpace::Little } else { DiskSpace::Reserve };
         if !takes && !matches!(progress.feed, Feed::Snapshot { .. }) {
             // Go back to probing, because the follower discarded the entries that were streamed to
             // it.
@@ -105,7 +105,7 @@ impl Leader {
     /// the transfer fails, the leader waits before trying again. In the meantime it refuses writes,
     /// so that clients are not kept waiting.
     pub(crate) fn hand_over_for_room(&mut self, cx: &Context<'_>, now: Time) {
-        let fit = cx.room == Room::Enough && !cx.is_held_up();
+        let fit = cx.room == DiskSpace::Enough && !cx.is_held_up();
         if fit || now < self.hand_over_at || self.transfer.is_some() {
             return;
         }
@@ -118,12 +118,12 @@ impl Leader {
     /// Of the voters that recently reported enough disk space, returns the one with the longest
     /// log.
     fn successor_with_room(&self, cx: &Context<'_>, now: Time) -> Option<NodeId> {
-        let patience = cx.config.timing.election_min;
+        let timeout = cx.config.timing.election_min;
         let fit = |(node, progress): &(&NodeId, &Progress)| {
             cx.membership().is_voter(**node)
-                && progress.disk == Room::Enough
+                && progress.disk == DiskSpace::Enough
                 && progress.answered_round > 0
-                && now < progress.heard + patience
+                && now < progress.heard + timeout
         };
         let fit = self.progress.iter().filter(fit);
         fit.max_by_key(|(_, progress)| progress.matched).map(|(node, _)| *node)
@@ -149,9 +149,9 @@ pub(crate) struct LeaderFull {
 }
 
 impl<S: Service> Replica<S> {
-    pub(crate) fn set_room(&mut self, now: Time, room: Room) {
-        if room < Room::Enough {
-            self.taking.want_for_room();
+    pub(crate) fn set_room(&mut self, now: Time, room: DiskSpace) {
+        if room < DiskSpace::Enough {
+            self.snapshot_progress.want_for_room();
         }
         self.raft_step(now, Input::Room(room));
     }
@@ -159,7 +159,7 @@ impl<S: Service> Replica<S> {
     /// The reason why this server cannot append the command, if any.
     pub(crate) fn refuses(&self, command: &[u8]) -> Option<Refusal> {
         match self.raft.proposal_refusal() {
-            Some(Refusal::NoRoom) if self.lets_through(command) => None,
+            Some(Refusal::NoRoom) if self.admits_vital(command) => None,
             Some(Refusal::NoLeader) if self.leader_full.is_some() && !S::is_vital(command) => {
                 Some(Refusal::NoRoom)
             }
@@ -167,8 +167,8 @@ impl<S: Service> Replica<S> {
         }
     }
 
-    fn lets_through(&self, command: &[u8]) -> bool {
-        self.raft.room_to_commit() == Room::Little && S::is_vital(command)
+    fn admits_vital(&self, command: &[u8]) -> bool {
+        self.raft.room_to_commit() == DiskSpace::Little && S::is_vital(command)
     }
 
     /// When the disk is nearly full, appends only the vital proposals, which clients need in order
@@ -182,7 +182,7 @@ impl<S: Service> Replica<S> {
         if reason != Refusal::NoRoom {
             return proposals;
         }
-        let vital = |proposal: &Proposal| self.lets_through(proposal.command());
+        let vital = |proposal: &Proposal| self.admits_vital(proposal.command());
         let (taken, refused): (Vec<_>, _) = proposals.into_iter().partition(vital);
         taken.into_iter().for_each(|proposal| self.append(now, proposal));
         refused

@@ -5,7 +5,9 @@
 
 use std::collections::VecDeque;
 
-use quorate_contracts::{Entry, EntryId, LogIndex, Output, Record, Room, Term, When, WriteMark};
+use quorate_contracts::{
+    DiskSpace, Entry, EntryId, LogIndex, Output, Record, Term, When, WriteMark,
+};
 
 use crate::node::{Outputs, Raft};
 
@@ -28,12 +30,12 @@ pub(crate) struct Durability {
     /// The highest index that has been submitted to the disk.
     written: LogIndex,
     /// The acknowledgements sent in the latest round.
-    vouched: Option<Vouched>,
+    sent_acks: Option<SentAcks>,
 }
 
 /// The acknowledgements sent in one round.
 #[derive(Clone, Copy, Debug)]
-struct Vouched {
+struct SentAcks {
     asked: Asked,
     /// The lowest and highest index acknowledged.
     least: LogIndex,
@@ -46,7 +48,7 @@ struct Vouched {
 pub(crate) struct Asked {
     pub(crate) term: Term,
     pub(crate) round: u64,
-    pub(crate) room: Room,
+    pub(crate) room: DiskSpace,
 }
 
 impl Durability {
@@ -61,7 +63,7 @@ impl Durability {
             index: whole,
             in_flight: VecDeque::new(),
             written: last,
-            vouched: None,
+            sent_acks: None,
         }
     }
 
@@ -69,12 +71,12 @@ impl Durability {
     /// leader anything new. If it tells the leader nothing new and the index is already durable,
     /// the caller can skip it, because an equivalent acknowledgement for this round is sent at
     /// least as early.
-    pub(crate) fn vouch(&mut self, asked: Asked, matched: LogIndex) -> bool {
-        let said = self.vouched.filter(|said| said.asked == asked);
-        let (least, most) = said.map_or((matched, matched), |said| (said.least, said.most));
+    pub(crate) fn record_ack(&mut self, asked: Asked, matched: LogIndex) -> bool {
+        let sent = self.sent_acks.filter(|sent| sent.asked == asked);
+        let (least, most) = sent.map_or((matched, matched), |sent| (sent.least, sent.most));
         let (least, most) = (least.min(matched), most.max(matched));
-        self.vouched = Some(Vouched { asked, least, most });
-        said.is_none_or(|said| (said.least, said.most) != (least, most))
+        self.sent_acks = Some(SentAcks { asked, least, most });
+        sent.is_none_or(|sent| (sent.least, sent.most) != (least, most))
     }
 
     /// Highest durable index.

@@ -78,7 +78,7 @@ impl Raft {
         let agreed = LogIndex(prev.index.0 + entries.len() as u64);
         let heartbeat = entries.is_empty();
         self.store(entries, out);
-        let agreed = self.mending.whole_up_to(agreed);
+        let agreed = self.log_repair.whole_up_to(agreed);
         self.confirm(agreed, out);
         self.commit_up_to(commit.min(agreed));
         // A heartbeat response acknowledges only durable entries, so it never waits for the disk.
@@ -89,7 +89,7 @@ impl Raft {
         // the leader sends the commit index after every write, and answering those messages would
         // double the packet count. The next heartbeat makes up for a lost response, because a new
         // round is always answered.
-        if self.durability.vouch(asked, matched) || !brings_nothing {
+        if self.durability.record_ack(asked, matched) || !brings_nothing {
             self.send(out, when, from, self.acceptance(matched, round));
         }
     }
@@ -118,7 +118,7 @@ impl Raft {
             .iter()
             .take_while(|entry| entry.id.index <= base || self.log.holds(entry.id))
             .count();
-        self.mend(&entries[..known], out);
+        self.repair(&entries[..known], out);
         let new: Vec<Entry> = entries.into_iter().skip(known).collect();
         let Some(first) = new.first() else { return };
         let mut record = Record::default();
@@ -140,7 +140,7 @@ impl Raft {
             self.commit
         );
         self.log.truncate_from(index);
-        self.mending.truncate_from(index);
+        self.log_repair.truncate_from(index);
         self.memberships.truncate_from(index);
         self.durability.cut(LogIndex(index.0 - 1));
     }
@@ -275,12 +275,12 @@ impl Raft {
             let mut record = Record { base: Some(last), ..Record::default() };
             if !self.log.holds(last) {
                 record.truncate_from = Some(last.index.next());
-                self.mending.truncate_from(last.index);
+                self.log_repair.truncate_from(last.index);
                 self.durability.cut(LogIndex::ZERO);
                 self.memberships.restore(last.index, decode_membership(&incoming.meta));
             }
             self.log.install(last);
-            self.mending.record_snapshot(last.index);
+            self.log_repair.record_snapshot(last.index);
             self.memberships.compact(last.index);
             self.durability.record_snapshot(last.index);
             self.commit = last.index;
@@ -296,8 +296,8 @@ impl Raft {
 
     /// Handles a request from the storage layer to release the entries up to `through`. Entries
     /// already covered by a snapshot are compacted immediately.
-    pub(crate) fn let_go(&mut self, through: LogIndex, out: &mut Outputs) {
-        self.let_go = self.let_go.max(through);
+    pub(crate) fn handle_compaction_request(&mut self, through: LogIndex, out: &mut Outputs) {
+        self.handle_compaction_request = self.handle_compaction_request.max(through);
         if let Some(last) = self.snapshot.as_ref().map(|meta| meta.last) {
             self.compact(last, out);
         }
@@ -307,7 +307,7 @@ impl Raft {
     /// the snapshot, unless storage has asked to release them.
     fn compact(&mut self, last: EntryId, out: &mut Outputs) {
         let trailing = LogIndex(last.index.0.saturating_sub(self.config.limits.trailing_entries));
-        let index = trailing.max(self.let_go.min(last.index));
+        let index = trailing.max(self.handle_compaction_request.min(last.index));
         let Some(term) = self.log.term_at(index).filter(|_| index > self.log.base().index) else {
             return;
         };
@@ -337,8 +337,8 @@ mod tests {
     use crate::{Config, Message};
     use quorate_contracts::{Incarnation, Input, Process, Recovered};
 
-    fn hear(raft: &mut Raft, from: NodeId, term: u64, body: Body) {
-        let message = Message { term: Term(term), life: Incarnation::FOUNDER, body };
+    fn receive(raft: &mut Raft, from: NodeId, term: u64, body: Body) {
+        let message = Message { term: Term(term), incarnation: Incarnation::FOUNDER, body };
         raft.step(Time::ZERO, Input::Received { from, message }, &mut Vec::new());
     }
 
@@ -355,16 +355,16 @@ mod tests {
         let meta = SnapshotMeta { last: noop(2).id, membership: Bytes::new() };
         let (offset, bytes) = (0, Bytes::from_static(b"piece"));
         let first = Body::InstallSnapshot { meta, offset, bytes, done: false, round: 1 };
-        hear(&mut raft, servers[0], 1, first);
+        receive(&mut raft, servers[0], 1, first);
         let written = Input::Snapshot(SnapshotInput::Written { end: 5 });
         raft.step(Time::ZERO, written, &mut Vec::new());
         let append = |commit| {
             let (prev, entries) = (EntryId::ZERO, vec![noop(1), noop(2)]);
             Body::AppendEntries { prev, entries, commit: LogIndex(commit), round: 1 }
         };
-        hear(&mut raft, servers[2], 2, append(1));
+        receive(&mut raft, servers[2], 2, append(1));
         assert!(raft.is_receiving_snapshot(), "it may be needed yet");
-        hear(&mut raft, servers[2], 2, append(2));
+        receive(&mut raft, servers[2], 2, append(2));
         assert!(!raft.is_receiving_snapshot());
     }
 
@@ -378,7 +378,7 @@ mod tests {
         for leader in [servers[0], servers[2]] {
             let (prev, commit) = (EntryId::ZERO, LogIndex::ZERO);
             let body = Body::AppendEntries { prev, entries: Vec::new(), commit, round: 1 };
-            hear(&mut raft, leader, 1, body);
+            receive(&mut raft, leader, 1, body);
         }
     }
 }

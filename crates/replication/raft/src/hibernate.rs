@@ -84,7 +84,7 @@ impl Leader {
     }
 
     /// Records activity and schedules an immediate wake-up, which ends hibernation.
-    pub(crate) fn stir(&mut self) {
+    pub(crate) fn record_activity(&mut self) {
         self.stirred = true;
         self.feed_due = true;
     }
@@ -95,7 +95,7 @@ impl Leader {
             p.is_away(now, away_after)
                 || (p.feed == Feed::Replicate
                     && p.matched == last.index
-                    && p.told_commit == last.index)
+                    && p.announced_commit == last.index)
         };
         self.confirming.is_empty()
             && self.transfer.is_none()
@@ -206,7 +206,7 @@ impl Leader {
     }
 
     /// Wakes the leader, or keeps it awake, if a member's message requires work. Messages from non-members are ignored.
-    pub(crate) fn stir_on_message(&mut self, cx: &Context<'_>, from: NodeId, body: &Body) {
+    pub(crate) fn record_message_activity(&mut self, cx: &Context<'_>, from: NodeId, body: &Body) {
         let last = cx.log.last().index;
         if !self.progress.contains_key(&from) {
             return;
@@ -227,7 +227,7 @@ impl Leader {
             _ => false,
         };
         if disturbs {
-            self.stir();
+            self.record_activity();
         }
     }
 }
@@ -239,7 +239,7 @@ impl Raft {
     }
 
     /// Wakes a hibernating follower and restarts its election timer, as if it had just heard from its leader.
-    pub(crate) fn waken(&mut self, now: Time) {
+    pub(crate) fn wake_follower(&mut self, now: Time) {
         if std::mem::take(&mut self.sleeping) {
             self.leader_heard_at = now;
             self.reset_election(now);
@@ -251,7 +251,7 @@ impl Raft {
         if self.sleeping
             && let Some(leader) = self.leader
         {
-            self.waken(now);
+            self.wake_follower(now);
             let when = self.gate_on_term(out);
             self.send(out, when, leader, Body::Awake);
         }
@@ -272,7 +272,11 @@ impl Raft {
         if self.seeks_leader() && self.election_at.is_some_and(|at| at <= now) {
             self.campaign_again_later(now);
             let when = self.gate_on_term(out);
-            let message = Message { term: self.term(), life: self.config.life, body: Body::Awake };
+            let message = Message {
+                term: self.term(),
+                incarnation: self.config.incarnation,
+                body: Body::Awake,
+            };
             self.ask_voters(when, &message, out);
         }
     }
@@ -330,7 +334,7 @@ mod tests {
         let config = Config { learners: vec![learner], ..Config::new(learner, [leader]) };
         let mut raft = Raft::new(config, Recovered::default(), 1);
         let body = Body::Hibernate { last: EntryId::ZERO, round: 1 };
-        let message = Message { term: Term(1), life: Incarnation::FOUNDER, body };
+        let message = Message { term: Term(1), incarnation: Incarnation::FOUNDER, body };
         raft.step(Time::ZERO, Input::Received { from: leader, message }, &mut Vec::new());
         assert!(raft.is_hibernating());
         let mut out = Vec::new();

@@ -64,20 +64,20 @@ pub(crate) struct Leader {
 /// Whether a leader keeps its role after an action.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[must_use]
-pub(crate) enum Tenure {
+pub(crate) enum Leadership {
     Continues,
     Ends,
 }
 
 impl Leader {
     /// Replicates the batched entries and handles expired timers.
-    fn wake(&mut self, cx: &mut Context<'_>, now: Time, out: &mut Outputs) -> Tenure {
+    fn wake(&mut self, cx: &mut Context<'_>, now: Time, out: &mut Outputs) -> Leadership {
         self.advance_commit(cx);
         (self.feed_due, self.feed_again_at) = (false, None);
         let check = !self.is_asleep() && self.quorum_check_at <= now;
         let beat = self.heartbeat_at <= now;
         if check && !self.check_quorum(cx, now) {
-            return Tenure::Ends;
+            return Leadership::Ends;
         }
         self.begin_read_round(cx, now, out);
         self.feed_everyone(cx, now, out);
@@ -87,7 +87,7 @@ impl Leader {
         self.announce_read_round(cx, out);
         self.hand_over_for_room(cx, now);
         self.push_transfer(cx, now, beat, out);
-        Tenure::Continues
+        Leadership::Continues
     }
 
     /// Handles the messages that only a leader acts on.
@@ -134,20 +134,20 @@ impl Leader {
 
     /// Records the incarnation that `from` reported in a response. If a new server has taken over a
     /// learner's id, the replication progress for that id is reset.
-    pub(crate) fn record_life(
+    pub(crate) fn record_incarnation(
         &mut self,
         cx: &Context<'_>,
         now: Time,
         from: NodeId,
-        life: Incarnation,
+        incarnation: Incarnation,
     ) {
         if let Some(progress) = self.progress.get_mut(&from)
-            && progress.life.replace(life).is_some_and(|before| before != life)
+            && progress.incarnation.replace(incarnation).is_some_and(|before| before != incarnation)
         {
             // A removed id stays removed, whichever server answers for it.
             let leaving = progress.leaving;
             *progress = Progress::new(cx.log.last().index, now, self.rounds.begin(now));
-            (progress.life, progress.leaving) = (Some(life), leaving);
+            (progress.incarnation, progress.leaving) = (Some(incarnation), leaving);
         }
     }
 
@@ -189,7 +189,7 @@ impl Leader {
     pub(crate) fn handle_member_lost(&mut self, member: NodeId) {
         if let Some(progress) = self.progress.get_mut(&member) {
             progress.probe(progress.matched.next());
-            self.stir();
+            self.record_activity();
         }
     }
 
@@ -201,7 +201,7 @@ impl Leader {
             cx.memberships.append(id.index, &data);
         }
         cx.log.append(Entry::new(id, kind, data));
-        self.stir();
+        self.record_activity();
     }
 
     /// Reports the outcome of any pending transfer or membership change when leadership ends.
@@ -218,13 +218,13 @@ impl Leader {
     /// election timeout. If no majority responded, this leader has probably been replaced, and it
     /// must step down so that clients are not kept waiting.
     fn check_quorum(&mut self, cx: &Context<'_>, now: Time) -> bool {
-        let (node, patience) = (cx.config.node, cx.config.timing.election_max);
+        let (node, timeout) = (cx.config.node, cx.config.timing.election_max);
         let heard = |n: NodeId| match self.progress.get(&n) {
             Some(progress) => progress.heard,
             None if n == node => now,
             None => Time::ZERO,
         };
-        self.quorum_check_at = cx.memberships.current().quorum_value(heard) + patience;
+        self.quorum_check_at = cx.memberships.current().quorum_value(heard) + timeout;
         now < self.quorum_check_at
     }
 
@@ -283,16 +283,16 @@ impl Raft {
 
     /// Writes the batched entries to disk, sends them to the followers and handles expired timers.
     pub(crate) fn wake_as_leader(&mut self, now: Time, out: &mut Outputs) {
-        let tenure = self.lead(|leader, cx| {
+        let leadership = self.lead(|leader, cx| {
             leader.reset_idle_timer(cx, now);
             leader.advance_change(cx, now, out)
         });
-        if tenure == Some(Tenure::Ends) {
+        if leadership == Some(Leadership::Ends) {
             self.step_down(now);
         }
         // Start the disk write first, so that it runs in parallel with replication (thesis, 10.2.1).
         self.persist_own(out);
-        if self.lead(|leader, cx| leader.wake(cx, now, out)) == Some(Tenure::Ends) {
+        if self.lead(|leader, cx| leader.wake(cx, now, out)) == Some(Leadership::Ends) {
             self.step_down(now);
         }
     }

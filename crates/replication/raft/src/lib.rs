@@ -20,10 +20,10 @@
 //! | thesis 3.10: leadership transfer | `transfer` |
 //! | the log, its terms and its in-memory tail | `log` |
 //! | "persisted before responding to RPCs" | `durability` |
-//! | 7: snapshots, taken and sent | `taking`, `sending` |
+//! | 7: snapshots, taken and sent | `snapshot_progress`, `sending` |
 //! | not in the paper: hibernation of idle groups | `hibernate` |
 //! | not in the paper: adding a group to an existing cluster | `bootstrap` |
-//! | FAST '18: repairing a damaged log from the leader, and reporting when that is impossible | `mending` |
+//! | FAST '18: repairing a damaged log from the leader, and reporting when that is impossible | `log_repair` |
 //! | not in the paper: behaviour on a full disk | `room` |
 //!
 //! **Durability is encoded in the types.** Every disk write is tagged with an increasing number,

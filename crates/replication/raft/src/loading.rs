@@ -69,7 +69,7 @@ impl<S: Service> Replica<S> {
         }
         (self.applied, self.machine) = (meta.last, std::mem::take(machine));
         self.reading = false;
-        self.taking.forget();
+        self.snapshot_progress.forget();
         self.serve(now, ServiceInput::Restored);
     }
 

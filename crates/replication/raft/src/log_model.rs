@@ -103,7 +103,7 @@ struct Both {
 }
 
 impl Both {
-    fn carry_out(&mut self, operation: &Operation) {
+    fn execute(&mut self, operation: &Operation) {
         let (base, last) = (self.naive.base.index.0, self.naive.last().index.0);
         match *operation {
             Operation::Append { term_step, count } => {
@@ -207,7 +207,7 @@ proptest! {
         let real = Log::new(EntryId::ZERO, EntryId::ZERO, Vec::new(), Vec::new());
         let mut both = Both { real, naive: Naive::default(), term: 1 };
         for operation in &operations {
-            both.carry_out(operation);
+            both.execute(operation);
             both.compare();
         }
     }

@@ -54,7 +54,7 @@ impl fmt::Display for Missing {
 
 /// The parts of the log that need repair.
 #[derive(Debug, Default)]
-pub(crate) struct Mending {
+pub(crate) struct LogRepair {
     /// The time at which this server becomes stranded unless it hears from a leader. `None` once it
     /// is stranded.
     stranded_at: Option<Time>,
@@ -66,7 +66,7 @@ pub(crate) struct Mending {
     started_in: Term,
 }
 
-impl Mending {
+impl LogRepair {
     pub(crate) fn new(recovered: &Recovered) -> Self {
         Self {
             damaged: recovered.damaged.iter().copied().collect(),
@@ -108,17 +108,17 @@ impl Mending {
 impl Raft {
     /// Whether this server may campaign and has an intact log.
     pub(crate) fn is_electable(&self) -> bool {
-        self.may_campaign() && self.mending.is_whole()
+        self.may_campaign() && self.log_repair.is_whole()
     }
 
     /// Whether this server still has every entry it acknowledged.
     pub fn is_whole(&self) -> bool {
-        self.mending.is_whole()
+        self.log_repair.is_whole()
     }
 
     /// The damaged and lost entries, if any.
     pub fn missing(&self) -> Option<Missing> {
-        let Mending { damaged, lost, .. } = &self.mending;
+        let LogRepair { damaged, lost, .. } = &self.log_repair;
         let ends = damaged.first().zip(damaged.last());
         let damaged = ends.map(|(first, last)| (*first, *last, damaged.len()));
         let lost_behind = lost.map(|_| self.log.last().index);
@@ -128,12 +128,12 @@ impl Raft {
     /// Whether this server needs repair and has had no leader for a long time. This usually means
     /// that too few servers are running with intact logs to form a majority.
     pub fn is_stranded(&self) -> bool {
-        !self.is_whole() && self.mending.stranded_at.is_none()
+        !self.is_whole() && self.log_repair.stranded_at.is_none()
     }
 
     /// The time at which this server becomes stranded unless it hears from a leader.
-    pub(crate) fn mending_deadline(&self) -> Option<(Time, &'static str)> {
-        let at = self.mending.stranded_at.filter(|_| !self.is_whole())?;
+    pub(crate) fn repair_deadline(&self) -> Option<(Time, &'static str)> {
+        let at = self.log_repair.stranded_at.filter(|_| !self.is_whole())?;
         Some((at, "log repair timeout"))
     }
 
@@ -141,14 +141,15 @@ impl Raft {
     /// from a leader.
     pub(crate) fn postpone_stranded(&mut self, now: Time) {
         if !self.is_whole() {
-            self.mending.stranded_at = Some(now + STRANDED_AFTER * self.config.timing.election_max);
+            self.log_repair.stranded_at =
+                Some(now + STRANDED_AFTER * self.config.timing.election_max);
         }
     }
 
     /// Marks this server as stranded if the timer has expired.
     pub(crate) fn check_stranded(&mut self, now: Time) {
-        if self.mending_deadline().is_some_and(|(at, _)| at <= now) {
-            self.mending.stranded_at = None;
+        if self.repair_deadline().is_some_and(|(at, _)| at <= now) {
+            self.log_repair.stranded_at = None;
         }
     }
 
@@ -161,11 +162,11 @@ impl Raft {
         round: u64,
         out: &mut Outputs,
     ) -> bool {
-        let whole = self.mending.whole_up_to(prev.index);
+        let whole = self.log_repair.whole_up_to(prev.index);
         let damaged = whole < prev.index;
         // Lost entries must be reported too. This server acknowledged them, so the leader assumes
         // that it still has them.
-        let lost = self.mending.lost.is_some()
+        let lost = self.log_repair.lost.is_some()
             && prev.index >= self.log.base().index
             && !self.log.holds(prev);
         if !damaged && !lost {
@@ -193,8 +194,8 @@ impl Raft {
         if last.index <= self.log.base().index || self.log.holds(last) {
             return;
         }
-        self.mending.lost = self.mending.lost.max(Some(last.index));
-        self.mending.started_in = self.term();
+        self.log_repair.lost = self.log_repair.lost.max(Some(last.index));
+        self.log_repair.started_in = self.term();
         self.postpone_stranded(now);
         // The vote that this server cast in the current term may have been lost too. Recording a
         // vote for the leader is safe, because no other server can win this term.
@@ -202,25 +203,25 @@ impl Raft {
             self.hard_state.voted_for = Some(from);
             self.durability.mark_hard_state_dirty();
         }
-        self.persist(Record { lost: self.mending.lost, ..Record::default() }, out);
+        self.persist(Record { lost: self.log_repair.lost, ..Record::default() }, out);
         let hint = self.log.last_not_above(last.index, last.term);
         let when = When::Durable(self.durability.mark());
         self.send(out, when, from, Body::Damaged { hint, round });
     }
 
     /// Replaces damaged entries with the intact copies in `known`.
-    pub(crate) fn mend(&mut self, known: &[Entry], out: &mut Outputs) {
-        let is_damaged = |entry: &Entry| self.mending.damaged.contains(&entry.id.index);
+    pub(crate) fn repair(&mut self, known: &[Entry], out: &mut Outputs) {
+        let is_damaged = |entry: &Entry| self.log_repair.damaged.contains(&entry.id.index);
         let same = |a: &Entry, b: &Entry| is_damaged(a) == is_damaged(b);
         let runs = known.chunk_by(same).filter(|run| is_damaged(&run[0]));
         let runs: Vec<Vec<Entry>> = runs.map(<[Entry]>::to_vec).collect();
         for run in runs {
             let first = run[0].id.index;
             run.iter().for_each(|entry| {
-                self.mending.damaged.remove(&entry.id.index);
+                self.log_repair.damaged.remove(&entry.id.index);
             });
             self.persist(Record { entries: run, ..Record::default() }, out);
-            let whole = self.mending.whole_up_to(self.log.last().index);
+            let whole = self.log_repair.whole_up_to(self.log.last().index);
             self.durability.record_repair(first, whole);
         }
     }
@@ -231,10 +232,10 @@ impl Raft {
     /// entries of the current term must be present too. That is guaranteed if the term began after
     /// the loss, or if the log has grown back to its previous length.
     pub(crate) fn confirm(&mut self, agreed: LogIndex, out: &mut Outputs) {
-        let Some(lost) = self.mending.lost else { return };
-        let long_enough = agreed >= lost || self.term() > self.mending.started_in;
+        let Some(lost) = self.log_repair.lost else { return };
+        let long_enough = agreed >= lost || self.term() > self.log_repair.started_in;
         if long_enough && self.log.term_at(agreed) == Some(self.term()) {
-            self.mending.lost = None;
+            self.log_repair.lost = None;
             self.persist(Record { confirmed: true, ..Record::default() }, out);
         }
     }

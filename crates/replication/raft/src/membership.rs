@@ -12,7 +12,7 @@
 //! - An incarnation never forgets its votes or entries, because a server that loses its disk
 //!   becomes a new incarnation.
 //! - A candidate or leader counts a response only if it comes from the incarnation listed in the
-//!   newest membership (`Raft::is_another_life`). Likewise, a server considers itself a voter only
+//!   newest membership (`Raft::is_another_incarnation`). Likewise, a server considers itself a voter only
 //!   if its own incarnation is listed. A new server therefore never counts towards a quorum of an
 //!   outdated membership.
 //! - When the leader promotes a learner, it records in the membership which incarnation caught up.
@@ -23,7 +23,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use quorate_contracts::{Incarnation, LogIndex, Malformed, NodeId, Wire, WireReader, WireWriter};
+use quorate_contracts::{
+    Incarnation, LogIndex, Malformed, NodeId, WireFormat, WireReader, WireWriter,
+};
 
 /// The members of a group.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -37,7 +39,7 @@ pub struct Membership {
     pub learners: BTreeSet<NodeId>,
     /// The incarnations of the voters that were added after the group was created. All other voters
     /// have [`Incarnation::FOUNDER`].
-    pub lives: BTreeMap<NodeId, Incarnation>,
+    pub incarnations: BTreeMap<NodeId, Incarnation>,
 }
 
 impl Membership {
@@ -52,9 +54,9 @@ impl Membership {
     }
 
     /// The incarnation of `node`, if it is a voter.
-    pub fn life_of(&self, node: NodeId) -> Option<Incarnation> {
-        let life = || self.lives.get(&node).copied().unwrap_or(Incarnation::FOUNDER);
-        self.is_voter(node).then(life)
+    pub fn incarnation_of(&self, node: NodeId) -> Option<Incarnation> {
+        let incarnation = || self.incarnations.get(&node).copied().unwrap_or(Incarnation::FOUNDER);
+        self.is_voter(node).then(incarnation)
     }
 
     /// All voters and learners, ordered by id.
@@ -106,19 +108,19 @@ fn majority_value<T: Copy + Ord + Default>(
     values.get((set.len().wrapping_sub(1)) / 2).copied().unwrap_or_default()
 }
 
-impl Wire for Membership {
+impl WireFormat for Membership {
     fn encode(&self, out: &mut WireWriter) {
         // The version 1 encoding ends after the list of learners.
-        out.u8(if self.lives.is_empty() { 1 } else { 2 });
+        out.u8(if self.incarnations.is_empty() { 1 } else { 2 });
         for set in [&self.voters, &self.outgoing, &self.learners] {
             out.u32(set.len() as u32);
             set.iter().for_each(|node| out.u64(node.0));
         }
-        if !self.lives.is_empty() {
-            out.u32(self.lives.len() as u32);
-            for (node, life) in &self.lives {
+        if !self.incarnations.is_empty() {
+            out.u32(self.incarnations.len() as u32);
+            for (node, incarnation) in &self.incarnations {
                 out.u64(node.0);
-                out.u64(life.0);
+                out.u64(incarnation.0);
             }
         }
     }
@@ -133,8 +135,14 @@ impl Wire for Membership {
         };
         let (voters, outgoing, learners) = (set()?, set()?, set()?);
         let count = if version == 1 { 0 } else { input.count(16)? };
-        let lives = (0..count).map(|_| Ok((NodeId(input.u64()?), Incarnation(input.u64()?))));
-        Ok(Self { voters, outgoing, learners, lives: lives.collect::<Result<_, _>>()? })
+        let incarnations =
+            (0..count).map(|_| Ok((NodeId(input.u64()?), Incarnation(input.u64()?))));
+        Ok(Self {
+            voters,
+            outgoing,
+            learners,
+            incarnations: incarnations.collect::<Result<_, _>>()?,
+        })
     }
 }
 
@@ -268,7 +276,7 @@ mod tests {
             voters: nodes(&[3, 4, 5]),
             outgoing: nodes(&[1, 2, 3]),
             learners: nodes(&[6]),
-            lives: [(NodeId(4), Incarnation(7))].into(),
+            incarnations: [(NodeId(4), Incarnation(7))].into(),
         };
         assert!(joint.is_quorum(|n| [1, 3, 4].contains(&n.0)));
         assert!(!joint.is_quorum(|n| [3, 4, 5].contains(&n.0)));

@@ -11,7 +11,7 @@ pub struct Message {
     /// The sender's term. For a pre-vote, this is the term in which the candidate would campaign.
     pub term: Term,
     /// The sender's incarnation.
-    pub life: Incarnation,
+    pub incarnation: Incarnation,
     /// The payload.
     pub body: Body,
 }

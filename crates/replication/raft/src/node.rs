@@ -8,8 +8,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_contracts::{
-    EntryId, EntryKind, HardState, Incarnation, Input, LogIndex, NodeId, Output, Process, Random,
-    Record, Recovered, Refusal, RequestId, Room, SnapshotMeta, Term, Time, When, Wire,
+    DiskSpace, EntryId, EntryKind, HardState, Incarnation, Input, LogIndex, NodeId, Output,
+    Process, Random, Record, Recovered, Refusal, RequestId, SnapshotMeta, Term, Time, When,
+    WireFormat,
 };
 
 use crate::candidate::Candidate;
@@ -17,7 +18,7 @@ use crate::durability::Durability;
 use crate::follower::Incoming;
 use crate::leader::Leader;
 use crate::log::Log;
-use crate::log_repair::Mending;
+use crate::log_repair::LogRepair;
 use crate::membership::Memberships;
 use crate::progress::FollowerView;
 use crate::read_index::Reads;
@@ -67,7 +68,7 @@ pub struct Raft {
     pub(crate) memberships: Memberships,
     pub(crate) durability: Durability,
     /// The damaged and lost parts of the log.
-    pub(crate) mending: Mending,
+    pub(crate) log_repair: LogRepair,
     pub(crate) role: Role,
     /// The leader of this term, if it is known.
     pub(crate) leader: Option<NodeId>,
@@ -93,7 +94,7 @@ pub struct Raft {
     /// The storage layer has asked this group to release the entries up to this index, because they
     /// prevent old segments from being freed. They are removed as soon as a snapshot covers them,
     /// even if they would normally be kept as trailing entries.
-    pub(crate) let_go: LogIndex,
+    pub(crate) handle_compaction_request: LogIndex,
     /// Whether this follower is hibernating. If so, its election timer is stopped until the leader
     /// resumes heartbeats or disconnects.
     pub(crate) sleeping: bool,
@@ -101,7 +102,7 @@ pub struct Raft {
     /// bootstrapped.
     pub(crate) announced: BTreeMap<NodeId, Time>,
     /// The disk space available for the log.
-    pub(crate) room: Room,
+    pub(crate) room: DiskSpace,
     /// Pending reads from local clients.
     pub(crate) reads: Reads,
     /// Replies to emit at the end of the step.
@@ -175,7 +176,7 @@ impl Process for Raft {
             (_, None) => Some((Time::ZERO, "start")),
             (_, Some(at)) if self.sleeping || !self.is_electable() => {
                 let seeks = self.seeks_leader().then_some((at, "look for the leader"));
-                [self.mending_deadline(), seeks].into_iter().flatten().min()
+                [self.repair_deadline(), seeks].into_iter().flatten().min()
             }
             (Role::Follower, Some(at)) => Some((at, "election timeout")),
             (Role::Candidate(_), Some(at)) => Some((at, "campaign again")),
@@ -202,7 +203,7 @@ impl Process for Raft {
             }
             Input::Snapshot(news) => self.handle_snapshot(now, news, out),
             Input::Room(room) => self.set_room(now, room, out),
-            Input::LetGo { through } => self.let_go(through, out),
+            Input::CompactionRequest { through } => self.handle_compaction_request(through, out),
             Input::DiskFailed { .. } => self.failed = true,
         }
         self.flush_hard_state(out);
@@ -217,7 +218,7 @@ impl Raft {
         let mut initial = Membership::of_voters(config.voters.iter().copied());
         initial.learners.extend(&config.learners);
         let mut memberships = Memberships::new(initial);
-        let mending = Mending::new(&recovered);
+        let log_repair = LogRepair::new(&recovered);
         let snapshot = recovered.snapshot.map(|(meta, _)| meta);
         if let Some(meta) = &snapshot {
             memberships.restore(LogIndex::ZERO, decode_membership(meta));
@@ -238,10 +239,10 @@ impl Raft {
             memberships,
             durability: Durability::new(
                 recovered.mark,
-                mending.whole_up_to(last.index),
+                log_repair.whole_up_to(last.index),
                 last.index,
             ),
-            mending,
+            log_repair,
             role: Role::Follower,
             leader: None,
             leader_heard_at: Time::ZERO,
@@ -253,10 +254,10 @@ impl Raft {
             snapshot,
             incoming: None,
             snapshot_file_busy: false,
-            let_go: LogIndex::ZERO,
+            handle_compaction_request: LogIndex::ZERO,
             sleeping: false,
             announced: BTreeMap::new(),
-            room: Room::Enough,
+            room: DiskSpace::Enough,
             answers: Vec::new(),
             failed: false,
         }
@@ -386,7 +387,7 @@ impl Raft {
 
     /// Whether `members` lists this server as a voter, with a matching id and incarnation.
     pub(crate) fn is_voter_in(&self, members: &Membership) -> bool {
-        members.life_of(self.config.node) == Some(self.config.life)
+        members.incarnation_of(self.config.node) == Some(self.config.incarnation)
     }
 
     fn handle_request(&mut self, now: Time, request: Request, out: &mut Outputs) {
@@ -431,7 +432,7 @@ impl Raft {
 
     /// Applies the rules for all servers (Figure 2): checks the term, then handles the message.
     fn receive(&mut self, now: Time, from: NodeId, message: Message, out: &mut Outputs) {
-        self.lead(|leader, cx| leader.stir_on_message(cx, from, &message.body));
+        self.lead(|leader, cx| leader.record_message_activity(cx, from, &message.body));
         self.wake_on_campaign(now, from, &message.body, out);
         if message.term > self.term() && !self.adopt_later_term(now, from, &message) {
             return;
@@ -444,10 +445,10 @@ impl Raft {
             return;
         }
         if !message.body.is_request() {
-            if self.is_another_life(from, message.life) {
+            if self.is_another_incarnation(from, message.incarnation) {
                 return;
             }
-            self.lead(|leader, cx| leader.record_life(cx, now, from, message.life));
+            self.lead(|leader, cx| leader.record_incarnation(cx, now, from, message.incarnation));
         }
         self.dispatch(now, from, message, out);
     }
@@ -455,9 +456,10 @@ impl Raft {
     /// Whether a response to this candidate or leader comes from a different incarnation than the
     /// voter in the current membership. Such a response must not count, because its sender has no
     /// record of that voter's vote or log.
-    fn is_another_life(&self, from: NodeId, life: Incarnation) -> bool {
+    fn is_another_incarnation(&self, from: NodeId, incarnation: Incarnation) -> bool {
         let counts_votes = !matches!(self.role, Role::Follower);
-        counts_votes && self.membership().life_of(from).is_some_and(|voter| voter != life)
+        counts_votes
+            && self.membership().incarnation_of(from).is_some_and(|voter| voter != incarnation)
     }
 
     /// Becomes a follower when a message carries a later term (section 5.1), except in the three
@@ -469,7 +471,7 @@ impl Raft {
             | Body::Vote { pre_vote: true, granted: true } => {}
             // Ignore the request, so that a server that has merely lost contact with a live leader
             // cannot force that leader to step down (thesis, 6.4.1).
-            Body::RequestVote { transfer: false, .. } if self.protects_leader(now, from) => {
+            Body::RequestVote { transfer: false, .. } if self.refuses_vote_for(now, from) => {
                 return false;
             }
             _ => self.become_follower(now, message.term, None),
@@ -483,7 +485,7 @@ impl Raft {
                 self.handle_pre_vote_request(now, from, message.term, last, out);
             }
             Body::RequestVote { last, transfer, .. } => {
-                self.handle_vote_request(now, (from, message.life), last, transfer, out);
+                self.handle_vote_request(now, (from, message.incarnation), last, transfer, out);
             }
             Body::Vote { pre_vote, granted } => {
                 self.handle_vote(now, from, message.term, pre_vote, granted, out);
@@ -542,7 +544,7 @@ impl Raft {
     }
 
     pub(crate) fn send(&self, out: &mut Outputs, when: When, to: NodeId, body: Body) {
-        let message = Message { term: self.term(), life: self.config.life, body };
+        let message = Message { term: self.term(), incarnation: self.config.incarnation, body };
         out.push(Output::Send { when, to, message });
     }
 

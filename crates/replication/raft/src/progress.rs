@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use quorate_contracts::{EntryId, Incarnation, LogIndex, NodeId, Room, Time};
+use quorate_contracts::{DiskSpace, EntryId, Incarnation, LogIndex, NodeId, Time};
 
 /// A leader's view of another server.
 #[derive(Debug)]
@@ -15,11 +15,11 @@ pub(crate) struct Progress {
     /// The replication mode.
     pub(crate) feed: Feed,
     /// The last commit index sent to the follower.
-    pub(crate) told_commit: LogIndex,
+    pub(crate) announced_commit: LogIndex,
     /// When the follower last responded in this term.
     pub(crate) heard: Time,
     /// The follower's incarnation, once it has responded.
-    pub(crate) life: Option<Incarnation>,
+    pub(crate) incarnation: Option<Incarnation>,
     /// The round in which probing last started. Rejections from earlier rounds are stale.
     pub(crate) probing_since: u64,
     /// The round that was current when `matched` was last updated. A response to any later round
@@ -29,13 +29,13 @@ pub(crate) struct Progress {
     /// the follower has since lost entries or been replaced.
     pub(crate) believed_since: u64,
     /// The latest round sent to the follower.
-    pub(crate) told_round: u64,
+    pub(crate) announced_round: u64,
     /// The latest round that the follower acknowledged.
     pub(crate) answered_round: u64,
     /// Whether the follower is hibernating.
     pub(crate) asleep: bool,
     /// The disk space that the follower last reported.
-    pub(crate) disk: Room,
+    pub(crate) disk: DiskSpace,
     /// If the follower has been removed, the time at which to stop replicating to it. The delay
     /// lets the follower learn of its removal.
     pub(crate) leaving: Option<Time>,
@@ -100,16 +100,16 @@ impl Progress {
             matched: LogIndex::ZERO,
             next: last.next(),
             feed: Feed::Probe { sent: false },
-            told_commit: LogIndex::ZERO,
+            announced_commit: LogIndex::ZERO,
             heard: now,
-            life: None,
+            incarnation: None,
             probing_since: 0,
             proven_in: round,
             believed_since: round,
-            told_round: 0,
+            announced_round: 0,
             answered_round: 0,
             asleep: false,
-            disk: Room::Enough,
+            disk: DiskSpace::Enough,
             leaving: None,
             in_flight: VecDeque::new(),
             in_flight_bytes: 0,
@@ -129,7 +129,7 @@ impl Progress {
 
     /// Whether flow control allows another append with entries.
     pub(crate) fn has_room(&self, window: Window) -> bool {
-        if self.disk == Room::Reserve {
+        if self.disk == DiskSpace::Reserve {
             return false;
         }
         match self.feed {
@@ -144,7 +144,7 @@ impl Progress {
     /// Whether to send the new commit index immediately. A follower that is not in streaming mode
     /// receives it with the next heartbeat instead.
     pub(crate) fn wants_commit(&self, commit: LogIndex) -> bool {
-        self.feed == Feed::Replicate && self.told_commit < commit
+        self.feed == Feed::Replicate && self.announced_commit < commit
     }
 
     /// Whether the follower has been silent for at least `after`.

@@ -141,7 +141,7 @@ impl Raft {
     }
 
     /// How long reads wait for a leader before they are refused.
-    fn read_patience(&self) -> Duration {
+    fn read_timeout(&self) -> Duration {
         2 * self.config.timing.election_max
     }
 
@@ -152,7 +152,7 @@ impl Raft {
         if self.leader.is_some() && (to_ask || self.asked_another()) {
             return Some((Time::ZERO, "request a read index"));
         }
-        let give_up = (oldest.since + self.read_patience(), "read timeout");
+        let give_up = (oldest.since + self.read_timeout(), "read timeout");
         let again = self.leader.map(|_| (self.reads.ask_again_at, "retry reads"));
         [Some(give_up), again].into_iter().flatten().min()
     }
@@ -164,9 +164,9 @@ impl Raft {
     /// Rejects the reads that have timed out, and requests a read index for new reads. Retries all
     /// pending reads after a leader change or a timeout.
     pub(crate) fn ask_for_reads(&mut self, now: Time, out: &mut Outputs) {
-        let patience = self.read_patience();
-        if now.since(Time::ZERO) >= patience {
-            let since = Time::from_nanos(now.as_nanos() - patience.as_nanos() as u64);
+        let timeout = self.read_timeout();
+        if now.since(Time::ZERO) >= timeout {
+            let since = Time::from_nanos(now.as_nanos() - timeout.as_nanos() as u64);
             let ids = self.reads.take_older(since);
             if !ids.is_empty() {
                 self.answers.push(Reply::ReadRefused { ids, reason: Refusal::NoLeader });
@@ -192,7 +192,7 @@ impl Raft {
         if leader == self.config.node {
             self.lead(|own, _| own.queue_read(leader, attempt));
         } else {
-            self.waken(now);
+            self.wake_follower(now);
             let when = self.gate_on_term(out);
             self.send(out, when, leader, Body::ReadRequest { attempt });
         }
@@ -205,7 +205,7 @@ impl Leader {
     pub(crate) fn queue_read(&mut self, from: NodeId, attempt: Attempt) {
         if self.confirming.new.len() < HELD_MAX {
             self.confirming.new.push((from, attempt));
-            self.stir();
+            self.record_activity();
         }
     }
 
@@ -229,7 +229,7 @@ impl Leader {
     /// read round began.
     pub(crate) fn announce_read_round(&mut self, cx: &mut Context<'_>, out: &mut Outputs) {
         let Some(Round { round, .. }) = self.confirming.rounds.back() else { return };
-        let untold = self.progress.iter().filter(|(_, progress)| progress.told_round < *round);
+        let untold = self.progress.iter().filter(|(_, progress)| progress.announced_round < *round);
         for to in untold.map(|(node, _)| *node).collect::<Vec<_>>() {
             if cx.membership().is_voter(to) {
                 self.send_heartbeat(cx, to, out);

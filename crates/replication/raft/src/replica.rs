@@ -10,7 +10,7 @@
 //! Invariants: entries are applied in order and exactly once. The service is notified of each entry before the next is
 //! applied. Nothing is applied while a snapshot is loading.
 //!
-//! The `taking` module creates local snapshots. Retries are left to the service, which knows which
+//! The `snapshot_progress` module creates local snapshots. Retries are left to the service, which knows which
 //! commands are safe to propose twice.
 
 use bytes::Bytes;
@@ -22,7 +22,7 @@ use quorate_contracts::{
 
 use crate::disk_full::LeaderFull;
 use crate::loading::Loading;
-use crate::snapshot_create::Taking;
+use crate::snapshot_create::SnapshotProgress;
 use crate::{
     Body, ChangeOutcome, Config, Members, Membership, Message, Missing, Raft, Reply, Request,
     RoleName, TransferOutcome,
@@ -111,9 +111,9 @@ pub struct Replica<S: Service> {
     /// The leader and term last reported to the service.
     told: (Option<NodeId>, Term),
     /// The index of the membership last reported to the service.
-    told_members: Option<LogIndex>,
+    announced_members: Option<LogIndex>,
     serving: bool,
-    pub(crate) taking: Taking,
+    pub(crate) snapshot_progress: SnapshotProgress,
     raft_out: Vec<Output<Raft>>,
     service_out: Vec<ServiceOutput<S>>,
     /// A reusable buffer that collects new service outputs while earlier ones are processed.
@@ -177,7 +177,7 @@ impl<S: Service> Process for Replica<S> {
             Input::Requested(ReplicaRequest::Client(request)) => {
                 self.serve(now, ServiceInput::Requested(request));
             }
-            Input::Requested(ReplicaRequest::TakeSnapshot) => self.taking.want(),
+            Input::Requested(ReplicaRequest::TakeSnapshot) => self.snapshot_progress.want(),
             Input::Requested(ReplicaRequest::Transfer(to)) => {
                 self.raft_step(now, Input::Requested(Request::Transfer(to)));
             }
@@ -188,14 +188,16 @@ impl<S: Service> Process for Replica<S> {
                 self.raft_step(now, Input::Requested(Request::Announce(to)));
             }
             Input::Requested(ReplicaRequest::Bootstrap(members)) => {
-                self.told_members = None;
+                self.announced_members = None;
                 self.raft_step(now, Input::Requested(Request::Bootstrap(members)));
             }
             Input::Persisted { mark } => self.raft_step(now, Input::Persisted { mark }),
             Input::Read { from, entries } => self.handle_entries_read(now, from, entries),
             Input::Snapshot(news) => self.handle_snapshot(now, news, out),
             Input::Room(room) => self.set_room(now, room),
-            Input::LetGo { through } => self.raft_step(now, Input::LetGo { through }),
+            Input::CompactionRequest { through } => {
+                self.raft_step(now, Input::CompactionRequest { through })
+            }
             Input::DiskFailed { reason } => self.raft_step(now, Input::DiskFailed { reason }),
         }
         self.settle(now, out);
@@ -215,7 +217,7 @@ impl<S: Service> Replica<S> {
         let loading = if recovered.snapshot.is_some() { Loading::Wanted } else { Loading::No };
         let snapshot_bytes = recovered.snapshot.as_ref().map_or(0, |(_, bytes)| *bytes);
         Self {
-            taking: Taking::new(snapshot_bytes),
+            snapshot_progress: SnapshotProgress::new(snapshot_bytes),
             raft: Raft::new(config, recovered, seed),
             machine,
             service,
@@ -228,7 +230,7 @@ impl<S: Service> Replica<S> {
             leader_full: None,
             reads: Vec::new(),
             told: (None, Term(0)),
-            told_members: None,
+            announced_members: None,
             serving: false,
             raft_out: Vec::new(),
             service_out: Vec::new(),
@@ -290,7 +292,7 @@ impl<S: Service> Replica<S> {
         !self.forward.is_empty()
             || !self.raft_out.is_empty()
             || matches!(self.loading, Loading::Wanted)
-            || (!self.loading.is_on() && self.taking.has_work())
+            || (!self.loading.is_on() && self.snapshot_progress.has_work())
     }
 
     /// Whether more steps are needed to finish loading a snapshot or applying entries.
@@ -318,7 +320,7 @@ impl<S: Service> Replica<S> {
         // Wake the service first, so that its proposals join this batch.
         if self.service.deadline().is_some_and(|(at, _)| at <= now) {
             self.serve(now, ServiceInput::Wake);
-            self.carry_out(now, out);
+            self.execute(now, out);
         }
         self.ask_for_room(now, out);
         self.send_forward(now, out);
@@ -397,11 +399,11 @@ impl<S: Service> Replica<S> {
         self.apply_committed(now, out);
         self.tell_members(now);
         self.serve_reads(now);
-        self.carry_out(now, out);
+        self.execute(now, out);
         // Process the outputs again, because Raft may have answered the service's requests
         // immediately.
         self.pass_on_raft(now, out);
-        self.carry_out(now, out);
+        self.execute(now, out);
         self.maybe_take_snapshot(now, out);
     }
 
@@ -482,10 +484,10 @@ impl<S: Service> Replica<S> {
     /// Reports the applied membership to the service. Joint memberships are skipped.
     fn tell_members(&mut self, now: Time) {
         let since = self.raft.memberships.since(self.applied.index);
-        if self.loading.is_on() || self.told_members == Some(since) {
+        if self.loading.is_on() || self.announced_members == Some(since) {
             return;
         }
-        self.told_members = Some(since);
+        self.announced_members = Some(since);
         let members = self.raft.memberships.at(self.applied.index);
         if !members.is_joint() {
             let voters = members.voters.iter().copied().collect();
@@ -511,7 +513,7 @@ impl<S: Service> Replica<S> {
             };
             budget = budget.saturating_sub(crate::log::cost(&entry));
             self.apply(now, &entry);
-            self.carry_out(now, out);
+            self.execute(now, out);
         }
         self.raft.forget_applied(self.applied.index);
         self.serving |= !self.loading.is_on() && self.is_up_to_date();
@@ -529,7 +531,7 @@ impl<S: Service> Replica<S> {
     fn apply(&mut self, now: Time, entry: &Entry) {
         assert_eq!(entry.id.index, self.applied.index.next(), "entries are applied in order");
         self.applied = entry.id;
-        self.taking.count_applied(crate::log::cost(entry) as u64);
+        self.snapshot_progress.count_applied(crate::log::cost(entry) as u64);
         if entry.kind != EntryKind::Command {
             return;
         }
@@ -572,7 +574,7 @@ impl<S: Service> Replica<S> {
     }
 
     /// Processes the service's outputs until none remain.
-    fn carry_out(&mut self, now: Time, out: &mut Vec<Output<Self>>) {
+    fn execute(&mut self, now: Time, out: &mut Vec<Output<Self>>) {
         while !self.service_out.is_empty() {
             let mut outputs =
                 std::mem::replace(&mut self.service_out, std::mem::take(&mut self.spare));
@@ -618,7 +620,7 @@ impl<S: Service> Replica<S> {
         let proposals = std::mem::take(&mut self.forward);
         let leader = self.raft.leader().filter(|leader| *leader != self.raft.node());
         if let (Some(to), false) = (leader, proposals.is_empty()) {
-            self.raft.waken(now);
+            self.raft.wake_follower(now);
             for part in in_parts(proposals, self.raft.config.limits.append_bytes) {
                 let message = ReplicaMessage::Forward(part);
                 out.push(Output::Send { when: When::Now, to, message });

@@ -4,7 +4,7 @@
 //! entries, limited by a flow control window. An unresponsive follower gets only heartbeats,
 //! regardless of the write load.
 
-use quorate_contracts::{Entry, EntryId, LogIndex, NodeId, Output, Room, Time};
+use quorate_contracts::{DiskSpace, Entry, EntryId, LogIndex, NodeId, Output, Time};
 
 use crate::context::Context;
 use crate::leader::Leader;
@@ -89,8 +89,8 @@ impl Leader {
         let commit = *cx.commit;
         let round = self.rounds.newest();
         if let Some(progress) = self.progress.get_mut(&to) {
-            progress.told_commit = commit;
-            progress.told_round = round;
+            progress.announced_commit = commit;
+            progress.announced_round = round;
         }
         cx.send(out, to, Body::AppendEntries { prev, entries, commit, round });
     }
@@ -152,7 +152,7 @@ impl Leader {
     ) {
         let last = cx.log.last().index;
         let Some(progress) = self.progress.get_mut(&from) else { return };
-        progress.disk = Room::Enough;
+        progress.disk = DiskSpace::Enough;
         if round >= progress.believed_since {
             self.update_match(cx, from, matched);
         }

@@ -3,14 +3,14 @@
 use bytes::Bytes;
 use quorate_contracts::{
     LogIndex, Output, Progress, Service, SnapshotInput, SnapshotMeta, SnapshotOutput, StateMachine,
-    Time, Wire,
+    Time, WireFormat,
 };
 
 use crate::{Limits, Replica};
 
 /// The progress of the local snapshot, and the counters that trigger the next one.
 #[derive(Debug)]
-pub(crate) struct Taking {
+pub(crate) struct SnapshotProgress {
     stage: Stage,
     /// Bytes applied since the last snapshot.
     log_bytes: u64,
@@ -35,7 +35,7 @@ enum Stage {
     Finishing,
 }
 
-impl Taking {
+impl SnapshotProgress {
     pub(crate) fn new(last_bytes: u64) -> Self {
         Self { stage: Stage::Idle, log_bytes: 0, log_entries: 0, last_bytes, wanted: false }
     }
@@ -84,7 +84,7 @@ impl<S: Service> Replica<S> {
     /// is due once the log has grown by 64 MiB or by the size of the last snapshot, whichever is
     /// larger.
     pub(crate) fn maybe_take_snapshot(&mut self, now: Time, out: &mut Vec<Output<Self>>) {
-        if (self.taking.is_due(&self.raft.config.limits) || self.holds_back())
+        if (self.snapshot_progress.is_due(&self.raft.config.limits) || self.holds_back())
             && self.has_state()
             && !self.raft.is_receiving_snapshot()
             && !self
@@ -92,21 +92,21 @@ impl<S: Service> Replica<S> {
                 .as_leader()
                 .is_some_and(|leader| leader.is_sending_snapshot(&self.raft.config, now))
         {
-            self.taking.wanted = false;
+            self.snapshot_progress.wanted = false;
             self.machine.begin_snapshot();
             let membership = self.raft.memberships.at(self.applied.index).to_bytes();
             let meta = SnapshotMeta { last: self.applied, membership };
             out.push(Output::Snapshot(SnapshotOutput::Begin { meta }));
-            (self.taking.log_bytes, self.taking.log_entries) = (0, 0);
-            self.taking.stage = Stage::Slice { offset: 0 };
+            (self.snapshot_progress.log_bytes, self.snapshot_progress.log_entries) = (0, 0);
+            self.snapshot_progress.stage = Stage::Slice { offset: 0 };
         }
     }
 
     /// Whether a new snapshot is needed to release the entries that the storage layer wants to
     /// free.
     fn holds_back(&self) -> bool {
-        let through = self.raft.let_go;
-        self.taking.stage == Stage::Idle
+        let through = self.raft.handle_compaction_request;
+        self.snapshot_progress.stage == Stage::Idle
             && self.applied.index >= through
             && self.raft.snapshot_index().unwrap_or_default() < through
     }
@@ -115,17 +115,17 @@ impl<S: Service> Replica<S> {
     pub(crate) fn write_snapshot_slice(&mut self, out: &mut Vec<Output<Self>>) {
         if self.raft.is_receiving_snapshot() {
             // Abandon the local snapshot, because the one from the leader has replaced it.
-            self.taking.stage = Stage::Idle;
+            self.snapshot_progress.stage = Stage::Idle;
         }
-        if let Stage::Slice { offset } = self.taking.stage {
+        if let Stage::Slice { offset } = self.snapshot_progress.stage {
             let mut bytes = Vec::new();
             let piece = self.raft.config.limits.snapshot_piece_bytes;
             let done = self.machine.snapshot_slice(piece, &mut bytes) == Progress::Done;
             let end = offset + bytes.len() as u64;
-            self.taking.stage = Stage::Writing { end, done };
+            self.snapshot_progress.stage = Stage::Writing { end, done };
             out.push(Output::Snapshot(SnapshotOutput::Write { offset, bytes: Bytes::from(bytes) }));
         }
-        self.raft.snapshot_file_busy = self.taking.is_busy();
+        self.raft.snapshot_file_busy = self.snapshot_progress.is_busy();
     }
 
     /// Handles a completed disk operation on the local snapshot. The Raft core receives the same
@@ -135,11 +135,11 @@ impl<S: Service> Replica<S> {
         news: &SnapshotInput,
         out: &mut Vec<Output<Self>>,
     ) {
-        match (news, self.taking.stage) {
+        match (news, self.snapshot_progress.stage) {
             (SnapshotInput::Written { end: written }, Stage::Writing { end, done })
                 if *written == end =>
             {
-                self.taking.stage =
+                self.snapshot_progress.stage =
                     if done { Stage::Finishing } else { Stage::Slice { offset: end } };
                 if done {
                     out.push(Output::Snapshot(SnapshotOutput::Finish));
@@ -148,17 +148,17 @@ impl<S: Service> Replica<S> {
             // Try again when the next regular snapshot is due, because disk space may have been
             // freed by then.
             (SnapshotInput::Cancelled { .. }, _) => {
-                self.taking.stage = Stage::Idle;
-                self.raft.let_go = LogIndex::ZERO;
+                self.snapshot_progress.stage = Stage::Idle;
+                self.raft.handle_compaction_request = LogIndex::ZERO;
             }
             (SnapshotInput::Finished { bytes, .. }, stage) => {
-                self.taking.last_bytes = *bytes;
+                self.snapshot_progress.last_bytes = *bytes;
                 if stage == Stage::Finishing {
-                    self.taking.stage = Stage::Idle;
+                    self.snapshot_progress.stage = Stage::Idle;
                 }
             }
             _ => {}
         }
-        self.raft.snapshot_file_busy = self.taking.is_busy();
+        self.raft.snapshot_file_busy = self.snapshot_progress.is_busy();
     }
 }

@@ -4,7 +4,7 @@
 //! The leader keeps serving clients during a transfer. It reads a chunk only after the previous one
 //! is acknowledged, so the receiver sets the pace and at most one chunk is in memory.
 //!
-//! Snapshots are created in `taking` and received in `follower`.
+//! Snapshots are created in `snapshot_progress` and received in `follower`.
 
 use std::time::Duration;
 
@@ -69,10 +69,10 @@ impl Leader {
     /// never finish. A stuck transfer, for example to a follower with a full disk, does not count.
     /// Otherwise the leader's log could grow without bound.
     pub(crate) fn is_sending_snapshot(&self, config: &Config, now: Time) -> bool {
-        let patience = config.timing.election_max;
+        let timeout = config.timing.election_max;
         let receives = |p: &Progress| match p.feed {
             Feed::Snapshot { reached: (_, since), .. } => {
-                now < p.heard + patience && now < since + STUCK_AFTER
+                now < p.heard + timeout && now < since + STUCK_AFTER
             }
             _ => false,
         };
@@ -110,10 +110,10 @@ impl Leader {
         to: NodeId,
         out: &mut Outputs,
     ) {
-        let patience = cx.config.timing.snapshot_retry;
+        let timeout = cx.config.timing.snapshot_retry;
         let Some(progress) = self.progress.get_mut(&to) else { return };
         if let Feed::Snapshot { offset, asked, .. } = &mut progress.feed
-            && now >= *asked + patience
+            && now >= *asked + timeout
         {
             *asked = now;
             let offset = *offset;

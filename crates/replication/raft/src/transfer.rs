@@ -6,7 +6,7 @@
 //! again. It cannot use its lease for the rest of the term, because the target may still campaign.
 //! When the leader steps down, any pending transfer is discarded along with the rest of its state.
 
-use quorate_contracts::{NodeId, Refusal, Room, Time};
+use quorate_contracts::{DiskSpace, NodeId, Refusal, Time};
 
 use crate::context::Context;
 use crate::leader::Leader;
@@ -62,7 +62,7 @@ impl Raft {
         let settled = self.commit.min(self.durability.index());
         if leader.transfer.is_some() {
             Some(Refusal::Transferring)
-        } else if self.room_to_commit() < Room::Enough {
+        } else if self.room_to_commit() < DiskSpace::Enough {
             Some(Refusal::NoRoom)
         } else if self.log.bytes_after(settled) > self.config.limits.uncommitted_bytes {
             Some(Refusal::Busy)
@@ -98,18 +98,18 @@ impl Leader {
         let to = to.or(best).filter(|to| *to != cx.config.node && voters.contains(to));
         let to = to.ok_or(TransferOutcome::NoSuchVoter)?;
         self.transfer = Some(Transfer { to, give_up_at, asked: false });
-        self.stir();
+        self.record_activity();
         Ok(())
     }
 
     /// Of the voters that responded recently, returns the one with the longest log.
     pub(crate) fn best_successor(&self, cx: &Context<'_>, now: Time) -> Option<NodeId> {
-        let patience = cx.config.timing.election_min;
+        let timeout = cx.config.timing.election_min;
         let voters = &cx.memberships.current().voters;
         let alive = self
             .progress
             .iter()
-            .filter(|(node, progress)| voters.contains(node) && now < progress.heard + patience);
+            .filter(|(node, progress)| voters.contains(node) && now < progress.heard + timeout);
         alive.max_by_key(|(_, progress)| progress.matched).map(|(node, _)| *node)
     }
 

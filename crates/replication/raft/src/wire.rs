@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use quorate_contracts::{
     Entry, Incarnation, LogIndex, Malformed, PROPOSAL_HEADER_BYTES, Refusal, RequestId,
-    SnapshotMeta, Term, Wire, WireReader, WireWriter,
+    SnapshotMeta, Term, WireFormat, WireReader, WireWriter,
 };
 
 use crate::{Attempt, Body, Message, ReplicaMessage};
@@ -19,7 +19,7 @@ mod replica_tag {
     pub(super) const SERVICE: u8 = 4;
 }
 
-impl<M: Wire> Wire for ReplicaMessage<M> {
+impl<M: WireFormat> WireFormat for ReplicaMessage<M> {
     fn encode(&self, out: &mut WireWriter) {
         match self {
             Self::Raft(message) => {
@@ -88,25 +88,26 @@ mod tag {
     pub(super) const FULL: u8 = 17;
     /// Introduces the sender's incarnation, which is encoded before the message kind. Founding
     /// members omit both this tag and the incarnation.
-    pub(super) const LIFE: u8 = 18;
+    pub(super) const INCARNATION: u8 = 18;
 }
 
-impl Wire for Message {
+impl WireFormat for Message {
     fn encode(&self, out: &mut WireWriter) {
         out.u64(self.term.0);
-        if self.life != Incarnation::FOUNDER {
-            out.u8(tag::LIFE);
-            out.u64(self.life.0);
+        if self.incarnation != Incarnation::FOUNDER {
+            out.u8(tag::INCARNATION);
+            out.u64(self.incarnation.0);
         }
         encode_body(&self.body, out);
     }
 
     fn decode(input: &mut WireReader<'_>) -> Result<Self, Malformed> {
-        let (term, mut kind, mut life) = (Term(input.u64()?), input.u8()?, Incarnation::FOUNDER);
-        if kind == tag::LIFE {
-            (life, kind) = (Incarnation(input.u64()?), input.u8()?);
+        let (term, mut kind, mut incarnation) =
+            (Term(input.u64()?), input.u8()?, Incarnation::FOUNDER);
+        if kind == tag::INCARNATION {
+            (incarnation, kind) = (Incarnation(input.u64()?), input.u8()?);
         }
-        Ok(Self { term, life, body: decode_body(kind, input)? })
+        Ok(Self { term, incarnation, body: decode_body(kind, input)? })
     }
 }
 
@@ -305,8 +306,8 @@ mod tests {
     #[test]
     fn every_message_round_trips() {
         for body in one_of_each() {
-            for life in [Incarnation::FOUNDER, Incarnation(7)] {
-                let message = Message { term: Term(3), life, body: body.clone() };
+            for incarnation in [Incarnation::FOUNDER, Incarnation(7)] {
+                let message = Message { term: Term(3), incarnation, body: body.clone() };
                 assert_eq!(Message::from_bytes(&message.to_bytes()).as_ref(), Ok(&message));
             }
         }
@@ -316,7 +317,7 @@ mod tests {
     #[test]
     fn a_truncated_message_is_malformed() {
         for body in one_of_each() {
-            let bytes = Message { term: Term(3), life: Incarnation(7), body }.to_bytes();
+            let bytes = Message { term: Term(3), incarnation: Incarnation(7), body }.to_bytes();
             for end in 0..bytes.len() {
                 assert!(Message::from_bytes(&bytes.slice(..end)).is_err(), "cut at {end}");
             }

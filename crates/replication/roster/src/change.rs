@@ -6,7 +6,7 @@ use std::io::Read;
 use bytes::Bytes;
 use quorate_contracts::{
     BadSnapshot, GroupId, LogIndex, Malformed, NodeId, Progress, Proposal, RequestId, StateMachine,
-    Wire, WireReader, WireWriter,
+    WireFormat, WireReader, WireWriter,
 };
 use thiserror::Error;
 
@@ -59,7 +59,7 @@ pub enum Edit {
 }
 
 /// The initial members of each group that was added after the cluster was created.
-pub type Younger = BTreeMap<GroupId, Bytes>;
+pub type InitialMembers = BTreeMap<GroupId, Bytes>;
 
 impl Edit {
     /// The members that this edit removes.
@@ -80,7 +80,7 @@ pub enum NotChanged {
     #[error(
         "a cluster needs at least one voter, a distinct address for each member, and at most {MEMBERS_MAX} members"
     )]
-    Meaningless,
+    InvalidMembership,
     /// A member's address would not be usable from other hosts.
     #[error("a member needs an address that the other members can reach, not 0.0.0.0")]
     NoAddress,
@@ -117,7 +117,7 @@ pub fn replacement(by: NodeId, nonce: RequestId, members: &List) -> Bytes {
     Proposal::encode(by, nonce, |out| command.encode(out)).into_data()
 }
 
-impl Wire for Command {
+impl WireFormat for Command {
     fn encode(&self, out: &mut WireWriter) {
         out.u8(1); // version
         out.u64(self.by.0);
@@ -188,7 +188,7 @@ pub struct Registry {
     roster: Option<Roster>,
     /// The proposer and nonce of the last change, which are used to detect duplicates.
     last: Option<(NodeId, RequestId)>,
-    younger: Younger,
+    initial_members: InitialMembers,
     /// The content of the snapshot in progress.
     aside: Option<Bytes>,
 }
@@ -200,8 +200,8 @@ impl Registry {
     }
 
     /// The groups added after the cluster was created.
-    pub fn younger(&self) -> &Younger {
-        &self.younger
+    pub fn initial_members(&self) -> &InitialMembers {
+        &self.initial_members
     }
 
     fn change(&mut self, at: LogIndex, command: Command) -> Result<Roster, NotChanged> {
@@ -218,13 +218,13 @@ impl Registry {
         }
         if let Edit::Bootstrap { groups, members } = command.change.edit {
             for group in groups {
-                self.younger.entry(group).or_insert_with(|| members.clone());
+                self.initial_members.entry(group).or_insert_with(|| members.clone());
             }
             return Ok(current);
         }
         let stays = matches!(command.change.edit, Edit::Publish { another: false, .. });
         let members =
-            edited(current.members, command.change.edit).ok_or(NotChanged::Meaningless)?;
+            edited(current.members, command.change.edit).ok_or(NotChanged::InvalidMembership)?;
         let version = if stays { current.version } else { RosterVersion(at.0) };
         let roster = Roster { version, members };
         (self.roster, self.last) = (Some(roster.clone()), Some((command.by, command.nonce)));
@@ -246,10 +246,10 @@ fn edited(mut members: List, edit: Edit) -> Option<List> {
         // Bootstrapping a group does not change the members.
         Edit::Bootstrap { .. } => {}
     }
-    makes_sense(&members).then_some(members)
+    is_valid(&members).then_some(members)
 }
 
-fn makes_sense(members: &List) -> bool {
+fn is_valid(members: &List) -> bool {
     let addresses: BTreeSet<&str> = members.values().map(|member| &*member.address).collect();
     members.values().any(|member| member.votes)
         && members.len() <= MEMBERS_MAX
@@ -296,23 +296,23 @@ impl StateMachine for Registry {
 
     fn snapshot_bytes_estimate(&self) -> u64 {
         let members = self.roster.as_ref().map_or(0, |roster| roster.members.len());
-        200 * members as u64 + 100 * self.younger.len() as u64
+        200 * members as u64 + 100 * self.initial_members.len() as u64
     }
 }
 
-impl Wire for Registry {
+impl WireFormat for Registry {
     fn encode(&self, out: &mut WireWriter) {
         // The version 1 encoding ends after the roster. Keep using that version until a group is
         // added, so that older builds can read the snapshot.
-        out.u8(if self.younger.is_empty() { 1 } else { 2 });
+        out.u8(if self.initial_members.is_empty() { 1 } else { 2 });
         let (by, nonce) = self.last.unwrap_or_default();
         out.u64(by.0);
         out.u64(nonce.0);
         out.bool(self.roster.is_some());
         self.roster.iter().for_each(|roster| roster.encode(out));
-        if !self.younger.is_empty() {
-            out.u32(self.younger.len() as u32);
-            for (group, members) in &self.younger {
+        if !self.initial_members.is_empty() {
+            out.u32(self.initial_members.len() as u32);
+            for (group, members) in &self.initial_members {
                 out.u64(group.0);
                 out.bytes(members);
             }
@@ -328,8 +328,13 @@ impl Wire for Registry {
         let roster = if input.bool()? { Some(Roster::decode(input)?) } else { None };
         let last = roster.is_some().then_some(last);
         let count = if version == 1 { 0 } else { input.count(12)? };
-        let younger = (0..count).map(|_| Ok((GroupId(input.u64()?), input.shared()?)));
-        Ok(Self { roster, last, younger: younger.collect::<Result<_, _>>()?, aside: None })
+        let initial_members = (0..count).map(|_| Ok((GroupId(input.u64()?), input.shared()?)));
+        Ok(Self {
+            roster,
+            last,
+            initial_members: initial_members.collect::<Result<_, _>>()?,
+            aside: None,
+        })
     }
 }
 
@@ -410,10 +415,10 @@ mod tests {
         assert_eq!(apply(&mut registry, (6, 2), None, publish(4, "etcd", false)), Ok(5));
         assert_eq!(apply(&mut registry, (7, 3), Some(5), publish(4, "zookeeper", true)), Ok(7));
         let refused = apply(&mut registry, (8, 4), None, publish(9, "etcd", false));
-        assert_eq!(refused, Err(NotChanged::Meaningless));
+        assert_eq!(refused, Err(NotChanged::InvalidMembership));
         let known = &registry.roster().expect("it was changed").members[&NodeId(4)].published;
-        let told: Vec<&str> = known.values().map(|text| &**text).collect();
-        assert_eq!(told, ["etcd at 4", "zookeeper at 4"]);
+        let announced: Vec<&str> = known.values().map(|text| &**text).collect();
+        assert_eq!(announced, ["etcd at 4", "zookeeper at 4"]);
     }
 
     /// RAFT-22: a group's initial members are set by the first bootstrap request that names the
@@ -432,7 +437,7 @@ mod tests {
         assert_eq!(late, Err(NotChanged::OtherVersion));
         assert_eq!(apply(&mut registry, (8, 4), Some(6), bootstrap(&[3, 4], "2 3 4")), Ok(6));
         let expected = [(GroupId(3), "1 2 3".into()), (GroupId(4), "2 3 4".into())];
-        assert_eq!(*registry.younger(), Younger::from(expected));
+        assert_eq!(*registry.initial_members(), InitialMembers::from(expected));
         let bytes = registry.to_bytes();
         assert_eq!(Registry::from_bytes(&bytes), Ok(registry));
     }
@@ -449,7 +454,10 @@ mod tests {
         for edit in
             [merge(&[], &[1, 2, 3]), Edit::Replace(list(&[(1, false)])), twice(), merge(&many, &[])]
         {
-            assert_eq!(apply(&mut registry, (5, 1), None, edit), Err(NotChanged::Meaningless));
+            assert_eq!(
+                apply(&mut registry, (5, 1), None, edit),
+                Err(NotChanged::InvalidMembership)
+            );
         }
         assert_eq!(registry, Registry::default());
     }

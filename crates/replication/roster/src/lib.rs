@@ -29,7 +29,7 @@ mod list;
 mod plan;
 mod registrar;
 
-pub use change::{Change, Edit, NotChanged, Registry, Younger, replacement};
+pub use change::{Change, Edit, InitialMembers, NotChanged, Registry, replacement};
 pub use list::{List, Member, Roster, RosterVersion};
-pub use plan::{Act, Seats, Standing, View, next_act, standing};
+pub use plan::{Convergence, GroupMembers, LeaderAction, View, convergence, next_act};
 pub use registrar::{Registrar, RegistrarReply, RegistrarRequest, Ticket};

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_contracts::{Malformed, NodeId, Wire, WireReader, WireWriter};
+use quorate_contracts::{Malformed, NodeId, WireFormat, WireReader, WireWriter};
 
 /// A roster's version, which increases with each change. Version 0 is the configured roster.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
@@ -34,21 +34,21 @@ pub struct Roster {
 impl Roster {
     /// The members that should vote.
     pub fn voters(&self) -> BTreeSet<NodeId> {
-        self.those(true)
+        self.members_by_vote(true)
     }
 
     /// The members that should not vote.
     pub fn observers(&self) -> BTreeSet<NodeId> {
-        self.those(false)
+        self.members_by_vote(false)
     }
 
-    fn those(&self, votes: bool) -> BTreeSet<NodeId> {
+    fn members_by_vote(&self, votes: bool) -> BTreeSet<NodeId> {
         let members = self.members.iter().filter(|(_, member)| member.votes == votes);
         members.map(|(id, _)| *id).collect()
     }
 }
 
-impl Wire for Member {
+impl WireFormat for Member {
     fn encode(&self, out: &mut WireWriter) {
         out.bool(self.votes);
         out.bytes(self.address.as_bytes());
@@ -87,7 +87,7 @@ pub(crate) fn decode_list(input: &mut WireReader<'_>) -> Result<List, Malformed>
     (0..input.count(17)?).map(|_| Ok((NodeId(input.u64()?), Member::decode(input)?))).collect()
 }
 
-impl Wire for Roster {
+impl WireFormat for Roster {
     fn encode(&self, out: &mut WireWriter) {
         out.u64(self.version.0);
         encode_list(&self.members, out);

@@ -23,7 +23,7 @@ use crate::Roster;
 
 /// The voters and learners of a Raft group.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Seats {
+pub struct GroupMembers {
     /// The members that count towards a quorum.
     pub voters: BTreeSet<NodeId>,
     /// The members that receive the log but do not vote.
@@ -32,7 +32,7 @@ pub struct Seats {
 
 /// How closely a group's membership matches the roster.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Standing {
+pub enum Convergence {
     /// Some members still have to be added, removed or demoted.
     Unsettled,
     /// The members promoted so far do not yet form a majority of the desired voters.
@@ -45,26 +45,26 @@ pub enum Standing {
 }
 
 /// Compares a group's current members with the roster.
-pub fn standing(now: &Seats, wanted: &Roster) -> Standing {
+pub fn convergence(now: &GroupMembers, wanted: &Roster) -> Convergence {
     let (voters, observers) = (wanted.voters(), wanted.observers());
     let late: BTreeSet<NodeId> = voters.difference(&now.voters).copied().collect();
     let parts_are_theirs = now.voters.is_subset(&voters) && now.learners == &observers | &late;
     if !parts_are_theirs {
-        Standing::Unsettled
+        Convergence::Unsettled
     } else if late.is_empty() {
-        Standing::Complete
+        Convergence::Complete
     } else if now.voters.len() > voters.len() / 2 {
-        Standing::Settled
+        Convergence::Settled
     } else {
-        Standing::Waiting
+        Convergence::Waiting
     }
 }
 
 /// An action for a group's leader.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Act {
+pub enum LeaderAction {
     /// Change the membership.
-    Change(Seats),
+    Change(GroupMembers),
     /// Transfer leadership to this voter.
     HandOver(NodeId),
 }
@@ -75,7 +75,7 @@ pub struct View<'a> {
     /// The group's leader.
     pub leader: NodeId,
     /// The current members.
-    pub now: &'a Seats,
+    pub now: &'a GroupMembers,
     /// The desired members.
     pub wanted: &'a Roster,
     /// Whether members may be removed from the group at this point.
@@ -87,22 +87,24 @@ pub struct View<'a> {
 
 /// Returns the leader's next action, or `None` if the leader has nothing left to do or must wait.
 /// `has_caught_up` reports whether another member is reachable and nearly up to date.
-pub fn next_act(view: View<'_>, has_caught_up: impl Fn(NodeId) -> bool) -> Option<Act> {
+pub fn next_act(view: View<'_>, has_caught_up: impl Fn(NodeId) -> bool) -> Option<LeaderAction> {
     let View { now, wanted, .. } = view;
     let act = step_towards(view, has_caught_up);
     // If the group is hibernating, wake it by requesting the final membership ahead of time.
-    let wake = view.asleep && view.may_part && standing(now, wanted) != Standing::Complete;
-    let all = || Act::Change(Seats { voters: wanted.voters(), learners: wanted.observers() });
+    let wake = view.asleep && view.may_part && convergence(now, wanted) != Convergence::Complete;
+    let all = || {
+        LeaderAction::Change(GroupMembers { voters: wanted.voters(), learners: wanted.observers() })
+    };
     act.or_else(|| wake.then(all))
 }
 
-fn step_towards(view: View<'_>, has_caught_up: impl Fn(NodeId) -> bool) -> Option<Act> {
+fn step_towards(view: View<'_>, has_caught_up: impl Fn(NodeId) -> bool) -> Option<LeaderAction> {
     let View { leader, now, wanted, may_part, .. } = view;
     let (voters, observers) = (wanted.voters(), wanted.observers());
     let newcomers = &(&voters | &observers) - &(&now.voters | &now.learners);
     if !newcomers.is_empty() {
         let learners = &now.learners | &newcomers;
-        return Some(Act::Change(Seats { voters: now.voters.clone(), learners }));
+        return Some(LeaderAction::Change(GroupMembers { voters: now.voters.clone(), learners }));
     }
     let ready = |node: &&NodeId| now.voters.contains(node) || has_caught_up(**node);
     let ready: BTreeSet<NodeId> = voters.iter().filter(ready).copied().collect();
@@ -113,17 +115,17 @@ fn step_towards(view: View<'_>, has_caught_up: impl Fn(NodeId) -> bool) -> Optio
     let leaves = now.voters.contains(&leader) && !voters.contains(&leader);
     if leaves && !staying.is_empty() {
         let heard = staying.iter().find(|node| has_caught_up(**node));
-        return heard.or(staying.first()).copied().map(Act::HandOver);
+        return heard.or(staying.first()).copied().map(LeaderAction::HandOver);
     }
     let next = if may_part && !leaves {
         let learners = &observers | &(&voters - &ready);
-        Seats { voters: ready, learners }
+        GroupMembers { voters: ready, learners }
     } else {
         let voters = &now.voters | &ready;
         let learners = &(&now.learners | &observers) - &voters;
-        Seats { voters, learners }
+        GroupMembers { voters, learners }
     };
-    (next != *now).then_some(Act::Change(next))
+    (next != *now).then_some(LeaderAction::Change(next))
 }
 
 #[cfg(test)]
@@ -135,8 +137,8 @@ mod tests {
         ids.iter().copied().map(NodeId).collect()
     }
 
-    fn seats(voters: &[u64], learners: &[u64]) -> Seats {
-        Seats { voters: set(voters), learners: set(learners) }
+    fn group_members(voters: &[u64], learners: &[u64]) -> GroupMembers {
+        GroupMembers { voters: set(voters), learners: set(learners) }
     }
 
     fn roster(voters: &[u64], observers: &[u64]) -> Roster {
@@ -147,10 +149,11 @@ mod tests {
     }
 
     /// A test case: name, leader, current members, desired members, caught-up members, `may_part` and expected action.
-    type Case = (&'static str, u64, Seats, Roster, &'static [u64], bool, Option<Act>);
+    type Case =
+        (&'static str, u64, GroupMembers, Roster, &'static [u64], bool, Option<LeaderAction>);
 
-    fn change(voters: &[u64], learners: &[u64]) -> Option<Act> {
-        Some(Act::Change(seats(voters, learners)))
+    fn change(voters: &[u64], learners: &[u64]) -> Option<LeaderAction> {
+        Some(LeaderAction::Change(group_members(voters, learners)))
     }
 
     fn check(cases: &[Case]) {
@@ -165,8 +168,8 @@ mod tests {
     /// ZK-18: each step depends on which members have caught up.
     #[test]
     fn new_members_join_as_learners_and_removals_come_last() {
-        let three = || seats(&[1, 2, 3], &[]);
-        let growing = || seats(&[1, 2, 3], &[4, 5]);
+        let three = || group_members(&[1, 2, 3], &[]);
+        let growing = || group_members(&[1, 2, 3], &[4, 5]);
         let five = || roster(&[1, 2, 3, 4, 5], &[]);
         check(&[
             ("nothing to do", 1, three(), roster(&[1, 2, 3], &[]), &[], true, None),
@@ -201,13 +204,21 @@ mod tests {
             (
                 "a voter becomes an observer, another leaves",
                 1,
-                seats(&[1, 2, 3, 4, 5], &[]),
+                group_members(&[1, 2, 3, 4, 5], &[]),
                 roster(&[1, 2, 3], &[4]),
                 &[],
                 true,
                 change(&[1, 2, 3], &[4]),
             ),
-            ("nothing but to wait", 1, seats(&[1], &[2]), roster(&[1, 2], &[]), &[], true, None),
+            (
+                "nothing but to wait",
+                1,
+                group_members(&[1], &[2]),
+                roster(&[1, 2], &[]),
+                &[],
+                true,
+                None,
+            ),
         ]);
     }
 
@@ -215,15 +226,15 @@ mod tests {
     /// voters are being removed, it promotes new voters before the transfer.
     #[test]
     fn a_departing_leader_transfers_leadership_first() {
-        let replaced = || seats(&[1, 2, 3], &[4, 5, 6]);
-        let six = || seats(&[1, 2, 3, 4, 6], &[5]);
+        let replaced = || group_members(&[1, 2, 3], &[4, 5, 6]);
+        let six = || group_members(&[1, 2, 3, 4, 6], &[5]);
         let new = || roster(&[4, 5, 6], &[]);
-        let hand_over = |to| Some(Act::HandOver(NodeId(to)));
+        let hand_over = |to| Some(LeaderAction::HandOver(NodeId(to)));
         check(&[
             (
                 "to one that is there",
                 1,
-                seats(&[1, 2, 3], &[]),
+                group_members(&[1, 2, 3], &[]),
                 roster(&[2, 3], &[]),
                 &[3],
                 true,
@@ -232,7 +243,7 @@ mod tests {
             (
                 "to one of which it has not heard",
                 1,
-                seats(&[1, 2, 3], &[]),
+                group_members(&[1, 2, 3], &[]),
                 roster(&[2, 3], &[]),
                 &[],
                 true,
@@ -241,7 +252,7 @@ mod tests {
             (
                 "to be an observer",
                 1,
-                seats(&[1, 2, 3], &[]),
+                group_members(&[1, 2, 3], &[]),
                 roster(&[2, 3], &[1]),
                 &[2, 3],
                 true,
@@ -273,15 +284,15 @@ mod tests {
     /// ZK-18: until removals are allowed, new members are added but no member is removed.
     #[test]
     fn no_member_is_removed_before_the_other_groups_are_ready() {
-        let now = || seats(&[1, 2, 3], &[4, 9]);
+        let now = || group_members(&[1, 2, 3], &[4, 9]);
         let wanted = || roster(&[2, 3, 4], &[]);
         check(&[
             ("who is ready votes", 2, now(), wanted(), &[4], false, change(&[1, 2, 3, 4], &[9])),
-            ("the rest waits", 2, seats(&[1, 2, 3, 4], &[9]), wanted(), &[4], false, None),
+            ("the rest waits", 2, group_members(&[1, 2, 3, 4], &[9]), wanted(), &[4], false, None),
             (
                 "until it may go",
                 2,
-                seats(&[1, 2, 3, 4], &[9]),
+                group_members(&[1, 2, 3, 4], &[9]),
                 wanted(),
                 &[4],
                 true,
@@ -294,13 +305,13 @@ mod tests {
     fn standing_reflects_a_groups_progress_toward_the_roster() {
         let wanted = roster(&[1, 2, 3, 4], &[9]);
         for (now, expected) in [
-            (seats(&[1, 2, 3, 4], &[9]), Standing::Complete),
-            (seats(&[1, 2, 3], &[4, 9]), Standing::Settled),
-            (seats(&[1, 2], &[3, 4, 9]), Standing::Waiting),
-            (seats(&[1, 2, 3], &[4]), Standing::Unsettled),
-            (seats(&[1, 2, 3, 4, 5], &[9]), Standing::Unsettled),
+            (group_members(&[1, 2, 3, 4], &[9]), Convergence::Complete),
+            (group_members(&[1, 2, 3], &[4, 9]), Convergence::Settled),
+            (group_members(&[1, 2], &[3, 4, 9]), Convergence::Waiting),
+            (group_members(&[1, 2, 3], &[4]), Convergence::Unsettled),
+            (group_members(&[1, 2, 3, 4, 5], &[9]), Convergence::Unsettled),
         ] {
-            assert_eq!(standing(&now, &wanted), expected, "{now:?}");
+            assert_eq!(convergence(&now, &wanted), expected, "{now:?}");
         }
     }
 }

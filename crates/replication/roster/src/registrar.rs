@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorate_contracts::{
-    Malformed, NodeId, Proposal, RequestId, Service, ServiceInput, ServiceOutput, Time, Wire,
+    Malformed, NodeId, Proposal, RequestId, Service, ServiceInput, ServiceOutput, Time, WireFormat,
     WireReader, WireWriter,
 };
 
-use crate::change::{Change, Command, NotChanged, Registry, Younger};
+use crate::change::{Change, Command, InitialMembers, NotChanged, Registry};
 use crate::list::{List, Roster};
 
 /// Identifies a change request from this node.
@@ -44,7 +44,7 @@ pub enum RegistrarReply {
     News(Roster),
     /// A group was added. The value lists all groups added so far, including those that were
     /// reported earlier.
-    Younger(Younger),
+    Younger(InitialMembers),
     /// The reply to [`RegistrarRequest::Confirm`]. The roster reflects every change that was
     /// acknowledged before that request. It is `None` if no change has been made yet.
     Confirmed(Option<Roster>),
@@ -54,7 +54,7 @@ pub enum RegistrarReply {
 const AGAIN: Duration = Duration::from_millis(500);
 /// How long to wait for the outcome of a proposal. A proposal that times out may still take effect
 /// later.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A change that was proposed.
 #[derive(Debug)]
@@ -69,7 +69,7 @@ struct Pending {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Silence {}
 
-impl Wire for Silence {
+impl WireFormat for Silence {
     fn encode(&self, _: &mut WireWriter) {
         match *self {}
     }
@@ -87,9 +87,9 @@ pub struct Registrar {
     base: List,
     next: RequestId,
     pending: BTreeMap<RequestId, Pending>,
-    told: Option<Roster>,
+    announced: Option<Roster>,
     /// How many of the added groups have already been reported to the node.
-    told_younger: usize,
+    announced_initial_members: usize,
 }
 
 type Outputs = Vec<ServiceOutput<Registrar>>;
@@ -98,7 +98,14 @@ impl Registrar {
     /// Creates a registrar. `first` is the first request id to use, and its upper 32 bits must be
     /// random.
     pub fn new(node: NodeId, base: List, first: RequestId) -> Self {
-        Self { node, base, next: first, pending: BTreeMap::new(), told: None, told_younger: 0 }
+        Self {
+            node,
+            base,
+            next: first,
+            pending: BTreeMap::new(),
+            announced: None,
+            announced_initial_members: 0,
+        }
     }
 
     fn next_id(&mut self) -> RequestId {
@@ -113,7 +120,7 @@ impl Registrar {
             RegistrarRequest::Confirm => out.push(ServiceOutput::ReadBarrier { id }),
             RegistrarRequest::Change { ticket, change } => {
                 let pending =
-                    Pending { ticket, change, again_at: now + AGAIN, until: now + PATIENCE };
+                    Pending { ticket, change, again_at: now + AGAIN, until: now + TIMEOUT };
                 out.push(self.proposal(id, &pending.change));
                 self.pending.insert(id, pending);
             }
@@ -152,16 +159,16 @@ impl Registrar {
 
     /// Notifies the node of a new roster or new groups.
     fn tell_news(&mut self, registry: &Registry, out: &mut Outputs) {
-        if registry.roster() != self.told.as_ref() {
-            self.told = registry.roster().cloned();
-            let news = self.told.clone().map(RegistrarReply::News);
+        if registry.roster() != self.announced.as_ref() {
+            self.announced = registry.roster().cloned();
+            let news = self.announced.clone().map(RegistrarReply::News);
             out.extend(news.map(ServiceOutput::Reply));
         }
         // Groups are never removed, so comparing the number of groups is enough to detect a change.
-        if registry.younger().len() != self.told_younger {
-            self.told_younger = registry.younger().len();
-            let younger = RegistrarReply::Younger(registry.younger().clone());
-            out.push(ServiceOutput::Reply(younger));
+        if registry.initial_members().len() != self.announced_initial_members {
+            self.announced_initial_members = registry.initial_members().len();
+            let initial_members = RegistrarReply::Younger(registry.initial_members().clone());
+            out.push(ServiceOutput::Reply(initial_members));
         }
     }
 }
@@ -222,14 +229,14 @@ mod tests {
     }
 
     /// A single node's registrar and state machine.
-    struct Scene {
+    struct Fixture {
         registrar: Registrar,
         registry: Registry,
         now: Time,
         index: u64,
     }
 
-    impl Scene {
+    impl Fixture {
         fn new() -> Self {
             let founder = Member { votes: true, address: "h1:1".into(), ..Member::default() };
             let base = List::from([(NodeId(1), founder)]);
@@ -277,27 +284,28 @@ mod tests {
     /// proposal is retried and takes effect only once.
     #[test]
     fn a_change_is_retried_and_answered_once_it_commits() {
-        let mut scene = Scene::new();
-        assert_eq!(scene.ask(7, joins(4)).len(), 1, "proposed, and lost");
-        let (again, replies) = scene.pass(AGAIN);
+        let mut fixture = Fixture::new();
+        assert_eq!(fixture.ask(7, joins(4)).len(), 1, "proposed, and lost");
+        let (again, replies) = fixture.pass(AGAIN);
         assert_eq!((again.len(), replies.len()), (1, 0));
-        let told = scene.commit(&again[0]);
-        let [RegistrarReply::News(news), RegistrarReply::Changed { ticket, outcome }] = &told[..]
+        let announced = fixture.commit(&again[0]);
+        let [RegistrarReply::News(news), RegistrarReply::Changed { ticket, outcome }] =
+            &announced[..]
         else {
-            panic!("{told:?}");
+            panic!("{announced:?}");
         };
         assert_eq!((ticket, outcome), (&Ticket(7), &Ok(news.clone())));
         assert_eq!((news.version, news.members.len()), (RosterVersion(1), 2));
-        assert_eq!(scene.commit(&again[0]), [], "the lost one arrives late");
-        assert_eq!(scene.pass(PATIENCE), (vec![], vec![]));
+        assert_eq!(fixture.commit(&again[0]), [], "the lost one arrives late");
+        assert_eq!(fixture.pass(TIMEOUT), (vec![], vec![]));
     }
 
     /// If a change gets no response, it times out and its outcome is reported as unknown.
     #[test]
     fn without_a_majority_the_outcome_is_unknown() {
-        let mut scene = Scene::new();
-        scene.ask(7, joins(4));
-        let (proposals, replies) = scene.pass(PATIENCE);
+        let mut fixture = Fixture::new();
+        fixture.ask(7, joins(4));
+        let (proposals, replies) = fixture.pass(TIMEOUT);
         let outcome = Err(NotChanged::Unknown);
         assert_eq!(replies, [RegistrarReply::Changed { ticket: Ticket(7), outcome }]);
         assert_eq!(proposals, []);

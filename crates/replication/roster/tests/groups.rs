@@ -6,14 +6,15 @@ use std::collections::BTreeSet;
 
 use quorate_contracts::{NodeId, Random};
 use quorate_roster::{
-    Act, List, Member, Roster, RosterVersion, Seats, Standing, View, next_act, standing,
+    Convergence, GroupMembers, LeaderAction, List, Member, Roster, RosterVersion, View,
+    convergence, next_act,
 };
 
 /// A group's leader and members.
 #[derive(Clone, Debug)]
 struct Piece {
     leader: NodeId,
-    seats: Seats,
+    group_members: GroupMembers,
 }
 
 /// A model of three groups: the system group, which stores the roster, and two others.
@@ -38,7 +39,7 @@ impl Board {
         let mut random = Random::new(seed);
         let mut piece = || Piece {
             leader: NodeId(before[random.below(before.len() as u64) as usize]),
-            seats: Seats { voters: nodes(before), learners: BTreeSet::new() },
+            group_members: GroupMembers { voters: nodes(before), learners: BTreeSet::new() },
         };
         let groups = vec![piece(), piece(), piece()];
         Self {
@@ -55,41 +56,48 @@ impl Board {
     }
 
     fn elect(&mut self, group: usize) {
-        let voters: Vec<NodeId> = self.groups[group].seats.voters.iter().copied().collect();
+        let voters: Vec<NodeId> = self.groups[group].group_members.voters.iter().copied().collect();
         self.groups[group].leader = voters[self.pick(voters.len())];
     }
 
-    fn standing(&self, groups: impl Iterator<Item = usize>) -> Standing {
-        groups.map(|group| standing(&self.groups[group].seats, &self.wanted)).min().expect("groups")
+    fn convergence(&self, groups: impl Iterator<Item = usize>) -> Convergence {
+        groups
+            .map(|group| convergence(&self.groups[group].group_members, &self.wanted))
+            .min()
+            .expect("groups")
     }
 
     /// Lets a leader take a step while a random member lags.
     fn step(&mut self, group: usize) {
-        let (holder, Piece { leader, seats }) =
-            (&self.groups[HOLDER].seats, self.groups[group].clone());
+        let (holder, Piece { leader, group_members }) =
+            (&self.groups[HOLDER].group_members, self.groups[group].clone());
         if !holder.voters.contains(&leader) && !holder.learners.contains(&leader) {
             return;
         }
-        let others_are_through = self.standing(HOLDER + 1..self.groups.len()) > Standing::Unsettled;
+        let others_are_through =
+            self.convergence(HOLDER + 1..self.groups.len()) > Convergence::Unsettled;
         let may_part = group != HOLDER || others_are_through || !self.holder_waits;
         let late = NodeId(self.pick(10) as u64);
         let wanted = &self.wanted;
-        let view = View { leader, now: &seats, wanted, may_part, asleep: false };
+        let view = View { leader, now: &group_members, wanted, may_part, asleep: false };
         match next_act(view, |node| node != late) {
             None => {}
-            Some(Act::HandOver(to)) => {
-                assert!(seats.voters.contains(&to), "{to} leads, and is no voter");
+            Some(LeaderAction::HandOver(to)) => {
+                assert!(group_members.voters.contains(&to), "{to} leads, and is no voter");
                 self.groups[group].leader = to;
             }
-            Some(Act::Change(seats)) => {
-                assert!(seats.voters.contains(&leader), "{leader} removed itself: {seats:?}");
-                self.groups[group].seats = seats;
+            Some(LeaderAction::Change(group_members)) => {
+                assert!(
+                    group_members.voters.contains(&leader),
+                    "{leader} removed itself: {group_members:?}"
+                );
+                self.groups[group].group_members = group_members;
             }
         }
     }
 
     /// Runs many steps with occasional elections and returns the overall progress.
-    fn play(&mut self) -> Standing {
+    fn play(&mut self) -> Convergence {
         for _ in 0..400 {
             let group = self.pick(self.groups.len());
             match self.pick(8) {
@@ -97,7 +105,7 @@ impl Board {
                 _ => self.step(group),
             }
         }
-        self.standing(HOLDER..self.groups.len())
+        self.convergence(HOLDER..self.groups.len())
     }
 }
 
@@ -116,7 +124,7 @@ fn every_group_converges_on_the_roster_under_any_leader() {
     for (before, after) in CHANGES {
         for seed in 0..200 {
             let reached = Board::new(before, after, seed).play();
-            assert_eq!(reached, Standing::Complete, "{before:?} to {after:?}, seed {seed}");
+            assert_eq!(reached, Convergence::Complete, "{before:?} to {after:?}, seed {seed}");
         }
     }
 }
@@ -130,7 +138,7 @@ fn a_holder_that_does_not_wait_strands_other_groups() {
             Board { holder_waits: false, ..Board::new(&[1, 2, 3, 4, 5], &[3, 4, 5], *seed) };
         // No elections happen during these steps.
         (0..400).for_each(|i| board.step(if i < 20 { HOLDER } else { i % 3 }));
-        board.standing(HOLDER..3) == Standing::Unsettled
+        board.convergence(HOLDER..3) == Convergence::Unsettled
     });
     assert!(stranded.count() > 0);
 }

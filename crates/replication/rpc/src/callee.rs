@@ -6,12 +6,12 @@ use std::collections::{BTreeMap, VecDeque};
 use bytes::Bytes;
 use quorate_contracts::NodeId;
 
-use crate::message::{Answer, Call, CallerId, Life, Outcome, Sequence, Verdict};
+use crate::message::{Answer, Call, CallerId, Incarnation, Outcome, Sequence, Verdict};
 use crate::{BODY_BYTES_MAX, CALLS_MAX};
 
 /// How many incarnations of each member the callee remembers. It uses them to recognize messages
 /// that were sent before the member restarted.
-const LIVES_MAX: usize = 16;
+const INCARNATIONS_MAX: usize = 16;
 
 /// A call that is being run.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -23,7 +23,7 @@ pub struct Ticket {
 
 /// The action to take for an incoming call.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Taken {
+pub enum CallAction {
     /// Run the call and report the outcome with [`Callee::finished`].
     Run {
         /// Identifies the call.
@@ -31,7 +31,7 @@ pub enum Taken {
         /// The request payload.
         body: Bytes,
         /// How long the caller waits, in milliseconds.
-        patience_ms: u32,
+        timeout_ms: u32,
     },
     /// Send this answer.
     Answer(Answer),
@@ -45,7 +45,7 @@ pub enum Taken {
 /// misbehaves.
 #[derive(Debug)]
 pub struct Callee {
-    life: Life,
+    incarnation: Incarnation,
     members: BTreeMap<NodeId, Known>,
 }
 
@@ -56,11 +56,11 @@ struct Known {
     caller: CallerId,
     /// The member's incarnations, in the order in which they first contacted this process.
     ///
-    /// A caller must contact this process and learn the process's `Life` before any of its calls
+    /// A caller must contact this process and learn the process's `Incarnation` before any of its calls
     /// can run. An incarnation that sends a valid call is therefore always listed before its
     /// successor, even if the call is delayed. The caller's first message may arrive after the
     /// caller has died, but in that case no valid call can follow.
-    lives: VecDeque<CallerId>,
+    incarnations: VecDeque<CallerId>,
     /// The lowest sequence number that the caller may still be waiting for.
     unacknowledged: Sequence,
     calls: BTreeMap<Sequence, Option<Outcome>>,
@@ -71,20 +71,24 @@ struct Known {
 
 impl Callee {
     /// Creates a callee with no calls.
-    pub fn new(life: Life) -> Self {
-        Self { life, members: BTreeMap::new() }
+    pub fn new(incarnation: Incarnation) -> Self {
+        Self { incarnation, members: BTreeMap::new() }
     }
 
     /// Handles a call from a member.
-    pub fn received(&mut self, from: NodeId, call: Call) -> Taken {
+    pub fn received(&mut self, from: NodeId, call: Call) -> CallAction {
         let known = self.members.entry(from).or_insert_with(|| Known::new(call.caller));
-        if call.life != self.life {
+        if call.incarnation != self.incarnation {
             known.hear_of(call.caller);
-            let verdict = Verdict::OtherLife(self.life);
-            return Taken::Answer(Answer { caller: call.caller, sequence: call.sequence, verdict });
+            let verdict = Verdict::OtherIncarnation(self.incarnation);
+            return CallAction::Answer(Answer {
+                caller: call.caller,
+                sequence: call.sequence,
+                verdict,
+            });
         }
         if !known.admit(call.caller) {
-            return Taken::Nothing;
+            return CallAction::Nothing;
         }
         known.settle(call.unacknowledged);
         known.take(from, call)
@@ -115,7 +119,7 @@ impl Known {
     fn new(caller: CallerId) -> Self {
         Self {
             caller,
-            lives: VecDeque::from([caller]),
+            incarnations: VecDeque::from([caller]),
             unacknowledged: Sequence(0),
             calls: BTreeMap::new(),
             refused: Sequence(0),
@@ -123,13 +127,13 @@ impl Known {
     }
 
     fn hear_of(&mut self, caller: CallerId) {
-        if self.lives.contains(&caller) {
+        if self.incarnations.contains(&caller) {
             return;
         }
-        self.lives.push_back(caller);
-        if self.lives.len() > LIVES_MAX {
-            let oldest = usize::from(self.lives.front() == Some(&self.caller));
-            self.lives.remove(oldest);
+        self.incarnations.push_back(caller);
+        if self.incarnations.len() > INCARNATIONS_MAX {
+            let oldest = usize::from(self.incarnations.front() == Some(&self.caller));
+            self.incarnations.remove(oldest);
         }
     }
 
@@ -139,11 +143,12 @@ impl Known {
         if self.caller == caller {
             return true;
         }
-        let place = |one: CallerId| self.lives.iter().position(|life| *life == one);
+        let place =
+            |one: CallerId| self.incarnations.iter().position(|incarnation| *incarnation == one);
         let is_newer = place(caller) > place(self.caller);
         if is_newer {
-            let lives = std::mem::take(&mut self.lives);
-            *self = Self { lives, ..Self::new(caller) };
+            let incarnations = std::mem::take(&mut self.incarnations);
+            *self = Self { incarnations, ..Self::new(caller) };
         }
         is_newer
     }
@@ -157,25 +162,25 @@ impl Known {
         }
     }
 
-    fn take(&mut self, from: NodeId, call: Call) -> Taken {
-        let Call { caller, sequence, patience_ms, body, .. } = call;
+    fn take(&mut self, from: NodeId, call: Call) -> CallAction {
+        let Call { caller, sequence, timeout_ms, body, .. } = call;
         if sequence < self.unacknowledged {
-            return Taken::Nothing;
+            return CallAction::Nothing;
         }
         match self.calls.get(&sequence) {
             Some(Some(kept)) => {
                 let verdict = Verdict::Run(kept.clone());
-                Taken::Answer(Answer { caller, sequence, verdict })
+                CallAction::Answer(Answer { caller, sequence, verdict })
             }
-            Some(None) => Taken::Nothing,
+            Some(None) => CallAction::Nothing,
             // Enforce the limit even if the caller ignores it.
             None if sequence <= self.refused || self.calls.len() >= CALLS_MAX => {
                 self.refused = self.refused.max(sequence);
-                Taken::Answer(Answer { caller, sequence, verdict: Verdict::Refused })
+                CallAction::Answer(Answer { caller, sequence, verdict: Verdict::Refused })
             }
             None => {
                 self.calls.insert(sequence, None);
-                Taken::Run { ticket: Ticket { from, caller, sequence }, body, patience_ms }
+                CallAction::Run { ticket: Ticket { from, caller, sequence }, body, timeout_ms }
             }
         }
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_contracts::{NodeId, Time};
 
-use crate::message::{Answer, Call, CallerId, Life, Message, Outcome, Sequence, Verdict};
+use crate::message::{Answer, Call, CallerId, Incarnation, Message, Outcome, Sequence, Verdict};
 use crate::{BODY_BYTES_MAX, CALLS_MAX};
 
 /// The retransmission interval.
@@ -69,7 +69,7 @@ pub struct Caller {
 /// The caller's state for one callee.
 #[derive(Debug)]
 struct Member {
-    life: Life,
+    incarnation: Incarnation,
     next: Sequence,
     waiting: BTreeMap<Sequence, Waiting>,
 }
@@ -100,7 +100,7 @@ impl Caller {
         to: NodeId,
         body: Bytes,
         repeat: Repeat,
-        patience: Duration,
+        timeout: Duration,
         out: &mut Vec<(NodeId, Message)>,
     ) -> Result<CallId, Failure> {
         let member = self.members.entry(to).or_insert_with(Member::new);
@@ -114,7 +114,7 @@ impl Caller {
         }
         let sequence = member.next;
         member.next = Sequence(sequence.0 + 1);
-        let give_up_at = now + patience;
+        let give_up_at = now + timeout;
         let (send_again_at, sent, outlived) = (now, 0, false);
         let waiting = Waiting { body, repeat, give_up_at, send_again_at, sent, outlived };
         member.waiting.insert(sequence, waiting);
@@ -125,7 +125,7 @@ impl Caller {
     /// Records that a message was dropped because there was no connection. The callee cannot have
     /// run the call as a result of that message.
     pub fn not_sent(&mut self, to: NodeId, call: &Call) {
-        let member = self.members.get_mut(&to).filter(|_| call.life != Life::UNKNOWN);
+        let member = self.members.get_mut(&to).filter(|_| call.incarnation != Incarnation::UNKNOWN);
         if let Some(waiting) = member.and_then(|member| member.waiting.get_mut(&call.sequence)) {
             waiting.sent = waiting.sent.saturating_sub(1);
         }
@@ -187,8 +187,8 @@ impl Caller {
                     done.push((call, Err(failure)));
                 }
             }
-            Verdict::OtherLife(life) => {
-                member.set_life(now, from, life, done);
+            Verdict::OtherIncarnation(incarnation) => {
+                member.set_incarnation(now, from, incarnation, done);
                 member.send_due(self.id, now, from, out);
             }
         }
@@ -204,7 +204,7 @@ fn result(outcome: Outcome) -> Result<Bytes, Failure> {
 
 impl Member {
     fn new() -> Self {
-        Self { life: Life::UNKNOWN, next: Sequence(1), waiting: BTreeMap::new() }
+        Self { incarnation: Incarnation::UNKNOWN, next: Sequence(1), waiting: BTreeMap::new() }
     }
 
     fn unacknowledged(&self) -> Sequence {
@@ -216,11 +216,17 @@ impl Member {
     ///
     /// A delayed message may cause an old incarnation to be recorded, but the next answer corrects
     /// this. At worst, a call's outcome is needlessly reported as unknown.
-    fn set_life(&mut self, now: Time, node: NodeId, life: Life, done: &mut Vec<Done>) {
-        if self.life == life {
+    fn set_incarnation(
+        &mut self,
+        now: Time,
+        node: NodeId,
+        incarnation: Incarnation,
+        done: &mut Vec<Done>,
+    ) {
+        if self.incarnation == incarnation {
             return;
         }
-        self.life = life;
+        self.incarnation = incarnation;
         let lost = |waiting: &Waiting| waiting.sent > 0 && waiting.repeat == Repeat::AtMostOnce;
         let lost = self.waiting.extract_if(.., |_, waiting| lost(waiting));
         done.extend(
@@ -238,22 +244,22 @@ impl Member {
         to: NodeId,
         out: &mut Vec<(NodeId, Message)>,
     ) {
-        let (life, unacknowledged) = (self.life, self.unacknowledged());
+        let (incarnation, unacknowledged) = (self.incarnation, self.unacknowledged());
         for (sequence, waiting) in &mut self.waiting {
             if waiting.send_again_at > now {
                 continue;
             }
             waiting.send_again_at = now + SEND_AGAIN;
-            waiting.sent += u32::from(life != Life::UNKNOWN);
-            let patience = waiting.give_up_at.since(now).as_millis();
+            waiting.sent += u32::from(incarnation != Incarnation::UNKNOWN);
+            let timeout = waiting.give_up_at.since(now).as_millis();
             out.push((
                 to,
                 Message::Call(Call {
                     caller,
-                    life,
+                    incarnation,
                     sequence: *sequence,
                     unacknowledged,
-                    patience_ms: u32::try_from(patience).unwrap_or(u32::MAX),
+                    timeout_ms: u32::try_from(timeout).unwrap_or(u32::MAX),
                     body: waiting.body.clone(),
                 }),
             ));

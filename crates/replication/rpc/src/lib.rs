@@ -10,7 +10,7 @@
 //! | RPC-3: at most once, with cached replies | `callee` |
 //!
 //! **At most once, even across callee restarts.** A restarted callee forgets which calls it ran.
-//! Each call therefore names the incarnation ([`Life`]) that may run it, and any other incarnation
+//! Each call therefore names the incarnation ([`Incarnation`]) that may run it, and any other incarnation
 //! refuses it. If the caller does not know the callee's incarnation yet, it sends 0 instead, and
 //! the callee always refuses the call. A call that has only ever been sent with incarnation 0 is
 //! therefore guaranteed not to have run.
@@ -23,9 +23,9 @@ mod callee;
 mod caller;
 mod message;
 
-pub use callee::{Callee, Taken, Ticket};
+pub use callee::{CallAction, Callee, Ticket};
 pub use caller::{CallId, Caller, Done, Failure, Repeat};
-pub use message::{Answer, Call, CallerId, Life, Message, Outcome, Sequence, Verdict};
+pub use message::{Answer, Call, CallerId, Incarnation, Message, Outcome, Sequence, Verdict};
 
 /// The maximum number of outstanding calls from one caller to one callee. Both sides enforce it.
 pub const CALLS_MAX: usize = 64;

@@ -1,7 +1,7 @@
 //! The messages between callers and callees.
 
 use bytes::Bytes;
-use quorate_contracts::{Malformed, Wire, WireReader, WireWriter};
+use quorate_contracts::{Malformed, WireFormat, WireReader, WireWriter};
 
 use crate::BODY_BYTES_MAX;
 
@@ -11,9 +11,9 @@ pub struct CallerId(pub u64);
 
 /// The incarnation of a called process: a nonzero number chosen randomly at startup.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub struct Life(pub u64);
+pub struct Incarnation(pub u64);
 
-impl Life {
+impl Incarnation {
     /// The placeholder for an incarnation that is not yet known.
     pub const UNKNOWN: Self = Self(0);
 }
@@ -28,14 +28,14 @@ pub struct Call {
     /// The caller's incarnation.
     pub caller: CallerId,
     /// The only incarnation of the callee that is allowed to run this call.
-    pub life: Life,
+    pub incarnation: Incarnation,
     /// The call's sequence number.
     pub sequence: Sequence,
     /// The lowest sequence number that the caller is still waiting for. The callee can discard the
     /// answers to all earlier calls.
     pub unacknowledged: Sequence,
     /// The caller's remaining timeout in milliseconds.
-    pub patience_ms: u32,
+    pub timeout_ms: u32,
     /// The request payload.
     pub body: Bytes,
 }
@@ -57,7 +57,7 @@ pub enum Verdict {
     /// The call ran.
     Run(Outcome),
     /// The call did not run, because it was addressed to a different incarnation of the callee.
-    OtherLife(Life),
+    OtherIncarnation(Incarnation),
     /// The call will never run, because the caller has too many pending calls.
     Refused,
 }
@@ -84,20 +84,20 @@ mod tag {
     pub(super) const CALL: u8 = 1;
     pub(super) const DONE: u8 = 2;
     pub(super) const FAILED: u8 = 3;
-    pub(super) const OTHER_LIFE: u8 = 4;
+    pub(super) const OTHER_INCARNATION: u8 = 4;
     pub(super) const REFUSED: u8 = 5;
 }
 
-impl Wire for Message {
+impl WireFormat for Message {
     fn encode(&self, out: &mut WireWriter) {
         match self {
             Self::Call(call) => {
                 out.u8(tag::CALL);
                 out.u64(call.caller.0);
-                out.u64(call.life.0);
+                out.u64(call.incarnation.0);
                 out.u64(call.sequence.0);
                 out.u64(call.unacknowledged.0);
-                out.u32(call.patience_ms);
+                out.u32(call.timeout_ms);
                 out.bytes(&call.body);
             }
             Self::Answer(answer) => {
@@ -115,9 +115,9 @@ impl Wire for Message {
                         head(out, tag::FAILED);
                         out.bytes(error.as_bytes());
                     }
-                    Verdict::OtherLife(life) => {
-                        head(out, tag::OTHER_LIFE);
-                        out.u64(life.0);
+                    Verdict::OtherIncarnation(incarnation) => {
+                        head(out, tag::OTHER_INCARNATION);
+                        out.u64(incarnation.0);
                     }
                     Verdict::Refused => head(out, tag::REFUSED),
                 }
@@ -131,10 +131,10 @@ impl Wire for Message {
         if tag == tag::CALL {
             return Ok(Self::Call(Call {
                 caller,
-                life: Life(input.u64()?),
+                incarnation: Incarnation(input.u64()?),
                 sequence: Sequence(input.u64()?),
                 unacknowledged: Sequence(input.u64()?),
-                patience_ms: input.u32()?,
+                timeout_ms: input.u32()?,
                 body: body(input)?,
             }));
         }
@@ -142,7 +142,7 @@ impl Wire for Message {
         let verdict = match tag {
             tag::DONE => Verdict::Run(Outcome::Done(body(input)?)),
             tag::FAILED => Verdict::Run(Outcome::Failed(input.str()?.to_string())),
-            tag::OTHER_LIFE => Verdict::OtherLife(Life(input.u64()?)),
+            tag::OTHER_INCARNATION => Verdict::OtherIncarnation(Incarnation(input.u64()?)),
             tag::REFUSED => Verdict::Refused,
             _ => return Err(Malformed("unknown RPC message type")),
         };

@@ -4,15 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_contracts::{NodeId, Random, Time, Wire};
+use quorate_contracts::{NodeId, Random, Time, WireFormat};
 use quorate_rpc::{
-    Answer, CALLS_MAX, Call, CallId, Callee, Caller, CallerId, Failure, Life, Message, Outcome,
-    Repeat, Sequence, Taken, Ticket, Verdict,
+    Answer, CALLS_MAX, Call, CallAction, CallId, Callee, Caller, CallerId, Failure, Incarnation,
+    Message, Outcome, Repeat, Sequence, Ticket, Verdict,
 };
 
 const CALLER: NodeId = NodeId(1);
 const CALLEE: NodeId = NodeId(2);
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 
 fn at(millis: u64) -> Time {
     Time::from_millis(millis)
@@ -28,25 +28,25 @@ struct Pair {
 
 impl Pair {
     fn new() -> Self {
-        let (caller, callee) = (Caller::new(CallerId(7)), Callee::new(Life(70)));
+        let (caller, callee) = (Caller::new(CallerId(7)), Callee::new(Incarnation(70)));
         Self { caller, callee, out: Vec::new(), done: Vec::new() }
     }
 
     fn call(&mut self, millis: u64, repeat: Repeat) -> Result<CallId, Failure> {
         let body = Bytes::from_static(b"?");
-        self.caller.call(at(millis), CALLEE, body, repeat, PATIENCE, &mut self.out)
+        self.caller.call(at(millis), CALLEE, body, repeat, TIMEOUT, &mut self.out)
     }
 
     /// Delivers the last sent message to the callee.
-    fn deliver(&mut self) -> Taken {
+    fn deliver(&mut self) -> CallAction {
         match self.out.last().cloned() {
             Some((CALLEE, Message::Call(call))) => self.callee.received(CALLER, call),
             other => panic!("no call on its way: {other:?}"),
         }
     }
 
-    fn answered(&mut self, millis: u64, taken: &Taken) {
-        let Taken::Answer(answer) = taken.clone() else { panic!("no answer: {taken:?}") };
+    fn answered(&mut self, millis: u64, taken: &CallAction) {
+        let CallAction::Answer(answer) = taken.clone() else { panic!("no answer: {taken:?}") };
         self.caller.received(at(millis), CALLEE, answer, &mut self.out, &mut self.done);
     }
 
@@ -56,7 +56,7 @@ impl Pair {
         let introduced = self.deliver();
         self.answered(1, &introduced);
         match self.deliver() {
-            Taken::Run { ticket, .. } => (call, ticket),
+            CallAction::Run { ticket, .. } => (call, ticket),
             other => panic!("not run: {other:?}"),
         }
     }
@@ -72,20 +72,20 @@ fn reply() -> Outcome {
 fn a_duplicate_call_gets_the_cached_reply() {
     let mut pair = Pair::new();
     let (call, ticket) = pair.running();
-    assert_eq!(pair.deliver(), Taken::Nothing);
+    assert_eq!(pair.deliver(), CallAction::Nothing);
     let (_, answer) = pair.callee.finished(ticket, reply()).unwrap();
-    assert_eq!(pair.deliver(), Taken::Answer(answer.clone()));
+    assert_eq!(pair.deliver(), CallAction::Answer(answer.clone()));
     assert_eq!(pair.callee.known(), 1);
 
-    pair.answered(2, &Taken::Answer(answer.clone()));
-    pair.answered(3, &Taken::Answer(answer));
+    pair.answered(2, &CallAction::Answer(answer.clone()));
+    pair.answered(3, &CallAction::Answer(answer));
     assert_eq!(pair.done, [(call, Ok(Bytes::from_static(b"!")))]);
     let old = pair.out.last().cloned();
     pair.call(4, Repeat::AtMostOnce).unwrap();
-    assert!(matches!(pair.deliver(), Taken::Run { .. }));
+    assert!(matches!(pair.deliver(), CallAction::Run { .. }));
     assert_eq!(pair.callee.known(), 1);
     pair.out.extend(old);
-    assert_eq!(pair.deliver(), Taken::Nothing, "a late copy of a settled call is not run");
+    assert_eq!(pair.deliver(), CallAction::Nothing, "a late copy of a settled call is not run");
 }
 
 /// RPC-1: the caller can distinguish every kind of failure.
@@ -104,7 +104,7 @@ fn unreached_timed_out_failed_and_refused_calls_get_distinct_errors() {
     let mut pair = Pair::new();
     let (failed, ticket) = pair.running();
     let (_, answer) = pair.callee.finished(ticket, Outcome::Failed("no".into())).unwrap();
-    pair.answered(2, &Taken::Answer(answer));
+    pair.answered(2, &CallAction::Answer(answer));
     assert_eq!(pair.done.pop(), Some((failed, Err(Failure::Failed("no".into())))));
 
     // The callee's incarnation is known, but there is no connection, so the call is never sent.
@@ -137,19 +137,19 @@ fn a_call_refused_by_the_callee_never_runs() {
     };
     let many = CALLS_MAX as u64;
     for sequence in 2..=many {
-        assert!(matches!(pair.callee.received(CALLER, other(sequence, 1)), Taken::Run { .. }));
+        assert!(matches!(pair.callee.received(CALLER, other(sequence, 1)), CallAction::Run { .. }));
     }
     let refused = pair.callee.received(CALLER, other(many + 1, 1));
-    let Taken::Answer(answer) = refused.clone() else { panic!("not answered: {refused:?}") };
+    let CallAction::Answer(answer) = refused.clone() else { panic!("not answered: {refused:?}") };
     assert_eq!((answer.sequence, &answer.verdict), (Sequence(many + 1), &Verdict::Refused));
     let message = Message::Answer(answer.clone());
     assert_eq!(Message::from_bytes(&message.to_bytes()), Ok(message));
 
     let next = pair.callee.received(CALLER, other(many + 2, many));
-    assert!(matches!(next, Taken::Run { .. }), "there is room again");
+    assert!(matches!(next, CallAction::Run { .. }), "there is room again");
     assert_eq!(pair.callee.received(CALLER, other(many + 1, 1)), refused);
 
-    pair.answered(2, &Taken::Answer(Answer { sequence: call.sequence, ..answer }));
+    pair.answered(2, &CallAction::Answer(Answer { sequence: call.sequence, ..answer }));
     let told = pair.done.pop().expect("the caller is told");
     assert!(told == (call, Err(Failure::RefusedThere)) && !Failure::RefusedThere.is_unknown());
 }
@@ -161,13 +161,13 @@ fn a_refusal_after_a_callee_restart_is_reported_as_restarted() {
     let call = pair.call(0, Repeat::Idempotent).unwrap();
     let introduced = pair.deliver();
     pair.answered(1, &introduced);
-    assert!(matches!(pair.deliver(), Taken::Run { .. }));
-    pair.callee = Callee::new(Life(71));
-    let other_life = pair.deliver();
-    pair.answered(2, &other_life);
+    assert!(matches!(pair.deliver(), CallAction::Run { .. }));
+    pair.callee = Callee::new(Incarnation(71));
+    let other_incarnation = pair.deliver();
+    pair.answered(2, &other_incarnation);
     let verdict = Verdict::Refused;
     let refused = Answer { caller: CallerId(7), sequence: call.sequence, verdict };
-    pair.answered(3, &Taken::Answer(refused));
+    pair.answered(3, &CallAction::Answer(refused));
     assert_eq!(pair.done, [(call, Err(Failure::Restarted))]);
 }
 
@@ -179,13 +179,13 @@ fn a_restart_makes_a_call_unknown_unless_it_is_idempotent() {
         let call = pair.call(0, repeat).unwrap();
         let introduced = pair.deliver();
         pair.answered(1, &introduced);
-        assert!(matches!(pair.deliver(), Taken::Run { .. }));
+        assert!(matches!(pair.deliver(), CallAction::Run { .. }));
 
-        pair.callee = Callee::new(Life(71));
+        pair.callee = Callee::new(Incarnation(71));
         let refused = pair.deliver();
         pair.answered(2, &refused);
         if runs_again {
-            assert!(matches!(pair.deliver(), Taken::Run { .. }));
+            assert!(matches!(pair.deliver(), CallAction::Run { .. }));
         } else {
             assert_eq!(pair.done, [(call, Err(Failure::Restarted))]);
         }
@@ -201,7 +201,7 @@ fn cancelled_calls_are_released_and_callee_state_is_bounded() {
     pair.caller.cancel(call);
     assert_eq!(pair.caller.deadline(), None);
     pair.call(5, Repeat::AtMostOnce).unwrap();
-    assert!(matches!(pair.deliver(), Taken::Run { .. }));
+    assert!(matches!(pair.deliver(), CallAction::Run { .. }));
     assert_eq!(pair.callee.known(), 1);
     assert_eq!(pair.callee.finished(ticket, reply()), None);
 
@@ -222,15 +222,15 @@ fn a_late_call_from_an_old_incarnation_neither_runs_nor_blocks_the_new_one() {
         let introduced = pair.deliver();
         pair.answered(1, &introduced);
         if came_in_time {
-            assert!(matches!(pair.deliver(), Taken::Run { .. }));
+            assert!(matches!(pair.deliver(), CallAction::Run { .. }));
         }
         let Some((_, Message::Call(late))) = pair.out.last().cloned() else { panic!("a call") };
 
         pair.caller = Caller::new(CallerId(8));
         pair.running();
-        assert_eq!(pair.callee.received(CALLER, late), Taken::Nothing);
+        assert_eq!(pair.callee.received(CALLER, late), CallAction::Nothing);
         pair.call(2, Repeat::AtMostOnce).unwrap();
-        assert!(matches!(pair.deliver(), Taken::Run { .. }));
+        assert!(matches!(pair.deliver(), CallAction::Run { .. }));
     }
 }
 
@@ -240,9 +240,9 @@ struct World {
     now: u64,
     lossy: bool,
     pair: Pair,
-    life: u64,
+    incarnation: u64,
     /// The caller's incarnation.
-    caller_life: u64,
+    caller_incarnation: u64,
     /// In-flight messages in both directions, with their arrival times.
     travelling: Vec<(u64, NodeId, Bytes)>,
     running: Vec<(u64, Ticket, Bytes)>,
@@ -265,8 +265,8 @@ impl World {
             now: 0,
             lossy: true,
             pair: Pair::new(),
-            life: 70,
-            caller_life: 7,
+            incarnation: 70,
+            caller_incarnation: 7,
             travelling: Vec::new(),
             running: Vec::new(),
             runs: BTreeMap::new(),
@@ -305,7 +305,7 @@ impl World {
         let repeat = if idempotent { Repeat::Idempotent } else { Repeat::AtMostOnce };
         self.asked.insert(body.clone(), repeat);
         let Pair { caller, out, .. } = &mut self.pair;
-        match caller.call(at(self.now), CALLEE, body.clone(), repeat, PATIENCE, out) {
+        match caller.call(at(self.now), CALLEE, body.clone(), repeat, TIMEOUT, out) {
             Ok(call) => drop(self.calls.insert(call, body)),
             Err(failure) => assert!(!failure.is_unknown()),
         }
@@ -314,13 +314,13 @@ impl World {
     fn arrives(&mut self, to: NodeId, bytes: &Bytes) {
         match (to, Message::from_bytes(bytes).unwrap()) {
             (CALLEE, Message::Call(call)) => match self.pair.callee.received(CALLER, call) {
-                Taken::Run { ticket, body, .. } => {
+                CallAction::Run { ticket, body, .. } => {
                     *self.runs.entry(body.clone()).or_default() += 1;
                     let until = self.now + self.random.below(300);
                     self.running.push((until, ticket, body));
                 }
-                Taken::Answer(answer) => self.send(CALLER, &Message::Answer(answer)),
-                Taken::Nothing => {}
+                CallAction::Answer(answer) => self.send(CALLER, &Message::Answer(answer)),
+                CallAction::Nothing => {}
             },
             (CALLER, Message::Answer(answer)) => {
                 let Pair { caller, out, done, .. } = &mut self.pair;
@@ -341,15 +341,15 @@ impl World {
     }
 
     fn restart_callee(&mut self) {
-        self.life += 1;
-        self.pair.callee = Callee::new(Life(self.life));
+        self.incarnation += 1;
+        self.pair.callee = Callee::new(Incarnation(self.incarnation));
         self.running.clear();
     }
 
     /// Restarts the caller while its calls remain in flight.
     fn restart_caller(&mut self) {
-        self.caller_life += 1;
-        self.pair.caller = Caller::new(CallerId(self.caller_life));
+        self.caller_incarnation += 1;
+        self.pair.caller = Caller::new(CallerId(self.caller_incarnation));
         self.pair.done.clear();
         self.calls.clear();
         self.settled.clear();
@@ -412,7 +412,7 @@ fn call_guarantees_hold_under_message_loss_and_restarts() {
             world.step();
         }
         world.lossy = false;
-        let until = world.now + 2 * PATIENCE.as_millis() as u64;
+        let until = world.now + 2 * TIMEOUT.as_millis() as u64;
         while world.now < until {
             world.step();
         }

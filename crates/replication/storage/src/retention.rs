@@ -3,7 +3,7 @@
 //! All groups share the same segments, so a single entry that is still needed pins its own segment
 //! and all later ones. A busy group releases segments by taking regular snapshots, but a group with
 //! few writes could pin them forever. If a group pins too many segments, it is therefore asked to
-//! release its old entries ([`StorageEvent::LetGo`]).
+//! release its old entries ([`StorageEvent::CompactionRequest`]).
 //!
 //! A group may pin a few segments or as many bytes as its snapshot occupies, whichever is more.
 //! This way, traffic from other groups does not force a large, idle group to rewrite its snapshot
@@ -105,7 +105,7 @@ impl<D: Disk> Storage<D> {
     pub(crate) fn tell_who_holds(&self, out: &mut Vec<StorageEvent>) {
         for (group, index) in self.groups() {
             if let Some(through) = self.holds_through(*group, index) {
-                out.push(StorageEvent::LetGo { group: *group, through });
+                out.push(StorageEvent::CompactionRequest { group: *group, through });
             }
         }
     }

@@ -8,7 +8,7 @@
 //!
 //! Running out of space is not fatal and causes no data loss, because it is detected during
 //! preallocation. Preallocation is retried with backoff. Until it succeeds, the remaining space
-//! determines what the server may do ([`Room`]).
+//! determines what the server may do ([`DiskSpace`]).
 //!
 //! The reserve is a file that is used as the next segment when no other can be allocated. This can
 //! happen after a restart, which always needs a new segment, or when votes have filled the current
@@ -20,7 +20,7 @@ use std::io;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_contracts::{Room, Time};
+use quorate_contracts::{DiskSpace, Time};
 
 use crate::reuse::Spare;
 use crate::{Disk, Operation, Storage, StorageEvent, StorageOptions, Ticket, segment};
@@ -28,8 +28,8 @@ use crate::{Disk, Operation, Storage, StorageEvent, StorageOptions, Ticket, segm
 /// The name of the reserve file.
 pub(crate) const RESERVE: &str = "reserve";
 
-const PATIENCE_MIN: Duration = Duration::from_millis(100);
-const PATIENCE_MAX: Duration = Duration::from_secs(5);
+const BACKOFF_MIN: Duration = Duration::from_millis(100);
+const BACKOFF_MAX: Duration = Duration::from_secs(5);
 
 /// The segment after the current one.
 #[derive(Debug)]
@@ -52,19 +52,19 @@ enum Reserve {
 
 /// Exponential backoff for a failed allocation.
 #[derive(Debug)]
-struct Patience {
+struct Backoff {
     retry_at: Time,
     next: Duration,
 }
 
-impl Patience {
+impl Backoff {
     const fn new() -> Self {
-        Self { retry_at: Time::ZERO, next: PATIENCE_MIN }
+        Self { retry_at: Time::ZERO, next: BACKOFF_MIN }
     }
 
     fn back_off(&mut self, now: Time) {
         self.retry_at = now + self.next;
-        self.next = (self.next * 2).min(PATIENCE_MAX);
+        self.next = (self.next * 2).min(BACKOFF_MAX);
     }
 }
 
@@ -74,22 +74,22 @@ pub(crate) struct Space {
     reserve: Reserve,
     /// The error of the last segment preallocation, if it failed.
     lack: Option<String>,
-    segment_patience: Patience,
-    reserve_patience: Patience,
+    segment_backoff: Backoff,
+    reserve_backoff: Backoff,
     /// The lowest space level reported since the last successful allocation. The level rises only
     /// after another successful allocation. A write that is smaller than estimated does not raise
     /// it.
-    least: Room,
+    least: DiskSpace,
     /// The space level that was last reported, and whether that report included an allocation
     /// error.
-    told: (Room, bool),
+    told: (DiskSpace, bool),
 }
 
 /// A disk space report for operators.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SpaceReport {
     /// The space level, which determines the kinds of writes that the server accepts.
-    pub room: Room,
+    pub room: DiskSpace,
     /// The disk's free space in bytes, if known.
     pub free_bytes: Option<u64>,
     /// The number of bytes that are preallocated for the log and still unused. The reserve is not
@@ -104,10 +104,10 @@ impl Space {
         Self {
             reserve: if there { Reserve::There } else { Reserve::Missing },
             lack: None,
-            least: Room::Enough,
-            segment_patience: Patience::new(),
-            reserve_patience: Patience::new(),
-            told: (Room::Enough, false),
+            least: DiskSpace::Enough,
+            segment_backoff: Backoff::new(),
+            reserve_backoff: Backoff::new(),
+            told: (DiskSpace::Enough, false),
         }
     }
 
@@ -131,9 +131,9 @@ impl Space {
         if self.lack.is_none() {
             return;
         }
-        for patience in [&mut self.segment_patience, &mut self.reserve_patience] {
-            patience.next = PATIENCE_MIN;
-            patience.back_off(now);
+        for backoff in [&mut self.segment_backoff, &mut self.reserve_backoff] {
+            backoff.next = BACKOFF_MIN;
+            backoff.back_off(now);
         }
     }
 }
@@ -153,14 +153,14 @@ impl<D: Disk> Storage<D> {
             return;
         }
         if self.space.wants_reserve(&self.options)
-            && self.space.reserve_patience.retry_at <= self.now
+            && self.space.reserve_backoff.retry_at <= self.now
         {
             let (name, bytes) = (RESERVE.to_string(), self.options.reserve_bytes);
             let ticket = self.submit(Operation::Create { name, bytes });
             self.space.reserve = Reserve::Making(ticket);
         }
         if matches!(self.next_segment, NextSegment::Missing)
-            && self.space.segment_patience.retry_at <= self.now
+            && self.space.segment_backoff.retry_at <= self.now
         {
             self.prepare_segment(0);
         }
@@ -172,9 +172,9 @@ impl<D: Disk> Storage<D> {
             return None;
         }
         let missing = matches!(self.next_segment, NextSegment::Missing);
-        let segment = missing.then_some(self.space.segment_patience.retry_at);
+        let segment = missing.then_some(self.space.segment_backoff.retry_at);
         let wants_reserve = self.space.wants_reserve(&self.options);
-        let reserve = wants_reserve.then_some(self.space.reserve_patience.retry_at);
+        let reserve = wants_reserve.then_some(self.space.reserve_backoff.retry_at);
         [segment, reserve].into_iter().flatten().min()
     }
 
@@ -224,7 +224,7 @@ impl<D: Disk> Storage<D> {
     fn record_lack(&mut self, lack: String) {
         self.next_segment = NextSegment::Missing;
         self.space.lack = Some(lack);
-        self.space.segment_patience.back_off(self.now);
+        self.space.segment_backoff.back_off(self.now);
     }
 
     /// Whether the ticket belongs to a preallocation.
@@ -247,19 +247,19 @@ impl<D: Disk> Storage<D> {
                 match result {
                     Ok(_) => {
                         self.next_segment = NextSegment::Ready { bytes: *bytes };
-                        (self.space.lack, self.space.least) = (None, Room::Enough);
-                        self.space.segment_patience = Patience::new();
+                        (self.space.lack, self.space.least) = (None, DiskSpace::Enough);
+                        self.space.segment_backoff = Backoff::new();
                     }
                     Err(error) => self.record_lack(error.to_string()),
                 }
             }
             (_, Ok(_)) => {
-                (self.space.reserve, self.space.least) = (Reserve::There, Room::Enough);
-                self.space.reserve_patience = Patience::new();
+                (self.space.reserve, self.space.least) = (Reserve::There, DiskSpace::Enough);
+                self.space.reserve_backoff = Backoff::new();
             }
             (_, Err(_)) => {
                 self.space.reserve = Reserve::Missing;
-                self.space.reserve_patience.back_off(self.now);
+                self.space.reserve_backoff.back_off(self.now);
             }
         }
         self.write();
@@ -283,16 +283,16 @@ impl<D: Disk> Storage<D> {
         self.segment_bytes_left() + ready
     }
 
-    fn room(&self) -> Room {
+    fn room(&self) -> DiskSpace {
         let reserve = self.options.reserve_bytes;
         if self.space.lack.is_none() {
-            return Room::Enough;
+            return DiskSpace::Enough;
         }
         let kept = if matches!(self.space.reserve, Reserve::There) { reserve } else { 0 };
         let room = match self.log_bytes_left() + kept {
-            left if left < reserve / 2 => Room::Reserve,
-            left if left < reserve + reserve / 2 => Room::Little,
-            _ => Room::Enough,
+            left if left < reserve / 2 => DiskSpace::Reserve,
+            left if left < reserve + reserve / 2 => DiskSpace::Little,
+            _ => DiskSpace::Enough,
         };
         room.min(self.space.least)
     }

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_contracts::{
-    ClusterId, Entry, GroupId, Incarnation, LogIndex, NodeId, Record, Room, SnapshotInput, Time,
-    WriteMark,
+    ClusterId, DiskSpace, Entry, GroupId, Incarnation, LogIndex, NodeId, Record, SnapshotInput,
+    Time, WriteMark,
 };
 
 use crate::batch::{self, GroupRecord, Kind};
@@ -106,14 +106,14 @@ pub enum StorageEvent {
     /// allocation with backoff.
     Room {
         /// The new level.
-        room: Room,
+        room: DiskSpace,
         /// The reason why the next segment cannot be allocated. The current one may still have space.
         lack: Option<String>,
     },
     /// The group pins too many old segments and should release entries, taking a snapshot if
     /// necessary. This event is repeated whenever a new segment is started, until the group has
     /// released the entries.
-    LetGo {
+    CompactionRequest {
         /// The group.
         group: GroupId,
         /// The last entry to release.

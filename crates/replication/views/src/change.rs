@@ -6,7 +6,8 @@ use std::io::Read;
 
 use bytes::Bytes;
 use quorate_contracts::{
-    BadSnapshot, LogIndex, Malformed, NodeId, Progress, StateMachine, Wire, WireReader, WireWriter,
+    BadSnapshot, LogIndex, Malformed, NodeId, Progress, StateMachine, WireFormat, WireReader,
+    WireWriter,
 };
 use thiserror::Error;
 
@@ -45,7 +46,7 @@ pub enum NotChanged {
     OtherEpoch(Epoch),
     /// The change has no serving member, lists a member twice, or exceeds a limit.
     #[error("a view needs a serving member, each node once, and at most {MEMBERS_MAX} of them")]
-    Meaningless,
+    InvalidMembership,
 }
 
 /// A command in the replicated log.
@@ -84,7 +85,7 @@ impl Views {
         let mut new = old.compare_and_set(change.from, change.members)?;
         let is_full = old.epoch == Epoch(0) && self.views.len() >= VIEWS_MAX;
         if is_full || !(1..=NAME_BYTES_MAX).contains(&change.name.len()) {
-            return Err(NotChanged::Meaningless);
+            return Err(NotChanged::InvalidMembership);
         }
         let leaves = |member: &&Member| !new.members.contains(member);
         new.leaving.extend(old.serving().filter(leaves).map(|member| (member.node, at)));
@@ -122,14 +123,14 @@ impl View {
         if from != self.epoch {
             return Err(NotChanged::OtherEpoch(self.epoch));
         }
-        if !makes_sense(&members) {
-            return Err(NotChanged::Meaningless);
+        if !is_valid(&members) {
+            return Err(NotChanged::InvalidMembership);
         }
         Ok(Self { epoch: self.epoch.next(), members, leaving: self.leaving.clone() })
     }
 }
 
-fn makes_sense(members: &[Member]) -> bool {
+fn is_valid(members: &[Member]) -> bool {
     let mut nodes: Vec<NodeId> = members.iter().map(|member| member.node).collect();
     nodes.sort_unstable();
     nodes.dedup();
@@ -196,7 +197,7 @@ pub(crate) fn decode_views(
         .collect()
 }
 
-impl Wire for Views {
+impl WireFormat for Views {
     fn encode(&self, out: &mut WireWriter) {
         out.u8(1); // version
         out.u64(self.as_of.0);
@@ -212,7 +213,7 @@ impl Wire for Views {
     }
 }
 
-impl Wire for Change {
+impl WireFormat for Change {
     fn encode(&self, out: &mut WireWriter) {
         out.bytes(self.name.as_bytes());
         out.u64(self.from.0);
@@ -225,7 +226,7 @@ impl Wire for Change {
     }
 }
 
-impl Wire for Command {
+impl WireFormat for Command {
     fn encode(&self, out: &mut WireWriter) {
         match self {
             Self::Change(change) => {
@@ -256,8 +257,11 @@ mod tests {
     use super::*;
 
     fn members(nodes: &[u64]) -> Vec<Member> {
-        let member =
-            |node: &u64| Member { node: NodeId(*node), life: Incarnation(7), role: Role::Serving };
+        let member = |node: &u64| Member {
+            node: NodeId(*node),
+            incarnation: Incarnation(7),
+            role: Role::Serving,
+        };
         nodes.iter().map(member).collect()
     }
 
@@ -307,7 +311,11 @@ mod tests {
         let mut views = Views::default();
         let many: Vec<u64> = (1..=17).collect();
         for nodes in [&[][..], &[1, 1], &many] {
-            assert_eq!(change(&mut views, 1, 0, nodes), Err(NotChanged::Meaningless), "{nodes:?}");
+            assert_eq!(
+                change(&mut views, 1, 0, nodes),
+                Err(NotChanged::InvalidMembership),
+                "{nodes:?}"
+            );
         }
         assert_eq!(views, Views::default());
     }

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_contracts::{LogIndex, NodeId, Time};
 
-use crate::{Ask, LeaseTerms, News, Nonce, View};
+use crate::{Ask, LeaseTerms, Nonce, View, ViewUpdate};
 
 /// The maximum number of outstanding lease requests.
 const ASKED_MAX: usize = 8;
@@ -23,7 +23,7 @@ pub struct Holder {
     asked: BTreeMap<Nonce, Time>,
     ask_at: Time,
     until: Time,
-    news: News,
+    update: ViewUpdate,
 }
 
 impl Holder {
@@ -36,7 +36,7 @@ impl Holder {
             asked: BTreeMap::new(),
             ask_at: Time::ZERO,
             until: Time::ZERO,
-            news: News::default(),
+            update: ViewUpdate::default(),
         }
     }
 
@@ -53,12 +53,12 @@ impl Holder {
 
     /// All views, by name.
     pub fn views(&self) -> &BTreeMap<String, View> {
-        &self.news.views
+        &self.update.views
     }
 
     /// Members that are known to hold no lease.
     pub fn silent(&self) -> &BTreeSet<NodeId> {
-        &self.news.silent
+        &self.update.silent
     }
 
     /// Requests an update as soon as possible. Call this after seeing a newer epoch.
@@ -78,45 +78,45 @@ impl Holder {
         if self.asked.len() > ASKED_MAX {
             self.asked.pop_first();
         }
-        Some(Ask { nonce, seen: self.news.as_of })
+        Some(Ask { nonce, seen: self.update.as_of })
     }
 
     /// Applies an update from the leader, unless a newer one has already arrived. If a view has
     /// changed, the holder acknowledges the change promptly, so that the leader does not have to
     /// wait for this node's lease to expire.
-    pub fn hear(&mut self, news: News) {
+    pub fn receive(&mut self, update: ViewUpdate) {
         // Measure the lease from the time of the request, because the reply may have been delayed.
-        let asked = news.granted.and_then(|nonce| self.asked.remove(&nonce));
+        let asked = update.granted.and_then(|nonce| self.asked.remove(&nonce));
         self.until = self.until.max(asked.map_or(Time::ZERO, |at| at + self.terms.length));
         // Ignore updates until the first lease is granted. An update that was sent before this node
         // restarted can be older than the views that the node had already acted on. Only a reply to
         // one of this holder's requests is guaranteed to be recent enough.
         let never_granted = self.until == Time::ZERO;
-        if never_granted || news.as_of < self.news.as_of {
+        if never_granted || update.as_of < self.update.as_of {
             return;
         }
-        if news.as_of > self.news.as_of {
+        if update.as_of > self.update.as_of {
             self.ask_soon();
         }
-        self.check_epochs(&news);
-        self.news = news;
+        self.check_epochs(&update);
+        self.update = update;
     }
 
     /// A node that returned to an older view could serve in a role that it has given up.
-    fn check_epochs(&self, news: &News) {
-        for (name, View { epoch: old, .. }) in &self.news.views {
-            let new = news.views.get(name).map(|view| view.epoch);
+    fn check_epochs(&self, update: &ViewUpdate) {
+        for (name, View { epoch: old, .. }) in &self.update.views {
+            let new = update.views.get(name).map(|view| view.epoch);
             assert!(
                 new >= Some(*old),
                 "Ordered views: {name} has reached {old}, and update {} has {new:?}",
-                news.as_of
+                update.as_of
             );
         }
     }
 
     /// The latest log index reflected in the local views.
     pub fn as_of(&self) -> LogIndex {
-        self.news.as_of
+        self.update.as_of
     }
 }
 
@@ -129,8 +129,8 @@ mod tests {
 
     const TERMS: LeaseTerms = LeaseTerms { length: Duration::from_millis(900), drift_ppm: 0 };
 
-    fn news(granted: Option<Nonce>, as_of: u64) -> News {
-        News { granted, as_of: LogIndex(as_of), ..News::default() }
+    fn update(granted: Option<Nonce>, as_of: u64) -> ViewUpdate {
+        ViewUpdate { granted, as_of: LogIndex(as_of), ..ViewUpdate::default() }
     }
 
     /// The holder considers its lease expired before the leader does, no matter how late the reply
@@ -141,10 +141,10 @@ mod tests {
         let ask = holder.wake(Time::from_millis(100)).expect("it holds nothing");
         assert_eq!((ask.seen, holder.wake(Time::from_millis(399))), (LogIndex(0), None));
         let again = holder.wake(Time::from_millis(400)).expect("a third of the lease is over");
-        holder.hear(news(Some(again.nonce), 0));
+        holder.receive(update(Some(again.nonce), 0));
         assert_eq!(holder.until(), Time::from_millis(1_300));
-        holder.hear(news(Some(ask.nonce), 0));
-        holder.hear(news(Some(Nonce(7)), 0));
+        holder.receive(update(Some(ask.nonce), 0));
+        holder.receive(update(Some(Nonce(7)), 0));
         assert_eq!(holder.until(), Time::from_millis(1_300), "late, and for another life");
     }
 
@@ -152,10 +152,10 @@ mod tests {
     fn updates_from_before_a_restart_are_ignored() {
         let mut holder = Holder::new(TERMS, Nonce(70));
         let ask = holder.wake(Time::from_millis(100)).expect("it holds nothing");
-        holder.hear(news(None, 5));
-        holder.hear(news(Some(Nonce(7)), 6));
+        holder.receive(update(None, 5));
+        holder.receive(update(Some(Nonce(7)), 6));
         assert_eq!(holder.as_of(), LogIndex(0));
-        holder.hear(news(Some(ask.nonce), 7));
+        holder.receive(update(Some(ask.nonce), 7));
         assert_eq!(holder.as_of(), LogIndex(7));
     }
 
@@ -163,11 +163,11 @@ mod tests {
     fn a_view_change_is_acknowledged_at_once_and_older_updates_are_ignored() {
         let mut holder = Holder::new(TERMS, Nonce(0));
         holder.wake(Time::from_millis(100));
-        holder.hear(news(Some(Nonce(0)), 0));
-        holder.hear(news(None, 5));
+        holder.receive(update(Some(Nonce(0)), 0));
+        holder.receive(update(None, 5));
         let ask = holder.wake(Time::from_millis(101)).expect("there was news");
         assert_eq!(ask.seen, LogIndex(5));
-        holder.hear(news(Some(ask.nonce), 4));
+        holder.receive(update(Some(ask.nonce), 4));
         assert_eq!((holder.as_of(), holder.until()), (LogIndex(5), Time::from_millis(1_001)));
         assert_eq!(holder.wake(Time::from_millis(102)), None);
     }
@@ -180,7 +180,7 @@ mod tests {
         for (as_of, epoch) in [(5, 2), (6, 1)] {
             let views =
                 [("chain".to_owned(), View { epoch: Epoch(epoch), ..View::default() })].into();
-            holder.hear(News { views, ..news(Some(Nonce(0)), as_of) });
+            holder.receive(ViewUpdate { views, ..update(Some(Nonce(0)), as_of) });
         }
     }
 }

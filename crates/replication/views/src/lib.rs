@@ -5,7 +5,7 @@
 //! reads locally only while its node holds a *lease*.
 //!
 //! ```text
-//!   a node's Holder ──Ask──▶ Keeper of the leader ── read barrier ──▶ News: views, and a lease
+//!   a node's Holder ──Ask──▶ ViewServer of the leader ── read barrier ──▶ ViewUpdate: views, and a lease
 //!   any node ───────Change──▶        │
 //!                                    └──▶ log ──▶ Views, the same on every replica
 //! ```
@@ -36,7 +36,7 @@
 //! | `lease` | how long a lease lasts on either side |
 //! | `message` | requests and updates |
 //! | `holder` | the node's side: renews the lease and stores the current views |
-//! | `keeper` | the service in front of the state machine: grants leases, settles views |
+//! | `view_server` | the service in front of the state machine: grants leases, settles views |
 //!
 //! Clocks must keep running while a machine is suspended (`CLOCK_BOOTTIME`), and their drift must
 //! stay within the configured bound.
@@ -54,6 +54,6 @@ mod view_server;
 pub use change::{Change, NotChanged, Views};
 pub use holder::Holder;
 pub use lease::LeaseTerms;
-pub use message::{Ask, Message, News, Nonce};
+pub use message::{Ask, Message, Nonce, ViewUpdate};
 pub use view::{Epoch, Member, Role, View};
-pub use view_server::{Keeper, KeeperRequest};
+pub use view_server::{ViewServer, ViewServerRequest};

@@ -1,8 +1,8 @@
-//! Messages between the nodes and the leader's keeper.
+//! Messages between the nodes and the leader's view server.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_contracts::{LogIndex, Malformed, NodeId, Wire, WireReader, WireWriter};
+use quorate_contracts::{LogIndex, Malformed, NodeId, WireFormat, WireReader, WireWriter};
 
 use crate::Change;
 use crate::change::{decode_views, encode_views};
@@ -25,7 +25,7 @@ pub struct Ask {
 
 /// An update that contains the leader's current copy of the views.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct News {
+pub struct ViewUpdate {
     /// The nonce of the request that this update grants, or `None` if the update is unsolicited.
     /// The lease is measured from the time that request was sent.
     pub granted: Option<Nonce>,
@@ -45,10 +45,10 @@ pub enum Message {
     /// A view change, sent to the leader. The result appears in a later update.
     Change(Change),
     /// An update from the leader.
-    News(News),
+    News(ViewUpdate),
 }
 
-impl Wire for News {
+impl WireFormat for ViewUpdate {
     fn encode(&self, out: &mut WireWriter) {
         out.bool(self.granted.is_some());
         out.u64(self.granted.unwrap_or_default().0);
@@ -67,7 +67,7 @@ impl Wire for News {
     }
 }
 
-impl Wire for Message {
+impl WireFormat for Message {
     fn encode(&self, out: &mut WireWriter) {
         match self {
             Self::Ask(Ask { nonce, seen }) => {
@@ -79,9 +79,9 @@ impl Wire for Message {
                 out.u8(2);
                 change.encode(out);
             }
-            Self::News(news) => {
+            Self::News(update) => {
                 out.u8(3);
-                news.encode(out);
+                update.encode(out);
             }
         }
     }
@@ -90,7 +90,7 @@ impl Wire for Message {
         Ok(match input.u8()? {
             1 => Self::Ask(Ask { nonce: Nonce(input.u64()?), seen: LogIndex(input.u64()?) }),
             2 => Self::Change(Change::decode(input)?),
-            3 => Self::News(News::decode(input)?),
+            3 => Self::News(ViewUpdate::decode(input)?),
             _ => return Err(Malformed("unknown message about views")),
         })
     }
@@ -105,11 +105,11 @@ mod tests {
 
     #[test]
     fn messages_round_trip_through_their_encoding() {
-        let member = |node, role| Member { node: NodeId(node), life: Incarnation(9), role };
+        let member = |node, role| Member { node: NodeId(node), incarnation: Incarnation(9), role };
         let members = vec![member(1, Role::Serving), member(2, Role::Joining)];
         let leaving = BTreeMap::from([(NodeId(3), LogIndex(7))]);
         let view = View { epoch: Epoch(4), members: members.clone(), leaving };
-        let news = |granted| News {
+        let update = |granted| ViewUpdate {
             granted,
             as_of: LogIndex(7),
             views: BTreeMap::from([("chain".to_owned(), view.clone())]),
@@ -120,8 +120,8 @@ mod tests {
         for message in [
             Message::Ask(ask),
             Message::Change(change),
-            Message::News(news(None)),
-            Message::News(news(Some(Nonce(5)))),
+            Message::News(update(None)),
+            Message::News(update(Some(Nonce(5)))),
         ] {
             assert_eq!(Message::from_bytes(&message.to_bytes()), Ok(message));
         }

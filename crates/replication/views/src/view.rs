@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use quorate_contracts::{
-    Incarnation, LogIndex, Malformed, NodeId, Term, Wire, WireReader, WireWriter,
+    Incarnation, LogIndex, Malformed, NodeId, Term, WireFormat, WireReader, WireWriter,
 };
 
 /// A view's version number, starting at 1. Every message between members carries an epoch. If that
@@ -55,7 +55,7 @@ pub struct Member {
     pub node: NodeId,
     /// Identifies the node's data directory. If a node loses its disk, it restarts with a new
     /// incarnation and no longer counts as a member.
-    pub life: Incarnation,
+    pub incarnation: Incarnation,
     /// The member's role.
     pub role: Role,
 }
@@ -84,22 +84,22 @@ impl View {
     }
 
     /// Finds the member with this node id and incarnation.
-    pub fn member(&self, node: NodeId, life: Incarnation) -> Option<&Member> {
-        self.members.iter().find(|member| (member.node, member.life) == (node, life))
+    pub fn member(&self, node: NodeId, incarnation: Incarnation) -> Option<&Member> {
+        self.members.iter().find(|member| (member.node, member.incarnation) == (node, incarnation))
     }
 }
 
-impl Wire for Member {
+impl WireFormat for Member {
     fn encode(&self, out: &mut WireWriter) {
         out.u64(self.node.0);
-        out.u64(self.life.0);
+        out.u64(self.incarnation.0);
         out.bool(self.role == Role::Serving);
     }
 
     fn decode(input: &mut WireReader<'_>) -> Result<Self, Malformed> {
-        let (node, life) = (NodeId(input.u64()?), Incarnation(input.u64()?));
+        let (node, incarnation) = (NodeId(input.u64()?), Incarnation(input.u64()?));
         let role = if input.bool()? { Role::Serving } else { Role::Joining };
-        Ok(Self { node, life, role })
+        Ok(Self { node, incarnation, role })
     }
 }
 
@@ -132,7 +132,7 @@ pub(crate) fn decode_leaving(
         .collect()
 }
 
-impl Wire for View {
+impl WireFormat for View {
     fn encode(&self, out: &mut WireWriter) {
         out.u64(self.epoch.0);
         encode_members(&self.members, out);

@@ -5,19 +5,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use quorate_contracts::{
-    LogIndex, NodeId, Proposal, RequestId, Service, ServiceInput, ServiceOutput, Time, Wire,
+    LogIndex, NodeId, Proposal, RequestId, Service, ServiceInput, ServiceOutput, Time, WireFormat,
 };
 
 use crate::change::{Command, Views};
 use crate::lease::Leases;
-use crate::{Ask, Change, LeaseTerms, Message, News};
+use crate::{Ask, Change, LeaseTerms, Message, ViewUpdate};
 
 /// How long to wait before repeating a proposal to mark a view as settled.
 const AGAIN: Duration = Duration::from_millis(300);
 
 /// A request from a system on this node.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum KeeperRequest {
+pub enum ViewServerRequest {
     /// Requests a lease and the current views.
     Ask(Ask),
     /// Changes a view's members.
@@ -26,7 +26,7 @@ pub enum KeeperRequest {
 
 /// One node's instance of the view service.
 #[derive(Debug)]
-pub struct Keeper {
+pub struct ViewServer {
     node: NodeId,
     terms: LeaseTerms,
     leader: Option<NodeId>,
@@ -35,12 +35,12 @@ pub struct Keeper {
     /// immediately, so that the lease can be renewed before it expires.
     last_ask: Option<Ask>,
     /// The leader's state, or `None` if this node is not the leader.
-    reign: Option<Reign>,
+    leader_state: Option<LeaderState>,
 }
 
 /// The state that the leader keeps in memory and does not replicate.
 #[derive(Debug)]
-struct Reign {
+struct LeaderState {
     leases: Leases,
     /// The lease requests that are waiting for this node's leadership to be confirmed, keyed by the
     /// id of their read barrier.
@@ -48,7 +48,7 @@ struct Reign {
     /// The nodes that must stop serving a view, keyed by view name and node id.
     leaving: BTreeMap<(String, NodeId), Leaving>,
     /// The state last announced to the nodes.
-    told: (LogIndex, BTreeSet<NodeId>),
+    announced: (LogIndex, BTreeSet<NodeId>),
     /// When the leader must next check for expired leases.
     wake_at: Option<Time>,
 }
@@ -65,13 +65,13 @@ struct Leaving {
     propose_at: Time,
 }
 
-type Outputs = Vec<ServiceOutput<Keeper>>;
+type Outputs = Vec<ServiceOutput<ViewServer>>;
 
-impl Keeper {
-    /// Creates a keeper. `first` is the first request id to use, and its upper 32 bits must be
+impl ViewServer {
+    /// Creates a view server. `first` is the first request id to use, and its upper 32 bits must be
     /// random.
     pub fn new(node: NodeId, terms: LeaseTerms, first: RequestId) -> Self {
-        Self { node, terms, leader: None, next: first, last_ask: None, reign: None }
+        Self { node, terms, leader: None, next: first, last_ask: None, leader_state: None }
     }
 
     fn next_id(&mut self) -> RequestId {
@@ -90,13 +90,13 @@ impl Keeper {
     /// retry.
     fn ask(&mut self, from: NodeId, message: Message, out: &mut Outputs) {
         let id = self.next_id();
-        match (&mut self.reign, message) {
+        match (&mut self.leader_state, message) {
             (None, message) => {
                 let leader = self.leader.filter(|_| from == self.node);
                 out.extend(leader.map(|to| ServiceOutput::Tell { to, message }));
             }
-            (Some(reign), Message::Ask(ask)) => {
-                reign.asked.insert(id, (from, ask));
+            (Some(leader_state), Message::Ask(ask)) => {
+                leader_state.asked.insert(id, (from, ask));
                 out.push(ServiceOutput::ReadBarrier { id });
             }
             (Some(_), Message::Change(change)) => self.propose(&Command::Change(change), out),
@@ -104,56 +104,56 @@ impl Keeper {
         }
     }
 
-    fn tell(&self, to: NodeId, news: News, out: &mut Outputs) {
+    fn tell(&self, to: NodeId, update: ViewUpdate, out: &mut Outputs) {
         out.push(if to == self.node {
-            ServiceOutput::Reply(news)
+            ServiceOutput::Reply(update)
         } else {
-            ServiceOutput::Tell { to, message: Message::News(news) }
+            ServiceOutput::Tell { to, message: Message::News(update) }
         });
     }
 
     /// Grants a lease. This is called once a read barrier has confirmed that this node was still
     /// the leader after the request arrived.
     fn grant(&mut self, now: Time, id: RequestId, views: &Views, out: &mut Outputs) {
-        let Some(reign) = &mut self.reign else { return };
-        let Some((to, ask)) = reign.asked.remove(&id) else { return };
-        reign.leases.grant(now, to, ask.seen);
-        let news = News { granted: Some(ask.nonce), ..reign.news(now, views) };
-        reign.check_grant(to, news.as_of);
-        self.tell(to, news, out);
+        let Some(leader_state) = &mut self.leader_state else { return };
+        let Some((to, ask)) = leader_state.asked.remove(&id) else { return };
+        leader_state.leases.grant(now, to, ask.seen);
+        let update = ViewUpdate { granted: Some(ask.nonce), ..leader_state.update(now, views) };
+        leader_state.check_grant(to, update.as_of);
+        self.tell(to, update, out);
         self.go_on(now, views, out);
     }
 
     /// Proposes to settle each view once its departing nodes have stopped serving, and announces
     /// any changes to the lease holders.
     fn go_on(&mut self, now: Time, views: &Views, out: &mut Outputs) {
-        let Some(reign) = &mut self.reign else { return };
-        reign.watch(views);
-        let (left, news) = (reign.take_left(now), reign.take_news(now, views));
-        reign.wake_at = reign.next_end(now, views);
-        let holders: Vec<NodeId> = reign.leases.holders().collect();
+        let Some(leader_state) = &mut self.leader_state else { return };
+        leader_state.watch(views);
+        let (left, update) = (leader_state.take_left(now), leader_state.take_update(now, views));
+        leader_state.wake_at = leader_state.next_end(now, views);
+        let holders: Vec<NodeId> = leader_state.leases.holders().collect();
         for (name, left) in left {
             self.propose(&Command::Settle { name, left }, out);
         }
-        for (to, news) in holders.into_iter().zip(std::iter::repeat(news)) {
-            news.into_iter().for_each(|news| self.tell(to, news, out));
+        for (to, update) in holders.into_iter().zip(std::iter::repeat(update)) {
+            update.into_iter().for_each(|update| self.tell(to, update, out));
         }
     }
 
     fn lead(&mut self, now: Time, leader: Option<NodeId>) {
         self.leader = leader;
         let leases = Leases::new(now, self.terms);
-        self.reign = (leader == Some(self.node)).then(|| Reign {
+        self.leader_state = (leader == Some(self.node)).then(|| LeaderState {
             leases,
             asked: BTreeMap::new(),
             leaving: BTreeMap::new(),
-            told: Default::default(),
+            announced: Default::default(),
             wake_at: Some(now),
         });
     }
 }
 
-impl Reign {
+impl LeaderState {
     /// Tracks the nodes that must stop serving a view. The leader waits only for their current
     /// leases to expire, because any later lease is sent together with the new view.
     fn watch(&mut self, views: &Views) {
@@ -207,42 +207,42 @@ impl Reign {
         leases.chain(leaving).min()
     }
 
-    fn news(&self, now: Time, views: &Views) -> News {
+    fn update(&self, now: Time, views: &Views) -> ViewUpdate {
         let (as_of, silent) = (views.as_of(), self.silent(now, views));
-        News { granted: None, as_of, views: views.all().clone(), silent }
+        ViewUpdate { granted: None, as_of, views: views.all().clone(), silent }
     }
 
     /// Returns an update if anything has changed since the last announcement.
-    fn take_news(&mut self, now: Time, views: &Views) -> Option<News> {
+    fn take_update(&mut self, now: Time, views: &Views) -> Option<ViewUpdate> {
         let current = (views.as_of(), self.silent(now, views));
-        let is_new = current != self.told;
-        self.told = current;
-        is_new.then(|| self.news(now, views))
+        let is_new = current != self.announced;
+        self.announced = current;
+        is_new.then(|| self.update(now, views))
     }
 }
 
-impl Service for Keeper {
+impl Service for ViewServer {
     type Machine = Views;
     type Message = Message;
-    type Request = KeeperRequest;
-    type Reply = News;
+    type Request = ViewServerRequest;
+    type Reply = ViewUpdate;
 
     fn deadline(&self) -> Option<(Time, &'static str)> {
-        let wake_at = self.reign.as_ref().and_then(|reign| reign.wake_at);
+        let wake_at = self.leader_state.as_ref().and_then(|leader_state| leader_state.wake_at);
         wake_at.map(|at| (at, "the end of a lease"))
     }
 
     fn step(&mut self, now: Time, input: ServiceInput<'_, Self>, views: &Views, out: &mut Outputs) {
         match input {
-            ServiceInput::Requested(KeeperRequest::Ask(ask)) => {
+            ServiceInput::Requested(ViewServerRequest::Ask(ask)) => {
                 self.last_ask = Some(ask);
                 self.ask(self.node, Message::Ask(ask), out);
             }
-            ServiceInput::Requested(KeeperRequest::Change(change)) => {
+            ServiceInput::Requested(ViewServerRequest::Change(change)) => {
                 self.ask(self.node, Message::Change(change), out);
             }
-            ServiceInput::Received { message: Message::News(news), .. } => {
-                out.push(ServiceOutput::Reply(news));
+            ServiceInput::Received { message: Message::News(update), .. } => {
+                out.push(ServiceOutput::Reply(update));
             }
             ServiceInput::Received { from, message } => self.ask(from, message, out),
             ServiceInput::ReadReady { id } => self.grant(now, id, views, out),
@@ -257,7 +257,9 @@ impl Service for Keeper {
             }
             // Drop the lease request. The node that sent it will retry.
             ServiceInput::ReadRefused { id, .. } => {
-                self.reign.iter_mut().for_each(|reign| _ = reign.asked.remove(&id));
+                self.leader_state
+                    .iter_mut()
+                    .for_each(|leader_state| _ = leader_state.asked.remove(&id));
             }
             ServiceInput::Refused { .. }
             | ServiceInput::WallClock { .. }
@@ -277,12 +279,12 @@ mod tests {
 
     #[test]
     fn a_new_leader_gets_the_last_lease_request_at_once() {
-        let (mut scene, mut out) = (Scene::new(), Vec::new());
+        let (mut fixture, mut out) = (Fixture::new(), Vec::new());
         let ask = Ask { nonce: Nonce(5), seen: LogIndex(0) };
-        scene.step(ServiceInput::Requested(KeeperRequest::Ask(ask)));
+        fixture.step(ServiceInput::Requested(ViewServerRequest::Ask(ask)));
         for leader in [None, Some(NodeId(2))] {
             let input = ServiceInput::Leader { leader, term: Term(2) };
-            scene.keeper.step(scene.now, input, &scene.views, &mut out);
+            fixture.view_server.step(fixture.now, input, &fixture.views, &mut out);
         }
         let [ServiceOutput::Tell { to, message }] = &out[..] else {
             panic!("expected one message")
@@ -290,22 +292,23 @@ mod tests {
         assert_eq!((*to, message), (NodeId(2), &Message::Ask(ask)));
     }
 
-    /// A test fixture that runs n1's keeper on a single-server log and records the updates sent to
+    /// A test fixture that runs n1's view server on a single-server log and records the updates sent to
     /// other nodes.
-    struct Scene {
-        keeper: Keeper,
+    struct Fixture {
+        view_server: ViewServer,
         views: Views,
         now: Time,
-        told: Vec<(NodeId, News)>,
+        announced: Vec<(NodeId, ViewUpdate)>,
     }
 
-    impl Scene {
+    impl Fixture {
         /// Starts with n1 as the leader at 0 ms.
         fn new() -> Self {
-            let keeper = Keeper::new(NodeId(1), TERMS, RequestId(0));
-            let mut scene = Self { keeper, views: Views::default(), now: Time::ZERO, told: vec![] };
-            scene.elect(1);
-            scene
+            let view_server = ViewServer::new(NodeId(1), TERMS, RequestId(0));
+            let mut fixture =
+                Self { view_server, views: Views::default(), now: Time::ZERO, announced: vec![] };
+            fixture.elect(1);
+            fixture
         }
 
         fn elect(&mut self, node: u64) {
@@ -314,15 +317,15 @@ mod tests {
 
         /// Processes an input and all resulting outputs. Reads are confirmed and proposals are
         /// applied immediately.
-        fn step(&mut self, input: ServiceInput<'_, Keeper>) {
+        fn step(&mut self, input: ServiceInput<'_, ViewServer>) {
             let mut out = Vec::new();
-            self.keeper.step(self.now, input, &self.views, &mut out);
+            self.view_server.step(self.now, input, &self.views, &mut out);
             for output in out {
                 match output {
                     ServiceOutput::Propose(proposal) => self.apply(&proposal),
                     ServiceOutput::ReadBarrier { id } => self.step(ServiceInput::ReadReady { id }),
-                    ServiceOutput::Tell { to, message: Message::News(news) } => {
-                        self.told.push((to, news));
+                    ServiceOutput::Tell { to, message: Message::News(update) } => {
+                        self.announced.push((to, update));
                     }
                     ServiceOutput::Tell { .. } | ServiceOutput::Reply(_) => {}
                 }
@@ -348,7 +351,7 @@ mod tests {
         fn change(&mut self, from: u64, nodes: &[u64]) {
             let member = |node: &u64| Member {
                 node: NodeId(*node),
-                life: Incarnation(7),
+                incarnation: Incarnation(7),
                 role: Role::Serving,
             };
             let members = nodes.iter().map(member).collect();
@@ -356,10 +359,10 @@ mod tests {
             self.receive(2, Message::Change(change));
         }
 
-        /// Advances to the given time, waking the keeper at each deadline.
+        /// Advances to the given time, waking the view server at each deadline.
         fn run_until(&mut self, millis: u64) {
             let until = Time::from_millis(millis);
-            while let Some((at, _)) = self.keeper.deadline().filter(|(at, _)| *at <= until) {
+            while let Some((at, _)) = self.view_server.deadline().filter(|(at, _)| *at <= until) {
                 self.now = self.now.max(at);
                 self.step(ServiceInput::Wake);
             }
@@ -375,35 +378,35 @@ mod tests {
     /// leases do not extend the wait, because they are sent together with the new view.
     #[test]
     fn a_view_settles_only_after_the_lease_of_a_removed_member_expires() {
-        let mut scene = Scene::new();
-        scene.change(0, &[2, 3]);
-        scene.run_until(1_500);
-        scene.ask(3, LogIndex(0));
-        scene.run_until(1_600);
-        scene.change(1, &[2]);
-        scene.run_until(2_400);
-        scene.ask(3, LogIndex(0));
-        let (to, news) = scene.told.last().expect("it was answered");
+        let mut fixture = Fixture::new();
+        fixture.change(0, &[2, 3]);
+        fixture.run_until(1_500);
+        fixture.ask(3, LogIndex(0));
+        fixture.run_until(1_600);
+        fixture.change(1, &[2]);
+        fixture.run_until(2_400);
+        fixture.ask(3, LogIndex(0));
+        let (to, update) = fixture.announced.last().expect("it was answered");
         assert_eq!(
-            (*to, news.granted, news.views["chain"].epoch),
+            (*to, update.granted, update.views["chain"].epoch),
             (NodeId(3), Some(Nonce(5)), Epoch(2))
         );
-        assert!(!scene.is_settled());
-        scene.run_until(2_501);
-        assert!(scene.is_settled());
+        assert!(!fixture.is_settled());
+        fixture.run_until(2_501);
+        assert!(fixture.is_settled());
     }
 
     /// If a member has acknowledged its removal, the leader does not wait for that member's lease
     /// to expire.
     #[test]
     fn a_view_settles_as_soon_as_the_removed_member_acknowledges_it() {
-        let mut scene = Scene::new();
-        scene.change(0, &[2, 3]);
-        scene.ask(3, scene.views.as_of());
-        scene.change(1, &[2]);
-        assert!(!scene.is_settled());
-        scene.ask(3, scene.views.as_of());
-        assert!(scene.is_settled());
+        let mut fixture = Fixture::new();
+        fixture.change(0, &[2, 3]);
+        fixture.ask(3, fixture.views.as_of());
+        fixture.change(1, &[2]);
+        assert!(!fixture.is_settled());
+        fixture.ask(3, fixture.views.as_of());
+        assert!(fixture.is_settled());
     }
 
     #[test]
@@ -411,48 +414,49 @@ mod tests {
         expected = "Settled views: entry 2 removed n3 from chain, and its lease is as of 1"
     )]
     fn a_lease_that_omits_the_removal_of_its_holder_panics() {
-        let mut scene = Scene::new();
-        scene.change(0, &[2, 3]);
-        let old = scene.views.clone();
-        scene.change(1, &[2]);
-        scene.views = old;
-        scene.ask(3, LogIndex(0));
+        let mut fixture = Fixture::new();
+        fixture.change(0, &[2, 3]);
+        let old = fixture.views.clone();
+        fixture.change(1, &[2]);
+        fixture.views = old;
+        fixture.ask(3, LogIndex(0));
     }
 
     /// A new leader does not know which leases its predecessor granted, so it assumes that every node holds one.
     #[test]
     fn a_new_leader_waits_for_the_leases_of_the_old_one() {
-        let mut scene = Scene::new();
-        scene.change(0, &[2, 3]);
-        scene.run_until(5_000);
-        scene.elect(2);
-        scene.elect(1);
-        scene.change(1, &[2]);
-        scene.run_until(5_999);
-        assert!(!scene.is_settled());
-        scene.run_until(6_001);
-        assert!(scene.is_settled());
+        let mut fixture = Fixture::new();
+        fixture.change(0, &[2, 3]);
+        fixture.run_until(5_000);
+        fixture.elect(2);
+        fixture.elect(1);
+        fixture.change(1, &[2]);
+        fixture.run_until(5_999);
+        assert!(!fixture.is_settled());
+        fixture.run_until(6_001);
+        assert!(fixture.is_settled());
     }
 
     /// The leader notifies the other nodes as soon as it is certain that a member's lease has
     /// expired.
     #[test]
     fn live_nodes_are_notified_of_unresponsive_nodes() {
-        let mut scene = Scene::new();
-        scene.change(0, &[2, 3]);
-        scene.run_until(900);
-        scene.ask(2, LogIndex(0));
-        scene.told.clear();
-        scene.run_until(1_100);
-        let silent: Vec<_> = scene.told.iter().map(|(to, news)| (*to, &news.silent)).collect();
+        let mut fixture = Fixture::new();
+        fixture.change(0, &[2, 3]);
+        fixture.run_until(900);
+        fixture.ask(2, LogIndex(0));
+        fixture.announced.clear();
+        fixture.run_until(1_100);
+        let silent: Vec<_> =
+            fixture.announced.iter().map(|(to, update)| (*to, &update.silent)).collect();
         assert_eq!(silent, [(NodeId(2), &BTreeSet::from([NodeId(3)]))]);
     }
 
-    /// A keeper without views sets no timer.
+    /// A view server without views sets no timer.
     #[test]
     fn a_keeper_without_views_sets_no_deadline() {
-        let mut scene = Scene::new();
-        scene.run_until(10);
-        assert_eq!(scene.keeper.deadline(), None);
+        let mut fixture = Fixture::new();
+        fixture.run_until(10);
+        assert_eq!(fixture.view_server.deadline(), None);
     }
 }

@@ -1,6 +1,6 @@
 //! A node's status, as reported by `GET /status`, `quorate status` and the metrics.
 
-use quorate_contracts::{GroupId, NodeId, Room, Time};
+use quorate_contracts::{DiskSpace as Room, GroupId, NodeId, Time};
 use quorate_raft::{FollowerView, Raft, RoleName, Status};
 use serde::{Deserialize, Serialize};
 

@@ -9,14 +9,18 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_chain::{Config, Leased, LeasedReply, LeasedRequest, Message, Replica};
+use quorate_chain::{
+    Config, LeasedReplica as Leased, LeasedReply, LeasedRequest, Message, Replica,
+};
 use quorate_contracts::{
     Incarnation, Input, LogIndex, NodeId, Process, Record, Service, SnapshotInput, SnapshotOutput,
-    Time, When, Wire, WriteMark,
+    Time, When, WireFormat as Wire, WriteMark,
 };
-use quorate_node::{Gated, Outlet};
+use quorate_node::{GatedProcess as Gated, OutputSink as Outlet};
 use quorate_storage::StorageEvent;
-use quorate_views::{Epoch, KeeperRequest, LeaseTerms, Message as ViewsMessage, Nonce};
+use quorate_views::{
+    Epoch, LeaseTerms, Message as ViewsMessage, Nonce, ViewServerRequest as KeeperRequest,
+};
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::time::Instant;
 
@@ -256,7 +260,7 @@ impl<'a, F: Front> Driver<'a, F> {
                 self.backups.push((through, answer));
                 self.serve_backups();
                 if !self.backups.is_empty() {
-                    self.step(Input::LetGo { through });
+                    self.step(Input::CompactionRequest { through });
                 }
             }
             Order::Stop => {
@@ -318,7 +322,7 @@ impl<'a, F: Front> Driver<'a, F> {
             StorageEvent::Failed { reason } => return Err(io::Error::other(reason)),
             // These events can be ignored, because the replica does not share its log and never
             // reads it back.
-            StorageEvent::LetGo { .. } | StorageEvent::Read { .. } => {}
+            StorageEvent::CompactionRequest { .. } | StorageEvent::Read { .. } => {}
         }
         Ok(())
     }

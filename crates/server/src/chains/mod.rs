@@ -28,7 +28,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_chain::Replica;
 use quorate_contracts::{GroupId, Malformed, NodeId, Service, Time};
-use quorate_views::News;
+use quorate_views::ViewUpdate as News;
 use tokio::runtime::LocalOptions;
 use tokio::sync::{Notify, mpsc, oneshot};
 

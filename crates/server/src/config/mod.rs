@@ -327,7 +327,7 @@ impl ServeConfig {
         let (learners, voters): (Vec<_>, Vec<_>) = members.partition(|member| member.observer);
         let id = |member: &MemberAddress| NodeId(member.id);
         let mut config = quorate_raft::Config::new(NodeId(self.node), voters.into_iter().map(id));
-        config.life = life;
+        config.incarnation = life;
         config.learners = learners.into_iter().map(id).collect();
         config.timing.heartbeat = Duration::from_millis(self.heartbeat_ms);
         config.timing.election_min = Duration::from_millis(self.election_timeout_min_ms);

@@ -4,7 +4,7 @@
 use std::any::Any;
 
 use bytes::Bytes;
-use quorate_contracts::{GroupId, Malformed, Wire, WireReader, WireWriter};
+use quorate_contracts::{GroupId, Malformed, WireFormat as Wire, WireReader, WireWriter};
 use serde_json::Value;
 use tokio::sync::oneshot;
 

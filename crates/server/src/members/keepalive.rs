@@ -8,7 +8,7 @@
 
 use std::time::Duration;
 
-use quorate_contracts::{Malformed, Time, Wire, WireReader, WireWriter};
+use quorate_contracts::{Malformed, Time, WireFormat as Wire, WireReader, WireWriter};
 
 const INTERVAL_MIN: Duration = Duration::from_millis(1);
 const INTERVAL_MAX: Duration = Duration::from_secs(3600);

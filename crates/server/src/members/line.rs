@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::{Buf, BytesMut};
-use quorate_contracts::{GroupId, Malformed, NodeId, Wire, WireReader};
+use quorate_contracts::{GroupId, Malformed, NodeId, WireFormat as Wire, WireReader};
 use quorate_node::Detector;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, Semaphore};

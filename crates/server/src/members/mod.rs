@@ -37,7 +37,7 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
-use quorate_contracts::{ClusterId, GroupId, NodeId, Random, Wire, WireWriter};
+use quorate_contracts::{ClusterId, GroupId, NodeId, Random, WireFormat as Wire, WireWriter};
 use quorate_roster::Roster;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ServerConfig};

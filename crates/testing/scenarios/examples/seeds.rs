@@ -9,7 +9,7 @@
 use std::process::ExitCode;
 
 use quorate_scenarios::{
-    Report, RunOptions, Situations, Summary, Test, TraceHash, all_services, chain, files, jobs, kv,
+    Coverage, Report, RunOptions, Summary, Test, TraceHash, all_services, chain, files, jobs, kv,
     labs, lessons, raft, roster, views, zk,
 };
 
@@ -27,7 +27,7 @@ fn main() -> ExitCode {
     // Silence the panic hook, because a failed assertion is reported like any other failure.
     std::panic::set_hook(Box::new(|_| {}));
     let (mut events, mut hash) = (0, TraceHash::default());
-    let mut situations = Situations::default();
+    let mut situations = Coverage::default();
     let mut undecided = 0;
     for seed in first..first + count {
         match run(scenario, seed, nodes) {

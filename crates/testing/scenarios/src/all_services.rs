@@ -12,7 +12,7 @@ use quorate_roster::{List, Member};
 use quorate_sim::{Cluster, Groups, MessageFault, World, WorldOptions};
 
 use crate::raft::STORM;
-use crate::raft::fault_profile::Weather;
+use crate::raft::fault_profile::FaultProfile;
 use crate::raft::plan::Planned;
 use crate::script::{self, Keep, Script, Scripted};
 use crate::{Failure, Report, RunOptions, Summary, check_history, kv, zk};
@@ -23,9 +23,9 @@ pub const NAME: &str = "together";
 /// Runs the scenario with one seed. If the run fails and `options` enables shrinking, the failure
 /// is reduced to a smaller test case.
 pub fn run(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
-    let weather = Weather::draw(&mut Random::new(seed).derive("weather"));
-    let weather = weather.without_ledger().with_room().on_real_storage();
-    script::run(Script::draw(NAME.to_string(), seed, weather), options, Run::new)
+    let profile = FaultProfile::draw(&mut Random::new(seed).derive("weather"));
+    let profile = profile.without_ledger().with_room().on_real_storage();
+    script::run(Script::draw(NAME.to_string(), seed, profile), options, Run::new)
 }
 
 /// Two workloads that take turns using one cluster. The coordination workload owns the cluster
@@ -38,18 +38,18 @@ struct Run {
 
 impl Run {
     fn new(script: Script, keep: Keep) -> Self {
-        let founders = (1..=script.weather.nodes).map(NodeId).map(|id| (id, founder(id)));
+        let founders = (1..=script.profile.nodes).map(NodeId).map(|id| (id, founder(id)));
         let mut groups = Groups::default();
         let coordination = groups.add(GroupId::COORDINATION, zk::service);
         let keys = groups.add(GroupId::KEY_VALUE, kv::run::service(script.seed));
         groups.add_registry(founders.collect::<List>());
-        let options = WorldOptions { wall_clock: true, ..script.weather.world(keep.trace) };
+        let options = WorldOptions { wall_clock: true, ..script.profile.world(keep.trace) };
         let mut cluster = Cluster::new(script.seed, options, groups);
         script.prepare(keep, &mut cluster);
         let (coordination, keys) =
             (World::of(cluster, coordination), World::of(Cluster::empty(), keys));
         Self {
-            coordination: zk::Run::over(script.clone(), zk::Diet::All, coordination),
+            coordination: zk::Run::over(script.clone(), zk::Workload::All, coordination),
             keys: kv::run::Run::over(script.clone(), keys),
             script,
         }
@@ -75,9 +75,9 @@ impl Run {
 
 impl Scripted for Run {
     fn run(&mut self) -> Result<(), Failure> {
-        for Planned { at, deed } in std::mem::take(&mut self.script.plan) {
+        for Planned { at, action } in std::mem::take(&mut self.script.plan) {
             self.live_until(at)?;
-            self.coordination.perform(&deed)?;
+            self.coordination.perform(&action)?;
         }
         self.live_until(Time::ZERO + STORM)?;
         self.coordination.calm()?;
@@ -93,8 +93,8 @@ impl Scripted for Run {
         self.coordination.now()
     }
 
-    fn mishaps(&mut self) -> Vec<MessageFault> {
-        self.coordination.mishaps()
+    fn message_faults(&mut self) -> Vec<MessageFault> {
+        self.coordination.message_faults()
     }
 
     fn history(&self) -> Option<String> {
@@ -106,9 +106,9 @@ impl Scripted for Run {
     }
 
     fn report(&self, failure: Failure) -> Report {
-        let Script { name, seed, weather, .. } = &self.script;
+        let Script { name, seed, profile, .. } = &self.script;
         let world = &self.coordination.world;
-        Report::of(name.clone(), *seed, weather.to_string(), failure, world)
+        Report::of(name.clone(), *seed, profile.to_string(), failure, world)
     }
 }
 

@@ -148,7 +148,7 @@ pub struct Clerk {
     reads: BTreeMap<RequestId, u64>,
     propose_again_at: Option<Time>,
     /// The retry delay. It doubles each time, so that retries do not overload a slow cluster.
-    patience: Duration,
+    timeout: Duration,
 }
 
 /// A client request.
@@ -162,7 +162,7 @@ pub enum Ask {
 
 /// A reply to a client.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Told {
+pub enum LedgerReply {
     /// The value was written.
     Written {
         /// The value.
@@ -196,7 +196,7 @@ pub enum Told {
 const PENDING_MAX: usize = 50;
 
 /// The initial retry delay for pending values.
-const PATIENCE: Duration = Duration::from_millis(700);
+const TIMEOUT: Duration = Duration::from_millis(700);
 
 impl Clerk {
     /// Creates a clerk. `seed` keeps request ids unique across restarts.
@@ -208,7 +208,7 @@ impl Clerk {
             fresh: None,
             reads: BTreeMap::new(),
             propose_again_at: None,
-            patience: PATIENCE,
+            timeout: TIMEOUT,
         }
     }
 
@@ -222,12 +222,12 @@ impl Clerk {
         let id = self.new_id();
         match ask {
             Ask::Write(value) if self.pending.len() >= PENDING_MAX => {
-                out.push(ServiceOutput::Reply(Told::WriteRefused { value }));
+                out.push(ServiceOutput::Reply(LedgerReply::WriteRefused { value }));
             }
             Ask::Write(value) => {
                 self.pending.insert(id, value);
                 self.fresh = Some(id);
-                self.propose_again_at.get_or_insert(now + PATIENCE);
+                self.propose_again_at.get_or_insert(now + TIMEOUT);
                 out.push(self.propose(id, value));
             }
             Ask::Read(read) => {
@@ -244,8 +244,8 @@ impl Clerk {
     fn propose_all(&mut self, now: Time, out: &mut Vec<ServiceOutput<Self>>) {
         self.fresh = None;
         out.extend(self.pending.iter().map(|(id, value)| self.propose(*id, *value)));
-        self.propose_again_at = (!self.pending.is_empty()).then(|| now + self.patience);
-        self.patience = (2 * self.patience).min(16 * PATIENCE);
+        self.propose_again_at = (!self.pending.is_empty()).then(|| now + self.timeout);
+        self.timeout = (2 * self.timeout).min(16 * TIMEOUT);
     }
 
     /// Acknowledges the pending values that are already in the ledger.
@@ -254,7 +254,7 @@ impl Clerk {
         self.pending.retain(|_, value| {
             let known = ledger.known.contains(value);
             if known {
-                out.push(ServiceOutput::Reply(Told::Written { value: *value, length }));
+                out.push(ServiceOutput::Reply(LedgerReply::Written { value: *value, length }));
             }
             !known
         });
@@ -266,7 +266,7 @@ impl Service for Clerk {
     /// Clerks exchange no messages.
     type Message = Infallible;
     type Request = Ask;
-    type Reply = Told;
+    type Reply = LedgerReply;
 
     fn deadline(&self) -> Option<(Time, &'static str)> {
         self.propose_again_at.map(|at| (at, "propose again"))
@@ -284,8 +284,8 @@ impl Service for Clerk {
             ServiceInput::Requested(ask) => self.asked(now, ask, out),
             ServiceInput::Applied { id: Some(id), .. } => {
                 if let Some(value) = self.pending.remove(&id) {
-                    self.patience = PATIENCE;
-                    out.push(ServiceOutput::Reply(Told::Written { value, length }));
+                    self.timeout = TIMEOUT;
+                    out.push(ServiceOutput::Reply(LedgerReply::Written { value, length }));
                 }
             }
             // Report the refusal only if this was the first attempt, because then the value cannot
@@ -293,23 +293,23 @@ impl Service for Clerk {
             // log.
             ServiceInput::Refused { id, reason: Refusal::NoRoom } if self.fresh == Some(id) => {
                 if let Some(value) = self.pending.remove(&id) {
-                    out.push(ServiceOutput::Reply(Told::WriteRefused { value }));
+                    out.push(ServiceOutput::Reply(LedgerReply::WriteRefused { value }));
                 }
             }
             ServiceInput::ReadReady { id } => {
                 if let Some(read) = self.reads.remove(&id) {
                     let newest = ledger.values().last().copied();
-                    out.push(ServiceOutput::Reply(Told::Read { read, length, newest }));
+                    out.push(ServiceOutput::Reply(LedgerReply::Read { read, length, newest }));
                 }
             }
             ServiceInput::ReadRefused { id, .. } => {
                 if let Some(read) = self.reads.remove(&id) {
-                    out.push(ServiceOutput::Reply(Told::ReadRefused { read }));
+                    out.push(ServiceOutput::Reply(LedgerReply::ReadRefused { read }));
                 }
             }
             ServiceInput::Restored => self.answer_known(ledger, out),
             ServiceInput::Leader { leader: Some(_), .. } => {
-                self.patience = PATIENCE;
+                self.timeout = TIMEOUT;
                 self.propose_all(now, out);
             }
             ServiceInput::Wake if self.propose_again_at.is_some_and(|at| at <= now) => {

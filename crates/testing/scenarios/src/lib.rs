@@ -44,7 +44,7 @@ mod shrinking;
 pub mod views;
 pub mod zk;
 
-pub use quorate_sim::{Situation, Situations, TraceEvent, TraceHash};
+pub use quorate_sim::{Coverage, CoveragePoint, TraceEvent, TraceHash};
 pub use report::{CHECKER_STEPS, Failure, FailureKind, Report, RunOptions, Shrunk, Summary, Test};
 
 pub(crate) use report::guarded;

@@ -5,7 +5,7 @@ use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use quorate_contracts::Time;
-use quorate_sim::{Cluster, Happening, Situations, TraceEvent, TraceHash, Violation};
+use quorate_sim::{Cluster, Coverage, TraceEvent, TraceEventKind, TraceHash, Violation};
 
 /// The checker's default step budget per history. Limiting steps rather than time keeps a seed's
 /// verdict the same on every machine. Most scenarios write unique values, so their histories can be
@@ -56,7 +56,7 @@ pub struct Summary {
     /// The number of entries committed.
     pub committed: u64,
     /// Situations that were reached.
-    pub situations: Situations,
+    pub situations: Coverage,
     /// The trace, if it was recorded.
     pub trace: Vec<TraceEvent>,
     /// The client history, if it was kept, as JSON lines for `quorate check`.
@@ -141,14 +141,14 @@ impl Failure {
     /// Appends the failure to a trace, unless the trace already ends with a violation. The player
     /// takes its verdict from this event.
     pub(crate) fn end_trace(&self, trace: &mut Vec<TraceEvent>, at: Time) {
-        if trace.last().is_some_and(|event| matches!(event.what, Happening::Violated { .. })) {
+        if trace.last().is_some_and(|event| matches!(event.what, TraceEventKind::Violated { .. })) {
             return;
         }
         let text = format!("{}: {}", self.property, self.what);
         let what = if self.is_undecided() {
-            Happening::Undecided { text }
+            TraceEventKind::Undecided { text }
         } else {
-            Happening::Violated { text }
+            TraceEventKind::Violated { text }
         };
         trace.push(TraceEvent { at, what });
     }
@@ -197,7 +197,7 @@ pub struct Shrunk {
     /// The number of runs spent on shrinking.
     pub runs: u32,
     /// Descriptions of the remaining actions and faults.
-    pub deeds: Vec<String>,
+    pub actions: Vec<String>,
 }
 
 /// The information needed to investigate a failed or undecided run.
@@ -282,10 +282,10 @@ impl fmt::Display for Report {
         writeln!(f, "at     {seconds}.{millis:03} s, {} events", self.events)?;
         writeln!(f, "world  {}", self.setting)?;
         if let Some(shrunk) = &self.shrunk {
-            let (before, after, runs) = (shrunk.before, shrunk.deeds.len(), shrunk.runs);
+            let (before, after, runs) = (shrunk.before, shrunk.actions.len(), shrunk.runs);
             writeln!(f, "shrunk {before} → {after} deeds and mishaps, in {runs} runs:")?;
-            for deed in shrunk.deeds.iter().take(LINES_MAX) {
-                writeln!(f, "  {deed}")?;
+            for action in shrunk.actions.iter().take(LINES_MAX) {
+                writeln!(f, "  {action}")?;
             }
         }
         for file in &self.files {

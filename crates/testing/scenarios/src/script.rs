@@ -7,7 +7,7 @@ use quorate_contracts::{Random, Time};
 use quorate_sim::{Cluster, MessageFault};
 
 use crate::raft::STORM;
-use crate::raft::fault_profile::Weather;
+use crate::raft::fault_profile::FaultProfile;
 use crate::raft::plan::{self, Planned};
 use crate::shrinking::shrink;
 use crate::{CHECKER_STEPS, Failure, Report, RunOptions, Summary, guarded};
@@ -18,10 +18,10 @@ pub(crate) struct Script {
     /// The scenario's name on the command line.
     pub(crate) name: String,
     pub(crate) seed: u64,
-    pub(crate) weather: Weather,
+    pub(crate) profile: FaultProfile,
     pub(crate) plan: Vec<Planned>,
     /// If set, only these message faults are injected.
-    pub(crate) mishaps: Option<BTreeSet<MessageFault>>,
+    pub(crate) message_faults: Option<BTreeSet<MessageFault>>,
     /// The checker's step budget per history.
     pub(crate) checker_steps: u64,
 }
@@ -32,22 +32,22 @@ pub(crate) struct Keep {
     /// Whether to record a full trace.
     pub(crate) trace: bool,
     /// Whether to record message faults.
-    pub(crate) mishaps: bool,
+    pub(crate) message_faults: bool,
 }
 
 impl Script {
     /// Generates a script from a seed and fault settings.
-    pub(crate) fn draw(name: String, seed: u64, weather: Weather) -> Self {
-        let plan = plan::draw(&weather, &Random::new(seed), Time::ZERO + STORM);
-        Self { name, seed, weather, plan, mishaps: None, checker_steps: CHECKER_STEPS }
+    pub(crate) fn draw(name: String, seed: u64, profile: FaultProfile) -> Self {
+        let plan = plan::draw(&profile, &Random::new(seed), Time::ZERO + STORM);
+        Self { name, seed, profile, plan, message_faults: None, checker_steps: CHECKER_STEPS }
     }
 
     /// Configures a new world's network to filter and record message faults as requested.
     pub(crate) fn prepare(&self, keep: Keep, world: &mut Cluster) {
-        if let Some(mishaps) = &self.mishaps {
-            world.network().only(mishaps.clone());
+        if let Some(message_faults) = &self.message_faults {
+            world.network().only(message_faults.clone());
         }
-        if keep.mishaps {
+        if keep.message_faults {
             world.network().record();
         }
     }
@@ -60,7 +60,7 @@ pub(crate) trait Scripted {
     /// The true simulation time.
     fn now(&self) -> Time;
     /// The recorded message faults.
-    fn mishaps(&mut self) -> Vec<MessageFault>;
+    fn message_faults(&mut self) -> Vec<MessageFault>;
     /// The client history, if the scenario records one.
     fn history(&self) -> Option<String>;
     /// Summarizes a successful run.
@@ -77,7 +77,7 @@ pub(crate) fn run<R: Scripted>(
     make: impl Fn(Script, Keep) -> R,
 ) -> Result<Summary, Box<Report>> {
     let script = Script { checker_steps: options.checker_steps, ..script };
-    let mut run = make(script.clone(), Keep { trace: options.trace, mishaps: false });
+    let mut run = make(script.clone(), Keep { trace: options.trace, message_faults: false });
     let outcome = guarded(|| run.run());
     let history = if options.history { run.history() } else { None };
     match outcome {

@@ -25,34 +25,35 @@ pub(crate) fn shrink<R: Scripted>(
     runs_max: u32,
     make: &dyn Fn(Script, Keep) -> R,
 ) -> Report {
-    let mut run = make(script.clone(), Keep { mishaps: true, trace: false });
+    let mut run = make(script.clone(), Keep { message_faults: true, trace: false });
     let _ = guarded(|| run.run());
     let end = run.now();
     // Drop the actions scheduled after the failure, since they cannot have caused it.
-    let deeds = script.plan.iter().filter(|planned| planned.at <= end).cloned();
-    let mut decisions: Vec<Decision> = deeds.map(Decision::Deed).collect();
-    decisions.extend(run.mishaps().into_iter().map(Decision::Mishap));
+    let actions = script.plan.iter().filter(|planned| planned.at <= end).cloned();
+    let mut decisions: Vec<Decision> = actions.map(Decision::Deed).collect();
+    decisions.extend(run.message_faults().into_iter().map(Decision::Mishap));
     let before = decisions.len();
 
     let mut shrinking = Shrinking { script, failure, runs: runs_max, make };
-    let is_deed = |decision: &Decision| matches!(decision, Decision::Deed(_));
-    let (mut deeds, mut mishaps): (Vec<_>, Vec<_>) = decisions.into_iter().partition(is_deed);
-    if shrinking.fails(&deeds) {
-        mishaps.clear();
+    let is_action = |decision: &Decision| matches!(decision, Decision::Deed(_));
+    let (mut actions, mut message_faults): (Vec<_>, Vec<_>) =
+        decisions.into_iter().partition(is_action);
+    if shrinking.fails(&actions) {
+        message_faults.clear();
     }
-    let keep = mishaps.clone();
-    deeds = shrinking.ddmin(deeds, |some| [some, &keep].concat());
-    mishaps = shrinking.ddmin(mishaps, |some| [&deeds, some].concat());
-    let mut rest = [deeds, mishaps].concat();
-    shrinking.calm_the_weather(&rest);
+    let keep = message_faults.clone();
+    actions = shrinking.ddmin(actions, |some| [some, &keep].concat());
+    message_faults = shrinking.ddmin(message_faults, |some| [&actions, some].concat());
+    let mut rest = [actions, message_faults].concat();
+    shrinking.stop_faults(&rest);
     rest = shrinking.ddmin(rest, <[_]>::to_vec);
 
-    let mut run = make(shrinking.with(&rest), Keep { trace: true, mishaps: false });
+    let mut run = make(shrinking.with(&rest), Keep { trace: true, message_faults: false });
     // The original run is a violation, even if the checker cannot decide the smaller one.
     let again = guarded(|| run.run()).err().filter(|again| !again.is_undecided());
     let mut report = run.report(again.unwrap_or_else(|| failure.clone()));
-    let deeds = rest.iter().map(ToString::to_string).collect();
-    report.shrunk = Some(Shrunk { before, runs: runs_max - shrinking.runs, deeds });
+    let actions = rest.iter().map(ToString::to_string).collect();
+    report.shrunk = Some(Shrunk { before, runs: runs_max - shrinking.runs, actions });
     report
 }
 
@@ -68,16 +69,16 @@ impl<R: Scripted> Shrinking<'_, R> {
     /// Returns a copy of the script that contains only these decisions.
     fn with(&self, decisions: &[Decision]) -> Script {
         let mut script = Script { plan: Vec::new(), ..self.script.clone() };
-        let mut mishaps = BTreeSet::new();
+        let mut message_faults = BTreeSet::new();
         for decision in decisions {
             match decision {
                 Decision::Deed(planned) => script.plan.push(planned.clone()),
                 Decision::Mishap(fault) => {
-                    mishaps.insert(*fault);
+                    message_faults.insert(*fault);
                 }
             }
         }
-        script.mishaps = Some(mishaps);
+        script.message_faults = Some(message_faults);
         script
     }
 
@@ -101,17 +102,17 @@ impl<R: Scripted> Shrinking<'_, R> {
         })
     }
 
-    fn calm_the_weather(&mut self, decisions: &[Decision]) {
+    fn stop_faults(&mut self, decisions: &[Decision]) {
         let mut found = true;
         while found && self.runs > 0 {
             found = false;
-            for calmer in self.script.weather.calmer() {
-                let stormy = std::mem::replace(&mut self.script.weather, calmer);
+            for calmer in self.script.profile.calmer() {
+                let stormy = std::mem::replace(&mut self.script.profile, calmer);
                 if self.fails(decisions) {
                     found = true;
                     break;
                 }
-                self.script.weather = stormy;
+                self.script.profile = stormy;
             }
         }
     }
@@ -121,8 +122,8 @@ impl std::fmt::Display for Decision {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Deed(planned) => write!(f, "{planned}"),
-            Self::Mishap(MessageFault { from, to, nth, mishap }) => {
-                write!(f, "{:>12} message {nth} of {from} to {to}", format!("{mishap:?}"))
+            Self::Mishap(MessageFault { from, to, nth, fault_kind }) => {
+                write!(f, "{:>12} message {nth} of {from} to {to}", format!("{fault_kind:?}"))
             }
         }
     }

@@ -12,12 +12,13 @@ use std::time::Duration;
 use quorate_contracts::{Incarnation, NodeId, Random, RequestId, Time};
 use quorate_sim::{MessageFault, World};
 use quorate_views::{
-    Change, Epoch, Holder, Keeper, KeeperRequest, LeaseTerms, Member, Nonce, Role, View, Views,
+    Change, Epoch, Holder, LeaseTerms, Member, Nonce, Role, View, ViewServer, ViewServerRequest,
+    Views,
 };
 
 use crate::raft::STORM;
-use crate::raft::fault_profile::Weather;
-use crate::raft::plan::{Deed, Planned};
+use crate::raft::fault_profile::FaultProfile;
+use crate::raft::plan::{Action, Planned};
 use crate::script::{self, Keep, Script, Scripted};
 use crate::{Failure, Report, RunOptions, Summary};
 
@@ -33,13 +34,13 @@ const CALM_MAX: Duration = Duration::from_secs(150);
 /// Runs the scenario with one seed. If the run fails and `options` enables shrinking, the failure
 /// is reduced to a smaller test case.
 pub fn run(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
-    let weather = Weather::draw(&mut Random::new(seed).derive("weather")).without_ledger();
-    script::run(Script::draw(NAME.to_string(), seed, weather), options, Run::new)
+    let profile = FaultProfile::draw(&mut Random::new(seed).derive("weather")).without_ledger();
+    script::run(Script::draw(NAME.to_string(), seed, profile), options, Run::new)
 }
 
 struct Run {
     script: Script,
-    world: World<Keeper>,
+    world: World<ViewServer>,
     terms: LeaseTerms,
     random: Random,
     /// The probability per tick that the view changes, in parts per million.
@@ -50,12 +51,12 @@ struct Run {
 
 impl Run {
     fn new(script: Script, keep: Keep) -> Self {
-        let options = script.weather.world(keep.trace);
+        let options = script.profile.world(keep.trace);
         let mut random = Random::new(script.seed).derive("views");
         let length = Duration::from_millis(random.between(200, 1_500));
         let terms = LeaseTerms { length, drift_ppm: options.drift_ppm_max as u32 + 1 };
         let mut world = World::new(script.seed, options, move |node, seed| {
-            (Views::default(), Keeper::new(node, terms, RequestId(seed & !0xffff_ffff)))
+            (Views::default(), ViewServer::new(node, terms, RequestId(seed & !0xffff_ffff)))
         });
         script.prepare(keep, &mut world);
         let change_ppm = random.between(2_000, 40_000) as u32;
@@ -68,7 +69,7 @@ impl Run {
             self.change()?;
             let next = (self.world.now() + TICK).min(end);
             self.world.run_until(next)?;
-            self.hear();
+            self.receive();
             self.check()?;
         }
         Ok(())
@@ -78,24 +79,24 @@ impl Run {
     /// node begins without a lease.
     fn renew(&mut self) -> Result<(), Failure> {
         for node in self.world.ids() {
-            let (life, now) = (self.world.life(node), self.world.clock(node));
-            let new = || (life, Holder::new(self.terms, Nonce(life << 32)));
+            let (generation, now) = (self.world.generation(node), self.world.clock(node));
+            let new = || (generation, Holder::new(self.terms, Nonce(generation << 32)));
             let (known, holder) = self.holders.entry(node).or_insert_with(new);
-            if *known != life {
+            if *known != generation {
                 (*known, *holder) = new();
             }
             if let Some(ask) = holder.wake(now) {
-                self.world.request(node, KeeperRequest::Ask(ask))?;
+                self.world.request(node, ViewServerRequest::Ask(ask))?;
             }
         }
         Ok(())
     }
 
-    fn hear(&mut self) {
+    fn receive(&mut self) {
         for (node, news) in self.world.take_replies() {
-            let life = self.world.life(node);
-            let holder = self.holders.get_mut(&node).filter(|(known, _)| *known == life);
-            holder.into_iter().for_each(|(_, holder)| holder.hear(news.clone()));
+            let generation = self.world.generation(node);
+            let holder = self.holders.get_mut(&node).filter(|(known, _)| *known == generation);
+            holder.into_iter().for_each(|(_, holder)| holder.receive(news.clone()));
         }
     }
 
@@ -108,14 +109,14 @@ impl Run {
             .map(|node| {
                 let serves = self.random.chance_ppm(600_000);
                 let role = if serves { Role::Serving } else { Role::Joining };
-                Member { node: *node, life: Incarnation(1), role }
+                Member { node: *node, incarnation: Incarnation(1), role }
             })
             .collect();
         members.retain(|_| self.random.chance_ppm(800_000));
         if self.random.chance_ppm(self.change_ppm) {
             let from = self.known(node).map_or(Epoch(0), |view| view.epoch);
             let change = Change { name: VIEW.to_owned(), from, members };
-            self.world.request(node, KeeperRequest::Change(change))?;
+            self.world.request(node, ViewServerRequest::Change(change))?;
         }
         Ok(())
     }
@@ -127,9 +128,9 @@ impl Run {
     /// Whether the node's current view allows it to serve reads.
     fn acts(&self, node: NodeId) -> bool {
         let serves = |view: &View| view.serving().any(|member| member.node == node);
-        let holds = |(life, holder): &(u64, Holder)| {
+        let holds = |(generation, holder): &(u64, Holder)| {
             self.world.is_up(node)
-                && *life == self.world.life(node)
+                && *generation == self.world.generation(node)
                 && self.world.clock(node) < holder.until()
         };
         self.holders.get(&node).is_some_and(holds) && self.known(node).is_some_and(serves)
@@ -180,11 +181,11 @@ impl Run {
 
 impl Scripted for Run {
     fn run(&mut self) -> Result<(), Failure> {
-        for Planned { at, deed } in std::mem::take(&mut self.script.plan) {
+        for Planned { at, action } in std::mem::take(&mut self.script.plan) {
             self.run_until(at)?;
             // Skip Raft membership changes, because the `roster` scenario covers them.
-            if !matches!(deed, Deed::Members { .. } | Deed::Shrink { .. }) {
-                deed.harm(&mut self.world, &self.script.weather)?;
+            if !matches!(action, Action::Members { .. } | Action::Shrink { .. }) {
+                action.harm(&mut self.world, &self.script.profile)?;
             }
         }
         self.run_until(Time::ZERO + STORM)?;
@@ -195,7 +196,7 @@ impl Scripted for Run {
         self.world.now()
     }
 
-    fn mishaps(&mut self) -> Vec<MessageFault> {
+    fn message_faults(&mut self) -> Vec<MessageFault> {
         self.world.network().recorded().to_vec()
     }
 
@@ -208,8 +209,8 @@ impl Scripted for Run {
     }
 
     fn report(&self, failure: Failure) -> Report {
-        let Script { name, seed, weather, .. } = &self.script;
-        Report::of(name.clone(), *seed, weather.to_string(), failure, &self.world)
+        let Script { name, seed, profile, .. } = &self.script;
+        Report::of(name.clone(), *seed, profile.to_string(), failure, &self.world)
     }
 }
 

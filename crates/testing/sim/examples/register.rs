@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use quorate_contracts::{Input, NodeId, Output, Process, Random, Time, When, WriteMark};
-use quorate_sim::{NetworkOptions, Passage, Peers};
+use quorate_sim::{LinkProfile, NetworkOptions, Peers};
 
 const PRIMARY: NodeId = NodeId(1);
 const BACKUP: NodeId = NodeId(2);
@@ -95,7 +95,7 @@ impl Process for Register {
 
 /// Runs writes under faults. Returns the number acknowledged, or an error describing a lost write.
 fn storm(seed: u64) -> Result<usize, String> {
-    let bad = Passage { loss_ppm: 100_000, duplicate_ppm: 100_000, ..Passage::default() };
+    let bad = LinkProfile { loss_ppm: 100_000, duplicate_ppm: 100_000, ..LinkProfile::default() };
     let mut peers = Peers::new(seed, 2, NetworkOptions::both(bad), Register::recover);
     let (mut random, mut acknowledged) = (Random::new(seed).derive("crashes"), Vec::new());
     for value in 0..2_000 {

@@ -9,7 +9,7 @@ use quorate_node::Node;
 use quorate_raft::{Config, Lease, Limits, Members, Raft, Timing};
 
 use crate::drive::{Checked, Event};
-use crate::environment::Scene;
+use crate::environment::SimEnvironment;
 use crate::group::{AnyGroup, Groups, Start};
 use crate::invariants::Watched;
 use crate::machine::Machine;
@@ -18,8 +18,8 @@ use crate::queue::Queue;
 use crate::servers::Servers;
 use crate::store::CrashFate;
 use crate::{
-    Clock, DiskFaults, DiskOptions, Happening, MemoryStore, Network, NetworkOptions, Safety,
-    Situation, Situations, StoreOptions, TraceEvent, TraceHash, Traffic,
+    Clock, Coverage, CoveragePoint, DiskFaults, DiskOptions, MemoryStore, Network, NetworkOptions,
+    Safety, StoreOptions, TraceEvent, TraceEventKind, TraceHash, Traffic,
 };
 
 /// Simulation settings.
@@ -79,7 +79,7 @@ impl Default for WorldOptions {
 pub struct Cluster {
     /// Each server's process, or `None` if it is down.
     pub(crate) nodes: Servers<Option<Node<dyn AnyGroup>>>,
-    pub(crate) scene: Scene,
+    pub(crate) env: SimEnvironment,
     pub(crate) groups: Groups,
     /// The state of the cluster-wide member list, if the cluster has one.
     pub(crate) listed: Option<Listed>,
@@ -97,7 +97,7 @@ impl Cluster {
             let clock = Clock::draw(&mut clocks, options.drift_ppm_max);
             Machine::new(id, count, &options, &random, clock)
         });
-        let scene = Scene {
+        let env = SimEnvironment {
             now: Time::ZERO,
             at: NodeId(1),
             queue: Queue::new(),
@@ -114,8 +114,8 @@ impl Cluster {
             options,
         };
         let mut cluster = Self {
-            nodes: Servers::new(scene.options.nodes, |_| None),
-            scene,
+            nodes: Servers::new(env.options.nodes, |_| None),
+            env,
             listed: groups.listed.take(),
             groups,
             seeds: random.derive("servers"),
@@ -132,10 +132,10 @@ impl Cluster {
 
     /// Starts a stopped server from the state on its disk.
     fn start(&mut self, id: NodeId) {
-        if self.scene.options.disk.is_some() {
+        if self.env.options.disk.is_some() {
             return self.start_from_disk(id);
         }
-        let Some(machine) = self.scene.machines.get_mut(id) else { return };
+        let Some(machine) = self.env.machines.get_mut(id) else { return };
         let recovered = machine.stores.iter_mut().map(MemoryStore::recover).collect();
         self.start_from(id, recovered);
     }
@@ -144,25 +144,25 @@ impl Cluster {
     pub(crate) fn start_from(&mut self, id: NodeId, recovered: Vec<Recovered>) {
         let config = self.config(id);
         let mut groups = Vec::new();
-        self.scene.at = id;
+        self.env.at = id;
         let is_upgraded = self.is_upgraded(id);
         for ((group, make), recovered) in self.groups.made.iter_mut().zip(recovered) {
             if !group.begins_with_cluster() && !is_upgraded {
                 continue;
             }
             if recovered.snapshot.is_some() {
-                self.scene.reach(Situation::StartedFromSnapshot);
+                self.env.reach(CoveragePoint::StartedFromSnapshot);
             }
             let (seed, config) = (self.seeds.next_u64(), config.clone());
-            groups.push(make(Start { config, recovered, seed }, &mut self.scene));
+            groups.push(make(Start { config, recovered, seed }, &mut self.env));
         }
-        let node = Node::new(groups, self.begin_following(id));
+        let node = Node::new(groups, self.start_tracker(id));
         self.nodes.put(id, Some(node));
-        let Some(machine) = self.scene.machines.get_mut(id) else { return };
+        let Some(machine) = self.env.machines.get_mut(id) else { return };
         machine.is_up = true;
-        let life = machine.life;
-        if self.scene.options.wall_clock {
-            self.scene.queue.push(self.scene.now, Event::Clock { node: id, life });
+        let generation = machine.generation;
+        if self.env.options.wall_clock {
+            self.env.queue.push(self.env.now, Event::Clock { node: id, generation });
         }
         self.begin_looking(id);
         self.begin_keepalives(id);
@@ -170,13 +170,13 @@ impl Cluster {
     }
 
     fn config(&self, id: NodeId) -> Config {
-        let options = &self.scene.options;
+        let options = &self.env.options;
         let founders = options.founders.unwrap_or(options.nodes);
-        let machine = self.scene.machines.get(id);
-        let life = machine.map_or(Incarnation::FOUNDER, |machine| machine.incarnation);
-        let known = (1..=founders).map(NodeId).filter(|_| life == Incarnation::FOUNDER);
+        let machine = self.env.machines.get(id);
+        let incarnation = machine.map_or(Incarnation::FOUNDER, |machine| machine.incarnation);
+        let known = (1..=founders).map(NodeId).filter(|_| incarnation == Incarnation::FOUNDER);
         let mut config = Config::new(id, known);
-        config.life = life;
+        config.incarnation = incarnation;
         config.timing = options.timing;
         config.limits = options.limits;
         config.lease = options.lease;
@@ -185,65 +185,65 @@ impl Cluster {
 
     /// The true simulation time.
     pub fn now(&self) -> Time {
-        self.scene.now
+        self.env.now
     }
 
     /// The time on a server's local clock.
     pub fn clock(&self, id: NodeId) -> Time {
-        let machine = self.scene.machines.get(id);
-        machine.map_or(Time::ZERO, |machine| machine.clock.local(self.scene.now))
+        let machine = self.env.machines.get(id);
+        machine.map_or(Time::ZERO, |machine| machine.clock.local(self.env.now))
     }
 
     /// The number of steps so far.
     pub fn events(&self) -> u64 {
-        self.scene.events
+        self.env.events
     }
 
     /// A hash of everything that happened so far.
     pub fn trace_hash(&self) -> TraceHash {
-        self.scene.hash
+        self.env.hash
     }
 
     /// Whether tracing is enabled.
     pub fn keeps_trace(&self) -> bool {
-        self.scene.options.trace
+        self.env.options.trace
     }
 
     /// The first group's trace, if tracing is enabled.
     pub fn trace(&self) -> &[TraceEvent] {
-        &self.scene.trace
+        &self.env.trace
     }
 
     /// The first group's safety checker.
     pub fn safety(&self) -> &Safety {
-        &self.scene.groups[0].1.safety
+        &self.env.groups[0].1.safety
     }
 
     /// The safety checkers of all groups.
     pub fn safeties(&self) -> impl Iterator<Item = &Safety> {
-        self.scene.groups.iter().map(|(_, watched)| &watched.safety)
+        self.env.groups.iter().map(|(_, watched)| &watched.safety)
     }
 
     /// Returns the coverage counters, summed over all groups.
-    pub fn situations(&self) -> Situations {
-        let mut all = Situations::default();
-        self.scene.groups.iter().for_each(|(_, watched)| all.add(&watched.situations));
+    pub fn situations(&self) -> Coverage {
+        let mut all = Coverage::default();
+        self.env.groups.iter().for_each(|(_, watched)| all.add(&watched.situations));
         all
     }
 
     /// Network statistics, if measurement is enabled.
     pub fn traffic(&self) -> &Traffic {
-        &self.scene.traffic
+        &self.env.traffic
     }
 
     /// Returns the ids of all servers, including those that are down.
     pub fn ids(&self) -> Vec<NodeId> {
-        self.scene.machines.iter().map(|(id, _)| id).collect()
+        self.env.machines.iter().map(|(id, _)| id).collect()
     }
 
     /// A server's store for the first group.
     pub fn store(&self, id: NodeId) -> Option<&MemoryStore> {
-        self.scene.machines.get(id).map(|machine| &machine.stores[0])
+        self.env.machines.get(id).map(|machine| &machine.stores[0])
     }
 
     /// Returns the given group's Raft instance on a server, or `None` if the server is down.
@@ -265,27 +265,27 @@ impl Cluster {
 
     /// The cluster's groups.
     pub fn group_ids(&self) -> Vec<GroupId> {
-        self.scene.groups.iter().map(|(id, _)| *id).collect()
+        self.env.groups.iter().map(|(id, _)| *id).collect()
     }
 
     /// The first group.
     pub(crate) fn first_group(&self) -> GroupId {
-        self.scene.groups[0].0
+        self.env.groups[0].0
     }
 
     /// A server's process generation, which changes across restarts.
-    pub fn life(&self, id: NodeId) -> u64 {
-        self.scene.machines.get(id).map_or(0, |machine| machine.life)
+    pub fn generation(&self, id: NodeId) -> u64 {
+        self.env.machines.get(id).map_or(0, |machine| machine.generation)
     }
 
     /// Whether a server is up.
     pub fn is_up(&self, id: NodeId) -> bool {
-        self.scene.machines.get(id).is_some_and(|machine| machine.is_up)
+        self.env.machines.get(id).is_some_and(|machine| machine.is_up)
     }
 
     /// Whether a server is up and not paused.
     pub(crate) fn is_awake(&self, id: NodeId) -> bool {
-        self.scene.machines.get(id).is_some_and(|machine| machine.is_awake(self.scene.now))
+        self.env.machines.get(id).is_some_and(|machine| machine.is_awake(self.env.now))
     }
 
     /// Returns the group's leader. If several running servers claim to be the leader, returns the
@@ -320,12 +320,12 @@ impl Cluster {
     /// connections close, as they do when a process crashes. Otherwise the server just stops
     /// responding, as if its machine had failed.
     pub fn crash(&mut self, id: NodeId, noticed: bool) {
-        self.scene.note(|| Happening::Crashed { node: id, noticed });
+        self.env.note(|| TraceEventKind::Crashed { node: id, noticed });
         let others = self.ids();
         self.nodes.put(id, None);
-        let Some(machine) = self.scene.machines.get_mut(id) else { return };
+        let Some(machine) = self.env.machines.get_mut(id) else { return };
         machine.is_up = false;
-        machine.life += 1;
+        machine.generation += 1;
         machine.wake_at = None;
         machine.paused_until = Time::ZERO;
         machine.doomed = false;
@@ -339,40 +339,40 @@ impl Cluster {
             if real { CrashFate::default() } else { store.crash() }
         };
         let fates: Vec<CrashFate> = machine.stores.iter_mut().map(crashed).collect();
-        self.scene.groups.iter_mut().for_each(|(_, watched)| watched.gone(id));
+        self.env.groups.iter_mut().for_each(|(_, watched)| watched.gone(id));
         if fates.iter().any(|fate| fate.lost > 0) {
-            self.scene.reach(Situation::UnsyncedLost);
+            self.env.reach(CoveragePoint::UnsyncedLost);
         }
         if fates.iter().any(|fate| fate.kept > 0) {
-            self.scene.reach(Situation::UnsyncedKept);
+            self.env.reach(CoveragePoint::UnsyncedKept);
         }
-        self.scene.hash.mix(0xdead ^ id.0);
+        self.env.hash.mix(0xdead ^ id.0);
         for to in others.into_iter().filter(|to| noticed && *to != id) {
-            if !self.scene.network.is_cut(id, to) {
-                let at = self.scene.now + self.scene.options.network.replies.delay_max;
-                self.scene.queue.push(at, Event::Lost { to, member: id });
+            if !self.env.network.is_cut(id, to) {
+                let at = self.env.now + self.env.options.network.replies.delay_max;
+                self.env.queue.push(at, Event::Lost { to, member: id });
             }
         }
     }
 
     /// Makes a running server crash during its next write, without closing its connections.
     pub fn crash_in_write(&mut self, id: NodeId) {
-        if let Some(machine) = self.scene.machines.get_mut(id) {
+        if let Some(machine) = self.env.machines.get_mut(id) {
             machine.doomed = machine.is_up;
         }
     }
 
     /// Cancels all pending mid-write crashes.
-    pub fn pardon(&mut self) {
-        for machine in self.scene.machines.values_mut() {
+    pub fn cancel_crashes(&mut self) {
+        for machine in self.env.machines.values_mut() {
             (machine.doomed, machine.dies_in_write) = (false, None);
         }
     }
 
     /// If a server is down, restarts it from the state on its disk.
     pub fn restart(&mut self, id: NodeId) {
-        if self.scene.machines.get(id).is_some_and(|machine| !machine.is_up) {
-            self.scene.note(|| Happening::Restarted { node: id });
+        if self.env.machines.get(id).is_some_and(|machine| !machine.is_up) {
+            self.env.note(|| TraceEventKind::Restarted { node: id });
             self.start(id);
         }
     }
@@ -381,20 +381,20 @@ impl Cluster {
     /// controls whether recovery detects the loss. This method is meant for in-memory stores,
     /// because the real storage has its own fault injection.
     pub fn forget(&mut self, id: NodeId, entries: usize, noticed: bool) {
-        if let Some(machine) = self.scene.machines.get_mut(id).filter(|machine| !machine.is_up) {
+        if let Some(machine) = self.env.machines.get_mut(id).filter(|machine| !machine.is_up) {
             machine.stores[0].forget(entries, noticed);
         }
     }
 
     /// Whether a server has been upgraded to a build that can host newly introduced groups.
     pub fn is_upgraded(&self, id: NodeId) -> bool {
-        self.scene.machines.get(id).is_some_and(|machine| machine.is_upgraded)
+        self.env.machines.get(id).is_some_and(|machine| machine.is_upgraded)
     }
 
     /// Upgrades a stopped server to a build that can host newly introduced groups.
     pub fn upgrade(&mut self, id: NodeId) {
         self.say(Some(id), || "gets the new build".to_string());
-        if let Some(machine) = self.scene.machines.get_mut(id).filter(|machine| !machine.is_up) {
+        if let Some(machine) = self.env.machines.get_mut(id).filter(|machine| !machine.is_up) {
             machine.is_upgraded = true;
         }
     }
@@ -403,24 +403,24 @@ impl Cluster {
     /// added to the cluster. The old server must already [have left](Self::has_left) the cluster.
     pub fn replace(&mut self, id: NodeId) {
         self.say(Some(id), || "gets an empty disk".to_string());
-        if let Some(machine) = self.scene.machines.get_mut(id).filter(|machine| !machine.is_up) {
+        if let Some(machine) = self.env.machines.get_mut(id).filter(|machine| !machine.is_up) {
             machine.replace();
-            self.scene.groups.iter_mut().for_each(|(_, watched)| watched.safety.forget(id));
+            self.env.groups.iter_mut().for_each(|(_, watched)| watched.safety.forget(id));
         }
     }
 
     /// Pauses a server, like SIGSTOP. Incoming events are queued until it resumes.
     pub fn pause(&mut self, id: NodeId, duration: Duration) {
-        let until = self.scene.now + duration;
-        self.scene.note(|| Happening::Stopped { node: id, until });
-        if let Some(machine) = self.scene.machines.get_mut(id) {
+        let until = self.env.now + duration;
+        self.env.note(|| TraceEventKind::Stopped { node: id, until });
+        if let Some(machine) = self.env.machines.get_mut(id) {
             machine.paused_until = until;
         }
     }
 
     /// Sets a server's disk latency.
     pub fn make_disk(&mut self, id: NodeId, options: StoreOptions) {
-        if let Some(machine) = self.scene.machines.get_mut(id) {
+        if let Some(machine) = self.env.machines.get_mut(id) {
             machine.stores.iter_mut().for_each(|store| store.options = options);
         }
     }
@@ -432,18 +432,18 @@ impl Cluster {
 
     /// Sets the network's delays and fault rates. This does not restore links that have been cut.
     pub fn make_network(&mut self, options: NetworkOptions) {
-        self.scene.network.options = options;
+        self.env.network.options = options;
     }
 
     /// Returns the network, so that the caller can record or filter message faults.
     pub fn network(&mut self) -> &mut Network {
-        &mut self.scene.network
+        &mut self.env.network
     }
 
     /// Cuts the link from `from` to `to`, leaving the reverse direction unchanged.
     pub fn cut_one_way(&mut self, from: NodeId, to: NodeId) {
-        self.scene.note(|| Happening::Link { from, to, cut: true });
-        self.scene.network.cut_one_way(from, to);
+        self.env.note(|| TraceEventKind::Link { from, to, cut: true });
+        self.env.network.cut_one_way(from, to);
     }
 
     /// Cuts the link between two servers in both directions.
@@ -462,20 +462,20 @@ impl Cluster {
     /// Restores the link between two servers.
     pub fn join(&mut self, a: NodeId, b: NodeId) {
         for (from, to) in [(a, b), (b, a)] {
-            self.scene.note(|| Happening::Link { from, to, cut: false });
+            self.env.note(|| TraceEventKind::Link { from, to, cut: false });
         }
-        self.scene.network.join(a, b);
+        self.env.network.join(a, b);
     }
 
     /// Restores all links.
     pub fn heal(&mut self) {
-        self.scene.note(|| Happening::Healed);
-        self.scene.network.heal();
+        self.env.note(|| TraceEventKind::Healed);
+        self.env.network.heal();
     }
 
     /// Ends all network and disk faults. This does not restart crashed servers.
     pub fn stop_faults(&mut self) {
-        self.pardon();
+        self.cancel_crashes();
         self.heal();
         self.make_network(NetworkOptions::default());
         self.make_disks(StoreOptions::default());
@@ -484,6 +484,6 @@ impl Cluster {
 
     /// Adds a scenario's annotation to the trace.
     pub fn say(&mut self, node: Option<NodeId>, text: impl FnOnce() -> String) {
-        self.scene.note(|| Happening::Said { node, text: text() });
+        self.env.note(|| TraceEventKind::Note { node, text: text() });
     }
 }

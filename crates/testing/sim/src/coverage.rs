@@ -12,11 +12,11 @@ macro_rules! situations {
     ($($(#[$doc:meta])* $name:ident: $text:literal,)*) => {
         /// A situation that a run may reach.
         #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-        pub enum Situation {
+        pub enum CoveragePoint {
             $($(#[$doc])* $name,)*
         }
 
-        impl Situation {
+        impl CoveragePoint {
             /// All situations.
             pub const ALL: &[Self] = &[$(Self::$name,)*];
 
@@ -125,7 +125,7 @@ situations! {
 
 /// How often each situation was reached.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Situations {
+pub struct Coverage {
     counts: Vec<u64>,
     /// The number of candidates in each recent term without a leader.
     candidates: BTreeMap<Term, u32>,
@@ -133,9 +133,9 @@ pub struct Situations {
     heir: Option<NodeId>,
 }
 
-impl Default for Situations {
+impl Default for Coverage {
     fn default() -> Self {
-        let counts = vec![0; Situation::ALL.len()];
+        let counts = vec![0; CoveragePoint::ALL.len()];
         Self { counts, candidates: BTreeMap::new(), heir: None }
     }
 }
@@ -143,7 +143,7 @@ impl Default for Situations {
 /// The parts of a server's state that the coverage counters need. They are captured after each
 /// step.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Seen {
+pub(crate) struct CoverageState {
     role: Option<RoleName>,
     term: Term,
     commit: LogIndex,
@@ -153,7 +153,7 @@ pub(crate) struct Seen {
     joint: bool,
 }
 
-impl Seen {
+impl CoverageState {
     pub(crate) fn of(raft: &Raft) -> Self {
         Self {
             role: Some(raft.role()),
@@ -185,20 +185,20 @@ impl Seen {
     }
 }
 
-impl Situations {
+impl Coverage {
     /// Counts one occurrence of a situation.
-    pub fn reach(&mut self, situation: Situation) {
+    pub fn reach(&mut self, situation: CoveragePoint) {
         self.counts[situation as usize] += 1;
     }
 
     /// How often a situation was reached.
-    pub fn count(&self, situation: Situation) -> u64 {
+    pub fn count(&self, situation: CoveragePoint) -> u64 {
         self.counts[situation as usize]
     }
 
     /// The situations that were never reached.
-    pub fn never(&self) -> impl Iterator<Item = Situation> {
-        Situation::ALL.iter().copied().filter(|situation| self.count(*situation) == 0)
+    pub fn never(&self) -> impl Iterator<Item = CoveragePoint> {
+        CoveragePoint::ALL.iter().copied().filter(|situation| self.count(*situation) == 0)
     }
 
     /// Adds the counts from another run.
@@ -212,15 +212,17 @@ impl Situations {
     pub(crate) fn arrives<S: Service>(&mut self, at: &Raft, message: &ReplicaMessage<S::Message>) {
         let ReplicaMessage::Raft(message) = message else { return };
         match &message.body {
-            Body::Vote { pre_vote: true, granted: false } => self.reach(Situation::PreVoteDenied),
-            Body::TimeoutNow => self.reach(Situation::TransferAsked),
-            Body::ReadRequest { .. } => self.reach(Situation::ReadElsewhere),
+            Body::Vote { pre_vote: true, granted: false } => {
+                self.reach(CoveragePoint::PreVoteDenied)
+            }
+            Body::TimeoutNow => self.reach(CoveragePoint::TransferAsked),
+            Body::ReadRequest { .. } => self.reach(CoveragePoint::ReadElsewhere),
             Body::InstallSnapshot { meta, offset, .. } => {
                 if meta.last.index <= at.commit() {
-                    self.reach(Situation::StaleSnapshot);
+                    self.reach(CoveragePoint::StaleSnapshot);
                 }
                 if *offset > 0 {
-                    self.reach(Situation::SnapshotInPieces);
+                    self.reach(CoveragePoint::SnapshotInPieces);
                 }
             }
             _ => {}
@@ -228,7 +230,7 @@ impl Situations {
     }
 
     /// Updates the counters after a server has taken a step.
-    pub(crate) fn stepped(&mut self, before: &Seen, now: &Seen, raft: &Raft) {
+    pub(crate) fn stepped(&mut self, before: &CoverageState, now: &CoverageState, raft: &Raft) {
         if now.role != before.role || now.term != before.term {
             self.role_changed(before, now, raft);
         }
@@ -239,26 +241,26 @@ impl Situations {
             self.committed(before, raft);
         }
         if now.base != before.base && now.base.index > before.commit {
-            self.reach(Situation::SnapshotInstalled);
+            self.reach(CoveragePoint::SnapshotInstalled);
         }
         if now.leads() && now.asleep != before.asleep {
-            self.reach(if before.asleep { Situation::Woke } else { Situation::Slept });
+            self.reach(if before.asleep { CoveragePoint::Woke } else { CoveragePoint::Slept });
         }
         if now.whole && !before.whole {
-            self.reach(Situation::Mended);
+            self.reach(CoveragePoint::Mended);
         }
         self.membership(now, raft);
     }
 
-    fn role_changed(&mut self, before: &Seen, now: &Seen, raft: &Raft) {
+    fn role_changed(&mut self, before: &CoverageState, now: &CoverageState, raft: &Raft) {
         let term = now.term;
         if before.leads() && !now.leads() && term == before.term {
             let voters = &raft.membership().voters;
             let removed = raft.has_settled_membership() && !voters.contains(&raft.node());
             self.reach(if removed {
-                Situation::LeaderRemoved
+                CoveragePoint::LeaderRemoved
             } else {
-                Situation::LeaderWithoutMajority
+                CoveragePoint::LeaderWithoutMajority
             });
         }
         if now.leads() {
@@ -267,7 +269,7 @@ impl Situations {
         if now.role == Some(RoleName::Candidate) && term > before.term {
             let earlier = self.candidates.range(..term).filter(|(_, count)| **count > 1).count();
             if earlier > 0 {
-                self.reach(Situation::SplitVote);
+                self.reach(CoveragePoint::SplitVote);
             }
             self.candidates = self.candidates.split_off(&term);
             *self.candidates.entry(term).or_default() += 1;
@@ -283,38 +285,38 @@ impl Situations {
         let own = raft.durable_index();
         let reached = |n| matched.get(&n).copied().unwrap_or(own);
         if raft.membership().quorum_value(reached) >= first {
-            self.reach(Situation::Figure8);
+            self.reach(CoveragePoint::Figure8);
         }
     }
 
-    fn committed(&mut self, before: &Seen, raft: &Raft) {
+    fn committed(&mut self, before: &CoverageState, raft: &Raft) {
         if raft.term_at(before.commit.next()).is_some_and(|term| term < raft.term()) {
-            self.reach(Situation::InheritedCommitted);
+            self.reach(CoveragePoint::InheritedCommitted);
         }
         if raft.commit() > raft.durable_index() {
-            self.reach(Situation::CommittedBeforeOwnDisk);
+            self.reach(CoveragePoint::CommittedBeforeOwnDisk);
         }
     }
 
-    fn membership(&mut self, now: &Seen, raft: &Raft) {
+    fn membership(&mut self, now: &CoverageState, raft: &Raft) {
         let membership = raft.membership();
         if !membership.outgoing.is_empty() {
-            self.reach(Situation::JointMembership);
+            self.reach(CoveragePoint::JointMembership);
         }
         if now.role == Some(RoleName::Learner) {
-            self.reach(Situation::Learner);
+            self.reach(CoveragePoint::Learner);
         }
         if now.leads() && !membership.voters.contains(&raft.node()) {
-            self.reach(Situation::LeaderOutside);
+            self.reach(CoveragePoint::LeaderOutside);
         }
     }
 
     /// Updates the counters after a log truncation. `first` and `last` are the terms of the first
     /// and last removed entries.
     pub(crate) fn removed(&mut self, first: Term, last: Term) {
-        self.reach(Situation::EntryReplaced);
+        self.reach(CoveragePoint::EntryReplaced);
         if first != last {
-            self.reach(Situation::ConflictOfSeveralTerms);
+            self.reach(CoveragePoint::ConflictOfSeveralTerms);
         }
     }
 
@@ -322,7 +324,7 @@ impl Situations {
     /// transfer succeeded, because the leader may have lost its majority.
     pub(crate) fn stepped_down_for(&mut self, heir: NodeId, leads: bool) {
         if leads {
-            self.reach(Situation::TransferDone);
+            self.reach(CoveragePoint::TransferDone);
         }
         self.heir = Some(heir).filter(|_| !leads);
     }
@@ -331,12 +333,12 @@ impl Situations {
     /// still act as leader.
     pub(crate) fn elected(&mut self, node: NodeId, term: Term, others: impl Iterator<Item = Term>) {
         if self.heir.take() == Some(node) {
-            self.reach(Situation::TransferDone);
+            self.reach(CoveragePoint::TransferDone);
         }
         for other in others {
-            self.reach(Situation::TwoLeaders);
+            self.reach(CoveragePoint::TwoLeaders);
             if other > term {
-                self.reach(Situation::LateElection);
+                self.reach(CoveragePoint::LateElection);
             }
         }
     }

@@ -146,10 +146,10 @@ impl SimDisk {
     }
 
     /// Runs a lane's next operation.
-    pub fn carry_out(&self, lane: Lane) -> Option<Completion> {
+    pub fn execute(&self, lane: Lane) -> Option<Completion> {
         let state = &mut *self.0.borrow_mut();
         let (ticket, operation) = state.lanes.get_mut(&lane)?.pop_front()?;
-        Some(Completion { ticket, result: state.carry_out(&operation) })
+        Some(Completion { ticket, result: state.execute(&operation) })
     }
 
     /// Simulates a process crash without power loss. The next operation in each lane may be partly
@@ -273,7 +273,7 @@ impl State {
         self.files.get_mut(self.names.get(name)?)
     }
 
-    fn carry_out(&mut self, operation: &Operation) -> io::Result<Bytes> {
+    fn execute(&mut self, operation: &Operation) -> io::Result<Bytes> {
         match operation {
             Operation::Create { name, bytes, .. } => {
                 self.create(name, *bytes)?;

@@ -7,13 +7,13 @@ use quorate_contracts::{GroupId, NodeId, Random, Term};
 use quorate_raft::Raft;
 use quorate_storage::{Disk, inspect};
 
-use crate::Situation;
+use crate::CoveragePoint;
 use crate::cluster::Cluster;
 use crate::disk_store::DiskStore;
 
 /// Damage injected while a server was down.
 #[derive(Debug)]
-pub(crate) enum Harm {
+pub(crate) enum DiskDamage {
     /// A flipped bit, identified by file name, byte offset and bit index.
     Rot(String, u64, u8),
     /// A deleted file.
@@ -29,7 +29,7 @@ impl DiskStore {
         let Some((file, begin, end)) = batches.into_iter().nth(chosen) else { return false };
         let (byte, bit) = (random.between(begin, end), random.below(8) as u8);
         self.disk.rot(&file, byte, bit);
-        self.harms.push(Harm::Rot(file, byte, bit));
+        self.damages.push(DiskDamage::Rot(file, byte, bit));
         true
     }
 
@@ -62,7 +62,7 @@ impl DiskStore {
         let newest = files.filter(|name| name.ends_with(".snap")).max_by_key(|name| index(name));
         let Some(newest) = newest else { return false };
         self.disk.lose_file(&newest);
-        self.harms.push(Harm::Lost);
+        self.damages.push(DiskDamage::Lost);
         true
     }
 
@@ -74,18 +74,18 @@ impl DiskStore {
         let chosen = Random::new(pick).below(older as u64) as usize;
         let Some(segment) = found.segments.iter().take(older).nth(chosen) else { return false };
         self.disk.lose_file(&segment.file);
-        self.harms.push(Harm::Lost);
+        self.damages.push(DiskDamage::Lost);
         true
     }
 
     /// Restores all flipped bits.
-    pub(crate) fn unrot(&mut self) {
-        for harm in &self.harms {
-            if let Harm::Rot(file, byte, bit) = harm {
+    pub(crate) fn restore_flipped_bits(&mut self) {
+        for damage in &self.damages {
+            if let DiskDamage::Rot(file, byte, bit) = damage {
                 self.disk.rot(file, *byte, *bit);
             }
         }
-        self.harms.retain(|harm| matches!(harm, Harm::Lost));
+        self.damages.retain(|damage| matches!(damage, DiskDamage::Lost));
     }
 }
 
@@ -93,36 +93,36 @@ impl Cluster {
     /// Flips a bit in a stopped server's log, provided that its peers can repair the damage. Only
     /// one server is damaged at a time. Returns whether a bit was flipped.
     pub fn rot_log(&mut self, id: NodeId, pick: u64) -> bool {
-        self.harm_disk(id, Situation::LogRotted, |disk| disk.rot(pick))
+        self.damage_disk(id, CoveragePoint::LogRotted, |disk| disk.rot(pick))
     }
 
     /// Deletes a stopped server's latest snapshot, provided that its peers can restore the data.
     /// Returns whether a snapshot was deleted.
     pub fn lose_snapshot(&mut self, id: NodeId) -> bool {
-        self.harm_disk(id, Situation::SnapshotLost, DiskStore::lose_snapshot)
+        self.damage_disk(id, CoveragePoint::SnapshotLost, DiskStore::lose_snapshot)
     }
 
     /// Deletes one of a stopped server's older log segments, provided that its peers can restore
     /// the data. Returns whether a segment was deleted.
     pub fn lose_segment(&mut self, id: NodeId, pick: u64) -> bool {
-        self.harm_disk(id, Situation::SegmentLost, |disk| disk.lose_segment(pick))
+        self.damage_disk(id, CoveragePoint::SegmentLost, |disk| disk.lose_segment(pick))
     }
 
-    fn harm_disk(
+    fn damage_disk(
         &mut self,
         id: NodeId,
-        situation: Situation,
-        harm: impl FnOnce(&mut DiskStore) -> bool,
+        situation: CoveragePoint,
+        damage: impl FnOnce(&mut DiskStore) -> bool,
     ) -> bool {
         if self.is_up(id) || self.lacks_something() {
             return false;
         }
-        let disk = self.scene.machines.get_mut(id).and_then(|machine| machine.disk.as_mut());
-        let harmed = disk.is_some_and(harm);
+        let disk = self.env.machines.get_mut(id).and_then(|machine| machine.disk.as_mut());
+        let harmed = disk.is_some_and(damage);
         if harmed {
-            self.scene.reach(situation);
+            self.env.reach(situation);
             if self.all_rafts().any(|raft| raft.membership().is_joint()) {
-                self.scene.reach(Situation::HarmedDuringChange);
+                self.env.reach(CoveragePoint::HarmedDuringChange);
             }
             self.say(Some(id), || situation.name().to_string());
         }
@@ -131,16 +131,16 @@ impl Cluster {
 
     /// Whether any server may have unrepaired damage.
     pub fn lacks_something(&self) -> bool {
-        self.scene.machines.iter().any(|(id, machine)| {
+        self.env.machines.iter().any(|(id, machine)| {
             let node = self.nodes.get(id).and_then(Option::as_ref);
             let whole = node.is_some_and(|node| node.groups().all(|group| group.raft().is_whole()));
-            machine.disk.as_ref().is_some_and(|disk| !disk.harms.is_empty()) && !whole
+            machine.disk.as_ref().is_some_and(|disk| !disk.damages.is_empty()) && !whole
         })
     }
 
     /// Whether every group can elect a leader without this server, whatever the outcome of any
     /// pending membership change.
-    pub fn does_without(&self, id: NodeId) -> bool {
+    pub fn can_elect_without(&self, id: NodeId) -> bool {
         self.leaders_agree(|raft| {
             let members = raft.membership();
             (raft.has_settled_membership() || members.is_joint())
@@ -169,8 +169,8 @@ impl Cluster {
     /// in that term. These conditions exclude stale leaders, which may not know the latest
     /// membership.
     fn undisputed_leader(&self, group: GroupId) -> Option<&Raft> {
-        let (raft, place) = (self.raft(group, self.leader_of(group)?)?, self.scene.place(group));
-        let is_newest = self.scene.machines.iter().all(|(id, machine)| {
+        let (raft, place) = (self.raft(group, self.leader_of(group)?)?, self.env.place(group));
+        let is_newest = self.env.machines.iter().all(|(id, machine)| {
             let known = self.raft(group, id).map_or(Term(0), Raft::term);
             known.max(machine.stores[place].hard_state().term) <= raft.term()
         });
@@ -180,9 +180,9 @@ impl Cluster {
     /// Undoes the corruption on servers that refused to start. This simulates an operator restoring
     /// the damaged files.
     pub fn restore_refused(&mut self) {
-        let machines = self.scene.machines.values_mut();
+        let machines = self.env.machines.values_mut();
         for machine in machines.filter(|machine| machine.refusal.is_some()) {
-            machine.disk.as_mut().into_iter().for_each(DiskStore::unrot);
+            machine.disk.as_mut().into_iter().for_each(DiskStore::restore_flipped_bits);
         }
     }
 }

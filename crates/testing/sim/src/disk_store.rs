@@ -8,15 +8,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_contracts::{
-    ClusterId, GroupId, Incarnation, NodeId, Random, Recovered, Room, SnapshotInput, Time,
+    ClusterId, DiskSpace, GroupId, Incarnation, NodeId, Random, Recovered, SnapshotInput, Time,
 };
 use quorate_storage::{Identity, OpenError, Storage, StorageEvent, StorageOptions};
 
 use crate::cluster::Cluster;
-use crate::disk_damage::Harm;
+use crate::disk_damage::DiskDamage;
 use crate::drive::{Checked, Event};
-use crate::environment::Scene;
-use crate::{DiskFaults, Lane, SimDisk, Situation, Violation};
+use crate::environment::SimEnvironment;
+use crate::{CoveragePoint, DiskFaults, Lane, SimDisk, Violation};
 
 /// Settings for the real storage and its simulated disk.
 #[derive(Clone, Copy, Debug)]
@@ -54,7 +54,7 @@ pub(crate) struct DiskStore {
     wake_at: Option<Time>,
     pub(crate) news: Vec<StorageEvent>,
     /// The damage injected so far. Only the server knows whether it has been repaired.
-    pub(crate) harms: Vec<Harm>,
+    pub(crate) damages: Vec<DiskDamage>,
 }
 
 impl DiskStore {
@@ -70,15 +70,15 @@ impl DiskStore {
             busy: BTreeSet::new(),
             wake_at: None,
             news: Vec::new(),
-            harms: Vec::new(),
+            damages: Vec::new(),
         }
     }
 
     /// Replaces the disk with an empty one that has a new incarnation.
     pub(crate) fn replace(&mut self) {
-        let (node, Incarnation(life)) = (self.identity.node, self.identity.incarnation);
+        let (node, Incarnation(incarnation)) = (self.identity.node, self.identity.incarnation);
         *self = Self::new(node, self.options, self.random.derive("replaced"));
-        self.identity.incarnation = Incarnation(life + 1_000);
+        self.identity.incarnation = Incarnation(incarnation + 1_000);
     }
 
     /// Opens the storage and returns each group's recovered state.
@@ -99,7 +99,7 @@ impl DiskStore {
     }
 }
 
-impl Scene {
+impl SimEnvironment {
     /// At the end of a step, flushes the storage and starts the next operation on each idle lane.
     pub(crate) fn flush_disk(&mut self, id: NodeId) {
         let Self { now, queue, machines, .. } = self;
@@ -109,7 +109,7 @@ impl Scene {
         let Some(storage) = &mut disk.storage else { return };
         storage.flush(now, &mut disk.news);
         let deadline = storage.deadline();
-        let life = machine.life;
+        let generation = machine.generation;
         let mut waits_for = None;
         for lane in [Lane::Log, Lane::Aside] {
             let Some(next) = disk.disk.next(lane) else { continue };
@@ -117,12 +117,12 @@ impl Scene {
                 let is_in_the_way = lane == Lane::Log && next.file().starts_with("snapshot-");
                 waits_for = waits_for.or(is_in_the_way.then(|| next.file().to_string()));
                 let latency = machine.stores[0].draw_latency();
-                let event = Event::Disk { node: id, life, lane: Some(lane) };
+                let event = Event::Disk { node: id, generation, lane: Some(lane) };
                 queue.push(now + latency, event);
                 if lane == Lane::Log && std::mem::take(&mut machine.doomed) {
                     let at = now + latency / 2;
                     machine.dies_in_write = Some(at);
-                    queue.push(at, Event::Die { node: id, life });
+                    queue.push(at, Event::Die { node: id, generation });
                 }
             }
         }
@@ -130,10 +130,10 @@ impl Scene {
             && disk.wake_at.is_none_or(|wake_at| at < wake_at)
         {
             disk.wake_at = Some(at);
-            queue.push(at, Event::Disk { node: id, life, lane: None });
+            queue.push(at, Event::Disk { node: id, generation, lane: None });
         }
         if !disk.news.is_empty() {
-            queue.push(now, Event::Disk { node: id, life, lane: None });
+            queue.push(now, Event::Disk { node: id, generation, lane: None });
         }
         if let Some(file) = waits_for {
             let what = format!("the log of {id} waits for {file}, and every group's vote with it");
@@ -157,10 +157,10 @@ impl Scene {
                 }
                 self.groups[place].1.finished_snapshot(id);
             }
-            StorageEvent::Room { room, .. } if *room < Room::Enough => {
-                self.reach(Situation::DiskFull);
+            StorageEvent::Room { room, .. } if *room < DiskSpace::Enough => {
+                self.reach(CoveragePoint::DiskFull);
             }
-            StorageEvent::Failed { .. } => self.reach(Situation::DiskFailed),
+            StorageEvent::Failed { .. } => self.reach(CoveragePoint::DiskFailed),
             _ => {}
         }
     }
@@ -169,37 +169,37 @@ impl Scene {
 impl Cluster {
     /// A server's simulated disk, if the cluster uses the real storage.
     pub fn disk(&self, id: NodeId) -> Option<&SimDisk> {
-        Some(&self.scene.machines.get(id)?.disk.as_ref()?.disk)
+        Some(&self.env.machines.get(id)?.disk.as_ref()?.disk)
     }
 
     /// Returns the reason why a server refused to start, if it did.
     pub fn refusal(&self, id: NodeId) -> Option<&str> {
-        self.scene.machines.get(id)?.refusal.as_deref()
+        self.env.machines.get(id)?.refusal.as_deref()
     }
 
     /// Changes the fault settings of all simulated disks that the real storage uses.
     pub fn make_disks_fail(&mut self, faults: DiskFaults) {
-        let disks = self.scene.machines.values().filter_map(|machine| machine.disk.as_ref());
+        let disks = self.env.machines.values().filter_map(|machine| machine.disk.as_ref());
         disks.for_each(|disk| disk.disk.set_faults(faults));
     }
 
     /// Handles a completed disk operation or a storage timer.
     pub(crate) fn disk_event(&mut self, id: NodeId, lane: Option<Lane>) -> Checked {
-        let now = self.scene.now;
-        let machine = self.scene.machines.get_mut(id);
+        let now = self.env.now;
+        let machine = self.env.machines.get_mut(id);
         let Some(disk) = machine.and_then(|machine| machine.disk.as_mut()) else { return Ok(()) };
         let Some(storage) = &mut disk.storage else { return Ok(()) };
         match lane {
             Some(lane) => {
                 disk.busy.remove(&lane);
-                if let Some(completion) = disk.disk.carry_out(lane) {
+                if let Some(completion) = disk.disk.execute(lane) {
                     storage.complete(completion, &mut disk.news);
                 }
             }
             None => disk.wake_at = disk.wake_at.filter(|at| *at > now),
         }
         for event in std::mem::take(&mut disk.news) {
-            self.scene.note_storage(id, &event);
+            self.env.note_storage(id, &event);
             if let StorageEvent::Failed { .. } = event {
                 // The process exits, as it does in `server`.
                 self.crash(id, true);
@@ -207,33 +207,33 @@ impl Cluster {
                 self.tell_news(id, event)?;
             }
         }
-        self.scene.flush_disk(id);
+        self.env.flush_disk(id);
         Ok(())
     }
 
     /// Starts a server on the real storage. Recovery must either find each durable record or report
     /// it as damaged.
     pub(crate) fn start_from_disk(&mut self, id: NodeId) {
-        let Some(machine) = self.scene.machines.get_mut(id) else { return };
+        let Some(machine) = self.env.machines.get_mut(id) else { return };
         let Some(disk) = &mut machine.disk else { return };
         let mut found = match disk.open() {
             Ok(found) => found,
             Err(error) => {
                 machine.refusal = Some(error.to_string());
-                return self.scene.reach(Situation::RefusedToStart);
+                return self.env.reach(CoveragePoint::RefusedToStart);
             }
         };
         machine.refusal = None;
-        let groups = self.scene.groups.iter().map(|(group, _)| found.remove(group));
+        let groups = self.env.groups.iter().map(|(group, _)| found.remove(group));
         let recovered: Vec<Recovered> = groups.map(Option::unwrap_or_default).collect();
         for (store, recovered) in machine.stores.iter_mut().zip(&recovered) {
             store.found(recovered);
         }
         if recovered.iter().any(|recovered| !recovered.damaged.is_empty()) {
-            self.scene.reach(Situation::StartedDamaged);
+            self.env.reach(CoveragePoint::StartedDamaged);
         }
         if recovered.iter().any(|recovered| recovered.lost.is_some()) {
-            self.scene.reach(Situation::StartedWithLoss);
+            self.env.reach(CoveragePoint::StartedWithLoss);
         }
         self.start_from(id, recovered);
     }

@@ -11,10 +11,10 @@ use quorate_raft::Members;
 use quorate_storage::StorageEvent;
 
 use crate::cluster::Cluster;
-use crate::environment::Scene;
+use crate::environment::SimEnvironment;
 use crate::group::AnyGroup;
 use crate::keepalives::Keepalive;
-use crate::{Happening, Lane, Situation, Violation};
+use crate::{CoveragePoint, Lane, TraceEventKind, Violation};
 
 /// The threshold for detecting a livelock. If this many events occur at the same instant, a server
 /// is failing to clear its deadline.
@@ -27,24 +27,24 @@ pub(crate) enum Event {
     /// A connection was lost.
     Lost { to: NodeId, member: NodeId },
     /// A server wakes up because a deadline has passed or a batch has ended.
-    Wake { node: NodeId, life: u64 },
+    Wake { node: NodeId, generation: u64 },
     /// A group's in-flight write becomes durable.
-    Synced { node: NodeId, life: u64, group: usize },
+    Synced { node: NodeId, generation: u64, group: usize },
     /// A server crashes in the middle of a write.
-    Die { node: NodeId, life: u64 },
+    Die { node: NodeId, generation: u64 },
     /// A server receives its once-per-second wall-clock update.
-    Clock { node: NodeId, life: u64 },
+    Clock { node: NodeId, generation: u64 },
     /// A server checks whether any of its peers have stopped responding.
-    Look { node: NodeId, life: u64 },
+    Look { node: NodeId, generation: u64 },
     /// A server takes a step of adaptive failure detection.
-    Keepalive { node: NodeId, life: u64, step: Keepalive },
+    Keepalive { node: NodeId, generation: u64, step: Keepalive },
     /// A disk operation completes or a timer fires in the real storage.
-    Disk { node: NodeId, life: u64, lane: Option<Lane> },
+    Disk { node: NodeId, generation: u64, lane: Option<Lane> },
     /// A group's store completes a read or snapshot operation.
-    FromDisk { node: NodeId, life: u64, group: usize, news: DiskNews },
+    FromDisk { node: NodeId, generation: u64, group: usize, news: DiskEvent },
 }
 
-pub(crate) enum DiskNews {
+pub(crate) enum DiskEvent {
     Read(LogIndex, Vec<Entry>),
     Snapshot(SnapshotInput),
 }
@@ -53,14 +53,14 @@ impl Event {
     fn target(&self) -> (NodeId, Option<u64>) {
         match self {
             Self::Deliver { to, .. } | Self::Lost { to, .. } => (*to, None),
-            Self::Wake { node, life }
-            | Self::Synced { node, life, .. }
-            | Self::Clock { node, life }
-            | Self::Look { node, life }
-            | Self::Keepalive { node, life, .. }
-            | Self::Die { node, life }
-            | Self::Disk { node, life, .. }
-            | Self::FromDisk { node, life, .. } => (*node, Some(*life)),
+            Self::Wake { node, generation }
+            | Self::Synced { node, generation, .. }
+            | Self::Clock { node, generation }
+            | Self::Look { node, generation }
+            | Self::Keepalive { node, generation, .. }
+            | Self::Die { node, generation }
+            | Self::Disk { node, generation, .. }
+            | Self::FromDisk { node, generation, .. } => (*node, Some(*generation)),
         }
     }
 }
@@ -72,8 +72,8 @@ impl Cluster {
     /// the best candidate. The result is recorded in the trace.
     pub fn transfer_in(&mut self, group: GroupId, node: NodeId, to: Option<NodeId>) -> Checked {
         if self.is_awake(node) {
-            let place = self.scene.place(group);
-            self.scene.groups[place].1.transfers(node);
+            let place = self.env.place(group);
+            self.env.groups[place].1.transfers(node);
             return self.tell(node, group, Told::Transfer(to));
         }
         Ok(())
@@ -90,21 +90,21 @@ impl Cluster {
     /// Runs all events due by `until`.
     pub fn run_until(&mut self, until: Time) -> Checked {
         while self.happen_next(until)? {}
-        self.scene.now = self.scene.now.max(until);
+        self.env.now = self.env.now.max(until);
         Ok(())
     }
 
     /// Advances the simulation by `duration`.
     pub fn run_for(&mut self, duration: Duration) -> Checked {
-        self.run_until(self.scene.now + duration)
+        self.run_until(self.env.now + duration)
     }
 
     /// Runs the next event if it is due by `until`.
     pub(crate) fn happen_next(&mut self, until: Time) -> Result<bool, Violation> {
         self.no_violation()?;
-        let Some((at, event)) = self.scene.queue.pop_until(until) else { return Ok(false) };
-        if at > self.scene.now {
-            (self.scene.now, self.events_at_now) = (at, 0);
+        let Some((at, event)) = self.env.queue.pop_until(until) else { return Ok(false) };
+        if at > self.env.now {
+            (self.env.now, self.events_at_now) = (at, 0);
         }
         self.comes_to_rest(&event);
         self.no_violation()?;
@@ -117,23 +117,23 @@ impl Cluster {
         self.events_at_now += 1;
         if self.events_at_now > EVENTS_AT_ONE_INSTANT_MAX {
             let what = format!("{} never comes to rest", event.target().0);
-            self.scene.checked(Err(Violation { property: "Rest", what }));
+            self.env.checked(Err(Violation { property: "Rest", what }));
         }
     }
 
     /// Fails the run if a violation has been recorded.
     fn no_violation(&mut self) -> Checked {
-        let Some(violation) = self.scene.violation.take() else { return Ok(()) };
-        self.scene.note(|| Happening::Violated { text: violation.to_string() });
+        let Some(violation) = self.env.violation.take() else { return Ok(()) };
+        self.env.note(|| TraceEventKind::Violated { text: violation.to_string() });
         Err(violation)
     }
 
     fn happen(&mut self, event: Event) -> Checked {
-        let (node, life) = event.target();
-        let now = self.scene.now;
-        let Some(target) = self.scene.machines.get_mut(node) else { return Ok(()) };
-        if !target.is_up || life.is_some_and(|life| life != target.life) {
-            self.scene.reach(Situation::ToTheDead);
+        let (node, generation) = event.target();
+        let now = self.env.now;
+        let Some(target) = self.env.machines.get_mut(node) else { return Ok(()) };
+        if !target.is_up || generation.is_some_and(|generation| generation != target.generation) {
+            self.env.reach(CoveragePoint::ToTheDead);
             return Ok(());
         }
         if let Event::Wake { .. } = event {
@@ -145,8 +145,8 @@ impl Cluster {
         }
         if target.paused_until > now {
             let until = target.paused_until;
-            self.scene.reach(Situation::Resumed);
-            self.scene.queue.push(until, event);
+            self.env.reach(CoveragePoint::Resumed);
+            self.env.queue.push(until, event);
             return Ok(());
         }
         match event {
@@ -167,10 +167,10 @@ impl Cluster {
             }
             Event::Disk { lane, .. } => self.disk_event(node, lane),
             Event::FromDisk { group, news, .. } => {
-                let group = self.scene.groups[group].0;
+                let group = self.env.groups[group].0;
                 let event = match news {
-                    DiskNews::Read(from, entries) => Told::Read { from, entries },
-                    DiskNews::Snapshot(news) => Told::Snapshot(news),
+                    DiskEvent::Read(from, entries) => Told::Read { from, entries },
+                    DiskEvent::Snapshot(news) => Told::Snapshot(news),
                 };
                 self.tell(node, group, event)
             }
@@ -184,11 +184,11 @@ impl Cluster {
         number: u64,
         message: &Bytes,
     ) -> Checked {
-        let place = self.scene.place(from.1);
-        self.scene.hash.mix(from.0.0 ^ (place as u64) << 48);
-        self.scene.note_of(place, || Happening::Arrived { message: number, to: at });
-        self.act(at, |node, now, scene| {
-            let read = node.receive(now, from, message, scene);
+        let place = self.env.place(from.1);
+        self.env.hash.mix(from.0.0 ^ (place as u64) << 48);
+        self.env.note_of(place, || TraceEventKind::Arrived { message: number, to: at });
+        self.act(at, |node, now, env| {
+            let read = node.receive(now, from, message, env);
             read.expect("members understand each other");
         })
     }
@@ -197,20 +197,20 @@ impl Cluster {
     /// same error as the server's local clock.
     fn wall_clock(&mut self, id: NodeId) -> Checked {
         const BEGAN_UNIX_MS: i64 = 1_000_000_000_000;
-        let now = self.scene.now;
-        let Some(machine) = self.scene.machines.get(id) else { return Ok(()) };
+        let now = self.env.now;
+        let Some(machine) = self.env.machines.get(id) else { return Ok(()) };
         let unix_ms = BEGAN_UNIX_MS + (machine.clock.local(now).as_nanos() / 1_000_000) as i64;
-        let event = Event::Clock { node: id, life: machine.life };
-        self.scene.queue.push(now + Duration::from_secs(1), event);
+        let event = Event::Clock { node: id, generation: machine.generation };
+        self.env.queue.push(now + Duration::from_secs(1), event);
         self.tell_all(id, || Told::Second { unix_ms, uptime: Duration::ZERO })
     }
 
     fn wake(&mut self, id: NodeId) -> Checked {
-        let now = self.scene.now;
-        let Some(machine) = self.scene.machines.get_mut(id) else { return Ok(()) };
+        let now = self.env.now;
+        let Some(machine) = self.env.machines.get_mut(id) else { return Ok(()) };
         machine.wake_at = None;
         if machine.due.is_some_and(|at| at <= machine.clock.local(now)) {
-            self.act(id, |node, now, scene| _ = node.wake_due(now, scene))?;
+            self.act(id, |node, now, env| _ = node.wake_due(now, env))?;
             self.follow_list(id)?;
             self.announce(id)
         } else {
@@ -220,38 +220,38 @@ impl Cluster {
     }
 
     fn synced(&mut self, id: NodeId, place: usize) -> Checked {
-        let Some(machine) = self.scene.machines.get_mut(id) else { return Ok(()) };
+        let Some(machine) = self.env.machines.get_mut(id) else { return Ok(()) };
         let mark = machine.stores[place].complete();
-        self.tell(id, self.scene.groups[place].0, Told::Persisted(mark))
+        self.tell(id, self.env.groups[place].0, Told::Persisted(mark))
     }
 
     /// Delivers an event to one group on a server.
     pub(crate) fn tell(&mut self, id: NodeId, group: GroupId, event: Told) -> Checked {
-        self.act(id, |node, now, scene| node.step(now, group, event, scene))
+        self.act(id, |node, now, env| node.step(now, group, event, env))
     }
 
     /// Delivers an event to all groups on a server.
     pub(crate) fn tell_all(&mut self, id: NodeId, event: impl Fn() -> Told) -> Checked {
-        self.act(id, |node, now, scene| node.step_all(now, event, scene))
+        self.act(id, |node, now, env| node.step_all(now, event, env))
     }
 
     /// Delivers a storage event to a server's groups.
     pub(crate) fn tell_news(&mut self, id: NodeId, event: StorageEvent) -> Checked {
-        self.act(id, |node, now, scene| node.tell(now, event, scene))
+        self.act(id, |node, now, env| node.tell(now, event, env))
     }
 
     /// Lets a running server process one input at its local time, and then runs the safety checks.
     pub(crate) fn act(
         &mut self,
         id: NodeId,
-        input: impl FnOnce(&mut Node<dyn AnyGroup>, Time, &mut Scene),
+        input: impl FnOnce(&mut Node<dyn AnyGroup>, Time, &mut SimEnvironment),
     ) -> Checked {
         let local = self.clock(id);
         let Some(node) = self.nodes.get_mut(id).and_then(Option::as_mut) else { return Ok(()) };
-        self.scene.at = id;
-        input(node, local, &mut self.scene);
+        self.env.at = id;
+        input(node, local, &mut self.env);
         node.flush();
-        self.scene.flush(id);
+        self.env.flush(id);
         self.no_violation()?;
         self.schedule_wake(id);
         Ok(())
@@ -260,20 +260,20 @@ impl Cluster {
     pub(crate) fn schedule_wake(&mut self, id: NodeId) {
         let Some(node) = self.nodes.get_mut(id).and_then(Option::as_mut) else { return };
         let due = node.deadline();
-        let now = self.scene.now;
-        let Some(machine) = self.scene.machines.get_mut(id) else { return };
+        let now = self.env.now;
+        let Some(machine) = self.env.machines.get_mut(id) else { return };
         machine.due = due;
         let Some(local) = due else { return };
         let shown = machine.clock.local(now);
         let at = if local <= shown { now } else { machine.clock.global(local) };
         if machine.wake_at.is_none_or(|scheduled| at < scheduled) {
             machine.wake_at = Some(at);
-            self.scene.queue.push(at, Event::Wake { node: id, life: machine.life });
+            self.env.queue.push(at, Event::Wake { node: id, generation: machine.generation });
         }
     }
 }
 
-impl Scene {
+impl SimEnvironment {
     /// Starts writing the queued records at the end of a step.
     fn flush(&mut self, id: NodeId) {
         if self.options.disk.is_some() {
@@ -281,14 +281,14 @@ impl Scene {
         }
         let Self { now, queue, machines, .. } = self;
         let Some(machine) = machines.get_mut(id) else { return };
-        let life = machine.life;
+        let generation = machine.generation;
         for (group, store) in machine.stores.iter_mut().enumerate() {
             let Some(latency) = store.flush() else { continue };
-            queue.push(*now + latency, Event::Synced { node: id, life, group });
+            queue.push(*now + latency, Event::Synced { node: id, generation, group });
             if std::mem::take(&mut machine.doomed) {
                 let at = *now + latency / 2;
                 machine.dies_in_write = Some(at);
-                queue.push(at, Event::Die { node: id, life });
+                queue.push(at, Event::Die { node: id, generation });
             }
         }
     }

@@ -3,27 +3,27 @@
 use std::collections::BTreeMap;
 
 use quorate_contracts::{
-    Entry, GroupId, LogIndex, NodeId, Record, SnapshotInput, SnapshotOutput, Time, When, Wire,
-    WriteMark,
+    Entry, GroupId, LogIndex, NodeId, Record, SnapshotInput, SnapshotOutput, Time, When,
+    WireFormat, WriteMark,
 };
 use quorate_node::Environment;
 use quorate_raft::{Body, ReplicaMessage};
 
 use crate::cluster::WorldOptions;
 use crate::disk_store::DiskStore;
-use crate::drive::{Checked, DiskNews, Event};
+use crate::drive::{Checked, DiskEvent, Event};
 use crate::invariants::Watched;
 use crate::machine::Machine;
 use crate::queue::Queue;
 use crate::servers::Servers;
 use crate::traffic::{describe, is_request};
 use crate::{
-    Happening, MemoryStore, Network, NodeState, Situation, TraceEvent, TraceHash, Traffic,
+    CoveragePoint, MemoryStore, Network, NodeState, TraceEvent, TraceEventKind, TraceHash, Traffic,
     Violation,
 };
 
 /// All of a cluster's state except the processes.
-pub(crate) struct Scene {
+pub(crate) struct SimEnvironment {
     pub(crate) now: Time,
     /// The server that is currently being stepped.
     pub(crate) at: NodeId,
@@ -44,7 +44,7 @@ pub(crate) struct Scene {
     pub(crate) violation: Option<Violation>,
 }
 
-impl Scene {
+impl SimEnvironment {
     /// Records the result of a check.
     pub(crate) fn checked(&mut self, outcome: Checked) {
         if let Err(violation) = outcome {
@@ -60,19 +60,19 @@ impl Scene {
 
     /// Increments the coverage counter for a cluster-wide situation. The count is attributed to the
     /// first group.
-    pub(crate) fn reach(&mut self, situation: Situation) {
+    pub(crate) fn reach(&mut self, situation: CoveragePoint) {
         self.groups[0].1.situations.reach(situation);
     }
 
     /// Records an event if tracing is enabled.
-    pub(crate) fn note(&mut self, what: impl FnOnce() -> Happening) {
+    pub(crate) fn note(&mut self, what: impl FnOnce() -> TraceEventKind) {
         if self.options.trace {
             self.trace.push(TraceEvent { at: self.now, what: what() });
         }
     }
 
     /// Records a group's event. Only the first group is traced.
-    pub(crate) fn note_of(&mut self, group: usize, what: impl FnOnce() -> Happening) {
+    pub(crate) fn note_of(&mut self, group: usize, what: impl FnOnce() -> TraceEventKind) {
         if group == 0 {
             self.note(what);
         }
@@ -95,20 +95,20 @@ impl Scene {
     }
 
     /// Runs a disk operation and schedules its response.
-    fn ask_disk(&mut self, group: usize, work: impl FnOnce(&mut MemoryStore) -> Option<DiskNews>) {
+    fn ask_disk(&mut self, group: usize, work: impl FnOnce(&mut MemoryStore) -> Option<DiskEvent>) {
         let (node, now) = (self.at, self.now);
         let machine = self.machine();
         let Some(news) = work(&mut machine.stores[group]) else { return };
         let at = now + machine.stores[group].draw_latency();
-        let life = machine.life;
-        if let DiskNews::Snapshot(SnapshotInput::Finished { .. }) = &news {
+        let generation = machine.generation;
+        if let DiskEvent::Snapshot(SnapshotInput::Finished { .. }) = &news {
             self.groups[group].1.finished_snapshot(node);
         }
-        self.queue.push(at, Event::FromDisk { node, life, group, news });
+        self.queue.push(at, Event::FromDisk { node, generation, group, news });
     }
 }
 
-impl Environment for Scene {
+impl Environment for SimEnvironment {
     fn persist(&mut self, group: GroupId, mark: WriteMark, record: Record) {
         let place = self.place(group);
         let machine = self.machine();
@@ -120,14 +120,14 @@ impl Environment for Scene {
 
     fn read_log(&mut self, group: GroupId, from: LogIndex, to: LogIndex, bytes_max: usize) {
         let place = self.place(group);
-        self.groups[place].1.situations.reach(Situation::EntriesFromDisk);
+        self.groups[place].1.situations.reach(CoveragePoint::EntriesFromDisk);
         match &mut self.machine().disk {
             Some(DiskStore { storage: Some(storage), news, .. }) => {
                 storage.read_log(group, from, to, bytes_max, news);
             }
             _ => self.ask_disk(place, |store| {
                 let entries: Vec<Entry> = store.read_log(from, to, bytes_max);
-                Some(DiskNews::Read(from, entries))
+                Some(DiskEvent::Read(from, entries))
             }),
         }
     }
@@ -139,12 +139,12 @@ impl Environment for Scene {
             }
             _ => {
                 let place = self.place(group);
-                self.ask_disk(place, |store| store.snapshot(work).map(DiskNews::Snapshot));
+                self.ask_disk(place, |store| store.snapshot(work).map(DiskEvent::Snapshot));
             }
         }
     }
 
-    fn send<M: Wire>(
+    fn send<M: WireFormat>(
         &mut self,
         group: GroupId,
         when: When,
@@ -168,7 +168,7 @@ impl Environment for Scene {
         let number = self.messages;
         let arrivals = self.network.arrivals(from, to, is_request(&message));
         let now = self.now;
-        self.note_of(place, || Happening::Sent {
+        self.note_of(place, || TraceEventKind::Sent {
             message: number,
             from,
             to,
@@ -181,7 +181,7 @@ impl Environment for Scene {
         }
         let message = message.to_bytes();
         if let Some(delay) = second {
-            self.groups[place].1.situations.reach(Situation::Doubled);
+            self.groups[place].1.situations.reach(CoveragePoint::Doubled);
             let message = message.clone();
             self.queue.push(now + delay, Event::Deliver { to, from, group, number, message });
         }

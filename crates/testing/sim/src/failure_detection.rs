@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use quorate_contracts::NodeId;
 use quorate_node::Event as Told;
 
-use crate::Situation;
+use crate::CoveragePoint;
 use crate::cluster::Cluster;
 use crate::drive::{Checked, Event};
 
@@ -20,30 +20,32 @@ const LOOKS: u32 = 4;
 impl Cluster {
     /// Resets the connection between two servers and notifies both.
     pub fn hang_up(&mut self, a: NodeId, b: NodeId) {
-        let at = self.scene.now + self.scene.options.network.replies.delay_max;
+        let at = self.env.now + self.env.options.network.replies.delay_max;
         for (to, member) in [(a, b), (b, a)] {
-            self.scene.queue.push(at, Event::Lost { to, member });
+            self.env.queue.push(at, Event::Lost { to, member });
         }
     }
 
     /// Starts periodic connection checks on a newly started server.
     pub(crate) fn begin_looking(&mut self, id: NodeId) {
-        if let Some(machine) = self.scene.machines.get_mut(id)
-            && self.scene.options.timing.hibernate_after.is_some()
+        if let Some(machine) = self.env.machines.get_mut(id)
+            && self.env.options.timing.hibernate_after.is_some()
         {
             machine.lines.clear();
-            self.scene.queue.push(self.scene.now, Event::Look { node: id, life: machine.life });
+            self.env
+                .queue
+                .push(self.env.now, Event::Look { node: id, generation: machine.generation });
         }
     }
 
     /// Detects members that have stopped responding. As in `server`, the timeout is measured in
     /// checks rather than elapsed time, so a long local pause counts as only one missed check.
     pub(crate) fn look(&mut self, id: NodeId) -> Checked {
-        let every = self.scene.options.timing.election_min / LOOKS;
+        let every = self.env.options.timing.election_min / LOOKS;
         let heard: BTreeMap<NodeId, bool> = self.others_heard_by(id);
-        let Some(machine) = self.scene.machines.get_mut(id) else { return Ok(()) };
-        let event = Event::Look { node: id, life: machine.life };
-        self.scene.queue.push(self.scene.now + every, event);
+        let Some(machine) = self.env.machines.get_mut(id) else { return Ok(()) };
+        let event = Event::Look { node: id, generation: machine.generation };
+        self.env.queue.push(self.env.now + every, event);
         let mut lost = Vec::new();
         for (member, heard) in heard {
             match machine.lines.get_mut(&member) {
@@ -57,7 +59,7 @@ impl Cluster {
         }
         machine.lines.retain(|member, _| !lost.contains(member));
         for member in lost {
-            self.scene.reach(Situation::FellSilent);
+            self.env.reach(CoveragePoint::FellSilent);
             self.tell_all(id, || Told::MemberLost(member))?;
         }
         Ok(())
@@ -65,10 +67,10 @@ impl Cluster {
 
     /// For each peer, whether its keep-alives would reach this server.
     fn others_heard_by(&self, id: NodeId) -> BTreeMap<NodeId, bool> {
-        let others = self.scene.machines.iter().filter(|(other, _)| *other != id);
+        let others = self.env.machines.iter().filter(|(other, _)| *other != id);
         let heard = others.map(|(other, machine)| {
-            let lives = machine.is_awake(self.scene.now);
-            (other, lives && !self.scene.network.is_cut(other, id))
+            let is_alive = machine.is_awake(self.env.now);
+            (other, is_alive && !self.env.network.is_cut(other, id))
         });
         heard.collect()
     }

@@ -7,11 +7,11 @@ use std::marker::PhantomData;
 use std::rc::Rc;
 
 use quorate_contracts::{GroupId, NodeId, Recovered, RequestId, Service};
-use quorate_node::{Front, Group, Hosted};
+use quorate_node::{ClientAdapter, Group, Hosted};
 use quorate_raft::{Config, Raft, Replica};
 use quorate_roster::{List, Registrar, Registry};
 
-use crate::environment::Scene;
+use crate::environment::SimEnvironment;
 use crate::invariants::Checks;
 use crate::members::Listed;
 
@@ -50,7 +50,7 @@ pub(crate) struct Clients<S: Service> {
 }
 
 /// This front end never produces requests, because the scenario submits them directly.
-impl<S: Service> Front<S> for Clients<S> {
+impl<S: Service> ClientAdapter<S> for Clients<S> {
     fn requests(&mut self, _: &mut Vec<S::Request>) {}
 
     fn reply(&mut self, reply: S::Reply) {
@@ -61,7 +61,7 @@ impl<S: Service> Front<S> for Clients<S> {
 pub(crate) type Simulated<S> = Group<S, Clients<S>, Checks>;
 
 /// A group with its service type erased.
-pub(crate) trait AnyGroup: Hosted<Scene> + Any {
+pub(crate) trait AnyGroup: Hosted<SimEnvironment> + Any {
     fn raft(&self) -> &Raft;
 }
 
@@ -90,7 +90,7 @@ pub(crate) struct Start {
     pub(crate) seed: u64,
 }
 
-type Make = Box<dyn FnMut(Start, &mut Scene) -> Box<dyn AnyGroup>>;
+type Make = Box<dyn FnMut(Start, &mut SimEnvironment) -> Box<dyn AnyGroup>>;
 
 /// The group definitions for a new cluster.
 #[derive(Default)]
@@ -122,12 +122,12 @@ impl Groups {
     ) -> Handle<S> {
         let (nth, replies) = (self.made.len(), Replies::default());
         let handle = Handle { id, replies: replies.clone(), service: PhantomData };
-        let start = move |Start { config, recovered, seed }: Start, scene: &mut Scene| {
+        let start = move |Start { config, recovered, seed }: Start, env: &mut SimEnvironment| {
             let (config, durable) = (config.of_group(id), recovered.mark);
             let node = config.node;
             let (machine, service) = make(node, seed);
             let replica = Replica::new(config, recovered, machine, service, seed);
-            scene.started(nth, &replica);
+            env.started(nth, &replica);
             let clients = Clients { node, replies: replies.clone() };
             let group: Simulated<S> = Group::new(id, replica, durable, clients, Checks { nth });
             Box::new(group) as Box<dyn AnyGroup>

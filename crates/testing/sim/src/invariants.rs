@@ -6,19 +6,19 @@ use quorate_contracts::{Time, When, WriteMark};
 use quorate_node::Probe;
 use quorate_raft::{Body, ChangeOutcome, Message, Replica, ReplicaMessage, TransferOutcome};
 
-use crate::coverage::Seen;
+use crate::coverage::CoverageState;
 use crate::drive::Checked;
-use crate::environment::Scene;
+use crate::environment::SimEnvironment;
 use crate::servers::Servers;
-use crate::{Happening, NodeRole, NodeState, Safety, Situation, Situations, Violation};
+use crate::{Coverage, CoveragePoint, NodeRole, NodeState, Safety, TraceEventKind, Violation};
 
 /// The observer's state for one group.
 #[derive(Debug, Default)]
 pub(crate) struct Watched {
     pub(crate) safety: Safety,
-    pub(crate) situations: Situations,
+    pub(crate) situations: Coverage,
     /// Each running server's state after its last step.
-    seen: Servers<Seen>,
+    seen: Servers<CoverageState>,
     /// The servers with a leadership transfer in progress.
     transferring: Servers<bool>,
 }
@@ -26,7 +26,7 @@ pub(crate) struct Watched {
 impl Watched {
     /// Records that a server crashed or was replaced.
     pub(crate) fn gone(&mut self, id: NodeId) {
-        self.seen.set(id, Seen::default());
+        self.seen.set(id, CoverageState::default());
         self.transferring.set(id, false);
     }
 
@@ -38,14 +38,14 @@ impl Watched {
     /// Records that a server answered a read index request.
     pub(crate) fn answers_read(&mut self, from: NodeId) {
         if self.transferring.get(from) == Some(&true) {
-            self.situations.reach(Situation::ReadDuringTransfer);
+            self.situations.reach(CoveragePoint::ReadDuringTransfer);
         }
     }
 
     pub(crate) fn finished_snapshot(&mut self, at: NodeId) {
-        self.situations.reach(Situation::SnapshotFinished);
-        if self.seen.get(at).is_some_and(Seen::is_joint) {
-            self.situations.reach(Situation::SnapshotDuringChange);
+        self.situations.reach(CoveragePoint::SnapshotFinished);
+        if self.seen.get(at).is_some_and(CoverageState::is_joint) {
+            self.situations.reach(CoveragePoint::SnapshotDuringChange);
         }
     }
 
@@ -79,7 +79,7 @@ impl Watched {
 
     /// Records a server's state after a step.
     fn observe<S: Service>(&mut self, id: NodeId, replica: &Replica<S>) {
-        let now = Seen::of(replica.raft());
+        let now = CoverageState::of(replica.raft());
         let before = self.seen.get(id).copied().unwrap_or_default();
         self.seen.set(id, now);
         self.situations.stepped(&before, &now, replica.raft());
@@ -90,11 +90,11 @@ impl Watched {
     }
 }
 
-impl Scene {
+impl SimEnvironment {
     /// Records that a server started a group from its recovered state.
     pub(crate) fn started<S: Service>(&mut self, group: usize, replica: &Replica<S>) {
         let watched = &mut self.groups[group].1;
-        watched.seen.set(replica.raft().node(), Seen::of(replica.raft()));
+        watched.seen.set(replica.raft().node(), CoverageState::of(replica.raft()));
         let started = watched.safety.started(replica);
         self.checked(started);
         if self.options.trace && group == 0 {
@@ -112,8 +112,10 @@ impl Scene {
         let durable = |entry: EntryId| {
             let members = raft.membership();
             let stands = |id| {
-                let life = members.life_of(id);
-                machines.get(id).is_some_and(|machine| machine.stands_for(group, life, entry))
+                let incarnation = members.incarnation_of(id);
+                machines
+                    .get(id)
+                    .is_some_and(|machine| machine.counts_as_holding(group, incarnation, entry))
             };
             members.is_quorum(stands)
         };
@@ -125,7 +127,7 @@ impl Scene {
     fn note_state<S: Service>(&mut self, replica: &Replica<S>) {
         let state = state_of(replica);
         if self.shown.insert(state.node, state) != Some(state) {
-            self.note(|| Happening::State(state));
+            self.note(|| TraceEventKind::State(state));
         }
     }
 }
@@ -153,18 +155,18 @@ pub(crate) struct Checks {
     pub(crate) nth: usize,
 }
 
-impl<S: Service> Probe<S, Scene> for Checks {
+impl<S: Service> Probe<S, SimEnvironment> for Checks {
     fn received(
         &mut self,
         replica: &Replica<S>,
         _: NodeId,
         message: &ReplicaMessage<S::Message>,
-        scene: &mut Scene,
+        env: &mut SimEnvironment,
     ) {
-        if scene.options.measure {
-            scene.traffic.arrives(scene.at, message);
+        if env.options.measure {
+            env.traffic.arrives(env.at, message);
         }
-        scene.groups[self.nth].1.situations.arrives::<S>(replica.raft(), message);
+        env.groups[self.nth].1.situations.arrives::<S>(replica.raft(), message);
     }
 
     fn persists(
@@ -172,16 +174,16 @@ impl<S: Service> Probe<S, Scene> for Checks {
         replica: &Replica<S>,
         mark: WriteMark,
         record: &Record,
-        scene: &mut Scene,
+        env: &mut SimEnvironment,
     ) {
-        let watched = &mut scene.groups[self.nth].1;
+        let watched = &mut env.groups[self.nth].1;
         match watched.safety.writes(replica, record) {
             Ok(Some((first, last))) => watched.situations.removed(first, last),
             Ok(None) => {}
-            Err(violation) => scene.checked(Err(violation)),
+            Err(violation) => env.checked(Err(violation)),
         }
-        let node = scene.at;
-        scene.note_of(self.nth, || Happening::Wrote {
+        let node = env.at;
+        env.note_of(self.nth, || TraceEventKind::Wrote {
             node,
             mark,
             truncated: record.truncate_from,
@@ -196,7 +198,7 @@ impl<S: Service> Probe<S, Scene> for Checks {
         replica: &Replica<S>,
         when: When,
         message: &ReplicaMessage<S::Message>,
-        scene: &mut Scene,
+        env: &mut SimEnvironment,
     ) {
         let ReplicaMessage::Raft(raft) = message else { return };
         let (Body::Accepted { matched, .. } | Body::Full { matched, .. }) = raft.body else {
@@ -205,51 +207,51 @@ impl<S: Service> Probe<S, Scene> for Checks {
         let term = replica.raft().term_at(matched);
         let Some(term) = term.filter(|_| matched > LogIndex::ZERO) else { return };
         let entry = EntryId::new(matched, term);
-        if scene.machine().stores[self.nth].holds_by(entry, when) {
+        if env.machine().stores[self.nth].holds_by(entry, when) {
             return;
         }
-        let id = scene.at;
+        let id = env.at;
         let what = format!("{id} acknowledges {entry} {when}, which its disk will not have then");
-        scene.checked(Err(Violation { property: "Durable before acknowledged", what }));
+        env.checked(Err(Violation { property: "Durable before acknowledged", what }));
     }
 
-    fn durable(&mut self, mark: WriteMark, scene: &mut Scene) {
-        let node = scene.at;
-        scene.note_of(self.nth, || Happening::Durable { node, mark });
+    fn durable(&mut self, mark: WriteMark, env: &mut SimEnvironment) {
+        let node = env.at;
+        env.note_of(self.nth, || TraceEventKind::Durable { node, mark });
     }
 
-    fn transferred(&mut self, outcome: TransferOutcome, scene: &mut Scene) {
-        let (id, watched) = (scene.at, &mut scene.groups[self.nth].1);
+    fn transferred(&mut self, outcome: TransferOutcome, env: &mut SimEnvironment) {
+        let (id, watched) = (env.at, &mut env.groups[self.nth].1);
         watched.transferring.set(id, false);
         match outcome {
             TransferOutcome::SteppedDown { to } => {
-                let leads = watched.seen.get(to).is_some_and(Seen::leads);
+                let leads = watched.seen.get(to).is_some_and(CoverageState::leads);
                 watched.situations.stepped_down_for(to, leads);
             }
             TransferOutcome::TimedOut { .. } => {
-                watched.situations.reach(Situation::TransferTimedOut);
+                watched.situations.reach(CoveragePoint::TransferTimedOut);
             }
             _ => {}
         }
         let text = || format!("transfer: {outcome:?}");
-        scene.note_of(self.nth, || Happening::Said { node: Some(id), text: text() });
+        env.note_of(self.nth, || TraceEventKind::Note { node: Some(id), text: text() });
     }
 
-    fn members_changed(&mut self, outcome: &ChangeOutcome, scene: &mut Scene) {
+    fn members_changed(&mut self, outcome: &ChangeOutcome, env: &mut SimEnvironment) {
         if let ChangeOutcome::Done { .. } = outcome {
-            scene.groups[self.nth].1.situations.reach(Situation::MembersChanged);
+            env.groups[self.nth].1.situations.reach(CoveragePoint::MembersChanged);
         }
-        let (node, text) = (Some(scene.at), || format!("change of members: {outcome:?}"));
-        scene.note_of(self.nth, || Happening::Said { node, text: text() });
+        let (node, text) = (Some(env.at), || format!("change of members: {outcome:?}"));
+        env.note_of(self.nth, || TraceEventKind::Note { node, text: text() });
     }
 
-    fn stepped(&mut self, _: Time, replica: &Replica<S>, scene: &mut Scene) {
-        scene.events += 1;
-        scene.check(self.nth, replica);
-        let id = scene.at;
-        scene.groups[self.nth].1.observe(id, replica);
-        if scene.options.trace && self.nth == 0 {
-            scene.note_state(replica);
+    fn stepped(&mut self, _: Time, replica: &Replica<S>, env: &mut SimEnvironment) {
+        env.events += 1;
+        env.check(self.nth, replica);
+        let id = env.at;
+        env.groups[self.nth].1.observe(id, replica);
+        if env.options.trace && self.nth == 0 {
+            env.note_state(replica);
         }
     }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use quorate_contracts::NodeId;
 use quorate_node::{Detector, Event as Told};
 
-use crate::Situation;
+use crate::CoveragePoint;
 use crate::cluster::Cluster;
 use crate::drive::{Checked, Event};
 
@@ -27,8 +27,8 @@ pub(crate) enum Keepalive {
 impl Cluster {
     /// Starts failure detection on a newly started server.
     pub(crate) fn begin_keepalives(&mut self, id: NodeId) {
-        if let Some(machine) = self.scene.machines.get_mut(id)
-            && self.scene.options.adaptive_detection
+        if let Some(machine) = self.env.machines.get_mut(id)
+            && self.env.options.adaptive_detection
         {
             machine.detectors.clear();
             self.schedule_keepalive(id, Duration::ZERO, Keepalive::Send);
@@ -36,13 +36,13 @@ impl Cluster {
     }
 
     pub(crate) fn keepalive(&mut self, id: NodeId, step: Keepalive) -> Checked {
-        let (now, interval) = (self.clock(id), self.scene.options.timing.election_min / KEEPALIVES);
-        let delay = self.scene.options.network.requests.delay_max;
-        let Some(machine) = self.scene.machines.get_mut(id) else { return Ok(()) };
+        let (now, interval) = (self.clock(id), self.env.options.timing.election_min / KEEPALIVES);
+        let delay = self.env.options.network.requests.delay_max;
+        let Some(machine) = self.env.machines.get_mut(id) else { return Ok(()) };
         match step {
             Keepalive::Send => {
                 for to in self.ids() {
-                    if to != id && !self.scene.network.is_cut(id, to) {
+                    if to != id && !self.env.network.is_cut(id, to) {
                         self.schedule_keepalive(to, delay, Keepalive::Arrive(id));
                     }
                 }
@@ -60,7 +60,7 @@ impl Cluster {
                 let detector = machine.detectors.get_mut(&member).filter(is_due);
                 match detector.map(|detector| detector.check(now)) {
                     Some(true) => {
-                        self.scene.reach(Situation::FellSilent);
+                        self.env.reach(CoveragePoint::FellSilent);
                         return self.tell_all(id, || Told::MemberLost(member));
                     }
                     Some(false) => self.schedule_check(id, member),
@@ -72,16 +72,16 @@ impl Cluster {
     }
 
     fn schedule_check(&mut self, id: NodeId, member: NodeId) {
-        if let Some(machine) = self.scene.machines.get(id)
+        if let Some(machine) = self.env.machines.get(id)
             && let Some(due) = machine.detectors.get(&member).and_then(Detector::deadline)
         {
-            let delay = machine.clock.global(due).since(self.scene.now);
+            let delay = machine.clock.global(due).since(self.env.now);
             self.schedule_keepalive(id, delay, Keepalive::Check(member));
         }
     }
 
     fn schedule_keepalive(&mut self, node: NodeId, delay: Duration, step: Keepalive) {
-        let event = Event::Keepalive { node, life: self.life(node), step };
-        self.scene.queue.push(self.scene.now + delay, event);
+        let event = Event::Keepalive { node, generation: self.generation(node), step };
+        self.env.queue.push(self.env.now + delay, event);
     }
 }

@@ -35,14 +35,14 @@ mod world;
 
 pub use clock::Clock;
 pub use cluster::{Cluster, WorldOptions};
-pub use coverage::{Situation, Situations};
+pub use coverage::{Coverage, CoveragePoint};
 pub use disk::{DiskFaults, Lane, SECTOR_BYTES, SimDisk};
 pub use disk_store::DiskOptions;
 pub use group::{Groups, Handle};
-pub use network::{MessageFault, Mishap, Network, NetworkOptions, Passage};
+pub use network::{LinkProfile, MessageFault, MessageFaultKind, Network, NetworkOptions};
 pub use peers::{DiskContent, Peers};
 pub use safety::{Safety, Violation};
 pub use store::{MemoryStore, StoreOptions};
-pub use trace::{Happening, NodeRole, NodeState, TraceEvent, TraceHash};
+pub use trace::{NodeRole, NodeState, TraceEvent, TraceEventKind, TraceHash};
 pub use traffic::Traffic;
 pub use world::World;

@@ -31,7 +31,7 @@ pub(crate) struct Machine {
     pub(crate) is_upgraded: bool,
     pub(crate) is_up: bool,
     /// The process generation. Events scheduled for an earlier generation are dropped.
-    pub(crate) life: u64,
+    pub(crate) generation: u64,
     /// The next deadline, in local time.
     pub(crate) due: Option<Time>,
     /// The time of the scheduled wake-up.
@@ -73,7 +73,7 @@ impl Machine {
             roster: None,
             is_upgraded: false,
             is_up: false,
-            life: 0,
+            generation: 0,
             due: None,
             wake_at: None,
             lines: BTreeMap::new(),
@@ -86,14 +86,14 @@ impl Machine {
 
     /// Whether the given incarnation of this server can be counted as holding a durable copy of the
     /// entry.
-    pub(crate) fn stands_for(
+    pub(crate) fn counts_as_holding(
         &self,
         group: usize,
-        life: Option<Incarnation>,
+        incarnation: Option<Incarnation>,
         entry: EntryId,
     ) -> bool {
-        let known = life.and_then(|life| self.before.get(&life));
-        known.unwrap_or(&self.stores)[group].stands_for(entry)
+        let known = incarnation.and_then(|incarnation| self.before.get(&incarnation));
+        known.unwrap_or(&self.stores)[group].counts_as_holding(entry)
     }
 
     /// Replaces the server with a new incarnation, which has empty disks and waits to be added.

@@ -1,11 +1,11 @@
 //! Applies the system group's member list to the simulated servers. Like `server`, this module uses
-//! `quorate_node::Following`. The simulator does not reject connections from non-members, so
+//! `quorate_node::MembershipTracker`. The simulator does not reject connections from non-members, so
 //! removed servers can still communicate.
 
 use quorate_contracts::NodeId;
-use quorate_node::{Following, Taken};
+use quorate_node::{MembershipTracker, RosterComparison};
+use quorate_roster::{Convergence, Roster, RosterVersion, Ticket};
 use quorate_roster::{List, NotChanged, Registrar, RegistrarReply, RegistrarRequest};
-use quorate_roster::{Roster, RosterVersion, Standing, Ticket};
 
 use crate::Violation;
 use crate::cluster::Cluster;
@@ -32,25 +32,25 @@ impl Listed {
 impl Cluster {
     /// Loads the member list for a server that is starting. If the server has no saved list, the
     /// configured list is used.
-    pub(crate) fn begin_following(&self, id: NodeId) -> Following {
-        let remembered = self.scene.machines.get(id).and_then(|machine| machine.roster.clone());
+    pub(crate) fn start_tracker(&self, id: NodeId) -> MembershipTracker {
+        let remembered = self.env.machines.get(id).and_then(|machine| machine.roster.clone());
         let members = || self.listed.as_ref().map(|listed| listed.founders.clone());
         let configured =
             || Roster { version: RosterVersion(0), members: members().unwrap_or_default() };
-        Following::new(id, remembered.unwrap_or_else(configured))
+        MembershipTracker::new(id, remembered.unwrap_or_else(configured))
     }
 
     /// Returns the latest member list known to a server. The server does not have to be running.
     pub fn roster(&self, id: NodeId) -> Roster {
         match self.nodes.get(id).and_then(Option::as_ref) {
-            Some(node) => node.following().roster().clone(),
-            None => self.begin_following(id).roster().clone(),
+            Some(node) => node.tracker().roster().clone(),
+            None => self.start_tracker(id).roster().clone(),
         }
     }
 
     /// Returns the progress of a running server's groups in adopting the member list.
-    pub fn standing(&self, id: NodeId) -> Option<Standing> {
-        Some(self.nodes.get(id)?.as_ref()?.standing())
+    pub fn convergence(&self, id: NodeId) -> Option<Convergence> {
+        Some(self.nodes.get(id)?.as_ref()?.convergence())
     }
 
     /// Removes and returns the results of membership changes. Each result is paired with the server
@@ -69,7 +69,7 @@ impl Cluster {
                 RegistrarReply::News(roster) => self.take_roster(id, roster)?,
                 RegistrarReply::Confirmed(Some(roster)) => {
                     self.take_roster(id, roster.clone())?;
-                    self.act(id, |node, now, scene| node.take_step(now, &roster, scene))?;
+                    self.act(id, |node, now, env| node.take_step(now, &roster, env))?;
                 }
                 RegistrarReply::Confirmed(None) => {}
                 RegistrarReply::Younger(_) if !self.is_upgraded(id) => {
@@ -77,8 +77,8 @@ impl Cluster {
                     let property = "Groups begin once all members know them";
                     return Err(Violation { property, what });
                 }
-                RegistrarReply::Younger(younger) => {
-                    self.act(id, |node, now, scene| node.begin(now, &younger, scene))?;
+                RegistrarReply::Younger(initial_members) => {
+                    self.act(id, |node, now, env| node.begin(now, &initial_members, env))?;
                 }
                 RegistrarReply::Changed { ticket: UNASKED, .. } => {}
                 RegistrarReply::Changed { outcome, .. } => {
@@ -93,9 +93,9 @@ impl Cluster {
 
     /// Stores a newer member list on a server. The list survives crashes.
     fn take_roster(&mut self, id: NodeId, roster: Roster) -> Checked {
-        self.act(id, |node, now, scene| {
-            if node.take_roster(now, roster) != Taken::Known {
-                scene.machine().roster = Some(node.following().roster().clone());
+        self.act(id, |node, now, env| {
+            if node.take_roster(now, roster) != RosterComparison::Known {
+                env.machine().roster = Some(node.tracker().roster().clone());
             }
         })
     }
@@ -107,7 +107,7 @@ impl Cluster {
             return Ok(());
         }
         let mut change = None;
-        self.act(id, |node, now, scene| change = node.announce(now, scene))?;
+        self.act(id, |node, now, env| change = node.announce(now, env))?;
         match (&self.listed, change) {
             (Some(listed), Some(change)) => {
                 let group = listed.group.clone();
@@ -121,11 +121,11 @@ impl Cluster {
     /// If a server's membership check is due, lets it check the progress of its groups.
     pub(crate) fn follow_list(&mut self, id: NodeId) -> Checked {
         let (node, now) = (self.nodes.get(id).and_then(Option::as_ref), self.clock(id));
-        if !node.is_some_and(|node| node.following().is_due(now)) {
+        if !node.is_some_and(|node| node.tracker().is_due(now)) {
             return Ok(());
         }
         let mut confirm = false;
-        self.act(id, |node, now, scene| confirm = node.follow(now, scene))?;
+        self.act(id, |node, now, env| confirm = node.follow(now, env))?;
         match &self.listed {
             Some(listed) if confirm => {
                 let group = listed.group.clone();

@@ -13,7 +13,7 @@ use quorate_contracts::{NodeId, Random};
 
 /// Delays and fault rates for one kind of message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Passage {
+pub struct LinkProfile {
     /// The minimum delay.
     pub delay_min: Duration,
     /// The maximum delay of a message that is not late. Each message gets its own delay, so
@@ -32,7 +32,7 @@ pub struct Passage {
     pub late_max: Duration,
 }
 
-impl Default for Passage {
+impl Default for LinkProfile {
     /// A quiet LAN.
     fn default() -> Self {
         Self {
@@ -44,7 +44,7 @@ impl Default for Passage {
     }
 }
 
-impl Passage {
+impl LinkProfile {
     /// A link without delay or loss.
     pub const INSTANT: Self = Self {
         delay_min: Duration::ZERO,
@@ -61,35 +61,35 @@ impl Passage {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct NetworkOptions {
     /// The settings for requests.
-    pub requests: Passage,
+    pub requests: LinkProfile,
     /// The settings for replies.
-    pub replies: Passage,
+    pub replies: LinkProfile,
 }
 
 impl NetworkOptions {
     /// Uses the same settings for requests and replies.
-    pub const fn both(passage: Passage) -> Self {
-        Self { requests: passage, replies: passage }
+    pub const fn both(profile: LinkProfile) -> Self {
+        Self { requests: profile, replies: profile }
     }
 
     /// The reliable network of the MIT labs (`labrpc`), which neither delays nor drops messages.
-    pub const LABRPC: Self = Self::both(Passage::INSTANT);
+    pub const LABRPC: Self = Self::both(LinkProfile::INSTANT);
 
     /// The unreliable network of the MIT labs. It delays requests by up to 26 ms and drops 10% of
     /// all messages.
     pub const LABRPC_UNRELIABLE: Self = Self {
-        requests: Passage {
+        requests: LinkProfile {
             delay_max: Duration::from_millis(26),
             loss_ppm: 100_000,
-            ..Passage::INSTANT
+            ..LinkProfile::INSTANT
         },
-        replies: Passage { loss_ppm: 100_000, ..Passage::INSTANT },
+        replies: LinkProfile { loss_ppm: 100_000, ..LinkProfile::INSTANT },
     };
 
     /// The labs' unreliable network in its "long reordering" mode, which delays two thirds of the
     /// replies by an extra 200 to 2,200 ms.
     pub const LABRPC_LONG_REORDERING: Self = Self {
-        replies: Passage {
+        replies: LinkProfile {
             late_ppm: 666_667,
             late_min: Duration::from_millis(200),
             late_max: Duration::from_millis(2_000),
@@ -101,7 +101,7 @@ impl NetworkOptions {
 
 /// A fault that affects a single message.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub enum Mishap {
+pub enum MessageFaultKind {
     /// The message is dropped.
     Lost,
     /// The message is delivered twice.
@@ -120,12 +120,12 @@ pub struct MessageFault {
     /// The message's one-based number on this link.
     pub nth: u64,
     /// The type of fault.
-    pub mishap: Mishap,
+    pub fault_kind: MessageFaultKind,
 }
 
 /// A link's random streams.
 #[derive(Clone, Debug)]
-struct Luck {
+struct LinkRng {
     delays: Random,
     losses: Random,
     doubles: Random,
@@ -135,7 +135,7 @@ struct Luck {
 /// A directed link between two servers.
 #[derive(Debug)]
 struct Link {
-    luck: Luck,
+    rng: LinkRng,
     sent: u64,
     /// Whether the link drops all messages.
     cut: bool,
@@ -159,7 +159,7 @@ impl Network {
     /// Creates a fully connected network of servers 1 to `nodes`. Each link derives its streams from `random`.
     pub fn new(options: NetworkOptions, nodes: u64, random: &Random) -> Self {
         let link = |from: u64, to: u64| Link {
-            luck: Luck::new(&random.derive(&format!("{from} to {to}"))),
+            rng: LinkRng::new(&random.derive(&format!("{from} to {to}"))),
             sent: 0,
             cut: false,
         };
@@ -228,39 +228,39 @@ impl Network {
         to: NodeId,
         is_request: bool,
     ) -> [Option<Duration>; 2] {
-        let passage = if is_request { self.options.requests } else { self.options.replies };
+        let profile = if is_request { self.options.requests } else { self.options.replies };
         let link = self.link(from, to);
         link.sent += 1;
         let (cut, nth) = (link.cut, link.sent);
-        let Luck { delays, losses, doubles, late } = &mut link.luck;
-        let first = ordinary(&passage, delays);
-        let lost = happens(passage.loss_ppm, losses);
-        let doubled = happens(passage.duplicate_ppm, doubles).then(|| ordinary(&passage, doubles));
-        let late = happens(passage.late_ppm, late).then(|| lateness(&passage, late));
+        let LinkRng { delays, losses, doubles, late } = &mut link.rng;
+        let first = ordinary(&profile, delays);
+        let lost = happens(profile.loss_ppm, losses);
+        let doubled = happens(profile.duplicate_ppm, doubles).then(|| ordinary(&profile, doubles));
+        let late = happens(profile.late_ppm, late).then(|| lateness(&profile, late));
         if cut {
             return [None, None];
         }
-        let fault = |mishap| MessageFault { from, to, nth, mishap };
-        if lost && self.befalls(fault(Mishap::Lost)) {
+        let fault = |fault_kind| MessageFault { from, to, nth, fault_kind };
+        if lost && self.should_inject(fault(MessageFaultKind::Lost)) {
             return [None, None];
         }
-        let late = late.filter(|_| self.befalls(fault(Mishap::Late)));
-        let doubled = doubled.filter(|_| self.befalls(fault(Mishap::Doubled)));
+        let late = late.filter(|_| self.should_inject(fault(MessageFaultKind::Late)));
+        let doubled = doubled.filter(|_| self.should_inject(fault(MessageFaultKind::Doubled)));
         [Some(first + late.unwrap_or_default()), doubled]
     }
 
     /// Returns whether a randomly generated fault should be injected. If so, the fault is also
     /// recorded.
-    fn befalls(&mut self, fault: MessageFault) -> bool {
-        let befalls = self.only.as_ref().is_none_or(|only| only.contains(&fault));
-        if befalls && let Some(recorded) = &mut self.recorded {
+    fn should_inject(&mut self, fault: MessageFault) -> bool {
+        let should_inject = self.only.as_ref().is_none_or(|only| only.contains(&fault));
+        if should_inject && let Some(recorded) = &mut self.recorded {
             recorded.push(fault);
         }
-        befalls
+        should_inject
     }
 }
 
-impl Luck {
+impl LinkRng {
     fn new(random: &Random) -> Self {
         let [delays, losses, doubles, late] =
             ["delays", "losses", "doubles", "late"].map(|kind| random.derive(kind));
@@ -272,14 +272,14 @@ fn happens(ppm: u32, random: &mut Random) -> bool {
     ppm > 0 && random.chance_ppm(ppm)
 }
 
-fn ordinary(passage: &Passage, random: &mut Random) -> Duration {
-    let (low, high) = (passage.delay_min.as_nanos(), passage.delay_max.as_nanos());
+fn ordinary(profile: &LinkProfile, random: &mut Random) -> Duration {
+    let (low, high) = (profile.delay_min.as_nanos(), profile.delay_max.as_nanos());
     Duration::from_nanos(random.between(low as u64, high as u64))
 }
 
-fn lateness(passage: &Passage, random: &mut Random) -> Duration {
-    let bound = 1 + random.below(passage.late_max.as_nanos() as u64);
-    passage.late_min + Duration::from_nanos(random.below(bound))
+fn lateness(profile: &LinkProfile, random: &mut Random) -> Duration {
+    let bound = 1 + random.below(profile.late_max.as_nanos() as u64);
+    profile.late_min + Duration::from_nanos(random.below(bound))
 }
 
 #[cfg(test)]
@@ -300,14 +300,18 @@ mod tests {
     /// Suppressing one fault must not change the others.
     #[test]
     fn omitting_one_message_fault_does_not_affect_other_messages() {
-        let passage = Passage { loss_ppm: 300_000, duplicate_ppm: 300_000, ..Default::default() };
-        let mut all = network(NetworkOptions::both(passage));
+        let profile =
+            LinkProfile { loss_ppm: 300_000, duplicate_ppm: 300_000, ..Default::default() };
+        let mut all = network(NetworkOptions::both(profile));
         all.record();
         let with = arrivals(&mut all, 50);
         let mut kept: BTreeSet<MessageFault> = all.recorded().iter().copied().collect();
-        let left_out = *kept.iter().find(|f| f.mishap == Mishap::Lost).expect("300 in a thousand");
+        let left_out = *kept
+            .iter()
+            .find(|f| f.fault_kind == MessageFaultKind::Lost)
+            .expect("300 in a thousand");
         kept.remove(&left_out);
-        let mut some = network(NetworkOptions::both(passage));
+        let mut some = network(NetworkOptions::both(profile));
         some.only(kept);
         some.network_noise();
         let without = arrivals(&mut some, 50);
@@ -319,10 +323,10 @@ mod tests {
     /// RAFT-25: enabling one fault type does not change the other faults that a seed produces.
     #[test]
     fn one_kind_of_fault_does_not_reshuffle_another() {
-        let lossy = Passage { loss_ppm: 300_000, ..Default::default() };
-        let bad = Passage { duplicate_ppm: 300_000, late_ppm: 300_000, ..lossy };
-        let [calm, lossy, bad] = [Passage::default(), lossy, bad]
-            .map(|passage| arrivals(&mut network(NetworkOptions::both(passage)), 100));
+        let lossy = LinkProfile { loss_ppm: 300_000, ..Default::default() };
+        let bad = LinkProfile { duplicate_ppm: 300_000, late_ppm: 300_000, ..lossy };
+        let [calm, lossy, bad] = [LinkProfile::default(), lossy, bad]
+            .map(|profile| arrivals(&mut network(NetworkOptions::both(profile)), 100));
         for ((calm, lossy), bad) in calm.iter().zip(&lossy).zip(&bad) {
             assert!(lossy == calm || lossy[0].is_none());
             assert_eq!(bad[0].is_some(), lossy[0].is_some());

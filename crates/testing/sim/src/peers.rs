@@ -11,17 +11,17 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use quorate_contracts::{
-    Incarnation, Input, LogIndex, NodeId, Process, Random, Room, SnapshotOutput, Time, When,
+    DiskSpace, Incarnation, Input, LogIndex, NodeId, Process, Random, SnapshotOutput, Time, When,
     WriteMark,
 };
-use quorate_node::{Gated, Outlet};
+use quorate_node::{GatedProcess, OutputSink};
 
 use self::disk::Disk;
 pub use self::disk::DiskContent;
 use self::tracer::Tracer;
 use crate::queue::Queue;
 use crate::servers::Servers;
-use crate::{Clock, Happening, Network, NetworkOptions, NodeState, TraceEvent};
+use crate::{Clock, Network, NetworkOptions, NodeState, TraceEvent, TraceEventKind};
 
 /// Builds a server's process from its disk content.
 type Make<P> = Box<dyn Fn(NodeId, &DiskContent<<P as Process>::Record>) -> P>;
@@ -30,16 +30,16 @@ type Make<P> = Box<dyn Fn(NodeId, &DiskContent<<P as Process>::Record>) -> P>;
 enum Event<P: Process> {
     Deliver { from: NodeId, number: u64, message: P::Message },
     Request { request: P::Request },
-    Room(Room),
-    Written { life: u64 },
-    Files { life: u64, work: SnapshotOutput },
-    Wake { life: u64 },
+    Room(DiskSpace),
+    Written { generation: u64 },
+    Files { generation: u64, work: SnapshotOutput },
+    Wake { generation: u64 },
 }
 
 /// A server. Its disk survives process crashes.
 struct Peer<P: Process> {
-    process: Option<Gated<P>>,
-    life: u64,
+    process: Option<GatedProcess<P>>,
+    generation: u64,
     disk: Disk<P>,
     clock: Clock,
     /// The events queued during a pause, or `None` if the server is not paused.
@@ -71,7 +71,7 @@ struct World<P: Process> {
     tracer: Option<Tracer<P>>,
 }
 
-impl<P: Process> Outlet<P> for World<P>
+impl<P: Process> OutputSink<P> for World<P>
 where
     P::Message: Clone,
 {
@@ -85,7 +85,10 @@ where
         if let Some(tracer) = &mut self.tracer {
             let arrives = delays.clone().map(|delay| self.now + delay).collect();
             let (from, about) = (self.at, (tracer.describe)(&message));
-            tracer.note(self.now, Happening::Sent { message: self.sent, from, to, about, arrives });
+            tracer.note(
+                self.now,
+                TraceEventKind::Sent { message: self.sent, from, to, about, arrives },
+            );
         }
         for delay in delays {
             let event =
@@ -131,7 +134,7 @@ where
         let random = Random::new(seed);
         let peer = |_| Peer {
             process: None,
-            life: 0,
+            generation: 0,
             disk: Disk::new(Incarnation::FOUNDER),
             clock: Clock::default(),
             paused: None,
@@ -197,7 +200,7 @@ where
 
     /// A server's process, if it is up.
     pub fn process(&self, id: NodeId) -> Option<&P> {
-        self.peers.get(id).and_then(|peer| peer.process.as_ref()).map(Gated::process)
+        self.peers.get(id).and_then(|peer| peer.process.as_ref()).map(GatedProcess::process)
     }
 
     /// The durable records on a server's disk.
@@ -219,7 +222,8 @@ where
     pub fn crash(&mut self, id: NodeId) {
         let Some(peer) = self.peers.get_mut(id) else { return };
         peer.disk.crash(&mut self.world.disks);
-        (peer.process, peer.life, peer.paused, peer.wake_at) = (None, peer.life + 1, None, None);
+        (peer.process, peer.generation, peer.paused, peer.wake_at) =
+            (None, peer.generation + 1, None, None);
     }
 
     /// If a server is down, restarts it from the state on its disk.
@@ -228,9 +232,9 @@ where
             return;
         };
         let process = (self.make)(id, &peer.disk.content);
-        peer.process = Some(Gated::new(process, peer.disk.content.mark));
+        peer.process = Some(GatedProcess::new(process, peer.disk.content.mark));
         if peer.disk.is_full {
-            self.step(id, Input::Room(Room::Reserve));
+            self.step(id, Input::Room(DiskSpace::Reserve));
         }
         self.settle(id);
     }
@@ -278,7 +282,7 @@ where
     /// snapshots are cancelled.
     pub fn fill_disk(&mut self, id: NodeId, is_full: bool) {
         self.peers.get_mut(id).into_iter().for_each(|peer| peer.disk.is_full = is_full);
-        self.happen(id, Event::Room(if is_full { Room::Reserve } else { Room::Enough }));
+        self.happen(id, Event::Room(if is_full { DiskSpace::Reserve } else { DiskSpace::Enough }));
     }
 
     /// Advances the simulation by `duration`.
@@ -296,22 +300,23 @@ where
         if let Some(waiting) = &mut peer.paused {
             return waiting.push_back(event);
         }
-        let current = peer.life;
+        let current = peer.generation;
         match event {
             Event::Deliver { from, number, message } => {
                 if let (Some(tracer), Some(_)) = (&mut self.world.tracer, &peer.process) {
-                    tracer.note(self.world.now, Happening::Arrived { message: number, to: id });
+                    tracer
+                        .note(self.world.now, TraceEventKind::Arrived { message: number, to: id });
                 }
                 self.step(id, Input::Received { from, message });
             }
             Event::Request { request } => self.step(id, Input::Requested(request)),
             Event::Room(room) => self.step(id, Input::Room(room)),
-            Event::Written { life } if life == current => self.written(id),
-            Event::Files { life, work } if life == current => {
+            Event::Written { generation } if generation == current => self.written(id),
+            Event::Files { generation, work } if generation == current => {
                 let news = peer.disk.work(work);
                 news.into_iter().for_each(|news| self.step(id, Input::Snapshot(news)));
             }
-            Event::Wake { life } if life == current => self.wake(id),
+            Event::Wake { generation } if generation == current => self.wake(id),
             Event::Written { .. } | Event::Files { .. } | Event::Wake { .. } => {}
         }
     }
@@ -349,22 +354,22 @@ where
     fn settle(&mut self, id: NodeId) {
         let World { now, queue, disks, persisted, files, tracer, .. } = &mut self.world;
         let Some(peer) = self.peers.get_mut(id) else { return };
-        let (now, life) = (*now, peer.life);
+        let (now, generation) = (*now, peer.generation);
         if let (Some(tracer), Some(gated)) = (tracer, &peer.process) {
             tracer.observe(now, id, gated.process());
         }
         peer.disk.queue(persisted.drain(..));
         if let Some(took) = peer.disk.begin_write(disks) {
-            queue.push(now + took, (id, Event::Written { life }));
+            queue.push(now + took, (id, Event::Written { generation }));
         }
         for work in files.drain(..) {
             let at = peer.disk.begin_file_work(now, disks);
-            queue.push(at, (id, Event::Files { life, work }));
+            queue.push(at, (id, Event::Files { generation, work }));
         }
         let Some(at) = peer.due().map(|at| at.max(now)) else { return };
         if peer.wake_at.is_none_or(|scheduled| at < scheduled) {
             peer.wake_at = Some(at);
-            queue.push(at, (id, Event::Wake { life }));
+            queue.push(at, (id, Event::Wake { generation }));
         }
     }
 }

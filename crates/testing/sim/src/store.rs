@@ -214,7 +214,7 @@ impl MemoryStore {
 
     /// Whether this entry is durable, or the server knows that it has lost a durable copy. In both
     /// cases, the server will not help elect a leader that lacks it.
-    pub(crate) fn stands_for(&self, id: EntryId) -> bool {
+    pub(crate) fn counts_as_holding(&self, id: EntryId) -> bool {
         self.holds(id)
             || id.index <= self.lacking_through
             || self.lacking.get(&id.index) == Some(&id)

@@ -44,12 +44,12 @@ pub struct TraceEvent {
     /// The true time of the event.
     pub at: Time,
     /// The event.
-    pub what: Happening,
+    pub what: TraceEventKind,
 }
 
 /// The content of a trace event.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Happening {
+pub enum TraceEventKind {
     /// A server's state changed.
     State(NodeState),
     /// A server submitted a record to its disk.
@@ -121,7 +121,7 @@ pub enum Happening {
     /// All links work again.
     Healed,
     /// An annotation from the scenario, such as a client write or the end of faults.
-    Said {
+    Note {
         /// The server involved, if any.
         node: Option<NodeId>,
         /// The annotation.
@@ -184,7 +184,7 @@ pub struct NodeState {
     pub digest: u64,
 }
 
-impl Happening {
+impl TraceEventKind {
     /// Whether the event belongs in a short report, which lists state changes and faults. Messages
     /// and disk events appear only in the trace file.
     pub fn is_headline(&self) -> bool {
@@ -205,7 +205,7 @@ impl Happening {
             | Self::Restarted { node }
             | Self::Stopped { node, .. }
             | Self::Link { from: node, .. } => Some(*node),
-            Self::Said { node, .. } => *node,
+            Self::Note { node, .. } => *node,
             Self::Healed | Self::Violated { .. } | Self::Undecided { .. } => None,
         }
     }
@@ -218,52 +218,52 @@ impl TraceEvent {
         let mut line = Object::default();
         line.number("t", self.at.as_nanos());
         match &self.what {
-            Happening::State(state) => state.to_json(&mut line),
-            Happening::Wrote { node, mark, truncated, entries } => {
+            TraceEventKind::State(state) => state.to_json(&mut line),
+            TraceEventKind::Wrote { node, mark, truncated, entries } => {
                 line.word("e", "wrote").number("n", node.0).number("mark", mark.0);
                 if let Some(index) = truncated {
                     line.number("truncated", index.0);
                 }
                 line.entries("entries", entries);
             }
-            Happening::Durable { node, mark } => {
+            TraceEventKind::Durable { node, mark } => {
                 line.word("e", "durable").number("n", node.0).number("mark", mark.0);
             }
-            Happening::Sent { message, from, to, about, arrives } => {
+            TraceEventKind::Sent { message, from, to, about, arrives } => {
                 line.word("e", "sent").number("n", from.0).number("to", to.0);
                 line.number("id", *message).text("about", about);
                 line.numbers("arrives", arrives.iter().map(|at| at.as_nanos()));
             }
-            Happening::Arrived { message, to } => {
+            TraceEventKind::Arrived { message, to } => {
                 line.word("e", "arrived").number("n", to.0).number("id", *message);
             }
-            Happening::Crashed { node, noticed } => {
+            TraceEventKind::Crashed { node, noticed } => {
                 line.word("e", "crashed").number("n", node.0).bool("noticed", *noticed);
             }
-            Happening::Restarted { node } => {
+            TraceEventKind::Restarted { node } => {
                 line.word("e", "restarted").number("n", node.0);
             }
-            Happening::Stopped { node, until } => {
+            TraceEventKind::Stopped { node, until } => {
                 line.word("e", "stopped").number("n", node.0).number("until", until.as_nanos());
             }
-            Happening::Link { from, to, cut } => {
+            TraceEventKind::Link { from, to, cut } => {
                 line.word("e", if *cut { "cut" } else { "joined" });
                 line.number("n", from.0).number("to", to.0);
             }
-            Happening::Healed => {
+            TraceEventKind::Healed => {
                 line.word("e", "healed");
             }
-            Happening::Said { node, text } => {
+            TraceEventKind::Note { node, text } => {
                 line.word("e", "said");
                 if let Some(node) = node {
                     line.number("n", node.0);
                 }
                 line.text("text", text);
             }
-            Happening::Violated { text } => {
+            TraceEventKind::Violated { text } => {
                 line.word("e", "violated").text("text", text);
             }
-            Happening::Undecided { text } => {
+            TraceEventKind::Undecided { text } => {
                 line.word("e", "undecided").text("text", text);
             }
         }
@@ -306,7 +306,7 @@ fn range(f: &mut fmt::Formatter<'_>, entries: &[EntryId]) -> fmt::Result {
     }
 }
 
-impl fmt::Display for Happening {
+impl fmt::Display for TraceEventKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::State(state) => write!(f, "{state}"),
@@ -334,7 +334,7 @@ impl fmt::Display for Happening {
             Self::Link { to, cut: true, .. } => write!(f, "no longer reaches {to}"),
             Self::Link { to, cut: false, .. } => write!(f, "reaches {to} again"),
             Self::Healed => f.write_str("all links work again"),
-            Self::Said { text, .. } => f.write_str(text),
+            Self::Note { text, .. } => f.write_str(text),
             Self::Violated { text } => write!(f, "VIOLATED {text}"),
             Self::Undecided { text } => write!(f, "UNDECIDED {text}"),
         }
@@ -353,14 +353,14 @@ impl fmt::Display for TraceEvent {
 mod tests {
     use super::*;
 
-    fn event(what: Happening) -> TraceEvent {
+    fn event(what: TraceEventKind) -> TraceEvent {
         TraceEvent { at: Time::from_millis(12_418), what }
     }
 
     #[test]
     fn a_trace_event_serializes_to_one_line_of_json() {
         let id = |index, term| EntryId::new(LogIndex(index), Term(term));
-        let wrote = Happening::Wrote {
+        let wrote = TraceEventKind::Wrote {
             node: NodeId(2),
             mark: WriteMark(9),
             truncated: Some(LogIndex(17)),
@@ -370,7 +370,7 @@ mod tests {
             event(wrote).to_json(),
             r#"{"t":12418000000,"e":"wrote","n":2,"mark":9,"truncated":17,"entries":[[17,3],[18,3]]}"#
         );
-        let said = Happening::Said { node: None, text: "a \"quote\"\n".into() };
+        let said = TraceEventKind::Note { node: None, text: "a \"quote\"\n".into() };
         assert_eq!(
             event(said).to_json(),
             r#"{"t":12418000000,"e":"said","text":"a \"quote\"\u000a"}"#
@@ -379,7 +379,7 @@ mod tests {
 
     #[test]
     fn a_displayed_trace_event_starts_with_the_time_and_the_server() {
-        let crashed = Happening::Crashed { node: NodeId(3), noticed: true };
+        let crashed = TraceEventKind::Crashed { node: NodeId(3), noticed: true };
         assert_eq!(event(crashed).to_string(), "   12.418000 n3  crashes; its connections close");
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_contracts::{NodeId, Wire};
+use quorate_contracts::{NodeId, WireFormat};
 use quorate_raft::ReplicaMessage;
 
 /// Message and byte counts for a run. As in the MIT labs, a request is counted when it arrives, but
@@ -30,14 +30,14 @@ impl Traffic {
         self.bytes
     }
 
-    pub(crate) fn leaves<M: Wire>(&mut self, message: &ReplicaMessage<M>) {
+    pub(crate) fn leaves<M: WireFormat>(&mut self, message: &ReplicaMessage<M>) {
         *self.sent.entry(name(message)).or_default() += 1;
         if is_request(message) {
             self.bytes += message.to_bytes().len() as u64;
         }
     }
 
-    pub(crate) fn arrives<M: Wire>(&mut self, at: NodeId, message: &ReplicaMessage<M>) {
+    pub(crate) fn arrives<M: WireFormat>(&mut self, at: NodeId, message: &ReplicaMessage<M>) {
         if is_request(message) {
             *self.requests_received.entry(at).or_default() += 1;
         } else {

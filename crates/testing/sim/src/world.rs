@@ -84,10 +84,10 @@ impl<S: Service + 'static> World<S> {
     }
 
     /// Like [`run_until`](Cluster::run_until), but stops at the first reply so that clients can react to it.
-    pub fn run_until_told(&mut self, until: Time) -> Checked {
+    pub fn run_until_reply(&mut self, until: Time) -> Checked {
         while !self.group.has_replies() && self.cluster.happen_next(until)? {}
         if !self.group.has_replies() {
-            self.cluster.scene.now = self.cluster.scene.now.max(until);
+            self.cluster.env.now = self.cluster.env.now.max(until);
         }
         Ok(())
     }
@@ -118,10 +118,10 @@ impl Cluster {
         let has_it = hosted.is_some_and(|hosted| hosted.group(group.id).is_some());
         let reachable = has_it && self.is_awake(node);
         if reachable {
-            self.act(node, |node, now, scene| {
+            self.act(node, |node, now, env| {
                 let hosted = node.group_mut(group.id).and_then(of_service_mut::<S>);
                 let hosted = hosted.expect("a handle is of a group of this cluster");
-                hosted.input(now, Input::Requested(ReplicaRequest::Client(request)), scene);
+                hosted.input(now, Input::Requested(ReplicaRequest::Client(request)), env);
             })?;
         }
         Ok(reachable)

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use bytes::Bytes;
-use quorate_contracts::{Random, Wire};
+use quorate_contracts::{Random, WireFormat};
 use quorate_engine::{Failure, Program, Recording, Start};
 use quorate_machine::{Event, Output};
 

@@ -26,26 +26,26 @@ type Outcome = (Target, Option<TcpStream>);
 pub(super) struct Dialler {
     pending: BTreeSet<Target>,
     outcomes: (Sender<Outcome>, Receiver<Outcome>),
-    bell: Arc<OwnedFd>,
+    waker: Arc<OwnedFd>,
 }
 
 impl Dialler {
     pub(super) fn new(poller: &Poller) -> io::Result<Self> {
-        let bell = Arc::new(eventfd(0, EventfdFlags::NONBLOCK | EventfdFlags::CLOEXEC)?);
-        poller.add(&bell, Token::Dialler)?;
-        Ok(Self { pending: BTreeSet::new(), outcomes: channel(), bell })
+        let waker = Arc::new(eventfd(0, EventfdFlags::NONBLOCK | EventfdFlags::CLOEXEC)?);
+        poller.add(&waker, Token::Dialler)?;
+        Ok(Self { pending: BTreeSet::new(), outcomes: channel(), waker })
     }
 
     /// Connects to the first address that answers, and sends the greeting. Only one attempt per
     /// target runs at a time.
     pub(super) fn dial(&mut self, target: Target, addresses: Vec<String>, greeting: Vec<u8>) {
-        let (outcomes, bell) = (self.outcomes.0.clone(), self.bell.clone());
+        let (outcomes, waker) = (self.outcomes.0.clone(), self.waker.clone());
         let attempt = move || {
             let mut resolved = addresses.iter().flat_map(|it| it.to_socket_addrs()).flatten();
             let stream =
                 resolved.find_map(|it| TcpStream::connect_timeout(&it, CONNECT_TIMEOUT).ok());
             _ = outcomes.send((target, stream.filter(|mut it| it.write_all(&greeting).is_ok())));
-            _ = rustix::io::write(&bell, &1_u64.to_ne_bytes());
+            _ = rustix::io::write(&waker, &1_u64.to_ne_bytes());
         };
         if !self.pending.contains(&target) && std::thread::Builder::new().spawn(attempt).is_ok() {
             self.pending.insert(target);
@@ -53,7 +53,7 @@ impl Dialler {
     }
 
     pub(super) fn take_connected(&mut self) -> Vec<(Target, TcpStream)> {
-        _ = rustix::io::read(&self.bell, &mut [0; 8]);
+        _ = rustix::io::read(&self.waker, &mut [0; 8]);
         let done =
             self.outcomes.1.try_iter().inspect(|(target, _)| _ = self.pending.remove(target));
         done.filter_map(|(target, stream)| Some((target, stream?))).collect()

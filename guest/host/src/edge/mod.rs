@@ -140,11 +140,11 @@ impl Driver {
             if effects.is_empty() {
                 return;
             }
-            effects.into_iter().for_each(|effect| self.carry_out(effect));
+            effects.into_iter().for_each(|effect| self.execute(effect));
         }
     }
 
-    fn carry_out(&mut self, effect: EdgeEffect) {
+    fn execute(&mut self, effect: EdgeEffect) {
         match (effect, &mut self.place) {
             (EdgeEffect::Send(link, message), _) => self.links.send(link, &message),
             (EdgeEffect::Close(link), _) => self.links.close(link),

@@ -130,7 +130,7 @@ struct Shared(Rc<RefCell<Solo>>);
 impl Hypervisor for Shared {
     fn pause(&mut self, pause: Pause<'_>, turn: &mut Turn) -> Next {
         let solo = &mut *self.0.borrow_mut();
-        solo.sockets.carry_out(pause.outputs);
+        solo.sockets.execute(pause.outputs);
         if solo.state.is_some() {
             return Next::Halt;
         }

@@ -53,7 +53,7 @@ impl Sockets {
         })
     }
 
-    pub(super) fn carry_out(&mut self, outputs: &mut Vec<Output>) {
+    pub(super) fn execute(&mut self, outputs: &mut Vec<Output>) {
         for output in outputs.drain(..) {
             match output {
                 Output::Send(id, bytes) => self.change(id, |it| it.unsent.push_back(bytes)),
@@ -90,7 +90,7 @@ impl Sockets {
     }
 
     pub(super) fn drain(&mut self, outputs: &mut Vec<Output>) {
-        self.carry_out(outputs);
+        self.execute(outputs);
         let began = Instant::now();
         while let Some(left) = DRAIN_TIME.checked_sub(began.elapsed())
             && self.connections.values().any(|connection| !connection.unsent.is_empty())

@@ -10,7 +10,7 @@ use crate::message::{CONFIRM_BYTES, Signal, Socket, Up};
 use crate::retained::{Retained, continuation};
 
 #[derive(Default)]
-pub(super) struct Carried {
+pub(super) struct EdgeConnection {
     socket: Socket,
     is_upstream: bool,
     /// Input that a new primary may not have received.
@@ -26,7 +26,7 @@ pub(super) struct Carried {
     close_at: Option<u64>,
 }
 
-impl Carried {
+impl EdgeConnection {
     pub(super) fn new(socket: Socket, is_upstream: bool) -> Self {
         Self { socket, is_upstream, ..Self::default() }
     }
@@ -117,7 +117,7 @@ mod tests {
     #[test]
     #[should_panic(expected = "Safe confirmation: Socket(1) received 4 bytes, and wrote 5")]
     fn confirming_output_that_has_not_arrived_panics() {
-        let mut carried = Carried::new(Socket(1), false);
+        let mut carried = EdgeConnection::new(Socket(1), false);
         carried.deliver(Signal::Data(0, "pong".into()), &mut Vec::new());
         carried.written(5);
     }

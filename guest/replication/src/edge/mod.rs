@@ -11,19 +11,19 @@ use quorate_guests::Peer;
 use quorate_views::Epoch;
 
 use crate::links::{LinkEvent, LinkId, Silence};
-use crate::message::{Body, Down, EdgeId, Message, Signal, Socket, Standing, Up, take_batch};
+use crate::message::{Body, Down, EdgeId, Message, ReplicaState, Signal, Socket, Up, take_batch};
 use crate::retained::continuation;
-use connection::Carried;
+use connection::EdgeConnection;
 pub use effect::EdgeEffect;
 
 const HEARTBEAT_TICKS: u64 = 3;
 /// The edge gives up after this long without a primary. The guest may have been stopped, or the
 /// whole cluster may have been replaced.
-const PATIENCE_TICKS: u64 = 600;
+const TIMEOUT_TICKS: u64 = 600;
 
 struct Link {
     node: NodeId,
-    standing: Standing,
+    replica_state: ReplicaState,
     silence: Silence,
 }
 
@@ -44,7 +44,7 @@ pub struct Edge {
     route: Option<Route>,
     /// The highest epoch of any primary, and its run.
     newest: (Epoch, Epoch),
-    sockets: BTreeMap<Socket, Carried>,
+    sockets: BTreeMap<Socket, EdgeConnection>,
     last_socket: Socket,
     /// The highest socket number that has been announced to any primary.
     last_announced: Socket,
@@ -107,7 +107,7 @@ impl Edge {
         }
         self.ticks += 1;
         self.ticks_without_route = self.route.map_or(self.ticks_without_route + 1, |_| 0);
-        if self.ticks_without_route > PATIENCE_TICKS {
+        if self.ticks_without_route > TIMEOUT_TICKS {
             self.effects
                 .extend(std::mem::take(&mut self.sockets).into_keys().map(EdgeEffect::Abort));
             self.newest = Default::default();
@@ -125,7 +125,7 @@ impl Edge {
             {
                 self.links.insert(
                     link,
-                    Link { node, standing: Standing::Spare, silence: Silence::default() },
+                    Link { node, replica_state: ReplicaState::Spare, silence: Silence::default() },
                 );
                 self.effects.push(EdgeEffect::Send(link, Message(Body::Attach(self.id))));
             }
@@ -142,14 +142,14 @@ impl Edge {
     pub fn open(&mut self, is_upstream: bool) -> Socket {
         self.last_socket.0 += 1;
         let socket = self.last_socket;
-        self.sockets.insert(socket, Carried::new(socket, is_upstream));
+        self.sockets.insert(socket, EdgeConnection::new(socket, is_upstream));
         self.outbox.push(Up::Open { socket, is_upstream });
         socket
     }
 
     /// How many bytes the driver may read from a socket.
     pub fn room(&self, socket: Socket) -> usize {
-        self.sockets.get(&socket).map_or(0, Carried::room)
+        self.sockets.get(&socket).map_or(0, EdgeConnection::room)
     }
 
     /// Handles bytes read from a socket. An empty slice marks the end of the input.
@@ -173,9 +173,9 @@ impl Edge {
         let Some(state) = self.links.get_mut(&link) else { return };
         state.silence = Silence::default();
         match body {
-            Body::Standing(standing) => {
-                state.standing = standing;
-                if let Standing::Primary { epoch, run } = standing {
+            Body::Standing(replica_state) => {
+                state.replica_state = replica_state;
+                if let ReplicaState::Primary { epoch, run } = replica_state {
                     self.learn(epoch, run);
                 }
                 self.reroute();
@@ -200,11 +200,15 @@ impl Edge {
 
     fn reroute(&mut self) {
         let (epoch, run) = self.newest;
-        let find =
-            |wanted| self.links.iter().find(|(_, it)| it.standing == wanted).map(|(id, _)| *id);
-        let backup = find(Standing::Backup { epoch });
-        let route =
-            find(Standing::Primary { epoch, run }).map(|primary| Route { epoch, primary, backup });
+        let find = |wanted| {
+            self.links.iter().find(|(_, it)| it.replica_state == wanted).map(|(id, _)| *id)
+        };
+        let backup = find(ReplicaState::Backup { epoch });
+        let route = find(ReplicaState::Primary { epoch, run }).map(|primary| Route {
+            epoch,
+            primary,
+            backup,
+        });
         if std::mem::replace(&mut self.route, route) != route && route.is_some() {
             let sockets =
                 self.sockets.iter().map(|(socket, it)| (*socket, it.received())).collect();
@@ -233,7 +237,7 @@ impl Edge {
     }
 
     fn conclude(&mut self, socket: Socket) {
-        let end = self.sockets.get_mut(&socket).and_then(Carried::take_end);
+        let end = self.sockets.get_mut(&socket).and_then(EdgeConnection::take_end);
         if let Some(EdgeEffect::Release(_)) = end {
             self.forget(socket);
         }

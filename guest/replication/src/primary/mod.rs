@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_contracts::{NodeId, Time};
-use quorate_guests::Figures;
+use quorate_guests::ReplicaStats;
 use quorate_guests::codec::Codec;
 use quorate_machine::{Pause, Turn};
 use quorate_views::{Epoch, Member};
@@ -78,8 +78,8 @@ impl Primary {
                 partner.acknowledged(cx, ack, logged, self.released);
                 self.release(cx, ack.received);
             }
-            (None, Body::Accept(life)) if is_target || !is_reserved => {
-                self.partner = Some(Partner::new(link, Member { node, life, ..cx.own }));
+            (None, Body::Accept(incarnation)) if is_target || !is_reserved => {
+                self.partner = Some(Partner::new(link, Member { node, incarnation, ..cx.own }));
             }
             // The target of a move is alive, so remove the current backup to make room for it.
             (Some(partner), Body::Accept(_)) if is_target && partner.member.node != node => {
@@ -232,13 +232,13 @@ impl Primary {
         is_sent && self.running.is_none() && cx.streams.connections().is_empty()
     }
 
-    pub(crate) fn figures(&self) -> Figures {
-        Figures {
+    pub(crate) fn stats(&self) -> ReplicaStats {
+        ReplicaStats {
             lag_us: self.partner.as_ref().map_or(0, |partner| partner.lag().as_micros() as u64),
             gate_bytes: self.gate.bytes() as u64,
             log_bytes: self.log_bytes,
             pause_us: self.capture_time.as_micros() as u64,
-            ..Figures::default()
+            ..ReplicaStats::default()
         }
     }
 }

@@ -18,9 +18,9 @@ use crate::streams::Streams;
 /// burden the log channel.
 const RELAY_BYTES_MAX: usize = 8 << 10;
 /// How long client connections are kept after their edge disconnects.
-const CLIENT_PATIENCE_TICKS: u32 = 300;
+const CLIENT_TIMEOUT_TICKS: u32 = 300;
 /// Upstream connections are reset sooner, because another edge can open new ones.
-const UPSTREAM_PATIENCE_TICKS: u32 = 5;
+const UPSTREAM_TIMEOUT_TICKS: u32 = 5;
 const DIAL_INTERVAL: Duration = Duration::from_millis(500);
 /// The limit on input queued for the next turn, in addition to the connections' windows.
 const QUEUE_BYTES_MAX: usize = 64 << 20;
@@ -193,7 +193,7 @@ impl Sessions {
         {
             let age = ages.get(id).map_or(1, |age| age + 1);
             self.orphans.insert(*id, age);
-            if age > if it.is_upstream { UPSTREAM_PATIENCE_TICKS } else { CLIENT_PATIENCE_TICKS } {
+            if age > if it.is_upstream { UPSTREAM_TIMEOUT_TICKS } else { CLIENT_TIMEOUT_TICKS } {
                 self.expired.push(*id);
             }
         }

@@ -59,16 +59,16 @@ impl Clients {
         if network.now_ms % 100 == self.place.0.0 {
             self.edge.tick();
         }
-        self.carry_out(network, history);
+        self.execute(network, history);
         if self.is_active && self.clients.len() < CLIENTS {
             self.clients.insert(self.edge.open(false), Client::default());
         }
         self.clients
             .retain(|socket, client| client.act(*socket, &mut self.edge, network, self.is_active));
-        self.carry_out(network, history);
+        self.execute(network, history);
     }
 
-    fn carry_out(&mut self, network: &mut Network, history: &mut History) {
+    fn execute(&mut self, network: &mut Network, history: &mut History) {
         for effect in self.edge.effects() {
             match effect {
                 EdgeEffect::Send(link, message) => network.send(link, &message),

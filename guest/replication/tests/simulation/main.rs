@@ -98,7 +98,7 @@ fn no_majority() {
     for_seeds(20, |seed| {
         let mut world = World::new(seed);
         let pair = world.protected();
-        let lives = pair.map(|node| world.process(node).life);
+        let incarnations = pair.map(|node| world.process(node).incarnation);
         world.run(600);
         world.cut(pair[0], pair[1], 4_000);
         world.isolate(REGISTRY, 4_000);
@@ -108,7 +108,8 @@ fn no_majority() {
         assert!(world.history.len() == replies, "No split brain: output left without arbitration");
         world.run(1_000);
         world.finish();
-        let survivors = world.processes.values().filter(|it| lives.contains(&it.life)).count();
+        let survivors =
+            world.processes.values().filter(|it| incarnations.contains(&it.incarnation)).count();
         assert!(survivors == 1, "No split brain: {survivors} of the pair are running");
     });
 }
@@ -123,7 +124,7 @@ fn slow_backup() {
         let mut lag_max_us = 0;
         for _ in 0..200 {
             world.run(100);
-            lag_max_us = lag_max_us.max(world.process(primary).replica.figures().lag_us);
+            lag_max_us = lag_max_us.max(world.process(primary).replica.stats().lag_us);
         }
         assert!(
             (250_000..5_000_000).contains(&lag_max_us),

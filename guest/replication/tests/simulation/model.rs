@@ -59,13 +59,13 @@ impl Model {
             out.push(Output::Print(format!("{}\n", self.lines).into()));
             (self.timer_ns, self.lines) = (self.time_ns + TIMER_NS, self.lines + 1);
         }
-        turn.events.iter().for_each(|event| self.hear(event));
+        turn.events.iter().for_each(|event| self.receive(event));
         self.echo(out);
         let done = self.peers.extract_if(.., |_, peer| peer.is_finished && peer.unread.is_empty());
         out.extend(done.map(|(id, _)| Output::Close(ConnectionId(id))));
     }
 
-    fn hear(&mut self, event: &Event) {
+    fn receive(&mut self, event: &Event) {
         let peers = &mut self.peers;
         match event {
             Event::Opened(id) => peers.entry(id.0).or_default().room = WINDOW_BYTES as u64,

@@ -18,7 +18,7 @@ pub(crate) enum Exit {
 
 pub(crate) struct Process {
     pub(crate) replica: Replica,
-    pub(crate) life: Incarnation,
+    pub(crate) incarnation: Incarnation,
     pub(crate) guest: Option<Model>,
     pub(crate) proposals: Vec<Action>,
     /// How long a turn takes.
@@ -35,11 +35,11 @@ pub(crate) struct Process {
 
 impl Process {
     pub(crate) fn start(node: NodeId, network: &mut Network) -> Self {
-        let life = Incarnation(network.random.next_u64());
+        let incarnation = Incarnation(network.random.next_u64());
         network.listening.push(node);
         Self {
-            replica: Replica::new(node, life, [life.0 as u8; 32]),
-            life,
+            replica: Replica::new(node, incarnation, [incarnation.0 as u8; 32]),
+            incarnation,
             guest: None,
             proposals: Vec::new(),
             turn_ms: network.random.below(2),
@@ -55,7 +55,8 @@ impl Process {
     pub(crate) fn step(&mut self, network: &mut Network, can_capture: bool) -> Result<(), Exit> {
         let local_ms = network.now_ms + self.clock_offset_ms;
         // Clocks differ in rate too, by up to 1 %.
-        self.replica.set_time(Time::from_nanos(local_ms * (1_000_000 + self.life.0 % 10_000)));
+        self.replica
+            .set_time(Time::from_nanos(local_ms * (1_000_000 + self.incarnation.0 % 10_000)));
         while let Some((link, event)) = network.receive(self.node) {
             self.burn()?;
             self.replica.link(link, event);
@@ -64,12 +65,12 @@ impl Process {
             self.replica.compiled(1);
             self.replica.tick();
         }
-        self.carry_out(network)?;
+        self.execute(network)?;
         while network.now_ms >= self.busy_until_ms && self.run_guest(network, can_capture) {
             self.burn()?;
-            self.carry_out(network)?;
+            self.execute(network)?;
         }
-        self.carry_out(network)
+        self.execute(network)
     }
 
     fn burn(&mut self) -> Result<(), Exit> {
@@ -97,7 +98,7 @@ impl Process {
         true
     }
 
-    fn carry_out(&mut self, network: &mut Network) -> Result<(), Exit> {
+    fn execute(&mut self, network: &mut Network) -> Result<(), Exit> {
         for effect in self.replica.effects().collect::<Vec<_>>() {
             self.burn()?;
             match effect {

@@ -71,8 +71,9 @@ impl World {
     /// The primary and the backup, if both are running.
     pub(crate) fn pair(&self) -> Option<[NodeId; 2]> {
         let pair = [self.record().primary()?, self.record().backup()?];
-        let lives = pair.map(|it| self.processes.get(&it.node).map(|process| process.life));
-        (lives == pair.map(|it| Some(it.life))).then_some(pair.map(|it| it.node))
+        let incarnations =
+            pair.map(|it| self.processes.get(&it.node).map(|process| process.incarnation));
+        (incarnations == pair.map(|it| Some(it.incarnation))).then_some(pair.map(|it| it.node))
     }
 
     /// Runs until the view has a backup, and returns the primary and the backup immediately.
@@ -123,7 +124,7 @@ impl World {
             let Some(primary) = world.pair().map(|pair| &world.processes[&pair[0]]) else {
                 return false;
             };
-            primary.replica.figures().connections <= 1
+            primary.replica.stats().connections <= 1
                 && primary.guest.as_ref().is_some_and(|it| it.has_upstream)
         });
         assert!(self.faults.is_empty(), "Determinism: {:?}", self.faults);

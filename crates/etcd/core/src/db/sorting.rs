@@ -46,10 +46,10 @@ impl<S: Read + Write + Seek> Sorter<S> {
     pub(super) fn add(&mut self, item: Item) -> io::Result<()> {
         self.bytes += item.data.len() + size_of::<Item>();
         self.items.push(item);
-        if self.bytes >= self.run_bytes { self.set_aside() } else { Ok(()) }
+        if self.bytes >= self.run_bytes { self.spill() } else { Ok(()) }
     }
 
-    fn set_aside(&mut self) -> io::Result<()> {
+    fn spill(&mut self) -> io::Result<()> {
         self.items.sort_unstable();
         let begin = self.written;
         let mut out = io::BufWriter::with_capacity(AHEAD_BYTES as usize, &mut self.scratch);
@@ -74,7 +74,7 @@ impl<S: Read + Write + Seek> Sorter<S> {
             self.items.sort_unstable();
             return self.items.into_iter().try_for_each(visit);
         }
-        self.set_aside()?;
+        self.spill()?;
         let mut runs: Vec<Run> = self.runs.iter().map(|(at, end)| Run::new(*at, *end)).collect();
         let mut heads = BinaryHeap::new();
         for (number, run) in runs.iter_mut().enumerate() {

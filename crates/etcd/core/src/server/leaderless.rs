@@ -2,7 +2,7 @@
 //!
 //! The Go client permanently cancels a watch if the server rejects the watch's new stream. During a
 //! normal election, the server therefore keeps streams open, accepts new streams and delays calls.
-//! If there is still no leader after [`PATIENCE`], this server is probably partitioned from the
+//! If there is still no leader after [`TIMEOUT`], this server is probably partitioned from the
 //! cluster. It then rejects streams and calls, so that clients fail over to another server.
 
 use std::time::Duration;
@@ -16,7 +16,7 @@ use crate::Refusal;
 use crate::store::Store;
 
 /// How long clients wait for a leader. This is three times etcd's election timeout.
-const PATIENCE: Duration = Duration::from_secs(3);
+const TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The time at which the leader was lost, and the calls that are waiting for a new leader.
 #[derive(Debug, Default)]
@@ -28,7 +28,7 @@ pub(super) struct Leaderless {
 impl Server {
     /// Whether to reject clients that require a leader.
     pub(super) fn is_cut_off(&self, now: Time) -> bool {
-        self.leaderless.since.is_some_and(|since| now.since(since) >= PATIENCE)
+        self.leaderless.since.is_some_and(|since| now.since(since) >= TIMEOUT)
     }
 
     fn note_leader(&mut self, now: Time) {
@@ -71,8 +71,8 @@ impl Server {
         for (call, ..) in self.leaderless.calls.drain(..) {
             answer(call, Err(Refusal::NoLeader), out);
         }
-        for stream in self.hub.requiring_leader() {
-            self.hub.close(stream);
+        for stream in self.watch_registry.requiring_leader() {
+            self.watch_registry.close(stream);
             end_without_leader(stream, out);
         }
         self.end_leaderless_keep_alives(out);

@@ -81,7 +81,7 @@ impl Server {
         self.asked.next_ticket += 1;
         let renew = matches!(who, Who::KeepAlive { .. });
         let asking =
-            Asking { who, lease, until: self.patience(now), ask_again_at: now + ASK_AGAIN };
+            Asking { who, lease, until: self.request_deadline(now), ask_again_at: now + ASK_AGAIN };
         self.asked.by_ticket.insert(ticket, asking);
         self.send_ask(ticket, lease, renew, out);
     }
@@ -146,7 +146,7 @@ impl Server {
         match message {
             ServerMessage::Ask { ticket, lease, renew } if self.leads() => {
                 let work = Work::Lease { from, ticket, lease, renew };
-                self.barriers.wait(Waiting { until: self.patience(now), work });
+                self.barriers.wait(Waiting { until: self.request_deadline(now), work });
             }
             // Ignore the query, because this server is not the leader. The sender will retry with
             // the next leader.

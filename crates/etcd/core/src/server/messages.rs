@@ -1,6 +1,6 @@
 //! Lease messages that servers exchange directly, without going through the log.
 
-use quorate_contracts::{Malformed, Wire, WireReader, WireWriter};
+use quorate_contracts::{Malformed, WireFormat, WireReader, WireWriter};
 
 use crate::LeaseId;
 
@@ -29,7 +29,7 @@ pub enum ServerMessage {
     },
 }
 
-impl Wire for ServerMessage {
+impl WireFormat for ServerMessage {
     fn encode(&self, out: &mut WireWriter) {
         match self {
             Self::Ask { ticket, lease, renew } => {

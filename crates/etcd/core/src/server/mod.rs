@@ -52,7 +52,7 @@ use leases::Asked;
 use passwords::Passwords;
 use requests::Pending;
 use time::Clock;
-use watch::Hub;
+use watch::WatchRegistry;
 
 /// The interval between timeout checks.
 const TICK: Duration = Duration::from_millis(250);
@@ -73,7 +73,7 @@ pub struct Server {
     compacting: Vec<(CallId, Response)>,
     asked: Asked,
     clock: Clock,
-    hub: Hub,
+    watch_registry: WatchRegistry,
     passwords: Passwords,
     leader: Option<NodeId>,
     leaderless: Leaderless,
@@ -98,7 +98,7 @@ impl Server {
             compacting: Vec::new(),
             asked: Asked::default(),
             clock: Clock::default(),
-            hub: Hub::default(),
+            watch_registry: WatchRegistry::default(),
             passwords: Passwords::default(),
             leader: None,
             leaderless: Leaderless::default(),
@@ -121,12 +121,12 @@ impl Server {
 
     /// The number of watches on this server.
     pub fn watches(&self) -> usize {
-        self.hub.len()
+        self.watch_registry.len()
     }
 
     /// The keys and ranges watched on this server, as (key, range end, number of watches).
     pub fn watched(&self) -> impl Iterator<Item = (&[u8], &[u8], usize)> {
-        self.hub.watched()
+        self.watch_registry.watched()
     }
 
     fn leads(&self) -> bool {
@@ -134,7 +134,7 @@ impl Server {
     }
 
     /// The deadline for a call that arrives at `now`.
-    fn patience(&self, now: Time) -> Time {
+    fn request_deadline(&self, now: Time) -> Time {
         now + Duration::from_millis(self.config.call_timeout_ms)
     }
 
@@ -193,7 +193,7 @@ impl Service for Server {
     type Reply = ClientReply;
 
     fn deadline(&self) -> Option<(Time, &'static str)> {
-        if self.hub.has_work() {
+        if self.watch_registry.has_work() {
             return Some((Time::ZERO, "watchers that lag"));
         }
         Some((self.tick_at, "what is overdue?"))
@@ -206,7 +206,7 @@ impl Service for Server {
                 if self.tick_at <= now {
                     self.tick(now, store, out);
                 }
-                self.help_laggards(now, store, out);
+                self.catch_up_watches(now, store, out);
             }
             // Ignore these inputs. Commands do not use wall-clock time, and membership requests are
             // answered by the driver.
@@ -247,12 +247,12 @@ impl Server {
             ClientRequest::Watch { stream, request } => {
                 self.watch_asked(now, stream, request, store, out)
             }
-            ClientRequest::WatchSent { stream, bytes } => self.hub.sent(stream, bytes),
+            ClientRequest::WatchSent { stream, bytes } => self.watch_registry.sent(stream, bytes),
             ClientRequest::KeepAlive { stream, context, request } => {
                 self.keep_alive(now, stream, &context, LeaseId(request.id), store, out);
             }
             ClientRequest::StreamClosed { stream } => {
-                self.hub.close(stream);
+                self.watch_registry.close(stream);
                 self.forget_keep_alives(stream);
             }
             ClientRequest::PasswordChecked { call, token } => {

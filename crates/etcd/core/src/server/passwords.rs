@@ -18,7 +18,7 @@ use crate::store::Store;
 use crate::{Refusal, messages::etcdserverpb as pb};
 
 /// How long a token stays valid after its last use.
-const TOKEN_LIFE: Duration = Duration::from_secs(300);
+const TOKEN_TTL: Duration = Duration::from_secs(300);
 
 /// Tokens and pending password operations.
 #[derive(Debug, Default)]
@@ -52,7 +52,7 @@ impl Passwords {
     /// Returns a token's user and extends the token's lifetime.
     pub(super) fn user(&mut self, now: Time, token: &str) -> Option<String> {
         let (user, until) = self.tokens.get_mut(token).filter(|(_, until)| *until > now)?;
-        *until = now + TOKEN_LIFE;
+        *until = now + TOKEN_TTL;
         Some(user.clone())
     }
 
@@ -73,7 +73,7 @@ impl Passwords {
     }
 
     pub(super) fn issued(&mut self, now: Time, token: &str, user: &str) {
-        self.tokens.insert(token.to_string(), (user.to_string(), now + TOKEN_LIFE));
+        self.tokens.insert(token.to_string(), (user.to_string(), now + TOKEN_TTL));
     }
 
     /// Revokes one user's tokens, or all tokens.
@@ -123,7 +123,7 @@ impl Server {
             Err(refusal) => answer(call, Err(refusal), out),
             Ok(hash) => {
                 let auth_revision = store.auth().revision();
-                let (request, until) = (request.clone(), self.patience(now));
+                let (request, until) = (request.clone(), self.request_deadline(now));
                 let caller = Caller { user: request.name.clone(), auth_revision };
                 let (password, hash) = (request.password.clone(), hash.to_string());
                 let asked = Authenticating { request, auth_revision, until };

@@ -102,7 +102,12 @@ impl Server {
             Request::Alarm(request) if check::changes_alarms(&request) => Body::Alarm(request),
             Request::AuthChange(change) => match password_to_hash(&change) {
                 Some(password) => {
-                    self.passwords.hashing(call, context.clone(), change, self.patience(now));
+                    self.passwords.hashing(
+                        call,
+                        context.clone(),
+                        change,
+                        self.request_deadline(now),
+                    );
                     out.push(ServiceOutput::Reply(ClientReply::HashPassword { call, password }));
                     return Ok(());
                 }
@@ -117,7 +122,7 @@ impl Server {
             }
             read => {
                 let work = Work::Read { call, caller, request: Box::new(read) };
-                self.barriers.wait(Waiting { until: self.patience(now), work });
+                self.barriers.wait(Waiting { until: self.request_deadline(now), work });
                 return Ok(());
             }
         };
@@ -135,7 +140,7 @@ impl Server {
         let tagged = command.tag.is_some();
         self.check_size(&command.body, tagged, store, out)?;
         let (id, proposal) = self.proposal(&command);
-        let until = self.patience(now);
+        let until = self.request_deadline(now);
         let pending = Pending {
             call,
             until,

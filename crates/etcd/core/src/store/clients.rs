@@ -60,13 +60,13 @@ struct Sums {
 #[derive(Debug, Default)]
 struct Client {
     unacknowledged: Sequence,
-    replies: BTreeMap<Sequence, Kept>,
+    replies: BTreeMap<Sequence, CachedReply>,
     last_used: LogIndex,
 }
 
 /// A cached reply and its revision.
 #[derive(Debug)]
-struct Kept {
+struct CachedReply {
     revision: Revision,
     /// Whether the reply was too large and only a summary is kept.
     is_short: bool,
@@ -131,10 +131,10 @@ impl Clients {
             Ok(whole) if !fits => {
                 let result = Ok(reply_summary::short(whole));
                 let reply = Outcome { result, ..*outcome }.encode_result();
-                Kept { revision: outcome.revision, is_short: true, reply }
+                CachedReply { revision: outcome.revision, is_short: true, reply }
             }
             // Rejections are small, so they are always cached in full.
-            _ => Kept { revision: outcome.revision, is_short: false, reply },
+            _ => CachedReply { revision: outcome.revision, is_short: false, reply },
         };
         self.replies.add(tag.sequence, &kept);
         client.replies.insert(tag.sequence, kept);
@@ -209,10 +209,10 @@ impl Clients {
     }
 }
 
-fn decode_kept(input: &mut WireReader<'_>) -> Result<Kept, Malformed> {
+fn decode_kept(input: &mut WireReader<'_>) -> Result<CachedReply, Malformed> {
     let revision = Revision(input.u64()? as i64);
     let is_short = !input.bool()?;
-    Ok(Kept { revision, is_short, reply: Bytes::copy_from_slice(input.bytes()?) })
+    Ok(CachedReply { revision, is_short, reply: Bytes::copy_from_slice(input.bytes()?) })
 }
 
 impl Entry<ClientId> for Client {
@@ -233,13 +233,13 @@ impl Entry<ClientId> for Client {
 }
 
 impl Sums {
-    fn add(&mut self, sequence: Sequence, kept: &Kept) {
+    fn add(&mut self, sequence: Sequence, kept: &CachedReply) {
         self.whole_bytes += kept.whole_bytes();
         self.written_bytes += REPLY_BYTES + kept.reply.len();
         self.digest = self.digest.wrapping_add(kept.digest(sequence));
     }
 
-    fn remove(&mut self, sequence: Sequence, kept: &Kept) {
+    fn remove(&mut self, sequence: Sequence, kept: &CachedReply) {
         self.whole_bytes -= kept.whole_bytes();
         self.written_bytes -= REPLY_BYTES + kept.reply.len();
         self.digest = self.digest.wrapping_sub(kept.digest(sequence));
@@ -278,7 +278,7 @@ impl Client {
     }
 }
 
-impl Kept {
+impl CachedReply {
     /// Returns the size of the reply if it is cached in full. Summaries do not count against the
     /// cache limit.
     fn whole_bytes(&self) -> usize {

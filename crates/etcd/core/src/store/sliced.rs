@@ -62,18 +62,18 @@ impl<K: Copy + Ord, V: Entry<K>> SlicedMap<K, V> {
     /// that value is saved first.
     pub(super) fn get_mut(&mut self, key: K) -> Option<&mut V> {
         let value = self.entries.get_mut(&key)?;
-        set_aside(&mut self.snapshotting, key, Some(&*value));
+        save_for_snapshot(&mut self.snapshotting, key, Some(&*value));
         Some(value)
     }
 
     pub(super) fn insert(&mut self, key: K, value: V) {
         let old = self.entries.insert(key, value);
-        set_aside(&mut self.snapshotting, key, old.as_ref());
+        save_for_snapshot(&mut self.snapshotting, key, old.as_ref());
     }
 
     pub(super) fn remove(&mut self, key: K) -> Option<V> {
         let old = self.entries.remove(&key)?;
-        set_aside(&mut self.snapshotting, key, Some(&old));
+        save_for_snapshot(&mut self.snapshotting, key, Some(&old));
         Some(old)
     }
 
@@ -126,7 +126,7 @@ impl<K: Copy + Ord> Snapshotting<K> {
 
 /// Saves an entry's old value the first time it changes during a snapshot, unless the entry has
 /// already been written.
-fn set_aside<K: Copy + Ord, V: Entry<K>>(
+fn save_for_snapshot<K: Copy + Ord, V: Entry<K>>(
     snapshotting: &mut Option<Snapshotting<K>>,
     key: K,
     old: Option<&V>,

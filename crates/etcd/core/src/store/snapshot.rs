@@ -103,7 +103,7 @@ fn encode_numbers(store: &Store) -> WireWriter {
 }
 
 /// A key's length together with an encoded version, in the format of the `versions` module.
-type Kept = (u32, Box<[u8]>);
+type EncodedVersion = (u32, Box<[u8]>);
 
 /// Reads a snapshot's versions sequentially.
 #[derive(Debug)]
@@ -124,7 +124,10 @@ impl VersionReader {
     }
 
     /// Returns the next version, or `None` at the end.
-    pub(crate) fn next(&mut self, reader: &mut dyn Read) -> Result<Option<Kept>, BadSnapshot> {
+    pub(crate) fn next(
+        &mut self,
+        reader: &mut dyn Read,
+    ) -> Result<Option<EncodedVersion>, BadSnapshot> {
         self.items.next(reader, |input| {
             let key_bytes = input.u32()?;
             Ok(if key_bytes == 0 { None } else { Some((key_bytes, input.bytes()?.into())) })

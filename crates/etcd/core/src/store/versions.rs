@@ -129,7 +129,7 @@ impl Versions {
         let new = Slot { data: Data::Memory(data), key_bytes, chain: NO_CHAIN };
         let slot = match self.free.pop() {
             Some(slot) => {
-                self.set_aside(slot, None);
+                self.save_for_snapshot(slot, None);
                 *self.slot_mut(slot) = new;
                 slot
             }
@@ -158,7 +158,7 @@ impl Versions {
         assert_eq!(slot.chain, NO_CHAIN, "the older versions of a key outlive it");
         let key_bytes = slot.key_bytes;
         let data = std::mem::replace(&mut slot.data, Data::Memory(Box::default()));
-        self.set_aside(id.slot(), Some((data, key_bytes)));
+        self.save_for_snapshot(id.slot(), Some((data, key_bytes)));
         self.free.push(id.slot());
     }
 
@@ -352,7 +352,7 @@ impl Versions {
     }
 
     /// Saves a slot's old content the first time the slot changes during a snapshot.
-    fn set_aside(&mut self, slot: u32, old: Option<Content>) {
+    fn save_for_snapshot(&mut self, slot: u32, old: Option<Content>) {
         if let Some(snapshotting) = &mut self.snapshotting
             && (snapshotting.cursor..snapshotting.end).contains(&slot)
             && let Entry::Vacant(entry) = snapshotting.aside.entry(slot)

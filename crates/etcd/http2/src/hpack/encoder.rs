@@ -7,9 +7,9 @@ use crate::recent::Recent;
 
 /// The number of blocks to cache. This is enough for the few methods that a client calls, or for a
 /// server's headers and trailers.
-const SAID_MAX: usize = 4;
+const CACHED_MAX: usize = 4;
 /// The maximum size of a cached block. Each indexed field takes one byte.
-const SAID_BYTES: usize = 15;
+const CACHED_BYTES: usize = 15;
 
 /// The encoding state for one direction of a connection.
 pub(crate) struct Encoder {
@@ -18,19 +18,19 @@ pub(crate) struct Encoder {
     resized: bool,
     /// The cached encodings of constant field lists. They are valid until the dynamic table
     /// changes.
-    said: Recent<Said, SAID_MAX>,
+    cache: Recent<CachedBlock, CACHED_MAX>,
 }
 
 /// A cached block. Its cache key is the memory address of its field list.
-struct Said {
+struct CachedBlock {
     fields: &'static [Field<'static>],
-    packed: [u8; SAID_BYTES],
+    packed: [u8; CACHED_BYTES],
     length: u8,
 }
 
 impl Encoder {
     pub(crate) fn new() -> Self {
-        Self { table: Table::new(TABLE_BYTES), resized: false, said: Recent::default() }
+        Self { table: Table::new(TABLE_BYTES), resized: false, cache: Recent::default() }
     }
 
     /// Applies the peer's limit on the table size. The table never grows beyond the default size,
@@ -39,7 +39,7 @@ impl Encoder {
         let bytes = bytes.min(TABLE_BYTES);
         self.resized |= bytes != self.table.cost_max();
         self.table.resize(bytes);
-        self.said.clear();
+        self.cache.clear();
     }
 
     /// Encodes the fields as a header block and appends it to `out`.
@@ -53,8 +53,8 @@ impl Encoder {
             }
             return;
         };
-        if let Some(said) = self.said.iter().find(|said| std::ptr::eq(said.fields, fixed)) {
-            return out.extend_from_slice(&said.packed[..said.length.into()]);
+        if let Some(cache) = self.cache.iter().find(|cache| std::ptr::eq(cache.fields, fixed)) {
+            return out.extend_from_slice(&cache.packed[..cache.length.into()]);
         }
         let from = out.len();
         if fixed.iter().filter(|field| self.field(field, out)).count() == fixed.len() {
@@ -63,12 +63,12 @@ impl Encoder {
     }
 
     fn remember(&mut self, fields: &'static [Field<'static>], block: &[u8]) {
-        if block.len() > SAID_BYTES {
+        if block.len() > CACHED_BYTES {
             return;
         }
-        let mut packed = [0; SAID_BYTES];
+        let mut packed = [0; CACHED_BYTES];
         packed[..block.len()].copy_from_slice(block);
-        self.said.push(Said { fields, packed, length: block.len() as u8 });
+        self.cache.push(CachedBlock { fields, packed, length: block.len() as u8 });
     }
 
     /// Encodes a field. Returns true if its name and value were already in the table.
@@ -90,7 +90,7 @@ impl Encoder {
         string(value, out);
         if field.keep {
             self.table.insert(name, value);
-            self.said.clear();
+            self.cache.clear();
         }
         false
     }

@@ -23,7 +23,7 @@ pub(super) enum Need {
 }
 
 /// The replicas of a chunk, excluding any that are on dead servers or are being deleted.
-pub(super) struct Standing<'a> {
+pub(super) struct ChunkHealth<'a> {
     id: ChunkId,
     pub(super) chunk: Chunk,
     servers: &'a Servers,
@@ -51,7 +51,7 @@ fn victim<'a>(holders: &[&'a Server]) -> Option<&'a Server> {
     holders.iter().copied().max_by_key(rank)
 }
 
-impl<'a> Standing<'a> {
+impl<'a> ChunkHealth<'a> {
     pub(super) fn of(id: ChunkId, chunk: Chunk, servers: &'a Servers) -> Self {
         let staying = servers.all().filter(|server| server.is_chunkserver() && !server.draining);
         let wanted = staying.count().min(chunk.replication.into()).max(1);
@@ -60,7 +60,7 @@ impl<'a> Standing<'a> {
             match (server.has_complete(id, chunk), server.draining) {
                 (true, false) => good.push(server),
                 (true, true) => leaving.push(server),
-                _ if server.holdings.get(id).is_none() || server.doomed.contains_key(&id) => {}
+                _ if server.replica_table.get(id).is_none() || server.doomed.contains_key(&id) => {}
                 (false, _) => short.push(server),
             }
         }
@@ -96,20 +96,20 @@ impl<'a> Standing<'a> {
     }
 
     /// Whether the chunk would benefit from a new replica on this server.
-    pub(super) fn gains_from(&self, server: &Server, chunk_bytes: u32) -> bool {
+    pub(super) fn benefits_from(&self, server: &Server, chunk_bytes: u32) -> bool {
         let is_free = !includes(&self.good, server.node) && !server.doomed.contains_key(&self.id);
         if !is_free || !server.takes_chunks() || !self.holders().any(Server::is_live) {
             return false;
         }
         match self.need() {
-            Need::Balance => self.chunk.sealed && self.evens_out(server, chunk_bytes.into()),
+            Need::Balance => self.chunk.sealed && self.balances_usage(server, chunk_bytes.into()),
             _ => !self.is_misplaced() || spans_racks(self.good.iter().copied().chain([server])),
         }
     }
 
     /// Whether moving the chunk to `receiver` would even out disk usage. The margin keeps chunks
     /// from moving back and forth.
-    fn evens_out(&self, receiver: &Server, margin: f64) -> bool {
+    fn balances_usage(&self, receiver: &Server, margin: f64) -> bool {
         let is_fuller = |giver: &Server| giver.usage(-margin) > receiver.usage(margin) * IMBALANCE;
         self.good.len() == self.wanted
             && self.good.iter().all(|server| server.is_live())
@@ -130,7 +130,7 @@ impl<'a> Standing<'a> {
 
     pub(super) fn replicas(&self) -> Replicas {
         let silent = self.servers.all().filter(|server| !server.is_live());
-        let silent = silent.filter(|server| server.holdings.get(self.id).is_some());
+        let silent = silent.filter(|server| server.replica_table.get(self.id).is_some());
         let damaged = self.short.iter().filter(|server| server.is_live());
         Replicas {
             wanted: self.wanted,

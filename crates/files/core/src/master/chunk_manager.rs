@@ -1,14 +1,14 @@
 //! The part of the master that manages the data path. It handles heartbeats, chunk placement and
 //! the leader's background tasks.
 
-use quorate_contracts::{NodeId, Random, Time, Wire};
+use quorate_contracts::{NodeId, Random, Time, WireFormat};
 use quorate_namespace::{ChunkId, Command};
 
-use super::chunk_health::Standing;
+use super::chunk_health::ChunkHealth;
 use super::placement::Placement;
 use super::repair::{self, Progress};
 use super::servers::{Server, Servers};
-use super::sweep::{Scene, Sweep};
+use super::sweep::{ClusterState, Sweep};
 use crate::config::Config;
 use crate::error::Error;
 use crate::health::{Health, Replicas};
@@ -16,7 +16,7 @@ use crate::heartbeat::{Fence, Heartbeat, Orders};
 use crate::link::Notice;
 use crate::state::{Item, State};
 
-pub(super) struct Overseer {
+pub(super) struct ChunkManager {
     node: NodeId,
     config: Config,
     random: Random,
@@ -30,7 +30,7 @@ pub(super) struct Overseer {
     compacting: Option<ChunkId>,
 }
 
-impl Overseer {
+impl ChunkManager {
     pub(super) fn new(node: NodeId, config: Config, boot: u64) -> Self {
         Self {
             node,
@@ -83,8 +83,8 @@ impl Overseer {
     }
 
     pub(super) fn replicas(&self, state: &State, id: ChunkId) -> Replicas {
-        let standing = |chunk| Standing::of(id, chunk, &self.servers).replicas();
-        state.namespace().chunk(id).map(standing).unwrap_or_default()
+        let health = |chunk| ChunkHealth::of(id, chunk, &self.servers).replicas();
+        state.namespace().chunk(id).map(health).unwrap_or_default()
     }
 
     pub(super) fn would_lose_data(&self, state: &State, removed: &[NodeId]) -> bool {
@@ -99,10 +99,10 @@ impl Overseer {
                 !staying.iter().any(is_complete) && leaving.iter().any(is_complete)
             })
         };
-        leaving.iter().any(|server| server.holdings.starting_at(ChunkId(0)).any(is_lost))
+        leaving.iter().any(|server| server.replica_table.starting_at(ChunkId(0)).any(is_lost))
     }
 
-    pub(super) fn hear(
+    pub(super) fn receive(
         &mut self,
         now: Time,
         state: &State,
@@ -111,7 +111,7 @@ impl Overseer {
     ) -> Option<Notice> {
         let Heartbeat { boot, sequence, .. } = heartbeat;
         self.sweep.renew(now, &heartbeat.leases);
-        if !self.servers.hear(now, from, heartbeat) {
+        if !self.servers.receive(now, from, heartbeat) {
             return None;
         }
         let live = self.servers.all().filter(|server| server.is_live());
@@ -126,10 +126,10 @@ impl Overseer {
         self.leading.as_mut()?.serial += 1;
         let (fence, server) = (self.leading?, self.servers.by_id.get(&node)?);
         let (servers, config) = (&self.servers, &self.config);
-        let scene = Scene { now, names: state.namespace(), servers, config };
-        let delete = repair::deletions(&scene, &mut self.sweep.found, server, fence.term);
-        delete.iter().for_each(|id| repair::check_deletion(&scene, *id, node, fence.term));
-        let copy = repair::copies(&scene, &mut self.sweep.found, server, &mut self.random);
+        let cluster = ClusterState { now, names: state.namespace(), servers, config };
+        let delete = repair::deletions(&cluster, &mut self.sweep.found, server, fence.term);
+        delete.iter().for_each(|id| repair::check_deletion(&cluster, *id, node, fence.term));
+        let copy = repair::copies(&cluster, &mut self.sweep.found, server, &mut self.random);
         let server = self.servers.by_id.get_mut(&node)?;
         server.doomed.extend(delete.iter().map(|chunk| (*chunk, fence)));
         server.expected.extend(copy.iter().map(|order| (order.chunk, fence)));
@@ -141,7 +141,7 @@ impl Overseer {
         self.refresh(now, state);
         let Self { sweep, servers, config, .. } = self;
         if sweep.is_running() || std::mem::take(&mut servers.changed) || !sweep.is_settled() {
-            sweep.advance(&Scene { now, names: state.namespace(), servers, config });
+            sweep.advance(&ClusterState { now, names: state.namespace(), servers, config });
         }
         self.deadline = Some(now + config.heartbeat / if sweep.is_running() { 200 } else { 1 });
         if sweep.is_running() {

@@ -14,14 +14,16 @@ mod sweep;
 
 use std::convert::Infallible;
 
-use quorate_contracts::{NodeId, RequestId, Service, ServiceInput, ServiceOutput, Time, Wire};
+use quorate_contracts::{
+    NodeId, RequestId, Service, ServiceInput, ServiceOutput, Time, WireFormat,
+};
 use quorate_namespace::Command;
 
 use crate::config::Config;
 use crate::health::Health;
 use crate::link::{Call, FromMaster, Notice, ToMaster};
 use crate::state::{Item, Proposer, State};
-use chunk_manager::Overseer;
+use chunk_manager::ChunkManager;
 pub use io::{Reply, Request, Ticket};
 use proposals::{Proposals, Waiter};
 use queries::Queries;
@@ -31,7 +33,7 @@ pub struct Master {
     config: Config,
     proposals: Proposals,
     queries: Queries,
-    overseer: Overseer,
+    chunk_manager: ChunkManager,
     unix_ms: i64,
     /// The earliest time for the next step of the namespace's garbage collection.
     collect_at: Time,
@@ -45,7 +47,7 @@ impl Master {
         Self {
             proposals: Proposals::new(Proposer { node, boot: first.0 }, &config),
             queries: Queries::new(first),
-            overseer: Overseer::new(node, config.clone(), first.0),
+            chunk_manager: ChunkManager::new(node, config.clone(), first.0),
             config,
             unix_ms: 0,
             collect_at: Time::ZERO,
@@ -55,13 +57,13 @@ impl Master {
 
     /// Returns this master's view of the chunkservers and the repair progress.
     pub fn health(&self, now: Time, state: &State) -> Health {
-        self.overseer.health(now, state)
+        self.chunk_manager.health(now, state)
     }
 
     /// Whether these servers hold the only readable replica of any chunk. A server that is down has
     /// no readable replicas, so it can always be replaced.
     pub fn would_lose_data(&self, state: &State, removed: &[NodeId]) -> bool {
-        self.overseer.would_lose_data(state, removed)
+        self.chunk_manager.would_lose_data(state, removed)
     }
 
     fn propose(&mut self, now: Time, command: &Command, waiter: Waiter) {
@@ -74,16 +76,18 @@ impl Master {
             Request::Change(ticket, command) => self.propose(now, &command, Waiter::Client(ticket)),
             Request::Drain(ticket, node, draining) => {
                 // Register the server first, in case the leader has not done so yet.
-                if self.overseer.servers.all().any(|it| it.node == node && it.is_chunkserver()) {
+                if self.chunk_manager.servers.all().any(|it| it.node == node && it.is_chunkserver())
+                {
                     self.proposals.submit(now, Item::Register { node }, Waiter::Nobody);
                 }
                 self.proposals.submit(now, Item::Drain { node, draining }, Waiter::Drain(ticket));
             }
             Request::Query(ticket, query) => {
-                return self.queries.submit(ticket, query, now + self.config.patience);
+                return self.queries.submit(ticket, query, now + self.config.timeout);
             }
             Request::Locate(ticket, chunks) => {
-                let replicas = chunks.iter().map(|chunk| self.overseer.replicas(state, *chunk));
+                let replicas =
+                    chunks.iter().map(|chunk| self.chunk_manager.replicas(state, *chunk));
                 return Some(Reply::Located(ticket, replicas.collect()));
             }
             Request::Health(ticket) => return Some(Reply::Health(ticket, self.health(now, state))),
@@ -94,7 +98,7 @@ impl Master {
 
     fn call(&mut self, now: Time, call: Call, state: &State) -> Option<Notice> {
         if !matches!(call, Call::Commit(..)) {
-            self.overseer.refresh(now, state);
+            self.chunk_manager.refresh(now, state);
         }
         match call {
             Call::Commit(job, command) => self.propose(now, &command, Waiter::Upload(job)),
@@ -103,27 +107,33 @@ impl Master {
             }
             Call::Allocate { stream, replication, avoid } => {
                 let command = Command::Allocate { replication };
-                match self.overseer.place(now, replication, &avoid) {
+                match self.chunk_manager.place(now, replication, &avoid) {
                     Ok(chain) => self.propose(now, &command, Waiter::Stream(stream, chain)),
                     Err(error) => return Some(Notice::Allocated(stream, Err(error))),
                 }
             }
-            Call::Heartbeat(from, beat) => return self.overseer.hear(now, state, from, *beat),
-            Call::Locate(id) => return Some(Notice::Located(id, self.overseer.sources(now, id))),
+            Call::Heartbeat(from, beat) => {
+                return self.chunk_manager.receive(now, state, from, *beat);
+            }
+            Call::Locate(id) => {
+                return Some(Notice::Located(id, self.chunk_manager.sources(now, id)));
+            }
             Call::Compacted { moved } => {
-                self.overseer.compacted(moved);
-                return self.overseer.compact(state);
+                self.chunk_manager.compacted(moved);
+                return self.chunk_manager.compact(state);
             }
         }
         None
     }
 
     fn wake(&mut self, now: Time, state: &State, out: &mut Vec<ServiceOutput<Self>>) {
-        if self.overseer.deadline.is_some_and(|deadline| deadline <= now) {
-            for item in self.overseer.wake(now, state) {
+        if self.chunk_manager.deadline.is_some_and(|deadline| deadline <= now) {
+            for item in self.chunk_manager.wake(now, state) {
                 self.proposals.submit(now, item, Waiter::Nobody);
             }
-            out.extend(self.overseer.compact(state).map(to_data_path).map(ServiceOutput::Reply));
+            out.extend(
+                self.chunk_manager.compact(state).map(to_data_path).map(ServiceOutput::Reply),
+            );
         }
         if self.has_garbage && self.collect_at <= now {
             self.collect_at = now + self.config.heartbeat / 20;
@@ -137,7 +147,7 @@ impl Master {
 
     fn look_for_garbage(&mut self, state: &State) {
         let is_due = || state.namespace().collect_due_ms().is_some_and(|due| due <= self.unix_ms);
-        self.has_garbage = self.overseer.is_leading() && is_due();
+        self.has_garbage = self.chunk_manager.is_leading() && is_due();
     }
 }
 
@@ -155,7 +165,7 @@ impl Service for Master {
         let timers = [
             (self.proposals.deadline(), "proposals"),
             (self.queries.deadline(), "queries"),
-            (self.overseer.deadline, "sweep"),
+            (self.chunk_manager.deadline, "sweep"),
             (self.has_garbage.then_some(self.collect_at), "garbage"),
         ];
         timers.into_iter().filter_map(|(time, why)| Some((time?, why))).min()
@@ -176,11 +186,11 @@ impl Service for Master {
                 out.extend(self.request(now, request, state).map(ServiceOutput::Reply));
             }
             ServiceInput::Applied { outcome, .. } => {
-                self.overseer.servers.changed = true;
+                self.chunk_manager.servers.changed = true;
                 outcome.into_iter().for_each(|applied| self.proposals.applied(now, applied));
             }
             ServiceInput::Restored => {
-                self.overseer.servers.changed = true;
+                self.chunk_manager.servers.changed = true;
                 self.proposals.restored(state);
             }
             ServiceInput::Refused { id, reason } => self.proposals.refused(now, id, reason),
@@ -192,11 +202,11 @@ impl Service for Master {
             }
             ServiceInput::Leader { leader, term } => {
                 self.proposals.leader_changed(leader.is_some());
-                self.overseer.leader_changed(leader, term.0);
+                self.chunk_manager.leader_changed(leader, term.0);
                 self.queries.ask_by(now);
             }
             ServiceInput::Members { voters, learners, .. } => {
-                self.overseer.servers.masters = [voters, learners].concat();
+                self.chunk_manager.servers.masters = [voters, learners].concat();
             }
         }
         if may_change_garbage {

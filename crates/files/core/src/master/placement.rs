@@ -93,7 +93,12 @@ impl Placement<'_> {
             self.servers.all().filter(|server| server.is_chunkserver()).collect();
         servers.sort_by_cached_key(|server| {
             let distance = (server.node != self.node, server.last.rack != self.config.rack);
-            (server.liveness, server.holdings.get(chunk).is_none(), distance, random.next_u64())
+            (
+                server.liveness,
+                server.replica_table.get(chunk).is_none(),
+                distance,
+                random.next_u64(),
+            )
         });
         servers.iter().map(|server| server.node).collect()
     }

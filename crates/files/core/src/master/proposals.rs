@@ -80,7 +80,7 @@ impl Flight {
 
 pub(super) struct Proposals {
     proposer: Proposer,
-    patience: Duration,
+    timeout: Duration,
     retry_after: Duration,
     has_leader: bool,
     /// Commands that have not been proposed yet, each with its deadline.
@@ -100,7 +100,7 @@ impl Proposals {
     pub(super) fn new(proposer: Proposer, config: &Config) -> Self {
         Self {
             proposer,
-            patience: config.patience,
+            timeout: config.timeout,
             retry_after: config.heartbeat,
             has_leader: false,
             queue: VecDeque::new(),
@@ -119,7 +119,7 @@ impl Proposals {
             self.fail(waiter, Error::Busy);
         } else {
             self.queued_bytes += size(&item);
-            self.queue.push_back((item, waiter, now + self.patience));
+            self.queue.push_back((item, waiter, now + self.timeout));
         }
     }
 
@@ -173,12 +173,7 @@ impl Proposals {
         let batch =
             Batch { proposer: self.proposer, number: self.next_number, oldest: false, items };
         self.next_number += 1;
-        self.flights.push_back(Flight {
-            batch,
-            waiters,
-            expires: now + self.patience,
-            attempts: 0,
-        });
+        self.flights.push_back(Flight { batch, waiters, expires: now + self.timeout, attempts: 0 });
     }
 
     /// Fails batches from the front of the queue for as long as `condition` holds.

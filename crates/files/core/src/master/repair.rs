@@ -9,9 +9,9 @@ use std::time::Duration;
 use quorate_contracts::{NodeId, Random, Time};
 use quorate_namespace::{ChunkId, Extent, Namespace};
 
-use super::chunk_health::Standing;
+use super::chunk_health::ChunkHealth;
 use super::servers::Server;
-use super::sweep::{Findings, Scene};
+use super::sweep::{ClusterState, Findings};
 use crate::config::RECORD_BYTES_MAX;
 use crate::heartbeat::CopyOrder;
 use crate::link::Notice;
@@ -21,7 +21,7 @@ const EXAMINED_MAX: usize = 512;
 
 /// The replicas that a server can delete safely.
 pub(super) fn deletions(
-    scene: &Scene<'_>,
+    cluster: &ClusterState<'_>,
     found: &mut Findings,
     server: &Server,
     term: u64,
@@ -29,28 +29,28 @@ pub(super) fn deletions(
     let is_fenced = |other: &Server| other.last.obeyed.term == term && other.last.complete;
     // A server forgets its fencing token when it restarts. Delay deletions until a deposed leader
     // has had time to notice that it lost leadership.
-    let is_steady = scene.now.since(server.since) >= scene.config.stale_after;
-    let is_surplus = |standing: Standing<'_>| {
-        is_steady && standing.can_spare(server.node, |other| other.is_live() && is_fenced(other))
+    let is_steady = cluster.now.since(server.since) >= cluster.config.stale_after;
+    let is_surplus = |health: ChunkHealth<'_>| {
+        is_steady && health.can_spare(server.node, |other| other.is_live() && is_fenced(other))
     };
     let listed = found.to_delete.entry(server.node).or_default();
     let listed = listed.drain(..listed.len().min(EXAMINED_MAX));
     listed
-        .filter(|id| scene.is_orphan(*id) || scene.standing(*id).is_some_and(is_surplus))
+        .filter(|id| cluster.is_orphan(*id) || cluster.health(*id).is_some_and(is_surplus))
         .collect()
 }
 
 /// Asserts that a replica's deletion loses no data. Either the chunk has been freed, or it is
 /// sealed and has a complete replica on another server that follows the leader of `term`.
-pub(super) fn check_deletion(scene: &Scene<'_>, id: ChunkId, node: NodeId, term: u64) {
-    let next = scene.names.next_chunk_id();
+pub(super) fn check_deletion(cluster: &ClusterState<'_>, id: ChunkId, node: NodeId, term: u64) {
+    let next = cluster.names.next_chunk_id();
     assert!(
         id < next,
         "Safe deletion: the master knows only the chunks below {next}, and {node} would delete {id}"
     );
-    let Some(chunk) = scene.names.chunk(id) else { return };
+    let Some(chunk) = cluster.names.chunk(id) else { return };
     assert!(chunk.sealed, "Safe deletion: {id} must be sealed before {node} deletes it");
-    let mut others = scene.servers.all().filter(|other| other.node != node);
+    let mut others = cluster.servers.all().filter(|other| other.node != node);
     assert!(
         others.any(|other| other.has_complete(id, chunk) && other.last.obeyed.term == term),
         "Safe deletion: {id} needs a complete replica besides the one on {node} in term {term}"
@@ -60,35 +60,36 @@ pub(super) fn check_deletion(scene: &Scene<'_>, id: ChunkId, node: NodeId, term:
 /// Chooses the chunks that a server should start copying, subject to the per-server and
 /// cluster-wide limits.
 pub(super) fn copies(
-    scene: &Scene<'_>,
+    cluster: &ClusterState<'_>,
     found: &mut Findings,
     server: &Server,
     random: &mut Random,
 ) -> Vec<CopyOrder> {
-    if scene.servers.are_loading(scene.now, scene.config) || !server.takes_chunks() {
+    if cluster.servers.are_loading(cluster.now, cluster.config) || !server.takes_chunks() {
         return Vec::new();
     }
-    let live = scene.servers.all().filter(|other| other.is_live());
+    let live = cluster.servers.all().filter(|other| other.is_live());
     let running: Vec<&ChunkId> = live.flat_map(Server::copies).collect();
-    let room = scene.config.copies_per_server.saturating_sub(server.copies().count());
-    let room = room.min(scene.config.copies_max.saturating_sub(running.len()));
-    let fits =
-        |it: &Standing<'_>| it.chunk.sealed && it.gains_from(server, scene.config.chunk_bytes);
+    let room = cluster.config.copies_per_server.saturating_sub(server.copies().count());
+    let room = room.min(cluster.config.copies_max.saturating_sub(running.len()));
+    let fits = |it: &ChunkHealth<'_>| {
+        it.chunk.sealed && it.benefits_from(server, cluster.config.chunk_bytes)
+    };
     let waiting = found.to_copy.iter().take(EXAMINED_MAX).filter(|(_, id)| !running.contains(&id));
-    let chosen = waiting.filter_map(|key| Some((*key, scene.standing(key.1).filter(fits)?)));
+    let chosen = waiting.filter_map(|key| Some((*key, cluster.health(key.1).filter(fits)?)));
     let mut orders = Vec::new();
-    for (key, standing) in chosen.take(room).collect::<Vec<_>>() {
+    for (key, health) in chosen.take(room).collect::<Vec<_>>() {
         found.to_copy.remove(&key);
-        orders.push(copy_order(key.1, &standing, random));
+        orders.push(copy_order(key.1, &health, random));
     }
     orders
 }
 
-fn copy_order(chunk: ChunkId, standing: &Standing<'_>, random: &mut Random) -> CopyOrder {
-    let mut sources: Vec<&Server> = standing.holders().collect();
+fn copy_order(chunk: ChunkId, health: &ChunkHealth<'_>, random: &mut Random) -> CopyOrder {
+    let mut sources: Vec<&Server> = health.holders().collect();
     sources.sort_by_cached_key(|source| (source.liveness, random.next_u64()));
     let sources = sources.iter().map(|source| source.node).collect();
-    CopyOrder { chunk, length: standing.chunk.length, sources }
+    CopyOrder { chunk, length: health.chunk.length, sources }
 }
 
 /// Chooses the next extents to move out of a sparse chunk. Extents are buffered in memory while
@@ -159,11 +160,11 @@ mod tests {
             let obeyed = Fence { term, serial: 1 };
             let beat =
                 Heartbeat { sequence: 1, session: node, obeyed, changes, ..Heartbeat::default() };
-            servers.hear(Time::ZERO, NodeId(node), beat);
+            servers.receive(Time::ZERO, NodeId(node), beat);
         }
         let config = &Config::default();
-        let scene = Scene { now: Time::ZERO, names: &names, servers: &servers, config };
-        check_deletion(&scene, chunk, NodeId(1), 2);
+        let cluster = ClusterState { now: Time::ZERO, names: &names, servers: &servers, config };
+        check_deletion(&cluster, chunk, NodeId(1), 2);
     }
 
     /// GFS-7

@@ -11,13 +11,13 @@ const PAGE_IDS: u64 = 1024;
 /// Each page is a sorted list of tuples: the chunk's id within the page, the `growing` flag and the
 /// length.
 #[derive(Default)]
-pub(super) struct Holdings(BTreeMap<u64, Vec<(u16, bool, u32)>>);
+pub(super) struct ReplicaTable(BTreeMap<u64, Vec<(u16, bool, u32)>>);
 
 fn split(chunk: ChunkId) -> (u64, u16) {
     (chunk.0 / PAGE_IDS, (chunk.0 % PAGE_IDS) as u16)
 }
 
-impl Holdings {
+impl ReplicaTable {
     pub(super) fn get(&self, chunk: ChunkId) -> Option<Holding> {
         let (number, low) = split(chunk);
         let page = self.0.get(&number)?;

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use quorate_contracts::{NodeId, Time};
 use quorate_namespace::{Chunk, ChunkId};
 
-use super::replica_table::Holdings;
+use super::replica_table::ReplicaTable;
 use crate::config::Config;
 use crate::health::{DiskHealth, Liveness, ServerHealth};
 use crate::heartbeat::{Fence, Heartbeat};
@@ -29,7 +29,7 @@ pub(super) struct Server {
     /// Whether the server is unresponsive and not a cluster member. Such a server is not expected
     /// to return.
     pub(super) has_left: bool,
-    pub(super) holdings: Holdings,
+    pub(super) replica_table: ReplicaTable,
     /// The deletions and copies that the server has been told to perform. Each is tracked until a
     /// heartbeat reflects it.
     pub(super) doomed: BTreeMap<ChunkId, Fence>,
@@ -49,7 +49,7 @@ impl Server {
             registered: false,
             draining: false,
             has_left: false,
-            holdings: Holdings::default(),
+            replica_table: ReplicaTable::default(),
             doomed: BTreeMap::new(),
             expected: BTreeMap::new(),
         }
@@ -70,7 +70,7 @@ impl Server {
 
     /// Whether the server has a complete replica of the chunk that is not being deleted.
     pub(super) fn has_complete(&self, id: ChunkId, chunk: Chunk) -> bool {
-        let holding = self.holdings.get(id).filter(|_| !self.doomed.contains_key(&id));
+        let holding = self.replica_table.get(id).filter(|_| !self.doomed.contains_key(&id));
         holding.is_some_and(|it| it.length >= chunk.length || (it.growing && !chunk.sealed))
     }
 
@@ -103,7 +103,7 @@ impl Server {
             rack: self.last.rack.clone(),
             liveness: self.liveness,
             draining: self.draining,
-            chunks: self.holdings.count(),
+            chunks: self.replica_table.count(),
             copying: if self.is_live() { self.last.copying.len() } else { 0 },
             disks: self.last.disks.clone(),
         }
@@ -125,7 +125,7 @@ impl Server {
     fn absorb(&mut self, mut heartbeat: Heartbeat) {
         let changes = std::mem::take(&mut heartbeat.changes);
         if heartbeat.session == self.session {
-            changes.into_iter().for_each(|(chunk, holding)| self.holdings.set(chunk, holding));
+            changes.into_iter().for_each(|(chunk, holding)| self.replica_table.set(chunk, holding));
         } else {
             heartbeat.complete = false;
         }
@@ -173,7 +173,7 @@ impl Servers {
     }
 
     /// Records a heartbeat. Returns false if a newer one has already arrived.
-    pub(super) fn hear(&mut self, now: Time, from: NodeId, heartbeat: Heartbeat) -> bool {
+    pub(super) fn receive(&mut self, now: Time, from: NodeId, heartbeat: Heartbeat) -> bool {
         let server = self.by_id.entry(from).or_insert_with(|| Server::new(from, now));
         if heartbeat.boot == server.last.boot && heartbeat.sequence <= server.last.sequence {
             return false;
@@ -181,7 +181,7 @@ impl Servers {
         if server.needs_new_session(&heartbeat) {
             self.last_session += 1;
             (server.session, server.since, server.loaded) = (self.last_session, now, false);
-            server.holdings = Holdings::default();
+            server.replica_table = ReplicaTable::default();
         }
         let took_chunks = server.takes_chunks();
         self.changed |= !heartbeat.changes.is_empty() || !server.loaded || !server.is_live();

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_contracts::{NodeId, Time};
 use quorate_namespace::{Chunk, ChunkId, Namespace};
 
-use super::chunk_health::{Need, Standing};
+use super::chunk_health::{ChunkHealth, Need};
 use super::servers::{Server, Servers};
 use crate::config::Config;
 use crate::health::Census;
@@ -37,16 +37,16 @@ pub(super) struct Findings {
 }
 
 /// The cluster state that a pass examines.
-pub(super) struct Scene<'a> {
+pub(super) struct ClusterState<'a> {
     pub(super) now: Time,
     pub(super) names: &'a Namespace,
     pub(super) servers: &'a Servers,
     pub(super) config: &'a Config,
 }
 
-impl<'a> Scene<'a> {
-    pub(super) fn standing(&self, id: ChunkId) -> Option<Standing<'a>> {
-        self.names.chunk(id).map(|chunk| Standing::of(id, chunk, self.servers))
+impl<'a> ClusterState<'a> {
+    pub(super) fn health(&self, id: ChunkId) -> Option<ChunkHealth<'a>> {
+        self.names.chunk(id).map(|chunk| ChunkHealth::of(id, chunk, self.servers))
     }
 
     /// Whether the chunk has been freed. Chunk ids are never reused, so this check is safe even on
@@ -57,7 +57,7 @@ impl<'a> Scene<'a> {
 
     fn slice(&self, first: ChunkId) -> Vec<ChunkId> {
         let known = self.names.chunks_from(first).map(|(id, _)| id).take(SLICE_CHUNKS);
-        let held = |server: &'a Server| server.holdings.starting_at(first).take(SLICE_CHUNKS);
+        let held = |server: &'a Server| server.replica_table.starting_at(first).take(SLICE_CHUNKS);
         let ids: BTreeSet<ChunkId> = known.chain(self.servers.all().flat_map(held)).collect();
         ids.into_iter().take(SLICE_CHUNKS).collect()
     }
@@ -103,55 +103,55 @@ impl Sweep {
     }
 
     /// Starts or continues a pass.
-    pub(super) fn advance(&mut self, scene: &Scene<'_>) {
-        let ids = scene.slice(self.cursor.unwrap_or_default());
+    pub(super) fn advance(&mut self, cluster: &ClusterState<'_>) {
+        let ids = cluster.slice(self.cursor.unwrap_or_default());
         for id in ids.iter().copied() {
-            match scene.standing(id) {
-                Some(standing) => self.inspect(scene, id, &standing),
-                None if scene.is_orphan(id) => self.inspect_orphan(scene, id),
+            match cluster.health(id) {
+                Some(health) => self.inspect(cluster, id, &health),
+                None if cluster.is_orphan(id) => self.inspect_orphan(cluster, id),
                 None => {}
             }
         }
         self.cursor = ids.get(SLICE_CHUNKS - 1).and_then(|last| last.0.checked_add(1)).map(ChunkId);
         if self.cursor.is_none() {
             self.found = std::mem::take(&mut self.finding);
-            self.horizon = Some(scene.names.next_chunk_id());
-            self.leases.retain(|id, _| scene.names.chunk(*id).is_some_and(|chunk| !chunk.sealed));
+            self.horizon = Some(cluster.names.next_chunk_id());
+            self.leases.retain(|id, _| cluster.names.chunk(*id).is_some_and(|chunk| !chunk.sealed));
         }
     }
 
-    fn inspect(&mut self, scene: &Scene<'_>, id: ChunkId, standing: &Standing<'_>) {
+    fn inspect(&mut self, cluster: &ClusterState<'_>, id: ChunkId, health: &ChunkHealth<'_>) {
         let is_young = self.horizon.is_some_and(|horizon| id >= horizon);
-        self.finding.unsettled |= is_young || !standing.chunk.sealed;
-        if !standing.chunk.sealed {
-            self.check_lease(scene, id);
+        self.finding.unsettled |= is_young || !health.chunk.sealed;
+        if !health.chunk.sealed {
+            self.check_lease(cluster, id);
         }
-        if standing.chunk.live_bytes == 0 {
+        if health.chunk.live_bytes == 0 {
             return;
         }
         self.finding.census.chunks += 1;
-        self.finding.census.bytes += u64::from(standing.chunk.length);
+        self.finding.census.bytes += u64::from(health.chunk.length);
         if !is_young {
-            self.finding.count(standing);
-            self.finding.plan_copy(scene, id, standing);
-            self.finding.plan_cleanup(id, standing);
+            self.finding.count(health);
+            self.finding.plan_copy(cluster, id, health);
+            self.finding.plan_cleanup(id, health);
         }
     }
 
-    fn check_lease(&mut self, scene: &Scene<'_>, id: ChunkId) {
-        let renewed = *self.leases.entry(id).or_insert(scene.now);
-        if scene.now.since(renewed) >= scene.config.lease {
+    fn check_lease(&mut self, cluster: &ClusterState<'_>, id: ChunkId) {
+        let renewed = *self.leases.entry(id).or_insert(cluster.now);
+        if cluster.now.since(renewed) >= cluster.config.lease {
             list(&mut self.finding.to_seal, id);
         }
     }
 
     /// Schedules a freed chunk's replicas for deletion after a grace period, or immediately if the
     /// server needs the space (GFS-6).
-    fn inspect_orphan(&mut self, scene: &Scene<'_>, id: ChunkId) {
-        let since = self.found.orphans.get(&id).copied().unwrap_or(scene.now);
-        let is_due = scene.now.since(since) >= scene.config.collect_after;
-        let holds = |server: &&Server| server.is_live() && server.holdings.get(id).is_some();
-        for server in scene.servers.all().filter(holds) {
+    fn inspect_orphan(&mut self, cluster: &ClusterState<'_>, id: ChunkId) {
+        let since = self.found.orphans.get(&id).copied().unwrap_or(cluster.now);
+        let is_due = cluster.now.since(since) >= cluster.config.collect_after;
+        let holds = |server: &&Server| server.is_live() && server.replica_table.get(id).is_some();
+        for server in cluster.servers.all().filter(holds) {
             if self.finding.orphans.len() < TRACKED_MAX {
                 self.finding.orphans.insert(id, since);
             }
@@ -166,40 +166,43 @@ fn is_sparse(chunk: Chunk) -> bool {
 }
 
 impl Findings {
-    fn count(&mut self, standing: &Standing<'_>) {
-        let live = standing.good.iter().filter(|server| server.is_live()).count();
-        let lacking = standing.wanted.saturating_sub(live) as u64;
+    fn count(&mut self, health: &ChunkHealth<'_>) {
+        let live = health.good.iter().filter(|server| server.is_live()).count();
+        let lacking = health.wanted.saturating_sub(live) as u64;
         self.census.under_replicated += u64::from(lacking > 0);
-        self.census.repair_bytes += lacking * u64::from(standing.chunk.length);
-        self.census.missing += u64::from(standing.intact().next().is_none());
-        self.census.misplaced += u64::from(standing.is_misplaced());
-        self.census.damaged += standing.short.len() as u64;
+        self.census.repair_bytes += lacking * u64::from(health.chunk.length);
+        self.census.missing += u64::from(health.intact().next().is_none());
+        self.census.misplaced += u64::from(health.is_misplaced());
+        self.census.damaged += health.short.len() as u64;
     }
 
     /// Plans an additional replica of a chunk. An open chunk is sealed first, so that its copy
     /// cannot miss a later append.
-    fn plan_copy(&mut self, scene: &Scene<'_>, id: ChunkId, standing: &Standing<'_>) {
-        if !scene.servers.all().any(|server| standing.gains_from(server, scene.config.chunk_bytes))
+    fn plan_copy(&mut self, cluster: &ClusterState<'_>, id: ChunkId, health: &ChunkHealth<'_>) {
+        if !cluster
+            .servers
+            .all()
+            .any(|server| health.benefits_from(server, cluster.config.chunk_bytes))
         {
             return;
         }
         self.unsettled = true;
-        if !standing.chunk.sealed && !scene.servers.are_loading(scene.now, scene.config) {
+        if !health.chunk.sealed && !cluster.servers.are_loading(cluster.now, cluster.config) {
             list(&mut self.to_seal, id);
         }
-        if standing.need() != Need::Balance || self.to_copy.len() < MOVES_MAX {
-            self.to_copy.insert((standing.need(), id));
+        if health.need() != Need::Balance || self.to_copy.len() < MOVES_MAX {
+            self.to_copy.insert((health.need(), id));
         }
         if self.to_copy.len() > LIST_MAX {
             self.to_copy.pop_last();
         }
     }
 
-    fn plan_cleanup(&mut self, id: ChunkId, standing: &Standing<'_>) {
-        for server in standing.holders().filter(|it| standing.can_spare(it.node, Server::is_live)) {
+    fn plan_cleanup(&mut self, id: ChunkId, health: &ChunkHealth<'_>) {
+        for server in health.holders().filter(|it| health.can_spare(it.node, Server::is_live)) {
             self.add_surplus(server, id, true);
         }
-        if is_sparse(standing.chunk) && standing.intact().next().is_some() {
+        if is_sparse(health.chunk) && health.intact().next().is_some() {
             self.unsettled = true;
             list(&mut self.sparse, id);
         }

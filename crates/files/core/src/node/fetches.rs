@@ -94,7 +94,7 @@ impl Fetches {
         self.locations.remove(&chunk);
         fetch.tried.clear();
         fetch.step = Step::Pausing(cx.now + cx.tick() * 4);
-        if cx.now.since(fetch.began) >= cx.config.patience / 2 {
+        if cx.now.since(fetch.began) >= cx.config.timeout / 2 {
             self.ended.push((fetch.key, Err(Error::Unreadable(chunk))));
             self.running.remove(&id);
         }

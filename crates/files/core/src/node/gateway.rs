@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use crc32c::crc32c;
-use quorate_contracts::{NodeId, Random, Time, Wire};
+use quorate_contracts::{NodeId, Random, Time, WireFormat};
 use quorate_namespace::{Change, Command, Done, Edit, Outcome};
 
 use super::context::Context;

@@ -207,11 +207,11 @@ impl DataNode {
                 store.has_news |= heartbeat.sequence == 1;
                 cx.call(Call::Heartbeat(from, Box::new(heartbeat)));
             }
-            Head::Orders { orders } => self.obey(from, orders),
+            Head::Orders { orders } => self.handle_orders(from, orders),
         }
     }
 
-    fn obey(&mut self, from: NodeId, orders: Orders) {
+    fn handle_orders(&mut self, from: NodeId, orders: Orders) {
         let Self { cx, store, appends, reports, .. } = self;
         if !reports.accept(from, &orders, store) {
             return;

@@ -48,7 +48,7 @@ impl Chain {
 
     /// Records a replica's synced length, and returns the extent that has just become durable on
     /// all replicas.
-    fn hear(&mut self, now: Time, from: NodeId, length: u32) -> Option<Extent> {
+    fn receive(&mut self, now: Time, from: NodeId, length: u32) -> Option<Extent> {
         let position = self.route.rest.iter().position(|node| *node == from)?;
         self.synced[position] = self.synced[position].max(length);
         let everywhere = self.synced.iter().copied().min()?;
@@ -177,13 +177,13 @@ impl Stream {
     /// servers may be only briefly unavailable.
     pub(super) fn tolerates(&mut self, cx: &Context, error: Error) -> bool {
         (self.allocating, self.retry_at) = (false, cx.now + cx.tick());
-        error != Error::NoSpace && cx.now.since(self.active) < cx.config.patience / 2
+        error != Error::NoSpace && cx.now.since(self.active) < cx.config.timeout / 2
     }
 
     /// Handles a replica's report, and returns the extents that have become durable as a result.
     pub(super) fn synced(&mut self, now: Time, from: NodeId, length: u32) -> Vec<(Job, Extent)> {
         let Some(chain) = &mut self.chain else { return Vec::new() };
-        let Some(mut durable) = chain.hear(now, from, length) else { return Vec::new() };
+        let Some(mut durable) = chain.receive(now, from, length) else { return Vec::new() };
         chain.check_durable(&durable);
         (self.active, self.strikes) = (now, 0);
         let mut shares = Vec::new();
@@ -236,7 +236,7 @@ impl Stream {
 
     pub(super) fn is_hopeless(&self, cx: &Context) -> bool {
         let is_between_attempts = self.chain.is_none() && !self.allocating && self.strikes > 1;
-        is_between_attempts && cx.now.since(self.active) >= cx.config.patience
+        is_between_attempts && cx.now.since(self.active) >= cx.config.timeout
     }
 }
 

@@ -5,7 +5,7 @@ use crate::acl::AclChange;
 use crate::command::{Caller, DONE, Done, Outcome};
 use crate::error::{Result, ensure, error};
 use crate::inode::{Directory, File, Inode, Kind};
-use crate::resolve::{NAME_BYTES_MAX, Trail};
+use crate::resolve::{NAME_BYTES_MAX, ResolvedPath};
 use crate::state::Namespace;
 
 const REPLICATION_MAX: u16 = 512;
@@ -27,7 +27,7 @@ pub(super) fn check_principal(name: &str) -> Result<()> {
     Ok(())
 }
 
-impl Trail<'_> {
+impl ResolvedPath<'_> {
     /// Returns the target, after checking that the caller owns it.
     pub(super) fn owned(&self, caller: &Caller) -> Result<&Inode> {
         let path = self.path();
@@ -47,7 +47,7 @@ impl Namespace {
     pub(super) fn set_owner(
         &mut self,
         caller: &Caller,
-        trail: Trail<'_>,
+        trail: ResolvedPath<'_>,
         owner: Option<&str>,
         group: Option<&str>,
     ) -> Outcome {
@@ -65,7 +65,7 @@ impl Namespace {
     pub(super) fn set_permission(
         &mut self,
         caller: &Caller,
-        trail: Trail<'_>,
+        trail: ResolvedPath<'_>,
         bits: u16,
     ) -> Outcome {
         trail.owned(caller)?;
@@ -76,7 +76,7 @@ impl Namespace {
     pub(super) fn set_acl(
         &mut self,
         caller: &Caller,
-        trail: Trail<'_>,
+        trail: ResolvedPath<'_>,
         change: &AclChange,
     ) -> Outcome {
         let (inode, path) = (trail.owned(caller)?, trail.path());
@@ -91,7 +91,7 @@ impl Namespace {
     pub(super) fn set_times(
         &mut self,
         caller: &Caller,
-        trail: Trail<'_>,
+        trail: ResolvedPath<'_>,
         modified_ms: Option<i64>,
         accessed_ms: Option<i64>,
     ) -> Outcome {
@@ -108,7 +108,7 @@ impl Namespace {
     pub(super) fn set_replication(
         &mut self,
         caller: &Caller,
-        trail: Trail<'_>,
+        trail: ResolvedPath<'_>,
         replication: u16,
     ) -> Outcome {
         check_replication(replication, trail.path())?;
@@ -126,7 +126,7 @@ impl Namespace {
     pub(super) fn set_quota(
         &mut self,
         caller: &Caller,
-        trail: Trail<'_>,
+        trail: ResolvedPath<'_>,
         names: Option<Option<u64>>,
         space: Option<Option<u64>>,
     ) -> Outcome {
@@ -138,7 +138,7 @@ impl Namespace {
         DONE
     }
 
-    pub(super) fn set_directory(&mut self, trail: Trail<'_>, directory: Directory) {
+    pub(super) fn set_directory(&mut self, trail: ResolvedPath<'_>, directory: Directory) {
         self.update(trail, |inode| inode.kind = Kind::Directory(directory));
     }
 }

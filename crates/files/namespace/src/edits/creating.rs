@@ -8,13 +8,13 @@ use crate::error::{Result, ensure};
 use crate::extent::Extent;
 use crate::inode::{Directory, File, Inode, Kind, Usage};
 use crate::query::{Ask, Query};
-use crate::resolve::{Trail, open_file};
+use crate::resolve::{ResolvedPath, open_file};
 use crate::state::Namespace;
 
 /// The minimum block size, as in HDFS. It limits the number of block digests in a file checksum.
 const BLOCK_BYTES_MIN: u64 = 1 << 20;
 
-impl Trail<'_> {
+impl ResolvedPath<'_> {
     /// Returns the attributes of the new file, which has no content yet.
     pub(crate) fn check_create(
         &self,
@@ -58,7 +58,7 @@ impl Namespace {
     pub(super) fn create(
         &mut self,
         edit: &Edit,
-        trail: Trail<'_>,
+        trail: ResolvedPath<'_>,
         options: CreateOptions,
         extents: &[Extent],
     ) -> Outcome {
@@ -83,7 +83,12 @@ impl Namespace {
         self.add_new(edit, trail, mode, Kind::File(file))
     }
 
-    pub(super) fn make_directory(&mut self, edit: &Edit, trail: Trail<'_>, mode: Mode) -> Outcome {
+    pub(super) fn make_directory(
+        &mut self,
+        edit: &Edit,
+        trail: ResolvedPath<'_>,
+        mode: Mode,
+    ) -> Outcome {
         if let Some(inode) = trail.target() {
             ensure!(inode.is_directory(), Exists, "Path is not a directory: {}", trail.path());
             return DONE;
@@ -95,7 +100,7 @@ impl Namespace {
 
     /// The new inode inherits its group and default ACL from the deepest existing ancestor, because
     /// newly created parents would pass both on unchanged.
-    fn add_new(&mut self, edit: &Edit, trail: Trail<'_>, mode: Mode, kind: Kind) -> Outcome {
+    fn add_new(&mut self, edit: &Edit, trail: ResolvedPath<'_>, mode: Mode, kind: Kind) -> Outcome {
         let parent = trail.parent()?.0;
         let inode = self.new_inode(edit, parent, mode, kind);
         let parents_mode = if inode.is_directory() { mode } else { parent.permission.into() };
@@ -108,7 +113,7 @@ impl Namespace {
     pub(super) fn attach(
         &mut self,
         edit: &Edit,
-        trail: Trail<'_>,
+        trail: ResolvedPath<'_>,
         mut inode: Inode,
         mode: Mode,
     ) -> Outcome {

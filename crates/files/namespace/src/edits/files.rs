@@ -8,7 +8,7 @@ use crate::command::{CallId, Caller, DONE, Done, Edit, Outcome};
 use crate::error::{Result, ensure};
 use crate::extent::Extent;
 use crate::inode::{File, Kind};
-use crate::resolve::Trail;
+use crate::resolve::ResolvedPath;
 use crate::schema;
 use crate::state::Namespace;
 
@@ -16,7 +16,7 @@ use crate::state::Namespace;
 /// long the command can block the state machine.
 const SOURCE_NAMES_MAX: usize = 50_000;
 
-impl Trail<'_> {
+impl ResolvedPath<'_> {
     pub(crate) fn check_append(&self, caller: &Caller) -> Result<File> {
         let path = self.path();
         ensure!(self.target().is_some(), NotFound, "File {path} not found.");
@@ -29,7 +29,12 @@ impl Trail<'_> {
         self.file(caller, WRITE)
     }
 
-    fn check_growth(&self, file: File, extents: &[Extent], leaving: &[Trail<'_>]) -> Result<()> {
+    fn check_growth(
+        &self,
+        file: File,
+        extents: &[Extent],
+        leaving: &[ResolvedPath<'_>],
+    ) -> Result<()> {
         let length = file.length + Extent::total(extents);
         self.check_quota(Kind::File(File { length, ..file }).usage(), leaving)
     }
@@ -39,7 +44,7 @@ impl Namespace {
     pub(super) fn append(
         &mut self,
         edit: &Edit,
-        trail: Trail<'_>,
+        trail: ResolvedPath<'_>,
         record: Option<CallId>,
         extents: &[Extent],
     ) -> Outcome {
@@ -62,7 +67,12 @@ impl Namespace {
         (record.sequence <= latest).then_some(Done::Appended { offset, duplicate: true })
     }
 
-    pub(super) fn truncate(&mut self, edit: &Edit, trail: Trail<'_>, length: u64) -> Outcome {
+    pub(super) fn truncate(
+        &mut self,
+        edit: &Edit,
+        trail: ResolvedPath<'_>,
+        length: u64,
+    ) -> Outcome {
         let file = trail.file(&edit.caller, WRITE)?;
         ensure!(
             length <= file.length,
@@ -78,7 +88,12 @@ impl Namespace {
         DONE
     }
 
-    pub(super) fn concat(&mut self, edit: &Edit, trail: Trail<'_>, paths: &[String]) -> Outcome {
+    pub(super) fn concat(
+        &mut self,
+        edit: &Edit,
+        trail: ResolvedPath<'_>,
+        paths: &[String],
+    ) -> Outcome {
         let file = trail.file(&edit.caller, WRITE)?;
         let (sources, files) = self.concat_sources(&edit.caller, trail.path(), paths)?;
         let extents = self.all_extents(&files)?;
@@ -96,7 +111,7 @@ impl Namespace {
         caller: &Caller,
         target: &str,
         paths: &'a [String],
-    ) -> Result<(Vec<Trail<'a>>, Vec<File>)> {
+    ) -> Result<(Vec<ResolvedPath<'a>>, Vec<File>)> {
         let names: usize = paths.iter().map(|path| path.matches('/').count()).sum();
         ensure!(
             names <= SOURCE_NAMES_MAX,
@@ -123,7 +138,7 @@ impl Namespace {
         sources.collect()
     }
 
-    fn set_content(&mut self, edit: &Edit, trail: Trail<'_>, file: File) {
+    fn set_content(&mut self, edit: &Edit, trail: ResolvedPath<'_>, file: File) {
         self.update(trail, |inode| {
             (inode.kind, inode.modified_ms) = (Kind::File(file), edit.unix_ms)
         });

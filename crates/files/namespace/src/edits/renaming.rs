@@ -4,19 +4,20 @@
 use crate::command::{DONE, Done, Edit, Outcome, RenameMode};
 use crate::error::{Result, ensure, error};
 use crate::inode::Inode;
-use crate::resolve::Trail;
+use crate::resolve::ResolvedPath;
 use crate::state::Namespace;
 
 impl Namespace {
     pub(super) fn rename(
         &mut self,
         edit: &Edit,
-        from: Trail<'_>,
+        from: ResolvedPath<'_>,
         destination: &str,
         mode: RenameMode,
     ) -> Outcome {
         let to = self.trail(&edit.caller, destination)?;
-        let has_id = |trail: &Trail<'_>, id| trail.target().is_some_and(|inode| inode.id == id);
+        let has_id =
+            |trail: &ResolvedPath<'_>, id| trail.target().is_some_and(|inode| inode.id == id);
         match mode {
             RenameMode::Into if to.target().is_some_and(Inode::is_directory) => {
                 let inside = format!("{}/{}", destination.trim_end_matches('/'), from.last().name);
@@ -33,7 +34,12 @@ impl Namespace {
         }
     }
 
-    fn rename_if_free(&mut self, edit: &Edit, from: Trail<'_>, to: Trail<'_>) -> Outcome {
+    fn rename_if_free(
+        &mut self,
+        edit: &Edit,
+        from: ResolvedPath<'_>,
+        to: ResolvedPath<'_>,
+    ) -> Outcome {
         if to.passes_through(source(&from)?) || to.target().is_some() {
             return Ok(Done::Bool(from.path() == to.path()));
         }
@@ -43,8 +49,8 @@ impl Namespace {
     fn move_entry(
         &mut self,
         edit: &Edit,
-        from: Trail<'_>,
-        to: Trail<'_>,
+        from: ResolvedPath<'_>,
+        to: ResolvedPath<'_>,
         overwrite: bool,
     ) -> Outcome {
         let usage = source(&from)?.usage();
@@ -58,11 +64,15 @@ impl Namespace {
     }
 }
 
-fn source<'a>(from: &'a Trail<'_>) -> Result<&'a Inode> {
+fn source<'a>(from: &'a ResolvedPath<'_>) -> Result<&'a Inode> {
     from.target().ok_or_else(|| error!(NotFound, "rename source {} is not found.", from.path()))
 }
 
-fn check_destination(from: &Trail<'_>, to: &Trail<'_>, overwrite: bool) -> Result<()> {
+fn check_destination(
+    from: &ResolvedPath<'_>,
+    to: &ResolvedPath<'_>,
+    overwrite: bool,
+) -> Result<()> {
     let (moved, old, new) = (source(from)?, from.path(), to.path());
     ensure!(old != new, Exists, "The source {old} and destination {new} are the same");
     ensure!(!to.passes_through(moved), Other, "Rename destination {new} is under source {old}");

@@ -4,13 +4,13 @@
 use crate::command::{Caller, DONE, Done, Edit, Outcome};
 use crate::error::{Result, ensure, error};
 use crate::inode::{Directory, Inode, Kind, Usage};
-use crate::resolve::{Trail, check_name};
+use crate::resolve::{ResolvedPath, check_name};
 use crate::schema;
 use crate::state::Namespace;
 
 const SNAPSHOTS_MAX: u64 = 65_536;
 
-impl Trail<'_> {
+impl ResolvedPath<'_> {
     pub(super) fn check_no_snapshots(&self) -> Result<()> {
         let (count, path) = (Usage::of(self.target()).snapshots, self.path());
         ensure!(
@@ -38,7 +38,7 @@ impl Namespace {
     pub(super) fn allow_snapshots(
         &mut self,
         caller: &Caller,
-        trail: Trail<'_>,
+        trail: ResolvedPath<'_>,
         allowed: bool,
     ) -> Outcome {
         caller.check_superuser(if allowed { "allowSnapshot" } else { "disallowSnapshot" })?;
@@ -53,7 +53,12 @@ impl Namespace {
         DONE
     }
 
-    pub(super) fn create_snapshot(&mut self, edit: &Edit, trail: Trail<'_>, name: &str) -> Outcome {
+    pub(super) fn create_snapshot(
+        &mut self,
+        edit: &Edit,
+        trail: ResolvedPath<'_>,
+        name: &str,
+    ) -> Outcome {
         let (id, mut directory) = trail.snapshottable(&edit.caller)?;
         self.check_snapshot_name(id, name, trail.path())?;
         let room = self.usage().snapshots < SNAPSHOTS_MAX;
@@ -70,7 +75,7 @@ impl Namespace {
     pub(super) fn rename_snapshot(
         &mut self,
         caller: &Caller,
-        trail: &Trail<'_>,
+        trail: &ResolvedPath<'_>,
         old: &str,
         new: &str,
     ) -> Outcome {
@@ -89,7 +94,7 @@ impl Namespace {
     pub(super) fn delete_snapshot(
         &mut self,
         caller: &Caller,
-        trail: Trail<'_>,
+        trail: ResolvedPath<'_>,
         name: &str,
     ) -> Outcome {
         let ((id, mut directory), path) = (trail.snapshottable(caller)?, trail.path());

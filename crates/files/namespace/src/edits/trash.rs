@@ -6,7 +6,7 @@ use crate::command::{Caller, DONE, Done, Edit, Outcome};
 use crate::error::{Result, ensure, error};
 use crate::inode::Inode;
 use crate::query::Trashed;
-use crate::resolve::Trail;
+use crate::resolve::ResolvedPath;
 use crate::schema::{self, Expunge, Garbage};
 use crate::state::Namespace;
 use crate::store::Key;
@@ -29,7 +29,7 @@ impl Namespace {
     pub(super) fn delete(
         &mut self,
         edit: &Edit,
-        trail: Trail<'_>,
+        trail: ResolvedPath<'_>,
         recursive: bool,
         keep_ms: u64,
     ) -> Outcome {

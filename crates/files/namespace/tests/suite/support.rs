@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_contracts::{LogIndex, Progress, StateMachine, Wire};
+use quorate_contracts::{LogIndex, Progress, StateMachine, WireFormat};
 use quorate_namespace::{
     Answer, Ask, Caller, Change, ChunkId, Command, CreateOptions, Done, Edit, Extent, Inode,
     Namespace, Outcome, Query,

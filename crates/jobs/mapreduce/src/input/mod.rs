@@ -12,7 +12,7 @@ pub(crate) use scanner::Scanner;
 pub(crate) use split::{Split, stored_at};
 
 use crate::context::{Context, Progress};
-use crate::error::{Doing, Error, Result};
+use crate::error::{Error, IoContext, Result};
 use crate::fields::cut;
 use crate::job::{Compression, Format, Job};
 use crate::record::Source;

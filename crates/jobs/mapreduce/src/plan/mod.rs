@@ -14,7 +14,7 @@ use quorate_jobs::limits::REDUCES_MAX;
 pub use splits::Splitting;
 
 use crate::context::Host;
-use crate::error::{Doing, Error, Result};
+use crate::error::{Error, IoContext, Result};
 use crate::input::stored_at;
 use crate::job::{Builtin, Job, Partitioner, SideFile, Step};
 use crate::storage::{self, Entry, Storage};

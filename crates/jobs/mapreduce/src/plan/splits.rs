@@ -5,7 +5,7 @@ use std::io;
 use quorate_jobs::api;
 use quorate_jobs::limits::MAPS_MAX;
 
-use crate::error::{Doing, Error, Result};
+use crate::error::{Error, IoContext, Result};
 use crate::input::{Scanner, Split, stored_at};
 use crate::job::{Builtin, Compression, Format, Job, Step};
 use crate::parallel;

@@ -58,12 +58,12 @@ pub(crate) fn sort_key(job: &Job, key: &[u8], out: &mut Vec<u8>) {
 
 /// Decodes stored records back into the form in which the mapper emitted them.
 pub(crate) fn restored<'a>(job: &Job, stored: Box<dyn Source + 'a>) -> Box<dyn Source + 'a> {
-    if job.order.is_some() { Box::new(Restored(stored)) } else { stored }
+    if job.order.is_some() { Box::new(RestoredKeys(stored)) } else { stored }
 }
 
-struct Restored<'a>(Box<dyn Source + 'a>);
+struct RestoredKeys<'a>(Box<dyn Source + 'a>);
 
-impl Source for Restored<'_> {
+impl Source for RestoredKeys<'_> {
     fn advance(&mut self) -> Result<bool> {
         self.0.advance()
     }

@@ -19,7 +19,7 @@ use quorate_jobs::AttemptId;
 use quorate_jobs::task::Segment;
 
 use crate::context::{Context, Progress};
-use crate::error::{Doing, Error, Result};
+use crate::error::{Error, IoContext, Result};
 use crate::record::{self, BATCH_BYTES, RECORD_BYTES_MAX, Source, Span};
 use crate::storage::if_found;
 

@@ -6,7 +6,7 @@ use std::io::ErrorKind;
 use super::environment::Role;
 use super::process::Process;
 use crate::context::Context;
-use crate::error::{Doing, Result};
+use crate::error::{IoContext, Result};
 use crate::fields::cut;
 use crate::job::Command;
 use crate::record::{self, Sink, Source};

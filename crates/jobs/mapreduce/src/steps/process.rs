@@ -12,7 +12,7 @@ use rustix::io::Errno;
 
 use super::environment::{self, Role};
 use crate::context::Context;
-use crate::error::{Doing, Error, Result};
+use crate::error::{Error, IoContext, Result};
 use crate::input::Scanner;
 use crate::record::{BATCH_BYTES, Source, each};
 

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 
 /// The timeout is generous, because test machines are shared and can be heavily loaded.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 /// The default ports of node 1; node i adds i - 1.
 const FIRST_PORTS: [u16; 8] = [2181, 2281, 2379, 6379, 7400, 7600, 8080, 9870];
 
@@ -253,9 +253,9 @@ pub(crate) fn ended(pid: u64) -> bool {
 
 /// Waits for a condition, and panics with `what` on timeout.
 pub(crate) fn until(what: &str, mut condition: impl FnMut() -> bool) {
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + TIMEOUT;
     while !condition() {
-        assert!(Instant::now() < end, "{what}: not within {PATIENCE:?}");
+        assert!(Instant::now() < end, "{what}: not within {TIMEOUT:?}");
         std::thread::sleep(Duration::from_millis(30));
     }
 }

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use super::cluster::Cluster;
 
 /// A generous timeout that catches hangs.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// The masking key for client frames (RFC 6455, section 5.3). An all-zero key leaves the payload
 /// unchanged.
 const MASK: [u8; 4] = [0; 4];
@@ -28,7 +28,7 @@ struct Answer {
 impl Client {
     fn new(cluster: &Cluster) -> Self {
         let socket = TcpStream::connect(("127.0.0.1", 2379 + cluster.offset)).unwrap();
-        socket.set_read_timeout(Some(PATIENCE)).unwrap();
+        socket.set_read_timeout(Some(TIMEOUT)).unwrap();
         Self(socket)
     }
 

@@ -11,12 +11,12 @@ use rustix::process::Signal;
 use super::cluster::{Cluster, ended, signal, until};
 
 /// A generous timeout that catches hangs.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 const LOCK: &str = "/v3lockpb.Lock/Lock";
 
 fn run<T>(work: impl Future<Output = T>) -> T {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    runtime.block_on(async { tokio::time::timeout(PATIENCE, work).await.expect("it hangs") })
+    runtime.block_on(async { tokio::time::timeout(TIMEOUT, work).await.expect("it hangs") })
 }
 
 async fn until_async(mut condition: impl AsyncFnMut() -> bool) {

@@ -24,7 +24,7 @@ use tokio::task::JoinSet;
 use super::cluster::{Cluster, kill};
 
 /// A timeout that catches hangs but is long enough for slow machines.
-const PATIENCE: Duration = Duration::from_secs(240);
+const TIMEOUT: Duration = Duration::from_secs(240);
 
 async fn connect(cluster: &Cluster) -> Client {
     connect_to(&cluster.servers()).await
@@ -32,7 +32,7 @@ async fn connect(cluster: &Cluster) -> Client {
 
 async fn connect_to(servers: &str) -> Client {
     let servers: Vec<&str> = servers.split(',').collect();
-    let options = Options { patience: PATIENCE, ..Options::default() };
+    let options = Options { patience: TIMEOUT, ..Options::default() };
     Client::connect(&servers, options).await.unwrap()
 }
 
@@ -47,7 +47,7 @@ async fn connect_many(cluster: &Cluster, count: usize) -> Vec<Client> {
 /// Runs a test with a timeout.
 fn run(test: impl Future<Output = ()>) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    runtime.block_on(async { tokio::time::timeout(PATIENCE, test).await.expect("it hangs") });
+    runtime.block_on(async { tokio::time::timeout(TIMEOUT, test).await.expect("it hangs") });
 }
 
 /// Starts a thread that kills and restarts the current leader up to `kills` times.
@@ -379,7 +379,7 @@ fn a_resource_refuses_a_holder_that_lost_its_session() {
     });
     assert_eq!(resource.content, "new");
     stopped
-        .block_on(async { tokio::time::timeout(PATIENCE, old.lost()).await.expect("it is told") });
+        .block_on(async { tokio::time::timeout(TIMEOUT, old.lost()).await.expect("it is told") });
 }
 
 /// A resource that remembers the highest fencing token it has seen and rejects lower ones.

@@ -29,7 +29,7 @@ type Ticket = u64;
 
 /// A round of retries for the clients blocked on one key, starting with the ticket `from`.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Wave {
+pub(super) struct RetryRound {
     key: Key,
     from: Ticket,
 }
@@ -52,7 +52,7 @@ pub(super) struct Waiters {
     all: BTreeMap<ConnectionId, Waiter>,
     by_key: BTreeMap<Key, BTreeMap<Ticket, ConnectionId>>,
     deadlines: BTreeSet<(Time, ConnectionId)>,
-    waves: Vec<Wave>,
+    waves: Vec<RetryRound>,
     last_ticket: Ticket,
 }
 
@@ -67,15 +67,15 @@ impl Waiters {
 
     pub(super) fn start_wave(&mut self, db: usize, key: &[u8]) {
         if !self.by_key.is_empty() {
-            self.waves.push(Wave { key: (db, key.to_vec()), from: 0 });
+            self.waves.push(RetryRound { key: (db, key.to_vec()), from: 0 });
         }
     }
 
     pub(super) fn start_all_waves(&mut self) {
-        self.waves.extend(self.by_key.keys().map(|key| Wave { key: key.clone(), from: 0 }));
+        self.waves.extend(self.by_key.keys().map(|key| RetryRound { key: key.clone(), from: 0 }));
     }
 
-    pub(super) fn continue_wave(&mut self, wave: Option<Box<Wave>>) {
+    pub(super) fn continue_wave(&mut self, wave: Option<Box<RetryRound>>) {
         self.waves.extend(wave.map(|wave| *wave));
     }
 
@@ -114,13 +114,16 @@ impl Waiters {
 
     /// Returns the waiters to wake, and the next wave if more remain. Stream readers do not count
     /// towards the wave's size, because they can all read the same entry.
-    fn split(&self, wave: &Wave) -> (Vec<ConnectionId>, Option<Box<Wave>>) {
+    fn split(&self, wave: &RetryRound) -> (Vec<ConnectionId>, Option<Box<RetryRound>>) {
         let (mut woken, mut consumers) = (Vec::new(), 0);
         for (ticket, id) in
             self.by_key.get(&wave.key).into_iter().flat_map(|it| it.range(wave.from..))
         {
             if consumers == WAVE_CLIENTS {
-                return (woken, Some(Box::new(Wave { key: wave.key.clone(), from: *ticket })));
+                return (
+                    woken,
+                    Some(Box::new(RetryRound { key: wave.key.clone(), from: *ticket })),
+                );
             }
             if let Some(waiter) = self.all.get(id).filter(|waiter| !waiter.is_trying) {
                 consumers += usize::from(!waiter.command.name.starts_with("xread"));
@@ -166,7 +169,7 @@ impl Server {
         has_retried
     }
 
-    fn retry(&mut self, id: ConnectionId, next: Option<Box<Wave>>) {
+    fn retry(&mut self, id: ConnectionId, next: Option<Box<RetryRound>>) {
         if let Some((waiter, connection)) =
             self.waiters.all.get_mut(&id).zip(self.connections.get_mut(&id))
         {

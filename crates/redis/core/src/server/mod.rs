@@ -56,7 +56,7 @@ pub use statistics::Counters;
 
 /// How long a write may wait for the chain. After this timeout, the server refuses the write or
 /// closes its connection.
-const WRITE_PATIENCE: Duration = Duration::from_secs(10);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often connections are checked for write timeouts and idleness.
 const SWEEP_EVERY: Duration = Duration::from_secs(1);
 
@@ -228,7 +228,7 @@ impl Server {
         if self.connections.values().any(|it| it.is_listening()) {
             self.start_barrier(Reader::Listeners, ReadOptions::default(), out);
         }
-        let is_late = |it: &Connection| now.since(it.active_at) >= WRITE_PATIENCE;
+        let is_late = |it: &Connection| now.since(it.active_at) >= WRITE_TIMEOUT;
         self.close_where(|it| (it.in_flight > 0 && is_late(it)) || it.is_idle_for(now, idle_max));
         for id in self.select(|it| it.wait == Wait::Pipeline && is_late(it)) {
             self.update(id, Connection::refuse_writes);

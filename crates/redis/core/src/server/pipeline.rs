@@ -7,7 +7,7 @@ use std::time::Duration;
 use quorate_contracts::{NodeId, Proposal, RequestId, ServiceOutput, Time};
 use quorate_keyspace::{Args, Command, Protocol, Route};
 
-use super::blocking::Wave;
+use super::blocking::RetryRound;
 use super::connection::{Connection, OwnedArgs};
 use super::{ConnectionId, Outputs};
 use crate::entry::{Batch, Entry, Operation, SessionId, key_hash};
@@ -37,7 +37,7 @@ pub(super) enum Pending {
     Transaction(Vec<(&'static Command, OwnedArgs)>),
     /// Send the reply, or keep the client blocked. If this was the last retry in a wave, start the
     /// next wave.
-    Blocking(Option<Box<Wave>>),
+    Blocking(Option<Box<RetryRound>>),
 }
 
 /// The batch that is being filled.

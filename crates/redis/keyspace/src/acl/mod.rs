@@ -9,7 +9,7 @@ mod user;
 
 use std::collections::BTreeMap;
 
-use quorate_contracts::{Malformed, Wire, WireReader, WireWriter};
+use quorate_contracts::{Malformed, WireFormat, WireReader, WireWriter};
 pub(crate) use selector::Selector;
 pub(crate) use user::User;
 
@@ -141,7 +141,7 @@ impl Users {
     }
 }
 
-impl Wire for Users {
+impl WireFormat for Users {
     fn encode(&self, out: &mut WireWriter) {
         out.u32(self.0.len() as u32);
         for (name, user) in &self.0 {

@@ -11,7 +11,7 @@ use std::sync::Arc;
 pub(crate) use header::Flags;
 pub(crate) use host::Invocation;
 pub(crate) use libraries::{Libraries, Library};
-use quorate_contracts::{Malformed, Wire, WireReader, WireWriter};
+use quorate_contracts::{Malformed, WireFormat, WireReader, WireWriter};
 
 use crate::error::{Error, Result};
 use crate::lua::{Engine, Failure, SCRIPT_BYTES_MAX, Source, sha1_hex};
@@ -89,7 +89,7 @@ impl Scripts {
     }
 }
 
-impl Wire for Scripts {
+impl WireFormat for Scripts {
     fn encode(&self, out: &mut WireWriter) {
         out.u32(self.cache.len() as u32);
         self.cache.values().for_each(|script| out.bytes(&script.text));

@@ -4,7 +4,7 @@ mod parameters;
 
 use std::collections::BTreeMap;
 
-use quorate_contracts::{Malformed, Wire, WireReader, WireWriter};
+use quorate_contracts::{Malformed, WireFormat, WireReader, WireWriter};
 
 use crate::Keyspace;
 use crate::eviction::{Order, Policy};
@@ -132,7 +132,7 @@ impl Keyspace {
     }
 }
 
-impl Wire for Settings {
+impl WireFormat for Settings {
     fn encode(&self, out: &mut WireWriter) {
         out.u32(self.values.0.len() as u32);
         for (name, value) in &self.values.0 {

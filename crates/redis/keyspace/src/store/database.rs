@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use quorate_contracts::{Malformed, Wire, WireReader, WireWriter};
+use quorate_contracts::{Malformed, WireFormat, WireReader, WireWriter};
 
 use super::{Chunks, Entry, Table};
 use crate::eviction::Usage;
@@ -183,7 +183,7 @@ impl Database {
     }
 }
 
-impl Wire for Deadline {
+impl WireFormat for Deadline {
     fn encode(&self, out: &mut WireWriter) {
         out.u64(self.at_ms as u64);
         out.u32(self.position as u32);

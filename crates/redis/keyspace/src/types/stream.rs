@@ -7,7 +7,7 @@ mod node;
 
 use std::collections::BTreeMap;
 
-use quorate_contracts::{Malformed, Wire, WireReader, WireWriter};
+use quorate_contracts::{Malformed, WireFormat, WireReader, WireWriter};
 
 pub(crate) use self::entries::{Entries, Threshold};
 pub(crate) use self::group::{Consumer, Delivery, Group};

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use quorate_contracts::{
     Entry, EntryId, EntryKind, Incarnation, Input, LogIndex, NoState, NodeId, Output, Process,
     Recovered, RequestId, Service, ServiceInput, ServiceOutput, SnapshotInput, SnapshotMeta, Term,
-    Time, Wire,
+    Time, WireFormat,
 };
 use quorate_raft::{
     Attempt, Body, Config, Membership, Message, Replica, ReplicaMessage, ReplicaReply,
@@ -93,9 +93,12 @@ impl Follower {
         }
     }
 
-    fn hear(&mut self, now_ms: u64, body: Body) -> &[String] {
-        let message =
-            ReplicaMessage::Raft(Message { term: Term(1), life: Incarnation::FOUNDER, body });
+    fn receive(&mut self, now_ms: u64, body: Body) -> &[String] {
+        let message = ReplicaMessage::Raft(Message {
+            term: Term(1),
+            incarnation: Incarnation::FOUNDER,
+            body,
+        });
         self.step(now_ms, Input::Received { from: LEADER, message })
     }
 }
@@ -115,23 +118,25 @@ fn entry(index: u64, kind: EntryKind, data: Bytes) -> Entry {
 fn a_follower_reads_once_it_has_applied_what_the_leader_had_committed() {
     let mut follower = Follower::new();
     let noop = |index| entry(index, EntryKind::Noop, Bytes::new());
-    follower.hear(1, append(0, vec![noop(1), noop(2), noop(3)], 1));
+    follower.receive(1, append(0, vec![noop(1), noop(2), noop(3)], 1));
     assert!(follower.step(2, Input::Requested(ReplicaRequest::Client(7))).is_empty());
     let attempt = follower.asked.expect("the leader is asked for an index");
-    assert!(follower.hear(3, Body::ReadAnswer { attempt, index: LogIndex(3) }).is_empty());
-    assert!(follower.hear(4, append(3, Vec::new(), 2)).is_empty(), "only 2 is applied");
-    assert_eq!(follower.hear(5, append(3, Vec::new(), 3)), ["r7 may read"]);
+    assert!(follower.receive(3, Body::ReadAnswer { attempt, index: LogIndex(3) }).is_empty());
+    assert!(follower.receive(4, append(3, Vec::new(), 2)).is_empty(), "only 2 is applied");
+    assert_eq!(follower.receive(5, append(3, Vec::new(), 3)), ["r7 may read"]);
 }
 
 /// RAFT-21: a response to a different attempt is ignored, and an unanswered barrier eventually fails.
 #[test]
 fn a_barrier_without_an_answer_is_refused() {
     let mut follower = Follower::new();
-    follower.hear(1, append(0, Vec::new(), 0));
+    follower.receive(1, append(0, Vec::new(), 0));
     follower.step(2, Input::Requested(ReplicaRequest::Client(7)));
     let attempt = follower.asked.expect("the leader is asked for an index");
     let other = Attempt(attempt.0.wrapping_add(1));
-    assert!(follower.hear(3, Body::ReadAnswer { attempt: other, index: LogIndex(0) }).is_empty());
+    assert!(
+        follower.receive(3, Body::ReadAnswer { attempt: other, index: LogIndex(0) }).is_empty()
+    );
     assert_eq!(follower.step(10_000, Input::Wake), ["r7 refused: NoLeader"]);
 }
 
@@ -152,10 +157,10 @@ fn a_service_is_notified_of_committed_non_joint_memberships() {
     let end = Membership { outgoing: [].into(), ..joint.clone() };
     let members =
         |index, membership: &Membership| entry(index, EntryKind::Membership, membership.to_bytes());
-    assert!(follower.hear(2, append(0, vec![members(1, &joint)], 1)).is_empty());
-    assert!(follower.hear(3, append(1, vec![members(2, &end)], 1)).is_empty());
+    assert!(follower.receive(2, append(0, vec![members(1, &joint)], 1)).is_empty());
+    assert!(follower.receive(3, append(1, vec![members(2, &end)], 1)).is_empty());
     let done = "since 2: voters [n1, n2], learners [n3]";
-    assert_eq!(follower.hear(4, append(2, Vec::new(), 2)), [done]);
+    assert_eq!(follower.receive(4, append(2, Vec::new(), 2)), [done]);
 }
 
 /// RAFT-20: a snapshot arrives while an older one is still loading. The replica ends up with the
@@ -172,7 +177,7 @@ fn the_newer_of_two_snapshots_wins_in_either_load_order() {
             let (offset, done, round) = (0, true, 1);
             let bytes = Bytes::from_static(b"state");
             let meta = snapshot(index);
-            follower.hear(1, Body::InstallSnapshot { meta, offset, bytes, done, round });
+            follower.receive(1, Body::InstallSnapshot { meta, offset, bytes, done, round });
             follower.step(2, Input::Snapshot(SnapshotInput::Written { end: 5 }));
             let finished = SnapshotInput::Finished { meta: snapshot(index), bytes: 5 };
             follower.step(3, Input::Snapshot(finished));

@@ -74,8 +74,8 @@ impl Alone {
         self.step(Input::Wake);
     }
 
-    fn let_go(&mut self, through: u64) {
-        self.step(Input::LetGo { through: LogIndex(through) });
+    fn handle_compaction_request(&mut self, through: u64) {
+        self.step(Input::CompactionRequest { through: LogIndex(through) });
     }
 
     fn step(&mut self, input: Input<Replica<Proposer>>) {
@@ -121,10 +121,10 @@ impl Alone {
 #[test]
 fn an_idle_group_takes_a_snapshot_to_compact_its_log() {
     let mut group = Alone::with(50);
-    group.let_go(40);
+    group.handle_compaction_request(40);
     assert_eq!((group.begun.len(), group.base()), (1, 40));
     assert_eq!(group.begun[0].last, group.replica.applied(), "what follows stays for followers");
-    group.let_go(40);
+    group.handle_compaction_request(40);
     assert_eq!(group.begun.len(), 1, "there is nothing more to let go");
 }
 
@@ -135,7 +135,7 @@ fn entries_covered_by_a_snapshot_are_compacted_without_a_new_one() {
     let mut group = Alone::with(50);
     group.step(Input::Requested(ReplicaRequest::TakeSnapshot));
     assert_eq!((group.begun.len(), group.base()), (1, 0), "all of it trails");
-    group.let_go(45);
+    group.handle_compaction_request(45);
     assert_eq!((group.begun.len(), group.base()), (1, 45));
 }
 
@@ -144,7 +144,7 @@ fn entries_covered_by_a_snapshot_are_compacted_without_a_new_one() {
 #[test]
 fn a_snapshot_waits_until_the_compaction_index_is_applied() {
     let mut group = Alone::with(50);
-    group.let_go(52);
+    group.handle_compaction_request(52);
     assert_eq!((group.begun.len(), group.base()), (0, 0));
     (0..2).for_each(|number| group.step(Input::Requested(ReplicaRequest::Client(number))));
     group.rest();
@@ -157,11 +157,11 @@ fn a_snapshot_waits_until_the_compaction_index_is_applied() {
 fn on_a_full_disk_each_compaction_request_tries_one_snapshot() {
     let mut group = Alone::with(50);
     group.full = true;
-    group.let_go(40);
+    group.handle_compaction_request(40);
     (0..9).for_each(|_| group.rest());
     assert_eq!((group.begun.len(), group.base()), (1, 0));
     group.full = false;
-    group.let_go(40);
+    group.handle_compaction_request(40);
     assert_eq!((group.begun.len(), group.base()), (2, 40));
 }
 
@@ -172,13 +172,14 @@ fn on_a_full_disk_each_compaction_request_tries_one_snapshot() {
 fn a_stalled_snapshot_transfer_does_not_block_new_snapshots_forever() {
     let config = Config { learners: vec![LEARNER], ..Config::new(ME, [ME]) };
     let mut group = Alone::begin(config, 50);
-    group.let_go(45);
+    group.handle_compaction_request(45);
     assert_eq!((group.begun.len(), group.base()), (1, 45));
     let term = group.replica.raft().term();
     let hear_learner = |group: &mut Alone| {
         // The learner is reachable and has an empty log.
         let body = Body::Accepted { matched: LogIndex::ZERO, round: 1 };
-        let message = ReplicaMessage::Raft(Message { term, life: Incarnation::FOUNDER, body });
+        let message =
+            ReplicaMessage::Raft(Message { term, incarnation: Incarnation::FOUNDER, body });
         group.step(Input::Received { from: LEARNER, message });
     };
     hear_learner(&mut group);

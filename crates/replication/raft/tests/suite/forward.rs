@@ -4,8 +4,8 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use quorate_contracts::{
-    EntryId, Incarnation, Input, LogIndex, NoState, NodeId, Output, Process, Proposal, Recovered,
-    Refusal, RequestId, Room, Service, ServiceInput, ServiceOutput, Term, Time,
+    DiskSpace, EntryId, Incarnation, Input, LogIndex, NoState, NodeId, Output, Process, Proposal,
+    Recovered, Refusal, RequestId, Service, ServiceInput, ServiceOutput, Term, Time,
 };
 use quorate_raft::{Body, Config, Message, Replica, ReplicaMessage, ReplicaRequest};
 
@@ -66,7 +66,7 @@ fn leads(leader: u64, term: u64) -> Input<Replica<Again>> {
         round: 1,
     };
     let message =
-        ReplicaMessage::Raft(Message { term: Term(term), life: Incarnation::FOUNDER, body });
+        ReplicaMessage::Raft(Message { term: Term(term), incarnation: Incarnation::FOUNDER, body });
     Input::Received { from: NodeId(leader), message }
 }
 
@@ -185,7 +185,7 @@ fn a_leader_low_on_disk_space_accepts_only_vital_proposals() {
     assert!(replica.raft().is_leader(), "it is alone");
     let last = |replica: &Replica<Again>| replica.raft().last().index.0;
     let before = last(&replica);
-    replica.step(now, Input::Room(Room::Little), &mut out);
+    replica.step(now, Input::Room(DiskSpace::Little), &mut out);
     replica.step(now, request(7), &mut out);
     replica.step(now, request(8), &mut out);
     let data = |id| Proposal::encode(NodeId(3), RequestId(id), |out| out.u64(id)).into_data();
@@ -200,7 +200,7 @@ fn a_leader_low_on_disk_space_accepts_only_vital_proposals() {
         _ => None,
     });
     assert_eq!(refused, Some((vec![RequestId(21)], Refusal::NoRoom)));
-    replica.step(now, Input::Room(Room::Reserve), &mut out);
+    replica.step(now, Input::Room(DiskSpace::Reserve), &mut out);
     replica.step(now, request(10), &mut out);
     assert_eq!(last(&replica), before + 2);
     let told = [(7, Refusal::NoRoom), (10, Refusal::NoRoom)];

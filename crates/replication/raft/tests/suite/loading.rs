@@ -7,7 +7,7 @@ use std::time::Duration;
 use quorate_contracts::{
     BadSnapshot, EntryId, Input, LogIndex, NodeId, Output, Process, Progress, Recovered, Service,
     ServiceInput, ServiceOutput, SnapshotInput, SnapshotMeta, SnapshotOutput, StateMachine, Term,
-    Time, Wire,
+    Time, WireFormat,
 };
 use quorate_raft::{Config, Limits, Membership, Replica};
 

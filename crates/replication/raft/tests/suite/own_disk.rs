@@ -58,7 +58,7 @@ impl Leader {
     }
 
     fn answer(&mut self, output: Output<Raft>) -> Option<Input<Raft>> {
-        let (from, Message { term, life, body }) = match output {
+        let (from, Message { term, incarnation, body }) = match output {
             Output::Persist { mark, .. } if !self.hangs => return Some(Input::Persisted { mark }),
             Output::Send { to, message, .. } => (to, message),
             _ => return None,
@@ -75,7 +75,7 @@ impl Leader {
             }
             _ => return None,
         };
-        Some(Input::Received { from, message: Message { term, life, body } })
+        Some(Input::Received { from, message: Message { term, incarnation, body } })
     }
 }
 

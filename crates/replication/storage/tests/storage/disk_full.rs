@@ -4,7 +4,7 @@ use std::io;
 use std::time::Duration;
 
 use crate::support::{Bench, G1, G2, LARGE, append, id, snapshot, vote};
-use quorate_contracts::{Record, Room, Term, Time};
+use quorate_contracts::{DiskSpace, Record, Term, Time};
 use quorate_storage::{Completion, Operation, StorageEvent, StorageOptions, Ticket};
 
 /// Options for segments that hold a few records and a reserve that holds several votes.
@@ -24,7 +24,7 @@ fn complete(bench: &mut Bench, ticket: Ticket, operation: &Operation, full_from:
             bench.disk.files.borrow_mut().remove(name);
             Err(io::ErrorKind::StorageFull.into())
         }
-        _ => bench.disk.carry_out(operation, usize::MAX),
+        _ => bench.disk.execute(operation, usize::MAX),
     };
     bench.storage.complete(Completion { ticket, result }, &mut bench.events);
 }
@@ -36,12 +36,12 @@ fn write(bench: &mut Bench, mark: u64, record: Record, full_from: u64) {
 }
 
 /// The reported space levels, in order.
-fn told(bench: &Bench) -> Vec<Room> {
+fn told(bench: &Bench) -> Vec<DiskSpace> {
     let room = |event: &StorageEvent| match event {
         StorageEvent::Room { room, .. } => Some(*room),
         _ => None,
     };
-    let mut told: Vec<Room> = bench.events.iter().filter_map(room).collect();
+    let mut told: Vec<DiskSpace> = bench.events.iter().filter_map(room).collect();
     told.dedup();
     told
 }
@@ -60,13 +60,13 @@ fn a_full_disk_is_reported_early_and_leaves_room_for_votes() {
     assert_eq!(files(&bench, "reserve"), 1);
     let mut mark = 0;
     // The last preallocated segment fills up.
-    while told(&bench).last() != Some(&Room::Reserve) {
+    while told(&bench).last() != Some(&DiskSpace::Reserve) {
         mark += 1;
         assert!(mark < 1_000, "it never ends");
         write(&mut bench, mark, append(mark..=mark, 1), 1);
         assert_eq!(bench.durable(G1), mark, "what it took is durable");
     }
-    assert_eq!(told(&bench), [Room::Enough, Room::Little, Room::Reserve]);
+    assert_eq!(told(&bench), [DiskSpace::Enough, DiskSpace::Little, DiskSpace::Reserve]);
     for term in 2..10 {
         mark += 1;
         write(&mut bench, mark, vote(term, 1), 1);
@@ -79,7 +79,7 @@ fn a_full_disk_is_reported_early_and_leaves_room_for_votes() {
     settle(&mut bench, u64::MAX);
     bench.flush_at(retry_at + Duration::from_secs(10));
     settle(&mut bench, u64::MAX);
-    assert_eq!(told(&bench), [Room::Enough]);
+    assert_eq!(told(&bench), [DiskSpace::Enough]);
     assert_eq!(files(&bench, "reserve"), 1);
     let (_, groups) = bench.reopen(KEPT).expect("it opens");
     assert_eq!(groups[&G1].hard_state.term, Term(9));
@@ -95,7 +95,7 @@ fn a_node_that_starts_on_a_full_disk_can_vote() {
     files.retain(|name, _| !name.ends_with(".prepared"));
     let (mut next, _) = Bench::open(files, KEPT).expect("it opens");
     settle(&mut next, 1);
-    assert_eq!(told(&next), [Room::Little], "a leader's first entry fits as well");
+    assert_eq!(told(&next), [DiskSpace::Little], "a leader's first entry fits as well");
     write(&mut next, 2, vote(5, 3), 1);
     assert_eq!(next.durable(G1), 2);
     let (_, groups) = next.reopen(KEPT).expect("it opens again");
@@ -162,7 +162,7 @@ fn a_snapshot_on_a_full_disk_frees_old_segments() {
     settle(&mut bench, u64::MAX);
     bench.flush_at(Time::ZERO + Duration::from_secs(40));
     settle(&mut bench, u64::MAX);
-    assert_eq!(told(&bench), [Room::Enough]);
+    assert_eq!(told(&bench), [DiskSpace::Enough]);
     assert_eq!(files(&bench, "reserve"), 1);
     let (_, groups) = bench.reopen(KEPT).expect("it opens");
     assert_eq!((groups[&G1].base, groups[&G1].last), (id(last, 1), id(last, 1)));
@@ -183,7 +183,7 @@ fn segment_creation_respects_the_free_space_minimum() {
         write(&mut bench, mark, append(mark..=mark, 1), u64::MAX);
     }
     let lack = "109568 bytes are free, 8192 are needed and 102400 must stay free";
-    let said = |event: &StorageEvent| matches!(event, StorageEvent::Room { room: Room::Enough, lack: Some(what) } if what == lack);
+    let said = |event: &StorageEvent| matches!(event, StorageEvent::Room { room: DiskSpace::Enough, lack: Some(what) } if what == lack);
     assert!(bench.events.iter().any(said), "{:?}", bench.events);
     bench.disk.free.set(108 << 10);
     bench.flush_at(Time::ZERO + Duration::from_secs(1));

@@ -60,7 +60,7 @@ fn a_tail_torn_at_any_byte_is_discarded() {
     let whole = data.iter().rposition(|byte| *byte != 0).expect("it says something") + 1;
     for cut in 0..=whole {
         let torn = Bench::open(before.clone(), LARGE).expect("it opened before").0;
-        torn.disk.carry_out(&last_write, cut).expect("memory takes it");
+        torn.disk.execute(&last_write, cut).expect("memory takes it");
         let (mut next, groups) = torn.reopen(LARGE).expect("a torn tail is no damage");
         let found = shape(&groups[&G1]);
         let expected = if cut == whole { "1@1 2@1 3@1 4@1 5@1 6@1" } else { "1@1 2@1 3@1" };
@@ -273,14 +273,14 @@ fn a_crash_at_any_point_loses_no_acknowledged_write() {
             bench.flush();
             for _ in 0..random.below(4) {
                 if let Some((ticket, operation)) = bench.disk.next() {
-                    let result = bench.disk.carry_out(&operation, usize::MAX);
+                    let result = bench.disk.execute(&operation, usize::MAX);
                     bench.storage.complete(Completion { ticket, result }, &mut bench.events);
                 }
             }
         }
         if let Some((_, torn)) = bench.disk.next() {
             let bytes = random.below(2_000) as usize;
-            let _ = bench.disk.carry_out(&torn, bytes);
+            let _ = bench.disk.execute(&torn, bytes);
         }
         let (_, groups) =
             bench.reopen(SMALL).unwrap_or_else(|error| panic!("seed {seed}: {error}"));

@@ -8,17 +8,21 @@ use quorate_storage::StorageEvent;
 use crate::support::{Bench, Files, G1, G2, LARGE, append, id, snapshot, vote};
 
 /// Restarts the storage as if the process had been killed, so no idle mark follows the last batch.
-fn next_life(bench: &Bench) -> Bench {
+fn restart(bench: &Bench) -> Bench {
     let (mut next, _) = bench.reopen(LARGE).expect("it opens");
     next.flush();
     next.settle();
     next
 }
 
-/// Handles `LetGo` events as Raft would, by taking a snapshot and compacting the log.
-fn obey(bench: &mut Bench, last: &BTreeMap<GroupId, u64>, told: &mut BTreeMap<GroupId, u64>) {
+/// Handles `CompactionRequest` events as Raft would, by taking a snapshot and compacting the log.
+fn handle_compaction_requests(
+    bench: &mut Bench,
+    last: &BTreeMap<GroupId, u64>,
+    told: &mut BTreeMap<GroupId, u64>,
+) {
     for event in std::mem::take(&mut bench.events) {
-        let StorageEvent::LetGo { group, through } = event else { continue };
+        let StorageEvent::CompactionRequest { group, through } = event else { continue };
         *told.entry(group).or_default() += 1;
         assert!(through <= LogIndex(last[&group]), "{through} of {}", last[&group]);
         snapshot(bench, group, id(last[&group], 1), &["state"]);
@@ -41,16 +45,16 @@ fn the_log_stays_bounded_with_an_idle_group_across_many_restarts() {
     bench.write(G2, 1, append(1..=3, 1));
     let mut last = BTreeMap::from([(G1, 0), (G2, 3)]);
     let (mut told, mut most) = (BTreeMap::new(), (0, 0));
-    for life in 0..200 {
+    for generation in 0..200 {
         let next = last[&G1] + 1;
         bench.write(G1, next, append(next..=next + 19, 1));
         last.insert(G1, next + 19);
-        obey(&mut bench, &last, &mut told);
+        handle_compaction_requests(&mut bench, &last, &mut told);
         let (files, bytes) = segments(&bench.disk.found());
         most = (most.0.max(files), most.1.max(bytes));
-        assert!(files <= 66, "life {life}: {files} files");
-        assert!(bytes <= 5 * LARGE.segment_bytes as usize, "life {life}: {bytes} bytes");
-        bench = next_life(&bench);
+        assert!(files <= 66, "life {generation}: {files} files");
+        assert!(bytes <= 5 * LARGE.segment_bytes as usize, "life {generation}: {bytes} bytes");
+        bench = restart(&bench);
     }
     assert!(most.0 > 30, "{} files: the bound was met", most.0);
     assert!((1..=8).contains(&told[&G2]), "the quiet group was told {} times", told[&G2]);
@@ -68,7 +72,7 @@ fn log_retention_scales_with_the_size_of_the_state() {
     snapshot(&mut bench, G2, id(2, 1), &[piece]);
     let (mut last, mut held) = (0, 0);
     let told = |bench: &Bench, of| {
-        let to = |event: &StorageEvent| matches!(event, StorageEvent::LetGo { group, .. } if *group == of);
+        let to = |event: &StorageEvent| matches!(event, StorageEvent::CompactionRequest { group, .. } if *group == of);
         bench.events.iter().any(to)
     };
     while !told(&bench, G2) {
@@ -95,7 +99,7 @@ fn a_segment_trimmed_after_a_restart_keeps_all_written_bytes() {
     bench.persist(G1, 2, append(4..=9, 1));
     bench.flush_at(Time::ZERO + LARGE.idle);
     let (_, write) = bench.disk.next().expect("the batch is on its way");
-    bench.disk.carry_out(&write, 200).expect("a part of it is there");
+    bench.disk.execute(&write, 200).expect("a part of it is there");
     let torn = bench.disk.found()["000001.log"].clone();
     assert_eq!(torn.len(), LARGE.segment_bytes as usize);
 

@@ -29,7 +29,7 @@ fn write_on(bench: &mut Bench, from: u64, to: u64) -> BTreeMap<&'static str, u32
                 _ => "written or read",
             };
             *done.entry(what).or_default() += 1;
-            let result = bench.disk.carry_out(&operation, usize::MAX);
+            let result = bench.disk.execute(&operation, usize::MAX);
             bench.storage.complete(Completion { ticket, result }, &mut bench.events);
         }
     }
@@ -58,7 +58,7 @@ fn stale_data_in_a_recycled_segment_is_never_read() {
         let before = bench.disk.found();
         for cut in [0, 1, 63, 64, 100, usize::MAX] {
             *bench.disk.files.borrow_mut() = before.clone();
-            bench.disk.carry_out(&operation, cut).expect("it can be written to");
+            bench.disk.execute(&operation, cut).expect("it can be written to");
             let (_, groups) = bench.reopen(MANY).expect("it opens");
             let found = &groups[&G1];
             let named = matches!(operation, Operation::Write { .. });

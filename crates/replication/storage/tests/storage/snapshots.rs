@@ -62,11 +62,11 @@ fn a_crash_leaves_either_the_old_or_the_new_snapshot() {
             bench.storage.snapshot(G1, work, &mut bench.events);
             while let Some((ticket, operation)) = bench.disk.next() {
                 if left == 0 {
-                    let _ = bench.disk.carry_out(&operation, 3);
+                    let _ = bench.disk.execute(&operation, 3);
                     break 'crash;
                 }
                 left -= 1;
-                let result = bench.disk.carry_out(&operation, usize::MAX);
+                let result = bench.disk.execute(&operation, usize::MAX);
                 bench.storage.complete(Completion { ticket, result }, &mut bench.events);
             }
         }
@@ -274,7 +274,7 @@ fn a_full_disk_during_a_snapshot_cancels_only_the_snapshot() {
             while let Some((ticket, operation)) = bench.disk.next() {
                 let result = match (&operation, done == fails) {
                     (Operation::Remove { .. } | Operation::Rename { .. }, _) | (_, false) => {
-                        bench.disk.carry_out(&operation, usize::MAX)
+                        bench.disk.execute(&operation, usize::MAX)
                     }
                     (_, true) => Err(io::ErrorKind::StorageFull.into()),
                 };
@@ -308,7 +308,7 @@ fn a_snapshot_with_a_failed_write_is_never_finalized() {
         while let Some((ticket, operation)) = bench.disk.next() {
             let is_piece =
                 matches!(&operation, Operation::Write { data, .. } if data.ends_with(b"new"));
-            let done = bench.disk.carry_out(&operation, usize::MAX);
+            let done = bench.disk.execute(&operation, usize::MAX);
             let result = if is_piece { Err(error.into()) } else { done };
             bench.storage.complete(Completion { ticket, result }, &mut bench.events);
         }
@@ -338,7 +338,7 @@ fn snapshot_pieces_are_synced_separately_without_blocking_the_log() {
         }
         assert_eq!(bench.events.len(), told, "nothing is told of before it is durable");
         for (ticket, operation) in waiting {
-            let result = bench.disk.carry_out(&operation, usize::MAX);
+            let result = bench.disk.execute(&operation, usize::MAX);
             bench.storage.complete(Completion { ticket, result }, &mut bench.events);
         }
     }
@@ -355,7 +355,7 @@ fn snapshot_pieces_are_synced_separately_without_blocking_the_log() {
             aside += 1;
             continue;
         }
-        let result = bench.disk.carry_out(&operation, usize::MAX);
+        let result = bench.disk.execute(&operation, usize::MAX);
         bench.storage.complete(Completion { ticket, result }, &mut bench.events);
     }
     assert_eq!((bench.durable(G1), bench.storage.counters().syncs), (1, before + 1));

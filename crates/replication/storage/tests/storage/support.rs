@@ -61,7 +61,7 @@ impl TestDisk {
     }
 
     /// Runs an operation, truncating a write to `bytes_max` bytes.
-    pub(crate) fn carry_out(&self, operation: &Operation, bytes_max: usize) -> io::Result<Bytes> {
+    pub(crate) fn execute(&self, operation: &Operation, bytes_max: usize) -> io::Result<Bytes> {
         let files = &mut *self.files.borrow_mut();
         match operation {
             Operation::Create { name, bytes, .. } => {
@@ -116,7 +116,7 @@ impl Disk for TestDisk {
 
     fn read_at(&self, name: &str, offset: u64, length: usize) -> io::Result<Vec<u8>> {
         let read = Operation::Read { name: name.to_string(), offset, length };
-        self.carry_out(&read, usize::MAX).map(|bytes| bytes.to_vec())
+        self.execute(&read, usize::MAX).map(|bytes| bytes.to_vec())
     }
 
     fn open_at(&self, name: &str, offset: u64) -> io::Result<Box<dyn Read>> {
@@ -152,7 +152,7 @@ impl Bench {
     /// Runs operations until none remain.
     pub(crate) fn settle(&mut self) {
         while let Some((ticket, operation)) = self.disk.next() {
-            let result = self.disk.carry_out(&operation, usize::MAX);
+            let result = self.disk.execute(&operation, usize::MAX);
             self.storage.complete(Completion { ticket, result }, &mut self.events);
         }
     }
@@ -163,7 +163,7 @@ impl Bench {
             && let Some((ticket, operation)) = self.disk.next()
         {
             operations -= 1;
-            let result = self.disk.carry_out(&operation, usize::MAX);
+            let result = self.disk.execute(&operation, usize::MAX);
             self.storage.complete(Completion { ticket, result }, &mut self.events);
         }
         operations

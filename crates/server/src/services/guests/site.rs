@@ -8,7 +8,7 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use quorate_contracts::{GroupId, NodeId, RequestId};
-use quorate_guests::{Action, Command, Figures, Greeting, Record, Request, Spec};
+use quorate_guests::{Action, Command, Greeting, Record, ReplicaStats as Figures, Request, Spec};
 use quorate_roster::Roster;
 use tokio::sync::watch;
 

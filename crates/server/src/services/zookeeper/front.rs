@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_contracts::{NodeId, RequestId, Room};
+use quorate_contracts::{DiskSpace as Room, NodeId, RequestId};
 use quorate_raft::Replica;
 use quorate_roster::{Change, Edit, List, Member, NotChanged, Roster, RosterVersion};
 use quorate_zk::command::ErrorCode;
@@ -270,7 +270,7 @@ fn list(lines: Vec<ServerLine>) -> List {
 fn error_code(reason: NotChanged) -> ErrorCode {
     match reason {
         NotChanged::OtherVersion => ErrorCode::BadVersion,
-        NotChanged::Meaningless | NotChanged::NoAddress | NotChanged::StillNeeded(_) => {
+        NotChanged::InvalidMembership | NotChanged::NoAddress | NotChanged::StillNeeded(_) => {
             ErrorCode::BadArguments
         }
         NotChanged::NoQuorum => ErrorCode::NewConfigNoQuorum,

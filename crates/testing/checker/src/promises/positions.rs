@@ -21,7 +21,7 @@ use crate::value::Value;
 /// Finds contradictions between the reported order and client observations. It reports at most one
 /// for each key and one for each client.
 pub(super) fn broken<M: Model>(model: &M, history: &HistoryOf<M>) -> Vec<Broken> {
-    let told = Told { model, history };
+    let told = Describer { model, history };
     let positioned = |id: &OpId| told.position(*id).is_some();
     if !history.ids().any(|id| positioned(&id)) {
         return Vec::new();
@@ -38,12 +38,12 @@ pub(super) fn broken<M: Model>(model: &M, history: &HistoryOf<M>) -> Vec<Broken>
     back.chain(shows).collect()
 }
 
-struct Told<'h, M: Model> {
+struct Describer<'h, M: Model> {
     model: &'h M,
     history: &'h HistoryOf<M>,
 }
 
-impl<'h, M: Model> Told<'h, M> {
+impl<'h, M: Model> Describer<'h, M> {
     /// Finds a response that has a lower position than an earlier response to the same client.
     fn goes_back(&self, ids: &[OpId]) -> Option<Broken> {
         let mut underway: BinaryHeap<Reverse<(_, OpId)>> = BinaryHeap::new();

@@ -11,9 +11,9 @@ use quorate_checker::models::register::{Input, Output};
 use quorate_checker::{History, HistoryOf, Nanos, OpId, Value};
 use quorate_contracts::{LogIndex, NodeId, Random, Time};
 
-use super::exactly_once::{ClientId, Told};
+use super::exactly_once::{CallResult, ClientId};
 use super::fault_profile::Weather;
-use super::register::{Answer, Ask, Did, Front, Key, Op, Reply, Ticket};
+use super::register::{Answer, Ask, Key, Op, RegisterService, Reply, Ticket, WriteResult};
 use super::server::Setting;
 use super::workload::Workload;
 use crate::Failure;
@@ -25,7 +25,7 @@ const KEYS: u64 = 5;
 /// The timeout before a request is retried on another node.
 const AGAIN: Duration = Duration::from_millis(700);
 /// How long a client waits before it gives up on a request and records the outcome as unknown.
-const PATIENCE: Duration = Duration::from_secs(6);
+const TIMEOUT: Duration = Duration::from_secs(6);
 
 /// A client's pending call.
 #[derive(Clone, Copy)]
@@ -65,16 +65,16 @@ pub(super) struct Clients {
 }
 
 impl Workload for Clients {
-    type Service = Front;
+    type Service = RegisterService;
 
     const NAME: &str = super::NAME;
 
-    fn new(random: Random, weather: &Weather) -> Self {
+    fn new(random: Random, profile: &Weather) -> Self {
         let client = || Client { id: None, number: 0, calling: None, rest_until: Time::ZERO };
         Self {
             random,
-            clients: std::iter::repeat_with(client).take(weather.clients).collect(),
-            setting: weather.setting(),
+            clients: std::iter::repeat_with(client).take(profile.clients).collect(),
+            setting: profile.setting(),
             next: 1,
             tickets: BTreeMap::new(),
             history: History::new(),
@@ -85,8 +85,8 @@ impl Workload for Clients {
         }
     }
 
-    fn service(config: &Config, life: u64) -> Front {
-        Front::new(config.node, life)
+    fn service(config: &Config, generation: u64) -> RegisterService {
+        RegisterService::new(config.node, generation)
     }
 
     fn act(&mut self, now: Time) -> Vec<(NodeId, (Ticket, Ask))> {
@@ -94,28 +94,28 @@ impl Workload for Clients {
     }
 
     /// Handles a reply. If the call was retried, a reply to any of its attempts is accepted.
-    fn hear(&mut self, now: Time, (ticket, at, answer): Reply) -> Result<(), Failure> {
+    fn receive(&mut self, now: Time, (ticket, at, answer): Reply) -> Result<(), Failure> {
         let Some(client) = self.tickets.remove(&ticket) else { return Ok(()) };
         let Some(calling) = self.clients[client].calling.filter(|it| it.ticket == ticket) else {
             return Ok(());
         };
         let done = match (answer, calling.ask) {
             (Answer::Refused, _) => return Ok(()),
-            (Answer::Told(Told::Forgotten), _) => {
+            (Answer::Told(CallResult::Forgotten), _) => {
                 self.clients[client].id = None;
                 self.give_up(now, client);
                 return Ok(());
             }
-            (Answer::Told(Told::Opened(id)), _) => {
+            (Answer::Told(CallResult::Opened(id)), _) => {
                 (self.clients[client].id, self.clients[client].number) = (Some(id), 0);
                 None
             }
-            (Answer::Told(Told::Done(did)), ask) => {
+            (Answer::Told(CallResult::Done(did)), ask) => {
                 self.writes += 1;
                 self.commits(now, ask, at);
                 Some(match did {
-                    Did::Done => Output::Done,
-                    Did::Swapped(swapped) => Output::Swapped(swapped),
+                    WriteResult::Done => Output::Done,
+                    WriteResult::Swapped(swapped) => Output::Swapped(swapped),
                 })
             }
             (Answer::Read(values), Ask::Read { key, staleness_max }) => {
@@ -153,7 +153,7 @@ impl Workload for Clients {
 impl Clients {
     fn act_one(&mut self, now: Time, client: usize) -> Option<(NodeId, (Ticket, Ask))> {
         let mut calling = match self.clients[client].calling {
-            Some(calling) if now.since(calling.since) >= PATIENCE => {
+            Some(calling) if now.since(calling.since) >= TIMEOUT => {
                 self.give_up(now, client);
                 return None;
             }

@@ -7,11 +7,11 @@ use std::fmt;
 use std::time::Duration;
 
 use quorate_contracts::{NodeId, Time};
-use quorate_sim::{Happening, StoreOptions, TraceEvent, World, WorldOptions};
+use quorate_sim::{StoreOptions, TraceEvent, TraceEventKind, World, WorldOptions};
 
-use super::exactly_once::{ClientId, Once, Told};
+use super::exactly_once::{CallResult, ClientId, ExactlyOnce};
 use super::fault_profile::Weather;
-use super::register::{Answer, Ask, Front, Key, Op, Reply, Ticket};
+use super::register::{Answer, Ask, Key, Op, RegisterService, Reply, Ticket};
 use super::run::Run;
 use super::server::Request;
 use super::traces::merge;
@@ -85,7 +85,7 @@ trait Carrier {
     fn kill(&mut self, node: NodeId, noticed: bool);
 }
 
-struct OnRaft(World<Front>);
+struct OnRaft(World<RegisterService>);
 
 impl OnRaft {
     fn new(seed: u64) -> Self {
@@ -93,11 +93,11 @@ impl OnRaft {
         let store = StoreOptions { sync_min, sync_max, ..StoreOptions::default() };
         let options = WorldOptions { store, trace: true, ..WorldOptions::default() };
         Self(World::new(seed, options, |node, seed| {
-            (Once::default(), Front::new(node, seed >> 32))
+            (ExactlyOnce::default(), RegisterService::new(node, seed >> 32))
         }))
     }
 
-    fn count(&self, is_one: impl Fn(&Happening) -> bool) -> u64 {
+    fn count(&self, is_one: impl Fn(&TraceEventKind) -> bool) -> u64 {
         self.0.trace().iter().filter(|event| is_one(&event.what)).count() as u64
     }
 }
@@ -126,11 +126,11 @@ impl Carrier for OnRaft {
     }
 
     fn messages(&self) -> u64 {
-        self.count(|what| matches!(what, Happening::Sent { .. }))
+        self.count(|what| matches!(what, TraceEventKind::Sent { .. }))
     }
 
     fn syncs(&self) -> u64 {
-        self.count(|what| matches!(what, Happening::Durable { .. }))
+        self.count(|what| matches!(what, TraceEventKind::Durable { .. }))
     }
 
     fn kill(&mut self, node: NodeId, noticed: bool) {
@@ -183,7 +183,7 @@ impl Carrier for OnChain {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Dies {
+enum Victim {
     Leader,
     /// The leader's process crashes, so the other nodes see its connections close.
     LeadersProcess,
@@ -205,15 +205,15 @@ impl<C: Carrier> Client<C> {
         let mut client = Self::new(carrier(seed));
         let mut rows = client.latencies();
         rows.extend(client.pipeline());
-        for dies in [Dies::Leader, Dies::LeadersProcess, Dies::Another] {
+        for dies in [Victim::Leader, Victim::LeadersProcess, Victim::Another] {
             let worlds = (seed..).take(DEATHS as usize).map(&carrier);
             let stops: Vec<_> = worlds.map(|world| Self::new(world).death(dies)).collect();
             let writes = stops.iter().map(|(writes, _)| *writes).sum::<Duration>() / DEATHS;
             let reads = stops.iter().map(|(_, reads)| *reads).sum::<Duration>() / DEATHS;
             let what = match dies {
-                Dies::Leader => "the leader's or head's machine dies",
-                Dies::LeadersProcess => "only its process dies",
-                Dies::Another => "another node's machine dies",
+                Victim::Leader => "the leader's or head's machine dies",
+                Victim::LeadersProcess => "only its process dies",
+                Victim::Another => "another node's machine dies",
             };
             rows.push((format!("{what}: writes stop for"), millis(writes)));
             rows.push((format!("{what}: reads at the others stop for"), millis(reads)));
@@ -234,7 +234,7 @@ impl<C: Carrier> Client<C> {
         client.carrier.request(node, (client.ticket, Ask::Open));
         client.id = loop {
             let opened = client.pass().into_iter().find_map(|(_, _, answer)| match answer {
-                Answer::Told(Told::Opened(id)) => Some(id),
+                Answer::Told(CallResult::Opened(id)) => Some(id),
                 _ => None,
             });
             if let Some(id) = opened {
@@ -354,7 +354,7 @@ impl<C: Carrier> Client<C> {
         let mut notes = vec![(self.wait(write), self.carrier.now(), "a write took")];
         let read = self.read(self.another(leader), BUSY);
         notes.push((self.wait(read), self.carrier.now(), "a read at another node took"));
-        let (died, (writes, reads)) = (self.carrier.now(), self.death(Dies::Leader));
+        let (died, (writes, reads)) = (self.carrier.now(), self.death(Victim::Leader));
         notes.push((reads, died + reads, "reads resumed after"));
         notes.push((writes, died + writes, "writes resumed after"));
         // Keep running for a while, so that the trace shows the recovered cluster.
@@ -363,17 +363,17 @@ impl<C: Carrier> Client<C> {
         }
         let event = |(took, at, what)| {
             let text = format!("{what} {}", millis(took));
-            TraceEvent { at, what: Happening::Said { node: None, text } }
+            TraceEvent { at, what: TraceEventKind::Note { node: None, text } }
         };
         notes.into_iter().map(event).collect()
     }
 
     /// Kills a node and measures the outage on the surviving nodes. Returns the stall time for
     /// writes and the stall time for reads of an unrelated object.
-    fn death(&mut self, dies: Dies) -> (Duration, Duration) {
+    fn death(&mut self, dies: Victim) -> (Duration, Duration) {
         let leader = self.carrier.orders().expect("it is whole");
-        let victim = if dies == Dies::Another { self.another(leader) } else { leader };
-        self.carrier.kill(victim, dies == Dies::LeadersProcess);
+        let victim = if dies == Victim::Another { self.another(leader) } else { leader };
+        self.carrier.kill(victim, dies == Victim::LeadersProcess);
         let left: Vec<NodeId> = self.carrier.nodes();
         let reads: Vec<Ticket> = left.iter().map(|node| self.read(*node, QUIET)).collect();
         let began = self.carrier.now();
@@ -389,9 +389,9 @@ impl<C: Carrier> Client<C> {
         (writes, answered.map(|took| took.unwrap_or(LIMIT)).max().unwrap_or_default())
     }
 
-    fn wait_for(&mut self, ticket: Ticket, patience: Duration) -> Option<Time> {
+    fn wait_for(&mut self, ticket: Ticket, timeout: Duration) -> Option<Time> {
         let began = self.carrier.now();
-        while !self.answered.contains_key(&ticket) && self.carrier.now().since(began) < patience {
+        while !self.answered.contains_key(&ticket) && self.carrier.now().since(began) < timeout {
             self.pass();
         }
         self.answered.get(&ticket).copied()
@@ -409,7 +409,8 @@ mod tests {
     #[test]
     fn both_traces_show_messages_and_a_successor_after_the_crash() {
         for (trace, role) in [(trace_raft(1), "Leader"), (trace_chain(1), "Head")] {
-            let after = trace.iter().skip_while(|it| !matches!(it.what, Happening::Crashed { .. }));
+            let after =
+                trace.iter().skip_while(|it| !matches!(it.what, TraceEventKind::Crashed { .. }));
             let json: String = after.map(TraceEvent::to_json).collect();
             assert!(json.contains(&format!(r#""role":"{role}""#)) && json.contains("Append"));
         }

@@ -14,7 +14,7 @@ use std::io::Read;
 
 use bytes::Bytes;
 use quorate_contracts::{
-    BadSnapshot, LogIndex, Malformed, Progress, StateMachine, Wire, WireReader, WireWriter,
+    BadSnapshot, LogIndex, Malformed, Progress, StateMachine, WireFormat, WireReader, WireWriter,
 };
 
 /// The maximum number of clients in the table.
@@ -42,7 +42,7 @@ pub(super) enum Call<'a> {
 
 /// The result of a call.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) enum Told<O> {
+pub(super) enum CallResult<O> {
     /// The new client's id.
     Opened(ClientId),
     /// The call's result, whether the call ran just now or earlier.
@@ -60,7 +60,7 @@ struct Client<O> {
 }
 
 /// The client table and the wrapped state machine.
-pub(super) struct Once<M: StateMachine> {
+pub(super) struct ExactlyOnce<M: StateMachine> {
     inner: M,
     clients: BTreeMap<ClientId, Client<M::Outcome>>,
     /// The same clients, least recently active first.
@@ -70,7 +70,7 @@ pub(super) struct Once<M: StateMachine> {
     restored_table: bool,
 }
 
-impl<M: StateMachine> Default for Once<M> {
+impl<M: StateMachine> Default for ExactlyOnce<M> {
     fn default() -> Self {
         Self {
             inner: M::default(),
@@ -82,7 +82,7 @@ impl<M: StateMachine> Default for Once<M> {
     }
 }
 
-impl<M: StateMachine> Once<M> {
+impl<M: StateMachine> ExactlyOnce<M> {
     /// The wrapped state machine.
     pub(super) fn inner(&self) -> &M {
         &self.inner
@@ -101,20 +101,20 @@ impl<M: StateMachine> Once<M> {
     }
 }
 
-impl<M: StateMachine> StateMachine for Once<M>
+impl<M: StateMachine> StateMachine for ExactlyOnce<M>
 where
-    M::Outcome: Clone + Wire,
+    M::Outcome: Clone + WireFormat,
 {
-    type Outcome = Told<M::Outcome>;
+    type Outcome = CallResult<M::Outcome>;
     type Event = M::Event;
 
     fn apply(&mut self, at: LogIndex, command: &[u8], events: &mut Vec<M::Event>) -> Self::Outcome {
         let call = Call::decode(command)
             .unwrap_or_else(|error| panic!("entry {at} is no numbered call: {error}"));
         let Call::Do { client: id, number, command } = call else {
-            return Told::Opened(self.open(at));
+            return CallResult::Opened(self.open(at));
         };
-        let Some(client) = self.clients.get_mut(&id) else { return Told::Forgotten };
+        let Some(client) = self.clients.get_mut(&id) else { return CallResult::Forgotten };
         self.by_call.remove(&client.called_at);
         client.called_at = at;
         self.by_call.insert(at, id);
@@ -123,7 +123,7 @@ where
             (client.number, client.result) = (number, Some(result));
         }
         let result = client.result.clone().filter(|_| number == client.number);
-        result.map_or(Told::Forgotten, Told::Done)
+        result.map_or(CallResult::Forgotten, CallResult::Done)
     }
 
     fn digest(&self) -> u64 {
@@ -171,9 +171,9 @@ where
     }
 }
 
-impl<M: StateMachine> Once<M>
+impl<M: StateMachine> ExactlyOnce<M>
 where
-    M::Outcome: Clone + Wire,
+    M::Outcome: Clone + WireFormat,
 {
     fn table(&self) -> Bytes {
         let mut out = WireWriter::default();
@@ -243,7 +243,7 @@ mod tests {
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     struct Total(u64);
 
-    impl Wire for Total {
+    impl WireFormat for Total {
         fn encode(&self, out: &mut WireWriter) {
             out.u64(self.0);
         }
@@ -282,7 +282,7 @@ mod tests {
         }
     }
 
-    fn apply(once: &mut Once<Sum>, at: u64, call: &Call<'_>) -> Told<Total> {
+    fn apply(once: &mut ExactlyOnce<Sum>, at: u64, call: &Call<'_>) -> CallResult<Total> {
         let mut bytes = WireWriter::default();
         call.encode(&mut bytes);
         once.apply(LogIndex(at), &bytes.finish(), &mut Vec::new())
@@ -292,23 +292,23 @@ mod tests {
     /// Outdated calls and calls from unknown clients are refused.
     #[test]
     fn a_retried_call_is_applied_once() {
-        let mut once = Once::<Sum>::default();
-        let Told::Opened(client) = apply(&mut once, 1, &Call::Open) else {
+        let mut once = ExactlyOnce::<Sum>::default();
+        let CallResult::Opened(client) = apply(&mut once, 1, &Call::Open) else {
             panic!("it was opened")
         };
         let add = |number| Call::Do { client, number, command: &[5] };
-        assert_eq!(apply(&mut once, 2, &add(1)), Told::Done(Total(5)));
-        assert_eq!(apply(&mut once, 3, &add(2)), Told::Done(Total(10)));
+        assert_eq!(apply(&mut once, 2, &add(1)), CallResult::Done(Total(5)));
+        assert_eq!(apply(&mut once, 3, &add(2)), CallResult::Done(Total(10)));
         let mut bytes = Vec::new();
         once.begin_snapshot();
         while once.snapshot_slice(1, &mut bytes) == Progress::More {}
-        let mut restored = Once::<Sum>::restore(&mut &bytes[..]).expect("it reads");
+        let mut restored = ExactlyOnce::<Sum>::restore(&mut &bytes[..]).expect("it reads");
         assert_eq!(restored.digest(), once.digest());
         for once in [&mut once, &mut restored] {
-            assert_eq!(apply(once, 4, &add(2)), Told::Done(Total(10)), "again");
-            assert_eq!(apply(once, 5, &add(1)), Told::Forgotten, "late");
+            assert_eq!(apply(once, 4, &add(2)), CallResult::Done(Total(10)), "again");
+            assert_eq!(apply(once, 5, &add(1)), CallResult::Forgotten, "late");
             let stranger = Call::Do { client: ClientId(LogIndex(9)), number: 1, command: &[5] };
-            assert_eq!(apply(once, 6, &stranger), Told::Forgotten);
+            assert_eq!(apply(once, 6, &stranger), CallResult::Forgotten);
             assert_eq!(once.inner().0, 10);
         }
     }
@@ -316,16 +316,16 @@ mod tests {
     /// The least recently active client is evicted first.
     #[test]
     fn a_full_client_table_evicts_the_least_recently_active_client() {
-        let mut once = Once::<Sum>::default();
-        let open = |once: &mut Once<Sum>, at| match apply(once, at, &Call::Open) {
-            Told::Opened(client) => client,
+        let mut once = ExactlyOnce::<Sum>::default();
+        let open = |once: &mut ExactlyOnce<Sum>, at| match apply(once, at, &Call::Open) {
+            CallResult::Opened(client) => client,
             other => panic!("{other:?}"),
         };
         let (first, second) = (open(&mut once, 1), open(&mut once, 2));
         let add = |client| Call::Do { client, number: 1, command: &[5] };
         apply(&mut once, 3, &add(first));
         (0..CLIENTS_MAX as u64 - 1).for_each(|more| _ = open(&mut once, 4 + more));
-        assert_eq!(apply(&mut once, 20_000, &add(second)), Told::Forgotten);
-        assert_eq!(apply(&mut once, 20_001, &add(first)), Told::Done(Total(5)));
+        assert_eq!(apply(&mut once, 20_000, &add(second)), CallResult::Forgotten);
+        assert_eq!(apply(&mut once, 20_001, &add(first)), CallResult::Done(Total(5)));
     }
 }

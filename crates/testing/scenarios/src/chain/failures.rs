@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use quorate_contracts::{NodeId, Time};
 
-use super::exactly_once::{ClientId, Told};
+use super::exactly_once::{CallResult, ClientId};
 use super::fault_profile::Weather;
 use super::register::{Answer, Ask, Key, Op, Ticket};
 use super::run::Run;
-use super::server::{KEEPER, Request};
+use super::server::{Request, VIEW_SERVER};
 
 const TICK: Duration = Duration::from_millis(1);
 const LEASE: Duration = Duration::from_millis(1_000);
@@ -22,7 +22,7 @@ const MORE: Duration = Duration::from_millis(500);
 const QUIET: Key = 9;
 
 /// A test fixture with a three-node chain and a client.
-struct Scene {
+struct Fixture {
     run: Run,
     client: ClientId,
     number: u64,
@@ -30,17 +30,21 @@ struct Scene {
     answers: BTreeMap<Ticket, (Time, Answer)>,
 }
 
-impl Scene {
+impl Fixture {
     fn new(seed: u64) -> Self {
         let run = Run::new(seed, Weather::quiet(3, LEASE));
         let client = ClientId(Default::default());
-        let mut scene = Self { run, client, number: 0, ticket: 0, answers: BTreeMap::new() };
-        scene.until("the chain is whole", Duration::from_secs(10), |scene| scene.run.is_whole());
-        let open = scene.ask(NodeId(2), Ask::Open);
-        scene.until("a client id is opened", LEASE, |scene| scene.answers.contains_key(&open));
-        let Answer::Told(Told::Opened(client)) = scene.answers[&open].1 else { panic!("no id") };
-        scene.client = client;
-        scene
+        let mut fixture = Self { run, client, number: 0, ticket: 0, answers: BTreeMap::new() };
+        fixture
+            .until("the chain is whole", Duration::from_secs(10), |fixture| fixture.run.is_whole());
+        let open = fixture.ask(NodeId(2), Ask::Open);
+        fixture
+            .until("a client id is opened", LEASE, |fixture| fixture.answers.contains_key(&open));
+        let Answer::Told(CallResult::Opened(client)) = fixture.answers[&open].1 else {
+            panic!("no id")
+        };
+        fixture.client = client;
+        fixture
     }
 
     /// Returns the head, the middle node and the tail, in that order.
@@ -97,7 +101,7 @@ impl Scene {
     /// Reads the list that the client appends to.
     fn list(&mut self, node: NodeId) -> Vec<u64> {
         let read = self.read(node, 1);
-        self.until("the list is read", LEASE, |scene| scene.is_answered(read));
+        self.until("the list is read", LEASE, |fixture| fixture.is_answered(read));
         match &self.answers[&read].1 {
             Answer::Read(values) => values.clone(),
             other => panic!("{other:?}"),
@@ -133,17 +137,17 @@ impl Scene {
 /// If the tail misses an entry, the entry is resent even though version queries keep the link busy.
 #[test]
 fn lost_entries_are_sent_again_while_reads_keep_the_link_busy() {
-    let mut scene = Scene::new(1);
-    let [head, middle, tail] = scene.line()[..] else { panic!("three replicas serve") };
-    scene.run.peers.network().cut_one_way(middle, tail);
-    let write = scene.write(head);
-    scene.pass(20 * TICK);
-    scene.run.peers.network().heal();
+    let mut fixture = Fixture::new(1);
+    let [head, middle, tail] = fixture.line()[..] else { panic!("three replicas serve") };
+    fixture.run.peers.network().cut_one_way(middle, tail);
+    let write = fixture.write(head);
+    fixture.pass(20 * TICK);
+    fixture.run.peers.network().heal();
     for _ in 0..50 {
-        scene.read(middle, 1);
-        scene.pass(5 * TICK);
+        fixture.read(middle, 1);
+        fixture.pass(5 * TICK);
     }
-    assert!(scene.is_answered(write));
+    assert!(fixture.is_answered(write));
 }
 
 /// CR-3: after any replica dies, writes resume within one lease period plus half a second, and
@@ -153,13 +157,13 @@ fn lost_entries_are_sent_again_while_reads_keep_the_link_busy() {
 fn writes_resume_after_the_death_of_the_head_the_middle_or_the_tail() {
     for seed in 1..=20 {
         for place in 0..3 {
-            let mut scene = Scene::new(seed);
-            let victim = scene.line()[place];
-            let (writes, reads) = scene.outage(Run::crash, victim);
+            let mut fixture = Fixture::new(seed);
+            let victim = fixture.line()[place];
+            let (writes, reads) = fixture.outage(Run::crash, victim);
             assert!(writes <= LEASE + MORE, "seed {seed}, place {place}: {writes:?}");
             assert!(reads <= 2 * TICK, "seed {seed}, place {place}: a clean read took {reads:?}");
-            let left = scene.line()[0];
-            assert_eq!(scene.list(left), [1], "seed {seed}, place {place}");
+            let left = fixture.line()[0];
+            assert_eq!(fixture.list(left), [1], "seed {seed}, place {place}");
         }
     }
 }
@@ -169,18 +173,18 @@ fn writes_resume_after_the_death_of_the_head_the_middle_or_the_tail() {
 #[test]
 fn a_partitioned_replica_stops_serving_reads_before_writes_resume() {
     for place in 0..3 {
-        let mut scene = Scene::new(7);
-        let victim = scene.line()[place];
+        let mut fixture = Fixture::new(7);
+        let victim = fixture.line()[place];
         let cut_off = |run: &mut Run, victim: NodeId| {
             let others = (1..=4).map(NodeId).filter(|node| *node != victim);
             others.for_each(|node| run.peers.network().cut(victim, node));
         };
-        let before = scene.read(victim, QUIET);
-        let (writes, _) = scene.outage(cut_off, victim);
+        let before = fixture.read(victim, QUIET);
+        let (writes, _) = fixture.outage(cut_off, victim);
         assert!(writes <= LEASE + MORE, "place {place}: {writes:?}");
-        let after = scene.read(victim, QUIET);
-        scene.pass(3 * LEASE);
-        assert!(scene.is_answered(before) && !scene.is_answered(after), "place {place}");
+        let after = fixture.read(victim, QUIET);
+        fixture.pass(3 * LEASE);
+        assert!(fixture.is_answered(before) && !fixture.is_answered(after), "place {place}");
     }
 }
 
@@ -189,11 +193,11 @@ fn a_partitioned_replica_stops_serving_reads_before_writes_resume() {
 #[test]
 fn writes_resume_after_the_link_between_two_neighbours_fails() {
     for place in 0..2 {
-        let mut scene = Scene::new(3);
-        let line = scene.line();
+        let mut fixture = Fixture::new(3);
+        let line = fixture.line();
         let above = line[place];
         let cut = |run: &mut Run, below: NodeId| run.peers.network().cut_one_way(above, below);
-        let (writes, _) = scene.outage(cut, line[place + 1]);
+        let (writes, _) = fixture.outage(cut, line[place + 1]);
         assert!(writes <= LEASE + MORE, "place {place}: {writes:?}");
     }
 }
@@ -202,19 +206,19 @@ fn writes_resume_after_the_link_between_two_neighbours_fails() {
 /// leases expire. The chain resumes once the service is available again.
 #[test]
 fn without_the_configuration_service_the_chain_stops_with_its_leases() {
-    let mut scene = Scene::new(4);
-    let line = scene.line();
-    scene.run.crash(KEEPER);
-    let (write, read) = (scene.write(line[1]), scene.read(line[1], QUIET));
-    scene.pass(LEASE / 2);
-    assert!(scene.is_answered(write) && scene.is_answered(read));
-    scene.pass(LEASE);
-    let (write, read) = (scene.write(line[1]), scene.read(line[1], QUIET));
-    scene.pass(LEASE);
-    assert!(!scene.is_answered(write) && !scene.is_answered(read));
-    scene.run.restart(KEEPER);
-    scene.until("writes resume", LEASE, |scene| scene.is_answered(write));
-    assert_eq!(scene.line(), line, "nobody was removed");
+    let mut fixture = Fixture::new(4);
+    let line = fixture.line();
+    fixture.run.crash(VIEW_SERVER);
+    let (write, read) = (fixture.write(line[1]), fixture.read(line[1], QUIET));
+    fixture.pass(LEASE / 2);
+    assert!(fixture.is_answered(write) && fixture.is_answered(read));
+    fixture.pass(LEASE);
+    let (write, read) = (fixture.write(line[1]), fixture.read(line[1], QUIET));
+    fixture.pass(LEASE);
+    assert!(!fixture.is_answered(write) && !fixture.is_answered(read));
+    fixture.run.restart(VIEW_SERVER);
+    fixture.until("writes resume", LEASE, |fixture| fixture.is_answered(write));
+    assert_eq!(fixture.line(), line, "nobody was removed");
 }
 
 /// Rule 10: a replica with a slow disk leaves the chain, because it would slow down all the others.
@@ -222,12 +226,12 @@ fn without_the_configuration_service_the_chain_stops_with_its_leases() {
 #[test]
 fn a_replica_with_a_slow_disk_leaves() {
     for place in 0..3 {
-        let mut scene = Scene::new(5);
-        let victim = scene.line()[place];
+        let mut fixture = Fixture::new(5);
+        let victim = fixture.line()[place];
         let slow = |run: &mut Run, node| run.peers.slow_disk(node, Duration::from_secs(20));
-        let (writes, _) = scene.outage(slow, victim);
+        let (writes, _) = fixture.outage(slow, victim);
         assert!(writes <= LEASE + MORE, "place {place}: {writes:?}");
-        let left = scene.line();
+        let left = fixture.line();
         assert!(left.len() == 2 && !left.contains(&victim), "place {place}: {left:?}");
     }
 }
@@ -235,13 +239,13 @@ fn a_replica_with_a_slow_disk_leaves() {
 /// Rule 10: a slow replica leaves only if the others confirm that they are serving.
 #[test]
 fn a_replica_with_a_slow_disk_stays_if_all_other_replicas_are_down() {
-    let mut scene = Scene::new(12);
-    let line = scene.line();
-    scene.run.peers.slow_disk(line[0], Duration::from_secs(3));
-    scene.write(line[0]);
-    line[1..].iter().for_each(|node| scene.run.crash(*node));
-    scene.pass(2 * LEASE);
-    assert_eq!(scene.line(), line[..1]);
+    let mut fixture = Fixture::new(12);
+    let line = fixture.line();
+    fixture.run.peers.slow_disk(line[0], Duration::from_secs(3));
+    fixture.write(line[0]);
+    line[1..].iter().for_each(|node| fixture.run.crash(*node));
+    fixture.pass(2 * LEASE);
+    assert_eq!(fixture.line(), line[..1]);
 }
 
 /// Rule 8, CR-5: a chain of n replicas survives the loss of n - 1 of them. If all replicas crash,
@@ -249,37 +253,38 @@ fn a_replica_with_a_slow_disk_stays_if_all_other_replicas_are_down() {
 #[test]
 fn any_replica_of_the_last_view_brings_the_chain_back() {
     for place in 0..2 {
-        let mut scene = Scene::new(6);
-        let removed = scene.line()[2];
-        let (writes, _) = scene.outage(Run::crash, removed);
+        let mut fixture = Fixture::new(6);
+        let removed = fixture.line()[2];
+        let (writes, _) = fixture.outage(Run::crash, removed);
         assert!(writes <= LEASE + MORE);
-        let last_view = scene.line();
-        last_view.iter().for_each(|node| scene.run.crash(*node));
-        scene.run.restart(removed);
-        scene.pass(5 * LEASE);
-        assert_eq!(scene.line(), last_view, "{removed} misses what was written");
-        scene.run.restart(last_view[place]);
-        scene.until("the chain serves", 5 * LEASE, |scene| scene.line() == [last_view[place]]);
-        scene.pass(LEASE);
-        assert_eq!(scene.list(last_view[place]), [1]);
+        let last_view = fixture.line();
+        last_view.iter().for_each(|node| fixture.run.crash(*node));
+        fixture.run.restart(removed);
+        fixture.pass(5 * LEASE);
+        assert_eq!(fixture.line(), last_view, "{removed} misses what was written");
+        fixture.run.restart(last_view[place]);
+        fixture
+            .until("the chain serves", 5 * LEASE, |fixture| fixture.line() == [last_view[place]]);
+        fixture.pass(LEASE);
+        assert_eq!(fixture.list(last_view[place]), [1]);
     }
 }
 
 /// CR-4: a joining node copies the state and becomes the tail while writes continue.
 #[test]
 fn a_newcomer_joins_without_stopping_writes() {
-    let mut scene = Scene::new(8);
-    let victim = scene.line()[0];
-    scene.outage(Run::crash, victim);
-    scene.run.restart(victim);
-    let (mut longest, began) = (Duration::ZERO, scene.now());
-    while scene.line().len() < 3 || scene.now().since(began) < LEASE {
-        let head = scene.line()[0];
-        let write = scene.write(head);
-        let took = scene.until("a write", LEASE, |scene| scene.is_answered(write));
+    let mut fixture = Fixture::new(8);
+    let victim = fixture.line()[0];
+    fixture.outage(Run::crash, victim);
+    fixture.run.restart(victim);
+    let (mut longest, began) = (Duration::ZERO, fixture.now());
+    while fixture.line().len() < 3 || fixture.now().since(began) < LEASE {
+        let head = fixture.line()[0];
+        let write = fixture.write(head);
+        let took = fixture.until("a write", LEASE, |fixture| fixture.is_answered(write));
         longest = longest.max(took);
     }
-    assert_eq!(scene.line().last(), Some(&victim));
+    assert_eq!(fixture.line().last(), Some(&victim));
     assert!(longest < Duration::from_millis(100), "a write took {longest:?}");
 }
 
@@ -287,24 +292,24 @@ fn a_newcomer_joins_without_stopping_writes() {
 /// trips.
 #[test]
 fn a_thousand_writes_are_a_thousand_updates_in_flight() {
-    let mut scene = Scene::new(9);
-    let head = scene.line()[0];
-    let writes: Vec<Ticket> = (0..1_000).map(|_| scene.write(head)).collect();
+    let mut fixture = Fixture::new(9);
+    let head = fixture.line()[0];
+    let writes: Vec<Ticket> = (0..1_000).map(|_| fixture.write(head)).collect();
     let last = *writes.last().expect("there are some");
-    let took = scene.until("the last write", LEASE, |scene| scene.is_answered(last));
-    assert!(writes.iter().all(|write| scene.is_answered(*write)));
+    let took = fixture.until("the last write", LEASE, |fixture| fixture.is_answered(last));
+    assert!(writes.iter().all(|write| fixture.is_answered(*write)));
     assert!(took < Duration::from_millis(50), "{took:?}");
-    assert_eq!(scene.list(head), (1..=1_000).collect::<Vec<_>>(), "rule 13: in order");
+    assert_eq!(fixture.list(head), (1..=1_000).collect::<Vec<_>>(), "rule 13: in order");
 }
 
 /// Rule 12: the head resolves time-dependent values once, so all replicas agree.
 #[test]
 fn the_head_decides_what_depends_on_time() {
-    let mut scene = Scene::new(11);
-    let (line, client) = (scene.line(), scene.client);
-    let stamp = scene.ask(line[2], Ask::Do { client, number: 1, key: 1, op: Op::Stamp(0) });
-    scene.until("the stamp", LEASE, |scene| scene.is_answered(stamp));
-    let seen: Vec<_> = line.iter().map(|node| scene.list(*node)).collect();
+    let mut fixture = Fixture::new(11);
+    let (line, client) = (fixture.line(), fixture.client);
+    let stamp = fixture.ask(line[2], Ask::Do { client, number: 1, key: 1, op: Op::Stamp(0) });
+    fixture.until("the stamp", LEASE, |fixture| fixture.is_answered(stamp));
+    let seen: Vec<_> = line.iter().map(|node| fixture.list(*node)).collect();
     assert!(seen[0][0] > 0 && seen.iter().all(|values| *values == seen[0]), "{seen:?}");
 }
 
@@ -313,10 +318,10 @@ fn the_head_decides_what_depends_on_time() {
 #[test]
 fn an_orderly_removal_stops_writes_for_milliseconds() {
     for place in 0..3 {
-        let mut scene = Scene::new(10);
-        let victim = scene.line()[place];
+        let mut fixture = Fixture::new(10);
+        let victim = fixture.line()[place];
         let remove = |run: &mut Run, node| run.peers.request(node, Request::Remove(node));
-        let (writes, _) = scene.outage(remove, victim);
+        let (writes, _) = fixture.outage(remove, victim);
         assert!(writes < Duration::from_millis(300), "place {place}: {writes:?}");
     }
 }

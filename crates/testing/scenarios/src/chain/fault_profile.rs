@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use quorate_chain::Config;
 use quorate_contracts::{Incarnation, NodeId, Random};
-use quorate_sim::{NetworkOptions, Passage};
+use quorate_sim::{LinkProfile, NetworkOptions};
 use quorate_views::LeaseTerms;
 
 use super::server::{Setting, ViewStore};
@@ -21,7 +21,7 @@ pub(super) struct Weather {
     duplicate_ppm: u32,
     late_ppm: u32,
     /// The maximum clock drift. Clock jumps affect only chain replicas, because a jump on a
-    /// keeper would make leases expire early.
+    /// view server would make leases expire early.
     pub(super) drift_ppm: u32,
     pub(super) jump_ppm: u32,
     pub(super) crash_ppm: u32,
@@ -136,11 +136,11 @@ impl Weather {
     }
 
     pub(super) fn network(&self) -> NetworkOptions {
-        NetworkOptions::both(Passage {
+        NetworkOptions::both(LinkProfile {
             loss_ppm: self.loss_ppm,
             duplicate_ppm: self.duplicate_ppm,
             late_ppm: self.late_ppm,
-            ..Passage::default()
+            ..LinkProfile::default()
         })
     }
 }

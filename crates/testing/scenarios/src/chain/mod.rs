@@ -16,7 +16,7 @@
 //! | `workload` | the interface that a service implements to run in this scenario |
 //! | `clients` | the registers' workload and its history |
 //! | [`redis`] | the Redis server's workload |
-//! | `weather` | fault settings |
+//! | `profile` | fault settings |
 //! | `run` | fault phase, recovery phase and checks |
 //! | `compared` | measurements of the same registers on Raft and on a chain |
 //! | `traces` | messages and roles for the simulation player |
@@ -59,18 +59,18 @@ fn run_workload<W: Workload>(
     writes_min: usize,
     options: &RunOptions,
 ) -> Result<Summary, Box<Report>> {
-    let mut weather = Weather::of_seed(seed);
-    weather.writes_min = writes_min;
-    run_in::<W>(W::NAME, seed, weather, options)
+    let mut profile = Weather::of_seed(seed);
+    profile.writes_min = writes_min;
+    run_in::<W>(W::NAME, seed, profile, options)
 }
 
 fn run_in<W: Workload>(
     name: &str,
     seed: u64,
-    weather: Weather,
+    profile: Weather,
     options: &RunOptions,
 ) -> Result<Summary, Box<Report>> {
-    let mut run = Run::<W>::new(seed, weather);
+    let mut run = Run::<W>::new(seed, profile);
     if options.trace {
         run.start_trace();
     }
@@ -113,7 +113,7 @@ fn report<W: Workload>(
         seed,
         commit: None,
         failure,
-        setting: run.weather.to_string(),
+        setting: run.profile.to_string(),
         at_ms: run.peers.now().as_nanos() / 1_000_000,
         events: run.events(),
         shrunk: None,

@@ -15,14 +15,14 @@ pub const NAME: &str = "chain-views";
 
 /// Runs the scenario with one seed. Failures are not shrunk.
 pub fn run(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
-    let mut weather = Weather::of_seed(seed);
-    weather.view_store = ViewStore::RaftGroup;
-    super::run_in::<Clients>(NAME, seed, weather, options)
+    let mut profile = Weather::of_seed(seed);
+    profile.view_store = ViewStore::RaftGroup;
+    super::run_in::<Clients>(NAME, seed, profile, options)
 }
 
 #[cfg(test)]
 mod tests {
-    use quorate_sim::{Happening, TraceEvent};
+    use quorate_sim::{TraceEvent, TraceEventKind};
 
     use super::*;
     use crate::chain::run::DURING_VIEW_CHANGE;
@@ -42,7 +42,7 @@ mod tests {
     #[test]
     fn the_views_leader_changes_while_the_chain_reconfigures() {
         let is_such_election = |event: &TraceEvent| match &event.what {
-            Happening::Said { text, .. } => text.ends_with(DURING_VIEW_CHANGE),
+            TraceEventKind::Note { text, .. } => text.ends_with(DURING_VIEW_CHANGE),
             _ => false,
         };
         let options = RunOptions { trace: true, ..RunOptions::default() };

@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use quorate_contracts::{
     BadSnapshot, LogIndex, Malformed, NodeId, Object, Progress, Proposal, ReadOptions, RequestId,
-    Service, ServiceInput, ServiceOutput, StateMachine, Time, Wire, WireReader, WireWriter,
+    Service, ServiceInput, ServiceOutput, StateMachine, Time, WireFormat, WireReader, WireWriter,
 };
 
-use super::exactly_once::{Call, ClientId, Once, Told};
+use super::exactly_once::{Call, CallResult, ClientId, ExactlyOnce};
 
 /// Names a register or a list.
 pub(super) type Key = u8;
@@ -28,7 +28,7 @@ pub(super) enum Op {
 
 /// The result of a write.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Did {
+pub(super) enum WriteResult {
     Done,
     Swapped(bool),
 }
@@ -44,15 +44,15 @@ pub(super) struct Registers {
 }
 
 impl Registers {
-    fn change(&mut self, key: Key, op: Op) -> Did {
+    fn change(&mut self, key: Key, op: Op) -> WriteResult {
         let values = self.keys.entry(key).or_default();
         match op {
             Op::Write(value) | Op::Stamp(value) => *values = vec![value],
             Op::Append(value) => values.push(value),
             Op::Cas(from, to) if *values == [from] => *values = vec![to],
-            Op::Cas(..) => return Did::Swapped(false),
+            Op::Cas(..) => return WriteResult::Swapped(false),
         }
-        if matches!(op, Op::Cas(..)) { Did::Swapped(true) } else { Did::Done }
+        if matches!(op, Op::Cas(..)) { WriteResult::Swapped(true) } else { WriteResult::Done }
     }
 
     fn encode(&self) -> Vec<u8> {
@@ -82,10 +82,10 @@ impl Registers {
 }
 
 impl StateMachine for Registers {
-    type Outcome = Did;
+    type Outcome = WriteResult;
     type Event = Infallible;
 
-    fn apply(&mut self, at: LogIndex, command: &[u8], _: &mut Vec<Infallible>) -> Did {
+    fn apply(&mut self, at: LogIndex, command: &[u8], _: &mut Vec<Infallible>) -> WriteResult {
         let (key, op) = decode(command).unwrap_or_else(|error| panic!("entry {at}: {error}"));
         self.at = at;
         let did = self.change(key, op);
@@ -123,7 +123,7 @@ impl StateMachine for Registers {
     }
 }
 
-impl Wire for Did {
+impl WireFormat for WriteResult {
     fn encode(&self, out: &mut WireWriter) {
         out.u8(match self {
             Self::Done => 0,
@@ -186,7 +186,7 @@ pub(super) enum Ask {
 /// A reply to a client.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Answer {
-    Told(Told<Did>),
+    Told(CallResult<WriteResult>),
     Read(Vec<u64>),
     /// The read was rejected.
     Refused,
@@ -209,19 +209,19 @@ struct Proposed {
 }
 
 /// The service of one node.
-pub(super) struct Front {
+pub(super) struct RegisterService {
     node: NodeId,
     next: RequestId,
     proposed: BTreeMap<RequestId, Proposed>,
     reads: BTreeMap<RequestId, (Ticket, Key, Duration)>,
 }
 
-type Outputs = Vec<ServiceOutput<Front>>;
+type Outputs = Vec<ServiceOutput<RegisterService>>;
 
-impl Front {
-    /// Creates the service. `life` keeps request ids unique across restarts.
-    pub(super) fn new(node: NodeId, life: u64) -> Self {
-        let next = RequestId(life << 32);
+impl RegisterService {
+    /// Creates the service. `generation` keeps request ids unique across restarts.
+    pub(super) fn new(node: NodeId, generation: u64) -> Self {
+        let next = RequestId(generation << 32);
         Self { node, next, proposed: BTreeMap::new(), reads: BTreeMap::new() }
     }
 
@@ -263,8 +263,8 @@ impl Front {
     }
 }
 
-impl Service for Front {
-    type Machine = Once<Registers>;
+impl Service for RegisterService {
+    type Machine = ExactlyOnce<Registers>;
     type Message = Infallible;
     type Request = (Ticket, Ask);
     type Reply = Reply;

@@ -9,7 +9,7 @@ use std::time::Duration;
 use quorate_chain::Status;
 use quorate_checker::models::Kv;
 use quorate_contracts::{EntryId, LogIndex, NodeId, Random, StateMachine, Time};
-use quorate_sim::{Clock, Happening, Peers, TraceEvent, TraceHash};
+use quorate_sim::{Clock, Peers, TraceEvent, TraceEventKind, TraceHash};
 use quorate_views::{Epoch, Member, Role, View};
 
 use super::clients::Clients;
@@ -29,7 +29,7 @@ const CALM_MAX: Duration = Duration::from_secs(30);
 pub(super) const DURING_VIEW_CHANGE: &str = ", during a view change";
 
 pub(super) struct Run<W: Workload = Clients> {
-    pub(super) weather: Weather,
+    pub(super) profile: Weather,
     pub(super) setting: Setting,
     pub(super) peers: Peers<Server<W>>,
     /// The Raft group that stores the views, if the run has one.
@@ -51,22 +51,22 @@ pub(super) struct Run<W: Workload = Clients> {
 }
 
 impl<W: Workload> Run<W> {
-    pub(super) fn new(seed: u64, weather: Weather) -> Self {
+    pub(super) fn new(seed: u64, profile: Weather) -> Self {
         let random = Random::new(seed);
-        let (setting, lives) = (weather.setting(), Cell::new(0));
-        let peers = Peers::with_files(seed, setting.server_count(), weather.network(), {
+        let (setting, starts) = (profile.setting(), Cell::new(0));
+        let peers = Peers::with_files(seed, setting.server_count(), profile.network(), {
             move |id, disk| {
-                lives.set(lives.get() + 1);
-                setting.start(id, lives.get(), disk)
+                starts.set(starts.get() + 1);
+                setting.start(id, starts.get(), disk)
             }
         });
-        let clients = W::new(random.derive("clients"), &weather);
-        let has_group = weather.view_store == ViewStore::RaftGroup;
+        let clients = W::new(random.derive("clients"), &profile);
+        let has_group = profile.view_store == ViewStore::RaftGroup;
         let mut run = Self {
-            weather,
+            profile,
             setting,
             peers,
-            group: has_group.then(|| ViewsGroup::new(seed, &weather)),
+            group: has_group.then(|| ViewsGroup::new(seed, &profile)),
             clients,
             replies: Vec::new(),
             random: random.derive("faults"),
@@ -79,7 +79,7 @@ impl<W: Workload> Run<W> {
             story: Vec::new(),
         };
         for id in setting.servers() {
-            let clock = Clock::draw(&mut run.random, u64::from(weather.drift_ppm));
+            let clock = Clock::draw(&mut run.random, u64::from(profile.drift_ppm));
             run.peers.set_clock(id, clock);
         }
         setting.members().for_each(|id| run.announce_start(id));
@@ -90,7 +90,7 @@ impl<W: Workload> Run<W> {
         while self.peers.now() < Time::ZERO + STORM {
             self.tick()?;
             self.harm();
-            self.harm_views_leader()?;
+            self.fail_views_leader()?;
         }
         self.calm()?;
         check_history::linearizable(&Kv::default(), self.clients.history(), checker_steps)
@@ -123,7 +123,7 @@ impl<W: Workload> Run<W> {
         }
         self.step(TICK)?;
         for reply in std::mem::take(&mut self.replies) {
-            self.clients.hear(self.peers.now(), reply)?;
+            self.clients.receive(self.peers.now(), reply)?;
         }
         Ok(())
     }
@@ -140,7 +140,7 @@ impl<W: Workload> Run<W> {
         self.compare()
     }
 
-    /// Runs the `views` group up to the replicas' time, and passes each keeper's updates to the
+    /// Runs the `views` group up to the replicas' time, and passes each view server's updates to the
     /// replica on its host.
     fn advance_group(&mut self) -> Result<(), Failure> {
         let Some(group) = &mut self.group else { return Ok(()) };
@@ -155,7 +155,7 @@ impl<W: Workload> Run<W> {
         Ok(())
     }
 
-    /// Collects the replies to clients, and passes each replica's requests to its local keeper.
+    /// Collects the replies to clients, and passes each replica's requests to its local view server.
     fn route_replies(&mut self) -> Result<(), Failure> {
         for (node, reply) in self.peers.take_replies() {
             match (reply, &mut self.group) {
@@ -237,12 +237,12 @@ impl<W: Workload> Run<W> {
         Ok(())
     }
 
-    fn tell(&mut self, what: Happening) {
+    fn tell(&mut self, what: TraceEventKind) {
         self.story.push(TraceEvent { at: self.peers.now(), what });
     }
 
     fn say(&mut self, node: NodeId, text: String) {
-        self.tell(Happening::Said { node: Some(node), text });
+        self.tell(TraceEventKind::Note { node: Some(node), text });
     }
 
     /// Adds a view to the trace. A question mark indicates a joining node, as in
@@ -278,7 +278,7 @@ impl<W: Workload> Run<W> {
             self.peers.resume(id);
             self.restart(id);
             self.peers.slow_disk(id, Duration::ZERO);
-            if !self.setting.is_keeper(id) {
+            if !self.setting.is_view_server(id) {
                 self.peers.fill_disk(id, false);
             }
         }

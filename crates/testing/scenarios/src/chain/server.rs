@@ -1,33 +1,34 @@
 //! The servers of the scenario: the nodes that may belong to the chain and, unless the views are
-//! stored in a Raft group (`views_group`), one keeper that stores them.
+//! stored in a Raft group (`views_group`), one view server that stores them.
 //!
-//! The keeper uses a single-server log in place of a Raft group. The chain relies on three
+//! The view server uses a single-server log in place of a Raft group. The chain relies on three
 //! guarantees of that group: commits are permanent, only a leader completes read barriers, and a
-//! new leader is notified before it does anything else. After a restart, the keeper acts as a new
+//! new leader is notified before it does anything else. After a restart, the view server acts as a new
 //! leader that is unaware of any leases granted earlier.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 
-use quorate_chain::{Config, Leased, LeasedReply, LeasedRequest, Replica};
+use quorate_chain::{Config, LeasedReplica, LeasedReply, LeasedRequest, Replica};
 use quorate_contracts::{
     EntryId, Input, LogIndex, NodeId, Output, Process, Proposal, Random, Record, Recovered,
     RequestId, Service, ServiceInput, ServiceOutput, StateMachine, Term, Time, When, WriteMark,
 };
 use quorate_sim::DiskContent;
 use quorate_views::{
-    Keeper, KeeperRequest, LeaseTerms, Message as ViewsMessage, News, Nonce, View, Views,
+    LeaseTerms, Message as ViewsMessage, Nonce, View, ViewServer, ViewServerRequest, ViewUpdate,
+    Views,
 };
 
 use super::workload::{ReplyOf, RequestOf, Workload};
 
-pub(super) const KEEPER: NodeId = NodeId(1);
+pub(super) const VIEW_SERVER: NodeId = NodeId(1);
 pub(super) const CHAIN: &str = "chain";
 
 /// Where the views are stored.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum ViewStore {
-    /// On the server [`KEEPER`], which hosts no chain replica.
+    /// On the server [`VIEW_SERVER`], which hosts no chain replica.
     SingleServer,
     /// In a Raft group with a member on every node.
     RaftGroup,
@@ -48,19 +49,19 @@ pub(super) enum Request<R> {
     /// An operator wants this node to leave the chain.
     Remove(NodeId),
     /// An update from this host's member of the `views` group.
-    News(News),
+    News(ViewUpdate),
 }
 
 /// A reply from a server.
 pub(super) enum Reply<R> {
     Client(R),
     /// A request to this host's member of the `views` group.
-    Views(KeeperRequest),
+    Views(ViewServerRequest),
 }
 
 /// A durable record.
 #[derive(Clone)]
-pub(super) enum Kept {
+pub(super) enum DurableRecord {
     Proposal(bytes::Bytes),
     Log(Record),
 }
@@ -70,9 +71,9 @@ pub(super) enum Server<W: Workload> {
     Node(Box<Node<W>>),
 }
 
-/// The keeper and its single-server log.
+/// The view server and its single-server log.
 pub(super) struct Host {
-    keeper: Keeper,
+    view_server: ViewServer,
     views: Views,
     mark: WriteMark,
     /// Proposals that are not yet durable.
@@ -83,9 +84,9 @@ pub(super) struct Host {
 
 /// A node of the chain.
 pub(super) struct Node<W: Workload> {
-    leased: Leased<W::Service>,
+    leased: LeasedReplica<W::Service>,
     view_store: ViewStore,
-    out: Vec<Output<Leased<W::Service>>>,
+    out: Vec<Output<LeasedReplica<W::Service>>>,
 }
 
 type Outputs<W> = Vec<Output<Server<W>>>;
@@ -94,14 +95,14 @@ type Outputs<W> = Vec<Output<Server<W>>>;
 #[derive(Clone, Copy)]
 pub(super) struct Setting {
     pub(super) terms: LeaseTerms,
-    /// The template for a node's configuration. `node` and `life` are set at startup.
+    /// The template for a node's configuration. `node` and `generation` are set at startup.
     pub(super) config: Config,
     pub(super) nodes: u64,
     pub(super) view_store: ViewStore,
 }
 
 impl Setting {
-    /// The number of servers, including the keeper if there is one.
+    /// The number of servers, including the view server if there is one.
     pub(super) fn server_count(&self) -> u64 {
         self.nodes + u64::from(self.view_store == ViewStore::SingleServer)
     }
@@ -113,7 +114,7 @@ impl Setting {
     /// The servers that host a chain replica.
     pub(super) fn members(&self) -> impl Iterator<Item = NodeId> + use<> {
         let setting = *self;
-        self.servers().filter(move |id| !setting.is_keeper(*id))
+        self.servers().filter(move |id| !setting.is_view_server(*id))
     }
 
     pub(super) fn any_member(&self, random: &mut Random) -> NodeId {
@@ -121,33 +122,37 @@ impl Setting {
         NodeId(first + random.below(self.nodes))
     }
 
-    pub(super) fn is_keeper(&self, id: NodeId) -> bool {
-        self.view_store == ViewStore::SingleServer && id == KEEPER
+    pub(super) fn is_view_server(&self, id: NodeId) -> bool {
+        self.view_store == ViewStore::SingleServer && id == VIEW_SERVER
     }
 
-    /// Builds a server from its disk content. `life` keeps its ids unique across restarts.
+    /// Builds a server from its disk content. `generation` keeps its ids unique across restarts.
     pub(super) fn start<W: Workload>(
         &self,
         id: NodeId,
-        life: u64,
-        disk: &DiskContent<Kept>,
+        generation: u64,
+        disk: &DiskContent<DurableRecord>,
     ) -> Server<W> {
-        if self.is_keeper(id) {
-            return Server::Keeper(Box::new(Host::start(self, life, disk)));
+        if self.is_view_server(id) {
+            return Server::Keeper(Box::new(Host::start(self, generation, disk)));
         }
-        let config = Config { node: id, life: disk.incarnation, ..self.config };
-        let replica =
-            Replica::new(config, recovered(disk), Default::default(), W::service(&config, life));
-        let leased = Leased::new(CHAIN, replica, self.terms, Nonce(life << 32));
+        let config = Config { node: id, incarnation: disk.incarnation, ..self.config };
+        let replica = Replica::new(
+            config,
+            recovered(disk),
+            Default::default(),
+            W::service(&config, generation),
+        );
+        let leased = LeasedReplica::new(CHAIN, replica, self.terms, Nonce(generation << 32));
         Server::Node(Box::new(Node { leased, view_store: self.view_store, out: Vec::new() }))
     }
 }
 
 /// Recovers the log and the snapshot from a disk.
-fn recovered(disk: &DiskContent<Kept>) -> Recovered {
+fn recovered(disk: &DiskContent<DurableRecord>) -> Recovered {
     let (mut base, mut tail) = (EntryId::ZERO, Vec::new());
     for kept in &disk.records {
-        let Kept::Log(record) = kept else { continue };
+        let DurableRecord::Log(record) = kept else { continue };
         base = record.base.unwrap_or(base);
         let cut = record.truncate_from.unwrap_or(LogIndex(u64::MAX));
         tail.extend(record.entries.iter().cloned());
@@ -164,7 +169,7 @@ impl<W: Workload> Process for Server<W> {
     type Message = Message;
     type Request = Request<RequestOf<W>>;
     type Reply = Reply<ReplyOf<W>>;
-    type Record = Kept;
+    type Record = DurableRecord;
 
     fn deadline(&self) -> Option<(Time, &'static str)> {
         match self {
@@ -182,10 +187,10 @@ impl<W: Workload> Process for Server<W> {
 }
 
 impl Host {
-    fn start(setting: &Setting, life: u64, disk: &DiskContent<Kept>) -> Self {
-        let keeper = Keeper::new(KEEPER, setting.terms, RequestId(life << 32));
+    fn start(setting: &Setting, generation: u64, disk: &DiskContent<DurableRecord>) -> Self {
+        let view_server = ViewServer::new(VIEW_SERVER, setting.terms, RequestId(generation << 32));
         let mut host = Self {
-            keeper,
+            view_server,
             views: Views::default(),
             mark: disk.mark,
             writing: BTreeMap::new(),
@@ -193,7 +198,7 @@ impl Host {
             started: false,
         };
         for kept in &disk.records {
-            let Kept::Proposal(data) = kept else { continue };
+            let DurableRecord::Proposal(data) = kept else { continue };
             let proposal = Proposal::from_data(data.clone()).expect("it was one");
             host.applied = host.applied.next();
             _ = host.views.apply(host.applied, proposal.command(), &mut Vec::new());
@@ -202,13 +207,13 @@ impl Host {
     }
 
     fn deadline(&self) -> Option<(Time, &'static str)> {
-        if self.started { self.keeper.deadline() } else { Some((Time::ZERO, "it leads")) }
+        if self.started { self.view_server.deadline() } else { Some((Time::ZERO, "it leads")) }
     }
 
     fn step<W: Workload>(&mut self, now: Time, input: Input<Server<W>>, out: &mut Outputs<W>) {
         if !self.started {
             self.started = true;
-            let (leader, term) = (Some(KEEPER), Term(self.mark.0 + 1));
+            let (leader, term) = (Some(VIEW_SERVER), Term(self.mark.0 + 1));
             self.serve(now, ServiceInput::Leader { leader, term }, out);
         }
         match input {
@@ -234,16 +239,16 @@ impl Host {
     fn serve<W: Workload>(
         &mut self,
         now: Time,
-        input: ServiceInput<'_, Keeper>,
+        input: ServiceInput<'_, ViewServer>,
         out: &mut Outputs<W>,
     ) {
         let mut wanted = Vec::new();
-        self.keeper.step(now, input, &self.views, &mut wanted);
+        self.view_server.step(now, input, &self.views, &mut wanted);
         for output in wanted {
             match output {
                 ServiceOutput::Propose(proposal) => {
                     self.mark = self.mark.next();
-                    let record = Kept::Proposal(proposal.clone().into_data());
+                    let record = DurableRecord::Proposal(proposal.clone().into_data());
                     out.push(Output::Persist { mark: self.mark, record });
                     self.writing.insert(self.mark, proposal);
                 }
@@ -294,7 +299,9 @@ impl<W: Workload> Node<W> {
         };
         self.leased.step(now, input, &mut self.out);
         out.extend(self.out.drain(..).map(|output| match output {
-            Output::Persist { mark, record } => Output::Persist { mark, record: Kept::Log(record) },
+            Output::Persist { mark, record } => {
+                Output::Persist { mark, record: DurableRecord::Log(record) }
+            }
             Output::Send { when, to, message } => {
                 Output::Send { when, to, message: Message::Chain(message) }
             }
@@ -305,20 +312,20 @@ impl<W: Workload> Node<W> {
             }
             Output::Reply { when, reply: LeasedReply::Views(message) } => match self.view_store {
                 ViewStore::SingleServer => {
-                    Output::Send { when, to: KEEPER, message: Message::Views(message) }
+                    Output::Send { when, to: VIEW_SERVER, message: Message::Views(message) }
                 }
                 ViewStore::RaftGroup => {
-                    Output::Reply { when, reply: Reply::Views(keeper_request(message)) }
+                    Output::Reply { when, reply: Reply::Views(view_server_request(message)) }
                 }
             },
         }));
     }
 }
 
-fn keeper_request(message: ViewsMessage) -> KeeperRequest {
+fn view_server_request(message: ViewsMessage) -> ViewServerRequest {
     match message {
-        ViewsMessage::Ask(ask) => KeeperRequest::Ask(ask),
-        ViewsMessage::Change(change) => KeeperRequest::Change(change),
+        ViewsMessage::Ask(ask) => ViewServerRequest::Ask(ask),
+        ViewsMessage::Change(change) => ViewServerRequest::Change(change),
         ViewsMessage::News(_) => unreachable!("only a keeper sends updates"),
     }
 }

@@ -1,7 +1,7 @@
 //! The production `views` Raft group, on the same hosts as the chain's replicas.
 //!
 //! In the server, the group runs on a node's control thread. The chain replica has its own thread,
-//! log and connections, and exchanges lease requests and updates with its local keeper through
+//! log and connections, and exchanges lease requests and updates with its local view server through
 //! channels. The scenario has the same structure. The group runs in a [`World`], which checks
 //! Raft's safety properties, and the replicas run in `Peers`. Both advance in lockstep.
 //!
@@ -9,8 +9,8 @@
 //!   host n1                   host n2                   host n3
 //!   chain replica ──Append──▶ chain replica ──Append──▶ chain replica     Peers
 //!      ▲ │ Ask, Change           ▲ │                       ▲ │
-//!   News ▼                       │ ▼                       │ ▼
-//!   Keeper ◀───────Raft─────────▶ Keeper ◀──────Raft──────▶ Keeper        World
+//! Update ▼                       │ ▼                       │ ▼
+//!   ViewServer ◀─────Raft─────▶ ViewServer ◀────Raft────▶ ViewServer      World
 //! ```
 
 use std::time::Duration;
@@ -18,12 +18,12 @@ use std::time::Duration;
 use quorate_contracts::{NodeId, Random, RequestId, Term, Time};
 use quorate_raft::{Limits, Timing};
 use quorate_sim::{StoreOptions, World, WorldOptions};
-use quorate_views::{Epoch, Keeper, Role, View, Views};
+use quorate_views::{Epoch, Role, View, ViewServer, Views};
 
 use super::fault_profile::Weather;
 use super::server::CHAIN;
 
-/// The maximum delay of the channels between a replica and its local keeper.
+/// The maximum delay of the channels between a replica and its local view server.
 pub(super) const CHANNEL_DELAY_MAX: Duration = Duration::from_millis(1);
 
 /// A fault that replaces the group's leader.
@@ -35,7 +35,7 @@ pub(super) enum LeaderFault {
 }
 
 pub(super) struct ViewsGroup {
-    pub(super) world: World<Keeper>,
+    pub(super) world: World<ViewServer>,
     random: Random,
     lease: Duration,
     /// The probability that a view change triggers a [`LeaderFault`], in parts per million.
@@ -51,23 +51,23 @@ pub(super) struct ViewsGroup {
 }
 
 impl ViewsGroup {
-    pub(super) fn new(seed: u64, weather: &Weather) -> Self {
+    pub(super) fn new(seed: u64, profile: &Weather) -> Self {
         let mut random = Random::new(seed).derive("views group");
-        let terms = weather.setting().terms;
+        let terms = profile.setting().terms;
         let options = WorldOptions {
-            nodes: weather.nodes,
-            network: weather.network(),
+            nodes: profile.nodes,
+            network: profile.network(),
             timing: timing(terms.length, random.chance_ppm(500_000)),
             limits: Limits {
                 snapshot_entries: random.between(4, 100),
                 trailing_entries: random.below(8),
                 ..Limits::default()
             },
-            drift_ppm_max: u64::from(weather.drift_ppm),
+            drift_ppm_max: u64::from(profile.drift_ppm),
             ..WorldOptions::default()
         };
         let world = World::new(random.next_u64(), options, move |node, seed| {
-            (Views::default(), Keeper::new(node, terms, RequestId(seed & !0xffff_ffff)))
+            (Views::default(), ViewServer::new(node, terms, RequestId(seed & !0xffff_ffff)))
         });
         Self {
             world,

@@ -20,16 +20,16 @@ pub(super) trait Workload: 'static {
     /// The scenario's name.
     const NAME: &str;
 
-    fn new(random: Random, weather: &Weather) -> Self;
+    fn new(random: Random, profile: &Weather) -> Self;
 
-    /// Builds a node's service. `life` has a different value each time the node starts.
-    fn service(config: &Config, life: u64) -> Self::Service;
+    /// Builds a node's service. `generation` has a different value each time the node starts.
+    fn service(config: &Config, generation: u64) -> Self::Service;
 
     /// Returns the requests to send and their destinations.
     fn act(&mut self, now: Time) -> Vec<(NodeId, RequestOf<Self>)>;
 
     /// Records and checks a reply.
-    fn hear(&mut self, now: Time, reply: ReplyOf<Self>) -> Result<(), Failure>;
+    fn receive(&mut self, now: Time, reply: ReplyOf<Self>) -> Result<(), Failure>;
 
     /// Notifies the clients that a node has started or crashed.
     fn set_running(&mut self, _node: NodeId, _is_running: bool) {}

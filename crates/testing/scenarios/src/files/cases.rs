@@ -49,8 +49,9 @@ impl Case {
             self.site.run_until(end).unwrap();
             for (id, news) in std::mem::take(&mut self.site.news) {
                 let operation = operations.iter_mut().find(|operation| operation.id == id);
-                endings
-                    .extend(operation.and_then(|operation| operation.hear(&mut self.site, news)));
+                endings.extend(
+                    operation.and_then(|operation| operation.receive(&mut self.site, news)),
+                );
             }
         }
         endings
@@ -198,7 +199,7 @@ fn a_primary_that_lost_its_lease_cannot_extend_its_chunk() {
     let mut rewrites = 0;
     for pause_after_ms in (1..40).step_by(4) {
         let mut case =
-            Case::with(&[1; 4], &Config { patience: Duration::from_secs(20), ..quick_config() });
+            Case::with(&[1; 4], &Config { timeout: Duration::from_secs(20), ..quick_config() });
         case.put("/a", 100);
         let mut upload = [case.begin(1, "/b", create(true), noise(200))];
         if case.drive(&mut upload, pause_after_ms).is_empty() {
@@ -222,7 +223,7 @@ fn heartbeats_keep_the_lease_of_a_slow_upload() {
     let mut case = Case::new(3);
     let mut upload = [case.begin(1, "/a", create(true), noise(100_000))];
     case.wait(10_000);
-    case.site.news.push((upload[0].id, super::deployment::News::More));
+    case.site.news.push((upload[0].id, super::deployment::Response::More));
     assert_eq!(case.drive(&mut upload, 1_000), [DONE]);
 }
 

@@ -5,7 +5,7 @@ use quorate_contracts::{NodeId, Random, Time};
 use quorate_files::Error;
 use quorate_namespace::{CallId, Change, Done};
 
-use super::deployment::{Deployment, News};
+use super::deployment::{Deployment, Response};
 use super::model::{BODY_BYTES_MAX, File, Model};
 use super::operation::{Ending, Operation, create};
 use crate::Failure;
@@ -30,7 +30,7 @@ enum Task {
 struct Running {
     task: Task,
     operation: Operation,
-    life: u64,
+    generation: u64,
     began: Time,
 }
 
@@ -74,7 +74,7 @@ impl Clients {
     pub(super) fn tick(&mut self, site: &mut Deployment) -> Result<(), Failure> {
         let (world, now) = (&site.world, site.world.now());
         let is_cut = |it: &Running| {
-            !world.is_up(it.operation.node) || world.life(it.operation.node) != it.life
+            !world.is_up(it.operation.node) || world.generation(it.operation.node) != it.generation
         };
         while let Some(at) = self.running.iter().position(is_cut) {
             self.finish(now, at, Ending::Failed(Error::Unknown))?;
@@ -127,11 +127,11 @@ impl Clients {
                 operation.write(site, &write.file.path(), change, write.body.clone());
             }
         }
-        let (life, began) = (site.world.life(node), site.world.now());
-        self.running.push(Running { task, operation, life, began });
+        let (generation, began) = (site.world.generation(node), site.world.now());
+        self.running.push(Running { task, operation, generation, began });
     }
 
-    pub(super) fn hear(&mut self, site: &mut Deployment) -> Result<(), Failure> {
+    pub(super) fn receive(&mut self, site: &mut Deployment) -> Result<(), Failure> {
         for (id, news) in std::mem::take(&mut site.news) {
             let Some(at) = self.running.iter().position(|it| it.operation.id == id) else {
                 continue;
@@ -139,8 +139,8 @@ impl Clients {
             let operation = &mut self.running[at].operation;
             let breaks_off =
                 operation.edit.is_some() && !self.is_strict && self.random.chance_ppm(50_000);
-            let news = if breaks_off { News::Failed(Error::Interrupted) } else { news };
-            if let Some(ending) = operation.hear(site, news) {
+            let news = if breaks_off { Response::Failed(Error::Interrupted) } else { news };
+            if let Some(ending) = operation.receive(site, news) {
                 self.finish(site.world.now(), at, ending)?;
             }
         }

@@ -17,7 +17,7 @@ use crate::Failure;
 
 /// A response or progress notification for a client's operation.
 #[derive(Debug)]
-pub(super) enum News {
+pub(super) enum Response {
     More,
     Written(Outcome),
     Answered(Result<Answer, quorate_namespace::Error>),
@@ -37,9 +37,9 @@ pub(super) struct Deployment {
     pub(super) hosts: BTreeMap<NodeId, Host>,
     /// The probability that a data message is lost. The same probability applies to duplication,
     /// long delays and bit flips.
-    pub(super) mishap_ppm: u32,
+    pub(super) message_fault_ppm: u32,
     /// Pending notifications for clients, each with its ticket or transfer id.
-    pub(super) news: Vec<(u64, News)>,
+    pub(super) news: Vec<(u64, Response)>,
     /// The nodes that have crashed since this list was last cleared.
     pub(super) crashed: Vec<NodeId>,
     random: Random,
@@ -65,7 +65,7 @@ pub(super) fn quick_config() -> Config {
         stale_after: ms(1_200),
         dead_after: ms(2_500),
         lease: ms(3_000),
-        patience: ms(5_000),
+        timeout: ms(5_000),
         collect_after: ms(2_000),
         scrub_pause: ms(3_000),
         ..Config::default()
@@ -83,7 +83,7 @@ impl Deployment {
         Self {
             hosts: world.ids().into_iter().zip(hosts).collect(),
             world,
-            mishap_ppm: 0,
+            message_fault_ppm: 0,
             news: Vec::new(),
             crashed: Vec::new(),
             random: Random::new(seed).derive("data path"),
@@ -120,7 +120,7 @@ impl Deployment {
 
     fn schedule(&mut self, at: Time, node: NodeId, event: Event) {
         self.serial += 1;
-        self.events.insert((at, self.serial), (node, self.hosts[&node].life, event));
+        self.events.insert((at, self.serial), (node, self.hosts[&node].generation, event));
     }
 
     /// Runs until `end`, or until a client has a notification to handle.
@@ -132,11 +132,11 @@ impl Deployment {
                 return Ok(());
             }
             if let Some(due) = self.events.first_entry().filter(|first| first.key().0 <= now) {
-                let (node, life, event) = due.remove();
-                self.happen(node, life, event)?;
+                let (node, generation, event) = due.remove();
+                self.happen(node, generation, event)?;
             } else {
                 let next = self.events.keys().next().map_or(end, |(at, _)| end.min(*at));
-                self.world.run_until_told(next)?;
+                self.world.run_until_reply(next)?;
             }
         }
     }
@@ -147,15 +147,17 @@ impl Deployment {
         for (node, reply) in self.world.take_replies() {
             match reply {
                 Reply::Data(notice) => self.input(node, Input::Master(notice)),
-                Reply::Changed(id, outcome) => self.news.push((id, News::Written(outcome))),
-                Reply::Answered(id, answer) => self.news.push((id, News::Answered(answer))),
-                Reply::Failed(id, error) => self.news.push((id, News::Failed(error))),
+                Reply::Changed(id, outcome) => self.news.push((id, Response::Written(outcome))),
+                Reply::Answered(id, answer) => self.news.push((id, Response::Answered(answer))),
+                Reply::Failed(id, error) => self.news.push((id, Response::Failed(error))),
                 Reply::Located(..) | Reply::Health(..) | Reply::Draining(..) => {}
             }
         }
-        let life = |node| self.world.is_up(node).then(|| self.world.life(node));
-        let changed =
-            self.hosts.iter().filter(|(id, it)| it.data.as_ref().map(|_| it.life) != life(**id));
+        let generation = |node| self.world.is_up(node).then(|| self.world.generation(node));
+        let changed = self
+            .hosts
+            .iter()
+            .filter(|(id, it)| it.data.as_ref().map(|_| it.generation) != generation(**id));
         for node in changed.map(|(node, _)| *node).collect::<Vec<_>>() {
             self.reboot(node);
         }
@@ -171,19 +173,19 @@ impl Deployment {
             }
         }
         if self.world.is_up(node) {
-            let (life, host) = (self.world.life(node), self.host(node));
+            let (generation, host) = (self.world.generation(node), self.host(node));
             let data =
                 DataNode::new(node, host.config.clone(), host.volumes.len(), random.next_u64());
-            (host.life, host.data) = (life, Some(data));
+            (host.generation, host.data) = (generation, Some(data));
             self.input(node, Input::Masters(self.world.ids()));
         }
     }
 
-    fn happen(&mut self, node: NodeId, life: u64, event: Event) -> Result<(), Failure> {
+    fn happen(&mut self, node: NodeId, generation: u64, event: Event) -> Result<(), Failure> {
         let (now, host) = (self.world.now(), self.host(node));
         let resumes = host.paused_until;
         match event {
-            _ if host.data.is_none() || host.life != life => {}
+            _ if host.data.is_none() || host.generation != generation => {}
             _ if now < resumes => self.schedule(resumes, node, event),
             Event::Master(request) => {
                 assert!(self.world.request(node, request)?, "{node} is awake")
@@ -226,12 +228,12 @@ impl Deployment {
                 self.host(node).jobs.insert(id, job);
                 self.schedule(end.max(stalled), node, Event::Disk(id));
             }
-            Output::More(id) => self.news.push((id.0, News::More)),
+            Output::More(id) => self.news.push((id.0, Response::More)),
             Output::Written(id, result) => {
-                self.news.push((id.0, result.map_or_else(News::Failed, News::Written)))
+                self.news.push((id.0, result.map_or_else(Response::Failed, Response::Written)))
             }
             Output::Data(id, result) => {
-                self.news.push((id.0, result.map_or_else(News::Failed, News::Data)))
+                self.news.push((id.0, result.map_or_else(Response::Failed, Response::Data)))
             }
             Output::Warning(text) => self.world.say(Some(node), || text),
         }
@@ -243,7 +245,7 @@ impl Deployment {
 
     fn send(&mut self, from: NodeId, to: NodeId, message: &Message) {
         let [is_lost, is_late, is_doubled, is_garbled] =
-            [(); 4].map(|()| self.random.chance_ppm(self.mishap_ppm));
+            [(); 4].map(|()| self.random.chance_ppm(self.message_fault_ppm));
         let is_isolated = self.hosts[&from].is_isolated || self.hosts[&to].is_isolated;
         if is_lost || is_isolated || self.world.network().is_cut(from, to) {
             return;

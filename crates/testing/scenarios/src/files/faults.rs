@@ -61,7 +61,7 @@ impl Faults {
     pub(super) fn tick(&mut self, site: &mut Deployment) {
         let node = NodeId(1 + self.random.below(site.hosts.len() as u64));
         if !self.chances.is_empty() && self.random.chance_ppm(40_000) {
-            mend(site, node);
+            repair(site, node);
         }
         for (fault, ppm) in self.chances.clone() {
             if self.random.chance_ppm(ppm) && !site.host(node).volumes.is_empty() {
@@ -117,8 +117,8 @@ impl Faults {
 
     pub(super) fn stop(&mut self, site: &mut Deployment) {
         self.chances.clear();
-        site.mishap_ppm = 0;
-        site.world.ids().into_iter().for_each(|node| mend(site, node));
+        site.message_fault_ppm = 0;
+        site.world.ids().into_iter().for_each(|node| repair(site, node));
     }
 }
 
@@ -129,7 +129,7 @@ pub(super) fn reboot(site: &mut Deployment, node: NodeId) {
     site.follow_masters();
 }
 
-fn mend(site: &mut Deployment, node: NodeId) {
+fn repair(site: &mut Deployment, node: NodeId) {
     let host = site.host(node);
     host.is_isolated = false;
     host.volumes.iter_mut().for_each(|volume| (volume.is_full, volume.fuse) = (false, None));

@@ -13,7 +13,7 @@ pub(super) struct Host {
     pub(super) config: Config,
     pub(super) data: Option<DataNode>,
     /// The generation of the process that `data` belongs to.
-    pub(super) life: u64,
+    pub(super) generation: u64,
     pub(super) volumes: Vec<SimVolume>,
     /// The submitted disk jobs. A job takes effect when it completes, but it may be partly applied
     /// if the machine crashes first.

@@ -25,7 +25,7 @@ mod volume;
 
 use quorate_contracts::Random;
 
-use crate::raft::fault_profile::Weather;
+use crate::raft::fault_profile::FaultProfile;
 use crate::script::{self, Script};
 use crate::{Report, RunOptions, Summary};
 
@@ -34,6 +34,6 @@ pub const NAME: &str = "files";
 
 /// Runs the scenario with one seed. When a failure is shrunk, only Raft faults are removed.
 pub fn run(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
-    let weather = Weather::draw(&mut Random::new(seed).derive("weather")).without_ledger();
-    script::run(Script::draw(NAME.to_string(), seed, weather), options, run::Run::new)
+    let profile = FaultProfile::draw(&mut Random::new(seed).derive("weather")).without_ledger();
+    script::run(Script::draw(NAME.to_string(), seed, profile), options, run::Run::new)
 }

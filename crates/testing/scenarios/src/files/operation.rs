@@ -5,7 +5,7 @@ use quorate_contracts::NodeId;
 use quorate_files::{Error, Input, Request, Transfer};
 use quorate_namespace::{Answer, Ask, Caller, Change, CreateOptions, Edit, Outcome, Query};
 
-use super::deployment::{Deployment, News};
+use super::deployment::{Deployment, Response};
 
 const PART_BYTES: usize = 70_000;
 
@@ -60,21 +60,21 @@ impl Operation {
         site.input(self.node, input);
     }
 
-    pub(super) fn hear(&mut self, site: &mut Deployment, news: News) -> Option<Ending> {
+    pub(super) fn receive(&mut self, site: &mut Deployment, news: Response) -> Option<Ending> {
         let id = Transfer(self.id);
         match news {
-            News::More => self.send(site),
-            News::Written(outcome) => return Some(Ending::Written(outcome)),
-            News::Failed(error) => {
+            Response::More => self.send(site),
+            Response::Written(outcome) => return Some(Ending::Written(outcome)),
+            Response::Failed(error) => {
                 site.input(self.node, Input::Abort(id));
                 return Some(Ending::Failed(error));
             }
-            News::Answered(Ok(Answer::Slice(slice))) if slice.length > 0 => {
+            Response::Answered(Ok(Answer::Slice(slice))) if slice.length > 0 => {
                 self.length = slice.length;
                 site.input(self.node, Input::Read(id, slice.extents));
             }
-            News::Answered(_) => return Some(Ending::Read(Vec::new())),
-            News::Data(bytes) => {
+            Response::Answered(_) => return Some(Ending::Read(Vec::new())),
+            Response::Data(bytes) => {
                 self.received.extend_from_slice(&bytes);
                 if self.received.len() as u64 >= self.length {
                     return Some(Ending::Read(std::mem::take(&mut self.received)));

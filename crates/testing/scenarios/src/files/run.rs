@@ -13,7 +13,7 @@ use super::deployment::{Deployment, quick_config};
 use super::faults::Faults;
 use super::host::Host;
 use crate::raft::STORM;
-use crate::raft::plan::{Deed, Planned, TICK};
+use crate::raft::plan::{Action, Planned, TICK};
 use crate::script::{Keep, Script, Scripted};
 use crate::{Failure, Report, Summary};
 
@@ -48,17 +48,17 @@ impl Run {
     pub(super) fn new(script: Script, keep: Keep) -> Self {
         let mut random = Random::new(script.seed).derive("files");
         let (config, racks) = (draw_config(&mut random), 1 + random.below(3));
-        let chunkservers = script.weather.nodes.min(5 + random.below(2));
-        let hosts = (0..script.weather.nodes).map(|index| {
+        let chunkservers = script.profile.nodes.min(5 + random.below(2));
+        let hosts = (0..script.profile.nodes).map(|index| {
             let config = Config { rack: format!("r{}", index % racks), ..config.clone() };
             Host::new(config, if index < chunkservers { 1 + random.below(2) } else { 0 })
         });
-        let mut options = script.weather.world(keep.trace);
+        let mut options = script.profile.world(keep.trace);
         // Use larger snapshot pieces than the ledger scenario does. Otherwise, sending a namespace
         // would take too long.
         options.limits.snapshot_piece_bytes *= 16;
         let mut site = Deployment::new(script.seed, options, hosts.collect());
-        site.mishap_ppm = (random.below(2) * random.below(30_000)) as u32;
+        site.message_fault_ppm = (random.below(2) * random.below(30_000)) as u32;
         script.prepare(keep, &mut site.world);
         let clients = Clients::new(random.derive("clients"), site.world.ids());
         let faults = Faults::draw(random.derive("faults"), chunkservers);
@@ -69,7 +69,7 @@ impl Run {
         while self.now() < end {
             let tick = Time::ZERO + TICK * self.ticks;
             self.site.run_until(end.min(tick))?;
-            self.clients.hear(&mut self.site)?;
+            self.clients.receive(&mut self.site)?;
             if self.now() >= tick {
                 self.tick()?;
             }
@@ -87,14 +87,14 @@ impl Run {
         self.clients.tick(&mut self.site)
     }
 
-    fn harm(&mut self, deed: &Deed) -> Result<(), Failure> {
-        if let Deed::Stop { node, duration } = *deed {
+    fn harm(&mut self, action: &Action) -> Result<(), Failure> {
+        if let Action::Stop { node, duration } = *action {
             let (end, host) = (self.now() + duration, self.site.host(node));
             host.paused_until = host.paused_until.max(end);
         }
         // Skip Raft membership changes, which the `roster` scenario tests.
-        if !matches!(deed, Deed::Members { .. } | Deed::Shrink { .. }) {
-            deed.harm(&mut self.site.world, &self.script.weather)?;
+        if !matches!(action, Action::Members { .. } | Action::Shrink { .. }) {
+            action.harm(&mut self.site.world, &self.script.profile)?;
         }
         self.site.follow_masters();
         Ok(())
@@ -164,9 +164,9 @@ impl Run {
 
 impl Scripted for Run {
     fn run(&mut self) -> Result<(), Failure> {
-        for Planned { at, deed } in std::mem::take(&mut self.script.plan) {
+        for Planned { at, action } in std::mem::take(&mut self.script.plan) {
             self.run_until(at)?;
-            self.harm(&deed)?;
+            self.harm(&action)?;
         }
         self.run_until(Time::ZERO + STORM)?;
         self.recover()?;
@@ -180,7 +180,7 @@ impl Scripted for Run {
         self.site.world.now()
     }
 
-    fn mishaps(&mut self) -> Vec<MessageFault> {
+    fn message_faults(&mut self) -> Vec<MessageFault> {
         self.site.world.network().recorded().to_vec()
     }
 
@@ -193,7 +193,7 @@ impl Scripted for Run {
     }
 
     fn report(&self, failure: Failure) -> Report {
-        let Script { name, seed, weather, .. } = &self.script;
-        Report::of(name.clone(), *seed, weather.to_string(), failure, &self.site.world)
+        let Script { name, seed, profile, .. } = &self.script;
+        Report::of(name.clone(), *seed, profile.to_string(), failure, &self.site.world)
     }
 }

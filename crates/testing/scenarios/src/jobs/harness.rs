@@ -16,7 +16,7 @@ use crate::Failure;
 
 const TICK: Duration = Duration::from_millis(20);
 /// How long a client waits before it tries another node, even if its last call is still pending.
-const PATIENCE: Duration = Duration::from_millis(700);
+const TIMEOUT: Duration = Duration::from_millis(700);
 /// The time limit for any wait after faults have stopped.
 const CALM_MAX: Duration = Duration::from_secs(600);
 
@@ -28,15 +28,15 @@ struct Client {
     result: Option<JobStatus>,
 }
 
-pub(super) struct Rig {
+pub(super) struct Harness {
     pub(super) world: World<Server>,
     pub(super) hosts: Hosts,
     pub(super) random: Random,
     clients: Vec<Client>,
-    lives: BTreeMap<NodeId, u64>,
+    generations: BTreeMap<NodeId, u64>,
 }
 
-impl Rig {
+impl Harness {
     /// Creates a cluster with the given number of task slots on each node.
     pub(super) fn new(seed: u64, options: WorldOptions, slots: Vec<u32>) -> Self {
         let options = WorldOptions { nodes: slots.len() as u64, wall_clock: true, ..options };
@@ -46,7 +46,7 @@ impl Rig {
             let (slots, worker_timeout) = (slots[node.0 as usize - 1], Duration::from_secs(3));
             (Jobs::default(), Server::new(Config { node, session, slots, worker_timeout }))
         });
-        Self { world, hosts, random, clients: Vec::new(), lives: BTreeMap::new() }
+        Self { world, hosts, random, clients: Vec::new(), generations: BTreeMap::new() }
     }
 
     pub(super) fn submit(&mut self, program: Program, call_at: Time, kill_at: Option<Time>) {
@@ -97,8 +97,10 @@ impl Rig {
     /// Waits until all jobs have ended and the workers have cleaned up. Returns the status of the
     /// last job.
     pub(super) fn finish(&mut self) -> Result<JobStatus, Failure> {
-        self.wait("every job ends", |rig| rig.is_done())?;
-        self.wait("nothing is left behind", |rig| rig.hosts.nodes.values().all(Host::is_clean))?;
+        self.wait("every job ends", |harness| harness.is_done())?;
+        self.wait("nothing is left behind", |harness| {
+            harness.hosts.nodes.values().all(Host::is_clean)
+        })?;
         let jobs = self.world.up().map(|it| it.machine().submitted() as usize).max();
         assert!(jobs <= Some(self.clients.len()), "one job per submission: there are {jobs:?}");
         Ok(self.clients.last().and_then(|client| client.result.clone()).unwrap_or_default())
@@ -111,12 +113,12 @@ impl Rig {
     }
 
     fn step(&mut self, end: Time) -> Result<(), Failure> {
-        self.hear();
+        self.receive();
         self.world.ids().into_iter().try_for_each(|node| self.tend(node))?;
         (0..self.clients.len()).try_for_each(|client| self.call(client))?;
         let next = self.hosts.deadline().unwrap_or(end).min(end).min(self.world.now() + TICK);
-        self.world.run_until_told(next)?;
-        self.hear();
+        self.world.run_until_reply(next)?;
+        self.receive();
         Ok(())
     }
 
@@ -136,22 +138,24 @@ impl Rig {
         if client.result.is_some() || now < client.call_at {
             return Ok(());
         }
-        client.call_at = now + PATIENCE;
+        client.call_at = now + TIMEOUT;
         let kills = client.kill_at.is_some_and(|at| at <= now) && self.random.chance_ppm(500_000);
         let call = match client.job {
             None => Call::Submit(Box::new(client.spec.clone())),
             Some(job) if kills => Call::Kill(job),
-            Some(job) => Call::Status(job, PATIENCE),
+            Some(job) => Call::Status(job, TIMEOUT),
         };
         let node = self.any_node();
         self.world.request(node, Request::Call(number as u64, call))?;
         Ok(())
     }
 
-    fn hear(&mut self) {
+    fn receive(&mut self) {
         for node in self.world.ids() {
-            let life = self.world.life(node);
-            if self.lives.insert(node, life) != Some(life) || !self.world.is_up(node) {
+            let generation = self.world.generation(node);
+            if self.generations.insert(node, generation) != Some(generation)
+                || !self.world.is_up(node)
+            {
                 self.hosts.nodes.remove(&node.0);
             }
         }

@@ -106,7 +106,7 @@ impl Hosts {
     }
 
     /// Makes all processes finish immediately.
-    pub(super) fn hurry(&mut self, now: Time) {
+    pub(super) fn finish_all(&mut self, now: Time) {
         let processes = self.nodes.values_mut().flat_map(|host| host.processes.values_mut());
         processes.for_each(|process| process.ends = now);
     }

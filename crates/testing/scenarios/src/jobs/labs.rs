@@ -1,5 +1,5 @@
 //! Runs the tests of MIT 6.824 lab 1 and the experiments from section 5 of the MapReduce paper in
-//! virtual time. The tests keep their original names. `rig` checks the output and the counters of
+//! virtual time. The tests keep their original names. `harness` checks the output and the counters of
 //! every job, and the measurements are recorded in the trace.
 
 use std::time::Duration;
@@ -9,7 +9,7 @@ use quorate_jobs::Kind;
 use quorate_jobs::api::{AttemptState, AttemptStatus, JobStatus};
 use quorate_sim::WorldOptions;
 
-use super::harness::Rig;
+use super::harness::Harness;
 use super::program::Program;
 use crate::{Failure, Report, RunOptions, Summary, Test, guarded};
 
@@ -20,7 +20,7 @@ type Outcome = Result<(), Failure>;
 
 /// A test: its name, the number of task slots on each node, and its body. Node 1 is the initial
 /// leader.
-pub struct Lab(&'static str, &'static [u32], fn(&mut Rig) -> Outcome);
+pub struct Lab(&'static str, &'static [u32], fn(&mut Harness) -> Outcome);
 
 const TWO: &[u32] = &[0, 1, 1];
 const THREE: &[u32] = &[1; 3];
@@ -28,10 +28,12 @@ const NINE: &[u32] = &[1; 9];
 
 /// All tests.
 pub const CATALOGUE: &[Lab] = &[
-    Lab("wc", THREE, |rig| rig.job(lab((50, 300))).map(drop)),
-    Lab("indexer", TWO, |rig| rig.job(Program { is_indexer: true, ..lab((50, 300)) }).map(drop)),
-    Lab("map-parallelism", TWO, |rig| parallelism(rig, Kind::Map)),
-    Lab("reduce-parallelism", TWO, |rig| parallelism(rig, Kind::Reduce)),
+    Lab("wc", THREE, |harness| harness.job(lab((50, 300))).map(drop)),
+    Lab("indexer", TWO, |harness| {
+        harness.job(Program { is_indexer: true, ..lab((50, 300)) }).map(drop)
+    }),
+    Lab("map-parallelism", TWO, |harness| parallelism(harness, Kind::Map)),
+    Lab("reduce-parallelism", TWO, |harness| parallelism(harness, Kind::Reduce)),
     Lab("job-count", &[0, 1, 1, 1, 1], job_count),
     Lab("early-exit", THREE, early_exit),
     Lab("crash", &[0, 1, 1, 1, 1], crash),
@@ -56,27 +58,29 @@ impl Test for Lab {
     fn run(&self, seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
         let Self(name, slots, test) = self;
         let options = WorldOptions { trace: options.trace, ..WorldOptions::default() };
-        let mut rig = Rig::new(seed, options, slots.to_vec());
-        guarded(|| rig.let_first_lead().and_then(|()| test(&mut rig))).map_err(|failure| {
-            Report::of(
-                format!("{NAME} --name {name}"),
-                seed,
-                format!("slots {slots:?}"),
-                failure,
-                &rig.world,
-            )
-        })?;
-        Ok(Summary::of(seed, &rig.world))
+        let mut harness = Harness::new(seed, options, slots.to_vec());
+        guarded(|| harness.let_first_lead().and_then(|()| test(&mut harness))).map_err(
+            |failure| {
+                Report::of(
+                    format!("{NAME} --name {name}"),
+                    seed,
+                    format!("slots {slots:?}"),
+                    failure,
+                    &harness.world,
+                )
+            },
+        )?;
+        Ok(Summary::of(seed, &harness.world))
     }
 }
 
-impl Rig {
+impl Harness {
     fn let_first_lead(&mut self) -> Outcome {
         self.run_for(3_000)?;
         if let Some(leader) = self.world.leader().filter(|leader| *leader != NodeId(1)) {
             self.world.transfer(leader, Some(NodeId(1)))?;
         }
-        self.wait("the first node leads", |rig| rig.world.leader() == Some(NodeId(1)))
+        self.wait("the first node leads", |harness| harness.world.leader() == Some(NodeId(1)))
     }
 
     fn begin(&mut self, program: Program) {
@@ -89,7 +93,7 @@ impl Rig {
     }
 
     fn reach(&mut self, kind: Kind) -> Outcome {
-        self.wait("every job ends", |rig| rig.hosts.running(kind) > 0)
+        self.wait("every job ends", |harness| harness.hosts.running(kind) > 0)
     }
 
     /// Kills a node, and restarts it a second later.
@@ -144,161 +148,175 @@ fn sort() -> Program {
     Program::new(72, 108, (800, 1_200))
 }
 
-fn parallelism(rig: &mut Rig, kind: Kind) -> Outcome {
-    rig.job(lab((1_000, 1_000)))?;
-    let peak = rig.hosts.peaks[&kind];
-    rig.expect("workers run in parallel", peak == 2, format!("{peak} at once"))
+fn parallelism(harness: &mut Harness, kind: Kind) -> Outcome {
+    harness.job(lab((1_000, 1_000)))?;
+    let peak = harness.hosts.peaks[&kind];
+    harness.expect("workers run in parallel", peak == 2, format!("{peak} at once"))
 }
 
-fn job_count(rig: &mut Rig) -> Outcome {
+fn job_count(harness: &mut Harness) -> Outcome {
     let late = [NodeId(4), NodeId(5)];
-    late.into_iter().for_each(|node| rig.world.crash(node, true));
-    rig.begin(lab((2_000, 5_000)));
-    rig.run_for(4_000)?;
-    late.into_iter().for_each(|node| rig.world.restart(node));
-    let job = rig.finish()?;
-    rig.expect_single_attempts(&job)
+    late.into_iter().for_each(|node| harness.world.crash(node, true));
+    harness.begin(lab((2_000, 5_000)));
+    harness.run_for(4_000)?;
+    late.into_iter().for_each(|node| harness.world.restart(node));
+    let job = harness.finish()?;
+    harness.expect_single_attempts(&job)
 }
 
 /// The output must be complete when the client learns that the job has finished, and must not
 /// change afterwards.
-fn early_exit(rig: &mut Rig) -> Outcome {
-    rig.begin(lab((10, 3_000)));
-    rig.wait("every job ends", |rig| rig.is_done())?;
-    let first = rig.hosts.folders[&1].published.clone();
-    rig.run_for(5_000)?;
-    let folder = &rig.hosts.folders[&1];
+fn early_exit(harness: &mut Harness) -> Outcome {
+    harness.begin(lab((10, 3_000)));
+    harness.wait("every job ends", |harness| harness.is_done())?;
+    let first = harness.hosts.folders[&1].published.clone();
+    harness.run_for(5_000)?;
+    let folder = &harness.hosts.folders[&1];
     let is_same = folder.published == first && folder.temporary.is_empty();
-    rig.expect("exact output", is_same, "compared five seconds after the end".into())
+    harness.expect("exact output", is_same, "compared five seconds after the end".into())
 }
 
-fn crash(rig: &mut Rig) -> Outcome {
-    rig.begin(lab((50, 300)).unreliable(333_000));
+fn crash(harness: &mut Harness) -> Outcome {
+    harness.begin(lab((50, 300)).unreliable(333_000));
     for _ in 0..10 {
-        let node = rig.any_node();
-        rig.run_for(1_500)?;
-        rig.bounce(node)?;
+        let node = harness.any_node();
+        harness.run_for(1_500)?;
+        harness.bounce(node)?;
     }
-    rig.finish().map(drop)
+    harness.finish().map(drop)
 }
 
-fn locality(rig: &mut Rig) -> Outcome {
-    let job = rig.job(Program::new(200, 0, (50, 150)))?;
-    let local = rig.count(&job, |attempt| attempt.is_local);
-    rig.expect("maps run near their input", local >= 180, format!("{local} of 200"))
+fn locality(harness: &mut Harness) -> Outcome {
+    let job = harness.job(Program::new(200, 0, (50, 150)))?;
+    let local = harness.count(&job, |attempt| attempt.is_local);
+    harness.expect("maps run near their input", local >= 180, format!("{local} of 200"))
 }
 
 /// As in the paper, the worker's process is killed and restarted. The seed determines when this
 /// happens.
-fn killed_worker(rig: &mut Rig) -> Outcome {
-    let base_ms = rig.job(sort())?.elapsed_ms;
-    rig.begin(sort());
-    let moment = rig.random.below(base_ms * 9 / 10);
-    rig.run_for(moment)?;
-    rig.bounce(NodeId(5))?;
-    let job = rig.finish()?;
-    rig.expect_cost("a killed worker costs little", &job, base_ms, |cost| cost <= 10.0)
+fn killed_worker(harness: &mut Harness) -> Outcome {
+    let base_ms = harness.job(sort())?.elapsed_ms;
+    harness.begin(sort());
+    let moment = harness.random.below(base_ms * 9 / 10);
+    harness.run_for(moment)?;
+    harness.bounce(NodeId(5))?;
+    let job = harness.finish()?;
+    harness.expect_cost("a killed worker costs little", &job, base_ms, |cost| cost <= 10.0)
 }
 
 /// The slow worker starts a task shortly before each phase would end. Backup tasks are designed for
 /// this case.
-fn slow_worker(rig: &mut Rig) -> Outcome {
+fn slow_worker(harness: &mut Harness) -> Outcome {
     let mut program = Program::new(96, 96, (1_000, 1_000));
-    let base_ms = rig.job(program.clone())?.elapsed_ms;
-    rig.hosts.slow = Some(5);
-    let with = rig.job(program.clone())?;
-    rig.expect_cost("a slow worker costs little", &with, base_ms, |cost| cost <= 25.0)?;
+    let base_ms = harness.job(program.clone())?.elapsed_ms;
+    harness.hosts.slow = Some(5);
+    let with = harness.job(program.clone())?;
+    harness.expect_cost("a slow worker costs little", &with, base_ms, |cost| cost <= 25.0)?;
     (program.policy.map.backups, program.policy.reduce.backups) = (false, false);
-    let without = rig.job(program)?;
-    rig.expect_cost("backups make the difference", &without, with.elapsed_ms, |cost| cost >= 30.0)
+    let without = harness.job(program)?;
+    harness
+        .expect_cost("backups make the difference", &without, with.elapsed_ms, |cost| cost >= 30.0)
 }
 
-fn killed_leader(rig: &mut Rig) -> Outcome {
+fn killed_leader(harness: &mut Harness) -> Outcome {
     let program = Program::new(16, 8, (500, 500));
-    let base_ms = rig.job(program.clone())?.elapsed_ms;
+    let base_ms = harness.job(program.clone())?.elapsed_ms;
     for (kind, within_ms) in [(Kind::Map, 2_000), (Kind::Reduce, 1_000), (Kind::Commit, 2)] {
-        let began = rig.world.now();
-        rig.begin(program.clone());
-        rig.reach(kind)?;
-        let moment = rig.random.below(within_ms);
-        rig.run_for(moment)?;
-        rig.world.crash(NodeId(1), true);
-        rig.wait("every job ends", |rig| rig.world.up().all(|it| it.machine().unfinished() == 0))?;
+        let began = harness.world.now();
+        harness.begin(program.clone());
+        harness.reach(kind)?;
+        let moment = harness.random.below(within_ms);
+        harness.run_for(moment)?;
+        harness.world.crash(NodeId(1), true);
+        harness.wait("every job ends", |harness| {
+            harness.world.up().all(|it| it.machine().unfinished() == 0)
+        })?;
         // Measure the delay in simulation time. The job's reported duration is unreliable, because
         // the leaders' clocks differ.
-        let lost = (rig.world.now().since(began).as_millis() as u64).saturating_sub(base_ms);
-        rig.world.restart(NodeId(1));
-        let job = rig.finish()?;
-        rig.expect_single_attempts(&job)?;
-        rig.expect(
+        let lost = (harness.world.now().since(began).as_millis() as u64).saturating_sub(base_ms);
+        harness.world.restart(NodeId(1));
+        let job = harness.finish()?;
+        harness.expect_single_attempts(&job)?;
+        harness.expect(
             "a new leader goes on",
             lost < 1_000,
             format!("{lost} ms lost in a {}", kind.name()),
         )?;
-        rig.let_first_lead()?;
+        harness.let_first_lead()?;
     }
     Ok(())
 }
 
 /// The job completes while a worker is paused. That worker's attempt finishes during the pause and
 /// is reported too late.
-fn paused_worker(rig: &mut Rig) -> Outcome {
-    rig.begin(lab((300, 600)));
-    rig.run_for(800)?;
-    rig.world.pause(NodeId(2), Duration::from_secs(30));
-    let ms = rig.finish()?.elapsed_ms;
-    rig.expect("silent workers are replaced", ms < 15_000, format!("the job took {ms} ms"))
+fn paused_worker(harness: &mut Harness) -> Outcome {
+    harness.begin(lab((300, 600)));
+    harness.run_for(800)?;
+    harness.world.pause(NodeId(2), Duration::from_secs(30));
+    let ms = harness.finish()?.elapsed_ms;
+    harness.expect("silent workers are replaced", ms < 15_000, format!("the job took {ms} ms"))
 }
 
 /// A slow map task and its backup finish at the same instant.
-fn photo_finish(rig: &mut Rig) -> Outcome {
-    rig.hosts.slow = Some(2);
-    rig.begin(Program::new(3, 1, (1_000, 1_000)));
-    rig.wait("a straggler gets a backup", |rig| rig.attempts(1).iter().any(|it| it.is_backup))?;
-    rig.run_for(200)?;
-    rig.hosts.hurry(rig.world.now());
-    let job = rig.finish()?;
-    let losers = rig.count(&job, |it| it.id.kind == Kind::Map && it.state == AttemptState::Stopped);
-    rig.expect("one winner per task", losers == 1, format!("{losers} attempts lost the race"))
+fn photo_finish(harness: &mut Harness) -> Outcome {
+    harness.hosts.slow = Some(2);
+    harness.begin(Program::new(3, 1, (1_000, 1_000)));
+    harness.wait("a straggler gets a backup", |harness| {
+        harness.attempts(1).iter().any(|it| it.is_backup)
+    })?;
+    harness.run_for(200)?;
+    harness.hosts.finish_all(harness.world.now());
+    let job = harness.finish()?;
+    let losers =
+        harness.count(&job, |it| it.id.kind == Kind::Map && it.state == AttemptState::Stopped);
+    harness.expect("one winner per task", losers == 1, format!("{losers} attempts lost the race"))
 }
 
 /// A running worker loses its map output while reduce tasks occupy all slots.
-fn lost_map_output(rig: &mut Rig) -> Outcome {
-    rig.begin(lab((300, 300)));
-    rig.reach(Kind::Reduce)?;
-    let deleted = std::mem::take(&mut rig.hosts.host(2).outputs).len() as u64;
-    let job = rig.finish()?;
-    let again = rig.count(&job, |attempt| attempt.id.number > 0);
-    rig.expect("only lost maps run again", again == deleted, format!("{again} for {deleted} lost"))
+fn lost_map_output(harness: &mut Harness) -> Outcome {
+    harness.begin(lab((300, 300)));
+    harness.reach(Kind::Reduce)?;
+    let deleted = std::mem::take(&mut harness.hosts.host(2).outputs).len() as u64;
+    let job = harness.finish()?;
+    let again = harness.count(&job, |attempt| attempt.id.number > 0);
+    harness.expect(
+        "only lost maps run again",
+        again == deleted,
+        format!("{again} for {deleted} lost"),
+    )
 }
 
-fn failing_node(rig: &mut Rig) -> Outcome {
-    rig.hosts.broken = Some(2);
-    let job = rig.job(Program::new(30, 4, (200, 400)))?;
-    let failed = rig.count(&job, |attempt| attempt.state == AttemptState::Failed);
-    rig.expect("a failing node is left out", failed == 3, format!("{failed} failures"))
+fn failing_node(harness: &mut Harness) -> Outcome {
+    harness.hosts.broken = Some(2);
+    let job = harness.job(Program::new(30, 4, (200, 400)))?;
+    let failed = harness.count(&job, |attempt| attempt.state == AttemptState::Failed);
+    harness.expect("a failing node is left out", failed == 3, format!("{failed} failures"))
 }
 
 /// One node cannot fetch map output, so its reduce tasks wrongly report every other node's output
 /// as faulty.
-fn blocked_shuffle(rig: &mut Rig) -> Outcome {
-    rig.hosts.walled = Some(2);
-    rig.job(lab((50, 300))).map(drop)
+fn blocked_shuffle(harness: &mut Harness) -> Outcome {
+    harness.hosts.walled = Some(2);
+    harness.job(lab((50, 300))).map(drop)
 }
 
-fn fair_share(rig: &mut Rig) -> Outcome {
-    rig.begin(Program::new(100, 0, (400, 600)));
-    rig.run_for(1_000)?;
-    let ms = rig.job(Program::new(2, 1, (50, 50)))?.elapsed_ms;
-    rig.expect("a small job does not wait for a large one", ms < 2_000, format!("it took {ms} ms"))
+fn fair_share(harness: &mut Harness) -> Outcome {
+    harness.begin(Program::new(100, 0, (400, 600)));
+    harness.run_for(1_000)?;
+    let ms = harness.job(Program::new(2, 1, (50, 50)))?.elapsed_ms;
+    harness.expect(
+        "a small job does not wait for a large one",
+        ms < 2_000,
+        format!("it took {ms} ms"),
+    )
 }
 
 /// Compares the job's duration with that of an ideal run in which workers never wait for the
 /// coordinator.
-fn ten_thousand_maps(rig: &mut Rig) -> Outcome {
-    let job = rig.job(Program { is_silent: true, ..Program::new(10_000, 4, (800, 1_200)) })?;
+fn ten_thousand_maps(harness: &mut Harness) -> Outcome {
+    let job = harness.job(Program { is_silent: true, ..Program::new(10_000, 4, (800, 1_200)) })?;
     let ideal_ms = 10_000 * 1_000 / 96 + 1_000;
-    rig.expect_cost("the coordinator keeps up", &job, ideal_ms, |cost| cost <= 5.0)
+    harness.expect_cost("the coordinator keeps up", &job, ideal_ms, |cost| cost <= 5.0)
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@
 //! | --- | --- |
 //! | `program` | what a job computes, and how its tasks misbehave |
 //! | `hosts` | the nodes' processes and map output, and the jobs' output folders |
-//! | `rig` | drives the cluster and the clients, and checks every job's result |
+//! | `harness` | drives the cluster and the clients, and checks every job's result |
 //! | `storm` | several jobs under all faults |
 //! | [`labs`] | the tests of MIT 6.824 lab 1, and the paper's experiments |
 

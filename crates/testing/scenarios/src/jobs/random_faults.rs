@@ -7,11 +7,11 @@ use std::time::Duration;
 use quorate_contracts::{Random, Time};
 use quorate_sim::MessageFault;
 
-use super::harness::Rig;
+use super::harness::Harness;
 use super::program::{Program, RECORDS};
 use crate::raft::STORM;
-use crate::raft::fault_profile::Weather;
-use crate::raft::plan::{Deed, Planned};
+use crate::raft::fault_profile::FaultProfile;
+use crate::raft::plan::{Action, Planned};
 use crate::script::{self, Keep, Script, Scripted};
 use crate::{Failure, Report, RunOptions, Summary};
 
@@ -23,13 +23,13 @@ const JOBS: usize = 6;
 /// Runs the scenario with one seed. If the run fails and `options` enables shrinking, the failure
 /// is reduced to a smaller test case.
 pub fn run(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
-    let weather = Weather::draw(&mut Random::new(seed).derive("weather")).without_ledger();
-    script::run(Script::draw(NAME.to_string(), seed, weather), options, Storm::new)
+    let profile = FaultProfile::draw(&mut Random::new(seed).derive("weather")).without_ledger();
+    script::run(Script::draw(NAME.to_string(), seed, profile), options, Storm::new)
 }
 
 struct Storm {
     script: Script,
-    rig: Rig,
+    harness: Harness,
 }
 
 /// Returns `ppm` with a probability of one in three, and 0 otherwise.
@@ -57,44 +57,45 @@ fn draw_program(random: &mut Random) -> Program {
 impl Storm {
     fn new(script: Script, keep: Keep) -> Self {
         let mut random = Random::new(script.seed).derive("programs");
-        let slots = (0..script.weather.nodes).map(|at| random.between((at == 0).into(), 3) as u32);
-        let mut rig = Rig::new(script.seed, script.weather.world(keep.trace), slots.collect());
-        script.prepare(keep, &mut rig.world);
-        rig.hosts.fetch_failure_ppm = sometimes(&mut random, 200_000);
+        let slots = (0..script.profile.nodes).map(|at| random.between((at == 0).into(), 3) as u32);
+        let mut harness =
+            Harness::new(script.seed, script.profile.world(keep.trace), slots.collect());
+        script.prepare(keep, &mut harness.world);
+        harness.hosts.fetch_failure_ppm = sometimes(&mut random, 200_000);
         for _ in 0..JOBS {
             let at = Time::from_millis(random.below(STORM.as_millis() as u64 * 3 / 4));
             let kill_at =
                 (random.below(5) == 0).then(|| at + Duration::from_millis(random.below(3_000)));
-            rig.submit(draw_program(&mut random), at, kill_at);
+            harness.submit(draw_program(&mut random), at, kill_at);
         }
-        Self { script, rig }
+        Self { script, harness }
     }
 }
 
 impl Scripted for Storm {
     fn run(&mut self) -> Result<(), Failure> {
         let is_fault =
-            |it: &Planned| !matches!(it.deed, Deed::Members { .. } | Deed::Shrink { .. });
+            |it: &Planned| !matches!(it.action, Action::Members { .. } | Action::Shrink { .. });
         for planned in self.script.plan.drain(..).filter(is_fault) {
-            self.rig.run_until(planned.at)?;
-            planned.deed.harm(&mut self.rig.world, &self.script.weather)?;
+            self.harness.run_until(planned.at)?;
+            planned.action.harm(&mut self.harness.world, &self.script.profile)?;
         }
-        self.rig.run_until(Time::ZERO + STORM)?;
-        self.rig.world.stop_faults();
-        self.rig.wait("every job ends", |rig| {
-            rig.world.restore_refused();
-            rig.world.ids().into_iter().for_each(|id| rig.world.restart(id));
-            rig.is_done()
+        self.harness.run_until(Time::ZERO + STORM)?;
+        self.harness.world.stop_faults();
+        self.harness.wait("every job ends", |harness| {
+            harness.world.restore_refused();
+            harness.world.ids().into_iter().for_each(|id| harness.world.restart(id));
+            harness.is_done()
         })?;
-        self.rig.finish().map(drop)
+        self.harness.finish().map(drop)
     }
 
     fn now(&self) -> Time {
-        self.rig.world.now()
+        self.harness.world.now()
     }
 
-    fn mishaps(&mut self) -> Vec<MessageFault> {
-        self.rig.world.network().recorded().to_vec()
+    fn message_faults(&mut self) -> Vec<MessageFault> {
+        self.harness.world.network().recorded().to_vec()
     }
 
     fn history(&self) -> Option<String> {
@@ -102,12 +103,12 @@ impl Scripted for Storm {
     }
 
     fn summary(&self) -> Summary {
-        Summary::of(self.script.seed, &self.rig.world)
+        Summary::of(self.script.seed, &self.harness.world)
     }
 
     fn report(&self, failure: Failure) -> Report {
-        let setting = self.script.weather.to_string();
-        Report::of(NAME.into(), self.script.seed, setting, failure, &self.rig.world)
+        let setting = self.script.profile.to_string();
+        Report::of(NAME.into(), self.script.seed, setting, failure, &self.harness.world)
     }
 }
 

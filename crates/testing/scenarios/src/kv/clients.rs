@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use quorate_clerk::{Ask, Attempt, Clerk, ClerkMessage, Told};
+use quorate_clerk::{Ask, Attempt, Clerk, ClerkMessage, ClerkReply};
 use quorate_contracts::{Input, NodeId, Output, Process, Random, Time};
 use quorate_etcd::command::Tag;
 use quorate_etcd::server::{
@@ -18,7 +18,7 @@ pub(crate) type Who = usize;
 
 /// A message in flight.
 #[derive(Clone)]
-enum Mail {
+enum Envelope {
     Call { from: Who, to: NodeId, attempt: Attempt, tag: Option<Tag>, request: Box<Request> },
     Answer { to: Who, from: NodeId, attempt: Attempt, result: Result<Box<Response>, Refusal> },
     Lost { to: Who, member: NodeId },
@@ -27,7 +27,7 @@ enum Mail {
 /// All Clerks of a run.
 pub(crate) struct Clients {
     clerks: Vec<Clerk>,
-    mail: BTreeMap<(Time, u64), Mail>,
+    mail: BTreeMap<(Time, u64), Envelope>,
     posted: u64,
     calls: BTreeMap<CallId, (Who, Attempt, NodeId)>,
     random: Random,
@@ -46,7 +46,7 @@ pub(crate) struct Clients {
     pub(crate) untagged: bool,
     /// Enables a deliberate bug that sends potentially stale reads to arbitrary servers.
     pub(crate) scattered: bool,
-    told: Vec<(Who, Told)>,
+    told: Vec<(Who, ClerkReply)>,
 }
 
 impl Clients {
@@ -88,7 +88,7 @@ impl Clients {
     }
 
     /// Takes the results that the Clerks have produced since the last call.
-    pub(crate) fn take_told(&mut self) -> Vec<(Who, Told)> {
+    pub(crate) fn take_clerk_replies(&mut self) -> Vec<(Who, ClerkReply)> {
         std::mem::take(&mut self.told)
     }
 
@@ -111,7 +111,7 @@ impl Clients {
     pub(crate) fn replied(&mut self, now: Time, from: NodeId, reply: &ClientReply) -> bool {
         let ClientReply::Answer { call, result } = reply else { return false };
         if let Some((to, attempt, _)) = self.calls.remove(call) {
-            self.post(now, Mail::Answer { to, from, attempt, result: result.clone() });
+            self.post(now, Envelope::Answer { to, from, attempt, result: result.clone() });
         }
         true
     }
@@ -125,7 +125,7 @@ impl Clients {
             gone.iter().filter_map(|call| self.calls.remove(call)).map(|(who, ..)| who).collect();
         clerks.dedup();
         for to in clerks.into_iter().filter(|_| noticed) {
-            self.post(now, Mail::Lost { to, member: node });
+            self.post(now, Envelope::Lost { to, member: node });
         }
     }
 
@@ -137,7 +137,7 @@ impl Clients {
                 Output::Send {
                     to, message: ClerkMessage::Call { attempt, tag, request }, ..
                 } => {
-                    self.post(now, Mail::Call { from: who, to, attempt, tag, request });
+                    self.post(now, Envelope::Call { from: who, to, attempt, tag, request });
                 }
                 Output::Reply { reply, .. } => self.told.push((who, reply)),
                 _ => {}
@@ -145,8 +145,8 @@ impl Clients {
         }
     }
 
-    fn post(&mut self, now: Time, mail: Mail) {
-        let is_carried = !matches!(mail, Mail::Lost { .. });
+    fn post(&mut self, now: Time, mail: Envelope) {
+        let is_carried = !matches!(mail, Envelope::Lost { .. });
         let is_lost = self.random.chance_ppm(self.loss_ppm) && is_carried;
         let at = now + Duration::from_micros(self.random.below(self.delay_us));
         if self.doubles.chance_ppm(self.doubled_ppm) && is_carried {
@@ -160,7 +160,7 @@ impl Clients {
         }
     }
 
-    fn put(&mut self, at: Time, mail: Mail) {
+    fn put(&mut self, at: Time, mail: Envelope) {
         self.posted += 1;
         self.mail.insert((at, self.posted), mail);
     }
@@ -170,13 +170,13 @@ impl Clients {
         ids[self.random.below(ids.len() as u64) as usize]
     }
 
-    fn deliver(&mut self, mail: Mail, world: &mut World<Server>) -> Result<(), Violation> {
+    fn deliver(&mut self, mail: Envelope, world: &mut World<Server>) -> Result<(), Violation> {
         let now = world.now();
         match mail {
-            Mail::Call { from, to, .. } if self.cut.contains(&(from, to)) => {
-                self.post(now, Mail::Lost { to: from, member: to });
+            Envelope::Call { from, to, .. } if self.cut.contains(&(from, to)) => {
+                self.post(now, Envelope::Lost { to: from, member: to });
             }
-            Mail::Call { from, to, attempt, tag, request } => {
+            Envelope::Call { from, to, attempt, tag, request } => {
                 let to =
                     if self.scattered && is_serializable(&request) { self.any(world) } else { to };
                 self.posted += 1;
@@ -186,14 +186,14 @@ impl Clients {
                 let context = Context { tag, ..Context::default() };
                 if !world.request(to, ClientRequest::Call { call, context, request })? {
                     self.calls.remove(&call);
-                    self.post(now, Mail::Lost { to: from, member: to });
+                    self.post(now, Envelope::Lost { to: from, member: to });
                 }
             }
-            Mail::Answer { to, from, attempt, result } => {
+            Envelope::Answer { to, from, attempt, result } => {
                 let message = ClerkMessage::Answer { attempt, result };
                 self.step(now, to, Input::Received { from, message });
             }
-            Mail::Lost { to, member } => self.step(now, to, Input::MemberLost { member }),
+            Envelope::Lost { to, member } => self.step(now, to, Input::MemberLost { member }),
         }
         Ok(())
     }

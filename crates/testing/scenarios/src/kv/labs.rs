@@ -185,7 +185,7 @@ const TIMING: Timing = Timing {
 };
 /// The clients' tick interval.
 const LOOK: Duration = Duration::from_millis(2);
-const PATIENCE: Duration = Duration::from_secs(10_000);
+const TIMEOUT: Duration = Duration::from_secs(10_000);
 /// The time limit for one test, as in the labs.
 const TEST_MAX: Duration = Duration::from_secs(120);
 
@@ -243,7 +243,7 @@ impl Lab {
         for (node, reply) in self.world.take_replies() {
             self.clients.replied(now, node, &reply);
         }
-        for (_, told) in self.clients.take_told() {
+        for (_, told) in self.clients.take_clerk_replies() {
             let Answer::Done(response) = told.answer else {
                 return Err(wrong(format!("question {} came to {:?}", told.id.0, told.answer)));
             };
@@ -278,7 +278,7 @@ impl Lab {
     fn ask(&mut self, who: Who, request: Request) -> AskId {
         self.next_ask += 1;
         let id = AskId(self.next_ask);
-        self.clients.ask(self.world.now(), who, Ask { id, request, patience: PATIENCE });
+        self.clients.ask(self.world.now(), who, Ask { id, request, timeout: TIMEOUT });
         id
     }
 

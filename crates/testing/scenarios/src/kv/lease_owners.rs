@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_clerk::{Answer, Ask, AskId, Told};
+use quorate_clerk::{Answer, Ask, AskId, ClerkReply};
 use quorate_contracts::{NodeId, Random, Time};
 use quorate_etcd::LeaseId;
 use quorate_etcd::messages::etcdserverpb as pb;
@@ -22,25 +22,25 @@ use crate::Failure;
 /// The first request id and stream id of this workload. Other workloads use lower ids.
 const FIRST: u64 = 2 << 32;
 /// A timeout longer than any fault phase.
-const PATIENCE: Duration = Duration::from_secs(10_000);
+const TIMEOUT: Duration = Duration::from_secs(10_000);
 const TTL: i64 = 3;
 /// The minimum lifetime of a lease in true time. This value assumes that the leader's clock runs 5%
-/// fast, which is the most that `Weather` allows.
+/// fast, which is the most that `FaultProfile` allows.
 const SURE: Duration = Duration::from_millis(2_850);
 
 /// An owner's current activity.
 #[derive(Debug)]
-enum Doing {
+enum Activity {
     Nothing,
     Grant,
     /// The owner is attaching a key to the lease.
     Put(LeaseId),
-    Keep(Kept),
+    Keep(OwnedLease),
     Revoke,
 }
 
 #[derive(Debug)]
-struct Kept {
+struct OwnedLease {
     lease: LeaseId,
     /// Any member that has applied this revision must have the lease.
     since: i64,
@@ -49,8 +49,8 @@ struct Kept {
 }
 
 /// All lease owners. Each has at most one pending Clerk request.
-pub(super) struct Keepers {
-    all: Vec<Doing>,
+pub(super) struct LeaseOwners {
+    all: Vec<Activity>,
     /// The owner and send time of each unanswered keep-alive.
     asked: BTreeMap<StreamId, (usize, Time)>,
     random: Random,
@@ -60,16 +60,16 @@ pub(super) struct Keepers {
     pub(super) renews_ppm: u32,
 }
 
-impl Keepers {
+impl LeaseOwners {
     pub(super) fn new(clerks: usize, nodes: u64, random: Random) -> Self {
-        let all = (0..clerks.min(2)).map(|_| Doing::Nothing).collect();
+        let all = (0..clerks.min(2)).map(|_| Activity::Nothing).collect();
         Self { all, asked: BTreeMap::new(), random, nodes, next: FIRST, renews_ppm: 5_000 }
     }
 
     /// Occasionally renews leases, and checks that no lease has expired early.
     pub(super) fn run(&mut self, world: &mut World<Server>) -> Result<(), Failure> {
         for at in 0..self.all.len() {
-            let Doing::Keep(kept) = &self.all[at] else { continue };
+            let Activity::Keep(kept) = &self.all[at] else { continue };
             kept.check(world)?;
             let id = kept.lease.0;
             if self.random.chance_ppm(self.renews_ppm) {
@@ -92,13 +92,13 @@ impl Keepers {
     pub(super) fn begin(&mut self, now: Time, clients: &mut Clients) {
         for at in 0..self.all.len() {
             match &self.all[at] {
-                Doing::Nothing if self.random.chance_ppm(10_000) => {
+                Activity::Nothing if self.random.chance_ppm(10_000) => {
                     let grant = pb::LeaseGrantRequest { ttl: TTL, id: 0 };
-                    self.ask(now, at, Doing::Grant, Request::LeaseGrant(grant), clients);
+                    self.ask(now, at, Activity::Grant, Request::LeaseGrant(grant), clients);
                 }
-                Doing::Keep(kept) if self.random.chance_ppm(500) => {
+                Activity::Keep(kept) if self.random.chance_ppm(500) => {
                     let revoke = pb::LeaseRevokeRequest { id: kept.lease.0 };
-                    self.ask(now, at, Doing::Revoke, Request::LeaseRevoke(revoke), clients);
+                    self.ask(now, at, Activity::Revoke, Request::LeaseRevoke(revoke), clients);
                 }
                 _ => {}
             }
@@ -106,31 +106,38 @@ impl Keepers {
     }
 
     /// Submits a request. The last digit of its id identifies the owner.
-    fn ask(&mut self, now: Time, at: usize, doing: Doing, request: Request, clients: &mut Clients) {
+    fn ask(
+        &mut self,
+        now: Time,
+        at: usize,
+        doing: Activity,
+        request: Request,
+        clients: &mut Clients,
+    ) {
         self.all[at] = doing;
         self.next += 1;
         let id = AskId(self.next * 10 + at as u64);
-        clients.ask(now, at, Ask { id, request, patience: PATIENCE });
+        clients.ask(now, at, Ask { id, request, timeout: TIMEOUT });
     }
 
     /// Handles a Clerk's result. Returns `false` if it belongs to another workload.
-    pub(super) fn told(&mut self, now: Time, told: &Told, clients: &mut Clients) -> bool {
+    pub(super) fn told(&mut self, now: Time, told: &ClerkReply, clients: &mut Clients) -> bool {
         if told.id.0 < FIRST * 10 {
             return false;
         }
         let at = (told.id.0 % 10) as usize;
-        let doing = std::mem::replace(&mut self.all[at], Doing::Nothing);
+        let doing = std::mem::replace(&mut self.all[at], Activity::Nothing);
         let Answer::Done(response) = &told.answer else { return true };
         match (doing, &**response) {
-            (Doing::Grant, Response::LeaseGrant(granted)) => {
+            (Activity::Grant, Response::LeaseGrant(granted)) => {
                 let (key, value) = (format!("leased/{}", granted.id).into(), "kept".into());
                 let put = pb::PutRequest { key, value, lease: granted.id, ..Default::default() };
-                let doing = Doing::Put(LeaseId(granted.id));
+                let doing = Activity::Put(LeaseId(granted.id));
                 self.ask(now, at, doing, Request::Put(put), clients);
             }
-            (Doing::Put(lease), Response::Put(put)) => {
+            (Activity::Put(lease), Response::Put(put)) => {
                 let since = put.header.as_ref().map_or(0, |header| header.revision);
-                self.all[at] = Doing::Keep(Kept { lease, since, until: Time::ZERO });
+                self.all[at] = Activity::Keep(OwnedLease { lease, since, until: Time::ZERO });
             }
             _ => {}
         }
@@ -143,7 +150,7 @@ impl Keepers {
         // renewal.
         let ClientReply::KeepAlive { stream, response } = reply else { return Ok(()) };
         let Some((at, asked)) = self.asked.remove(stream) else { return Ok(()) };
-        let Doing::Keep(kept) = &mut self.all[at] else { return Ok(()) };
+        let Activity::Keep(kept) = &mut self.all[at] else { return Ok(()) };
         if response.id != kept.lease.0 {
             return Ok(()); // the reply is for an earlier lease
         }
@@ -152,13 +159,13 @@ impl Keepers {
         } else if now < kept.until {
             return Err(broken(kept, "a server says that it is gone"));
         } else {
-            self.all[at] = Doing::Nothing;
+            self.all[at] = Activity::Nothing;
         }
         Ok(())
     }
 }
 
-impl Kept {
+impl OwnedLease {
     fn check(&self, world: &World<Server>) -> Result<(), Failure> {
         if world.now() >= self.until {
             return Ok(());
@@ -172,7 +179,7 @@ impl Kept {
     }
 }
 
-fn broken(kept: &Kept, how: &str) -> Failure {
+fn broken(kept: &OwnedLease, how: &str) -> Failure {
     let what = format!("lease {} was promised until {}: {how}", kept.lease, kept.until);
     Failure::safety("a lease that is kept alive lives", what)
 }

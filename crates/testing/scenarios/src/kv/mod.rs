@@ -17,7 +17,7 @@
 //! | `accounts` | transfers as transactions, for the checker |
 //! | `writers` | extra callers that give each client concurrent writes |
 //! | `bookmarks` | watchers of a few keys that resume from progress notifications |
-//! | `keepers` | lease renewal and revocation |
+//! | `owners` | lease renewal and revocation |
 //! | [`labs`] | the public tests of MIT 6.824 lab 3 |
 //! | `run` | fault phase, recovery phase and checks |
 
@@ -33,7 +33,7 @@ mod writers;
 
 use quorate_contracts::Random;
 
-use crate::raft::fault_profile::Weather;
+use crate::raft::fault_profile::FaultProfile;
 use crate::script::{self, Script};
 use crate::{Report, RunOptions, Summary};
 use run::Run;
@@ -58,9 +58,9 @@ enum Planted {
 }
 
 fn run_planted(seed: u64, options: &RunOptions, planted: Planted) -> Result<Summary, Box<Report>> {
-    let weather = Weather::draw(&mut Random::new(seed).derive("weather"));
-    let weather = weather.without_ledger().with_room();
-    script::run(Script::draw(NAME.to_string(), seed, weather), options, |script, keep| {
+    let profile = FaultProfile::draw(&mut Random::new(seed).derive("weather"));
+    let profile = profile.without_ledger().with_room();
+    script::run(Script::draw(NAME.to_string(), seed, profile), options, |script, keep| {
         let mut run = Run::new(script, keep);
         run.plant(planted);
         run
@@ -119,7 +119,7 @@ mod tests {
         let small = failed(seed, 30).expect("the same seed fails again");
         assert_eq!(small.failure.property, whole.failure.property);
         let shrunk = small.shrunk.expect("it was to be made smaller");
-        assert!(shrunk.deeds.len() < shrunk.before, "{} deeds", shrunk.deeds.len());
+        assert!(shrunk.actions.len() < shrunk.before, "{} deeds", shrunk.actions.len());
         assert!(!small.trace.is_empty(), "what is left can be played");
     }
 

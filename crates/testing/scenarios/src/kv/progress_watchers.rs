@@ -105,7 +105,7 @@ impl Readers {
         match self.all.iter_mut().find(is_reader) {
             Some(reader) => {
                 reader.unread += bytes;
-                reader.hear(response)
+                reader.receive(response)
             }
             None => Ok(()),
         }
@@ -151,7 +151,7 @@ impl Reader {
         Ok(())
     }
 
-    fn hear(&mut self, response: &pb::WatchResponse) -> Result<(), Failure> {
+    fn receive(&mut self, response: &pb::WatchResponse) -> Result<(), Failure> {
         if response.canceled {
             self.stream = None;
             self.missed.push(self.next..response.compact_revision);
@@ -178,9 +178,9 @@ impl Reader {
 
     fn check(&self, chronicle: &BTreeMap<i64, Deeds>) -> Result<(), Failure> {
         let keys = KeyRange::of(&self.key, &self.range_end);
-        for (revision, deeds) in chronicle {
+        for (revision, actions) in chronicle {
             let wanted: Deeds =
-                deeds.iter().filter(|(key, _)| keys.contains(key)).cloned().collect();
+                actions.iter().filter(|(key, _)| keys.contains(key)).cloned().collect();
             let told = self.told.get(revision).cloned().unwrap_or_default();
             let was_missed = self.missed.iter().any(|missed| missed.contains(revision));
             if told != wanted && !(was_missed && told.is_empty()) {

@@ -16,13 +16,13 @@ use quorate_sim::{MessageFault, World};
 
 use super::Planted;
 use super::clients::Clients;
-use super::lease_owners::Keepers;
+use super::lease_owners::LeaseOwners;
 use super::progress_watchers::Readers;
 use super::watchers::Watchers;
 use super::work::{Work, log_key};
 use super::writers::Writers;
 use crate::raft::STORM;
-use crate::raft::plan::{self, Deed, Planned};
+use crate::raft::plan::{self, Action, Planned};
 use crate::script::{Keep, Script, Scripted};
 use crate::{Failure, Report, Summary, check_history};
 
@@ -56,7 +56,7 @@ pub(crate) struct Run {
     clients: Clients,
     watchers: Watchers,
     readers: Readers,
-    keepers: Keepers,
+    owners: LeaseOwners,
     work: Work,
     writers: Writers,
     /// The servers that were up at the last client tick.
@@ -65,7 +65,7 @@ pub(crate) struct Run {
 
 impl Run {
     pub(super) fn new(script: Script, keep: Keep) -> Self {
-        let options = script.weather.world(keep.trace);
+        let options = script.profile.world(keep.trace);
         let mut world = World::new(script.seed, options, service(script.seed));
         script.prepare(keep, &mut world);
         Self::over(script, world)
@@ -77,7 +77,7 @@ impl Run {
         let mut draws = random.derive("clients");
         let count = draws.between(2, 8) as usize;
         let loss_ppm = if draws.chance_ppm(500_000) { draws.below(100_000) as u32 } else { 0 };
-        let ids: Vec<NodeId> = (1..=script.weather.nodes).map(NodeId).collect();
+        let ids: Vec<NodeId> = (1..=script.profile.nodes).map(NodeId).collect();
         let mut clients = Clients::new(count, &ids, random.derive("clerks"), loss_ppm);
         // Enable message duplication only if client ids never expire. The store rejects a duplicate
         // that arrives after the id has expired. A Clerk that sent the write only once would then
@@ -86,14 +86,14 @@ impl Run {
         if client_idle_ms == QUIET_MS_MAX && doubled.chance_ppm(500_000) {
             clients.doubled_ppm = doubled.below(200_000) as u32;
         }
-        let watchers = Watchers::new(3, script.weather.nodes, random.derive("watchers"));
+        let watchers = Watchers::new(3, script.profile.nodes, random.derive("watchers"));
         let mut work = Work::new(random.derive("work"));
         work.clients_expire = client_idle_ms < QUIET_MS_MAX;
-        let readers = Readers::new(script.weather.nodes, random.derive("bookmarks"));
-        let keepers = Keepers::new(count, script.weather.nodes, random.derive("keepers"));
+        let readers = Readers::new(script.profile.nodes, random.derive("bookmarks"));
+        let owners = LeaseOwners::new(count, script.profile.nodes, random.derive("keepers"));
         let writers = Writers::new(count, random.derive("writers"));
         let up = BTreeSet::new();
-        Self { script, world, clients, watchers, readers, keepers, work, writers, up }
+        Self { script, world, clients, watchers, readers, owners, work, writers, up }
     }
 
     pub(super) fn plant(&mut self, planted: Planted) {
@@ -102,11 +102,11 @@ impl Run {
         self.work.serializable = planted == Planted::Stale;
     }
 
-    fn perform(&mut self, deed: &Deed) -> Result<(), Failure> {
-        if let Deed::Crash { node, noticed } = deed {
+    fn perform(&mut self, action: &Action) -> Result<(), Failure> {
+        if let Action::Crash { node, noticed } = action {
             self.lost(*node, *noticed);
         }
-        Ok(deed.harm(&mut self.world, &self.script.weather)?)
+        Ok(action.harm(&mut self.world, &self.script.profile)?)
     }
 
     /// Notifies the clients of a crash, unless the server was already down.
@@ -145,17 +145,17 @@ impl Run {
         self.clients.run(&mut self.world)?;
         self.watchers.run(&mut self.world)?;
         self.readers.run(&mut self.world)?;
-        self.keepers.run(&mut self.world)?;
+        self.owners.run(&mut self.world)?;
         for (node, reply) in self.world.take_replies() {
             if !self.clients.replied(now, node, &reply) {
                 self.watchers.replied(&reply)?;
                 self.readers.replied(&reply)?;
-                self.keepers.replied(now, &reply)?;
+                self.owners.replied(now, &reply)?;
             }
         }
-        for (who, told) in self.clients.take_told() {
+        for (who, told) in self.clients.take_clerk_replies() {
             let is_theirs = self.writers.told(&told, self.work.clients_expire)?
-                || self.keepers.told(now, &told, &mut self.clients);
+                || self.owners.told(now, &told, &mut self.clients);
             if !is_theirs {
                 self.work.told(now, who, told, &mut self.clients)?;
             }
@@ -163,7 +163,7 @@ impl Run {
         if working {
             self.work.begin(now, &mut self.clients);
             self.writers.begin(now, &mut self.clients);
-            self.keepers.begin(now, &mut self.clients);
+            self.owners.begin(now, &mut self.clients);
         }
         Ok(())
     }
@@ -174,7 +174,7 @@ impl Run {
         (self.clients.loss_ppm, self.clients.doubled_ppm) = (0, 0);
         self.watchers.leaves_ppm = 0;
         self.readers.leaves_ppm = 0;
-        self.keepers.renews_ppm = 0;
+        self.owners.renews_ppm = 0;
         let end = self.world.now() + CALM_MAX;
         loop {
             self.world.restore_refused();
@@ -308,9 +308,9 @@ impl Run {
 
 impl Scripted for Run {
     fn run(&mut self) -> Result<(), Failure> {
-        for Planned { at, deed } in std::mem::take(&mut self.script.plan) {
+        for Planned { at, action } in std::mem::take(&mut self.script.plan) {
             self.run_until(at, true)?;
-            self.perform(&deed)?;
+            self.perform(&action)?;
         }
         self.run_until(Time::ZERO + STORM, true)?;
         self.calm()?;
@@ -321,7 +321,7 @@ impl Scripted for Run {
         self.world.now()
     }
 
-    fn mishaps(&mut self) -> Vec<MessageFault> {
+    fn message_faults(&mut self) -> Vec<MessageFault> {
         self.world.network().recorded().to_vec()
     }
 
@@ -335,8 +335,8 @@ impl Scripted for Run {
     }
 
     fn report(&self, failure: Failure) -> Report {
-        let Script { name, seed, weather, .. } = &self.script;
-        let setting = format!("{weather}; {} clerks", self.clients.count());
+        let Script { name, seed, profile, .. } = &self.script;
+        let setting = format!("{profile}; {} clerks", self.clients.count());
         Report::of(name.clone(), *seed, setting, failure, &self.world)
     }
 }

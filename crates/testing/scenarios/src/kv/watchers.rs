@@ -163,10 +163,15 @@ impl Watchers {
         }
         by_revision
             .into_iter()
-            .try_for_each(|(revision, deeds)| self.told_revision(index, revision, deeds))
+            .try_for_each(|(revision, actions)| self.told_revision(index, revision, actions))
     }
 
-    fn told_revision(&mut self, index: usize, revision: i64, deeds: Deeds) -> Result<(), Failure> {
+    fn told_revision(
+        &mut self,
+        index: usize,
+        revision: i64,
+        actions: Deeds,
+    ) -> Result<(), Failure> {
         let watcher = &mut self.all[index];
         if revision < watcher.next {
             let what = format!("watcher {index} is told of {revision}, and wants {}", watcher.next);
@@ -179,15 +184,15 @@ impl Watchers {
         }
         (watcher.next, watcher.overtaken) = (revision + 1, false);
         match self.chronicle.get(&revision) {
-            Some(known) if *known != deeds => {
+            Some(known) if *known != actions => {
                 let what = format!(
-                    "revision {revision} is {known:?} to one, {deeds:?} to watcher {index}"
+                    "revision {revision} is {known:?} to one, {actions:?} to watcher {index}"
                 );
                 Err(wrong("the same to all", what))
             }
             Some(_) => Ok(()),
             None => {
-                self.chronicle.insert(revision, deeds);
+                self.chronicle.insert(revision, actions);
                 Ok(())
             }
         }

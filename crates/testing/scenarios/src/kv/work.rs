@@ -7,7 +7,7 @@ use std::time::Duration;
 use quorate_checker::models::kv::{Input, Output};
 use quorate_checker::models::register;
 use quorate_checker::{ClientId, History, Nanos, OpId, Value};
-use quorate_clerk::{Answer, Ask, AskId, Told};
+use quorate_clerk::{Answer, Ask, AskId, ClerkReply};
 use quorate_contracts::{Random, Time};
 use quorate_etcd::messages::etcdserverpb as pb;
 use quorate_etcd::messages::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
@@ -20,7 +20,7 @@ use super::clients::{Clients, Who};
 use crate::Failure;
 
 /// A timeout longer than any fault phase, so that requests never time out.
-const PATIENCE: Duration = Duration::from_secs(10_000);
+const TIMEOUT: Duration = Duration::from_secs(10_000);
 const REGISTERS: u64 = 3;
 const ACCOUNTS: u64 = 4;
 
@@ -50,7 +50,7 @@ impl fmt::Display for Appended {
 }
 
 /// A Clerk's pending operation.
-enum Doing {
+enum PendingOperation {
     Append(u64),
     Register { op: OpId, wants: &'static str },
     ReadAccounts { asked: Time },
@@ -62,7 +62,7 @@ enum Doing {
 /// The workload state of all Clerks.
 pub(crate) struct Work {
     random: Random,
-    doing: BTreeMap<Who, Doing>,
+    doing: BTreeMap<Who, PendingOperation>,
     next_ask: u64,
     next_value: u64,
     next_transfer: i64,
@@ -114,40 +114,48 @@ impl Work {
         }
     }
 
-    fn ask(&mut self, now: Time, who: Who, doing: Doing, request: Request, clients: &mut Clients) {
+    fn ask(
+        &mut self,
+        now: Time,
+        who: Who,
+        doing: PendingOperation,
+        request: Request,
+        clients: &mut Clients,
+    ) {
         self.next_ask += 1;
         self.doing.insert(who, doing);
-        clients.ask(now, who, Ask { id: AskId(self.next_ask), request, patience: PATIENCE });
+        clients.ask(now, who, Ask { id: AskId(self.next_ask), request, timeout: TIMEOUT });
     }
 
-    fn draw(&mut self, now: Time, who: Who) -> (Doing, Request) {
+    fn draw(&mut self, now: Time, who: Who) -> (PendingOperation, Request) {
         match self.random.below(100) {
             0..35 => {
                 let appended = self.appended.entry(who).or_default();
                 appended.asked += 1;
                 let number = appended.asked;
-                (Doing::Append(number), put(&log_key(who), &number.to_string(), 0))
+                (PendingOperation::Append(number), put(&log_key(who), &number.to_string(), 0))
             }
             35..65 => self.draw_register(now, who),
-            65..85 => (Doing::ReadAccounts { asked: now }, range("account/")),
-            85..92 => {
-                (Doing::GrantLease, Request::LeaseGrant(pb::LeaseGrantRequest { ttl: 3, id: 0 }))
-            }
+            65..85 => (PendingOperation::ReadAccounts { asked: now }, range("account/")),
+            85..92 => (
+                PendingOperation::GrantLease,
+                Request::LeaseGrant(pb::LeaseGrantRequest { ttl: 3, id: 0 }),
+            ),
             92..96 => {
                 let revision = self.newest - self.random.below(40) as i64;
                 (
-                    Doing::Other,
+                    PendingOperation::Other,
                     Request::Compact(pb::CompactionRequest {
                         revision: revision.max(1),
                         physical: false,
                     }),
                 )
             }
-            _ => (Doing::Other, Request::LeaseLeases(pb::LeaseLeasesRequest {})),
+            _ => (PendingOperation::Other, Request::LeaseLeases(pb::LeaseLeasesRequest {})),
         }
     }
 
-    fn draw_register(&mut self, now: Time, who: Who) -> (Doing, Request) {
+    fn draw_register(&mut self, now: Time, who: Who) -> (PendingOperation, Request) {
         let key = format!("register/{}", self.random.below(REGISTERS));
         self.next_value += 1;
         let new = self.next_value.to_string();
@@ -165,7 +173,7 @@ impl Work {
         };
         let op =
             self.history.invoke(ClientId(who as u64), Nanos(now.as_nanos()), Input::new(&key, op));
-        (Doing::Register { op, wants }, request)
+        (PendingOperation::Register { op, wants }, request)
     }
 
     /// Handles a Clerk's result.
@@ -173,7 +181,7 @@ impl Work {
         &mut self,
         now: Time,
         who: Who,
-        told: Told,
+        told: ClerkReply,
         clients: &mut Clients,
     ) -> Result<(), Failure> {
         let Some(doing) = self.doing.remove(&who) else { return Ok(()) };
@@ -182,14 +190,14 @@ impl Work {
             (Answer::Done(response), _) => *response,
             // A request may be rejected only if it tries to compact a revision that is already
             // compacted.
-            (Answer::Refused(_), Doing::Other) => return Ok(()),
+            (Answer::Refused(_), PendingOperation::Other) => return Ok(()),
             // The client id expired while the call was in flight.
             (Answer::Unknown, doing) if self.clients_expire => {
                 match doing {
-                    Doing::Append(number) => {
+                    PendingOperation::Append(number) => {
                         self.appended.entry(who).or_default().unknown.insert(*number);
                     }
-                    Doing::Transfer { asked, transfer } => {
+                    PendingOperation::Transfer { asked, transfer } => {
                         self.accounts.record_unknown_transfer(who, *asked, transfer);
                     }
                     _ => {}
@@ -203,22 +211,30 @@ impl Work {
         };
         self.newest = self.newest.max(revision_of(&response));
         match (doing, response) {
-            (Doing::Register { op, wants }, response) => {
+            (PendingOperation::Register { op, wants }, response) => {
                 self.history.returned(op, Nanos(now.as_nanos()), output(wants, &response));
             }
-            (Doing::ReadAccounts { asked }, Response::Range(read)) => {
+            (PendingOperation::ReadAccounts { asked }, Response::Range(read)) => {
                 check_accounts(&read.kvs)?;
                 let names: Vec<_> = (0..ACCOUNTS).map(account).collect();
                 self.accounts.looked(Span { who, asked, told: now }, &names, &read.kvs);
                 let (transfer, request) = self.transfer(&read.kvs);
-                self.ask(now, who, Doing::Transfer { asked: now, transfer }, request, clients);
+                self.ask(
+                    now,
+                    who,
+                    PendingOperation::Transfer { asked: now, transfer },
+                    request,
+                    clients,
+                );
             }
-            (Doing::Transfer { asked, transfer }, Response::Txn(txn)) if txn.succeeded => {
+            (PendingOperation::Transfer { asked, transfer }, Response::Txn(txn))
+                if txn.succeeded =>
+            {
                 self.accounts.transferred(Span { who, asked, told: now }, &transfer);
             }
-            (Doing::GrantLease, Response::LeaseGrant(lease)) => {
+            (PendingOperation::GrantLease, Response::LeaseGrant(lease)) => {
                 let key = format!("leased/{}", lease.id);
-                self.ask(now, who, Doing::Other, put(&key, "x", lease.id), clients);
+                self.ask(now, who, PendingOperation::Other, put(&key, "x", lease.id), clients);
             }
             _ => {}
         }

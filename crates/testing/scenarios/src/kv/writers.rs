@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_clerk::{Answer, Ask, AskId, Told};
+use quorate_clerk::{Answer, Ask, AskId, ClerkReply};
 use quorate_contracts::{Random, Time};
 use quorate_etcd::messages::etcdserverpb as pb;
 use quorate_etcd::messages::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
@@ -23,7 +23,7 @@ use crate::Failure;
 /// The first request id of this workload. Other workloads use lower ids.
 const FIRST_ASK: u64 = 1 << 32;
 /// A timeout longer than any fault phase.
-const PATIENCE: Duration = Duration::from_secs(10_000);
+const TIMEOUT: Duration = Duration::from_secs(10_000);
 /// A size that exceeds any reply that the store caches in full.
 const LARGE_BYTES: usize = 1_500;
 /// The maximum number of Clerks with extra callers.
@@ -69,12 +69,16 @@ impl Writers {
             let id = AskId(self.next_ask);
             self.asked.insert(id, at);
             let request = Request::Txn(writer.request());
-            clients.ask(now, writer.clerk, Ask { id, request, patience: PATIENCE });
+            clients.ask(now, writer.clerk, Ask { id, request, timeout: TIMEOUT });
         }
     }
 
     /// Handles a Clerk's result. Returns `false` if it belongs to another workload.
-    pub(super) fn told(&mut self, told: &Told, clients_expire: bool) -> Result<bool, Failure> {
+    pub(super) fn told(
+        &mut self,
+        told: &ClerkReply,
+        clients_expire: bool,
+    ) -> Result<bool, Failure> {
         let Some(at) = self.asked.remove(&told.id) else { return Ok(false) };
         let writer = &mut self.all[at];
         writer.is_waiting = false;

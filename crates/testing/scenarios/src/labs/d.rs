@@ -9,7 +9,7 @@ const LOG_BYTES_MAX: usize = 2_000;
 
 /// The fault that makes one server fall behind in each round.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Harm {
+enum LagFault {
     None,
     Disconnect,
     Crash,
@@ -17,23 +17,23 @@ enum Harm {
 
 /// This test must pass without any InstallSnapshot RPC.
 pub(super) fn snapshot_basic(lab: &mut Lab) -> Checked {
-    snapshots(lab, Harm::None)?;
+    snapshots(lab, LagFault::None)?;
     let sent = lab.world.traffic().sent("InstallSnapshot");
     check(sent == 0, || format!("{sent} InstallSnapshot, though nobody was far behind"))
 }
 
 pub(super) fn snapshot_install(lab: &mut Lab) -> Checked {
-    snapshots(lab, Harm::Disconnect)?;
+    snapshots(lab, LagFault::Disconnect)?;
     let sent = lab.world.traffic().sent("InstallSnapshot");
     check(sent > 0, || "nobody needed a snapshot".to_string())
 }
 
 pub(super) fn snapshot_install_crash(lab: &mut Lab) -> Checked {
-    snapshots(lab, Harm::Crash)
+    snapshots(lab, LagFault::Crash)
 }
 
 /// `snapcommon`: thirty rounds in which one server falls behind.
-fn snapshots(lab: &mut Lab, harm: Harm) -> Checked {
+fn snapshots(lab: &mut Lab, harm: LagFault) -> Checked {
     lab.one_any(3)?;
     let mut leader = lab.leader()?;
     for round in 0..30 {
@@ -42,21 +42,21 @@ fn snapshots(lab: &mut Lab, harm: Harm) -> Checked {
             (sender, victim) = (victim, sender);
         }
         match harm {
-            Harm::None => {}
-            Harm::Disconnect => lab.disconnect([victim]),
-            Harm::Crash => lab.crash(victim),
+            LagFault::None => {}
+            LagFault::Disconnect => lab.disconnect([victim]),
+            LagFault::Crash => lab.crash(victim),
         }
-        let followers = if harm == Harm::None { 3 } else { 2 };
-        if harm != Harm::None {
+        let followers = if harm == LagFault::None { 3 } else { 2 };
+        if harm != LagFault::None {
             lab.one_any(2)?;
         }
         start_some(lab, sender)?;
         lab.one_any(followers)?;
         check_log_size(lab)?;
         match harm {
-            Harm::None => continue,
-            Harm::Disconnect => lab.connect([victim]),
-            Harm::Crash => lab.revive(victim),
+            LagFault::None => continue,
+            LagFault::Disconnect => lab.connect([victim]),
+            LagFault::Crash => lab.revive(victim),
         }
         lab.one_any(3)?;
         leader = lab.leader()?;

@@ -14,7 +14,9 @@ use std::time::Duration;
 
 use quorate_contracts::{EntryId, NodeId};
 use quorate_raft::{Lease, Members};
-use quorate_sim::{DiskOptions, NetworkOptions, Passage, Situation, StoreOptions, WorldOptions};
+use quorate_sim::{
+    CoveragePoint, DiskOptions, LinkProfile, NetworkOptions, StoreOptions, WorldOptions,
+};
 
 use crate::labs::Row;
 use crate::labs::service::Ask;
@@ -37,15 +39,15 @@ const fn row(
 
 /// A LAN with late and duplicated replies.
 const LATE_AND_TWICE: NetworkOptions = NetworkOptions {
-    requests: Passage { duplicate_ppm: 200_000, ..LAN },
-    replies: Passage { duplicate_ppm: 200_000, late_ppm: 300_000, ..LAN },
+    requests: LinkProfile { duplicate_ppm: 200_000, ..LAN },
+    replies: LinkProfile { duplicate_ppm: 200_000, late_ppm: 300_000, ..LAN },
 };
 
 /// A LAN that delays 30% of the replies for so long that the leader can change twice before they
 /// arrive.
 const VERY_LATE: NetworkOptions = NetworkOptions {
     requests: LAN,
-    replies: Passage {
+    replies: LinkProfile {
         late_ppm: 300_000,
         late_min: Duration::from_millis(500),
         late_max: Duration::from_millis(3_000),
@@ -53,11 +55,11 @@ const VERY_LATE: NetworkOptions = NetworkOptions {
     },
 };
 
-const LAN: Passage = Passage {
+const LAN: LinkProfile = LinkProfile {
     delay_min: Duration::from_micros(50),
     delay_max: Duration::from_millis(2),
     late_max: Duration::from_secs(1),
-    ..Passage::INSTANT
+    ..LinkProfile::INSTANT
 };
 
 /// All lessons.
@@ -288,7 +290,7 @@ fn figure_8(lab: &mut Lab) -> Checked {
     lab.one_any(3)?;
     lab.connect(lab.servers());
     lab.one_any(5)?;
-    let reached = lab.world.situations().count(Situation::Figure8);
+    let reached = lab.world.situations().count(CoveragePoint::Figure8);
     check(reached > 0, || "the old entry never stood on a majority, uncommitted".to_string())
 }
 

@@ -8,11 +8,13 @@ use std::time::Duration;
 
 use quorate_contracts::Random;
 use quorate_raft::{Lease, Limits, Timing};
-use quorate_sim::{DiskFaults, DiskOptions, NetworkOptions, Passage, StoreOptions, WorldOptions};
+use quorate_sim::{
+    DiskFaults, DiskOptions, LinkProfile, NetworkOptions, StoreOptions, WorldOptions,
+};
 
 /// The faults of one run.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Weather {
+pub(crate) struct FaultProfile {
     pub(crate) nodes: u64,
     loss_ppm: u32,
     duplicate_ppm: u32,
@@ -32,7 +34,7 @@ pub(crate) struct Weather {
     pub(crate) read_ppm: u32,
     pub(crate) transfer_ppm: u32,
     pub(crate) members_ppm: u32,
-    pub(crate) aimed_ppm: u32,
+    pub(crate) targeted_ppm: u32,
     /// The maximum delay of a late message.
     late_ms_max: u64,
     /// Whether lease reads are enabled.
@@ -63,7 +65,7 @@ pub(crate) struct Weather {
     full_ppm: u32,
 }
 
-impl Weather {
+impl FaultProfile {
     pub(crate) fn draw(random: &mut Random) -> Self {
         // These settings use separate random streams, so they do not affect the other values drawn
         // from the seed.
@@ -92,7 +94,7 @@ impl Weather {
             read_ppm,
             transfer_ppm,
             members_ppm,
-            aimed_ppm: some_of(&mut aimed, 15_000),
+            targeted_ppm: some_of(&mut aimed, 15_000),
             late_ms_max: if lateness.chance_ppm(300_000) {
                 lateness.between(1_000, 10_000)
             } else {
@@ -150,13 +152,13 @@ impl Weather {
     }
 
     pub(crate) fn world(&self, trace: bool) -> WorldOptions {
-        let network = NetworkOptions::both(Passage {
+        let network = NetworkOptions::both(LinkProfile {
             loss_ppm: self.loss_ppm,
             duplicate_ppm: self.duplicate_ppm,
             late_ppm: self.late_ppm,
             delay_max: Duration::from_millis(5),
             late_max: Duration::from_millis(self.late_ms_max),
-            ..Passage::default()
+            ..LinkProfile::default()
         });
         let store = self.disk(self.slow_disks);
         let limits = Limits {
@@ -256,7 +258,7 @@ const SHORT: Timing = Timing {
 };
 
 /// Formats the settings as in `5 nodes, loss 12 %, ...`.
-impl fmt::Display for Weather {
+impl fmt::Display for FaultProfile {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let percent = |ppm: u32| f64::from(ppm) / 10_000.0;
         write!(
@@ -275,7 +277,7 @@ impl fmt::Display for Weather {
             percent(self.slow_disk_ppm),
             percent(self.transfer_ppm),
             percent(self.members_ppm),
-            percent(self.aimed_ppm),
+            percent(self.targeted_ppm),
             if self.leases { "leases; " } else { "" },
             if self.slow_disks { "slow disks; " } else { "" },
             if self.short_timers { "short timers; " } else { "" },

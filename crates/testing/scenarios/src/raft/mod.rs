@@ -1,6 +1,6 @@
 //! Tests Raft on its own under all simulated fault types (RAFT-25).
 //!
-//! Each seed determines the fault types and rates (`weather`) and a schedule of actions (`plan`).
+//! Each seed determines the fault types and rates (`profile`) and a schedule of actions (`plan`).
 //! Safety is checked after every step. Once the faults stop, the cluster must elect a leader and
 //! accept new values within a time limit (`run`). All servers must end up with the same log and
 //! state, and no acknowledged value may be lost. The client history must be linearizable (`seen`).
@@ -17,7 +17,7 @@ use quorate_contracts::Random;
 
 use crate::script::{self, Script};
 use crate::{Report, RunOptions, Summary};
-use fault_profile::Weather;
+use fault_profile::FaultProfile;
 use run::Run;
 
 /// The scenario's name.
@@ -38,10 +38,10 @@ pub fn run_over(
     seed: u64,
     options: &RunOptions,
 ) -> Result<Summary, Box<Report>> {
-    let weather = Weather::draw(&mut Random::new(seed).derive("weather")).over(nodes);
+    let profile = FaultProfile::draw(&mut Random::new(seed).derive("weather")).over(nodes);
     let with_nodes = nodes.map(|nodes| format!(" --nodes {nodes}"));
     let name = NAME.to_string() + &with_nodes.unwrap_or_default();
-    script::run(Script::draw(name, seed, weather), options, Run::new)
+    script::run(Script::draw(name, seed, profile), options, Run::new)
 }
 
 #[cfg(test)]

@@ -9,15 +9,15 @@ use quorate_contracts::{GroupId, NodeId, Random, Time};
 use quorate_raft::Members;
 use quorate_sim::{Cluster, Violation};
 
-use super::fault_profile::Weather;
-use super::targeted_faults::Aim;
+use super::fault_profile::FaultProfile;
+use super::targeted_faults::TargetedFaults;
 
 /// How often the fault injector and the writers act.
 pub(crate) const TICK: Duration = Duration::from_millis(20);
 
 /// A client operation or a fault.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Deed {
+pub(crate) enum Action {
     /// A client of this server writes a unique value.
     Write { node: NodeId, value: u64 },
     /// A client of this server performs a read. `read` identifies the request.
@@ -68,9 +68,13 @@ pub(crate) enum Deed {
     Shrink { with: u64, learners: bool },
 }
 
-impl Deed {
+impl Action {
     /// Injects a fault. The scenario must perform client reads and writes itself.
-    pub(crate) fn harm(&self, world: &mut Cluster, weather: &Weather) -> Result<(), Violation> {
+    pub(crate) fn harm(
+        &self,
+        world: &mut Cluster,
+        profile: &FaultProfile,
+    ) -> Result<(), Violation> {
         match self {
             Self::Write { .. } | Self::Read { .. } => {}
             Self::Transfer { to } => {
@@ -101,15 +105,15 @@ impl Deed {
                 world.ids().into_iter().for_each(|to| world.cut_one_way(*node, to));
             }
             Self::Heal => world.heal(),
-            Self::Disk { node, slow } => world.make_disk(*node, weather.disk(*slow)),
+            Self::Disk { node, slow } => world.make_disk(*node, profile.disk(*slow)),
             Self::Rot { node, pick } => {
-                harm_disk(world, weather, *node, |world| world.rot_log(*node, *pick));
+                damage_disk(world, profile, *node, |world| world.rot_log(*node, *pick));
             }
             Self::LoseSnapshot { node } => {
-                harm_disk(world, weather, *node, |world| world.lose_snapshot(*node));
+                damage_disk(world, profile, *node, |world| world.lose_snapshot(*node));
             }
             Self::LoseSegment { node, pick } => {
-                harm_disk(world, weather, *node, |world| world.lose_segment(*node, *pick));
+                damage_disk(world, profile, *node, |world| world.lose_segment(*node, *pick));
             }
             Self::Fill { node } => {
                 if let Some(disk) = world.disk(*node) {
@@ -162,13 +166,13 @@ fn everybody_votes_in(group: GroupId, world: &mut Cluster) -> Result<bool, Viola
 
 /// Crashes a server, and then damages its files if the other servers can repair them. Repair is not
 /// always possible during a membership change, when the cluster may depend on this one server.
-fn harm_disk(
+fn damage_disk(
     world: &mut Cluster,
-    weather: &Weather,
+    profile: &FaultProfile,
     node: NodeId,
     harm: impl FnOnce(&mut Cluster) -> bool,
 ) {
-    let may = !weather.members_change() || world.does_without(node);
+    let may = !profile.members_change() || world.can_elect_without(node);
     world.crash(node, false);
     if may {
         harm(world);
@@ -219,14 +223,14 @@ fn shrink(world: &mut Cluster, with: u64, learners: bool) -> Result<(), Violatio
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Planned {
     pub(crate) at: Time,
-    pub(crate) deed: Deed,
+    pub(crate) action: Action,
 }
 
 /// Generates a random schedule that lasts until `end`. The writes use consecutive values, starting
 /// at 1.
-pub(crate) fn draw(weather: &Weather, random: &Random, end: Time) -> Vec<Planned> {
-    let mut nemesis = Nemesis { random: random.derive("nemesis"), weather };
-    let mut aim = Aim::new(weather, random);
+pub(crate) fn draw(profile: &FaultProfile, random: &Random, end: Time) -> Vec<Planned> {
+    let mut nemesis = Nemesis { random: random.derive("nemesis"), profile };
+    let mut targeted = TargetedFaults::new(profile, random);
     let [mut rot, mut files, mut segments, mut room] =
         ["rot", "files", "segments", "room"].map(|part| random.derive(part));
     let mut writers = random.derive("writers");
@@ -234,32 +238,32 @@ pub(crate) fn draw(weather: &Weather, random: &Random, end: Time) -> Vec<Planned
     let (mut value, mut read) = (1, 1);
     let mut at = Time::ZERO;
     while at < end {
-        nemesis.act(|deed| plan.push(Planned { at, deed }));
-        aim.act(at, &mut plan);
-        if rot.chance_ppm(weather.rot_ppm()) {
-            let node = NodeId(1 + rot.below(weather.nodes));
-            plan.push(Planned { at, deed: Deed::Rot { node, pick: rot.next_u64() } });
+        nemesis.act(|action| plan.push(Planned { at, action }));
+        targeted.act(at, &mut plan);
+        if rot.chance_ppm(profile.rot_ppm()) {
+            let node = NodeId(1 + rot.below(profile.nodes));
+            plan.push(Planned { at, action: Action::Rot { node, pick: rot.next_u64() } });
         }
-        if files.chance_ppm(weather.loss_of_file_ppm()) {
-            let node = NodeId(1 + files.below(weather.nodes));
-            plan.push(Planned { at, deed: Deed::LoseSnapshot { node } });
+        if files.chance_ppm(profile.loss_of_file_ppm()) {
+            let node = NodeId(1 + files.below(profile.nodes));
+            plan.push(Planned { at, action: Action::LoseSnapshot { node } });
         }
-        if segments.chance_ppm(weather.loss_of_file_ppm()) {
-            let node = NodeId(1 + segments.below(weather.nodes));
-            let deed = Deed::LoseSegment { node, pick: segments.next_u64() };
-            plan.push(Planned { at, deed });
+        if segments.chance_ppm(profile.loss_of_file_ppm()) {
+            let node = NodeId(1 + segments.below(profile.nodes));
+            let action = Action::LoseSegment { node, pick: segments.next_u64() };
+            plan.push(Planned { at, action });
         }
-        if room.chance_ppm(weather.full_ppm()) {
-            fill_up(weather, &mut room, at, &mut plan);
+        if room.chance_ppm(profile.full_ppm()) {
+            fill_up(profile, &mut room, at, &mut plan);
         }
-        while writers.chance_ppm(weather.write_ppm) {
-            let node = NodeId(1 + writers.below(weather.nodes));
-            plan.push(Planned { at, deed: Deed::Write { node, value } });
+        while writers.chance_ppm(profile.write_ppm) {
+            let node = NodeId(1 + writers.below(profile.nodes));
+            plan.push(Planned { at, action: Action::Write { node, value } });
             value += 1;
         }
-        if writers.chance_ppm(weather.read_ppm) {
-            let node = NodeId(1 + writers.below(weather.nodes));
-            plan.push(Planned { at, deed: Deed::Read { node, read } });
+        if writers.chance_ppm(profile.read_ppm) {
+            let node = NodeId(1 + writers.below(profile.nodes));
+            plan.push(Planned { at, action: Action::Read { node, read } });
             read += 1;
         }
         at += TICK;
@@ -270,89 +274,89 @@ pub(crate) fn draw(weather: &Weather, random: &Random, end: Time) -> Vec<Planned
 }
 
 /// Plans a period in which one disk or all disks are full.
-fn fill_up(weather: &Weather, random: &mut Random, at: Time, plan: &mut Vec<Planned>) {
+fn fill_up(profile: &FaultProfile, random: &mut Random, at: Time, plan: &mut Vec<Planned>) {
     let all = random.chance_ppm(300_000);
-    let one = NodeId(1 + random.below(weather.nodes));
-    for node in (1..=weather.nodes).map(NodeId).filter(|node| all || *node == one) {
+    let one = NodeId(1 + random.below(profile.nodes));
+    for node in (1..=profile.nodes).map(NodeId).filter(|node| all || *node == one) {
         let until = at + Duration::from_millis(random.between(500, 10_000));
-        plan.push(Planned { at, deed: Deed::Fill { node } });
-        plan.push(Planned { at: until, deed: Deed::MakeRoom { node } });
+        plan.push(Planned { at, action: Action::Fill { node } });
+        plan.push(Planned { at: until, action: Action::MakeRoom { node } });
     }
 }
 
 struct Nemesis<'a> {
     random: Random,
-    weather: &'a Weather,
+    profile: &'a FaultProfile,
 }
 
 impl Nemesis<'_> {
     /// Generates the faults for one tick.
-    fn act(&mut self, mut does: impl FnMut(Deed)) {
-        let Weather { crash_ppm, stop_ppm, partition_ppm, heal_ppm, restart_ppm, .. } =
-            *self.weather;
+    fn act(&mut self, mut does: impl FnMut(Action)) {
+        let FaultProfile { crash_ppm, stop_ppm, partition_ppm, heal_ppm, restart_ppm, .. } =
+            *self.profile;
         if self.random.chance_ppm(crash_ppm) {
             let node = self.node();
             does(match self.random.below(3) {
-                0 => Deed::CrashInWrite { node },
-                kind => Deed::Crash { node, noticed: kind == 1 },
+                0 => Action::CrashInWrite { node },
+                kind => Action::Crash { node, noticed: kind == 1 },
             });
         }
         if self.random.chance_ppm(restart_ppm) {
-            does(Deed::Restart { node: self.node() });
+            does(Action::Restart { node: self.node() });
         }
         if self.random.chance_ppm(stop_ppm) {
             let (node, millis) = (self.node(), self.random.between(10, 4_000));
-            does(Deed::Stop { node, duration: Duration::from_millis(millis) });
+            does(Action::Stop { node, duration: Duration::from_millis(millis) });
         }
         if self.random.chance_ppm(partition_ppm) {
             does(self.partition());
         }
         if self.random.chance_ppm(heal_ppm) {
-            does(Deed::Heal);
+            does(Action::Heal);
         }
-        if self.random.chance_ppm(self.weather.transfer_ppm) {
+        if self.random.chance_ppm(self.profile.transfer_ppm) {
             let to = self.random.chance_ppm(500_000).then(|| self.node());
-            does(Deed::Transfer { to });
+            does(Action::Transfer { to });
         }
-        if self.random.chance_ppm(self.weather.members_ppm) {
+        if self.random.chance_ppm(self.profile.members_ppm) {
             does(self.members());
         }
-        if self.random.chance_ppm(self.weather.slow_disk_ppm) {
-            does(Deed::Disk { node: self.node(), slow: self.random.chance_ppm(500_000) });
+        if self.random.chance_ppm(self.profile.slow_disk_ppm) {
+            does(Action::Disk { node: self.node(), slow: self.random.chance_ppm(500_000) });
         }
     }
 
-    fn partition(&mut self) -> Deed {
+    fn partition(&mut self) -> Action {
         match self.random.below(6) {
-            0 | 1 => Deed::Split { side: self.side() },
-            2 => Deed::Bridge { side: self.side(), bridge: self.node() },
-            3 => Deed::CutOneWay { from: self.node(), to: self.node() },
-            4 => Deed::Deafen { node: self.node() },
-            _ => Deed::Mute { node: self.node() },
+            0 | 1 => Action::Split { side: self.side() },
+            2 => Action::Bridge { side: self.side(), bridge: self.node() },
+            3 => Action::CutOneWay { from: self.node(), to: self.node() },
+            4 => Action::Deafen { node: self.node() },
+            _ => Action::Mute { node: self.node() },
         }
     }
 
     /// Picks a random set of voters and learners.
-    fn members(&mut self) -> Deed {
+    fn members(&mut self) -> Action {
         let first = self.node();
         let (mut voters, mut learners) = (vec![first], Vec::new());
-        for node in (1..=self.weather.nodes).map(NodeId).filter(|node| *node != first) {
+        for node in (1..=self.profile.nodes).map(NodeId).filter(|node| *node != first) {
             match self.random.below(10) {
                 0..=5 => voters.push(node),
                 6..=8 => learners.push(node),
                 _ => {}
             }
         }
-        Deed::Members { voters, learners }
+        Action::Members { voters, learners }
     }
 
     fn side(&mut self) -> Vec<NodeId> {
-        let nodes = (1..=self.weather.nodes).map(NodeId);
+        let nodes = (1..=self.profile.nodes).map(NodeId);
         nodes.filter(|_| self.random.chance_ppm(500_000)).collect()
     }
 
     fn node(&mut self) -> NodeId {
-        NodeId(1 + self.random.below(self.weather.nodes))
+        NodeId(1 + self.random.below(self.profile.nodes))
     }
 }
 
@@ -367,7 +371,7 @@ impl fmt::Display for Nodes<'_> {
     }
 }
 
-impl fmt::Display for Deed {
+impl fmt::Display for Action {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Write { node, value } => write!(f, "write {value} at {node}"),
@@ -419,6 +423,6 @@ impl fmt::Display for Deed {
 /// Formats the action as in `12.418003 crash n2, noticed`.
 impl fmt::Display for Planned {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:>12} {}", self.at.to_string(), self.deed)
+        write!(f, "{:>12} {}", self.at.to_string(), self.action)
     }
 }

@@ -15,13 +15,13 @@ use crate::{Failure, check_history};
 /// The history and its pending operations. All clients of a server are recorded as a single client
 /// that pipelines its requests.
 #[derive(Default)]
-pub(super) struct Seen {
+pub(super) struct Recorder {
     history: HistoryOf<Register>,
     writes: BTreeMap<u64, OpId>,
     reads: BTreeMap<u64, OpId>,
 }
 
-impl Seen {
+impl Recorder {
     pub(super) fn writes(&mut self, now: Time, node: NodeId, value: u64) {
         let input = Input::Write(told(value));
         self.writes.insert(value, self.history.invoke(ClientId(node.0), nanos(now), input));
@@ -89,7 +89,7 @@ mod tests {
     fn a_stale_read_is_detected() {
         for (asked_ms, fine) in [(1, true), (30, false)] {
             let at = |ms| Time::ZERO + Duration::from_millis(ms);
-            let mut seen = Seen::default();
+            let mut seen = Recorder::default();
             seen.writes(at(0), NodeId(1), 7);
             if asked_ms == 1 {
                 seen.reads(at(1), NodeId(2), 1);
@@ -108,7 +108,7 @@ mod tests {
     /// unanswered one.
     #[test]
     fn a_read_may_see_a_write_of_unknown_outcome_but_not_a_refused_write() {
-        let mut seen = Seen::default();
+        let mut seen = Recorder::default();
         let (now, node) = (Time::ZERO, NodeId(1));
         seen.writes(now, node, 7);
         seen.write_refused(now, 7);
@@ -116,7 +116,7 @@ mod tests {
         seen.read(now, 1, Some(7));
         let failure = seen.judge(CHECKER_STEPS).expect_err("nobody wrote it");
         assert_eq!((failure.kind, &*failure.property), (FailureKind::Safety, "linearizable"));
-        let mut seen = Seen::default();
+        let mut seen = Recorder::default();
         seen.writes(now, node, 8);
         seen.reads(now, node, 1);
         seen.read(now, 1, Some(8));

@@ -7,9 +7,9 @@ use quorate_contracts::{NodeId, StateMachine, Time};
 use quorate_sim::{MessageFault, World};
 
 use super::STORM;
-use super::plan::{self, Deed, Planned, TICK};
-use super::recorder::Seen;
-use crate::ledger::{Ask, Clerk, Ledger, Told};
+use super::plan::{self, Action, Planned, TICK};
+use super::recorder::Recorder;
+use crate::ledger::{Ask, Clerk, Ledger, LedgerReply};
 use crate::script::{Keep, Script, Scripted};
 use crate::{Failure, Report, Summary};
 
@@ -29,13 +29,13 @@ pub(super) struct Run {
     /// The values that a clerk rejected.
     refused: BTreeSet<u64>,
     /// The history for the checker.
-    seen: Seen,
+    seen: Recorder,
 }
 
 impl Run {
     pub(super) fn new(script: Script, keep: Keep) -> Self {
         let make = |node, seed| (Ledger::default(), Clerk::new(node, seed));
-        let mut world = World::new(script.seed, script.weather.world(keep.trace), make);
+        let mut world = World::new(script.seed, script.profile.world(keep.trace), make);
         script.prepare(keep, &mut world);
         Self {
             script,
@@ -45,26 +45,26 @@ impl Run {
             told_length: 0,
             reads: BTreeMap::new(),
             refused: BTreeSet::new(),
-            seen: Seen::default(),
+            seen: Recorder::default(),
         }
     }
 
     /// Runs the planned faults and client operations.
     fn storm(&mut self) -> Result<(), Failure> {
-        for Planned { at, deed } in std::mem::take(&mut self.script.plan) {
+        for Planned { at, action } in std::mem::take(&mut self.script.plan) {
             self.world.run_until(at)?;
             self.collect()?;
-            self.perform(&deed)?;
+            self.perform(&action)?;
         }
         self.world.run_until(Time::ZERO + STORM)?;
         self.collect()
     }
 
-    fn perform(&mut self, deed: &Deed) -> Result<(), Failure> {
-        match deed {
-            Deed::Write { node, value } => self.write(*node, *value),
-            Deed::Read { node, read } => self.read(*node, *read),
-            harm => Ok(harm.harm(&mut self.world, &self.script.weather)?),
+    fn perform(&mut self, action: &Action) -> Result<(), Failure> {
+        match action {
+            Action::Write { node, value } => self.write(*node, *value),
+            Action::Read { node, read } => self.read(*node, *read),
+            harm => Ok(harm.harm(&mut self.world, &self.script.profile)?),
         }
     }
 
@@ -89,20 +89,20 @@ impl Run {
             self.world.say(Some(node), || format!("tells {told:?}"));
             let now = self.world.now();
             match told {
-                Told::Written { value, length } => {
+                LedgerReply::Written { value, length } => {
                     self.seen.written(now, value);
                     self.acknowledged.insert(value);
                     self.told_length = self.told_length.max(length);
                 }
-                Told::Read { read, length, newest } => {
+                LedgerReply::Read { read, length, newest } => {
                     self.seen.read(now, read, newest);
                     self.read_found(node, read, length)?;
                 }
-                Told::WriteRefused { value } => {
+                LedgerReply::WriteRefused { value } => {
                     self.seen.write_refused(now, value);
                     self.refused.insert(value);
                 }
-                Told::ReadRefused { read } => {
+                LedgerReply::ReadRefused { read } => {
                     self.seen.read_refused(now, read);
                     self.reads.remove(&read);
                 }
@@ -140,14 +140,14 @@ impl Run {
         // Wait for pauses to end, so that every server can accept the final writes.
         self.world.run_for(Duration::from_secs(5))?;
         for value in first..first + 3 {
-            self.write(NodeId(1 + value % self.script.weather.nodes), value)?;
+            self.write(NodeId(1 + value % self.script.profile.nodes), value)?;
         }
         let mut all_vote = false;
         loop {
             self.world.run_for(TICK)?;
             self.collect()?;
             for value in std::mem::take(&mut self.refused).range(first..) {
-                self.write(NodeId(1 + value % self.script.weather.nodes), *value)?;
+                self.write(NodeId(1 + value % self.script.profile.nodes), *value)?;
             }
             let written = (first..first + 3).all(|value| self.acknowledged.contains(&value));
             // Retry at a rate that is realistic for an operator.
@@ -232,7 +232,7 @@ impl Scripted for Run {
         self.world.now()
     }
 
-    fn mishaps(&mut self) -> Vec<MessageFault> {
+    fn message_faults(&mut self) -> Vec<MessageFault> {
         self.world.network().recorded().to_vec()
     }
 
@@ -245,7 +245,7 @@ impl Scripted for Run {
     }
 
     fn report(&self, failure: Failure) -> Report {
-        let setting = self.script.weather.to_string();
+        let setting = self.script.profile.to_string();
         Report::of(self.script.name.clone(), self.script.seed, setting, failure, &self.world)
     }
 }

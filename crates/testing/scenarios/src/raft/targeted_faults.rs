@@ -8,29 +8,29 @@ use std::time::Duration;
 
 use quorate_contracts::{Random, Time};
 
-use super::fault_profile::Weather;
-use super::plan::{Deed, Planned, TICK};
+use super::fault_profile::FaultProfile;
+use super::plan::{Action, Planned, TICK};
 
 /// Generates targeted faults from a separate random stream.
-pub(super) struct Aim<'a> {
+pub(super) struct TargetedFaults<'a> {
     random: Random,
-    weather: &'a Weather,
+    profile: &'a FaultProfile,
 }
 
-impl<'a> Aim<'a> {
-    pub(super) fn new(weather: &'a Weather, random: &Random) -> Self {
-        Self { random: random.derive("aimed"), weather }
+impl<'a> TargetedFaults<'a> {
+    pub(super) fn new(profile: &'a FaultProfile, random: &Random) -> Self {
+        Self { random: random.derive("aimed"), profile }
     }
 
     /// Plans one tick's fault and its follow-up actions.
     pub(super) fn act(&mut self, at: Time, plan: &mut Vec<Planned>) {
-        if !self.random.chance_ppm(self.weather.aimed_ppm) {
+        if !self.random.chance_ppm(self.profile.targeted_ppm) {
             return;
         }
         match self.random.below(10) {
             0..=1 => {
                 let noticed = self.random.chance_ppm(500_000);
-                plan.push(Planned { at, deed: Deed::CrashLeader { noticed } });
+                plan.push(Planned { at, action: Action::CrashLeader { noticed } });
             }
             2..=5 => {
                 self.cut_off(at, plan);
@@ -42,11 +42,11 @@ impl<'a> Aim<'a> {
     /// Temporarily isolates the leader and some followers from the other servers. Returns the
     /// number of isolated followers.
     fn cut_off(&mut self, at: Time, plan: &mut Vec<Planned>) -> u64 {
-        let with = self.random.below(self.weather.nodes / 2 + 1);
+        let with = self.random.below(self.profile.nodes / 2 + 1);
         let noticed = self.random.chance_ppm(300_000);
-        plan.push(Planned { at, deed: Deed::CutOff { with, noticed } });
+        plan.push(Planned { at, action: Action::CutOff { with, noticed } });
         let heal_at = at + Duration::from_millis(self.random.between(300, 6_000));
-        plan.push(Planned { at: heal_at, deed: Deed::Heal });
+        plan.push(Planned { at: heal_at, action: Action::Heal });
         with
     }
 
@@ -54,14 +54,14 @@ impl<'a> Aim<'a> {
     /// changes that would turn the isolated servers into a majority.
     fn secede(&mut self, at: Time, plan: &mut Vec<Planned>) {
         let with = self.cut_off(at, plan);
-        if !self.weather.members_change() {
+        if !self.profile.members_change() {
             return;
         }
         let (mut at, mut with) = (at, with);
         for _ in 0..1 + self.random.below(3) {
             at += TICK * self.random.below(5) as u32;
             let learners = self.random.chance_ppm(500_000);
-            plan.push(Planned { at, deed: Deed::Shrink { with, learners } });
+            plan.push(Planned { at, action: Action::Shrink { with, learners } });
             with = self.random.below(with + 1);
         }
     }

@@ -7,15 +7,15 @@ use std::time::Duration;
 use quorate_contracts::{GroupId, NodeId, Service, StateMachine, Time};
 use quorate_raft::Raft;
 use quorate_roster::{
-    Change, List, NotChanged, Registrar, RegistrarRequest, Roster, Seats, Standing, Ticket,
-    standing,
+    Change, Convergence, GroupMembers, List, NotChanged, Registrar, RegistrarRequest, Roster,
+    Ticket, convergence,
 };
 use quorate_sim::{Groups, Handle, Violation, WorldOptions};
 
 use super::{FOUNDERS, member};
-use crate::ledger::{Ask, Clerk, Ledger, Told};
-use crate::raft::fault_profile::Weather;
-use crate::raft::plan::Deed;
+use crate::ledger::{Ask, Clerk, Ledger, LedgerReply};
+use crate::raft::fault_profile::FaultProfile;
+use crate::raft::plan::Action;
 use crate::{Failure, Report, Summary};
 
 type Checked = Result<(), Violation>;
@@ -27,8 +27,8 @@ pub(super) struct Cluster {
 }
 
 impl Cluster {
-    pub(super) fn new(seed: u64, weather: &Weather, trace: bool, ledgers: u64) -> Self {
-        let options = WorldOptions { founders: Some(FOUNDERS), ..weather.world(trace) };
+    pub(super) fn new(seed: u64, profile: &FaultProfile, trace: bool, ledgers: u64) -> Self {
+        let options = WorldOptions { founders: Some(FOUNDERS), ..profile.world(trace) };
         let mut groups = Groups::default();
         let registry = groups.add_registry(founders());
         let ledger =
@@ -53,7 +53,7 @@ impl Cluster {
 
     /// Removes and returns the replies to writers. Each reply is paired with the index of its
     /// ledger.
-    pub(super) fn take_told(&mut self) -> Vec<(usize, Told)> {
+    pub(super) fn take_ledger_replies(&mut self) -> Vec<(usize, LedgerReply)> {
         let ledgers = self.ledgers.iter().enumerate();
         let told = |(nth, ledger): (usize, &Handle<Clerk>)| {
             ledger.take_replies().into_iter().map(move |(_, told)| (nth, told))
@@ -63,8 +63,8 @@ impl Cluster {
 
     /// Returns the progress of a server's groups in adopting the member list, or `None` if the
     /// server is down.
-    pub(super) fn standing(&self, node: NodeId) -> Option<Standing> {
-        self.servers.standing(node)
+    pub(super) fn convergence(&self, node: NodeId) -> Option<Convergence> {
+        self.servers.convergence(node)
     }
 
     /// The latest member list known to the given server.
@@ -96,8 +96,8 @@ impl Cluster {
 
     /// Injects a fault. If the fault targets the leader, it is applied to the system group's
     /// leader.
-    pub(super) fn harm(&mut self, deed: &Deed, weather: &Weather) -> Checked {
-        deed.harm(&mut self.servers, weather)
+    pub(super) fn harm(&mut self, action: &Action, profile: &FaultProfile) -> Checked {
+        action.harm(&mut self.servers, profile)
     }
 
     /// Whether a server has left every group, whatever the outcome of any pending membership
@@ -150,12 +150,13 @@ impl Cluster {
     ) -> Result<(), String> {
         let leader = self.servers.leader_of(id).and_then(|id| self.servers.replica(group, id));
         let leader = leader.ok_or_else(|| format!("nobody leads{}", self.describe(group)))?;
-        let seats = seats(leader.raft());
-        if !leader.raft().has_settled_membership() || standing(&seats, wanted) != Standing::Complete
+        let group_members = group_members(leader.raft());
+        if !leader.raft().has_settled_membership()
+            || convergence(&group_members, wanted) != Convergence::Complete
         {
             let version = wanted.version.0;
             let members = wanted.members.keys();
-            return Err(format!("{seats:?} is not yet list {version}, {members:?}"));
+            return Err(format!("{group_members:?} is not yet list {version}, {members:?}"));
         }
         let expected = (leader.raft().last(), leader.raft().commit(), leader.machine().digest());
         for id in wanted.members.keys() {
@@ -224,7 +225,7 @@ fn founders() -> List {
     (1..=FOUNDERS).map(NodeId).map(|id| (id, member(id, true))).collect()
 }
 
-fn seats(raft: &Raft) -> Seats {
+fn group_members(raft: &Raft) -> GroupMembers {
     let members = raft.membership();
-    Seats { voters: members.voters.clone(), learners: members.learners.clone() }
+    GroupMembers { voters: members.voters.clone(), learners: members.learners.clone() }
 }

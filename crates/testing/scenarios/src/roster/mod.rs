@@ -20,13 +20,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use quorate_contracts::{NodeId, Random, Time};
-use quorate_roster::{Change, Edit, List, Member, Roster, RosterVersion, Standing};
+use quorate_roster::{Change, Convergence, Edit, List, Member, Roster, RosterVersion};
 use quorate_sim::MessageFault;
 
-use crate::ledger::{Ask, Told};
+use crate::ledger::{Ask, LedgerReply};
 use crate::raft::STORM;
-use crate::raft::fault_profile::Weather;
-use crate::raft::plan::{Deed, TICK};
+use crate::raft::fault_profile::FaultProfile;
+use crate::raft::plan::{Action, TICK};
 use crate::script::{self, Keep, Script, Scripted};
 use crate::{Failure, Report, RunOptions, Summary};
 use cluster::Cluster;
@@ -46,7 +46,7 @@ const LEDGERS: u64 = 2;
 /// How long recovery may take once faults have stopped.
 const CALM_MAX: Duration = Duration::from_secs(150);
 /// The timeout after which an incomplete change is rolled back.
-const PATIENCE: Duration = Duration::from_secs(8);
+const TIMEOUT: Duration = Duration::from_secs(8);
 
 /// Runs the scenario with one seed. If the run fails and `options` enables shrinking, the failure
 /// is reduced to a smaller test case. Shrinking removes actions and fault types, but keeps message
@@ -61,8 +61,8 @@ pub fn run_upgrade(seed: u64, options: &RunOptions) -> Result<Summary, Box<Repor
 }
 
 fn draw(name: &str, seed: u64) -> Script {
-    let weather = Weather::draw(&mut Random::new(seed).derive("weather")).with_room();
-    Script::draw(name.to_string(), seed, weather.over(Some(SERVERS)))
+    let profile = FaultProfile::draw(&mut Random::new(seed).derive("weather")).with_room();
+    Script::draw(name.to_string(), seed, profile.over(Some(SERVERS)))
 }
 
 /// A requested membership change.
@@ -96,7 +96,7 @@ impl Run {
         let ledgers = LEDGERS + u64::from(upgrades);
         let mut random = Random::new(script.seed).derive("members");
         Self {
-            cluster: Cluster::new(script.seed, &script.weather, keep.trace, ledgers),
+            cluster: Cluster::new(script.seed, &script.profile, keep.trace, ledgers),
             script,
             change_ppm: random.between(5_000, 60_000) as u32,
             random,
@@ -122,8 +122,8 @@ impl Run {
                 (None, _) => {}
             }
         }
-        for (ledger, told) in self.cluster.take_told() {
-            if let Told::Written { value, .. } = told {
+        for (ledger, told) in self.cluster.take_ledger_replies() {
+            if let LedgerReply::Written { value, .. } = told {
                 self.written[ledger].insert(value);
             }
         }
@@ -145,18 +145,18 @@ impl Run {
         Ok(())
     }
 
-    fn perform(&mut self, deed: &Deed) -> Result<(), Failure> {
-        match deed {
-            Deed::Write { node, value } => self.write(*node, *value),
+    fn perform(&mut self, action: &Action) -> Result<(), Failure> {
+        match action {
+            Action::Write { node, value } => self.write(*node, *value),
             // Skip these actions. This scenario changes membership only through the member list,
             // and it does not damage disks.
-            Deed::Read { .. }
-            | Deed::Members { .. }
-            | Deed::Shrink { .. }
-            | Deed::Rot { .. }
-            | Deed::LoseSnapshot { .. }
-            | Deed::LoseSegment { .. } => Ok(()),
-            harm => Ok(self.cluster.harm(harm, &self.script.weather)?),
+            Action::Read { .. }
+            | Action::Members { .. }
+            | Action::Shrink { .. }
+            | Action::Rot { .. }
+            | Action::LoseSnapshot { .. }
+            | Action::LoseSegment { .. } => Ok(()),
+            harm => Ok(self.cluster.harm(harm, &self.script.profile)?),
         }
     }
 
@@ -172,15 +172,15 @@ impl Run {
         let node = self.any_server();
         let edit = self.draw_edit(node);
         let Some(Asked { at, before, made, until }) = &self.asked else {
-            if wants && self.cluster.standing(node) > Some(Standing::Unsettled) {
+            if wants && self.cluster.convergence(node) > Some(Convergence::Unsettled) {
                 let Roster { version, members: before } = self.cluster.roster(node);
                 self.ask(node, version, edit)?;
-                self.asked = Some(Asked { at: node, before, made: None, until: now + PATIENCE });
+                self.asked = Some(Asked { at: node, before, made: None, until: now + TIMEOUT });
             }
             return Ok(());
         };
         let (at, before) = (*at, before.clone());
-        let settled = self.cluster.standing(at) >= Some(Standing::Settled);
+        let settled = self.cluster.convergence(at) >= Some(Convergence::Settled);
         match made {
             Some(version) if *version == self.cluster.roster(at).version && !settled => {
                 if now < *until {
@@ -307,7 +307,7 @@ impl Scripted for Run {
         while self.cluster.now() < Time::ZERO + STORM {
             self.tick()?;
             while let Some(planned) = plan.next_if(|planned| planned.at <= self.cluster.now()) {
-                self.perform(&planned.deed)?;
+                self.perform(&planned.action)?;
             }
             self.change_something()?;
             self.replace_somebody();
@@ -321,7 +321,7 @@ impl Scripted for Run {
     }
 
     /// Message faults are not recorded, because the recording does not distinguish between groups.
-    fn mishaps(&mut self) -> Vec<MessageFault> {
+    fn message_faults(&mut self) -> Vec<MessageFault> {
         Vec::new()
     }
 
@@ -334,8 +334,8 @@ impl Scripted for Run {
     }
 
     fn report(&self, failure: Failure) -> Report {
-        let Script { name, seed, weather, .. } = &self.script;
-        self.cluster.report(name, *seed, weather.to_string(), failure)
+        let Script { name, seed, profile, .. } = &self.script;
+        self.cluster.report(name, *seed, profile.to_string(), failure)
     }
 }
 

@@ -13,7 +13,7 @@ use quorate_zk::wire::{
 };
 
 use super::history::{ClientId, History, Watch};
-use super::recorder::{Answerer, Op as Seen, counted};
+use super::recorder::{Answerer, Op as Recorder, counted};
 use crate::Failure;
 
 /// The requested session timeout.
@@ -77,12 +77,12 @@ struct InFlight {
     /// The highest zxid that had been acknowledged to any client by the time this request was sent.
     floor: i64,
     /// The operation in the checker's history, if any.
-    seen: Option<Seen>,
+    seen: Option<Recorder>,
 }
 
 /// An action that the client requests from its driver.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) enum Wish {
+pub(super) enum ClientAction {
     /// Connect to a random server after a delay.
     Connect,
     /// Send this packet, which has no length prefix.
@@ -110,7 +110,7 @@ struct Reading {
 
 /// A client's workload.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Diet {
+pub(crate) enum Workload {
     /// All operations.
     All,
     /// Only the ready-file protocol (section 2.3 of the paper): one client changes the
@@ -121,7 +121,7 @@ pub(crate) enum Diet {
 /// One client.
 pub(super) struct Client {
     pub(super) id: ClientId,
-    diet: Diet,
+    workload: Workload,
     random: Random,
     /// Whether the client's reads must see all previously acknowledged writes (ZK-8).
     linearizable: bool,
@@ -151,14 +151,14 @@ pub(super) struct Client {
     pub(super) gone: BTreeSet<String>,
     /// If true, the client keeps its session alive but sends no new requests.
     pub(super) quiet: bool,
-    pub(super) wishes: Vec<Wish>,
+    pub(super) actions: Vec<ClientAction>,
 }
 
 impl Client {
-    pub(super) fn new(id: ClientId, diet: Diet, random: Random) -> Self {
+    pub(super) fn new(id: ClientId, workload: Workload, random: Random) -> Self {
         Self {
             id,
-            diet,
+            workload,
             random,
             linearizable: id.0 % 3 == 2,
             phase: Phase::Away,
@@ -181,7 +181,7 @@ impl Client {
             ephemerals: BTreeSet::new(),
             gone: BTreeSet::new(),
             quiet: false,
-            wishes: Vec::new(),
+            actions: Vec::new(),
         }
     }
 
@@ -211,7 +211,7 @@ impl Client {
             password: self.password.to_vec(),
             read_only: Some(false),
         };
-        self.wishes.push(Wish::Send(request.encode().slice(4..)));
+        self.actions.push(ClientAction::Send(request.encode().slice(4..)));
     }
 
     /// Handles a lost connection. In-flight requests have an unknown outcome.
@@ -222,11 +222,11 @@ impl Client {
             seen.into_iter().for_each(|seen| history.seen.unknown(seen));
         }
         self.reading = Reading::default();
-        self.wishes.push(Wish::Connect);
+        self.actions.push(ClientAction::Connect);
     }
 
     fn hang_up(&mut self, history: &mut History) {
-        self.wishes.push(Wish::HangUp);
+        self.actions.push(ClientAction::HangUp);
         self.lost(history);
     }
 
@@ -256,7 +256,7 @@ impl Client {
         if self.id == ClientId(0) {
             return self.configure(floor, history);
         }
-        if self.diet == Diet::ReadyFile {
+        if self.workload == Workload::ReadyFile {
             return self.read_configuration(floor, history);
         }
         match self.random.below(12) {
@@ -335,7 +335,7 @@ impl Client {
     }
 
     /// Links the latest request to an operation in the checker's history.
-    fn seen_as(&mut self, seen: Seen) {
+    fn seen_as(&mut self, seen: Recorder) {
         if let Some(asked) = self.in_flight.back_mut() {
             asked.seen = Some(seen);
         }
@@ -392,7 +392,7 @@ impl Client {
         out.int(xid);
         out.int(opcode);
         body(&mut out);
-        self.wishes.push(Wish::Send(out.finish().slice(4..)));
+        self.actions.push(ClientAction::Send(out.finish().slice(4..)));
     }
 
     /// Handles a packet whose length prefix has been removed.
@@ -506,7 +506,7 @@ impl Client {
     /// Records a reply in the checker's history.
     fn record(
         &self,
-        seen: Seen,
+        seen: Recorder,
         asked: &Asked,
         header: ReplyHeader,
         mut body: JuteReader<'_>,

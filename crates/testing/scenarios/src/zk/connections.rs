@@ -26,7 +26,7 @@ pub(super) enum Arrived {
 }
 
 /// An event in flight.
-enum Carried {
+enum InTransit {
     /// An event for a client. Events from an earlier connection are dropped.
     ToClient { client: ClientId, connection: Option<ConnectionId>, what: Arrived },
     /// The oldest queued packet reaches the server.
@@ -35,11 +35,11 @@ enum Carried {
     Taken { connection: ConnectionId },
 }
 
-struct Cable {
+struct Connection {
     client: ClientId,
     server: NodeId,
     /// The server's process generation when the connection was opened.
-    life: u64,
+    generation: u64,
     /// The events that have not reached the server yet, in order. Each one opens the connection,
     /// carries a packet or closes the connection.
     up: VecDeque<ClientRequest>,
@@ -50,11 +50,11 @@ struct Cable {
 }
 
 /// All connections.
-pub(super) struct Cables {
+pub(super) struct Connections {
     random: Random,
-    cables: BTreeMap<ConnectionId, Cable>,
+    links: BTreeMap<ConnectionId, Connection>,
     current: BTreeMap<ClientId, ConnectionId>,
-    events: BTreeMap<(Time, u64), Carried>,
+    events: BTreeMap<(Time, u64), InTransit>,
     scheduled: u64,
     next: u64,
 }
@@ -63,11 +63,11 @@ pub(super) struct Cables {
 /// the data.
 const STOPPED_RETRY: Duration = Duration::from_millis(10);
 
-impl Cables {
+impl Connections {
     pub(super) fn new(random: Random) -> Self {
         Self {
             random,
-            cables: BTreeMap::new(),
+            links: BTreeMap::new(),
             current: BTreeMap::new(),
             events: BTreeMap::new(),
             scheduled: 0,
@@ -80,7 +80,7 @@ impl Cables {
         self.events.first_key_value().map(|((at, _), _)| *at)
     }
 
-    fn schedule(&mut self, at: Time, what: Carried) {
+    fn schedule(&mut self, at: Time, what: InTransit) {
         self.scheduled += 1;
         self.events.insert((at, self.scheduled), what);
     }
@@ -93,7 +93,7 @@ impl Cables {
     pub(super) fn want(&mut self, now: Time, client: ClientId) {
         let at = now + Duration::from_millis(self.random.between(5, 200));
         let what = Arrived::Wanted;
-        self.schedule(at, Carried::ToClient { client, connection: None, what });
+        self.schedule(at, InTransit::ToClient { client, connection: None, what });
     }
 
     /// Makes a connection to a server, if it is up.
@@ -109,10 +109,10 @@ impl Cables {
         let mut secret = [0; 16];
         secret[..8].copy_from_slice(&self.random.next_u64().to_be_bytes());
         let (peer, port, certificate) = (IpAddr::V4(Ipv4Addr::LOCALHOST), 4_000, None);
-        let life = world.life(server);
+        let generation = world.generation(server);
         let up = VecDeque::new();
-        let cable = Cable { client, server, life, up, up_at: now, down_at: now };
-        self.cables.insert(connection, cable);
+        let link = Connection { client, server, generation, up, up_at: now, down_at: now };
+        self.links.insert(connection, link);
         self.current.insert(client, connection);
         self.carry_up(
             now,
@@ -138,19 +138,19 @@ impl Cables {
 
     fn carry_up(&mut self, now: Time, connection: ConnectionId, request: ClientRequest) {
         let delay = self.delay();
-        let Some(cable) = self.cables.get_mut(&connection) else { return };
-        cable.up.push_back(request);
-        cable.up_at = cable.up_at.max(now + delay);
-        let at = cable.up_at;
-        self.schedule(at, Carried::ToServer { connection });
+        let Some(link) = self.links.get_mut(&connection) else { return };
+        link.up.push_back(request);
+        link.up_at = link.up_at.max(now + delay);
+        let at = link.up_at;
+        self.schedule(at, InTransit::ToServer { connection });
     }
 
     fn carry_down(&mut self, now: Time, connection: ConnectionId, what: Arrived) {
         let delay = self.delay();
-        let Some(cable) = self.cables.get_mut(&connection) else { return };
-        cable.down_at = cable.down_at.max(now + delay);
-        let (at, client) = (cable.down_at, cable.client);
-        self.schedule(at, Carried::ToClient { client, connection: Some(connection), what });
+        let Some(link) = self.links.get_mut(&connection) else { return };
+        link.down_at = link.down_at.max(now + delay);
+        let (at, client) = (link.down_at, link.client);
+        self.schedule(at, InTransit::ToClient { client, connection: Some(connection), what });
     }
 
     /// Forwards a server's output to its client.
@@ -163,7 +163,7 @@ impl Cables {
             }
             ClientReply::TellWhenOut { connection } => {
                 let at = now + self.delay();
-                self.schedule(at, Carried::Taken { connection });
+                self.schedule(at, InTransit::Taken { connection });
             }
             ClientReply::Close { connection } => self.carry_down(now, connection, Arrived::Gone),
             ClientReply::Pause { .. }
@@ -174,12 +174,13 @@ impl Cables {
 
     /// Closes the connections of crashed servers and notifies their clients.
     pub(super) fn notice_deaths(&mut self, world: &World<Server>) {
-        let is_dead = |c: &Cable| !world.is_up(c.server) || world.life(c.server) != c.life;
+        let is_dead =
+            |c: &Connection| !world.is_up(c.server) || world.generation(c.server) != c.generation;
         let dead: Vec<ConnectionId> =
-            self.cables.iter().filter(|(_, c)| is_dead(c)).map(|(id, _)| *id).collect();
+            self.links.iter().filter(|(_, c)| is_dead(c)).map(|(id, _)| *id).collect();
         for connection in dead {
             self.carry_down(world.now(), connection, Arrived::Gone);
-            self.cables.remove(&connection);
+            self.links.remove(&connection);
         }
     }
 
@@ -191,16 +192,16 @@ impl Cables {
     ) -> Result<Option<(ClientId, Arrived)>, Violation> {
         let Some((_, carried)) = self.events.pop_first() else { return Ok(None) };
         match carried {
-            Carried::ToClient { client, connection, what } => {
+            InTransit::ToClient { client, connection, what } => {
                 Ok(self.reaches_client(client, connection, &what).then_some((client, what)))
             }
-            Carried::Taken { connection } => {
-                if let Some(cable) = self.cables.get(&connection) {
-                    world.request(cable.server, ClientRequest::Out { connection })?;
+            InTransit::Taken { connection } => {
+                if let Some(link) = self.links.get(&connection) {
+                    world.request(link.server, ClientRequest::Out { connection })?;
                 }
                 Ok(None)
             }
-            Carried::ToServer { connection } => {
+            InTransit::ToServer { connection } => {
                 self.reaches_server(world, connection)?;
                 Ok(None)
             }
@@ -228,17 +229,17 @@ impl Cables {
         world: &mut World<Server>,
         connection: ConnectionId,
     ) -> Result<(), Violation> {
-        let Some(cable) = self.cables.get_mut(&connection) else { return Ok(()) };
-        let Some(request) = cable.up.front().cloned() else { return Ok(()) };
+        let Some(link) = self.links.get_mut(&connection) else { return Ok(()) };
+        let Some(request) = link.up.front().cloned() else { return Ok(()) };
         let last = matches!(request, ClientRequest::Closed { .. });
-        if !world.request(cable.server, request)? {
+        if !world.request(link.server, request)? {
             let at = world.now() + STOPPED_RETRY;
-            self.schedule(at, Carried::ToServer { connection });
+            self.schedule(at, InTransit::ToServer { connection });
             return Ok(());
         }
-        cable.up.pop_front();
+        link.up.pop_front();
         if last {
-            self.cables.remove(&connection);
+            self.links.remove(&connection);
         }
         Ok(())
     }

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use quorate_zk::command::Stat;
 
-use super::recorder::Seen;
+use super::recorder::Recorder;
 use crate::Failure;
 
 /// A client of the scenario.
@@ -60,7 +60,7 @@ pub(super) struct History {
     /// The number of session expirations reported to clients.
     pub(super) expired: u64,
     /// The histories for the checker.
-    pub(super) seen: Seen,
+    pub(super) seen: Recorder,
 }
 
 fn broken<T>(property: &str, what: String) -> Result<T, Failure> {

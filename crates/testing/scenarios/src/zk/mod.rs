@@ -22,13 +22,13 @@ use quorate_zk::server::{Server, ServerConfig};
 use quorate_zk::tree::Tree;
 
 use crate::raft::STORM;
-use crate::raft::fault_profile::Weather;
-use crate::raft::plan::{self, Deed, Planned};
+use crate::raft::fault_profile::FaultProfile;
+use crate::raft::plan::{self, Action, Planned};
 use crate::script::{self, Keep, Script, Scripted};
 use crate::{Failure, Report, RunOptions, Summary};
-pub(crate) use client::Diet;
-use client::{COUNTER, Client, Wish};
-use connections::{Arrived, Cables};
+pub(crate) use client::Workload;
+use client::{COUNTER, Client, ClientAction};
+use connections::{Arrived, Connections};
 use history::{ClientId, History};
 
 /// The scenario's name.
@@ -43,24 +43,24 @@ const CLIENTS: usize = 6;
 /// Runs the scenario with one seed. If the run fails and `options` enables shrinking, the failure
 /// is reduced to a smaller test case.
 pub fn run(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
-    run_with(NAME, Diet::All, seed, options)
+    run_with(NAME, Workload::All, seed, options)
 }
 
 /// Runs one seed of the ready-file protocol. If a client sees the ready file and the watch on that
 /// file does not fire, the client must have read a single consistent configuration (ZK-12).
 pub fn run_ready_file(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
-    run_with(READY_FILE, Diet::ReadyFile, seed, options)
+    run_with(READY_FILE, Workload::ReadyFile, seed, options)
 }
 
 fn run_with(
     name: &str,
-    diet: Diet,
+    workload: Workload,
     seed: u64,
     options: &RunOptions,
 ) -> Result<Summary, Box<Report>> {
-    let weather = Weather::draw(&mut Random::new(seed).derive("weather")).with_room();
-    let script = Script::draw(name.to_string(), seed, weather);
-    script::run(script, options, |script, keep| Run::new(script, diet, keep))
+    let profile = FaultProfile::draw(&mut Random::new(seed).derive("weather")).with_room();
+    let script = Script::draw(name.to_string(), seed, profile);
+    script::run(script, options, |script, keep| Run::new(script, workload, keep))
 }
 
 /// Builds a server's initial tree and service.
@@ -71,7 +71,7 @@ pub(crate) fn service(node: NodeId, seed: u64) -> (Tree, Server) {
 pub(crate) struct Run {
     script: Script,
     pub(crate) world: World<Server>,
-    cables: Cables,
+    connections: Connections,
     clients: Vec<Client>,
     /// When each client acts next.
     act_at: Vec<Time>,
@@ -80,24 +80,24 @@ pub(crate) struct Run {
 }
 
 impl Run {
-    fn new(script: Script, diet: Diet, keep: Keep) -> Self {
-        let options = WorldOptions { wall_clock: true, ..script.weather.world(keep.trace) };
+    fn new(script: Script, workload: Workload, keep: Keep) -> Self {
+        let options = WorldOptions { wall_clock: true, ..script.profile.world(keep.trace) };
         let mut world = World::new(script.seed, options, service);
         script.prepare(keep, &mut world);
-        Self::over(script, diet, world)
+        Self::over(script, workload, world)
     }
 
     /// Creates a run on servers that were built with [`service`].
-    pub(crate) fn over(script: Script, diet: Diet, world: World<Server>) -> Self {
+    pub(crate) fn over(script: Script, workload: Workload, world: World<Server>) -> Self {
         let random = Random::new(script.seed);
-        let mut cables = Cables::new(random.derive("cables"));
+        let mut connections = Connections::new(random.derive("cables"));
         let client =
-            |id: usize| Client::new(ClientId(id), diet, random.derive(&format!("client {id}")));
-        (0..CLIENTS).for_each(|id| cables.want(Time::ZERO, ClientId(id)));
+            |id: usize| Client::new(ClientId(id), workload, random.derive(&format!("client {id}")));
+        (0..CLIENTS).for_each(|id| connections.want(Time::ZERO, ClientId(id)));
         Self {
             script,
             world,
-            cables,
+            connections,
             clients: (0..CLIENTS).map(client).collect(),
             act_at: vec![Time::ZERO; CLIENTS],
             pace: random.derive("pace"),
@@ -109,17 +109,17 @@ impl Run {
     pub(crate) fn live_until(&mut self, until: Time) -> Result<(), Failure> {
         loop {
             let acts = self.act_at.iter().copied().min();
-            let next = [self.cables.next_at(), acts].into_iter().flatten().min();
+            let next = [self.connections.next_at(), acts].into_iter().flatten().min();
             let next = next.map_or(until, |next| next.min(until)).max(self.world.now());
-            self.world.run_until_told(next)?;
+            self.world.run_until_reply(next)?;
             let replies = self.world.take_replies();
             let now = self.world.now();
             if !replies.is_empty() {
-                replies.into_iter().for_each(|(_, reply)| self.cables.reply(now, reply));
+                replies.into_iter().for_each(|(_, reply)| self.connections.reply(now, reply));
                 continue;
             }
-            if self.cables.next_at().is_some_and(|at| at <= now) {
-                if let Some((client, arrived)) = self.cables.arrive(&mut self.world)? {
+            if self.connections.next_at().is_some_and(|at| at <= now) {
+                if let Some((client, arrived)) = self.connections.arrive(&mut self.world)? {
                     self.arrived(client, arrived)?;
                 }
             } else if acts.is_some_and(|at| at <= now) {
@@ -146,7 +146,7 @@ impl Run {
         self.history.seen.clock(now);
         let client = &mut self.clients[id.0];
         match arrived {
-            Arrived::Wanted => self.cables.connect(&self.world, id),
+            Arrived::Wanted => self.connections.connect(&self.world, id),
             Arrived::Made(server) => client.connected(now, server),
             Arrived::Gone => client.lost(&mut self.history),
             Arrived::Packet(packet) => client.received(now, &packet, &mut self.history)?,
@@ -158,18 +158,18 @@ impl Run {
     /// Performs a client's requested actions.
     fn grant(&mut self, nth: usize) {
         let (now, id) = (self.world.now(), ClientId(nth));
-        for wish in std::mem::take(&mut self.clients[nth].wishes) {
-            match wish {
-                Wish::Connect => self.cables.want(now, id),
-                Wish::Send(packet) => self.cables.send(now, id, packet),
-                Wish::HangUp => self.cables.hang_up(now, id),
+        for action in std::mem::take(&mut self.clients[nth].actions) {
+            match action {
+                ClientAction::Connect => self.connections.want(now, id),
+                ClientAction::Send(packet) => self.connections.send(now, id, packet),
+                ClientAction::HangUp => self.connections.hang_up(now, id),
             }
         }
     }
 
-    pub(crate) fn perform(&mut self, deed: &Deed) -> Result<(), Failure> {
-        deed.harm(&mut self.world, &self.script.weather)?;
-        self.cables.notice_deaths(&self.world);
+    pub(crate) fn perform(&mut self, action: &Action) -> Result<(), Failure> {
+        action.harm(&mut self.world, &self.script.profile)?;
+        self.connections.notice_deaths(&self.world);
         self.ephemerals_have_owners()
     }
 
@@ -299,9 +299,9 @@ impl Run {
 
 impl Scripted for Run {
     fn run(&mut self) -> Result<(), Failure> {
-        for Planned { at, deed } in std::mem::take(&mut self.script.plan) {
+        for Planned { at, action } in std::mem::take(&mut self.script.plan) {
             self.live_until(at)?;
-            self.perform(&deed)?;
+            self.perform(&action)?;
         }
         self.live_until(Time::ZERO + STORM)?;
         self.calm()?;
@@ -312,7 +312,7 @@ impl Scripted for Run {
         self.world.now()
     }
 
-    fn mishaps(&mut self) -> Vec<MessageFault> {
+    fn message_faults(&mut self) -> Vec<MessageFault> {
         self.world.network().recorded().to_vec()
     }
 
@@ -325,15 +325,15 @@ impl Scripted for Run {
     }
 
     fn report(&self, failure: Failure) -> Report {
-        let Script { name, seed, weather, .. } = &self.script;
-        let setting = format!("{CLIENTS} clients; {weather}");
+        let Script { name, seed, profile, .. } = &self.script;
+        let setting = format!("{CLIENTS} clients; {profile}");
         Report::of(name.clone(), *seed, setting, failure, &self.world)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use quorate_sim::Happening;
+    use quorate_sim::TraceEventKind;
 
     use super::*;
 
@@ -346,9 +346,9 @@ mod tests {
                 panic!("\n{report}");
             }
         }
-        let weather = Weather::draw(&mut Random::new(1).derive("weather"));
-        let script = Script { plan: Vec::new(), ..Script::draw("calm".to_string(), 1, weather) };
-        let mut run = Run::new(script, Diet::ReadyFile, Keep::default());
+        let profile = FaultProfile::draw(&mut Random::new(1).derive("weather"));
+        let script = Script { plan: Vec::new(), ..Script::draw("calm".to_string(), 1, profile) };
+        let mut run = Run::new(script, Workload::ReadyFile, Keep::default());
         run.run().expect("without faults it goes well");
         let read = run.history.configurations;
         assert!(read > 100, "{read} configurations were read whole");
@@ -361,7 +361,7 @@ mod tests {
         let Err(report) = run(1, &options) else { panic!("the run passed") };
         assert!(report.failure.is_undecided() && report.shrunk.is_none(), "{report}");
         let last = report.trace.last().map(|event| &event.what);
-        assert!(matches!(last, Some(Happening::Undecided { .. })), "{last:?}");
+        assert!(matches!(last, Some(TraceEventKind::Undecided { .. })), "{last:?}");
     }
 
     /// ZK-2, ZK-3, ZK-5 to ZK-8, ZK-11, ZK-12: runs a few seeds. Use `quorate sim` to run

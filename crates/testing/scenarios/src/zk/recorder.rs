@@ -15,7 +15,7 @@ use crate::{Failure, check_history};
 
 /// Two histories of one run.
 #[derive(Debug, Default)]
-pub(super) struct Seen {
+pub(super) struct Recorder {
     /// Writes, conditional writes and reads after a `sync` (ZK-8), which must be linearizable.
     strict: HistoryOf<Kv>,
     /// Writes and all reads, which must satisfy the per-client guarantees.
@@ -37,7 +37,7 @@ pub(super) struct Answerer {
     pub(super) zxid: i64,
 }
 
-impl Seen {
+impl Recorder {
     pub(super) fn clock(&mut self, now: Time) {
         self.now = Nanos(now.as_nanos());
     }
@@ -146,17 +146,17 @@ mod tests {
         Answerer { server: NodeId(server), zxid }
     }
 
-    fn written(seen: &mut Seen, value: &str, zxid: i64) {
+    fn written(seen: &mut Recorder, value: &str, zxid: i64) {
         let op = seen.sets(A, "/d0", value);
         seen.done(op, by(1, zxid));
     }
 
-    fn read(seen: &mut Seen, client: Who, synced: bool, value: &str, by: Answerer) {
+    fn read(seen: &mut Recorder, client: Who, synced: bool, value: &str, by: Answerer) {
         let op = seen.reads(client, "/d0", synced);
         seen.found(op, value.into(), by);
     }
 
-    fn broken(seen: &Seen) -> Option<String> {
+    fn broken(seen: &Recorder) -> Option<String> {
         let failure = seen.judge(CHECKER_STEPS).err()?;
         assert!(!failure.is_undecided(), "{failure:?}");
         Some(failure.property)
@@ -166,7 +166,7 @@ mod tests {
     #[test]
     fn a_stale_read_is_a_violation_only_after_a_sync() {
         for (synced, expected) in [(false, None), (true, Some("linearizable".to_owned()))] {
-            let mut seen = Seen::default();
+            let mut seen = Recorder::default();
             written(&mut seen, "old", 5);
             written(&mut seen, "new", 6);
             read(&mut seen, B, synced, "old", by(2, 5));
@@ -178,13 +178,13 @@ mod tests {
     /// also detects a read whose data does not match its zxid.
     #[test]
     fn a_non_monotonic_read_after_switching_servers_is_detected() {
-        let mut seen = Seen::default();
+        let mut seen = Recorder::default();
         written(&mut seen, "old", 5);
         written(&mut seen, "new", 6);
         read(&mut seen, B, false, "new", by(2, 6));
         read(&mut seen, B, false, "old", by(3, 5));
         assert_eq!(broken(&seen).as_deref(), Some("fifo"));
-        let mut seen = Seen::default();
+        let mut seen = Recorder::default();
         written(&mut seen, "old", 5);
         written(&mut seen, "new", 6);
         read(&mut seen, B, false, "old", by(3, 6));
@@ -193,13 +193,13 @@ mod tests {
 
     #[test]
     fn an_undecided_counter_does_not_hide_a_violation_of_session_guarantees() {
-        let mut seen = Seen::default();
+        let mut seen = Recorder::default();
         for version in 0..20 {
             let (one, other) = (seen.increments(A, version), seen.increments(B, version));
             seen.swapped(one, true, by(1, 1));
             seen.swapped(other, false, by(2, 1));
         }
-        let kind = |seen: &Seen| seen.judge(1).err().map(|failure| failure.kind);
+        let kind = |seen: &Recorder| seen.judge(1).err().map(|failure| failure.kind);
         assert_eq!(kind(&seen), Some(FailureKind::Undecided));
         written(&mut seen, "old", 5);
         written(&mut seen, "new", 6);
@@ -212,7 +212,7 @@ mod tests {
     #[test]
     fn two_successful_increments_from_the_same_value_are_detected() {
         for (second, fine) in [(false, true), (true, false)] {
-            let mut seen = Seen::default();
+            let mut seen = Recorder::default();
             let (one, other) = (seen.increments(A, 0), seen.increments(B, 0));
             seen.swapped(one, true, by(1, 5));
             seen.swapped(other, second, by(2, 6));

@@ -6,7 +6,7 @@ use std::time::Duration;
 use quorate_contracts::{NodeId, Random, Term};
 use quorate_raft::Timing;
 use quorate_scenarios::ledger::{Clerk, Ledger};
-use quorate_sim::{NetworkOptions, Passage, World, WorldOptions};
+use quorate_sim::{LinkProfile, NetworkOptions, World, WorldOptions};
 
 const MS: Duration = Duration::from_millis(1);
 
@@ -52,9 +52,9 @@ fn a_silent_leader_is_replaced_within_600_ms() {
 /// RAFT-6: there is no election if the leader pauses for up to 200 ms, or a follower for any time.
 #[test]
 fn a_busy_machine_or_a_slow_network_causes_no_election() {
-    let far = Passage { delay_min: 75 * MS, delay_max: 80 * MS, ..Passage::default() };
+    let far = LinkProfile { delay_min: 75 * MS, delay_max: 80 * MS, ..LinkProfile::default() };
     for seed in 0..20 {
-        let network = NetworkOptions::both(if seed < 10 { Passage::default() } else { far });
+        let network = NetworkOptions::both(if seed < 10 { LinkProfile::default() } else { far });
         let (mut world, mut random) = (cluster(seed, network), Random::new(seed));
         let (leader, before) = (world.leader().unwrap(), terms(&world));
         for _ in 0..100 {

@@ -5,9 +5,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use quorate_contracts::{NodeId, Random, Room};
+use quorate_contracts::{DiskSpace, NodeId, Random};
 use quorate_raft::Limits;
-use quorate_scenarios::ledger::{Ask, Clerk, Ledger, Told};
+use quorate_scenarios::ledger::{Ask, Clerk, Ledger, LedgerReply};
 use quorate_sim::{DiskOptions, World, WorldOptions};
 use quorate_storage::StorageOptions;
 
@@ -39,11 +39,11 @@ fn empty(world: &World<Clerk>, id: NodeId) {
     world.disk(id).expect("it has a disk").set_capacity(u64::MAX);
 }
 
-fn room(world: &World<Clerk>, id: NodeId) -> Room {
-    world.replica(id).map_or(Room::Enough, |replica| replica.raft().room())
+fn room(world: &World<Clerk>, id: NodeId) -> DiskSpace {
+    world.replica(id).map_or(DiskSpace::Enough, |replica| replica.raft().room())
 }
 
-fn ask(world: &mut World<Clerk>, id: NodeId, ask: Ask) -> Vec<Told> {
+fn ask(world: &mut World<Clerk>, id: NodeId, ask: Ask) -> Vec<LedgerReply> {
     world.request(id, ask).expect("no property is violated");
     run(world, 50);
     world.take_replies().into_iter().map(|(_, told)| told).collect()
@@ -53,7 +53,7 @@ fn ask(world: &mut World<Clerk>, id: NodeId, ask: Ask) -> Vec<Told> {
 fn write_until(
     world: &mut World<Clerk>,
     values: &mut u64,
-    done: impl Fn(&World<Clerk>, &[Told]) -> bool,
+    done: impl Fn(&World<Clerk>, &[LedgerReply]) -> bool,
 ) {
     for _ in 0..2_000 {
         let at = world.leader().unwrap_or(NodeId(1));
@@ -66,8 +66,8 @@ fn write_until(
     panic!("it never came to that");
 }
 
-fn refused(told: &[Told]) -> bool {
-    told.iter().any(|told| matches!(told, Told::WriteRefused { .. }))
+fn refused(told: &[LedgerReply]) -> bool {
+    told.iter().any(|told| matches!(told, LedgerReply::WriteRefused { .. }))
 }
 
 /// RAFT-7: if only the leader's disk is full, the leader transfers leadership to a server with
@@ -80,7 +80,7 @@ fn a_leader_with_a_full_disk_transfers_leadership_to_a_server_with_space() {
     let mut values = 0;
     write_until(&mut world, &mut values, |world, told| {
         assert!(!refused(told), "others have room");
-        world.leader().is_some_and(|leader| leader != full) && room(world, full) < Room::Enough
+        world.leader().is_some_and(|leader| leader != full) && room(world, full) < DiskSpace::Enough
     });
     for _ in 0..100 {
         values += 1;
@@ -88,7 +88,7 @@ fn a_leader_with_a_full_disk_transfers_leadership_to_a_server_with_space() {
         assert!(!refused(&ask(&mut world, at, Ask::Write(values))));
     }
     assert_ne!(world.leader(), Some(full));
-    assert_eq!(room(&world, full), Room::Reserve, "it follows as far as it can");
+    assert_eq!(room(&world, full), DiskSpace::Reserve, "it follows as far as it can");
     empty(&world, full);
     run(&mut world, 20_000);
     assert!(world.up().all(|replica| replica.machine().values().len() as u64 == values));
@@ -116,7 +116,7 @@ fn with_all_disks_full_writes_are_refused_and_reads_go_on() {
     run(&mut world, 6_000);
     let new = world.leader().expect("votes are written to full disks");
     let told = ask(&mut world, new, Ask::Read(1));
-    assert!(matches!(told[..], [Told::Read { read: 1, .. }]), "{told:?}");
+    assert!(matches!(told[..], [LedgerReply::Read { read: 1, .. }]), "{told:?}");
     values += 1;
     assert!(refused(&ask(&mut world, new, Ask::Write(values))));
     world.restart(old);
@@ -125,7 +125,7 @@ fn with_all_disks_full_writes_are_refused_and_reads_go_on() {
     run(&mut world, 10_000);
     values += 1;
     let told = ask(&mut world, new, Ask::Write(values));
-    assert!(told.iter().any(|told| matches!(told, Told::Written { .. })), "{told:?}");
+    assert!(told.iter().any(|told| matches!(told, LedgerReply::Written { .. })), "{told:?}");
 }
 
 /// Disks fill up and are freed again while servers crash and restart. Acknowledged writes survive,
@@ -152,9 +152,9 @@ fn random_full_disks_and_crashes_lose_no_acknowledged_write() {
             run(&mut world, random.between(1, 100));
             for (_, told) in world.take_replies() {
                 match told {
-                    Told::Written { value, .. } => drop(acknowledged.insert(value)),
-                    Told::WriteRefused { value } => drop(turned_away.insert(value)),
-                    Told::Read { .. } | Told::ReadRefused { .. } => {}
+                    LedgerReply::Written { value, .. } => drop(acknowledged.insert(value)),
+                    LedgerReply::WriteRefused { value } => drop(turned_away.insert(value)),
+                    LedgerReply::Read { .. } | LedgerReply::ReadRefused { .. } => {}
                 }
             }
         }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use quorate_contracts::{NodeId, Random};
 use quorate_raft::Limits;
-use quorate_scenarios::ledger::{Ask, Clerk, Ledger, Told};
+use quorate_scenarios::ledger::{Ask, Clerk, Ledger, LedgerReply};
 use quorate_sim::{DiskOptions, SimDisk, World, WorldOptions};
 use quorate_storage::Disk;
 
@@ -41,8 +41,10 @@ fn run(world: &mut World<Clerk>, millis: u64) {
 /// The values acknowledged since the last call.
 fn written(world: &mut World<Clerk>) -> impl Iterator<Item = u64> + use<> {
     world.take_replies().into_iter().filter_map(|(_, told)| match told {
-        Told::Written { value, .. } => Some(value),
-        Told::WriteRefused { .. } | Told::Read { .. } | Told::ReadRefused { .. } => None,
+        LedgerReply::Written { value, .. } => Some(value),
+        LedgerReply::WriteRefused { .. }
+        | LedgerReply::Read { .. }
+        | LedgerReply::ReadRefused { .. } => None,
     })
 }
 

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use quorate_contracts::{NodeId, Random, Time};
 use quorate_raft::Timing;
-use quorate_scenarios::ledger::{Ask, Clerk, Ledger, Told};
-use quorate_sim::{NetworkOptions, Passage, World, WorldOptions};
+use quorate_scenarios::ledger::{Ask, Clerk, Ledger, LedgerReply};
+use quorate_sim::{LinkProfile, NetworkOptions, World, WorldOptions};
 
 const SLEEPS_AFTER: Duration = Duration::from_millis(500);
 
@@ -81,8 +81,8 @@ fn a_write_and_a_read_wake_a_sleeping_group() {
         world.request(NodeId(server), Ask::Read(1)).expect("no property is violated");
         run(&mut world, Duration::from_millis(100));
         let told = world.take_replies();
-        assert!(told.iter().any(|(_, told)| matches!(told, Told::Written { value: 7, .. })));
-        assert!(told.iter().any(|(_, told)| matches!(told, Told::Read { .. })), "{told:?}");
+        assert!(told.iter().any(|(_, told)| matches!(told, LedgerReply::Written { value: 7, .. })));
+        assert!(told.iter().any(|(_, told)| matches!(told, LedgerReply::Read { .. })), "{told:?}");
         run(&mut world, Duration::from_secs(3));
         assert!(world.up().all(|replica| replica.raft().is_hibernating()), "and it sleeps again");
     }
@@ -92,12 +92,12 @@ fn a_write_and_a_read_wake_a_sleeping_group() {
 /// Acknowledged writes survive, and all writes succeed once faults stop.
 #[test]
 fn random_faults_leave_no_group_hibernating_with_pending_work() {
-    let late = Passage {
+    let late = LinkProfile {
         loss_ppm: 20_000,
         duplicate_ppm: 50_000,
         late_ppm: 50_000,
         delay_max: Duration::from_millis(5),
-        ..Passage::default()
+        ..LinkProfile::default()
     };
     for seed in 0..60 {
         let mut random = Random::new(seed);
@@ -136,7 +136,7 @@ fn random_faults_leave_no_group_hibernating_with_pending_work() {
 
 fn values_told(world: &mut World<Clerk>) -> Vec<u64> {
     let told = world.take_replies().into_iter().filter_map(|(_, told)| match told {
-        Told::Written { value, .. } => Some(value),
+        LedgerReply::Written { value, .. } => Some(value),
         _ => None,
     });
     told.collect()

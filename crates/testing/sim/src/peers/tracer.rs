@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use quorate_contracts::{NodeId, Process, Time};
 
-use crate::{Happening, NodeState, TraceEvent};
+use crate::{NodeState, TraceEvent, TraceEventKind};
 
 pub(super) struct Tracer<P: Process> {
     pub(super) describe: fn(&P::Message) -> String,
@@ -14,7 +14,7 @@ pub(super) struct Tracer<P: Process> {
 }
 
 impl<P: Process> Tracer<P> {
-    pub(super) fn note(&mut self, at: Time, what: Happening) {
+    pub(super) fn note(&mut self, at: Time, what: TraceEventKind) {
         self.events.push(TraceEvent { at, what });
     }
 
@@ -22,7 +22,7 @@ impl<P: Process> Tracer<P> {
     pub(super) fn observe(&mut self, at: Time, node: NodeId, process: &P) {
         let state = (self.state)(node, process);
         if self.shown.insert(node, state) != Some(state) {
-            self.note(at, Happening::State(state));
+            self.note(at, TraceEventKind::State(state));
         }
     }
 }

@@ -23,14 +23,14 @@ fn a_crash_at_any_sector_boundary_loses_no_acknowledged_write() {
         }
         node.flush();
         loop {
-            while node.carry_out(Lane::Aside) {}
+            while node.execute(Lane::Aside) {}
             if let Some(Operation::Write { offset, data, .. }) = node.disk.next(Lane::Log) {
                 writes += 1;
                 let first = offset as usize / SECTOR_BYTES;
                 let sectors = (offset as usize + data.len()).div_ceil(SECTOR_BYTES) - first;
                 crashes += crash_everywhere(&node, sectors);
             }
-            if !node.carry_out(Lane::Log) {
+            if !node.execute(Lane::Log) {
                 break;
             }
         }
@@ -71,13 +71,13 @@ fn repeated_crashes_lose_no_acknowledged_write() {
     for seed in 0..150 {
         let mut random = Random::new(seed);
         let mut node = Node::new(DiskFaults::default(), seed);
-        for life in 0..8 {
+        for generation in 0..8 {
             live(&mut node, &mut random);
             node.disk.crash();
             let disk = node.disk.clone();
             node = node
                 .start(disk)
-                .unwrap_or_else(|error| panic!("seed {seed}, after life {life}: {error}"));
+                .unwrap_or_else(|error| panic!("seed {seed}, after life {generation}: {error}"));
         }
     }
 }
@@ -91,12 +91,13 @@ fn data_recovered_after_a_kill_survives_a_power_failure() {
     for seed in 0..150 {
         let mut random = Random::new(seed);
         let mut node = Node::new(faults, seed);
-        for life in 0..4 {
+        for generation in 0..4 {
             live(&mut node, &mut random);
             node.disk.kill();
-            node = start_again(node, &format!("seed {seed}, killed in life {life}"));
+            node = start_again(node, &format!("seed {seed}, killed in life {generation}"));
             node.disk.crash();
-            node = start_again(node, &format!("seed {seed}, without power after life {life}"));
+            node =
+                start_again(node, &format!("seed {seed}, without power after life {generation}"));
         }
     }
 }
@@ -113,8 +114,8 @@ fn live(node: &mut Node, random: &mut Random) {
         match random.below(10) {
             0..=2 => node.persist_anything(group, random),
             3..=4 => node.flush(),
-            5..=6 => drop(node.carry_out(Lane::Aside)),
-            7..=8 => drop(node.carry_out(Lane::Log)),
+            5..=6 => drop(node.execute(Lane::Aside)),
+            7..=8 => drop(node.execute(Lane::Log)),
             _ if random.chance_ppm(300_000) => node.rest(),
             _ => node.begin_snapshot(group),
         }

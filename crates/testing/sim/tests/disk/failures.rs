@@ -63,7 +63,7 @@ fn no_deadline_has_passed_after_a_flush() {
             node.storage.flush(node.now, &mut node.events);
             let passed = node.storage.deadline().filter(|at| *at <= node.now);
             assert_eq!(passed, None, "at {}, record {i}", node.now);
-            let done = node.disk.carry_out(Lane::Log).or_else(|| node.disk.carry_out(Lane::Aside));
+            let done = node.disk.execute(Lane::Log).or_else(|| node.disk.execute(Lane::Aside));
             let Some(completion) = done else { break };
             node.storage.complete(completion, &mut node.events);
         }
@@ -79,6 +79,6 @@ fn a_read_error_marks_the_storage_as_failed() {
     node.disk.set_faults(DiskFaults { read_failure_ppm: 1_000_000, ..DiskFaults::default() });
     let (from, to) = (quorate_contracts::LogIndex(1), quorate_contracts::LogIndex(3));
     node.storage.read_log(GROUPS[0], from, to, 1 << 20, &mut node.events);
-    assert!(node.carry_out(Lane::Log));
+    assert!(node.execute(Lane::Log));
     assert!(node.storage.has_failed());
 }

@@ -1,6 +1,6 @@
 //! Tests in which the disk fills up at random times and for random periods.
 
-use quorate_contracts::{HardState, NodeId, Random, Record, Room, Term};
+use quorate_contracts::{DiskSpace, HardState, NodeId, Random, Record, Term};
 use quorate_sim::{DiskFaults, Lane};
 use quorate_storage::{Disk, StorageOptions};
 
@@ -22,15 +22,15 @@ fn a_disk_that_fills_up_at_any_moment_loses_nothing_and_can_still_persist_a_vote
         let mut random = Random::new(seed);
         let mut node = Node::with(DiskFaults::default(), seed, KEPT);
         node.settle();
-        for life in 0..4 {
+        for generation in 0..4 {
             for _ in 0..random.between(5, 40) {
                 fill_or_empty(&node, &mut random);
                 work(&mut node, &mut random);
-                assert!(!node.storage.has_failed(), "seed {seed}, life {life}");
-                short += u32::from(node.room == Room::Little);
-                on_reserve += u32::from(node.room == Room::Reserve);
+                assert!(!node.storage.has_failed(), "seed {seed}, life {generation}");
+                short += u32::from(node.room == DiskSpace::Little);
+                on_reserve += u32::from(node.room == DiskSpace::Reserve);
             }
-            vote(&mut node, &format!("seed {seed}, life {life}"));
+            vote(&mut node, &format!("seed {seed}, life {generation}"));
             node.disk.crash();
             let disk = node.disk.clone();
             let files = disk.list().expect("it lists");
@@ -43,15 +43,15 @@ fn a_disk_that_fills_up_at_any_moment_loses_nothing_and_can_still_persist_a_vote
             }
             node = node
                 .start(disk)
-                .unwrap_or_else(|error| panic!("seed {seed}, after life {life}: {error}"));
-            vote(&mut node, &format!("seed {seed}, at the start after life {life}"));
+                .unwrap_or_else(|error| panic!("seed {seed}, after life {generation}: {error}"));
+            vote(&mut node, &format!("seed {seed}, at the start after life {generation}"));
         }
         node.disk.set_capacity(u64::MAX);
         for _ in 0..4 {
             node.now += std::time::Duration::from_secs(10);
             node.settle();
         }
-        assert_eq!(node.room, Room::Enough, "seed {seed}");
+        assert_eq!(node.room, DiskSpace::Enough, "seed {seed}");
         for group in GROUPS {
             let history = &node.histories[&group];
             assert_eq!(history.vouched, history.mark, "seed {seed}, group {group}");
@@ -75,9 +75,9 @@ fn fill_or_empty(node: &Node, random: &mut Random) {
 fn work(node: &mut Node, random: &mut Random) {
     let group = GROUPS[random.below(2) as usize];
     match random.below(8) {
-        0..=3 if node.room > Room::Reserve => node.persist_anything(group, random),
+        0..=3 if node.room > DiskSpace::Reserve => node.persist_anything(group, random),
         4 => node.begin_snapshot(group),
-        5 => while node.carry_out(Lane::Aside) {},
+        5 => while node.execute(Lane::Aside) {},
         6 => node.now += std::time::Duration::from_millis(random.below(3_000)),
         _ => {}
     }

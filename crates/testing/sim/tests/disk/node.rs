@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_contracts::{
-    ClusterId, Entry, EntryId, EntryKind, GroupId, HardState, Incarnation, LogIndex, NodeId,
-    Random, Record, Recovered, Room, SnapshotInput, SnapshotMeta, SnapshotOutput, Term, Time,
+    ClusterId, DiskSpace, Entry, EntryId, EntryKind, GroupId, HardState, Incarnation, LogIndex,
+    NodeId, Random, Record, Recovered, SnapshotInput, SnapshotMeta, SnapshotOutput, Term, Time,
     WriteMark,
 };
 use quorate_sim::{DiskFaults, Lane, SimDisk};
@@ -79,7 +79,7 @@ pub(crate) struct Node {
     pub(crate) events: Vec<StorageEvent>,
     pub(crate) now: Time,
     /// The disk space that the storage last reported.
-    pub(crate) room: Room,
+    pub(crate) room: DiskSpace,
     options: StorageOptions,
     /// The last entry of each group's snapshot in progress.
     taking: BTreeMap<GroupId, EntryId>,
@@ -97,7 +97,7 @@ impl Node {
         assert!(found.is_empty());
         let histories = GROUPS.into_iter().map(|group| (group, History::default())).collect();
         let (events, taking) = (Vec::new(), BTreeMap::new());
-        let (now, room) = (Time::ZERO, Room::Enough);
+        let (now, room) = (Time::ZERO, DiskSpace::Enough);
         Self { disk, storage, options, histories, events, now, room, taking }
     }
 
@@ -185,8 +185,8 @@ impl Node {
     }
 
     /// Runs a lane's next operation. Returns false if there is none.
-    pub(crate) fn carry_out(&mut self, lane: Lane) -> bool {
-        let Some(completion) = self.disk.carry_out(lane) else { return false };
+    pub(crate) fn execute(&mut self, lane: Lane) -> bool {
+        let Some(completion) = self.disk.execute(lane) else { return false };
         self.storage.complete(completion, &mut self.events);
         self.take_events();
         true
@@ -195,7 +195,7 @@ impl Node {
     /// Runs disk operations until none are left.
     pub(crate) fn settle(&mut self) {
         self.flush();
-        while self.carry_out(Lane::Aside) || self.carry_out(Lane::Log) {}
+        while self.execute(Lane::Aside) || self.execute(Lane::Log) {}
     }
 
     /// Waits long enough for the log to write its idle marker.
@@ -238,7 +238,7 @@ impl Node {
             history.check(*group, &found.get(group).cloned().unwrap_or_default());
         }
         let (events, taking) = (Vec::new(), BTreeMap::new());
-        let (now, room, options) = (self.now, Room::Enough, self.options);
+        let (now, room, options) = (self.now, DiskSpace::Enough, self.options);
         Ok(Self { disk, storage, options, histories, events, now, room, taking })
     }
 }

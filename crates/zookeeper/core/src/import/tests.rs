@@ -6,7 +6,7 @@ use quorate_contracts::{LogIndex, StateMachine};
 use super::adler::adler;
 use super::*;
 use crate::command::{AclEntry, Identity};
-use crate::tree::{Founding, Tree, anyone, perms};
+use crate::tree::{StartPosition, Tree, anyone, perms};
 use crate::wire::JuteWriter;
 
 fn record(fill: impl FnOnce(&mut JuteWriter)) -> Vec<u8> {
@@ -345,15 +345,15 @@ fn an_imported_tree_continues_with_higher_zxids() {
         znode(out, "/zookeeper/quota/a/zookeeper_stats", b"count=7,bytes=7", -1, 0, 0, 6);
     });
     let imported = read_snapshot(Zxid(3), &bytes).expect("it is whole");
-    let founding = Founding::above(imported.last_zxid);
-    assert_eq!(founding.zxid, Zxid(0x6_0000_0000));
-    let mut tree = Tree::found(&imported, founding).expect("it has no flaw");
+    let start_position = StartPosition::after(imported.last_zxid);
+    assert_eq!(start_position.zxid, Zxid(0x6_0000_0000));
+    let mut tree = Tree::found(&imported, start_position).expect("it has no flaw");
     assert_eq!(tree.znodes(), 9);
     let counted = tree.znode("/zookeeper/quota/a/zookeeper_stats").expect("it was kept").data();
     assert_eq!(counted, Some(&b"count=1,bytes=3"[..]), "the usage is counted anew");
     assert!(tree.znode("/locks/e").is_none());
     let locks = tree.znode("/locks").expect("it was kept").stat();
-    assert_eq!((locks.pzxid, locks.cversion, locks.num_children), (founding.zxid, 8, 0));
+    assert_eq!((locks.pzxid, locks.cversion, locks.num_children), (start_position.zxid, 8, 0));
     assert_eq!(tree.znode("/a").expect("it was kept").stat().cversion, 14);
     assert_eq!(tree.znode("/zookeeper/config").and_then(|znode| znode.data()), Some(&b""[..]));
 
@@ -362,13 +362,13 @@ fn an_imported_tree_continues_with_higher_zxids() {
     tree.begin_snapshot();
     while tree.snapshot_slice(64, &mut bytes) == quorate_contracts::Progress::More {}
     let mut restored = Tree::restore(&mut &bytes[..]).expect("it is whole");
-    assert_eq!((restored.digest(), restored.last_zxid()), (tree.digest(), founding.zxid));
+    assert_eq!((restored.digest(), restored.last_zxid()), (tree.digest(), start_position.zxid));
     let body =
         crate::command::Body::Expire { session: SessionId(1), attachment: Default::default() };
     let mut command = quorate_contracts::WireWriter::default();
     crate::command::Command { unix_ms: 1, body }.encode(&mut command);
-    restored.apply(LogIndex(founding.index.0 + 1), &command.finish(), &mut Vec::new());
-    assert_eq!(restored.last_zxid(), Zxid(founding.zxid.0 + 1));
+    restored.apply(LogIndex(start_position.index.0 + 1), &command.finish(), &mut Vec::new());
+    assert_eq!(restored.last_zxid(), Zxid(start_position.zxid.0 + 1));
 }
 
 /// A znode with a missing parent or ACL is reported as an error.
@@ -380,8 +380,8 @@ fn a_missing_parent_or_acl_is_reported_as_a_flaw() {
     };
     assert_eq!(tree("/a/b", -1).flaw().as_deref(), Some("/a/b has no parent"));
     assert!(tree("/a", 9).flaw().is_some_and(|flaw| flaw.contains("list of /a")));
-    let founding = Founding::above(Zxid(5));
-    assert!(Tree::found(&tree("/a", 9), founding).is_err());
+    let start_position = StartPosition::after(Zxid(5));
+    assert!(Tree::found(&tree("/a", 9), start_position).is_err());
 }
 
 #[test]

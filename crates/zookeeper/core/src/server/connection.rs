@@ -289,9 +289,9 @@ impl Connection {
 
     /// Whether the oldest proposal has timed out. The timeout doubles with each retry, so that retries do not overload
     /// a slow cluster.
-    pub(super) fn is_overdue(&self, now: Time, patience: Duration) -> bool {
-        let patience = patience * 2_u32.pow(self.retries.min(5));
-        self.oldest_proposed().is_some_and(|at| now >= at + patience)
+    pub(super) fn is_overdue(&self, now: Time, timeout: Duration) -> bool {
+        let timeout = timeout * 2_u32.pow(self.retries.min(5));
+        self.oldest_proposed().is_some_and(|at| now >= at + timeout)
     }
 
     /// Increases the backoff after a timeout.

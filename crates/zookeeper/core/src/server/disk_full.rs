@@ -15,7 +15,7 @@
 
 use std::time::Duration;
 
-use quorate_contracts::{RequestId, Room, Time};
+use quorate_contracts::{DiskSpace, RequestId, Time};
 
 use super::connection::{Connection, Stage};
 use super::{ConnectionId, HostFacts, Outputs, Server};
@@ -23,7 +23,7 @@ use crate::command::{Body, Command, ErrorCode, Op};
 use crate::tree::Tree;
 
 /// How long to wait for free disk space before giving up on a write with an unknown outcome.
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Whether the command creates, attaches or ends a session. Clients need these commands even if
 /// they only read.
@@ -41,7 +41,7 @@ impl Server {
     /// Whether the disk is too full to accept log entries. If so, the server cannot accept new
     /// sessions either.
     pub(super) fn is_on_reserve(&self) -> bool {
-        self.host.room == Room::Reserve
+        self.host.room == DiskSpace::Reserve
     }
 
     /// Stores the host information that the driver sends every second.
@@ -72,7 +72,7 @@ impl Server {
             return self.close_if_answered(connection, out);
         }
         let since = self.connections.get(&connection).and_then(|known| known.waits_since());
-        if since.is_some_and(|since| since + PATIENCE <= now) {
+        if since.is_some_and(|since| since + TIMEOUT <= now) {
             return self.close(connection, out);
         }
         self.with(connection, Connection::start_probing);

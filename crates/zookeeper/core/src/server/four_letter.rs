@@ -3,7 +3,7 @@
 
 use std::fmt::Write;
 
-use quorate_contracts::{Histogram, Room, Time};
+use quorate_contracts::{DiskSpace, Histogram, Time};
 
 use super::allowlist::Word;
 use super::connection::Connection;
@@ -31,7 +31,7 @@ pub struct HostFacts {
     pub voters: usize,
     /// The state of the local disk space. A leader that is low on space refuses writes. If only the
     /// reserved space is left, the server stops accepting log entries and new clients.
-    pub room: Room,
+    pub room: DiskSpace,
     /// The size of the log in bytes.
     pub log_bytes: u64,
     /// The size of the snapshots in bytes.

@@ -146,8 +146,9 @@ impl Server {
         let first = self.config.first_request.0;
         // Skip sessions that were proposed before this server restarted, because their clients may
         // have received the response.
-        let of_this_life = id.0.wrapping_sub(first) < self.next_request.0.wrapping_sub(first);
-        if of_this_life && !self.pending.contains_key(&id) {
+        let of_this_incarnation =
+            id.0.wrapping_sub(first) < self.next_request.0.wrapping_sub(first);
+        if of_this_incarnation && !self.pending.contains_key(&id) {
             let proposal =
                 self.new_proposal(|_| Body::Expire { session, attachment: Attachment(1) });
             out.push(ServiceOutput::Propose(proposal));

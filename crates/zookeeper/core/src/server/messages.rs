@@ -1,6 +1,6 @@
 //! Messages that the servers' ZooKeeper services exchange directly, without going through the log.
 
-use quorate_contracts::{Malformed, Wire, WireReader, WireWriter};
+use quorate_contracts::{Malformed, WireFormat, WireReader, WireWriter};
 
 use crate::command::SessionId;
 
@@ -17,7 +17,7 @@ pub enum ServerMessage {
     Acknowledged,
 }
 
-impl Wire for ServerMessage {
+impl WireFormat for ServerMessage {
     fn encode(&self, out: &mut WireWriter) {
         match self {
             Self::Touched { sessions } => {

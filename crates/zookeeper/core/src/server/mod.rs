@@ -530,8 +530,8 @@ impl Server {
     /// proposal until that one succeeds.
     fn propose_overdue_again(&mut self, now: Time, out: &mut Outputs) {
         for connection in self.connections.values_mut() {
-            let patience = if connection.is_probing() { PROBE_AGAIN } else { PROPOSE_AGAIN };
-            if !connection.is_overdue(now, patience) {
+            let timeout = if connection.is_probing() { PROBE_AGAIN } else { PROPOSE_AGAIN };
+            if !connection.is_overdue(now, timeout) {
                 continue;
             }
             connection.wait_longer();

@@ -2,7 +2,7 @@
 
 use std::fmt::{Display, Write};
 
-use quorate_contracts::{Histogram, Room, Time};
+use quorate_contracts::{DiskSpace, Histogram, Time};
 
 use super::Server;
 use super::four_letter::{VERSION, decimal};
@@ -115,7 +115,7 @@ impl Server {
         lines.line("uptime", self.host.uptime_ms);
         lines.line("open_file_descriptor_count", self.host.open_files);
         lines.line("max_file_descriptor_count", self.host.open_files_max);
-        lines.line("disk_full", u8::from(self.host.room != Room::Enough));
+        lines.line("disk_full", u8::from(self.host.room != DiskSpace::Enough));
         lines.line("quorum_size", self.host.voters);
         let sizes = &self.statistics.proposals;
         lines.line("last_proposal_size", sizes.last);

@@ -30,11 +30,11 @@ impl Server {
         let Some(known) = self.connections.get_mut(&connection) else { return };
         known.statistics.received += 1;
         known.heard = self.liveness.steady();
-        self.hear(now, connection, packet, tree, out);
+        self.receive(now, connection, packet, tree, out);
     }
 
     /// Dispatches a packet according to how far the connection's handshake has progressed.
-    fn hear(
+    fn receive(
         &mut self,
         now: Time,
         connection: ConnectionId,
@@ -81,7 +81,7 @@ impl Server {
             return;
         }
         for packet in std::mem::take(&mut known.early) {
-            self.hear(now, connection, packet, tree, out);
+            self.receive(now, connection, packet, tree, out);
         }
         self.resume_reading(connection, out);
     }

@@ -14,18 +14,18 @@ use crate::path;
 
 /// The log index and zxid at which a new cluster starts.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Founding {
+pub struct StartPosition {
     /// The log index of the initial state.
     pub index: LogIndex,
     /// The zxid of the initial state.
     pub zxid: Zxid,
 }
 
-impl Founding {
+impl StartPosition {
     /// Chooses a starting point in the epoch after that of `seen`. ZooKeeper keeps the leader's
     /// epoch in the upper half of a zxid, so any further writes in the old epoch still have lower
     /// zxids.
-    pub fn above(seen: Zxid) -> Self {
+    pub fn after(seen: Zxid) -> Self {
         Self { index: LogIndex(1), zxid: Zxid(((seen.0 >> 32) + 1) << 32) }
     }
 }
@@ -33,7 +33,7 @@ impl Founding {
 impl Tree {
     /// Builds a new cluster's tree from an imported one. If the imported tree is inconsistent, the
     /// error names the affected znode.
-    pub fn found(imported: &ImportedTree, founding: Founding) -> Result<Self, String> {
+    pub fn found(imported: &ImportedTree, start_position: StartPosition) -> Result<Self, String> {
         if let Some(flaw) = imported.flaw() {
             return Err(flaw);
         }
@@ -44,31 +44,31 @@ impl Tree {
             if kept {
                 tree.add_imported(path, znode);
             } else if let Some(parent) = path::parent(path) {
-                tree.change(parent, |node| node.record_child_change(founding.zxid, false));
+                tree.change(parent, |node| node.record_child_change(start_position.zxid, false));
             }
         }
         tree.add_system_znodes();
         // Recount quota usage, because ZooKeeper tracks it in memory and the values in its files
         // are stale.
         imported.znodes.keys().for_each(|path| tree.begin_count(path));
-        tree.begin(founding);
+        tree.begin(start_position);
         Ok(tree)
     }
 
     /// Prepares a restored backup for a new cluster by ending all sessions and starting a new
     /// history.
-    pub fn begin_anew(&mut self, founding: Founding) {
-        let at = At { zxid: founding.zxid, unix_ms: 0 };
+    pub fn begin_anew(&mut self, start_position: StartPosition) {
+        let at = At { zxid: start_position.zxid, unix_ms: 0 };
         let sessions: Vec<SessionId> = self.sessions.keys().copied().collect();
         for session in sessions {
             self.end_session(at, session, false, &mut Vec::new());
         }
-        self.begin(founding);
+        self.begin(start_position);
     }
 
-    fn begin(&mut self, founding: Founding) {
-        self.last_zxid = founding.zxid;
-        self.zxid_offset = founding.zxid.0 - founding.index.0 as i64;
+    fn begin(&mut self, start_position: StartPosition) {
+        self.last_zxid = start_position.zxid;
+        self.zxid_offset = start_position.zxid.0 - start_position.index.0 as i64;
     }
 
     fn add_imported(&mut self, path: &str, znode: &ImportedZnode) {

@@ -29,7 +29,7 @@ use quorate_contracts::{BadSnapshot, LogIndex, NodeId, Progress, RequestId, Stat
 pub(crate) use acl::masked;
 use acl::{AclId, AclTable};
 pub use acl::{anyone, permits, perms};
-pub use bootstrap::Founding;
+pub use bootstrap::StartPosition;
 use node::{Kind, Node, Nodes, Slot};
 pub use read::Znode;
 use restore::Restoring;

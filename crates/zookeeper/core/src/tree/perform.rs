@@ -67,7 +67,7 @@ impl Tree {
     /// Like `add`, but for callers that have already looked up the parent.
     pub(super) fn add_below(&mut self, parent: Option<Slot>, node: Node) -> Slot {
         let slot = self.nodes.next_slot();
-        self.set_aside(slot);
+        self.save_for_snapshot(slot);
         if let Kind::Ephemeral(session) = node.kind() {
             self.ephemerals += 1;
             if let Some(session) = self.sessions.get_mut(&session) {
@@ -77,7 +77,7 @@ impl Tree {
         self.digest = self.digest.wrapping_add(node.digest());
         self.bytes += node.bytes();
         if let Some(parent) = parent {
-            self.set_aside(parent);
+            self.save_for_snapshot(parent);
             self.unmark_reapable(parent);
         }
         self.quotas.register(node.path());
@@ -89,11 +89,11 @@ impl Tree {
 
     pub(super) fn perform_delete(&mut self, at: At, path: &str, events: &mut Vec<Event>) {
         let slot = self.slot(path);
-        self.set_aside(slot);
+        self.save_for_snapshot(slot);
         self.unmark_reapable(slot);
         let parent = path::parent(path).and_then(|parent| self.nodes.find(parent));
         if let Some(parent) = parent {
-            self.set_aside(parent);
+            self.save_for_snapshot(parent);
             self.unmark_reapable(parent);
         }
         let node = self.nodes.remove(slot);
@@ -135,7 +135,7 @@ impl Tree {
         change: impl FnOnce(&mut Node),
     ) -> crate::command::Stat {
         let slot = self.slot(path);
-        self.set_aside(slot);
+        self.save_for_snapshot(slot);
         self.unmark_reapable(slot);
         let node = self.nodes.node_mut(slot);
         let (digest, bytes) = (node.digest(), node.bytes());

@@ -79,7 +79,7 @@ impl Tree {
     }
 
     /// Saves a slot's content before it is modified, if a snapshot in progress still needs it.
-    pub(super) fn set_aside(&mut self, slot: Slot) {
+    pub(super) fn save_for_snapshot(&mut self, slot: Slot) {
         let Some(snapshotting) = &mut self.snapshotting else { return };
         if slot.0 >= snapshotting.cursor && slot.0 < snapshotting.end {
             let nodes = &self.nodes;

@@ -22,7 +22,7 @@ use quorate_zk::wire::{
 
 /// A cluster without Raft.
 pub(crate) struct Bench {
-    servers: Vec<Site>,
+    servers: Vec<TestServer>,
     /// Proposals that are not in the log yet.
     pub(crate) proposed: Vec<Proposal>,
     log: Vec<Proposal>,
@@ -47,7 +47,7 @@ pub(crate) struct Bench {
 }
 
 /// A server with its own copy of the tree.
-struct Site {
+struct TestServer {
     server: Server,
     tree: Tree,
     applied: usize,
@@ -110,7 +110,7 @@ impl Bench {
             config.unread_bytes_quiet = 20_000;
             config.unread_bytes_max = 200_000;
             config.super_digest = Some("super:D/InIHSb7yEEbrWz8b9l71RjZJU=".to_string());
-            Site { server: Server::new(config), tree: Tree::new(), applied: 0 }
+            TestServer { server: Server::new(config), tree: Tree::new(), applied: 0 }
         };
         Self {
             servers: (0..servers).map(site).collect(),

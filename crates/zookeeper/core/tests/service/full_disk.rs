@@ -1,6 +1,6 @@
 //! Tests that a full disk on the leader makes writes fail explicitly while other requests continue.
 
-use quorate_contracts::{Refusal, Room, Service};
+use quorate_contracts::{DiskSpace, Refusal, Service};
 use quorate_zk::command::{CreateMode, Op};
 use quorate_zk::server::{ClientRequest, HostFacts, Server};
 use quorate_zk::wire::{ConnectRequest, opcode};
@@ -15,7 +15,7 @@ fn write_in_vain(bench: &mut Bench, client: Client, xid: i32, path: &str) {
 }
 
 /// Reports the disk space level to the server.
-fn room_is(bench: &mut Bench, room: Room) {
+fn room_is(bench: &mut Bench, room: DiskSpace) {
     let facts = HostFacts { room, ..HostFacts::default() };
     bench.tell(0, ClientRequest::HostFacts(Box::new(facts)));
 }
@@ -87,13 +87,13 @@ fn a_server_on_its_disk_reserve_refuses_new_clients() {
         bench.settle();
         bench.is_closed(client)
     };
-    room_is(&mut bench, Room::Little);
+    room_is(&mut bench, DiskSpace::Little);
     assert!(!knock(&mut bench, 0), "a little room does for sessions");
-    room_is(&mut bench, Room::Reserve);
+    room_is(&mut bench, DiskSpace::Reserve);
     assert_eq!([knock(&mut bench, 0), knock(&mut bench, 77)], [true, true]);
     bench.read(old, 1, opcode::EXISTS, "/a", false);
     assert_eq!(bench.story(old), ["1 error -101"], "who is here goes on reading");
-    room_is(&mut bench, Room::Enough);
+    room_is(&mut bench, DiskSpace::Enough);
     assert!(!knock(&mut bench, 0));
 }
 
@@ -110,9 +110,9 @@ fn pending_handshakes_are_closed_when_the_disk_reserve_is_reached() {
         bench.send(client, request.encode().slice(4..));
         client
     });
-    room_is(&mut bench, Room::Little);
+    room_is(&mut bench, DiskSpace::Little);
     assert_eq!(came.map(|client| bench.is_closed(client)), [false, false]);
-    room_is(&mut bench, Room::Reserve);
+    room_is(&mut bench, DiskSpace::Reserve);
     assert_eq!(came.map(|client| bench.is_closed(client)), [true, true]);
     assert!(!bench.is_closed(old));
 }

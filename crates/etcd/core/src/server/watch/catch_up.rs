@@ -3,7 +3,7 @@
 use prost::Message;
 use quorate_contracts::Time;
 
-use super::deliver::Telling;
+use super::deliver::SharedEvents;
 use super::{Watch, WatchRef};
 use crate::messages::etcdserverpb as pb;
 use crate::messages::mvccpb::Event;
@@ -27,20 +27,25 @@ struct Slice {
 
 impl Server {
     /// Advances lagging watches, serving streams in round-robin order.
-    pub(in crate::server) fn help_laggards(&mut self, now: Time, store: &Store, out: &mut Outputs) {
+    pub(in crate::server) fn catch_up_watches(
+        &mut self,
+        now: Time,
+        store: &Store,
+        out: &mut Outputs,
+    ) {
         let mut budget = VERSIONS_PER_STEP;
         while budget > 0 {
-            let Some(stream) = self.hub.next_ready() else { return };
-            self.hub.helped = Some(stream);
+            let Some(stream) = self.watch_registry.next_ready() else { return };
+            self.watch_registry.helped = Some(stream);
             let Some(watch) =
-                self.hub.streams.get(&stream).and_then(|s| s.lagging.first().copied())
+                self.watch_registry.streams.get(&stream).and_then(|s| s.lagging.first().copied())
             else {
-                self.hub.mark_ready(stream);
+                self.watch_registry.mark_ready(stream);
                 continue;
             };
             let looked_at = self.help(now, (stream, watch), budget, store, out);
             budget = budget.saturating_sub(looked_at.max(1));
-            self.hub.mark_ready(stream);
+            self.watch_registry.mark_ready(stream);
         }
     }
 
@@ -53,7 +58,8 @@ impl Server {
         store: &Store,
         out: &mut Outputs,
     ) -> usize {
-        let Some(watch) = self.hub.streams.get(&to.0).and_then(|stream| stream.watches.get(&to.1))
+        let Some(watch) =
+            self.watch_registry.streams.get(&to.0).and_then(|stream| stream.watches.get(&to.1))
         else {
             return 0;
         };
@@ -65,13 +71,13 @@ impl Server {
         // Everything before `next` has been delivered, so the client can resume from there.
         let header = self.header(Revision(slice.next.0 - 1));
         let piece_bytes = self.config.request_bytes_max;
-        let told = self.hub.told;
-        let Some(stream) = self.hub.streams.get_mut(&to.0) else { return 0 };
+        let delivered = self.watch_registry.delivered;
+        let Some(stream) = self.watch_registry.streams.get_mut(&to.0) else { return 0 };
         if let Some(watch) = stream.watches.get_mut(&to.1) {
             watch.next = slice.next;
             watch.told_at = now;
         }
-        if slice.next > told {
+        if slice.next > delivered {
             stream.lagging.remove(&to.1);
         }
         if !slice.events.is_empty() {
@@ -84,10 +90,10 @@ impl Server {
     /// Cancels a watch because the next revision that it needs has been compacted. The response
     /// includes the compaction revision.
     fn end_compacted(&mut self, to: WatchRef, store: &Store, out: &mut Outputs) {
-        self.hub.remove(to);
+        self.watch_registry.remove(to);
         let header = Some(self.header(Revision(0)));
         let compact_revision = store.compacted().0;
-        if let Some(stream) = self.hub.streams.get_mut(&to.0) {
+        if let Some(stream) = self.watch_registry.streams.get_mut(&to.0) {
             let response = pb::WatchResponse {
                 header,
                 watch_id: to.1,
@@ -101,7 +107,7 @@ impl Server {
     }
 }
 
-impl super::Hub {
+impl super::WatchRegistry {
     /// The next ready stream in round-robin order.
     fn next_ready(&self) -> Option<StreamId> {
         let after = self.helped.map_or(StreamId(0), |helped| StreamId(helped.0.wrapping_add(1)));
@@ -125,7 +131,7 @@ fn slice(watch: &Watch, mvcc: &Mvcc, budget: usize) -> Slice {
         }
         slice.looked_at += 1;
         if watch.keys().contains(key) && watch.wants(id.is_live(), at.revision) {
-            let event = Telling::new(mvcc, id).event(watch.prev_kv);
+            let event = SharedEvents::new(mvcc, id).event(watch.prev_kv);
             bytes += event.encoded_len();
             slice.events.push(event);
         }

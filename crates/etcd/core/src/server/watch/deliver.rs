@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use quorate_contracts::Time;
 
-use super::{Hub, WatchRef};
+use super::{WatchRef, WatchRegistry};
 use crate::messages::etcdserverpb as pb;
 use crate::messages::mvccpb::Event;
 use crate::server::{Outputs, Server};
@@ -15,25 +15,33 @@ use crate::{KeyRange, Revision};
 impl Server {
     /// Delivers the events of newly written revisions.
     pub(in crate::server) fn tell_written(&mut self, now: Time, store: &Store, out: &mut Outputs) {
-        let first = self.hub.told.next();
-        self.hub.told = store.revision();
-        if self.hub.by_key.is_empty() && self.hub.by_range.is_empty() {
+        let first = self.watch_registry.delivered.next();
+        self.watch_registry.delivered = store.revision();
+        if self.watch_registry.by_key.is_empty() && self.watch_registry.by_range.is_empty() {
             return;
         }
-        let wanted = self.hub.wanted(first, store.mvcc());
+        let wanted = self.watch_registry.wanted(first, store.mvcc());
         let header = self.header(store.revision());
         for (to, events) in wanted {
-            self.hub.deliver(now, to, first, header, events, self.config.request_bytes_max, out);
+            self.watch_registry.deliver(
+                now,
+                to,
+                first,
+                header,
+                events,
+                self.config.request_bytes_max,
+                out,
+            );
         }
     }
 
     /// Makes watches catch up from the store's history after a snapshot has been restored.
     pub(in crate::server) fn tell_restored(&mut self, store: &Store) {
-        let next = self.hub.told.next();
-        self.hub.told = store.revision();
-        let ids: Vec<_> = self.hub.streams.keys().copied().collect();
+        let next = self.watch_registry.delivered.next();
+        self.watch_registry.delivered = store.revision();
+        let ids: Vec<_> = self.watch_registry.streams.keys().copied().collect();
         for id in ids {
-            if let Some(stream) = self.hub.streams.get_mut(&id) {
+            if let Some(stream) = self.watch_registry.streams.get_mut(&id) {
                 for (watch_id, watch) in &mut stream.watches {
                     if !stream.lagging.contains(watch_id) {
                         watch.next = watch.next.max(next);
@@ -43,7 +51,7 @@ impl Server {
                     }
                 }
             }
-            self.hub.mark_ready(id);
+            self.watch_registry.mark_ready(id);
         }
     }
 
@@ -52,7 +60,9 @@ impl Server {
         let newest = store.revision();
         let header = Some(self.header(newest));
         let quiet = Duration::from_millis(self.config.progress_notify_ms);
-        for (to, stream) in self.hub.streams.iter_mut().filter(|(_, stream)| stream.has_room()) {
+        for (to, stream) in
+            self.watch_registry.streams.iter_mut().filter(|(_, stream)| stream.has_room())
+        {
             let mut due = Vec::new();
             for (id, watch) in &mut stream.watches {
                 let up_to_date = !stream.lagging.contains(id) && watch.has_begun(newest);
@@ -68,12 +78,12 @@ impl Server {
     }
 }
 
-impl Hub {
+impl WatchRegistry {
     /// Collects the matching events for each up-to-date watch, starting at revision `first`.
     fn wanted(&self, first: Revision, mvcc: &Mvcc) -> BTreeMap<WatchRef, Vec<Event>> {
         let mut wanted: BTreeMap<WatchRef, Vec<Event>> = BTreeMap::new();
         for id in mvcc.written_since(first) {
-            let mut telling = Telling::new(mvcc, id);
+            let mut telling = SharedEvents::new(mvcc, id);
             let (key, at) = mvcc.key_and_position(id);
             for to in self.watching(key) {
                 let Some(stream) =
@@ -125,14 +135,14 @@ impl Hub {
 }
 
 /// The events for one key version. They are built once and shared by all watchers.
-pub(super) struct Telling<'a> {
+pub(super) struct SharedEvents<'a> {
     mvcc: &'a Mvcc,
     id: VersionId,
     plain: Option<Event>,
     with_previous: Option<Event>,
 }
 
-impl<'a> Telling<'a> {
+impl<'a> SharedEvents<'a> {
     pub(super) fn new(mvcc: &'a Mvcc, id: VersionId) -> Self {
         Self { mvcc, id, plain: None, with_previous: None }
     }

@@ -6,14 +6,14 @@
 //!
 //! Events are not queued for each watch, so a slow consumer cannot cause unbounded memory growth.
 //! Delivery pauses while the consumer's send buffer is full. The watch later catches up from the
-//! store's history (`laggards`). If the required history has been compacted, the watch is cancelled
+//! store's history (`lagging`). If the required history has been compacted, the watch is cancelled
 //! with an error.
 //!
 //! | file | what it does |
 //! | --- | --- |
 //! | `requests` | creates and cancels watches |
 //! | `tell` | delivers new events to up-to-date watches |
-//! | `laggards` | catches up lagging watches from history |
+//! | `lagging` | catches up lagging watches from history |
 
 mod catch_up;
 mod deliver;
@@ -40,7 +40,7 @@ type WatchRef = (StreamId, i64);
 
 /// All watches of one server.
 #[derive(Debug, Default)]
-pub(super) struct Hub {
+pub(super) struct WatchRegistry {
     streams: BTreeMap<StreamId, Stream>,
     /// Single-key watches, grouped by key.
     by_key: BTreeMap<Bytes, BTreeSet<WatchRef>>,
@@ -51,7 +51,7 @@ pub(super) struct Hub {
     /// The stream that was served last during catch-up.
     helped: Option<StreamId>,
     /// The latest revision that has been delivered to all up-to-date watches.
-    told: Revision,
+    delivered: Revision,
 }
 
 /// The watches of one client.
@@ -81,7 +81,7 @@ struct Watch {
     told_at: Time,
 }
 
-impl Hub {
+impl WatchRegistry {
     pub(super) fn len(&self) -> usize {
         self.streams.values().map(|stream| stream.watches.len()).sum()
     }
@@ -142,7 +142,7 @@ impl Hub {
         }
         let (stream, id) = reference;
         if let Some(stream) = self.streams.get_mut(&stream) {
-            if watch.next <= self.told {
+            if watch.next <= self.delivered {
                 stream.lagging.insert(id);
             }
             stream.watches.insert(id, watch);

@@ -29,7 +29,7 @@ impl Server {
         if context.requires_leader && self.is_cut_off(now) {
             return end_without_leader(stream, out);
         }
-        self.hub.streams.insert(stream, Stream { context, ..Stream::default() });
+        self.watch_registry.streams.insert(stream, Stream { context, ..Stream::default() });
     }
 
     pub(in crate::server) fn watch_asked(
@@ -41,8 +41,8 @@ impl Server {
         out: &mut Outputs,
     ) {
         // Skip the revisions that were written while there were no watches.
-        if self.hub.told < store.revision() && self.hub.len() == 0 {
-            self.hub.told = store.revision();
+        if self.watch_registry.delivered < store.revision() && self.watch_registry.len() == 0 {
+            self.watch_registry.delivered = store.revision();
         }
         match request.request_union {
             Some(RequestUnion::CreateRequest(create)) => {
@@ -52,7 +52,7 @@ impl Server {
                 self.cancel(stream, cancel.watch_id, store, out)
             }
             Some(RequestUnion::ProgressRequest(_)) => {
-                if let Some(stream) = self.hub.streams.get_mut(&stream) {
+                if let Some(stream) = self.watch_registry.streams.get_mut(&stream) {
                     stream.progress_wanted = true;
                 }
                 self.answer_progress(stream, out);
@@ -80,10 +80,10 @@ impl Server {
             },
         };
         let header = Some(self.header(store.revision()));
-        if let Some(stream) = self.hub.streams.get_mut(&to) {
+        if let Some(stream) = self.watch_registry.streams.get_mut(&to) {
             stream.send(to, pb::WatchResponse { header, ..response }, out);
         }
-        self.hub.mark_ready(to);
+        self.watch_registry.mark_ready(to);
     }
 
     /// Creates a watch and returns its id or an error message.
@@ -96,16 +96,22 @@ impl Server {
     ) -> Result<i64, String> {
         let key = if create.key.is_empty() { Bytes::from_static(&[0]) } else { create.key.clone() };
         self.check_watch(now, to, &create, &key, store)?;
-        let told = self.hub.told;
-        let stream =
-            self.hub.streams.get_mut(&to).ok_or_else(|| Refusal::WatchCanceled.to_string())?;
+        let delivered = self.watch_registry.delivered;
+        let stream = self
+            .watch_registry
+            .streams
+            .get_mut(&to)
+            .ok_or_else(|| Refusal::WatchCanceled.to_string())?;
         let id = if create.watch_id != 0 { create.watch_id } else { stream.free_id() };
         if stream.watches.contains_key(&id) {
             return Err(DUPLICATE_ID.to_string());
         }
         let filtered = |kind: FilterType| create.filters.contains(&kind.into());
-        let next =
-            if create.start_revision > 0 { Revision(create.start_revision) } else { told.next() };
+        let next = if create.start_revision > 0 {
+            Revision(create.start_revision)
+        } else {
+            delivered.next()
+        };
         let watch = Watch {
             key,
             no_put: filtered(FilterType::Noput),
@@ -117,7 +123,7 @@ impl Server {
             progress_notify: create.progress_notify,
             told_at: now,
         };
-        self.hub.list((to, id), watch);
+        self.watch_registry.list((to, id), watch);
         Ok(id)
     }
 
@@ -133,8 +139,12 @@ impl Server {
         if create.start_revision < 0 {
             return Err(Refusal::Compacted.to_string());
         }
-        let context =
-            self.hub.streams.get(&to).map(|stream| stream.context.clone()).unwrap_or_default();
+        let context = self
+            .watch_registry
+            .streams
+            .get(&to)
+            .map(|stream| stream.context.clone())
+            .unwrap_or_default();
         let range = KeyRange::of(key, &create.range_end);
         let request = pb::RangeRequest {
             key: Bytes::copy_from_slice(key),
@@ -151,11 +161,11 @@ impl Server {
     }
 
     fn cancel(&mut self, to: StreamId, watch_id: i64, store: &Store, out: &mut Outputs) {
-        if !self.hub.remove((to, watch_id)) {
+        if !self.watch_registry.remove((to, watch_id)) {
             return;
         }
         let header = Some(self.header(store.revision()));
-        if let Some(stream) = self.hub.streams.get_mut(&to) {
+        if let Some(stream) = self.watch_registry.streams.get_mut(&to) {
             let response =
                 pb::WatchResponse { header, watch_id, canceled: true, ..Default::default() };
             stream.send(to, response, out);
@@ -167,12 +177,12 @@ impl Server {
     /// sent while any watch has a start revision in the future. An answer would make the client
     /// resume that watch before its start revision.
     pub(super) fn answer_progress(&mut self, to: StreamId, out: &mut Outputs) {
-        let told = self.hub.told;
-        let header = Some(self.header(told));
-        let Some(stream) = self.hub.streams.get_mut(&to) else { return };
+        let delivered = self.watch_registry.delivered;
+        let header = Some(self.header(delivered));
+        let Some(stream) = self.watch_registry.streams.get_mut(&to) else { return };
         if stream.progress_wanted && stream.lagging.is_empty() {
             stream.progress_wanted = false;
-            if stream.watches.values().all(|watch| watch.has_begun(told)) {
+            if stream.watches.values().all(|watch| watch.has_begun(delivered)) {
                 let response =
                     pb::WatchResponse { header, watch_id: NO_WATCH, ..Default::default() };
                 stream.send(to, response, out);

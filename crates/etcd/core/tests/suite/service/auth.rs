@@ -9,14 +9,14 @@ use quorate_etcd::server::{
     ClientReply, ClientRequest, Context, NewToken, Request, Response, StreamId, Token,
 };
 
-use super::fixture::{House, prefix, put};
+use super::fixture::{Fixture, prefix, put};
 
 /// A readable stand-in for the driver's password hash.
 fn hash(password: &str) -> String {
     format!("hashed {password}")
 }
 
-impl House {
+impl Fixture {
     fn do_arithmetic(&mut self) {
         for reply in std::mem::take(&mut self.replies) {
             match reply {
@@ -81,47 +81,47 @@ fn delete(name: &str) -> Request {
 }
 
 /// Returns a server with authentication enabled. Root's password is `secret`, and bob has no permissions.
-fn guarded() -> House {
-    guard(House::new())
+fn guarded() -> Fixture {
+    guard(Fixture::new())
 }
 
-fn guard(mut house: House) -> House {
-    assert_eq!(house.authenticate("root", "secret"), Err(Refusal::AuthNotEnabled));
+fn guard(mut fixture: Fixture) -> Fixture {
+    assert_eq!(fixture.authenticate("root", "secret"), Err(Refusal::AuthNotEnabled));
     let grant = pb::AuthUserGrantRoleRequest { user: "root".into(), role: "root".into() };
     let grant = Request::AuthChange(AuthChange::UserGrantRole(grant));
     let enable = Request::AuthChange(AuthChange::Enable(pb::AuthEnableRequest {}));
     for request in [add("root", "secret"), add("bob", "bob's"), grant, enable] {
-        house.with_token(None, request).expect("nobody is asked yet");
+        fixture.with_token(None, request).expect("nobody is asked yet");
     }
-    house
+    fixture
 }
 
 /// Creates lease 5 with key `a` as root, and returns root's and bob's tokens.
-fn leased_by_root(house: &mut House) -> (String, String) {
-    let root = house.authenticate("root", "secret").expect("that is the password");
-    let bob = house.authenticate("bob", "bob's").expect("that is the password");
+fn leased_by_root(fixture: &mut Fixture) -> (String, String) {
+    let root = fixture.authenticate("root", "secret").expect("that is the password");
+    let bob = fixture.authenticate("bob", "bob's").expect("that is the password");
     let lease = pb::LeaseGrantRequest { ttl: 60, id: 5 };
-    house.with_token(Some(&root), Request::LeaseGrant(lease)).expect("root may");
+    fixture.with_token(Some(&root), Request::LeaseGrant(lease)).expect("root may");
     let leased = pb::PutRequest { lease: 5, ..put("a", "1") };
-    house.with_token(Some(&root), Request::Put(leased)).expect("root may");
+    fixture.with_token(Some(&root), Request::Put(leased)).expect("root may");
     (root, bob)
 }
 
 #[test]
 fn a_correct_password_yields_a_token_that_expires() {
-    let mut house = guarded();
-    assert_eq!(house.with_token(None, Request::Put(put("a", "1"))), Err(Refusal::UserEmpty));
+    let mut fixture = guarded();
+    assert_eq!(fixture.with_token(None, Request::Put(put("a", "1"))), Err(Refusal::UserEmpty));
     assert_eq!(
-        house.with_token(Some("guessed"), Request::Put(put("a", "1"))),
+        fixture.with_token(Some("guessed"), Request::Put(put("a", "1"))),
         Err(Refusal::InvalidAuthToken)
     );
-    assert_eq!(house.authenticate("root", "wrong"), Err(Refusal::AuthFailed));
-    assert_eq!(house.authenticate("nobody", "secret"), Err(Refusal::AuthFailed));
-    let token = house.authenticate("root", "secret").expect("that is the password");
-    house.with_token(Some(&token), Request::Put(put("a", "1"))).expect("root may");
-    house.pass(std::time::Duration::from_secs(301));
+    assert_eq!(fixture.authenticate("root", "wrong"), Err(Refusal::AuthFailed));
+    assert_eq!(fixture.authenticate("nobody", "secret"), Err(Refusal::AuthFailed));
+    let token = fixture.authenticate("root", "secret").expect("that is the password");
+    fixture.with_token(Some(&token), Request::Put(put("a", "1"))).expect("root may");
+    fixture.pass(std::time::Duration::from_secs(301));
     assert_eq!(
-        house.with_token(Some(&token), Request::Put(put("a", "2"))),
+        fixture.with_token(Some(&token), Request::Put(put("a", "2"))),
         Err(Refusal::InvalidAuthToken)
     );
 }
@@ -130,70 +130,71 @@ fn a_correct_password_yields_a_token_that_expires() {
 /// own user is deleted or gets a new password.
 #[test]
 fn changing_a_user_invalidates_only_that_users_tokens() {
-    let mut house = guarded();
-    let root = house.authenticate("root", "secret").expect("that is the password");
-    let bob = house.authenticate("bob", "bob's").expect("that is the password");
-    let is_known = |house: &mut House, token| house.with_token(Some(token), Request::Known).is_ok();
-    house.with_token(Some(&root), add("eve", "x")).expect("root may");
-    assert!(is_known(&mut house, &root) && is_known(&mut house, &bob));
-    house.with_token(Some(&root), change_password("bob", "new")).expect("root may");
-    assert!(is_known(&mut house, &root) && !is_known(&mut house, &bob));
-    let bob = house.authenticate("bob", "new").expect("that is the password");
-    house.with_token(Some(&root), delete("bob")).expect("root may");
-    assert!(is_known(&mut house, &root) && !is_known(&mut house, &bob));
+    let mut fixture = guarded();
+    let root = fixture.authenticate("root", "secret").expect("that is the password");
+    let bob = fixture.authenticate("bob", "bob's").expect("that is the password");
+    let is_known =
+        |fixture: &mut Fixture, token| fixture.with_token(Some(token), Request::Known).is_ok();
+    fixture.with_token(Some(&root), add("eve", "x")).expect("root may");
+    assert!(is_known(&mut fixture, &root) && is_known(&mut fixture, &bob));
+    fixture.with_token(Some(&root), change_password("bob", "new")).expect("root may");
+    assert!(is_known(&mut fixture, &root) && !is_known(&mut fixture, &bob));
+    let bob = fixture.authenticate("bob", "new").expect("that is the password");
+    fixture.with_token(Some(&root), delete("bob")).expect("root may");
+    assert!(is_known(&mut fixture, &root) && !is_known(&mut fixture, &bob));
 }
 
 /// No token is issued if the user's password changes while the old one is being verified.
 #[test]
 fn a_password_changed_during_authentication_is_checked_again() {
-    let mut house = guarded();
-    let root = house.authenticate("root", "secret").expect("that is the password");
+    let mut fixture = guarded();
+    let root = fixture.authenticate("root", "secret").expect("that is the password");
     let (name, password) = ("bob".to_string(), "bob's".to_string());
     let request = Request::Authenticate(pb::AuthenticateRequest { name, password });
-    let call = house.ask(Context::default(), request);
-    let asked = std::mem::take(&mut house.replies);
-    house.with_token(Some(&root), change_password("bob", "new")).expect("root may");
-    house.replies.extend(asked);
-    house.do_arithmetic(); // the old password matches the old hash
-    house.do_arithmetic();
-    assert_eq!(house.answer(call), Some(Err(Refusal::AuthFailed)));
+    let call = fixture.ask(Context::default(), request);
+    let asked = std::mem::take(&mut fixture.replies);
+    fixture.with_token(Some(&root), change_password("bob", "new")).expect("root may");
+    fixture.replies.extend(asked);
+    fixture.do_arithmetic(); // the old password matches the old hash
+    fixture.do_arithmetic();
+    assert_eq!(fixture.answer(call), Some(Err(Refusal::AuthFailed)));
 }
 
 /// KV-8: a signed token carries an auth revision. Key access requires the current revision, but administrative calls do
 /// not.
 #[test]
 fn a_signed_token_with_an_old_auth_revision_cannot_write_keys() {
-    let mut house = guarded();
-    let auth_revision = house.store.auth().revision();
+    let mut fixture = guarded();
+    let auth_revision = fixture.store.auth().revision();
     let root = Some(Token::Signed(Caller { user: "root".into(), auth_revision }));
-    house.as_known_by(root.clone(), Request::Put(put("a", "1"))).expect("root may");
-    house.as_known_by(root.clone(), add("eve", "x")).expect("root may");
-    house.as_known_by(root.clone(), add("adam", "x")).expect("root may, still");
-    let old = house.as_known_by(root, Request::Put(put("a", "2")));
+    fixture.as_known_by(root.clone(), Request::Put(put("a", "1"))).expect("root may");
+    fixture.as_known_by(root.clone(), add("eve", "x")).expect("root may");
+    fixture.as_known_by(root.clone(), add("adam", "x")).expect("root may, still");
+    let old = fixture.as_known_by(root, Request::Put(put("a", "2")));
     assert_eq!(old, Err(Refusal::AuthOldRevision));
 }
 
 /// KV-8: concurrent administrative changes do not conflict.
 #[test]
 fn concurrent_role_changes_both_succeed() {
-    let mut house = guarded();
-    let root = house.authenticate("root", "secret").expect("that is the password");
-    house.lost = Some(Vec::new());
+    let mut fixture = guarded();
+    let root = fixture.authenticate("root", "secret").expect("that is the password");
+    fixture.lost = Some(Vec::new());
     let calls = ["reader", "writer"].map(|name| {
         let role = AuthChange::RoleAdd(pb::AuthRoleAddRequest { name: name.into() });
         let token = Some(Token::Secret(root.clone()));
-        house.ask(Context { token, ..Default::default() }, Request::AuthChange(role))
+        fixture.ask(Context { token, ..Default::default() }, Request::AuthChange(role))
     });
-    let proposed = house.lost.take().expect("they are kept");
-    proposed.iter().for_each(|proposal| house.commit(proposal));
-    assert!(calls.iter().all(|call| matches!(house.answer(*call), Some(Ok(_)))));
+    let proposed = fixture.lost.take().expect("they are kept");
+    proposed.iter().for_each(|proposal| fixture.commit(proposal));
+    assert!(calls.iter().all(|call| matches!(fixture.answer(*call), Some(Ok(_)))));
 }
 
 /// KV-9: the server ignores a hash that the client supplies. It also ignores the password of a user
 /// that is created with `no_password`.
 #[test]
 fn client_supplied_password_hashes_are_ignored() {
-    let mut house = House::new();
+    let mut fixture = Fixture::new();
     for (name, no_password) in [("ann", false), ("certified", true)] {
         let user = pb::AuthUserAddRequest {
             name: name.into(),
@@ -202,35 +203,35 @@ fn client_supplied_password_hashes_are_ignored() {
             options: Some(UserAddOptions { no_password }),
         };
         let user = Request::AuthChange(AuthChange::UserAdd(user));
-        house.with_token(None, user).expect("nobody is asked yet");
+        fixture.with_token(None, user).expect("nobody is asked yet");
     }
-    let mut house = guard(house);
-    assert_eq!(house.authenticate("ann", "wrong"), Err(Refusal::AuthFailed));
-    house.authenticate("ann", "right").expect("that is the password");
+    let mut fixture = guard(fixture);
+    assert_eq!(fixture.authenticate("ann", "wrong"), Err(Refusal::AuthFailed));
+    fixture.authenticate("ann", "right").expect("that is the password");
     for password in ["right", "wrong", ""] {
-        assert_eq!(house.authenticate("certified", password), Err(Refusal::NoPasswordUser));
+        assert_eq!(fixture.authenticate("certified", password), Err(Refusal::NoPasswordUser));
     }
 }
 
 /// KV-9: calls are rejected if the client's certificate names a user that does not exist.
 #[test]
 fn a_certificate_for_an_unknown_user_is_refused() {
-    let mut house = guarded();
+    let mut fixture = guarded();
     let certified = Context { certified: Some("stranger".to_string()), ..Default::default() };
     for (request, refusal) in [
         (Request::Admin, Refusal::UserNotFound),
         (Request::Put(put("a", "1")), Refusal::PermissionDenied),
     ] {
-        let call = house.ask(certified.clone(), request);
-        assert_eq!(house.answer(call), Some(Err(refusal)));
+        let call = fixture.ask(certified.clone(), request);
+        assert_eq!(fixture.answer(call), Some(Err(refusal)));
     }
 }
 
 /// KV-8: as in etcd 3.6 and later, calls require authentication, and some require root.
 #[test]
 fn each_request_type_requires_the_right_permission() {
-    let mut house = guarded();
-    let (root, bob) = leased_by_root(&mut house);
+    let mut fixture = guarded();
+    let (root, bob) = leased_by_root(&mut fixture);
     let keys = |keys| Request::LeaseTimeToLive(pb::LeaseTimeToLiveRequest { id: 5, keys });
     let compact = pb::CompactionRequest { revision: 2, physical: false };
     let (empty, denied) = (Err(Refusal::UserEmpty), Err(Refusal::PermissionDenied));
@@ -248,10 +249,10 @@ fn each_request_type_requires_the_right_permission() {
         (Request::AuthChange(AuthChange::Enable(pb::AuthEnableRequest {})), empty, denied),
     ] {
         let name = format!("{request:?}");
-        assert_eq!(house.with_token(None, request.clone()).map(drop), nobodys, "{name}");
-        assert_eq!(house.with_token(Some(&bob), request.clone()).map(drop), bobs, "{name}");
+        assert_eq!(fixture.with_token(None, request.clone()).map(drop), nobodys, "{name}");
+        assert_eq!(fixture.with_token(Some(&bob), request.clone()).map(drop), bobs, "{name}");
         if bobs.is_err() {
-            house.with_token(Some(&root), request).expect(&name);
+            fixture.with_token(Some(&root), request).expect(&name);
         }
     }
 }
@@ -259,22 +260,22 @@ fn each_request_type_requires_the_right_permission() {
 /// KV-8: renewing a lease requires write access to its keys.
 #[test]
 fn keep_alive_requires_write_permission_on_the_leased_keys() {
-    let mut house = guarded();
-    let (root, bob) = leased_by_root(&mut house);
+    let mut fixture = guarded();
+    let (root, bob) = leased_by_root(&mut fixture);
     let stream = StreamId(5);
     for (token, refused) in [
         (None, Some(Refusal::UserEmpty)),
         (Some(bob), Some(Refusal::PermissionDenied)),
         (Some(root), None),
     ] {
-        house.replies.clear();
+        fixture.replies.clear();
         let context = Context { token: token.map(Token::Secret), ..Default::default() };
         let request = pb::LeaseKeepAliveRequest { id: 5 };
         let asked = ClientRequest::KeepAlive { stream, context, request };
-        house.step(ServiceInput::Requested(asked));
+        fixture.step(ServiceInput::Requested(asked));
         match refused {
-            Some(refusal) => assert_eq!(house.replies, [ClientReply::End { stream, refusal }]),
-            None => assert!(matches!(house.replies[..], [ClientReply::KeepAlive { .. }])),
+            Some(refusal) => assert_eq!(fixture.replies, [ClientReply::End { stream, refusal }]),
+            None => assert!(matches!(fixture.replies[..], [ClientReply::KeepAlive { .. }])),
         }
     }
 }
@@ -283,27 +284,27 @@ fn keep_alive_requires_write_permission_on_the_leased_keys() {
 /// alarms.
 #[test]
 fn the_no_space_alarm_is_raised_with_auth_enabled() {
-    let mut house = guard(House::with(|config| config.quota_bytes = 2_000_000));
-    let root = house.authenticate("root", "secret").expect("that is the password");
+    let mut fixture = guard(Fixture::with(|config| config.quota_bytes = 2_000_000));
+    let root = fixture.authenticate("root", "secret").expect("that is the password");
     let large = put("a", &"x".repeat(1 << 20));
-    house.with_token(Some(&root), Request::Put(large.clone())).expect("there is space");
-    let full = house.with_token(Some(&root), Request::Put(large));
+    fixture.with_token(Some(&root), Request::Put(large.clone())).expect("there is space");
+    let full = fixture.with_token(Some(&root), Request::Put(large));
     assert_eq!(full, Err(Refusal::NoSpace));
-    assert_eq!(house.store.alarms().count(), 1);
+    assert_eq!(fixture.store.alarms().count(), 1);
 }
 
 /// KV-8, KV-9: a watch with an invalid token gets the error text that Go's client expects. As in etcd, an invalid
 /// revision is reported first.
 #[test]
 fn a_watch_with_an_invalid_token_is_canceled_with_the_grpc_status_text() {
-    let mut house = guarded();
+    let mut fixture = guarded();
     let token = Some(Token::Secret("forgotten".to_string()));
-    house.open_watches(1, Context { token, ..Default::default() });
-    house.watch(1, prefix("a"));
-    let told = house.told(1).remove(0);
+    fixture.open_watches(1, Context { token, ..Default::default() });
+    fixture.watch(1, prefix("a"));
+    let told = fixture.told(1).remove(0);
     assert!(told.created && told.canceled);
     let text = "rpc error: code = Unauthenticated desc = etcdserver: invalid auth token";
     assert_eq!(told.cancel_reason, text);
-    house.watch(1, pb::WatchCreateRequest { start_revision: -1, ..prefix("a") });
-    assert_eq!(house.told(1).remove(0).cancel_reason, Refusal::Compacted.text());
+    fixture.watch(1, pb::WatchCreateRequest { start_revision: -1, ..prefix("a") });
+    assert_eq!(fixture.told(1).remove(0).cancel_reason, Refusal::Compacted.text());
 }

@@ -18,7 +18,7 @@ use quorate_etcd::store::{EagerArchive, Store};
 
 pub(crate) const ME: NodeId = NodeId(1);
 
-pub(crate) struct House {
+pub(crate) struct Fixture {
     pub(crate) server: Server,
     pub(crate) store: Store,
     pub(crate) now: Time,
@@ -31,7 +31,7 @@ pub(crate) struct House {
     pub(crate) replies: Vec<ClientReply>,
 }
 
-impl House {
+impl Fixture {
     pub(crate) fn new() -> Self {
         Self::with(|_| {})
     }
@@ -39,7 +39,7 @@ impl House {
     pub(crate) fn with(configure: impl FnOnce(&mut ServerConfig)) -> Self {
         let mut config = ServerConfig::new(ME, RequestId(1 << 32));
         configure(&mut config);
-        let mut house = Self {
+        let mut fixture = Self {
             server: Server::new(config, 7),
             store: Store::with_archive(Arc::new(EagerArchive)),
             now: Time::from_millis(1_000),
@@ -49,8 +49,8 @@ impl House {
             barriers: None,
             replies: Vec::new(),
         };
-        house.elect(Some(ME), 1);
-        house
+        fixture.elect(Some(ME), 1);
+        fixture
     }
 
     pub(crate) fn elect(&mut self, leader: Option<NodeId>, term: u64) {
@@ -60,10 +60,10 @@ impl House {
     pub(crate) fn step(&mut self, input: ServiceInput<'_, Server>) {
         let mut out = Vec::new();
         self.server.step(self.now, input, &self.store, &mut out);
-        self.carry_out(out);
+        self.execute(out);
     }
 
-    fn carry_out(&mut self, out: Vec<ServiceOutput<Server>>) {
+    fn execute(&mut self, out: Vec<ServiceOutput<Server>>) {
         for output in out {
             match output {
                 ServiceOutput::Propose(proposal) => match &mut self.lost {

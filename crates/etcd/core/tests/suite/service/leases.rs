@@ -9,36 +9,36 @@ use quorate_etcd::server::{
     ClientReply, ClientRequest, Context, Request, Response, ServerMessage, StreamId,
 };
 
-use super::fixture::{House, ME, put};
+use super::fixture::{Fixture, ME, put};
 
-fn grant(house: &mut House, ttl: i64) -> i64 {
-    match house.call(Request::LeaseGrant(pb::LeaseGrantRequest { ttl, id: 0 })) {
+fn grant(fixture: &mut Fixture, ttl: i64) -> i64 {
+    match fixture.call(Request::LeaseGrant(pb::LeaseGrantRequest { ttl, id: 0 })) {
         Ok(Response::LeaseGrant(reply)) => reply.id,
         other => panic!("{other:?}"),
     }
 }
 
-fn put_leased(house: &mut House, key: &str, lease: i64) {
-    house
+fn put_leased(fixture: &mut Fixture, key: &str, lease: i64) {
+    fixture
         .call(Request::Put(pb::PutRequest { lease, ..put(key, "1") }))
         .expect("the lease is there");
 }
 
-fn keep_alive(house: &mut House, id: i64) -> i64 {
+fn keep_alive(fixture: &mut Fixture, id: i64) -> i64 {
     let request = pb::LeaseKeepAliveRequest { id };
-    house.step(ServiceInput::Requested(ClientRequest::KeepAlive {
+    fixture.step(ServiceInput::Requested(ClientRequest::KeepAlive {
         stream: StreamId(5),
         context: Context::default(),
         request,
     }));
-    match house.replies.pop() {
+    match fixture.replies.pop() {
         Some(ClientReply::KeepAlive { response, .. }) => response.ttl,
         other => panic!("{other:?}"),
     }
 }
 
-fn left(house: &mut House, id: i64) -> (i64, i64, usize) {
-    match house.call(Request::LeaseTimeToLive(pb::LeaseTimeToLiveRequest { id, keys: true })) {
+fn left(fixture: &mut Fixture, id: i64) -> (i64, i64, usize) {
+    match fixture.call(Request::LeaseTimeToLive(pb::LeaseTimeToLiveRequest { id, keys: true })) {
         Ok(Response::LeaseTimeToLive(reply)) => (reply.ttl, reply.granted_ttl, reply.keys.len()),
         other => panic!("{other:?}"),
     }
@@ -47,119 +47,119 @@ fn left(house: &mut House, id: i64) -> (i64, i64, usize) {
 /// KV-1: a lease that is not renewed expires, and its keys are deleted.
 #[test]
 fn a_lease_expires_with_its_keys() {
-    let mut house = House::new();
-    let (kept, silent) = (grant(&mut house, 10), grant(&mut house, 10));
-    put_leased(&mut house, "kept", kept);
-    put_leased(&mut house, "silent", silent);
-    house.pass(Duration::from_secs(6));
-    assert_eq!(keep_alive(&mut house, kept), 10);
-    assert_eq!(left(&mut house, silent), (4, 10, 1));
-    house.pass(Duration::from_secs(5));
-    assert_eq!((house.get("kept").is_some(), house.get("silent")), (true, None));
-    assert_eq!(keep_alive(&mut house, silent), 0, "a lease that is gone is no error");
-    assert_eq!(left(&mut house, silent), (-1, 0, 0));
+    let mut fixture = Fixture::new();
+    let (kept, silent) = (grant(&mut fixture, 10), grant(&mut fixture, 10));
+    put_leased(&mut fixture, "kept", kept);
+    put_leased(&mut fixture, "silent", silent);
+    fixture.pass(Duration::from_secs(6));
+    assert_eq!(keep_alive(&mut fixture, kept), 10);
+    assert_eq!(left(&mut fixture, silent), (4, 10, 1));
+    fixture.pass(Duration::from_secs(5));
+    assert_eq!((fixture.get("kept").is_some(), fixture.get("silent")), (true, None));
+    assert_eq!(keep_alive(&mut fixture, silent), 0, "a lease that is gone is no error");
+    assert_eq!(left(&mut fixture, silent), (-1, 0, 0));
 }
 
 /// KV-1: a lease lasts for its full TTL, regardless of when the leader last read its clock.
 #[test]
 fn a_lease_never_expires_before_its_ttl() {
-    let mut house = House::new();
-    house.pass(Duration::from_millis(240));
-    let lease = grant(&mut house, 2);
-    put_leased(&mut house, "a", lease);
-    house.pass(Duration::from_millis(990));
-    assert_eq!(keep_alive(&mut house, lease), 2);
-    house.pass(Duration::from_millis(1_999));
-    assert!(house.get("a").is_some());
-    house.pass(Duration::from_millis(251));
-    assert_eq!(house.get("a"), None);
+    let mut fixture = Fixture::new();
+    fixture.pass(Duration::from_millis(240));
+    let lease = grant(&mut fixture, 2);
+    put_leased(&mut fixture, "a", lease);
+    fixture.pass(Duration::from_millis(990));
+    assert_eq!(keep_alive(&mut fixture, lease), 2);
+    fixture.pass(Duration::from_millis(1_999));
+    assert!(fixture.get("a").is_some());
+    fixture.pass(Duration::from_millis(251));
+    assert_eq!(fixture.get("a"), None);
 }
 
 /// KV-1: a new leader gives every lease its full TTL, plus a grace period in which clients can
 /// reconnect.
 #[test]
 fn a_new_leader_resets_leases_to_their_full_ttl() {
-    let mut house = House::new();
-    let lease = grant(&mut house, 10);
-    put_leased(&mut house, "a", lease);
-    house.pass(Duration::from_secs(9));
-    house.elect(None, 2);
-    house.pass(Duration::from_secs(60));
-    house.elect(Some(ME), 3);
-    house.pass(Duration::from_secs(11));
-    assert!(house.get("a").is_some());
-    house.pass(Duration::from_secs(3));
-    assert_eq!(house.get("a"), None);
+    let mut fixture = Fixture::new();
+    let lease = grant(&mut fixture, 10);
+    put_leased(&mut fixture, "a", lease);
+    fixture.pass(Duration::from_secs(9));
+    fixture.elect(None, 2);
+    fixture.pass(Duration::from_secs(60));
+    fixture.elect(Some(ME), 3);
+    fixture.pass(Duration::from_secs(11));
+    assert!(fixture.get("a").is_some());
+    fixture.pass(Duration::from_secs(3));
+    assert_eq!(fixture.get("a"), None);
 }
 
 /// KV-5: a renewal waits for a barrier, so a deposed leader cannot confirm it.
 #[test]
 fn a_lease_is_renewed_only_after_leadership_is_confirmed() {
-    let mut house = House::new();
-    let lease = grant(&mut house, 10);
-    house.barriers = Some(Vec::new());
+    let mut fixture = Fixture::new();
+    let lease = grant(&mut fixture, 10);
+    fixture.barriers = Some(Vec::new());
     let request = pb::LeaseKeepAliveRequest { id: lease };
-    house.step(ServiceInput::Requested(ClientRequest::KeepAlive {
+    fixture.step(ServiceInput::Requested(ClientRequest::KeepAlive {
         stream: StreamId(5),
         context: Context::default(),
         request,
     }));
-    house.pass(Duration::from_secs(8));
+    fixture.pass(Duration::from_secs(8));
     let ended =
         |reply: &ClientReply| matches!(reply, ClientReply::End { refusal: Refusal::Timeout, .. });
-    assert!(house.replies.iter().any(ended), "{:?}", house.replies);
+    assert!(fixture.replies.iter().any(ended), "{:?}", fixture.replies);
 }
 
 /// KV-1, KV-2: if the leader is lost, a keep-alive stream that requires one is closed in time for
 /// the client to fail over. The Go client's keep-alive streams require a leader.
 #[test]
 fn a_keep_alive_that_requires_a_leader_ends_without_one() {
-    let mut house = House::new();
-    let id = grant(&mut house, 10);
-    house.elect(None, 2);
+    let mut fixture = Fixture::new();
+    let id = grant(&mut fixture, 10);
+    fixture.elect(None, 2);
     for (stream, requires_leader) in [(5, true), (6, false)] {
-        house.step(ServiceInput::Requested(ClientRequest::KeepAlive {
+        fixture.step(ServiceInput::Requested(ClientRequest::KeepAlive {
             stream: StreamId(stream),
             context: Context { requires_leader, ..Default::default() },
             request: pb::LeaseKeepAliveRequest { id },
         }));
     }
-    house.replies.clear();
-    house.pass(Duration::from_secs(2));
-    assert!(house.replies.is_empty(), "there may be one soon");
-    house.pass(Duration::from_secs(2));
+    fixture.replies.clear();
+    fixture.pass(Duration::from_secs(2));
+    assert!(fixture.replies.is_empty(), "there may be one soon");
+    fixture.pass(Duration::from_secs(2));
     let ended = ClientReply::End { stream: StreamId(5), refusal: Refusal::NoLeader };
-    assert_eq!(house.replies, [ended]);
+    assert_eq!(fixture.replies, [ended]);
 }
 
 /// KV-1: the reported TTL never exceeds the actual remaining time.
 #[test]
 fn the_remaining_ttl_is_rounded_down_to_whole_seconds() {
-    let mut house = House::new();
-    let id = grant(&mut house, 10);
-    house.pass(Duration::from_millis(500));
-    assert_eq!(left(&mut house, id), (9, 10, 0));
+    let mut fixture = Fixture::new();
+    let id = grant(&mut fixture, 10);
+    fixture.pass(Duration::from_millis(500));
+    assert_eq!(left(&mut fixture, id), (9, 10, 0));
 }
 
 /// KV-2: reading a lease's keys is linearizable, even on a lagging follower.
 #[test]
 fn listing_the_keys_of_a_lease_waits_for_a_read_barrier() {
-    let (mut house, leader) = (House::new(), NodeId(2));
-    let id = grant(&mut house, 10);
-    house.elect(Some(leader), 2);
-    (house.barriers, house.lost) = (Some(Vec::new()), Some(Vec::new()));
-    house.ask(Context::default(), Request::Put(pb::PutRequest { lease: id, ..put("a", "1") }));
+    let (mut fixture, leader) = (Fixture::new(), NodeId(2));
+    let id = grant(&mut fixture, 10);
+    fixture.elect(Some(leader), 2);
+    (fixture.barriers, fixture.lost) = (Some(Vec::new()), Some(Vec::new()));
+    fixture.ask(Context::default(), Request::Put(pb::PutRequest { lease: id, ..put("a", "1") }));
     let request = pb::LeaseTimeToLiveRequest { id, keys: true };
-    let call = house.ask(Context::default(), Request::LeaseTimeToLive(request));
-    let barriers = house.barriers.take().expect("they are kept");
+    let call = fixture.ask(Context::default(), Request::LeaseTimeToLive(request));
+    let barriers = fixture.barriers.take().expect("they are kept");
     assert_eq!(barriers.len(), 1);
     // The put was acknowledged before the request, but this server applies it late.
-    let acknowledged = house.lost.take().expect("they are kept");
-    house.commit(&acknowledged[0]);
-    house.step(ServiceInput::ReadReady { id: barriers[0] });
+    let acknowledged = fixture.lost.take().expect("they are kept");
+    fixture.commit(&acknowledged[0]);
+    fixture.step(ServiceInput::ReadReady { id: barriers[0] });
     let message = ServerMessage::Answer { ticket: 0, ttl: 9, granted: 10 };
-    house.step(ServiceInput::Received { from: leader, message });
-    match house.answer(call) {
+    fixture.step(ServiceInput::Received { from: leader, message });
+    match fixture.answer(call) {
         Some(Ok(Response::LeaseTimeToLive(reply))) => assert_eq!(reply.keys, ["a"]),
         other => panic!("{other:?}"),
     }
@@ -167,10 +167,10 @@ fn listing_the_keys_of_a_lease_waits_for_a_read_barrier() {
 
 #[test]
 fn granted_leases_get_positive_ids_and_are_listed() {
-    let mut house = House::new();
-    let ids = [grant(&mut house, 10), grant(&mut house, 20)];
+    let mut fixture = Fixture::new();
+    let ids = [grant(&mut fixture, 10), grant(&mut fixture, 20)];
     let Ok(Response::LeaseLeases(reply)) =
-        house.call(Request::LeaseLeases(pb::LeaseLeasesRequest {}))
+        fixture.call(Request::LeaseLeases(pb::LeaseLeasesRequest {}))
     else {
         panic!()
     };

@@ -8,22 +8,22 @@ use quorate_etcd::messages::etcdserverpb::watch_request::RequestUnion;
 use quorate_etcd::server::{ClientReply, Context, Request, StreamId};
 use std::time::Duration;
 
-use super::fixture::{House, ME, lines, prefix, put};
+use super::fixture::{Fixture, ME, lines, prefix, put};
 
-fn watching(create: pb::WatchCreateRequest) -> House {
-    let mut house = House::new();
-    house.open_watches(1, Context::default());
-    house.watch(1, create);
-    house.told(1);
-    house
+fn watching(create: pb::WatchCreateRequest) -> Fixture {
+    let mut fixture = Fixture::new();
+    fixture.open_watches(1, Context::default());
+    fixture.watch(1, create);
+    fixture.told(1);
+    fixture
 }
 
 fn delete(key: &'static str) -> Request {
     Request::DeleteRange(pb::DeleteRangeRequest { key: key.into(), ..Default::default() })
 }
 
-fn compact(house: &mut House, revision: i64) {
-    house
+fn compact(fixture: &mut Fixture, revision: i64) {
+    fixture
         .call(Request::Compact(pb::CompactionRequest { revision, physical: false }))
         .expect("it is there");
 }
@@ -31,35 +31,35 @@ fn compact(house: &mut House, revision: i64) {
 /// KV-1: a transaction's events arrive in one response.
 #[test]
 fn the_events_of_one_revision_arrive_in_one_response() {
-    let mut house = watching(prefix("a"));
+    let mut fixture = watching(prefix("a"));
     let op = |key: &str| pb::RequestOp {
         request: Some(pb::request_op::Request::RequestPut(put(key, "1"))),
     };
     let txn = pb::TxnRequest { success: vec![op("a1"), op("b"), op("a2")], ..Default::default() };
-    house.call(Request::Txn(txn)).expect("it is done");
-    house.put("b", "2");
-    house.call(delete("a1")).expect("it is done");
-    assert_eq!(lines(&house.told(1)), ["0 put a1=1@2, put a2=1@2 at 2", "0 delete a1@4 at 4"]);
+    fixture.call(Request::Txn(txn)).expect("it is done");
+    fixture.put("b", "2");
+    fixture.call(delete("a1")).expect("it is done");
+    assert_eq!(lines(&fixture.told(1)), ["0 put a1=1@2, put a2=1@2 at 2", "0 delete a1@4 at 4"]);
 }
 
 /// KV-1: a watch starts at the requested revision, whether past or future.
 #[test]
 fn a_watch_begins_at_any_revision_that_is_kept() {
-    let mut house = House::new();
+    let mut fixture = Fixture::new();
     for n in 1..=4 {
-        house.put("a", &n.to_string());
+        fixture.put("a", &n.to_string());
     }
-    house.open_watches(1, Context::default());
-    house.watch(1, pb::WatchCreateRequest { start_revision: 3, prev_kv: true, ..prefix("a") });
+    fixture.open_watches(1, Context::default());
+    fixture.watch(1, pb::WatchCreateRequest { start_revision: 3, prev_kv: true, ..prefix("a") });
     assert_eq!(
-        lines(&house.told(1)),
+        lines(&fixture.told(1)),
         ["0 created at 5", "0 put a=2@3 was 1, put a=3@4 was 2, put a=4@5 was 3 at 5"]
     );
-    house.watch(1, pb::WatchCreateRequest { start_revision: 7, ..prefix("a") });
-    house.put("a", "5");
-    house.put("a", "6");
+    fixture.watch(1, pb::WatchCreateRequest { start_revision: 7, ..prefix("a") });
+    fixture.put("a", "5");
+    fixture.put("a", "6");
     assert_eq!(
-        lines(&house.told(1)),
+        lines(&fixture.told(1)),
         ["1 created at 5", "0 put a=5@6 was 4 at 6", "0 put a=6@7 was 5 at 7", "1 put a=6@7 at 7"]
     );
 }
@@ -67,15 +67,15 @@ fn a_watch_begins_at_any_revision_that_is_kept() {
 #[test]
 fn filters_leave_out_puts_or_deletes() {
     let filters = vec![FilterType::Noput.into()];
-    let mut house = watching(pb::WatchCreateRequest { filters, prev_kv: true, ..prefix("a") });
-    house.watch(
+    let mut fixture = watching(pb::WatchCreateRequest { filters, prev_kv: true, ..prefix("a") });
+    fixture.watch(
         1,
         pb::WatchCreateRequest { filters: vec![FilterType::Nodelete.into()], ..prefix("a") },
     );
-    house.put("a", "1");
-    house.call(delete("a")).expect("it is done");
+    fixture.put("a", "1");
+    fixture.call(delete("a")).expect("it is done");
     assert_eq!(
-        lines(&house.told(1)),
+        lines(&fixture.told(1)),
         ["1 created at 1", "1 put a=1@2 at 2", "0 delete a@3 was 1 at 3"]
     );
 }
@@ -83,19 +83,19 @@ fn filters_leave_out_puts_or_deletes() {
 /// KV-9: invalid watches are rejected with a reason.
 #[test]
 fn an_invalid_watch_is_canceled_with_a_reason() {
-    let mut house = watching(pb::WatchCreateRequest { watch_id: 5, ..prefix("a") });
-    house.watch(1, pb::WatchCreateRequest { watch_id: 5, ..prefix("a") });
-    house.watch(1, pb::WatchCreateRequest { range_end: "a".into(), ..prefix("b") });
-    house.watch(1, pb::WatchCreateRequest { start_revision: -1, ..prefix("a") });
-    house.watch(
+    let mut fixture = watching(pb::WatchCreateRequest { watch_id: 5, ..prefix("a") });
+    fixture.watch(1, pb::WatchCreateRequest { watch_id: 5, ..prefix("a") });
+    fixture.watch(1, pb::WatchCreateRequest { range_end: "a".into(), ..prefix("b") });
+    fixture.watch(1, pb::WatchCreateRequest { start_revision: -1, ..prefix("a") });
+    fixture.watch(
         1,
         pb::WatchCreateRequest { key: Default::default(), range_end: vec![0].into(), ..prefix("") },
     );
-    house.ask_watch(1, RequestUnion::CancelRequest(pb::WatchCancelRequest { watch_id: 77 }));
-    house.ask_watch(1, RequestUnion::CancelRequest(pb::WatchCancelRequest { watch_id: 5 }));
-    house.put("a", "1");
+    fixture.ask_watch(1, RequestUnion::CancelRequest(pb::WatchCancelRequest { watch_id: 77 }));
+    fixture.ask_watch(1, RequestUnion::CancelRequest(pb::WatchCancelRequest { watch_id: 5 }));
+    fixture.put("a", "1");
     assert_eq!(
-        lines(&house.told(1)),
+        lines(&fixture.told(1)),
         [
             "-1 created canceled mvcc: duplicate watch ID provided on the WatchStream at 1",
             "-1 created canceled mvcc: watcher range is empty at 1",
@@ -110,17 +110,17 @@ fn an_invalid_watch_is_canceled_with_a_reason() {
 /// KV-9: a watch can start at the compaction revision, but not below it.
 #[test]
 fn a_watch_below_the_compacted_revision_ends() {
-    let mut house = House::new();
+    let mut fixture = Fixture::new();
     for n in 1..=4 {
-        house.put("a", &n.to_string());
+        fixture.put("a", &n.to_string());
     }
-    house.call(delete("a")).expect("it is done");
-    compact(&mut house, 6);
-    house.open_watches(1, Context::default());
-    house.watch(1, pb::WatchCreateRequest { start_revision: 5, ..prefix("a") });
-    house.watch(1, pb::WatchCreateRequest { start_revision: 6, ..prefix("a") });
+    fixture.call(delete("a")).expect("it is done");
+    compact(&mut fixture, 6);
+    fixture.open_watches(1, Context::default());
+    fixture.watch(1, pb::WatchCreateRequest { start_revision: 5, ..prefix("a") });
+    fixture.watch(1, pb::WatchCreateRequest { start_revision: 6, ..prefix("a") });
     assert_eq!(
-        lines(&house.told(1)),
+        lines(&fixture.told(1)),
         ["0 created at 6", "0 canceled compacted 6 at 0", "1 created at 6", "1 delete a@6 at 6"]
     );
 }
@@ -129,13 +129,13 @@ fn a_watch_below_the_compacted_revision_ends() {
 /// in the meantime.
 #[test]
 fn a_slow_watcher_gets_every_event_with_bounded_buffering() {
-    let mut house = watching(prefix("k"));
+    let mut fixture = watching(prefix("k"));
     let large = "x".repeat(100_000);
     for n in 0..100 {
-        house.put(&format!("k{n:03}"), &large);
+        fixture.put(&format!("k{n:03}"), &large);
     }
-    house.settle();
-    let (first, sent) = house.told_unread(1);
+    fixture.settle();
+    let (first, sent) = fixture.told_unread(1);
     assert!(sent < 1_200_000, "{sent} bytes are on their way");
     let mut revisions: Vec<i64> = Vec::new();
     let mut take = |responses: Vec<pb::WatchResponse>| {
@@ -144,65 +144,65 @@ fn a_slow_watcher_gets_every_event_with_bounded_buffering() {
         revisions.extend(kvs.map(|kv| kv.mod_revision));
     };
     take(first);
-    let read = |house: &mut House, bytes| {
+    let read = |fixture: &mut Fixture, bytes| {
         let stream = quorate_etcd::server::StreamId(1);
-        house.step(ServiceInput::Requested(quorate_etcd::server::ClientRequest::WatchSent {
+        fixture.step(ServiceInput::Requested(quorate_etcd::server::ClientRequest::WatchSent {
             stream,
             bytes,
         }));
-        house.settle();
-        house.told_unread(1)
+        fixture.settle();
+        fixture.told_unread(1)
     };
     let mut bytes = sent;
     while bytes > 0 {
-        let (more, sent) = read(&mut house, bytes);
+        let (more, sent) = read(&mut fixture, bytes);
         assert!(sent < 1_500_000, "{sent} bytes are on their way");
         take(more);
         bytes = sent;
     }
-    house.put("k", "last");
-    take(house.told(1));
+    fixture.put("k", "last");
+    take(fixture.told(1));
     assert_eq!(revisions, (2..=102).collect::<Vec<i64>>());
 }
 
 /// KV-9: a slow consumer gets an error if its pending events are compacted.
 #[test]
 fn a_slow_watcher_overtaken_by_compaction_is_canceled() {
-    let mut house = watching(prefix("k"));
+    let mut fixture = watching(prefix("k"));
     let large = "x".repeat(600_000);
     for n in 0..5 {
-        house.put(&format!("k{n}"), &large);
+        fixture.put(&format!("k{n}"), &large);
     }
-    compact(&mut house, 6);
-    house.told(1);
-    house.settle();
-    assert_eq!(lines(&house.told(1)), ["0 canceled compacted 6 at 0"]);
+    compact(&mut fixture, 6);
+    fixture.told(1);
+    fixture.settle();
+    assert_eq!(lines(&fixture.told(1)), ["0 canceled compacted 6 at 0"]);
 }
 
 /// KV-1: a revision's events can be fragmented if the client allows it.
 #[test]
 fn a_large_revision_is_fragmented_only_on_request() {
-    let mut house = House::with(|config| config.request_bytes_max = 100);
-    house.open_watches(1, Context::default());
-    house.watch(1, pb::WatchCreateRequest { fragment: true, ..prefix("k") });
-    house.watch(1, prefix("k"));
-    house.told(1);
+    let mut fixture = Fixture::with(|config| config.request_bytes_max = 100);
+    fixture.open_watches(1, Context::default());
+    fixture.watch(1, pb::WatchCreateRequest { fragment: true, ..prefix("k") });
+    fixture.watch(1, prefix("k"));
+    fixture.told(1);
     let value = "x".repeat(60);
     for key in ["k1", "k2"] {
-        house.put(key, &value);
+        fixture.put(key, &value);
     }
-    house.told(1);
+    fixture.told(1);
     let all =
         pb::DeleteRangeRequest { key: "k".into(), range_end: "l".into(), ..Default::default() };
-    house.call(Request::DeleteRange(all)).expect("it is done");
+    fixture.call(Request::DeleteRange(all)).expect("it is done");
     for n in 0..20 {
-        house.put(&format!("k{n:030}"), "");
+        fixture.put(&format!("k{n:030}"), "");
     }
-    house.told(1);
+    fixture.told(1);
     let all =
         pb::DeleteRangeRequest { key: "k".into(), range_end: "l".into(), ..Default::default() };
-    house.call(Request::DeleteRange(all)).expect("it is done");
-    let told = house.told(1);
+    fixture.call(Request::DeleteRange(all)).expect("it is done");
+    let told = fixture.told(1);
     let (pieces, whole): (Vec<_>, Vec<_>) =
         told.into_iter().partition(|response| response.watch_id == 0);
     assert_eq!(whole.len(), 1);
@@ -219,14 +219,14 @@ fn a_large_revision_is_fragmented_only_on_request() {
 /// periodically.
 #[test]
 fn progress_notifications_report_the_current_revision() {
-    let mut house = watching(pb::WatchCreateRequest { progress_notify: true, ..prefix("a") });
-    house.put("b", "1");
-    house.ask_watch(1, RequestUnion::ProgressRequest(pb::WatchProgressRequest {}));
-    assert_eq!(lines(&house.told(1)), ["-1 at 2"]);
-    house.pass(Duration::from_secs(599));
-    assert_eq!(lines(&house.told(1)), Vec::<String>::new());
-    house.pass(Duration::from_secs(2));
-    assert_eq!(lines(&house.told(1)), ["0 at 2"]);
+    let mut fixture = watching(pb::WatchCreateRequest { progress_notify: true, ..prefix("a") });
+    fixture.put("b", "1");
+    fixture.ask_watch(1, RequestUnion::ProgressRequest(pb::WatchProgressRequest {}));
+    assert_eq!(lines(&fixture.told(1)), ["-1 at 2"]);
+    fixture.pass(Duration::from_secs(599));
+    assert_eq!(lines(&fixture.told(1)), Vec::<String>::new());
+    fixture.pass(Duration::from_secs(2));
+    assert_eq!(lines(&fixture.told(1)), ["0 at 2"]);
 }
 
 /// KV-1: a watch gets no progress notification before its start revision. Otherwise its client would resume too early
@@ -234,36 +234,36 @@ fn progress_notifications_report_the_current_revision() {
 #[test]
 fn no_progress_is_reported_before_the_start_revision() {
     let later = pb::WatchCreateRequest { start_revision: 4, ..prefix("a") };
-    let mut house = watching(pb::WatchCreateRequest { progress_notify: true, ..later });
+    let mut fixture = watching(pb::WatchCreateRequest { progress_notify: true, ..later });
     let ask = RequestUnion::ProgressRequest(pb::WatchProgressRequest {});
-    house.pass(Duration::from_secs(601));
-    house.ask_watch(1, ask.clone());
-    assert_eq!(lines(&house.told(1)), Vec::<String>::new());
-    house.put("b", "1");
-    house.put("b", "2");
-    house.ask_watch(1, ask);
-    house.pass(Duration::from_secs(1));
-    assert_eq!(lines(&house.told(1)), ["-1 at 3", "0 at 3"]);
+    fixture.pass(Duration::from_secs(601));
+    fixture.ask_watch(1, ask.clone());
+    assert_eq!(lines(&fixture.told(1)), Vec::<String>::new());
+    fixture.put("b", "1");
+    fixture.put("b", "2");
+    fixture.ask_watch(1, ask);
+    fixture.pass(Duration::from_secs(1));
+    assert_eq!(lines(&fixture.told(1)), ["-1 at 3", "0 at 3"]);
 }
 
 /// KV-1: no progress notification is sent until a lagging watch has caught up.
 #[test]
 fn progress_waits_for_watches_that_lag() {
-    let mut house = watching(prefix("k"));
+    let mut fixture = watching(prefix("k"));
     let large = "x".repeat(600_000);
     for n in 0..4 {
-        house.put(&format!("k{n}"), &large);
+        fixture.put(&format!("k{n}"), &large);
     }
-    let (_, sent) = house.told_unread(1);
-    house.ask_watch(1, RequestUnion::ProgressRequest(pb::WatchProgressRequest {}));
-    assert_eq!(house.told_unread(1).0.len(), 0, "it lags");
+    let (_, sent) = fixture.told_unread(1);
+    fixture.ask_watch(1, RequestUnion::ProgressRequest(pb::WatchProgressRequest {}));
+    assert_eq!(fixture.told_unread(1).0.len(), 0, "it lags");
     let stream = quorate_etcd::server::StreamId(1);
-    house.step(ServiceInput::Requested(quorate_etcd::server::ClientRequest::WatchSent {
+    fixture.step(ServiceInput::Requested(quorate_etcd::server::ClientRequest::WatchSent {
         stream,
         bytes: sent,
     }));
-    house.settle();
-    let told = house.told(1);
+    fixture.settle();
+    let told = fixture.told(1);
     assert_eq!(
         told.last().map(|response| (response.watch_id, response.events.len())),
         Some((-1, 0))
@@ -275,41 +275,41 @@ fn progress_waits_for_watches_that_lag() {
 /// Rejecting the stream would make the Go client cancel the watch permanently.
 #[test]
 fn a_watch_that_requires_a_leader_begins_during_an_election() {
-    let mut house = House::new();
-    house.elect(None, 2);
-    house.pass(Duration::from_secs(2));
-    house.open_watches(1, Context { requires_leader: true, ..Default::default() });
-    house.watch(1, prefix("a"));
-    house.elect(Some(ME), 3);
-    house.put("a", "1");
-    house.settle();
-    assert_eq!(lines(&house.told(1)), ["0 created at 1", "0 put a=1@2 at 2"]);
+    let mut fixture = Fixture::new();
+    fixture.elect(None, 2);
+    fixture.pass(Duration::from_secs(2));
+    fixture.open_watches(1, Context { requires_leader: true, ..Default::default() });
+    fixture.watch(1, prefix("a"));
+    fixture.elect(Some(ME), 3);
+    fixture.put("a", "1");
+    fixture.settle();
+    assert_eq!(lines(&fixture.told(1)), ["0 created at 1", "0 put a=1@2 at 2"]);
 }
 
 /// KV-2: if a server has had no leader for a long time, it immediately rejects new streams that
 /// require a leader.
 #[test]
 fn a_watch_that_requires_a_leader_is_refused_after_a_long_time_without_one() {
-    let mut house = House::new();
-    house.elect(None, 2);
-    house.pass(Duration::from_secs(4));
-    house.open_watches(1, Context { requires_leader: true, ..Default::default() });
+    let mut fixture = Fixture::new();
+    fixture.elect(None, 2);
+    fixture.pass(Duration::from_secs(4));
+    fixture.open_watches(1, Context { requires_leader: true, ..Default::default() });
     let ended = ClientReply::End { stream: StreamId(1), refusal: Refusal::NoLeader };
-    assert_eq!(house.replies, [ended]);
-    house.watch(1, prefix("a"));
-    assert_eq!((house.server.watches(), house.replies.len()), (0, 1));
+    assert_eq!(fixture.replies, [ended]);
+    fixture.watch(1, prefix("a"));
+    assert_eq!((fixture.server.watches(), fixture.replies.len()), (0, 1));
 }
 
 /// KV-2: a stream that requires a leader is closed after a period without one.
 #[test]
 fn a_stream_that_requires_a_leader_ends_without_one() {
-    let mut house = House::new();
-    house.open_watches(1, Context { requires_leader: true, ..Default::default() });
-    house.open_watches(2, Context::default());
-    house.watch(1, prefix("a"));
-    house.elect(None, 2);
-    house.pass(Duration::from_secs(2));
-    assert_eq!(house.server.watches(), 1);
-    house.pass(Duration::from_secs(3));
-    assert_eq!(house.server.watches(), 0);
+    let mut fixture = Fixture::new();
+    fixture.open_watches(1, Context { requires_leader: true, ..Default::default() });
+    fixture.open_watches(2, Context::default());
+    fixture.watch(1, prefix("a"));
+    fixture.elect(None, 2);
+    fixture.pass(Duration::from_secs(2));
+    assert_eq!(fixture.server.watches(), 1);
+    fixture.pass(Duration::from_secs(3));
+    assert_eq!(fixture.server.watches(), 0);
 }

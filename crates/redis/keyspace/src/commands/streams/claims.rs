@@ -19,7 +19,7 @@ pub(super) fn xclaim(context: &mut Context, args: Args, reply: &mut Reply) -> Re
     claim.parse_options(&args[5 + ids.len()..])?;
     let found = update_group(context, args[1], args[2], |entries, group| {
         group.last_delivered_id = group.last_delivered_id.max(claim.last_id);
-        let mut taken = Taken::default();
+        let mut taken = Claimed::default();
         ids.into_iter().for_each(|id| claim.take(entries, group, id, &mut taken));
         claim.finish(group, taken.claimed, reply);
     })?;
@@ -43,7 +43,7 @@ pub(super) fn xautoclaim(context: &mut Context, args: Args, reply: &mut Reply) -
         let pending_from = |group: &Group, first: StreamId| {
             group.pending().range(first..).next().map(|(&id, _)| id)
         };
-        let (mut cursor, mut taken) = (pending_from(group, first), Taken::default());
+        let (mut cursor, mut taken) = (pending_from(group, first), Claimed::default());
         for _ in 0..count.saturating_mul(SCAN_FACTOR) {
             let Some(id) = cursor.filter(|_| taken.claimed.len() + taken.deleted.len() < count)
             else {
@@ -78,7 +78,7 @@ struct Claim<'a> {
 }
 
 #[derive(Default)]
-struct Taken<'a> {
+struct Claimed<'a> {
     claimed: Vec<StreamEntry<'a>>,
     /// Pending IDs that were dropped because their entries are no longer in the stream.
     deleted: Vec<StreamId>,
@@ -123,7 +123,7 @@ impl<'a> Claim<'a> {
         entries: &'e Entries,
         group: &mut Group,
         id: StreamId,
-        taken: &mut Taken<'e>,
+        taken: &mut Claimed<'e>,
     ) {
         let Some(entry) = entries.get(id) else {
             return taken.deleted.extend(group.acknowledge(id).then_some(id));

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use quorate_contracts::{Malformed, Wire, WireReader, WireWriter};
+use quorate_contracts::{Malformed, WireFormat, WireReader, WireWriter};
 
 use super::{Entries, StreamId};
 
@@ -147,7 +147,7 @@ impl Group {
     }
 }
 
-impl Wire for Group {
+impl WireFormat for Group {
     fn encode(&self, out: &mut WireWriter) {
         self.last_delivered_id.encode(out);
         encode_optional(self.entries_read, out);

@@ -1,6 +1,6 @@
 //! The ID of a stream entry.
 
-use quorate_contracts::{Malformed, Wire, WireReader, WireWriter};
+use quorate_contracts::{Malformed, WireFormat, WireReader, WireWriter};
 
 /// An entry ID, written as `ms-sequence`. The ID 0-0 is never assigned to an entry.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
@@ -40,7 +40,7 @@ impl StreamId {
     }
 }
 
-impl Wire for StreamId {
+impl WireFormat for StreamId {
     fn encode(&self, out: &mut WireWriter) {
         out.u64(self.ms);
         out.u64(self.sequence);

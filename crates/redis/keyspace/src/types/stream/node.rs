@@ -3,7 +3,7 @@
 
 use std::ops::Range;
 
-use quorate_contracts::{Malformed, Wire, WireReader, WireWriter};
+use quorate_contracts::{Malformed, WireFormat, WireReader, WireWriter};
 
 use super::StreamId;
 use crate::Args;
@@ -124,7 +124,7 @@ impl Node {
     }
 }
 
-impl Wire for Node {
+impl WireFormat for Node {
     fn encode(&self, out: &mut WireWriter) {
         out.u32(self.shared_fields.len() as u32);
         self.shared_fields.iter().for_each(|field| out.bytes(field));

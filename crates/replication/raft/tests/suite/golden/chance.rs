@@ -22,7 +22,7 @@ const STEPS: u64 = 2_500;
 /// stop, the cluster elects a leader and converges.
 #[test]
 fn random_schedules_preserve_the_invariants() {
-    let mut seen = Seen::default();
+    let mut seen = EventCounts::default();
     for seed in 1..=SEEDS {
         let mut run = Run::new(seed);
         for _ in 0..STEPS {
@@ -33,14 +33,14 @@ fn random_schedules_preserve_the_invariants() {
         seen.add(&run);
     }
     // Guard against runs that pass because too little happened.
-    let few = Seen { elections: 2, entries: 30, reads: 10, changes: 2, spoilt: 0 };
+    let few = EventCounts { elections: 2, entries: 30, reads: 10, changes: 2, spoilt: 0 };
     assert!(seen.at_least(&few, SEEDS), "too little happened: {seen:?}");
     assert!(seen.spoilt > SEEDS, "too little was spoilt: {seen:?}");
 }
 
 /// Event counts across all runs.
 #[derive(Debug, Default)]
-struct Seen {
+struct EventCounts {
     elections: u64,
     entries: u64,
     reads: u64,
@@ -48,7 +48,7 @@ struct Seen {
     spoilt: u64,
 }
 
-impl Seen {
+impl EventCounts {
     fn add(&mut self, run: &Run) {
         self.elections += run.leaders.len() as u64;
         self.entries += run.committed.len() as u64;
@@ -300,7 +300,7 @@ impl Run {
                 return;
             }
         }
-        if self.cannot_be_mended() {
+        if self.cannot_be_repaired() {
             return;
         }
         panic!("{}", self.story("no agreement after a minute of quiet"));
@@ -308,7 +308,7 @@ impl Run {
 
     /// Whether a server's log is damaged and there are too few voters to elect a leader without
     /// that server.
-    fn cannot_be_mended(&self) -> bool {
+    fn cannot_be_repaired(&self) -> bool {
         let up = self.cluster.up();
         let rafts = || up.iter().filter_map(|id| self.cluster.raft(*id).ok());
         let few = |raft: &quorate_raft::Raft| {

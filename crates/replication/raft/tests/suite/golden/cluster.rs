@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use quorate_contracts::{
     Gate, HardState, Incarnation, Input, LogIndex, NodeId, Output, Process, RequestId,
-    SnapshotInput, SnapshotMeta, Time, Wire,
+    SnapshotInput, SnapshotMeta, Time, WireFormat,
 };
 use quorate_raft::{ChangeOutcome, Config, Lease, Limits, Message, Raft, Reply, Request, Timing};
 
@@ -56,9 +56,9 @@ pub(crate) struct Node {
     pub(crate) disk: Disk,
     gate: Gate<(NodeId, Message)>,
     pub(crate) clock: Time,
-    lives: u64,
+    starts: u64,
     /// The server's incarnation.
-    pub(crate) life: Incarnation,
+    pub(crate) incarnation: Incarnation,
     /// Pending disk completions.
     disk_news: VecDeque<Input<Raft>>,
 }
@@ -110,8 +110,8 @@ impl Cluster {
             disk: Disk::with_log(given.hard_state, &given.terms),
             gate: Gate::default(),
             clock: Time::from_millis(1_000_000),
-            lives: 0,
-            life: Incarnation::FOUNDER,
+            starts: 0,
+            incarnation: Incarnation::FOUNDER,
             disk_news: VecDeque::new(),
         };
         self.nodes.insert(id, node);
@@ -140,20 +140,20 @@ impl Cluster {
 
     /// Starts a server from the state on its disk.
     pub(crate) fn restart(&mut self, id: NodeId) {
-        let life = self.nodes.get(&id).map_or(Incarnation::FOUNDER, |node| node.life);
+        let incarnation = self.nodes.get(&id).map_or(Incarnation::FOUNDER, |node| node.incarnation);
         // A replacement server starts without a membership.
-        let founders = self.setting.voters.iter().filter(|_| life == Incarnation::FOUNDER);
+        let founders = self.setting.voters.iter().filter(|_| incarnation == Incarnation::FOUNDER);
         let mut config = Config::new(id, founders.copied());
-        config.life = life;
+        config.incarnation = incarnation;
         config.timing = self.setting.timing;
         config.limits = self.setting.limits;
         config.lease = self.setting.lease;
         let Some(node) = self.nodes.get_mut(&id) else { return };
         let recovered = node.disk.recover(self.setting.tail_entries);
-        node.lives += 1;
+        node.starts += 1;
         node.gate = Gate::default();
         node.gate.open(recovered.mark, |_, _| {});
-        node.raft = Some(Raft::new(config, recovered, id.0 * 1_000 + node.lives));
+        node.raft = Some(Raft::new(config, recovered, id.0 * 1_000 + node.starts));
         // The first wake-up only starts the server's timers.
         self.step(id, Input::Wake);
     }
@@ -179,7 +179,7 @@ impl Cluster {
         if !before.same_office(&after) {
             self.tell(id, format_args!("{before} → {after}"));
         }
-        out.into_iter().for_each(|output| self.carry_out(id, output));
+        out.into_iter().for_each(|output| self.execute(id, output));
         if after.commit > before.commit {
             let term = self.raft(id).ok().and_then(|raft| raft.term_at(after.commit));
             let term = term.expect("what is committed is in the log");
@@ -187,7 +187,7 @@ impl Cluster {
         }
     }
 
-    fn carry_out(&mut self, id: NodeId, output: Output<Raft>) {
+    fn execute(&mut self, id: NodeId, output: Output<Raft>) {
         match output {
             Output::Persist { mark, record } => {
                 if let Some(what) = event::of_record(&record) {

@@ -43,7 +43,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_contracts::{HardState, Input, LogIndex, NodeId, Process, RequestId, Room, Term, Time};
+use quorate_contracts::{
+    DiskSpace, HardState, Input, LogIndex, NodeId, Process, RequestId, Term, Time,
+};
 use quorate_raft::{Lease, Members, Request, RoleName};
 
 use super::cluster::{Cluster, Given, InFlight, Setting};
@@ -209,14 +211,14 @@ impl Runner {
     /// Makes `id` campaign. The other servers' clocks are advanced first, so that they stop
     /// rejecting vote requests. Each clock stops before that server's own timer fires.
     fn campaign(&mut self, id: NodeId) -> Done {
-        let patience = self.cluster.setting.timing.election_min;
+        let timeout = self.cluster.setting.timing.election_min;
         for (other, node) in &mut self.cluster.nodes {
             let Some(raft) = node.raft.as_ref().filter(|raft| *other != id && !raft.is_leader())
             else {
                 continue;
             };
             let end = raft.deadline().map(|(at, _)| Time::from_nanos(at.as_nanos() - 1));
-            let later = node.clock + patience;
+            let later = node.clock + timeout;
             node.clock = end.map_or(later, |end| later.min(end)).max(node.clock);
         }
         time_out(&mut self.cluster, id)
@@ -348,9 +350,9 @@ fn hold(cluster: &mut Cluster, id: NodeId, held: bool) -> Done {
 
 fn room(cluster: &mut Cluster, id: NodeId, room: Option<&str>) -> Done {
     let room = match room {
-        Some("enough") => Room::Enough,
-        Some("little") => Room::Little,
-        Some("reserve") => Room::Reserve,
+        Some("enough") => DiskSpace::Enough,
+        Some("little") => DiskSpace::Little,
+        Some("reserve") => DiskSpace::Reserve,
         _ => return Err("expected enough, little or reserve".to_string()),
     };
     cluster.raft(id)?;
@@ -387,7 +389,7 @@ fn spoil(cluster: &mut Cluster, verb: &str, rest: &[&str]) -> Done {
         _ => *disk = Disk::default(),
     }
     if verb == "replace" {
-        cluster.node_mut(id)?.life.0 += 1;
+        cluster.node_mut(id)?.incarnation.0 += 1;
     }
     Ok(())
 }

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use quorate_contracts::{
-    Entry, EntryId, EntryKind, LogIndex, NodeId, Record, RequestId, Term, Wire,
+    Entry, EntryId, EntryKind, LogIndex, NodeId, Record, RequestId, Term, WireFormat,
 };
 use quorate_raft::{Body, Membership, Message, Raft, RoleName};
 
@@ -87,8 +87,8 @@ pub(crate) fn membership(group: &Membership) -> String {
     let sets =
         [("voters", &group.voters), ("outgoing", &group.outgoing), ("learners", &group.learners)];
     let parts = sets.iter().filter(|(_, set)| !set.is_empty()).map(|(name, set)| {
-        let one = |node: &NodeId| match group.lives.get(node) {
-            Some(life) => format!("{node}/{}", life.0),
+        let one = |node: &NodeId| match group.incarnations.get(node) {
+            Some(incarnation) => format!("{node}/{}", incarnation.0),
             None => node.to_string(),
         };
         let nodes: Vec<_> = set.iter().map(one).collect();

@@ -126,7 +126,7 @@ pub(super) fn show(look: &Look, store: &Store, server: &Server) -> Option<Value>
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use quorate_contracts::Wire;
+    use quorate_contracts::WireFormat as Wire;
 
     use super::*;
 

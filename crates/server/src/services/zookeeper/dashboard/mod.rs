@@ -83,7 +83,7 @@ pub(super) fn show(look: &Look, tree: &Tree, server: &Server) -> Option<Value> {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use quorate_contracts::Wire;
+    use quorate_contracts::WireFormat as Wire;
 
     use super::*;
 

@@ -5,7 +5,7 @@ use std::hash::{Hash, Hasher};
 
 use rustc_hash::FxHasher;
 
-use super::{Configuration, Draft, Farthest, NONE, Search, Step, number};
+use super::{Configuration, Draft, LongestPath, NONE, Search, Step, number};
 use crate::engine::states::{ClassId, StateId};
 use crate::engine::{Place, Stuck};
 use crate::history::Moment;
@@ -152,7 +152,7 @@ impl<M: Model> Search<'_, M> {
         };
         let passed = draft.frontier as usize - draft.holes.len();
         if (deadline, passed) > (self.farthest.deadline, self.farthest.passed) {
-            self.farthest = Farthest { deadline, passed, path: draft.path, at };
+            self.farthest = LongestPath { deadline, passed, path: draft.path, at };
         }
     }
 

@@ -103,7 +103,7 @@ pub(crate) struct Search<'h, M: Model> {
     now: Vec<u32>,
     /// The configurations of the next layer, which use one more unanswered operation.
     later: Vec<u32>,
-    farthest: Farthest,
+    farthest: LongestPath,
     goal: Option<u32>,
     steps: u64,
 }
@@ -111,7 +111,7 @@ pub(crate) struct Search<'h, M: Model> {
 /// The path that reaches farthest into the history. It linearizes every operation that returned
 /// before `deadline`.
 #[derive(Clone, Copy, Debug)]
-struct Farthest {
+struct LongestPath {
     deadline: Moment,
     passed: usize,
     path: u32,
@@ -138,7 +138,7 @@ impl<'h, M: Model> Search<'h, M> {
             }
         }
         open.iter_mut().for_each(|open| open.instances.sort_unstable());
-        let farthest = Farthest { deadline: Moment::BEGIN, passed: 0, path: NONE, at: Place(0) };
+        let farthest = LongestPath { deadline: Moment::BEGIN, passed: 0, path: NONE, at: Place(0) };
         let mut search = Self {
             done,
             open,

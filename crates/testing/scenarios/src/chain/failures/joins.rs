@@ -1,15 +1,15 @@
 //! Tests the cases in which a joining node cannot simply copy the state and start replicating
 //! (CR-4).
 
-use quorate_chain::{Body, ChainRequest, Config, Message, Outlook, Replica};
+use quorate_chain::{Body, ChainRequest, Config, LeasedView, Message, Replica};
 use quorate_contracts::{Incarnation, Input, LogIndex, Output, Process};
 use quorate_views::{Epoch, Member, Role, View};
 
-use super::super::register::Front;
+use super::super::register::RegisterService;
 use super::super::server::Server;
 use super::*;
 
-impl Scene {
+impl Fixture {
     /// Crashes the tail, and waits until the chain continues without it.
     fn lose_tail(&mut self) -> NodeId {
         let tail = *self.line().last().expect("a replica serves");
@@ -20,66 +20,66 @@ impl Scene {
     fn start_joining(&mut self, node: NodeId) {
         self.run.restart(node);
         let is_listed = |view: &View| view.members.iter().any(|member| member.node == node);
-        self.until("it joins", LEASE, |scene| scene.run.view(node).is_some_and(is_listed));
+        self.until("it joins", LEASE, |fixture| fixture.run.view(node).is_some_and(is_listed));
     }
 }
 
 #[test]
 fn a_joining_replica_is_not_removed_during_a_slow_state_transfer() {
-    let mut scene = Scene::new(1);
-    let newcomer = scene.lose_tail();
-    scene.start_joining(newcomer);
-    let epoch = scene.run.epochs;
-    scene.run.peers.slow_disk(newcomer, LEASE);
-    scene.until("it serves", 10 * LEASE, |scene| scene.line().contains(&newcomer));
-    assert_eq!(scene.run.epochs, epoch.next());
+    let mut fixture = Fixture::new(1);
+    let newcomer = fixture.lose_tail();
+    fixture.start_joining(newcomer);
+    let epoch = fixture.run.epochs;
+    fixture.run.peers.slow_disk(newcomer, LEASE);
+    fixture.until("it serves", 10 * LEASE, |fixture| fixture.line().contains(&newcomer));
+    assert_eq!(fixture.run.epochs, epoch.next());
 }
 
 #[test]
 fn a_joining_replica_with_a_full_disk_does_not_block_the_next_join() {
-    let mut scene = Scene::new(1);
-    let (full, next) = (scene.lose_tail(), scene.lose_tail());
-    scene.start_joining(full);
-    scene.run.peers.fill_disk(full, true);
-    scene.run.restart(next);
-    scene.until("the next one serves", 5 * LEASE, |scene| scene.line().contains(&next));
+    let mut fixture = Fixture::new(1);
+    let (full, next) = (fixture.lose_tail(), fixture.lose_tail());
+    fixture.start_joining(full);
+    fixture.run.peers.fill_disk(full, true);
+    fixture.run.restart(next);
+    fixture.until("the next one serves", 5 * LEASE, |fixture| fixture.line().contains(&next));
 }
 
 #[test]
 fn a_joining_replica_receives_entries_evicted_from_memory() {
-    let mut scene = Scene::new(1);
-    let (newcomer, tail) = (scene.lose_tail(), scene.line()[1]);
-    (0..6_000).for_each(|_| _ = scene.write(tail));
-    scene.until("the writes", LEASE, |scene| scene.is_answered(scene.ticket));
-    let Some(Server::Node(node)) = scene.run.peers.process(tail) else {
+    let mut fixture = Fixture::new(1);
+    let (newcomer, tail) = (fixture.lose_tail(), fixture.line()[1]);
+    (0..6_000).for_each(|_| _ = fixture.write(tail));
+    fixture.until("the writes", LEASE, |fixture| fixture.is_answered(fixture.ticket));
+    let Some(Server::Node(node)) = fixture.run.peers.process(tail) else {
         panic!("the tail is down")
     };
     let next = node.replica().status().snapshot.unwrap_or_default().index.next();
     assert_eq!(node.replica().entry_at(next), None);
-    scene.run.restart(newcomer);
-    scene.until("it serves", LEASE, |scene| scene.run.is_whole());
-    assert_eq!(scene.list(newcomer), (1..=6_001).collect::<Vec<_>>());
+    fixture.run.restart(newcomer);
+    fixture.until("it serves", LEASE, |fixture| fixture.run.is_whole());
+    assert_eq!(fixture.list(newcomer), (1..=6_001).collect::<Vec<_>>());
 }
 
 /// Creates a replica of an empty chain in epoch 3. Node n1 founded the chain, and n2 is joining it.
-fn replica(node: NodeId) -> Replica<Front> {
-    let life = Incarnation::FOUNDER;
+fn replica(node: NodeId) -> Replica<RegisterService> {
+    let incarnation = Incarnation::FOUNDER;
     let members = [(1, Role::Serving), (2, Role::Joining)].map(|(id, role)| Member {
         node: NodeId(id),
-        life,
+        incarnation,
         role,
     });
     let mut replica = Replica::new(
-        Config::new(node, life),
+        Config::new(node, incarnation),
         Default::default(),
         Default::default(),
-        Front::new(node, 1),
+        RegisterService::new(node, 1),
     );
     for (epoch, count) in [(1, 1), (2, 1), (3, 2)] {
         let view =
             View { epoch: Epoch(epoch), members: members[..count].to_vec(), ..View::default() };
-        let outlook = ChainRequest::Outlook(Outlook { view, ..Outlook::default() });
-        replica.step(Time::ZERO, Input::Requested(outlook), &mut Vec::new());
+        let leased_view = ChainRequest::Outlook(LeasedView { view, ..LeasedView::default() });
+        replica.step(Time::ZERO, Input::Requested(leased_view), &mut Vec::new());
     }
     replica
 }

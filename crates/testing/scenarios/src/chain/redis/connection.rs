@@ -25,7 +25,7 @@ pub(super) struct Connection {
     /// one.
     pub(super) subscribed_from: Option<i64>,
     pub(super) sent_at: Time,
-    pub(super) patience: Duration,
+    pub(super) timeout: Duration,
     unsent: BytesMut,
     is_watching: bool,
     sent_pushes: BTreeSet<i64>,
@@ -34,7 +34,7 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    pub(super) fn new(id: ConnectionId, node: NodeId, now: Time, patience: Duration) -> Self {
+    pub(super) fn new(id: ConnectionId, node: NodeId, now: Time, timeout: Duration) -> Self {
         Self {
             id,
             node,
@@ -43,7 +43,7 @@ impl Connection {
             is_broken: false,
             subscribed_from: None,
             sent_at: now,
-            patience,
+            timeout,
             unsent: BytesMut::new(),
             is_watching: false,
             sent_pushes: BTreeSet::new(),
@@ -70,7 +70,7 @@ impl Connection {
         Some(self.unsent.split_to(end.min(length)).freeze())
     }
 
-    pub(super) fn hear(
+    pub(super) fn receive(
         &mut self,
         now: Time,
         reply: Value,

@@ -31,7 +31,7 @@ pub const NAME: &str = "redis";
 
 /// The reply timeouts that a worker chooses from. The longest one exceeds the server's own
 /// timeouts.
-const PATIENCE_MS: [u64; 4] = [100, 700, 700, 12_000];
+const TIMEOUTS_MS: [u64; 4] = [100, 700, 700, 12_000];
 /// The number of caller ids reserved for each client. It exceeds the length of any pipeline.
 const CALLERS_PER_CLIENT: usize = 10;
 
@@ -63,7 +63,7 @@ impl Clients {
     /// Whether the client keeps this connection open. Workers stop timing out after the fault
     /// phase, because reconnecting could hide a hang.
     fn keeps(&self, now: Time, role: Role, connection: &Connection) -> bool {
-        let is_late = now.since(connection.sent_at) > connection.patience;
+        let is_late = now.since(connection.sent_at) > connection.timeout;
         let gives_up = role == Role::Worker && is_late && !self.is_stopping;
         !connection.is_broken && !gives_up
     }
@@ -84,8 +84,8 @@ impl Clients {
         let (id, address) = (ConnectionId(self.last_connection), ([127, 0, 0, 1], 6379).into());
         let peer = Peer { remote: address, local: address, port: Port::Data };
         self.submit(node, Request::Connected(id, Box::new(peer)));
-        let patience = PATIENCE_MS[self.random.below(PATIENCE_MS.len() as u64) as usize];
-        let mut new = Connection::new(id, node, now, Duration::from_millis(patience));
+        let timeout = TIMEOUTS_MS[self.random.below(TIMEOUTS_MS.len() as u64) as usize];
+        let mut new = Connection::new(id, node, now, Duration::from_millis(timeout));
         if let Some(call) = old.and_then(|old| self.close(now, old)) {
             new.send(now, client, call);
         }
@@ -147,12 +147,12 @@ impl Workload for Clients {
 
     const NAME: &str = NAME;
 
-    fn new(random: Random, weather: &Weather) -> Self {
+    fn new(random: Random, profile: &Weather) -> Self {
         let mut roles = [Role::Consumer, Role::Subscriber].repeat(2);
-        roles.extend([Role::Worker].repeat(weather.clients));
+        roles.extend([Role::Worker].repeat(profile.clients));
         Self {
             random,
-            nodes: weather.nodes,
+            nodes: profile.nodes,
             running: BTreeSet::new(),
             clients: roles.into_iter().map(|role| (role, None)).collect(),
             last_connection: 0,
@@ -162,8 +162,11 @@ impl Workload for Clients {
         }
     }
 
-    fn service(config: &quorate_chain::Config, life: u64) -> Server {
-        Server::new(Config { replicas_min: config.writes_min, ..Config::new(config.node) }, life)
+    fn service(config: &quorate_chain::Config, generation: u64) -> Server {
+        Server::new(
+            Config { replicas_min: config.writes_min, ..Config::new(config.node) },
+            generation,
+        )
     }
 
     fn act(&mut self, now: Time) -> Vec<(NodeId, Vec<Request>)> {
@@ -173,7 +176,7 @@ impl Workload for Clients {
         std::mem::take(&mut self.requests)
     }
 
-    fn hear(&mut self, now: Time, response: Response) -> Result<(), Failure> {
+    fn receive(&mut self, now: Time, response: Response) -> Result<(), Failure> {
         let (Response::Send(id, _) | Response::Close(id) | Response::AwaitWritable(id)) = response
         else {
             return Ok(());
@@ -184,7 +187,7 @@ impl Workload for Clients {
         match response {
             Response::Send(_, bytes) => {
                 for reply in resp::decode(&bytes) {
-                    connection.hear(now, reply, &mut self.record)?;
+                    connection.receive(now, reply, &mut self.record)?;
                 }
             }
             Response::AwaitWritable(_) => self.submit(node, Request::Writable(id)),

@@ -5,12 +5,12 @@
 use std::time::Duration;
 
 use quorate_contracts::NodeId;
-use quorate_sim::Happening;
+use quorate_sim::TraceEventKind;
 use quorate_views::{Member, View};
 
 use super::Run;
 use crate::Failure;
-use crate::chain::server::{KEEPER, Request, Server};
+use crate::chain::server::{Request, Server, VIEW_SERVER};
 use crate::chain::views_group::LeaderFault;
 use crate::chain::workload::Workload;
 
@@ -24,19 +24,19 @@ impl<W: Workload> Run<W> {
     }
 
     pub(super) fn harm(&mut self) {
-        let weather = self.weather;
+        let profile = self.profile;
         let (node, server, other) = (self.any_node(), self.any_server(), self.any_server());
         let mut chance = |ppm| self.random.chance_ppm(ppm);
         let [crash, blackout, restart, pause, resume, one_way, heal, remove, jump] = [
-            weather.crash_ppm,
-            weather.blackout_ppm,
-            weather.restart_ppm,
-            weather.pause_ppm,
-            weather.resume_ppm,
-            weather.one_way_ppm,
-            weather.heal_ppm,
-            weather.remove_ppm,
-            weather.jump_ppm,
+            profile.crash_ppm,
+            profile.blackout_ppm,
+            profile.restart_ppm,
+            profile.pause_ppm,
+            profile.resume_ppm,
+            profile.one_way_ppm,
+            profile.heal_ppm,
+            profile.remove_ppm,
+            profile.jump_ppm,
         ]
         .map(&mut chance);
         if crash {
@@ -62,7 +62,7 @@ impl<W: Workload> Run<W> {
         if heal && std::mem::take(&mut self.is_cut) {
             self.heal();
         }
-        if remove && (weather.disk_loss_ppm == 0 || self.others_serve(node)) {
+        if remove && (profile.disk_loss_ppm == 0 || self.others_serve(node)) {
             self.say(other, format!("is told to take {node} out of the chain"));
             self.peers.request(other, Request::Remove(node));
         }
@@ -70,13 +70,13 @@ impl<W: Workload> Run<W> {
             let by = Duration::from_millis(self.random.between(1, 3_000));
             self.peers.jump_clock(node, by);
         }
-        self.harm_disk(node);
+        self.damage_disk(node);
         self.lose_disk(node);
         self.cut_off(server);
     }
 
     /// Occasionally replaces the leader of the `views` group right after it has changed the view.
-    pub(super) fn harm_views_leader(&mut self) -> Result<(), Failure> {
+    pub(super) fn fail_views_leader(&mut self) -> Result<(), Failure> {
         let Some(group) = &mut self.group else { return Ok(()) };
         match group.draw_leader_fault() {
             Some((leader, LeaderFault::Crash)) => self.crash(leader),
@@ -90,7 +90,7 @@ impl<W: Workload> Run<W> {
     pub(in crate::chain) fn crash(&mut self, node: NodeId) {
         if self.peers.process(node).is_some() {
             self.down_since.insert(node, self.peers.now());
-            self.tell(Happening::Crashed { node, noticed: false });
+            self.tell(TraceEventKind::Crashed { node, noticed: false });
             self.peers.crash(node);
             self.group.iter_mut().for_each(|group| group.crash(node));
             self.clients.set_running(node, false);
@@ -100,20 +100,20 @@ impl<W: Workload> Run<W> {
     pub(in crate::chain) fn restart(&mut self, node: NodeId) {
         if self.peers.process(node).is_none() {
             self.down_since.remove(&node);
-            self.tell(Happening::Restarted { node });
+            self.tell(TraceEventKind::Restarted { node });
             self.peers.restart(node);
             self.group.iter_mut().for_each(|group| group.world.restart(node));
             self.announce_start(node);
         }
     }
 
-    fn harm_disk(&mut self, node: NodeId) {
-        if self.random.chance_ppm(self.weather.slow_disk_ppm) {
+    fn damage_disk(&mut self, node: NodeId) {
+        if self.random.chance_ppm(self.profile.slow_disk_ppm) {
             let by = Duration::from_millis(self.random.below(1_500));
             self.peers.slow_disk(node, by);
             self.group.iter_mut().for_each(|group| group.slow_disk(node, by));
         }
-        if self.random.chance_ppm(self.weather.full_disk_ppm) {
+        if self.random.chance_ppm(self.profile.full_disk_ppm) {
             let is_full = self.random.chance_ppm(400_000);
             self.peers.fill_disk(node, is_full);
         }
@@ -126,7 +126,7 @@ impl<W: Workload> Run<W> {
         const ARRIVED: Duration = Duration::from_millis(1_200);
         let down = self.down_since.get(&node).map(|since| self.peers.now().since(*since));
         let may_lose = down.is_some_and(|down| down > ARRIVED) && self.others_serve(node);
-        if self.random.chance_ppm(self.weather.disk_loss_ppm) && may_lose {
+        if self.random.chance_ppm(self.profile.disk_loss_ppm) && may_lose {
             self.say(node, "loses its disk".to_owned());
             self.peers.replace_disk(node);
         }
@@ -143,16 +143,16 @@ impl<W: Workload> Run<W> {
     }
 
     fn committed_view(&self) -> Option<&View> {
-        match (&self.group, self.peers.process(KEEPER)) {
+        match (&self.group, self.peers.process(VIEW_SERVER)) {
             (Some(group), _) => group.stable_view(),
-            (None, Some(Server::Keeper(keeper))) => keeper.view(),
+            (None, Some(Server::Keeper(view_server))) => view_server.view(),
             (None, _) => None,
         }
     }
 
     /// Occasionally partitions the servers into two groups.
     fn cut_off(&mut self, server: NodeId) {
-        if self.random.chance_ppm(self.weather.partition_ppm) {
+        if self.random.chance_ppm(self.profile.partition_ppm) {
             let sides: Vec<bool> =
                 self.setting.servers().map(|_| self.random.below(2) == 0).collect();
             self.partition(|id| id == server || sides[id.0 as usize - 1]);
@@ -172,13 +172,13 @@ impl<W: Workload> Run<W> {
 
     fn cut_one_way(&mut self, from: NodeId, to: NodeId) {
         self.is_cut = true;
-        self.tell(Happening::Link { from, to, cut: true });
+        self.tell(TraceEventKind::Link { from, to, cut: true });
         self.peers.network().cut_one_way(from, to);
         self.group.iter_mut().for_each(|group| group.world.cut_one_way(from, to));
     }
 
     pub(super) fn heal(&mut self) {
-        self.tell(Happening::Healed);
+        self.tell(TraceEventKind::Healed);
         self.peers.network().heal();
         self.group.iter_mut().for_each(|group| group.world.heal());
     }
