@@ -1,5 +1,5 @@
 # Runs named steps, alone or side by side, and reports their results, times and skipped checks.
-# docs/checks.md has the rules. The scripts in this folder source this file:
+# docs/testing/checks.md has the rules. The scripts in this folder source this file:
 #   . .ci/steps.sh PATTERN    runs only the steps whose names match this regular expression
 step_pattern=$1
 step_logs=$(mktemp -d "${TMPDIR:-/tmp}/quorate-steps.XXXXXX")

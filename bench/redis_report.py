@@ -35,7 +35,7 @@ The load uses 50 connections and 100-byte values. Figures are medians of {len(ro
 
 In the `always` rows, Redis runs with `appendfsync always`. In all SET rows, its clients send `WAIT 2` after each pipeline.
 `WAIT` confirms that the replicas have received a write.
-It does not make Redis failover safe or prevent stale reads from replicas; see [Quorate's guarantees](../redis.md#guarantees).
+It does not make Redis failover safe or prevent stale reads from replicas; see [Quorate's guarantees](../using/redis.md#guarantees).
 
 | load | Quorate | Redis | ratio |
 | --- | --: | --: | --: |

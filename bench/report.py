@@ -9,7 +9,7 @@ import limits
 OURS = "quorate"
 TITLES = {"zookeeper": "Apache ZooKeeper", "etcd": "etcd"}
 # Default settings that affect the results, and the notation of the rows.
-NOTES = {"etcd": ["- Both systems use an election timeout of 1 to 2 s. Quorate also has [adaptive failure detection](../failures.md#failure-detection).",
+NOTES = {"etcd": ["- Both systems use an election timeout of 1 to 2 s. Quorate also has [adaptive failure detection](../running/failures.md#failure-detection).",
                   "- In the failover rows, one client writes, and moves to the next server after 250 ms without a reply."],
          "zookeeper": ['- "24 clients x 32" means 24 clients with 32 requests in flight each.',
                        "- In the failover rows, one client writes to a randomly chosen server. It leaves a silent server after 6.7 s, "

@@ -1,4 +1,4 @@
-"""Runs the programs in examples/clients with the commands from docs/clients.md.
+"""Runs the programs in examples/clients with the commands from docs/using/clients.md.
 
     client_examples.py --quorate target/release/quorate python node
 
@@ -19,7 +19,7 @@ import namespaces
 from cluster import Record
 
 ROOT = Path(__file__).resolve().parent.parent
-PAGE = "docs/clients.md"
+PAGE = "docs/using/clients.md"
 COPY = ROOT / "target/client-examples"
 ROW = re.compile(r"^\| `(?P<language>\w+)` \| `(?P<install>.+)` \| `(?P<zookeeper>.+)` \| `(?P<etcd>.+)` \|$", re.MULTILINE)
 REJECTION = re.compile(r"NoAuth|NO_AUTH|not authenticated|authentication failed")

@@ -45,7 +45,7 @@ BAD_NAME, BAD_DATA = "<img src=x onerror=window.bad=1>", b"</pre><script>window.
 KIB_MOST, CORE_MOST = 20.0, 0.01
 
 
-# A run of three servers, as docs/trace.md has it: n1 leads, is cut off, n2 takes over and n1's entry 2 is replaced; then n3 crashes.
+# A run of three servers, as docs/testing/trace.md has it: n1 leads, is cut off, n2 takes over and n1's entry 2 is replaced; then n3 crashes.
 TRACE = [
     {"t": 0, "e": "state", "n": 1, "role": "Leader", "term": 1, "base": [0, 0], "last": [0, 0], "commit": 0, "applied": 0, "durable": 0, "digest": "0"},
     {"t": 0, "e": "state", "n": 2, "role": "Follower", "term": 1, "base": [0, 0], "last": [0, 0], "commit": 0, "applied": 0, "durable": 0, "digest": "0"},

@@ -1,4 +1,4 @@
-"""Follows `docs/deploy.md` literally: sets up three hosts with TLS, replaces one, and upgrades them.
+"""Follows `docs/running/deploy.md` literally: sets up three hosts with TLS, replaces one, and upgrades them.
 
     deploy.py --quorate target/release/quorate
 
@@ -21,7 +21,7 @@ from cluster import Record, wait_until
 from documented import commands
 
 ROOT = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
-PAGE = os.path.join(ROOT, "docs", "deploy.md")
+PAGE = os.path.join(ROOT, "docs", "running", "deploy.md")
 HOSTS, BIN, UNIT = "/run/hosts", "/run/stand-ins", os.path.join(ROOT, "packaging", "quorate.service")
 PORTS = {"members": 7400, "ZooKeeper's clients": 2281, "etcd's clients": 2379}
 # Matches the page's headings, code blocks and directives.

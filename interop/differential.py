@@ -6,7 +6,7 @@ Each seed works below a path of its own, with several sessions, which are spread
 names. After each operation every session is pinged (and syncs before, where there are several servers), so that all events of the
 operation are there. zxids are compared by rank: what two znodes share
 on one side they share on the other, and their order is the same. The first difference of a seed is printed with
-what led to it, and ends that seed. What is known to differ, and why, is in docs/zookeeper.md.
+what led to it, and ends that seed. What is known to differ, and why, is in docs/using/zookeeper.md.
 """
 
 import argparse

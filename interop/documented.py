@@ -1,4 +1,4 @@
-"""Runs every command in the README and docs/, except for `docs/deploy.md`, which `deploy.py` runs on several hosts.
+"""Runs every command in the README and docs/, except for `docs/running/deploy.md`, which `deploy.py` runs on several hosts.
 
     documented.py --quorate target/release/quorate [PAGE ...]
 
@@ -249,7 +249,7 @@ def main():
     args = parser.parse_args()
     arrange(args.quorate)
     record = Record()
-    pages = args.pages or ["README.md", *sorted(set(glob.glob("docs/**/*.md", root_dir=ROOT, recursive=True)) - {"docs/deploy.md"})]
+    pages = args.pages or ["README.md", *sorted(set(glob.glob("docs/**/*.md", root_dir=ROOT, recursive=True)) - {"docs/running/deploy.md"})]
     began = time.monotonic()
     for page in pages:
         with Typist(page) as typist:

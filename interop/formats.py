@@ -5,7 +5,7 @@
 
 The files are in crates/quorate/tests/formats/NUMBER, each compressed: `n1` is the data directory of a voter, `n2` that of an observer that joined
 later, `whole.backup` is what `quorate backup` wrote, `znodes.backup` the same without keys, as the first builds wrote it, and `keys.db` a snapshot in
-etcd's format. `cargo test` reads the same files; docs/storage.md lists the formats. Ends with `N passed, M failed`.
+etcd's format. `cargo test` reads the same files; docs/internals/storage.md lists the formats. Ends with `N passed, M failed`.
 """
 
 from __future__ import annotations

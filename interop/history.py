@@ -1,4 +1,4 @@
-"""What clients saw, as a history that `quorate check` reads (docs/histories.md: JSON lines, one line an operation)."""
+"""What clients saw, as a history that `quorate check` reads (docs/testing/histories.md: JSON lines, one line an operation)."""
 
 import itertools
 import json

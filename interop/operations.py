@@ -236,7 +236,7 @@ class Operations:
         return Step(session, "setWatches", opcode, record, [pair] + lists)
 
     def quota(self, session):
-        """Soft limits and what is counted beside them. Hard ones differ (docs/zookeeper.md)."""
+        """Soft limits and what is counted beside them. Hard ones differ (docs/using/zookeeper.md)."""
         at = QUOTA + self.rng.choice([self.root, self.root, self.root + "/a"])
         limits, stats = at + "/zookeeper_limits", at + "/zookeeper_stats"
         kind = self.rng.choice(["limit", "count", "change", "read", "read", "read", "end"])

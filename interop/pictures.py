@@ -1,4 +1,4 @@
-"""The pictures of docs/dashboard.md, taken of real clusters in a headless browser.
+"""The pictures of docs/running/dashboard.md, taken of real clusters in a headless browser.
 
     pictures.py --quorate target/release/quorate --out docs/pictures [--seconds 45]
 """

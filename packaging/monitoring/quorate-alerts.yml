@@ -1,4 +1,4 @@
-# Alert rules for Prometheus. They expect a job called `quorate` that scrapes every node's `metrics` address (docs/operations.md).
+# Alert rules for Prometheus. They expect a job called `quorate` that scrapes every node's `metrics` address (docs/running/operations.md).
 # For several clusters, use one job each with that prefix: `quorate-east`, `quorate-west`.
 groups:
   - name: quorate

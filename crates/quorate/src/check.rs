@@ -23,7 +23,7 @@ use crate::failure::{Done, Failure, Kind, tell};
   quorate check reads.jsonl --promise fifo,monotonic-reads
   quorate check - --format jepsen < jepsen.log
 
-See docs/histories.md for the formats and models.
+See docs/testing/histories.md for the formats and models.
 Exit codes: 0 linearizable, 1 not linearizable, 2 undecided, 65 invalid history file.")]
 pub(crate) struct Check {
     /// History file, or `-` for standard input
@@ -192,7 +192,7 @@ impl Check {
             Kind::BadInput,
             what,
             error,
-            "docs/histories.md describes the formats; --format and --model choose others",
+            "docs/testing/histories.md describes the formats; --format and --model choose others",
         )
     }
 

@@ -15,8 +15,9 @@ fn root() -> PathBuf {
 /// Returns the path and contents of the README and of every page in `docs/`.
 fn pages() -> Vec<(PathBuf, String)> {
     let docs = root().join("docs");
-    let files = [&docs, &docs.join("performance")].map(|folder| std::fs::read_dir(folder).unwrap());
-    let files = files.into_iter().flatten().map(|entry| entry.unwrap().path());
+    let list = |folder: &Path| std::fs::read_dir(folder).unwrap().map(|it| it.unwrap().path());
+    let folders = list(&docs).filter(|path| path.is_dir());
+    let files = list(&docs).chain(folders.flat_map(|folder| list(&folder)));
     let pages = files.filter(|path| path.extension().is_some_and(|end| end == "md"));
     let pages = pages.chain([root().join("README.md")]);
     pages.map(|path| (path.clone(), std::fs::read_to_string(path).unwrap())).collect()
@@ -72,11 +73,11 @@ fn the_summary_names_every_page() {
     }
 }
 
-/// `docs/wire.md` lists every Raft message, and its message numbers match those in the code.
+/// `docs/internals/wire.md` lists every Raft message, and its message numbers match those in the code.
 #[test]
 fn every_raft_message_is_documented() {
     let code = std::fs::read_to_string(root().join("crates/replication/raft/src/wire.rs")).unwrap();
-    let page = std::fs::read_to_string(root().join("docs/wire.md")).unwrap();
+    let page = std::fs::read_to_string(root().join("docs/internals/wire.md")).unwrap();
     let tags = code.split_once("mod tag {").unwrap().1.split_once('}').unwrap().0;
     let tags = tags.lines().filter_map(|line| line.trim().strip_prefix("pub(super) const "));
     let mut found = 0;
@@ -84,7 +85,7 @@ fn every_raft_message_is_documented() {
         let (name, number) = tag.trim_end_matches(';').split_once(": u8 = ").unwrap();
         assert!(
             page.contains(&format!("\n| {number} | {name} |")),
-            "{name} is not in docs/wire.md"
+            "{name} is not in docs/internals/wire.md"
         );
         found += 1;
     }

@@ -196,7 +196,7 @@ fn describe_start(start: &Start) -> String {
                          a single node refuses to start"
             .to_string(),
         Start::Refuses(_) => "the node would refuse to start; the other members still hold what is lost here, and the remedy \
-                              is in docs/disks.md, \"A damaged segment\""
+                              is in docs/running/disks.md, \"A damaged segment\""
             .to_string(),
     }
 }

@@ -28,7 +28,7 @@ impl Trace {
         let trace = fs::read_to_string(&self.file)
             .map_err(|error| Failure::new(Kind::Data, &what, error, help))?;
         if !is_trace(&trace) {
-            let cause = "its first line is not an event of a run (docs/trace.md)";
+            let cause = "its first line is not an event of a run (docs/testing/trace.md)";
             return Err(Failure::new(Kind::BadInput, what, cause, help));
         }
         let name = self.file.file_stem().unwrap_or_default().to_string_lossy().into_owned();

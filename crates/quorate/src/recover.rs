@@ -39,7 +39,7 @@ impl Recover {
         let config = read_config(&self.config)?;
         config.check().map_err(|error| {
             let what = format!("recover node {}", config.node);
-            Failure::new(Kind::Config, what, error, "docs/configuration.md lists the keys")
+            Failure::new(Kind::Config, what, error, "docs/running/configuration.md lists the keys")
         })?;
         let explained = |error| explain(&config, error);
         let survivor = Survivor::open(&config).map_err(explained)?;
@@ -117,7 +117,7 @@ impl Plan {
     tell how many there are. Writes that were never acknowledged may take effect.
   - node {node} becomes the only member of a cluster with ANOTHER id, which refuses the old members.
   - revisions of lost keys are used again for other keys: restart clients that cache keys by revision.
-  - the file system keeps its names, but only the chunks that are stored here; docs/backup.md says how to add others.
+  - the file system keeps its names, but only the chunks that are stored here; docs/running/backup.md says how to add others.
   - the old files stay beside the new ones; this needs free space for a second copy.
 
 Do this only if the other disks are lost for good. If the members can be started, start them instead. If a backup is

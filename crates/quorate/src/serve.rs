@@ -23,7 +23,7 @@ Members on different hosts should authenticate each other. Generate a secret, co
 `member_secret_file`:
   (umask 077; head -c 32 /dev/urandom | base64 > member.secret)")]
 pub(crate) struct Serve {
-    /// Configuration file (TOML; docs/configuration.md lists the keys)
+    /// Configuration file (TOML; docs/running/configuration.md lists the keys)
     #[arg(long, value_name = "FILE", required_unless_present = "zoo_cfg")]
     config: Option<PathBuf>,
 
@@ -123,7 +123,7 @@ impl Format {
 pub(crate) fn read_zoo_cfg(path: &Path) -> Result<ServeConfig, Failure> {
     let ZooCfg { config, warnings } = ZooCfg::read(path).map_err(|error| {
         let what = format!("use the configuration {}", path.display());
-        let help = "docs/configuration.md, \"A zoo.cfg\", lists the keys";
+        let help = "docs/running/configuration.md, \"A zoo.cfg\", lists the keys";
         Failure::new(Kind::Config, what, error, help)
     })?;
     warnings.iter().for_each(|warning| tracing::warn!("{}: {warning}", path.display()));
@@ -133,7 +133,7 @@ pub(crate) fn read_zoo_cfg(path: &Path) -> Result<ServeConfig, Failure> {
 pub(crate) fn read_config(path: &Path) -> Result<ServeConfig, Failure> {
     ServeConfig::read(path).map_err(|error| {
         let what = format!("use the configuration {}", path.display());
-        Failure::new(Kind::Config, what, error, "docs/configuration.md lists the keys")
+        Failure::new(Kind::Config, what, error, "docs/running/configuration.md lists the keys")
     })
 }
 
@@ -183,12 +183,12 @@ fn explain(config: &ServeConfig, error: ServeError) -> Failure {
             Failure::new(Kind::Config, what, error, help)
         }
         ServeError::Config(error) => {
-            Failure::new(Kind::Config, what, error, "docs/configuration.md lists the keys")
+            Failure::new(Kind::Config, what, error, "docs/running/configuration.md lists the keys")
         }
         ServeError::DataDir(error) => explain_data_dir(&what, error),
         ServeError::Open { .. } => {
             let help = "nothing was changed; `quorate log verify` shows all damage; see \
-                        docs/disks.md, \"A damaged segment\"";
+                        docs/running/disks.md, \"A damaged segment\"";
             Failure::new(Kind::Data, what, error, help)
         }
         ServeError::Listen { .. } => {

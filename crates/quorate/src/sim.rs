@@ -168,7 +168,7 @@ pub(crate) struct Recorded {
     #[command(flatten)]
     storm: Storm,
 
-    /// Save the client history for `quorate check` (see docs/histories.md). Uses the first failing
+    /// Save the client history for `quorate check` (see docs/testing/histories.md). Uses the first failing
     /// seed, or the first seed if all pass
     #[arg(long, value_name = "FILE")]
     history: Option<PathBuf>,

@@ -227,7 +227,8 @@ impl Up {
             usable.map_err(|error| explain_data_dir(&what, error))?;
             let config = local_config(base, directory, entry, &entries);
             config.check().map_err(|error| {
-                Failure::new(Kind::Config, &what, error, "docs/configuration.md lists the keys")
+                let help = "docs/running/configuration.md lists the keys";
+                Failure::new(Kind::Config, &what, error, help)
             })?;
             let text = toml::to_string(&config).unwrap_or_default();
             write_private(&node_config(directory, entry.id), &text).map_err(|error| {

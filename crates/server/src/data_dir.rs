@@ -6,7 +6,7 @@
 //! DIR/lock            held while a process uses the directory; holds its pid
 //! DIR/peers.json      the incarnations of the other members, as first seen
 //! DIR/members.json    the list of members, once it was changed: where to find them at the next start
-//! DIR/log/            segments and snapshots (docs/storage.md)
+//! DIR/log/            segments and snapshots (docs/internals/storage.md)
 //! ```
 //!
 //! After `quorate recover`, the last three items are stored in `DIR/recovered-INCARNATION/`, and

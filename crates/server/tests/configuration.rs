@@ -1,4 +1,4 @@
-//! Checks that `docs/configuration.md` lists every configuration key and its default value.
+//! Checks that `docs/running/configuration.md` lists every configuration key and its default value.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -19,7 +19,7 @@ type Keys = BTreeMap<String, String>;
 /// Returns the documented keys, grouped by the TOML table that their section heading names. If a
 /// heading names no table, its keys are top-level settings and are stored under `""`.
 fn documented() -> BTreeMap<String, Keys> {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/configuration.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/running/configuration.md");
     let text = std::fs::read_to_string(path).expect("the page is there");
     let mut tables: BTreeMap<String, Keys> = BTreeMap::new();
     let (mut names, mut in_table) = (Vec::new(), false);

@@ -7,7 +7,7 @@ import java.io.File;
 import java.net.URI;
 import java.util.Arrays;
 
-/** Writes and reads a key with mutual TLS and password authentication. See docs/clients.md. */
+/** Writes and reads a key with mutual TLS and password authentication. See docs/using/clients.md. */
 public class EtcdExample {
     public static void main(String[] args) throws Exception {
         String certs = System.getenv("CERTS");

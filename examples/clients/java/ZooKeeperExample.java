@@ -3,7 +3,7 @@ import static java.nio.charset.StandardCharsets.UTF_8;
 import org.apache.zookeeper.ZooKeeper;
 import org.apache.zookeeper.client.ZKClientConfig;
 
-/** Writes and reads a znode with mutual TLS and digest authentication. See docs/clients.md. */
+/** Writes and reads a znode with mutual TLS and digest authentication. See docs/using/clients.md. */
 public class ZooKeeperExample {
     private static final int SESSION_TIMEOUT_MS = 30_000;
     private static final int ANY_VERSION = -1;

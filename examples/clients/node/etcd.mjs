@@ -1,4 +1,4 @@
-// Writes and reads a key with mutual TLS and password authentication. See docs/clients.md.
+// Writes and reads a key with mutual TLS and password authentication. See docs/using/clients.md.
 
 import { Etcd3 } from "etcd3";
 import { ca, cert, key, setting } from "./settings.mjs";

@@ -5,7 +5,7 @@ import { readFileSync } from "node:fs";
 /** @param {string} name */
 export function setting(name) {
   const value = process.env[name];
-  if (!value) throw new Error(`${name} is not set; see docs/clients.md`);
+  if (!value) throw new Error(`${name} is not set; see docs/using/clients.md`);
   return value;
 }
 

@@ -1,4 +1,4 @@
-// Writes and reads a znode with mutual TLS and digest authentication. See docs/clients.md.
+// Writes and reads a znode with mutual TLS and digest authentication. See docs/using/clients.md.
 
 import { once } from "node:events";
 import net from "node:net";

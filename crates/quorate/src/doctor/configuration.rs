@@ -12,7 +12,7 @@ use super::{AS_THE_NODE, Findings};
 pub(super) fn examine(config: &ServeConfig) -> Findings {
     let mut found = Findings::about("configuration");
     if let Err(error) = config.check() {
-        found.bad(error.to_string(), "docs/configuration.md lists the keys");
+        found.bad(error.to_string(), "docs/running/configuration.md lists the keys");
         return found;
     }
     let voters = config.members.iter().filter(|member| !member.observer).count();
@@ -32,7 +32,8 @@ pub(super) fn examine(config: &ServeConfig) -> Findings {
     data_directory(&mut found, config);
     exposure(&mut found, config);
     if let Some(Err(error)) = config.services.etcd.jwt.as_ref().map(EtcdJwt::check) {
-        found.bad(error.to_string(), "docs/configuration.md lists the keys of `[etcd.jwt]`");
+        let help = "docs/running/configuration.md lists the keys of `[etcd.jwt]`";
+        found.bad(error.to_string(), help);
     }
     let tables = config.certificates();
     let signing = config.services.etcd.jwt.iter().filter_map(|jwt| jwt.private_key.as_ref());

@@ -59,7 +59,7 @@ impl Target {
     pub(super) fn failure(&self, kind: Kind, verb: &str, cause: &str) -> Failure {
         let help = match kind {
             Kind::Unreachable => "a majority of the nodes must be up; see `quorate status`",
-            Kind::Config => "see docs/guests.md",
+            Kind::Config => "see docs/using/guests.md",
             _ => "`quorate guest list` shows all guests, and `quorate guest stop` removes one",
         };
         Failure::new(kind, format!("{verb} the guest {}", self.name), cause, help)

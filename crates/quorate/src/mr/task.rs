@@ -21,7 +21,7 @@ pub(crate) fn run() -> Result<Done, Failure> {
             Kind::Config,
             "start the task",
             error,
-            "a worker runs this command; see docs/jobs.md",
+            "a worker runs this command; see docs/using/jobs.md",
         )
     })?;
     let options = Options {

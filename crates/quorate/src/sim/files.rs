@@ -16,7 +16,7 @@ pub(super) const FOLDER: &str = "target/sim";
 /// Output files for a run
 #[derive(Args)]
 pub(crate) struct TraceFiles {
-    /// Save the trace as JSON lines (see docs/trace.md). Uses the first failing seed, or the first
+    /// Save the trace as JSON lines (see docs/testing/trace.md). Uses the first failing seed, or the first
     /// seed if all pass
     #[arg(long, value_name = "FILE")]
     trace: Option<PathBuf>,

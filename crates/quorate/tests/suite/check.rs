@@ -172,7 +172,7 @@ fn bad_input_is_named_by_line_and_reason() {
         let answer = HistoryFile::new(name, history).check(&[]);
         assert_eq!(answer.code, Some(65), "{name}: {:?} {}", answer.code, answer.out);
         assert!(answer.talk.contains(reason), "{name}: {}", answer.talk);
-        assert!(answer.talk.contains("docs/histories.md"), "{name}: a next step");
+        assert!(answer.talk.contains("docs/testing/histories.md"), "{name}: a next step");
         assert!(answer.talk.len() < 1000, "{name}: the message is short");
         assert!(answer.out.is_empty(), "{name}: data goes to stdout, and there is none");
     }

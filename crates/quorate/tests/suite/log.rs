@@ -162,7 +162,10 @@ fn verify_predicts_whether_a_node_would_start_repair_or_refuse() {
     assert_eq!(json(&written), (Some(74), false.into(), "refuses".into()));
     let refused = written.quorate("verify");
     let text = String::from_utf8_lossy(&refused.stderr).into_owned();
-    assert!(text.contains("would refuse to start") && text.contains("docs/disks.md"), "{text}");
+    assert!(
+        text.contains("would refuse to start") && text.contains("docs/running/disks.md"),
+        "{text}"
+    );
 }
 
 /// Each directory that is commonly mistaken for a data directory gets its own advice.

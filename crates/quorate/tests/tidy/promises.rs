@@ -1,4 +1,4 @@
-//! Cross-checks the promise ids in `docs/promises.md`, such as `RAFT-16` and `KV-3`. Every cited id
+//! Cross-checks the promise ids in `docs/testing/guarantees.md`, such as `RAFT-16` and `KV-3`. Every cited id
 //! must be defined there, and every promise must be covered by a test.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,22 +21,22 @@ pub(crate) fn complaints(workspace: &Workspace) -> Vec<String> {
     let cited = cited().into_iter().filter(|(id, _)| !defined.contains(id));
     let undefined = cited.map(|(id, path)| {
         format!(
-            "{}: cites `{id}`, which is not in docs/promises.md: write there in one sentence what is promised. If it is no \
+            "{}: cites `{id}`, which is not in docs/testing/guarantees.md: write there in one sentence what is promised. If it is no \
              promise's id, add its first word to `OTHER_NAMES` in tidy/promises.rs",
             path.display()
         )
     });
     let untested = defined.difference(&shown).map(|id| {
         format!(
-            "docs/promises.md: no test cites {id}: write `/// {id}: ...` above the one that shows it, or write that test"
+            "docs/testing/guarantees.md: no test cites {id}: write `/// {id}: ...` above the one that shows it, or write that test"
         )
     });
     undefined.chain(untested).collect()
 }
 
-/// Returns the ids in the first column of the tables in `docs/promises.md`.
+/// Returns the ids in the first column of the tables in `docs/testing/guarantees.md`.
 fn defined() -> BTreeSet<String> {
-    let page = Source::read(&Workspace::root().join("docs/promises.md")).text;
+    let page = Source::read(&Workspace::root().join("docs/testing/guarantees.md")).text;
     let rows = page.lines().filter_map(|line| line.strip_prefix("| ")?.split(" |").next());
     rows.flat_map(ids).collect()
 }

@@ -8,7 +8,7 @@
 //! ```
 //!
 //! [`Storage`] is sans-IO: it submits [`Operation`]s to a [`Disk`] and receives their [`Completion`]s.
-//! `docs/storage.md` describes the disk format.
+//! `docs/internals/storage.md` describes the disk format.
 //!
 //! Invariants: a batch is written only after the previous one is durable, and its header records
 //! that fact. An unreadable batch is considered damaged if a later write shows that it was once

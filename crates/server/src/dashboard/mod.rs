@@ -5,7 +5,7 @@
 //! | path | response |
 //! | --- | --- |
 //! | `/`, `/dashboard` | the dashboard |
-//! | `/dashboard/player` | the trace player (`docs/trace.md`), which opens files on the user's machine |
+//! | `/dashboard/player` | the trace player (`docs/testing/trace.md`), which opens files on the user's machine |
 //! | `/dashboard/FILE` | static files (`assets`), including those of `quorate up --playground` |
 //! | `/dashboard/stream` | server-sent events: the members' status and time series (`hub`, `board`) |
 //! | `/dashboard/clients`, `/dashboard/clients/all` | JSON: sessions, and the clients of this node, or of all nodes (`look`) |

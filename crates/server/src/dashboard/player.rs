@@ -13,7 +13,7 @@ const POLICY: &str = "<meta http-equiv=\"Content-Security-Policy\" content=\"def
                       style-src 'unsafe-inline'; img-src data:\">";
 
 /// Builds an HTML page that plays back a trace. The trace must be in the JSON Lines format
-/// described in `docs/trace.md`.
+/// described in `docs/testing/trace.md`.
 pub fn player_page(title: &str, trace: &str) -> String {
     let (before, rest) = text("player.html").split_once("<!-- files -->").unwrap_or_default();
     let (_, body) = rest.split_once("<!-- end of files -->").unwrap_or_default();

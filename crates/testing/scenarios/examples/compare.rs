@@ -1,4 +1,4 @@
-//! Compares the same service on Raft and on a chain. `compare` prints the table in `docs/chain.md`. `compare raft` and
+//! Compares the same service on Raft and on a chain. `compare` prints the table in `docs/internals/chain.md`. `compare raft` and
 //! `compare chain` print a trace for the simulation player.
 #![allow(clippy::print_stdout, reason = "it is a program")]
 

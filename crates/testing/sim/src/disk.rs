@@ -25,7 +25,7 @@ use quorate_storage::{Completion, Disk, FileInfo, Operation, Ticket};
 /// The disk's write unit.
 pub const SECTOR_BYTES: usize = 512;
 
-/// The magic number and alignment of a log batch (`docs/storage.md`).
+/// The magic number and alignment of a log batch (`docs/internals/storage.md`).
 const BATCH_MAGIC: &[u8] = b"QBCH";
 const BATCH_BLOCK_BYTES: u64 = 64;
 

@@ -1,6 +1,6 @@
 //! Traces of simulation runs. Every run computes a hash of its events, so that two runs can be
 //! compared. A run can also record the events themselves, which you can read or replay in a viewer
-//! (`docs/trace.md`).
+//! (`docs/testing/trace.md`).
 
 use std::fmt;
 
@@ -212,7 +212,7 @@ impl TraceEventKind {
 }
 
 impl TraceEvent {
-    /// Formats the event as a JSON object for one line of a trace file. `docs/trace.md` lists the
+    /// Formats the event as a JSON object for one line of a trace file. `docs/testing/trace.md` lists the
     /// fields of each kind of event.
     pub fn to_json(&self) -> String {
         let mut line = Object::default();

@@ -1,4 +1,4 @@
-// Writes and reads a key with mutual TLS and password authentication. See docs/clients.md.
+// Writes and reads a key with mutual TLS and password authentication. See docs/using/clients.md.
 package main
 
 import (

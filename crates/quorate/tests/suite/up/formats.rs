@@ -1,6 +1,6 @@
 //! Tests that this build can use the data directories and backups of released builds. These
 //! fixtures are generated and documented by `interop/formats.py`. The formats are listed in
-//! docs/storage.md.
+//! docs/internals/storage.md.
 
 use std::collections::BTreeMap;
 use std::fs::File;

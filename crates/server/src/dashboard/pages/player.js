@@ -23,7 +23,7 @@ let colours = null;
 function play(text, name) {
   const trace = readTrace(text);
   if (trace.events.length === 0 || trace.nodes.length === 0) {
-    say(byId("problem"), `${name} is not a trace: it contains no server events. docs/trace.md describes the format.`);
+    say(byId("problem"), `${name} is not a trace: it contains no server events. docs/testing/trace.md describes the format.`);
     return;
   }
   Object.assign(player, { trace, chosen: null, listed: "" });

@@ -1,4 +1,4 @@
-// Parses a trace (docs/trace.md) into server states, logs, messages and a readable list of events.
+// Parses a trace (docs/testing/trace.md) into server states, logs, messages and a readable list of events.
 // This module has no side effects. Times are in milliseconds.
 
 /** Reads the JSON lines of a trace; unknown lines and kinds are skipped, as the format requires. */

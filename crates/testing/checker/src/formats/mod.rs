@@ -7,7 +7,7 @@
 //! | JSON lines | `{"type":"invoke","client":3,"f":"cas","value":[1,2]}` | `json_lines` |
 //!
 //! Every parser produces a history of [`Said`](crate::models::Said) values, which [`understand`] converts to a model's
-//! types. `docs/histories.md` documents the formats.
+//! types. `docs/testing/histories.md` documents the formats.
 
 mod edn;
 mod edn_history;

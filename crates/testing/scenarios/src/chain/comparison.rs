@@ -416,7 +416,7 @@ mod tests {
         }
     }
 
-    /// Checks a claim made in `docs/chain.md`: unlike in Raft, every node of a chain can serve
+    /// Checks a claim made in `docs/internals/chain.md`: unlike in Raft, every node of a chain can serve
     /// reads without sending messages.
     #[test]
     fn a_read_at_another_node_costs_messages_on_raft_but_not_on_the_chain() {

@@ -1,5 +1,5 @@
 //! Injects one failure at a time into a healthy chain and measures the resulting outage in virtual
-//! time. The results are listed in `docs/chain.md`.
+//! time. The results are listed in `docs/internals/chain.md`.
 
 mod joins;
 
