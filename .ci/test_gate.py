@@ -13,7 +13,7 @@ from pathlib import Path
 import build_cache
 
 ROOT = Path(__file__).resolve().parent.parent
-sys.path.append(str(ROOT / "interop"))
+sys.path.append(str(ROOT / "interop/harness"))
 
 from cluster import Record
 
@@ -60,7 +60,7 @@ def skip_is_red_unless_allowed(script, missing, **variables):
 def missing_tool():
     case = "from cluster import *; r = Record(); r.case('runs', int); r.case('traces', require, 'strace'); sys.exit(r.close())"
     with path_without("strace") as path:
-        skip_is_red_unless_allowed(steps(f'step script counted {PYTHON} -c "{case}"'), "strace", PATH=path, PYTHONPATH="interop")
+        skip_is_red_unless_allowed(steps(f'step script counted {PYTHON} -c "{case}"'), "strace", PATH=path, PYTHONPATH="interop/harness")
         skip_is_red_unless_allowed(steps("step trace needs strace true"), "strace", PATH=path)
 
 

@@ -14,7 +14,7 @@ import sys
 import tempfile
 from pathlib import Path
 
-sys.path.append(str(Path(__file__).resolve().parents[1] / "interop"))
+sys.path.append(str(Path(__file__).resolve().parents[1] / "interop/harness"))
 from cluster import QuorateCluster
 
 LOADS = {

@@ -22,7 +22,8 @@ from pathlib import Path
 from statistics import median
 from typing import Any
 
-sys.path.append(str(Path(__file__).resolve().parents[1] / "interop"))
+sys.path.append(str(Path(__file__).resolve().parents[1] / "interop/harness"))
+sys.path.append(str(Path(__file__).resolve().parents[1] / "interop/guests"))
 
 from cluster import QuorateCluster, is_free, wait_until
 from solo_guest import build, solo

@@ -9,7 +9,10 @@ import argparse
 import json
 import sys
 import urllib.request
+from pathlib import Path
 
+sys.path.append(str(Path(__file__).resolve().parents[1] / "harness"))
+sys.path.append(str(Path(__file__).resolve().parents[1] / "zookeeper"))
 from cluster import QuorateCluster, Record, four_letter_word, wait_until
 from kazoo_basics import close, connect
 

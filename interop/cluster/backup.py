@@ -15,7 +15,11 @@ import subprocess
 import sys
 import tempfile
 import threading
+from pathlib import Path
 
+sys.path.append(str(Path(__file__).resolve().parents[1] / "harness"))
+sys.path.append(str(Path(__file__).resolve().parents[1] / "zookeeper"))
+sys.path.append(str(Path(__file__).resolve().parents[1] / "etcd"))
 from cluster import QuorateCluster, Record, wait_until
 from etcd_kill import Gateway, b64, kv_leader, unb64
 from kazoo_basics import close, connect

@@ -17,7 +17,10 @@ import sys
 import tempfile
 import threading
 import time
+from pathlib import Path
 
+sys.path.append(str(Path(__file__).resolve().parents[1] / "harness"))
+sys.path.append(str(Path(__file__).resolve().parents[1] / "zookeeper"))
 from kazoo_basics import close, connect
 from cluster import QuorateCluster, Record, add_arguments, free_offset, from_arguments, wait_until
 

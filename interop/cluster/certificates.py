@@ -19,9 +19,12 @@ import threading
 import time
 import urllib.error
 import urllib.request
+from pathlib import Path
 
 from kazoo.exceptions import KazooException
 
+sys.path.append(str(Path(__file__).resolve().parents[1] / "harness"))
+sys.path.append(str(Path(__file__).resolve().parents[1] / "zookeeper"))
 from cluster import Record, wait_until
 from kazoo_basics import close, connect
 from nodes import ETCD, MEMBER, METRICS, Nodes, ZOOKEEPER_TLS

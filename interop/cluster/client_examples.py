@@ -14,11 +14,12 @@ import subprocess
 import sys
 from pathlib import Path
 
+sys.path.append(str(Path(__file__).resolve().parents[1] / "harness"))
 import documented
 import namespaces
 from cluster import Record
 
-ROOT = Path(__file__).resolve().parent.parent
+ROOT = Path(__file__).resolve().parents[2]
 PAGE = "docs/using/clients.md"
 COPY = ROOT / "target/client-examples"
 ROW = re.compile(r"^\| `(?P<language>\w+)` \| `(?P<install>.+)` \| `(?P<zookeeper>.+)` \| `(?P<etcd>.+)` \|$", re.MULTILINE)

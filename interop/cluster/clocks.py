@@ -14,7 +14,11 @@ import signal
 import sys
 import time
 import uuid
+from pathlib import Path
 
+sys.path.append(str(Path(__file__).resolve().parents[1] / "harness"))
+sys.path.append(str(Path(__file__).resolve().parents[1] / "zookeeper"))
+sys.path.append(str(Path(__file__).resolve().parents[1] / "etcd"))
 import namespaces
 from cluster import Record, agree, wait_until
 from etcd_workload import Caller, Holders, KeptAlive, Keys

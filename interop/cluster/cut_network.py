@@ -14,9 +14,13 @@ import os
 import sys
 import time
 import uuid
+from pathlib import Path
 
 from kazoo.client import KazooState
 
+sys.path.append(str(Path(__file__).resolve().parents[1] / "harness"))
+sys.path.append(str(Path(__file__).resolve().parents[1] / "zookeeper"))
+sys.path.append(str(Path(__file__).resolve().parents[1] / "etcd"))
 import namespaces
 from cluster import Record, agree, srvr_mode, wait_until
 from etcd_workload import Caller, Holders, Keys

@@ -22,10 +22,13 @@ import threading
 import time
 import urllib.error
 import urllib.request
+from pathlib import Path
 
 from kazoo.client import KazooClient
 from kazoo.security import make_digest_acl
 
+sys.path.append(str(Path(__file__).resolve().parents[1] / "harness"))
+sys.path.append(str(Path(__file__).resolve().parents[1] / "etcd"))
 import edits
 from browser import FAINT, Browser
 from cluster import QuorateCluster, Record, wait_until

@@ -4,7 +4,7 @@
 
 Each host, including the workstation (`here`), has its own network and mount namespaces. A comment above each block selects its hosts:
 `<!-- at: 1 2 3 -->`. With `file: PATH`, the block is written to that file. `STAND_INS` replaces sudo, scp, apt and systemctl, and the package is
-a tar file; `interop/debian.py` tests the real package. Root is not required if user namespaces are enabled.
+a tar file; `interop/cluster/debian.py` tests the real package. Root is not required if user namespaces are enabled.
 """
 
 import argparse
@@ -15,12 +15,14 @@ import socket
 import subprocess
 import sys
 import time
+from pathlib import Path
 
+sys.path.append(str(Path(__file__).resolve().parents[1] / "harness"))
 import namespaces
 from cluster import Record, wait_until
 from documented import commands
 
-ROOT = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
+ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 PAGE = os.path.join(ROOT, "docs", "running", "deploy.md")
 HOSTS, BIN, UNIT = "/run/hosts", "/run/stand-ins", os.path.join(ROOT, "packaging", "quorate.service")
 PORTS = {"members": 7400, "ZooKeeper's clients": 2281, "etcd's clients": 2379}

@@ -21,7 +21,9 @@ import sys
 import tempfile
 import time
 import urllib.request
+from pathlib import Path
 
+sys.path.append(str(Path(__file__).resolve().parents[1] / "harness"))
 import namespaces
 from browser import Browser
 from cluster import QuorateCluster, Record, agree, alive, four_letter_word, ruok, wait_until

@@ -19,15 +19,18 @@ import signal
 import subprocess
 import sys
 import time
+from pathlib import Path
 
 from kazoo.security import make_digest_acl_credential
 
+sys.path.append(str(Path(__file__).resolve().parents[1] / "harness"))
+sys.path.append(str(Path(__file__).resolve().parents[1] / "zookeeper"))
 import namespaces
 from apache import ApacheZooKeeper
 from cluster import Record, is_free, wait_until
 from kazoo_basics import close, connect
 
-ROOT = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
+ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 BIN, SCRATCH = "/run/bin", "/run/documented"
 BLOCK = re.compile(r"((?:^<!-- not run: .*? -->\n)*)^```(\w+)\n(.*?)^```", re.S | re.M)
 MARK = re.compile(r"<!-- not run: (.*?): (.*?) -->")

@@ -2,11 +2,14 @@
 the change and keeps what was written, what was done is undone; and nobody changes anything who may not. `dashboard.py` runs it."""
 
 import json
+import sys
 import urllib.error
 import urllib.request
+from pathlib import Path
 
 from kazoo.client import KazooClient
 
+sys.path.append(str(Path(__file__).resolve().parents[1] / "harness"))
 from cluster import QuorateCluster
 
 EDIT = {"Content-Type": "application/json", "X-Quorate-Edit": "1"}

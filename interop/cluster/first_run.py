@@ -19,11 +19,12 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
+sys.path.append(str(Path(__file__).resolve().parents[1] / "harness"))
 import namespaces
 from browser import Browser
 from cluster import Record, wait_until
 
-PACKAGED_CONFIG = Path(__file__).resolve().parent.parent / "packaging/serve.toml"
+PACKAGED_CONFIG = Path(__file__).resolve().parents[2] / "packaging/serve.toml"
 UP = "up --dir data"
 # Whether any table on the page is wider than its card.
 CLIPPED = "[...document.querySelectorAll('.members, .members td')].some((e) => e.scrollWidth > e.parentNode.clientWidth + 1)"

@@ -20,14 +20,18 @@ import subprocess
 import sys
 import tempfile
 from collections.abc import Callable
+from pathlib import Path
 from typing import Any
 
+sys.path.append(str(Path(__file__).resolve().parents[1] / "harness"))
+sys.path.append(str(Path(__file__).resolve().parents[1] / "zookeeper"))
+sys.path.append(str(Path(__file__).resolve().parents[1] / "etcd"))
 import zkwire as zk
 from cluster import QuorateCluster, Record, agree, wait_until
 from etcd_kill import Gateway, b64, unb64
 from nodes import Nodes
 
-FORMATS = os.path.join(os.path.dirname(os.path.dirname(os.path.abspath(__file__))), "crates", "quorate", "tests", "formats")
+FORMATS = os.path.join(os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__)))), "crates", "quorate", "tests", "formats")
 # The least that the log works with, and sessions that outlive any test.
 SMALL = """segment_bytes = 65536
 log_reserve_bytes = 65536

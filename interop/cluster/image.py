@@ -15,11 +15,13 @@ import shutil
 import signal
 import subprocess
 import sys
+from pathlib import Path
 
+sys.path.append(str(Path(__file__).resolve().parents[1] / "harness"))
 import namespaces
 from cluster import Record, wait_until
 
-DOCKERFILE = os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "packaging", "Dockerfile")
+DOCKERFILE = os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "..", "packaging", "Dockerfile")
 CONFIG = os.path.join(os.path.dirname(DOCKERFILE), "serve.toml")
 RELEASES = {"debian:13-slim": "13"}
 

@@ -12,7 +12,11 @@ import sys
 import tempfile
 import threading
 import time
+from pathlib import Path
 
+sys.path.append(str(Path(__file__).resolve().parents[1] / "harness"))
+sys.path.append(str(Path(__file__).resolve().parents[1] / "zookeeper"))
+sys.path.append(str(Path(__file__).resolve().parents[1] / "etcd"))
 from browser import Browser
 from cluster import QuorateCluster
 from edits import Editing

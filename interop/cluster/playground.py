@@ -12,7 +12,9 @@ import sys
 import time
 import urllib.error
 import urllib.request
+from pathlib import Path
 
+sys.path.append(str(Path(__file__).resolve().parents[1] / "harness"))
 from browser import Browser
 from cluster import QuorateCluster, Record, wait_until
 

@@ -16,9 +16,12 @@ import signal
 import subprocess
 import sys
 import uuid
+from pathlib import Path
 
 from kazoo.exceptions import BadVersionError, ConnectionLoss, NewConfigNoQuorumError, NoAuthError
 
+sys.path.append(str(Path(__file__).resolve().parents[1] / "harness"))
+sys.path.append(str(Path(__file__).resolve().parents[1] / "zookeeper"))
 from cluster import PORT_BASES, QuorateCluster, Record, alive, four_letter_word, ruok, srvr_mode, wait_until
 from kazoo_basics import close, connect
 from kazoo_failover import verify, wait_for_progress

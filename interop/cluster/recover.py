@@ -18,9 +18,13 @@ import subprocess
 import sys
 import threading
 import time
+from pathlib import Path
 
 from kazoo.exceptions import KazooException
 
+sys.path.append(str(Path(__file__).resolve().parents[1] / "harness"))
+sys.path.append(str(Path(__file__).resolve().parents[1] / "zookeeper"))
+sys.path.append(str(Path(__file__).resolve().parents[1] / "etcd"))
 from cluster import Record, ruok, srvr_mode, wait_until
 from etcd_kill import Writer, b64, Gateway
 from kazoo_basics import close, connect

@@ -17,7 +17,11 @@ import subprocess
 import sys
 import time
 import uuid
+from pathlib import Path
 
+sys.path.append(str(Path(__file__).resolve().parents[1] / "harness"))
+sys.path.append(str(Path(__file__).resolve().parents[1] / "zookeeper"))
+sys.path.append(str(Path(__file__).resolve().parents[1] / "etcd"))
 from cluster import Record, add_arguments, alive, from_arguments, wait_until
 from etcd_kill import UNKNOWN, b64
 from etcd_workload import Caller, Holders, KeptAlive, Keys

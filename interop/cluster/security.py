@@ -1,6 +1,6 @@
 """What must never be told, and who must never be let in.
 
-    secrets.py --quorate target/release/quorate
+    security.py --quorate target/release/quorate
 
 Clients use passwords, tokens and lists of every kind on nodes that log all that they can (`QUORATE_LOG=trace`); then no secret is in any log,
 metric, status, four-letter word, page, command line or error, in whatever encoding. And strangers come to the members' port: with garbage, a wrong
@@ -21,7 +21,11 @@ import subprocess
 import sys
 import tempfile
 import urllib.request
+from pathlib import Path
 
+sys.path.append(str(Path(__file__).resolve().parents[1] / "harness"))
+sys.path.append(str(Path(__file__).resolve().parents[1] / "zookeeper"))
+sys.path.append(str(Path(__file__).resolve().parents[1] / "etcd"))
 import namespaces
 from cluster import QuorateCluster, Record, four_letter_word, wait_until
 from etcd_kill import Gateway, b64

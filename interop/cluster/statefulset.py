@@ -2,7 +2,7 @@
 
     statefulset.py --quorate target/release/quorate
 
-Asserts that the three find each other and serve, and that one that is deleted comes back with its data. `interop/kubernetes.sh` has a real API server accept
+Asserts that the three find each other and serve, and that one that is deleted comes back with its data. `interop/etcd/kubernetes.sh` has a real API server accept
 the file. Needs no root where users may make namespaces.
 """
 
@@ -13,11 +13,13 @@ import shutil
 import subprocess
 import sys
 import textwrap
+from pathlib import Path
 
+sys.path.append(str(Path(__file__).resolve().parents[1] / "harness"))
 import namespaces
 from cluster import Record, wait_until
 
-MANIFEST = os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "packaging", "kubernetes", "quorate.yaml")
+MANIFEST = os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "..", "packaging", "kubernetes", "quorate.yaml")
 HOME = "/var/lib/quorate"
 
 

@@ -17,7 +17,11 @@ import sys
 import termios
 import threading
 import time
+from pathlib import Path
 
+sys.path.append(str(Path(__file__).resolve().parents[1] / "harness"))
+sys.path.append(str(Path(__file__).resolve().parents[1] / "zookeeper"))
+sys.path.append(str(Path(__file__).resolve().parents[1] / "etcd"))
 from cluster import QuorateCluster, Record, wait_until
 from etcd_kill import Gateway, b64
 from kazoo_basics import close, connect

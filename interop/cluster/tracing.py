@@ -12,9 +12,13 @@ import http.server
 import sys
 import tempfile
 import threading
+from pathlib import Path
 
 from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import ExportTraceServiceRequest
 
+sys.path.append(str(Path(__file__).resolve().parents[1] / "harness"))
+sys.path.append(str(Path(__file__).resolve().parents[1] / "zookeeper"))
+sys.path.append(str(Path(__file__).resolve().parents[1] / "etcd"))
 import zkwire as zk
 from admin import get
 from cluster import QuorateCluster, Record, wait_until

@@ -12,7 +12,11 @@ import json
 import shutil
 import sys
 import tempfile
+from pathlib import Path
 
+sys.path.append(str(Path(__file__).resolve().parents[1] / "harness"))
+sys.path.append(str(Path(__file__).resolve().parents[1] / "zookeeper"))
+sys.path.append(str(Path(__file__).resolve().parents[1] / "etcd"))
 import zkwire as zk
 from cluster import QuorateCluster, Record, wait_until
 from etcd_kill import Gateway, b64

@@ -15,7 +15,10 @@ import ssl
 import subprocess
 import sys
 import threading
+from pathlib import Path
 
+sys.path.append(str(Path(__file__).resolve().parents[1] / "harness"))
+sys.path.append(str(Path(__file__).resolve().parents[1] / "zookeeper"))
 import namespaces
 from cluster import QuorateCluster, Record, wait_until
 from kazoo_basics import close, connect

@@ -19,11 +19,12 @@ import time
 import urllib.request
 from pathlib import Path
 
+sys.path.append(str(Path(__file__).resolve().parents[1] / "harness"))
 import namespaces
 from browser import Browser
 from cluster import QuorateCluster, Record, is_free, wait_until
 
-ROOT = Path(__file__).resolve().parent.parent
+ROOT = Path(__file__).resolve().parents[2]
 SITE_PORT, SEARCH_PORT = 8000, 7000
 
 

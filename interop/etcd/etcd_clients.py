@@ -17,11 +17,13 @@ import subprocess
 import sys
 import tarfile
 import venv
+from pathlib import Path
 
+sys.path.append(str(Path(__file__).resolve().parents[1] / "harness"))
 from cluster import wait_until
 from etcdctl import Ctl, Etcd, Judge, Quorate
 
-ROOT = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
+ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 RUST, PYTHON = "0.21.1", "0.12.0"
 PACKAGES = ["grpcio", "protobuf<3.21", "tenacity>=8,<9", "hypothesis<7", "mock", "pytest<8", "six", "setuptools"]
 

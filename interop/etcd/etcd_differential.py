@@ -15,7 +15,9 @@ import random
 import shutil
 import sys
 import time
+from pathlib import Path
 
+sys.path.append(str(Path(__file__).resolve().parents[1] / "harness"))
 from cluster import wait_until
 from etcd_kill import Gateway
 from etcdctl import Etcd, Quorate

@@ -10,6 +10,7 @@ import contextlib
 import sys
 from pathlib import Path
 
+sys.path.append(str(Path(__file__).resolve().parents[1] / "harness"))
 from cluster import QuorateCluster, Record, wait_until
 from etcd_kill import Gateway, b64
 

@@ -18,7 +18,9 @@ import subprocess
 import sys
 import threading
 import time
+from pathlib import Path
 
+sys.path.append(str(Path(__file__).resolve().parents[1] / "harness"))
 from cluster import QuorateCluster, wait_until
 
 # What `quorate kv` exits with when a write may have happened.

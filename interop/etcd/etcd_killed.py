@@ -15,7 +15,9 @@ import shutil
 import subprocess
 import sys
 import tempfile
+from pathlib import Path
 
+sys.path.append(str(Path(__file__).resolve().parents[1] / "harness"))
 from cluster import wait_until
 from etcd_snapshot import OneEtcd, differences, history, passwords, seen
 from etcdctl import Ctl, Judge, Quorate

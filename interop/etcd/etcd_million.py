@@ -10,7 +10,10 @@ import http.client
 import sys
 import threading
 import time
+from pathlib import Path
 
+sys.path.append(str(Path(__file__).resolve().parents[1] / "harness"))
+sys.path.append(str(Path(__file__).resolve().parents[1] / "zookeeper"))
 from cluster import QuorateCluster, Record, wait_until
 from etcd_kill import Gateway, b64, kv_leader
 from million import restart, weigh

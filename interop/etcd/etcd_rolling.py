@@ -13,7 +13,9 @@ import signal
 import subprocess
 import sys
 import time
+from pathlib import Path
 
+sys.path.append(str(Path(__file__).resolve().parents[1] / "harness"))
 from cluster import QuorateCluster, Record, alive, wait_until
 from etcd_kill import Gateway, b64
 

@@ -17,7 +17,9 @@ import shutil
 import subprocess
 import sys
 import tempfile
+from pathlib import Path
 
+sys.path.append(str(Path(__file__).resolve().parents[1] / "harness"))
 from cluster import wait_until
 from etcd_kill import Gateway, b64
 from etcdctl import Ctl, Judge, Quorate, free_ports

@@ -15,7 +15,9 @@ import signal
 import sys
 import threading
 import time
+from pathlib import Path
 
+sys.path.append(str(Path(__file__).resolve().parents[1] / "harness"))
 from cluster import QuorateCluster, Record, wait_until
 from etcd_kill import Gateway, b64, kv_leader, unb64
 

@@ -4,9 +4,13 @@ import http.client
 import itertools
 import os
 import random
+import sys
 import threading
 import time
+from pathlib import Path
 
+sys.path.append(str(Path(__file__).resolve().parents[1] / "harness"))
+sys.path.append(str(Path(__file__).resolve().parents[1] / "zookeeper"))
 from etcd_kill import Gateway, b64, unb64
 from history import History, judge
 from kazoo_workload import Workers

@@ -18,7 +18,9 @@ import sys
 import tempfile
 import time
 import urllib.request
+from pathlib import Path
 
+sys.path.append(str(Path(__file__).resolve().parents[1] / "harness"))
 from cluster import QuorateCluster, wait_until
 
 NODES = 3

@@ -4,7 +4,7 @@
 # One of its 145 cases is not ours to pass: what does not begin as HTTP/2 is answered as HTTP/1.1, which that port speaks too.
 # Ends with `N passed, M failed`. The tool is built from its module, by Go, into target/interop-clients.
 set -uo pipefail
-here=$(cd "$(dirname "$0")" && pwd) root=$(dirname "$(cd "$(dirname "$0")" && pwd)")
+here=$(cd "$(dirname "$0")" && pwd) root=$(cd "$(dirname "$0")/../.." && pwd)
 tools=${CARGO_TARGET_DIR:-$root/target}/interop-clients/h2spec
 not_ours="Sends invalid connection preface"
 
@@ -25,7 +25,7 @@ if [ ! -x "$tools/h2spec" ]; then
     { tail -5 "$tools/build.txt"; exit 1; }
 fi
 out=$(mktemp)
-python3 "$here/with_cluster.py" --quorate "$binary" --nodes 1 -- "$0" inside "$out" || exit 1
+python3 "$here/../harness/with_cluster.py" --quorate "$binary" --nodes 1 -- "$0" inside "$out" || exit 1
 # After the word Failures, each failed case is told once more.
 failed=$(sed -n '/^Failures:/,$p' "$out" | grep '×' | grep -vc "$not_ours")
 all=$(grep -Eo '^[0-9]+ tests, [0-9]+ passed' "$out")

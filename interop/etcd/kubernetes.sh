@@ -11,7 +11,7 @@ suite=$(readlink -f "${1:?FOLDER}") binary=$(readlink -f "${2:?BINARY}") kills=$
 [ -n "${BIN:-}" ] || BIN=$("$here/kubernetes_suite/programs.sh" "${VERSION:-}") || exit 1
 export BIN
 # Finds free ports for five nodes. The API server and the controllers use the spare ones.
-offset=$(cd "$here" && python3 -c 'import cluster; print(cluster.free_offset(5))') || exit 1
+offset=$(cd "$here/../harness" && python3 -c 'import cluster; print(cluster.free_offset(5))') || exit 1
 work=$(mktemp -d) port=$((8083 + offset))
 
 "$binary" up --nodes 3 --dir "$work/store" --port-offset "$offset" >"$work/up.txt" 2>&1 &
@@ -34,12 +34,12 @@ kubectl version
 
 # The controllers must create the manifest's pods. There is no kubelet to run them.
 pods() { kubectl get pods -l app=quorate -o name | wc -l; }
-kubectl apply --validate=strict -f "$here/../packaging/kubernetes/quorate.yaml" || failed=1
+kubectl apply --validate=strict -f "$here/../../packaging/kubernetes/quorate.yaml" || failed=1
 for _ in $(seq 100); do [ "$(pods)" = 3 ] && break; sleep 0.2; done
 [ "$(pods)" = 3 ] || { echo "the StatefulSet has $(pods) pods"; failed=1; }
-kubectl delete -f "$here/../packaging/kubernetes/quorate.yaml" >/dev/null
+kubectl delete -f "$here/../../packaging/kubernetes/quorate.yaml" >/dev/null
 # The kubeadm configuration in the documentation must be valid.
-sed -n '/^```yaml$/,/^```$/{/^```/d;p}' "$here/../docs/running/kubernetes.md" >"$work/kubeadm.yaml"
+sed -n '/^```yaml$/,/^```$/{/^```/d;p}' "$here/../../docs/running/kubernetes.md" >"$work/kubeadm.yaml"
 "$BIN/kubeadm" config validate --config "$work/kubeadm.yaml" || failed=1
 
 for _ in $(seq "$kills"); do

@@ -17,7 +17,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, Self
 
-sys.path.append(str(Path(__file__).resolve().parent.parent))
+sys.path.append(str(Path(__file__).resolve().parents[1] / "harness"))
 
 import namespaces
 from cluster import WEBHDFS_BASE, QuorateCluster, Record, require, wait_until

@@ -14,7 +14,7 @@ from pathlib import Path
 from file_cluster import MIB, FileNodes, refused, run_cases, wait_until
 from workload import content
 
-TLS = Path(__file__).resolve().parent.parent / "tls"
+TLS = Path(__file__).resolve().parent.parent / "harness/tls"
 
 
 def connect(nodes: FileNodes) -> socket.socket:

@@ -18,7 +18,7 @@ import hadoop_script
 from file_cluster import MIB, FileNodes, QuorateCluster, Record, addresses, wait_until
 from relay import failing_node
 
-TLS = Path(__file__).resolve().parent.parent / "tls"
+TLS = Path(__file__).resolve().parent.parent / "harness/tls"
 BIG = random.Random(1).randbytes(5 * MIB + 17)
 
 

@@ -13,7 +13,7 @@ import tempfile
 
 from cluster import Record
 
-ROOT = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
+ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 INSIDE = "QUORATE_TEST_INSIDE"
 CLONE_NEWNET = 0x40000000
 

@@ -13,8 +13,10 @@ import sys
 import time
 from collections.abc import Callable
 from functools import partial
+from pathlib import Path
 from statistics import median
 
+sys.path.append(str(Path(__file__).resolve().parents[1] / "cluster"))
 from job_cluster import JobNodes, namespaces, records
 
 LINES_PER_MAP = 5000

@@ -5,7 +5,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-sys.path.append(str(Path(__file__).resolve().parents[1]))
+sys.path.append(str(Path(__file__).resolve().parents[1] / "harness"))
 from cluster import QuorateCluster, Record, wait_until
 
 __all__ = ["QuorateCluster", "Record", "dataset", "quorate", "send", "wait_until"]

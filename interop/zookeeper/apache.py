@@ -4,7 +4,9 @@ import os
 import signal
 import subprocess
 import sys
+from pathlib import Path
 
+sys.path.append(str(Path(__file__).resolve().parents[1] / "harness"))
 from cluster import alive, is_free, ruok, wait_until
 
 JARS = "/usr/share/java"

@@ -16,11 +16,14 @@ import subprocess
 import sys
 import tempfile
 import threading
+from pathlib import Path
 
 from kazoo.client import KazooClient
 from kazoo.exceptions import NoNodeError
 from kazoo.security import make_acl, make_digest_acl
 
+sys.path.append(str(Path(__file__).resolve().parents[1] / "harness"))
+sys.path.append(str(Path(__file__).resolve().parents[1] / "etcd"))
 from apache import ApacheZooKeeper, files
 from cluster import QuorateCluster, Record, wait_until
 from etcd_kill import Gateway, b64, unb64

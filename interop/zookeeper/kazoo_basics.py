@@ -13,6 +13,7 @@ import sys
 import threading
 import time
 import uuid
+from pathlib import Path
 
 from kazoo import exceptions as zke
 from kazoo.client import KazooClient, KazooState
@@ -20,6 +21,7 @@ from kazoo.protocol.states import EventType
 from kazoo.retry import KazooRetry
 from kazoo.security import make_digest_acl
 
+sys.path.append(str(Path(__file__).resolve().parents[1] / "harness"))
 from cluster import Record, add_arguments, from_arguments, wait_until
 
 EAGER = dict(max_tries=-1, delay=0.02, max_delay=0.2)

@@ -13,7 +13,9 @@ import argparse
 import sys
 import time
 import uuid
+from pathlib import Path
 
+sys.path.append(str(Path(__file__).resolve().parents[1] / "harness"))
 from cluster import Record, add_arguments, from_arguments, wait_until
 from kazoo_basics import close, connect, run_all
 from kazoo_registers import Registers

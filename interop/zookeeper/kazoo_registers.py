@@ -5,11 +5,14 @@ is kept as a history, and `quorate check` must be able to explain it.
 import itertools
 import os
 import random
+import sys
 import time
+from pathlib import Path
 
 from kazoo import exceptions as zke
 from kazoo.client import KazooState
 
+sys.path.append(str(Path(__file__).resolve().parents[1] / "harness"))
 from history import History, judge
 from kazoo_workload import UNKNOWN, Load
 

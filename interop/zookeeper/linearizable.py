@@ -13,7 +13,9 @@ import sys
 import tempfile
 import time
 import uuid
+from pathlib import Path
 
+sys.path.append(str(Path(__file__).resolve().parents[1] / "harness"))
 from cluster import QuorateCluster, Record
 from kazoo_basics import close, connect
 

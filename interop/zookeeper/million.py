@@ -6,7 +6,9 @@
 import argparse
 import sys
 import time
+from pathlib import Path
 
+sys.path.append(str(Path(__file__).resolve().parents[1] / "harness"))
 import zkwire as zk
 from cluster import QuorateCluster, Record, ruok, wait_until
 

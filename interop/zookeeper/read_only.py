@@ -6,10 +6,12 @@
 import argparse
 import sys
 import tempfile
+from pathlib import Path
 
 from kazoo.client import KeeperState
 from kazoo.exceptions import NotReadOnlyCallError
 
+sys.path.append(str(Path(__file__).resolve().parents[1] / "harness"))
 from cluster import QuorateCluster, Record, four_letter_word, wait_until
 from kazoo_basics import close, connect
 

@@ -13,7 +13,9 @@ import signal
 import sys
 import time
 import uuid
+from pathlib import Path
 
+sys.path.append(str(Path(__file__).resolve().parents[1] / "harness"))
 from cluster import Record, add_arguments, from_arguments
 from kazoo_failover import a_follower, verify, wait_for_progress
 from kazoo_workload import UNKNOWN, Counts, Creates, Load, Sessions

@@ -19,7 +19,9 @@ import sys
 import time
 import urllib.request
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
+sys.path.append(str(Path(__file__).resolve().parents[1] / "harness"))
 import zkwire as zk
 from cluster import QuorateCluster, Record, wait_until
 from million import fill

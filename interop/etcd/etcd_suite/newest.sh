@@ -13,7 +13,7 @@ work=${ETCD_SUITE_DIR:-${TMPDIR:-/tmp}/quorate-etcd-newest-suite}
 known=$here/known-newest.txt
 mkdir -p "$work/bin" "$work/build"
 
-tools=$("$here/../../.ci/setup-clients" etcd-newest)/etcd-newest
+tools=$("$here/../../../.ci/setup-clients" etcd-newest)/etcd-newest
 [ -x "$tools/etcdctl" ] || { echo "the newest etcdctl cannot be built here"; exit 1; }
 if [ ! -x "$work/e2e.test" ]; then
   (cd "$work/build" && { [ -f go.mod ] || go mod init local/suite; } && go get "go.etcd.io/etcd/tests/v3@$version" &&

@@ -265,8 +265,9 @@ mod tests {
     #[test]
     fn a_missing_client_ca_is_reported() {
         let mut config = would_be(Path::new("/nonexistent")).unwrap().remove(0);
-        let file =
-            |name: &str| Path::new(env!("CARGO_MANIFEST_DIR")).join("../../interop/tls").join(name);
+        let file = |name: &str| {
+            Path::new(env!("CARGO_MANIFEST_DIR")).join("../../interop/harness/tls").join(name)
+        };
         config.services.etcd.tls = Some(quorate_server::ClientTls {
             certificate: file("server.pem"),
             key: file("server.key"),

@@ -12,8 +12,10 @@ import signal
 import subprocess
 import sys
 import tempfile
+from pathlib import Path
 
-sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), ".."))
+sys.path.append(str(Path(__file__).resolve().parents[3] / "harness"))
+sys.path.append(str(Path(__file__).resolve().parents[3] / "zookeeper"))
 import zkwire as zk  # noqa: E402
 from cluster import Record, is_free, wait_until  # noqa: E402
 

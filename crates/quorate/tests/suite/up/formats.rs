@@ -1,5 +1,5 @@
 //! Tests that this build can use the data directories and backups of released builds. These
-//! fixtures are generated and documented by `interop/formats.py`. The formats are listed in
+//! fixtures are generated and documented by `interop/cluster/formats.py`. The formats are listed in
 //! docs/internals/storage.md.
 
 use std::collections::BTreeMap;
