@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use quorate_server::{ClusterStatus, MemberAddress, NodeStatus, ServeConfig, write_aside};
+use quorate_server::{ClusterStatus, MemberAddress, NodeStatus, ServeConfig, write_atomically};
 use serde::{Deserialize, Serialize};
 
 use crate::admin::{self, Address};
@@ -111,7 +111,7 @@ impl ClusterFile {
     pub(crate) fn write(&self, directory: &Path) -> Result<(), Failure> {
         let path = Self::path(directory);
         let text = serde_json::to_vec_pretty(self).unwrap_or_default();
-        write_aside(&path, &text).map_err(|error| {
+        write_atomically(&path, &text).map_err(|error| {
             let what = format!("write {}", path.display());
             Failure::new(
                 Kind::Data,

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use quorate_contracts::GroupId;
-use quorate_server::{GroupStanding, RecoverError, Recovery, ServeConfig, Survivor};
+use quorate_server::{LogEnd, RecoverError, Recovery, ServeConfig, Survivor};
 use serde_json::{Value, json};
 
 use crate::failure::{Done, Failure, Kind, tell};
@@ -65,7 +65,7 @@ struct Plan {
     data_dir: PathBuf,
     cluster: u64,
     others: Vec<(u64, String)>,
-    standings: Vec<GroupStanding>,
+    log_ends: Vec<LogEnd>,
     done: Option<Recovery>,
 }
 
@@ -78,7 +78,7 @@ impl Plan {
             data_dir: config.data_dir.clone(),
             cluster: survivor.cluster().0,
             others: others.map(|(id, member)| (id.0, member.address.clone())).collect(),
-            standings: survivor.standings(),
+            log_ends: survivor.log_ends(),
             done: None,
         }
     }
@@ -97,7 +97,7 @@ impl Plan {
             self.cluster,
             self.data_dir.display()
         );
-        for GroupStanding { group, term, last } in &self.standings {
+        for LogEnd { group, term, last } in &self.log_ends {
             let name = name_of(*group);
             text += &format!(
                 "  {name:<14} up to entry {} of term {}; has seen term {term}\n",
@@ -149,7 +149,7 @@ What to do next:
     }
 
     fn json(&self) -> Value {
-        let group = |standing: &GroupStanding| {
+        let group = |standing: &LogEnd| {
             json!({
                 "group": standing.group.0,
                 "name": name_of(standing.group),
@@ -162,7 +162,7 @@ What to do next:
         json!({
             "node": self.node,
             "cluster": format!("{:x}", self.cluster),
-            "groups": self.standings.iter().map(group).collect::<Vec<_>>(),
+            "groups": self.log_ends.iter().map(group).collect::<Vec<_>>(),
             "others": others,
             "done": self.done.is_some(),
             "new_cluster": self.done.as_ref().map(|done| format!("{:x}", done.cluster.0)),

@@ -15,18 +15,18 @@ const TIMER_SLACK: Duration = Duration::from_micros(500);
 /// The loop must run as a spawned task. A task is queued behind the socket tasks that the same
 /// `epoll_wait` woke, so its round sees all their input.
 pub(crate) struct Alarm {
-    bell: Arc<Notify>,
+    waker: Arc<Notify>,
     timer: Pin<Box<Sleep>>,
 }
 
 impl Alarm {
-    pub(crate) fn new(bell: Arc<Notify>) -> Self {
-        Self { bell, timer: Box::pin(sleep_until(Instant::now())) }
+    pub(crate) fn new(waker: Arc<Notify>) -> Self {
+        Self { waker, timer: Box::pin(sleep_until(Instant::now())) }
     }
 
     /// Makes the next wait return at once.
     pub(crate) fn ring(&self) {
-        self.bell.notify_one();
+        self.waker.notify_one();
     }
 
     /// Waits until the next round is due. That round must drain every queue that rings the bell.
@@ -52,7 +52,7 @@ impl Alarm {
 
     /// Returns whether the bell has rung since the last call.
     fn take_ring(&self) -> bool {
-        pin!(self.bell.notified()).enable()
+        pin!(self.waker.notified()).enable()
     }
 
     async fn sleep(&mut self, due: Instant) {
@@ -63,7 +63,7 @@ impl Alarm {
         }
         tokio::select! {
             biased;
-            () = self.bell.notified() => {}
+            () = self.waker.notified() => {}
             () = self.timer.as_mut() => {}
         }
     }
@@ -79,14 +79,14 @@ mod tests {
     fn pending_notifications_coalesce_and_a_later_one_wakes_again() {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
         runtime.block_on(async {
-            let (bell, never) =
+            let (waker, never) =
                 (Arc::new(Notify::new()), Instant::now() + Duration::from_secs(600));
-            let mut alarm = Alarm::new(bell.clone());
-            let ring_twice = async { (0..2).for_each(|_| bell.notify_one()) };
+            let mut alarm = Alarm::new(waker.clone());
+            let ring_twice = async { (0..2).for_each(|_| waker.notify_one()) };
             tokio::join!(biased; alarm.wait(never, false), ring_twice);
             assert!(!alarm.take_ring());
             assert!(alarm.wait(never, false).now_or_never().is_none());
-            bell.notify_one();
+            waker.notify_one();
             alarm.wait(never, false).await;
         });
     }

@@ -8,21 +8,19 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_contracts::{
-    GroupId, Malformed, NodeId, Time, WireFormat as Wire, WireReader, WireWriter,
-};
+use quorate_contracts::{GroupId, Malformed, NodeId, Time, WireFormat, WireReader, WireWriter};
 use quorate_raft::TransferOutcome;
 use quorate_rpc::{
-    Answer, CallAction as Taken, CallId, Callee, Caller, CallerId, Failure, Incarnation as Life,
-    Message, Outcome, Repeat, Ticket,
+    Answer, CallAction, CallId, Callee, Caller, CallerId, Failure, Incarnation, Message, Outcome,
+    Repeat, Ticket,
 };
 use serde::Serialize;
 use tokio::sync::oneshot;
 
 use crate::admin::NodeStatus;
-use crate::dashboard::{Seen, Teller, Watched};
+use crate::dashboard::{Reporter, Seen, Watched};
 use crate::group::{Event, Hosted, Shared};
-use crate::inbox::{Door, Inbox, Incoming};
+use crate::inbox::{Inbox, Incoming, RequestQueue};
 
 /// The group id reserved for calls.
 pub(crate) const CALLS: GroupId = GroupId(u64::MAX);
@@ -52,12 +50,12 @@ pub(crate) type Answered = Result<Bytes, Failure>;
 /// An input from another task in this process.
 pub(crate) enum Arrival {
     /// Starts a call to a member.
-    Ask { to: NodeId, ask: Ask, patience: Duration, answer: oneshot::Sender<Answered> },
+    Ask { to: NodeId, ask: Ask, timeout: Duration, answer: oneshot::Sender<Answered> },
     /// An incoming call has finished.
     Finished { ticket: Ticket, outcome: Outcome },
 }
 
-impl Wire for Ask {
+impl WireFormat for Ask {
     fn encode(&self, out: &mut WireWriter) {
         match self {
             Self::Status => out.u8(1),
@@ -68,7 +66,7 @@ impl Wire for Ask {
             }
             Self::News(seen) => {
                 out.u8(3);
-                out.u64(seen.life);
+                out.u64(seen.incarnation);
                 out.u64(seen.through_ms);
             }
             Self::Clients => out.u8(4),
@@ -88,7 +86,7 @@ impl Wire for Ask {
         match input.u8()? {
             1 => Ok(Self::Status),
             2 => Ok(Self::Lead { group: GroupId(input.u64()?), to: NodeId(input.u64()?) }),
-            3 => Ok(Self::News(Seen { life: input.u64()?, through_ms: input.u64()? })),
+            3 => Ok(Self::News(Seen { incarnation: input.u64()?, through_ms: input.u64()? })),
             4 => Ok(Self::Clients),
             5 => Ok(Self::Ping),
             6 => Ok(Self::Watches(Watched::decode(input)?)),
@@ -109,20 +107,20 @@ impl Ask {
     }
 
     /// Executes the request.
-    pub(crate) async fn run(self, teller: &Teller) -> Outcome {
-        let inbox = &teller.others().inbox;
+    pub(crate) async fn run(self, reporter: &Reporter) -> Outcome {
+        let inbox = &reporter.others().inbox;
         match self {
             Self::Status => in_json(status(inbox).await),
             Self::Lead { group, to } => match lead(inbox, group, to).await {
                 Ok(text) => Outcome::Done(text.into()),
                 Err(text) => Outcome::Failed(text),
             },
-            Self::News(seen) => in_json(teller.news(seen).await),
-            Self::Clients => in_json(teller.clients().await),
+            Self::News(seen) => in_json(reporter.news(seen).await),
+            Self::Clients => in_json(reporter.clients().await),
             Self::Ping => Outcome::Done(Bytes::new()),
-            Self::Watches(watched) => in_json(teller.watches(watched).await),
+            Self::Watches(watched) => in_json(reporter.watches(watched).await),
             Self::AddressOf(member) => {
-                match teller.others().members.roster().members.get(&member) {
+                match reporter.others().members.roster().members.get(&member) {
                     Some(known) => Outcome::Done(known.address.clone().into()),
                     None => Outcome::Failed(format!("{member} is not known here")),
                 }
@@ -139,11 +137,11 @@ fn in_json(answer: Option<impl Serialize>) -> Outcome {
 }
 
 /// Runs a call until the caller's timeout expires, then cancels it to free its resources (RPC-6).
-async fn in_time(patience_ms: u32, call: impl Future<Output = Outcome>) -> Outcome {
+async fn in_time(timeout_ms: u32, call: impl Future<Output = Outcome>) -> Outcome {
     let late =
         |_| Outcome::Failed("it did not finish in time, but may still take effect".to_string());
-    let patience = Duration::from_millis(patience_ms.into());
-    tokio::time::timeout(patience, call).await.unwrap_or_else(late)
+    let timeout = Duration::from_millis(timeout_ms.into());
+    tokio::time::timeout(timeout, call).await.unwrap_or_else(late)
 }
 
 /// Returns this node's status, or `None` if the node is shutting down.
@@ -175,8 +173,8 @@ pub(crate) async fn lead(inbox: &Inbox, group: GroupId, to: NodeId) -> Result<St
 
 /// This process's RPC endpoint, which both makes and serves calls.
 pub(crate) struct Calls {
-    door: Door<Arrival>,
-    teller: Teller,
+    queue: RequestQueue<Arrival>,
+    reporter: Reporter,
     caller: Caller,
     callee: Callee,
     waiting: BTreeMap<CallId, oneshot::Sender<Answered>>,
@@ -185,13 +183,13 @@ pub(crate) struct Calls {
 }
 
 impl Calls {
-    /// Creates the endpoint. `life` must be different each time the process starts.
-    pub(crate) fn new(door: Door<Arrival>, teller: Teller, life: u64) -> Self {
+    /// Creates the endpoint. `incarnation` must be different each time the process starts.
+    pub(crate) fn new(queue: RequestQueue<Arrival>, reporter: Reporter, incarnation: u64) -> Self {
         Self {
-            door,
-            teller,
-            caller: Caller::new(CallerId(life)),
-            callee: Callee::new(Life(life)),
+            queue,
+            reporter,
+            caller: Caller::new(CallerId(incarnation)),
+            callee: Callee::new(Incarnation(incarnation)),
             waiting: BTreeMap::new(),
             out: Vec::new(),
             done: Vec::new(),
@@ -200,9 +198,9 @@ impl Calls {
 
     fn arrived(&mut self, now: Time, arrival: Arrival) {
         match arrival {
-            Arrival::Ask { to, ask, patience, answer } => {
+            Arrival::Ask { to, ask, timeout, answer } => {
                 let (body, repeat) = (ask.to_bytes(), ask.repeat());
-                match self.caller.call(now, to, body, repeat, patience, &mut self.out) {
+                match self.caller.call(now, to, body, repeat, timeout, &mut self.out) {
                     Ok(call) => drop(self.waiting.insert(call, answer)),
                     Err(failure) => drop(answer.send(Err(failure))),
                 }
@@ -217,22 +215,23 @@ impl Calls {
 
     fn called(&mut self, from: NodeId, call: quorate_rpc::Call) {
         match self.callee.received(from, call) {
-            Taken::Run { ticket, body, timeout_ms: patience_ms } => {
-                self.run(ticket, &body, patience_ms)
+            CallAction::Run { ticket, body, timeout_ms: timeout_ms } => {
+                self.run(ticket, &body, timeout_ms)
             }
-            Taken::Answer(answer) => self.out.push((from, Message::Answer(answer))),
-            Taken::Nothing => {}
+            CallAction::Answer(answer) => self.out.push((from, Message::Answer(answer))),
+            CallAction::Nothing => {}
         }
     }
 
-    fn run(&self, ticket: Ticket, body: &Bytes, patience_ms: u32) {
-        let (ask, teller, door) = (Ask::from_bytes(body), self.teller.clone(), self.door.clone());
+    fn run(&self, ticket: Ticket, body: &Bytes, timeout_ms: u32) {
+        let (ask, reporter, queue) =
+            (Ask::from_bytes(body), self.reporter.clone(), self.queue.clone());
         tokio::task::spawn_local(async move {
             let outcome = match ask {
-                Ok(ask) => in_time(patience_ms, ask.run(&teller)).await,
+                Ok(ask) => in_time(timeout_ms, ask.run(&reporter)).await,
                 Err(error) => Outcome::Failed(error.to_string()),
             };
-            door.push(Arrival::Finished { ticket, outcome });
+            queue.push(Arrival::Finished { ticket, outcome });
         });
     }
 
@@ -280,7 +279,7 @@ impl quorate_node::Hosted<Shared> for Calls {
         match event {
             Event::Wake => self.wake(now),
             Event::Requests => {
-                self.door.take().into_iter().for_each(|arrival| self.arrived(now, arrival));
+                self.queue.take().into_iter().for_each(|arrival| self.arrived(now, arrival));
             }
             _ => return,
         }

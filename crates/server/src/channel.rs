@@ -233,7 +233,7 @@ impl Channel {
     }
 
     /// Queues a TLS `close_notify` alert, which the next flush sends.
-    pub(crate) fn say_goodbye(&self) {
+    pub(crate) fn close_notify(&self) {
         if let Some(tls) = &self.tls {
             tls.borrow_mut().send_close_notify();
             let _ = self.try_flush();

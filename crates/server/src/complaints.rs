@@ -14,9 +14,9 @@ const KNOWN_MAX: usize = 1_000;
 
 /// The recently logged refusals, by peer and kind.
 #[derive(Debug)]
-pub(crate) struct Complaints<Kind>(HashMap<(IpAddr, Kind), Said>);
+pub(crate) struct LogRateLimit<Kind>(HashMap<(IpAddr, Kind), Said>);
 
-impl<Kind> Default for Complaints<Kind> {
+impl<Kind> Default for LogRateLimit<Kind> {
     fn default() -> Self {
         Self(HashMap::new())
     }
@@ -29,7 +29,7 @@ struct Said {
     unsaid: u64,
 }
 
-impl<Kind: Eq + Hash> Complaints<Kind> {
+impl<Kind: Eq + Hash> LogRateLimit<Kind> {
     /// Records a refusal. If it should be logged, returns the number of suppressed repeats.
     pub(crate) fn hear(&mut self, now: Instant, peer: IpAddr, kind: Kind) -> Option<u64> {
         let key = (peer, kind);
@@ -58,7 +58,7 @@ mod tests {
     /// RPC-8: refusals are logged, but cannot flood the log.
     #[test]
     fn refusals_are_logged_once_a_minute_per_host_and_reason() {
-        let (mut complaints, began) = (Complaints::default(), Instant::now());
+        let (mut complaints, began) = (LogRateLimit::default(), Instant::now());
         let peer = |n: u32| IpAddr::from(n.to_be_bytes());
         let at = |seconds| began + Duration::from_secs(seconds);
         assert_eq!(complaints.hear(at(0), peer(1), SECRET), Some(0));

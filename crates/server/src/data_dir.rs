@@ -25,7 +25,7 @@ use quorate_storage::Identity;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use crate::members::{Introduction, Lane};
+use crate::members::{Lane, LocalMember};
 
 const FORMAT: u32 = 1;
 /// How many times to try to acquire a lock that another process holds, and how long to pause
@@ -50,13 +50,13 @@ const LIFE: &str = "recovered-";
 
 /// A new incarnation of a data directory that is still being written.
 #[derive(Debug)]
-pub(crate) struct Life {
+pub(crate) struct Generation {
     pub(crate) identity: Identity,
     name: String,
     home: PathBuf,
 }
 
-impl Life {
+impl Generation {
     /// The log directory of the new incarnation.
     pub(crate) fn log(&self) -> PathBuf {
         self.home.join("log")
@@ -172,7 +172,7 @@ impl DataDir {
         let (cluster, node, incarnation) = (cluster.0, node.0, incarnation.0);
         let identity = IdentityFile { format: FORMAT, cluster, node, incarnation, home, joined };
         let text = serde_json::to_vec_pretty(&identity).unwrap_or_default();
-        write_aside(&path.join("identity.json"), &text)
+        write_atomically(&path.join("identity.json"), &text)
             .map_err(|error| DataDirError::Io { path: path.to_path_buf(), error })
     }
 
@@ -235,7 +235,7 @@ impl DataDir {
     }
 
     /// The incarnation by which the groups identify this node.
-    pub(crate) fn life(&self) -> Incarnation {
+    pub(crate) fn incarnation(&self) -> Incarnation {
         if self.joined { self.identity.incarnation } else { Incarnation::FOUNDER }
     }
 
@@ -295,8 +295,8 @@ impl DataDir {
     }
 
     /// The identity that this node presents to other members in the handshake.
-    pub(crate) fn introduction(&self) -> Introduction {
-        Introduction { identity: self.identity, joined: self.joined, lane: Lane::CONTROL }
+    pub(crate) fn local_member(&self) -> LocalMember {
+        LocalMember { identity: self.identity, joined: self.joined, lane: Lane::CONTROL }
     }
 
     /// Whether `quorate recover` has given the directory a new cluster id.
@@ -316,7 +316,7 @@ impl DataDir {
     /// Prepares a new incarnation of the directory with a different cluster id. The current
     /// incarnation stays valid until [`turn_to`](Self::turn_to) is called. Any files left by an
     /// interrupted attempt are removed.
-    pub(crate) fn another_life(&self, cluster: ClusterId) -> io::Result<Life> {
+    pub(crate) fn next_generation(&self, cluster: ClusterId) -> io::Result<Generation> {
         for entry in fs::read_dir(&self.path)?.flatten() {
             let left = entry.file_name().to_string_lossy().starts_with(LIFE);
             if left && entry.path() != self.home {
@@ -328,16 +328,20 @@ impl DataDir {
         let home = self.path.join(&name);
         fs::create_dir_all(home.join("log"))?;
         let identity = Identity { cluster, node: self.identity.node, incarnation };
-        Ok(Life { identity, name, home })
+        Ok(Generation { identity, name, home })
     }
 
     /// Switches atomically to a new incarnation, whose files must already be durable. The old files
     /// stay in place.
-    pub(crate) fn turn_to(self, life: &Life, roster: &Roster) -> Result<(), DataDirError> {
+    pub(crate) fn turn_to(
+        self,
+        generation: &Generation,
+        roster: &Roster,
+    ) -> Result<(), DataDirError> {
         let io = |error| DataDirError::Io { path: self.path.clone(), error };
-        write_roster(&life.home, roster).map_err(io)?;
+        write_roster(&generation.home, roster).map_err(io)?;
         File::open(&self.path).and_then(|directory| directory.sync_all()).map_err(io)?;
-        Self::identify(&self.path, life.identity, life.name.clone(), false)
+        Self::identify(&self.path, generation.identity, generation.name.clone(), false)
     }
 
     /// This incarnation's files, which a recovery leaves in place for inspection.
@@ -361,7 +365,7 @@ impl DataDir {
             return Ok(*known == incarnation.0);
         }
         peers.insert(node.0, incarnation.0);
-        write_aside(&file, &serde_json::to_vec_pretty(&peers).unwrap_or_default())?;
+        write_atomically(&file, &serde_json::to_vec_pretty(&peers).unwrap_or_default())?;
         Ok(true)
     }
 
@@ -386,7 +390,7 @@ impl DataDir {
 fn write_roster(home: &Path, roster: &Roster) -> io::Result<()> {
     let file = RosterFile::from(roster);
     let text = serde_json::to_vec_pretty(&file).unwrap_or_default();
-    write_aside(&home.join("members.json"), &text)
+    write_atomically(&home.join("members.json"), &text)
 }
 
 /// Why a file could not be locked.
@@ -433,7 +437,7 @@ fn is_full(error: &io::Error) -> bool {
 }
 
 /// Replaces a file atomically.
-pub fn write_aside(path: &Path, text: &[u8]) -> io::Result<()> {
+pub fn write_atomically(path: &Path, text: &[u8]) -> io::Result<()> {
     let aside = path.with_extension(format!("{}.aside", std::process::id()));
     let mut file = File::create(&aside)?;
     file.write_all(text)?;
@@ -467,20 +471,20 @@ mod tests {
         let path = std::env::temp_dir().join(format!("quorate-joined-{}", random_u64().unwrap()));
         DataDir::format(&path, ClusterId(7), NodeId(2)).unwrap();
         let open = || DataDir::open(&path, NodeId(2)).unwrap();
-        assert_eq!(open().life(), Incarnation::FOUNDER);
+        assert_eq!(open().incarnation(), Incarnation::FOUNDER);
         let mut joins = open();
         joins.joins().unwrap();
         let identity = joins.identity();
-        assert_eq!(joins.life(), identity.incarnation);
+        assert_eq!(joins.incarnation(), identity.incarnation);
         drop(joins);
-        assert_eq!(open().life(), identity.incarnation);
+        assert_eq!(open().incarnation(), identity.incarnation);
 
         let another = path.join("another");
         DataDir::format(&another, ClusterId(7), NodeId(3)).unwrap();
         fs::write(another.join("log/000001.log"), b"written before").unwrap();
         let mut before = DataDir::open(&another, NodeId(3)).unwrap();
         before.joins().unwrap();
-        assert_eq!(before.life(), Incarnation::FOUNDER);
+        assert_eq!(before.incarnation(), Incarnation::FOUNDER);
         fs::remove_dir_all(&path).unwrap();
     }
 

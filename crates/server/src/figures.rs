@@ -11,7 +11,7 @@ use crate::services;
 
 /// A node's current metrics, including rates measured since the previous sample.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
-pub struct Figures {
+pub struct Stats {
     /// Replies to clients per second, across all services.
     pub requests_per_s: f64,
     /// The median latency in microseconds, or `None` if there were no requests.
@@ -47,35 +47,35 @@ pub struct Figures {
 /// A histogram. Each pair holds a bucket's upper bound in microseconds and its count.
 type Counts = [(u64, u64)];
 
-impl Figures {
+impl Stats {
     /// Computes the metrics for the interval between two samples. No rates are computed if there is
     /// no earlier sample or if the node restarted in between.
     pub fn between(now: &NodeStatus, before: Option<&NodeStatus>) -> Self {
-        let mut figures = Self { resident_bytes: now.resident_bytes, ..Self::default() };
+        let mut stats = Self { resident_bytes: now.resident_bytes, ..Self::default() };
         for (_, clients) in now.clients() {
-            figures.outstanding += clients.outstanding as u64;
-            figures.clients += clients.connections as u64;
-            figures.watches += clients.watches as u64;
+            stats.outstanding += clients.outstanding as u64;
+            stats.clients += clients.connections as u64;
+            stats.watches += clients.watches as u64;
         }
-        services::ALL.iter().for_each(|service| service.add_figures(&now.services, &mut figures));
+        services::ALL.iter().for_each(|service| service.add_stats(&now.services, &mut stats));
         let Some((before, seconds)) = before.and_then(|b| Some((b, seconds_between(now, b)?)))
         else {
-            return figures;
+            return stats;
         };
         let rate = |count: fn(&NodeStatus) -> u64| {
             count(now).saturating_sub(count(before)) as f64 / seconds
         };
         let answers = since(&waits(now), &waits(before));
         let syncs = since(&now.syncs_us, &before.syncs_us);
-        figures.requests_per_s = total(&answers) as f64 / seconds;
-        figures.p50_us = percentile(&answers, 50);
-        figures.p99_us = percentile(&answers, 99);
-        figures.commits_per_s = rate(|status| status.groups.iter().map(|group| group.commit).sum());
-        figures.fsyncs_per_s = rate(|status| status.fdatasyncs);
-        figures.fsync_p99_us = percentile(&syncs, 99);
-        figures.log_bytes_per_s = rate(|status| status.log_bytes);
-        figures.cpu_percent = rate(|status| status.cpu_ms) / 10.0;
-        figures
+        stats.requests_per_s = total(&answers) as f64 / seconds;
+        stats.p50_us = percentile(&answers, 50);
+        stats.p99_us = percentile(&answers, 99);
+        stats.commits_per_s = rate(|status| status.groups.iter().map(|group| group.commit).sum());
+        stats.fsyncs_per_s = rate(|status| status.fdatasyncs);
+        stats.fsync_p99_us = percentile(&syncs, 99);
+        stats.log_bytes_per_s = rate(|status| status.log_bytes);
+        stats.cpu_percent = rate(|status| status.cpu_ms) / 10.0;
+        stats
     }
 }
 
@@ -134,9 +134,9 @@ mod tests {
     fn rates_and_percentiles_cover_the_interval_since_the_last_sample() {
         let before = status(1_000, vec![(8, 90)]);
         let now = status(3_000, vec![(8, 90), (256, 99), (4_096, 1)]);
-        let figures = Figures::between(&now, Some(&before));
-        assert_eq!(figures.requests_per_s, 50.0);
-        assert_eq!((figures.p50_us, figures.p99_us), (Some(256), Some(256)));
+        let stats = Stats::between(&now, Some(&before));
+        assert_eq!(stats.requests_per_s, 50.0);
+        assert_eq!((stats.p50_us, stats.p99_us), (Some(256), Some(256)));
         assert_eq!(percentile(&[(256, 99), (4_096, 1)], 100), Some(4_096));
         assert_eq!(percentile(&[], 50), None);
     }
@@ -146,17 +146,17 @@ mod tests {
     fn rates_and_latencies_include_all_services() {
         let (before, mut now) = (status(1_000, vec![(8, 1)]), status(2_000, vec![(8, 2)]));
         now.services.etcd.clients.answers_us = vec![(8, 1), (512, 8)];
-        let figures = Figures::between(&now, Some(&before));
-        assert_eq!(figures.requests_per_s, 10.0);
-        assert_eq!((figures.p50_us, figures.p99_us), (Some(512), Some(512)));
+        let stats = Stats::between(&now, Some(&before));
+        assert_eq!(stats.requests_per_s, 10.0);
+        assert_eq!((stats.p50_us, stats.p99_us), (Some(512), Some(512)));
     }
 
     /// A restart resets the counters, so samples from before and after it cannot be compared.
     #[test]
     fn rates_are_zero_across_a_restart() {
         let (before, mut now) = (status(60_000, vec![(8, 90)]), status(2_000, vec![(8, 100)]));
-        assert_eq!(Figures::between(&now, Some(&before)).requests_per_s, 0.0);
+        assert_eq!(Stats::between(&now, Some(&before)).requests_per_s, 0.0);
         (now.pid, now.uptime_ms) = (8, 61_000);
-        assert_eq!(Figures::between(&now, Some(&before)).requests_per_s, 0.0);
+        assert_eq!(Stats::between(&now, Some(&before)).requests_per_s, 0.0);
     }
 }

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use quorate_contracts::{
     ClusterId, EntryId, GroupId, HardState, LogIndex, NodeId, Progress, Record, SnapshotMeta,
-    StateMachine, Term, WireFormat as Wire, WriteMark,
+    StateMachine, Term, WireFormat, WriteMark,
 };
 use quorate_raft::Membership;
 use quorate_storage::{Identity, StorageOptions};
@@ -25,7 +25,7 @@ use crate::offline::{Offline, OfflineError};
 /// directories.
 #[derive(Debug, Error)]
 #[expect(missing_docs, reason = "the messages say it")]
-pub enum FoundError {
+pub enum BootstrapError {
     #[error(transparent)]
     DataDir(#[from] DataDirError),
     #[error(transparent)]
@@ -41,18 +41,18 @@ const LAST: EntryId = EntryId { term: Term(1), index: LogIndex(1) };
 /// A builder for the data directories of a new cluster. A group starts empty unless an initial
 /// state is added for it.
 #[derive(Debug)]
-pub struct Foundation {
+pub struct Bootstrap {
     seeds: Vec<Seed>,
     /// The metadata that all the snapshots share.
     meta: SnapshotMeta,
 }
 
-impl Foundation {
+impl Bootstrap {
     /// Prepares the directories. Fails if any of them is already a data directory.
     pub fn begin(
         cluster: ClusterId,
         directories: &[(NodeId, PathBuf)],
-    ) -> Result<Self, FoundError> {
+    ) -> Result<Self, BootstrapError> {
         let voters = Membership::of_voters(directories.iter().map(|(node, _)| *node));
         let meta = SnapshotMeta { last: LAST, membership: voters.to_bytes() };
         let seeds = directories.iter().map(|(node, path)| Seed::begin(path, cluster, *node));
@@ -60,7 +60,11 @@ impl Foundation {
     }
 
     /// Writes a group's initial state.
-    pub fn add(&mut self, group: GroupId, state: &mut impl StateMachine) -> Result<(), FoundError> {
+    pub fn add(
+        &mut self,
+        group: GroupId,
+        state: &mut impl StateMachine,
+    ) -> Result<(), BootstrapError> {
         Ok(write_state(&mut self.seeds, group, &self.meta, state)?)
     }
 
@@ -70,7 +74,7 @@ impl Foundation {
         &mut self,
         chain: ChainName,
         state: &mut impl StateMachine,
-    ) -> Result<(), FoundError> {
+    ) -> Result<(), BootstrapError> {
         let mut seeds: Vec<Seed> =
             self.seeds.iter().map(|node| node.begin_chain(chain)).collect::<Result<_, _>>()?;
         let meta = SnapshotMeta { last: LAST, ..SnapshotMeta::default() };
@@ -78,7 +82,7 @@ impl Foundation {
     }
 
     /// Marks the directories as usable data directories once all their contents are durable.
-    pub fn seal(self) -> Result<(), FoundError> {
+    pub fn seal(self) -> Result<(), BootstrapError> {
         for seed in &self.seeds {
             DataDir::seal(&seed.path, seed.identity)?;
         }
@@ -113,11 +117,11 @@ struct Seed {
 }
 
 impl Seed {
-    fn begin(path: &Path, cluster: ClusterId, node: NodeId) -> Result<Self, FoundError> {
+    fn begin(path: &Path, cluster: ClusterId, node: NodeId) -> Result<Self, BootstrapError> {
         Self::open(path.into(), path.join("log"), DataDir::prepare(path, cluster, node)?)
     }
 
-    fn begin_chain(&self, chain: ChainName) -> Result<Self, FoundError> {
+    fn begin_chain(&self, chain: ChainName) -> Result<Self, BootstrapError> {
         let directory = Directory::new(&self.path, chain);
         let identity = directory
             .open(self.identity)
@@ -125,7 +129,7 @@ impl Seed {
         Self::open(self.path.clone(), directory.log(), identity)
     }
 
-    fn open(path: PathBuf, log: PathBuf, identity: Identity) -> Result<Self, FoundError> {
+    fn open(path: PathBuf, log: PathBuf, identity: Identity) -> Result<Self, BootstrapError> {
         let io = |error| DataDirError::Io { path: path.clone(), error };
         if log.read_dir().map_err(io)?.next().is_some() {
             let error =
@@ -150,7 +154,7 @@ mod tests {
     use quorate_storage::Storage;
     use quorate_zk::command::Zxid;
     use quorate_zk::import::ImportedTree;
-    use quorate_zk::tree::{StartPosition as Founding, Tree};
+    use quorate_zk::tree::{StartPosition, Tree};
 
     use super::*;
     use crate::disk::RealDisk;
@@ -162,10 +166,10 @@ mod tests {
         let root = std::env::temp_dir().join(format!("quorate-found-{}", std::process::id()));
         let directories: Vec<_> =
             (1..=3).map(|id| (NodeId(id), root.join(format!("n{id}")))).collect();
-        let founding = Founding::after(Zxid(0x3_0000_0007));
+        let founding = StartPosition::after(Zxid(0x3_0000_0007));
         let imported = ImportedTree::default();
         let mut tree = Tree::found(&imported, founding).unwrap();
-        let mut foundation = Foundation::begin(ClusterId(7), &directories).unwrap();
+        let mut foundation = Bootstrap::begin(ClusterId(7), &directories).unwrap();
         foundation.add(GroupId::COORDINATION, &mut tree).unwrap();
         foundation.add(GroupId::KEY_VALUE, &mut Store::default()).unwrap();
         assert!(DataDir::open(&directories[0].1, NodeId(1)).is_err(), "not before it is sealed");
@@ -185,9 +189,9 @@ mod tests {
                 assert_eq!(group.hard_state.term, Term(1));
             }
         }
-        let again = Foundation::begin(ClusterId(7), &directories);
+        let again = Bootstrap::begin(ClusterId(7), &directories);
         assert!(
-            matches!(again, Err(FoundError::DataDir(DataDirError::Exists { .. }))),
+            matches!(again, Err(BootstrapError::DataDir(DataDirError::Exists { .. }))),
             "{again:?}"
         );
         std::fs::remove_dir_all(&root).unwrap();

@@ -2,17 +2,17 @@
 
 use quorate_contracts::{
     EntryId, GroupId, LogIndex, NodeId, Record, Service, SnapshotInput, SnapshotOutput, Time, When,
-    WireFormat as Wire, WriteMark,
+    WireFormat, WriteMark,
 };
 use quorate_node::{Environment, Group, Probe};
 use quorate_raft::{ChangeOutcome, Raft, Replica, ReplicaMessage, TransferOutcome};
 use quorate_storage::{Storage, StorageEvent};
 use tokio::sync::oneshot;
 
-pub(crate) use quorate_node::{ClientAdapter as Front, Event};
+pub(crate) use quorate_node::{ClientAdapter, Event};
 
 use crate::admin::{Backups, NodeStatus};
-use crate::dashboard::{Looking, Reigns};
+use crate::dashboard::{LeaderHistory, PendingQuery};
 use crate::disk::RealDisk;
 use crate::traces::{Stamp, Tracer};
 use crate::{idle, members};
@@ -24,9 +24,9 @@ pub(crate) struct Shared {
     /// The connections to the other members.
     pub(crate) members: members::Members,
     /// Storage events that the groups have yet to receive.
-    pub(crate) news: Vec<StorageEvent>,
+    pub(crate) storage_events: Vec<StorageEvent>,
     /// Counts the messages and replies that the groups have produced in this round.
-    pub(crate) said: Said,
+    pub(crate) outputs: OutputCounts,
     /// Whether a group has done background work, meaning work that no client is waiting for.
     pub(crate) is_catching_up: bool,
 }
@@ -37,28 +37,34 @@ impl Environment for Shared {
     }
 
     fn read_log(&mut self, group: GroupId, from: LogIndex, to: LogIndex, bytes_max: usize) {
-        self.storage.read_log(group, from, to, bytes_max, &mut self.news);
+        self.storage.read_log(group, from, to, bytes_max, &mut self.storage_events);
     }
 
     fn snapshot(&mut self, group: GroupId, work: SnapshotOutput) {
-        self.storage.snapshot(group, work, &mut self.news);
+        self.storage.snapshot(group, work, &mut self.storage_events);
     }
 
     /// Queues a message for a member. It is safe to lose the message, because Raft retransmits it.
-    fn send<M: Wire>(&mut self, group: GroupId, _: When, to: NodeId, message: ReplicaMessage<M>) {
-        let Said { heartbeats, messages, .. } = &mut self.said;
+    fn send<M: WireFormat>(
+        &mut self,
+        group: GroupId,
+        _: When,
+        to: NodeId,
+        message: ReplicaMessage<M>,
+    ) {
+        let OutputCounts { heartbeats, messages, .. } = &mut self.outputs;
         *(if message.is_heartbeat() { heartbeats } else { messages }) += 1;
         self.members.push(to, group, &message);
     }
 
     fn replied(&mut self, _: GroupId, _: When) {
-        self.said.replies += 1;
+        self.outputs.replies += 1;
     }
 }
 
 /// The number of messages and replies that the groups produce in one round.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct Said {
+pub(crate) struct OutputCounts {
     /// The number of replies to this node's clients.
     replies: usize,
     /// The number of heartbeats. A heartbeat only announces the leader and its commit index.
@@ -69,7 +75,7 @@ pub(crate) struct Said {
 
 /// The order in which output is sent at the end of a round.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Leaving {
+pub(crate) enum SendOrder {
     /// Messages to members are sent first, so that the members can write to disk while this node
     /// replies to its clients.
     MembersFirst,
@@ -79,15 +85,15 @@ pub(crate) enum Leaving {
     AnswerFirst,
 }
 
-impl Said {
+impl OutputCounts {
     pub(crate) fn replies(self) -> usize {
         self.replies
     }
 
-    pub(crate) fn leaving(self) -> Leaving {
+    pub(crate) fn send_order(self) -> SendOrder {
         match self {
-            Self { replies: 1, heartbeats: 1.., messages: 0 } => Leaving::AnswerFirst,
-            _ => Leaving::MembersFirst,
+            Self { replies: 1, heartbeats: 1.., messages: 0 } => SendOrder::AnswerFirst,
+            _ => SendOrder::MembersFirst,
         }
     }
 }
@@ -98,7 +104,7 @@ pub(crate) trait Hosted: quorate_node::Hosted<Shared> {
     fn report(&self, status: &mut NodeStatus);
 
     /// Answers a dashboard query about the group's state.
-    fn look(&mut self, _looking: Looking) {}
+    fn look(&mut self, _looking: PendingQuery) {}
 
     /// Takes a snapshot. Once the snapshot is durable, the id of its last entry is sent to `taken`.
     fn take_snapshot(&mut self, _now: Time, _taken: oneshot::Sender<EntryId>, _: &mut Shared) {}
@@ -115,12 +121,12 @@ pub(crate) trait Hosted: quorate_node::Hosted<Shared> {
 }
 
 /// Extends a group's client adapter with monitoring queries.
-pub(crate) trait Inspect<S: Service>: Front<S> {
+pub(crate) trait Inspect<S: Service>: ClientAdapter<S> {
     /// Adds the status of the group and its service.
     fn report(&self, replica: &Replica<S>, status: &mut NodeStatus);
 
     /// Answers a dashboard query. The default implementation answers "not found".
-    fn look(&mut self, _replica: &Replica<S>, _looking: Looking) {}
+    fn look(&mut self, _replica: &Replica<S>, _looking: PendingQuery) {}
 }
 
 const STRANDED: &str = "part of this node's log is damaged or lost, and no leader can send it again, because no majority with \
@@ -130,14 +136,14 @@ const STRANDED: &str = "part of this node's log is damaged or lost, and no leade
 
 /// Observes a group on behalf of operators. It records the leader history, tracks pending backups
 /// and leadership transfers, and traces writes.
-pub(crate) struct Overseer {
+pub(crate) struct GroupMonitor {
     id: GroupId,
     backups: Backups,
     /// Whether the last check found that no member could repair this node's log.
     stranded: bool,
     /// Receives the outcome of the pending leadership transfer.
     transfer: Option<oneshot::Sender<TransferOutcome>>,
-    reigns: Reigns,
+    reigns: LeaderHistory,
     /// Whether this node was the leader after the previous step.
     was_leader: bool,
     /// The new member that has not caught up yet. It is remembered so that the wait is logged only
@@ -147,14 +153,14 @@ pub(crate) struct Overseer {
     tracer: Option<Box<(Tracer, Stamp)>>,
 }
 
-impl Overseer {
+impl GroupMonitor {
     pub(crate) fn new(id: GroupId, tracer: Option<Tracer>) -> Self {
         Self {
             id,
             backups: Backups::default(),
             stranded: false,
             transfer: None,
-            reigns: Reigns::default(),
+            reigns: LeaderHistory::default(),
             was_leader: false,
             awaited: None,
             tracer: tracer.map(|tracer| Box::new((tracer, 0))),
@@ -195,7 +201,7 @@ impl Overseer {
 
     /// Logs a message when no member is able to repair this node's Raft log, and another when a
     /// repair becomes possible.
-    fn tell_stranded<S: Service>(&mut self, replica: &Replica<S>) {
+    fn log_stranded<S: Service>(&mut self, replica: &Replica<S>) {
         self.stranded = !self.stranded;
         let (group, missing) = (self.id, replica.raft().missing());
         match missing.filter(|_| self.stranded) {
@@ -207,7 +213,7 @@ impl Overseer {
     }
 }
 
-impl<S: Service> Probe<S, Shared> for Overseer {
+impl<S: Service> Probe<S, Shared> for GroupMonitor {
     fn requested(&mut self) {
         if let Some(tracer) = &mut self.tracer {
             tracer.0.received();
@@ -244,8 +250,8 @@ impl<S: Service> Probe<S, Shared> for Overseer {
         }
     }
 
-    fn snapshot(&mut self, news: &SnapshotInput) {
-        self.backups.hear(news);
+    fn snapshot(&mut self, input: &SnapshotInput) {
+        self.backups.hear(input);
     }
 
     fn transferred(&mut self, outcome: TransferOutcome, _: &mut Shared) {
@@ -275,7 +281,7 @@ impl<S: Service> Probe<S, Shared> for Overseer {
         shared.is_catching_up |= replica.is_catching_up();
         self.record_leader(now, raft);
         if self.stranded != raft.is_stranded() {
-            self.tell_stranded(replica);
+            self.log_stranded(replica);
         }
     }
 
@@ -287,25 +293,25 @@ impl<S: Service> Probe<S, Shared> for Overseer {
 }
 
 /// The administrative operations that the event loop performs on a Raft group.
-impl<S: Service, F: Inspect<S>> Hosted for Group<S, F, Overseer> {
+impl<S: Service, F: Inspect<S>> Hosted for Group<S, F, GroupMonitor> {
     fn report(&self, status: &mut NodeStatus) {
-        let (own, overseer) = (status.groups.len(), self.probe());
+        let (own, monitor) = (status.groups.len(), self.probe());
         self.front().report(self.replica(), status);
-        if let Some(tracer) = &overseer.tracer {
+        if let Some(tracer) = &monitor.tracer {
             status.spans = Some(tracer.0.counts());
         }
-        let reigns = &overseer.reigns;
+        let reigns = &monitor.reigns;
         for group in &mut status.groups[own..] {
             let (raft, replica) = (self.replica().raft(), self.replica().status());
-            group.add_log(overseer.id, reigns.seen, raft, &replica);
+            group.add_log(monitor.id, reigns.seen, raft, &replica);
             group.reigns = reigns.told();
             group.leaders_seen = reigns.heard_of;
         }
     }
 
-    fn look(&mut self, looking: Looking) {
+    fn look(&mut self, pending: PendingQuery) {
         let (front, replica) = self.front_mut();
-        front.look(replica, looking);
+        front.look(replica, pending);
     }
 
     fn take_snapshot(&mut self, now: Time, taken: oneshot::Sender<EntryId>, shared: &mut Shared) {
@@ -340,7 +346,7 @@ mod tests {
     /// every 50 ms.
     #[test]
     fn a_new_member_that_fails_to_catch_up_is_reported_once() {
-        let mut overseer = Overseer::new(GroupId(1), None);
+        let mut monitor = GroupMonitor::new(GroupId(1), None);
         let behind = |node, last| ChangeOutcome::NotCaughtUp {
             node: NodeId(node),
             matched: LogIndex(0),
@@ -349,17 +355,18 @@ mod tests {
         let done = ChangeOutcome::Done { at: LogIndex(9) };
         let told =
             [behind(4, 7), ChangeOutcome::Busy, behind(4, 8), behind(5, 8), done, behind(4, 9)]
-                .map(|outcome| overseer.record_change(&outcome));
+                .map(|outcome| monitor.record_change(&outcome));
         assert_eq!(told, [true, false, false, true, true, true]);
     }
 
     #[test]
     fn a_single_reply_is_sent_before_the_commit_heartbeats() {
-        let leaving =
-            |replies, heartbeats, messages| Said { replies, heartbeats, messages }.leaving();
-        assert_eq!(leaving(1, 2, 0), Leaving::AnswerFirst);
+        let send_order = |replies, heartbeats, messages| {
+            OutputCounts { replies, heartbeats, messages }.send_order()
+        };
+        assert_eq!(send_order(1, 2, 0), SendOrder::AnswerFirst);
         for (replies, heartbeats, messages) in [(1, 0, 0), (0, 2, 0), (1, 1, 1), (2, 2, 0)] {
-            assert_eq!(leaving(replies, heartbeats, messages), Leaving::MembersFirst);
+            assert_eq!(send_order(replies, heartbeats, messages), SendOrder::MembersFirst);
         }
     }
 }

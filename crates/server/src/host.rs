@@ -12,19 +12,19 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use quorate_contracts::{DiskSpace as Room, GroupId, NodeId, SnapshotInput, Time};
+use quorate_contracts::{DiskSpace, GroupId, NodeId, SnapshotInput, Time};
 use quorate_node::Node;
 use quorate_roster::Roster;
 use quorate_storage::StorageEvent;
 use tokio::sync::Notify;
 
-use crate::admin::{NodeStatus, RoomName};
+use crate::admin::{DiskState, NodeStatus};
 use crate::alarm::Alarm;
 use crate::catching_up::Pace;
 use crate::clock::unix_ms;
-use crate::group::{Event, Hosted, Leaving, Shared};
+use crate::group::{Event, Hosted, SendOrder, Shared};
 use crate::inbox::{Completions, Inbox, Incoming};
-use crate::neighbours::Neighbours;
+use crate::neighbours::Peers;
 
 /// The maximum number of times that one round checks for expired timers. The limit prevents timers
 /// from starving the sockets.
@@ -41,7 +41,7 @@ pub(crate) struct Host {
     id: NodeId,
     node: Node<dyn Hosted>,
     shared: Shared,
-    neighbours: Neighbours,
+    peers: Peers,
     inbox: Inbox,
     completions: Completions,
     start: Instant,
@@ -59,20 +59,20 @@ impl Host {
         id: NodeId,
         node: Node<dyn Hosted>,
         shared: Shared,
-        neighbours: Neighbours,
+        peers: Peers,
         inbox: Inbox,
         completions: Completions,
-        bell: Arc<Notify>,
+        waker: Arc<Notify>,
     ) -> Self {
         Self {
             id,
             node,
             shared,
-            neighbours,
+            peers,
             inbox,
             completions,
             start: Instant::now(),
-            alarm: Alarm::new(bell),
+            alarm: Alarm::new(waker),
             now: Time::ZERO,
             second_at: Time::ZERO,
             pace: Pace::new(Instant::now()),
@@ -93,12 +93,12 @@ impl Host {
     }
 
     /// Transfers leadership and answers pending requests before a shutdown. The caller must set a time limit.
-    pub(crate) async fn wind_up(&mut self) {
+    pub(crate) async fn shut_down(&mut self) {
         // First process the requests that have already arrived.
         self.alarm.ring();
         self.next_round().await;
         for event in [|| Event::HandOver, || Event::Drain] {
-            self.tell_all(event);
+            self.step_all(event);
             self.alarm.ring();
             while self.node.groups().any(|group| group.is_busy()) && self.failure.is_none() {
                 self.next_round().await;
@@ -115,7 +115,7 @@ impl Host {
             // Read the messages that arrived during the pause.
             tokio::task::yield_now().await;
         }
-        if self.round() == Leaving::AnswerFirst {
+        if self.round() == SendOrder::AnswerFirst {
             // Let the client's connection task send the reply.
             tokio::task::yield_now().await;
             self.shared.members.flush();
@@ -124,7 +124,7 @@ impl Host {
 
     fn deadline(&mut self) -> Instant {
         let storage = self.shared.storage.deadline();
-        let others = [self.node.deadline(), storage, self.neighbours.deadline()];
+        let others = [self.node.deadline(), storage, self.peers.deadline()];
         self.start + others.into_iter().flatten().fold(self.second_at, Time::min).since(Time::ZERO)
     }
 
@@ -132,7 +132,7 @@ impl Host {
         Time::from_nanos(u64::try_from(self.start.elapsed().as_nanos()).unwrap_or(u64::MAX))
     }
 
-    fn round(&mut self) -> Leaving {
+    fn round(&mut self) -> SendOrder {
         let arrived = self.inbox.take();
         let completed = self.completions.take();
         self.now = self.now();
@@ -140,9 +140,9 @@ impl Host {
             self.second();
         }
         for completion in completed {
-            self.shared.storage.complete(completion, &mut self.shared.news);
+            self.shared.storage.complete(completion, &mut self.shared.storage_events);
         }
-        self.tell_news();
+        self.deliver_storage_events();
         for incoming in arrived {
             self.take(incoming);
         }
@@ -150,39 +150,39 @@ impl Host {
         if self.node.is_announcing(self.now)
             && let Some(change) = self.node.announce(self.now, &mut self.shared)
         {
-            self.neighbours.ask_for(change);
+            self.peers.ask_for(change);
         }
         self.wake_due();
-        self.shared.storage.flush(self.now, &mut self.shared.news);
-        self.tell_news();
-        let said = std::mem::take(&mut self.shared.said);
-        self.answers = self.answers - self.answers / ROUNDS + said.replies();
-        let leaving = said.leaving();
-        if leaving == Leaving::MembersFirst {
+        self.shared.storage.flush(self.now, &mut self.shared.storage_events);
+        self.deliver_storage_events();
+        let outputs = std::mem::take(&mut self.shared.outputs);
+        self.answers = self.answers - self.answers / ROUNDS + outputs.replies();
+        let send_order = outputs.send_order();
+        if send_order == SendOrder::MembersFirst {
             self.shared.members.flush();
         }
         self.node.flush();
-        leaving
+        send_order
     }
 
     fn take(&mut self, incoming: Incoming) {
         match incoming {
-            Incoming::Requests(group) => self.tell(group, Event::Requests),
-            Incoming::Message { line, group, body } => {
-                let from = (line.member(), group);
+            Incoming::Requests(group) => self.step(group, Event::Requests),
+            Incoming::Message { inbound, group, body } => {
+                let from = (inbound.member(), group);
                 let read = self.node.receive(self.now, from, &body, &mut self.shared);
                 if let Err(reason) = read {
-                    line.refuse(reason);
+                    inbound.refuse(reason);
                 }
             }
             Incoming::MemberLost(member) => {
                 tracing::info!(%member, "lost the connection to a member");
-                self.tell_all(|| Event::MemberLost(member));
+                self.step_all(|| Event::MemberLost(member));
             }
-            Incoming::MemberSuspected(member) => self.tell_all(|| Event::MemberLost(member)),
-            Incoming::Look(group, looking) => {
+            Incoming::MemberSuspected(member) => self.step_all(|| Event::MemberLost(member)),
+            Incoming::Query(group, pending) => {
                 if let Some(group) = self.node.group_mut(group) {
-                    group.look(looking);
+                    group.look(pending);
                 }
             }
             Incoming::TakeSnapshot(group, taken) => {
@@ -201,8 +201,8 @@ impl Host {
                 self.take_roster(roster.clone());
                 self.node.take_step(self.now, &roster, &mut self.shared);
             }
-            Incoming::Progress { version, far, patience, answer } => {
-                self.neighbours.wait(self.now, (version, far), patience, answer);
+            Incoming::Progress { version, far, timeout, answer } => {
+                self.peers.wait(self.now, (version, far), timeout, answer);
             }
             Incoming::Status(answer) => {
                 let _ = answer.send(self.status());
@@ -212,25 +212,25 @@ impl Host {
 
     fn take_roster(&mut self, roster: Roster) {
         let taken = self.node.take_roster(self.now, roster);
-        self.neighbours.take(taken, self.node.tracker(), &self.shared.members);
+        self.peers.take(taken, self.node.tracker(), &self.shared.members);
     }
 
     /// Advances any membership change that is under way, and reports the groups' progress.
     fn follow(&mut self) {
-        if !self.node.tracker().is_due(self.now) && !self.neighbours.is_busy() {
+        if !self.node.tracker().is_due(self.now) && !self.peers.is_busy() {
             return;
         }
         if self.node.follow(self.now, &mut self.shared) {
-            self.neighbours.confirm();
+            self.peers.confirm();
         }
-        self.neighbours.answer(self.now, self.node.tracker(), &self.shared.members);
+        self.peers.answer(self.now, self.node.tracker(), &self.shared.members);
     }
 
-    fn tell(&mut self, group: GroupId, event: Event) {
+    fn step(&mut self, group: GroupId, event: Event) {
         self.node.step(self.now, group, event, &mut self.shared);
     }
 
-    fn tell_all(&mut self, event: impl Fn() -> Event) {
+    fn step_all(&mut self, event: impl Fn() -> Event) {
         self.node.step_all(self.now, event, &mut self.shared);
     }
 
@@ -246,14 +246,14 @@ impl Host {
 
     /// Delivers storage events to the groups. This runs in a loop, because handling an event may
     /// produce further events.
-    fn tell_news(&mut self) {
-        while !self.shared.news.is_empty() {
-            for event in std::mem::take(&mut self.shared.news) {
+    fn deliver_storage_events(&mut self) {
+        while !self.shared.storage_events.is_empty() {
+            for event in std::mem::take(&mut self.shared.storage_events) {
                 match &event {
                     StorageEvent::Snapshot { group, news: SnapshotInput::Cancelled { reason } } => {
                         tracing::warn!(%group, %reason, "snapshot abandoned")
                     }
-                    StorageEvent::Room { room, lack } => say_room(*room, lack.as_deref()),
+                    StorageEvent::Room { room, lack } => log_disk_space(*room, lack.as_deref()),
                     StorageEvent::Failed { reason } => self.failure = Some(reason.clone()),
                     _ => {}
                 }
@@ -266,8 +266,8 @@ impl Host {
         self.second_at = self.now + SECOND;
         let unix_ms = unix_ms().cast_signed();
         let uptime = self.start.elapsed();
-        self.tell_all(|| Event::Second { unix_ms, uptime });
-        self.neighbours.second(self.node.tracker(), &self.shared.members);
+        self.step_all(|| Event::Second { unix_ms, uptime });
+        self.peers.second(self.node.tracker(), &self.shared.members);
     }
 
     fn status(&self) -> NodeStatus {
@@ -296,7 +296,7 @@ impl Host {
             fdatasyncs: counters.syncs,
             log_entries: counters.entries,
             log_bytes: counters.bytes,
-            room: RoomName::from(space.room),
+            room: DiskState::from(space.room),
             disk_free_bytes: space.free_bytes,
             log_room_bytes: space.log_bytes,
             member_packets_sent: self.shared.members.packets_sent(),
@@ -321,18 +321,18 @@ fn cpu_ms() -> u64 {
 
 /// Logs a change in the available disk space. Low space is logged as a warning at first, and as an
 /// error once writes are refused.
-fn say_room(room: Room, lack: Option<&str>) {
+fn log_disk_space(room: DiskSpace, lack: Option<&str>) {
     let Some(lack) = lack else {
         return tracing::info!("there is room for the log again: writes continue");
     };
     match room {
-        Room::Enough => {
+        DiskSpace::Enough => {
             tracing::warn!(%lack, "the disk is full: free some space, or writes will soon be refused");
         }
-        Room::Little => {
+        DiskSpace::Little => {
             tracing::error!(%lack, "the disk is full: writes are refused, reads continue; free some space");
         }
-        Room::Reserve => {
+        DiskSpace::Reserve => {
             tracing::error!(%lack, "the disk is full: this node takes no new entries, but votes and answers reads; free some space");
         }
     }

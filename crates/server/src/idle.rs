@@ -6,7 +6,7 @@ use quorate_contracts::{NoState, Service, ServiceInput, ServiceOutput, Time};
 use quorate_raft::Replica;
 
 use crate::admin::NodeStatus;
-use crate::group::{Front, Inspect};
+use crate::group::{ClientAdapter, Inspect};
 
 /// The id of the first idle group. It is well above the ids that services use.
 pub(crate) const FIRST_GROUP: u64 = 1_000;
@@ -37,7 +37,7 @@ impl Service for Idle {
 /// A client adapter that never receives requests.
 pub(crate) struct Closed;
 
-impl Front<Idle> for Closed {
+impl ClientAdapter<Idle> for Closed {
     fn requests(&mut self, _: &mut Vec<()>) {}
 
     fn reply(&mut self, (): ()) {}

@@ -10,27 +10,27 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_contracts::{EntryId, GroupId, NodeId};
 use quorate_raft::TransferOutcome;
-use quorate_roster::{Convergence as Standing, InitialMembers as Younger, Roster, RosterVersion};
+use quorate_roster::{Convergence, InitialMembers, Roster, RosterVersion};
 use quorate_storage::Completion;
 use tokio::sync::{Notify, oneshot};
 
 use crate::admin::NodeStatus;
-use crate::members::Line;
+use crate::members::Inbound;
 use crate::registry::Progress;
 use crate::sync::lock;
 
 /// An input for the event loop.
 pub(crate) enum Incoming {
-    /// Client requests are waiting in the group's [`Door`].
+    /// Client requests are waiting in the group's [`RequestQueue`].
     Requests(GroupId),
     /// A member's encoded message, which its group will decode.
-    Message { line: Rc<Line>, group: GroupId, body: Bytes },
+    Message { inbound: Rc<Inbound>, group: GroupId, body: Bytes },
     /// A member's connection was lost.
     MemberLost(NodeId),
     /// A member has been silent for too long, although its connection is open.
     MemberSuspected(NodeId),
     /// A dashboard query about a group's state.
-    Look(GroupId, crate::dashboard::Looking),
+    Query(GroupId, crate::dashboard::PendingQuery),
     /// Take a snapshot of a group, and reply with the id of the last entry that it covers.
     TakeSnapshot(GroupId, oneshot::Sender<EntryId>),
     /// Transfer a group's leadership.
@@ -40,13 +40,13 @@ pub(crate) enum Incoming {
     /// The system group has confirmed that this member list is the newest.
     Confirmed(Roster),
     /// Groups that were added by an upgrade have started.
-    Younger(Younger),
+    Younger(InitialMembers),
     /// Wait until the groups reach a given stage of a membership change or the timeout expires,
     /// then report their progress.
     Progress {
         version: Option<RosterVersion>,
-        far: Standing,
-        patience: Duration,
+        far: Convergence,
+        timeout: Duration,
         answer: oneshot::Sender<Progress>,
     },
     /// Report this node's status.
@@ -57,17 +57,17 @@ pub(crate) enum Incoming {
 #[derive(Clone)]
 pub(crate) struct Inbox {
     queue: Rc<RefCell<VecDeque<Incoming>>>,
-    bell: Arc<Notify>,
+    waker: Arc<Notify>,
 }
 
 impl Inbox {
-    pub(crate) fn new(bell: Arc<Notify>) -> Self {
-        Self { queue: Rc::default(), bell }
+    pub(crate) fn new(waker: Arc<Notify>) -> Self {
+        Self { queue: Rc::default(), waker }
     }
 
     pub(crate) fn push(&self, incoming: Incoming) {
         self.queue.borrow_mut().push_back(incoming);
-        self.bell.notify_one();
+        self.waker.notify_one();
     }
 
     pub(crate) fn take(&self) -> VecDeque<Incoming> {
@@ -82,7 +82,7 @@ pub(crate) const KEPT: usize = 1024;
 
 /// The queue of client requests for one group. The event loop is notified only when a request is
 /// added to an empty queue, because the group then takes all queued requests at once.
-pub(crate) struct Door<R> {
+pub(crate) struct RequestQueue<R> {
     group: GroupId,
     requests: Rc<RefCell<VecDeque<R>>>,
     /// An empty queue that replaces the current one when the requests are taken.
@@ -90,36 +90,36 @@ pub(crate) struct Door<R> {
     inbox: Inbox,
 }
 
-impl<R> Clone for Door<R> {
+impl<R> Clone for RequestQueue<R> {
     fn clone(&self) -> Self {
         let (requests, spare) = (self.requests.clone(), self.spare.clone());
         Self { group: self.group, requests, spare, inbox: self.inbox.clone() }
     }
 }
 
-impl<R> Door<R> {
+impl<R> RequestQueue<R> {
     pub(crate) fn new(group: GroupId, inbox: Inbox) -> Self {
         Self { group, requests: Rc::default(), spare: Rc::default(), inbox }
     }
 
     /// Creates a queue that is drained by a task on this thread rather than by a group. That task
     /// lets other ready tasks run first, so that their items are handled in a single batch.
-    pub(crate) fn with_handler(mut handle: impl FnMut(VecDeque<R>) + 'static) -> Self
+    pub(crate) fn with_handler(mut handler: impl FnMut(VecDeque<R>) + 'static) -> Self
     where
         R: 'static,
     {
-        let door = Self::new(GroupId::SYSTEM, Inbox::new(Arc::default()));
-        let queue = door.clone();
+        let handle = Self::new(GroupId::SYSTEM, Inbox::new(Arc::default()));
+        let queue = handle.clone();
         tokio::task::spawn_local(async move {
             loop {
-                queue.inbox.bell.notified().await;
+                queue.inbox.waker.notified().await;
                 queue.inbox.queue.borrow_mut().clear();
                 let batch = queue.take();
                 queue.requests.borrow_mut().reserve(batch.len().min(KEPT));
-                handle(batch);
+                handler(batch);
             }
         });
-        door
+        handle
     }
 
     pub(crate) fn push(&self, request: R) {
@@ -145,17 +145,17 @@ impl<R> Door<R> {
 #[derive(Clone)]
 pub(crate) struct Completions {
     done: Arc<Mutex<Vec<Completion>>>,
-    bell: Arc<Notify>,
+    waker: Arc<Notify>,
 }
 
 impl Completions {
-    pub(crate) fn new(bell: Arc<Notify>) -> Self {
-        Self { done: Arc::default(), bell }
+    pub(crate) fn new(waker: Arc<Notify>) -> Self {
+        Self { done: Arc::default(), waker }
     }
 
     pub(crate) fn push(&self, completion: Completion) {
         lock(&self.done).push(completion);
-        self.bell.notify_one();
+        self.waker.notify_one();
     }
 
     pub(crate) fn take(&self) -> Vec<Completion> {

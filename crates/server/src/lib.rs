@@ -9,7 +9,7 @@
 //! | `group` | connects a Raft group to the log, the network and monitoring |
 //! | `services` | the list of services, and one folder per service |
 //! | `restored` | creates groups from their recovered state |
-//! | `registry`, `neighbours` | changes to the member list, and the node's reaction to them |
+//! | `registry`, `peers` | changes to the member list, and the node's reaction to them |
 //! | `views` | the Raft group that keeps views and grants leases |
 //! | `chains` | a chain replica on a thread of its own |
 //! | `calls` | calls between members, hosted beside the groups |
@@ -28,7 +28,7 @@
 //! | `open_files` | the limit on file descriptors, and their count |
 //! | `outbox` | a socket's send queue |
 //! | `admin` | HTTP for `quorate status` and for probes |
-//! | `figures` | rates and latencies between two status samples |
+//! | `stats` | rates and latencies between two status samples |
 //! | `traces` | OpenTelemetry traces of writes |
 //! | `dashboard` | the web dashboard, and the player for simulated runs |
 //! | `config` | the configuration file, and ZooKeeper's `zoo.cfg` |
@@ -80,24 +80,24 @@ pub use dashboard::DashboardEdits;
 pub use tls::dialler;
 
 pub use admin::{
-    AdminAccess, ClientsStatus, ClusterStatus, GroupStatus, MemberListed, NodeStatus, Role,
-    RoomName, stranger, token_line,
+    AdminAccess, ClientsStatus, ClusterStatus, DiskState, GroupStatus, MemberListed, NodeStatus,
+    Role, cross_site_error, token_line,
 };
 pub use chains::{ChainName, Directory as ChainDirectory, Durability};
 pub use clock::unix_ms;
 pub use config::{ConfigError, MemberAddress, ServeConfig, TracingConfig, check_address};
 pub use dashboard::{dashboard_file, player_page};
 pub use data_dir::{
-    DataDir, DataDirError, LockError, absolute, lock_file, random_u64, write_aside,
+    DataDir, DataDirError, LockError, absolute, lock_file, random_u64, write_atomically,
 };
 pub use disk::RealDisk;
-pub use figures::{Figures, seconds_between};
-pub use found::{FoundError, Foundation};
+pub use figures::{Stats, seconds_between};
+pub use found::{Bootstrap, BootstrapError};
 pub use node::{ServeError, Stop, serve};
 pub use offline::OfflineError;
 pub use open_files::raise_open_files;
 pub use quorate_storage::SnapshotContent;
-pub use recover::{GroupStanding, RecoverError, Recovery, Survivor};
+pub use recover::{LogEnd, RecoverError, Recovery, Survivor};
 pub use services::etcd::{
     Config as EtcdConfig, EtcdJwt, JwtError, Status as EtcdStatus, hash_password,
 };

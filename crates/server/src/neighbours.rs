@@ -7,14 +7,14 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use quorate_contracts::{NodeId, Time};
-use quorate_node::{MembershipTracker as Following, RosterComparison as Taken};
-use quorate_roster::{Change, Convergence as Standing, Edit, Member, Roster, RosterVersion};
+use quorate_node::{MembershipTracker, RosterComparison};
+use quorate_roster::{Change, Convergence, Edit, Member, Roster, RosterVersion};
 use tokio::sync::oneshot;
 
 use crate::config::MemberAddress;
 use crate::data_dir::DataDir;
-use crate::inbox::Door;
-use crate::members::{Known, Members};
+use crate::inbox::RequestQueue;
+use crate::members::{KnownMembers, Members};
 use crate::registry::{Arrival, Progress};
 use crate::services::belongs_to_clients;
 
@@ -24,30 +24,30 @@ const FAREWELL_S: u32 = 3;
 /// A caller that is waiting for the groups to apply a member list.
 struct Waiting {
     version: Option<RosterVersion>,
-    far: Standing,
+    far: Convergence,
     until: Time,
     answer: oneshot::Sender<Progress>,
 }
 
 /// Updates the node's connections when the member list changes.
-pub(crate) struct Neighbours {
+pub(crate) struct Peers {
     node: NodeId,
     /// This node's entry in the configured member list.
     own: MemberAddress,
     /// The number of seconds since all groups finished applying the member list.
     quiet_s: u32,
     waiting: Vec<Waiting>,
-    registry: Door<Arrival>,
+    registry: RequestQueue<Arrival>,
     data_dir: Rc<DataDir>,
-    known: Known,
+    known: KnownMembers,
 }
 
-impl Neighbours {
+impl Peers {
     pub(crate) fn new(
         own: MemberAddress,
-        registry: Door<Arrival>,
+        registry: RequestQueue<Arrival>,
         data_dir: Rc<DataDir>,
-        known: Known,
+        known: KnownMembers,
     ) -> Self {
         let node = NodeId(own.id);
         Self { node, own, quiet_s: 0, waiting: Vec::new(), registry, data_dir, known }
@@ -57,21 +57,26 @@ impl Neighbours {
     pub(crate) fn begin(&self, roster: &Roster, members: &Members) {
         let addresses = addresses(roster);
         self.known.list(roster);
-        self.known.let_in(addresses.keys().copied());
+        self.known.allow(addresses.keys().copied());
         members.dial(addresses);
     }
 
     /// Stores a new member list and dials its members.
-    pub(crate) fn take(&mut self, taken: Taken, following: &Following, members: &Members) {
+    pub(crate) fn take(
+        &mut self,
+        taken: RosterComparison,
+        following: &MembershipTracker,
+        members: &Members,
+    ) {
         let roster = following.roster();
-        if taken == Taken::Known {
+        if taken == RosterComparison::Known {
             return;
         }
         if let Err(error) = self.data_dir.remember_roster(roster) {
             tracing::warn!(%error, "cannot write members.json: the next start will use an older list of members");
         }
         self.known.list(roster);
-        if taken == Taken::Amended {
+        if taken == RosterComparison::Amended {
             return;
         }
         let (version, count) = (roster.version.0, roster.members.len());
@@ -82,7 +87,7 @@ impl Neighbours {
         self.quiet_s = 0;
         let mut dialled = members.addresses();
         dialled.extend(addresses(roster));
-        self.known.let_in(dialled.keys().copied());
+        self.known.allow(dialled.keys().copied());
         members.dial(dialled);
     }
 
@@ -99,11 +104,11 @@ impl Neighbours {
     pub(crate) fn wait(
         &mut self,
         now: Time,
-        (version, far): (Option<RosterVersion>, Standing),
-        patience: Duration,
+        (version, far): (Option<RosterVersion>, Convergence),
+        timeout: Duration,
         answer: oneshot::Sender<Progress>,
     ) {
-        self.waiting.push(Waiting { version, far, until: now + patience, answer });
+        self.waiting.push(Waiting { version, far, until: now + timeout, answer });
     }
 
     /// Asks the system group to confirm that this node's member list is up to date.
@@ -118,16 +123,16 @@ impl Neighbours {
 
     /// Replies to each waiting caller once the groups have reached the requested stage or the wait
     /// has timed out.
-    pub(crate) fn answer(&mut self, now: Time, following: &Following, members: &Members) {
-        let (version, standing) = (following.roster().version, following.convergence());
+    pub(crate) fn answer(&mut self, now: Time, following: &MembershipTracker, members: &Members) {
+        let (version, convergence) = (following.roster().version, following.convergence());
         let is_over = |waiting: &mut Waiting| {
             let done = waiting.version.is_none_or(|wanted| wanted < version)
-                || waiting.version == Some(version) && standing >= waiting.far;
+                || waiting.version == Some(version) && convergence >= waiting.far;
             done || waiting.until <= now
         };
         for waiting in self.waiting.extract_if(.., is_over) {
             let (roster, connected) = (following.roster().clone(), members.connected());
-            let _ = waiting.answer.send(Progress { roster, standing, connected });
+            let _ = waiting.answer.send(Progress { roster, convergence, connected });
         }
     }
 
@@ -157,12 +162,12 @@ impl Neighbours {
 
     /// Disconnects removed members after a grace period. If this node was itself removed, it stops
     /// connecting to the others. This method is called once a second.
-    pub(crate) fn second(&mut self, following: &Following, members: &Members) {
-        let (roster, standing) = (following.roster(), following.convergence());
-        if standing > Standing::Unsettled {
+    pub(crate) fn second(&mut self, following: &MembershipTracker, members: &Members) {
+        let (roster, convergence) = (following.roster(), following.convergence());
+        if convergence > Convergence::Unsettled {
             self.publish(roster);
         }
-        if standing != Standing::Complete || roster.version == RosterVersion(0) {
+        if convergence != Convergence::Complete || roster.version == RosterVersion(0) {
             self.quiet_s = 0;
             return;
         }
@@ -171,7 +176,7 @@ impl Neighbours {
             return;
         }
         let addresses = if following.is_member() { addresses(roster) } else { BTreeMap::new() };
-        self.known.let_in(addresses.keys().copied());
+        self.known.allow(addresses.keys().copied());
         members.dial(addresses);
     }
 }

@@ -8,33 +8,33 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_contracts::{GroupId, NoState, NodeId, Recovered};
-use quorate_node::{MembershipTracker as Following, Node};
+use quorate_node::{MembershipTracker, Node};
 use quorate_roster::{Registrar, Roster};
 use quorate_storage::{Damage, OpenError, Storage, StorageOptions};
 use thiserror::Error;
 use tokio::runtime::LocalOptions;
 use tokio::sync::{Notify, oneshot};
 
-use crate::admin::{AdminDoors, Administrators, Others};
+use crate::admin::{AdminHandle, AdminOptions, MemberClient};
 use crate::calls::{CALLS, Calls};
 use crate::config::{ConfigError, MemberAddress, ServeConfig};
-use crate::dashboard::Teller;
+use crate::dashboard::Reporter;
 use crate::data_dir::{DataDir, DataDirError, random_u64};
 use crate::disk::RealDisk;
-use crate::group::{Said, Shared};
+use crate::group::{OutputCounts, Shared};
 use crate::host::Host;
 use crate::idle::{self, Closed, Idle};
-use crate::inbox::{Completions, Door, Inbox};
-use crate::members::{Acceptor, Known, Lanes, Members, Traffic, Trust};
-use crate::neighbours::{Neighbours, configured};
+use crate::inbox::{Completions, Inbox, RequestQueue};
+use crate::members::{Acceptor, KnownMembers, Lanes, MemberAuth, Members, Traffic};
+use crate::neighbours::{Peers, configured};
 use crate::own_address::OwnAddress;
 use crate::ports::{Credentials, Ports};
-use crate::registry::{Enrolment, Registry};
-use crate::restored::{AllRecovered, Restored, first_request};
-use crate::service::tell_service_manager;
-use crate::services::{self, Opening, Services, Start, Starting};
+use crate::registry::{MembershipHandle, Registry};
+use crate::restored::{AllRecovered, GroupBuilder, first_request};
+use crate::service::notify_service_manager;
+use crate::services::{self, OpenContext, Services, Start, StartContext};
 use crate::threads::ConnectionThread;
-use crate::tls::renewal::{Certificates, Renewal};
+use crate::tls::renewal::{CertificateLoader, Certificates};
 use crate::views::ViewService;
 
 /// An error that stopped a node or prevented it from starting.
@@ -67,7 +67,7 @@ pub enum Stop {
 }
 
 /// The time limit for a graceful shutdown.
-const WIND_UP_PATIENCE: Duration = Duration::from_millis(2_500);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(2_500);
 
 /// Runs a node until `stop` completes.
 pub fn serve(config: &ServeConfig, stop: impl Future<Output = Stop>) -> Result<(), ServeError> {
@@ -91,25 +91,25 @@ async fn run(
     let own = config.own_address().ok_or_else(|| {
         ConfigError::Invalid(format!("`members` has no entry with id = {}", config.node))
     })?;
-    let mut renewal = Renewal::default();
-    let credentials = Credentials::read(config, &mut renewal)?;
+    let mut loader = CertificateLoader::default();
+    let credentials = Credentials::read(config, &mut loader)?;
     let ports = Ports::open(config, own)?;
     ports.warn_if_open(&credentials);
-    let opened = services::open(&mut Opening { config, own, renewal: &mut renewal })?;
-    let certificates = renewal.certificates();
-    tokio::task::spawn_local(renewal.watch());
+    let opened = services::open(&mut OpenContext { config, own, loader: &mut loader })?;
+    let certificates = loader.certificates();
+    tokio::task::spawn_local(loader.watch());
 
-    let trust = credentials.members.clone();
+    let auth = credentials.members.clone();
     let threads = ConnectionThread::start_all(config.connection_threads)?;
-    let (host, doors) =
-        host_groups(config, own, &data_dir, (trust, certificates), &threads, opened)?;
-    let services = doors.services.clone();
-    doors.open(config, data_dir, ports, credentials);
-    tell_service_manager("READY=1");
+    let (host, queues) =
+        host_groups(config, own, &data_dir, (auth, certificates), &threads, opened)?;
+    let services = queues.services.clone();
+    queues.open(config, data_dir, ports, credentials);
+    notify_service_manager("READY=1");
     let (mut host, stop) = run_host(host, stop).await?;
-    tell_service_manager("STOPPING=1");
+    notify_service_manager("STOPPING=1");
     if stop == Stop::InOrder {
-        wind_up(&services, &mut host).await;
+        shut_down(&services, &mut host).await;
     }
     Ok(())
 }
@@ -119,72 +119,77 @@ fn host_groups(
     config: &ServeConfig,
     own: &MemberAddress,
     data_dir: &Rc<DataDir>,
-    (trust, certificates): (Trust, Certificates),
+    (auth, certificates): (MemberAuth, Certificates),
     threads: &[ConnectionThread],
     opened: Vec<Start>,
-) -> Result<(Host, Doors), ServeError> {
+) -> Result<(Host, Handles), ServeError> {
     let roster = data_dir.roster()?.unwrap_or_else(|| configured(&config.members));
-    let bell = Arc::new(Notify::new());
-    let completions = Completions::new(bell.clone());
+    let waker = Arc::new(Notify::new());
+    let completions = Completions::new(waker.clone());
     let (storage, recovered) = open_log(config, data_dir, &roster, completions.clone())?;
 
-    let inbox = Inbox::new(bell.clone());
-    let (node, known, life) = (NodeId(config.node), Known::default(), random_u64()? | 1);
-    let calls = Door::new(CALLS, inbox.clone());
-    let others =
-        Others { own: node, members: known.clone(), inbox: inbox.clone(), calls: calls.clone() };
-    let teller = Teller::start(others.clone(), certificates.clone(), life);
-    let enrolment = Enrolment::of(OwnAddress::new(own, others), inbox.clone());
+    let inbox = Inbox::new(waker.clone());
+    let (node, known, incarnation) =
+        (NodeId(config.node), KnownMembers::default(), random_u64()? | 1);
+    let calls = RequestQueue::new(CALLS, inbox.clone());
+    let others = MemberClient {
+        own: node,
+        members: known.clone(),
+        inbox: inbox.clone(),
+        calls: calls.clone(),
+    };
+    let reporter = Reporter::start(others.clone(), certificates.clone(), incarnation);
+    let membership = MembershipHandle::of(OwnAddress::new(own, others), inbox.clone());
 
-    let mut starting = Starting {
+    let mut starting = StartContext {
         config,
         data_dir,
-        groups: Restored::new(config, data_dir, recovered)?,
+        groups: GroupBuilder::new(config, data_dir, recovered)?,
         inbox: &inbox,
         threads,
-        enrolment: &enrolment,
+        membership: &membership,
         disk: storage.disk().gauge(),
         views: ViewService::new(&inbox),
         lanes: Lanes::default(),
-        trust: &trust,
+        auth: &auth,
         file_system: None,
     };
     let services = Services::start(opened, &mut starting)?;
-    let Starting { mut groups, views, lanes, .. } = starting;
-    groups.add(Calls::new(calls, teller.clone(), life));
-    host_own_groups(config, &enrolment, &mut groups)?;
+    let StartContext { mut groups, views, lanes, .. } = starting;
+    groups.add(Calls::new(calls, reporter.clone(), incarnation));
+    host_own_groups(config, &membership, &mut groups)?;
     views.host(node, &mut groups)?;
 
-    let (introduction, traffic) = (data_dir.introduction(), Traffic::default());
+    let (local_member, traffic) = (data_dir.local_member(), Traffic::default());
     let members = Members::new(
-        introduction,
-        trust.clone(),
+        local_member,
+        auth.clone(),
         silence(config),
         is_adaptive(config),
         random_u64()?,
         traffic.clone(),
     );
-    let (news, said, is_catching_up) = (Vec::new(), Said::default(), false);
-    let shared = Shared { storage, members, news, said, is_catching_up };
-    let registry = enrolment.door();
-    let neighbours = Neighbours::new(own.clone(), registry, data_dir.clone(), known.clone());
-    neighbours.begin(&roster, &shared.members);
-    let hosted = Node::new(groups.into_hosted(), Following::new(node, roster));
-    let host = Host::new(node, hosted, shared, neighbours, inbox.clone(), completions, bell);
-    Ok((host, Doors { inbox, lanes, known, traffic, teller, services, certificates }))
+    let (storage_events, outputs, is_catching_up) = (Vec::new(), OutputCounts::default(), false);
+    let shared = Shared { storage, members, storage_events, outputs, is_catching_up };
+    let registry = membership.queue();
+    let peers = Peers::new(own.clone(), registry, data_dir.clone(), known.clone());
+    peers.begin(&roster, &shared.members);
+    let hosted = Node::new(groups.into_hosted(), MembershipTracker::new(node, roster));
+    let host = Host::new(node, hosted, shared, peers, inbox.clone(), completions, waker);
+    Ok((host, Handles { inbox, lanes, known, traffic, reporter, services, certificates }))
 }
 
 /// Starts the system group, which stores the member list. Also starts any idle groups that a
 /// benchmark has requested.
 fn host_own_groups(
     config: &ServeConfig,
-    enrolment: &Enrolment,
-    groups: &mut Restored<'_>,
+    membership: &MembershipHandle,
+    groups: &mut GroupBuilder<'_>,
 ) -> io::Result<()> {
     let members = configured(&config.members).members;
     let registrar = Registrar::new(NodeId(config.node), members, first_request()?);
     let machine = quorate_roster::Registry::default();
-    groups.host((GroupId::SYSTEM, None), (machine, registrar), Registry::new(enrolment))?;
+    groups.host((GroupId::SYSTEM, None), (machine, registrar), Registry::new(membership))?;
     for number in 0..config.idle_groups {
         let id = GroupId(idle::FIRST_GROUP + number);
         groups.host((id, None), (NoState, Idle), Closed)?;
@@ -205,17 +210,17 @@ fn is_adaptive(config: &ServeConfig) -> bool {
 }
 
 /// The handles that connect the member and admin ports to the groups and services.
-struct Doors {
+struct Handles {
     inbox: Inbox,
     lanes: Lanes,
-    known: Known,
+    known: KnownMembers,
     traffic: Traffic,
-    teller: Teller,
+    reporter: Reporter,
     services: Services,
     certificates: Certificates,
 }
 
-impl Doors {
+impl Handles {
     /// Starts accepting connections on the member, admin and metrics ports.
     fn open(
         self,
@@ -224,15 +229,14 @@ impl Doors {
         ports: Ports,
         credentials: Credentials,
     ) {
-        let (log, trust) = (data_dir.log(), credentials.members);
+        let (log, auth) = (data_dir.log(), credentials.members);
         let (known, traffic, silence) = (self.known, self.traffic, silence(config));
         let acceptor =
-            Acceptor::new(data_dir, known, trust, self.inbox, self.lanes, silence, traffic);
+            Acceptor::new(data_dir, known, auth, self.inbox, self.lanes, silence, traffic);
         tokio::task::spawn_local(acceptor.accept(ports.members));
 
-        let administrators =
-            Administrators::start(self.teller, self.services, log, self.certificates);
-        let doors = AdminDoors {
+        let admin = AdminHandle::start(self.reporter, self.services, log, self.certificates);
+        let queues = AdminOptions {
             names: config.admin_names.clone(),
             data: config.dashboard_data,
             node: config.node,
@@ -240,22 +244,22 @@ impl Doors {
             tls: credentials.admin_tls,
             access: credentials.access,
         };
-        tokio::task::spawn_local(administrators.clone().serve(ports.admin, doors));
+        tokio::task::spawn_local(admin.clone().serve(ports.admin, queues));
         if let Some(listener) = ports.metrics {
             let tls = credentials.metrics_tls;
-            tokio::task::spawn_local(administrators.serve_metrics(listener, tls));
+            tokio::task::spawn_local(admin.serve_metrics(listener, tls));
         }
     }
 }
 
 /// Shuts down gracefully: stops accepting clients, transfers leadership and answers pending requests.
-async fn wind_up(services: &Services, host: &mut Host) {
+async fn shut_down(services: &Services, host: &mut Host) {
     services.close();
     let wound_up = async {
         services.quiesce().await;
-        host.wind_up().await;
+        host.shut_down().await;
     };
-    if tokio::time::timeout(WIND_UP_PATIENCE, wound_up).await.is_err() {
+    if tokio::time::timeout(SHUTDOWN_TIMEOUT, wound_up).await.is_err() {
         tracing::warn!(
             "stopped before all leadership was handed over and all requests were answered"
         );
@@ -310,13 +314,13 @@ fn open_log(
             let directory = data_dir.log().display().to_string();
             ServeError::Open { directory, error }
         })?;
-    tell_damage(storage.damage(), &recovered);
+    log_damage(storage.damage(), &recovered);
     Ok((storage, recovered))
 }
 
 /// Reports damage to the log, which will be repaired with data from other members. In a single-node
 /// cluster, such damage would already have prevented the log from opening.
-fn tell_damage(damage: &[Damage], recovered: &AllRecovered) {
+fn log_damage(damage: &[Damage], recovered: &AllRecovered) {
     for Damage { file, byte, what, .. } in damage {
         tracing::warn!(%file, byte, %what, "found damaged data");
     }

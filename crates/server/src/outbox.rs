@@ -22,17 +22,17 @@ pub(crate) struct Outbox {
     broken: Cell<bool>,
     more: Notify,
     ended: Notify,
-    when_out: RefCell<Option<WhenOut>>,
+    on_sent: RefCell<Option<OnSent>>,
 }
 
 /// A callback that runs once all previously queued bytes have been sent.
-struct WhenOut {
+struct OnSent {
     /// The number of bytes that must still be sent before the callback runs.
     left: usize,
     call: Box<dyn FnOnce()>,
 }
 
-impl std::fmt::Debug for WhenOut {
+impl std::fmt::Debug for OnSent {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("WhenOut").field("left", &self.left).finish_non_exhaustive()
     }
@@ -58,7 +58,7 @@ impl Outbox {
             broken: Cell::new(false),
             more: Notify::new(),
             ended: Notify::new(),
-            when_out: RefCell::new(None),
+            on_sent: RefCell::new(None),
         })
     }
 
@@ -70,7 +70,7 @@ impl Outbox {
         let mut buffer = self.buffer.borrow_mut();
         if buffer.len() > self.limit {
             drop(buffer);
-            return self.give_up();
+            return self.abort();
         }
         buffer.extend_from_slice(bytes);
     }
@@ -81,18 +81,18 @@ impl Outbox {
     }
 
     /// Runs `call` once all bytes queued so far are sent, unless the connection is dropped first.
-    pub(crate) fn when_out(&self, call: impl FnOnce() + 'static) {
-        *self.when_out.borrow_mut() = Some(WhenOut { left: self.backlog(), call: Box::new(call) });
+    pub(crate) fn on_sent(&self, call: impl FnOnce() + 'static) {
+        *self.on_sent.borrow_mut() = Some(OnSent { left: self.backlog(), call: Box::new(call) });
         self.left(0);
     }
 
     /// Records that this many bytes have been sent.
     fn left(&self, bytes: usize) {
-        let mut when_out = self.when_out.borrow_mut();
-        if let Some(waiting) = when_out.as_mut() {
+        let mut on_sent = self.on_sent.borrow_mut();
+        if let Some(waiting) = on_sent.as_mut() {
             waiting.left = waiting.left.saturating_sub(bytes);
         }
-        if let Some(done) = when_out.take_if(|waiting| waiting.left == 0) {
+        if let Some(done) = on_sent.take_if(|waiting| waiting.left == 0) {
             (done.call)();
         }
     }
@@ -112,9 +112,9 @@ impl Outbox {
     }
 
     /// Drops the connection at once.
-    pub(crate) fn give_up(&self) {
+    pub(crate) fn abort(&self) {
         self.broken.set(true);
-        self.when_out.borrow_mut().take();
+        self.on_sent.borrow_mut().take();
         self.buffer.borrow_mut().clear();
         self.more.notify_one();
         self.ended.notify_waiters();
@@ -135,8 +135,8 @@ impl Outbox {
 
     fn end_if_done(&self) {
         if self.closing.get() && !self.broken.get() && self.is_out() {
-            self.channel.say_goodbye();
-            self.give_up();
+            self.channel.close_notify();
+            self.abort();
         }
     }
 
@@ -162,7 +162,7 @@ impl Outbox {
         };
         drop(buffer);
         written.unwrap_or_else(|_| {
-            self.give_up();
+            self.abort();
             true
         })
     }
@@ -173,7 +173,7 @@ impl Outbox {
             self.more.notified().await;
             while !self.broken.get() && !self.write_some() {
                 if self.channel.writable().await.is_err() {
-                    self.give_up();
+                    self.abort();
                 }
             }
             self.end_if_done();

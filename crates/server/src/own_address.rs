@@ -11,22 +11,22 @@ use std::time::Duration;
 use quorate_contracts::NodeId;
 use quorate_roster::{Edit, List, Member, Roster};
 
-use crate::admin::Others;
+use crate::admin::MemberClient;
 use crate::calls::Ask;
 use crate::config::MemberAddress;
 
 /// How long to wait for another member to respond.
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// This node's configured address, and a handle for querying the other members.
 #[derive(Clone)]
 pub(crate) struct OwnAddress {
     configured: MemberAddress,
-    others: Others,
+    others: MemberClient,
 }
 
 impl OwnAddress {
-    pub(crate) fn new(configured: &MemberAddress, others: Others) -> Self {
+    pub(crate) fn new(configured: &MemberAddress, others: MemberClient) -> Self {
         Self { configured: configured.clone(), others }
     }
 
@@ -53,7 +53,7 @@ impl OwnAddress {
             .members
             .keys()
             .filter(|member| **member != own)
-            .map(|member| self.others.ask(*member, Ask::AddressOf(own), PATIENCE))
+            .map(|member| self.others.ask(*member, Ask::AddressOf(own), TIMEOUT))
             .collect();
         for answer in asked {
             let told = answer.await.ok().and_then(Result::ok);

@@ -9,42 +9,44 @@ use tokio::net::TcpListener;
 
 use crate::admin::Access;
 use crate::config::{ConfigError, MemberAddress, ServeConfig};
-use crate::members::{Secret, Trust};
+use crate::members::{MemberAuth, Secret};
 use crate::node::ServeError;
-use crate::tls::renewal::{Renewal, Renewed};
+use crate::tls::renewal::{CertificateLoader, Reloadable};
 
 /// The credentials of the member, admin and metrics ports. The files are reloaded when they change.
 pub(crate) struct Credentials {
-    pub(crate) members: Trust,
-    pub(crate) admin_tls: Option<Renewed<ServerConfig>>,
-    pub(crate) metrics_tls: Option<Renewed<ServerConfig>>,
+    pub(crate) members: MemberAuth,
+    pub(crate) admin_tls: Option<Reloadable<ServerConfig>>,
+    pub(crate) metrics_tls: Option<Reloadable<ServerConfig>>,
     /// Access control for the admin port.
     pub(crate) access: Arc<Access>,
 }
 
 impl Credentials {
     /// Loads the credential files specified in the configuration.
-    pub(crate) fn read(config: &ServeConfig, renewal: &mut Renewal) -> Result<Self, ConfigError> {
-        let members = trust(config, renewal)?;
+    pub(crate) fn read(
+        config: &ServeConfig,
+        loader: &mut CertificateLoader,
+    ) -> Result<Self, ConfigError> {
+        let members = auth(config, loader)?;
         let http = |server: &mut ServerConfig| server.alpn_protocols = vec![b"http/1.1".to_vec()];
         let admin_tls = config.admin_tls.as_ref();
-        let admin_tls =
-            admin_tls.map(|tls| renewal.acceptor("admin_tls", tls, http)).transpose()?;
+        let admin_tls = admin_tls.map(|tls| loader.acceptor("admin_tls", tls, http)).transpose()?;
         let metrics_tls = config.metrics_tls.as_ref();
         let metrics_tls =
-            metrics_tls.map(|tls| renewal.acceptor("metrics_tls", tls, http)).transpose()?;
+            metrics_tls.map(|tls| loader.acceptor("metrics_tls", tls, http)).transpose()?;
         let access = Access::new(config.admin_access.as_ref())?;
         Ok(Self { members, admin_tls, metrics_tls, access })
     }
 }
 
-fn trust(config: &ServeConfig, renewal: &mut Renewal) -> Result<Trust, ConfigError> {
+fn auth(config: &ServeConfig, loader: &mut CertificateLoader) -> Result<MemberAuth, ConfigError> {
     let secret = config.member_secret()?.map(|secret| Secret::new(&secret));
     let tls = match &config.member_tls {
-        Some(tls) => Some(renewal.members(tls)?),
+        Some(tls) => Some(loader.members(tls)?),
         None => None,
     };
-    Ok(Trust { secret, tls })
+    Ok(MemberAuth { secret, tls })
 }
 
 /// The listeners that are not specific to a service.
@@ -76,7 +78,7 @@ impl Ports {
             let text = "administrators' tokens travel unencrypted beyond loopback: see `admin_tls`";
             warn_if_open(&self.admin, text);
         }
-        if credentials.members.is_blind() {
+        if credentials.members.is_disabled() {
             let text = "the members' port is open beyond loopback, without `member_tls` or `member_secret_file`";
             warn_if_open(&self.members, text);
         }
@@ -109,7 +111,7 @@ pub(crate) fn listen(
 }
 
 /// Listens for plaintext clients, and warns if other machines can reach the port.
-pub(crate) fn listen_in_plain(
+pub(crate) fn listen_unencrypted(
     address: SocketAddr,
     who: &'static str,
 ) -> Result<TcpListener, ServeError> {
@@ -138,8 +140,8 @@ mod tests {
         raise_open_files();
         let listener = listen("127.0.0.1:0", "clients").unwrap();
         let address = listener.local_addr().unwrap();
-        let patience = Duration::from_secs(20);
-        let knock = |_| TcpStream::connect_timeout(&address, patience).unwrap();
+        let timeout = Duration::from_secs(20);
+        let knock = |_| TcpStream::connect_timeout(&address, timeout).unwrap();
         let waiting: Vec<TcpStream> = (0..CLIENTS).map(knock).collect();
         assert_eq!(waiting.len(), CLIENTS);
     }

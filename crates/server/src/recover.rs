@@ -20,7 +20,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_contracts::{
     ClusterId, Entry, EntryId, EntryKind, GroupId, HardState, LogIndex, NodeId, Record, Recovered,
-    RequestId, SnapshotMeta, Term, WireFormat as Wire, WriteMark,
+    RequestId, SnapshotMeta, Term, WireFormat, WriteMark,
 };
 use quorate_raft::Membership;
 use quorate_roster::{List, Member, Roster, RosterVersion, replacement};
@@ -28,7 +28,7 @@ use quorate_storage::{SnapshotContent, StorageOptions, finished_name};
 use thiserror::Error;
 
 use crate::config::ServeConfig;
-use crate::data_dir::{DataDir, DataDirError, Life, random_u64};
+use crate::data_dir::{DataDir, DataDirError, Generation, random_u64};
 use crate::neighbours::configured;
 use crate::offline::{Offline, OfflineError};
 use crate::{services, views};
@@ -38,7 +38,7 @@ const PIECE_BYTES: usize = 1 << 20;
 /// The approximate size of a log entry in bytes, excluding its data.
 const ENTRY_BYTES: usize = 32;
 /// The connect timeout when checking that a member is really down.
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Why the recovery failed. The directory is unchanged.
 #[derive(Debug, Error)]
@@ -63,7 +63,7 @@ fn names(ids: &[u64]) -> String {
 
 /// Describes where a group's log ends on this member.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct GroupStanding {
+pub struct LogEnd {
     /// The group's id.
     pub group: GroupId,
     /// The group's latest term.
@@ -126,13 +126,13 @@ impl Survivor {
     }
 
     /// Returns the position at which each group's log ends.
-    pub fn standings(&self) -> Vec<GroupStanding> {
-        let standing = |(group, found): (&GroupId, &Recovered)| GroupStanding {
+    pub fn log_ends(&self) -> Vec<LogEnd> {
+        let convergence = |(group, found): (&GroupId, &Recovered)| LogEnd {
             group: *group,
             term: found.hard_state.term,
             last: found.last,
         };
-        self.groups.iter().map(standing).collect()
+        self.groups.iter().map(convergence).collect()
     }
 
     /// Makes this node the only member. `given_up` must list all other members, and they must all
@@ -142,14 +142,15 @@ impl Survivor {
         let path = self.data_dir.log();
         let io = |error| RecoverError::Io { path: path.clone(), error };
         let cluster = ClusterId(random_u64().map_err(io)?);
-        let life = self.data_dir.another_life(cluster).map_err(io)?;
-        let (mut new, _) = Offline::open(&life.log(), life.identity, StorageOptions::default())?;
+        let generation = self.data_dir.next_generation(cluster).map_err(io)?;
+        let (mut new, _) =
+            Offline::open(&generation.log(), generation.identity, StorageOptions::default())?;
         let mut version = RosterVersion(0);
         // The old views might contain only lost members. Discarding the views lets this member
         // restart each chain from its own data.
         self.groups.insert(views::GROUP, Recovered::default());
         for (group, found) in std::mem::take(&mut self.groups) {
-            let end = self.copy(group, &found, &mut new, &life)?;
+            let end = self.copy(group, &found, &mut new, &generation)?;
             if group == GroupId::SYSTEM {
                 version = RosterVersion(end.0);
             }
@@ -157,7 +158,7 @@ impl Survivor {
         drop(new);
         let old_files = self.data_dir.files();
         let roster = Roster { version, members: self.alone() };
-        self.data_dir.turn_to(&life, &roster)?;
+        self.data_dir.turn_to(&generation, &roster)?;
         Ok(Recovery { cluster, old_files })
     }
 
@@ -187,9 +188,9 @@ impl Survivor {
         group: GroupId,
         found: &Recovered,
         new: &mut Offline,
-        life: &Life,
+        generation: &Generation,
     ) -> Result<LogIndex, RecoverError> {
-        let voters = Membership::of_voters([life.identity.node]).to_bytes();
+        let voters = Membership::of_voters([generation.identity.node]).to_bytes();
         let mut marks = (1..).map(WriteMark);
         let mut base = EntryId::ZERO;
         if let Some((meta, _)) = &found.snapshot {
@@ -205,7 +206,7 @@ impl Survivor {
             let record = Record { entries, ..Record::default() };
             new.persist(group, marks.next().unwrap_or_default(), record)?;
         }
-        let record = self.forged(group, found, voters, life);
+        let record = self.forged(group, found, voters, generation);
         let end = record.entries.last().map_or(found.last.index, |entry| entry.id.index);
         new.persist(group, marks.next().unwrap_or_default(), record)?;
         Ok(end)
@@ -258,12 +259,18 @@ impl Survivor {
 
     /// Builds the record that recovery appends to a group's log. The record starts a new term and
     /// contains that term's entries.
-    fn forged(&self, group: GroupId, found: &Recovered, voters: Bytes, life: &Life) -> Record {
-        let node = life.identity.node;
+    fn forged(
+        &self,
+        group: GroupId,
+        found: &Recovered,
+        voters: Bytes,
+        generation: &Generation,
+    ) -> Record {
+        let node = generation.identity.node;
         let term = found.hard_state.term.next();
         let mut entries = vec![(EntryKind::Membership, voters)];
         if group == GroupId::SYSTEM {
-            let nonce = RequestId(life.identity.incarnation.0);
+            let nonce = RequestId(generation.identity.incarnation.0);
             entries.push((EntryKind::Command, replacement(node, nonce, &self.alone())));
         }
         let commands =
@@ -272,8 +279,8 @@ impl Survivor {
         // If the service exposes log indexes to clients, append no-op entries to skip any indexes
         // that clients may already have seen.
         let of_service = services::groups().find(|of_service| of_service.id == group);
-        let leap = of_service.map_or(0, |of_service| of_service.leap);
-        entries.extend((0..leap).map(|_| (EntryKind::Noop, Bytes::new())));
+        let recovery_index_gap = of_service.map_or(0, |of_service| of_service.recovery_index_gap);
+        entries.extend((0..recovery_index_gap).map(|_| (EntryKind::Noop, Bytes::new())));
         let mut index = found.last.index;
         let entries = entries.into_iter().map(|(kind, data)| {
             index = index.next();
@@ -287,7 +294,7 @@ impl Survivor {
 /// Whether the address accepts connections.
 fn answers(address: &str) -> bool {
     let addresses = address.to_socket_addrs().into_iter().flatten();
-    addresses.into_iter().any(|address| TcpStream::connect_timeout(&address, PATIENCE).is_ok())
+    addresses.into_iter().any(|address| TcpStream::connect_timeout(&address, TIMEOUT).is_ok())
 }
 
 #[cfg(test)]
@@ -389,17 +396,17 @@ mod tests {
     fn an_interrupted_recovery_changes_nothing() {
         let config = directory("recover-cut");
         let mut survivor = Survivor::open(&config).unwrap();
-        let life = survivor.data_dir.another_life(ClusterId(8)).unwrap();
+        let generation = survivor.data_dir.next_generation(ClusterId(8)).unwrap();
         let options = StorageOptions::default();
-        let (mut new, _) = Offline::open(&life.log(), life.identity, options).unwrap();
+        let (mut new, _) = Offline::open(&generation.log(), generation.identity, options).unwrap();
         let found = survivor.groups[&GroupId::COORDINATION].clone();
-        survivor.copy(GroupId::COORDINATION, &found, &mut new, &life).unwrap();
+        survivor.copy(GroupId::COORDINATION, &found, &mut new, &generation).unwrap();
         drop((survivor, new));
         let again = Survivor::open(&config).unwrap();
         assert_eq!(again.cluster(), ClusterId(7));
-        assert_eq!(again.standings()[1].last, EntryId::new(LogIndex(3), Term(4)));
+        assert_eq!(again.log_ends()[1].last, EntryId::new(LogIndex(3), Term(4)));
         again.recover(&[1, 2]).unwrap();
-        assert!(!life.log().exists(), "what the first attempt left is gone");
+        assert!(!generation.log().exists(), "what the first attempt left is gone");
         std::fs::remove_dir_all(&config.data_dir).unwrap();
     }
 

@@ -1,5 +1,5 @@
 //! Submits this node's requests to the system group. All membership changes go through
-//! [`Enrolment`], including ZooKeeper's reconfig and etcd's member calls.
+//! [`MembershipHandle`], including ZooKeeper's reconfig and etcd's member calls.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,21 +9,21 @@ use std::time::Duration;
 use quorate_contracts::{GroupId, NodeId};
 use quorate_raft::Replica;
 use quorate_roster::{
-    Change, Convergence as Standing, Edit, NotChanged, Registrar, RegistrarReply, RegistrarRequest,
-    Roster, RosterVersion, Ticket,
+    Change, Convergence, Edit, NotChanged, Registrar, RegistrarReply, RegistrarRequest, Roster,
+    RosterVersion, Ticket,
 };
 use tokio::sync::oneshot;
 
 use crate::admin::{GroupStatus, NodeStatus};
-use crate::group::{Front, Inspect};
-use crate::inbox::{Door, Inbox, Incoming};
+use crate::group::{ClientAdapter, Inspect};
+use crate::inbox::{Inbox, Incoming, RequestQueue};
 use crate::own_address::{OwnAddress, Unknown, names_everywhere};
 use crate::services::LocalFuture;
 
 /// How long a majority of the new voters may take to catch up.
-const PATIENCE: Duration = Duration::from_secs(8);
+const TIMEOUT: Duration = Duration::from_secs(8);
 /// How long a promoted learner may take to become a voter.
-const PROMOTION_PATIENCE: Duration = Duration::from_secs(3);
+const PROMOTION_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A request from this node to the system group.
 pub(crate) enum Arrival {
@@ -37,7 +37,7 @@ pub(crate) enum Arrival {
 #[derive(Clone, Debug)]
 pub(crate) struct Progress {
     pub(crate) roster: Roster,
-    pub(crate) standing: Standing,
+    pub(crate) convergence: Convergence,
     /// The other members to which this node has an open connection.
     pub(crate) connected: BTreeSet<NodeId>,
 }
@@ -59,11 +59,11 @@ pub(crate) enum Goal {
 impl Goal {
     /// Returns the stage to wait for, the timeout, and the earliest stage that still counts as
     /// success.
-    fn terms(self) -> (Standing, Duration, Standing) {
+    fn terms(self) -> (Convergence, Duration, Convergence) {
         match self {
-            Self::InForce => (Standing::Complete, PATIENCE, Standing::Settled),
-            Self::Listed => (Standing::Waiting, PATIENCE, Standing::Waiting),
-            Self::Complete => (Standing::Complete, PROMOTION_PATIENCE, Standing::Complete),
+            Self::InForce => (Convergence::Complete, TIMEOUT, Convergence::Settled),
+            Self::Listed => (Convergence::Waiting, TIMEOUT, Convergence::Waiting),
+            Self::Complete => (Convergence::Complete, PROMOTION_TIMEOUT, Convergence::Complete),
         }
     }
 }
@@ -74,17 +74,17 @@ pub(crate) type RemovalGuard =
 
 /// The handle used to request membership changes.
 #[derive(Clone)]
-pub(crate) struct Enrolment {
-    door: Door<Arrival>,
+pub(crate) struct MembershipHandle {
+    queue: RequestQueue<Arrival>,
     inbox: Inbox,
     own: Option<OwnAddress>,
     guards: Rc<RefCell<Vec<RemovalGuard>>>,
 }
 
-impl Enrolment {
+impl MembershipHandle {
     pub(crate) fn new(inbox: Inbox) -> Self {
-        let door = Door::new(GroupId::SYSTEM, inbox.clone());
-        Self { door, inbox, own: None, guards: Rc::default() }
+        let queue = RequestQueue::new(GroupId::SYSTEM, inbox.clone());
+        Self { queue, inbox, own: None, guards: Rc::default() }
     }
 
     /// Creates a handle that can also ask the other members for this node's address.
@@ -92,8 +92,8 @@ impl Enrolment {
         Self { own: Some(own), ..Self::new(inbox) }
     }
 
-    pub(crate) fn door(&self) -> Door<Arrival> {
-        self.door.clone()
+    pub(crate) fn queue(&self) -> RequestQueue<Arrival> {
+        self.queue.clone()
     }
 
     /// Lets a service refuse the removal of members.
@@ -103,14 +103,14 @@ impl Enrolment {
 
     /// The groups' current progress in applying the member list.
     pub(crate) async fn now(&self) -> Result<Progress, NotChanged> {
-        self.progress(None, Standing::Complete, Duration::ZERO).await
+        self.progress(None, Convergence::Complete, Duration::ZERO).await
     }
 
     /// Changes the member list and waits for every group to apply it. The change is rolled back if
     /// `goal` is not met in time.
     pub(crate) async fn change(&self, change: Change, goal: Goal) -> Result<Roster, NotChanged> {
-        let Progress { roster: before, standing, .. } = self.now().await?;
-        if standing == Standing::Unsettled {
+        let Progress { roster: before, convergence, .. } = self.now().await?;
+        if convergence == Convergence::Unsettled {
             return Err(NotChanged::InProgress);
         }
         if change.from.is_some_and(|from| from != before.version) {
@@ -123,9 +123,9 @@ impl Enrolment {
         self.check_removal(edit.removed(&before.members)).await?;
         let before = self.with_own_address(before).await?;
         let roster = self.ask(before.version, edit).await?;
-        let (far, patience, enough) = goal.terms();
-        let reached = self.progress(Some(roster.version), far, patience).await?;
-        if reached.roster.version != roster.version || reached.standing >= enough {
+        let (far, timeout, enough) = goal.terms();
+        let reached = self.progress(Some(roster.version), far, timeout).await?;
+        if reached.roster.version != roster.version || reached.convergence >= enough {
             return Ok(roster);
         }
         match self.ask(roster.version, Edit::Replace(before.members)).await {
@@ -165,7 +165,7 @@ impl Enrolment {
     async fn ask(&self, from: RosterVersion, edit: Edit) -> Result<Roster, NotChanged> {
         let (answer, changed) = oneshot::channel();
         let change = Change { from: Some(from), edit };
-        self.door.push(Arrival::Change { change, answer: Some(answer) });
+        self.queue.push(Arrival::Change { change, answer: Some(answer) });
         changed.await.unwrap_or(Err(NotChanged::Unknown))
     }
 
@@ -174,27 +174,27 @@ impl Enrolment {
     async fn progress(
         &self,
         version: Option<RosterVersion>,
-        far: Standing,
-        patience: Duration,
+        far: Convergence,
+        timeout: Duration,
     ) -> Result<Progress, NotChanged> {
         let (answer, progress) = oneshot::channel();
-        self.inbox.push(Incoming::Progress { version, far, patience, answer });
+        self.inbox.push(Incoming::Progress { version, far, timeout, answer });
         progress.await.map_err(|_| NotChanged::Unknown)
     }
 }
 
 /// The adapter that connects the system group to the rest of the node.
 pub(crate) struct Registry {
-    door: Door<Arrival>,
+    queue: RequestQueue<Arrival>,
     inbox: Inbox,
     asked: BTreeMap<Ticket, oneshot::Sender<Result<Roster, NotChanged>>>,
     next: u64,
 }
 
 impl Registry {
-    pub(crate) fn new(enrolment: &Enrolment) -> Self {
-        let (door, inbox) = (enrolment.door(), enrolment.inbox.clone());
-        Self { door, inbox, asked: BTreeMap::new(), next: 0 }
+    pub(crate) fn new(membership: &MembershipHandle) -> Self {
+        let (queue, inbox) = (membership.queue(), membership.inbox.clone());
+        Self { queue, inbox, asked: BTreeMap::new(), next: 0 }
     }
 
     fn arrived(&mut self, arrival: Arrival) -> RegistrarRequest {
@@ -210,9 +210,9 @@ impl Registry {
     }
 }
 
-impl Front<Registrar> for Registry {
+impl ClientAdapter<Registrar> for Registry {
     fn requests(&mut self, requests: &mut Vec<RegistrarRequest>) {
-        requests.extend(self.door.take().into_iter().map(|arrival| self.arrived(arrival)));
+        requests.extend(self.queue.take().into_iter().map(|arrival| self.arrived(arrival)));
     }
 
     fn reply(&mut self, reply: RegistrarReply) {

@@ -10,7 +10,7 @@ use quorate_raft::{Replica, Timing};
 
 use crate::config::{ConfigError, ServeConfig};
 use crate::data_dir::{DataDir, random_u64};
-use crate::group::{Hosted, Inspect, Overseer};
+use crate::group::{GroupMonitor, Hosted, Inspect};
 use crate::node::ServeError;
 use crate::traces::{self, Exporter, Tracer};
 
@@ -18,7 +18,7 @@ use crate::traces::{self, Exporter, Tracer};
 pub(crate) type AllRecovered = BTreeMap<GroupId, Recovered>;
 
 /// Tracks the groups that were recovered from disk and those that have already been started.
-pub(crate) struct Restored<'c> {
+pub(crate) struct GroupBuilder<'c> {
     config: &'c ServeConfig,
     raft: quorate_raft::Config,
     cluster_id: u64,
@@ -28,7 +28,7 @@ pub(crate) struct Restored<'c> {
     hosted: Vec<Box<dyn Hosted>>,
 }
 
-impl<'c> Restored<'c> {
+impl<'c> GroupBuilder<'c> {
     pub(crate) fn new(
         config: &'c ServeConfig,
         data_dir: &DataDir,
@@ -41,7 +41,8 @@ impl<'c> Restored<'c> {
             }
             None => None,
         };
-        let (raft, cluster_id) = (config.raft(data_dir.life()), data_dir.identity().cluster.0);
+        let (raft, cluster_id) =
+            (config.raft(data_dir.incarnation()), data_dir.identity().cluster.0);
         Ok(Self { config, raft, cluster_id, recovered, exporter, hosted: Vec::new() })
     }
 
@@ -80,8 +81,8 @@ impl<'c> Restored<'c> {
         adjust(&mut raft.timing);
         let replica = Replica::new(raft, recovered, machine, service, random_u64()?);
         let tracer = name.and_then(|name| self.tracer(name));
-        let overseer = Overseer::new(id, tracer);
-        self.hosted.push(Box::new(Group::new(id, replica, durable, front, overseer)));
+        let monitor = GroupMonitor::new(id, tracer);
+        self.hosted.push(Box::new(Group::new(id, replica, durable, front, monitor)));
         Ok(())
     }
 

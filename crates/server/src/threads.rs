@@ -14,7 +14,7 @@ use tokio::runtime::{Builder, LocalOptions};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::spawn_local;
 
-use crate::inbox::Door;
+use crate::inbox::RequestQueue;
 use crate::permits::Permits;
 
 /// A connection thread blocks once it has queued this many batches for the control thread.
@@ -75,8 +75,8 @@ impl<T: 'static> Remote<T> {
 
     /// Returns a local queue whose items are delivered to the owning thread in batches. Adding an
     /// item never blocks.
-    pub(crate) fn reply_queue<R: Send + 'static>(self, deliver: fn(&Rc<T>, R)) -> Door<R> {
-        Door::with_handler(move |batch| {
+    pub(crate) fn reply_queue<R: Send + 'static>(self, deliver: fn(&Rc<T>, R)) -> RequestQueue<R> {
+        RequestQueue::with_handler(move |batch| {
             self.run(move |value| batch.into_iter().for_each(|reply| deliver(value, reply)));
         })
     }

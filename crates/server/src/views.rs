@@ -7,17 +7,14 @@ use std::rc::Rc;
 
 use quorate_contracts::{GroupId, NodeId};
 use quorate_raft::{Replica, Timing};
-use quorate_views::{
-    LeaseTerms, Role, View, ViewServer as Keeper, ViewServerRequest as KeeperRequest,
-    ViewUpdate as News, Views,
-};
+use quorate_views::{LeaseTerms, Role, View, ViewServer, ViewServerRequest, ViewUpdate, Views};
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 
 use crate::admin::{GroupStatus, NodeStatus};
-use crate::group::{Front, Inspect};
-use crate::inbox::{Door, Inbox};
-use crate::restored::{Restored, first_request};
+use crate::group::{ClientAdapter, Inspect};
+use crate::inbox::{Inbox, RequestQueue};
+use crate::restored::{GroupBuilder, first_request};
 
 pub(crate) const GROUP: GroupId = GroupId(3);
 
@@ -55,36 +52,39 @@ impl ViewStatus {
     }
 }
 
-type Listener = Box<dyn Fn(News)>;
+type Listener = Box<dyn Fn(ViewUpdate)>;
 
 /// The group's client adapter, which also serves as the handle for sending requests to the group.
 #[derive(Clone)]
 pub(crate) struct ViewService {
-    door: Door<KeeperRequest>,
+    queue: RequestQueue<ViewServerRequest>,
     holder: Rc<RefCell<Option<Listener>>>,
 }
 
 impl ViewService {
     pub(crate) fn new(inbox: &Inbox) -> Self {
-        Self { door: Door::new(GROUP, inbox.clone()), holder: Rc::default() }
+        Self { queue: RequestQueue::new(GROUP, inbox.clone()), holder: Rc::default() }
     }
 
-    pub(crate) fn host(self, node: NodeId, groups: &mut Restored<'_>) -> io::Result<()> {
-        let keeper = Keeper::new(node, LeaseTerms::default(), first_request()?);
-        groups.host_timed((GROUP, None), (Views::default(), keeper), self, hasten)
+    pub(crate) fn host(self, node: NodeId, groups: &mut GroupBuilder<'_>) -> io::Result<()> {
+        let keeper = ViewServer::new(node, LeaseTerms::default(), first_request()?);
+        groups.host_timed((GROUP, None), (Views::default(), keeper), self, shorten_election_timeout)
     }
 
     /// Registers the component that holds this node's lease. The component may run on another
     /// thread. Only one can be registered, because a lease renewal acknowledges views on behalf of
     /// the whole node.
-    pub(crate) fn connect(&self, hear: impl Fn(News) + 'static) -> mpsc::Sender<KeeperRequest> {
+    pub(crate) fn connect(
+        &self,
+        hear: impl Fn(ViewUpdate) + 'static,
+    ) -> mpsc::Sender<ViewServerRequest> {
         let earlier = self.holder.replace(Some(Box::new(hear)));
         assert!(earlier.is_none(), "a node has one lease holder");
         let (sender, mut requests) = mpsc::channel(REQUESTS_MAX);
-        let door = self.door.clone();
+        let queue = self.queue.clone();
         tokio::task::spawn_local(async move {
             while let Some(request) = requests.recv().await {
-                door.push(request);
+                queue.push(request);
             }
         });
         sender
@@ -94,26 +94,26 @@ impl ViewService {
 /// Shortens the group's election timeout. An unresponsive leader must be replaced before the leases
 /// that it granted expire, or else no node can serve reads. An unnecessary election does little
 /// harm in this group, because leases stay valid during an election.
-pub(crate) fn hasten(timing: &mut Timing) {
+pub(crate) fn shorten_election_timeout(timing: &mut Timing) {
     timing.election_min =
         (timing.election_min * 3 / 10).max(3 * timing.heartbeat).min(timing.election_min);
     timing.election_max = timing.election_min * 3 / 2;
 }
 
-impl Front<Keeper> for ViewService {
-    fn requests(&mut self, requests: &mut Vec<KeeperRequest>) {
-        requests.extend(self.door.take());
+impl ClientAdapter<ViewServer> for ViewService {
+    fn requests(&mut self, requests: &mut Vec<ViewServerRequest>) {
+        requests.extend(self.queue.take());
     }
 
-    fn reply(&mut self, news: News) {
+    fn reply(&mut self, news: ViewUpdate) {
         if let Some(hear) = &*self.holder.borrow() {
             hear(news);
         }
     }
 }
 
-impl Inspect<Keeper> for ViewService {
-    fn report(&self, replica: &Replica<Keeper>, status: &mut NodeStatus) {
+impl Inspect<ViewServer> for ViewService {
+    fn report(&self, replica: &Replica<ViewServer>, status: &mut NodeStatus) {
         let views = replica.machine().all();
         status.views = views.iter().map(|(name, view)| ViewStatus::new(name, view)).collect();
         if !views.is_empty() {

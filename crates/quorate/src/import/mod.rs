@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use clap::{Args, Subcommand};
 use quorate_contracts::{ClusterId, GroupId, NodeId};
 use quorate_etcd::store::Store;
-use quorate_server::{FoundError, Foundation, REDIS_CHAIN, ZooCfg, absolute, random_u64};
+use quorate_server::{Bootstrap, BootstrapError, REDIS_CHAIN, ZooCfg, absolute, random_u64};
 use quorate_zk::command::Zxid;
 use quorate_zk::import::{Difference, ImportedTree, compare};
 use quorate_zk::tree::{StartPosition, Tree};
@@ -268,8 +268,8 @@ fn found(
     tree: Option<&mut Tree>,
     store: Option<&mut Store>,
     redis: Option<&mut quorate_redis::Store>,
-) -> Result<(), FoundError> {
-    let mut foundation = Foundation::begin(cluster, directories)?;
+) -> Result<(), BootstrapError> {
+    let mut foundation = Bootstrap::begin(cluster, directories)?;
     if let Some(tree) = tree {
         foundation.add(GroupId::COORDINATION, tree)?;
     }
@@ -282,10 +282,10 @@ fn found(
     foundation.seal()
 }
 
-fn explain_found(error: FoundError) -> Failure {
+fn explain_found(error: BootstrapError) -> Failure {
     let what = "create a cluster";
     match error {
-        FoundError::DataDir(error) => explain_data_dir(what, error),
+        BootstrapError::DataDir(error) => explain_data_dir(what, error),
         error => {
             let help = "is there free space? remove the unfinished directories and try again";
             Failure::new(Kind::Data, what, error, help)

@@ -25,7 +25,7 @@ use axum::http::{StatusCode, header};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
-use quorate_server::{ClusterStatus, MemberListed, NodeStatus, dashboard_file, stranger};
+use quorate_server::{ClusterStatus, MemberListed, NodeStatus, cross_site_error, dashboard_file};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::sync::{Mutex, mpsc, oneshot};
@@ -248,7 +248,7 @@ async fn want_key(State(key): State<Arc<str>>, request: Request, next: Next) -> 
 }
 
 async fn refuse_other_sites(request: Request, next: Next) -> Response {
-    match stranger(request.headers(), &[]) {
+    match cross_site_error(request.headers(), &[]) {
         None => next.run(request).await,
         Some(cause) => answer(StatusCode::FORBIDDEN, json!({ "error": cause })),
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use quorate_etcd::messages::etcdserverpb::AlarmType;
-use quorate_server::{GroupStatus, NodeStatus, RoomName, ServicesStatus};
+use quorate_server::{DiskState, GroupStatus, NodeStatus, ServicesStatus};
 
 use super::nodes::Row;
 use super::{chain, files};
@@ -86,7 +86,7 @@ fn state(row: &Row, status: &NodeStatus) -> Cell {
         _ if row.removed => Cell::new("removed", Tone::Odd),
         status if !status.serves_all() => Cell::new("not serving", Tone::Bad),
         status if status.leaderless().next().is_some() => Cell::new("no leader", Tone::Bad),
-        status if status.room != RoomName::Enough => Cell::new("disk full", Tone::Bad),
+        status if status.room != DiskState::Enough => Cell::new("disk full", Tone::Bad),
         status if chain::trouble(status).is_some() => Cell::new("no Redis", Tone::Odd),
         _ => Cell::new("serves", Tone::Good),
     }
@@ -248,9 +248,9 @@ fn missing(rows: &[Row]) -> Vec<String> {
 /// Warns about a full disk.
 fn room(status: &NodeStatus) -> Option<String> {
     let what = match status.room {
-        RoomName::Enough => return None,
-        RoomName::Little => "it refuses new writes",
-        RoomName::Reserve => "it takes no new entries and only votes",
+        DiskState::Enough => return None,
+        DiskState::Little => "it refuses new writes",
+        DiskState::Reserve => "it takes no new entries and only votes",
     };
     let free = status.disk_free_bytes.map_or(String::new(), |free| format!(", {free} bytes free"));
     Some(format!(
@@ -332,7 +332,7 @@ n2 knows no leader for kv: writes wait until a majority of the members is up and
     fn a_full_disk_is_named_under_the_table() {
         let mut full = row(2, vec![]);
         full.status.iter_mut().for_each(|status| {
-            (status.room, status.disk_free_bytes) = (RoomName::Little, Some(4_096));
+            (status.room, status.disk_free_bytes) = (DiskState::Little, Some(4_096));
         });
         let table = text(&[row(1, vec![]), full], false);
         let lines: Vec<&str> = table.lines().filter(|line| line.contains("is full")).collect();

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_server::{Figures, NodeStatus, seconds_between};
+use quorate_server::{NodeStatus, Stats, seconds_between};
 use serde::{Deserialize, Serialize};
 
 /// One sample of a node.
@@ -49,7 +49,7 @@ pub(super) struct ClientCounts {
 pub(super) struct NodeRates {
     pub(super) node: String,
     #[serde(flatten)]
-    pub(super) did: Figures,
+    pub(super) did: Stats,
 }
 
 /// A client's rates.
@@ -78,7 +78,7 @@ pub(super) struct ClientRates {
 /// are filled in.
 pub(super) fn of_node(now: &Sample, before: Option<&Sample>) -> Option<NodeRates> {
     let before = before.and_then(|before| before.status.as_ref());
-    let did = Figures::between(now.status.as_ref()?, before);
+    let did = Stats::between(now.status.as_ref()?, before);
     Some(NodeRates { node: now.node.clone(), did })
 }
 

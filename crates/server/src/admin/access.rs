@@ -235,7 +235,7 @@ impl Access {
     fn caller(&self, headers: &HeaderMap, peer: Option<&Peer>) -> Option<Caller> {
         let anybody = |role| Caller { role, name: ANYBODY.to_owned() };
         let Some(rules) = &self.rules else { return Some(anybody(Role::Admin)) };
-        if let Some(token) = shown_token(headers) {
+        if let Some(token) = token_of(headers) {
             // Reject an invalid token instead of falling back to anonymous access.
             return self.tokens.as_ref()?.owner(&token);
         }
@@ -254,7 +254,7 @@ impl Access {
 
 /// Extracts the token from a request. It is either a bearer token or the password in HTTP Basic
 /// authentication, in which case the user name is ignored.
-pub(crate) fn shown_token(headers: &HeaderMap) -> Option<String> {
+pub(crate) fn token_of(headers: &HeaderMap) -> Option<String> {
     let (scheme, value) = headers.get(header::AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
     if scheme.eq_ignore_ascii_case("bearer") {
         return Some(value.trim().to_owned());

@@ -13,14 +13,14 @@ use tokio::sync::oneshot;
 
 use super::{GroupStatus, NodeStatus};
 use crate::calls::{self, Answered, Ask};
-use crate::inbox::{Door, Inbox};
-use crate::members::Known;
+use crate::inbox::{Inbox, RequestQueue};
+use crate::members::KnownMembers;
 use crate::services::client_addresses;
 
 /// How long to wait for another member's status. The timeout is short because the dashboard must
 /// show within two seconds that a member is down.
-pub(crate) const STATUS_PATIENCE: Duration = Duration::from_millis(700);
-const LEAD_PATIENCE: Duration = Duration::from_secs(4);
+pub(crate) const STATUS_TIMEOUT: Duration = Duration::from_millis(700);
+const LEAD_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// The status of a cluster, as one node sees it.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -75,14 +75,14 @@ pub(crate) fn reachable(listens: &str, member: &str) -> String {
 
 /// Sends calls to the other members.
 #[derive(Clone)]
-pub(crate) struct Others {
+pub(crate) struct MemberClient {
     pub(crate) own: NodeId,
-    pub(crate) members: Known,
+    pub(crate) members: KnownMembers,
     pub(crate) inbox: Inbox,
-    pub(crate) calls: Door<calls::Arrival>,
+    pub(crate) calls: RequestQueue<calls::Arrival>,
 }
 
-impl Others {
+impl MemberClient {
     /// Fetches every member's status in parallel.
     pub(super) async fn cluster(&self) -> ClusterStatus {
         let (began, roster) = (std::time::Instant::now(), self.members.roster());
@@ -90,7 +90,7 @@ impl Others {
             .members
             .keys()
             .filter(|member| **member != self.own)
-            .map(|member| (*member, self.ask(*member, Ask::Status, STATUS_PATIENCE)))
+            .map(|member| (*member, self.ask(*member, Ask::Status, STATUS_TIMEOUT)))
             .collect();
         let listed = roster.members.iter().map(|(id, member)| (id.0, member.into()));
         let mut cluster = ClusterStatus { members: listed.collect(), ..ClusterStatus::default() };
@@ -157,7 +157,7 @@ impl Others {
             return calls::lead(&self.inbox, group, to).await.map(drop);
         }
         let ask = Ask::Lead { group, to };
-        let answered = self.ask(leader, ask, LEAD_PATIENCE).await;
+        let answered = self.ask(leader, ask, LEAD_TIMEOUT).await;
         let answered = answered.unwrap_or(Err(Failure::NotReached));
         answered.map(drop).map_err(|failure| explain(leader, failure))
     }
@@ -167,10 +167,10 @@ impl Others {
         &self,
         to: NodeId,
         ask: Ask,
-        patience: Duration,
+        timeout: Duration,
     ) -> oneshot::Receiver<Answered> {
         let (answer, answered) = oneshot::channel();
-        self.calls.push(calls::Arrival::Ask { to, ask, patience, answer });
+        self.calls.push(calls::Arrival::Ask { to, ask, timeout, answer });
         answered
     }
 }

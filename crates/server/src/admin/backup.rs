@@ -22,12 +22,12 @@ use quorate_contracts::{EntryId, GroupId, LogIndex, SnapshotInput};
 use quorate_storage::finished_name;
 use tokio::sync::{mpsc, oneshot};
 
-use super::{Administrators, Question, Silent, json_type};
+use super::{AdminHandle, Question, Silent, json_type};
 use crate::services;
 
 /// How long to wait for a snapshot. The timeout is long because snapshot writes are throttled to
 /// leave disk bandwidth for the log.
-const PATIENCE: Duration = Duration::from_secs(600);
+const TIMEOUT: Duration = Duration::from_secs(600);
 const PIECE_BYTES: usize = 256 << 10;
 /// How many chunks to read ahead when the client is slower than the disk.
 const PIECES_AHEAD: usize = 4;
@@ -59,17 +59,16 @@ impl Backups {
 }
 
 /// Takes a snapshot of each service and streams the snapshot files to the client.
-pub(super) async fn give(State(administrators): State<Administrators>) -> Result<Response, Silent> {
-    if let Err(behind) = administrators.catch_up().await? {
+pub(super) async fn give(State(admin): State<AdminHandle>) -> Result<Response, Silent> {
+    if let Err(behind) = admin.catch_up().await? {
         return Ok(behind.into_response());
     }
-    let status = Box::new(administrators.status().await?);
+    let status = Box::new(admin.status().await?);
     let groups = services::groups().map(|group| group.id).rev();
     let groups = groups.filter(|group| status.groups.iter().any(|running| running.id == group.0));
     // Start all snapshots together, so that they are taken at nearly the same time.
-    let taken: Vec<_> =
-        groups.map(|group| tokio::spawn(administrators.clone().snapshot(group))).collect();
-    let others = administrators.ask_patiently(PATIENCE, |answer| Question::BackUp(status, answer));
+    let taken: Vec<_> = groups.map(|group| tokio::spawn(admin.clone().snapshot(group))).collect();
+    let others = admin.ask_within(TIMEOUT, |answer| Question::BackUp(status, answer));
     let mut files = match others.await? {
         Ok(files) => files,
         Err(error) => {
@@ -84,7 +83,7 @@ pub(super) async fn give(State(administrators): State<Administrators>) -> Result
     Ok(Body::new(body).into_response())
 }
 
-impl Administrators {
+impl AdminHandle {
     /// Takes a new snapshot of a group and opens the file.
     async fn snapshot(self, group: GroupId) -> Result<File, Silent> {
         // An open file stays readable even if the next snapshot replaces it.
@@ -93,7 +92,7 @@ impl Administrators {
 
     /// Takes a snapshot of a group and returns its path. The snapshot file stays on disk.
     pub(crate) async fn take_snapshot(&self, group: GroupId) -> Result<PathBuf, Silent> {
-        let taken = self.ask_patiently(PATIENCE, |taken| Question::Snapshot(group, taken)).await?;
+        let taken = self.ask_within(TIMEOUT, |taken| Question::Snapshot(group, taken)).await?;
         Ok(self.log.join(finished_name(group, taken)))
     }
 }

@@ -19,12 +19,12 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 use tokio_rustls::TlsAcceptor;
 
-use crate::tls::renewal::Renewed;
+use crate::tls::renewal::Reloadable;
 use crate::tls::subject;
-use crate::tls::unsecured::Unsecured;
+use crate::tls::unsecured::HandshakeFailures;
 
 /// The TLS handshake timeout.
-const HANDSHAKE_PATIENCE: Duration = Duration::from_secs(10);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The maximum number of concurrent handshakes. Further connections wait.
 const HANDSHAKES_MAX: usize = 64;
 /// How long to wait after `accept` fails. The usual cause is that the process has run out of file
@@ -46,22 +46,22 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> Wire for T {}
 /// Serves connections forever. A slow handshake does not block others.
 pub(super) async fn serve(
     listener: TcpListener,
-    tls: Option<Renewed<ServerConfig>>,
+    tls: Option<Reloadable<ServerConfig>>,
     router: Router,
 ) {
     let places = Arc::new(Semaphore::new(HANDSHAKES_MAX));
-    let unsecured = Arc::new(Unsecured::new("an administrator"));
+    let failures = Arc::new(HandshakeFailures::new("an administrator"));
     loop {
         let Ok(place) = places.clone().acquire_owned().await else { return };
         match listener.accept().await {
             Ok((stream, address)) => {
-                let (tls, router, unsecured) = (tls.clone(), router.clone(), unsecured.clone());
+                let (tls, router, failures) = (tls.clone(), router.clone(), failures.clone());
                 tokio::spawn(async move {
                     let welcomed = welcome(stream, address, tls).await;
                     drop(place);
                     match welcomed {
                         Ok((stream, peer)) => answer(stream, peer, router).await,
-                        Err(reason) => unsecured.tell(address, &reason),
+                        Err(reason) => failures.tell(address, &reason),
                     }
                 });
             }
@@ -76,14 +76,14 @@ pub(super) async fn serve(
 async fn welcome(
     stream: TcpStream,
     address: SocketAddr,
-    tls: Option<Renewed<ServerConfig>>,
+    tls: Option<Reloadable<ServerConfig>>,
 ) -> io::Result<(Box<dyn Wire>, Peer)> {
     stream.set_nodelay(true)?;
     let Some(tls) = tls else {
         return Ok((Box::new(stream), Peer { address, subject: None }));
     };
     let shaken = TlsAcceptor::from(tls.current()).accept(stream);
-    let stream = tokio::time::timeout(HANDSHAKE_PATIENCE, shaken).await??;
+    let stream = tokio::time::timeout(HANDSHAKE_TIMEOUT, shaken).await??;
     let certificate = stream.get_ref().1.peer_certificates().and_then(|all| all.first());
     let subject = certificate.and_then(subject).map(Into::into);
     Ok((Box::new(stream), Peer { address, subject }))

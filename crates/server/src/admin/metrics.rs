@@ -3,7 +3,7 @@
 
 use std::fmt::{self, Display, Write};
 
-use super::{GroupStatus, NodeStatus, RoomName};
+use super::{DiskState, GroupStatus, NodeStatus};
 use crate::services::Services;
 use crate::tls::renewal::CertificateStatus;
 use crate::traces::SpanCounts;
@@ -28,7 +28,7 @@ fn add(metrics: &mut Metrics, status: &NodeStatus) {
     metrics.counter("quorate_log_fdatasyncs_total", "fdatasyncs of the log", status.fdatasyncs);
     metrics.counter("quorate_log_entries_total", "entries written to the log", status.log_entries);
     metrics.counter("quorate_log_bytes_total", "bytes written to the log", status.log_bytes);
-    let full = status.room != RoomName::Enough;
+    let full = status.room != DiskState::Enough;
     metrics.gauge(
         "quorate_disk_full",
         "1 while writes are refused because the disk is full",

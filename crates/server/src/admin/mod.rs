@@ -39,18 +39,19 @@ use tokio::net::TcpListener;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::dashboard::{
-    self, Author, DashboardEdits, Gathered, Look, Looking, Made, NotMade, Teller, Wanted,
+    self, Author, DashboardEdits, EditError, EditResult, Gathered, PendingQuery, Query, Reporter,
+    Wanted,
 };
 use crate::inbox::Incoming;
 use crate::services::{self, Services};
-use crate::tls::renewal::{Certificates, Renewed};
+use crate::tls::renewal::{Certificates, Reloadable};
 pub use asking::{ClusterStatus, MemberListed};
-pub(crate) use asking::{Others, STATUS_PATIENCE, reachable};
+pub(crate) use asking::{MemberClient, STATUS_TIMEOUT, reachable};
 pub(crate) use backup::{Backups, refuse as refuse_backup};
 pub(crate) use metrics::Metrics;
-pub use status::{ClientsStatus, GroupStatus, NodeStatus, RoomName};
+pub use status::{ClientsStatus, DiskState, GroupStatus, NodeStatus};
 
-pub(crate) use access::{Access, Caller, Tokens, shown_token};
+pub(crate) use access::{Access, Caller, Tokens, token_of};
 pub use access::{AdminAccess, Role, token_line};
 pub(crate) use entrance::Peer;
 use up_to_date::Behind;
@@ -60,9 +61,9 @@ pub(crate) const PUBLISHED: &str = "admin";
 
 /// The maximum number of queries that can be queued for the event loop.
 const QUESTIONS_MAX: usize = 64;
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 /// How long to wait for an edit. This is longer than the edit's own timeout.
-const EDIT_PATIENCE: Duration = Duration::from_secs(12);
+const EDIT_TIMEOUT: Duration = Duration::from_secs(12);
 
 /// A query from a handler to the event loop.
 enum Question {
@@ -73,14 +74,14 @@ enum Question {
     UpToDate(oneshot::Sender<Result<(), Behind>>),
     Snapshot(GroupId, oneshot::Sender<EntryId>),
     BackUp(Box<NodeStatus>, oneshot::Sender<std::io::Result<Vec<std::fs::File>>>),
-    Look(GroupId, Looking),
+    Query(GroupId, PendingQuery),
     Gather(Wanted, oneshot::Sender<Gathered>),
-    Edit(serde_json::Value, Author, oneshot::Sender<Made>),
+    Edit(serde_json::Value, Author, oneshot::Sender<EditResult>),
 }
 
 /// The handle that HTTP handlers use to query the event loop.
 #[derive(Clone)]
-pub(crate) struct Administrators {
+pub(crate) struct AdminHandle {
     questions: mpsc::Sender<Question>,
     /// The directory that holds the snapshots.
     log: PathBuf,
@@ -97,24 +98,24 @@ impl IntoResponse for Silent {
     }
 }
 
-impl Administrators {
+impl AdminHandle {
     /// Starts the task that answers the handlers' queries.
     pub(crate) fn start(
-        teller: Teller,
+        reporter: Reporter,
         services: Services,
         log: PathBuf,
         certificates: Certificates,
     ) -> Self {
         let (sender, questions) = mpsc::channel(QUESTIONS_MAX);
-        tokio::task::spawn_local(pass_on(questions, teller, services));
+        tokio::task::spawn_local(pass_on(questions, reporter, services));
         Self { questions: sender, log, certificates }
     }
 
     /// Serves the admin port until the node stops.
-    pub(crate) async fn serve(self, listener: TcpListener, doors: AdminDoors) {
+    pub(crate) async fn serve(self, listener: TcpListener, queues: AdminOptions) {
         let is_local = listener.local_addr().is_ok_and(|address| address.ip().is_loopback());
-        let tls = doors.tls.clone();
-        entrance::serve(listener, tls, router(self, doors, is_local)).await;
+        let tls = queues.tls.clone();
+        entrance::serve(listener, tls, router(self, queues, is_local)).await;
     }
 
     /// Serves the metrics port. Any Host header is accepted, because scrapers may reach the node
@@ -122,7 +123,7 @@ impl Administrators {
     pub(crate) async fn serve_metrics(
         self,
         listener: TcpListener,
-        tls: Option<Renewed<ServerConfig>>,
+        tls: Option<Reloadable<ServerConfig>>,
     ) {
         let router = Router::new().route("/metrics", get(give_metrics)).with_state(self);
         entrance::serve(listener, tls, router).await;
@@ -142,11 +143,11 @@ impl Administrators {
     pub(crate) async fn look(
         &self,
         group: GroupId,
-        look: Look,
+        look: Query,
     ) -> Result<Option<serde_json::Value>, Silent> {
-        let (looking, shown) = Looking::at(look);
-        self.questions.try_send(Question::Look(group, looking)).map_err(|_| Silent)?;
-        match tokio::time::timeout(PATIENCE, shown).await {
+        let (pending, shown) = PendingQuery::at(look);
+        self.questions.try_send(Question::Query(group, pending)).map_err(|_| Silent)?;
+        match tokio::time::timeout(TIMEOUT, shown).await {
             Ok(shown) => Ok(shown.ok()),
             Err(_) => Err(Silent),
         }
@@ -158,10 +159,10 @@ impl Administrators {
     }
 
     /// Applies a dashboard edit.
-    pub(crate) async fn edit(&self, edit: serde_json::Value, author: Author) -> Made {
+    pub(crate) async fn edit(&self, edit: serde_json::Value, author: Author) -> EditResult {
         let ask = |made| Question::Edit(edit, author, made);
-        let made = self.ask_patiently(EDIT_PATIENCE, ask).await;
-        made.unwrap_or(Err(NotMade::Unknown))
+        let made = self.ask_within(EDIT_TIMEOUT, ask).await;
+        made.unwrap_or(Err(EditError::Unknown))
     }
 
     /// The directory that holds the log and the snapshots.
@@ -173,25 +174,25 @@ impl Administrators {
         &self,
         question: impl FnOnce(oneshot::Sender<T>) -> Question,
     ) -> Result<T, Silent> {
-        self.ask_patiently(PATIENCE, question).await
+        self.ask_within(TIMEOUT, question).await
     }
 
-    async fn ask_patiently<T>(
+    async fn ask_within<T>(
         &self,
-        patience: Duration,
+        timeout: Duration,
         question: impl FnOnce(oneshot::Sender<T>) -> Question,
     ) -> Result<T, Silent> {
         let (sender, receiver) = oneshot::channel();
         self.questions.try_send(question(sender)).map_err(|_| Silent)?;
-        match tokio::time::timeout(patience, receiver).await {
+        match tokio::time::timeout(timeout, receiver).await {
             Ok(Ok(answer)) => Ok(answer),
             _ => Err(Silent),
         }
     }
 }
 
-async fn pass_on(mut questions: mpsc::Receiver<Question>, teller: Teller, services: Services) {
-    let others = teller.others().clone();
+async fn pass_on(mut questions: mpsc::Receiver<Question>, reporter: Reporter, services: Services) {
+    let others = reporter.others().clone();
     while let Some(question) = questions.recv().await {
         match question {
             Question::Status(answer) => others.inbox.push(Incoming::Status(answer)),
@@ -210,10 +211,10 @@ async fn pass_on(mut questions: mpsc::Receiver<Question>, teller: Teller, servic
             Question::Snapshot(group, taken) => {
                 others.inbox.push(Incoming::TakeSnapshot(group, taken));
             }
-            Question::Look(group, looking) => others.inbox.push(Incoming::Look(group, looking)),
+            Question::Query(group, pending) => others.inbox.push(Incoming::Query(group, pending)),
             Question::Gather(wanted, answer) => {
-                let teller = teller.clone();
-                tokio::task::spawn_local(async move { answer.send(teller.gather(wanted).await) });
+                let reporter = reporter.clone();
+                tokio::task::spawn_local(async move { answer.send(reporter.gather(wanted).await) });
             }
             Question::Cluster(answer) => {
                 let others = others.clone();
@@ -240,7 +241,7 @@ async fn pass_on(mut questions: mpsc::Receiver<Question>, teller: Teller, servic
 }
 
 /// The settings of the admin port.
-pub(crate) struct AdminDoors {
+pub(crate) struct AdminOptions {
     /// The host names that the port accepts, in addition to IP addresses and `localhost`.
     pub(crate) names: Vec<String>,
     /// Whether the dashboard shows the services' data.
@@ -250,16 +251,16 @@ pub(crate) struct AdminDoors {
     /// Who can edit the services' data.
     pub(crate) edits: DashboardEdits,
     /// The TLS configuration, if any.
-    pub(crate) tls: Option<Renewed<ServerConfig>>,
+    pub(crate) tls: Option<Reloadable<ServerConfig>>,
     /// Access control.
     pub(crate) access: Arc<Access>,
 }
 
-fn router(administrators: Administrators, doors: AdminDoors, is_local: bool) -> Router {
+fn router(admin: AdminHandle, queues: AdminOptions, is_local: bool) -> Router {
     // A backup bypasses all access control lists, so allow it only on loopback or with
     // authentication.
-    let may_back_up = is_local || doors.access.is_guarded();
-    let dashboard = dashboard::router(administrators.clone(), &doors, may_back_up);
+    let may_back_up = is_local || queues.access.is_guarded();
+    let dashboard = dashboard::router(admin.clone(), &queues, may_back_up);
     let backup = if may_back_up { get(backup::give) } else { get(backup::refuse) };
     let of_services = services::ALL.iter().map(|service| service.admin_routes(may_back_up));
     of_services
@@ -274,27 +275,27 @@ fn router(administrators: Administrators, doors: AdminDoors, is_local: bool) -> 
             let text = "{\"error\":\"there are / (the dashboard), /status, /cluster, /health, /metrics, /backup, /commands and POST /lead/ID\"}";
             (StatusCode::NOT_FOUND, json_type(), text)
         })
-        .with_state(administrators)
+        .with_state(admin)
         .merge(dashboard)
-        .layer(middleware::from_fn_with_state(doors.access, access::let_in))
-        .layer(middleware::from_fn_with_state(doors.names, refuse_other_sites))
+        .layer(middleware::from_fn_with_state(queues.access, access::let_in))
+        .layer(middleware::from_fn_with_state(queues.names, refuse_other_sites))
 }
 
-async fn give_status(State(administrators): State<Administrators>) -> Result<Response, Silent> {
-    let status = administrators.status().await?;
+async fn give_status(State(admin): State<AdminHandle>) -> Result<Response, Silent> {
+    let status = admin.status().await?;
     Ok((json_type(), serde_json::to_string(&status).unwrap_or_default()).into_response())
 }
 
-async fn give_cluster(State(administrators): State<Administrators>) -> Result<Response, Silent> {
-    let cluster = administrators.cluster().await?;
+async fn give_cluster(State(admin): State<AdminHandle>) -> Result<Response, Silent> {
+    let cluster = admin.cluster().await?;
     Ok((json_type(), serde_json::to_string(&cluster).unwrap_or_default()).into_response())
 }
 
 async fn give_lead(
-    State(administrators): State<Administrators>,
+    State(admin): State<AdminHandle>,
     Path(id): Path<u64>,
 ) -> Result<Response, Silent> {
-    let done = administrators.ask(|answer| Question::Lead(NodeId(id), answer)).await?;
+    let done = admin.ask(|answer| Question::Lead(NodeId(id), answer)).await?;
     let (code, text) = match done {
         Ok(text) => (StatusCode::OK, serde_json::json!({ "done": text })),
         Err(error) => (StatusCode::CONFLICT, serde_json::json!({ "error": error })),
@@ -302,16 +303,16 @@ async fn give_lead(
     Ok((code, json_type(), text.to_string()).into_response())
 }
 
-async fn give_health(State(administrators): State<Administrators>) -> Response {
-    match administrators.status().await {
+async fn give_health(State(admin): State<AdminHandle>) -> Response {
+    match admin.status().await {
         Ok(status) if status.serves_all() => (json_type(), "{\"healthy\":true}").into_response(),
         _ => (StatusCode::SERVICE_UNAVAILABLE, json_type(), "{\"healthy\":false}").into_response(),
     }
 }
 
-async fn give_metrics(State(administrators): State<Administrators>) -> Result<Response, Silent> {
-    let status = Box::new(administrators.status().await?);
-    let text = administrators.ask(|answer| Question::Metrics(status, answer)).await?;
+async fn give_metrics(State(admin): State<AdminHandle>) -> Result<Response, Silent> {
+    let status = Box::new(admin.status().await?);
+    let text = admin.ask(|answer| Question::Metrics(status, answer)).await?;
     Ok(([(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], text).into_response())
 }
 
@@ -326,7 +327,7 @@ async fn refuse_other_sites(
     request: Request,
     next: Next,
 ) -> Response {
-    match stranger(request.headers(), &names) {
+    match cross_site_error(request.headers(), &names) {
         None => next.run(request).await,
         Some(cause) => {
             let text = serde_json::json!({ "error": cause }).to_string();
@@ -338,13 +339,13 @@ async fn refuse_other_sites(
 /// Returns an error message if a browser sent the request from another site. Use this check on
 /// ports that accept any host name. Requests without an Origin header pass, because only browsers
 /// send that header.
-pub(crate) fn other_site(headers: &HeaderMap, names: &[String]) -> Option<&'static str> {
-    headers.get(header::ORIGIN).and_then(|_| stranger(headers, names))
+pub(crate) fn cross_origin_error(headers: &HeaderMap, names: &[String]) -> Option<&'static str> {
+    headers.get(header::ORIGIN).and_then(|_| cross_site_error(headers, names))
 }
 
 /// Returns an error message if the request comes from another site or may be a DNS rebinding
 /// attack. The Host header must be an IP address, `localhost` or one of `names`.
-pub fn stranger(headers: &HeaderMap, names: &[String]) -> Option<&'static str> {
+pub fn cross_site_error(headers: &HeaderMap, names: &[String]) -> Option<&'static str> {
     let text = |name| headers.get(name).and_then(|value| value.to_str().ok());
     let text_of = |name| headers.get(name).map_or("", |value| value.to_str().unwrap_or_default());
     let host = text(header::HOST).unwrap_or_default();
@@ -407,7 +408,7 @@ mod tests {
             ("localhost:8080", Some("http://evil.example"), false),
             ("localhost:8080", Some("null"), false),
         ] {
-            let refused = stranger(&headers(host, origin), &names);
+            let refused = cross_site_error(&headers(host, origin), &names);
             assert_eq!(refused.is_none(), answered, "{host} from {origin:?}");
         }
     }
@@ -426,7 +427,7 @@ mod tests {
             let mut headers = headers("localhost:8080", None);
             headers.insert("sec-fetch-site", site.parse().unwrap());
             headers.insert("sec-fetch-mode", mode.parse().unwrap());
-            assert_eq!(stranger(&headers, &[]).is_none(), answered, "{site} {mode}");
+            assert_eq!(cross_site_error(&headers, &[]).is_none(), answered, "{site} {mode}");
         }
     }
 }

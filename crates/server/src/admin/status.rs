@@ -1,6 +1,6 @@
 //! A node's status, as reported by `GET /status`, `quorate status` and the metrics.
 
-use quorate_contracts::{DiskSpace as Room, GroupId, NodeId, Time};
+use quorate_contracts::{DiskSpace, GroupId, NodeId, Time};
 use quorate_raft::{FollowerView, Raft, RoleName, Status};
 use serde::{Deserialize, Serialize};
 
@@ -34,7 +34,7 @@ pub struct NodeStatus {
     /// Bytes written to the log since startup.
     pub log_bytes: u64,
     /// Whether the log has enough disk space.
-    pub room: RoomName,
+    pub room: DiskState,
     /// Free bytes on the log's disk, if known.
     pub disk_free_bytes: Option<u64>,
     /// Disk space that the log has reserved but not used yet.
@@ -89,7 +89,7 @@ pub struct NodeStatus {
 /// The state of the log's disk space, as reported in `/status`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum RoomName {
+pub enum DiskState {
     /// There is enough disk space.
     #[default]
     Enough,
@@ -99,12 +99,12 @@ pub enum RoomName {
     Reserve,
 }
 
-impl From<Room> for RoomName {
-    fn from(room: Room) -> Self {
+impl From<DiskSpace> for DiskState {
+    fn from(room: DiskSpace) -> Self {
         match room {
-            Room::Enough => Self::Enough,
-            Room::Little => Self::Little,
-            Room::Reserve => Self::Reserve,
+            DiskSpace::Enough => Self::Enough,
+            DiskSpace::Little => Self::Little,
+            DiskSpace::Reserve => Self::Reserve,
         }
     }
 }

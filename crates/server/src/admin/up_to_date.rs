@@ -8,11 +8,11 @@ use std::time::Duration;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 
-use super::{Administrators, Question, Silent, json_type};
+use super::{AdminHandle, Question, Silent, json_type};
 use crate::services::Services;
 
 /// The timeout, which is long enough for a leader to be elected and for this node to catch up.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The node could not confirm that it is up to date.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -25,16 +25,16 @@ impl IntoResponse for Behind {
     }
 }
 
-impl Administrators {
+impl AdminHandle {
     /// Waits until this node has every write that was acknowledged before the call.
     pub(crate) async fn catch_up(&self) -> Result<Result<(), Behind>, Silent> {
-        self.ask_patiently(PATIENCE + Duration::from_secs(1), Question::UpToDate).await
+        self.ask_within(TIMEOUT + Duration::from_secs(1), Question::UpToDate).await
     }
 }
 
 /// Waits until every service has all writes that were acknowledged before the call.
 pub(super) async fn catch_up(services: &Services) -> Result<(), Behind> {
-    match tokio::time::timeout(PATIENCE, services.catch_up()).await {
+    match tokio::time::timeout(TIMEOUT, services.catch_up()).await {
         Ok(true) => Ok(()),
         _ => Err(Behind),
     }

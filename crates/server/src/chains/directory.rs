@@ -13,7 +13,7 @@ use quorate_storage::Identity;
 use serde::{Deserialize, Serialize};
 
 use super::ChainName;
-use crate::data_dir::{random_u64, write_aside};
+use crate::data_dir::{random_u64, write_atomically};
 
 /// The directory of a chain replica, which may not exist yet.
 #[derive(Clone, Debug)]
@@ -71,7 +71,7 @@ impl Directory {
     fn create(&self, node: Identity) -> io::Result<Identity> {
         let file = IdentityFile { cluster: node.cluster.0, incarnation: random_u64()? };
         fs::create_dir_all(&self.0)?;
-        write_aside(&self.identity_path(), &serde_json::to_vec(&file)?)?;
+        write_atomically(&self.identity_path(), &serde_json::to_vec(&file)?)?;
         fs::create_dir_all(self.log())?;
         self.0.ancestors().take(2).try_for_each(|directory| File::open(directory)?.sync_all())?;
         Ok(Identity { incarnation: Incarnation(file.incarnation), ..node })
@@ -86,7 +86,7 @@ impl Directory {
     }
 
     /// Moves the files aside for inspection, replacing any that were moved aside earlier.
-    pub(super) fn set_aside(&self, reason: &str) -> io::Result<()> {
+    pub(super) fn quarantine(&self, reason: &str) -> io::Result<()> {
         let aside = self.0.with_extension("discarded");
         tracing::warn!(reason, kept_in = %aside.display(), "discarding this replica's data; it will copy the state from the chain");
         if aside.exists() {

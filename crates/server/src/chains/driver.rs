@@ -9,36 +9,32 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_chain::{
-    Config, LeasedReplica as Leased, LeasedReply, LeasedRequest, Message, Replica,
-};
+use quorate_chain::{Config, LeasedReplica, LeasedReply, LeasedRequest, Message, Replica};
 use quorate_contracts::{
     Incarnation, Input, LogIndex, NodeId, Process, Record, Service, SnapshotInput, SnapshotOutput,
-    Time, When, WireFormat as Wire, WriteMark,
+    Time, When, WireFormat, WriteMark,
 };
-use quorate_node::{GatedProcess as Gated, OutputSink as Outlet};
+use quorate_node::{GatedProcess, OutputSink};
 use quorate_storage::StorageEvent;
-use quorate_views::{
-    Epoch, LeaseTerms, Message as ViewsMessage, Nonce, ViewServerRequest as KeeperRequest,
-};
+use quorate_views::{Epoch, LeaseTerms, Message as ViewsMessage, Nonce, ViewServerRequest};
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::time::Instant;
 
 use super::log::{Durability, Log};
-use super::{ChainName, Directory, Front, Order};
+use super::{ChainAdapter, ChainName, Command, Directory};
 use crate::alarm::Alarm;
 use crate::clock::{since_boot, unix_ms};
 use crate::config::ServeConfig;
 use crate::data_dir::random_u64;
 use crate::inbox::{Inbox, Incoming};
-use crate::members::{Introduction, Members, Traffic, Trust, listen_on_lane};
+use crate::members::{LocalMember, MemberAuth, Members, Traffic, listen_on_lane};
 use crate::views::ViewStatus;
 
 /// How often the driver passes the wall-clock time to the replica and publishes the replica's
 /// status.
 const REPORT_EVERY: Duration = Duration::from_millis(250);
 /// How long a graceful shutdown may take.
-const STOP_PATIENCE: Duration = Duration::from_secs(1);
+const STOP_TIMEOUT: Duration = Duration::from_secs(1);
 /// A round is considered busy if it sends at least this many replies.
 const BUSY_REPLIES: usize = 4;
 /// The maximum number of wake-ups in one round. The limit prevents timers from starving the
@@ -55,13 +51,13 @@ pub(super) struct Setup {
     pub(super) durability: Durability,
     pub(super) replicas_min: usize,
     pub(super) config: ServeConfig,
-    pub(super) introduction: Introduction,
-    pub(super) trust: Trust,
-    pub(super) views: mpsc::Sender<KeeperRequest>,
-    pub(super) bell: Arc<Notify>,
+    pub(super) local_member: LocalMember,
+    pub(super) auth: MemberAuth,
+    pub(super) views: mpsc::Sender<ViewServerRequest>,
+    pub(super) waker: Arc<Notify>,
 }
 
-type Orders = mpsc::UnboundedReceiver<Order>;
+type Commands = mpsc::UnboundedReceiver<Command>;
 
 /// The reason why a replica stopped.
 #[derive(PartialEq, Eq)]
@@ -72,43 +68,43 @@ enum End {
 }
 
 /// Waits until the chain is first used, then runs its replica until the node stops.
-pub(super) async fn run<F: Front>(
+pub(super) async fn run<F: ChainAdapter>(
     setup: &Setup,
-    mut orders: Orders,
+    mut orders: Commands,
     mut front: F,
 ) -> io::Result<()> {
     let mut early = Vec::new();
-    let is_use = |order: &Order| !matches!(order, Order::Members(_));
+    let is_use = |order: &Command| !matches!(order, Command::Members(_));
     while !setup.directory.exists() && !front.has_clients() && !early.iter().any(is_use) {
         match orders.try_recv() {
-            Ok(Order::Stop) => return Ok(()),
+            Ok(Command::Stop) => return Ok(()),
             Ok(order) => early.push(order),
-            Err(_) => setup.bell.notified().await,
+            Err(_) => setup.waker.notified().await,
         }
     }
     let members = Members::new(
-        setup.introduction,
-        setup.trust.clone(),
+        setup.local_member,
+        setup.auth.clone(),
         SILENCE,
         false,
         random_u64()?,
         Traffic::default(),
     );
-    let inbox = Inbox::new(setup.bell.clone());
+    let inbox = Inbox::new(setup.waker.clone());
     loop {
         let mut driver = Driver::start(setup, &members, &inbox, &mut front)?;
-        early.drain(..).for_each(|order| driver.obey(order));
+        early.drain(..).for_each(|order| driver.handle_command(order));
         if driver.run(&mut orders).await? == End::Stopped {
             return Ok(());
         }
         setup
             .directory
-            .set_aside("it has writes that the chain lost when all its replicas stopped")?;
+            .quarantine("it has writes that the chain lost when all its replicas stopped")?;
     }
 }
 
-struct Driver<'a, F: Front> {
-    process: Gated<Leased<F::Service>>,
+struct Driver<'a, F: ChainAdapter> {
+    process: GatedProcess<LeasedReplica<F::Service>>,
     outlets: Outlets<'a, F>,
     inbox: &'a Inbox,
     started: Duration,
@@ -132,7 +128,7 @@ struct Outlets<'a, F> {
     replies: usize,
 }
 
-impl<'a, F: Front> Driver<'a, F> {
+impl<'a, F: ChainAdapter> Driver<'a, F> {
     fn start(
         setup: &'a Setup,
         members: &'a Members,
@@ -147,14 +143,14 @@ impl<'a, F: Front> Driver<'a, F> {
             Default::default(),
             service,
         );
-        let leased = Leased::new(
+        let leased = LeasedReplica::new(
             setup.name.name,
             replica,
             LeaseTerms::default(),
             Nonce(random_u64()? << 32),
         );
         Ok(Self {
-            process: Gated::new(leased, durable),
+            process: GatedProcess::new(leased, durable),
             outlets: Outlets { setup, log, members, front, replies: 0 },
             inbox,
             started: since_boot(),
@@ -166,8 +162,8 @@ impl<'a, F: Front> Driver<'a, F> {
         })
     }
 
-    async fn run(mut self, orders: &mut Orders) -> io::Result<End> {
-        let mut alarm = Alarm::new(self.outlets.setup.bell.clone());
+    async fn run(mut self, orders: &mut Commands) -> io::Result<End> {
+        let mut alarm = Alarm::new(self.outlets.setup.waker.clone());
         loop {
             let due = Instant::now() + self.deadline().since(self.now);
             let is_busy = std::mem::take(&mut self.outlets.replies) >= BUSY_REPLIES;
@@ -191,7 +187,7 @@ impl<'a, F: Front> Driver<'a, F> {
         own.into_iter().chain(self.outlets.log.deadline()).fold(self.report_at, Time::min)
     }
 
-    fn step(&mut self, input: Input<Leased<F::Service>>) {
+    fn step(&mut self, input: Input<LeasedReplica<F::Service>>) {
         self.flush_before_applying();
         self.process.step(self.now, input, &mut self.outlets);
     }
@@ -202,9 +198,9 @@ impl<'a, F: Front> Driver<'a, F> {
         }
     }
 
-    fn round(&mut self, orders: &mut Orders) -> io::Result<()> {
+    fn round(&mut self, orders: &mut Commands) -> io::Result<()> {
         while let Ok(order) = orders.try_recv() {
-            self.obey(order);
+            self.handle_command(order);
         }
         self.read_clock();
         if self.report_at <= self.now {
@@ -238,15 +234,15 @@ impl<'a, F: Front> Driver<'a, F> {
         self.outlets.front.report(self.now, self.replica());
     }
 
-    fn obey(&mut self, order: Order) {
+    fn handle_command(&mut self, order: Command) {
         self.read_clock();
         match order {
-            Order::News(news) => {
+            Command::News(news) => {
                 self.step(Input::Requested(LeasedRequest::News(news)));
                 self.log_view();
             }
-            Order::Members(addresses) => self.outlets.members.dial(addresses),
-            Order::Connection(member, channel) => {
+            Command::Members(addresses) => self.outlets.members.dial(addresses),
+            Command::Connection(member, channel) => {
                 tokio::task::spawn_local(listen_on_lane(
                     *channel,
                     member,
@@ -254,8 +250,8 @@ impl<'a, F: Front> Driver<'a, F> {
                     SILENCE,
                 ));
             }
-            Order::CatchUp(answer) => self.outlets.front.catch_up(answer),
-            Order::Snapshot(answer) => {
+            Command::CatchUp(answer) => self.outlets.front.catch_up(answer),
+            Command::Snapshot(answer) => {
                 let through = self.replica().status().applied.index;
                 self.backups.push((through, answer));
                 self.serve_backups();
@@ -263,9 +259,9 @@ impl<'a, F: Front> Driver<'a, F> {
                     self.step(Input::CompactionRequest { through });
                 }
             }
-            Order::Stop => {
+            Command::Stop => {
                 self.outlets.front.drain();
-                self.stopping = Some((self.now + STOP_PATIENCE, self.now));
+                self.stopping = Some((self.now + STOP_TIMEOUT, self.now));
             }
         }
     }
@@ -281,10 +277,10 @@ impl<'a, F: Front> Driver<'a, F> {
     }
 
     fn receive(&mut self, incoming: Incoming) {
-        let Incoming::Message { line, body, .. } = incoming else { return };
+        let Incoming::Message { inbound, body, .. } = incoming else { return };
         match Message::from_bytes(&body) {
-            Ok(message) => self.step(Input::Received { from: line.member(), message }),
-            Err(reason) => line.refuse(reason),
+            Ok(message) => self.step(Input::Received { from: inbound.member(), message }),
+            Err(reason) => inbound.refuse(reason),
         }
     }
 
@@ -294,11 +290,11 @@ impl<'a, F: Front> Driver<'a, F> {
             if events.is_empty() {
                 return Ok(());
             }
-            events.into_iter().try_for_each(|event| self.hear(event))?;
+            events.into_iter().try_for_each(|event| self.handle_storage_event(event))?;
         }
     }
 
-    fn hear(&mut self, event: StorageEvent) -> io::Result<()> {
+    fn handle_storage_event(&mut self, event: StorageEvent) -> io::Result<()> {
         let chain = self.outlets.setup.name.name;
         match event {
             StorageEvent::Persisted { mark, .. } => {
@@ -343,7 +339,7 @@ impl<'a, F: Front> Driver<'a, F> {
 
     fn leave(&mut self) {
         let Some((end, propose_at)) = self.stopping else { return };
-        self.outlets.log.hurry();
+        self.outlets.log.write_now();
         if propose_at <= self.now && self.can_leave() && !F::is_busy(self.replica().service()) {
             self.stopping = Some((end, self.now + Duration::from_millis(50)));
             self.step(Input::Requested(LeasedRequest::Remove(NodeId(
@@ -360,7 +356,7 @@ impl<'a, F: Front> Driver<'a, F> {
     }
 }
 
-fn replica_config(setup: &Setup, life: Incarnation) -> Config {
+fn replica_config(setup: &Setup, incarnation: Incarnation) -> Config {
     Config {
         writes_min: setup.replicas_min,
         replicas_min: setup.replicas_min.max(2),
@@ -372,12 +368,12 @@ fn replica_config(setup: &Setup, life: Incarnation) -> Config {
             Durability::Memory => usize::MAX,
             _ => setup.config.snapshot_log_bytes as usize,
         },
-        ..Config::new(NodeId(setup.config.node), life)
+        ..Config::new(NodeId(setup.config.node), incarnation)
     }
 }
 
-impl<S: Service, F: Front<Service = S>> Outlet<Leased<S>> for Outlets<'_, F> {
-    fn persist(&mut self, _: &Leased<S>, mark: WriteMark, record: Record) {
+impl<S: Service, F: ChainAdapter<Service = S>> OutputSink<LeasedReplica<S>> for Outlets<'_, F> {
+    fn persist(&mut self, _: &LeasedReplica<S>, mark: WriteMark, record: Record) {
         self.log.persist(mark, record);
     }
 
@@ -391,8 +387,8 @@ impl<S: Service, F: Front<Service = S>> Outlet<Leased<S>> for Outlets<'_, F> {
                 self.replies += 1;
                 return self.front.reply(reply);
             }
-            LeasedReply::Views(ViewsMessage::Ask(ask)) => KeeperRequest::Ask(ask),
-            LeasedReply::Views(ViewsMessage::Change(change)) => KeeperRequest::Change(change),
+            LeasedReply::Views(ViewsMessage::Ask(ask)) => ViewServerRequest::Ask(ask),
+            LeasedReply::Views(ViewsMessage::Change(change)) => ViewServerRequest::Change(change),
             LeasedReply::Views(ViewsMessage::News(_)) => return,
         };
         _ = self.setup.views.try_send(request);

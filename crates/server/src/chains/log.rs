@@ -58,8 +58,8 @@ impl Log {
     /// Opens the log. If the log is damaged and other nodes can supply the data, the damaged files
     /// are moved aside.
     pub(super) fn open(setup: &Setup) -> io::Result<(Self, Recovered)> {
-        let (path, completions) = (setup.directory.log(), Completions::new(setup.bell.clone()));
-        let identity = setup.directory.open(setup.introduction.identity)?;
+        let (path, completions) = (setup.directory.log(), Completions::new(setup.waker.clone()));
+        let identity = setup.directory.open(setup.local_member.identity)?;
         let completed = completions.clone();
         let disk = RealDisk::delayed(&path, setup.config.disk_delay_file.as_deref(), move |it| {
             completed.push(it)
@@ -69,7 +69,7 @@ impl Log {
         let (storage, mut groups) = match Storage::open(disk, identity, options) {
             Ok(opened) => opened,
             Err(error) if is_damage(&error) && setup.replicas_min > 1 => {
-                setup.directory.set_aside(&error.to_string())?;
+                setup.directory.quarantine(&error.to_string())?;
                 return Self::open(setup);
             }
             Err(error) => return Err(io::Error::other(format!("{}: {error}", path.display()))),
@@ -123,7 +123,7 @@ impl Log {
     }
 
     /// Schedules the buffered records to be written without further delay.
-    pub(super) fn hurry(&mut self) {
+    pub(super) fn write_now(&mut self) {
         self.write_at = self.write_at.and(Some(Time::ZERO));
     }
 

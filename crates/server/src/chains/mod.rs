@@ -28,15 +28,15 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_chain::Replica;
 use quorate_contracts::{GroupId, Malformed, NodeId, Service, Time};
-use quorate_views::ViewUpdate as News;
+use quorate_views::ViewUpdate;
 use tokio::runtime::LocalOptions;
 use tokio::sync::{Notify, mpsc, oneshot};
 
 use crate::admin::NodeStatus;
 use crate::channel::Detached;
 use crate::group::{Event, Hosted, Shared};
-use crate::members::{Introduction, Lane};
-use crate::services::Starting;
+use crate::members::{Lane, LocalMember};
+use crate::services::StartContext;
 pub use directory::Directory;
 use driver::Setup;
 pub use log::Durability;
@@ -52,7 +52,7 @@ pub struct ChainName {
 }
 
 /// The adapter between a chain's service and its clients. It runs on the replica's thread.
-pub(crate) trait Front: 'static {
+pub(crate) trait ChainAdapter: 'static {
     type Service: Service;
 
     /// Creates the service for a new replica. Any clients of the previous replica are disconnected.
@@ -83,8 +83,8 @@ pub(crate) trait Front: 'static {
 }
 
 /// A message from the control thread to the replica's thread.
-enum Order {
-    News(News),
+enum Command {
+    News(ViewUpdate),
     Members(BTreeMap<NodeId, String>),
     Connection(NodeId, Box<Detached>),
     CatchUp(oneshot::Sender<bool>),
@@ -98,16 +98,16 @@ enum Order {
 pub(crate) struct Chain {
     name: ChainName,
     directory: Directory,
-    orders: mpsc::UnboundedSender<Order>,
-    bell: Arc<Notify>,
+    orders: mpsc::UnboundedSender<Command>,
+    waker: Arc<Notify>,
 }
 
 impl Chain {
     /// Starts the replica's thread. The `front` closure is called on that thread, with the notifier
     /// that wakes the event loop. The `report` closure is called on the control thread, with a flag
     /// that says whether the replica's thread has exited.
-    pub(crate) fn start<F: Front>(
-        node: &mut Starting<'_>,
+    pub(crate) fn start<F: ChainAdapter>(
+        node: &mut StartContext<'_>,
         name: ChainName,
         (durability, replicas_min): (Durability, usize),
         front: impl FnOnce(Arc<Notify>) -> io::Result<F> + Send + 'static,
@@ -115,10 +115,10 @@ impl Chain {
     ) -> io::Result<Self> {
         let (sender, orders) = mpsc::unbounded_channel();
         let directory = Directory::new(node.data_dir.path(), name);
-        let chain = Self { name, directory, orders: sender, bell: Arc::default() };
+        let chain = Self { name, directory, orders: sender, waker: Arc::default() };
         let (for_news, for_connections) = (chain.clone(), chain.clone());
         node.lanes.open(name.lane, move |member, channel| {
-            for_connections.order(Order::Connection(member, Box::new(channel)));
+            for_connections.order(Command::Connection(member, Box::new(channel)));
         });
         let setup = Setup {
             name,
@@ -126,14 +126,14 @@ impl Chain {
             durability,
             replicas_min,
             config: node.config.clone(),
-            introduction: Introduction { lane: name.lane, ..node.data_dir.introduction() },
-            trust: node.trust.clone(),
-            views: node.views.connect(move |news| for_news.order(Order::News(news))),
-            bell: chain.bell.clone(),
+            local_member: LocalMember { lane: name.lane, ..node.data_dir.local_member() },
+            auth: node.auth.clone(),
+            views: node.views.connect(move |news| for_news.order(Command::News(news))),
+            waker: chain.waker.clone(),
         };
         let thread = std::thread::Builder::new().name(name.name.into()).spawn(move || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build_local(LocalOptions::default());
-            let run = async move { driver::run(&setup, orders, front(setup.bell.clone())?).await };
+            let run = async move { driver::run(&setup, orders, front(setup.waker.clone())?).await };
             let run = async { tokio::task::spawn_local(run).await? };
             if let Err(error) = runtime.and_then(|runtime| runtime.block_on(run)) {
                 tracing::error!(service = name.name, %error, "the service has stopped on this node; fix the cause and restart the node");
@@ -150,11 +150,11 @@ impl Chain {
         Ok(chain)
     }
 
-    fn order(&self, order: Order) {
+    fn order(&self, order: Command) {
         // If the thread has exited, the message is dropped. Any caller that is waiting for a reply
         // then finds its channel closed.
         _ = self.orders.send(order);
-        self.bell.notify_one();
+        self.waker.notify_one();
     }
 
     /// Returns a snapshot that contains every acknowledged write, or `None` if the chain was never
@@ -165,14 +165,14 @@ impl Chain {
             return Ok(None);
         }
         let (answer, has_caught_up) = oneshot::channel();
-        self.order(Order::CatchUp(answer));
+        self.order(Command::CatchUp(answer));
         if has_caught_up.await != Ok(true) {
             return Err(io::Error::other(format!(
                 "this node is not serving {name}, so it may lack acknowledged writes"
             )));
         }
         let (answer, file) = oneshot::channel();
-        self.order(Order::Snapshot(answer));
+        self.order(Command::Snapshot(answer));
         file.await
             .map_err(|_| io::Error::other(format!("the snapshot of {name} was abandoned")))?
             .map(Some)
@@ -208,10 +208,10 @@ impl quorate_node::Hosted<Shared> for Supervisor {
         match event {
             Event::Second { .. } if self.members != shared.members.addresses() => {
                 self.members = shared.members.addresses();
-                self.chain.order(Order::Members(self.members.clone()));
+                self.chain.order(Command::Members(self.members.clone()));
             }
             Event::HandOver => {
-                self.chain.order(Order::Stop);
+                self.chain.order(Command::Stop);
                 self.poll_at = Some(now + POLL);
             }
             Event::Wake => self.poll_at = (!self.thread.is_finished()).then_some(now + POLL),

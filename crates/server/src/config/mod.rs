@@ -318,16 +318,16 @@ impl ServeConfig {
         }
     }
 
-    /// Builds this node's Raft configuration. `life` is the node's incarnation.
-    pub(crate) fn raft(&self, life: Incarnation) -> quorate_raft::Config {
+    /// Builds this node's Raft configuration. `incarnation` is the node's incarnation.
+    pub(crate) fn raft(&self, incarnation: Incarnation) -> quorate_raft::Config {
         // A joining node starts with an empty membership and learns the real one from the other
         // members.
-        let founds = !self.join && life == Incarnation::FOUNDER;
+        let founds = !self.join && incarnation == Incarnation::FOUNDER;
         let members = self.members.iter().filter(|_| founds);
         let (learners, voters): (Vec<_>, Vec<_>) = members.partition(|member| member.observer);
         let id = |member: &MemberAddress| NodeId(member.id);
         let mut config = quorate_raft::Config::new(NodeId(self.node), voters.into_iter().map(id));
-        config.incarnation = life;
+        config.incarnation = incarnation;
         config.learners = learners.into_iter().map(id).collect();
         config.timing.heartbeat = Duration::from_millis(self.heartbeat_ms);
         config.timing.election_min = Duration::from_millis(self.election_timeout_min_ms);

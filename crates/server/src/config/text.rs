@@ -37,20 +37,20 @@ fn take_services<'i>(text: &str, file: &mut DeTable<'i>) -> Result<Spanned<DeTab
             (Spanned::new(0..0, service.name().into()), Spanned::new(0..0, empty))
         });
         if let DeValue::Table(table) = table.get_mut() {
-            take_outside_keys(text, *service, file, table)?;
+            take_aliases(text, *service, file, table)?;
         }
         tables.insert(name, table);
     }
     Ok(Spanned::new(0..text.len(), tables))
 }
 
-fn take_outside_keys<'i>(
+fn take_aliases<'i>(
     text: &str,
     service: &dyn Service,
     file: &mut DeTable<'i>,
     table: &mut DeTable<'i>,
 ) -> Result<(), String> {
-    for (outside, inside) in service.outside_keys() {
+    for (outside, inside) in service.aliases() {
         let Some((key, value)) = file.remove_entry(*outside) else { continue };
         if let Some((twin, _)) = table.get_key_value(*inside) {
             let (line, twin) = (line_of(text, key.span().start), line_of(text, twin.span().start));
@@ -112,7 +112,7 @@ fn hint(text: &str, error: &Error) -> Option<String> {
     if known.contains(&"data_dir") {
         for service in services::ALL {
             known.push(service.name());
-            known.extend(service.outside_keys().iter().map(|(outside, _)| *outside));
+            known.extend(service.aliases().iter().map(|(outside, _)| *outside));
         }
     }
     let distances = known.into_iter().map(|name| (strsim::osa_distance(unknown, name), name));
@@ -162,7 +162,7 @@ mod tests {
         let mut seen = std::collections::BTreeSet::new();
         for (service, (outside, inside)) in services::ALL
             .iter()
-            .flat_map(|service| service.outside_keys().iter().map(move |key| (service, key)))
+            .flat_map(|service| service.aliases().iter().map(move |key| (service, key)))
         {
             assert!(seen.insert(outside), "{outside}");
             // A list of lists is invalid for every key, so parsing always fails. If the key were

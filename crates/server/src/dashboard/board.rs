@@ -81,8 +81,8 @@ impl Curves {
         let Value::Array(mut points) = news["points"].take() else { return Vec::new() };
         for point in &mut points {
             let there = point[0].as_u64().unwrap_or_default();
-            let life = news["life"].as_u64().unwrap_or_default();
-            self.seen = Seen { life, through_ms: there };
+            let incarnation = news["life"].as_u64().unwrap_or_default();
+            self.seen = Seen { incarnation, through_ms: there };
             point[0] = at_ms.saturating_sub(now_there.saturating_sub(there)).into();
         }
         self.points.extend(points.iter().cloned());
@@ -170,7 +170,7 @@ mod tests {
     fn up_to_date_pages_receive_only_the_diff() {
         let mut board = Board::new(1);
         board.take(100_000, said(5_000, 8, &json!([[2_000, 1], [4_000, 2]])));
-        assert_eq!(board.seen()[&1], Seen { life: 7, through_ms: 4_000 });
+        assert_eq!(board.seen()[&1], Seen { incarnation: 7, through_ms: 4_000 });
         let next = board.take(101_000, said(6_000, 9, &json!([[6_000, 3]])));
         let changed = json!({ "nodes": { "0": { "uptime_ms": [6_000], "groups": { "0": { "commit": [9] } } } } });
         assert_eq!(

@@ -45,7 +45,7 @@ impl Author {
 
 /// The reason why an edit failed or has an unknown outcome.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum NotMade {
+pub(crate) enum EditError {
     /// The request is invalid.
     Malformed(String),
     /// The item has changed since the user read it. Nothing was written.
@@ -57,19 +57,19 @@ pub(crate) enum NotMade {
 }
 
 /// The result of an edit. On success, it holds the new revision if the service uses revisions.
-pub(crate) type Made = Result<Option<i64>, NotMade>;
+pub(crate) type EditResult = Result<Option<i64>, EditError>;
 
 /// The timeout for an edit.
-const PATIENCE: Duration = Duration::from_secs(8);
+const TIMEOUT: Duration = Duration::from_secs(8);
 
 /// Parses an edit into the service's own type.
-pub(crate) fn read<E: DeserializeOwned>(edit: &Value) -> Result<E, NotMade> {
-    E::deserialize(edit).map_err(|error| NotMade::Malformed(error.to_string()))
+pub(crate) fn read<E: DeserializeOwned>(edit: &Value) -> Result<E, EditError> {
+    E::deserialize(edit).map_err(|error| EditError::Malformed(error.to_string()))
 }
 
 /// Waits for an edit, with a timeout.
-pub(crate) async fn in_time(made: impl Future<Output = Made>) -> Made {
-    tokio::time::timeout(PATIENCE, made).await.unwrap_or(Err(NotMade::Unknown))
+pub(crate) async fn in_time(made: impl Future<Output = EditResult>) -> EditResult {
+    tokio::time::timeout(TIMEOUT, made).await.unwrap_or(Err(EditError::Unknown))
 }
 
 /// Decodes an edit's data from base64.

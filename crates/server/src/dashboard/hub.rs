@@ -19,7 +19,7 @@ use tokio::sync::{Notify, mpsc, watch};
 
 use super::board::Board;
 use super::teller::Wanted;
-use crate::admin::Administrators;
+use crate::admin::AdminHandle;
 use crate::clock::unix_ms;
 use crate::sync::lock;
 
@@ -47,14 +47,14 @@ pub(super) struct Hub {
 
 impl Hub {
     /// Starts the hub's task, which runs until the node stops.
-    pub(super) fn start(administrators: Administrators, by: u64) -> Arc<Self> {
+    pub(super) fn start(admin: AdminHandle, by: u64) -> Arc<Self> {
         let (latest, opened) = (watch::Sender::default(), Notify::new());
         let hub = Arc::new(Self { latest, board: Mutex::new(Board::new(by)), opened });
-        tokio::spawn(hub.clone().run(administrators));
+        tokio::spawn(hub.clone().run(admin));
         hub
     }
 
-    async fn run(self: Arc<Self>, administrators: Administrators) {
+    async fn run(self: Arc<Self>, admin: AdminHandle) {
         let clock = Clock::start();
         loop {
             while self.latest.receiver_count() == 0 {
@@ -62,7 +62,7 @@ impl Hub {
             }
             let next = tokio::time::Instant::now() + INTERVAL;
             let seen = self.with_board(|board| board.seen());
-            if let Ok(gathered) = administrators.gather(Wanted::News(seen)).await {
+            if let Ok(gathered) = admin.gather(Wanted::News(seen)).await {
                 let event = event(&self.with_board(|board| board.take(clock.now_ms(), gathered)));
                 self.latest.send_modify(|step| *step = Step { number: step.number + 1, event });
             }

@@ -4,7 +4,7 @@
 use std::any::Any;
 
 use bytes::Bytes;
-use quorate_contracts::{GroupId, Malformed, WireFormat as Wire, WireReader, WireWriter};
+use quorate_contracts::{GroupId, Malformed, WireFormat, WireReader, WireWriter};
 use serde_json::Value;
 use tokio::sync::oneshot;
 
@@ -12,7 +12,7 @@ use tokio::sync::oneshot;
 pub(crate) const LISTED_MAX: usize = 500;
 
 /// A query about a group's state on this node.
-pub(crate) enum Look {
+pub(crate) enum Query {
     /// Lists the group's clients. The response contains a `clients` list, a `clients_total` count,
     /// and other data for the clients page.
     Clients,
@@ -22,7 +22,7 @@ pub(crate) enum Look {
     Own(Box<dyn Any + Send>),
 }
 
-impl Look {
+impl Query {
     /// Wraps a service-specific query.
     pub(crate) fn own(what: impl Any + Send) -> Self {
         Self::Own(Box::new(what))
@@ -30,14 +30,14 @@ impl Look {
 }
 
 /// A pending query. If it is dropped without an answer, the caller gets "not found".
-pub(crate) struct Looking {
-    pub(crate) look: Look,
+pub(crate) struct PendingQuery {
+    pub(crate) look: Query,
     shown: oneshot::Sender<Value>,
 }
 
-impl Looking {
+impl PendingQuery {
     /// Creates a query, and returns it together with the channel on which its answer will arrive.
-    pub(crate) fn at(look: Look) -> (Self, oneshot::Receiver<Value>) {
+    pub(crate) fn at(look: Query) -> (Self, oneshot::Receiver<Value>) {
         let (shown, answer) = oneshot::channel();
         (Self { look, shown }, answer)
     }
@@ -61,7 +61,7 @@ pub(crate) struct Watched {
 }
 
 /// The group id is encoded in one byte.
-impl Wire for Watched {
+impl WireFormat for Watched {
     fn encode(&self, out: &mut WireWriter) {
         out.u8(self.group.0 as u8);
         out.raw(&self.what);
@@ -73,7 +73,7 @@ impl Wire for Watched {
     }
 }
 
-/// Whether this field of the answer to [`Look::Clients`] differs between nodes.
+/// Whether this field of the answer to [`Query::Clients`] differs between nodes.
 pub(super) fn is_of_one_node(key: &str) -> bool {
     key.starts_with("clients")
 }

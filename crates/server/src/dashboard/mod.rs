@@ -38,22 +38,22 @@ use bytes::Bytes;
 use quorate_contracts::GroupId;
 use serde_json::{Value, json};
 
-use crate::admin::{AdminDoors, Administrators, Caller, Peer, Role, Silent};
+use crate::admin::{AdminHandle, AdminOptions, Caller, Peer, Role, Silent};
 use crate::services;
 pub(crate) use assets::Page;
 pub use assets::give as dashboard_file;
 pub use edits::DashboardEdits;
-pub(crate) use edits::{Author, Made, NotMade, base64, in_time, read as read_edit};
+pub(crate) use edits::{Author, EditError, EditResult, base64, in_time, read as read_edit};
 use hub::Hub;
-pub(crate) use look::{LISTED_MAX, Look, Looking, Watched};
+pub(crate) use look::{LISTED_MAX, PendingQuery, Query, Watched};
 pub use player::player_page;
-pub(crate) use reigns::Reigns;
-pub(crate) use teller::{Gathered, Seen, Teller, Wanted};
+pub(crate) use reigns::LeaderHistory;
+pub(crate) use teller::{Gathered, Reporter, Seen, Wanted};
 
 /// The handlers' shared state.
 #[derive(Clone)]
 pub(crate) struct Dashboard {
-    administrators: Administrators,
+    admin: AdminHandle,
     hub: Arc<Hub>,
     /// Whether the services' data is shown.
     data: bool,
@@ -66,9 +66,9 @@ pub(crate) struct Dashboard {
 
 /// Builds the dashboard's routes. `backups` says whether admins may download a backup from this
 /// port.
-pub(crate) fn router(administrators: Administrators, doors: &AdminDoors, backups: bool) -> Router {
-    let hub = Hub::start(administrators.clone(), doors.node);
-    let (data, edits, guarded) = (doors.data, doors.edits, doors.access.is_guarded());
+pub(crate) fn router(admin: AdminHandle, queues: &AdminOptions, backups: bool) -> Router {
+    let hub = Hub::start(admin.clone(), queues.node);
+    let (data, edits, guarded) = (queues.data, queues.edits, queues.access.is_guarded());
     let of_services = services::ALL.iter().map(|service| service.dashboard_routes());
     of_services
         .fold(Router::new(), Router::merge)
@@ -82,7 +82,7 @@ pub(crate) fn router(administrators: Administrators, doors: &AdminDoors, backups
         .route("/dashboard/me", get(give_rights))
         .route("/dashboard/sign-in", get(async || Redirect::to("/")))
         .route("/dashboard/edits", post(make_edit))
-        .with_state(Dashboard { administrators, hub, data, edits, backups, guarded })
+        .with_state(Dashboard { admin, hub, data, edits, backups, guarded })
 }
 
 async fn give_stream(State(dashboard): State<Dashboard>) -> Response {
@@ -103,7 +103,7 @@ async fn give_clients(State(dashboard): State<Dashboard>) -> Result<Response, Si
 /// Responds with the cluster's sessions and the clients of every node. The sessions are the same on
 /// all nodes.
 async fn give_all_clients(State(dashboard): State<Dashboard>) -> Result<Response, Silent> {
-    let gathered = dashboard.administrators.gather(Wanted::Clients).await?;
+    let gathered = dashboard.admin.gather(Wanted::Clients).await?;
     let mut told = dashboard.own_clients().await?;
     if let Some(told) = told.as_object_mut() {
         told.retain(|key, _| !look::is_of_one_node(key));
@@ -154,15 +154,15 @@ async fn make_edit(
     let author = Author { name: caller.name, address: peer.address };
     // Use status 200 even if a well-formed edit fails, because browsers log error statuses as page
     // errors.
-    let told = match dashboard.administrators.edit(edit, author).await {
-        Err(NotMade::Malformed(why)) => return refuse(StatusCode::BAD_REQUEST, &why),
+    let told = match dashboard.admin.edit(edit, author).await {
+        Err(EditError::Malformed(why)) => return refuse(StatusCode::BAD_REQUEST, &why),
         Ok(revision) => json!({ "done": true, "revision": revision }),
-        Err(NotMade::Moved) => {
+        Err(EditError::Moved) => {
             let why = "it was changed, created or deleted meanwhile; nothing was done";
             json!({ "moved": true, "error": why })
         }
-        Err(NotMade::Refused(why)) => json!({ "error": why }),
-        Err(NotMade::Unknown) => {
+        Err(EditError::Refused(why)) => json!({ "error": why }),
+        Err(EditError::Unknown) => {
             json!({ "error": "the outcome is unknown: check before you try again" })
         }
     };
@@ -186,12 +186,12 @@ impl Dashboard {
     pub(crate) async fn show_data(
         &self,
         (group, thing): (GroupId, &str),
-        look: Look,
+        look: Query,
     ) -> Result<Response, Silent> {
         if !self.data {
             return Ok(not_shown());
         }
-        Ok(match self.administrators.look(group, look).await? {
+        Ok(match self.admin.look(group, look).await? {
             Some(json) => (json_type(), json.to_string()).into_response(),
             None => {
                 let error = json!({ "error": format!("there is no such {thing}") });
@@ -206,7 +206,7 @@ impl Dashboard {
         if !self.data {
             return Ok(not_shown());
         }
-        let gathered = self.administrators.gather(Wanted::Watches(watched)).await?;
+        let gathered = self.admin.gather(Wanted::Watches(watched)).await?;
         Ok((json_type(), json!({ "nodes": gathered.answers }).to_string()).into_response())
     }
 
@@ -214,7 +214,7 @@ impl Dashboard {
     async fn own_clients(&self) -> Result<Value, Silent> {
         let mut answers = Vec::new();
         for group in services::groups() {
-            answers.extend(self.administrators.look(group.id, Look::Clients).await?);
+            answers.extend(self.admin.look(group.id, Query::Clients).await?);
         }
         Ok(look::put_together(answers).unwrap_or_default())
     }

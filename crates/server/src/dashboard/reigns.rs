@@ -9,7 +9,7 @@ use crate::clock::unix_ms;
 
 /// A group's recent leaders, and the time at which its replica last processed an input.
 #[derive(Debug, Default)]
-pub(crate) struct Reigns {
+pub(crate) struct LeaderHistory {
     /// The recent leaders, oldest first. Each tuple holds the term, the leader's id, and the Unix
     /// time in milliseconds at which this node learned of that leader.
     last: VecDeque<(u64, u64, u64)>,
@@ -19,7 +19,7 @@ pub(crate) struct Reigns {
     pub(crate) seen: Time,
 }
 
-impl Reigns {
+impl LeaderHistory {
     /// The number of leaders to keep.
     const MOST: usize = 8;
 
@@ -54,7 +54,7 @@ mod tests {
 
     #[test]
     fn leader_history_keeps_one_entry_per_term_and_drops_the_oldest() {
-        let mut reigns = Reigns::default();
+        let mut reigns = LeaderHistory::default();
         for term in 1..=10 {
             reigns.heard(Term(term), NodeId(term % 3 + 1));
             reigns.heard(Term(term), NodeId(term % 3 + 1));

@@ -14,10 +14,10 @@ use quorate_contracts::{GroupId, NodeId};
 use quorate_rpc::{Failure, Outcome};
 use serde_json::{Value, json};
 
-use super::look::{Look, Looking, Watched, is_of_one_node, put_together};
-use crate::admin::{MemberListed, NodeStatus, Others, STATUS_PATIENCE};
+use super::look::{PendingQuery, Query, Watched, is_of_one_node, put_together};
+use crate::admin::{MemberClient, MemberListed, NodeStatus, STATUS_TIMEOUT};
 use crate::calls::{Ask, status};
-use crate::figures::Figures;
+use crate::figures::Stats;
 use crate::inbox::Incoming;
 use crate::services;
 use crate::tls::renewal::Certificates;
@@ -26,7 +26,7 @@ use crate::tls::renewal::Certificates;
 const EVERY: Duration = Duration::from_secs(2);
 /// The number of data points to keep, enough for five minutes of history.
 pub(super) const POINTS_MAX: usize = 150;
-const FIGURES: usize = 15;
+const STATS: usize = 15;
 /// The shortest interval between round-trip measurements.
 const TRIPS_EVERY: Duration = Duration::from_millis(500);
 
@@ -56,7 +56,7 @@ const USED_OF_SERVICES: [&str; 3] = ["serving", "connections", "alarms"];
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Seen {
     /// Identifies the process that produced the data point. The value changes with every restart.
-    pub(crate) life: u64,
+    pub(crate) incarnation: u64,
     /// The data point's timestamp, in milliseconds since that process started.
     pub(crate) through_ms: u64,
 }
@@ -92,40 +92,44 @@ pub(crate) struct Gathered {
 /// One sample of the node's metrics. A metric that was not measured is NaN.
 struct Point {
     at_ms: u64,
-    values: [f32; FIGURES],
+    values: [f32; STATS],
 }
 
 /// Answers dashboard queries.
 #[derive(Clone)]
-pub(crate) struct Teller(Rc<Known>);
+pub(crate) struct Reporter(Rc<Known>);
 
 struct Known {
-    others: Others,
+    others: MemberClient,
     certificates: Certificates,
-    life: u64,
+    incarnation: u64,
     points: RefCell<VecDeque<Point>>,
     /// The round-trip time to each member, in microseconds.
     trips_us: RefCell<BTreeMap<u64, u64>>,
     measured: Cell<Option<Instant>>,
 }
 
-impl Teller {
-    /// Starts sampling. `life` must be different each time the process starts.
-    pub(crate) fn start(others: Others, certificates: Certificates, life: u64) -> Self {
-        let teller = Self(Rc::new(Known {
+impl Reporter {
+    /// Starts sampling. `incarnation` must be different each time the process starts.
+    pub(crate) fn start(
+        others: MemberClient,
+        certificates: Certificates,
+        incarnation: u64,
+    ) -> Self {
+        let reporter = Self(Rc::new(Known {
             others,
             certificates,
-            life,
+            incarnation,
             points: RefCell::default(),
             trips_us: RefCell::default(),
             measured: Cell::default(),
         }));
-        tokio::task::spawn_local(teller.clone().take_notes());
-        teller
+        tokio::task::spawn_local(reporter.clone().take_notes());
+        reporter
     }
 
     /// The handle used to call the other members.
-    pub(crate) fn others(&self) -> &Others {
+    pub(crate) fn others(&self) -> &MemberClient {
         &self.0.others
     }
 
@@ -135,18 +139,18 @@ impl Teller {
             tokio::time::sleep(EVERY).await;
             let Some(now) = status(&self.0.others.inbox).await else { return };
             if before.is_some() {
-                self.note(now.uptime_ms, &Figures::between(&now, before.as_ref()));
+                self.note(now.uptime_ms, &Stats::between(&now, before.as_ref()));
             }
             before = Some(now);
         }
     }
 
-    fn note(&self, at_ms: u64, figures: &Figures) {
+    fn note(&self, at_ms: u64, stats: &Stats) {
         let mut points = self.0.points.borrow_mut();
         if points.len() >= POINTS_MAX {
             points.pop_front();
         }
-        points.push_back(Point { at_ms, values: values(figures) });
+        points.push_back(Point { at_ms, values: values(stats) });
     }
 
     /// Returns this node's dashboard data, or `None` if the node is shutting down.
@@ -160,13 +164,13 @@ impl Teller {
             self.0.trips_us.borrow_mut().clear();
         }
         let status = NodeStatus { certificates: self.0.certificates.status(), ..status };
-        let known = if seen.life == self.0.life { seen.through_ms } else { 0 };
+        let known = if seen.incarnation == self.0.incarnation { seen.through_ms } else { 0 };
         let points = self.0.points.borrow();
         let points: Vec<Value> =
             points.iter().filter(|point| point.at_ms > known).map(Point::told).collect();
         let trips = self.0.trips_us.borrow();
         Some(
-            json!({ "status": used(&status), "life": self.0.life, "points": points, "trips_us": *trips }),
+            json!({ "status": used(&status), "life": self.0.incarnation, "points": points, "trips_us": *trips }),
         )
     }
 
@@ -174,7 +178,7 @@ impl Teller {
     pub(crate) async fn clients(&self) -> Option<Value> {
         let mut answers = Vec::new();
         for group in services::groups() {
-            answers.extend(self.look(group.id, Look::Clients).await);
+            answers.extend(self.look(group.id, Query::Clients).await);
         }
         let mut clients = put_together(answers)?;
         clients.as_object_mut()?.retain(|key, _| is_of_one_node(key));
@@ -183,12 +187,12 @@ impl Teller {
 
     /// Lists the clients of this node that are watching an item.
     pub(crate) async fn watches(&self, watched: Watched) -> Option<Value> {
-        self.look(watched.group, Look::Watches(watched.what)).await
+        self.look(watched.group, Query::Watches(watched.what)).await
     }
 
-    async fn look(&self, group: GroupId, look: Look) -> Option<Value> {
-        let (looking, shown) = Looking::at(look);
-        self.0.others.inbox.push(Incoming::Look(group, looking));
+    async fn look(&self, group: GroupId, look: Query) -> Option<Value> {
+        let (pending, shown) = PendingQuery::at(look);
+        self.0.others.inbox.push(Incoming::Query(group, pending));
         shown.await.ok()
     }
 
@@ -197,7 +201,7 @@ impl Teller {
             return;
         }
         self.0.measured.set(Some(Instant::now()));
-        let Others { own, members, .. } = &self.0.others;
+        let MemberClient { own, members, .. } = &self.0.others;
         for member in members.roster().members.into_keys().filter(|member| member != own) {
             tokio::task::spawn_local(self.clone().ping(member));
         }
@@ -205,7 +209,7 @@ impl Teller {
 
     async fn ping(self, member: NodeId) {
         let began = Instant::now();
-        let answer = self.0.others.ask(member, Ask::Ping, STATUS_PATIENCE).await;
+        let answer = self.0.others.ask(member, Ask::Ping, STATUS_TIMEOUT).await;
         let took = began.elapsed().as_micros() as u64;
         let mut trips = self.0.trips_us.borrow_mut();
         // A member that runs an older build replies with an error, which still gives a valid
@@ -220,11 +224,11 @@ impl Teller {
 
     /// Queries all members in parallel, including this node.
     pub(crate) async fn gather(&self, wanted: Wanted) -> Gathered {
-        let Others { own, members, .. } = &self.0.others;
+        let MemberClient { own, members, .. } = &self.0.others;
         let members = members.roster().members;
         let listed = members.iter().map(|(id, member)| (id.0, member.into())).collect();
         let others = members.into_keys().filter(|member| member != own);
-        let ask = |to: NodeId| (to, self.0.others.ask(to, wanted.of(to), STATUS_PATIENCE));
+        let ask = |to: NodeId| (to, self.0.others.ask(to, wanted.of(to), STATUS_TIMEOUT));
         let asked: Vec<_> = others.map(ask).collect();
         let mut answers = BTreeMap::new();
         if let Outcome::Done(json) = wanted.of(*own).run(self).await {
@@ -245,7 +249,7 @@ impl Teller {
     /// support the query.
     async fn ask_older(&self, member: NodeId, wanted: &Wanted) -> Option<Value> {
         let Wanted::News(_) = wanted else { return None };
-        let answer = self.0.others.ask(member, Ask::Status, STATUS_PATIENCE).await.ok()?;
+        let answer = self.0.others.ask(member, Ask::Status, STATUS_TIMEOUT).await.ok()?;
         let status: NodeStatus = serde_json::from_slice(&answer.ok()?).ok()?;
         Some(json!({ "status": used(&status), "life": 0, "points": [], "trips_us": {} }))
     }
@@ -272,25 +276,25 @@ fn used(status: &NodeStatus) -> Value {
     value
 }
 
-/// Returns the values in the order of `FIGURES` in `pages/figures.js`.
-fn values(figures: &Figures) -> [f32; FIGURES] {
+/// Returns the values in the order of `STATS` in `pages/figures.js`.
+fn values(stats: &Stats) -> [f32; STATS] {
     let time = |us: Option<u64>| us.map_or(f32::NAN, |us| us as f32);
     [
-        figures.requests_per_s as f32,
-        time(figures.p50_us),
-        time(figures.p99_us),
-        figures.commits_per_s as f32,
-        figures.fsyncs_per_s as f32,
-        time(figures.fsync_p99_us),
-        figures.log_bytes_per_s as f32,
-        figures.outstanding as f32,
-        figures.clients as f32,
-        figures.sessions as f32,
-        figures.watches as f32,
-        figures.keys as f32,
-        figures.leases as f32,
-        figures.resident_bytes as f32,
-        figures.cpu_percent as f32,
+        stats.requests_per_s as f32,
+        time(stats.p50_us),
+        time(stats.p99_us),
+        stats.commits_per_s as f32,
+        stats.fsyncs_per_s as f32,
+        time(stats.fsync_p99_us),
+        stats.log_bytes_per_s as f32,
+        stats.outstanding as f32,
+        stats.clients as f32,
+        stats.sessions as f32,
+        stats.watches as f32,
+        stats.keys as f32,
+        stats.leases as f32,
+        stats.resident_bytes as f32,
+        stats.cpu_percent as f32,
     ]
 }
 
@@ -315,14 +319,14 @@ mod tests {
 
     #[test]
     fn a_point_has_rounded_values_and_null_for_missing_ones() {
-        let figures = Figures {
+        let stats = Stats {
             requests_per_s: 1234.567,
             p50_us: Some(320),
             commits_per_s: 0.25,
             cpu_percent: 12.34,
-            ..Figures::default()
+            ..Stats::default()
         };
-        let point = Point { at_ms: 4_000, values: values(&figures) };
+        let point = Point { at_ms: 4_000, values: values(&stats) };
         let told = point.told().to_string();
         assert_eq!(told, "[4000,1235,320,null,0.3,0,null,0,0,0,0,0,0,0,0,12.3]");
     }

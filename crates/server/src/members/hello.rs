@@ -27,7 +27,7 @@ use ring::hmac;
 use thiserror::Error;
 
 use super::rejection::Rejection;
-use super::{Known, Lane};
+use super::{KnownMembers, Lane};
 use crate::channel::Channel;
 use crate::data_dir::DataDir;
 
@@ -49,7 +49,7 @@ type Nonce = [u8; NONCE_BYTES];
 
 /// The identity that a member presents in the handshake.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Introduction {
+pub(crate) struct LocalMember {
     pub(crate) identity: Identity,
     /// Whether the member joined a running cluster.
     pub(crate) joined: bool,
@@ -133,9 +133,9 @@ pub(super) enum Refused {
 }
 
 /// Runs the handshake on an outgoing connection.
-pub(super) async fn say(
+pub(super) async fn send_hello(
     channel: &Channel,
-    own: Introduction,
+    own: LocalMember,
     to: NodeId,
     secret: Option<&Secret>,
 ) -> io::Result<()> {
@@ -157,10 +157,10 @@ pub(super) async fn say(
 }
 
 /// Runs the handshake on an incoming connection, and returns the member's id.
-pub(super) async fn hear(
+pub(super) async fn receive_hello(
     channel: &Channel,
     data_dir: &DataDir,
-    members: &Known,
+    members: &KnownMembers,
     secret: Option<&Secret>,
 ) -> Result<(NodeId, Lane), Refused> {
     let mut hello = [0; HELLO_BYTES];
@@ -207,8 +207,8 @@ fn nonce() -> io::Result<Nonce> {
     Ok(nonce)
 }
 
-fn hello(own: Introduction, to: NodeId, with_secret: bool) -> Hello {
-    let Introduction { identity, joined, lane } = own;
+fn hello(own: LocalMember, to: NodeId, with_secret: bool) -> Hello {
+    let LocalMember { identity, joined, lane } = own;
     let version = if with_secret { WITH_SECRET } else { PLAIN };
     let version = if joined { version | JOINED } else { version };
     let mut out = BytesMut::with_capacity(HELLO_BYTES);
@@ -236,7 +236,7 @@ fn check_identity(
     hello: &Hello,
     joined: bool,
     data_dir: &DataDir,
-    members: &Known,
+    members: &KnownMembers,
 ) -> Result<NodeId, Refused> {
     let mut input = WireReader::from_slice(&hello[8..]);
     let mut word = || input.u64().unwrap_or_default();
@@ -293,7 +293,7 @@ mod tests {
             own: Option<&str>,
         ) -> (Result<NodeId, String>, bool) {
             self.meets_one(
-                Introduction { identity, joined: false, lane: Lane::CONTROL },
+                LocalMember { identity, joined: false, lane: Lane::CONTROL },
                 theirs,
                 own,
             )
@@ -301,7 +301,7 @@ mod tests {
 
         fn meets_one(
             &self,
-            other: Introduction,
+            other: LocalMember,
             theirs: Option<&str>,
             own: Option<&str>,
         ) -> (Result<NodeId, String>, bool) {
@@ -310,14 +310,14 @@ mod tests {
             let (heard, said) = both(
                 async |stream| {
                     let channel = Channel::plain(stream);
-                    let known = Known::default();
-                    known.let_in([NodeId(1), NodeId(2)]);
-                    hear(&channel, &self.data_dir, &known, own.as_ref())
+                    let known = KnownMembers::default();
+                    known.allow([NodeId(1), NodeId(2)]);
+                    receive_hello(&channel, &self.data_dir, &known, own.as_ref())
                         .await
                         .map(|(member, _)| member)
                 },
                 async |stream| {
-                    say(&Channel::plain(stream), other, NodeId(1), theirs.as_ref()).await
+                    send_hello(&Channel::plain(stream), other, NodeId(1), theirs.as_ref()).await
                 },
             );
             (heard.map_err(|refused| refused.to_string()), said.is_ok())
@@ -375,7 +375,7 @@ mod tests {
         assert_eq!(own.meets(member(), None, None).0, Ok(NodeId(2)));
         let identity = Identity { incarnation: Incarnation(21), ..member() };
         assert!(own.meets(identity, None, None).0.is_err());
-        let joined = Introduction { identity, joined: true, lane: Lane::CONTROL };
+        let joined = LocalMember { identity, joined: true, lane: Lane::CONTROL };
         assert_eq!(own.meets_one(joined, None, None).0, Ok(NodeId(2)));
         assert_eq!(own.meets(member(), None, None).0, Ok(NodeId(2)), "nor is the first forgotten");
     }

@@ -8,7 +8,7 @@
 
 use std::time::Duration;
 
-use quorate_contracts::{Malformed, Time, WireFormat as Wire, WireReader, WireWriter};
+use quorate_contracts::{Malformed, Time, WireFormat, WireReader, WireWriter};
 
 const INTERVAL_MIN: Duration = Duration::from_millis(1);
 const INTERVAL_MAX: Duration = Duration::from_secs(3600);
@@ -25,7 +25,7 @@ pub(super) struct Keepalive {
     pub(super) echo: Option<Time>,
 }
 
-impl Wire for Keepalive {
+impl WireFormat for Keepalive {
     fn encode(&self, out: &mut WireWriter) {
         out.u64(self.interval.as_nanos() as u64);
         out.u64(self.delay.as_nanos() as u64);

@@ -8,16 +8,18 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::{Buf, BytesMut};
-use quorate_contracts::{GroupId, Malformed, NodeId, WireFormat as Wire, WireReader};
+use quorate_contracts::{GroupId, Malformed, NodeId, WireFormat, WireReader};
 use quorate_node::Detector;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, Semaphore};
 
 use super::hello::{self, Refused};
 use super::keepalive::{Keepalive, now};
-use super::{HELLO_PATIENCE, Known, Lane, Lanes, SIGN_OF_LIFE, SIGNS_OF_LIFE, Traffic, Trust};
+use super::{
+    HELLO_TIMEOUT, KEEPALIVE_GROUP, KEEPALIVES, KnownMembers, Lane, Lanes, MemberAuth, Traffic,
+};
 use crate::channel::Channel;
-use crate::complaints::Complaints;
+use crate::complaints::LogRateLimit;
 use crate::data_dir::DataDir;
 use crate::inbox::{Inbox, Incoming};
 
@@ -27,11 +29,11 @@ const FRAME_HEADER_BYTES: usize = 16;
 const FRAME_BYTES_MAX: usize = 64 << 20;
 const READ_BYTES: usize = 64 << 10;
 /// The maximum number of concurrent handshakes.
-const STRANGERS_MAX: usize = 64;
+const HANDSHAKES_MAX: usize = 64;
 
 /// The event loop's handle to an incoming connection.
 #[derive(Debug)]
-pub(crate) struct Line {
+pub(crate) struct Inbound {
     member: NodeId,
     refused: Cell<Option<Malformed>>,
     over: Notify,
@@ -41,7 +43,7 @@ pub(crate) struct Line {
     detector: RefCell<Option<Detector>>,
 }
 
-impl Line {
+impl Inbound {
     fn new(member: NodeId) -> Self {
         Self {
             member,
@@ -84,40 +86,40 @@ impl Line {
 /// Accepts connections from other members.
 pub(crate) struct Acceptor {
     data_dir: Rc<DataDir>,
-    members: Known,
-    trust: Trust,
+    members: KnownMembers,
+    auth: MemberAuth,
     inbox: Inbox,
     lanes: Lanes,
     /// A member is considered unreachable if it sends nothing for this long.
     silence: Duration,
     traffic: Traffic,
-    complaints: RefCell<Complaints<Discriminant<Refused>>>,
+    refusals: RefCell<LogRateLimit<Discriminant<Refused>>>,
 }
 
 impl Acceptor {
     pub(crate) fn new(
         data_dir: Rc<DataDir>,
-        members: Known,
-        trust: Trust,
+        members: KnownMembers,
+        auth: MemberAuth,
         inbox: Inbox,
         lanes: Lanes,
         silence: Duration,
         traffic: Traffic,
     ) -> Self {
-        let complaints = RefCell::default();
-        Self { data_dir, members, trust, inbox, lanes, silence, traffic, complaints }
+        let refusals = RefCell::default();
+        Self { data_dir, members, auth, inbox, lanes, silence, traffic, refusals }
     }
 
     pub(crate) async fn accept(self, listener: TcpListener) {
         let acceptor = Rc::new(self);
-        let places = Arc::new(Semaphore::new(STRANGERS_MAX));
+        let places = Arc::new(Semaphore::new(HANDSHAKES_MAX));
         loop {
             let Ok(place) = places.clone().acquire_owned().await else { return };
             match listener.accept().await {
                 Ok((stream, peer)) => {
                     let acceptor = acceptor.clone();
                     tokio::task::spawn_local(async move {
-                        let told = match acceptor.welcome(stream).await {
+                        let told = match acceptor.handshake(stream).await {
                             Ok((channel, (member, Lane::CONTROL))) => {
                                 drop(place);
                                 let Self { inbox, traffic, silence, .. } = &*acceptor;
@@ -128,7 +130,7 @@ impl Acceptor {
                             }
                             Err(reason) => Err(reason),
                         };
-                        told.unwrap_or_else(|reason| acceptor.complain(peer.ip(), &reason));
+                        told.unwrap_or_else(|reason| acceptor.log_refusal(peer.ip(), &reason));
                     });
                 }
                 Err(error) => {
@@ -139,13 +141,13 @@ impl Acceptor {
         }
     }
 
-    fn complain(&self, peer: IpAddr, reason: &Refused) {
+    fn log_refusal(&self, peer: IpAddr, reason: &Refused) {
         // Log this only at debug level, because it is normal for a node to keep connecting before
         // it is added or after it is removed.
         if let Refused::NotAMember(_) = reason {
             return tracing::debug!(%peer, %reason, "a member's connection is closed");
         }
-        match self.complaints.borrow_mut().hear(Instant::now(), peer, discriminant(reason)) {
+        match self.refusals.borrow_mut().hear(Instant::now(), peer, discriminant(reason)) {
             Some(0) => tracing::warn!(%peer, %reason, "a member's connection is closed"),
             Some(more) => {
                 tracing::warn!(%peer, %reason, more, "closed a member's connection again");
@@ -155,19 +157,20 @@ impl Acceptor {
     }
 
     /// Runs the handshakes and identifies the member.
-    async fn welcome(&self, stream: TcpStream) -> Result<(Channel, (NodeId, Lane)), Refused> {
+    async fn handshake(&self, stream: TcpStream) -> Result<(Channel, (NodeId, Lane)), Refused> {
         let hello = async {
-            let channel = match &self.trust.tls {
+            let channel = match &self.auth.tls {
                 None => Channel::plain(stream),
                 Some((tls, _)) => {
                     Channel::accept(stream, tls.current()).await.map_err(Refused::Tls)?
                 }
             };
-            let secret = self.trust.secret.as_ref();
-            let member = hello::hear(&channel, &self.data_dir, &self.members, secret).await?;
+            let secret = self.auth.secret.as_ref();
+            let member =
+                hello::receive_hello(&channel, &self.data_dir, &self.members, secret).await?;
             Ok((channel, member))
         };
-        let heard = tokio::time::timeout(HELLO_PATIENCE, hello).await;
+        let heard = tokio::time::timeout(HELLO_TIMEOUT, hello).await;
         heard.unwrap_or_else(|_| Err(Refused::Silent(std::io::ErrorKind::TimedOut.into())))
     }
 }
@@ -180,18 +183,18 @@ pub(super) async fn listen(
     traffic: &Traffic,
     silence: Duration,
 ) -> Result<(), Refused> {
-    let line = Rc::new(Line::new(member));
+    let inbound = Rc::new(Inbound::new(member));
     // Run the detector in a separate task, so that its timer is not polled for every packet.
     let detector =
-        tokio::task::spawn_local(report_suspicions(line.clone(), inbox.clone(), silence));
+        tokio::task::spawn_local(report_suspicions(inbound.clone(), inbox.clone(), silence));
     let result = tokio::select! {
-        result = read_frames(channel, &line, inbox, traffic) => result,
-        () = line.over.notified() => Ok(()),
-        () = falls_silent(&line, silence) => Err(Refused::Mute(silence)),
+        result = read_frames(channel, &inbound, inbox, traffic) => result,
+        () = inbound.over.notified() => Ok(()),
+        () = falls_silent(&inbound, silence) => Err(Refused::Mute(silence)),
     };
     detector.abort();
     inbox.push(Incoming::MemberLost(member));
-    match line.refused.get() {
+    match inbound.refused.get() {
         Some(Malformed(reason)) => Err(Refused::Malformed(reason)),
         None => result,
     }
@@ -199,16 +202,16 @@ pub(super) async fn listen(
 
 /// Runs the adaptive failure detector. The connection stays open when the detector suspects a
 /// failure, because the member may still be alive.
-async fn report_suspicions(line: Rc<Line>, inbox: Inbox, silence: Duration) {
+async fn report_suspicions(inbound: Rc<Inbound>, inbox: Inbox, silence: Duration) {
     loop {
-        let deadline = line.detector.borrow().as_ref().and_then(Detector::deadline);
-        tokio::time::sleep(deadline.map_or(silence / SIGNS_OF_LIFE, |at| at.since(now()))).await;
-        if let Some(detector) = &mut *line.detector.borrow_mut()
+        let deadline = inbound.detector.borrow().as_ref().and_then(Detector::deadline);
+        tokio::time::sleep(deadline.map_or(silence / KEEPALIVES, |at| at.since(now()))).await;
+        if let Some(detector) = &mut *inbound.detector.borrow_mut()
             && detector.check(now())
         {
             let timeout_ms = detector.timeout().as_millis();
-            tracing::info!(member = %line.member, timeout_ms, "a member has stopped responding");
-            inbox.push(Incoming::MemberSuspected(line.member));
+            tracing::info!(member = %inbound.member, timeout_ms, "a member has stopped responding");
+            inbox.push(Incoming::MemberSuspected(inbound.member));
         }
     }
 }
@@ -216,18 +219,18 @@ async fn report_suspicions(line: Rc<Line>, inbox: Inbox, silence: Duration) {
 /// Returns once no data has arrived for `silence`. The function counts timer ticks rather than
 /// elapsed time. If this process was paused, it therefore reads the socket before it gives up on
 /// the member.
-async fn falls_silent(line: &Line, silence: Duration) {
+async fn falls_silent(inbound: &Inbound, silence: Duration) {
     let mut silent = 0;
-    while silent <= SIGNS_OF_LIFE {
-        tokio::time::sleep(silence / SIGNS_OF_LIFE).await;
-        silent = if line.heard.replace(false) { 0 } else { silent + 1 };
+    while silent <= KEEPALIVES {
+        tokio::time::sleep(silence / KEEPALIVES).await;
+        silent = if inbound.heard.replace(false) { 0 } else { silent + 1 };
     }
 }
 
 /// Reads frames until the connection closes or a frame is malformed.
 async fn read_frames(
     channel: &Channel,
-    line: &Rc<Line>,
+    inbound: &Rc<Inbound>,
     inbox: &Inbox,
     traffic: &Traffic,
 ) -> Result<(), Refused> {
@@ -243,10 +246,10 @@ async fn read_frames(
         match channel.try_read(&mut buffer) {
             Ok(0) => return Ok(()),
             Ok(read) => {
-                line.record_arrival();
-                traffic.received(line.member, read);
+                inbound.record_arrival();
+                traffic.received(inbound.member, read);
                 more = channel.may_hold_more();
-                take_frames(&mut buffer, line, inbox, traffic)?;
+                take_frames(&mut buffer, inbound, inbox, traffic)?;
             }
             Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => more = false,
             Err(_) => return Ok(()),
@@ -256,7 +259,7 @@ async fn read_frames(
 
 fn take_frames(
     buffer: &mut BytesMut,
-    line: &Rc<Line>,
+    inbound: &Rc<Inbound>,
     inbox: &Inbox,
     traffic: &Traffic,
 ) -> Result<(), Refused> {
@@ -277,13 +280,13 @@ fn take_frames(
             return Err(Refused::Malformed("it fails its checksum"));
         }
         let group = GroupId(body.get_u64());
-        if group == SIGN_OF_LIFE {
+        if group == KEEPALIVE_GROUP {
             if let Ok(keepalive) = Keepalive::decode(&mut WireReader::from_slice(&body)) {
-                line.record_keepalive(&keepalive, traffic);
+                inbound.record_keepalive(&keepalive, traffic);
             }
             continue;
         }
-        inbox.push(Incoming::Message { line: line.clone(), group, body });
+        inbox.push(Incoming::Message { inbound: inbound.clone(), group, body });
     }
     Ok(())
 }
@@ -295,15 +298,15 @@ mod tests {
     fn passes(speaks_every: Option<u64>, within: u64) -> bool {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(async {
-            let line = Line::new(NodeId(2));
+            let inbound = Inbound::new(NodeId(2));
             let speaks = async {
                 loop {
                     tokio::time::sleep(Duration::from_millis(speaks_every.unwrap_or(60_000))).await;
-                    line.heard.set(true);
+                    inbound.heard.set(true);
                 }
             };
             tokio::select! {
-                () = falls_silent(&line, Duration::from_millis(40)) => false,
+                () = falls_silent(&inbound, Duration::from_millis(40)) => false,
                 () = speaks => unreachable!(),
                 () = tokio::time::sleep(Duration::from_millis(within)) => true,
             }
@@ -322,14 +325,14 @@ mod tests {
     #[test]
     fn frames_with_a_bad_length_or_checksum_are_rejected() {
         let inbox = Inbox::new(Arc::new(Notify::new()));
-        let line = Rc::new(Line::new(NodeId(2)));
+        let inbound = Rc::new(Inbound::new(NodeId(2)));
         let take = |bytes: &[u8]| {
             let mut buffer = BytesMut::from(bytes);
-            let taken = take_frames(&mut buffer, &line, &inbox, &Traffic::default());
+            let taken = take_frames(&mut buffer, &inbound, &inbox, &Traffic::default());
             (taken.map_err(|refused| refused.to_string()), inbox.take().len())
         };
         let good = super::super::framed(&7_u64.to_be_bytes());
-        let sign = super::super::framed(&SIGN_OF_LIFE.0.to_be_bytes());
+        let sign = super::super::framed(&KEEPALIVE_GROUP.0.to_be_bytes());
         assert_eq!(take(&good), (Ok(()), 1));
         assert_eq!(take(&[&good[..], &sign, &good].concat()), (Ok(()), 2));
         assert_eq!(take(&good[..good.len() - 1]), (Ok(()), 0));

@@ -17,7 +17,7 @@
 //! | --- | --- |
 //! | here | outgoing connections and their send queues |
 //! | `hello` | the handshake: identity and shared secret |
-//! | `line` | incoming connections |
+//! | `inbound` | incoming connections |
 //! | `keepalive` | timestamps for adaptive failure detection |
 //! | `rejection` | tells a node why its connection is rejected |
 //! | `lanes` | further connections, for bulk data |
@@ -37,7 +37,7 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
-use quorate_contracts::{ClusterId, GroupId, NodeId, Random, WireFormat as Wire, WireWriter};
+use quorate_contracts::{ClusterId, GroupId, NodeId, Random, WireFormat, WireWriter};
 use quorate_roster::Roster;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ServerConfig};
@@ -46,11 +46,11 @@ use tokio::sync::Notify;
 
 use crate::channel::Channel;
 use crate::outbox::Outbox;
-use crate::tls::renewal::Renewed;
-pub(crate) use hello::{Introduction, Secret};
+use crate::tls::renewal::Reloadable;
+pub(crate) use hello::{LocalMember, Secret};
 use keepalive::Keepalive;
 pub(crate) use lanes::{Lane, Lanes, listen_on_lane};
-pub(crate) use line::{Acceptor, Line};
+pub(crate) use line::{Acceptor, Inbound};
 use rejection::{LastRejection, Rejection};
 pub(crate) use traffic::{MemberTraffic, Traffic};
 
@@ -58,13 +58,13 @@ pub(crate) use traffic::{MemberTraffic, Traffic};
 /// exceeded, which is safe because Raft tolerates message loss.
 const BACKLOG_BYTES_MAX: usize = 64 << 20;
 /// The reserved group id that marks a frame as a keepalive.
-const SIGN_OF_LIFE: GroupId = GroupId(u64::MAX - 1);
+const KEEPALIVE_GROUP: GroupId = GroupId(u64::MAX - 1);
 /// The number of keepalives to send per timeout period.
-const SIGNS_OF_LIFE: u32 = 4;
+const KEEPALIVES: u32 = 4;
 /// The number of keepalives to send per timeout period when adaptive failure detection is on.
 const ADAPTIVE_KEEPALIVES: u32 = 10;
 /// The handshake timeout.
-const HELLO_PATIENCE: Duration = Duration::from_secs(5);
+const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 /// A connection is treated as refused if it closes within this time.
 const REFUSED_WITHIN: Duration = Duration::from_millis(200);
 /// The maximum number of times that the reconnect delay is doubled after consecutive refusals.
@@ -73,37 +73,37 @@ const REFUSALS_MAX: u32 = 3;
 /// The credentials that members use to authenticate each other. They are checked in addition to the
 /// identity of the data directory (RPC-8).
 #[derive(Clone, Default)]
-pub(crate) struct Trust {
+pub(crate) struct MemberAuth {
     /// A secret that all members know.
     pub(crate) secret: Option<Secret>,
     /// The mutual TLS configurations for incoming and outgoing connections.
-    pub(crate) tls: Option<(Renewed<ServerConfig>, Renewed<ClientConfig>)>,
+    pub(crate) tls: Option<(Reloadable<ServerConfig>, Reloadable<ClientConfig>)>,
 }
 
-impl Trust {
+impl MemberAuth {
     /// Whether authentication is disabled, in which case anyone who knows the cluster and node ids
     /// can connect.
-    pub(crate) fn is_blind(&self) -> bool {
+    pub(crate) fn is_disabled(&self) -> bool {
         self.secret.is_none() && self.tls.is_none()
     }
 }
 
 /// This node's current view of the members.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Known {
-    let_in: Rc<RefCell<BTreeSet<NodeId>>>,
+pub(crate) struct KnownMembers {
+    allowed: Rc<RefCell<BTreeSet<NodeId>>>,
     roster: Rc<RefCell<Roster>>,
 }
 
-impl Known {
+impl KnownMembers {
     /// Sets the nodes that may connect. These are the current members and any that were removed
     /// recently.
-    pub(crate) fn let_in(&self, members: impl IntoIterator<Item = NodeId>) {
-        *self.let_in.borrow_mut() = members.into_iter().collect();
+    pub(crate) fn allow(&self, members: impl IntoIterator<Item = NodeId>) {
+        *self.allowed.borrow_mut() = members.into_iter().collect();
     }
 
     pub(crate) fn contains(&self, node: NodeId) -> bool {
-        self.let_in.borrow().contains(&node)
+        self.allowed.borrow().contains(&node)
     }
 
     /// Replaces the member list.
@@ -119,19 +119,19 @@ impl Known {
 
 /// The outgoing connections to the other members.
 pub(crate) struct Members {
-    own: Introduction,
-    trust: Trust,
+    own: LocalMember,
+    auth: MemberAuth,
     seed: u64,
-    ways: Ways,
+    connections: Connections,
     packets_sent: Rc<Cell<u64>>,
     traffic: Traffic,
 }
 
-type Ways = Rc<RefCell<BTreeMap<NodeId, Rc<Way>>>>;
+type Connections = Rc<RefCell<BTreeMap<NodeId, Rc<Outbound>>>>;
 
 /// The outgoing connection to one member.
 #[derive(Debug)]
-struct Way {
+struct Outbound {
     address: String,
     outbox: RefCell<Option<Rc<Outbox>>>,
     /// Whether anything has been sent since the keepalive timer last fired.
@@ -145,57 +145,57 @@ impl Members {
     /// Creates an empty set of connections. Other members consider this node unreachable if it
     /// sends nothing for `silence`.
     pub(crate) fn new(
-        own: Introduction,
-        trust: Trust,
+        own: LocalMember,
+        auth: MemberAuth,
         silence: Duration,
         is_adaptive: bool,
         seed: u64,
         traffic: Traffic,
     ) -> Self {
-        let (ways, packets_sent) = (Ways::default(), Rc::new(Cell::new(0)));
-        let every = silence / if is_adaptive { ADAPTIVE_KEEPALIVES } else { SIGNS_OF_LIFE };
+        let (connections, packets_sent) = (Connections::default(), Rc::new(Cell::new(0)));
+        let every = silence / if is_adaptive { ADAPTIVE_KEEPALIVES } else { KEEPALIVES };
         let counts = (packets_sent.clone(), traffic.clone());
-        tokio::task::spawn_local(send_keepalives(ways.clone(), every, is_adaptive, counts));
-        Self { own, trust, seed, ways, packets_sent, traffic }
+        tokio::task::spawn_local(send_keepalives(connections.clone(), every, is_adaptive, counts));
+        Self { own, auth, seed, connections, packets_sent, traffic }
     }
 
     /// Sets the members that this node keeps connections to. The entry for this node itself is
     /// ignored.
     pub(crate) fn dial(&self, mut addresses: BTreeMap<NodeId, String>) {
         addresses.remove(&self.own.identity.node);
-        self.ways.borrow_mut().retain(|to, way| {
-            let stays = addresses.get(to) == Some(&way.address);
+        self.connections.borrow_mut().retain(|to, outbound| {
+            let stays = addresses.get(to) == Some(&outbound.address);
             if !stays {
-                way.closed.notify_one();
+                outbound.closed.notify_one();
             }
             stays
         });
         for (to, address) in addresses {
-            self.ways.borrow_mut().entry(to).or_insert_with(|| self.way(to, address));
+            self.connections.borrow_mut().entry(to).or_insert_with(|| self.outbound(to, address));
         }
     }
 
-    fn way(&self, to: NodeId, address: String) -> Rc<Way> {
-        let way = Rc::new(Way {
+    fn outbound(&self, to: NodeId, address: String) -> Rc<Outbound> {
+        let outbound = Rc::new(Outbound {
             address: address.clone(),
             outbox: RefCell::default(),
             used: Cell::default(),
             closed: Notify::new(),
             rejection: LastRejection::default(),
         });
-        let (own, trust) = (self.own, self.trust.clone());
-        let dialler = Dialler { own, to, address, trust };
-        let (random, dialled) = (Random::new(self.seed ^ to.0), way.clone());
+        let (own, auth) = (self.own, self.auth.clone());
+        let dialler = Dialler { own, to, address, auth };
+        let (random, dialled) = (Random::new(self.seed ^ to.0), outbound.clone());
         tokio::task::spawn_local(async move {
             tokio::select! {
                 () = dialler.keep_dialling(&dialled, random) => {}
                 () = dialled.closed.notified() => {}
             }
             if let Some(outbox) = dialled.outbox.borrow_mut().take() {
-                outbox.give_up();
+                outbox.abort();
             }
         });
-        way
+        outbound
     }
 
     /// The cluster's id.
@@ -205,31 +205,36 @@ impl Members {
 
     /// The address of each member that this node connects to.
     pub(crate) fn addresses(&self) -> BTreeMap<NodeId, String> {
-        self.ways.borrow().iter().map(|(to, way)| (*to, way.address.clone())).collect()
+        self.connections
+            .borrow()
+            .iter()
+            .map(|(to, outbound)| (*to, outbound.address.clone()))
+            .collect()
     }
 
     /// The members to which this node has an open connection.
     pub(crate) fn connected(&self) -> BTreeSet<NodeId> {
-        let ways = self.ways.borrow();
-        let open = ways.iter().filter(|(_, way)| way.outbox.borrow().is_some());
+        let connections = self.connections.borrow();
+        let open = connections.iter().filter(|(_, outbound)| outbound.outbox.borrow().is_some());
         open.map(|(to, _)| *to).collect()
     }
 
     /// The members that currently reject this node's connections, and the reason that each one
     /// gave.
     pub(crate) fn rejections(&self) -> Vec<(u64, String)> {
-        let ways = self.ways.borrow();
-        ways.iter()
-            .filter_map(|(by, way)| Some((by.0, way.rejection.current()?.to_string())))
+        let connections = self.connections.borrow();
+        connections
+            .iter()
+            .filter_map(|(by, outbound)| Some((by.0, outbound.rejection.current()?.to_string())))
             .collect()
     }
 
     /// Adds a message to a member's batch. If the member is not connected, drops the message and
     /// returns false.
-    pub(crate) fn push(&self, to: NodeId, group: GroupId, message: &impl Wire) -> bool {
-        let ways = self.ways.borrow();
-        let Some(way) = ways.get(&to) else { return false };
-        let outbox = way.outbox.borrow();
+    pub(crate) fn push(&self, to: NodeId, group: GroupId, message: &impl WireFormat) -> bool {
+        let connections = self.connections.borrow();
+        let Some(outbound) = connections.get(&to) else { return false };
+        let outbox = outbound.outbox.borrow();
         if let Some(outbox) = &*outbox {
             let frame = frame(group, message);
             self.traffic.sent(to, frame.len());
@@ -242,12 +247,12 @@ impl Members {
 
     /// Sends all batches.
     pub(crate) fn flush(&self) {
-        for way in self.ways.borrow().values() {
-            if let Some(outbox) = &*way.outbox.borrow()
+        for outbound in self.connections.borrow().values() {
+            if let Some(outbox) = &*outbound.outbox.borrow()
                 && outbox.backlog() > 0
             {
                 self.packets_sent.set(self.packets_sent.get() + 1);
-                way.used.set(true);
+                outbound.used.set(true);
                 outbox.flush();
             }
         }
@@ -268,7 +273,7 @@ impl Members {
 /// Sends keepalives on idle connections. With adaptive failure detection, they are sent on busy
 /// connections too, because they are used to measure the round-trip time.
 async fn send_keepalives(
-    ways: Ways,
+    connections: Connections,
     interval: Duration,
     is_adaptive: bool,
     (packets_sent, traffic): (Rc<Cell<u64>>, Traffic),
@@ -277,12 +282,14 @@ async fn send_keepalives(
         let due = keepalive::now() + interval;
         tokio::time::sleep(interval).await;
         let timestamp = keepalive::now();
-        for (to, way) in ways.borrow().iter().filter(|(_, way)| is_adaptive || !way.used.take()) {
-            let Some(outbox) = &*way.outbox.borrow() else { continue };
+        for (to, outbound) in
+            connections.borrow().iter().filter(|(_, outbound)| is_adaptive || !outbound.used.take())
+        {
+            let Some(outbox) = &*outbound.outbox.borrow() else { continue };
             let (delay, echo) = (timestamp.since(due), traffic.take_echo(*to, timestamp));
             let packet = match is_adaptive {
-                true => frame(SIGN_OF_LIFE, &Keepalive { interval, delay, timestamp, echo }),
-                false => framed(&SIGN_OF_LIFE.0.to_be_bytes()),
+                true => frame(KEEPALIVE_GROUP, &Keepalive { interval, delay, timestamp, echo }),
+                false => framed(&KEEPALIVE_GROUP.0.to_be_bytes()),
             };
             packets_sent.set(packets_sent.get() + 1);
             traffic.sent(*to, packet.len());
@@ -292,7 +299,7 @@ async fn send_keepalives(
     }
 }
 
-fn frame(group: GroupId, message: &impl Wire) -> Bytes {
+fn frame(group: GroupId, message: &impl WireFormat) -> Bytes {
     let mut out = WireWriter::with_capacity(256);
     out.u64(group.0);
     message.encode(&mut out);
@@ -309,25 +316,25 @@ fn framed(body: &[u8]) -> Bytes {
 
 /// Keeps a connection to one member open.
 struct Dialler {
-    own: Introduction,
+    own: LocalMember,
     to: NodeId,
     address: String,
-    trust: Trust,
+    auth: MemberAuth,
 }
 
 impl Dialler {
     /// Connects to the member, and reconnects whenever the connection is lost. The host name is
     /// resolved again for each attempt.
-    async fn keep_dialling(self, way: &Way, mut random: Random) {
+    async fn keep_dialling(self, outbound: &Outbound, mut random: Random) {
         let mut said = None;
         let mut refused = 0;
         loop {
-            match dial(self.own, &self.trust, self.to, &self.address).await {
+            match dial(self.own, &self.auth, self.to, &self.address).await {
                 Ok(channel) => {
                     said = None;
                     let begun = Instant::now();
-                    if let Some(reason) = use_until_closed(Rc::new(channel), way).await {
-                        self.report(way, reason);
+                    if let Some(reason) = use_until_closed(Rc::new(channel), outbound).await {
+                        self.report(outbound, reason);
                     }
                     let at_once = begun.elapsed() < REFUSED_WITHIN;
                     refused = if at_once { refused + 1 } else { 0 };
@@ -342,31 +349,31 @@ impl Dialler {
                 }
             }
             // Back off while the member refuses this node.
-            let patience = 1 << refused.min(REFUSALS_MAX);
-            tokio::time::sleep(Duration::from_millis(patience * random.between(20, 100))).await;
+            let backoff = 1 << refused.min(REFUSALS_MAX);
+            tokio::time::sleep(Duration::from_millis(backoff * random.between(20, 100))).await;
         }
     }
 
     /// Records a rejection, and logs it unless the reason is the same as last time.
-    fn report(&self, way: &Way, reason: Rejection) {
-        if way.rejection.current() != Some(reason) {
+    fn report(&self, outbound: &Outbound, reason: Rejection) {
+        if outbound.rejection.current() != Some(reason) {
             tracing::error!(member = %self.to, address = self.address, %reason, "rejected by a member");
         }
-        way.rejection.record(reason);
+        outbound.rejection.record(reason);
     }
 }
 
 /// Opens an authenticated connection to a member, using the lane specified in `own`.
 pub(crate) async fn dial(
-    own: Introduction,
-    trust: &Trust,
+    own: LocalMember,
+    auth: &MemberAuth,
     to: NodeId,
     address: &str,
 ) -> io::Result<Channel> {
     let handshakes = async {
         let stream = TcpStream::connect(address).await?;
         stream.set_nodelay(true)?;
-        let channel = match &trust.tls {
+        let channel = match &auth.tls {
             None => Channel::plain(stream),
             Some((_, config)) => {
                 let host = address.rsplit_once(':').map_or("", |(host, _)| host);
@@ -375,17 +382,17 @@ pub(crate) async fn dial(
                 Channel::connect(stream, config.current(), name).await?
             }
         };
-        hello::say(&channel, own, to, trust.secret.as_ref()).await?;
+        hello::send_hello(&channel, own, to, auth.secret.as_ref()).await?;
         Ok(channel)
     };
-    tokio::time::timeout(HELLO_PATIENCE, handshakes).await?
+    tokio::time::timeout(HELLO_TIMEOUT, handshakes).await?
 }
 
 /// Sends messages on a connection until it closes. If the member rejected this node, returns the
 /// reason.
-async fn use_until_closed(channel: Rc<Channel>, way: &Way) -> Option<Rejection> {
+async fn use_until_closed(channel: Rc<Channel>, outbound: &Outbound) -> Option<Rejection> {
     let outbox = Outbox::start(channel.clone(), BACKLOG_BYTES_MAX);
-    *way.outbox.borrow_mut() = Some(outbox.clone());
+    *outbound.outbox.borrow_mut() = Some(outbox.clone());
     // After the handshake, the peer writes to this connection only to reject it.
     let mut byte = [0];
     let rejection = tokio::select! {
@@ -393,7 +400,7 @@ async fn use_until_closed(channel: Rc<Channel>, way: &Way) -> Option<Rejection> 
         read = channel.read_exact(&mut byte) => read.ok().and(Rejection::decode(byte[0])),
         () = outbox.ended() => None,
     };
-    outbox.give_up();
-    *way.outbox.borrow_mut() = None;
+    outbox.abort();
+    *outbound.outbox.borrow_mut() = None;
     rejection
 }

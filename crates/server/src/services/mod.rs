@@ -19,11 +19,11 @@ use std::rc::Rc;
 use serde::{Deserialize, Serialize};
 
 use crate::admin::{Metrics, NodeStatus};
-use crate::dashboard::{Author, Made, NotMade};
+use crate::dashboard::{Author, EditError, EditResult};
 use crate::node::ServeError;
 pub(crate) use published::{belongs_to_clients, client_addresses, moved, published};
 pub(crate) use service::{LocalFuture, Running, Service, ServiceGroup};
-pub(crate) use start::{Opening, Start, Starting};
+pub(crate) use start::{OpenContext, Start, StartContext};
 
 /// Generates the service list, the configuration struct and the status struct.
 macro_rules! services {
@@ -66,7 +66,7 @@ pub(crate) fn groups() -> impl DoubleEndedIterator<Item = &'static ServiceGroup>
 }
 
 /// Opens the ports of all enabled services.
-pub(crate) fn open(node: &mut Opening<'_>) -> Result<Vec<Start>, ServeError> {
+pub(crate) fn open(node: &mut OpenContext<'_>) -> Result<Vec<Start>, ServeError> {
     ALL.iter().filter_map(|service| service.open(node).transpose()).collect()
 }
 
@@ -76,7 +76,10 @@ pub(crate) struct Services(Rc<[Box<dyn Running>]>);
 
 impl Services {
     /// Starts the services whose ports are open.
-    pub(crate) fn start(opened: Vec<Start>, node: &mut Starting<'_>) -> Result<Self, ServeError> {
+    pub(crate) fn start(
+        opened: Vec<Start>,
+        node: &mut StartContext<'_>,
+    ) -> Result<Self, ServeError> {
         opened.into_iter().map(|start| start(node)).collect::<Result<_, _>>().map(Self)
     }
 
@@ -134,12 +137,12 @@ impl Services {
     }
 
     /// Applies an edit from the dashboard.
-    pub(crate) async fn edit(&self, edit: &serde_json::Value, author: &Author) -> Made {
+    pub(crate) async fn edit(&self, edit: &serde_json::Value, author: &Author) -> EditResult {
         let act = edit["act"].as_str().unwrap_or_default();
         let thing = act.rsplit_once('_').map_or("", |(_, thing)| thing);
         match self.0.iter().find_map(|service| service.edit(thing, edit, author)) {
             Some(made) => made.await,
-            None => Err(NotMade::Malformed(format!("no service knows the act `{act}`"))),
+            None => Err(EditError::Malformed(format!("no service knows the act `{act}`"))),
         }
     }
 }

@@ -11,11 +11,11 @@ use bytes::Bytes;
 use quorate_contracts::{GroupId, NodeId};
 use serde_json::Value;
 
-use super::{Opening, ServicesConfig, ServicesStatus, Start};
-use crate::admin::{Administrators, ClientsStatus, Metrics, NodeStatus};
+use super::{OpenContext, ServicesConfig, ServicesStatus, Start};
+use crate::admin::{AdminHandle, ClientsStatus, Metrics, NodeStatus};
 use crate::config::{ConfigError, MemberAddress, ServeConfig};
-use crate::dashboard::{Author, Dashboard, Made, Page};
-use crate::figures::Figures;
+use crate::dashboard::{Author, Dashboard, EditResult, Page};
+use crate::figures::Stats;
 use crate::node::ServeError;
 use crate::tls::ClientTls;
 
@@ -28,7 +28,7 @@ pub(crate) trait Service: Sync {
     fn name(&self) -> &'static str;
 
     /// Opens the service's ports. Returns the function that starts it, or `None` if it is disabled.
-    fn open(&self, node: &mut Opening<'_>) -> Result<Option<Start>, ServeError>;
+    fn open(&self, node: &mut OpenContext<'_>) -> Result<Option<Start>, ServeError>;
 
     /// Validates the service's configuration table.
     fn check(&self, _: &ServeConfig) -> Result<(), ConfigError> {
@@ -45,7 +45,7 @@ pub(crate) trait Service: Sync {
     }
 
     /// Top-level aliases for keys in the service's table, as pairs of alias and key.
-    fn outside_keys(&self) -> &'static [(&'static str, &'static str)] {
+    fn aliases(&self) -> &'static [(&'static str, &'static str)] {
         &[]
     }
 
@@ -85,11 +85,11 @@ pub(crate) trait Service: Sync {
     }
 
     /// Adds the service's statistics to the overview.
-    fn add_figures(&self, _: &ServicesStatus, _: &mut Figures) {}
+    fn add_stats(&self, _: &ServicesStatus, _: &mut Stats) {}
 
     /// The service's routes on the admin port. `may_back_up` says whether admins can download all
     /// of the service's data.
-    fn admin_routes(&self, _may_back_up: bool) -> Router<Administrators> {
+    fn admin_routes(&self, _may_back_up: bool) -> Router<AdminHandle> {
         Router::new()
     }
 
@@ -110,7 +110,7 @@ pub(crate) struct ServiceGroup {
     pub(crate) id: GroupId,
     /// The number of empty entries that `quorate recover` appends. They advance the log index,
     /// because clients may remember positions beyond the end of the surviving member's log.
-    pub(crate) leap: u64,
+    pub(crate) recovery_index_gap: u64,
 }
 
 /// A service that has started.
@@ -153,7 +153,7 @@ pub(crate) trait Running {
         _thing: &str,
         _edit: &Value,
         _author: &Author,
-    ) -> Option<LocalFuture<'static, Made>> {
+    ) -> Option<LocalFuture<'static, EditResult>> {
         None
     }
 }

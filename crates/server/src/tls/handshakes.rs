@@ -21,7 +21,7 @@ use crate::sync::{Mutex, lock};
 
 /// How long a client may take to start its handshake. A second timeout of the same length applies
 /// to finishing it. Time spent waiting in the queue does not count.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(10);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
 /// After this long, a handshake no longer counts towards the concurrency limit, so that slow
 /// clients do not block others.
 const SLOT_TIME: Duration = Duration::from_millis(100);
@@ -45,14 +45,14 @@ async fn shake_hands(
     socket: TcpStream,
     config: Arc<ServerConfig>,
 ) -> io::Result<TlsStream<TcpStream>> {
-    timeout(PATIENCE, socket.readable()).await??;
+    timeout(TIMEOUT, socket.readable()).await??;
     let slot = SLOTS.acquire().await;
     let mut handshake = TlsAcceptor::from(config).accept(socket);
     if let Ok(finished) = timeout(SLOT_TIME, &mut handshake).await {
         return finished;
     }
     drop(slot);
-    timeout(PATIENCE, handshake).await?
+    timeout(TIMEOUT, handshake).await?
 }
 
 /// Picks a worker in round-robin order. There is one worker for every two cores, and each is

@@ -23,15 +23,15 @@ const LOOK: Duration = Duration::from_secs(2);
 
 /// A value that is reloaded from files.
 #[derive(Debug)]
-pub(crate) struct Renewed<T>(Arc<RwLock<Arc<T>>>);
+pub(crate) struct Reloadable<T>(Arc<RwLock<Arc<T>>>);
 
-impl<T> Clone for Renewed<T> {
+impl<T> Clone for Reloadable<T> {
     fn clone(&self) -> Self {
         Self(self.0.clone())
     }
 }
 
-impl<T> Renewed<T> {
+impl<T> Reloadable<T> {
     pub(crate) fn new(value: Arc<T>) -> Self {
         Self(Arc::new(RwLock::new(value)))
     }
@@ -94,12 +94,12 @@ fn stamps(files: &[PathBuf]) -> Stamps {
 
 /// Watches a node's certificate files.
 #[derive(Default)]
-pub(crate) struct Renewal {
+pub(crate) struct CertificateLoader {
     sources: Vec<Source>,
     certificates: Certificates,
 }
 
-impl Renewal {
+impl CertificateLoader {
     /// Builds a server configuration for a client port. The configuration is rebuilt whenever its
     /// files change. `adapt` applies any settings that are specific to the port.
     pub(crate) fn acceptor(
@@ -107,7 +107,7 @@ impl Renewal {
         table: &'static str,
         tls: &ClientTls,
         adapt: impl Fn(&mut ServerConfig) + 'static,
-    ) -> Result<Renewed<ServerConfig>, TlsError> {
+    ) -> Result<Reloadable<ServerConfig>, TlsError> {
         let read = {
             let tls = tls.clone();
             move || {
@@ -116,7 +116,7 @@ impl Renewal {
                 Ok::<_, TlsError>(Arc::new(server))
             }
         };
-        let server = Renewed::new(read()?);
+        let server = Reloadable::new(read()?);
         let used = CertificateUse {
             table,
             certificate: tls.certificate.clone(),
@@ -135,8 +135,8 @@ impl Renewal {
     pub(crate) fn members(
         &mut self,
         tls: &MemberTls,
-    ) -> Result<(Renewed<ServerConfig>, Renewed<ClientConfig>), TlsError> {
-        let (server, client) = (Renewed::new(tls.acceptor()?), Renewed::new(tls.dialler()?));
+    ) -> Result<(Reloadable<ServerConfig>, Reloadable<ClientConfig>), TlsError> {
+        let (server, client) = (Reloadable::new(tls.acceptor()?), Reloadable::new(tls.dialler()?));
         let used = CertificateUse {
             table: "member_tls",
             certificate: tls.certificate.clone(),
@@ -162,8 +162,8 @@ impl Renewal {
         table: &'static str,
         files: Vec<PathBuf>,
         read: impl Fn() -> Result<T, E> + 'static,
-    ) -> Result<Renewed<T>, E> {
-        let keys = Renewed::new(Arc::new(read()?));
+    ) -> Result<Reloadable<T>, E> {
+        let keys = Reloadable::new(Arc::new(read()?));
         let renewed = keys.clone();
         let renew = move || {
             renewed.set(Arc::new(read().map_err(|error| error.to_string())?));
@@ -306,35 +306,35 @@ mod tests {
             crl: None,
             client_certificate: ClientCertificate::Need,
         };
-        let mut renewal = Renewal::default();
-        let server = renewal.acceptor("client_tls", &tls, |_| ()).unwrap();
-        let certificates = renewal.certificates();
+        let mut loader = CertificateLoader::default();
+        let server = loader.acceptor("client_tls", &tls, |_| ()).unwrap();
+        let certificates = loader.certificates();
         let first = server.current();
         let told = |wanted: (u64, bool)| {
             let status = certificates.status().remove(0);
             assert_eq!((status.renewed, status.refused.is_some()), wanted, "{status:?}");
         };
-        renewal.look();
-        renewal.look();
+        loader.look();
+        loader.look();
         told((0, false));
         copy(&new.certificate, &old.certificate);
-        renewal.look();
+        loader.look();
         told((0, false)); // the file may still be changing
-        renewal.look();
+        loader.look();
         told((0, true)); // the key does not match
         assert!(Arc::ptr_eq(&first, &server.current()));
         copy(&new.key, &old.key);
-        renewal.look();
-        renewal.look();
+        loader.look();
+        loader.look();
         told((1, false));
         let second = server.current();
         assert!(!Arc::ptr_eq(&first, &second));
         fs::write(&old.certificate, "no certificate").unwrap();
-        renewal.read_again();
+        loader.read_again();
         told((1, true));
         fs::remove_file(&old.key).unwrap();
-        renewal.look();
-        renewal.look();
+        loader.look();
+        loader.look();
         told((1, true));
         assert!(Arc::ptr_eq(&second, &server.current()));
         let until = certificates.status()[0].until_unix_s;

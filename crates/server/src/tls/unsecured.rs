@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use std::sync::Mutex;
 use std::time::Instant;
 
-use crate::complaints::Complaints;
+use crate::complaints::LogRateLimit;
 use crate::sync::lock;
 
 /// The kind of error. It excludes details that vary between messages, such as timestamps and names.
@@ -15,13 +15,13 @@ type Reason = (ErrorKind, Option<Discriminant<rustls::Error>>);
 
 /// Tracks the failed handshakes on one port.
 #[derive(Debug)]
-pub(crate) struct Unsecured {
+pub(crate) struct HandshakeFailures {
     /// The kind of peer, such as `a client`.
     who: &'static str,
-    complaints: Mutex<Complaints<Reason>>,
+    complaints: Mutex<LogRateLimit<Reason>>,
 }
 
-impl Unsecured {
+impl HandshakeFailures {
     pub(crate) fn new(who: &'static str) -> Self {
         Self { who, complaints: Mutex::default() }
     }
@@ -56,11 +56,11 @@ mod tests {
     /// A thousand probes produce only two log lines, even if they come from different source ports.
     #[test]
     fn handshake_failures_are_logged_once_a_minute_per_reason() {
-        let (unsecured, began) = (Unsecured::new("a client"), Instant::now());
+        let (failures, began) = (HandshakeFailures::new("a client"), Instant::now());
         let told = |port: u16, after_s: u64, error: Error| {
             let reason = io::Error::new(ErrorKind::InvalidData, error);
             let now = began + Duration::from_secs(after_s);
-            unsecured.hear(now, SocketAddr::from(([10, 0, 0, 1], port)), &reason)
+            failures.hear(now, SocketAddr::from(([10, 0, 0, 1], port)), &reason)
         };
         let expired = || Error::InvalidCertificate(CertificateError::Expired);
         assert_eq!(told(1, 0, Error::NoCertificatesPresented), Some(0));

@@ -31,7 +31,7 @@ const QUEUE_MAX: usize = 32_768;
 const BATCH_MAX: usize = 4_096;
 const INTERVAL: Duration = Duration::from_secs(1);
 /// The timeout for a request to the collector.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// One stage of a write.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -77,7 +77,7 @@ impl Exporter {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let send = move |batch: &[Span]| {
             let body = encode(node, batch);
-            let sending = async { tokio::time::timeout(PATIENCE, post(&collector, body)).await };
+            let sending = async { tokio::time::timeout(TIMEOUT, post(&collector, body)).await };
             runtime.block_on(sending).unwrap_or_else(|_| Err("no answer".to_string()))
         };
         let run = move || pass_on(&spans, &counted, send);

@@ -17,8 +17,8 @@ use super::desk::Desk;
 use super::large::Places;
 use super::parting::Parting;
 use crate::inbox::Inbox;
-use crate::registry::Enrolment;
-use crate::services::Starting;
+use crate::registry::MembershipHandle;
+use crate::services::StartContext;
 use crate::threads::Remote;
 
 /// The memory budget for requests in flight. When it is used up, new requests wait.
@@ -64,7 +64,7 @@ impl Default for Shared {
 /// Handles that are used only on the control thread.
 pub(super) struct Control {
     pub(super) inbox: Inbox,
-    pub(super) enrolment: Enrolment,
+    pub(super) membership: MembershipHandle,
     /// The state of each thread that serves connections.
     pub(super) apis: Vec<Remote<Api>>,
     pub(super) connections: Arc<AtomicUsize>,
@@ -126,7 +126,7 @@ pub(crate) struct About {
 }
 
 impl About {
-    pub(super) fn new(node: &Starting<'_>, control: Remote<Control>) -> Self {
+    pub(super) fn new(node: &StartContext<'_>, control: Remote<Control>) -> Self {
         let (config, etcd) = (node.config, &node.config.services.etcd);
         let scheme = |tls| if tls { "https" } else { "http" };
         let schemes =

@@ -12,7 +12,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::direct::{Answer, Direct};
 use super::watcher::Watcher;
-use crate::inbox::Door;
+use crate::inbox::RequestQueue;
 
 /// A message from a connection to the group.
 pub(crate) enum Arrival<C = Caller, L = Listener> {
@@ -32,7 +32,7 @@ pub(crate) enum Caller {
     /// The reply is written directly to the connection (the fast path).
     Direct(Direct),
     /// The reply is relayed to a connection thread. The number identifies the call on that thread.
-    Relay(Rc<Door<Relayed>>, u64),
+    Relay(Rc<RequestQueue<Relayed>>, u64),
 }
 
 /// A message from the group's front end to a connection thread.
@@ -58,7 +58,7 @@ pub(crate) enum Listener {
     /// The responses are written directly to the connection. This is used for gRPC watches.
     Direct(Rc<Watcher>),
     /// The responses are relayed to a connection thread.
-    Relay(Rc<Door<Relayed>>, StreamId),
+    Relay(Rc<RequestQueue<Relayed>>, StreamId),
 }
 
 impl Listener {

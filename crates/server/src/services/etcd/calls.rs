@@ -227,7 +227,7 @@ async fn serve_page(
     fields: Arc<Fields>,
     body: RequestBody,
 ) {
-    let bell = wire.subscribe(stream);
+    let waker = wire.subscribe(stream);
     let is_head = fields.text(":method") == Some("HEAD");
     let answered = async {
         match request(&fields, body) {
@@ -238,9 +238,9 @@ async fn serve_page(
     tokio::select! {
         biased;
         response = answered => {
-            let _ = send(&wire, stream, &bell, response, is_head).await; // the client may have gone
+            let _ = send(&wire, stream, &waker, response, is_head).await; // the client may have gone
         }
-        () = wire.wait_closed(stream, &bell) => {}
+        () = wire.wait_closed(stream, &waker) => {}
     }
     wire.unsubscribe(stream);
 }
@@ -262,7 +262,7 @@ fn request(fields: &Fields, body: RequestBody) -> hyper::http::Result<HttpReques
 async fn send(
     wire: &Wire,
     stream: StreamId,
-    bell: &Notify,
+    waker: &Notify,
     response: HttpResponse<Body>,
     is_head: bool,
 ) -> Result<(), Gone> {
@@ -277,18 +277,18 @@ async fn send(
         _ if is_head => return Ok(()),
         Body::Whole(data) => {
             wire.output().send_data(stream, data.unwrap_or_default(), true);
-            return wire.wait_sent(stream, bell).await;
+            return wire.wait_sent(stream, waker).await;
         }
         Body::Stream(written) => written,
     };
     loop {
         let piece = tokio::select! {
             piece = written.next() => piece,
-            () = wire.wait_closed(stream, bell) => return Err(Gone),
+            () = wire.wait_closed(stream, waker) => return Err(Gone),
         };
         let Some(piece) = piece else { break };
         wire.output().send_data(stream, piece, false);
-        wire.wait_sent(stream, bell).await?;
+        wire.wait_sent(stream, waker).await?;
     }
     wire.output().send_data(stream, Bytes::new(), true);
     Ok(())
@@ -317,7 +317,7 @@ mod tests {
     /// connection's limit.
     #[test]
     fn cancelled_calls_still_count_toward_the_in_flight_limit() {
-        let (api, door) = api();
+        let (api, queue) = api();
         let (wire, connected) = (Wire::new(Duration::MAX), Rc::<Connected>::default());
         let connection = connected.register("10.0.0.7:4711".parse().unwrap());
         let mut calls = Calls::new(api, wire.clone(), None, connection.client());
@@ -342,6 +342,6 @@ mod tests {
             }
             carry(&mut wire.state(), &mut client);
         }
-        assert_eq!(door.take().len(), UNDER_WAY_MAX);
+        assert_eq!(queue.take().len(), UNDER_WAY_MAX);
     }
 }

@@ -1,5 +1,5 @@
 //! Implements etcd's Cluster service, with the same preconditions and error messages as etcd. All
-//! services on a node share one member list, which is modified through [`Enrolment`].
+//! services on a node share one member list, which is modified through [`MembershipHandle`].
 //!
 //! A new member is listed without a name until it has started. It votes only after it has caught
 //! up, whereas etcd counts a new member towards the quorum immediately.
@@ -7,7 +7,7 @@
 //! Member ids are kept small, because operators have to type them into configuration files. A new
 //! member's id is one greater than the highest existing id.
 //!
-//! [`Enrolment`]: crate::registry::Enrolment
+//! [`MembershipHandle`]: crate::registry::Enrolment
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -212,7 +212,7 @@ impl Api {
     }
 
     async fn progress(&self) -> Result<Progress, Refusal> {
-        let progress = self.ask_control(|control| async move { control.enrolment.now().await });
+        let progress = self.ask_control(|control| async move { control.membership.now().await });
         progress.await?.map_err(|_| Refusal::Stopped)
     }
 
@@ -293,7 +293,7 @@ impl Api {
             };
             let change = Change { from: Some(roster.version), edit };
             let changed = self.ask_control(move |control| async move {
-                control.enrolment.change(change, goal).await
+                control.membership.change(change, goal).await
             });
             match changed.await? {
                 Ok(roster) => return Ok(roster),

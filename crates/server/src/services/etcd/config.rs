@@ -44,7 +44,7 @@ pub struct Config {
 }
 
 /// Maps each top-level configuration alias to the corresponding key in this table.
-pub(super) const OUTSIDE: [(&str, &str); 8] = [
+pub(super) const ALIASES: [(&str, &str); 8] = [
     ("kv_request_bytes_max", "request_bytes_max"),
     ("kv_quota_bytes", "quota_bytes"),
     ("kv_progress_notify_ms", "progress_notify_ms"),

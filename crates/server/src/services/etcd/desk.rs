@@ -12,17 +12,17 @@ use super::arrival::{Arrival, Caller, Listener, Told};
 use super::direct::Answer;
 use super::outgoing::Outgoing;
 use super::watcher::Watcher;
-use crate::inbox::Door;
+use crate::inbox::RequestQueue;
 
 /// A handle to the key/value group.
 #[derive(Clone)]
 pub(crate) struct Desk {
-    door: Door<Arrival>,
+    queue: RequestQueue<Arrival>,
 }
 
 impl Desk {
-    pub(crate) fn new(door: Door<Arrival>) -> Self {
-        Self { door }
+    pub(crate) fn new(queue: RequestQueue<Arrival>) -> Self {
+        Self { queue }
     }
 
     /// Queues a call immediately and returns a channel that will receive the reply.
@@ -34,7 +34,7 @@ impl Desk {
 
     /// Queues a call. The reply will be sent to `caller`.
     pub(super) fn submit(&self, context: Context, request: Request, caller: Caller) {
-        self.door.push(Arrival::Call { context, request: Box::new(request), caller });
+        self.queue.push(Arrival::Call { context, request: Box::new(request), caller });
     }
 
     /// Makes a call and waits for its answer.
@@ -53,10 +53,10 @@ impl Desk {
     }
 
     fn open(&self, watcher: Option<Context>) -> Stream {
-        let (teller, told) = mpsc::unbounded_channel();
+        let (reporter, told) = mpsc::unbounded_channel();
         let asking = self.allocate_stream();
-        let listener = Listener::Task(teller);
-        self.door.push(Arrival::Opened { stream: asking.stream, watcher, listener });
+        let listener = Listener::Task(reporter);
+        self.queue.push(Arrival::Opened { stream: asking.stream, watcher, listener });
         Stream { asking, told }
     }
 
@@ -67,26 +67,26 @@ impl Desk {
         out: Outgoing,
     ) -> (Asking, Rc<Watcher>) {
         let asking = self.allocate_stream();
-        let (stream, door) = (asking.stream, self.door.clone());
+        let (stream, queue) = (asking.stream, self.queue.clone());
         let report =
-            move |bytes| door.push(Arrival::Asked(ClientRequest::WatchSent { stream, bytes }));
+            move |bytes| queue.push(Arrival::Asked(ClientRequest::WatchSent { stream, bytes }));
         let watcher = Rc::new(Watcher::new(out, report));
         let listener = Listener::Direct(watcher.clone());
-        self.door.push(Arrival::Opened { stream, watcher: Some(context.clone()), listener });
+        self.queue.push(Arrival::Opened { stream, watcher: Some(context.clone()), listener });
         (asking, watcher)
     }
 
     fn allocate_stream(&self) -> Asking {
         static NEXT: AtomicU64 = AtomicU64::new(1);
         let stream = StreamId(NEXT.fetch_add(1, Ordering::Relaxed));
-        Asking { stream, door: self.door.clone() }
+        Asking { stream, queue: self.queue.clone() }
     }
 }
 
 /// The client's side of a stream. Dropping this handle ends the stream.
 pub(crate) struct Asking {
     stream: StreamId,
-    door: Door<Arrival>,
+    queue: RequestQueue<Arrival>,
 }
 
 impl Asking {
@@ -96,7 +96,7 @@ impl Asking {
     }
 
     fn ask(&self, request: ClientRequest) {
-        self.door.push(Arrival::Asked(request));
+        self.queue.push(Arrival::Asked(request));
     }
 }
 

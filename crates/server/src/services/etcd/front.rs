@@ -21,14 +21,14 @@ use super::jwt::Signed;
 use super::status::Status;
 use super::{dashboard, passwords};
 use crate::admin::{ClientsStatus, GroupStatus, NodeStatus};
-use crate::dashboard::{LISTED_MAX, Look, Looking};
-use crate::group::{Front, Inspect};
-use crate::inbox::{Door, Incoming};
+use crate::dashboard::{LISTED_MAX, PendingQuery, Query};
+use crate::group::{ClientAdapter, Inspect};
+use crate::inbox::{Incoming, RequestQueue};
 use crate::threads::ask_all;
 
 /// The front end of the key/value group.
 pub(super) struct EtcdFront {
-    door: Door<Arrival>,
+    queue: RequestQueue<Arrival>,
     /// The JWT verifier, if one is configured.
     signed: Option<Signed>,
     control: Rc<Control>,
@@ -50,13 +50,13 @@ pub(super) struct EtcdFront {
 
 impl EtcdFront {
     pub(crate) fn new(
-        door: Door<Arrival>,
+        queue: RequestQueue<Arrival>,
         serving: Rc<Notify>,
         signed: Option<Signed>,
         control: Rc<Control>,
     ) -> Self {
         Self {
-            door,
+            queue,
             signed,
             control,
             serving,
@@ -113,14 +113,14 @@ impl EtcdFront {
 
     /// Collects the client lists from all threads, then resubmits the dashboard query with the
     /// combined list attached.
-    fn collect_clients(&self, mut looking: Looking) {
+    fn collect_clients(&self, mut pending: PendingQuery) {
         let control = self.control.clone();
         tokio::task::spawn_local(async move {
             let threads: Vec<_> =
                 ask_all(&control.apis, |api| ready(api.connected.view(LISTED_MAX))).await;
             let clients: Vec<CallerView> = threads.into_iter().flatten().take(LISTED_MAX).collect();
-            looking.look = Look::own(clients);
-            control.inbox.push(Incoming::Look(GroupId::KEY_VALUE, looking));
+            pending.look = Query::own(clients);
+            control.inbox.push(Incoming::Query(GroupId::KEY_VALUE, pending));
         });
     }
 
@@ -129,11 +129,11 @@ impl EtcdFront {
     }
 }
 
-impl Front<Server> for EtcdFront {
+impl ClientAdapter<Server> for EtcdFront {
     fn requests(&mut self, requests: &mut Vec<ClientRequest>) {
-        let (now, mut arrivals) = (Instant::now(), self.door.take());
+        let (now, mut arrivals) = (Instant::now(), self.queue.take());
         requests.extend(arrivals.drain(..).filter_map(|arrival| self.admit(now, arrival)));
-        self.door.give_back(arrivals);
+        self.queue.give_back(arrivals);
     }
 
     fn reply(&mut self, reply: ClientReply) {
@@ -153,10 +153,10 @@ impl Front<Server> for EtcdFront {
             ClientReply::End { stream, refusal } => self.tell(stream, Told::End(refusal)),
             ClientReply::CheckPassword { call, password, hash, caller } => {
                 let signer = self.signed.as_ref().map(Signed::signer);
-                passwords::check(self.door.clone(), call, (password, hash), caller, signer);
+                passwords::check(self.queue.clone(), call, (password, hash), caller, signer);
             }
             ClientReply::HashPassword { call, password } => {
-                passwords::hash(self.door.clone(), call, password);
+                passwords::hash(self.queue.clone(), call, password);
             }
         }
     }
@@ -214,20 +214,20 @@ impl Inspect<Server> for EtcdFront {
         status.groups.push(GroupStatus::new("kv", &replica.status()));
     }
 
-    fn look(&mut self, replica: &Replica<Server>, mut looking: Looking) {
+    fn look(&mut self, replica: &Replica<Server>, mut pending: PendingQuery) {
         let (store, service) = (replica.machine(), replica.service());
-        let collected = match &mut looking.look {
-            Look::Clients => return self.collect_clients(looking),
-            Look::Own(own) => own.downcast_mut::<Vec<CallerView>>(),
-            Look::Watches(_) => None,
+        let collected = match &mut pending.look {
+            Query::Clients => return self.collect_clients(pending),
+            Query::Own(own) => own.downcast_mut::<Vec<CallerView>>(),
+            Query::Watches(_) => None,
         };
         let shown = match collected {
             Some(clients) => {
                 clients.iter_mut().for_each(|client| self.recognize(&mut client.context));
                 Some(dashboard::clients(clients, self.connections(), service))
             }
-            None => dashboard::show(&looking.look, store, service),
+            None => dashboard::show(&pending.look, store, service),
         };
-        looking.answer(shown);
+        pending.answer(shown);
     }
 }

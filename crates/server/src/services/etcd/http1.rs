@@ -262,7 +262,7 @@ mod tests {
 
     /// Makes a call, half-closes the connection before the store replies, and returns the response.
     async fn response(path: &str, end: HalfClose) -> String {
-        let (api, door) = api();
+        let (api, queue) = api();
         let connection = api.connected.register("10.0.0.7:4711".parse().unwrap());
         let (mut client, writer) = tokio::io::duplex(4096);
         let request = format!("POST /v3/{path} HTTP/1.1\r\nContent-Length: 2\r\n\r\n{{}}");
@@ -270,7 +270,7 @@ mod tests {
         let served = spawn_local(serve(api, connection.client(), request.into(), socket));
         while !served.is_finished() {
             yield_now().await;
-            drop(door.take()); // ends each call as if the node had stopped
+            drop(queue.take()); // ends each call as if the node had stopped
         }
         let mut response = String::new();
         client.read_to_string(&mut response).await.unwrap();

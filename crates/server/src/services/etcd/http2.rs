@@ -174,8 +174,8 @@ impl Liveness {
             if self.asked {
                 wire.output().ping();
             }
-            let patience = if self.asked { PING_TIMEOUT } else { PING_AFTER };
-            self.due = Instant::now() + patience;
+            let timeout = if self.asked { PING_TIMEOUT } else { PING_AFTER };
+            self.due = Instant::now() + timeout;
             self.timer.as_mut().reset(self.due);
         }
         // If the task's cooperative budget is spent, the timer returns `Pending` without registering the waker.
@@ -198,7 +198,7 @@ mod tests {
     /// Returns the bytes that a new connection sends through a buffering layer such as TLS.
     /// `socket_bytes` is the size of the socket buffer.
     fn received(socket_bytes: usize) -> Vec<u8> {
-        let (api, _door) = api();
+        let (api, _queue) = api();
         let connection = api.connected.register("10.0.0.7:4711".parse().unwrap());
         let (mut client, socket) = duplex(socket_bytes);
         let calls = |wire| Calls::new(api, wire, None, connection.client());

@@ -17,7 +17,7 @@ pub(super) type Bodies = RefCell<BTreeMap<StreamId, Rc<Arriving>>>;
 #[derive(Default)]
 pub(super) struct Arriving {
     state: RefCell<State>,
-    bell: Notify,
+    waker: Notify,
 }
 
 #[derive(Default)]
@@ -30,17 +30,17 @@ struct State {
 impl Arriving {
     pub(super) fn push(&self, data: Bytes) {
         self.state.borrow_mut().data.push_back(data);
-        self.bell.notify_one();
+        self.waker.notify_one();
     }
 
     pub(super) fn end(&self) {
         self.state.borrow_mut().has_ended = true;
-        self.bell.notify_one();
+        self.waker.notify_one();
     }
 
     pub(super) fn abort(&self) {
         self.state.borrow_mut().is_gone = true;
-        self.bell.notify_one();
+        self.waker.notify_one();
     }
 }
 
@@ -86,7 +86,7 @@ impl RequestBody {
                     return None;
                 }
             }
-            self.arriving.bell.notified().await;
+            self.arriving.waker.notified().await;
         }
     }
 }

@@ -139,12 +139,12 @@ pub(super) mod tests {
     use super::super::wire::tests::asked;
     use super::super::{gateway, listen, ranges};
     use super::*;
-    use crate::inbox::{Door, Inbox};
+    use crate::inbox::{Inbox, RequestQueue};
     use crate::threads::Remote;
 
     /// Creates an `Api` that has no store behind it. Also returns the queue that receives its
     /// calls.
-    pub(in crate::services::etcd) fn api() -> (Rc<Api>, Door<Arrival>) {
+    pub(in crate::services::etcd) fn api() -> (Rc<Api>, RequestQueue<Arrival>) {
         let inbox = Inbox::new(Arc::new(Notify::new()));
         let about = About {
             control: Remote::channel().0,
@@ -157,8 +157,8 @@ pub(super) mod tests {
             names: Vec::new(),
             log: PathBuf::new(),
         };
-        let door = Door::new(GroupId::KEY_VALUE, inbox);
-        (Api::new(Desk::new(door.clone()), about, Default::default()), door)
+        let queue = RequestQueue::new(GroupId::KEY_VALUE, inbox);
+        (Api::new(Desk::new(queue.clone()), about, Default::default()), queue)
     }
 
     fn poll<F: Future>(call: Pin<&mut F>) -> Poll<F::Output> {
@@ -166,8 +166,8 @@ pub(super) mod tests {
     }
 
     /// Answers the next queued call. Returns false if there is none.
-    fn answer(door: &Door<Arrival>, response: Response) -> bool {
-        match door.take().pop_front() {
+    fn answer(queue: &RequestQueue<Arrival>, response: Response) -> bool {
+        match queue.take().pop_front() {
             Some(Arrival::Call { caller: Caller::Task(task), .. }) => {
                 task.send(Ok(Box::new(response))).is_ok()
             }
@@ -179,17 +179,17 @@ pub(super) mod tests {
     /// released together with the reply.
     fn takes_a_place<T>(
         api: &Api,
-        door: &Door<Arrival>,
+        queue: &RequestQueue<Arrival>,
         call: impl Future<Output = T>,
         response: Response,
     ) {
         let mut call = pin!(call);
         let places = &api.large.0;
         places.forget_permits(REPLIES_MAX);
-        assert!(poll(call.as_mut()).is_pending() && door.take().is_empty(), "it does not wait");
+        assert!(poll(call.as_mut()).is_pending() && queue.take().is_empty(), "it does not wait");
         places.add_permits(1);
         assert!(poll(call.as_mut()).is_pending());
-        assert!(answer(door, response), "the store is not asked");
+        assert!(answer(queue, response), "the store is not asked");
         let Poll::Ready(reply) = poll(call) else { panic!("it is not answered") };
         assert_eq!(places.available_permits(), 0, "the reply is still there");
         drop(reply);
@@ -209,25 +209,25 @@ pub(super) mod tests {
     /// KV-1, KV-8: large ranges also need a permit when they come through the gateway or in a transaction.
     #[test]
     fn large_gateway_and_txn_replies_take_a_permit() {
-        let (api, door) = api();
+        let (api, queue) = api();
         let large = KeyValue { value: vec![b'x'; 2 << 20].into(), ..Default::default() };
         let range = pb::RangeResponse { kvs: vec![large], ..Default::default() };
         let json = hyper::Request::new(Bytes::from(r#"{"key":"AA==","range_end":"AA=="}"#).into());
         let asked = gateway::answer(api.clone(), "/etcdserverpb.KV/Range", json);
-        takes_a_place(&api, &door, asked, Response::Range(range.clone()));
+        takes_a_place(&api, &queue, asked, Response::Range(range.clone()));
         let message = txn(vec![Op::RequestRange(all())]).encode_to_vec().into();
         let context = Context::default();
         let asked = api.unary("/etcdserverpb.KV/Txn", &context, message);
         let responses = vec![pb::ResponseOp { response: Some(OpReply::ResponseRange(range)) }];
         let response = pb::TxnResponse { responses, ..Default::default() };
-        takes_a_place(&api, &door, asked, Response::Txn(response));
+        takes_a_place(&api, &queue, asked, Response::Txn(response));
     }
 
     /// ZK-20 (applied to etcd): a large range read drops its first chunk while waiting for a
     /// permit, and reads the chunk again afterwards.
     #[test]
     fn a_range_holds_no_chunk_while_it_waits_for_a_permit() {
-        let (api, door) = api();
+        let (api, queue) = api();
         let (_client, wire, stream) = asked(Duration::MAX);
         let out = Outgoing::new(wire, stream, api.counts.begin(""));
         let (context, message) = (Context::default(), all().encode_to_vec().into());
@@ -235,10 +235,13 @@ pub(super) mod tests {
         let piece = || Response::RangePiece(pb::RangeResponse::default(), Some(Bytes::from("b")));
         let places = &api.large.0;
         places.forget_permits(REPLIES_MAX);
-        assert!(poll(call.as_mut()).is_pending() && answer(&door, piece()));
-        assert!(poll(call.as_mut()).is_pending() && door.take().is_empty(), "it does not wait");
+        assert!(poll(call.as_mut()).is_pending() && answer(&queue, piece()));
+        assert!(poll(call.as_mut()).is_pending() && queue.take().is_empty(), "it does not wait");
         places.add_permits(1);
-        assert!(poll(call.as_mut()).is_pending() && answer(&door, piece()), "it is not read again");
+        assert!(
+            poll(call.as_mut()).is_pending() && answer(&queue, piece()),
+            "it is not read again"
+        );
         assert_eq!(places.available_permits(), 0);
     }
 
@@ -246,9 +249,9 @@ pub(super) mod tests {
     /// HTTP/1.1 connection and releases the permit.
     #[tokio::test]
     async fn a_stalled_reader_loses_its_permit() {
-        let (api, door) = api();
-        let (places, patience) = (&api.large.0, Duration::from_millis(200));
-        let (_client, wire, stream) = asked(patience);
+        let (api, queue) = api();
+        let (places, send_timeout) = (&api.large.0, Duration::from_millis(200));
+        let (_client, wire, stream) = asked(send_timeout);
         let out = Outgoing::new(wire.clone(), stream, api.counts.begin(""));
         let reply = Reply { place: api.large.take_now(), ..vec![0_u8; 1 << 20].into() };
         out.reply(Ok(reply)).await;
@@ -261,7 +264,7 @@ pub(super) mod tests {
         let address = listener.local_addr().expect("it is bound");
         let mut client = TcpStream::connect(address).await.expect("the listener is open");
         let (socket, peer) = listener.accept().await.expect("the client connected");
-        listen::set_up(&socket, patience).expect("the kernel knows these options");
+        listen::set_up(&socket, send_timeout).expect("the kernel knows these options");
         let text = r#"{"key":"AA==","range_end":"AA=="}"#;
         let head = format!("POST /v3/kv/range HTTP/1.1\r\nContent-Length: {}\r\n", text.len());
         let request = format!("{head}\r\n{text}");
@@ -270,7 +273,7 @@ pub(super) mod tests {
         let large = KeyValue { value: vec![b'x'; 16 << 20].into(), ..Default::default() };
         let range = pb::RangeResponse { kvs: vec![large], ..Default::default() };
         let answered = async {
-            while !answer(&door, Response::Range(range.clone())) {
+            while !answer(&queue, Response::Range(range.clone())) {
                 sleep(Duration::from_millis(1)).await;
             }
             assert_eq!(places.available_permits(), REPLIES_MAX - 1);

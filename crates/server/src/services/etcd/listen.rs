@@ -22,8 +22,8 @@ use super::config::Config;
 use super::wire::READ_TIMEOUT;
 use super::{http1, http2};
 use crate::threads::Remote;
-use crate::tls::renewal::{Renewal, Renewed};
-use crate::tls::unsecured::Unsecured;
+use crate::tls::renewal::{CertificateLoader, Reloadable};
+use crate::tls::unsecured::HandshakeFailures;
 use crate::tls::{ClientCertificate, TlsError, common_name, handshakes};
 
 /// The number of bytes needed to distinguish the HTTP/2 preface from any HTTP/1.1 method.
@@ -41,7 +41,7 @@ const PAUSE: Duration = Duration::from_millis(50);
 /// The TLS settings of this port.
 #[derive(Clone)]
 pub(crate) struct Security {
-    server: Renewed<ServerConfig>,
+    server: Reloadable<ServerConfig>,
     /// Whether connections without TLS are also accepted.
     also_plain: bool,
     /// Whether client certificates are required. If so, the certificate's common name identifies
@@ -51,13 +51,16 @@ pub(crate) struct Security {
 
 impl Security {
     /// Loads the TLS settings. Returns `None` if TLS is off.
-    pub(crate) fn new(config: &Config, renewal: &mut Renewal) -> Result<Option<Self>, TlsError> {
+    pub(crate) fn new(
+        config: &Config,
+        loader: &mut CertificateLoader,
+    ) -> Result<Option<Self>, TlsError> {
         let Some(tls) = &config.tls else { return Ok(None) };
         let adapt = |server: &mut ServerConfig| {
             server.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
         };
         Ok(Some(Self {
-            server: renewal.acceptor("etcd_tls", tls, adapt)?,
+            server: loader.acceptor("etcd_tls", tls, adapt)?,
             also_plain: config.also_plain,
             names_users: tls.client_certificate == ClientCertificate::Need,
         }))
@@ -70,16 +73,16 @@ pub(crate) async fn accept(
     listener: TcpListener,
     security: Option<Security>,
 ) {
-    let unsecured = Arc::new(Unsecured::new("an etcd client"));
+    let failures = Arc::new(HandshakeFailures::new("an etcd client"));
     for api in apis.iter().cycle() {
         match listener.accept().await.and_then(|(socket, peer)| Ok((socket.into_std()?, peer))) {
             Ok((socket, peer)) => {
-                let (security, unsecured) = (security.clone(), unsecured.clone());
+                let (security, failures) = (security.clone(), failures.clone());
                 api.run(move |api| {
                     let api = api.clone();
                     tokio::task::spawn_local(async move {
                         if let Err(reason) = welcome(api, socket, peer, security).await {
-                            unsecured.tell(peer, &reason);
+                            failures.tell(peer, &reason);
                         }
                     });
                 });
@@ -119,12 +122,12 @@ async fn welcome(
 
 /// Disables Nagle's algorithm and enables TCP keepalive. Like gRPC's own servers, it also sets `TCP_USER_TIMEOUT`, so
 /// the kernel closes the connection if a client stops reading or vanishes while output is pending.
-pub(super) fn set_up(socket: &TcpStream, patience: Duration) -> io::Result<()> {
+pub(super) fn set_up(socket: &TcpStream, user_timeout: Duration) -> io::Result<()> {
     socket.set_nodelay(true)?;
     set_socket_keepalive(socket, true)?;
     set_tcp_keepidle(socket, KEEP_ALIVE_AFTER)?;
-    let patience_ms = u32::try_from(patience.as_millis()).unwrap_or(u32::MAX);
-    Ok(set_tcp_user_timeout(socket, patience_ms)?)
+    let timeout_ms = u32::try_from(user_timeout.as_millis()).unwrap_or(u32::MAX);
+    Ok(set_tcp_user_timeout(socket, timeout_ms)?)
 }
 
 enum Channel {
@@ -135,7 +138,7 @@ enum Channel {
 async fn secure(socket: TcpStream, security: &Security) -> io::Result<Channel> {
     let mut first = [0];
     if security.also_plain
-        && timeout(handshakes::PATIENCE, socket.peek(&mut first)).await?? == 1
+        && timeout(handshakes::TIMEOUT, socket.peek(&mut first)).await?? == 1
         && first[0] != TLS_HANDSHAKE
     {
         return Ok(Channel::Plain(socket));

@@ -59,14 +59,14 @@ fn with_status(status: &Status, send: impl FnOnce(Field<'_>, Field<'_>)) {
 pub(super) struct Outgoing {
     wire: Rc<Wire>,
     stream: StreamId,
-    bell: Rc<Notify>,
+    waker: Rc<Notify>,
     begun: Cell<bool>,
     counted: Counted,
 }
 
 impl Outgoing {
     pub(super) fn new(wire: Rc<Wire>, stream: StreamId, counted: Counted) -> Self {
-        Self { bell: wire.subscribe(stream), wire, stream, begun: Cell::new(false), counted }
+        Self { waker: wire.subscribe(stream), wire, stream, begun: Cell::new(false), counted }
     }
 
     /// Sends the response headers, unless they were sent already.
@@ -83,7 +83,7 @@ impl Outgoing {
         let is_large = with.as_ref().is_ok_and(|reply| reply.place.is_some());
         reply(&self.wire, self.stream, with);
         if is_large {
-            let _ = self.wire.wait_sent(self.stream, &self.bell).await; // the client may have gone
+            let _ = self.wire.wait_sent(self.stream, &self.waker).await; // the client may have gone
         }
     }
 
@@ -113,14 +113,14 @@ impl Outgoing {
 
     /// Waits until the stream becomes writable or closes.
     pub(super) async fn change(&self) {
-        self.bell.notified().await;
+        self.waker.notified().await;
     }
 
     /// Sends a chunk of an already framed message.
     pub(super) async fn send_piece(&self, piece: Bytes) -> Result<(), Gone> {
         self.begin();
         self.wire.output().send_data(self.stream, piece, false);
-        self.wire.wait_sent(self.stream, &self.bell).await
+        self.wire.wait_sent(self.stream, &self.waker).await
     }
 
     /// Ends the stream with an error.
@@ -138,7 +138,7 @@ impl Outgoing {
 
     /// Waits until the client disconnects.
     pub(super) async fn closed(&self) {
-        self.wire.wait_closed(self.stream, &self.bell).await;
+        self.wire.wait_closed(self.stream, &self.waker).await;
     }
 }
 

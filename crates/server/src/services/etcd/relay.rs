@@ -11,7 +11,7 @@ use quorate_etcd::server::{ClientRequest, StreamId};
 use rustc_hash::FxHashMap;
 
 use super::arrival::{Arrival, Caller, Listener, Packed, Relayed};
-use crate::inbox::Door;
+use crate::inbox::RequestQueue;
 use crate::threads::{Jobs, Remote};
 
 /// An `Arrival` that can be sent between threads, because its caller has been replaced by a ticket.
@@ -25,8 +25,8 @@ pub(super) struct Relay {
 
 /// The control thread's end of a relay.
 struct Entrance {
-    front: Door<Arrival>,
-    answers: Rc<Door<Relayed>>,
+    front: RequestQueue<Arrival>,
+    answers: Rc<RequestQueue<Relayed>>,
 }
 
 /// The connection thread's end of a relay.
@@ -40,7 +40,7 @@ struct Destinations {
 
 impl Relay {
     /// Creates a relay. This must be called on the control thread.
-    pub(super) fn new(front: Door<Arrival>) -> Self {
+    pub(super) fn new(front: RequestQueue<Arrival>) -> Self {
         let (destinations, jobs) = Remote::<RefCell<Destinations>>::channel();
         let answers = destinations
             .reply_queue(|destinations, answer| destinations.borrow_mut().deliver(answer));
@@ -52,11 +52,11 @@ impl Relay {
 
     /// Attaches the relay to the current thread. Returns the queue to which this thread's
     /// connections submit their requests.
-    pub(super) fn attach(self) -> Door<Arrival> {
+    pub(super) fn attach(self) -> RequestQueue<Arrival> {
         let destinations = Rc::new(RefCell::default());
         tokio::task::spawn_local(self.answers.serve(destinations.clone()));
         let send = self.entrance.request_sender(|entrance, arrival| entrance.admit(arrival));
-        Door::with_handler(move |batch: VecDeque<Arrival>| {
+        RequestQueue::with_handler(move |batch: VecDeque<Arrival>| {
             let mut destinations = destinations.borrow_mut();
             send(batch.into_iter().map(|arrival| destinations.register(arrival)).collect());
         })

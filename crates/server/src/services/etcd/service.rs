@@ -25,16 +25,16 @@ use super::relay::Relay;
 use super::{config, dashboard};
 use crate::admin::{ClientsStatus, Metrics, NodeStatus, reachable};
 use crate::config::{ConfigError, MemberAddress, ServeConfig};
-use crate::dashboard::{Author, Dashboard, Made, Page};
+use crate::dashboard::{Author, Dashboard, EditResult, Page};
 use crate::data_dir::random_u64;
-use crate::figures::Figures;
-use crate::inbox::Door;
+use crate::figures::Stats;
+use crate::inbox::RequestQueue;
 use crate::node::ServeError;
-use crate::ports::{listen, listen_in_plain};
+use crate::ports::{listen, listen_unencrypted};
 use crate::restored::first_request;
 use crate::services::{
-    LocalFuture, Opening, Running, Service, ServiceGroup, ServicesConfig, ServicesStatus, Start,
-    Starting,
+    LocalFuture, OpenContext, Running, Service, ServiceGroup, ServicesConfig, ServicesStatus,
+    Start, StartContext,
 };
 use crate::threads::{ConnectionThread, Remote, ask_all};
 use crate::tls::ClientTls;
@@ -42,21 +42,21 @@ use crate::tls::ClientTls;
 /// The descriptor of the etcd service. It is available even when the service is not running.
 pub(crate) struct Etcd;
 
-const GROUPS: [ServiceGroup; 1] = [ServiceGroup { id: GroupId::KEY_VALUE, leap: 0 }];
+const GROUPS: [ServiceGroup; 1] = [ServiceGroup { id: GroupId::KEY_VALUE, recovery_index_gap: 0 }];
 
 impl Service for Etcd {
     fn name(&self) -> &'static str {
         "etcd"
     }
 
-    fn open(&self, node: &mut Opening<'_>) -> Result<Option<Start>, ServeError> {
+    fn open(&self, node: &mut OpenContext<'_>) -> Result<Option<Start>, ServeError> {
         let config = &node.config.services.etcd;
-        let security = Security::new(config, node.renewal).map_err(ConfigError::from)?;
-        let signed = config.jwt.as_ref().map(|jwt| Signed::new(jwt, node.renewal)).transpose();
+        let security = Security::new(config, node.loader).map_err(ConfigError::from)?;
+        let signed = config.jwt.as_ref().map(|jwt| Signed::new(jwt, node.loader)).transpose();
         let signed = signed.map_err(|error| ConfigError::Invalid(error.to_string()))?;
         let open = |address| match config.needs_tls() {
             true => listen(address, "etcd clients"),
-            false => listen_in_plain(address, "etcd clients"),
+            false => listen_unencrypted(address, "etcd clients"),
         };
         // A member without an etcd port still replicates the data.
         let listener = node.own.etcd.map(open).transpose()?;
@@ -75,8 +75,8 @@ impl Service for Etcd {
         Some(("etcd_tls", config.etcd.tls.as_ref()?))
     }
 
-    fn outside_keys(&self) -> &'static [(&'static str, &'static str)] {
-        &config::OUTSIDE
+    fn aliases(&self) -> &'static [(&'static str, &'static str)] {
+        &config::ALIASES
     }
 
     fn groups(&self) -> &'static [ServiceGroup] {
@@ -94,8 +94,8 @@ impl Service for Etcd {
         Some(&status.etcd.clients)
     }
 
-    fn add_figures(&self, status: &ServicesStatus, figures: &mut Figures) {
-        (figures.keys, figures.leases) = (status.etcd.keys, status.etcd.leases as u64);
+    fn add_stats(&self, status: &ServicesStatus, stats: &mut Stats) {
+        (stats.keys, stats.leases) = (status.etcd.keys, status.etcd.leases as u64);
     }
 
     fn page(&self) -> Option<&'static Page> {
@@ -108,19 +108,19 @@ impl Service for Etcd {
 }
 
 fn start(
-    node: &mut Starting<'_>,
+    node: &mut StartContext<'_>,
     listener: Option<TcpListener>,
     security: Option<Security>,
     signed: Option<Signed>,
 ) -> Result<Box<dyn Running>, ServeError> {
-    let door = Door::new(GroupId::KEY_VALUE, node.inbox.clone());
-    let (serving, control) = (Rc::new(Notify::new()), start_apis(node, &door));
-    let front = EtcdFront::new(door.clone(), serving.clone(), signed, control.clone());
+    let queue = RequestQueue::new(GroupId::KEY_VALUE, node.inbox.clone());
+    let (serving, control) = (Rc::new(Notify::new()), start_apis(node, &queue));
+    let front = EtcdFront::new(queue.clone(), serving.clone(), signed, control.clone());
     let server = Server::new(server_config(node)?, random_u64()?);
     let store = Store::with_archive(Arc::new(FileArchive::start(node.data_dir.log())?));
     node.groups.host((GroupId::KEY_VALUE, Some("kv")), (store, server), front)?;
 
-    let desk = Desk::new(door);
+    let desk = Desk::new(queue);
     let apis = control.apis.clone();
     let acceptor = listener.map(|listener| {
         let apis = apis.clone();
@@ -134,7 +134,7 @@ fn start(
 
 /// Creates the request handlers' state on each connection thread. If there are no connection
 /// threads, creates it on the current thread.
-fn start_apis(node: &Starting<'_>, front: &Door<Arrival>) -> Rc<Control> {
+fn start_apis(node: &StartContext<'_>, front: &RequestQueue<Arrival>) -> Rc<Control> {
     let ((control, jobs), shared) = (Remote::channel(), Shared::default());
     let (about, connections) = (About::new(node, control), shared.connections.clone());
     let start = |thread: &ConnectionThread| {
@@ -145,13 +145,13 @@ fn start_apis(node: &Starting<'_>, front: &Door<Arrival>) -> Rc<Control> {
     if apis.is_empty() {
         apis.push(Remote::new(Api::new(Desk::new(front.clone()), about, shared)));
     }
-    let (inbox, enrolment) = (node.inbox.clone(), node.enrolment.clone());
-    let control = Rc::new(Control { inbox, enrolment, apis, connections });
+    let (inbox, membership) = (node.inbox.clone(), node.membership.clone());
+    let control = Rc::new(Control { inbox, membership, apis, connections });
     tokio::task::spawn_local(jobs.serve(control.clone()));
     control
 }
 
-fn server_config(node: &Starting<'_>) -> Result<ServerConfig, ServeError> {
+fn server_config(node: &StartContext<'_>) -> Result<ServerConfig, ServeError> {
     let config = &node.config.services.etcd;
     Ok(ServerConfig {
         cluster_id: node.data_dir.identity().cluster.0,
@@ -211,7 +211,7 @@ impl Running for Open {
         thing: &str,
         edit: &Value,
         author: &Author,
-    ) -> Option<LocalFuture<'static, Made>> {
+    ) -> Option<LocalFuture<'static, EditResult>> {
         (thing == "key").then(|| dashboard::edit(&self.desk, edit, author))
     }
 }

@@ -51,9 +51,9 @@ impl Place {
 impl Drop for Place {
     fn drop(&mut self) {
         if let Some((desk, context)) = self.giving_up.take() {
-            let give_up = Op::RequestDeleteRange(delete(&self.key));
+            let abort = Op::RequestDeleteRange(delete(&self.key));
             let is_ours = TargetUnion::ModRevision(self.written);
-            drop(desk.send(&context, Request::Txn(if_equal(&self.key, is_ours, give_up))));
+            drop(desk.send(&context, Request::Txn(if_equal(&self.key, is_ours, abort))));
         }
     }
 }

@@ -31,16 +31,16 @@ pub(super) struct Wire {
     /// Handlers waiting for a change on their stream.
     listeners: RefCell<BTreeMap<StreamId, Rc<Notify>>>,
     /// A stream is reset if its client reads nothing for this long.
-    patience: Duration,
+    send_timeout: Duration,
 }
 
 impl Wire {
-    pub(super) fn new(patience: Duration) -> Rc<Self> {
+    pub(super) fn new(send_timeout: Duration) -> Rc<Self> {
         Rc::new(Self {
             http: RefCell::new(Connection::server(LIMITS)),
             writer: RefCell::new(Waker::noop().clone()),
             listeners: RefCell::default(),
-            patience,
+            send_timeout,
         })
     }
 
@@ -66,17 +66,17 @@ impl Wire {
 
     /// Wakes the handlers waiting on a stream.
     pub(super) fn notify(&self, stream: StreamId) {
-        if let Some(bell) = self.listeners.borrow().get(&stream) {
-            bell.notify_waiters();
+        if let Some(notify) = self.listeners.borrow().get(&stream) {
+            notify.notify_waiters();
         }
     }
 
     /// Waits until a stream's queued data is sent. If the client stops reading, the stream is
     /// reset, because its reply may be holding a permit that other calls need.
-    pub(super) async fn wait_sent(&self, stream: StreamId, bell: &Notify) -> Result<(), Gone> {
+    pub(super) async fn wait_sent(&self, stream: StreamId, notify: &Notify) -> Result<(), Gone> {
         while !self.state().has_room(stream) {
             let before = self.state().held_back_bytes(stream);
-            let is_late = timeout(self.patience, bell.notified()).await.is_err();
+            let is_late = timeout(self.send_timeout, notify.notified()).await.is_err();
             if is_late && before > 0 && self.state().held_back_bytes(stream) == before {
                 self.output().reset(stream, ErrorCode::CANCEL);
             }
@@ -85,16 +85,16 @@ impl Wire {
     }
 
     /// Waits until a stream is closed.
-    pub(super) async fn wait_closed(&self, stream: StreamId, bell: &Notify) {
+    pub(super) async fn wait_closed(&self, stream: StreamId, notify: &Notify) {
         while self.state().is_open(stream) {
-            bell.notified().await;
+            notify.notified().await;
         }
     }
 
     /// Closes all streams and wakes their handlers.
     pub(super) fn close(&self) {
         self.http.borrow_mut().receive_end();
-        self.listeners.borrow().values().for_each(|bell| bell.notify_waiters());
+        self.listeners.borrow().values().for_each(|notify| notify.notify_waiters());
     }
 
     /// Stores the socket task's waker. Returns whether it changed.
@@ -130,8 +130,10 @@ pub(super) mod tests {
     }
 
     /// Creates a connected client and server with one open request.
-    pub(in crate::services::etcd) fn asked(patience: Duration) -> (Connection, Rc<Wire>, StreamId) {
-        let wire = Wire::new(patience);
+    pub(in crate::services::etcd) fn asked(
+        send_timeout: Duration,
+    ) -> (Connection, Rc<Wire>, StreamId) {
+        let wire = Wire::new(send_timeout);
         let mut client = Connection::client(Limits { stream_window_bytes: WINDOW, ..LIMITS });
         let request = [
             Field::new(":method", b"POST"),
@@ -150,8 +152,8 @@ pub(super) mod tests {
         let (mut client, wire, stream) = asked(TIMEOUT);
         wire.output().send_head(stream, &[Field::new(":status", b"200")], false);
         wire.output().send_data(stream, Bytes::from(vec![0; 10_000]), true);
-        let bell = wire.subscribe(stream);
-        let mut left = pin!(wire.wait_sent(stream, &bell));
+        let notify = wire.subscribe(stream);
+        let mut left = pin!(wire.wait_sent(stream, &notify));
         let mut poll = || left.as_mut().poll(&mut Context::from_waker(Waker::noop()));
         for _ in 0..3 {
             assert!(poll().is_pending());

@@ -20,7 +20,7 @@ use super::config::{Config, home};
 use super::hub::Hub;
 use super::volume::ChunkFiles;
 use crate::config::ConfigError;
-use crate::data_dir::{DataDir, write_aside};
+use crate::data_dir::{DataDir, write_atomically};
 
 /// The maximum number of reader threads per disk. Writers have a separate limit of the same size,
 /// so reads never have to queue behind syncs.
@@ -140,7 +140,7 @@ impl Stamp {
     }
 
     fn write(self, directory: &Path) -> io::Result<()> {
-        write_aside(&directory.join(STAMP_FILE), &serde_json::to_vec(&self)?)
+        write_atomically(&directory.join(STAMP_FILE), &serde_json::to_vec(&self)?)
     }
 
     fn admit(self, found: Self, directory: &Path) -> Result<(), String> {

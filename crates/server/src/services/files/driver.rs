@@ -9,7 +9,7 @@ use quorate_files::{DataNode, Input, Output, Reply, Request};
 use tokio::time::Instant;
 
 use super::disks::Disks;
-use super::hub::{Hub, Order, Orders};
+use super::hub::{Command, Commands, Hub};
 use super::links::Links;
 use crate::alarm::Alarm;
 
@@ -31,9 +31,9 @@ impl Driver {
         Self { node, hub, links, disks, outputs: Vec::new(), now: Time::ZERO, tidy_at: Time::ZERO }
     }
 
-    pub(super) async fn run(mut self, mut orders: Orders) {
+    pub(super) async fn run(mut self, mut orders: Commands) {
         let started = Instant::now();
-        let mut alarm = Alarm::new(self.hub.shared.bell.clone());
+        let mut alarm = Alarm::new(self.hub.shared.waker.clone());
         loop {
             self.now = Time::ZERO + started.elapsed();
             self.round(&mut orders);
@@ -42,9 +42,9 @@ impl Driver {
         }
     }
 
-    fn round(&mut self, orders: &mut Orders) {
+    fn round(&mut self, orders: &mut Commands) {
         while let Ok(order) = orders.try_recv() {
-            self.obey(order);
+            self.handle_command(order);
         }
         self.hub.inputs.take().into_iter().for_each(|input| self.step(input));
         if self.node.deadline().is_some_and(|deadline| deadline <= self.now) {
@@ -60,11 +60,11 @@ impl Driver {
         }
     }
 
-    fn obey(&mut self, order: Order) {
+    fn handle_command(&mut self, order: Command) {
         match order {
-            Order::Replies(replies) => replies.into_iter().for_each(|reply| self.hear(reply)),
-            Order::Connection(member, channel) => self.links.receive_from(member, *channel),
-            Order::Members(members) => {
+            Command::Replies(replies) => replies.into_iter().for_each(|reply| self.hear(reply)),
+            Command::Connection(member, channel) => self.links.receive_from(member, *channel),
+            Command::Members(members) => {
                 let masters = members.keys().copied().collect();
                 self.links.set_members(&members);
                 self.hub.members.replace(members);

@@ -11,14 +11,14 @@ use quorate_raft::Replica;
 use quorate_roster::Roster;
 use tokio::sync::mpsc;
 
-use super::hub::{Order, Shared};
+use super::hub::{Command, Shared};
 use super::status::{State, Status};
 use crate::admin::{GroupStatus, NodeStatus, reachable};
-use crate::dashboard::{Look, Looking};
-use crate::group::{Front, Inspect};
-use crate::inbox::{Door, Inbox, Incoming};
+use crate::dashboard::{PendingQuery, Query};
+use crate::group::{ClientAdapter, Inspect};
+use crate::inbox::{Inbox, Incoming, RequestQueue};
 use crate::registry::RemovalGuard;
-use crate::services::Starting;
+use crate::services::StartContext;
 use crate::services::file_system::FileSystem;
 
 pub(super) const GROUP: GroupId = GroupId(5);
@@ -35,14 +35,14 @@ const UNDRAINED: &str =
 /// Refuses to remove a running member that holds the only replica of a chunk.
 pub(super) fn removal_guard(inbox: Inbox) -> RemovalGuard {
     Box::new(move |removed| {
-        let (looking, answer) = Looking::at(Look::own(Removal(removed)));
-        inbox.push(Incoming::Look(GROUP, looking));
+        let (pending, answer) = PendingQuery::at(Query::own(Removal(removed)));
+        inbox.push(Incoming::Query(GROUP, pending));
         Box::pin(async { answer.await.is_ok_and(|loses| loses == true).then_some(UNDRAINED) })
     })
 }
 
 pub(super) struct MasterFront {
-    door: Door<Vec<Request>>,
+    queue: RequestQueue<Vec<Request>>,
     replies: Vec<Reply>,
     shared: Arc<Shared>,
     file_system: FileSystem,
@@ -54,13 +54,13 @@ pub(super) struct MasterFront {
 
 impl MasterFront {
     pub(super) fn start(
-        node: &Starting<'_>,
+        node: &StartContext<'_>,
         shared: Arc<Shared>,
         mut requests: mpsc::UnboundedReceiver<Vec<Request>>,
         file_system: FileSystem,
     ) -> Self {
-        let door = Door::new(GROUP, node.inbox.clone());
-        let entrance = door.clone();
+        let queue = RequestQueue::new(GROUP, node.inbox.clone());
+        let entrance = queue.clone();
         tokio::task::spawn_local(async move {
             while let Some(batch) = requests.recv().await {
                 entrance.push(batch);
@@ -70,7 +70,7 @@ impl MasterFront {
         let address = config.listen.zip(node.config.own_address());
         let address = address.map(|(listen, own)| reachable(&listen.to_string(), &own.member));
         Self {
-            door,
+            queue,
             replies: Vec::new(),
             shared,
             file_system,
@@ -81,9 +81,9 @@ impl MasterFront {
     }
 }
 
-impl Front<Master> for MasterFront {
+impl ClientAdapter<Master> for MasterFront {
     fn requests(&mut self, requests: &mut Vec<Request>) {
-        requests.extend(self.door.take().into_iter().flatten());
+        requests.extend(self.queue.take().into_iter().flatten());
     }
 
     fn reply(&mut self, reply: Reply) {
@@ -92,7 +92,7 @@ impl Front<Master> for MasterFront {
 
     fn flush(&mut self) {
         if !self.replies.is_empty() {
-            self.shared.order(Order::Replies(std::mem::take(&mut self.replies)));
+            self.shared.order(Command::Replies(std::mem::take(&mut self.replies)));
         }
     }
 
@@ -107,7 +107,7 @@ impl Front<Master> for MasterFront {
 
     fn members(&mut self, roster: &Roster) {
         let addresses = roster.members.iter().map(|(id, member)| (*id, member.address.clone()));
-        self.shared.order(Order::Members(addresses.collect()));
+        self.shared.order(Command::Members(addresses.collect()));
     }
 
     fn is_busy(&self, _: &Replica<Master>) -> bool {
@@ -133,11 +133,11 @@ impl Inspect<Master> for MasterFront {
         node.services.files = status;
     }
 
-    fn look(&mut self, replica: &Replica<Master>, looking: Looking) {
-        let Look::Own(own) = &looking.look else { return };
+    fn look(&mut self, replica: &Replica<Master>, pending: PendingQuery) {
+        let Query::Own(own) = &pending.look else { return };
         if let Some(Removal(removed)) = own.downcast_ref() {
             let loses = replica.service().would_lose_data(replica.machine(), removed);
-            looking.answer(Some(loses.into()));
+            pending.answer(Some(loses.into()));
         } else if let Some(Visit(visitor)) = own.downcast_ref()
             && replica.machine().is_used()
         {

@@ -20,21 +20,21 @@ use crate::channel::Detached;
 use crate::sync::lock;
 
 /// A message from the control thread to the data thread.
-pub(super) enum Order {
+pub(super) enum Command {
     Replies(Vec<Reply>),
     Members(BTreeMap<NodeId, String>),
     Connection(NodeId, Box<Detached>),
 }
 
-pub(super) type Orders = mpsc::UnboundedReceiver<Order>;
+pub(super) type Commands = mpsc::UnboundedReceiver<Command>;
 pub(super) type ToMaster = mpsc::UnboundedSender<Vec<Request>>;
 
 /// The state shared by the control thread and the data thread.
 pub(super) struct Shared {
-    orders: mpsc::UnboundedSender<Order>,
+    orders: mpsc::UnboundedSender<Command>,
     activity: Mutex<Activity>,
     /// Wakes the data thread's event loop.
-    pub(super) bell: Arc<Notify>,
+    pub(super) waker: Arc<Notify>,
     /// Starts the data thread.
     pub(super) needed: Notify,
     /// Whether the node is shutting down.
@@ -42,15 +42,15 @@ pub(super) struct Shared {
 }
 
 impl Shared {
-    pub(super) fn new() -> (Arc<Self>, Orders) {
+    pub(super) fn new() -> (Arc<Self>, Commands) {
         let (orders, receiver) = mpsc::unbounded_channel();
-        let (activity, bell, needed, closing) = Default::default();
-        (Arc::new(Self { orders, activity, bell, needed, closing }), receiver)
+        let (activity, waker, needed, closing) = Default::default();
+        (Arc::new(Self { orders, activity, waker, needed, closing }), receiver)
     }
 
-    pub(super) fn order(&self, order: Order) {
+    pub(super) fn order(&self, order: Command) {
         _ = self.orders.send(order);
-        self.bell.notify_one();
+        self.waker.notify_one();
     }
 
     pub(super) fn has_failed(&self) -> bool {
@@ -95,7 +95,7 @@ impl Hub {
 
     pub(super) fn input(&self, input: Input) {
         self.inputs.borrow_mut().push(input);
-        self.shared.bell.notify_one();
+        self.shared.waker.notify_one();
     }
 
     /// Sends a request to this node's master and waits for the reply.
@@ -103,7 +103,7 @@ impl Hub {
         let (ticket, (sender, reply)) = (self.next_id(), oneshot::channel());
         self.tickets.borrow_mut().insert(ticket, sender);
         self.requests.borrow_mut().push(request(ticket));
-        self.shared.bell.notify_one();
+        self.shared.waker.notify_one();
         reply.await.unwrap_or(Reply::Failed(ticket, Error::Unknown))
     }
 

@@ -17,7 +17,7 @@ use tokio::task::{JoinHandle, spawn_local};
 use super::frames::{Frame, FrameReader, SendQueue};
 use super::hub::Hub;
 use crate::channel::{Channel, Detached};
-use crate::members::{Introduction, Trust, dial};
+use crate::members::{LocalMember, MemberAuth, dial};
 
 /// Messages to a member are dropped once this many bytes are queued for it.
 const BACKLOG_BYTES_MAX: usize = 128 << 20;
@@ -28,8 +28,8 @@ const REDIAL_PAUSE: Duration = Duration::from_millis(20);
 
 pub(super) struct Links {
     hub: Rc<Hub>,
-    own: Introduction,
-    trust: Trust,
+    own: LocalMember,
+    auth: MemberAuth,
     outgoing: BTreeMap<NodeId, (Rc<Link>, Task)>,
     incoming: BTreeMap<NodeId, Task>,
 }
@@ -52,8 +52,8 @@ struct Link {
 }
 
 impl Links {
-    pub(super) fn new(hub: Rc<Hub>, own: Introduction, trust: Trust) -> Self {
-        Self { hub, own, trust, outgoing: BTreeMap::new(), incoming: BTreeMap::new() }
+    pub(super) fn new(hub: Rc<Hub>, own: LocalMember, auth: MemberAuth) -> Self {
+        Self { hub, own, auth, outgoing: BTreeMap::new(), incoming: BTreeMap::new() }
     }
 
     pub(super) fn set_members(&mut self, members: &BTreeMap<NodeId, String>) {
@@ -63,7 +63,7 @@ impl Links {
             self.outgoing.entry(to).or_insert_with(|| {
                 let (queue, queued) = Default::default();
                 let link = Rc::new(Link { to, address: address.clone(), queue, queued });
-                let sending = link.clone().run(self.own, self.trust.clone(), self.hub.clone());
+                let sending = link.clone().run(self.own, self.auth.clone(), self.hub.clone());
                 (link, Task(spawn_local(sending)))
             });
         }
@@ -120,12 +120,12 @@ async fn receive(hub: &Hub, member: NodeId, channel: Detached) -> io::Result<Inf
 impl Link {
     /// Runs the link, connecting to the member whenever there is data to send and no connection is
     /// open.
-    async fn run(self: Rc<Self>, own: Introduction, trust: Trust, hub: Rc<Hub>) {
+    async fn run(self: Rc<Self>, own: LocalMember, auth: MemberAuth, hub: Rc<Hub>) {
         loop {
             while self.queue.borrow().bytes() == 0 {
                 self.queued.notified().await;
             }
-            if let Ok(channel) = dial(own, &trust, self.to, &self.address).await {
+            if let Ok(channel) = dial(own, &auth, self.to, &self.address).await {
                 // The only thing that the member can send on this connection is a rejection. It is
                 // not reported here, because the control connection already reports it.
                 let mut rejection = [0];

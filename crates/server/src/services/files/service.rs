@@ -18,22 +18,24 @@ use tokio::sync::mpsc;
 use super::disks::Disks;
 use super::front::{GROUP, MasterFront, removal_guard};
 use super::http::Access;
-use super::hub::{Order, Shared};
+use super::hub::{Command, Shared};
 use super::thread::{Setup, start_on_first_use};
 use crate::admin::{Metrics, NodeStatus};
 use crate::config::{ConfigError, ServeConfig};
 use crate::dashboard::{Dashboard, Page};
 use crate::data_dir::random_u64;
-use crate::group::Front;
-use crate::members::{Introduction, Lane};
+use crate::group::ClientAdapter;
+use crate::members::{Lane, LocalMember};
 use crate::neighbours::configured;
 use crate::node::ServeError;
-use crate::ports::{listen, listen_in_plain};
+use crate::ports::{listen, listen_unencrypted};
 use crate::restored::first_request;
 use crate::services::file_system::FileSystem;
-use crate::services::{LocalFuture, Opening, Running, Service, ServicesConfig, Start, Starting};
+use crate::services::{
+    LocalFuture, OpenContext, Running, Service, ServicesConfig, Start, StartContext,
+};
 use crate::tls::ClientTls;
-use crate::tls::renewal::Renewed;
+use crate::tls::renewal::Reloadable;
 
 const LANE: Lane = Lane(2);
 const CLIENTS: &str = "WebHDFS clients";
@@ -46,13 +48,13 @@ impl Service for Files {
         "files"
     }
 
-    fn open(&self, node: &mut Opening<'_>) -> Result<Option<Start>, ServeError> {
+    fn open(&self, node: &mut OpenContext<'_>) -> Result<Option<Start>, ServeError> {
         let config = &node.config.services.files;
-        let tls = config.tls.as_ref().map(|tls| node.renewal.acceptor(TLS_LABEL, tls, |_| {}));
+        let tls = config.tls.as_ref().map(|tls| node.loader.acceptor(TLS_LABEL, tls, |_| {}));
         let tls = tls.transpose().map_err(ConfigError::from)?;
         let is_exposed = tls.is_none() && (config.allow_anonymous || config.tokens.is_some());
         let listener = match config.listen {
-            Some(address) if is_exposed => Some(listen_in_plain(address, CLIENTS)?.into_std()?),
+            Some(address) if is_exposed => Some(listen_unencrypted(address, CLIENTS)?.into_std()?),
             Some(address) => Some(listen(address, CLIENTS)?.into_std()?),
             None => None,
         };
@@ -90,9 +92,9 @@ impl Service for Files {
 }
 
 fn start(
-    node: &mut Starting<'_>,
+    node: &mut StartContext<'_>,
     listener: Option<TcpListener>,
-    tls: Option<Renewed<ServerConfig>>,
+    tls: Option<Reloadable<ServerConfig>>,
 ) -> Result<Box<dyn Running>, ServeError> {
     let config = &node.config.services.files;
     let (shared, orders) = Shared::new();
@@ -104,19 +106,19 @@ fn start(
     front.members(&node.data_dir.roster()?.unwrap_or_else(|| configured(&node.config.members)));
     let master = Master::new(node.node(), config.core(), first_request()?);
     node.groups.host((GROUP, Some("files")), (Default::default(), master), front)?;
-    node.enrolment.add_guard(removal_guard(node.inbox.clone()));
+    node.membership.add_guard(removal_guard(node.inbox.clone()));
 
     let for_lane = shared.clone();
     node.lanes.open(LANE, move |member, channel| {
-        for_lane.order(Order::Connection(member, Box::new(channel)));
+        for_lane.order(Command::Connection(member, Box::new(channel)));
         for_lane.needed.notify_one();
     });
     tokio::task::spawn_local(start_on_first_use(Setup {
         config: config.clone(),
         access: Access::new(config, &node.config.admin_names)?,
         disks: Disks::new(config, node.data_dir)?,
-        introduction: Introduction { lane: LANE, ..node.data_dir.introduction() },
-        trust: node.trust.clone(),
+        local_member: LocalMember { lane: LANE, ..node.data_dir.local_member() },
+        auth: node.auth.clone(),
         seed: random_u64()?,
         shared: shared.clone(),
         listener,

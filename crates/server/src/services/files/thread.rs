@@ -16,24 +16,24 @@ use super::config::Config;
 use super::disks::Disks;
 use super::driver::Driver;
 use super::http::{Access, Api, Port, accept, serve_services};
-use super::hub::{Hub, Orders, Shared, ToMaster};
+use super::hub::{Commands, Hub, Shared, ToMaster};
 use super::links::Links;
-use crate::members::{Introduction, Trust};
+use crate::members::{LocalMember, MemberAuth};
 use crate::services::file_system::FileOrder;
-use crate::tls::renewal::Renewed;
+use crate::tls::renewal::Reloadable;
 
 /// The startup parameters of the data thread.
 pub(super) struct Setup {
     pub(super) config: Config,
     pub(super) access: Access,
     pub(super) disks: Disks,
-    pub(super) introduction: Introduction,
-    pub(super) trust: Trust,
+    pub(super) local_member: LocalMember,
+    pub(super) auth: MemberAuth,
     pub(super) seed: u64,
     pub(super) shared: Arc<Shared>,
     pub(super) listener: Option<std::net::TcpListener>,
-    pub(super) tls: Option<Renewed<ServerConfig>>,
-    pub(super) orders: Orders,
+    pub(super) tls: Option<Reloadable<ServerConfig>>,
+    pub(super) orders: Commands,
     pub(super) calls: mpsc::Receiver<FileOrder>,
     pub(super) to_master: ToMaster,
 }
@@ -68,7 +68,7 @@ async fn await_client(listener: Option<&std::net::TcpListener>) -> Option<io::Re
 }
 
 async fn run(setup: Setup, first_call: Option<FileOrder>) -> io::Result<()> {
-    let Setup { config, disks, introduction, .. } = setup;
+    let Setup { config, disks, local_member, .. } = setup;
     let hub = Hub::new(setup.shared, setup.to_master);
     let api = Api::new(hub.clone(), setup.access, &config);
     if let Some(listener) = setup.listener {
@@ -76,8 +76,8 @@ async fn run(setup: Setup, first_call: Option<FileOrder>) -> io::Result<()> {
         spawn_local(accept(api.clone(), TcpListener::from_std(listener)?, port));
     }
     spawn_local(serve_services(api, first_call, setup.calls));
-    let node = DataNode::new(introduction.identity.node, config.core(), disks.count(), setup.seed);
-    let links = Links::new(hub.clone(), introduction, setup.trust);
+    let node = DataNode::new(local_member.identity.node, config.core(), disks.count(), setup.seed);
+    let links = Links::new(hub.clone(), local_member, setup.auth);
     // Run the driver as a separate task, because waking a task is cheaper than waking the runtime's
     // main future.
     Ok(spawn_local(Driver::new(node, hub, links, disks).run(setup.orders)).await?)

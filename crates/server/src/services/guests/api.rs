@@ -19,8 +19,8 @@ use quorate_guests::{Action, CONTROL_BYTES_MAX, MODULE_BYTES_MAX, Spec, check_na
 use serde_json::{Value, json};
 
 use super::site::GROUP;
-use crate::admin::{Administrators, Peer, json_type};
-use crate::dashboard::Look;
+use crate::admin::{AdminHandle, Peer, json_type};
+use crate::dashboard::Query;
 
 /// A request about one guest.
 pub(super) enum Call {
@@ -37,16 +37,16 @@ pub(super) fn refusal(code: u16, error: &str) -> Value {
 
 /// Builds the routes of the guest API. `is_guarded` is true if the port authenticates its users, or
 /// listens only on loopback.
-pub(super) fn routes(is_guarded: bool) -> Router<Administrators> {
+pub(super) fn routes(is_guarded: bool) -> Router<AdminHandle> {
     Router::new().route(
         "/guests/{*rest}",
         any(move |State(node), request| handle(node, request, is_guarded)),
     )
 }
 
-async fn handle(node: Administrators, request: Request, is_guarded: bool) -> Response {
+async fn handle(node: AdminHandle, request: Request, is_guarded: bool) -> Response {
     let answer = match parse(request, is_guarded).await {
-        Ok(call) => match node.look(GROUP, Look::own(call)).await {
+        Ok(call) => match node.look(GROUP, Query::own(call)).await {
             Ok(Some(answer)) => answer,
             Ok(None) => {
                 refusal(501, "guests are off on this node; set `listen` in its `[guests]` table")

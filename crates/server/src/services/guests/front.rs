@@ -20,8 +20,8 @@ use super::site::{Guest, Site};
 use super::status::Status;
 use super::supervisor::supervise;
 use crate::admin::{GroupStatus, NodeStatus};
-use crate::dashboard::{Look, Looking};
-use crate::group::{Front, Inspect};
+use crate::dashboard::{PendingQuery, Query};
+use crate::group::{ClientAdapter, Inspect};
 
 const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(4);
 
@@ -78,9 +78,9 @@ impl GuestsFront {
     }
 }
 
-impl Front<Registrar> for GuestsFront {
+impl ClientAdapter<Registrar> for GuestsFront {
     fn requests(&mut self, requests: &mut Vec<Request>) {
-        requests.extend(self.site.door.take());
+        requests.extend(self.site.queue.take());
     }
 
     fn reply(&mut self, notice: Notice) {
@@ -115,17 +115,17 @@ impl Inspect<Registrar> for GuestsFront {
         }
     }
 
-    fn look(&mut self, _: &Replica<Registrar>, mut looking: Looking) {
-        let Look::Own(call) = std::mem::replace(&mut looking.look, Look::Clients) else { return };
+    fn look(&mut self, _: &Replica<Registrar>, mut pending: PendingQuery) {
+        let Query::Own(call) = std::mem::replace(&mut pending.look, Query::Clients) else { return };
         let Ok(call) = call.downcast::<(String, Call)>() else { return };
         if !self.is_open {
-            return looking
+            return pending
                 .answer(self.site.config.listen.map(|_| rejected(&Rejection::Unavailable)));
         }
         let (site, waiting, (name, call)) = (self.site.clone(), self.waiting.clone(), *call);
         spawn_local(async move {
             let (Ok(value) | Err(value)) = execute(&site, &waiting, &name, call).await;
-            looking.answer(Some(value));
+            pending.answer(Some(value));
         });
     }
 }

@@ -25,7 +25,7 @@ const GREETING_TIMEOUT: Duration = Duration::from_secs(2);
 /// A relay closes its connection if the other member stops reading for this long.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The maximum number of external connections that have not sent their greeting yet.
-const STRANGERS_MAX: usize = 64;
+const HANDSHAKES_MAX: usize = 64;
 const RELAY_BYTES: usize = 64 << 10;
 
 /// Connects a local process to the replica of the same guest on node `to`.
@@ -58,7 +58,7 @@ pub(super) async fn accept_edges(site: Rc<Site>, listener: TcpListener) {
             }
             Err(_) => tokio::time::sleep(Duration::from_millis(50)).await,
         }
-        if strangers.len() >= STRANGERS_MAX {
+        if strangers.len() >= HANDSHAKES_MAX {
             strangers.join_next().await;
         }
     }

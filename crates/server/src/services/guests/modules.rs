@@ -15,7 +15,7 @@ use tokio::time::timeout;
 
 use super::site::{Guest, Site};
 use crate::channel::Channel;
-use crate::data_dir::write_aside;
+use crate::data_dir::write_atomically;
 
 const FILE: &str = "module.wasm";
 const PIECE_BYTES: usize = 64 << 10;
@@ -33,7 +33,7 @@ pub(super) async fn store(directory: PathBuf, hash: [u8; 32], module: Bytes) -> 
     spawn_blocking(move || {
         verify(&module, hash)?;
         fs::create_dir_all(&directory)?;
-        write_aside(&directory.join(FILE), &module)?;
+        write_atomically(&directory.join(FILE), &module)?;
         directory.ancestors().skip(1).take(2).try_for_each(|it| fs::File::open(it)?.sync_all())
     })
     .await?

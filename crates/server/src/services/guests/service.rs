@@ -12,16 +12,18 @@ use tokio::task::{JoinHandle, spawn_local};
 use super::front::GuestsFront;
 use super::site::{GROUP, Site};
 use super::{api, links};
-use crate::admin::{Administrators, Metrics, NodeStatus};
+use crate::admin::{AdminHandle, Metrics, NodeStatus};
 use crate::dashboard::Page;
-use crate::inbox::Door;
-use crate::members::{Introduction, Lane};
+use crate::inbox::RequestQueue;
+use crate::members::{Lane, LocalMember};
 use crate::neighbours::configured;
 use crate::node::ServeError;
 use crate::ports::listen;
 use crate::restored::first_request;
-use crate::services::{LocalFuture, Opening, Running, Service, ServicesConfig, Start, Starting};
-use crate::views::hasten;
+use crate::services::{
+    LocalFuture, OpenContext, Running, Service, ServicesConfig, Start, StartContext,
+};
+use crate::views::shorten_election_timeout;
 
 const LANE: Lane = Lane(4);
 
@@ -34,7 +36,7 @@ impl Service for Guests {
         "guests"
     }
 
-    fn open(&self, node: &mut Opening<'_>) -> Result<Option<Start>, ServeError> {
+    fn open(&self, node: &mut OpenContext<'_>) -> Result<Option<Start>, ServeError> {
         let address = node.config.services.guests.listen;
         let listener = address.map(|it| listen(it, "the edges of guests")).transpose()?;
         Ok(Some(Box::new(move |node| start(node, listener))))
@@ -44,7 +46,7 @@ impl Service for Guests {
         config.guests.program.iter_mut().for_each(|path| *path = directory.join(&path));
     }
 
-    fn admin_routes(&self, is_guarded: bool) -> Router<Administrators> {
+    fn admin_routes(&self, is_guarded: bool) -> Router<AdminHandle> {
         api::routes(is_guarded)
     }
 
@@ -61,15 +63,15 @@ impl Service for Guests {
 /// Starts the registry's group. A node votes in this group even if it does not host guests, so that
 /// it can act as a tie-breaker between two nodes that do.
 fn start(
-    node: &mut Starting<'_>,
+    node: &mut StartContext<'_>,
     listener: Option<TcpListener>,
 ) -> Result<Box<dyn Running>, ServeError> {
     let site = Rc::new(Site {
         config: node.config.services.guests.clone(),
         directory: node.data_dir.path().join("guests"),
-        introduction: Introduction { lane: LANE, ..node.data_dir.introduction() },
-        trust: node.trust.clone(),
-        door: Door::new(GROUP, node.inbox.clone()),
+        local_member: LocalMember { lane: LANE, ..node.data_dir.local_member() },
+        auth: node.auth.clone(),
+        queue: RequestQueue::new(GROUP, node.inbox.clone()),
         last_request: Cell::new(first_request()?),
         members: RefCell::default(),
         guests: RefCell::default(),
@@ -77,7 +79,7 @@ fn start(
     site.set_members(&node.data_dir.roster()?.unwrap_or_else(|| configured(&node.config.members)));
     let (parts, front) =
         ((Registry::default(), Registrar(node.node())), GuestsFront::new(site.clone()));
-    node.groups.host_timed((GROUP, None), parts, front, hasten)?;
+    node.groups.host_timed((GROUP, None), parts, front, shorten_election_timeout)?;
     let edges = listener.map(|it| spawn_local(links::accept_edges(site.clone(), it)));
     node.lanes.open(LANE, move |member, channel| {
         if let Ok(channel) = channel.attach() {

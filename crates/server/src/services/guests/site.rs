@@ -8,7 +8,7 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use quorate_contracts::{GroupId, NodeId, RequestId};
-use quorate_guests::{Action, Command, Greeting, Record, ReplicaStats as Figures, Request, Spec};
+use quorate_guests::{Action, Command, Greeting, Record, ReplicaStats, Request, Spec};
 use quorate_roster::Roster;
 use tokio::sync::watch;
 
@@ -16,8 +16,8 @@ use super::config::Config;
 use super::process::Process;
 use super::status::GuestStatus;
 use crate::channel::Channel;
-use crate::inbox::Door;
-use crate::members::{Introduction, Trust, dial};
+use crate::inbox::RequestQueue;
+use crate::members::{LocalMember, MemberAuth, dial};
 
 /// The Raft group of the registry.
 pub(super) const GROUP: GroupId = GroupId(7);
@@ -29,9 +29,9 @@ const PROBLEM_SHOWN: Duration = Duration::from_secs(10);
 pub(super) struct Site {
     pub(super) config: Config,
     pub(super) directory: PathBuf,
-    pub(super) introduction: Introduction,
-    pub(super) trust: Trust,
-    pub(super) door: Door<Request>,
+    pub(super) local_member: LocalMember,
+    pub(super) auth: MemberAuth,
+    pub(super) queue: RequestQueue<Request>,
     pub(super) last_request: Cell<RequestId>,
     pub(super) members: RefCell<BTreeMap<NodeId, String>>,
     pub(super) guests: RefCell<BTreeMap<String, Rc<Guest>>>,
@@ -39,7 +39,7 @@ pub(super) struct Site {
 
 impl Site {
     pub(super) fn node(&self) -> NodeId {
-        self.introduction.identity.node
+        self.local_member.identity.node
     }
 
     pub(super) fn nodes(&self) -> Vec<NodeId> {
@@ -55,7 +55,7 @@ impl Site {
     pub(super) async fn dial(&self, to: NodeId, greeting: &Greeting) -> io::Result<Channel> {
         let address = self.members.borrow().get(&to).cloned().ok_or(io::ErrorKind::NotFound)?;
         let channel =
-            tokio::time::timeout(DIAL_TIMEOUT, dial(self.introduction, &self.trust, to, &address))
+            tokio::time::timeout(DIAL_TIMEOUT, dial(self.local_member, &self.auth, to, &address))
                 .await??;
         channel.write_all(&greeting.to_padded()).await?;
         Ok(channel)
@@ -72,7 +72,7 @@ impl Site {
 
     pub(super) fn propose(&self, name: &str, action: Action) -> RequestId {
         self.last_request.update(RequestId::next);
-        self.door.push((self.last_request.get(), Command { name: name.into(), action }));
+        self.queue.push((self.last_request.get(), Command { name: name.into(), action }));
         self.last_request.get()
     }
 }
@@ -83,7 +83,7 @@ pub(super) struct Guest {
     pub(super) directory: PathBuf,
     pub(super) record: watch::Sender<Record>,
     pub(super) replica: RefCell<Option<Rc<Process>>>,
-    pub(super) figures: RefCell<Figures>,
+    pub(super) stats: RefCell<ReplicaStats>,
     pub(super) address: RefCell<Option<String>>,
     problem: RefCell<Option<(Instant, String)>>,
     /// The guest's most recent output, and the offset at which it starts.
@@ -121,7 +121,7 @@ impl Guest {
     }
 
     pub(super) fn status(&self) -> GuestStatus {
-        let (record, figures) = (self.record.borrow(), self.figures.borrow());
+        let (record, stats) = (self.record.borrow(), self.stats.borrow());
         let [primary, backup] = [record.primary(), record.backup()]
             .map(|member| member.filter(|_| record.ended.is_none()).map(|it| it.node.0));
         GuestStatus {
@@ -135,13 +135,13 @@ impl Guest {
             address: self.address.borrow().clone(),
             problem: self.problem(),
             pid: self.replica.borrow().as_ref().and_then(|process| process.id),
-            role: figures.role.clone(),
-            turns: figures.turns,
-            connections: figures.connections,
-            lag_us: figures.lag_us,
-            gate_bytes: figures.gate_bytes,
-            log_bytes: figures.log_bytes,
-            pause_us: figures.pause_us,
+            role: stats.role.clone(),
+            turns: stats.turns,
+            connections: stats.connections,
+            lag_us: stats.lag_us,
+            gate_bytes: stats.gate_bytes,
+            log_bytes: stats.log_bytes,
+            pause_us: stats.pause_us,
         }
     }
 }

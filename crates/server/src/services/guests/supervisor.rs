@@ -69,7 +69,7 @@ impl Keeper<'_> {
 
     fn forget(&self) {
         match self.kind {
-            Kind::Replica => _ = (self.guest.replica.take(), self.guest.figures.take()),
+            Kind::Replica => _ = (self.guest.replica.take(), self.guest.stats.take()),
             Kind::Edge => _ = self.guest.address.take(),
         }
     }
@@ -144,7 +144,7 @@ impl Keeper<'_> {
                 ))
             }
             Report::Propose(action) => _ = site.propose(&guest.name, action),
-            Report::Figures(figures) => _ = guest.figures.replace(figures),
+            Report::Figures(stats) => _ = guest.stats.replace(stats),
             Report::Printed(bytes) => guest.print(&bytes),
             Report::Problem(problem) => guest.complain(problem),
             Report::Listening => {

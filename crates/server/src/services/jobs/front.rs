@@ -10,11 +10,11 @@ use quorate_roster::Roster;
 use tokio::sync::oneshot;
 
 use super::status::Status;
-use super::worker::{LogRequest, Order, WorkerThread};
+use super::worker::{Command, LogRequest, WorkerThread};
 use crate::admin::{GroupStatus, NodeStatus};
-use crate::dashboard::{Look, Looking};
-use crate::group::{Front, Inspect};
-use crate::inbox::Door;
+use crate::dashboard::{PendingQuery, Query};
+use crate::group::{ClientAdapter, Inspect};
+use crate::inbox::RequestQueue;
 
 /// The coordinator's Raft group.
 pub(super) const GROUP: GroupId = GroupId(6);
@@ -22,13 +22,13 @@ pub(super) const GROUP: GroupId = GroupId(6);
 type Caller = oneshot::Sender<Result<Answer, Rejection>>;
 
 /// A query from an HTTP handler.
-pub(super) enum Query {
+pub(super) enum JobsQuery {
     Call(Call, Caller),
     Log(LogRequest),
 }
 
 pub(super) struct JobsFront {
-    door: Door<Request>,
+    queue: RequestQueue<Request>,
     worker: Rc<WorkerThread>,
     slots: Option<u32>,
     callers: BTreeMap<u64, Caller>,
@@ -36,20 +36,24 @@ pub(super) struct JobsFront {
 }
 
 impl JobsFront {
-    pub(super) fn new(door: Door<Request>, worker: Rc<WorkerThread>, slots: Option<u32>) -> Self {
-        Self { door, worker, slots, callers: BTreeMap::new(), calls: 0 }
+    pub(super) fn new(
+        queue: RequestQueue<Request>,
+        worker: Rc<WorkerThread>,
+        slots: Option<u32>,
+    ) -> Self {
+        Self { queue, worker, slots, callers: BTreeMap::new(), calls: 0 }
     }
 }
 
-impl Front<Server> for JobsFront {
+impl ClientAdapter<Server> for JobsFront {
     fn requests(&mut self, requests: &mut Vec<Request>) {
-        requests.extend(self.door.take());
+        requests.extend(self.queue.take());
     }
 
     fn reply(&mut self, reply: Reply) {
         match reply {
             Reply::Answer(call, answer) => _ = self.callers.remove(&call).map(|it| it.send(answer)),
-            Reply::Action(action) => self.worker.order(Order::Act(action)),
+            Reply::Action(action) => self.worker.order(Command::Act(action)),
         }
     }
 
@@ -73,17 +77,17 @@ impl Inspect<Server> for JobsFront {
         }
     }
 
-    fn look(&mut self, _: &Replica<Server>, looking: Looking) {
-        let Look::Own(query) = looking.look else { return };
-        let Ok(query) = query.downcast::<Query>() else { return };
+    fn look(&mut self, _: &Replica<Server>, pending: PendingQuery) {
+        let Query::Own(query) = pending.look else { return };
+        let Ok(query) = query.downcast::<JobsQuery>() else { return };
         match *query {
             _ if self.slots.is_none() => {}
-            Query::Call(call, caller) => {
+            JobsQuery::Call(call, caller) => {
                 self.calls += 1;
                 self.callers.insert(self.calls, caller);
-                self.door.push(Request::Call(self.calls, call));
+                self.queue.push(Request::Call(self.calls, call));
             }
-            Query::Log(request) => self.worker.order(Order::Log(request)),
+            JobsQuery::Log(request) => self.worker.order(Command::Log(request)),
         }
     }
 }

@@ -19,16 +19,16 @@ use quorate_jobs::limits::SPEC_BYTES_MAX;
 use quorate_jobs::{Answer, AttemptId, Call, JobId, Rejection};
 use tokio::sync::oneshot;
 
-use super::front::{GROUP, Query};
+use super::front::{GROUP, JobsQuery};
 use super::worker::LogRequest;
-use crate::admin::{Administrators, Caller, Peer, Role, json_type};
-use crate::dashboard::Look;
+use crate::admin::{AdminHandle, Caller, Peer, Role, json_type};
+use crate::dashboard::Query;
 
 /// Whether the admin port authenticates its clients or listens on loopback.
 #[derive(Clone, Copy)]
 struct IsGuarded(bool);
 
-pub(super) fn router(is_guarded: bool) -> Router<Administrators> {
+pub(super) fn router(is_guarded: bool) -> Router<AdminHandle> {
     Router::new()
         .route("/jobs", get(async |it: Client| it.respond(Call::List).await).post(submit))
         .route("/jobs/{id}", get(status))
@@ -67,14 +67,14 @@ impl From<Rejection> for Error {
 
 /// The sender of a request. A POST must come from an operator and must not come from a browser.
 struct Client {
-    node: Administrators,
+    node: AdminHandle,
     is_operator: bool,
 }
 
-impl FromRequestParts<Administrators> for Client {
+impl FromRequestParts<AdminHandle> for Client {
     type Rejection = Error;
 
-    async fn from_request_parts(request: &mut Parts, node: &Administrators) -> Result<Self, Error> {
+    async fn from_request_parts(request: &mut Parts, node: &AdminHandle) -> Result<Self, Error> {
         let client = Self { node: node.clone(), is_operator: is_operator(request) };
         if request.method == Method::POST {
             client.require_operator()?;
@@ -100,9 +100,12 @@ impl Client {
         if self.is_operator { Ok(()) } else { Err(Error(StatusCode::FORBIDDEN, cause.into())) }
     }
 
-    async fn ask<T>(&self, query: impl FnOnce(oneshot::Sender<T>) -> Query) -> Result<T, Error> {
+    async fn ask<T>(
+        &self,
+        query: impl FnOnce(oneshot::Sender<T>) -> JobsQuery,
+    ) -> Result<T, Error> {
         let (answer, answered) = oneshot::channel();
-        self.node.look(GROUP, Look::own(query(answer))).await.map_err(|_| Rejection::Unknown)?;
+        self.node.look(GROUP, Query::own(query(answer))).await.map_err(|_| Rejection::Unknown)?;
         if let Ok(answer) = answered.await {
             return Ok(answer);
         }
@@ -114,7 +117,7 @@ impl Client {
     }
 
     async fn call(&self, call: Call) -> Result<Answer, Error> {
-        Ok(self.ask(|answer| Query::Call(call, answer)).await??)
+        Ok(self.ask(|answer| JobsQuery::Call(call, answer)).await??)
     }
 
     async fn respond(&self, call: Call) -> Result<Response, Error> {
@@ -176,7 +179,7 @@ async fn log(client: Client, Path((job, name)): Path<(JobId, String)>) -> Result
     let attempt =
         attempt.ok_or(Error(StatusCode::NOT_FOUND, format!("job {job} has no attempt {id}")))?;
     let node = attempt.node;
-    let log = client.ask(|answer| Query::Log(LogRequest { id, node, answer })).await?;
+    let log = client.ask(|answer| JobsQuery::Log(LogRequest { id, node, answer })).await?;
     let log = log.or_else(|error| {
         let cause = format!("the log of {id} is on node {node}, which does not answer: {error}");
         attempt

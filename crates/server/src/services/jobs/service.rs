@@ -9,14 +9,16 @@ use quorate_jobs::{Jobs, Server};
 
 use super::front::{GROUP, JobsFront};
 use super::routes;
-use super::worker::{LANE, Order, WorkerThread};
-use crate::admin::{Administrators, Metrics, NodeStatus};
+use super::worker::{Command, LANE, WorkerThread};
+use crate::admin::{AdminHandle, Metrics, NodeStatus};
 use crate::config::{ConfigError, ServeConfig};
 use crate::dashboard::Page;
 use crate::data_dir::random_u64;
-use crate::inbox::Door;
+use crate::inbox::RequestQueue;
 use crate::node::ServeError;
-use crate::services::{LocalFuture, Opening, Running, Service, ServicesConfig, Start, Starting};
+use crate::services::{
+    LocalFuture, OpenContext, Running, Service, ServicesConfig, Start, StartContext,
+};
 
 pub(crate) struct JobService;
 
@@ -27,7 +29,7 @@ impl Service for JobService {
 
     /// The group runs even on nodes where the service is disabled, because every member must host
     /// it. The group hibernates while it is not in use.
-    fn open(&self, _: &mut Opening<'_>) -> Result<Option<Start>, ServeError> {
+    fn open(&self, _: &mut OpenContext<'_>) -> Result<Option<Start>, ServeError> {
         Ok(Some(Box::new(start)))
     }
 
@@ -39,7 +41,7 @@ impl Service for JobService {
         config.jobs.resolve(directory);
     }
 
-    fn admin_routes(&self, may_back_up: bool) -> Router<Administrators> {
+    fn admin_routes(&self, may_back_up: bool) -> Router<AdminHandle> {
         routes::router(may_back_up)
     }
 
@@ -53,11 +55,11 @@ impl Service for JobService {
     }
 }
 
-fn start(node: &mut Starting<'_>) -> Result<Box<dyn Running>, ServeError> {
-    let (door, session) = (Door::new(GROUP, node.inbox.clone()), random_u64()?);
-    let worker = Rc::new(WorkerThread::new(node, session, door.clone())?);
+fn start(node: &mut StartContext<'_>) -> Result<Box<dyn Running>, ServeError> {
+    let (queue, session) = (RequestQueue::new(GROUP, node.inbox.clone()), random_u64()?);
+    let worker = Rc::new(WorkerThread::new(node, session, queue.clone())?);
     let for_lane = worker.clone();
-    node.lanes.open(LANE, move |_, channel| for_lane.order(Order::Serve(Box::new(channel))));
+    node.lanes.open(LANE, move |_, channel| for_lane.order(Command::Serve(Box::new(channel))));
     let config = &node.config.services.jobs;
     let (slots, worker_timeout) =
         (config.slots.unwrap_or(0), Duration::from_millis(config.worker_timeout_ms));
@@ -66,7 +68,7 @@ fn start(node: &mut Starting<'_>) -> Result<Box<dyn Running>, ServeError> {
     node.groups.host(
         (GROUP, None),
         (Jobs::default(), server),
-        JobsFront::new(door, worker, config.slots),
+        JobsFront::new(queue, worker, config.slots),
     )?;
     Ok(Box::new(Open))
 }

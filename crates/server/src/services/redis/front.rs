@@ -13,7 +13,7 @@ use tokio::task::JoinHandle;
 
 use super::sockets::{Listener, Socket, Sockets};
 use super::status::Published;
-use crate::chains::Front;
+use crate::chains::ChainAdapter;
 
 /// The server stops processing a client's commands while the client has this much unread output.
 /// The limit is high because many clients send a whole pipeline before reading any replies.
@@ -35,9 +35,9 @@ impl RedisFront {
         config: Config,
         listeners: Vec<Listener>,
         published: Published,
-        bell: Arc<Notify>,
+        waker: Arc<Notify>,
     ) -> io::Result<Self> {
-        let sockets = Sockets::new(bell);
+        let sockets = Sockets::new(waker);
         let acceptors =
             listeners.into_iter().map(|it| sockets.clone().accept(it)).collect::<Result<_, _>>()?;
         let (unflushed, catching_up, has_started) = Default::default();
@@ -64,7 +64,7 @@ impl RedisFront {
                 if socket.outbox.backlog() < UNREAD_BYTES_MAX {
                     resume()
                 } else {
-                    socket.outbox.when_out(resume)
+                    socket.outbox.on_sent(resume)
                 }
             }
             Response::CaughtUp(number, has) => self.catching_up.remove(&number)?.send(has).ok()?,
@@ -73,12 +73,12 @@ impl RedisFront {
     }
 }
 
-impl Front for RedisFront {
+impl ChainAdapter for RedisFront {
     type Service = Server;
 
     fn start_service(&mut self, seed: u64) -> Server {
         if std::mem::replace(&mut self.has_started, true) {
-            self.sockets.open.borrow().values().for_each(|socket| socket.outbox.give_up());
+            self.sockets.open.borrow().values().for_each(|socket| socket.outbox.abort());
             self.catching_up.clear();
         }
         Server::new(self.config.clone(), seed)

@@ -19,8 +19,10 @@ use crate::config::{ConfigError, ServeConfig};
 use crate::dashboard::Page;
 use crate::members::Lane;
 use crate::node::ServeError;
-use crate::ports::{listen, listen_in_plain};
-use crate::services::{LocalFuture, Opening, Running, Service, ServicesConfig, Start, Starting};
+use crate::ports::{listen, listen_unencrypted};
+use crate::services::{
+    LocalFuture, OpenContext, Running, Service, ServicesConfig, Start, StartContext,
+};
 use crate::tls::{ClientCertificate, ClientTls};
 
 /// The chain that holds the keyspace.
@@ -33,12 +35,12 @@ impl Service for Redis {
         "redis"
     }
 
-    fn open(&self, node: &mut Opening<'_>) -> Result<Option<Start>, ServeError> {
+    fn open(&self, node: &mut OpenContext<'_>) -> Result<Option<Start>, ServeError> {
         let config = &node.config.services.redis;
         if config.listen.is_none() {
             return Ok(None);
         }
-        let tls = config.tls.as_ref().map(|tls| node.renewal.acceptor("redis_tls", tls, |_| {}));
+        let tls = config.tls.as_ref().map(|tls| node.loader.acceptor("redis_tls", tls, |_| {}));
         let tls = tls.transpose().map_err(ConfigError::from)?;
         let mut listeners = Vec::new();
         for (address, port, who) in [
@@ -50,7 +52,7 @@ impl Service for Redis {
             let socket = match if is_guarded {
                 listen(address, who)
             } else {
-                listen_in_plain(address, who)
+                listen_unencrypted(address, who)
             } {
                 // Tolerate a conflict on the Sentinel port. A port offset can move this port into
                 // the kernel's ephemeral range, where an outgoing connection may already be using
@@ -91,7 +93,7 @@ impl Service for Redis {
     }
 }
 
-fn server_config(node: &Opening<'_>) -> Result<ServerConfig, ConfigError> {
+fn server_config(node: &OpenContext<'_>) -> Result<ServerConfig, ConfigError> {
     static STARTED: LazyLock<Instant> = LazyLock::new(Instant::now);
     let config = &node.config.services.redis;
     let advertise = |address: SocketAddr| match &config.advertise_host {
@@ -114,7 +116,7 @@ fn server_config(node: &Opening<'_>) -> Result<ServerConfig, ConfigError> {
 }
 
 fn start(
-    node: &mut Starting<'_>,
+    node: &mut StartContext<'_>,
     listeners: Vec<Listener>,
     server: ServerConfig,
 ) -> Result<Box<dyn Running>, ServeError> {
@@ -127,8 +129,8 @@ fn start(
         node,
         CHAIN,
         (config.durability, replicas_min),
-        move |bell| {
-            RedisFront::start(ServerConfig { replicas_min, ..server }, listeners, for_front, bell)
+        move |waker| {
+            RedisFront::start(ServerConfig { replicas_min, ..server }, listeners, for_front, waker)
         },
         move |has_failed, status| status.services.redis = published.read(has_failed),
     )?;

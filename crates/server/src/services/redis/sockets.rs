@@ -17,7 +17,7 @@ use tokio::task::{JoinHandle, spawn_local};
 
 use crate::channel::Channel;
 use crate::outbox::Outbox;
-use crate::tls::renewal::Renewed;
+use crate::tls::renewal::Reloadable;
 
 /// The minimum free buffer space for each read.
 const READ_BYTES: usize = 16 << 10;
@@ -30,7 +30,7 @@ const KEEPALIVE: Duration = Duration::from_secs(300);
 pub(super) struct Listener {
     pub(super) socket: std::net::TcpListener,
     pub(super) port: Port,
-    pub(super) tls: Option<Renewed<ServerConfig>>,
+    pub(super) tls: Option<Reloadable<ServerConfig>>,
 }
 
 pub(super) struct Socket {
@@ -48,7 +48,7 @@ pub(super) struct Sockets {
     /// own.
     buffer: RefCell<BytesMut>,
     last_id: Cell<u64>,
-    bell: Arc<Notify>,
+    waker: Arc<Notify>,
 }
 
 impl Socket {
@@ -59,14 +59,14 @@ impl Socket {
 }
 
 impl Sockets {
-    pub(super) fn new(bell: Arc<Notify>) -> Rc<Self> {
-        Rc::new(Self { bell, ..Self::default() })
+    pub(super) fn new(waker: Arc<Notify>) -> Rc<Self> {
+        Rc::new(Self { waker, ..Self::default() })
     }
 
     pub(super) fn push(&self, request: Request) {
         let mut requests = self.requests.borrow_mut();
         if requests.is_empty() {
-            self.bell.notify_one();
+            self.waker.notify_one();
         }
         requests.push(request);
     }
@@ -77,7 +77,7 @@ impl Sockets {
         Ok(spawn_local(async move {
             loop {
                 let stream = next_client(&socket).await;
-                let (sockets, tls) = (self.clone(), tls.as_ref().map(Renewed::current));
+                let (sockets, tls) = (self.clone(), tls.as_ref().map(Reloadable::current));
                 spawn_local(async move {
                     match Box::pin(open(stream, port, tls)).await {
                         Ok((channel, peer)) => sockets.serve(channel, peer).await,
@@ -103,7 +103,7 @@ impl Sockets {
         let reader = spawn_local(async move {
             match sockets.read(id, &channel, &socket).await {
                 Ok(()) => sockets.push(Request::Ended(id)),
-                Err(_) => socket.outbox.give_up(),
+                Err(_) => socket.outbox.abort(),
             }
         });
         tokio::select! {

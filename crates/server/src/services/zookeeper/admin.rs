@@ -9,12 +9,12 @@ use quorate_contracts::GroupId;
 use serde_json::json;
 
 use super::commands;
-use crate::admin::{Administrators, Silent, json_type, refuse_backup};
-use crate::dashboard::Look;
+use crate::admin::{AdminHandle, Silent, json_type, refuse_backup};
+use crate::dashboard::Query;
 
 /// Builds the AdminServer routes. Taking a snapshot requires the same permission as taking a
 /// backup, because a snapshot contains all the data.
-pub(super) fn routes(may_back_up: bool) -> Router<Administrators> {
+pub(super) fn routes(may_back_up: bool) -> Router<AdminHandle> {
     let snapshot = if may_back_up { post(take_snapshot) } else { post(refuse_backup) };
     Router::new()
         .route("/commands", get(async || commands::index()))
@@ -26,35 +26,35 @@ pub(super) fn routes(may_back_up: bool) -> Router<Administrators> {
 struct Command(String);
 
 /// The command name, if this query is an AdminServer command.
-pub(super) fn command_of(look: &Look) -> Option<String> {
+pub(super) fn command_of(look: &Query) -> Option<String> {
     match look {
-        Look::Own(own) => own.downcast_ref().map(|Command(name)| name.clone()),
+        Query::Own(own) => own.downcast_ref().map(|Command(name)| name.clone()),
         _ => None,
     }
 }
 
 async fn give_command(
-    State(administrators): State<Administrators>,
+    State(admin): State<AdminHandle>,
     Path(name): Path<String>,
 ) -> Result<Response, Silent> {
     let text = if commands::is_last_snapshot(&name) {
-        commands::last_snapshot(&administrators.status().await?, administrators.log()).to_string()
+        commands::last_snapshot(&admin.status().await?, admin.log()).to_string()
     } else {
-        let command = Look::own(Command(name));
-        let text = administrators.look(GroupId::COORDINATION, command).await?.ok_or(Silent)?;
+        let command = Query::own(Command(name));
+        let text = admin.look(GroupId::COORDINATION, command).await?.ok_or(Silent)?;
         text.as_str().unwrap_or_default().to_owned()
     };
     Ok((json_type(), text).into_response())
 }
 
 /// Implements the AdminServer's `snapshot` command, without the option to stream the snapshot.
-async fn take_snapshot(State(administrators): State<Administrators>) -> Result<Response, Silent> {
-    if let Err(behind) = administrators.catch_up().await? {
+async fn take_snapshot(State(admin): State<AdminHandle>) -> Result<Response, Silent> {
+    if let Err(behind) = admin.catch_up().await? {
         return Ok(behind.into_response());
     }
-    let path = administrators.take_snapshot(GroupId::COORDINATION).await?;
+    let path = admin.take_snapshot(GroupId::COORDINATION).await?;
     let bytes = path.metadata().map_or(0, |file| file.len());
-    let zxid = administrators.status().await?.services.zookeeper.snapshot_zxid;
+    let zxid = admin.status().await?.services.zookeeper.snapshot_zxid;
     let text =
         json!({ "command": "snapshot", "error": null, "last_zxid": zxid, "snapshot_size": bytes });
     Ok((json_type(), text.to_string()).into_response())

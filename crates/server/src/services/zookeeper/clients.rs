@@ -15,12 +15,12 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc};
 
 use crate::channel::Channel;
-use crate::inbox::Door;
+use crate::inbox::RequestQueue;
 use crate::outbox::Outbox;
 use crate::threads::Remote;
-use crate::tls::renewal::Renewed;
+use crate::tls::renewal::Reloadable;
 use crate::tls::subject;
-use crate::tls::unsecured::Unsecured;
+use crate::tls::unsecured::HandshakeFailures;
 
 /// The size of each read. A connection buffers at most this much input in addition to one packet.
 const READ_BYTES: usize = 16 << 10;
@@ -75,8 +75,8 @@ impl Client {
     }
 
     /// Runs `call` once all output queued so far is sent.
-    pub(crate) fn when_out(&self, call: impl FnOnce() + 'static) {
-        self.outbox.when_out(call);
+    pub(crate) fn on_sent(&self, call: impl FnOnce() + 'static) {
+        self.outbox.on_sent(call);
     }
 
     /// Whether output is waiting to be sent.
@@ -91,7 +91,7 @@ impl Client {
         if !self.outbox.is_broken() {
             tokio::task::spawn_local(async move {
                 tokio::time::sleep(LINGER).await;
-                self.outbox.give_up();
+                self.outbox.abort();
             });
         }
     }
@@ -109,10 +109,10 @@ pub(crate) struct ClientLimits {
 pub(crate) struct Reception {
     limits: ClientLimits,
     /// The request queue of each thread that serves connections.
-    doors: Vec<Remote<Door<Arrival>>>,
+    queues: Vec<Remote<RequestQueue<Arrival>>>,
     numbered: Rc<Cell<u64>>,
     places: Arc<Semaphore>,
-    unsecured: Arc<Unsecured>,
+    failures: Arc<HandshakeFailures>,
 }
 
 impl Reception {
@@ -121,7 +121,7 @@ impl Reception {
     pub(crate) fn new(
         limits: ClientLimits,
         connections_max: usize,
-        doors: Vec<Remote<Door<Arrival>>>,
+        queues: Vec<Remote<RequestQueue<Arrival>>>,
     ) -> Self {
         let places = match connections_max {
             0 => Semaphore::MAX_PERMITS,
@@ -129,15 +129,15 @@ impl Reception {
         };
         Self {
             limits,
-            doors,
+            queues,
             numbered: Rc::default(),
             places: Arc::new(Semaphore::new(places)),
-            unsecured: Arc::new(Unsecured::new("a client")),
+            failures: Arc::new(HandshakeFailures::new("a client")),
         }
     }
 
     /// Accepts connections, with TLS if `tls` is set. At the connection limit, new clients wait in the listen backlog.
-    pub(crate) async fn accept(self, listener: TcpListener, tls: Option<Renewed<ServerConfig>>) {
+    pub(crate) async fn accept(self, listener: TcpListener, tls: Option<Reloadable<ServerConfig>>) {
         loop {
             match listener.accept().await {
                 Ok((stream, _)) => {
@@ -157,16 +157,16 @@ impl Reception {
     fn hand_over(
         &self,
         stream: TcpStream,
-        tls: Option<Renewed<ServerConfig>>,
+        tls: Option<Reloadable<ServerConfig>>,
         place: OwnedSemaphorePermit,
     ) {
         self.numbered.update(|number| number + 1);
         let connection = ConnectionId(self.numbered.get());
         let Ok(stream) = stream.into_std() else { return };
-        let door = &self.doors[thread_of(connection, self.doors.len())];
-        let (limits, unsecured) = (self.limits, self.unsecured.clone());
-        door.run(move |door| {
-            let accepted = Accepted { connection, limits, door: door.clone(), unsecured };
+        let queue = &self.queues[thread_of(connection, self.queues.len())];
+        let (limits, failures) = (self.limits, self.failures.clone());
+        queue.run(move |queue| {
+            let accepted = Accepted { connection, limits, queue: queue.clone(), failures };
             tokio::task::spawn_local(async move {
                 accepted.welcome(stream, tls).await;
                 drop(place);
@@ -184,12 +184,12 @@ pub(super) fn thread_of(connection: ConnectionId, threads: usize) -> usize {
 struct Accepted {
     connection: ConnectionId,
     limits: ClientLimits,
-    door: Rc<Door<Arrival>>,
-    unsecured: Arc<Unsecured>,
+    queue: Rc<RequestQueue<Arrival>>,
+    failures: Arc<HandshakeFailures>,
 }
 
 impl Accepted {
-    async fn welcome(&self, stream: std::net::TcpStream, tls: Option<Renewed<ServerConfig>>) {
+    async fn welcome(&self, stream: std::net::TcpStream, tls: Option<Reloadable<ServerConfig>>) {
         let Ok(stream) = TcpStream::from_std(stream) else { return };
         let (Ok(peer), Ok(())) = (stream.peer_addr(), stream.set_nodelay(true)) else { return };
         let channel = match tls {
@@ -198,7 +198,7 @@ impl Accepted {
         };
         match channel {
             Ok(channel) => self.attend(channel, peer).await,
-            Err(reason) => self.unsecured.tell(peer, &reason),
+            Err(reason) => self.failures.tell(peer, &reason),
         }
     }
 
@@ -210,11 +210,11 @@ impl Accepted {
         let outbox = Outbox::start(channel.clone(), self.limits.backlog_bytes_max);
         let tap = Rc::new(Tap::default());
         let client = Client { outbox: outbox.clone(), tap: tap.clone() };
-        self.door.push(Arrival::Connected { connection, client });
+        self.queue.push(Arrival::Connected { connection, client });
         let (peer, port) = (peer.ip(), peer.port());
         let opened = ClientRequest::Opened { connection, peer, port, secret, certificate };
-        self.door.push(Arrival::Request(opened));
-        let reader = Reader { channel: &channel, connection, tap: &tap, door: &self.door };
+        self.queue.push(Arrival::Request(opened));
+        let reader = Reader { channel: &channel, connection, tap: &tap, queue: &self.queue };
         let end = tokio::select! {
             end = reader.read(self.limits.packet_bytes_max) => end,
             () = outbox.ended() => End::Broken,
@@ -222,10 +222,10 @@ impl Accepted {
         if end == End::HalfClosed {
             // Keep the connection open, because a client that half-closes still expects its
             // responses.
-            self.door.push(Arrival::Request(ClientRequest::HalfClosed { connection }));
+            self.queue.push(Arrival::Request(ClientRequest::HalfClosed { connection }));
             outbox.ended().await;
         }
-        self.door.push(Arrival::Request(ClientRequest::Closed { connection }));
+        self.queue.push(Arrival::Request(ClientRequest::Closed { connection }));
     }
 }
 
@@ -251,7 +251,7 @@ struct Reader<'a> {
     channel: &'a Channel,
     connection: ConnectionId,
     tap: &'a Tap,
-    door: &'a Door<Arrival>,
+    queue: &'a RequestQueue<Arrival>,
 }
 
 impl Reader<'_> {
@@ -311,7 +311,7 @@ impl Reader<'_> {
                     return false;
                 }
             };
-            self.door.push(Arrival::Request(request));
+            self.queue.push(Arrival::Request(request));
         }
     }
 }

@@ -64,7 +64,7 @@ pub struct Config {
 }
 
 /// Maps each top-level configuration alias to the corresponding key in this table.
-pub(super) const OUTSIDE: [(&str, &str); 17] = [
+pub(super) const ALIASES: [(&str, &str); 17] = [
     ("session_timeout_min_ms", "session_timeout_min_ms"),
     ("session_timeout_max_ms", "session_timeout_max_ms"),
     ("super_digest", "super_digest"),

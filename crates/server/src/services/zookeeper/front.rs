@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_contracts::{DiskSpace as Room, NodeId, RequestId};
+use quorate_contracts::{DiskSpace, NodeId, RequestId};
 use quorate_raft::Replica;
 use quorate_roster::{Change, Edit, List, Member, NotChanged, Roster, RosterVersion};
 use quorate_zk::command::ErrorCode;
@@ -20,11 +20,11 @@ use super::sockets::Sockets;
 use super::status::Status;
 use super::{admin, dashboard};
 use crate::admin::{GroupStatus, NodeStatus};
-use crate::dashboard::Looking;
+use crate::dashboard::PendingQuery;
 use crate::disk::DiskGauge;
-use crate::group::{Front, Inspect};
-use crate::inbox::Door;
-use crate::registry::{Enrolment, Goal};
+use crate::group::{ClientAdapter, Inspect};
+use crate::inbox::RequestQueue;
+use crate::registry::{Goal, MembershipHandle};
 
 /// Receives the output of an in-process connection, which has no socket.
 enum Listener {
@@ -37,10 +37,10 @@ const QUESTIONS_FROM: u64 = 1 << 63;
 
 /// The front end of the coordination group.
 pub(super) struct ZooKeeperFront {
-    door: Door<Arrival>,
+    queue: RequestQueue<Arrival>,
     /// Notified when the node can accept clients.
     serving: Rc<Notify>,
-    enrolment: Enrolment,
+    membership: MembershipHandle,
     sockets: Sockets,
     /// The reply queue of each connection thread.
     threads: Vec<Replies>,
@@ -51,16 +51,16 @@ pub(super) struct ZooKeeperFront {
 
 impl ZooKeeperFront {
     pub(crate) fn new(
-        door: Door<Arrival>,
+        queue: RequestQueue<Arrival>,
         serving: Rc<Notify>,
-        enrolment: Enrolment,
+        membership: MembershipHandle,
         disk: DiskGauge,
         threads: Vec<Replies>,
     ) -> Self {
         Self {
-            door,
+            queue,
             serving,
-            enrolment,
+            membership,
             sockets: Sockets::default(),
             threads,
             listeners: BTreeMap::new(),
@@ -129,20 +129,20 @@ impl ZooKeeperFront {
 
     /// Asks the node to change the member list, and reports the outcome to the service.
     fn reconfigure(&self, id: RequestId, wanted: Reconfiguration) {
-        let (door, enrolment) = (self.door.clone(), self.enrolment.clone());
+        let (queue, membership) = (self.queue.clone(), self.membership.clone());
         tokio::task::spawn_local(async move {
-            let changed = enrolment.change(change(wanted), Goal::InForce).await;
+            let changed = membership.change(change(wanted), Goal::InForce).await;
             let outcome = changed.map(|roster| roster.version.0 as i64).map_err(error_code);
-            door.push(Arrival::Request(ClientRequest::Reconfigured { id, outcome }));
+            queue.push(Arrival::Request(ClientRequest::Reconfigured { id, outcome }));
         });
     }
 }
 
-impl Front<Server> for ZooKeeperFront {
+impl ClientAdapter<Server> for ZooKeeperFront {
     fn requests(&mut self, requests: &mut Vec<ClientRequest>) {
-        let mut arrivals = self.door.take();
+        let mut arrivals = self.queue.take();
         requests.extend(arrivals.drain(..).filter_map(|arrival| self.admit(arrival)));
-        self.door.give_back(arrivals);
+        self.queue.give_back(arrivals);
     }
 
     fn reply(&mut self, reply: ClientReply) {
@@ -160,7 +160,7 @@ impl Front<Server> for ZooKeeperFront {
             let thread = thread_of(connection, self.threads.len());
             self.threads[thread].push(connection, reply);
         } else {
-            self.sockets.carry_out(connection, reply, &self.door);
+            self.sockets.carry_out(connection, reply, &self.queue);
         }
     }
 
@@ -170,13 +170,13 @@ impl Front<Server> for ZooKeeperFront {
     }
 
     fn open(&mut self) {
-        self.door.push(Arrival::Request(ClientRequest::Serving));
+        self.queue.push(Arrival::Request(ClientRequest::Serving));
         self.serving.notify_one();
     }
 
     fn members(&mut self, roster: &Roster) {
         let config = ensemble(roster);
-        self.door.push(Arrival::Request(ClientRequest::Ensemble { config }));
+        self.queue.push(Arrival::Request(ClientRequest::Ensemble { config }));
     }
 
     fn facts(&self, replica: &Replica<Server>, uptime: Duration) -> Option<ClientRequest> {
@@ -200,14 +200,14 @@ impl Inspect<Server> for ZooKeeperFront {
         status.groups.push(GroupStatus::new("coordination", &replica.status()));
     }
 
-    fn look(&mut self, replica: &Replica<Server>, looking: Looking) {
-        if let Some(name) = admin::command_of(&looking.look) {
-            let answer = Box::new(|text: String| looking.answer(Some(text.into())));
-            self.door.push(Arrival::Command { name, answer });
+    fn look(&mut self, replica: &Replica<Server>, pending: PendingQuery) {
+        if let Some(name) = admin::command_of(&pending.look) {
+            let answer = Box::new(|text: String| pending.answer(Some(text.into())));
+            self.queue.push(Arrival::Command { name, answer });
             return;
         }
-        let shown = dashboard::show(&looking.look, replica.machine(), replica.service());
-        looking.answer(shown);
+        let shown = dashboard::show(&pending.look, replica.machine(), replica.service());
+        pending.answer(shown);
     }
 }
 
@@ -279,7 +279,7 @@ fn error_code(reason: NotChanged) -> ErrorCode {
     }
 }
 
-fn host_facts(uptime: Duration, voters: usize, room: Room, disk: &DiskGauge) -> HostFacts {
+fn host_facts(uptime: Duration, voters: usize, room: DiskSpace, disk: &DiskGauge) -> HostFacts {
     let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
     let environment = [
         ("host.name", rustix::system::uname().nodename().to_string_lossy().into_owned()),

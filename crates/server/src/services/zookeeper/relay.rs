@@ -10,7 +10,7 @@ use quorate_zk::server::{ClientReply, ClientRequest, ConnectionId};
 
 use super::clients::Arrival;
 use super::sockets::Sockets;
-use crate::inbox::Door;
+use crate::inbox::RequestQueue;
 use crate::threads::Remote;
 
 /// Replies larger than this are forwarded without being copied.
@@ -23,25 +23,25 @@ type Addressed = (ConnectionId, ClientReply);
 /// A proxy for the group's front end that runs on a connection thread.
 pub(super) struct Relay {
     pub(super) sockets: Rc<RefCell<Sockets>>,
-    pub(super) requests: Door<Arrival>,
+    pub(super) requests: RequestQueue<Arrival>,
     /// The queue of replies. If several batches are waiting, they are sent with a single flush.
-    replies: Door<Addressed>,
+    replies: RequestQueue<Addressed>,
 }
 
 impl Relay {
-    pub(super) fn new(front: Remote<Door<Arrival>>) -> Rc<Self> {
+    pub(super) fn new(front: Remote<RequestQueue<Arrival>>) -> Rc<Self> {
         let sockets = Rc::new(RefCell::new(Sockets::default()));
         let send = front.request_sender(|front, request| front.push(Arrival::Request(request)));
         let shared = sockets.clone();
-        let requests = Door::with_handler(move |batch: VecDeque<Arrival>| {
+        let requests = RequestQueue::with_handler(move |batch: VecDeque<Arrival>| {
             let mut sockets = shared.borrow_mut();
             send(batch.into_iter().filter_map(|arrival| admit(&mut sockets, arrival)).collect());
         });
-        let (shared, door) = (sockets.clone(), requests.clone());
-        let replies = Door::with_handler(move |batch| {
+        let (shared, queue) = (sockets.clone(), requests.clone());
+        let replies = RequestQueue::with_handler(move |batch| {
             let mut sockets = shared.borrow_mut();
             for (connection, reply) in batch {
-                sockets.carry_out(connection, reply, &door);
+                sockets.carry_out(connection, reply, &queue);
             }
             sockets.flush();
         });
@@ -76,7 +76,7 @@ fn admit(sockets: &mut Sockets, arrival: Arrival) -> Option<ClientRequest> {
 /// The control thread's end of a relay. It copies small replies into a shared buffer, because
 /// freeing many small allocations on a different thread is slow.
 pub(super) struct Replies {
-    queue: Door<Addressed>,
+    queue: RequestQueue<Addressed>,
     buffer: BytesMut,
     /// The connection to which the buffered bytes will be sent.
     buffered: ConnectionId,

@@ -21,27 +21,28 @@ use super::dashboard::Visitor;
 use super::front::{ZooKeeperFront, election_port};
 use super::relay::{Relay, Replies};
 use super::{admin, config, dashboard, metrics};
-use crate::admin::{Administrators, ClientsStatus, Metrics, NodeStatus};
+use crate::admin::{AdminHandle, ClientsStatus, Metrics, NodeStatus};
 use crate::config::{ConfigError, MemberAddress, ServeConfig};
-use crate::dashboard::{Author, Dashboard, Made, Page};
-use crate::figures::Figures;
-use crate::inbox::Door;
+use crate::dashboard::{Author, Dashboard, EditResult, Page};
+use crate::figures::Stats;
+use crate::inbox::RequestQueue;
 use crate::node::ServeError;
-use crate::ports::{listen, listen_in_plain};
+use crate::ports::{listen, listen_unencrypted};
 use crate::services::{
-    LocalFuture, Opening, Running, Service, ServiceGroup, ServicesConfig, ServicesStatus, Start,
-    Starting,
+    LocalFuture, OpenContext, Running, Service, ServiceGroup, ServicesConfig, ServicesStatus,
+    Start, StartContext,
 };
 use crate::threads::{ConnectionThread, Remote, ask_all};
 use crate::tls::ClientTls;
-use crate::tls::renewal::Renewed;
+use crate::tls::renewal::Reloadable;
 
 /// The descriptor of the ZooKeeper service. It is available even when the service is not running.
 pub(crate) struct ZooKeeper;
 
 /// The service's only group. Recovery must skip ahead in its log, because clients remember zxids,
 /// which are log positions.
-const GROUPS: [ServiceGroup; 1] = [ServiceGroup { id: GroupId::COORDINATION, leap: 1 << 17 }];
+const GROUPS: [ServiceGroup; 1] =
+    [ServiceGroup { id: GroupId::COORDINATION, recovery_index_gap: 1 << 17 }];
 
 /// How long to wait for the remaining replies to be sent during shutdown.
 const FLUSH_TIMEOUT: Duration = Duration::from_millis(500);
@@ -51,12 +52,13 @@ impl Service for ZooKeeper {
         "zookeeper"
     }
 
-    fn open(&self, node: &mut Opening<'_>) -> Result<Option<Start>, ServeError> {
-        let plain = node.own.zookeeper.map(|address| listen_in_plain(address, "ZooKeeper clients"));
+    fn open(&self, node: &mut OpenContext<'_>) -> Result<Option<Start>, ServeError> {
+        let plain =
+            node.own.zookeeper.map(|address| listen_unencrypted(address, "ZooKeeper clients"));
         let plain = plain.transpose()?;
         let secure = match (node.own.zookeeper_tls, &node.config.services.zookeeper.tls) {
             (Some(address), Some(tls)) => {
-                let tls = node.renewal.acceptor("client_tls", tls, |_| ());
+                let tls = node.loader.acceptor("client_tls", tls, |_| ());
                 let tls = tls.map_err(ConfigError::from)?;
                 Some((listen(address, "ZooKeeper clients with TLS")?, tls))
             }
@@ -77,8 +79,8 @@ impl Service for ZooKeeper {
         Some(("client_tls", config.zookeeper.tls.as_ref()?))
     }
 
-    fn outside_keys(&self) -> &'static [(&'static str, &'static str)] {
-        &config::OUTSIDE
+    fn aliases(&self) -> &'static [(&'static str, &'static str)] {
+        &config::ALIASES
     }
 
     fn secret_keys(&self) -> &'static [&'static str] {
@@ -111,11 +113,11 @@ impl Service for ZooKeeper {
         Some(&status.zookeeper.clients)
     }
 
-    fn add_figures(&self, status: &ServicesStatus, figures: &mut Figures) {
-        figures.sessions = status.zookeeper.sessions as u64;
+    fn add_stats(&self, status: &ServicesStatus, stats: &mut Stats) {
+        stats.sessions = status.zookeeper.sessions as u64;
     }
 
-    fn admin_routes(&self, may_back_up: bool) -> Router<Administrators> {
+    fn admin_routes(&self, may_back_up: bool) -> Router<AdminHandle> {
         admin::routes(may_back_up)
     }
 
@@ -131,20 +133,20 @@ impl Service for ZooKeeper {
 /// The client listeners. At least one is present.
 struct Ports {
     plain: Option<TcpListener>,
-    secure: Option<(TcpListener, Renewed<TlsConfig>)>,
+    secure: Option<(TcpListener, Reloadable<TlsConfig>)>,
 }
 
-fn start(node: &mut Starting<'_>, ports: Ports) -> Result<Box<dyn Running>, ServeError> {
+fn start(node: &mut StartContext<'_>, ports: Ports) -> Result<Box<dyn Running>, ServeError> {
     let config = &node.config.services.zookeeper;
-    let (door, serving) =
-        (Door::new(GroupId::COORDINATION, node.inbox.clone()), Rc::new(Notify::new()));
+    let (queue, serving) =
+        (RequestQueue::new(GroupId::COORDINATION, node.inbox.clone()), Rc::new(Notify::new()));
     let (last, term) = node.groups.end(GroupId::COORDINATION);
     tracing::info!(%last, %term, "opened the log");
-    let (relays, doors) = start_relays(node, &door);
+    let (relays, queues) = start_relays(node, &queue);
     let front = ZooKeeperFront::new(
-        door.clone(),
+        queue.clone(),
         serving.clone(),
-        node.enrolment.clone(),
+        node.membership.clone(),
         node.disk.clone(),
         relays.iter().map(Replies::new).collect(),
     );
@@ -156,34 +158,34 @@ fn start(node: &mut Starting<'_>, ports: Ports) -> Result<Box<dyn Running>, Serv
         packet_bytes_max: config.packet_bytes_max,
         backlog_bytes_max: config.client_backlog_bytes_max,
     };
-    let reception = Reception::new(limits, config.connections_max, doors);
+    let reception = Reception::new(limits, config.connections_max, queues);
     if config.read_only_mode {
         // Accept connections immediately, because read-only clients may connect before this node
         // has caught up. The service decides which clients to admit.
         serving.notify_one();
     }
     let acceptor = tokio::task::spawn_local(accept(reception, serving, ports));
-    let visitor = Visitor::new(door.clone());
-    Ok(Box::new(Open { door, acceptor, visitor, relays }))
+    let visitor = Visitor::new(queue.clone());
+    Ok(Box::new(Open { queue, acceptor, visitor, relays }))
 }
 
 /// Starts a relay on each connection thread. Also returns the queues among which new connections
 /// are distributed.
 fn start_relays(
-    node: &Starting<'_>,
-    front: &Door<Arrival>,
-) -> (Vec<Remote<Relay>>, Vec<Remote<Door<Arrival>>>) {
+    node: &StartContext<'_>,
+    front: &RequestQueue<Arrival>,
+) -> (Vec<Remote<Relay>>, Vec<Remote<RequestQueue<Arrival>>>) {
     let front = Remote::new(Rc::new(front.clone()));
     if node.threads.is_empty() {
         return (Vec::new(), vec![front]);
     }
     let start = |thread: &ConnectionThread| {
-        let (front, (door, jobs)) = (front.clone(), Remote::channel());
+        let (front, (queue, jobs)) = (front.clone(), Remote::channel());
         let relay = thread.create(|| Relay::new(front));
         relay.run(|relay| {
             drop(tokio::task::spawn_local(jobs.serve(Rc::new(relay.requests.clone()))))
         });
-        (relay, door)
+        (relay, queue)
     };
     node.threads.iter().map(start).unzip()
 }
@@ -204,7 +206,7 @@ async fn accept(reception: Reception, serving: Rc<Notify>, ports: Ports) {
 
 /// The running service.
 struct Open {
-    door: Door<Arrival>,
+    queue: RequestQueue<Arrival>,
     acceptor: JoinHandle<()>,
     /// Applies edits from the dashboard.
     visitor: Visitor,
@@ -233,7 +235,7 @@ impl Running for Open {
         Box::pin(async {
             let (answer, passed) = oneshot::channel();
             let answer = Box::new(|text| drop(answer.send(text)));
-            self.door.push(Arrival::Barrier { answer });
+            self.queue.push(Arrival::Barrier { answer });
             passed.await.is_ok()
         })
     }
@@ -246,7 +248,7 @@ impl Running for Open {
         Box::pin(async move {
             let (answer, mntr) = oneshot::channel();
             let answer = Box::new(|text| drop(answer.send(text)));
-            self.door.push(Arrival::Word { word: *b"mntr", answer });
+            self.queue.push(Arrival::Word { word: *b"mntr", answer });
             metrics::add(metrics, &mntr.await.unwrap_or_default());
         })
     }
@@ -256,7 +258,7 @@ impl Running for Open {
         thing: &str,
         edit: &Value,
         author: &Author,
-    ) -> Option<LocalFuture<'static, Made>> {
+    ) -> Option<LocalFuture<'static, EditResult>> {
         (thing == "znode").then(|| self.visitor.edit(edit, author))
     }
 }

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_zk::server::{ClientReply, ClientRequest, ConnectionId};
 
 use super::clients::{Arrival, Client};
-use crate::inbox::Door;
+use crate::inbox::RequestQueue;
 
 /// The sockets of one thread.
 #[derive(Default)]
@@ -29,13 +29,13 @@ impl Sockets {
         }
     }
 
-    /// Delivers a reply to a connection, unless the connection has closed. `door` is this thread's
+    /// Delivers a reply to a connection, unless the connection has closed. `queue` is this thread's
     /// request queue.
     pub(super) fn carry_out(
         &mut self,
         connection: ConnectionId,
         reply: ClientReply,
-        door: &Door<Arrival>,
+        queue: &RequestQueue<Arrival>,
     ) {
         let Some(client) = self.clients.get(&connection) else { return };
         match reply {
@@ -44,9 +44,9 @@ impl Sockets {
                 self.written.insert(connection);
             }
             ClientReply::TellWhenOut { .. } => {
-                let door = door.clone();
-                client.when_out(move || {
-                    door.push(Arrival::Request(ClientRequest::Out { connection }))
+                let queue = queue.clone();
+                client.on_sent(move || {
+                    queue.push(Arrival::Request(ClientRequest::Out { connection }))
                 });
             }
             ClientReply::Close { .. } => self.close(connection),

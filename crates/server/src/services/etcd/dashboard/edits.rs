@@ -9,7 +9,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::super::desk::Desk;
-use crate::dashboard::{Author, Made, NotMade, base64, in_time, read_edit};
+use crate::dashboard::{Author, EditError, EditResult, base64, in_time, read_edit};
 use crate::services::LocalFuture;
 
 /// An edit to a key. Each edit specifies the revision that the key is expected to have.
@@ -29,12 +29,12 @@ enum Edit {
 }
 
 /// Applies an edit and returns the new revision.
-pub(crate) fn edit(desk: &Desk, edit: &Value, author: &Author) -> LocalFuture<'static, Made> {
+pub(crate) fn edit(desk: &Desk, edit: &Value, author: &Author) -> LocalFuture<'static, EditResult> {
     let (desk, edit, author) = (desk.clone(), read_edit(edit), author.clone());
     Box::pin(in_time(async move { make(&desk, edit?, &author).await }))
 }
 
-async fn make(desk: &Desk, edit: Edit, author: &Author) -> Made {
+async fn make(desk: &Desk, edit: Edit, author: &Author) -> EditResult {
     match edit {
         Edit::Put { key, value, mod_revision } => {
             author.note("put key", &key);
@@ -56,7 +56,7 @@ async fn make(desk: &Desk, edit: Edit, author: &Author) -> Made {
 }
 
 /// Runs `act` if the key was last modified at `revision`.
-async fn transact(desk: &Desk, key: String, revision: u32, act: KeyOp) -> Made {
+async fn transact(desk: &Desk, key: String, revision: u32, act: KeyOp) -> EditResult {
     let unchanged = pb::Compare {
         result: CompareResult::Equal.into(),
         target: CompareTarget::Mod.into(),
@@ -71,11 +71,11 @@ async fn transact(desk: &Desk, key: String, revision: u32, act: KeyOp) -> Made {
             Response::Txn(reply) if reply.succeeded => {
                 Ok(reply.header.map(|header| header.revision))
             }
-            _ => Err(NotMade::Moved),
+            _ => Err(EditError::Moved),
         },
-        Err(Refusal::Stopped) => Err(NotMade::Unknown),
-        Err(refusal) if refusal.code() == Code::Unavailable => Err(NotMade::Unknown),
-        Err(refusal) => Err(NotMade::Refused(refusal.to_string())),
+        Err(Refusal::Stopped) => Err(EditError::Unknown),
+        Err(refusal) if refusal.code() == Code::Unavailable => Err(EditError::Unknown),
+        Err(refusal) => Err(EditError::Refused(refusal.to_string())),
     }
 }
 

@@ -21,7 +21,7 @@ use quorate_etcd::store::Store;
 use serde_json::Value;
 
 use crate::admin::{Caller, Silent};
-use crate::dashboard::{Dashboard, Look, Page, Watched};
+use crate::dashboard::{Dashboard, Page, Query, Watched};
 pub(super) use clients::clients;
 pub(super) use edits::edit;
 
@@ -69,7 +69,7 @@ async fn give_keys(
     let from = keys::named("from", query.as_deref());
     let at = keys::At { revision, all: dashboard.has_all(&caller) };
     let shown = Shown::Keys { prefix, from, at };
-    dashboard.show_data((GroupId::KEY_VALUE, "key"), Look::own(shown)).await
+    dashboard.show_data((GroupId::KEY_VALUE, "key"), Query::own(shown)).await
 }
 
 async fn give_key(
@@ -80,7 +80,7 @@ async fn give_key(
 ) -> Result<Response, Silent> {
     let key = keys::named("raw", query.as_deref()).unwrap_or_else(|| key.into_bytes());
     let at = keys::At { revision, all: dashboard.has_all(&caller) };
-    dashboard.show_data((GroupId::KEY_VALUE, "key"), Look::own(Shown::Key { key, at })).await
+    dashboard.show_data((GroupId::KEY_VALUE, "key"), Query::own(Shown::Key { key, at })).await
 }
 
 async fn give_all_watches(
@@ -108,25 +108,25 @@ fn watched(prefix: &str, all: bool) -> Watched {
 }
 
 /// Answers a dashboard query. Returns `None` if the query does not apply to the store.
-pub(super) fn show(look: &Look, store: &Store, server: &Server) -> Option<Value> {
+pub(super) fn show(look: &Query, store: &Store, server: &Server) -> Option<Value> {
     match look {
-        Look::Watches(what) => {
+        Query::Watches(what) => {
             let mut what = WireReader::new(what);
             let (prefix, all) = (what.str().ok()?, what.bool().ok()?);
             Some(watches::watches(prefix, all, store, server))
         }
-        Look::Own(own) => Some(match own.downcast_ref::<Shown>()? {
+        Query::Own(own) => Some(match own.downcast_ref::<Shown>()? {
             Shown::Keys { prefix, from, at } => keys::list(prefix, from.as_deref(), *at, store),
             Shown::Key { key, at } => keys::one(key, *at, store),
         }),
-        Look::Clients => None,
+        Query::Clients => None,
     }
 }
 
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use quorate_contracts::WireFormat as Wire;
+    use quorate_contracts::WireFormat;
 
     use super::*;
 

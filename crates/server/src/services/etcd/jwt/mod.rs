@@ -16,7 +16,7 @@ use quorate_etcd::server::{Context, NewToken, Token};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use crate::tls::renewal::{Renewal, Renewed};
+use crate::tls::renewal::{CertificateLoader, Reloadable};
 
 /// The maximum number of verified tokens to cache. The cache avoids checking a signature on every
 /// call.
@@ -156,7 +156,7 @@ fn unix_s() -> u64 {
 
 /// Signs and verifies tokens with the current keys.
 pub(crate) struct Signed {
-    keys: Renewed<Keys>,
+    keys: Reloadable<Keys>,
     /// Maps each verified token to its user and expiry time. `by` holds the keys that were used for
     /// verification.
     verified: BTreeMap<String, (Caller, u64)>,
@@ -165,10 +165,10 @@ pub(crate) struct Signed {
 
 impl Signed {
     /// Loads the configured keys. They are reloaded when their files change.
-    pub(crate) fn new(jwt: &EtcdJwt, renewal: &mut Renewal) -> Result<Self, JwtError> {
+    pub(crate) fn new(jwt: &EtcdJwt, loader: &mut CertificateLoader) -> Result<Self, JwtError> {
         let files = jwt.public_key.iter().chain(&jwt.private_key).cloned().collect();
         let jwt = jwt.clone();
-        let keys = renewal.keys("etcd_jwt", files, move || jwt.keys())?;
+        let keys = loader.keys("etcd_jwt", files, move || jwt.keys())?;
         Ok(Self { by: keys.current(), keys, verified: BTreeMap::new() })
     }
 

@@ -74,18 +74,18 @@ fn a_verified_token_identifies_its_user() {
         cases.push((algorithm, rsa("rsa.pub"), rsa("rsa.key"), rsa("other-rsa.key")));
         cases.push((algorithm, rsa("rsa.crt"), rsa("rsa.key"), rsa("other-rsa.key")));
     }
-    let mut renewal = Renewal::default();
+    let mut loader = CertificateLoader::default();
     for (algorithm, public, private, other) in cases {
-        let mut one = Signed::new(&jwt(algorithm, &None, &private), &mut renewal).unwrap();
+        let mut one = Signed::new(&jwt(algorithm, &None, &private), &mut loader).unwrap();
         let token = sign(&one);
         assert_eq!(read(&mut one, &token), Some(bob()), "{algorithm:?}");
         assert_eq!(read(&mut one, &token), Some(bob()), "{algorithm:?}, remembered");
-        let strange = Signed::new(&jwt(algorithm, &None, &other), &mut renewal).unwrap();
+        let strange = Signed::new(&jwt(algorithm, &None, &other), &mut loader).unwrap();
         assert_eq!(read(&mut one, &sign(&strange)), None, "{algorithm:?}");
         assert_eq!(read(&mut one, "no token"), None);
         if public.is_some() {
             let only = jwt(algorithm, &public, &None);
-            let mut verifier = Signed::new(&only, &mut renewal).unwrap();
+            let mut verifier = Signed::new(&only, &mut loader).unwrap();
             assert_eq!(read(&mut verifier, &token), Some(bob()), "{algorithm:?}");
             assert_eq!(verifier.signer().sign(&bob()), Err(Refusal::VerifyOnly));
             let mixed = jwt(algorithm, &public, &other).check();
@@ -111,18 +111,18 @@ fn a_token_is_valid_until_it_expires() {
 fn key_rotation_invalidates_old_tokens() {
     let directory = directory();
     let secret = file(&directory, "secret", "a secret of some length, the same on all members");
-    let mut renewal = Renewal::default();
-    let mut signed = Signed::new(&jwt(Algorithm::HS256, &None, &secret), &mut renewal).unwrap();
+    let mut loader = CertificateLoader::default();
+    let mut signed = Signed::new(&jwt(Algorithm::HS256, &None, &secret), &mut loader).unwrap();
     let old = sign(&signed);
     assert_eq!(read(&mut signed, &old), Some(bob()));
     file(&directory, "secret", "a newer secret");
-    renewal.read_again();
+    loader.read_again();
     assert_eq!(read(&mut signed, &old), None);
     let new = sign(&signed);
     assert_eq!(read(&mut signed, &new), Some(bob()));
     // If the new key file is invalid, the current key stays in use.
     file(&directory, "secret", "");
-    renewal.read_again();
+    loader.read_again();
     assert_eq!(read(&mut signed, &new), Some(bob()));
 }
 

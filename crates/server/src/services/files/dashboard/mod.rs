@@ -10,7 +10,7 @@ use tokio::sync::mpsc;
 
 use super::front::{GROUP, Visit};
 use crate::admin::{Caller, Silent};
-use crate::dashboard::{Dashboard, Look};
+use crate::dashboard::{Dashboard, Query};
 
 /// The health request, which is the only request that does not reveal file names or contents.
 const HEALTH: &str = "/webhdfs/v1/?op=GETHEALTH";
@@ -34,7 +34,7 @@ async fn read(
         return Ok((StatusCode::FORBIDDEN, text).into_response());
     };
     let (visitor, mut admitted) = mpsc::channel(1);
-    let refusal = dashboard.show_data((GROUP, "file"), Look::own(Visit(visitor))).await?;
+    let refusal = dashboard.show_data((GROUP, "file"), Query::own(Visit(visitor))).await?;
     let Ok(files) = admitted.try_recv() else { return Ok(refusal) };
     let reply = files.call("", "GET", target, Bytes::new()).await.map_err(|_| Silent)?;
     // These headers prevent the browser from running a stored HTML file under the dashboard's

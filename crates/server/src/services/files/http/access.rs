@@ -9,7 +9,7 @@ use hyper::http::request::Parts;
 use quorate_namespace::Caller;
 use quorate_webhdfs::{ANONYMOUS, Request};
 
-use crate::admin::{Role, Tokens, other_site, shown_token, stranger};
+use crate::admin::{Role, Tokens, cross_origin_error, cross_site_error, token_of};
 use crate::config::ConfigError;
 use crate::services::files::config::Config;
 use crate::tls::ClientCertificate;
@@ -69,9 +69,13 @@ impl Access {
     ) -> Result<Caller, &'static str> {
         // If access is restricted only by the client's address, also guard against DNS rebinding,
         // which would bypass that restriction.
-        let guard = if self.authenticates || self.allows_anonymous { other_site } else { stranger };
+        let guard = if self.authenticates || self.allows_anonymous {
+            cross_origin_error
+        } else {
+            cross_site_error
+        };
         guard(&head.headers, &self.host_names).map_or(Ok(()), Err)?;
-        let token = request.token().map(str::to_owned).or_else(|| shown_token(&head.headers));
+        let token = request.token().map(str::to_owned).or_else(|| token_of(&head.headers));
         if let Some(caller) = self.authenticate(peer, token, &head.method)? {
             return match request.doas() {
                 Some(other) if caller.superuser => Ok(self.caller(other)),

@@ -24,7 +24,7 @@ use super::content::{Reply, whole};
 use super::routing::carry_out;
 use super::upload::Source;
 use crate::clock::unix_ms;
-use crate::tls::renewal::Renewed;
+use crate::tls::renewal::Reloadable;
 use crate::tls::{common_name, handshakes};
 
 /// How long a client may stay idle or leave a reply unread.
@@ -38,7 +38,7 @@ const TOO_MANY: &[u8] = b"HTTP/1.1 503 Too Many Connections\r\nRetry-After: 1\r\
 /// The settings of a listener.
 #[derive(Clone)]
 pub(crate) struct Port {
-    pub(crate) tls: Option<Renewed<ServerConfig>>,
+    pub(crate) tls: Option<Reloadable<ServerConfig>>,
     /// Whether the listener serves only the node's child processes.
     pub(crate) needs_grant: bool,
 }

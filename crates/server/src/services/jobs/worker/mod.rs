@@ -29,16 +29,16 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::spawn_local;
 
 use crate::channel::Detached;
-use crate::inbox::Door;
+use crate::inbox::RequestQueue;
 use crate::node::ServeError;
-use crate::services::Starting;
+use crate::services::StartContext;
 use attempts::Attempts;
 pub(super) use setup::LANE;
 use setup::Setup;
 
 /// A work item for the thread. The number of pending items is bounded by the number of slots in the
 /// cluster.
-pub(super) enum Order {
+pub(super) enum Command {
     Act(Action),
     /// Serve a request from another node.
     Serve(Box<Detached>),
@@ -55,17 +55,17 @@ pub(super) struct LogRequest {
 /// The control thread's handle to the worker.
 pub(super) struct WorkerThread {
     setup: Arc<Setup>,
-    door: Door<Request>,
-    orders: OnceCell<mpsc::UnboundedSender<Order>>,
+    queue: RequestQueue<Request>,
+    orders: OnceCell<mpsc::UnboundedSender<Command>>,
 }
 
 impl WorkerThread {
     pub(super) fn new(
-        node: &Starting<'_>,
+        node: &StartContext<'_>,
         session: u64,
-        door: Door<Request>,
+        queue: RequestQueue<Request>,
     ) -> Result<Self, ServeError> {
-        Ok(Self { setup: Arc::new(Setup::new(node, session)?), door, orders: OnceCell::new() })
+        Ok(Self { setup: Arc::new(Setup::new(node, session)?), queue, orders: OnceCell::new() })
     }
 
     pub(super) fn set_members(&self, roster: &Roster) {
@@ -74,26 +74,26 @@ impl WorkerThread {
 
     /// Sends a work item to the thread. If the thread could not be started, task attempts fail on
     /// this node and are retried on other nodes.
-    pub(super) fn order(&self, order: Order) {
+    pub(super) fn order(&self, order: Command) {
         let Err(unsent) = self.orders.get_or_init(|| self.start()).send(order) else { return };
         let id = match unsent.0 {
-            Order::Act(Action::Run(assignment)) => assignment.id,
-            Order::Act(Action::Fetch { reduce: id, .. } | Action::Stop(id)) => id,
+            Command::Act(Action::Run(assignment)) => assignment.id,
+            Command::Act(Action::Fetch { reduce: id, .. } | Action::Stop(id)) => id,
             _ => return,
         };
-        self.door.push(Request::Event(
+        self.queue.push(Request::Event(
             id,
             attempts::failed("the node's worker has stopped; see its log"),
         ));
     }
 
-    fn start(&self) -> mpsc::UnboundedSender<Order> {
+    fn start(&self) -> mpsc::UnboundedSender<Command> {
         let (sender, orders) = mpsc::unbounded_channel();
         let (events, mut reported) = mpsc::unbounded_channel();
-        let (setup, door) = (self.setup.clone(), self.door.clone());
+        let (setup, queue) = (self.setup.clone(), self.queue.clone());
         spawn_local(async move {
             while let Some(event) = reported.recv().await {
-                door.push(event);
+                queue.push(event);
             }
         });
         let (ready, is_ready) = std::sync::mpsc::channel();
@@ -117,7 +117,7 @@ impl WorkerThread {
 
 async fn work(
     setup: Arc<Setup>,
-    mut orders: mpsc::UnboundedReceiver<Order>,
+    mut orders: mpsc::UnboundedReceiver<Command>,
     events: mpsc::UnboundedSender<Request>,
 ) {
     // On Linux, this lowers the priority of the calling thread only. The call fails if the node
@@ -133,13 +133,13 @@ async fn work(
     while let Some(order) = orders.recv().await {
         let setup = setup.clone();
         match order {
-            Order::Act(action) => attempts.act(action),
-            Order::Serve(channel) => drop(spawn_local(async move {
+            Command::Act(action) => attempts.act(action),
+            Command::Serve(channel) => drop(spawn_local(async move {
                 if let Err(error) = transfer::serve(&setup, *channel).await {
                     tracing::debug!(%error, "did not send map output or a log");
                 }
             })),
-            Order::Log(LogRequest { id, node, answer }) => {
+            Command::Log(LogRequest { id, node, answer }) => {
                 spawn_local(
                     async move { answer.send(transfer::fetch_log(&setup, node, id).await) },
                 );

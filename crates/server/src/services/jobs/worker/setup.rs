@@ -8,10 +8,10 @@ use tokio::sync::watch;
 
 use super::folders::Folders;
 use crate::channel::Channel;
-use crate::members::{self, Introduction, Lane, Trust};
+use crate::members::{self, Lane, LocalMember, MemberAuth};
 use crate::neighbours::configured;
 use crate::node::ServeError;
-use crate::services::Starting;
+use crate::services::StartContext;
 use crate::services::file_system::FileSystem;
 use crate::services::jobs::config::{Config, private_paths};
 use crate::services::jobs::sandbox::{Sandbox, TEMPORARY};
@@ -29,12 +29,12 @@ pub(super) struct Setup {
     pub(super) free_bytes_min: u64,
     pub(super) file_system: Option<FileSystem>,
     pub(super) roster: watch::Sender<Roster>,
-    introduction: Introduction,
-    trust: Trust,
+    local_member: LocalMember,
+    auth: MemberAuth,
 }
 
 impl Setup {
-    pub(super) fn new(node: &Starting<'_>, session: u64) -> Result<Self, ServeError> {
+    pub(super) fn new(node: &StartContext<'_>, session: u64) -> Result<Self, ServeError> {
         let config = node.config.services.jobs.clone();
         let roster = node.data_dir.roster()?.unwrap_or_else(|| configured(&node.config.members));
         Ok(Self {
@@ -55,14 +55,14 @@ impl Setup {
             free_bytes_min: node.config.disk_free_bytes_min.saturating_add(256 << 20),
             file_system: node.file_system.clone(),
             roster: watch::Sender::new(roster),
-            introduction: Introduction { lane: LANE, ..node.data_dir.introduction() },
-            trust: node.trust.clone(),
+            local_member: LocalMember { lane: LANE, ..node.data_dir.local_member() },
+            auth: node.auth.clone(),
         })
     }
 
     pub(super) async fn dial(&self, node: u64) -> io::Result<Channel> {
         let address = self.roster.borrow().members.get(&NodeId(node)).map(|it| it.address.clone());
         let address = address.ok_or_else(|| io::Error::other("it is not a member"))?;
-        members::dial(self.introduction, &self.trust, NodeId(node), &address).await
+        members::dial(self.local_member, &self.auth, NodeId(node), &address).await
     }
 }

@@ -15,8 +15,8 @@ use serde_json::Value;
 use tokio::sync::mpsc;
 
 use super::super::clients::Arrival;
-use crate::dashboard::{Author, Made, NotMade, base64, in_time, read_edit};
-use crate::inbox::Door;
+use crate::dashboard::{Author, EditError, EditResult, base64, in_time, read_edit};
+use crate::inbox::RequestQueue;
 use crate::services::LocalFuture;
 
 /// An edit to a znode. An edit to an existing znode specifies the version that the znode is
@@ -51,22 +51,22 @@ const VISITS_FROM: u64 = 1 << 62;
 /// An in-process ZooKeeper client for the dashboard.
 #[derive(Clone)]
 pub(crate) struct Visitor {
-    door: Door<Arrival>,
+    queue: RequestQueue<Arrival>,
     next_visit: Rc<Cell<u64>>,
 }
 
 impl Visitor {
-    pub(crate) fn new(door: Door<Arrival>) -> Self {
-        Self { door, next_visit: Rc::new(Cell::new(VISITS_FROM)) }
+    pub(crate) fn new(queue: RequestQueue<Arrival>) -> Self {
+        Self { queue, next_visit: Rc::new(Cell::new(VISITS_FROM)) }
     }
 
     /// Applies an edit.
-    pub(crate) fn edit(&self, edit: &Value, author: &Author) -> LocalFuture<'static, Made> {
+    pub(crate) fn edit(&self, edit: &Value, author: &Author) -> LocalFuture<'static, EditResult> {
         let (visitor, edit, author) = (self.clone(), read_edit(edit), author.clone());
         Box::pin(in_time(async move { visitor.make(edit?, &author).await }))
     }
 
-    async fn make(&self, edit: Edit, author: &Author) -> Made {
+    async fn make(&self, edit: Edit, author: &Author) -> EditResult {
         match edit {
             Edit::Create { path, data } => {
                 author.note("create znode", &path);
@@ -90,15 +90,15 @@ impl Visitor {
     }
 
     /// Opens a session, sends one request and closes the session.
-    async fn visit(&self, opcode: i32, op: &Op<'_>, author: &Author) -> Made {
+    async fn visit(&self, opcode: i32, op: &Op<'_>, author: &Author) -> EditResult {
         let connection = ConnectionId(self.next_visit.get());
         self.next_visit.set(connection.0 + 1);
-        let (teller, told) = mpsc::unbounded_channel();
-        self.door.push(Arrival::Visit { connection, told: teller });
-        let mut visit = Visit { connection, door: &self.door, told, rest: Bytes::new() };
+        let (reporter, told) = mpsc::unbounded_channel();
+        self.queue.push(Arrival::Visit { connection, told: reporter });
+        let mut visit = Visit { connection, queue: &self.queue, told, rest: Bytes::new() };
         let (peer, port) = (author.address.ip(), author.address.port());
         let mut secret = [0; 16];
-        getrandom::fill(&mut secret).map_err(|error| NotMade::Refused(error.to_string()))?;
+        getrandom::fill(&mut secret).map_err(|error| EditError::Refused(error.to_string()))?;
         let opened = ClientRequest::Opened { connection, peer, port, secret, certificate: None };
         visit.ask(opened);
         let hello = ConnectRequest {
@@ -107,7 +107,7 @@ impl Visitor {
             ..ConnectRequest::default()
         };
         visit.send(hello.encode());
-        let no_session = || NotMade::Refused("the node is not accepting new sessions".to_owned());
+        let no_session = || EditError::Refused("the node is not accepting new sessions".to_owned());
         let greeting = visit.answer().await.ok_or_else(no_session)?;
         if ConnectResponse::decode(&greeting).map_or(0, |response| response.session) == 0 {
             return Err(no_session());
@@ -125,7 +125,7 @@ impl Visitor {
 /// An in-process connection without a socket. The connection is closed on drop.
 struct Visit<'a> {
     connection: ConnectionId,
-    door: &'a Door<Arrival>,
+    queue: &'a RequestQueue<Arrival>,
     told: mpsc::UnboundedReceiver<Bytes>,
     /// Received bytes that are not parsed yet.
     rest: Bytes,
@@ -135,7 +135,7 @@ const LENGTH_BYTES: usize = 4;
 
 impl Visit<'_> {
     fn ask(&self, request: ClientRequest) {
-        self.door.push(Arrival::Request(request));
+        self.queue.push(Arrival::Request(request));
     }
 
     /// Sends a packet, which must include its length prefix.
@@ -172,19 +172,19 @@ fn request(xid: i32, opcode: i32, body: impl FnOnce(&mut JuteWriter)) -> Bytes {
 
 /// Converts a version to the wire type. The conversion is checked, because a value that wrapped
 /// around to -1 would match any version.
-fn numbered(version: u32) -> Result<i32, NotMade> {
-    i32::try_from(version).map_err(|_| NotMade::Moved)
+fn numbered(version: u32) -> Result<i32, EditError> {
+    i32::try_from(version).map_err(|_| EditError::Moved)
 }
 
 /// Interprets the reply's error code. `None` means that no reply was received.
-fn outcome(error: Option<i32>) -> Made {
-    let refused = |why: &str| Err(NotMade::Refused(why.to_owned()));
+fn outcome(error: Option<i32>) -> EditResult {
+    let refused = |why: &str| Err(EditError::Refused(why.to_owned()));
     const MOVED: [ErrorCode; 3] = [ErrorCode::BadVersion, ErrorCode::NodeExists, ErrorCode::NoNode];
     match error {
-        None => Err(NotMade::Unknown),
+        None => Err(EditError::Unknown),
         Some(0) => Ok(None),
-        Some(code) if code == ErrorCode::OperationTimeout as i32 => Err(NotMade::Unknown),
-        Some(code) if MOVED.iter().any(|moved| *moved as i32 == code) => Err(NotMade::Moved),
+        Some(code) if code == ErrorCode::OperationTimeout as i32 => Err(EditError::Unknown),
+        Some(code) if MOVED.iter().any(|moved| *moved as i32 == code) => Err(EditError::Moved),
         Some(code) if code == ErrorCode::NoAuth as i32 => {
             refused("its access control list does not allow this for anonymous clients")
         }
@@ -220,8 +220,8 @@ mod tests {
     #[test]
     fn refusals_and_unknown_outcomes_are_distinct() {
         assert_eq!(outcome(Some(0)), Ok(None));
-        assert_eq!(outcome(Some(ErrorCode::BadVersion as i32)), Err(NotMade::Moved));
-        assert_eq!(outcome(None), Err(NotMade::Unknown));
-        assert!(matches!(outcome(Some(-102)), Err(NotMade::Refused(_))));
+        assert_eq!(outcome(Some(ErrorCode::BadVersion as i32)), Err(EditError::Moved));
+        assert_eq!(outcome(None), Err(EditError::Unknown));
+        assert!(matches!(outcome(Some(-102)), Err(EditError::Refused(_))));
     }
 }

@@ -18,7 +18,7 @@ use quorate_zk::tree::Tree;
 use serde_json::Value;
 
 use crate::admin::Silent;
-use crate::dashboard::{Dashboard, Look, Page, Watched};
+use crate::dashboard::{Dashboard, Page, Query, Watched};
 pub(super) use edits::Visitor;
 
 /// The dashboard's Znodes page.
@@ -46,7 +46,7 @@ async fn give_znode(
     below: Option<Path<String>>,
 ) -> Result<Response, Silent> {
     let group = (GroupId::COORDINATION, "znode");
-    dashboard.show_data(group, Look::own(ZnodeAt(path(below)))).await
+    dashboard.show_data(group, Query::own(ZnodeAt(path(below)))).await
 }
 
 async fn give_watches(
@@ -69,21 +69,21 @@ fn watched(path: &str) -> Watched {
 }
 
 /// Answers a dashboard query. Returns `None` if nothing matches.
-pub(super) fn show(look: &Look, tree: &Tree, server: &Server) -> Option<Value> {
+pub(super) fn show(look: &Query, tree: &Tree, server: &Server) -> Option<Value> {
     match look {
-        Look::Clients => Some(znodes::clients(tree, server)),
-        Look::Watches(what) => {
+        Query::Clients => Some(znodes::clients(tree, server)),
+        Query::Watches(what) => {
             let path = WireReader::new(what).str().ok()?;
             Some(znodes::watches(path, tree, server))
         }
-        Look::Own(own) => znodes::znode(&own.downcast_ref::<ZnodeAt>()?.0, tree),
+        Query::Own(own) => znodes::znode(&own.downcast_ref::<ZnodeAt>()?.0, tree),
     }
 }
 
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use quorate_contracts::WireFormat as Wire;
+    use quorate_contracts::WireFormat;
 
     use super::*;
 

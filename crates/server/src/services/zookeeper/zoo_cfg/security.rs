@@ -46,26 +46,26 @@ fn missing(cause: &str) -> ConfigError {
 /// A key store (certificate and private key) and a trust store, both PEM files.
 pub(super) struct Stores {
     key: Option<PathBuf>,
-    trust: Option<PathBuf>,
+    auth: Option<PathBuf>,
 }
 
 impl Stores {
     pub(super) fn read(settings: &mut Settings, prefix: &str) -> Result<Self, ConfigError> {
         Ok(Self {
             key: take_store(settings, &format!("{prefix}.keyStore"))?,
-            trust: take_store(settings, &format!("{prefix}.trustStore"))?,
+            auth: take_store(settings, &format!("{prefix}.trustStore"))?,
         })
     }
 
     /// Returns the TLS settings for a listener, or `None` if no key store is configured.
     pub(super) fn server(&self, client_certificate: ClientCertificate) -> Option<ClientTls> {
         let (certificate, key) = (self.key.clone()?, self.key.clone()?);
-        Some(ClientTls { certificate, key, ca: self.trust.clone(), crl: None, client_certificate })
+        Some(ClientTls { certificate, key, ca: self.auth.clone(), crl: None, client_certificate })
     }
 
     fn members(&self) -> Option<MemberTls> {
         let (certificate, key) = (self.key.clone()?, self.key.clone()?);
-        Some(MemberTls { certificate, key, ca: self.trust.clone()? })
+        Some(MemberTls { certificate, key, ca: self.auth.clone()? })
     }
 }
 
