@@ -8,7 +8,10 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use quorate_server::{ClusterStatus, MemberAddress, NodeStatus, ServeConfig, write_atomically};
+use quorate_server::{
+    ClusterStatus, ETCD_PORT, MemberAddress, NodeStatus, ServeConfig, ZOOKEEPER_PORT,
+    ZOOKEEPER_TLS_PORT, write_atomically,
+};
 use serde::{Deserialize, Serialize};
 
 use crate::admin::{self, Address};
@@ -137,12 +140,13 @@ pub(crate) fn node_config(directory: &Path, id: u64) -> PathBuf {
 /// share of the cores, and all data directories are hidden from tasks.
 fn share_machine(config: &mut ServeConfig, directory: &Path, nodes: usize) {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    let jobs = &mut config.services.jobs;
+    let ServeConfig { own, services } = config;
+    let jobs = &mut services.jobs;
     jobs.slots.get_or_insert(cores.div_ceil(nodes) as u32);
-    for disk in config.services.files.directories.iter().map(PathBuf::as_path).chain([directory]) {
+    for disk in services.files.directories.iter().map(PathBuf::as_path).chain([directory]) {
         jobs.hidden.extend((1..=nodes as u64).map(|id| node_directory(disk, id)));
     }
-    jobs.hidden.extend(config.source.clone());
+    jobs.hidden.extend(own.source.clone());
 }
 
 /// Builds a local node's configuration by adding its id, its data directory and the member list to
@@ -153,16 +157,20 @@ pub(crate) fn local_config(
     entry: &NodeEntry,
     all: &[NodeEntry],
 ) -> ServeConfig {
-    let member = |entry: &NodeEntry| MemberAddress {
-        id: entry.id,
-        member: entry.member.to_string(),
-        member_listen: entry.member_listen.map(|at| at.to_string()),
-        zookeeper: Some(entry.zookeeper),
-        zookeeper_tls: entry.zookeeper_tls,
-        etcd: entry.etcd,
-        etcd_advertise: None,
-        admin: entry.admin,
-        observer: false,
+    let member = |entry: &NodeEntry| {
+        MemberAddress {
+            id: entry.id,
+            member: entry.member.to_string(),
+            member_listen: entry.member_listen.map(|at| at.to_string()),
+            clients: Default::default(),
+            admin: entry.admin,
+            observer: false,
+        }
+        .with_ports([
+            (ZOOKEEPER_PORT, Some(entry.zookeeper)),
+            (ZOOKEEPER_TLS_PORT, entry.zookeeper_tls),
+            (ETCD_PORT, entry.etcd),
+        ])
     };
     let mut base = base.clone();
     share_machine(&mut base, directory, all.len());
@@ -174,12 +182,10 @@ pub(crate) fn local_config(
     for disk in &mut base.services.files.directories {
         *disk = node_directory(disk, entry.id);
     }
-    ServeConfig {
-        node: entry.id,
-        data_dir: node_directory(directory, entry.id),
-        members: all.iter().map(member).collect(),
-        ..base
-    }
+    base.node = entry.id;
+    base.data_dir = node_directory(directory, entry.id);
+    base.members = all.iter().map(member).collect();
+    base
 }
 
 /// Fetches a node's status.

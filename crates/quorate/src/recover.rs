@@ -42,7 +42,7 @@ impl Recover {
             Failure::new(Kind::Config, what, error, "docs/running/configuration.md lists the keys")
         })?;
         let explained = |error| explain(&config, error);
-        let survivor = Survivor::open(&config).map_err(explained)?;
+        let survivor = Survivor::open(&config, quorate_server::CATALOG).map_err(explained)?;
         let mut plan = Plan::new(&self.config, &config, &survivor);
         let Some(given_up) = &self.give_up else {
             self.tell(&plan.json(), || plan.in_words());

@@ -93,7 +93,7 @@ impl Format {
         let (dir, node) = match &self.zoo_cfg {
             Some(path) => {
                 let config = read_zoo_cfg(path)?;
-                (config.data_dir, config.node)
+                (config.own.data_dir, config.own.node)
             }
             None => (self.dir.clone().unwrap_or_default(), self.node.unwrap_or_default()),
         };

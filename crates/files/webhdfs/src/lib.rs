@@ -3,6 +3,7 @@
 //! [`Request`] turns a method and a target into an [`Operation`] for the server to run. The operation says how to turn
 //! its result into a [`Response`]. Replies and errors follow HDFS 3.4; docs/using/files.md lists the differences.
 
+mod access;
 mod checksum;
 mod json;
 mod locations;
@@ -14,6 +15,7 @@ mod routes;
 mod snapshot_name;
 mod url;
 
+pub use access::{FileAccess, Grant};
 pub use checksum::Checksum;
 pub use locations::Location;
 pub use operation::{Context, EditReply, LocationsReply, Operation, QueryReply, Settings};

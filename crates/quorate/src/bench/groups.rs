@@ -114,7 +114,8 @@ impl OwnCluster {
         };
         std::fs::create_dir_all(&directory).map_err(failed)?;
         let config = directory.join("groups.toml");
-        let settings = ServeConfig { idle_groups: groups.groups, ..ServeConfig::default() };
+        let mut settings = ServeConfig::default();
+        settings.idle_groups = groups.groups;
         std::fs::write(&config, toml::to_string(&settings).unwrap_or_default()).map_err(failed)?;
         let up = Command::new(std::env::current_exe().map_err(failed)?)
             .args(["up", "--dir"])

@@ -109,8 +109,8 @@ fn exposure(found: &mut Findings, config: &ServeConfig) {
         found.bad(what, "set `member_tls` or `member_secret_file`");
     }
     let plain = [
-        ("ZooKeeper clients", own.zookeeper),
-        ("etcd clients", own.etcd),
+        ("ZooKeeper clients", own.port(quorate_server::ZOOKEEPER_PORT)),
+        ("etcd clients", own.port(quorate_server::ETCD_PORT)),
         ("administrators", Some(own.admin)),
     ];
     for (who, address) in plain {

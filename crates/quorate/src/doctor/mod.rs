@@ -241,7 +241,9 @@ mod tests {
     fn a_port_already_in_use_is_reported() {
         let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let mut config = would_be(Path::new("/nonexistent")).unwrap().remove(0);
-        config.members[0].zookeeper = taken.local_addr().ok();
+        config.members[0]
+            .clients
+            .insert("zookeeper".into(), taken.local_addr().unwrap().to_string());
         let address = taken.local_addr().unwrap().to_string();
         let found = ports::examine(&config);
         assert_eq!(level_of(&found, &address), Some(Level::Bad), "{found:?}");

@@ -4,7 +4,7 @@ use std::io::{self, ErrorKind};
 use std::net::{TcpListener, TcpStream, ToSocketAddrs};
 use std::time::Duration;
 
-use quorate_server::{MemberAddress, ServeConfig};
+use quorate_server::{ETCD_PORT, MemberAddress, ServeConfig, ZOOKEEPER_PORT, ZOOKEEPER_TLS_PORT};
 
 use super::{Findings, running};
 
@@ -37,9 +37,9 @@ fn own_ports(config: &ServeConfig, own: &MemberAddress) -> Vec<(&'static str, St
     let member = own.member_listen.as_ref().unwrap_or(&own.member).clone();
     let mut ports = vec![("members", member), ("administrators", own.admin.to_string())];
     let optional = [
-        ("ZooKeeper clients", own.zookeeper),
-        ("ZooKeeper clients with TLS", own.zookeeper_tls),
-        ("etcd clients", own.etcd),
+        ("ZooKeeper clients", own.port(ZOOKEEPER_PORT)),
+        ("ZooKeeper clients with TLS", own.port(ZOOKEEPER_TLS_PORT)),
+        ("etcd clients", own.port(ETCD_PORT)),
         ("Redis clients", config.services.redis.listen),
         ("Sentinel clients", config.services.redis.sentinel_listen),
         ("WebHDFS clients", config.services.files.listen),

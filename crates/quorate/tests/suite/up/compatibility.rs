@@ -34,11 +34,16 @@ fn every_released_configuration_key_is_accepted() {
     }
 }
 
-/// Finds the routes by searching the server's source for string literals passed to `.route(`.
+/// Finds the routes by searching the source of the admin port and the services for string literals passed to `.route(`.
 #[test]
 fn released_admin_routes_are_stable() {
     let mut found = BTreeSet::new();
-    add_routes(&mut found, &Path::new(env!("CARGO_MANIFEST_DIR")).join("../server/src"));
+    for system in Path::new(env!("CARGO_MANIFEST_DIR")).join("..").read_dir().unwrap() {
+        let system = system.unwrap().path();
+        for folder in ["admin/src", "service/src"] {
+            add_routes(&mut found, &system.join(folder));
+        }
+    }
     list::check("routes.txt", found);
 }
 

@@ -1,0 +1,167 @@
+//! The state shared by all request handlers. The handlers themselves are defined in `unary`,
+//! `about` and `cluster`.
+
+use quorate_runtime::catalog::Catalog;
+use std::path::PathBuf;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
+
+use quorate_contracts::NodeId;
+use quorate_etcd::Refusal;
+use quorate_etcd::messages::etcdserverpb as pb;
+use quorate_runtime::groups::Inbox;
+use quorate_runtime::membership::MembershipHandle;
+use quorate_runtime::service::StartContext;
+use quorate_runtime::threads::Remote;
+use tokio::sync::Semaphore;
+
+use super::connected::Connected;
+use super::counts::Counts;
+use super::desk::Desk;
+use super::large::Places;
+use super::parting::Parting;
+
+/// The memory budget for requests in flight. When it is used up, new requests wait.
+const ROOM_KIB: usize = 128 << 10;
+
+/// The maximum number of concurrent snapshots. Further requests wait. The limit is low because each
+/// snapshot needs two files as large as the store.
+const SNAPSHOTS_MAX: usize = 2;
+
+/// State shared by the request handlers of one thread.
+pub(crate) struct Api {
+    pub(super) desk: Desk,
+    pub(super) about: About,
+    /// The request memory budget, one permit per KiB.
+    pub(super) room: Arc<Semaphore>,
+    /// Permits for large replies.
+    pub(super) large: Places,
+    /// Permits for snapshots.
+    pub(super) snapshots: Arc<Semaphore>,
+    /// Call and byte counters.
+    pub(super) counts: Counts,
+    /// The open connections.
+    pub(super) connected: Rc<Connected>,
+    pub(super) parting: Parting,
+}
+
+/// The limits and the connection count that are shared by all threads.
+#[derive(Clone)]
+pub(super) struct Shared {
+    room: Arc<Semaphore>,
+    large: Places,
+    snapshots: Arc<Semaphore>,
+    pub(super) connections: Arc<AtomicUsize>,
+}
+
+impl Default for Shared {
+    fn default() -> Self {
+        let [room, snapshots] = [ROOM_KIB, SNAPSHOTS_MAX].map(Semaphore::new).map(Arc::new);
+        Self { room, large: Places::default(), snapshots, connections: Arc::default() }
+    }
+}
+
+/// Handles that are used only on the control thread.
+pub(super) struct Control {
+    pub(super) inbox: Inbox,
+    pub(super) membership: MembershipHandle,
+    /// The state of each thread that serves connections.
+    pub(super) apis: Vec<Remote<Api>>,
+    pub(super) connections: Arc<AtomicUsize>,
+}
+
+impl Api {
+    /// Creates the state of one thread.
+    pub(super) fn new(
+        desk: Desk,
+        about: About,
+        Shared { room, large, snapshots, connections }: Shared,
+    ) -> Rc<Self> {
+        let (counts, parting) = Default::default();
+        let connected = Rc::new(Connected::new(connections));
+        Rc::new(Self { desk, about, room, large, snapshots, counts, connected, parting })
+    }
+
+    /// Runs a task on the control thread.
+    pub(super) async fn ask_control<F>(
+        &self,
+        task: impl FnOnce(Rc<Control>) -> F + Send + 'static,
+    ) -> Result<F::Output, Refusal>
+    where
+        F: Future<Output: Send> + 'static,
+    {
+        self.about.control.ask(task).await.map_err(|_| Refusal::Stopped)
+    }
+
+    /// Starts a graceful shutdown by telling clients to send new calls to other nodes.
+    pub(crate) fn send_goaway(&self) {
+        self.parting.send_goaway();
+    }
+
+    /// Waits until the remaining replies are sent.
+    pub(crate) async fn flush(&self) {
+        self.parting.flush().await;
+    }
+}
+
+/// Returns the number of KiB to charge against the memory budget for a request of this size.
+pub(super) fn kib(bytes: usize) -> u32 {
+    u32::try_from(bytes / 1024).unwrap_or(u32::MAX).saturating_add(1)
+}
+
+/// Node settings that are fixed at startup, and handles for querying the event loop.
+#[derive(Clone)]
+pub(crate) struct About {
+    pub(super) control: Remote<Control>,
+    pub(super) cluster_id: u64,
+    pub(super) node: NodeId,
+    pub(super) schemes: Schemes,
+    pub(super) request_bytes_max: usize,
+    pub(super) quota_bytes: u64,
+    pub(super) learners_max: usize,
+    pub(super) catalog: Catalog,
+    /// Host names accepted in requests from browsers.
+    pub(super) names: Vec<String>,
+    /// The directory that holds the snapshots.
+    pub(super) log: PathBuf,
+}
+
+impl About {
+    pub(super) fn new(
+        node: &StartContext<'_>,
+        etcd: &crate::Config,
+        control: Remote<Control>,
+    ) -> Self {
+        let config = node.config;
+        let scheme = |tls| if tls { "https" } else { "http" };
+        let schemes =
+            Schemes { peer: scheme(config.member_tls.is_some()), client: scheme(etcd.needs_tls()) };
+        Self {
+            control,
+            cluster_id: node.data_dir.identity().cluster.0,
+            node: node.node(),
+            schemes,
+            request_bytes_max: etcd.request_bytes_max,
+            quota_bytes: etcd.quota_bytes,
+            learners_max: etcd.learners_max,
+            catalog: node.catalog,
+            names: config.admin_names.clone(),
+            log: node.data_dir.log(),
+        }
+    }
+
+    pub(super) fn header(&self, term: u64, revision: i64) -> Option<pb::ResponseHeader> {
+        let (cluster_id, member_id) = (self.cluster_id, self.node.0);
+        Some(pb::ResponseHeader { cluster_id, member_id, revision, raft_term: term })
+    }
+}
+
+/// The URL schemes in the member list.
+#[derive(Clone)]
+pub(super) struct Schemes {
+    /// The scheme of peer URLs.
+    pub(super) peer: &'static str,
+    /// The scheme of client URLs.
+    pub(super) client: &'static str,
+}

@@ -1,0 +1,105 @@
+//! Messages exchanged between client connections and the front end of the key/value group.
+
+use std::rc::Rc;
+
+use bytes::Bytes;
+use prost::Message;
+use quorate_etcd::Refusal;
+use quorate_etcd::grpc::frame;
+use quorate_etcd::messages::etcdserverpb as pb;
+use quorate_etcd::server::{ClientRequest, Context, Request, StreamId};
+use quorate_runtime::event_loop::RequestQueue;
+use tokio::sync::{mpsc, oneshot};
+
+use super::direct::{Answer, Direct};
+use super::watcher::Watcher;
+
+/// A message from a connection to the group.
+pub(crate) enum Arrival<C = Caller, L = Listener> {
+    /// A unary call. Its reply is sent to `caller`.
+    Call { context: Context, request: Box<Request>, caller: C },
+    /// A newly opened stream. Its responses are sent to `listener`. For a watch stream, `watcher`
+    /// holds the client's credentials.
+    Opened { stream: StreamId, watcher: Option<Context>, listener: L },
+    /// A request that is passed on to the service.
+    Asked(ClientRequest),
+}
+
+/// The destination of a call's reply.
+pub(crate) enum Caller {
+    /// A task that is waiting for the reply.
+    Task(oneshot::Sender<Answer>),
+    /// The reply is written directly to the connection (the fast path).
+    Direct(Direct),
+    /// The reply is relayed to a connection thread. The number identifies the call on that thread.
+    Relay(Rc<RequestQueue<Relayed>>, u64),
+}
+
+/// A message from the group's front end to a connection thread.
+pub(crate) enum Relayed {
+    Answer(u64, Answer),
+    Told(StreamId, Told),
+}
+
+impl Caller {
+    pub(super) fn answer(self, answer: Answer) {
+        match self {
+            Self::Task(task) => drop(task.send(answer)), // the client may have gone
+            Self::Direct(call) => call.answer(answer),
+            Self::Relay(thread, ticket) => thread.push(Relayed::Answer(ticket, answer)),
+        }
+    }
+}
+
+/// The destination of a stream's responses.
+pub(crate) enum Listener {
+    /// A task receives the responses through a channel.
+    Task(mpsc::UnboundedSender<Told>),
+    /// The responses are written directly to the connection. This is used for gRPC watches.
+    Direct(Rc<Watcher>),
+    /// The responses are relayed to a connection thread.
+    Relay(Rc<RequestQueue<Relayed>>, StreamId),
+}
+
+impl Listener {
+    pub(super) fn send(&self, told: Told, packed: &mut Packed) {
+        match (self, told) {
+            (Self::Task(task), told) => drop(task.send(told)), // the client may have gone
+            (Self::Direct(watcher), Told::Watch(response, bytes)) => {
+                watcher.send(packed.frame(response), bytes)
+            }
+            (Self::Direct(watcher), Told::End(refusal)) => watcher.end(refusal),
+            (Self::Direct(_), Told::KeepAlive(_)) => {}
+            (Self::Relay(thread, stream), told) => thread.push(Relayed::Told(*stream, told)),
+        }
+    }
+}
+
+/// Caches the last encoded watch response, because consecutive watchers often receive the same
+/// response during fan-out.
+#[derive(Default)]
+pub(super) struct Packed(Option<(Box<pb::WatchResponse>, Bytes)>);
+
+impl Packed {
+    fn frame(&mut self, response: Box<pb::WatchResponse>) -> Bytes {
+        let known = self.0.take().filter(|(known, _)| *known == response);
+        let pack = || {
+            let framed = frame(&response.encode_to_vec());
+            (response, framed)
+        };
+        self.0.insert(known.unwrap_or_else(pack)).1.clone()
+    }
+}
+
+/// A response on a stream. The queue of responses cannot grow without bound, because the service
+/// limits the amount of unsent watch data and the stream's task limits the number of outstanding
+/// keep-alives.
+pub(crate) enum Told {
+    /// A watch response and its size in bytes. The size is reported to the service once the
+    /// response has been sent.
+    Watch(Box<pb::WatchResponse>, usize),
+    /// A keep-alive response.
+    KeepAlive(pb::LeaseKeepAliveResponse),
+    /// The error that ends the stream.
+    End(Refusal),
+}

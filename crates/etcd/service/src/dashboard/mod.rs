@@ -1,0 +1,139 @@
+//! The dashboard's Keys page and its routes.
+//!
+//! | path | response |
+//! | --- | --- |
+//! | `/dashboard/keys/REVISION/PREFIX` | JSON: a page of keys, and leases; revision 0 is the newest; `?from=` takes `next` |
+//! | `/dashboard/key/REVISION/KEY` | JSON: a key with its value; `?raw=` names a key that is not UTF-8 |
+//! | `/dashboard/watches/keys/PREFIX` | JSON: the watches on these keys, by node |
+
+mod clients;
+mod edits;
+mod keys;
+mod watches;
+
+use axum::Router;
+use axum::extract::{Extension, Path, RawQuery, State};
+use axum::response::Response;
+use axum::routing::get;
+use quorate_admin::{Dashboard, Page, Unavailable};
+use quorate_contracts::{GroupId, WireReader, WireWriter};
+use quorate_etcd::server::Server;
+use quorate_etcd::store::Store;
+use quorate_runtime::config::Caller;
+use quorate_runtime::query::{Query, Watched};
+use serde_json::Value;
+
+pub(super) use clients::clients;
+pub(super) use edits::edit;
+
+/// The dashboard's Keys page.
+pub(super) const PAGE: Page = Page {
+    name: "keys",
+    title: "Keys",
+    html: include_str!("keys.html"),
+    script: include_str!("keys.js"),
+};
+
+/// The routes that supply the page's data.
+pub(super) fn routes() -> Router<Dashboard> {
+    Router::new()
+        .route("/dashboard/keys/{revision}/", get(give_all_keys))
+        .route("/dashboard/keys/{revision}/{*prefix}", get(give_keys))
+        .route("/dashboard/key/{revision}/{*key}", get(give_key))
+        .route("/dashboard/watches/keys/", get(give_all_watches))
+        .route("/dashboard/watches/keys/{*prefix}", get(give_watches))
+}
+
+/// A dashboard query specific to this service.
+enum Shown {
+    /// A page of keys with this prefix.
+    Keys { prefix: String, from: keys::Cursor, at: keys::At },
+    /// One key with its value.
+    Key { key: Vec<u8>, at: keys::At },
+}
+
+async fn give_all_keys(
+    dashboard: State<Dashboard>,
+    caller: Extension<Caller>,
+    Path(revision): Path<i64>,
+    query: RawQuery,
+) -> Result<Response, Unavailable> {
+    give_keys(dashboard, caller, Path((revision, String::new())), query).await
+}
+
+async fn give_keys(
+    State(dashboard): State<Dashboard>,
+    Extension(caller): Extension<Caller>,
+    Path((revision, prefix)): Path<(i64, String)>,
+    RawQuery(query): RawQuery,
+) -> Result<Response, Unavailable> {
+    let from = keys::named("from", query.as_deref());
+    let at = keys::At { revision, all: dashboard.has_all(&caller) };
+    let shown = Shown::Keys { prefix, from, at };
+    dashboard.show_data((GroupId::KEY_VALUE, "key"), Query::own(shown)).await
+}
+
+async fn give_key(
+    State(dashboard): State<Dashboard>,
+    Extension(caller): Extension<Caller>,
+    Path((revision, key)): Path<(i64, String)>,
+    RawQuery(query): RawQuery,
+) -> Result<Response, Unavailable> {
+    let key = keys::named("raw", query.as_deref()).unwrap_or_else(|| key.into_bytes());
+    let at = keys::At { revision, all: dashboard.has_all(&caller) };
+    dashboard.show_data((GroupId::KEY_VALUE, "key"), Query::own(Shown::Key { key, at })).await
+}
+
+async fn give_all_watches(
+    dashboard: State<Dashboard>,
+    caller: Extension<Caller>,
+) -> Result<Response, Unavailable> {
+    give_watches(dashboard, caller, Path(String::new())).await
+}
+
+async fn give_watches(
+    State(dashboard): State<Dashboard>,
+    Extension(caller): Extension<Caller>,
+    Path(prefix): Path<String>,
+) -> Result<Response, Unavailable> {
+    let all = dashboard.has_all(&caller);
+    dashboard.show_watches(watched(&prefix, all)).await
+}
+
+/// Builds the query for watches under a prefix. `all` means that the viewer may read all keys.
+fn watched(prefix: &str, all: bool) -> Watched {
+    let mut what = WireWriter::default();
+    what.bytes(prefix.as_bytes());
+    what.bool(all);
+    Watched { group: GroupId::KEY_VALUE, what: what.finish() }
+}
+
+/// Answers a dashboard query. Returns `None` if the query does not apply to the store.
+pub(super) fn show(look: &Query, store: &Store, server: &Server) -> Option<Value> {
+    match look {
+        Query::Watches(what) => {
+            let mut what = WireReader::new(what);
+            let (prefix, all) = (what.str().ok()?, what.bool().ok()?);
+            Some(watches::watches(prefix, all, store, server))
+        }
+        Query::Own(own) => Some(match own.downcast_ref::<Shown>()? {
+            Shown::Keys { prefix, from, at } => keys::list(prefix, from.as_deref(), *at, store),
+            Shown::Key { key, at } => keys::one(key, *at, store),
+        }),
+        Query::Clients => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use quorate_contracts::WireFormat;
+
+    use super::*;
+
+    /// The encoding must stay compatible with members that run other versions.
+    #[test]
+    fn the_watch_query_encoding_is_stable() {
+        assert_eq!(watched("a", true).to_bytes(), Bytes::from_static(b"\x02\0\0\0\x01a\x01"));
+    }
+}

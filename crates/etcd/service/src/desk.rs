@@ -1,0 +1,136 @@
+//! The handle through which request handlers submit calls to the group and open streams.
+
+use std::rc::Rc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use quorate_etcd::Refusal;
+use quorate_etcd::messages::etcdserverpb as pb;
+use quorate_etcd::server::{ClientRequest, Context, Request, StreamId};
+use quorate_runtime::event_loop::RequestQueue;
+use tokio::sync::{mpsc, oneshot};
+
+use super::arrival::{Arrival, Caller, Listener, Told};
+use super::direct::Answer;
+use super::outgoing::Outgoing;
+use super::watcher::Watcher;
+
+/// A handle to the key/value group.
+#[derive(Clone)]
+pub(crate) struct Desk {
+    queue: RequestQueue<Arrival>,
+}
+
+impl Desk {
+    pub(crate) fn new(queue: RequestQueue<Arrival>) -> Self {
+        Self { queue }
+    }
+
+    /// Queues a call immediately and returns a channel that will receive the reply.
+    pub(crate) fn send(&self, context: &Context, request: Request) -> oneshot::Receiver<Answer> {
+        let (answer, answered) = oneshot::channel();
+        self.submit(context.clone(), request, Caller::Task(answer));
+        answered
+    }
+
+    /// Queues a call. The reply will be sent to `caller`.
+    pub(super) fn submit(&self, context: Context, request: Request, caller: Caller) {
+        self.queue.push(Arrival::Call { context, request: Box::new(request), caller });
+    }
+
+    /// Makes a call and waits for its answer.
+    pub(crate) async fn call(&self, context: &Context, request: Request) -> Answer {
+        self.send(context, request).await.unwrap_or(Err(Refusal::Stopped))
+    }
+
+    /// Opens a watch stream.
+    pub(crate) fn open_watch(&self, context: &Context) -> Stream {
+        self.open(Some(context.clone()))
+    }
+
+    /// Opens a keep-alive stream.
+    pub(crate) fn open_keep_alive(&self) -> Stream {
+        self.open(None)
+    }
+
+    fn open(&self, watcher: Option<Context>) -> Stream {
+        let (reporter, told) = mpsc::unbounded_channel();
+        let asking = self.allocate_stream();
+        let listener = Listener::Task(reporter);
+        self.queue.push(Arrival::Opened { stream: asking.stream, watcher, listener });
+        Stream { asking, told }
+    }
+
+    /// Opens a watch stream whose responses are written directly to the connection.
+    pub(super) fn open_direct_watch(
+        &self,
+        context: &Context,
+        out: Outgoing,
+    ) -> (Asking, Rc<Watcher>) {
+        let asking = self.allocate_stream();
+        let (stream, queue) = (asking.stream, self.queue.clone());
+        let report =
+            move |bytes| queue.push(Arrival::Asked(ClientRequest::WatchSent { stream, bytes }));
+        let watcher = Rc::new(Watcher::new(out, report));
+        let listener = Listener::Direct(watcher.clone());
+        self.queue.push(Arrival::Opened { stream, watcher: Some(context.clone()), listener });
+        (asking, watcher)
+    }
+
+    fn allocate_stream(&self) -> Asking {
+        static NEXT: AtomicU64 = AtomicU64::new(1);
+        let stream = StreamId(NEXT.fetch_add(1, Ordering::Relaxed));
+        Asking { stream, queue: self.queue.clone() }
+    }
+}
+
+/// The client's side of a stream. Dropping this handle ends the stream.
+pub(crate) struct Asking {
+    stream: StreamId,
+    queue: RequestQueue<Arrival>,
+}
+
+impl Asking {
+    /// Sends a watch request.
+    pub(crate) fn watch(&self, request: pb::WatchRequest) {
+        self.ask(ClientRequest::Watch { stream: self.stream, request });
+    }
+
+    fn ask(&self, request: ClientRequest) {
+        self.queue.push(Arrival::Asked(request));
+    }
+}
+
+impl Drop for Asking {
+    fn drop(&mut self) {
+        self.ask(ClientRequest::StreamClosed { stream: self.stream });
+    }
+}
+
+/// A stream whose responses are received by a task.
+pub(crate) struct Stream {
+    asking: Asking,
+    told: mpsc::UnboundedReceiver<Told>,
+}
+
+impl Stream {
+    /// Receives the next response. Returns `None` when the node stops. This method is cancel safe.
+    pub(crate) async fn receive(&mut self) -> Option<Told> {
+        self.told.recv().await
+    }
+
+    /// Sends a watch request.
+    pub(crate) fn watch(&self, request: pb::WatchRequest) {
+        self.asking.watch(request);
+    }
+
+    /// Sends a keep-alive request.
+    pub(crate) fn keep_alive(&self, context: &Context, request: pb::LeaseKeepAliveRequest) {
+        let (stream, context) = (self.asking.stream, context.clone());
+        self.asking.ask(ClientRequest::KeepAlive { stream, context, request });
+    }
+
+    /// Tells the service how many bytes were sent to the client, so that it can send more events.
+    pub(crate) fn report_sent(&self, bytes: usize) {
+        self.asking.ask(ClientRequest::WatchSent { stream: self.asking.stream, bytes });
+    }
+}

@@ -1,0 +1,234 @@
+//! The front end of the key/value group. It passes requests to `quorate_etcd` and routes the
+//! replies back to the client connections.
+
+use std::collections::BTreeMap;
+use std::future::ready;
+use std::rc::Rc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use quorate_contracts::{GroupId, Histogram, StateMachine};
+use quorate_etcd::Refusal;
+use quorate_etcd::server::{CallId, ClientReply, ClientRequest, Context, Server, StreamId};
+use quorate_node::ClientAdapter;
+use quorate_raft::Replica;
+use quorate_runtime::event_loop::RequestQueue;
+use quorate_runtime::groups::{Incoming, Inspect};
+use quorate_runtime::query::{LISTED_MAX, PendingQuery, Query};
+use quorate_runtime::status::{ClientsStatus, GroupStatus, NodeStatus};
+use quorate_runtime::threads::ask_all;
+use rustc_hash::FxHashMap;
+use tokio::sync::Notify;
+
+use super::api::Control;
+use super::arrival::{Arrival, Caller, Listener, Packed, Told};
+use super::connected::CallerView;
+use super::jwt::Signed;
+use super::status::Status;
+use super::{dashboard, passwords};
+
+/// The front end of the key/value group.
+pub(super) struct EtcdFront {
+    queue: RequestQueue<Arrival>,
+    /// The JWT verifier, if one is configured.
+    signed: Option<Signed>,
+    control: Rc<Control>,
+    /// Notified when the node can accept clients.
+    serving: Rc<Notify>,
+    is_open: bool,
+    /// Pending calls with their arrival times.
+    calls: FxHashMap<CallId, (Instant, Caller)>,
+    next_call: CallId,
+    /// Call latencies.
+    answers: Histogram,
+    streams: BTreeMap<StreamId, Listener>,
+    /// Stream responses that are waiting to be delivered. Raft messages are sent first, because a
+    /// single write can fan out to thousands of streams.
+    told: Vec<(StreamId, Told)>,
+    /// Set during graceful shutdown, when new calls are refused.
+    draining: bool,
+}
+
+impl EtcdFront {
+    pub(crate) fn new(
+        queue: RequestQueue<Arrival>,
+        serving: Rc<Notify>,
+        signed: Option<Signed>,
+        control: Rc<Control>,
+    ) -> Self {
+        Self {
+            queue,
+            signed,
+            control,
+            serving,
+            is_open: false,
+            calls: FxHashMap::default(),
+            next_call: CallId(1),
+            answers: Histogram::default(),
+            streams: BTreeMap::new(),
+            told: Vec::new(),
+            draining: false,
+        }
+    }
+
+    /// Records where to send the reply, and returns the request that must be passed to the service.
+    fn admit(&mut self, now: Instant, arrival: Arrival) -> Option<ClientRequest> {
+        match arrival {
+            Arrival::Call { caller, .. } if self.draining => {
+                caller.answer(Err(Refusal::Stopped));
+                None
+            }
+            Arrival::Call { mut context, request, caller } => {
+                self.recognize(&mut context);
+                let call = self.next_call;
+                self.next_call = CallId(call.0 + 1);
+                self.calls.insert(call, (now, caller));
+                Some(ClientRequest::Call { call, context, request })
+            }
+            Arrival::Opened { stream, watcher, listener } => {
+                self.streams.insert(stream, listener);
+                let mut context = watcher?;
+                self.recognize(&mut context);
+                Some(ClientRequest::WatchOpened { stream, context })
+            }
+            Arrival::Asked(mut request) => {
+                match &mut request {
+                    ClientRequest::StreamClosed { stream } => drop(self.streams.remove(stream)),
+                    ClientRequest::KeepAlive { context, .. } => self.recognize(context),
+                    _ => {}
+                }
+                Some(request)
+            }
+        }
+    }
+
+    fn recognize(&mut self, context: &mut Context) {
+        if let Some(signed) = &mut self.signed {
+            signed.recognize(context);
+        }
+    }
+
+    fn connections(&self) -> usize {
+        self.control.connections.load(Ordering::Relaxed)
+    }
+
+    /// Collects the client lists from all threads, then resubmits the dashboard query with the
+    /// combined list attached.
+    fn collect_clients(&self, mut pending: PendingQuery) {
+        let control = self.control.clone();
+        tokio::task::spawn_local(async move {
+            let threads: Vec<_> =
+                ask_all(&control.apis, |api| ready(api.connected.view(LISTED_MAX))).await;
+            let clients: Vec<CallerView> = threads.into_iter().flatten().take(LISTED_MAX).collect();
+            pending.look = Query::own(clients);
+            control.inbox.push(Incoming::Query(GroupId::KEY_VALUE, pending));
+        });
+    }
+
+    fn tell(&mut self, stream: StreamId, told: Told) {
+        self.told.push((stream, told));
+    }
+}
+
+impl ClientAdapter<Server> for EtcdFront {
+    fn requests(&mut self, requests: &mut Vec<ClientRequest>) {
+        let (now, mut arrivals) = (Instant::now(), self.queue.take());
+        requests.extend(arrivals.drain(..).filter_map(|arrival| self.admit(now, arrival)));
+        self.queue.give_back(arrivals);
+    }
+
+    fn reply(&mut self, reply: ClientReply) {
+        match reply {
+            ClientReply::Answer { call, result } => {
+                if let Some((asked, caller)) = self.calls.remove(&call) {
+                    caller.answer(result);
+                    self.answers.add(asked.elapsed());
+                }
+            }
+            ClientReply::Watch { stream, response, bytes } => {
+                self.tell(stream, Told::Watch(response, bytes));
+            }
+            ClientReply::KeepAlive { stream, response } => {
+                self.tell(stream, Told::KeepAlive(response));
+            }
+            ClientReply::End { stream, refusal } => self.tell(stream, Told::End(refusal)),
+            ClientReply::CheckPassword { call, password, hash, caller } => {
+                let signer = self.signed.as_ref().map(Signed::signer);
+                passwords::check(self.queue.clone(), call, (password, hash), caller, signer);
+            }
+            ClientReply::HashPassword { call, password } => {
+                passwords::hash(self.queue.clone(), call, password);
+            }
+        }
+    }
+
+    fn flush(&mut self) {
+        let mut packed = Packed::default();
+        for (stream, told) in self.told.drain(..) {
+            if let Some(listener) = self.streams.get(&stream) {
+                listener.send(told, &mut packed);
+            }
+        }
+    }
+
+    fn open(&mut self) {
+        self.is_open = true;
+        self.serving.notify_one();
+    }
+
+    fn facts(&self, _: &Replica<Server>, _: Duration) -> Option<ClientRequest> {
+        None
+    }
+
+    fn drain(&mut self) {
+        self.draining = true;
+    }
+
+    fn is_busy(&self, _: &Replica<Server>) -> bool {
+        !self.calls.is_empty()
+    }
+}
+
+impl Inspect<Server> for EtcdFront {
+    fn report(&self, replica: &Replica<Server>, status: &mut NodeStatus) {
+        let (store, service) = (replica.machine(), replica.service());
+        status.services.set(Status {
+            clients: ClientsStatus {
+                serving: self.is_open,
+                connections: self.connections(),
+                watches: service.watches(),
+                outstanding: self.calls.len(),
+                answers_us: self.answers.counts().collect(),
+                answers_sum_us: self.answers.sum_us(),
+            },
+            revision: store.revision().0,
+            compacted: store.compacted().0,
+            keys: store.keys(),
+            bytes: store.bytes(),
+            quota_bytes: service.quota_bytes(),
+            leases: store.leases().len(),
+            answered: self.answers.count(),
+            proposals_failed: service.proposals_failed(),
+            alarms: store.alarms().map(|(member, alarm)| (member, alarm as i32)).collect(),
+            digest: format!("{:016x}", store.digest()),
+        });
+        status.groups.push(GroupStatus::new("kv", &replica.status()));
+    }
+
+    fn look(&mut self, replica: &Replica<Server>, mut pending: PendingQuery) {
+        let (store, service) = (replica.machine(), replica.service());
+        let collected = match &mut pending.look {
+            Query::Clients => return self.collect_clients(pending),
+            Query::Own(own) => own.downcast_mut::<Vec<CallerView>>(),
+            Query::Watches(_) => None,
+        };
+        let shown = match collected {
+            Some(clients) => {
+                clients.iter_mut().for_each(|client| self.recognize(&mut client.context));
+                Some(dashboard::clients(clients, self.connections(), service))
+            }
+            None => dashboard::show(&pending.look, store, service),
+        };
+        pending.answer(shown);
+    }
+}

@@ -1,0 +1,211 @@
+//! Integrates the etcd service into the node. This module opens the port and handles startup and
+//! shutdown.
+
+use std::path::Path;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use quorate_admin::Web;
+use quorate_contracts::GroupId;
+use quorate_etcd::server::{Context, Request, Server, ServerConfig};
+use quorate_etcd::store::Store;
+use quorate_runtime::address::reachable;
+use quorate_runtime::catalog::{Descriptor, MemberKey, ServiceGroup};
+use quorate_runtime::config::{ConfigError, MemberAddress, NodeConfig};
+use quorate_runtime::edits::{Author, EditResult};
+use quorate_runtime::error::ServeError;
+use quorate_runtime::event_loop::RequestQueue;
+use quorate_runtime::groups::first_request;
+use quorate_runtime::net::{listen, listen_unencrypted};
+use quorate_runtime::os::random_u64;
+use quorate_runtime::service::{
+    LocalFuture, NodeService, OpenContext, Running, Start, StartContext,
+};
+use quorate_runtime::status::{Metrics, NodeStatus};
+use quorate_runtime::threads::{ConnectionThread, Remote, ask_all};
+use quorate_runtime::tls::ClientTls;
+use serde_json::Value;
+use tokio::net::TcpListener;
+use tokio::sync::Notify;
+use tokio::task::JoinHandle;
+
+use super::api::{About, Api, Control, Shared};
+use super::archive::FileArchive;
+use super::arrival::Arrival;
+use super::desk::Desk;
+use super::front::EtcdFront;
+use super::jwt::Signed;
+use super::listen::{Security, accept};
+use super::relay::Relay;
+use super::{config, dashboard};
+use crate::{Config, Status};
+
+/// The fixed facts about the service.
+pub const DESCRIPTOR: Descriptor = Descriptor {
+    aliases: &config::ALIASES,
+    member_keys: &[
+        MemberKey { name: PORT, is_port: true },
+        MemberKey { name: ADVERTISE, is_port: false },
+    ],
+    groups: &GROUPS,
+    published,
+    ..Descriptor::new::<Status>("etcd")
+};
+
+/// What the service adds to the admin port.
+pub const WEB: Web = Web { dashboard_routes: dashboard::routes, ..Web::new(dashboard::PAGE) };
+
+/// The key of the client port in an entry of `members`.
+pub const PORT: &str = "etcd";
+/// The key of the `host:port` that MemberList advertises, if it differs from the client port.
+const ADVERTISE: &str = "etcd_advertise";
+
+/// The member's advertised client address, or empty if it has no etcd port.
+fn published(member: &MemberAddress) -> Option<String> {
+    let Some(listens) = member.port(PORT) else { return Some(String::new()) };
+    let found_at = || reachable(&listens.to_string(), &member.member);
+    Some(member.clients.get(ADVERTISE).cloned().unwrap_or_else(found_at))
+}
+
+const GROUPS: [ServiceGroup; 1] = [ServiceGroup { id: GroupId::KEY_VALUE, recovery_index_gap: 0 }];
+
+impl NodeService for Config {
+    fn open(&self, node: &mut OpenContext<'_>) -> Result<Option<Start>, ServeError> {
+        let config = self.clone();
+        let security = Security::new(self, node.loader).map_err(ConfigError::from)?;
+        let signed = config.jwt.as_ref().map(|jwt| Signed::new(jwt, node.loader)).transpose();
+        let signed = signed.map_err(|error| ConfigError::Invalid(error.to_string()))?;
+        let open = |address| match config.needs_tls() {
+            true => listen(address, "etcd clients"),
+            false => listen_unencrypted(address, "etcd clients"),
+        };
+        // A member without an etcd port still replicates the data.
+        let listener = node.own.port(PORT).map(open).transpose()?;
+        Ok(Some(Box::new(move |node| start(node, &config, listener, security, signed))))
+    }
+
+    fn check(&self, _: &NodeConfig) -> Result<(), ConfigError> {
+        Self::check(self)
+    }
+
+    fn resolve(&mut self, directory: &Path) {
+        Self::resolve(self, directory);
+    }
+
+    fn tls(&self) -> Option<(&'static str, &ClientTls)> {
+        Some(("etcd_tls", self.tls.as_ref()?))
+    }
+}
+
+fn start(
+    node: &mut StartContext<'_>,
+    config: &Config,
+    listener: Option<TcpListener>,
+    security: Option<Security>,
+    signed: Option<Signed>,
+) -> Result<Box<dyn Running>, ServeError> {
+    let queue = node.inbox.requests(GroupId::KEY_VALUE);
+    let (serving, control) = (Rc::new(Notify::new()), start_apis(node, config, &queue));
+    let front = EtcdFront::new(queue.clone(), serving.clone(), signed, control.clone());
+    let server = Server::new(server_config(node, config)?, random_u64()?);
+    let store = Store::with_archive(Arc::new(FileArchive::start(node.data_dir.log())?));
+    node.groups.host((GroupId::KEY_VALUE, Some("kv")), (store, server), front)?;
+
+    let desk = Desk::new(queue);
+    let apis = control.apis.clone();
+    let acceptor = listener.map(|listener| {
+        let apis = apis.clone();
+        tokio::task::spawn_local(async move {
+            serving.notified().await;
+            accept(apis, listener, security).await;
+        })
+    });
+    Ok(Box::new(Open { apis, desk, acceptor }))
+}
+
+/// Creates the request handlers' state on each connection thread. If there are no connection
+/// threads, creates it on the current thread.
+fn start_apis(
+    node: &StartContext<'_>,
+    config: &Config,
+    front: &RequestQueue<Arrival>,
+) -> Rc<Control> {
+    let ((control, jobs), shared) = (Remote::channel(), Shared::default());
+    let (about, connections) = (About::new(node, config, control), shared.connections.clone());
+    let start = |thread: &ConnectionThread| {
+        let (relay, about, shared) = (Relay::new(front.clone()), about.clone(), shared.clone());
+        thread.create(|| Api::new(Desk::new(relay.attach()), about, shared))
+    };
+    let mut apis: Vec<_> = node.threads.iter().map(start).collect();
+    if apis.is_empty() {
+        apis.push(Remote::new(Api::new(Desk::new(front.clone()), about, shared)));
+    }
+    let (inbox, membership) = (node.inbox.clone(), node.membership.clone());
+    let control = Rc::new(Control { inbox, membership, apis, connections });
+    tokio::task::spawn_local(jobs.serve(control.clone()));
+    control
+}
+
+fn server_config(node: &StartContext<'_>, config: &Config) -> Result<ServerConfig, ServeError> {
+    Ok(ServerConfig {
+        cluster_id: node.data_dir.identity().cluster.0,
+        request_bytes_max: config.request_bytes_max,
+        quota_bytes: config.quota_bytes,
+        progress_notify_ms: config.progress_notify_ms,
+        client_idle_ms: config.client_idle_ms,
+        history_ms: config.history_ms,
+        ..ServerConfig::new(node.node(), first_request()?)
+    })
+}
+
+/// The running service.
+struct Open {
+    apis: Vec<Remote<Api>>,
+    desk: Desk,
+    acceptor: Option<JoinHandle<()>>,
+}
+
+impl Running for Open {
+    fn close(&self) {
+        self.acceptor.iter().for_each(JoinHandle::abort);
+    }
+
+    fn quiesce(&self) -> LocalFuture<'_, ()> {
+        Box::pin(ask_all(&self.apis, |api| async move {
+            api.send_goaway();
+            tokio::task::yield_now().await;
+        }))
+    }
+
+    fn flush(&self) -> LocalFuture<'_, ()> {
+        Box::pin(ask_all(&self.apis, |api| async move {
+            // Yield so that the last replies reach their connections before the flush.
+            tokio::task::yield_now().await;
+            api.flush().await;
+        }))
+    }
+
+    fn catch_up(&self) -> LocalFuture<'_, bool> {
+        // Use `AuthStatus`, because it is the cheapest linearizable read that needs no credentials.
+        let read = Request::AuthStatus(Default::default());
+        Box::pin(async { self.desk.call(&Context::default(), read).await.is_ok() })
+    }
+
+    fn add_metrics<'a>(
+        &'a self,
+        status: &'a NodeStatus,
+        metrics: &'a mut Metrics,
+    ) -> LocalFuture<'a, ()> {
+        status.services.get::<Status>().add_metrics(metrics);
+        Box::pin(async {})
+    }
+
+    fn edit(
+        &self,
+        thing: &str,
+        edit: &Value,
+        author: &Author,
+    ) -> Option<LocalFuture<'static, EditResult>> {
+        (thing == "key").then(|| dashboard::edit(&self.desk, edit, author))
+    }
+}

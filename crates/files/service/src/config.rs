@@ -1,0 +1,177 @@
+//! The `[files]` table of the configuration.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use quorate_files::CHUNK_BYTES_MAX;
+use quorate_runtime::config::units::{self, KIB, bytes, ms};
+use quorate_runtime::config::{ConfigError, Tokens};
+use quorate_runtime::tls::ClientTls;
+use quorate_webhdfs::Settings;
+use serde::{Deserialize, Serialize};
+
+/// This node's file system settings. If neither `listen` nor `directories` is set, the node only
+/// replicates the namespace.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Config {
+    /// The address that WebHDFS clients connect to.
+    pub listen: Option<SocketAddr>,
+    /// Whether this node stores chunks.
+    pub chunkserver: bool,
+    /// The directories that store chunks, one per disk. By default, chunks are stored inside the
+    /// data directory.
+    pub directories: Vec<PathBuf>,
+    /// The node's failure domain.
+    pub rack: Option<String>,
+    /// The default number of replicas for a new file.
+    pub replication: u8,
+    /// Writes are refused if fewer than this many chunkservers are working.
+    pub min_replicas: u8,
+    /// The size at which a chunk is closed.
+    pub chunk_bytes: u32,
+    /// No new chunks are placed on a disk with less than this much free space.
+    pub reserve_bytes: u64,
+    /// How long a deleted file remains available for restoring.
+    pub trash_ms: u64,
+    /// If a chunkserver is silent for this long, its chunks are re-replicated on other
+    /// chunkservers.
+    pub dead_after_ms: u64,
+    /// The rate at which this node copies chunks.
+    pub repair_bytes_per_second: u64,
+    /// The rate at which this node verifies its chunks.
+    pub scrub_bytes_per_second: u64,
+    /// The pause between two scrubbing passes over all chunks.
+    pub scrub_pause_ms: u64,
+    /// The limit on client connections.
+    pub connections_max: usize,
+    /// A token file, in the format that `quorate token` writes.
+    pub tokens: Option<PathBuf>,
+    /// Whether clients on other hosts may connect without a token or a certificate.
+    pub allow_anonymous: bool,
+    /// The users who bypass permission checks. If the list is empty and authentication is disabled,
+    /// every user is a superuser.
+    pub superusers: Vec<String>,
+    /// The users in each group.
+    pub groups: BTreeMap<String, Vec<String>>,
+    /// The HTTPS settings. The common name in a client's certificate is used as the user name.
+    pub tls: Option<ClientTls>,
+}
+
+impl Default for Config {
+    fn default() -> Self {
+        let (core, settings) = (quorate_files::Config::default(), Settings::default());
+        Self {
+            listen: None,
+            chunkserver: true,
+            directories: Vec::new(),
+            rack: None,
+            replication: settings.replication as u8,
+            min_replicas: core.min_replicas,
+            chunk_bytes: core.chunk_bytes,
+            reserve_bytes: 1 << 30,
+            trash_ms: settings.trash_ms,
+            dead_after_ms: core.dead_after.as_millis() as u64,
+            repair_bytes_per_second: core.repair_rate,
+            scrub_bytes_per_second: core.scrub_rate,
+            scrub_pause_ms: core.scrub_pause.as_millis() as u64,
+            connections_max: 4096,
+            tokens: None,
+            allow_anonymous: false,
+            superusers: Vec::new(),
+            groups: BTreeMap::new(),
+            tls: None,
+        }
+    }
+}
+
+impl Config {
+    pub(super) fn is_on(&self) -> bool {
+        self.listen.is_some() || !self.directories.is_empty()
+    }
+
+    /// The directories in which the node stores chunks.
+    pub fn chunk_directories(&self, data_dir: &Path) -> Vec<PathBuf> {
+        match self.directories[..] {
+            [] if self.is_on() && self.chunkserver => vec![home(data_dir).join("chunks")],
+            _ => self.directories.clone(),
+        }
+    }
+
+    pub(super) fn check(&self) -> Result<(), ConfigError> {
+        let distinct: BTreeSet<_> = self.directories.iter().collect();
+        let rules = [
+            (self.replication > 0, "`replication` must be at least 1"),
+            (self.min_replicas > 0, "`min_replicas` must be at least 1"),
+            (self.connections_max > 0, "`connections_max` must be at least 1"),
+            (self.chunk_bytes <= CHUNK_BYTES_MAX, "`chunk_bytes` must be at most 67108864"),
+            (distinct.len() == self.directories.len(), "`directories` names a directory twice"),
+            (self.chunkserver || distinct.is_empty(), "`directories` needs `chunkserver = true`"),
+        ];
+        if let Some((_, rule)) = rules.iter().find(|(holds, _)| !holds) {
+            return Err(ConfigError::Invalid(format!("in `[files]`, {rule}")));
+        }
+        self.tokens.as_deref().map(Tokens::open).transpose()?;
+        units::check([
+            bytes("chunk_bytes", self.chunk_bytes.into(), KIB * KIB),
+            bytes("reserve_bytes", self.reserve_bytes, 64 * KIB).or_zero(),
+            bytes("repair_bytes_per_second", self.repair_bytes_per_second, 64 * KIB),
+            bytes("scrub_bytes_per_second", self.scrub_bytes_per_second, 64 * KIB),
+            ms("trash_ms", self.trash_ms, 1_000).or_zero(),
+            ms("dead_after_ms", self.dead_after_ms, 5_000),
+            ms("scrub_pause_ms", self.scrub_pause_ms, 1_000),
+        ])
+    }
+
+    pub(super) fn resolve(&mut self, directory: &Path) {
+        self.tls.iter_mut().for_each(|tls| tls.resolve(directory));
+        for path in self.directories.iter_mut().chain(&mut self.tokens) {
+            *path = directory.join(&path);
+        }
+    }
+
+    pub(super) fn core(&self) -> quorate_files::Config {
+        quorate_files::Config {
+            rack: self.rack.clone().unwrap_or_default(),
+            chunk_bytes: self.chunk_bytes,
+            min_replicas: self.min_replicas,
+            reserve_bytes: self.reserve_bytes,
+            dead_after: Duration::from_millis(self.dead_after_ms),
+            repair_rate: self.repair_bytes_per_second,
+            scrub_rate: self.scrub_bytes_per_second,
+            scrub_pause: Duration::from_millis(self.scrub_pause_ms),
+            ..quorate_files::Config::default()
+        }
+    }
+
+    pub(super) fn settings(&self) -> Settings {
+        Settings { replication: self.replication.into(), trash_ms: self.trash_ms }
+    }
+}
+
+/// The service's subdirectory of the node's data directory.
+pub(super) fn home(data_dir: &Path) -> PathBuf {
+    data_dir.join("files")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn mistakes_are_named() {
+        for (text, complaint) in [
+            ("replication = 0", "at least 1"),
+            ("chunk_bytes = 64", "were MiB meant?"),
+            ("chunk_bytes = 134217728", "at most"),
+            ("dead_after_ms = 600", "were seconds meant?"),
+            ("directories = ['/a', '/a/']", "twice"),
+            ("directories = ['/a']\nchunkserver = false", "needs `chunkserver = true`"),
+        ] {
+            let error = toml::from_str::<Config>(text).unwrap().check().unwrap_err();
+            assert!(error.to_string().contains(complaint), "{text}: {error}");
+        }
+    }
+}

@@ -1,0 +1,49 @@
+//! Serves the WebHDFS read operations under `/dashboard`, for the dashboard's Files page.
+
+use axum::Router;
+use axum::extract::{Extension, State};
+use axum::http::{StatusCode, Uri, header};
+use axum::response::{IntoResponse, Response};
+use axum::routing::get;
+use bytes::Bytes;
+use quorate_admin::{Dashboard, Unavailable};
+use quorate_runtime::config::Caller;
+use quorate_runtime::query::Query;
+use tokio::sync::mpsc;
+
+use super::front::{GROUP, Visit};
+
+/// The health request, which is the only request that does not reveal file names or contents.
+const HEALTH: &str = "/webhdfs/v1/?op=GETHEALTH";
+
+pub(super) fn routes() -> Router<Dashboard> {
+    Router::new()
+        .route("/dashboard/webhdfs/v1/", get(read))
+        .route("/dashboard/webhdfs/v1/{*path}", get(read))
+}
+
+async fn read(
+    State(dashboard): State<Dashboard>,
+    Extension(caller): Extension<Caller>,
+    uri: Uri,
+) -> Result<Response, Unavailable> {
+    let target = uri.path_and_query().and_then(|it| it.as_str().strip_prefix("/dashboard"));
+    let Some(target) = target.filter(|target| *target == HEALTH || dashboard.has_all(&caller))
+    else {
+        let text =
+            r#"{"error":"files are shown only on loopback, or to an admin of `admin_access`"}"#;
+        return Ok((StatusCode::FORBIDDEN, text).into_response());
+    };
+    let (visitor, mut admitted) = mpsc::channel(1);
+    let refusal = dashboard.show_data((GROUP, "file"), Query::own(Visit(visitor))).await?;
+    let Ok(files) = admitted.try_recv() else { return Ok(refusal) };
+    let reply = files.call("", "GET", target, Bytes::new()).await.map_err(|_| Unavailable)?;
+    // These headers prevent the browser from running a stored HTML file under the dashboard's
+    // origin.
+    let inert = [
+        (header::CONTENT_TYPE, "application/octet-stream"),
+        (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
+    ];
+    Ok((StatusCode::from_u16(reply.status).map_err(|_| Unavailable)?, inert, reply.body)
+        .into_response())
+}

@@ -1,0 +1,160 @@
+//! Manages the chunk directories and the threads that perform their disk I/O.
+//!
+//! A master deletes any chunks that it does not recognize. To prevent data loss, each directory is
+//! stamped with its cluster id, and a node refuses to use a directory that belongs to another
+//! cluster.
+
+use std::fs::{self, DirBuilder, File};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use quorate_files::{DiskJob, Input};
+use quorate_runtime::config::ConfigError;
+use quorate_runtime::disk::{DataDir, write_atomically};
+use serde::{Deserialize, Serialize};
+use tokio::sync::Semaphore;
+use tokio::task::{spawn_blocking, spawn_local};
+
+use super::config::{Config, home};
+use super::hub::Hub;
+use super::volume::ChunkFiles;
+
+/// The maximum number of reader threads per disk. Writers have a separate limit of the same size,
+/// so reads never have to queue behind syncs.
+const THREADS_MAX: usize = 4;
+const STAMP_FILE: &str = "identity.json";
+const FORMAT: u32 = 1;
+
+pub(super) struct Disks(Vec<Arc<Disk>>);
+
+struct Disk {
+    path: PathBuf,
+    /// The service's directory. It keeps its original stamp even after `quorate recover` gives the
+    /// cluster a new id.
+    home: PathBuf,
+    stamp: Stamp,
+    /// The handle that holds the directory's lock, or `None` until the directory has been claimed.
+    lock: Mutex<Option<File>>,
+    readers: Semaphore,
+    writers: Semaphore,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+struct Stamp {
+    format: u32,
+    cluster: u64,
+}
+
+impl Disks {
+    /// Checks the configured disks without writing to them. A broken disk is tolerated, but a disk
+    /// that belongs to another cluster prevents the node from starting.
+    pub(super) fn new(config: &Config, data_dir: &DataDir) -> Result<Self, ConfigError> {
+        let home = home(data_dir.path());
+        let earlier = Stamp::read(&home).ok().filter(|_| data_dir.was_recovered());
+        let cluster = earlier.map_or(data_dir.identity().cluster.0, |stamp| stamp.cluster);
+        let stamp = Stamp { format: FORMAT, cluster };
+        let disks = config.chunk_directories(data_dir.path()).into_iter().map(|path| {
+            if let Ok(found) = Stamp::read(&path) {
+                stamp.admit(found, &path).map_err(ConfigError::Invalid)?;
+            }
+            let [readers, writers] = [THREADS_MAX; 2].map(Semaphore::new);
+            let (home, lock) = (home.clone(), Mutex::default());
+            Ok(Arc::new(Disk { path, home, stamp, lock, readers, writers }))
+        });
+        disks.collect::<Result<_, _>>().map(Self)
+    }
+
+    pub(super) fn count(&self) -> usize {
+        self.0.len()
+    }
+
+    pub(super) fn were_used(&self) -> bool {
+        self.0.first().is_some_and(|disk| disk.home.exists())
+    }
+
+    pub(super) fn submit(&self, job: DiskJob, hub: Rc<Hub>) {
+        let disk = self.0[job.disk()].clone();
+        spawn_local(async move {
+            let _thread = if job.is_read() { &disk.readers } else { &disk.writers }.acquire().await;
+            let (disk, buffers) = (disk.clone(), hub.buffers.clone());
+            let work = move || job.run(&mut ChunkFiles::new(disk.claim(), &buffers));
+            hub.input(Input::Disk(
+                spawn_blocking(work).await.expect("disk jobs return their errors"),
+            ));
+        });
+    }
+}
+
+impl Disk {
+    /// Creates, locks and stamps the directory, unless it has already been claimed.
+    fn claim(&self) -> io::Result<&Path> {
+        let mut lock = self.lock.lock().unwrap_or_else(PoisonError::into_inner);
+        if lock.is_none() {
+            let directory = create_durably(&self.path)?;
+            directory.try_lock().map_err(|error| {
+                io::Error::other(format!(
+                    "{} is in use by another node: {error}",
+                    self.path.display()
+                ))
+            })?;
+            match Stamp::read(&self.path) {
+                Err(error) if error.kind() == ErrorKind::NotFound => {
+                    self.stamp.write(&self.path)?
+                }
+                found => self.stamp.admit(found?, &self.path).map_err(io::Error::other)?,
+            }
+            self.stamp_home()?;
+            *lock = Some(directory);
+        }
+        Ok(&self.path)
+    }
+
+    fn stamp_home(&self) -> io::Result<()> {
+        static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
+        let _turn = ONE_AT_A_TIME.lock();
+        if Stamp::read(&self.home).ok() == Some(self.stamp) {
+            return Ok(());
+        }
+        create_durably(&self.home).and_then(|_| self.stamp.write(&self.home))
+    }
+}
+
+/// Opens a directory, creating it and its parents if they are missing. New directories are
+/// accessible only to the current user.
+fn create_durably(path: &Path) -> io::Result<File> {
+    let path = std::path::absolute(path)?;
+    let missing = path.ancestors().take_while(|directory| !directory.exists()).count();
+    DirBuilder::new().recursive(true).mode(0o700).create(&path)?;
+    path.ancestors().skip(1).take(missing).try_for_each(|parent| File::open(parent)?.sync_all())?;
+    File::open(path)
+}
+
+impl Stamp {
+    fn read(directory: &Path) -> io::Result<Self> {
+        let path = directory.join(STAMP_FILE);
+        serde_json::from_slice(&fs::read(&path)?)
+            .map_err(|error| io::Error::other(format!("{}: {error}", path.display())))
+    }
+
+    fn write(self, directory: &Path) -> io::Result<()> {
+        write_atomically(&directory.join(STAMP_FILE), &serde_json::to_vec(&self)?)
+    }
+
+    fn admit(self, found: Self, directory: &Path) -> Result<(), String> {
+        let (Self { format, cluster }, directory) = (found, directory.display());
+        if format != self.format {
+            Err(format!(
+                "{directory} has format {format}, and this build reads {FORMAT}: use a newer build"
+            ))
+        } else if cluster != self.cluster {
+            Err(format!(
+                "{directory} holds the chunks of another cluster ({cluster:x}), which this one would delete: move it away, or change `directories` in `[files]`"
+            ))
+        } else {
+            Ok(())
+        }
+    }
+}

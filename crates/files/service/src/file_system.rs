@@ -1,0 +1,68 @@
+//! Gives other threads access to the file system. They can make WebHDFS requests within the
+//! process, or obtain a grant that gives a child process access.
+
+use std::io;
+use std::pin::Pin;
+
+use bytes::Bytes;
+use hyper::Request;
+use quorate_webhdfs::{FileAccess, Grant};
+use tokio::sync::{mpsc, oneshot};
+
+/// The capacity of the request queue. Callers wait while it is full.
+const ORDERS_MAX: usize = 256;
+
+/// A handle to this node's file service. It can be used from any thread.
+#[derive(Clone)]
+pub(crate) struct FileSystem(mpsc::Sender<FileOrder>);
+
+/// A WebHDFS reply. A 2xx status means success, 4xx means that the request was refused, and 5xx
+/// means that the outcome is unknown.
+pub(crate) struct FileReply {
+    pub(crate) status: u16,
+    pub(crate) body: Bytes,
+}
+
+/// A request to the file service. An empty `user` means the superuser.
+pub(crate) enum FileOrder {
+    Call { user: String, request: Box<Request<Bytes>>, answer: Answer<FileReply> },
+    Grant { user: String, answer: Answer<Grant> },
+}
+
+type Answer<T> = oneshot::Sender<io::Result<T>>;
+
+impl FileSystem {
+    pub(super) fn new() -> (Self, mpsc::Receiver<FileOrder>) {
+        let (sender, orders) = mpsc::channel(ORDERS_MAX);
+        (Self(sender), orders)
+    }
+
+    /// Makes a request as `user`, or as the superuser if `user` is empty. `target` is the encoded
+    /// path and query. The reply is never a redirect. If this method returns an error, the request
+    /// may or may not have taken effect.
+    pub(crate) async fn call(
+        &self,
+        user: &str,
+        method: &str,
+        target: &str,
+        body: Bytes,
+    ) -> io::Result<FileReply> {
+        let request = Request::builder().method(method).uri(target).body(body);
+        let request = Box::new(request.map_err(io::Error::other)?);
+        self.order(|answer| FileOrder::Call { user: user.into(), request, answer }).await
+    }
+
+    async fn order<T>(&self, order: impl FnOnce(Answer<T>) -> FileOrder) -> io::Result<T> {
+        let (answer, answered) = oneshot::channel();
+        // If the service has stopped, the request is dropped, which closes its reply channel.
+        _ = self.0.send(order(answer)).await;
+        answered.await.map_err(|_| io::Error::other("the file service has stopped on this node"))?
+    }
+}
+
+impl FileAccess for FileSystem {
+    fn grant(&self, user: &str) -> Pin<Box<dyn Future<Output = io::Result<Grant>> + '_>> {
+        let user = user.into();
+        Box::pin(self.order(|answer| FileOrder::Grant { user, answer }))
+    }
+}

@@ -1,0 +1,149 @@
+//! Connects the master to the data thread. Requests and replies are exchanged in batches, one per
+//! event loop iteration.
+
+use std::cell::Cell;
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_contracts::{GroupId, NodeId, Time};
+use quorate_files::{Master, Reply, Request};
+use quorate_node::ClientAdapter;
+use quorate_raft::Replica;
+use quorate_roster::Roster;
+use quorate_runtime::address::reachable;
+use quorate_runtime::event_loop::RequestQueue;
+use quorate_runtime::groups::{Inbox, Incoming, Inspect};
+use quorate_runtime::membership::RemovalGuard;
+use quorate_runtime::query::{PendingQuery, Query};
+use quorate_runtime::service::StartContext;
+use quorate_runtime::status::{GroupStatus, NodeStatus};
+use tokio::sync::mpsc;
+
+use super::hub::{Command, Shared};
+use super::status::{State, Status};
+use crate::file_system::FileSystem;
+
+pub(super) const GROUP: GroupId = GroupId(5);
+
+/// The dashboard's request for a handle to the file system.
+pub(super) struct Visit(pub(super) mpsc::Sender<FileSystem>);
+
+/// Asks the master whether removing these members would lose data.
+struct Removal(Vec<NodeId>);
+
+const UNDRAINED: &str =
+    "the member holds the only replica of some chunks; run `quorate fs drain ID` first";
+
+/// Refuses to remove a running member that holds the only replica of a chunk.
+pub(super) fn removal_guard(inbox: Inbox) -> RemovalGuard {
+    Box::new(move |removed| {
+        let (pending, answer) = PendingQuery::at(Query::own(Removal(removed)));
+        inbox.push(Incoming::Query(GROUP, pending));
+        Box::pin(async { answer.await.is_ok_and(|loses| loses == true).then_some(UNDRAINED) })
+    })
+}
+
+pub(super) struct MasterFront {
+    queue: RequestQueue<Vec<Request>>,
+    replies: Vec<Reply>,
+    shared: Arc<Shared>,
+    file_system: FileSystem,
+    is_on: bool,
+    address: String,
+    /// A cached reading of the group's clock, which is at most one second old.
+    now: Cell<Time>,
+}
+
+impl MasterFront {
+    pub(super) fn start(
+        node: &StartContext<'_>,
+        config: &crate::Config,
+        shared: Arc<Shared>,
+        mut requests: mpsc::UnboundedReceiver<Vec<Request>>,
+        file_system: FileSystem,
+    ) -> Self {
+        let queue = node.inbox.requests(GROUP);
+        let entrance = queue.clone();
+        tokio::task::spawn_local(async move {
+            while let Some(batch) = requests.recv().await {
+                entrance.push(batch);
+            }
+        });
+        let address = config.listen.zip(node.config.own_address());
+        let address = address.map(|(listen, own)| reachable(&listen.to_string(), &own.member));
+        Self {
+            queue,
+            replies: Vec::new(),
+            shared,
+            file_system,
+            is_on: config.is_on(),
+            address: address.unwrap_or_default(),
+            now: Cell::new(Time::ZERO),
+        }
+    }
+}
+
+impl ClientAdapter<Master> for MasterFront {
+    fn requests(&mut self, requests: &mut Vec<Request>) {
+        requests.extend(self.queue.take().into_iter().flatten());
+    }
+
+    fn reply(&mut self, reply: Reply) {
+        self.replies.push(reply);
+    }
+
+    fn flush(&mut self) {
+        if !self.replies.is_empty() {
+            self.shared.order(Command::Replies(std::mem::take(&mut self.replies)));
+        }
+    }
+
+    fn facts(&self, replica: &Replica<Master>, uptime: Duration) -> Option<Request> {
+        self.now.set(Time::ZERO + uptime);
+        self.shared.activity().leader = replica.raft().leader();
+        if replica.machine().is_used() {
+            self.shared.needed.notify_one();
+        }
+        None
+    }
+
+    fn members(&mut self, roster: &Roster) {
+        let addresses = roster.members.iter().map(|(id, member)| (*id, member.address.clone()));
+        self.shared.order(Command::Members(addresses.collect()));
+    }
+
+    fn is_busy(&self, _: &Replica<Master>) -> bool {
+        self.shared.activity().connections > 0
+    }
+}
+
+impl Inspect<Master> for MasterFront {
+    fn report(&self, replica: &Replica<Master>, node: &mut NodeStatus) {
+        let machine = replica.machine();
+        let state = match () {
+            () if self.shared.has_failed() => State::Failed,
+            () if !self.is_on => State::Off,
+            () if machine.is_used() => State::Serving,
+            () => State::Unused,
+        };
+        let mut status = Status { state, address: self.address.clone(), ..Status::default() };
+        if machine.is_used() {
+            let health = replica.service().health(self.now.get(), machine);
+            status.count(node.id, machine.namespace().usage(), &health);
+            node.groups.push(GroupStatus::new("files", &replica.status()));
+        }
+        node.services.set(status);
+    }
+
+    fn look(&mut self, replica: &Replica<Master>, pending: PendingQuery) {
+        let Query::Own(own) = &pending.look else { return };
+        if let Some(Removal(removed)) = own.downcast_ref() {
+            let loses = replica.service().would_lose_data(replica.machine(), removed);
+            pending.answer(Some(loses.into()));
+        } else if let Some(Visit(visitor)) = own.downcast_ref()
+            && replica.machine().is_used()
+        {
+            _ = visitor.try_send(self.file_system.clone());
+        }
+    }
+}

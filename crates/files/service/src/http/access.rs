@@ -1,0 +1,178 @@
+//! Authenticates requests by token or client certificate. If authentication is off, the server trusts `user.name`, as
+//! HDFS does, and accepts only local clients.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, HashMap};
+
+use hyper::Method;
+use hyper::http::request::Parts;
+use quorate_namespace::Caller;
+use quorate_runtime::config::{ConfigError, Role, Tokens};
+use quorate_runtime::net::http::{cross_origin_error, cross_site_error, token_of};
+use quorate_runtime::tls::ClientCertificate;
+use quorate_webhdfs::{ANONYMOUS, Request};
+
+use crate::config::Config;
+
+/// The owner of files that the node's own services create.
+const SYSTEM_USER: &str = "quorate";
+
+pub(crate) struct Access {
+    tokens: Option<Tokens>,
+    authenticates: bool,
+    allows_anonymous: bool,
+    superusers: Vec<String>,
+    groups_by_user: BTreeMap<String, Vec<String>>,
+    /// The host names that a browser may use to reach this machine.
+    host_names: Vec<String>,
+    /// Maps the tokens granted to child processes to their user names.
+    pub(super) grants: RefCell<HashMap<String, String>>,
+}
+
+/// Information about the client at the other end of a connection.
+#[derive(Default)]
+pub(super) struct Peer {
+    pub(super) is_loopback: bool,
+    pub(super) needs_grant: bool,
+    /// The common name in the client's certificate.
+    pub(super) certified: Option<String>,
+}
+
+impl Access {
+    pub(crate) fn new(config: &Config, host_names: &[String]) -> Result<Self, ConfigError> {
+        let mut groups_by_user = BTreeMap::<String, Vec<String>>::new();
+        for (group, users) in &config.groups {
+            for user in users {
+                groups_by_user.entry(user.clone()).or_default().push(group.clone());
+            }
+        }
+        let certifies =
+            config.tls.iter().any(|tls| tls.client_certificate != ClientCertificate::None);
+        let own_name = rustix::system::uname().nodename().to_string_lossy().into_owned();
+        Ok(Self {
+            tokens: config.tokens.as_deref().map(Tokens::open).transpose()?,
+            authenticates: certifies || config.tokens.is_some(),
+            allows_anonymous: config.allow_anonymous,
+            superusers: config.superusers.clone(),
+            groups_by_user,
+            host_names: [host_names, &[own_name]].concat(),
+            grants: RefCell::default(),
+        })
+    }
+
+    /// Returns the user on whose behalf a request is made, or the reason for refusing the request.
+    pub(super) fn identify(
+        &self,
+        peer: &Peer,
+        head: &Parts,
+        request: &Request,
+    ) -> Result<Caller, &'static str> {
+        // If access is restricted only by the client's address, also guard against DNS rebinding,
+        // which would bypass that restriction.
+        let guard = if self.authenticates || self.allows_anonymous {
+            cross_origin_error
+        } else {
+            cross_site_error
+        };
+        guard(&head.headers, &self.host_names).map_or(Ok(()), Err)?;
+        let token = request.token().map(str::to_owned).or_else(|| token_of(&head.headers));
+        if let Some(caller) = self.authenticate(peer, token, &head.method)? {
+            return match request.doas() {
+                Some(other) if caller.superuser => Ok(self.caller(other)),
+                Some(other) if other != caller.user => Err("only a superuser may use `doas`"),
+                _ => Ok(caller),
+            };
+        }
+        match (self.authenticates, self.allows_anonymous) {
+            (true, true) => Ok(self.caller(ANONYMOUS)),
+            (true, false) => Err(
+                "a token or a client certificate is required; pass a token as `delegation` or as a bearer token",
+            ),
+            (false, false) if !peer.is_loopback => Err(
+                "only this machine may connect until `[files]` has `tokens`, client certificates or `allow_anonymous`",
+            ),
+            (false, _) => Ok(self.caller(request.doas().or(request.user()).unwrap_or(ANONYMOUS))),
+        }
+    }
+
+    fn authenticate(
+        &self,
+        peer: &Peer,
+        token: Option<String>,
+        method: &Method,
+    ) -> Result<Option<Caller>, &'static str> {
+        const INVALID: &str = "the token is unknown or has been revoked";
+        if peer.needs_grant {
+            let grants = self.grants.borrow();
+            let user = token.and_then(|token| grants.get(&token)).ok_or(INVALID)?;
+            return Ok(Some(self.trusted(user)));
+        }
+        let Some((tokens, token)) = self.tokens.as_ref().zip(token) else {
+            return Ok(peer.certified.as_ref().map(|name| self.caller(name)));
+        };
+        let owner = tokens.owner(&token).ok_or(INVALID)?;
+        if owner.role == Role::Viewer && method != Method::GET {
+            return Err("a token with the role `viewer` can only read");
+        }
+        Ok(Some(self.caller(&owner.name)))
+    }
+
+    /// Returns the caller identity for a user name supplied by another service on this node. An
+    /// empty name means the superuser.
+    pub(super) fn trusted(&self, user: &str) -> Caller {
+        if user.is_empty() { Caller::superuser(SYSTEM_USER) } else { self.caller(user) }
+    }
+
+    fn caller(&self, user: &str) -> Caller {
+        let is_open = !self.authenticates && self.superusers.is_empty();
+        Caller {
+            user: user.to_owned(),
+            groups: self.groups_by_user.get(user).cloned().unwrap_or_default(),
+            superuser: is_open || self.superusers.iter().any(|name| name == user),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const CERTIFICATES: &str = "superusers = ['root']\ntls = { certificate = 'c', key = 'k', client_certificate = 'want' }";
+
+    fn identify(config: &str, peer: &Peer, query: &str) -> String {
+        let access = Access::new(&toml::from_str(config).unwrap(), &[]).unwrap();
+        access.grants.borrow_mut().insert("granted".into(), "task".into());
+        let (head, ()) = hyper::Request::new(()).into_parts();
+        let target = format!("/webhdfs/v1/?op=LISTSTATUS&{query}");
+        match access.identify(peer, &head, &Request::parse("GET", &target)) {
+            Ok(Caller { user, superuser: true, .. }) => format!("superuser {user}"),
+            Ok(caller) => caller.user,
+            Err(_) => "refused".into(),
+        }
+    }
+
+    #[test]
+    fn a_claimed_name_counts_only_without_authentication() {
+        let (remote, local) = (Peer::default(), Peer { is_loopback: true, ..Peer::default() });
+        let [ann, root] =
+            ["ann", "root"].map(|name| Peer { certified: Some(name.into()), ..Peer::default() });
+        let task = Peer { is_loopback: true, needs_grant: true, certified: None };
+        let mixed = format!("allow_anonymous = true\n{CERTIFICATES}");
+        for (config, peer, query, expected) in [
+            ("", &local, "user.name=ann", "superuser ann"),
+            ("", &remote, "user.name=ann&delegation=any", "refused"),
+            ("allow_anonymous = true", &remote, "", "superuser dr.who"),
+            ("superusers = ['root']", &local, "user.name=ann", "ann"),
+            (CERTIFICATES, &local, "user.name=root", "refused"),
+            (CERTIFICATES, &ann, "user.name=root", "ann"),
+            (CERTIFICATES, &ann, "doas=root", "refused"),
+            (CERTIFICATES, &root, "doas=ann", "ann"),
+            (&mixed, &remote, "user.name=root&doas=root", "dr.who"),
+            (CERTIFICATES, &task, "delegation=granted", "task"),
+            (CERTIFICATES, &remote, "delegation=granted", "refused"),
+            ("", &task, "user.name=ann", "refused"),
+        ] {
+            assert_eq!(identify(config, peer, query), expected, "{config}: {query}");
+        }
+    }
+}

@@ -1,0 +1,96 @@
+//! The state shared by all request handlers, and the methods that they use to call the master.
+
+use std::rc::Rc;
+
+use quorate_files::{Error, Health, Replicas, Reply, Request};
+use quorate_namespace::{Answer, ChunkId, Edit, Outcome, Query};
+use quorate_webhdfs::{Response, Settings};
+use tokio::sync::Semaphore;
+
+use super::access::Access;
+use crate::config::Config;
+use crate::hub::Hub;
+
+/// The memory budget for request bodies that are still being received.
+const RECEIVING_BYTES_MAX: usize = 512 << 20;
+
+/// A handler's result. The error value is the HTTP response to send.
+pub(super) type Handled<T> = Result<T, Response>;
+
+pub(crate) struct Api {
+    pub(super) hub: Rc<Hub>,
+    pub(super) access: Access,
+    pub(super) settings: Settings,
+    pub(super) connections_max: usize,
+    /// The memory budget for request bodies, with one permit per byte.
+    pub(super) receiving: Semaphore,
+}
+
+impl Api {
+    pub(crate) fn new(hub: Rc<Hub>, access: Access, config: &Config) -> Rc<Self> {
+        let (settings, connections_max) = (config.settings(), config.connections_max);
+        let receiving = Semaphore::new(RECEIVING_BYTES_MAX);
+        Rc::new(Self { hub, access, settings, connections_max, receiving })
+    }
+
+    pub(super) async fn query(
+        &self,
+        query: Query,
+    ) -> Handled<Result<Answer, quorate_namespace::Error>> {
+        match self.hub.ask(|ticket| Request::Query(ticket, query)).await {
+            Reply::Answered(_, answer) => Ok(answer),
+            other => Err(failure(other)),
+        }
+    }
+
+    /// Runs the query in `next`, if there is one, and replaces it with the query for the following
+    /// page.
+    pub(super) async fn next_page(&self, next: &mut Option<Query>) -> Handled<Option<Answer>> {
+        let Some(query) = next.take() else { return Ok(None) };
+        let answer = self.query(query.clone()).await??;
+        *next = query.next_page(&answer);
+        Ok(Some(answer))
+    }
+
+    pub(super) async fn edit(&self, edit: Edit) -> Handled<Outcome> {
+        match self.hub.ask(|ticket| Request::Change(ticket, edit.into())).await {
+            Reply::Changed(_, outcome) => Ok(outcome),
+            other => Err(failure(other)),
+        }
+    }
+
+    pub(super) async fn locate(&self, chunks: Vec<ChunkId>) -> Handled<Vec<Replicas>> {
+        match self.hub.ask(|ticket| Request::Locate(ticket, chunks)).await {
+            Reply::Located(_, replicas) => Ok(replicas),
+            other => Err(failure(other)),
+        }
+    }
+
+    pub(super) async fn health(&self) -> Handled<Health> {
+        match self.hub.ask(Request::Health).await {
+            Reply::Health(_, health) => Ok(health),
+            other => Err(failure(other)),
+        }
+    }
+}
+
+/// Converts an unexpected reply from the master into an error response.
+pub(super) fn failure(reply: Reply) -> Response {
+    let Reply::Failed(_, error) = reply else {
+        unreachable!("a reply of the wrong kind: {reply:?}")
+    };
+    explain(error)
+}
+
+/// Converts an error into a response. Status 503 makes clients retry, possibly on another node,
+/// whereas status 403 makes them give up.
+pub(super) fn explain(error: Error) -> Response {
+    match error {
+        Error::Unknown | Error::NoLeader | Error::Busy | Error::Interrupted => {
+            Response::unavailable(&error.to_string())
+        }
+        Error::TooLarge | Error::TooFewServers { .. } | Error::NoSpace | Error::Unreadable(_) => {
+            Response::refused(&error.to_string())
+        }
+    }
+}

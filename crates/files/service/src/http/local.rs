@@ -1,0 +1,87 @@
+//! Handles file system requests from the node's other services (see `file_system`).
+
+use std::future::poll_fn;
+use std::io;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::pin::Pin;
+use std::rc::Rc;
+
+use bytes::Bytes;
+use http_body::Body;
+use quorate_runtime::os::{random_u64, unix_ms};
+use quorate_webhdfs::{Context, Grant, Request};
+use tokio::net::TcpListener;
+use tokio::sync::{mpsc, oneshot};
+use tokio::task::spawn_local;
+
+use super::api::Api;
+use super::connections::{Port, accept};
+use super::content::whole;
+use super::routing::carry_out;
+use super::upload::Source;
+use crate::file_system::{FileOrder, FileReply};
+
+const REPLY_BYTES_MAX: usize = 64 << 20;
+
+pub(crate) async fn serve_services(
+    api: Rc<Api>,
+    mut first: Option<FileOrder>,
+    mut orders: mpsc::Receiver<FileOrder>,
+) {
+    let mut private_port = None;
+    while let Some(order) = if first.is_some() { first.take() } else { orders.recv().await } {
+        let api = api.clone();
+        match order {
+            FileOrder::Call { user, request, answer } => {
+                spawn_local(async move { _ = answer.send(call(&api, &user, *request).await) });
+            }
+            FileOrder::Grant { user, answer } => {
+                _ = answer.send(grant(api, user, &mut private_port).await)
+            }
+        }
+    }
+}
+
+async fn call(api: &Rc<Api>, user: &str, request: hyper::Request<Bytes>) -> io::Result<FileReply> {
+    let target = format!("{}&data=true", request.uri());
+    let operation = Request::parse(request.method().as_str(), &target).operation(Context {
+        caller: api.access.trusted(user),
+        unix_ms: unix_ms().cast_signed(),
+        tls: false,
+        host: "localhost",
+        settings: &api.settings,
+    });
+    let mut source = Source { ready: request.into_body(), rest: None };
+    let reply = carry_out(api, operation, &mut source, b"").await;
+    let (head, mut content) = reply.unwrap_or_else(|refusal| whole(refusal, b"")).into_parts();
+    let mut body = Vec::new();
+    while let Some(frame) = poll_fn(|context| Pin::new(&mut content).poll_frame(context)).await {
+        body.extend_from_slice(&frame?.into_data().unwrap_or_default());
+        if body.len() > REPLY_BYTES_MAX {
+            return Err(io::Error::other("the reply exceeds 64 MiB; read the file in parts"));
+        }
+    }
+    Ok(FileReply { status: head.status.as_u16(), body: body.into() })
+}
+
+/// Creates a grant. The private port is opened when the first grant is created.
+async fn grant(api: Rc<Api>, user: String, port: &mut Option<SocketAddr>) -> io::Result<Grant> {
+    let address = match *port {
+        Some(address) => address,
+        None => {
+            let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
+            let address = listener.local_addr()?;
+            spawn_local(accept(api.clone(), listener, Port { tls: None, needs_grant: true }));
+            *port.insert(address)
+        }
+    };
+    let token = format!("{:016x}{:016x}", random_u64()?, random_u64()?);
+    let (revoke, revoked) = oneshot::channel::<()>();
+    let grant = Grant { address, token: token.clone(), guard: Box::new(revoke) };
+    api.access.grants.borrow_mut().insert(token.clone(), user);
+    spawn_local(async move {
+        _ = revoked.await;
+        api.access.grants.borrow_mut().remove(&token);
+    });
+    Ok(grant)
+}

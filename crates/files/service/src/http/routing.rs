@@ -1,0 +1,41 @@
+//! Dispatches and executes WebHDFS operations.
+
+use std::rc::Rc;
+
+use quorate_webhdfs::Operation;
+
+use super::api::{Api, Handled};
+use super::content::{Reply, whole};
+use super::upload::{self, Source};
+use super::{download, reports};
+
+/// Executes a WebHDFS operation. Rare and long-running operations are boxed, so that the future for
+/// a metadata request stays small.
+pub(super) async fn carry_out(
+    api: &Rc<Api>,
+    operation: Operation,
+    body: &mut Source,
+    user_agent: &[u8],
+) -> Handled<Reply> {
+    api.hub.shared.activity().requests += 1;
+    let response = match operation {
+        Operation::Respond(response) => response,
+        Operation::Query(query, form) => form.reply(api.query(query).await?),
+        Operation::Edit(edit, form) => form.reply(api.edit(edit).await?),
+        Operation::Upload(edit, form) => {
+            form.reply(Box::pin(upload::stream(api, edit, body)).await?)
+        }
+        Operation::Record(edit, form) => {
+            form.reply(Box::pin(upload::record(api, edit, body)).await?)
+        }
+        Operation::List(query) => return Box::pin(download::list(api, query, user_agent)).await,
+        Operation::Open(query) => return Box::pin(download::open(api, query)).await,
+        Operation::Checksum(query) => Box::pin(download::checksum(api, query)).await?,
+        Operation::Locations(query, form) => Box::pin(reports::locations(api, query, form)).await?,
+        Operation::Health => Box::pin(reports::health(api)).await?,
+        Operation::Capacity => reports::capacity(api).await?,
+        Operation::Fsck(query) => Box::pin(reports::fsck(api, query)).await?,
+        Operation::Drain { node, cancel } => reports::drain(api, node, cancel).await?,
+    };
+    Ok(whole(response, user_agent))
+}

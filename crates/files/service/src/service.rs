@@ -1,0 +1,140 @@
+//! Plugs the file system into the node as a service.
+//!
+//! Every node hosts the master's group, which hibernates until it is used. This allows the service
+//! to be enabled on only some of the members. Backups omit the group, because the namespace is
+//! useless without its chunks.
+
+use std::net::TcpListener;
+use std::path::Path;
+use std::sync::Arc;
+
+use quorate_admin::{Page, Web};
+use quorate_files::Master;
+use quorate_node::ClientAdapter;
+use quorate_runtime::catalog::Descriptor;
+use quorate_runtime::config::{ConfigError, NodeConfig};
+use quorate_runtime::error::ServeError;
+use quorate_runtime::groups::first_request;
+use quorate_runtime::members::Lane;
+use quorate_runtime::net::{listen, listen_unencrypted};
+use quorate_runtime::os::random_u64;
+use quorate_runtime::service::{
+    LocalFuture, NodeService, OpenContext, Running, Start, StartContext,
+};
+use quorate_runtime::status::{Metrics, NodeStatus};
+use quorate_runtime::tls::{ClientTls, Reloadable};
+use quorate_webhdfs::FileAccess;
+use rustls::ServerConfig;
+use tokio::sync::mpsc;
+
+use super::disks::Disks;
+use super::front::{GROUP, MasterFront, removal_guard};
+use super::http::Access;
+use super::hub::{Command, Shared};
+use super::thread::{Setup, start_on_first_use};
+use crate::file_system::FileSystem;
+use crate::{Config, Status};
+
+const LANE: Lane = Lane(2);
+const CLIENTS: &str = "WebHDFS clients";
+const TLS_LABEL: &str = "files_tls";
+
+/// The fixed facts about the service.
+pub const DESCRIPTOR: Descriptor = Descriptor {
+    recovery_entry: |group, node| (group == GROUP).then(|| quorate_files::recovery_entry(node)),
+    ..Descriptor::new::<Status>("files")
+};
+
+/// What the service adds to the admin port.
+pub const WEB: Web = Web {
+    dashboard_routes: crate::dashboard::routes,
+    ..Web::new(Page {
+        name: "files",
+        title: "Files",
+        html: include_str!("dashboard/files.html"),
+        script: include_str!("dashboard/files.js"),
+    })
+};
+
+impl NodeService for Config {
+    fn open(&self, node: &mut OpenContext<'_>) -> Result<Option<Start>, ServeError> {
+        let config = self.clone();
+        let tls = config.tls.as_ref().map(|tls| node.loader.acceptor(TLS_LABEL, tls, |_| {}));
+        let tls = tls.transpose().map_err(ConfigError::from)?;
+        let is_exposed = tls.is_none() && (config.allow_anonymous || config.tokens.is_some());
+        let listener = match config.listen {
+            Some(address) if is_exposed => Some(listen_unencrypted(address, CLIENTS)?.into_std()?),
+            Some(address) => Some(listen(address, CLIENTS)?.into_std()?),
+            None => None,
+        };
+        Ok(Some(Box::new(move |node| start(node, &config, listener, tls))))
+    }
+
+    fn check(&self, _: &NodeConfig) -> Result<(), ConfigError> {
+        Self::check(self)
+    }
+
+    fn resolve(&mut self, directory: &Path) {
+        Self::resolve(self, directory);
+    }
+
+    fn tls(&self) -> Option<(&'static str, &ClientTls)> {
+        Some((TLS_LABEL, self.tls.as_ref()?))
+    }
+}
+
+fn start(
+    node: &mut StartContext<'_>,
+    config: &Config,
+    listener: Option<TcpListener>,
+    tls: Option<Reloadable<ServerConfig>>,
+) -> Result<Box<dyn Running>, ServeError> {
+    let (shared, orders) = Shared::new();
+    let (file_system, calls) = FileSystem::new();
+    let (to_master, requests) = mpsc::unbounded_channel();
+    if config.is_on() {
+        node.exports.insert::<Arc<dyn FileAccess>>(Arc::new(file_system.clone()));
+    }
+
+    let mut front = MasterFront::start(node, config, shared.clone(), requests, file_system);
+    front.members(node.roster);
+    let master = Master::new(node.node(), config.core(), first_request()?);
+    node.groups.host((GROUP, Some("files")), (Default::default(), master), front)?;
+    node.membership.add_guard(removal_guard(node.inbox.clone()));
+
+    let for_lane = shared.clone();
+    let connector = node.open_lane(LANE, move |member, channel| {
+        for_lane.order(Command::Connection(member, Box::new(channel)));
+        for_lane.needed.notify_one();
+    });
+    tokio::task::spawn_local(start_on_first_use(Setup {
+        config: config.clone(),
+        access: Access::new(config, &node.config.admin_names)?,
+        disks: Disks::new(config, node.data_dir)?,
+        connector,
+        seed: random_u64()?,
+        shared: shared.clone(),
+        listener,
+        tls,
+        orders,
+        calls,
+        to_master,
+    }));
+    Ok(Box::new(Open(shared)))
+}
+
+struct Open(Arc<Shared>);
+
+impl Running for Open {
+    fn close(&self) {
+        self.0.closing.send_replace(true);
+    }
+
+    fn add_metrics<'a>(
+        &'a self,
+        node: &'a NodeStatus,
+        metrics: &'a mut Metrics,
+    ) -> LocalFuture<'a, ()> {
+        Box::pin(async { node.services.get::<Status>().add_metrics(&self.0.activity(), metrics) })
+    }
+}

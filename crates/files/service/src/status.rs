@@ -1,0 +1,131 @@
+//! The `files` section of `/status`, and the file system's metrics.
+
+use quorate_contracts::NodeId;
+use quorate_files::{Counters, Health, Liveness};
+use quorate_namespace::Usage;
+use quorate_runtime::status::{Metrics, ServiceStatus};
+use serde::{Deserialize, Serialize};
+
+/// The state of the file service on a node.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum State {
+    /// The node serves no clients and stores no chunks.
+    #[default]
+    Off,
+    /// No client has used the file system yet.
+    Unused,
+    /// The service is running normally.
+    Serving,
+    /// The data thread has exited. The reason is in the node's log.
+    Failed,
+}
+
+/// The file system's status, as seen by this node's master.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Status {
+    /// The state of the file service on this node.
+    pub state: State,
+    /// The address that WebHDFS clients connect to, if there is one.
+    pub address: String,
+    /// The number of files, excluding those in snapshots and in the trash.
+    pub files: u64,
+    /// The number of directories, including the root. It is 0 while the file system is unused.
+    pub directories: u64,
+    /// The sum of the files' lengths.
+    pub bytes: u64,
+    /// The number of chunks that contain data.
+    pub chunks: u64,
+    /// The number of chunks that have too few replicas.
+    pub under_replicated: u64,
+    /// The number of chunks that have no intact replica.
+    pub missing: u64,
+    /// The number of bytes that must still be copied to repair chunks.
+    pub repair_bytes: u64,
+    /// The number of known chunkservers.
+    pub chunkservers: u64,
+    /// The number of chunkservers that are sending heartbeats.
+    pub live_chunkservers: u64,
+    /// The number of chunk replicas on this node.
+    pub replicas: u64,
+    /// Free space on this node's working disks.
+    pub free_bytes: u64,
+    /// The number of disks on this node that have no space for new chunks.
+    pub full_disks: u64,
+    /// The number of disks on this node that are out of service.
+    pub failed_disks: u64,
+}
+
+/// Status information that the control thread and the data thread exchange.
+#[derive(Default)]
+pub struct Activity {
+    pub(super) leader: Option<NodeId>,
+    pub(super) connections: usize,
+    pub(super) requests: u64,
+    pub(super) counters: Counters,
+}
+
+impl Status {
+    pub(super) fn count(&mut self, node: u64, usage: Usage, health: &Health) {
+        (self.files, self.directories, self.bytes) = (usage.files, usage.directories, usage.length);
+        let census = health.census;
+        (self.chunks, self.repair_bytes) = (census.chunks, census.repair_bytes);
+        (self.under_replicated, self.missing) = (census.under_replicated, census.missing);
+        self.chunkservers = health.servers.len() as u64;
+        let live = health.servers.iter().filter(|server| server.liveness == Liveness::Live);
+        self.live_chunkservers = live.count() as u64;
+        let Some(own) = health.servers.iter().find(|server| server.node.0 == node) else { return };
+        self.replicas = own.chunks;
+        for disk in &own.disks {
+            self.free_bytes += if disk.failed { 0 } else { disk.free };
+            self.full_disks += u64::from(disk.full && !disk.failed);
+            self.failed_disks += u64::from(disk.failed);
+        }
+    }
+
+    /// Writes the service's metrics, unless it is off.
+    pub fn add_metrics(&self, activity: &Activity, metrics: &mut Metrics) {
+        if self.state == State::Off {
+            return;
+        }
+        for (name, help, value) in [
+            ("up", "0 if the data thread has failed", u64::from(self.state != State::Failed)),
+            ("files", "files in the namespace", self.files),
+            ("directories", "directories in the namespace", self.directories),
+            ("content_bytes", "sum of the files' lengths", self.bytes),
+            ("chunks", "chunks that hold data", self.chunks),
+            ("under_replicated_chunks", "chunks that lack replicas", self.under_replicated),
+            ("missing_chunks", "chunks without an intact replica", self.missing),
+            ("repair_bytes", "bytes that repair has yet to copy", self.repair_bytes),
+            ("chunkservers", "known chunkservers", self.chunkservers),
+            ("live_chunkservers", "chunkservers that send heartbeats", self.live_chunkservers),
+            ("replicas", "replicas on this node", self.replicas),
+            ("free_bytes", "free space on this node's disks", self.free_bytes),
+            ("full_disks", "this node's full disks", self.full_disks),
+            ("failed_disks", "this node's disks that are out of service", self.failed_disks),
+            ("connections", "WebHDFS connections", activity.connections as u64),
+        ] {
+            metrics.gauge(&format!("quorate_fs_{name}"), help, value);
+        }
+        let counters = activity.counters;
+        for (name, help, value) in [
+            ("requests", "WebHDFS requests", activity.requests),
+            ("written_bytes", "bytes synced to local replicas", counters.written_bytes),
+            ("read_bytes", "bytes served from local replicas", counters.read_bytes),
+            ("copied_bytes", "bytes fetched for repair and rebalancing", counters.copied_bytes),
+            ("scrubbed_bytes", "bytes verified in the background", counters.scrubbed_bytes),
+            ("compacted_bytes", "bytes moved out of sparse chunks", counters.compacted_bytes),
+            ("damaged_replicas", "local replicas found damaged", counters.damaged_replicas),
+            ("replaced_chains", "chunks closed after a replica failed", counters.replaced_chains),
+        ] {
+            metrics.counter(&format!("quorate_fs_{name}_total"), help, value);
+        }
+    }
+}
+
+impl ServiceStatus for Status {
+    fn to_json(&self) -> serde_json::Value {
+        serde_json::json!({ "files": self })
+    }
+}

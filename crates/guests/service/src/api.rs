@@ -1,0 +1,98 @@
+//! The admin port routes that `quorate guest` uses.
+//!
+//! | request | effect |
+//! | --- | --- |
+//! | `PUT /guests/NAME` | runs a guest; the body is its `Spec`, then the module |
+//! | `DELETE /guests/NAME` | stops it |
+//! | `POST /guests/NAME/move/NODE`, `DELETE /guests/NAME/move` | starts or cancels a move |
+//! | `GET /guests/NAME/logs/OFFSET` | reads its output |
+
+use axum::Router;
+use axum::extract::{ConnectInfo, Request, State};
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use axum::routing::any;
+use bytes::Bytes;
+use quorate_admin::{AdminHandle, Peer, json_type};
+use quorate_contracts::{NodeId, WireReader};
+use quorate_guests::codec::Codec;
+use quorate_guests::{Action, CONTROL_BYTES_MAX, MODULE_BYTES_MAX, Spec, check_name};
+use quorate_runtime::query::Query;
+use serde_json::{Value, json};
+
+use super::site::GROUP;
+
+/// A request about one guest.
+pub(super) enum Call {
+    Run(Spec, Bytes),
+    Act(Action),
+    Logs(usize),
+}
+
+/// Builds an error response with the given HTTP status. Status 504 is the only error after which
+/// the request may have taken effect.
+pub(super) fn refusal(code: u16, error: &str) -> Value {
+    json!({ "code": code, "error": error })
+}
+
+/// Builds the routes of the guest API. `is_guarded` is true if the port authenticates its users, or
+/// listens only on loopback.
+pub(super) fn routes(is_guarded: bool) -> Router<AdminHandle> {
+    Router::new().route(
+        "/guests/{*rest}",
+        any(move |State(node), request| handle(node, request, is_guarded)),
+    )
+}
+
+async fn handle(node: AdminHandle, request: Request, is_guarded: bool) -> Response {
+    let answer = match parse(request, is_guarded).await {
+        Ok(call) => match node.look(GROUP, Query::own(call)).await {
+            Ok(Some(answer)) => answer,
+            Ok(None) => {
+                refusal(501, "guests are off on this node; set `listen` in its `[guests]` table")
+            }
+            Err(_) => refusal(504, "the node is stopping, or too busy to answer"),
+        },
+        Err(refusal) => refusal,
+    };
+    let code = answer["code"].as_u64().and_then(|code| StatusCode::from_u16(code as u16).ok());
+    (code.unwrap_or(StatusCode::OK), json_type(), answer.to_string()).into_response()
+}
+
+async fn parse(request: Request, is_guarded: bool) -> Result<(String, Call), Value> {
+    let (head, body) = request.into_parts();
+    let peer = head.extensions.get::<ConnectInfo<Peer>>();
+    if !is_guarded && !peer.is_some_and(|peer| peer.address.ip().to_canonical().is_loopback()) {
+        return Err(refusal(
+            403,
+            "without `[admin_access]`, only the node's own machine may manage guests",
+        ));
+    }
+    let mut segments = head.uri.path().split('/').skip(2);
+    let name = segments.next().unwrap_or_default();
+    check_name(name).map_err(|rule| refusal(400, rule))?;
+    let (verb, number) = (segments.next(), segments.next().map(str::parse::<u64>));
+    let call = match (head.method.as_str(), verb, number) {
+        ("PUT", None, None) => {
+            let body = axum::body::to_bytes(body, MODULE_BYTES_MAX + CONTROL_BYTES_MAX).await;
+            parse_run(&body.map_err(|_| refusal(413, TOO_LARGE))?)
+                .map_err(|rule| refusal(400, rule))?
+        }
+        ("DELETE", None, None) => Call::Act(Action::Remove),
+        ("DELETE", Some("move"), None) => Call::Act(Action::Move(None)),
+        ("POST", Some("move"), Some(Ok(node))) => Call::Act(Action::Move(Some(NodeId(node)))),
+        ("GET", Some("logs"), Some(Ok(offset))) => Call::Logs(offset as usize),
+        _ => return Err(refusal(404, "there is no such request; `/status` lists the guests")),
+    };
+    Ok((name.into(), call))
+}
+
+const TOO_LARGE: &str = "the module exceeds 64 MiB";
+
+fn parse_run(body: &Bytes) -> Result<Call, &'static str> {
+    let mut input = WireReader::new(body);
+    let spec = Spec::get(&mut input).map_err(|_| "the settings are malformed")?;
+    spec.check()?;
+    let module = body.slice_ref(input.rest());
+    if module.len() > MODULE_BYTES_MAX { Err(TOO_LARGE) } else { Ok(Call::Run(spec, module)) }
+}

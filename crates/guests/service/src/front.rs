@@ -1,0 +1,174 @@
+//! The front end of the registry's Raft group. It runs a supervisor for each guest, and answers API
+//! calls.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use quorate_contracts::RequestId;
+use quorate_guests::{Action, Notice, Record, Registrar, Rejection, Request};
+use quorate_node::ClientAdapter;
+use quorate_raft::Replica;
+use quorate_roster::Roster;
+use quorate_runtime::groups::Inspect;
+use quorate_runtime::query::{PendingQuery, Query};
+use quorate_runtime::status::{GroupStatus, NodeStatus};
+use serde_json::{Value, json};
+use tokio::sync::oneshot;
+use tokio::task::{JoinHandle, spawn_local};
+
+use super::api::{Call, refusal};
+use super::modules;
+use super::site::{Guest, Site};
+use super::status::Status;
+use super::supervisor::supervise;
+
+const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(4);
+
+type Waiting = Rc<RefCell<BTreeMap<RequestId, oneshot::Sender<Result<(), Rejection>>>>>;
+
+pub(super) struct GuestsFront {
+    site: Rc<Site>,
+    /// Whether guests may start. This is false while the node replays its log, because the log may
+    /// mention guests that were removed long ago.
+    is_open: bool,
+    records: BTreeMap<String, Record>,
+    supervisors: BTreeMap<String, JoinHandle<()>>,
+    waiting: Waiting,
+}
+
+impl GuestsFront {
+    pub(super) fn new(site: Rc<Site>) -> Self {
+        let (is_open, records, supervisors, waiting) = Default::default();
+        Self { site, is_open, records, supervisors, waiting }
+    }
+
+    fn follow(&mut self) {
+        let mut guests = self.site.guests.borrow_mut();
+        let is_gone = |name: &String, guest: &mut Rc<Guest>| {
+            self.records.get(name).is_none_or(|record| record.spec != guest.record.borrow().spec)
+        };
+        for (name, guest) in guests.extract_if(.., is_gone) {
+            self.supervisors.remove(&name).iter().for_each(JoinHandle::abort);
+            modules::delete(guest.directory.clone());
+        }
+        for (name, record) in self.records.iter().filter(|_| self.is_open) {
+            let guest = guests.entry(name.clone()).or_insert_with(|| {
+                let guest = Guest::new(
+                    name.clone(),
+                    self.site.directory_of(name, &record.spec),
+                    record.clone(),
+                );
+                self.supervisors
+                    .insert(name.clone(), spawn_local(supervise(self.site.clone(), guest.clone())));
+                guest
+            });
+            if guest.record.send_replace(record.clone()) != *record {
+                let it = guest.status();
+                tracing::info!(
+                    guest = name,
+                    epoch = it.epoch,
+                    primary = it.primary,
+                    backup = it.backup,
+                    ended = it.ended,
+                    "a guest has changed"
+                );
+            }
+        }
+    }
+}
+
+impl ClientAdapter<Registrar> for GuestsFront {
+    fn requests(&mut self, requests: &mut Vec<Request>) {
+        requests.extend(self.site.queue.take());
+    }
+
+    fn reply(&mut self, notice: Notice) {
+        match notice {
+            Notice::Records(records) => {
+                self.records = records;
+                self.follow();
+            }
+            Notice::Outcome(id, outcome) => {
+                _ = self.waiting.borrow_mut().remove(&id).map(|it| it.send(outcome))
+            }
+        }
+    }
+
+    fn open(&mut self) {
+        self.is_open = self.site.config.listen.is_some();
+        self.follow();
+    }
+
+    fn members(&mut self, roster: &Roster) {
+        self.site.set_members(roster);
+        self.follow();
+    }
+}
+
+impl Inspect<Registrar> for GuestsFront {
+    fn report(&self, replica: &Replica<Registrar>, status: &mut NodeStatus) {
+        let all = self.site.guests.borrow().values().map(|guest| guest.status()).collect();
+        status.services.set(Status { listen: self.site.config.listen, all });
+        if !self.records.is_empty() {
+            status.groups.push(GroupStatus::new("guests", &replica.status()));
+        }
+    }
+
+    fn look(&mut self, _: &Replica<Registrar>, mut pending: PendingQuery) {
+        let Query::Own(call) = std::mem::replace(&mut pending.look, Query::Clients) else { return };
+        let Ok(call) = call.downcast::<(String, Call)>() else { return };
+        if !self.is_open {
+            return pending
+                .answer(self.site.config.listen.map(|_| rejected(&Rejection::Unavailable)));
+        }
+        let (site, waiting, (name, call)) = (self.site.clone(), self.waiting.clone(), *call);
+        spawn_local(async move {
+            let (Ok(value) | Err(value)) = execute(&site, &waiting, &name, call).await;
+            pending.answer(Some(value));
+        });
+    }
+}
+
+async fn execute(site: &Site, waiting: &Waiting, name: &str, call: Call) -> Result<Value, Value> {
+    let action = match call {
+        Call::Logs(offset) => {
+            let guest = site.guest(name).ok_or(rejected(&Rejection::Unknown))?;
+            let (text, next) = guest.printed(offset);
+            return Ok(json!({ "text": text, "next": next, "ended": guest.status().ended }));
+        }
+        Call::Run(spec, module) => {
+            site.config
+                .find_program()
+                .map_err(|error| refusal(501, &format!("on {}, {error}", site.node())))?;
+            let stored = modules::store(site.directory_of(name, &spec), spec.module, module).await;
+            stored.map_err(|error| refusal(507, &format!("cannot store the module: {error}")))?;
+            Action::Create(spec)
+        }
+        Call::Act(Action::Move(Some(to))) if !site.nodes().contains(&to) => {
+            return Err(refusal(409, &format!("{to} is not a member")));
+        }
+        Call::Act(action) => action,
+    };
+    let (id, (sender, outcome)) = (site.propose(name, action), oneshot::channel());
+    waiting.borrow_mut().insert(id, sender);
+    let outcome = tokio::time::timeout(PROPOSAL_TIMEOUT, outcome).await;
+    waiting.borrow_mut().remove(&id);
+    let Ok(Ok(outcome)) = outcome else {
+        return Err(refusal(504, "no majority confirmed the change in time"));
+    };
+    outcome.map_err(|rejection| rejected(&rejection))?;
+    // The node has just applied an entry that it proposed, so its list of guests is up to date.
+    modules::sweep(site);
+    Ok(json!({ "epoch": site.guest(name).map(|guest| guest.status().epoch) }))
+}
+
+fn rejected(rejection: &Rejection) -> Value {
+    let code = match rejection {
+        Rejection::Unknown => 404,
+        Rejection::Unavailable => 503,
+        _ => 409,
+    };
+    refusal(code, &rejection.to_string())
+}

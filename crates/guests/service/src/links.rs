@@ -1,0 +1,128 @@
+//! Sets up connections for guest processes. After the handshake between members, the node passes
+//! the socket to the process, so no data flows through the node. If TLS is enabled, the process
+//! gets a Unix socket instead, and a thread in the node encrypts the traffic.
+
+use std::io::{self, ErrorKind};
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::BytesMut;
+use quorate_contracts::NodeId;
+use quorate_guests::{Greeting, Peer};
+use quorate_runtime::net::{Channel, Detached};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpListener;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+use super::modules;
+use super::process::Process;
+use super::site::Site;
+
+const GREETING_TIMEOUT: Duration = Duration::from_secs(2);
+/// A relay closes its connection if the other member stops reading for this long.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
+/// The maximum number of external connections that have not sent their greeting yet.
+const HANDSHAKES_MAX: usize = 64;
+const RELAY_BYTES: usize = 64 << 10;
+
+/// Connects a local process to the replica of the same guest on node `to`.
+pub(super) async fn dial(site: Rc<Site>, name: String, process: Rc<Process>, to: NodeId) {
+    let connect = async {
+        if to != site.node() {
+            return descriptor(site.dial(to, &Greeting::Replica(name)).await?);
+        }
+        let (near, far) = UnixStream::pair()?;
+        replica(&site, &name)?.pass(Peer::Member(to), &far.into());
+        Ok(near.into())
+    };
+    if process.dialling.borrow_mut().insert(to) {
+        connect.await.iter().for_each(|link| process.pass(Peer::Dialled(to), link));
+        process.dialling.borrow_mut().remove(&to);
+    }
+}
+
+/// Accepts connections from edges that run outside the cluster.
+pub(super) async fn accept_edges(site: Rc<Site>, listener: TcpListener) {
+    let mut strangers = JoinSet::new();
+    loop {
+        match listener.accept().await {
+            Ok((stream, _)) => {
+                _ = strangers.spawn_local(welcome(
+                    site.clone(),
+                    Peer::Remote,
+                    Channel::plain(stream),
+                ))
+            }
+            Err(_) => tokio::time::sleep(Duration::from_millis(50)).await,
+        }
+        if strangers.len() >= HANDSHAKES_MAX {
+            strangers.join_next().await;
+        }
+    }
+}
+
+/// Reads a connection's greeting and then hands the connection over.
+pub(super) async fn welcome(site: Rc<Site>, peer: Peer, channel: Channel) -> io::Result<()> {
+    let mut greeting = [0; Greeting::BYTES];
+    timeout(GREETING_TIMEOUT, channel.read_exact(&mut greeting)).await??;
+    match Greeting::from_padded(&greeting).map_err(io::Error::other)? {
+        Greeting::Replica(name) => replica(&site, &name)?.pass(peer, &descriptor(channel)?),
+        Greeting::Module(hash) if peer != Peer::Remote => {
+            modules::send(&site, hash, &channel).await?
+        }
+        Greeting::Module(_) => {}
+    }
+    Ok(())
+}
+
+fn replica(site: &Site, name: &str) -> io::Result<Rc<Process>> {
+    site.guest(name)
+        .and_then(|guest| guest.replica.borrow().clone())
+        .ok_or(ErrorKind::NotFound.into())
+}
+
+fn descriptor(channel: Channel) -> io::Result<OwnedFd> {
+    let channel = channel.detach()?;
+    if let Some(stream) = channel.as_plain() {
+        return Ok(stream.try_clone()?.into());
+    }
+    let (near, far) = UnixStream::pair()?;
+    near.set_nonblocking(true)?;
+    std::thread::Builder::new().name("guest-tls".into()).spawn(move || {
+        tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()?
+            .block_on(relay(channel, near))
+    })?;
+    Ok(far.into())
+}
+
+async fn relay(channel: Detached, local: UnixStream) -> io::Result<()> {
+    let (channel, mut local) = (channel.attach()?, tokio::net::UnixStream::from_std(local)?);
+    let (mut reader, mut writer) = local.split();
+    let outward = async {
+        let mut buffer = vec![0; RELAY_BYTES];
+        while let count @ 1.. = reader.read(&mut buffer).await? {
+            timeout(WRITE_TIMEOUT, channel.write_all(&buffer[..count])).await??;
+        }
+        Ok(())
+    };
+    let inward = async {
+        let mut buffer = BytesMut::new();
+        loop {
+            buffer.reserve(RELAY_BYTES);
+            match channel.try_read(&mut buffer) {
+                Ok(1..) => writer.write_all_buf(&mut buffer).await?,
+                Err(error) if error.kind() == ErrorKind::WouldBlock => channel.readable().await?,
+                end => return end.map(drop),
+            }
+        }
+    };
+    tokio::select! {
+        result = outward => result,
+        result = inward => result,
+    }
+}

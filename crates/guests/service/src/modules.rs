@@ -1,0 +1,102 @@
+//! Stores guest modules on disk. The registry holds only a module's hash, and nodes fetch the
+//! module itself from each other.
+
+use std::fs;
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_contracts::NodeId;
+use quorate_guests::{Greeting, MODULE_BYTES_MAX};
+use quorate_runtime::disk::write_atomically;
+use quorate_runtime::net::Channel;
+use ring::digest::{SHA256, digest};
+use tokio::task::spawn_blocking;
+use tokio::time::timeout;
+
+use super::site::{Guest, Site};
+
+const FILE: &str = "module.wasm";
+const PIECE_BYTES: usize = 64 << 10;
+const PIECE_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long to keep a directory that belongs to no known guest. It is not deleted immediately,
+/// because the guest may be about to be created.
+const UNCLAIMED: Duration = Duration::from_secs(600);
+
+fn verify(module: &[u8], hash: [u8; 32]) -> io::Result<()> {
+    let is_intact = digest(&SHA256, module).as_ref() == hash;
+    is_intact.then_some(()).ok_or(io::Error::other("the module does not have its hash"))
+}
+
+pub(super) async fn store(directory: PathBuf, hash: [u8; 32], module: Bytes) -> io::Result<()> {
+    spawn_blocking(move || {
+        verify(&module, hash)?;
+        fs::create_dir_all(&directory)?;
+        write_atomically(&directory.join(FILE), &module)?;
+        directory.ancestors().skip(1).take(2).try_for_each(|it| fs::File::open(it)?.sync_all())
+    })
+    .await?
+}
+
+async fn load(directory: &Path, hash: [u8; 32]) -> io::Result<Vec<u8>> {
+    let path = directory.join(FILE);
+    spawn_blocking(move || fs::read(path).and_then(|it| verify(&it, hash).map(|()| it))).await?
+}
+
+/// Returns the path of the guest's module. If the local copy is missing or damaged, fetches the
+/// module from another node.
+pub(super) async fn obtain(site: &Site, guest: &Guest) -> io::Result<PathBuf> {
+    let (hash, path) = (guest.record.borrow().spec.module, guest.directory.join(FILE));
+    if load(&guest.directory, hash).await.is_ok() {
+        return Ok(path);
+    }
+    for node in site.nodes().into_iter().filter(|node| *node != site.node()) {
+        if let Ok(module) = fetch(site, node, hash).await {
+            return store(guest.directory.clone(), hash, module).await.map(|()| path);
+        }
+    }
+    Err(io::Error::other("no reachable node has the module"))
+}
+
+async fn fetch(site: &Site, from: NodeId, hash: [u8; 32]) -> io::Result<Bytes> {
+    let (channel, mut length) = (site.dial(from, &Greeting::Module(hash)).await?, [0; 4]);
+    timeout(PIECE_TIMEOUT, channel.read_exact(&mut length)).await??;
+    let mut module = vec![0; MODULE_BYTES_MAX.min(u32::from_be_bytes(length) as usize)];
+    for piece in module.chunks_mut(PIECE_BYTES) {
+        timeout(PIECE_TIMEOUT, channel.read_exact(piece)).await??;
+        tokio::task::yield_now().await;
+    }
+    Ok(module.into())
+}
+
+pub(super) async fn send(site: &Site, hash: [u8; 32], channel: &Channel) -> io::Result<()> {
+    let guests: Vec<_> = site.guests.borrow().values().cloned().collect();
+    for guest in guests.iter().filter(|it| it.record.borrow().spec.module == hash) {
+        let Ok(module) = load(&guest.directory, hash).await else { continue };
+        channel.write_all(&(module.len() as u32).to_be_bytes()).await?;
+        for piece in module.chunks(PIECE_BYTES) {
+            timeout(PIECE_TIMEOUT, channel.write_all(piece)).await??;
+        }
+        return Ok(());
+    }
+    Err(ErrorKind::NotFound.into())
+}
+
+pub(super) fn delete(directory: PathBuf) {
+    spawn_blocking(move || fs::remove_dir_all(directory));
+}
+
+/// Deletes the leftover files of guests that were never created, or were removed while this node
+/// was down.
+pub(super) fn sweep(site: &Site) {
+    for entry in fs::read_dir(&site.directory).into_iter().flatten().flatten() {
+        let age =
+            entry.metadata().and_then(|it| it.modified()).ok().and_then(|it| it.elapsed().ok());
+        if age > Some(UNCLAIMED)
+            && site.guests.borrow().values().all(|it| it.directory != entry.path())
+        {
+            delete(entry.path());
+        }
+    }
+}

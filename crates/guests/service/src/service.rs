@@ -1,0 +1,100 @@
+//! Plugs the guest service into the node.
+
+use std::cell::{Cell, RefCell};
+use std::path::Path;
+use std::rc::Rc;
+
+use quorate_admin::{Page, Web};
+use quorate_guests::{Peer, Registrar, Registry};
+use quorate_runtime::catalog::Descriptor;
+use quorate_runtime::error::ServeError;
+use quorate_runtime::groups::first_request;
+use quorate_runtime::members::Lane;
+use quorate_runtime::net::listen;
+use quorate_runtime::service::{
+    LocalFuture, NodeService, OpenContext, Running, Start, StartContext,
+};
+use quorate_runtime::status::{Metrics, NodeStatus};
+use quorate_runtime::views::shorten_election_timeout;
+use tokio::net::TcpListener;
+use tokio::task::{JoinHandle, spawn_local};
+
+use super::front::GuestsFront;
+use super::site::{GROUP, Site};
+use super::{api, links};
+use crate::{Config, Status};
+
+const LANE: Lane = Lane(4);
+
+/// The fixed facts about the service. Backups omit it, because a guest keeps its state in process
+/// memory, like any other program.
+pub const DESCRIPTOR: Descriptor = Descriptor::new::<Status>("guests");
+
+/// What the service adds to the admin port.
+pub const WEB: Web = Web {
+    admin_routes: api::routes,
+    ..Web::new(Page {
+        name: "guests",
+        title: "Guests",
+        html: include_str!("dashboard/guests.html"),
+        script: include_str!("dashboard/guests.js"),
+    })
+};
+
+impl NodeService for Config {
+    fn open(&self, _: &mut OpenContext<'_>) -> Result<Option<Start>, ServeError> {
+        let address = self.listen;
+        let listener = address.map(|it| listen(it, "the edges of guests")).transpose()?;
+        let config = self.clone();
+        Ok(Some(Box::new(move |node| start(node, &config, listener))))
+    }
+
+    fn resolve(&mut self, directory: &Path) {
+        self.program.iter_mut().for_each(|path| *path = directory.join(&path));
+    }
+}
+
+/// Starts the registry's group. A node votes in this group even if it does not host guests, so that
+/// it can act as a tie-breaker between two nodes that do.
+fn start(
+    node: &mut StartContext<'_>,
+    config: &Config,
+    listener: Option<TcpListener>,
+) -> Result<Box<dyn Running>, ServeError> {
+    let site = Rc::new(Site {
+        config: config.clone(),
+        directory: node.data_dir.path().join("guests"),
+        connector: node.connector(LANE),
+        queue: node.inbox.requests(GROUP),
+        last_request: Cell::new(first_request()?),
+        members: RefCell::default(),
+        guests: RefCell::default(),
+    });
+    site.set_members(node.roster);
+    let (parts, front) =
+        ((Registry::default(), Registrar(node.node())), GuestsFront::new(site.clone()));
+    node.groups.host_timed((GROUP, None), parts, front, shorten_election_timeout)?;
+    let edges = listener.map(|it| spawn_local(links::accept_edges(site.clone(), it)));
+    node.open_lane(LANE, move |member, channel| {
+        if let Ok(channel) = channel.attach() {
+            spawn_local(links::welcome(site.clone(), Peer::Member(member), channel));
+        }
+    });
+    Ok(Box::new(Open(edges)))
+}
+
+struct Open(Option<JoinHandle<()>>);
+
+impl Running for Open {
+    fn close(&self) {
+        self.0.iter().for_each(JoinHandle::abort);
+    }
+
+    fn add_metrics<'a>(
+        &'a self,
+        node: &'a NodeStatus,
+        out: &'a mut Metrics,
+    ) -> LocalFuture<'a, ()> {
+        Box::pin(async { node.services.get::<Status>().add_metrics(out) })
+    }
+}

@@ -1,0 +1,145 @@
+//! This node's guests and their shared state. Everything here runs on the control thread.
+
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, VecDeque};
+use std::io;
+use std::path::PathBuf;
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+use quorate_contracts::{GroupId, NodeId, RequestId};
+use quorate_guests::{Action, Command, Greeting, Record, ReplicaStats, Request, Spec};
+use quorate_roster::Roster;
+use quorate_runtime::event_loop::RequestQueue;
+use quorate_runtime::members::Connector;
+use quorate_runtime::net::Channel;
+use tokio::sync::watch;
+
+use super::config::Config;
+use super::process::Process;
+use super::status::GuestStatus;
+
+/// The Raft group of the registry.
+pub(super) const GROUP: GroupId = GroupId(7);
+const DIAL_TIMEOUT: Duration = Duration::from_millis(1500);
+const CONSOLE_BYTES_MAX: usize = 256 << 10;
+/// A problem is removed from the status if it does not recur for this long.
+const PROBLEM_SHOWN: Duration = Duration::from_secs(10);
+
+pub(super) struct Site {
+    pub(super) config: Config,
+    pub(super) directory: PathBuf,
+    pub(super) connector: Connector,
+    pub(super) queue: RequestQueue<Request>,
+    pub(super) last_request: Cell<RequestId>,
+    pub(super) members: RefCell<BTreeMap<NodeId, String>>,
+    pub(super) guests: RefCell<BTreeMap<String, Rc<Guest>>>,
+}
+
+impl Site {
+    pub(super) fn node(&self) -> NodeId {
+        self.connector.identity().node
+    }
+
+    pub(super) fn nodes(&self) -> Vec<NodeId> {
+        self.members.borrow().keys().copied().collect()
+    }
+
+    pub(super) fn set_members(&self, roster: &Roster) {
+        self.members
+            .replace(roster.members.iter().map(|(id, it)| (*id, it.address.clone())).collect());
+    }
+
+    /// Opens an authenticated connection to another member.
+    pub(super) async fn dial(&self, to: NodeId, greeting: &Greeting) -> io::Result<Channel> {
+        let address = self.members.borrow().get(&to).cloned().ok_or(io::ErrorKind::NotFound)?;
+        let channel =
+            tokio::time::timeout(DIAL_TIMEOUT, self.connector.connect(to, &address)).await??;
+        channel.write_all(&greeting.to_padded()).await?;
+        Ok(channel)
+    }
+
+    pub(super) fn guest(&self, name: &str) -> Option<Rc<Guest>> {
+        self.guests.borrow().get(name).cloned()
+    }
+
+    /// The directory that holds the guest's module, its machine code and its recording.
+    pub(super) fn directory_of(&self, name: &str, spec: &Spec) -> PathBuf {
+        self.directory.join(format!("{name}.{:016x}", spec.id))
+    }
+
+    pub(super) fn propose(&self, name: &str, action: Action) -> RequestId {
+        self.last_request.update(RequestId::next);
+        self.queue.push((self.last_request.get(), Command { name: name.into(), action }));
+        self.last_request.get()
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Guest {
+    pub(super) name: String,
+    pub(super) directory: PathBuf,
+    pub(super) record: watch::Sender<Record>,
+    pub(super) replica: RefCell<Option<Rc<Process>>>,
+    pub(super) stats: RefCell<ReplicaStats>,
+    pub(super) address: RefCell<Option<String>>,
+    problem: RefCell<Option<(Instant, String)>>,
+    /// The guest's most recent output, and the offset at which it starts.
+    console: RefCell<(usize, VecDeque<u8>)>,
+}
+
+impl Guest {
+    pub(super) fn new(name: String, directory: PathBuf, record: Record) -> Rc<Self> {
+        Rc::new(Self { name, directory, record: watch::Sender::new(record), ..Self::default() })
+    }
+
+    pub(super) fn problem(&self) -> Option<String> {
+        self.problem.borrow().clone().filter(|(at, _)| at.elapsed() < PROBLEM_SHOWN).map(|it| it.1)
+    }
+
+    pub(super) fn complain(&self, problem: String) {
+        if self.problem().as_ref() != Some(&problem) {
+            tracing::warn!(guest = self.name, problem, "a guest has a problem on this node");
+        }
+        self.problem.replace(Some((Instant::now(), problem)));
+    }
+
+    pub(super) fn print(&self, bytes: &[u8]) {
+        let (start, console) = &mut *self.console.borrow_mut();
+        console.extend(bytes);
+        *start += console.drain(..console.len().saturating_sub(CONSOLE_BYTES_MAX)).len();
+    }
+
+    /// Returns the guest's output from `offset` onwards, along with the offset of the end of the
+    /// output.
+    pub(super) fn printed(&self, offset: usize) -> (String, usize) {
+        let (start, console) = &*self.console.borrow();
+        let bytes: Vec<u8> = console.iter().skip(offset.saturating_sub(*start)).copied().collect();
+        (String::from_utf8_lossy(&bytes).into(), start + console.len())
+    }
+
+    pub(super) fn status(&self) -> GuestStatus {
+        let (record, stats) = (self.record.borrow(), self.stats.borrow());
+        let [primary, backup] = [record.primary(), record.backup()]
+            .map(|member| member.filter(|_| record.ended.is_none()).map(|it| it.node.0));
+        GuestStatus {
+            name: self.name.clone(),
+            epoch: record.view.epoch.0,
+            primary,
+            backup,
+            failovers: record.failovers,
+            restarts: record.restarts,
+            ended: record.ended.clone(),
+            address: self.address.borrow().clone(),
+            problem: self.problem(),
+            pid: self.replica.borrow().as_ref().and_then(|process| process.id),
+            role: stats.role.clone(),
+            turns: stats.turns,
+            connections: stats.connections,
+            lag_us: stats.lag_us,
+            gate_bytes: stats.gate_bytes,
+            log_bytes: stats.log_bytes,
+            pause_us: stats.pause_us,
+        }
+    }
+}

@@ -1,0 +1,156 @@
+//! Keeps a guest's two processes running on this node. The edge is a separate process, so that its
+//! connections stay open if the replica halts.
+
+use std::io;
+use std::net::SocketAddr;
+use std::rc::Rc;
+use std::time::Duration;
+
+use quorate_guests::{CONTROL_BYTES_MAX, Order, Report};
+use quorate_runtime::address::reachable;
+use tokio::process::Command;
+use tokio::task::spawn_local;
+use tokio::time::{Instant, sleep, sleep_until};
+
+use super::process::Process;
+use super::site::{Guest, Site};
+use super::{links, modules};
+
+/// The minimum interval between restarts of a process.
+const RESTART_INTERVAL: Duration = Duration::from_millis(500);
+/// How long the processes keep running after their guest has ended, so that pending output can be
+/// delivered.
+const GRACE: Duration = Duration::from_millis(500);
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Kind {
+    Replica,
+    Edge,
+}
+
+/// Supervises a guest until it ends. Aborting this task kills the guest's processes.
+pub(super) async fn supervise(site: Rc<Site>, guest: Rc<Guest>) {
+    let mut record = guest.record.subscribe();
+    if record.borrow().ended.is_some() {
+        return;
+    }
+    let ended = async {
+        _ = record.wait_for(|record| record.ended.is_some()).await;
+        sleep(GRACE).await;
+    };
+    let [replica, edge] =
+        [Kind::Replica, Kind::Edge].map(|kind| Keeper { site: &site, guest: &guest, kind });
+    tokio::select! {
+        () = replica.keep_running() => {}
+        () = edge.keep_running() => {}
+        () = ended => {}
+    }
+    replica.forget();
+    edge.forget();
+}
+
+struct Keeper<'a> {
+    site: &'a Rc<Site>,
+    guest: &'a Guest,
+    kind: Kind,
+}
+
+impl Keeper<'_> {
+    async fn keep_running(&self) {
+        loop {
+            let began = Instant::now();
+            if let Err(error) = self.run().await {
+                self.guest.complain(error.to_string());
+            }
+            self.forget();
+            sleep_until(began + RESTART_INTERVAL).await;
+        }
+    }
+
+    fn forget(&self) {
+        match self.kind {
+            Kind::Replica => _ = (self.guest.replica.take(), self.guest.stats.take()),
+            Kind::Edge => _ = self.guest.address.take(),
+        }
+    }
+
+    async fn command(&self) -> io::Result<Command> {
+        let mut command = Command::new(self.site.config.find_program().map_err(io::Error::other)?);
+        if self.kind == Kind::Edge {
+            command.args(["node-edge", &self.address()?]);
+        } else {
+            let module = modules::obtain(self.site, self.guest).await?;
+            command
+                .args(["replica", &self.site.node().0.to_string(), &self.guest.name])
+                .arg(module);
+        }
+        Ok(command)
+    }
+
+    fn address(&self) -> io::Result<String> {
+        let port = self.guest.record.borrow().spec.port.checked_add(self.site.config.port_offset);
+        let address = self
+            .site
+            .config
+            .listen
+            .zip(port)
+            .map(|(at, port)| SocketAddr::new(at.ip(), port).to_string());
+        address.ok_or(io::Error::other("the port plus `port_offset` exceeds 65535"))
+    }
+
+    fn update(&self) -> Order {
+        Order::Update(Box::new(self.guest.record.borrow().clone()), self.site.nodes())
+    }
+
+    async fn run(&self) -> io::Result<()> {
+        let (command, mut record) = (self.command().await?, self.guest.record.subscribe());
+        let (process, mut child) = Process::start(command, &self.update())
+            .map_err(|error| io::Error::other(format!("cannot start quorate-guest: {error}")))?;
+        let (process, mut buffer, mut has_explained) =
+            (Rc::new(process), vec![0; CONTROL_BYTES_MAX], false);
+        if self.kind == Kind::Replica {
+            self.guest.replica.replace(Some(process.clone()));
+        }
+        loop {
+            tokio::select! {
+                _ = record.changed() => process.order(&self.update()).await,
+                report = process.report(&mut buffer) => {
+                    let Some(report) = report else { break };
+                    has_explained = matches!(report, Report::Problem(_));
+                    self.handle(&process, report);
+                }
+            }
+        }
+        // Make sure that this replica has exited, because its replacement will report it to the
+        // registry as dead.
+        _ = child.start_kill();
+        match child.wait().await? {
+            status if status.success() || has_explained => Ok(()),
+            status => Err(io::Error::other(format!(
+                "quorate-guest failed ({status}); see the node's log"
+            ))),
+        }
+    }
+
+    fn handle(&self, process: &Rc<Process>, report: Report) {
+        let Self { site, guest, .. } = *self;
+        match report {
+            Report::Dial(node) => {
+                _ = spawn_local(links::dial(
+                    site.clone(),
+                    guest.name.clone(),
+                    process.clone(),
+                    node,
+                ))
+            }
+            Report::Propose(action) => _ = site.propose(&guest.name, action),
+            Report::Figures(stats) => _ = guest.stats.replace(stats),
+            Report::Printed(bytes) => guest.print(&bytes),
+            Report::Problem(problem) => guest.complain(problem),
+            Report::Listening => {
+                let member = site.members.borrow().get(&site.node()).cloned().unwrap_or_default();
+                guest.address.replace(self.address().ok().map(|it| reachable(&it, &member)));
+            }
+        }
+    }
+}

@@ -1,0 +1,101 @@
+//! The `[jobs]` table of the configuration.
+
+use std::path::{Path, PathBuf};
+
+use quorate_runtime::config::{ConfigError, NodeConfig, units};
+use quorate_runtime::disk::absolute;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+const SLOTS_MAX: u32 = 1_024;
+
+/// This node's settings for running jobs.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Config {
+    /// How many tasks this node runs at once. If this is 0, the node helps coordinate jobs but runs
+    /// no tasks. If it is unset, the service is disabled.
+    pub slots: Option<u32>,
+    /// The maximum resident memory that the processes of one task attempt may use in total.
+    pub task_memory_bytes: u64,
+    /// The maximum total size of the local files of one task attempt.
+    pub task_disk_bytes: u64,
+    /// The niceness of tasks, from 0 to 19.
+    pub task_nice: u8,
+    /// A worker that is silent for this long is considered lost.
+    pub worker_timeout_ms: u64,
+    /// Additional files and folders that tasks cannot read.
+    pub hidden: Vec<PathBuf>,
+    /// Additional folders that tasks can write to.
+    pub writable: Vec<PathBuf>,
+    /// Whether to run tasks even if the kernel cannot sandbox them.
+    pub allow_unconfined: bool,
+}
+
+impl Default for Config {
+    fn default() -> Self {
+        Self {
+            slots: None,
+            task_memory_bytes: 1 << 30,
+            task_disk_bytes: 64 << 30,
+            task_nice: 10,
+            worker_timeout_ms: 3_000,
+            hidden: Vec::new(),
+            writable: Vec::new(),
+            allow_unconfined: false,
+        }
+    }
+}
+
+impl Config {
+    pub(super) fn check(&self) -> Result<(), ConfigError> {
+        let bounded = [
+            ("slots", self.slots.unwrap_or(0), SLOTS_MAX),
+            ("task_nice", self.task_nice.into(), 19),
+        ];
+        if let Some((key, _, max)) = bounded.into_iter().find(|(_, value, max)| value > max) {
+            return Err(ConfigError::Invalid(format!("`{key}` of `[jobs]` must be at most {max}")));
+        }
+        units::check([
+            units::bytes("task_memory_bytes", self.task_memory_bytes, 16 << 20),
+            units::bytes("task_disk_bytes", self.task_disk_bytes, 1 << 20),
+            units::ms("worker_timeout_ms", self.worker_timeout_ms, 1_000),
+        ])
+    }
+
+    pub(super) fn resolve(&mut self, directory: &Path) {
+        self.hidden.iter_mut().chain(&mut self.writable).for_each(|it| *it = directory.join(&it));
+    }
+}
+
+/// The paths that tasks must not read: the node's data, the configuration file, and the files that
+/// any of the `settings` refer to.
+pub(super) fn private_paths(jobs: &Config, config: &NodeConfig, settings: &Value) -> Vec<PathBuf> {
+    let mut paths = jobs.hidden.clone();
+    paths.push(config.data_dir.clone());
+    paths.extend(config.source.clone());
+    add_named_files(settings, &mut paths);
+    paths.iter().map(|path| absolute(path)).collect()
+}
+
+/// Scans all settings for file names, so that secret files are hidden automatically when new
+/// settings are added. CA bundles are skipped, because they are public and may be shared with the
+/// whole system.
+fn add_named_files(setting: &Value, paths: &mut Vec<PathBuf>) {
+    match setting {
+        Value::String(text) if Path::new(text).is_file() => paths.push(text.into()),
+        Value::Array(list) => list.iter().for_each(|it| add_named_files(it, paths)),
+        Value::Object(table) => {
+            for (key, value) in table {
+                match key.as_str() {
+                    "ca" | "writable" => {}
+                    "directories" => {
+                        paths.extend(Vec::<PathBuf>::deserialize(value).unwrap_or_default())
+                    }
+                    _ => add_named_files(value, paths),
+                }
+            }
+        }
+        _ => {}
+    }
+}

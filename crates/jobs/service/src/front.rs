@@ -1,0 +1,94 @@
+//! Connects the coordinator's Raft group to the HTTP handlers and to the worker's thread.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use quorate_contracts::GroupId;
+use quorate_jobs::{Answer, Call, Rejection, Reply, Request, Server};
+use quorate_node::ClientAdapter;
+use quorate_raft::Replica;
+use quorate_roster::Roster;
+use quorate_runtime::event_loop::RequestQueue;
+use quorate_runtime::groups::Inspect;
+use quorate_runtime::query::{PendingQuery, Query};
+use quorate_runtime::status::{GroupStatus, NodeStatus};
+use tokio::sync::oneshot;
+
+use super::status::Status;
+use super::worker::{Command, LogRequest, WorkerThread};
+
+/// The coordinator's Raft group.
+pub(super) const GROUP: GroupId = GroupId(6);
+
+type Caller = oneshot::Sender<Result<Answer, Rejection>>;
+
+/// A query from an HTTP handler.
+pub(super) enum JobsQuery {
+    Call(Call, Caller),
+    Log(LogRequest),
+}
+
+pub(super) struct JobsFront {
+    queue: RequestQueue<Request>,
+    worker: Rc<WorkerThread>,
+    slots: Option<u32>,
+    callers: BTreeMap<u64, Caller>,
+    calls: u64,
+}
+
+impl JobsFront {
+    pub(super) fn new(
+        queue: RequestQueue<Request>,
+        worker: Rc<WorkerThread>,
+        slots: Option<u32>,
+    ) -> Self {
+        Self { queue, worker, slots, callers: BTreeMap::new(), calls: 0 }
+    }
+}
+
+impl ClientAdapter<Server> for JobsFront {
+    fn requests(&mut self, requests: &mut Vec<Request>) {
+        requests.extend(self.queue.take());
+    }
+
+    fn reply(&mut self, reply: Reply) {
+        match reply {
+            Reply::Answer(call, answer) => _ = self.callers.remove(&call).map(|it| it.send(answer)),
+            Reply::Action(action) => self.worker.order(Command::Act(action)),
+        }
+    }
+
+    fn members(&mut self, roster: &Roster) {
+        self.worker.set_members(roster);
+    }
+}
+
+impl Inspect<Server> for JobsFront {
+    fn report(&self, replica: &Replica<Server>, status: &mut NodeStatus) {
+        let jobs = replica.machine();
+        status.services.set(Status {
+            slots: self.slots,
+            busy_slots: replica.service().busy_slots(),
+            running: jobs.unfinished() as u64,
+            submitted: jobs.submitted(),
+            failed: jobs.failed(),
+        });
+        if jobs.submitted() > 0 {
+            status.groups.push(GroupStatus::new("jobs", &replica.status()));
+        }
+    }
+
+    fn look(&mut self, _: &Replica<Server>, pending: PendingQuery) {
+        let Query::Own(query) = pending.look else { return };
+        let Ok(query) = query.downcast::<JobsQuery>() else { return };
+        match *query {
+            _ if self.slots.is_none() => {}
+            JobsQuery::Call(call, caller) => {
+                self.calls += 1;
+                self.callers.insert(self.calls, caller);
+                self.queue.push(Request::Call(self.calls, call));
+            }
+            JobsQuery::Log(request) => self.worker.order(Command::Log(request)),
+        }
+    }
+}

@@ -1,0 +1,26 @@
+//! The MapReduce job service. The coordinator's Raft group runs on the control thread, and the
+//! worker runs on a separate thread.
+//!
+//! | file | what it does |
+//! | --- | --- |
+//! | `config` | `[jobs]` in the configuration |
+//! | `service` | starts the group |
+//! | `routes` | the HTTP API, and who may use it |
+//! | `front` | connects the routes and the worker to `quorate_jobs::Server` |
+//! | `worker/` | task processes, their limits and files, and the transfer of map output |
+//! | `sandbox` | confinement of task processes |
+//! | `status` | status and metrics |
+//! | `dashboard/` | the page with jobs and their timelines |
+
+mod config;
+mod front;
+mod routes;
+mod sandbox;
+mod service;
+mod status;
+mod worker;
+
+pub use config::Config;
+pub use sandbox::enter_task;
+pub use service::{DESCRIPTOR, WEB};
+pub use status::Status;

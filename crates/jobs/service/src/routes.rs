@@ -1,0 +1,201 @@
+//! The HTTP API of `quorate_jobs::api`.
+//!
+//! A job can run an arbitrary program on every node, so only operators may submit jobs.
+//! Authenticated admins count as operators. If authentication is disabled, clients on the loopback
+//! interface count as operators instead. Other users can see the progress of jobs, but not their
+//! paths, counters or logs.
+
+use std::time::Duration;
+
+use axum::Router;
+use axum::body::{Body, to_bytes};
+use axum::extract::{ConnectInfo, Extension, FromRequestParts, Path, RawQuery};
+use axum::http::request::Parts;
+use axum::http::{Method, StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use axum::routing::{get, post};
+use quorate_admin::{AdminHandle, Peer, json_type};
+use quorate_jobs::api::JobStatus;
+use quorate_jobs::limits::SPEC_BYTES_MAX;
+use quorate_jobs::{Answer, AttemptId, Call, JobId, Rejection};
+use quorate_runtime::config::{Caller, Role};
+use quorate_runtime::query::Query;
+use tokio::sync::oneshot;
+
+use super::front::{GROUP, JobsQuery};
+use super::worker::LogRequest;
+
+/// Whether the admin port authenticates its clients or listens on loopback.
+#[derive(Clone, Copy)]
+struct IsGuarded(bool);
+
+pub(super) fn router(is_guarded: bool) -> Router<AdminHandle> {
+    Router::new()
+        .route("/jobs", get(async |it: Client| it.respond(Call::List).await).post(submit))
+        .route("/jobs/{id}", get(status))
+        .route(
+            "/jobs/{id}/attempts",
+            get(async |it: Client, Path(id): Path<JobId>| it.respond(Call::Attempts(id)).await),
+        )
+        .route(
+            "/jobs/{id}/kill",
+            post(async |it: Client, Path(id): Path<JobId>| it.respond(Call::Kill(id)).await),
+        )
+        .route("/jobs/{id}/logs/{attempt}", get(log))
+        .route_layer(Extension(IsGuarded(is_guarded)))
+}
+
+struct Error(StatusCode, String);
+
+impl IntoResponse for Error {
+    fn into_response(self) -> Response {
+        (self.0, json_type(), serde_json::json!({ "error": self.1 }).to_string()).into_response()
+    }
+}
+
+impl From<Rejection> for Error {
+    fn from(rejection: Rejection) -> Self {
+        let code = match rejection {
+            Rejection::Invalid(_) => StatusCode::BAD_REQUEST,
+            Rejection::NoJob(_) => StatusCode::NOT_FOUND,
+            Rejection::Busy => StatusCode::TOO_MANY_REQUESTS,
+            Rejection::OutputInUse(_) | Rejection::TooLate(_) => StatusCode::CONFLICT,
+            Rejection::Unknown => StatusCode::SERVICE_UNAVAILABLE,
+        };
+        Self(code, rejection.to_string())
+    }
+}
+
+/// The sender of a request. A POST must come from an operator and must not come from a browser.
+struct Client {
+    node: AdminHandle,
+    is_operator: bool,
+}
+
+impl FromRequestParts<AdminHandle> for Client {
+    type Rejection = Error;
+
+    async fn from_request_parts(request: &mut Parts, node: &AdminHandle) -> Result<Self, Error> {
+        let client = Self { node: node.clone(), is_operator: is_operator(request) };
+        if request.method == Method::POST {
+            client.require_operator()?;
+            if ["origin", "sec-fetch-site"].iter().any(|it| request.headers.contains_key(*it)) {
+                let cause = "a web page cannot submit or kill jobs; use `quorate mr`";
+                return Err(Error(StatusCode::FORBIDDEN, cause.into()));
+            }
+        }
+        Ok(client)
+    }
+}
+
+fn is_operator(Parts { extensions, .. }: &Parts) -> bool {
+    let peer = extensions.get::<ConnectInfo<Peer>>();
+    let is_local = peer.is_some_and(|peer| peer.0.address.ip().to_canonical().is_loopback());
+    extensions.get::<Caller>().is_some_and(|caller| caller.role == Role::Admin)
+        && (is_local || matches!(extensions.get(), Some(IsGuarded(true))))
+}
+
+impl Client {
+    fn require_operator(&self) -> Result<(), Error> {
+        let cause = "jobs and their logs are for admins of `admin_access`, or for clients on loopback if that is not set";
+        if self.is_operator { Ok(()) } else { Err(Error(StatusCode::FORBIDDEN, cause.into())) }
+    }
+
+    async fn ask<T>(
+        &self,
+        query: impl FnOnce(oneshot::Sender<T>) -> JobsQuery,
+    ) -> Result<T, Error> {
+        let (answer, answered) = oneshot::channel();
+        self.node.look(GROUP, Query::own(query(answer))).await.map_err(|_| Rejection::Unknown)?;
+        if let Ok(answer) = answered.await {
+            return Ok(answer);
+        }
+        if self
+            .node
+            .status()
+            .await
+            .is_ok_and(|status| status.services.get::<crate::Status>().slots.is_none())
+        {
+            let cause = "jobs are off on this node; set `slots` in `[jobs]`, or ask another node";
+            return Err(Error(StatusCode::NOT_FOUND, cause.into()));
+        }
+        Err(Rejection::Unknown.into())
+    }
+
+    async fn call(&self, call: Call) -> Result<Answer, Error> {
+        Ok(self.ask(|answer| JobsQuery::Call(call, answer)).await??)
+    }
+
+    async fn respond(&self, call: Call) -> Result<Response, Error> {
+        let mut answer = self.call(call).await?;
+        if !self.is_operator {
+            redact(&mut answer);
+        }
+        let json = match answer {
+            Answer::Job(job) => serde_json::to_vec(&job),
+            Answer::Jobs(jobs) => serde_json::to_vec(&jobs),
+            Answer::Attempts(attempts) => serde_json::to_vec(&attempts),
+        };
+        Ok((json_type(), json.unwrap_or_default()).into_response())
+    }
+}
+
+/// Removes anything that could reveal the names or contents of files.
+fn redact(answer: &mut Answer) {
+    let of_job = |it: &mut JobStatus| {
+        (it.name, it.output, it.counters, it.failed, it.cause) = Default::default()
+    };
+    match answer {
+        Answer::Job(job) => of_job(job),
+        Answer::Jobs(jobs) => jobs.iter_mut().for_each(of_job),
+        Answer::Attempts(all) => {
+            all.iter_mut().for_each(|it| (it.input, it.failure) = Default::default())
+        }
+    }
+}
+
+async fn submit(client: Client, body: Body) -> Result<Response, Error> {
+    let body = to_bytes(body, SPEC_BYTES_MAX).await.map_err(|_| {
+        let cause = format!("the job's description is incomplete or exceeds {SPEC_BYTES_MAX} bytes; use fewer splits");
+        Error(StatusCode::PAYLOAD_TOO_LARGE, cause)
+    })?;
+    let spec = serde_json::from_slice(&body)
+        .map_err(|error| Rejection::Invalid(format!("the body is not a job: {error}")))?;
+    client.respond(Call::Submit(spec)).await
+}
+
+async fn status(
+    client: Client,
+    Path(id): Path<JobId>,
+    RawQuery(query): RawQuery,
+) -> Result<Response, Error> {
+    let wait = query.map_or(Some(0), |query| query.strip_prefix("wait_ms=")?.parse().ok());
+    let wait =
+        wait.ok_or(Rejection::Invalid("the only parameter is `wait_ms`, a number".into()))?;
+    client.respond(Call::Status(id, Duration::from_millis(wait))).await
+}
+
+async fn log(client: Client, Path((job, name)): Path<(JobId, String)>) -> Result<Response, Error> {
+    client.require_operator()?;
+    let id: AttemptId = name.parse().map_err(Rejection::Invalid)?;
+    let attempt = match client.call(Call::Attempts(job)).await? {
+        Answer::Attempts(all) => all.into_iter().find(|attempt| attempt.id == id),
+        _ => None,
+    };
+    let attempt =
+        attempt.ok_or(Error(StatusCode::NOT_FOUND, format!("job {job} has no attempt {id}")))?;
+    let node = attempt.node;
+    let log = client.ask(|answer| JobsQuery::Log(LogRequest { id, node, answer })).await?;
+    let log = log.or_else(|error| {
+        let cause = format!("the log of {id} is on node {node}, which does not answer: {error}");
+        attempt
+            .failure
+            .map(|failure| failure.stderr.into_bytes())
+            .ok_or(Error(StatusCode::NOT_FOUND, cause))
+    })?;
+    let headers = [
+        (header::CONTENT_TYPE, "text/plain; charset=utf-8"),
+        (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
+    ];
+    Ok((headers, log).into_response())
+}

@@ -1,0 +1,81 @@
+//! Plugs the job service into the node. The service has no port of its own.
+
+use std::path::Path;
+use std::rc::Rc;
+use std::time::Duration;
+
+use quorate_admin::{Page, Web};
+use quorate_jobs::{Jobs, Server};
+use quorate_runtime::catalog::Descriptor;
+use quorate_runtime::config::{ConfigError, NodeConfig};
+use quorate_runtime::error::ServeError;
+use quorate_runtime::os::random_u64;
+use quorate_runtime::service::{
+    LocalFuture, NodeService, OpenContext, Running, Start, StartContext,
+};
+use quorate_runtime::status::{Metrics, NodeStatus};
+
+use super::front::{GROUP, JobsFront};
+use super::routes;
+use super::worker::{Command, LANE, WorkerThread};
+use crate::{Config, Status};
+
+/// The fixed facts about the service.
+pub const DESCRIPTOR: Descriptor = Descriptor::new::<Status>("jobs");
+
+/// What the service adds to the admin port.
+pub const WEB: Web = Web {
+    admin_routes: routes::router,
+    ..Web::new(Page {
+        name: "jobs",
+        title: "Jobs",
+        html: include_str!("dashboard/jobs.html"),
+        script: include_str!("dashboard/jobs.js"),
+    })
+};
+
+impl NodeService for Config {
+    /// The group runs even on nodes where the service is disabled, because every member must host
+    /// it. The group hibernates while it is not in use.
+    fn open(&self, _: &mut OpenContext<'_>) -> Result<Option<Start>, ServeError> {
+        let config = self.clone();
+        Ok(Some(Box::new(move |node| start(node, &config))))
+    }
+
+    fn check(&self, _: &NodeConfig) -> Result<(), ConfigError> {
+        Self::check(self)
+    }
+
+    fn resolve(&mut self, directory: &Path) {
+        Self::resolve(self, directory);
+    }
+}
+
+fn start(node: &mut StartContext<'_>, config: &Config) -> Result<Box<dyn Running>, ServeError> {
+    let (queue, session) = (node.inbox.requests(GROUP), random_u64()?);
+    let worker = Rc::new(WorkerThread::new(node, config, session, queue.clone())?);
+    let for_lane = worker.clone();
+    node.open_lane(LANE, move |_, channel| for_lane.order(Command::Serve(Box::new(channel))));
+    let (slots, worker_timeout) =
+        (config.slots.unwrap_or(0), Duration::from_millis(config.worker_timeout_ms));
+    let server =
+        Server::new(quorate_jobs::Config { node: node.node(), session, slots, worker_timeout });
+    node.groups.host(
+        (GROUP, None),
+        (Jobs::default(), server),
+        JobsFront::new(queue, worker, config.slots),
+    )?;
+    Ok(Box::new(Open))
+}
+
+struct Open;
+
+impl Running for Open {
+    fn add_metrics<'a>(
+        &'a self,
+        node: &'a NodeStatus,
+        out: &'a mut Metrics,
+    ) -> LocalFuture<'a, ()> {
+        Box::pin(async { node.services.get::<Status>().add_metrics(out) })
+    }
+}

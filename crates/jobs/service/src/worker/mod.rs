@@ -1,0 +1,145 @@
+//! The worker's thread, which starts when the first work item arrives. It runs at a low priority,
+//! and its task processes inherit that priority.
+//!
+//! | file | what it does |
+//! | --- | --- |
+//! | `setup` | the node settings that the thread needs |
+//! | `attempts` | carries out the service's actions |
+//! | `process` | runs one task process |
+//! | `usage` | measures memory and disk space |
+//! | `folders` | where map output and logs are kept |
+//! | `transfer` | sends map output and logs between nodes |
+
+mod attempts;
+mod folders;
+mod process;
+mod setup;
+mod transfer;
+mod usage;
+
+use std::cell::OnceCell;
+use std::io;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use quorate_jobs::{Action, AttemptId, Request};
+use quorate_roster::Roster;
+use quorate_runtime::error::ServeError;
+use quorate_runtime::event_loop::{RequestQueue, spawn_thread};
+use quorate_runtime::net::Detached;
+use quorate_runtime::service::StartContext;
+use tokio::sync::{mpsc, oneshot};
+use tokio::task::spawn_local;
+
+use attempts::Attempts;
+use setup::Setup;
+
+pub(super) use setup::LANE;
+
+/// A work item for the thread. The number of pending items is bounded by the number of slots in the
+/// cluster.
+pub(super) enum Command {
+    Act(Action),
+    /// Serve a request from another node.
+    Serve(Box<Detached>),
+    Log(LogRequest),
+}
+
+/// Asks for the log of an attempt that ran on `node`.
+pub(super) struct LogRequest {
+    pub(super) id: AttemptId,
+    pub(super) node: u64,
+    pub(super) answer: oneshot::Sender<io::Result<Vec<u8>>>,
+}
+
+/// The control thread's handle to the worker.
+pub(super) struct WorkerThread {
+    setup: Arc<Setup>,
+    queue: RequestQueue<Request>,
+    orders: OnceCell<mpsc::UnboundedSender<Command>>,
+}
+
+impl WorkerThread {
+    pub(super) fn new(
+        node: &StartContext<'_>,
+        config: &crate::Config,
+        session: u64,
+        queue: RequestQueue<Request>,
+    ) -> Result<Self, ServeError> {
+        Ok(Self {
+            setup: Arc::new(Setup::new(node, config.clone(), session)?),
+            queue,
+            orders: OnceCell::new(),
+        })
+    }
+
+    pub(super) fn set_members(&self, roster: &Roster) {
+        self.setup.roster.send_replace(roster.clone());
+    }
+
+    /// Sends a work item to the thread. If the thread could not be started, task attempts fail on
+    /// this node and are retried on other nodes.
+    pub(super) fn order(&self, order: Command) {
+        let Err(unsent) = self.orders.get_or_init(|| self.start()).send(order) else { return };
+        let id = match unsent.0 {
+            Command::Act(Action::Run(assignment)) => assignment.id,
+            Command::Act(Action::Fetch { reduce: id, .. } | Action::Stop(id)) => id,
+            _ => return,
+        };
+        self.queue.push(Request::Event(
+            id,
+            attempts::failed("the node's worker has stopped; see its log"),
+        ));
+    }
+
+    fn start(&self) -> mpsc::UnboundedSender<Command> {
+        let (sender, orders) = mpsc::unbounded_channel();
+        let (events, mut reported) = mpsc::unbounded_channel();
+        let (setup, queue) = (self.setup.clone(), self.queue.clone());
+        spawn_local(async move {
+            while let Some(event) = reported.recv().await {
+                queue.push(event);
+            }
+        });
+        if let Err(error) = spawn_thread("jobs", || work(setup, orders, events)) {
+            tracing::error!(
+                ?error,
+                "cannot start the worker for jobs; fix the cause and restart the node"
+            );
+        }
+        sender
+    }
+}
+
+async fn work(
+    setup: Arc<Setup>,
+    mut orders: mpsc::UnboundedReceiver<Command>,
+    events: mpsc::UnboundedSender<Request>,
+) {
+    // On Linux, this lowers the priority of the calling thread only. The call fails if the node
+    // already runs at an even lower priority.
+    _ = rustix::process::setpriority_process(None, setup.config.task_nice.into());
+    for folder in setup.sandbox.exposed() {
+        tracing::warn!(
+            ?folder,
+            "tasks can overwrite the node's data or secrets in this folder; move them elsewhere"
+        );
+    }
+    let attempts = Rc::new(Attempts::new(setup.clone(), events));
+    while let Some(order) = orders.recv().await {
+        let setup = setup.clone();
+        match order {
+            Command::Act(action) => attempts.act(action),
+            Command::Serve(channel) => drop(spawn_local(async move {
+                if let Err(error) = transfer::serve(&setup, *channel).await {
+                    tracing::debug!(%error, "did not send map output or a log");
+                }
+            })),
+            Command::Log(LogRequest { id, node, answer }) => {
+                spawn_local(
+                    async move { answer.send(transfer::fetch_log(&setup, node, id).await) },
+                );
+            }
+        }
+    }
+}

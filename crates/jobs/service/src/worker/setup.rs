@@ -1,0 +1,69 @@
+//! The node settings that the worker's thread needs.
+
+use std::io;
+use std::sync::Arc;
+
+use quorate_contracts::NodeId;
+use quorate_roster::Roster;
+use quorate_runtime::error::ServeError;
+use quorate_runtime::members::{Connector, Lane};
+use quorate_runtime::net::Channel;
+use quorate_runtime::service::StartContext;
+use quorate_webhdfs::FileAccess;
+use tokio::sync::watch;
+
+use super::folders::Folders;
+use crate::config::{Config, private_paths};
+use crate::sandbox::{Sandbox, TEMPORARY};
+
+pub(crate) const LANE: Lane = Lane(3);
+
+pub(super) struct Setup {
+    pub(super) node: u64,
+    pub(super) config: Config,
+    pub(super) folders: Folders,
+    /// The sandbox rules that apply to all attempts.
+    pub(super) sandbox: Sandbox,
+    /// Task attempts fail when free disk space drops below this value. This threshold is reached
+    /// before the Raft log starts refusing writes.
+    pub(super) free_bytes_min: u64,
+    pub(super) file_system: Option<Arc<dyn FileAccess>>,
+    pub(super) roster: watch::Sender<Roster>,
+    connector: Connector,
+}
+
+impl Setup {
+    pub(super) fn new(
+        node: &StartContext<'_>,
+        config: Config,
+        session: u64,
+    ) -> Result<Self, ServeError> {
+        let roster = node.roster.clone();
+        Ok(Self {
+            node: node.config.node,
+            folders: Folders::open(node.data_dir.path(), session)?,
+            sandbox: Sandbox {
+                hidden: private_paths(&config, node.config, node.settings),
+                readable: Vec::new(),
+                writable: config
+                    .writable
+                    .iter()
+                    .cloned()
+                    .chain(TEMPORARY.map(Into::into))
+                    .collect(),
+                allow_unconfined: config.allow_unconfined,
+            },
+            config,
+            free_bytes_min: node.config.disk_free_bytes_min.saturating_add(256 << 20),
+            file_system: node.exports.get().cloned(),
+            roster: watch::Sender::new(roster),
+            connector: node.connector(LANE),
+        })
+    }
+
+    pub(super) async fn dial(&self, node: u64) -> io::Result<Channel> {
+        let address = self.roster.borrow().members.get(&NodeId(node)).map(|it| it.address.clone());
+        let address = address.ok_or_else(|| io::Error::other("it is not a member"))?;
+        self.connector.connect(NodeId(node), &address).await
+    }
+}

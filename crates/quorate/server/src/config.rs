@@ -1,0 +1,79 @@
+//! The configuration of `quorate serve`. Only the node's id, its directory and the members are
+//! required. `config_file` reads it from TOML, and `zoo_cfg` from ZooKeeper's format.
+
+use std::ops::{Deref, DerefMut};
+use std::path::Path;
+
+use quorate_runtime::config::{ConfigError, NodeConfig, directory_of};
+use quorate_runtime::tls::{CertificateUse, ClientTls};
+use serde::Serialize;
+
+use crate::config_file::parse;
+use crate::services::ServicesConfig;
+
+/// The settings of a node and its services. It dereferences to the node's own settings.
+#[derive(Clone, Debug, Default, Serialize)]
+pub struct ServeConfig {
+    /// The node's own settings.
+    #[serde(flatten)]
+    pub own: NodeConfig,
+    /// The services' tables.
+    #[serde(flatten)]
+    pub services: ServicesConfig,
+}
+
+impl Deref for ServeConfig {
+    type Target = NodeConfig;
+
+    fn deref(&self) -> &NodeConfig {
+        &self.own
+    }
+}
+
+impl DerefMut for ServeConfig {
+    fn deref_mut(&mut self) -> &mut NodeConfig {
+        &mut self.own
+    }
+}
+
+impl ServeConfig {
+    /// Reads a configuration file.
+    pub fn read(path: &Path) -> Result<Self, ConfigError> {
+        let text = std::fs::read_to_string(path)
+            .map_err(|error| ConfigError::Unreadable { path: path.to_path_buf(), error })?;
+        let mut config = parse(&text)
+            .map_err(|error| ConfigError::Syntax { path: path.to_path_buf(), error })?;
+        config.resolve(&directory_of(path));
+        config.set_source(path);
+        Ok(config)
+    }
+
+    /// Resolves relative paths against the configuration file's directory.
+    pub(crate) fn resolve(&mut self, directory: &Path) {
+        self.own.resolve(directory);
+        self.services.all_mut().into_iter().for_each(|service| service.resolve(directory));
+    }
+
+    /// Checks that the settings are valid and consistent with each other.
+    pub fn check(&self) -> Result<(), ConfigError> {
+        self.own.check()?;
+        self.services.all().into_iter().try_for_each(|service| service.check(self))
+    }
+
+    /// The certificates in this configuration.
+    pub fn certificates(&self) -> Vec<CertificateUse> {
+        let clients = self.client_tls().map(|(table, tls)| {
+            let (certificate, key, ca) = (tls.certificate.clone(), tls.key.clone(), tls.ca.clone());
+            CertificateUse { table, certificate, key, ca, dialled_as: None }
+        });
+        self.member_certificate().into_iter().chain(clients).collect()
+    }
+
+    /// Returns the TLS settings of each client port, together with the label that identifies the
+    /// port in the status and metrics.
+    pub fn client_tls(&self) -> impl Iterator<Item = (&'static str, &ClientTls)> {
+        let own = [("admin_tls", &self.admin_tls), ("metrics_tls", &self.metrics_tls)];
+        let own = own.into_iter().filter_map(|(table, tls)| Some((table, tls.as_ref()?)));
+        self.services.all().into_iter().filter_map(|service| service.tls()).chain(own)
+    }
+}

@@ -1,0 +1,62 @@
+//! Puts a node together: the runtime, the admin port and the list of services. This is the only
+//! crate that names all services, so it also reads their configuration and status.
+
+mod config;
+mod config_file;
+mod services;
+mod zoo_cfg;
+
+use quorate_runtime::serve::Setup;
+
+pub use config::ServeConfig;
+pub use quorate_admin::player_page;
+pub use quorate_etcd_service::{Config as EtcdConfig, EtcdJwt, PORT as ETCD_PORT, hash_password};
+pub use quorate_files_service::{State as FilesState, Status as FilesStatus};
+pub use quorate_guests_service::{Config as GuestsConfig, GuestStatus};
+pub use quorate_jobs_service::enter_task;
+pub use quorate_redis_service::{CHAIN as REDIS_CHAIN, State as RedisState, Status as RedisStatus};
+pub use quorate_runtime::address::check_address;
+pub use quorate_runtime::calls::MemberListed;
+pub use quorate_runtime::chains::Directory as ChainDirectory;
+pub use quorate_runtime::config::{
+    AdminAccess, ConfigError, DashboardEdits, MemberAddress, Role, TracingConfig, token_line,
+};
+pub use quorate_runtime::disk::{
+    DataDir, DataDirError, LockError, RealDisk, absolute, lock_file, write_atomically,
+};
+pub use quorate_runtime::error::ServeError;
+pub use quorate_runtime::net::http::cross_site_error;
+pub use quorate_runtime::offline::{
+    Bootstrap, BootstrapError, LogEnd, RecoverError, Recovery, Survivor,
+};
+pub use quorate_runtime::os::{raise_open_files, random_u64, unix_ms};
+pub use quorate_runtime::serve::Stop;
+pub use quorate_runtime::status::{DiskState, GroupStatus, Stats, ViewStatus, seconds_between};
+pub use quorate_runtime::tls::{CertificateUse, ClientCertificate, ClientTls, MemberTls, dialler};
+pub use quorate_storage::SnapshotContent;
+pub use quorate_zookeeper_service::{PORT as ZOOKEEPER_PORT, TLS_PORT as ZOOKEEPER_TLS_PORT};
+pub use services::{CATALOG, ServicesConfig, ServicesStatus, WEB};
+pub use zoo_cfg::ZooCfg;
+
+/// The status of a node and its services.
+pub type NodeStatus = quorate_runtime::status::NodeStatus<ServicesStatus>;
+/// The status of a cluster and its services.
+pub type ClusterStatus = quorate_runtime::calls::ClusterStatus<NodeStatus>;
+
+/// Runs a node until `stop` completes.
+pub fn serve(config: &ServeConfig, stop: impl Future<Output = Stop>) -> Result<(), ServeError> {
+    config.check()?;
+    let setup = Setup {
+        config,
+        settings: serde_json::to_value(config).unwrap_or_default(),
+        catalog: CATALOG,
+        services: &config.services.all(),
+        open_admin: &|node| quorate_admin::open(node, WEB),
+    };
+    quorate_runtime::serve::serve(&setup, Box::pin(stop))
+}
+
+/// Serves one of the dashboard's static files.
+pub fn dashboard_file(name: &str) -> axum::response::Response {
+    quorate_admin::dashboard_file(name, WEB)
+}

@@ -1,0 +1,5 @@
+//! Checks the documentation and the packaged files against the code of all services.
+
+mod configuration;
+mod dashboard;
+mod monitoring;

@@ -1,0 +1,64 @@
+//! The `[redis]` table of the configuration. Settings that can be changed with `CONFIG SET` are not
+//! included, because they are part of the replicated state.
+
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+
+use quorate_runtime::chains::Durability;
+use quorate_runtime::config::ConfigError;
+use quorate_runtime::tls::ClientTls;
+use serde::{Deserialize, Serialize};
+
+/// This node's settings for serving Redis clients.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Config {
+    /// The address that clients connect to. If this is unset, the service is disabled and the node
+    /// holds no replica.
+    pub listen: Option<SocketAddr>,
+    /// The address that Sentinel clients connect to.
+    pub sentinel_listen: Option<SocketAddr>,
+    /// The host to advertise to Sentinel clients. Set this if they cannot reach the node at its own
+    /// address.
+    pub advertise_host: Option<String>,
+    /// The durability level, which determines the failures that an acknowledged write can survive.
+    pub durability: Durability,
+    /// Writes are refused if fewer than this many replicas are serving. The default is 2, or 1 if
+    /// the node starts as the only member.
+    pub min_replicas: Option<usize>,
+    /// A file with the default user's password.
+    pub password_file: Option<PathBuf>,
+    /// Whether clients on other hosts may connect without a password or a certificate.
+    pub allow_anonymous: bool,
+    /// The TLS settings for both the Redis port and the Sentinel port.
+    pub tls: Option<ClientTls>,
+}
+
+impl Config {
+    pub(super) fn check(&self) -> Result<(), ConfigError> {
+        let mistake = match self {
+            Self { min_replicas: Some(0), .. } => "`min_replicas` of `[redis]` must be at least 1",
+            Self { listen: None, sentinel_listen: Some(_), .. } => {
+                "`sentinel_listen` of `[redis]` needs `listen`"
+            }
+            _ => return Ok(()),
+        };
+        Err(ConfigError::Invalid(mistake.into()))
+    }
+
+    pub(super) fn resolve(&mut self, directory: &Path) {
+        self.tls.iter_mut().for_each(|tls| tls.resolve(directory));
+        self.password_file.iter_mut().for_each(|file| *file = directory.join(&file));
+    }
+
+    /// Reads the password, stripping any byte order mark or line ending that an editor added.
+    pub(super) fn read_password(&self) -> Result<Option<Vec<u8>>, ConfigError> {
+        let Some(path) = &self.password_file else { return Ok(None) };
+        let text = std::fs::read_to_string(path)
+            .map_err(|error| ConfigError::Unreadable { path: path.clone(), error })?;
+        match text.trim_start_matches('\u{feff}').trim() {
+            "" => Err(ConfigError::Invalid(format!("{}: the password is empty", path.display()))),
+            password => Ok(Some(password.into())),
+        }
+    }
+}

@@ -1,0 +1,21 @@
+//! Serves the Redis protocol from a chain replica that runs on its own thread.
+//!
+//! | file | what it does |
+//! | --- | --- |
+//! | `config` | `[redis]` in the configuration |
+//! | `service` | opens the ports and starts the chain |
+//! | `sockets` | accepts clients and reads their bytes |
+//! | `front` | carries bytes between the sockets and `quorate_redis::Server` |
+//! | `status` | status and metrics |
+//! | `dashboard/` | the page that shows the chain |
+
+mod config;
+mod front;
+mod service;
+mod sockets;
+mod status;
+
+pub use config::Config;
+pub use service::CHAIN;
+pub use service::{DESCRIPTOR, WEB};
+pub use status::{State, Status};

@@ -1,0 +1,169 @@
+//! Accepts clients and reads from their sockets, with one task per connection.
+
+use std::cell::{Cell, RefCell};
+use std::io::{self, ErrorKind};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::BytesMut;
+use quorate_redis::{ConnectionId, Peer, Port, Request};
+use quorate_runtime::net::{Channel, Outbox};
+use quorate_runtime::tls::Reloadable;
+use rustc_hash::FxHashMap;
+use rustix::net::sockopt::{set_socket_keepalive, set_tcp_keepidle};
+use rustls::ServerConfig;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::Notify;
+use tokio::task::{JoinHandle, spawn_local};
+
+/// The minimum free buffer space for each read.
+const READ_BYTES: usize = 16 << 10;
+/// A subscriber or monitor that falls this far behind is disconnected.
+const BACKLOG_BYTES_MAX: usize = 128 << 20;
+/// The idle time before TCP keepalive probes start. Redis uses the same value.
+const KEEPALIVE: Duration = Duration::from_secs(300);
+
+/// A bound listener that is being moved to the service's thread.
+pub(super) struct Listener {
+    pub(super) socket: std::net::TcpListener,
+    pub(super) port: Port,
+    pub(super) tls: Option<Reloadable<ServerConfig>>,
+}
+
+pub(super) struct Socket {
+    pub(super) outbox: Rc<Outbox>,
+    is_throttled: Cell<bool>,
+    resumed: Notify,
+}
+
+/// The state shared by the connection tasks and the front end.
+#[derive(Default)]
+pub(super) struct Sockets {
+    pub(super) open: RefCell<FxHashMap<ConnectionId, Rc<Socket>>>,
+    pub(super) requests: RefCell<Vec<Request>>,
+    /// All connections read into this shared buffer, so an idle connection needs no buffer of its
+    /// own.
+    buffer: RefCell<BytesMut>,
+    last_id: Cell<u64>,
+    waker: Arc<Notify>,
+}
+
+impl Socket {
+    pub(super) fn throttle(&self, is_throttled: bool) {
+        self.is_throttled.set(is_throttled);
+        self.resumed.notify_one();
+    }
+}
+
+impl Sockets {
+    pub(super) fn new(waker: Arc<Notify>) -> Rc<Self> {
+        Rc::new(Self { waker, ..Self::default() })
+    }
+
+    pub(super) fn push(&self, request: Request) {
+        let mut requests = self.requests.borrow_mut();
+        if requests.is_empty() {
+            self.waker.notify_one();
+        }
+        requests.push(request);
+    }
+
+    pub(super) fn accept(self: Rc<Self>, listener: Listener) -> io::Result<JoinHandle<()>> {
+        let Listener { socket, port, tls } = listener;
+        let socket = TcpListener::from_std(socket)?;
+        Ok(spawn_local(async move {
+            loop {
+                let stream = next_client(&socket).await;
+                let (sockets, tls) = (self.clone(), tls.as_ref().map(Reloadable::current));
+                spawn_local(async move {
+                    match Box::pin(open(stream, port, tls)).await {
+                        Ok((channel, peer)) => sockets.serve(channel, peer).await,
+                        Err(error) => tracing::debug!(%error, "a Redis client failed to connect"),
+                    }
+                });
+            }
+        }))
+    }
+
+    async fn serve(self: Rc<Self>, channel: Rc<Channel>, peer: Peer) {
+        self.last_id.update(|id| id + 1);
+        let id = ConnectionId(self.last_id.get());
+        let outbox = Outbox::start_alone(channel.clone(), BACKLOG_BYTES_MAX);
+        let socket = Rc::new(Socket {
+            outbox: outbox.clone(),
+            is_throttled: Cell::new(false),
+            resumed: Notify::new(),
+        });
+        self.open.borrow_mut().insert(id, socket.clone());
+        self.push(Request::Connected(id, Box::new(peer)));
+        let sockets = self.clone();
+        let reader = spawn_local(async move {
+            match sockets.read(id, &channel, &socket).await {
+                Ok(()) => sockets.push(Request::Ended(id)),
+                Err(_) => socket.outbox.abort(),
+            }
+        });
+        tokio::select! {
+            () = outbox.write_late() => {}
+            () = outbox.ended() => {}
+        }
+        reader.abort();
+        self.open.borrow_mut().remove(&id);
+        self.push(Request::Closed(id));
+    }
+
+    /// Reads until the client closes its side of the connection.
+    async fn read(&self, id: ConnectionId, channel: &Channel, socket: &Socket) -> io::Result<()> {
+        loop {
+            while socket.is_throttled.get() {
+                socket.resumed.notified().await;
+            }
+            match self.try_read(id, channel) {
+                Ok(0) => return Ok(()),
+                // Yield before reading more, so that the server can run and apply backpressure.
+                Ok(bytes) if bytes >= READ_BYTES || channel.may_hold_more() => {
+                    tokio::task::yield_now().await
+                }
+                Err(error) if error.kind() != ErrorKind::WouldBlock => return Err(error),
+                _ => channel.readable().await?,
+            }
+        }
+    }
+
+    fn try_read(&self, id: ConnectionId, channel: &Channel) -> io::Result<usize> {
+        let mut buffer = self.buffer.borrow_mut();
+        if buffer.capacity() < READ_BYTES {
+            buffer.reserve(4 * READ_BYTES);
+        }
+        let bytes = channel.try_read(&mut buffer)?;
+        self.push(Request::Received(id, buffer.split().freeze()));
+        Ok(bytes)
+    }
+}
+
+async fn next_client(listener: &TcpListener) -> TcpStream {
+    loop {
+        match listener.accept().await {
+            Ok((stream, _)) => return stream,
+            Err(error) => tracing::warn!(%error, "cannot accept a Redis client"),
+        }
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+}
+
+async fn open(
+    stream: TcpStream,
+    port: Port,
+    tls: Option<Arc<ServerConfig>>,
+) -> io::Result<(Rc<Channel>, Peer)> {
+    let peer = Peer { remote: stream.peer_addr()?, local: stream.local_addr()?, port };
+    stream.set_nodelay(true)?;
+    set_socket_keepalive(&stream, true)?;
+    set_tcp_keepidle(&stream, KEEPALIVE)?;
+    let channel = match tls {
+        Some(tls) => Channel::accept_client(stream, tls).await?,
+        None => Channel::plain(stream),
+    };
+    Ok((Rc::new(channel), peer))
+}

@@ -1,0 +1,40 @@
+//! Ensures that this node has every acknowledged write before it makes a backup.
+//!
+//! A node that has just started or is partitioned may have stale state. Each service therefore
+//! first waits on a read barrier, as it would for a linearizable read.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use quorate_runtime::serve::NodeHandle;
+use tokio::time::timeout;
+
+use super::{AdminHandle, Unavailable, json_type};
+
+/// The timeout, which is long enough for a leader to be elected and for this node to catch up.
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The node could not confirm that it is up to date.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Behind;
+
+impl IntoResponse for Behind {
+    fn into_response(self) -> Response {
+        let text = "{\"error\":\"this node may lack acknowledged writes: no majority of the members answers it, or it is still catching up. Ask another node, or try again later\"}";
+        (StatusCode::SERVICE_UNAVAILABLE, json_type(), text).into_response()
+    }
+}
+
+impl AdminHandle {
+    /// Waits until this node has every write that was acknowledged before the call.
+    pub async fn catch_up(&self) -> Result<Result<(), Behind>, Unavailable> {
+        let catch_up =
+            async |node: Rc<NodeHandle>| match timeout(TIMEOUT, node.services.catch_up()).await {
+                Ok(true) => Ok(()),
+                _ => Err(Behind),
+            };
+        self.ask(TIMEOUT + Duration::from_secs(1), catch_up).await
+    }
+}

@@ -1,0 +1,163 @@
+//! Streams updates to open dashboard pages. While any page is open, a single task polls the members
+//! about once a second. Each page first receives the full state (see `state`), and then the same
+//! patches as every other page. If a slow page misses a patch, it receives the full state again, so
+//! it never delays the other pages.
+
+use std::io;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex};
+use std::task::{Context, Poll};
+use std::time::{Duration, Instant};
+
+use axum::body::{Body, HttpBody};
+use axum::http::header;
+use axum::response::{IntoResponse, Response};
+use bytes::Bytes;
+use http_body::Frame;
+use quorate_runtime::calls::Wanted;
+use quorate_runtime::os::unix_ms;
+use quorate_runtime::sync::lock;
+use serde_json::Value;
+use tokio::sync::{Notify, mpsc, watch};
+
+use crate::AdminHandle;
+use crate::dashboard::state::ClusterState;
+
+/// The polling interval.
+const INTERVAL: Duration = Duration::from_millis(800);
+/// The maximum number of pages that can be open at once.
+const PAGES_MAX: usize = 64;
+/// Sets the browser's reconnect delay, in milliseconds.
+const HELLO: &str = "retry: 1000\n\n";
+
+/// An encoded patch.
+#[derive(Clone, Default)]
+struct Patch {
+    /// The patch's sequence number, starting at 1.
+    number: u64,
+    event: Bytes,
+}
+
+/// Broadcasts updates to the open pages.
+pub(super) struct Broadcaster {
+    latest: watch::Sender<Patch>,
+    cluster: Mutex<ClusterState>,
+    opened: Notify,
+}
+
+impl Broadcaster {
+    /// Starts the hub's task, which runs until the node stops.
+    pub(super) fn start(admin: AdminHandle, by: u64) -> Arc<Self> {
+        let (latest, opened) = (watch::Sender::default(), Notify::new());
+        let broadcaster =
+            Arc::new(Self { latest, cluster: Mutex::new(ClusterState::new(by)), opened });
+        tokio::spawn(broadcaster.clone().run(admin));
+        broadcaster
+    }
+
+    async fn run(self: Arc<Self>, admin: AdminHandle) {
+        let clock = Clock::start();
+        loop {
+            while self.latest.receiver_count() == 0 {
+                self.opened.notified().await;
+            }
+            let next = tokio::time::Instant::now() + INTERVAL;
+            let seen = self.with_state(|cluster| cluster.seen());
+            if let Ok(gathered) = admin.gather(Wanted::News(seen)).await {
+                let event =
+                    event(&self.with_state(|cluster| cluster.take(clock.now_ms(), gathered)));
+                self.latest.send_modify(|step| *step = Patch { number: step.number + 1, event });
+            }
+            tokio::time::sleep_until(next).await;
+        }
+    }
+
+    fn with_state<T>(&self, act: impl FnOnce(&mut ClusterState) -> T) -> T {
+        act(&mut lock(&self.cluster))
+    }
+
+    /// Opens a stream for a new page. Returns `None` if too many pages are open.
+    pub(super) fn subscribe(self: &Arc<Self>) -> Option<Stream> {
+        if self.latest.receiver_count() >= PAGES_MAX {
+            return None;
+        }
+        // The last update may be stale, so a new page waits for the next one.
+        let latest = self.latest.subscribe();
+        let (sender, pieces) = mpsc::channel(1);
+        tokio::spawn(self.clone().pass_on(latest, sender));
+        self.opened.notify_one();
+        Some(Stream(pieces))
+    }
+
+    /// Sends the latest update whenever the page is ready for one, until the page closes.
+    async fn pass_on(
+        self: Arc<Self>,
+        mut latest: watch::Receiver<Patch>,
+        page: mpsc::Sender<Bytes>,
+    ) {
+        let (mut piece, mut known) = (Bytes::from_static(HELLO.as_bytes()), None);
+        while page.send(piece).await.is_ok() {
+            tokio::select! {
+                changed = latest.changed() => if changed.is_err() { return },
+                () = page.closed() => return,
+            }
+            let step = latest.borrow_and_update().clone();
+            let follows = known.is_some_and(|known| known + 1 == step.number);
+            known = Some(step.number);
+            // The board is consistent with this patch, because there is no await point between
+            // their updates.
+            piece = if follows {
+                step.event
+            } else {
+                self.with_state(|cluster| event(&cluster.whole()))
+            };
+        }
+    }
+}
+
+fn event(news: &Value) -> Bytes {
+    format!("data: {news}\n\n").into()
+}
+
+/// A monotonic clock in milliseconds. Its initial value is the current Unix time, so that
+/// timestamps from before startup are still positive.
+struct Clock {
+    start: Instant,
+    start_ms: u64,
+}
+
+impl Clock {
+    fn start() -> Self {
+        Self { start: Instant::now(), start_ms: unix_ms() }
+    }
+
+    fn now_ms(&self) -> u64 {
+        self.start_ms + self.start.elapsed().as_millis() as u64
+    }
+}
+
+/// The response body for one page.
+pub(super) struct Stream(mpsc::Receiver<Bytes>);
+
+impl HttpBody for Stream {
+    type Data = Bytes;
+    type Error = io::Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<io::Result<Frame<Bytes>>>> {
+        self.0.poll_recv(context).map(|piece| piece.map(|piece| Ok(Frame::data(piece))))
+    }
+}
+
+impl IntoResponse for Stream {
+    fn into_response(self) -> Response {
+        let headers = [
+            (header::CONTENT_TYPE, "text/event-stream"),
+            (header::CACHE_CONTROL, "no-store"),
+            (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
+        ];
+        (headers, Body::new(self)).into_response()
+    }
+}

@@ -1,0 +1,244 @@
+//! The web dashboard on the admin port. It shows the cluster's status, live metrics, data and
+//! clients, and it can play back simulated runs. It is written in plain HTML, CSS and JavaScript,
+//! all embedded in the binary.
+//!
+//! | path | response |
+//! | --- | --- |
+//! | `/`, `/dashboard` | the dashboard |
+//! | `/dashboard/player` | the trace player (`docs/testing/trace.md`), which opens files on the user's machine |
+//! | `/dashboard/FILE` | static files (`assets`), including those of `quorate up --playground` |
+//! | `/dashboard/stream` | server-sent events: the members' status and time series (`broadcast`, `state`) |
+//! | `/dashboard/clients`, `/dashboard/clients/all` | JSON: sessions, and the clients of this node, or of all nodes |
+//! | others | service-specific data (`Web::dashboard_routes`) |
+//! | `/dashboard/me` | JSON: the user, and whether they can edit |
+//! | `/dashboard/sign-in` | makes the browser prompt for an admin's token, then redirects back |
+//! | `POST /dashboard/edits` | edits a service's data, if `dashboard_edits` allows it |
+//!
+//! The dashboard shows only world-readable data, because its users have not authenticated with the
+//! services. Data written by clients is sent to the browser as JSON and inserted into the page as
+//! plain text. The Content Security Policy allows only the scripts that are embedded in the binary.
+
+mod assets;
+mod broadcast;
+mod player;
+mod state;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Router;
+use axum::extract::{ConnectInfo, Extension, Path, State};
+use axum::http::{HeaderMap, StatusCode, header};
+use axum::response::{IntoResponse, Redirect, Response};
+use axum::routing::{get, post};
+use bytes::Bytes;
+use quorate_contracts::GroupId;
+use quorate_runtime::calls::{Gathered, Wanted};
+use quorate_runtime::config::{Caller, DashboardEdits, NodeConfig, Role};
+use quorate_runtime::edits::{Author, EditError};
+use quorate_runtime::query::{Query, Watched, is_of_one_node};
+use serde_json::{Value, json};
+
+use crate::{AdminHandle, Peer, TIMEOUT, Unavailable, Web};
+use broadcast::Broadcaster;
+
+pub use assets::{Page, give as dashboard_file};
+pub use player::player_page;
+
+/// How long to wait for an edit. This is longer than the edit's own timeout.
+const EDIT_TIMEOUT: Duration = Duration::from_secs(12);
+
+/// The handlers' shared state.
+#[derive(Clone)]
+pub struct Dashboard {
+    admin: AdminHandle,
+    broadcaster: Arc<Broadcaster>,
+    /// Whether the services' data is shown.
+    data: bool,
+    edits: DashboardEdits,
+    /// Whether admins can take a backup, which gives them access to all data.
+    backups: bool,
+    /// Whether users can sign in.
+    guarded: bool,
+}
+
+/// Builds the dashboard's routes. `backups` says whether admins may download a backup from this
+/// port.
+pub(crate) fn router(
+    admin: AdminHandle,
+    config: &NodeConfig,
+    web: &'static [&'static Web],
+    backups: bool,
+) -> Router {
+    let broadcaster = Broadcaster::start(admin.clone(), config.node);
+    let (data, edits, guarded) =
+        (config.dashboard_data, config.dashboard_edits, config.admin_access.is_some());
+    let of_services = web.iter().map(|web| (web.dashboard_routes)());
+    of_services
+        .fold(Router::new(), Router::merge)
+        .route("/", get(async move || assets::give("index.html", web)))
+        .route("/dashboard", get(async move || assets::give("index.html", web)))
+        .route("/dashboard/player", get(async move || assets::give("player.html", web)))
+        .route("/dashboard/stream", get(give_stream))
+        .route("/dashboard/clients", get(give_clients))
+        .route("/dashboard/clients/all", get(give_all_clients))
+        .route(
+            "/dashboard/{file}",
+            get(async move |Path(file): Path<String>| assets::give(&file, web)),
+        )
+        .route("/dashboard/me", get(give_rights))
+        .route("/dashboard/sign-in", get(async || Redirect::to("/")))
+        .route("/dashboard/edits", post(make_edit))
+        .with_state(Dashboard { admin, broadcaster, data, edits, backups, guarded })
+}
+
+async fn give_stream(State(dashboard): State<Dashboard>) -> Response {
+    dashboard.broadcaster.subscribe().map_or_else(
+        || {
+            let text = "too many dashboards are open on this node; close some of them";
+            (StatusCode::SERVICE_UNAVAILABLE, text).into_response()
+        },
+        IntoResponse::into_response,
+    )
+}
+
+/// Responds with this node's clients and the cluster's sessions.
+async fn give_clients(State(dashboard): State<Dashboard>) -> Result<Response, Unavailable> {
+    Ok((json_type(), dashboard.own_clients().await?.to_string()).into_response())
+}
+
+/// Responds with the cluster's sessions and the clients of every node. The sessions are the same on
+/// all nodes.
+async fn give_all_clients(State(dashboard): State<Dashboard>) -> Result<Response, Unavailable> {
+    let gathered = dashboard.admin.gather(Wanted::Clients).await?;
+    let mut told = dashboard.own_clients().await?;
+    if let Some(told) = told.as_object_mut() {
+        told.retain(|key, _| !is_of_one_node(key));
+        told.insert("nodes".to_string(), json!(gathered.answers));
+    }
+    Ok((json_type(), told.to_string()).into_response())
+}
+
+/// Responds with the current user and their permissions.
+async fn give_rights(
+    State(dashboard): State<Dashboard>,
+    Extension(caller): Extension<Caller>,
+) -> Response {
+    let (on, is_admin) = (dashboard.may_edit(), caller.role == Role::Admin);
+    let rights = json!({
+        "name": caller.name, "role": caller.role,
+        "edits": on && is_admin, "sign_in": on && !is_admin,
+        "is_known": !dashboard.guarded || is_admin,
+    });
+    (json_type(), rights.to_string()).into_response()
+}
+
+/// A header that protects edits against cross-site requests. A script on another site can send it
+/// only after a CORS preflight, which the server never approves.
+const EDIT_HEADER: &str = "x-quorate-edit";
+
+async fn make_edit(
+    State(dashboard): State<Dashboard>,
+    Extension(caller): Extension<Caller>,
+    ConnectInfo(peer): ConnectInfo<Peer>,
+    headers: HeaderMap,
+    body: Bytes,
+) -> Response {
+    let refuse = |status: StatusCode, error: &str| {
+        (status, json_type(), json!({ "error": error }).to_string()).into_response()
+    };
+    if !dashboard.may_edit() {
+        let why = "editing is disabled: `dashboard_edits` is off";
+        return refuse(StatusCode::FORBIDDEN, why);
+    }
+    if !headers.contains_key(EDIT_HEADER) {
+        return refuse(StatusCode::FORBIDDEN, "an edit needs the header x-quorate-edit");
+    }
+    let edit: Value = match serde_json::from_slice(&body) {
+        Ok(edit) => edit,
+        Err(error) => return refuse(StatusCode::BAD_REQUEST, &error.to_string()),
+    };
+    let author = Author { name: caller.name, address: peer.address };
+    // Use status 200 even if a well-formed edit fails, because browsers log error statuses as page
+    // errors.
+    let edited = dashboard
+        .admin
+        .ask(EDIT_TIMEOUT, async move |node| node.services.edit(&edit, &author).await);
+    let told = match edited.await.unwrap_or(Err(EditError::Unknown)) {
+        Err(EditError::Malformed(why)) => return refuse(StatusCode::BAD_REQUEST, &why),
+        Ok(revision) => json!({ "done": true, "revision": revision }),
+        Err(EditError::Moved) => {
+            let why = "it was changed, created or deleted meanwhile; nothing was done";
+            json!({ "moved": true, "error": why })
+        }
+        Err(EditError::Refused(why)) => json!({ "error": why }),
+        Err(EditError::Unknown) => {
+            json!({ "error": "the outcome is unknown: check before you try again" })
+        }
+    };
+    (json_type(), told.to_string()).into_response()
+}
+
+impl Dashboard {
+    /// Whether the user may see all data. This is allowed for users who can take a backup, because
+    /// a backup contains all data anyway.
+    pub fn has_all(&self, caller: &Caller) -> bool {
+        self.backups && caller.role == Role::Admin
+    }
+
+    /// Whether admins may edit the displayed data.
+    fn may_edit(&self) -> bool {
+        self.data && self.edits != DashboardEdits::Off
+    }
+
+    /// Responds with a group's data, if `dashboard_data` is on. `thing` describes the item in the
+    /// error message if it is not found.
+    pub async fn show_data(
+        &self,
+        (group, thing): (GroupId, &str),
+        look: Query,
+    ) -> Result<Response, Unavailable> {
+        if !self.data {
+            return Ok(not_shown());
+        }
+        Ok(match self.admin.look(group, look).await? {
+            Some(json) => (json_type(), json.to_string()).into_response(),
+            None => {
+                let error = json!({ "error": format!("there is no such {thing}") });
+                (StatusCode::NOT_FOUND, json_type(), error.to_string()).into_response()
+            }
+        })
+    }
+
+    /// Lists the clients that are watching an item on each member. A member that does not respond
+    /// is listed as null.
+    pub async fn show_watches(&self, watched: Watched) -> Result<Response, Unavailable> {
+        if !self.data {
+            return Ok(not_shown());
+        }
+        let gathered = self.admin.gather(Wanted::Watches(watched)).await?;
+        Ok((json_type(), json!({ "nodes": gathered.answers }).to_string()).into_response())
+    }
+
+    /// This node's clients across all services.
+    async fn own_clients(&self) -> Result<Value, Unavailable> {
+        let clients = self.admin.ask(TIMEOUT, async |node| node.reporter.clients_page().await);
+        Ok(clients.await?.unwrap_or_default())
+    }
+}
+
+impl AdminHandle {
+    /// Collects dashboard data from every member.
+    async fn gather(&self, wanted: Wanted) -> Result<Gathered, Unavailable> {
+        self.ask(TIMEOUT, async |node| node.reporter.gather(wanted).await).await
+    }
+}
+
+fn not_shown() -> Response {
+    let text = "{\"error\":\"the services' data is hidden: `dashboard_data` is off\"}";
+    (StatusCode::FORBIDDEN, json_type(), text).into_response()
+}
+
+fn json_type() -> [(header::HeaderName, &'static str); 2] {
+    [(header::CONTENT_TYPE, "application/json"), (header::X_CONTENT_TYPE_OPTIONS, "nosniff")]
+}

@@ -1,0 +1,195 @@
+//! The state that the dashboard displays. Each open page receives the full state once, followed by
+//! incremental patches.
+//!
+//! A patch, called a "step" in the code, is a JSON value. An object contains patches for the parts
+//! that changed, a one-element list replaces a value, and null deletes it. The `patched` function
+//! in `pages/news.js` applies patches. This module does no I/O, and the caller passes in the
+//! current time.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use quorate_runtime::calls::{Gathered, POINTS_MAX, Seen};
+use serde_json::{Value, json};
+
+/// The cluster's state, and the time series for the last few minutes.
+pub(super) struct ClusterState {
+    /// The node that serves the pages.
+    by: u64,
+    state: Value,
+    /// The time at which `state` was collected, in milliseconds on this node's clock.
+    at_ms: u64,
+    nodes: BTreeMap<u64, Curves>,
+}
+
+/// The time series of one node. Each data point starts with a timestamp, which uses the clock of
+/// the node that serves the dashboard.
+#[derive(Default)]
+struct Curves {
+    seen: Seen,
+    points: VecDeque<Value>,
+}
+
+impl ClusterState {
+    pub(super) fn new(by: u64) -> Self {
+        Self { by, state: Value::Null, at_ms: 0, nodes: BTreeMap::new() }
+    }
+
+    /// The newest data point received so far from each node.
+    pub(super) fn seen(&self) -> BTreeMap<u64, Seen> {
+        self.nodes.iter().map(|(id, curves)| (*id, curves.seen)).collect()
+    }
+
+    /// Returns the full state, which is sent to a newly opened page.
+    pub(super) fn whole(&self) -> Value {
+        let points: BTreeMap<u64, _> =
+            self.nodes.iter().map(|(id, curves)| (*id, &curves.points)).collect();
+        json!({ "at": self.at_ms, "whole": self.state, "points": points })
+    }
+
+    /// Stores the members' responses, and returns the patch to send to open pages.
+    pub(super) fn take(&mut self, at_ms: u64, gathered: Gathered) -> Value {
+        let (mut nodes, mut unreachable) = (Vec::new(), Vec::new());
+        let (mut links, mut points) = (BTreeMap::new(), BTreeMap::new());
+        for (id, answer) in gathered.answers {
+            let Some(mut news) = answer else {
+                unreachable.push(id);
+                continue;
+            };
+            let fresh = self.nodes.entry(id).or_default().take(at_ms, &mut news);
+            if !fresh.is_empty() {
+                points.insert(id, fresh);
+            }
+            links.insert(id, news["trips_us"].take());
+            nodes.push(news["status"].take());
+        }
+        // Forget removed members.
+        self.nodes.retain(|id, _| gathered.members.contains_key(id) || *id == self.by);
+        let state = json!({
+            "nodes": nodes, "unreachable": unreachable, "members": gathered.members, "links": links, "by": self.by,
+        });
+        let step = step(&self.state, &state).unwrap_or_else(|| json!({}));
+        (self.state, self.at_ms) = (state, at_ms);
+        json!({ "at": at_ms, "step": step, "points": points })
+    }
+}
+
+impl Curves {
+    /// Stores and returns the new points.
+    fn take(&mut self, at_ms: u64, news: &mut Value) -> Vec<Value> {
+        let now_there = news["status"]["uptime_ms"].as_u64().unwrap_or_default();
+        let Value::Array(mut points) = news["points"].take() else { return Vec::new() };
+        for point in &mut points {
+            let there = point[0].as_u64().unwrap_or_default();
+            let incarnation = news["life"].as_u64().unwrap_or_default();
+            self.seen = Seen { incarnation, through_ms: there };
+            point[0] = at_ms.saturating_sub(now_there.saturating_sub(there)).into();
+        }
+        self.points.extend(points.iter().cloned());
+        let old = self.points.len().saturating_sub(POINTS_MAX);
+        self.points.drain(..old);
+        points
+    }
+}
+
+/// Returns the patch that turns `old` into `new`, or `None` if they are equal.
+fn step(old: &Value, new: &Value) -> Option<Value> {
+    match (old, new) {
+        (old, new) if old == new => None,
+        (Value::Object(old), Value::Object(new)) => {
+            let gone = old.keys().filter(|key| !new.contains_key(*key));
+            let gone = gone.map(|key| (key.clone(), Value::Null));
+            let changed = new.iter().filter_map(|(key, new)| {
+                let part = old.get(key).map_or_else(|| Some(json!([new])), |old| step(old, new))?;
+                Some((key.clone(), part))
+            });
+            Some(gone.chain(changed).collect())
+        }
+        (Value::Array(old), Value::Array(new)) if old.len() == new.len() => {
+            let parts = old.iter().zip(new).enumerate();
+            let changed =
+                parts.filter_map(|(at, (old, new))| Some((at.to_string(), step(old, new)?)));
+            Some(changed.collect())
+        }
+        (_, new) => Some(json!([new])),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Applies a patch in the same way as `patched` in `pages/news.js`.
+    fn patched(old: &Value, step: &Value) -> Value {
+        if let Value::Array(new) = step {
+            return new[0].clone();
+        }
+        let mut now = old.clone();
+        for (key, part) in step.as_object().unwrap() {
+            if let Value::Array(parts) = &mut now {
+                let at: usize = key.parse().unwrap();
+                parts[at] = patched(&parts[at], part);
+            } else if part.is_null() {
+                now.as_object_mut().unwrap().remove(key);
+            } else {
+                now[key] = patched(&old[key], part);
+            }
+        }
+        now
+    }
+
+    #[test]
+    fn applying_a_diff_to_the_old_value_yields_the_new_one() {
+        let values = [
+            json!({}),
+            json!({ "a": 1, "b": [1, 2, { "c": null }] }),
+            json!({ "a": null, "b": [1, 3, { "c": [] }], "d": { "e": "f" } }),
+            json!({ "b": [1, 3], "d": {} }),
+            json!({ "a": [], "b": { "0": 1 }, "d": [[1, 1], [7, 2]] }),
+        ];
+        for old in &values {
+            for new in &values {
+                let Some(step) = step(old, new) else {
+                    assert_eq!(old, new);
+                    continue;
+                };
+                assert_eq!(&patched(old, &step), new, "{old} by {step}");
+            }
+        }
+    }
+
+    fn said(uptime_ms: u64, commit: u64, points: &Value) -> Gathered {
+        let status =
+            json!({ "uptime_ms": uptime_ms, "groups": [{ "name": "kv", "commit": commit }] });
+        let news = json!({ "status": status, "life": 7, "points": points, "trips_us": {} });
+        let answers = [(1, Some(news)), (2, None)].into();
+        Gathered { answers, members: [(1, Default::default()), (2, Default::default())].into() }
+    }
+
+    #[test]
+    fn up_to_date_pages_receive_only_the_diff() {
+        let mut cluster = ClusterState::new(1);
+        cluster.take(100_000, said(5_000, 8, &json!([[2_000, 1], [4_000, 2]])));
+        assert_eq!(cluster.seen()[&1], Seen { incarnation: 7, through_ms: 4_000 });
+        let next = cluster.take(101_000, said(6_000, 9, &json!([[6_000, 3]])));
+        let changed = json!({ "nodes": { "0": { "uptime_ms": [6_000], "groups": { "0": { "commit": [9] } } } } });
+        assert_eq!(
+            next,
+            json!({ "at": 101_000, "step": changed, "points": { "1": [[101_000, 3]] } })
+        );
+        let whole = cluster.whole();
+        assert_eq!(whole["points"]["1"], json!([[97_000, 1], [99_000, 2], [101_000, 3]]));
+        assert_eq!(whole["whole"]["unreachable"], json!([2]));
+        assert_eq!(whole["whole"]["nodes"][0]["groups"][0]["commit"], 9);
+    }
+
+    /// Only the last few minutes of data are kept, no matter how long pages stay open.
+    #[test]
+    fn the_oldest_points_are_dropped_at_the_limit() {
+        let mut cluster = ClusterState::new(1);
+        for at in 1..=POINTS_MAX as u64 + 10 {
+            cluster.take(at * 2_000, said(at * 2_000, 1, &json!([[at * 2_000, at]])));
+        }
+        let points = cluster.whole()["points"]["1"].as_array().unwrap().clone();
+        assert_eq!((points.len(), &points[0][1]), (POINTS_MAX, &json!(11)));
+    }
+}

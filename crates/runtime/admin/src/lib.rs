@@ -1,0 +1,259 @@
+//! The HTTP endpoints for administrators, health probes and metrics scrapers.
+//!
+//! | path | response |
+//! | --- | --- |
+//! | `/` | the dashboard, for people (`dashboard`) |
+//! | `/status` | JSON: [`NodeStatus`] |
+//! | `/cluster` | JSON: `ClusterStatus`, the status of every member |
+//! | `POST /lead/ID` | transfers the leadership of every group to node ID; any node can be asked |
+//! | `/health` | 200 once the node serves the clients of every service, 503 before |
+//! | `/metrics` | Prometheus text |
+//! | `/backup` | a snapshot of every service's state as it is now (`backup`); on loopback, or to an admin |
+//! | others | routes added by services ([`Web`]) |
+//!
+//! Handlers run their work on the control thread. While the node is shutting down, they respond
+//! with status 503. Dashboard edits are the only requests that change replicated data. The
+//! `connections` module accepts connections, and the `access` module authorizes requests.
+
+mod access;
+mod backup;
+mod catch_up;
+mod connections;
+mod dashboard;
+
+use std::path::PathBuf;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Router;
+use axum::extract::{Path, Request, State};
+use axum::http::{StatusCode, header};
+use axum::middleware::{self, Next};
+use axum::response::{IntoResponse, Response};
+use axum::routing::{get, post};
+use quorate_contracts::{GroupId, NodeId};
+use quorate_runtime::catalog::Catalog;
+use quorate_runtime::config::{ConfigError, NodeConfig};
+use quorate_runtime::error::ServeError;
+use quorate_runtime::net::http::cross_site_error;
+use quorate_runtime::net::{listen, warn_if_open};
+use quorate_runtime::query::Query;
+use quorate_runtime::serve::{NodeHandle, StartAdmin};
+use quorate_runtime::service::OpenContext;
+use quorate_runtime::status::NodeStatus;
+use quorate_runtime::threads::Remote;
+use quorate_runtime::tls::ClientTls;
+
+use access::Access;
+
+pub use backup::refuse as refuse_backup;
+pub use connections::Peer;
+pub use dashboard::{Dashboard, Page, dashboard_file, player_page};
+
+const TIMEOUT: Duration = Duration::from_secs(5);
+
+/// What a service adds to the admin port.
+pub struct Web {
+    /// The service's page on the dashboard.
+    pub page: Page,
+    /// Returns the routes that serve the data for the page.
+    pub dashboard_routes: fn() -> Router<Dashboard>,
+    /// Returns further routes. `may_back_up` says whether admins can download all data.
+    pub admin_routes: fn(may_back_up: bool) -> Router<AdminHandle>,
+    /// The paths at which even a `GET` changes something, and so needs the admin role.
+    pub admin_only_paths: &'static [&'static str],
+}
+
+impl Web {
+    /// Describes a service that adds only a page.
+    pub const fn new(page: Page) -> Self {
+        Self {
+            page,
+            dashboard_routes: Router::new,
+            admin_routes: |_| Router::new(),
+            admin_only_paths: &[],
+        }
+    }
+}
+
+/// Opens the admin port and the metrics port. Returns the function that starts serving them.
+pub fn open(
+    node: &mut OpenContext<'_>,
+    web: &'static [&'static Web],
+) -> Result<StartAdmin, ServeError> {
+    let config = node.config.clone();
+    let mut load = |label, tls: &Option<ClientTls>| {
+        let load = |tls| {
+            node.loader.acceptor(label, tls, |it| it.alpn_protocols = vec![b"http/1.1".to_vec()])
+        };
+        tls.as_ref().map(load).transpose().map_err(ConfigError::from)
+    };
+    let (tls, metrics_tls) =
+        (load("admin_tls", &config.admin_tls)?, load("metrics_tls", &config.metrics_tls)?);
+    let access = Access::new(config.admin_access.as_ref())?;
+    let port = listen(node.own.admin, "administrators")?;
+    let metrics =
+        config.metrics.map(|address| listen(address, "scrapers of metrics")).transpose()?;
+    if !access.is_guarded() {
+        warn_if_open(
+            &port,
+            "the admin port is open beyond loopback without authentication: see `admin_access`",
+        );
+    } else if tls.is_none() {
+        warn_if_open(
+            &port,
+            "administrators' tokens travel unencrypted beyond loopback: see `admin_tls`",
+        );
+    }
+    // A backup bypasses all access control lists, so allow it only on loopback or with
+    // authentication.
+    let may_back_up = node.own.admin.ip().is_loopback() || access.is_guarded();
+    Ok(Box::new(move |node| {
+        let (catalog, log) = (node.reporter.others().catalog, node.log.clone());
+        let admin = AdminHandle { node: Remote::new(Rc::new(node)), catalog, log };
+        if let Some(port) = metrics {
+            // Any Host header is accepted, because scrapers may reach the node under any host name.
+            let router =
+                Router::new().route("/metrics", get(give_metrics)).with_state(admin.clone());
+            tokio::task::spawn_local(connections::serve(port, metrics_tls, router));
+        }
+        let router = router(admin, &config, web, access, may_back_up);
+        tokio::task::spawn_local(connections::serve(port, tls, router));
+    }))
+}
+
+/// The handle that HTTP handlers use to query the control thread.
+#[derive(Clone)]
+pub struct AdminHandle {
+    node: Remote<NodeHandle>,
+    catalog: Catalog,
+    log: PathBuf,
+}
+
+/// The event loop did not answer, because the node is shutting down or overloaded.
+pub struct Unavailable;
+
+impl IntoResponse for Unavailable {
+    fn into_response(self) -> Response {
+        let text = "{\"error\":\"the node is stopping, or too busy to answer\"}";
+        (StatusCode::SERVICE_UNAVAILABLE, json_type(), text).into_response()
+    }
+}
+
+impl AdminHandle {
+    /// This node's status.
+    pub async fn status(&self) -> Result<NodeStatus, Unavailable> {
+        self.ask(TIMEOUT, async |node| node.reporter.status().await).await?.ok_or(Unavailable)
+    }
+
+    /// Queries a group's state. Returns `None` if the requested item does not exist.
+    pub async fn look(
+        &self,
+        group: GroupId,
+        query: Query,
+    ) -> Result<Option<serde_json::Value>, Unavailable> {
+        self.ask(TIMEOUT, async move |node| node.reporter.others().inbox.query(group, query).await)
+            .await
+    }
+
+    /// The directory that holds the log and the snapshots.
+    pub fn log(&self) -> &std::path::Path {
+        &self.log
+    }
+
+    /// Runs a task on the control thread, and waits for its result.
+    async fn ask<F: Future<Output: Send> + 'static>(
+        &self,
+        timeout: Duration,
+        task: impl FnOnce(Rc<NodeHandle>) -> F + Send + 'static,
+    ) -> Result<F::Output, Unavailable> {
+        let answer = tokio::time::timeout(timeout, self.node.ask(task)).await;
+        answer.ok().and_then(Result::ok).ok_or(Unavailable)
+    }
+}
+
+fn router(
+    admin: AdminHandle,
+    config: &NodeConfig,
+    web: &'static [&'static Web],
+    access: Arc<Access>,
+    may_back_up: bool,
+) -> Router {
+    let dashboard = dashboard::router(admin.clone(), config, web, may_back_up);
+    let backup = if may_back_up { get(backup::give) } else { get(backup::refuse) };
+    let of_services = web.iter().map(|web| (web.admin_routes)(may_back_up));
+    of_services
+        .fold(Router::new(), Router::merge)
+        .route("/backup", backup)
+        .route("/status", get(give_status))
+        .route("/cluster", get(give_cluster))
+        .route("/lead/{id}", post(give_lead))
+        .route("/health", get(give_health))
+        .route("/metrics", get(give_metrics))
+        .fallback(async || {
+            let text = "{\"error\":\"there are / (the dashboard), /status, /cluster, /health, /metrics, /backup, /commands and POST /lead/ID\"}";
+            (StatusCode::NOT_FOUND, json_type(), text)
+        })
+        .with_state(admin)
+        .merge(dashboard)
+        .layer(middleware::from_fn_with_state((access, web), access::authorize))
+        .layer(middleware::from_fn_with_state(config.admin_names.clone(), refuse_other_sites))
+}
+
+async fn give_status(State(admin): State<AdminHandle>) -> Result<Response, Unavailable> {
+    let status = admin.status().await?;
+    Ok((json_type(), serde_json::to_string(&status).unwrap_or_default()).into_response())
+}
+
+async fn give_cluster(State(admin): State<AdminHandle>) -> Result<Response, Unavailable> {
+    let cluster = admin.ask(TIMEOUT, async |node| node.reporter.others().cluster().await).await?;
+    Ok((json_type(), serde_json::to_string(&cluster).unwrap_or_default()).into_response())
+}
+
+async fn give_lead(
+    State(admin): State<AdminHandle>,
+    Path(id): Path<u64>,
+) -> Result<Response, Unavailable> {
+    let done =
+        admin.ask(TIMEOUT, async move |node| node.reporter.others().lead(NodeId(id)).await).await?;
+    let (code, text) = match done {
+        Ok(text) => (StatusCode::OK, serde_json::json!({ "done": text })),
+        Err(error) => (StatusCode::CONFLICT, serde_json::json!({ "error": error })),
+    };
+    Ok((code, json_type(), text.to_string()).into_response())
+}
+
+async fn give_health(State(admin): State<AdminHandle>) -> Response {
+    match admin.status().await {
+        Ok(status) if status.serves_all() => (json_type(), "{\"healthy\":true}").into_response(),
+        _ => (StatusCode::SERVICE_UNAVAILABLE, json_type(), "{\"healthy\":false}").into_response(),
+    }
+}
+
+async fn give_metrics(State(admin): State<AdminHandle>) -> Result<Response, Unavailable> {
+    let status = admin.status().await?;
+    let text = admin.ask(TIMEOUT, async move |node| node.services.metrics(&status).await).await?;
+    Ok(([(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], text).into_response())
+}
+
+/// The header of a JSON response.
+pub fn json_type() -> [(header::HeaderName, &'static str); 1] {
+    [(header::CONTENT_TYPE, "application/json")]
+}
+
+/// Middleware that blocks cross-site requests. It refuses a request if the Host header is unknown
+/// or the Origin header names another site.
+async fn refuse_other_sites(
+    State(names): State<Vec<String>>,
+    request: Request,
+    next: Next,
+) -> Response {
+    match cross_site_error(request.headers(), &names) {
+        None => next.run(request).await,
+        Some(cause) => {
+            let text = serde_json::json!({ "error": cause }).to_string();
+            (StatusCode::FORBIDDEN, json_type(), text).into_response()
+        }
+    }
+}

@@ -1,0 +1,333 @@
+//! Remote procedure calls (`rpc`) between members. The calls use the existing connections, and the
+//! event loop routes them by a reserved group id.
+//!
+//! These calls are used for operations that do not go through the log, such as fetching a member's
+//! status or dashboard data and transferring leadership.
+
+mod client;
+mod reporter;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_contracts::{GroupId, Malformed, NodeId, Time, WireFormat, WireReader, WireWriter};
+use quorate_node::Event;
+use quorate_raft::TransferOutcome;
+use quorate_rpc::{
+    Answer, CallAction, CallId, Callee, Caller, CallerId, Failure, Incarnation, Message, Outcome,
+    Repeat, Ticket,
+};
+use serde::Serialize;
+use tokio::sync::oneshot;
+
+use crate::event_loop::RequestQueue;
+use crate::groups::{Administered, Inbox, Incoming, Shared};
+use crate::query::Watched;
+use crate::status::NodeStatus;
+
+pub use client::{ClusterStatus, MemberClient, MemberListed};
+pub use reporter::{Gathered, POINTS_MAX, Reporter, Seen, Wanted};
+
+/// The group id reserved for calls.
+pub(crate) const CALLS: GroupId = GroupId(u64::MAX);
+
+/// A request from one member to another.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Ask {
+    /// Returns [`NodeStatus`] as JSON.
+    Status,
+    /// Transfers a group's leadership.
+    Lead { group: GroupId, to: NodeId },
+    /// Returns new dashboard data as JSON.
+    News(Seen),
+    /// Returns the connected clients as JSON.
+    Clients,
+    /// Returns an empty reply.
+    Ping,
+    /// Returns the clients that watch an item, as JSON.
+    Watches(Watched),
+    /// Returns the `host:port` that the receiver uses to connect to the given member.
+    AddressOf(NodeId),
+}
+
+/// The result of a call.
+pub(crate) type Answered = Result<Bytes, Failure>;
+
+/// An input from another task in this process.
+pub(crate) enum Arrival {
+    /// Starts a call to a member.
+    Ask { to: NodeId, ask: Ask, timeout: Duration, answer: oneshot::Sender<Answered> },
+    /// An incoming call has finished.
+    Finished { ticket: Ticket, outcome: Outcome },
+}
+
+impl WireFormat for Ask {
+    fn encode(&self, out: &mut WireWriter) {
+        match self {
+            Self::Status => out.u8(1),
+            Self::Lead { group, to } => {
+                out.u8(2);
+                out.u64(group.0);
+                out.u64(to.0);
+            }
+            Self::News(seen) => {
+                out.u8(3);
+                out.u64(seen.incarnation);
+                out.u64(seen.through_ms);
+            }
+            Self::Clients => out.u8(4),
+            Self::Ping => out.u8(5),
+            Self::Watches(watched) => {
+                out.u8(6);
+                watched.encode(out);
+            }
+            Self::AddressOf(member) => {
+                out.u8(7);
+                out.u64(member.0);
+            }
+        }
+    }
+
+    fn decode(input: &mut WireReader<'_>) -> Result<Self, Malformed> {
+        match input.u8()? {
+            1 => Ok(Self::Status),
+            2 => Ok(Self::Lead { group: GroupId(input.u64()?), to: NodeId(input.u64()?) }),
+            3 => Ok(Self::News(Seen { incarnation: input.u64()?, through_ms: input.u64()? })),
+            4 => Ok(Self::Clients),
+            5 => Ok(Self::Ping),
+            6 => Ok(Self::Watches(Watched::decode(input)?)),
+            7 => Ok(Self::AddressOf(NodeId(input.u64()?))),
+            _ => Err(Malformed("an unknown request between members")),
+        }
+    }
+}
+
+impl Ask {
+    /// Returns the retry policy. Only idempotent requests are retried. A leadership transfer is not
+    /// idempotent, because the old leader may have been elected again before the retry arrives.
+    fn repeat(&self) -> Repeat {
+        match self {
+            Self::Lead { .. } => Repeat::AtMostOnce,
+            _ => Repeat::Idempotent,
+        }
+    }
+
+    /// Executes the request.
+    pub(crate) async fn run(self, reporter: &Reporter) -> Outcome {
+        let inbox = &reporter.others().inbox;
+        match self {
+            Self::Status => in_json(inbox.status().await),
+            Self::Lead { group, to } => match lead(inbox, group, to).await {
+                Ok(text) => Outcome::Done(text.into()),
+                Err(text) => Outcome::Failed(text),
+            },
+            Self::News(seen) => in_json(reporter.news(seen).await),
+            Self::Clients => in_json(reporter.clients().await),
+            Self::Ping => Outcome::Done(Bytes::new()),
+            Self::Watches(watched) => in_json(reporter.watches(watched).await),
+            Self::AddressOf(member) => {
+                match reporter.others().members.roster().members.get(&member) {
+                    Some(known) => Outcome::Done(known.address.clone().into()),
+                    None => Outcome::Failed(format!("{member} is not known here")),
+                }
+            }
+        }
+    }
+}
+
+fn in_json(answer: Option<impl Serialize>) -> Outcome {
+    match answer {
+        Some(answer) => Outcome::Done(serde_json::to_vec(&answer).unwrap_or_default().into()),
+        None => Outcome::Failed("the node is stopping".to_string()),
+    }
+}
+
+/// Runs a call until the caller's timeout expires, then cancels it to free its resources (RPC-6).
+async fn in_time(timeout_ms: u32, call: impl Future<Output = Outcome>) -> Outcome {
+    let late =
+        |_| Outcome::Failed("it did not finish in time, but may still take effect".to_string());
+    let timeout = Duration::from_millis(timeout_ms.into());
+    tokio::time::timeout(timeout, call).await.unwrap_or_else(late)
+}
+
+/// Transfers this node's leadership of a group, and returns a message that describes the outcome.
+pub(crate) async fn lead(inbox: &Inbox, group: GroupId, to: NodeId) -> Result<String, String> {
+    let (answer, outcome) = oneshot::channel();
+    inbox.push(Incoming::Lead { group, to, answer });
+    match outcome.await {
+        Ok(TransferOutcome::SteppedDown { to }) => Ok(format!("{to} was asked to lead")),
+        Ok(TransferOutcome::TimedOut { to }) => Err(format!("{to} did not take over in time")),
+        Ok(TransferOutcome::NotLeader { .. }) => {
+            Err("another node has become the leader".to_string())
+        }
+        Ok(TransferOutcome::Busy) => {
+            Err("a transfer or a change of members is under way".to_string())
+        }
+        Ok(TransferOutcome::NoSuchVoter) => {
+            Err(format!("{to} leads already, does not vote, or is unreachable"))
+        }
+        Err(_) => Err(format!("there is no group {group} here")),
+    }
+}
+
+/// This process's RPC endpoint, which both makes and serves calls.
+pub(crate) struct Calls {
+    queue: RequestQueue<Arrival>,
+    reporter: Reporter,
+    caller: Caller,
+    callee: Callee,
+    waiting: BTreeMap<CallId, oneshot::Sender<Answered>>,
+    out: Vec<(NodeId, Message)>,
+    done: Vec<(CallId, Answered)>,
+}
+
+impl Calls {
+    /// Creates the endpoint. `incarnation` must be different each time the process starts.
+    pub(crate) fn new(queue: RequestQueue<Arrival>, reporter: Reporter, incarnation: u64) -> Self {
+        Self {
+            queue,
+            reporter,
+            caller: Caller::new(CallerId(incarnation)),
+            callee: Callee::new(Incarnation(incarnation)),
+            waiting: BTreeMap::new(),
+            out: Vec::new(),
+            done: Vec::new(),
+        }
+    }
+
+    fn arrived(&mut self, now: Time, arrival: Arrival) {
+        match arrival {
+            Arrival::Ask { to, ask, timeout, answer } => {
+                let (body, repeat) = (ask.to_bytes(), ask.repeat());
+                match self.caller.call(now, to, body, repeat, timeout, &mut self.out) {
+                    Ok(call) => drop(self.waiting.insert(call, answer)),
+                    Err(failure) => drop(answer.send(Err(failure))),
+                }
+            }
+            Arrival::Finished { ticket, outcome } => {
+                if let Some((to, answer)) = self.callee.finished(ticket, outcome) {
+                    self.out.push((to, Message::Answer(answer)));
+                }
+            }
+        }
+    }
+
+    fn called(&mut self, from: NodeId, call: quorate_rpc::Call) {
+        match self.callee.received(from, call) {
+            CallAction::Run { ticket, body, timeout_ms } => self.run(ticket, &body, timeout_ms),
+            CallAction::Answer(answer) => self.out.push((from, Message::Answer(answer))),
+            CallAction::Nothing => {}
+        }
+    }
+
+    fn run(&self, ticket: Ticket, body: &Bytes, timeout_ms: u32) {
+        let (ask, reporter, queue) =
+            (Ask::from_bytes(body), self.reporter.clone(), self.queue.clone());
+        tokio::task::spawn_local(async move {
+            let outcome = match ask {
+                Ok(ask) => in_time(timeout_ms, ask.run(&reporter)).await,
+                Err(error) => Outcome::Failed(error.to_string()),
+            };
+            queue.push(Arrival::Finished { ticket, outcome });
+        });
+    }
+
+    fn wake(&mut self, now: Time) {
+        // Cancel any call whose caller has stopped waiting.
+        for (call, _) in self.waiting.extract_if(.., |_, answer| answer.is_closed()) {
+            self.caller.cancel(call);
+        }
+        self.caller.wake(now, &mut self.out, &mut self.done);
+    }
+
+    fn answered(&mut self, now: Time, from: NodeId, answer: Answer) {
+        self.caller.received(now, from, answer, &mut self.out, &mut self.done);
+    }
+
+    fn settle(&mut self, shared: &Shared) {
+        for (to, message) in self.out.drain(..) {
+            let left = shared.members.push(to, CALLS, &message);
+            if let (false, Message::Call(call)) = (left, &message) {
+                self.caller.not_sent(to, call);
+            }
+        }
+        for (call, result) in self.done.drain(..) {
+            if let Some(answer) = self.waiting.remove(&call) {
+                let _ = answer.send(result);
+            }
+        }
+    }
+}
+
+impl Administered for Calls {
+    fn report(&self, _: &mut NodeStatus) {}
+}
+
+impl quorate_node::Hosted<Shared> for Calls {
+    fn id(&self) -> GroupId {
+        CALLS
+    }
+
+    fn deadline(&self) -> Option<Time> {
+        self.caller.deadline()
+    }
+
+    fn step(&mut self, now: Time, event: Event, shared: &mut Shared) {
+        match event {
+            Event::Wake => self.wake(now),
+            Event::Requests => {
+                self.queue.take().into_iter().for_each(|arrival| self.arrived(now, arrival));
+            }
+            _ => return,
+        }
+        self.settle(shared);
+    }
+
+    fn received(
+        &mut self,
+        now: Time,
+        from: NodeId,
+        body: &Bytes,
+        shared: &mut Shared,
+    ) -> Result<(), Malformed> {
+        match Message::from_bytes(body)? {
+            Message::Call(call) => self.called(from, call),
+            Message::Answer(answer) => self.answered(now, from, answer),
+        }
+        self.settle(shared);
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// An unknown request gets an error reply, and the connection stays open. Rolling upgrades
+    /// depend on this.
+    #[test]
+    fn member_requests_round_trip_and_unknown_ones_are_rejected() {
+        for ask in [
+            Ask::Clients,
+            Ask::Watches(Watched { group: GroupId(7), what: Bytes::from_static(b"x") }),
+            Ask::AddressOf(NodeId(2)),
+        ] {
+            assert_eq!(Ask::from_bytes(&ask.to_bytes()), Ok(ask));
+        }
+        let unknown = Ask::from_bytes(&Bytes::from_static(&[0xff, 1, 2]));
+        assert_eq!(unknown, Err(Malformed("an unknown request between members")));
+    }
+
+    /// RPC-6: a call that hangs is cancelled when its caller times out. A call that finishes in
+    /// time is unaffected.
+    #[test]
+    fn a_call_fails_when_its_timeout_expires() {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
+        let runtime = runtime.expect("a runtime can be made");
+        let never = runtime.block_on(in_time(1, std::future::pending()));
+        assert!(matches!(never, Outcome::Failed(why) if why.contains("in time")));
+        let done = Outcome::Done(Bytes::from_static(b"!"));
+        assert_eq!(runtime.block_on(in_time(60_000, std::future::ready(done.clone()))), done);
+    }
+}

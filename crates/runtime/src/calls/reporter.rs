@@ -1,0 +1,365 @@
+//! Supplies this node's data to the dashboards of all members. The data includes the node's status,
+//! time series, round-trip times, clients and watches.
+//!
+//! The node takes a sample every two seconds even if no page is open, so that a new page can draw
+//! its plots immediately. This costs one status query per sample and a few KiB of memory.
+//! Everything else is computed on demand.
+
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, VecDeque};
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+use quorate_contracts::NodeId;
+use quorate_rpc::{Failure, Outcome};
+use serde_json::{Value, json};
+
+use super::client::STATUS_TIMEOUT;
+use crate::calls::{Ask, MemberClient, MemberListed};
+use crate::catalog::Catalog;
+use crate::query::{Query, Watched, is_of_one_node, put_together};
+use crate::status::{NodeStatus, Stats};
+use crate::tls::Certificates;
+
+/// The sampling interval.
+const EVERY: Duration = Duration::from_secs(2);
+/// The number of data points to keep, enough for five minutes of history.
+pub const POINTS_MAX: usize = 150;
+const STATS: usize = 15;
+/// The shortest interval between round-trip measurements.
+const TRIPS_EVERY: Duration = Duration::from_millis(500);
+
+/// The status fields that the dashboard uses. No other fields are sent to the browser.
+const USED: [&str; 15] = [
+    "id",
+    "version",
+    "rejections",
+    "resident_bytes",
+    "segments",
+    "segment_bytes",
+    "snapshots",
+    "snapshot_bytes",
+    "unix_ms",
+    "uptime_ms",
+    "room",
+    "disk_free_bytes",
+    "certificates",
+    "groups",
+    "views",
+];
+/// If a service's status has a `serving` field, only these fields are sent to the browser.
+/// Otherwise, the whole status is sent.
+const USED_OF_SERVICES: [&str; 3] = ["serving", "connections", "alarms"];
+
+/// The newest data point that the caller has already received from a node.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Seen {
+    /// Identifies the process that produced the data point. The value changes with every restart.
+    pub incarnation: u64,
+    /// The data point's timestamp, in milliseconds since that process started.
+    pub through_ms: u64,
+}
+
+/// A query to all members.
+pub enum Wanted {
+    /// Each member's status, and the data points that the caller has not received yet.
+    News(BTreeMap<u64, Seen>),
+    /// Each member's clients.
+    Clients,
+    /// The clients that are watching this item on each member.
+    Watches(Watched),
+}
+
+impl Wanted {
+    fn of(&self, member: NodeId) -> Ask {
+        match self {
+            Self::News(seen) => Ask::News(seen.get(&member.0).copied().unwrap_or_default()),
+            Self::Clients => Ask::Clients,
+            Self::Watches(watched) => Ask::Watches(watched.clone()),
+        }
+    }
+}
+
+/// The members' answers.
+#[derive(Default)]
+pub struct Gathered {
+    /// The member list.
+    pub members: BTreeMap<u64, MemberListed>,
+    /// Each member's response, or `None` if the member did not respond.
+    pub answers: BTreeMap<u64, Option<Value>>,
+}
+
+/// One sample of the node's metrics. A metric that was not measured is NaN.
+struct Point {
+    at_ms: u64,
+    values: [f32; STATS],
+}
+
+/// Answers dashboard queries.
+#[derive(Clone)]
+pub struct Reporter(Rc<Known>);
+
+struct Known {
+    others: MemberClient,
+    certificates: Certificates,
+    incarnation: u64,
+    points: RefCell<VecDeque<Point>>,
+    /// The round-trip time to each member, in microseconds.
+    trips_us: RefCell<BTreeMap<u64, u64>>,
+    measured: Cell<Option<Instant>>,
+}
+
+impl Reporter {
+    /// Starts sampling. `incarnation` must be different each time the process starts.
+    pub(crate) fn start(
+        others: MemberClient,
+        certificates: Certificates,
+        incarnation: u64,
+    ) -> Self {
+        let reporter = Self(Rc::new(Known {
+            others,
+            certificates,
+            incarnation,
+            points: RefCell::default(),
+            trips_us: RefCell::default(),
+            measured: Cell::default(),
+        }));
+        tokio::task::spawn_local(reporter.clone().take_notes());
+        reporter
+    }
+
+    /// The handle used to call the other members.
+    pub fn others(&self) -> &MemberClient {
+        &self.0.others
+    }
+
+    /// This node's status with its certificates, or `None` if the node is shutting down.
+    pub async fn status(&self) -> Option<NodeStatus> {
+        let status = self.0.others.inbox.status().await?;
+        Some(NodeStatus { certificates: self.0.certificates.status(), ..status })
+    }
+
+    async fn take_notes(self) {
+        let mut before: Option<NodeStatus> = None;
+        loop {
+            tokio::time::sleep(EVERY).await;
+            let Some(now) = self.0.others.inbox.status().await else { return };
+            if before.is_some() {
+                self.note(now.uptime_ms, &Stats::between(&now, before.as_ref()));
+            }
+            before = Some(now);
+        }
+    }
+
+    fn note(&self, at_ms: u64, stats: &Stats) {
+        let mut points = self.0.points.borrow_mut();
+        if points.len() >= POINTS_MAX {
+            points.pop_front();
+        }
+        points.push_back(Point { at_ms, values: values(stats) });
+    }
+
+    /// Returns this node's dashboard data, or `None` if the node is shutting down.
+    pub async fn news(&self, seen: Seen) -> Option<Value> {
+        let status = self.status().await?;
+        // Only leaders measure round-trip times, because the dashboard shows them only between a
+        // leader and its followers.
+        if status.groups.iter().any(|group| group.role == "leader") {
+            self.measure();
+        } else {
+            self.0.trips_us.borrow_mut().clear();
+        }
+        let known = if seen.incarnation == self.0.incarnation { seen.through_ms } else { 0 };
+        let points = self.0.points.borrow();
+        let points: Vec<Value> =
+            points.iter().filter(|point| point.at_ms > known).map(Point::told).collect();
+        let trips = self.0.trips_us.borrow();
+        Some(
+            json!({ "status": used(json!(status), self.0.others.catalog), "life": self.0.incarnation, "points": points, "trips_us": *trips }),
+        )
+    }
+
+    /// The clients of all services on this node, and what all nodes know about them.
+    pub async fn clients_page(&self) -> Option<Value> {
+        let mut answers = Vec::new();
+        for group in self.0.others.catalog.groups() {
+            answers.extend(self.0.others.inbox.query(group.id, Query::Clients).await);
+        }
+        put_together(answers)
+    }
+
+    /// The clients of all services on this node.
+    pub async fn clients(&self) -> Option<Value> {
+        let mut clients = self.clients_page().await?;
+        clients.as_object_mut()?.retain(|key, _| is_of_one_node(key));
+        Some(clients)
+    }
+
+    /// Lists the clients of this node that are watching an item.
+    pub async fn watches(&self, watched: Watched) -> Option<Value> {
+        self.0.others.inbox.query(watched.group, Query::Watches(watched.what)).await
+    }
+
+    fn measure(&self) {
+        if self.0.measured.get().is_some_and(|at| at.elapsed() < TRIPS_EVERY) {
+            return;
+        }
+        self.0.measured.set(Some(Instant::now()));
+        let MemberClient { own, members, .. } = &self.0.others;
+        for member in members.roster().members.into_keys().filter(|member| member != own) {
+            tokio::task::spawn_local(self.clone().ping(member));
+        }
+    }
+
+    async fn ping(self, member: NodeId) {
+        let began = Instant::now();
+        let answer = self.0.others.ask(member, Ask::Ping, STATUS_TIMEOUT).await;
+        let took = began.elapsed().as_micros() as u64;
+        let mut trips = self.0.trips_us.borrow_mut();
+        // A member that runs an older build replies with an error, which still gives a valid
+        // round-trip time.
+        if matches!(answer, Ok(Ok(_) | Err(Failure::Failed(_)))) {
+            // Use a moving average, so that the displayed number is steady enough to read.
+            trips.entry(member.0).and_modify(|us| *us = (3 * *us + took) / 4).or_insert(took);
+        } else {
+            trips.remove(&member.0);
+        }
+    }
+
+    /// Queries all members in parallel, including this node.
+    pub async fn gather(&self, wanted: Wanted) -> Gathered {
+        let MemberClient { own, members, .. } = &self.0.others;
+        let members = members.roster().members;
+        let listed = members
+            .iter()
+            .map(|(id, member)| (id.0, MemberListed::new(member, self.0.others.catalog)))
+            .collect();
+        let others = members.into_keys().filter(|member| member != own);
+        let ask = |to: NodeId| (to, self.0.others.ask(to, wanted.of(to), STATUS_TIMEOUT));
+        let asked: Vec<_> = others.map(ask).collect();
+        let mut answers = BTreeMap::new();
+        if let Outcome::Done(json) = wanted.of(*own).run(self).await {
+            answers.insert(own.0, serde_json::from_slice(&json).ok());
+        }
+        for (member, answer) in asked {
+            let answer = match answer.await {
+                Ok(Ok(json)) => serde_json::from_slice(&json).ok(),
+                Ok(Err(Failure::Failed(_))) => self.ask_older(member, &wanted).await,
+                _ => None,
+            };
+            answers.insert(member.0, answer);
+        }
+        Gathered { members: listed, answers }
+    }
+
+    /// Requests a member's status as a fallback, in case it runs an older build that does not
+    /// support the query.
+    async fn ask_older(&self, member: NodeId, wanted: &Wanted) -> Option<Value> {
+        let Wanted::News(_) = wanted else { return None };
+        let answer = self.0.others.ask(member, Ask::Status, STATUS_TIMEOUT).await.ok()?;
+        let status: Value = serde_json::from_slice(&answer.ok()?).ok()?;
+        Some(
+            json!({ "status": used(status, self.0.others.catalog), "life": 0, "points": [], "trips_us": {} }),
+        )
+    }
+}
+
+/// Removes the status fields that the dashboard does not use.
+fn used(mut value: Value, catalog: Catalog) -> Value {
+    let is_used = |key: &str| USED_OF_SERVICES.contains(&key);
+    let is_service = |key: &str| catalog.services().any(|service| service.name == key);
+    if let Some(status) = value.as_object_mut() {
+        // A service's fields are either in a nested object or at the top level of the node's
+        // status.
+        status.retain(|key, part| {
+            USED.contains(&&**key)
+                || is_used(key)
+                || is_service(key)
+                || part["serving"].is_boolean()
+        });
+        for service in status.values_mut().filter(|part| part["serving"].is_boolean()) {
+            service.as_object_mut().into_iter().for_each(|part| part.retain(|key, _| is_used(key)));
+        }
+    }
+    value
+}
+
+/// Returns the values in the order of `STATS` in `pages/figures.js`.
+fn values(stats: &Stats) -> [f32; STATS] {
+    let time = |us: Option<u64>| us.map_or(f32::NAN, |us| us as f32);
+    [
+        stats.requests_per_s as f32,
+        time(stats.p50_us),
+        time(stats.p99_us),
+        stats.commits_per_s as f32,
+        stats.fsyncs_per_s as f32,
+        time(stats.fsync_p99_us),
+        stats.log_bytes_per_s as f32,
+        stats.outstanding as f32,
+        stats.clients as f32,
+        stats.sessions as f32,
+        stats.watches as f32,
+        stats.keys as f32,
+        stats.leases as f32,
+        stats.resident_bytes as f32,
+        stats.cpu_percent as f32,
+    ]
+}
+
+impl Point {
+    /// Encodes the data point as a timestamp followed by its values. Values below 100 are rounded
+    /// to one decimal place, and others to integers.
+    fn told(&self) -> Value {
+        let value = |value: &f32| match f64::from(*value) {
+            value if value.is_nan() => Value::Null,
+            value if value < 100.0 && value.fract() != 0.0 => {
+                ((value * 10.0).round() / 10.0).into()
+            }
+            value => (value.round() as u64).into(),
+        };
+        std::iter::once(self.at_ms.into()).chain(self.values.iter().map(value)).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::catalog::Descriptor;
+    use crate::status::ClientsStatus;
+
+    #[test]
+    fn a_point_has_rounded_values_and_null_for_missing_ones() {
+        let stats = Stats {
+            requests_per_s: 1234.567,
+            p50_us: Some(320),
+            commits_per_s: 0.25,
+            cpu_percent: 12.34,
+            ..Stats::default()
+        };
+        let point = Point { at_ms: 4_000, values: values(&stats) };
+        let told = point.told().to_string();
+        assert_eq!(told, "[4000,1235,320,null,0.3,0,null,0,0,0,0,0,0,0,0,12.3]");
+    }
+
+    /// The status is filtered because it consists mostly of histograms and counters that the
+    /// dashboard does not use.
+    #[test]
+    fn the_dashboard_status_contains_only_the_fields_that_pages_use() {
+        const CATALOG: Catalog = Catalog(&[&Descriptor::new::<(&str, ClientsStatus)>("second")]);
+        let mut status = json!(<NodeStatus>::default());
+        let clients =
+            json!({ "serving": false, "connections": 0, "answers_us": [[8, 1]], "zxid": "0x1" });
+        status.as_object_mut().unwrap().extend(clients.as_object().unwrap().clone());
+        (status["first"], status["second"]) = (clients, json!({ "state": "off" }));
+        let told = used(status, CATALOG);
+        assert!(
+            USED.iter().all(|key| !told[*key].is_null()
+                || matches!(*key, "certificates" | "disk_free_bytes" | "rejections")),
+            "{told}"
+        );
+        assert!(told["answers_us"].is_null() && told["zxid"].is_null(), "{told}");
+        assert_eq!((&told["serving"], &told["connections"]), (&json!(false), &json!(0)));
+        assert_eq!(told["first"], json!({ "serving": false, "connections": 0 }));
+        assert_eq!(told["second"]["state"], "off");
+    }
+}

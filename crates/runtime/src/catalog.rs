@@ -1,0 +1,140 @@
+//! What a node knows about every service, even about one that is not running.
+//!
+//! A member can publish one string for each service in the member list, usually its address for
+//! clients. These strings are replicated to all nodes.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use quorate_contracts::{GroupId, NodeId};
+use quorate_roster::{Member, Roster, RosterVersion};
+
+use crate::address::{check_address, reachable};
+use crate::config::MemberAddress;
+use crate::status::{Sections, ServiceStatus};
+
+/// The key under which a member publishes its admin address.
+pub(crate) const ADMIN: &str = "admin";
+
+/// The fixed facts about a service.
+pub struct Descriptor {
+    /// The service's name, which is also the name of its configuration table.
+    pub name: &'static str,
+    /// Returns the service's status on a node where it is off.
+    pub status: fn() -> Box<dyn ServiceStatus>,
+    /// Top-level aliases for keys in the service's table, as pairs of alias and key.
+    pub aliases: &'static [(&'static str, &'static str)],
+    /// Configuration keys whose values are secret and must not appear in messages.
+    pub secret_keys: &'static [&'static str],
+    /// The keys that the service adds to each entry of `members`.
+    pub member_keys: &'static [MemberKey],
+    /// The Raft groups whose state every backup includes.
+    pub groups: &'static [ServiceGroup],
+    /// Returns a command for `quorate recover` to append to a group's log on the given survivor. At
+    /// that point, the log may be missing its most recent entries.
+    pub recovery_entry: fn(GroupId, NodeId) -> Option<Bytes>,
+    /// Returns the text to publish for a member. It is an address, or ends with `;` and an address.
+    pub published: fn(&MemberAddress) -> Option<String>,
+    /// Updates the published text when a member changes its address.
+    pub moved: fn(published: &mut String, from: &str, to: &str),
+    /// Whether the service's clients can edit the published text. If so, nodes do not overwrite it,
+    /// and each edit creates a new version of the member list.
+    pub clients_edit_members: bool,
+}
+
+impl Descriptor {
+    /// Describes a service that has only a name and a status.
+    pub const fn new<S: ServiceStatus + Default>(name: &'static str) -> Self {
+        Self {
+            name,
+            status: || Box::new(S::default()),
+            aliases: &[],
+            secret_keys: &[],
+            member_keys: &[],
+            groups: &[],
+            recovery_entry: |_, _| None,
+            published: |_| None,
+            moved: |_, _, _| {},
+            clients_edit_members: false,
+        }
+    }
+}
+
+/// A key in an entry of `members`.
+pub struct MemberKey {
+    /// The key.
+    pub name: &'static str,
+    /// Whether the value is an IP address and port to listen on. Otherwise it is any text.
+    pub is_port: bool,
+}
+
+/// A Raft group of a service.
+pub struct ServiceGroup {
+    /// The group's id. It must never change, since logs, backups and messages contain it.
+    pub id: GroupId,
+    /// The number of empty entries that `quorate recover` appends. They advance the log index,
+    /// because clients may remember positions beyond the end of the surviving member's log.
+    pub recovery_index_gap: u64,
+}
+
+/// All services, in the order in which they start.
+#[derive(Clone, Copy)]
+pub struct Catalog(pub &'static [&'static Descriptor]);
+
+impl Catalog {
+    /// Iterates over the services.
+    pub fn services(self) -> impl DoubleEndedIterator<Item = &'static Descriptor> + Clone {
+        self.0.iter().copied()
+    }
+
+    /// The Raft groups of all services.
+    pub fn groups(self) -> impl DoubleEndedIterator<Item = &'static ServiceGroup> {
+        self.services().flat_map(|service| service.groups)
+    }
+
+    /// The status of services that are off.
+    pub fn empty_status(self) -> Sections {
+        Sections(self.services().map(|service| (service.status)()).collect())
+    }
+
+    /// The member list that a configuration describes.
+    pub fn roster(self, members: &[MemberAddress]) -> Roster {
+        let members = members.iter().map(|member| (NodeId(member.id), self.member(member)));
+        Roster { version: RosterVersion(0), members: members.collect() }
+    }
+
+    /// A configured member's entry in the member list.
+    pub(crate) fn member(self, member: &MemberAddress) -> Member {
+        let of_service =
+            |service: &Descriptor| Some((service.name.into(), (service.published)(member)?));
+        let mut published: BTreeMap<_, _> = self.services().filter_map(of_service).collect();
+        published.insert(ADMIN.to_string(), member.admin.to_string());
+        Member { votes: !member.observer, address: member.member.clone(), published }
+    }
+
+    /// Returns a member's client address for each service.
+    pub(crate) fn client_addresses(self, member: &Member) -> BTreeMap<String, String> {
+        let address = |service: &Descriptor| {
+            let address = member.published.get(service.name)?.rsplit(';').next()?;
+            check_address(address).ok()?;
+            Some((service.name.to_owned(), reachable(address, &member.address)))
+        };
+        self.services().filter_map(address).collect()
+    }
+
+    /// Returns a copy of the member with a new address, and with published strings to match.
+    pub fn moved(self, member: &Member, address: &str) -> Member {
+        let mut moved = Member { address: address.to_string(), ..member.clone() };
+        for service in self.services() {
+            if let Some(text) = moved.published.get_mut(service.name) {
+                (service.moved)(text, &member.address, address);
+            }
+        }
+        moved
+    }
+
+    /// Whether clients can edit the text that is published under this name.
+    pub(crate) fn belongs_to_clients(self, name: &str) -> bool {
+        self.services().any(|service| service.name == name && service.clients_edit_members)
+    }
+}

@@ -1,0 +1,380 @@
+//! Connects a node's groups (`quorate_node`) to the disk, the network and monitoring.
+
+use quorate_contracts::{
+    EntryId, GroupId, LogIndex, NodeId, Record, Service, SnapshotInput, SnapshotOutput, Time, When,
+    WireFormat, WriteMark,
+};
+use quorate_node::{ClientAdapter, Environment, Event, Group, Probe};
+use quorate_raft::{ChangeOutcome, Raft, Replica, ReplicaMessage, TransferOutcome};
+use quorate_storage::{Storage, StorageEvent};
+use tokio::sync::oneshot;
+
+use crate::disk::RealDisk;
+use crate::groups::backups::Backups;
+use crate::groups::idle;
+use crate::groups::leader_history::LeaderHistory;
+use crate::members;
+use crate::query::PendingQuery;
+use crate::status::NodeStatus;
+use crate::traces::{Stamp, Tracer};
+
+/// The resources shared by all groups of a node.
+pub(crate) struct Shared {
+    /// The log and the snapshots.
+    pub(crate) storage: Storage<RealDisk>,
+    /// The connections to the other members.
+    pub(crate) members: members::Members,
+    /// Storage events that the groups have yet to receive.
+    pub(crate) storage_events: Vec<StorageEvent>,
+    /// Counts the messages and replies that the groups have produced in this round.
+    pub(crate) outputs: OutputCounts,
+    /// Whether a group has done background work, meaning work that no client is waiting for.
+    pub(crate) is_catching_up: bool,
+}
+
+impl Shared {
+    pub(crate) fn new(storage: Storage<RealDisk>, members: members::Members) -> Self {
+        let (storage_events, outputs) = Default::default();
+        Self { storage, members, storage_events, outputs, is_catching_up: false }
+    }
+}
+
+impl Environment for Shared {
+    fn persist(&mut self, group: GroupId, mark: WriteMark, record: Record) {
+        self.storage.persist(group, mark, record);
+    }
+
+    fn read_log(&mut self, group: GroupId, from: LogIndex, to: LogIndex, bytes_max: usize) {
+        self.storage.read_log(group, from, to, bytes_max, &mut self.storage_events);
+    }
+
+    fn snapshot(&mut self, group: GroupId, work: SnapshotOutput) {
+        self.storage.snapshot(group, work, &mut self.storage_events);
+    }
+
+    /// Queues a message for a member. It is safe to lose the message, because Raft retransmits it.
+    fn send<M: WireFormat>(
+        &mut self,
+        group: GroupId,
+        _: When,
+        to: NodeId,
+        message: ReplicaMessage<M>,
+    ) {
+        let OutputCounts { heartbeats, messages, .. } = &mut self.outputs;
+        *(if message.is_heartbeat() { heartbeats } else { messages }) += 1;
+        self.members.push(to, group, &message);
+    }
+
+    fn replied(&mut self, _: GroupId, _: When) {
+        self.outputs.replies += 1;
+    }
+}
+
+/// The number of messages and replies that the groups produce in one round.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct OutputCounts {
+    /// The number of replies to this node's clients.
+    replies: usize,
+    /// The number of heartbeats. A heartbeat only announces the leader and its commit index.
+    heartbeats: usize,
+    /// The number of other messages sent to members.
+    messages: usize,
+}
+
+/// The order in which output is sent at the end of a round.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum SendOrder {
+    /// Messages to members are sent first, so that the members can write to disk while this node
+    /// replies to its clients.
+    MembersFirst,
+    /// The client's reply is sent first. This order is used when a round produces only one reply
+    /// and some heartbeats. In that case the members have nothing to write to disk, and the reply
+    /// is quicker to send.
+    AnswerFirst,
+}
+
+impl OutputCounts {
+    pub(crate) fn replies(self) -> usize {
+        self.replies
+    }
+
+    pub(crate) fn send_order(self) -> SendOrder {
+        match self {
+            Self { replies: 1, heartbeats: 1.., messages: 0 } => SendOrder::AnswerFirst,
+            _ => SendOrder::MembersFirst,
+        }
+    }
+}
+
+/// Extends a hosted group with administrative operations.
+pub(crate) trait Administered: quorate_node::Hosted<Shared> {
+    /// Adds the group's status to the node's status.
+    fn report(&self, status: &mut NodeStatus);
+
+    /// Answers a dashboard query about the group's state.
+    fn look(&mut self, _looking: PendingQuery) {}
+
+    /// Takes a snapshot. Once the snapshot is durable, the id of its last entry is sent to `taken`.
+    fn take_snapshot(&mut self, _now: Time, _taken: oneshot::Sender<EntryId>, _: &mut Shared) {}
+
+    /// Transfers leadership to a member. `answer` receives the outcome.
+    fn lead(
+        &mut self,
+        _now: Time,
+        _to: NodeId,
+        _answer: oneshot::Sender<TransferOutcome>,
+        _: &mut Shared,
+    ) {
+    }
+}
+
+/// Extends a group's client adapter with monitoring queries.
+pub trait Inspect<S: Service>: ClientAdapter<S> {
+    /// Adds the status of the group and its service.
+    fn report(&self, replica: &Replica<S>, status: &mut NodeStatus);
+
+    /// Answers a dashboard query. The default implementation answers "not found".
+    fn look(&mut self, _replica: &Replica<S>, _looking: PendingQuery) {}
+}
+
+const STRANDED: &str = "part of this node's log is damaged or lost, and no leader can send it again, because no majority with \
+    undamaged data is up. The node answers no requests, and gives no vote that could lose acknowledged writes. Next: start the \
+    other members; `quorate status` shows which of them lack data. If the disks of a majority are damaged for good, make a new \
+    cluster from the newest backup (`quorate restore`)";
+
+/// Observes a group on behalf of operators. It records the leader history, tracks pending backups
+/// and leadership transfers, and traces writes.
+pub(crate) struct GroupMonitor {
+    id: GroupId,
+    backups: Backups,
+    /// Whether the last check found that no member could repair this node's log.
+    stranded: bool,
+    /// Receives the outcome of the pending leadership transfer.
+    transfer: Option<oneshot::Sender<TransferOutcome>>,
+    reigns: LeaderHistory,
+    /// Whether this node was the leader after the previous step.
+    was_leader: bool,
+    /// The new member that has not caught up yet. It is remembered so that the wait is logged only
+    /// once, even though the leader retries many times a second.
+    awaited: Option<NodeId>,
+    /// The tracer and the start time of the current step, or `None` if tracing is off.
+    tracer: Option<Box<(Tracer, Stamp)>>,
+}
+
+impl GroupMonitor {
+    pub(crate) fn new(id: GroupId, tracer: Option<Tracer>) -> Self {
+        Self {
+            id,
+            backups: Backups::default(),
+            stranded: false,
+            transfer: None,
+            reigns: LeaderHistory::default(),
+            was_leader: false,
+            awaited: None,
+            tracer: tracer.map(|tracer| Box::new((tracer, 0))),
+        }
+    }
+
+    /// Records the outcome of a membership change. Returns whether it should be logged.
+    fn record_change(&mut self, outcome: &ChangeOutcome) -> bool {
+        let awaited = match outcome {
+            ChangeOutcome::NotCaughtUp { node, .. } => Some(*node),
+            ChangeOutcome::Busy => return false,
+            _ => None,
+        };
+        let before = std::mem::replace(&mut self.awaited, awaited);
+        awaited.is_none() || awaited != before
+    }
+
+    /// Records the current leader, and logs changes of leadership.
+    fn record_leader(&mut self, now: Time, raft: &Raft) {
+        let known = self.reigns.heard_of;
+        self.reigns.note(now, raft);
+        let was_leader = std::mem::replace(&mut self.was_leader, raft.is_leader());
+        let (group, term) = (self.id, raft.term().0);
+        // Skip idle groups, because a benchmark creates thousands of them and they would flood the
+        // log.
+        if group.0 >= idle::FIRST_GROUP {
+            return;
+        }
+        if was_leader && !raft.is_leader() {
+            tracing::info!(%group, term, "stepped down as leader");
+        }
+        match raft.leader().filter(|_| self.reigns.heard_of > known) {
+            Some(_) if raft.is_leader() => tracing::info!(%group, term, "became leader"),
+            Some(leader) => tracing::info!(%group, term, %leader, "following a new leader"),
+            None => {}
+        }
+    }
+
+    /// Logs a message when no member is able to repair this node's Raft log, and another when a
+    /// repair becomes possible.
+    fn log_stranded<S: Service>(&mut self, replica: &Replica<S>) {
+        self.stranded = !self.stranded;
+        let (group, missing) = (self.id, replica.raft().missing());
+        match missing.filter(|_| self.stranded) {
+            Some(missing) => tracing::error!(%group, %missing, "{STRANDED}"),
+            None => {
+                tracing::info!(%group, "a leader is sending the data that is missing here")
+            }
+        }
+    }
+}
+
+impl<S: Service> Probe<S, Shared> for GroupMonitor {
+    fn requested(&mut self) {
+        if let Some(tracer) = &mut self.tracer {
+            tracer.0.received();
+        }
+    }
+
+    fn stepping(&mut self) {
+        if let Some(tracer) = &mut self.tracer {
+            tracer.1 = tracer.0.now();
+        }
+    }
+
+    fn persists(&mut self, _: &Replica<S>, mark: WriteMark, record: &Record, _: &mut Shared) {
+        if let Some(tracer) = &mut self.tracer {
+            tracer.0.logged(mark, record);
+        }
+    }
+
+    fn made(
+        &mut self,
+        _: &Replica<S>,
+        _: When,
+        message: &ReplicaMessage<S::Message>,
+        _: &mut Shared,
+    ) {
+        if let (Some(tracer), ReplicaMessage::Forward(proposals)) = (&mut self.tracer, message) {
+            tracer.0.forwarded(proposals);
+        }
+    }
+
+    fn durable(&mut self, mark: WriteMark, _: &mut Shared) {
+        if let Some(tracer) = &mut self.tracer {
+            tracer.0.durable(mark);
+        }
+    }
+
+    fn snapshot(&mut self, input: &SnapshotInput) {
+        self.backups.hear(input);
+    }
+
+    fn transferred(&mut self, outcome: TransferOutcome, _: &mut Shared) {
+        if let Some(answer) = self.transfer.take() {
+            let _ = answer.send(outcome);
+        }
+        tracing::info!(group = %self.id, ?outcome, "leadership transfer ended");
+    }
+
+    fn members_changed(&mut self, outcome: &ChangeOutcome, _: &mut Shared) {
+        if !self.record_change(outcome) {
+            return;
+        }
+        match self.awaited {
+            Some(member) => {
+                tracing::info!(group = %self.id, %member, "waiting for a new member to start and catch up")
+            }
+            None => tracing::info!(group = %self.id, ?outcome, "change of members ended"),
+        }
+    }
+
+    fn stepped(&mut self, now: Time, replica: &Replica<S>, shared: &mut Shared) {
+        let raft = replica.raft();
+        if let Some(tracer) = &mut self.tracer {
+            tracer.0.reached(tracer.1, raft.commit(), replica.applied().index);
+        }
+        shared.is_catching_up |= replica.is_catching_up();
+        self.record_leader(now, raft);
+        if self.stranded != raft.is_stranded() {
+            self.log_stranded(replica);
+        }
+    }
+
+    fn flushed(&mut self) {
+        if let Some(tracer) = &mut self.tracer {
+            tracer.0.answered();
+        }
+    }
+}
+
+/// The administrative operations that the event loop performs on a Raft group.
+impl<S: Service, F: Inspect<S>> Administered for Group<S, F, GroupMonitor> {
+    fn report(&self, status: &mut NodeStatus) {
+        let (own, monitor) = (status.groups.len(), self.probe());
+        self.front().report(self.replica(), status);
+        if let Some(tracer) = &monitor.tracer {
+            status.spans = Some(tracer.0.counts());
+        }
+        let reigns = &monitor.reigns;
+        for group in &mut status.groups[own..] {
+            let (raft, replica) = (self.replica().raft(), self.replica().status());
+            group.add_log(monitor.id, reigns.seen, raft, &replica);
+            group.reigns = reigns.told();
+            group.leaders_seen = reigns.heard_of;
+        }
+    }
+
+    fn look(&mut self, pending: PendingQuery) {
+        let (front, replica) = self.front_mut();
+        front.look(replica, pending);
+    }
+
+    fn take_snapshot(&mut self, now: Time, taken: oneshot::Sender<EntryId>, shared: &mut Shared) {
+        let applied = self.replica().applied().index;
+        self.probe_mut().backups.wait(applied, taken);
+        quorate_node::Hosted::step(self, now, Event::TakeSnapshot, shared);
+    }
+
+    fn lead(
+        &mut self,
+        now: Time,
+        to: NodeId,
+        answer: oneshot::Sender<TransferOutcome>,
+        shared: &mut Shared,
+    ) {
+        if self.probe().transfer.is_some() {
+            let _ = answer.send(TransferOutcome::Busy); // the caller may have gone
+            return;
+        }
+        self.probe_mut().transfer = Some(answer);
+        quorate_node::Hosted::step(self, now, Event::Transfer(Some(to)), shared);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_contracts::Term;
+
+    use super::*;
+
+    /// The wait for an unreachable new member is logged only once, although the leader retries
+    /// every 50 ms.
+    #[test]
+    fn a_new_member_that_fails_to_catch_up_is_reported_once() {
+        let mut monitor = GroupMonitor::new(GroupId(1), None);
+        let behind = |node, last| ChangeOutcome::NotCaughtUp {
+            node: NodeId(node),
+            matched: LogIndex(0),
+            last: EntryId { index: LogIndex(last), term: Term(1) },
+        };
+        let done = ChangeOutcome::Done { at: LogIndex(9) };
+        let told =
+            [behind(4, 7), ChangeOutcome::Busy, behind(4, 8), behind(5, 8), done, behind(4, 9)]
+                .map(|outcome| monitor.record_change(&outcome));
+        assert_eq!(told, [true, false, false, true, true, true]);
+    }
+
+    #[test]
+    fn a_single_reply_is_sent_before_the_commit_heartbeats() {
+        let send_order = |replies, heartbeats, messages| {
+            OutputCounts { replies, heartbeats, messages }.send_order()
+        };
+        assert_eq!(send_order(1, 2, 0), SendOrder::AnswerFirst);
+        for (replies, heartbeats, messages) in [(1, 0, 0), (0, 2, 0), (1, 1, 1), (2, 2, 0)] {
+            assert_eq!(send_order(replies, heartbeats, messages), SendOrder::MembersFirst);
+        }
+    }
+}

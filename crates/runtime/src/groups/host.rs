@@ -1,0 +1,329 @@
+//! The control thread's driver. It drives the groups (`quorate_node`) according to the rules of
+//! `contracts::Process`. The groups share one log, one connection per member and one timer queue
+//! (RAFT-23).
+//!
+//! In each round, the loop drains the inbox, reads the clock, passes the inputs to the groups and
+//! fires expired timers. It then writes to the log once, sends one packet to each member and
+//! flushes each client's replies. The cost of a round depends on the amount of work, not on the
+//! number of groups.
+//!
+//! The groups decode their own messages, and `quorate_node` tracks their deadlines.
+
+use std::time::{Duration, Instant};
+
+use quorate_contracts::{DiskSpace, GroupId, NodeId, SnapshotInput, Time};
+use quorate_node::{Event, Node};
+use quorate_roster::Roster;
+use quorate_storage::{Completion, StorageEvent};
+
+use super::group::SendOrder;
+use crate::catalog::Catalog;
+use crate::event_loop::{Driver, EventLoop, Mailbox, Next};
+use crate::groups::{Administered, Inbox, Incoming, Peers, Shared};
+use crate::members::{MemberEvent, MemberEvents};
+use crate::os::{cpu_ms, resident_bytes, unix_ms};
+use crate::status::{DiskState, NodeStatus};
+
+/// The maximum number of times that one round checks for expired timers. The limit prevents timers
+/// from starving the sockets.
+const WAKES_MAX: usize = 64;
+const SECOND: Duration = Duration::from_secs(1);
+/// The number of rounds that the moving average covers.
+const ROUNDS: usize = 4;
+/// If the average number of replies per round reaches this value, the loop yields before each round
+/// so that larger batches can form.
+const CROWD: usize = 4;
+
+/// The queues that wake the control thread.
+pub(crate) struct Inputs {
+    pub(crate) inbox: Inbox,
+    pub(crate) events: MemberEvents,
+    pub(crate) completions: Mailbox<Completion>,
+}
+
+/// Runs a node's groups.
+pub(crate) struct Host {
+    id: NodeId,
+    node: Node<dyn Administered>,
+    shared: Shared,
+    peers: Peers,
+    inputs: Inputs,
+    catalog: Catalog,
+    start: Instant,
+    now: Time,
+    second_at: Time,
+    /// The moving average of replies per round, multiplied by [`ROUNDS`].
+    answers: usize,
+    failure: Option<String>,
+}
+
+impl Driver for Host {
+    /// The error message of the disk that has failed.
+    type End = String;
+
+    fn deadline(&mut self) -> Instant {
+        let storage = self.shared.storage.deadline();
+        let others = [self.node.deadline(), storage, self.peers.deadline()];
+        self.start + others.into_iter().flatten().fold(self.second_at, Time::min).since(Time::ZERO)
+    }
+
+    fn is_busy(&mut self) -> bool {
+        self.answers >= ROUNDS * CROWD
+    }
+
+    fn has_background_work(&mut self) -> bool {
+        std::mem::take(&mut self.shared.is_catching_up)
+    }
+
+    fn round(&mut self) -> Next<String> {
+        let Inputs { inbox, events, completions } = &self.inputs;
+        let (arrived, received, completed) = (inbox.take(), events.take(), completions.take());
+        self.now = Time::ZERO + self.start.elapsed();
+        if self.second_at <= self.now {
+            self.second();
+        }
+        for completion in completed {
+            self.shared.storage.complete(completion, &mut self.shared.storage_events);
+        }
+        self.deliver_storage_events();
+        for event in received {
+            self.receive(event);
+        }
+        for incoming in arrived {
+            self.take(incoming);
+        }
+        self.follow();
+        if self.node.is_announcing(self.now)
+            && let Some(change) = self.node.announce(self.now, &mut self.shared)
+        {
+            self.peers.ask_for(change);
+        }
+        self.wake_due();
+        self.shared.storage.flush(self.now, &mut self.shared.storage_events);
+        self.deliver_storage_events();
+        let outputs = std::mem::take(&mut self.shared.outputs);
+        self.answers = self.answers - self.answers / ROUNDS + outputs.replies();
+        let send_order = outputs.send_order();
+        if send_order == SendOrder::MembersFirst {
+            self.shared.members.flush();
+        }
+        self.node.flush();
+        match (self.failure.take(), send_order) {
+            (Some(failure), _) => Next::End(failure),
+            (None, SendOrder::MembersFirst) => Next::Wait,
+            (None, SendOrder::AnswerFirst) => Next::Flush,
+        }
+    }
+
+    fn flush(&mut self) {
+        self.shared.members.flush();
+    }
+}
+
+impl Host {
+    pub(crate) fn new(
+        id: NodeId,
+        catalog: Catalog,
+        node: Node<dyn Administered>,
+        shared: Shared,
+        peers: Peers,
+        inputs: Inputs,
+    ) -> Self {
+        let (start, now, second_at) = (Instant::now(), Time::ZERO, Time::ZERO);
+        Self {
+            id,
+            node,
+            shared,
+            peers,
+            inputs,
+            catalog,
+            start,
+            now,
+            second_at,
+            answers: 0,
+            failure: None,
+        }
+    }
+
+    /// Transfers leadership and answers pending requests before a shutdown. Returns early if the
+    /// disk fails. The caller must set a time limit.
+    pub(crate) async fn shut_down(&mut self, event_loop: &mut EventLoop) {
+        // First process the requests that have already arrived.
+        event_loop.wake();
+        let mut failure = event_loop.run_once(self).await;
+        for event in [|| Event::HandOver, || Event::Drain] {
+            self.step_all(event);
+            event_loop.wake();
+            while self.node.groups().any(|group| group.is_busy()) && failure.is_none() {
+                failure = event_loop.run_once(self).await;
+            }
+        }
+    }
+
+    fn receive(&mut self, event: MemberEvent) {
+        match event {
+            MemberEvent::Message { inbound, group, body } => {
+                let from = (inbound.member(), group);
+                let read = self.node.receive(self.now, from, &body, &mut self.shared);
+                if let Err(reason) = read {
+                    inbound.refuse(reason);
+                }
+            }
+            MemberEvent::Lost(member) => {
+                tracing::info!(%member, "lost the connection to a member");
+                self.step_all(|| Event::MemberLost(member));
+            }
+            MemberEvent::Suspected(member) => self.step_all(|| Event::MemberLost(member)),
+        }
+    }
+
+    fn take(&mut self, incoming: Incoming) {
+        match incoming {
+            Incoming::Requests(group) => self.step(group, Event::Requests),
+            Incoming::Query(group, pending) => {
+                if let Some(group) = self.node.group_mut(group) {
+                    group.look(pending);
+                }
+            }
+            Incoming::TakeSnapshot(group, taken) => {
+                if let Some(group) = self.node.group_mut(group) {
+                    group.take_snapshot(self.now, taken, &mut self.shared);
+                }
+            }
+            Incoming::Lead { group, to, answer } => {
+                if let Some(group) = self.node.group_mut(group) {
+                    group.lead(self.now, to, answer, &mut self.shared);
+                }
+            }
+            Incoming::Roster(roster) => self.take_roster(roster),
+            Incoming::Younger(younger) => self.node.begin(self.now, &younger, &mut self.shared),
+            Incoming::Confirmed(roster) => {
+                self.take_roster(roster.clone());
+                self.node.take_step(self.now, &roster, &mut self.shared);
+            }
+            Incoming::Progress { version, stage, timeout, answer } => {
+                self.peers.wait(self.now, (version, stage), timeout, answer);
+            }
+            Incoming::Status(answer) => {
+                let _ = answer.send(self.status());
+            }
+        }
+    }
+
+    fn take_roster(&mut self, roster: Roster) {
+        let taken = self.node.take_roster(self.now, roster);
+        self.peers.take(taken, self.node.tracker(), &self.shared.members);
+    }
+
+    /// Advances any membership change that is under way, and reports the groups' progress.
+    fn follow(&mut self) {
+        if !self.node.tracker().is_due(self.now) && !self.peers.is_busy() {
+            return;
+        }
+        if self.node.follow(self.now, &mut self.shared) {
+            self.peers.confirm();
+        }
+        self.peers.answer(self.now, self.node.tracker(), &self.shared.members);
+    }
+
+    fn step(&mut self, group: GroupId, event: Event) {
+        self.node.step(self.now, group, event, &mut self.shared);
+    }
+
+    fn step_all(&mut self, event: impl Fn() -> Event) {
+        self.node.step_all(self.now, event, &mut self.shared);
+    }
+
+    /// Wakes groups until no expired deadlines remain. This also runs any work that was deferred to
+    /// the end of the batch.
+    fn wake_due(&mut self) {
+        for _ in 0..WAKES_MAX {
+            if !self.node.wake_due(self.now, &mut self.shared) {
+                break;
+            }
+        }
+    }
+
+    /// Delivers storage events to the groups. This runs in a loop, because handling an event may
+    /// produce further events.
+    fn deliver_storage_events(&mut self) {
+        while !self.shared.storage_events.is_empty() {
+            for event in std::mem::take(&mut self.shared.storage_events) {
+                match &event {
+                    StorageEvent::Snapshot { group, news: SnapshotInput::Cancelled { reason } } => {
+                        tracing::warn!(%group, %reason, "snapshot abandoned")
+                    }
+                    StorageEvent::Room { room, lack } => log_disk_space(*room, lack.as_deref()),
+                    StorageEvent::Failed { reason } => self.failure = Some(reason.clone()),
+                    _ => {}
+                }
+                self.node.tell(self.now, event, &mut self.shared);
+            }
+        }
+    }
+
+    fn second(&mut self) {
+        self.second_at = self.now + SECOND;
+        let unix_ms = unix_ms().cast_signed();
+        let uptime = self.start.elapsed();
+        self.step_all(|| Event::Second { unix_ms, uptime });
+        self.peers.second(self.node.tracker(), &self.shared.members);
+    }
+
+    fn status(&self) -> NodeStatus {
+        let counters = self.shared.storage.counters();
+        let gauge = self.shared.storage.disk().gauge();
+        let (segments, snapshots) = (gauge.files(".log"), gauge.files(".snap"));
+        let syncs = gauge.syncs();
+        let space = self.shared.storage.space();
+        let mut status = NodeStatus {
+            id: self.id.0,
+            pid: std::process::id(),
+            cluster: format!("{:x}", self.shared.members.cluster().0),
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            rejections: self.shared.members.rejections(),
+            unix_ms: unix_ms(),
+            uptime_ms: self.start.elapsed().as_millis() as u64,
+            roster_version: self.node.tracker().roster().version.0,
+            cpu_ms: cpu_ms(),
+            resident_bytes: resident_bytes(),
+            syncs_us: syncs.counts().collect(),
+            syncs_sum_us: syncs.sum_us(),
+            segments: segments.count,
+            segment_bytes: segments.bytes,
+            snapshots: snapshots.count,
+            snapshot_bytes: snapshots.bytes,
+            fdatasyncs: counters.syncs,
+            log_entries: counters.entries,
+            log_bytes: counters.bytes,
+            room: DiskState::from(space.room),
+            disk_free_bytes: space.free_bytes,
+            log_room_bytes: space.log_bytes,
+            member_packets_sent: self.shared.members.packets_sent(),
+            member_traffic: self.shared.members.traffic(),
+            services: self.catalog.empty_status(),
+            ..NodeStatus::default()
+        };
+        self.node.groups().for_each(|group| group.report(&mut status));
+        status
+    }
+}
+
+/// Logs a change in the available disk space. Low space is logged as a warning at first, and as an
+/// error once writes are refused.
+fn log_disk_space(room: DiskSpace, lack: Option<&str>) {
+    let Some(lack) = lack else {
+        return tracing::info!("there is room for the log again: writes continue");
+    };
+    match room {
+        DiskSpace::Enough => {
+            tracing::warn!(%lack, "the disk is full: free some space, or writes will soon be refused");
+        }
+        DiskSpace::Little => {
+            tracing::error!(%lack, "the disk is full: writes are refused, reads continue; free some space");
+        }
+        DiskSpace::Reserve => {
+            tracing::error!(%lack, "the disk is full: this node takes no new entries, but votes and answers reads; free some space");
+        }
+    }
+}

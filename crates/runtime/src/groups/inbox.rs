@@ -1,0 +1,74 @@
+//! The commands that tasks on the control thread give to the Raft groups.
+
+use std::time::Duration;
+
+use quorate_contracts::{EntryId, GroupId, NodeId};
+use quorate_raft::TransferOutcome;
+use quorate_roster::{Convergence, InitialMembers, Roster, RosterVersion};
+use tokio::sync::oneshot;
+
+use super::peers::Progress;
+use crate::event_loop::{Queue, RequestQueue};
+use crate::query::{PendingQuery, Query};
+use crate::status::NodeStatus;
+
+/// An input for the event loop.
+#[expect(missing_docs, reason = "the variants explain their fields")]
+pub enum Incoming {
+    /// Client requests are waiting in the group's [`RequestQueue`].
+    Requests(GroupId),
+    /// A dashboard query about a group's state.
+    Query(GroupId, PendingQuery),
+    /// Take a snapshot of a group, and reply with the id of the last entry that it covers.
+    TakeSnapshot(GroupId, oneshot::Sender<EntryId>),
+    /// Transfer a group's leadership.
+    Lead { group: GroupId, to: NodeId, answer: oneshot::Sender<TransferOutcome> },
+    /// The member list has changed.
+    Roster(Roster),
+    /// The system group has confirmed that this member list is the newest.
+    Confirmed(Roster),
+    /// Groups that were added by an upgrade have started.
+    Younger(InitialMembers),
+    /// Wait until the groups reach a given stage of a membership change or the timeout expires,
+    /// then report their progress.
+    Progress {
+        version: Option<RosterVersion>,
+        stage: Convergence,
+        timeout: Duration,
+        answer: oneshot::Sender<Progress>,
+    },
+    /// Report this node's status.
+    Status(oneshot::Sender<NodeStatus>),
+}
+
+/// The control thread's queue of commands.
+pub type Inbox = Queue<Incoming>;
+
+impl Inbox {
+    /// Creates the queue of a group's client requests.
+    pub fn requests<R>(&self, group: GroupId) -> RequestQueue<R> {
+        let inbox = self.clone();
+        RequestQueue::new(move || inbox.push(Incoming::Requests(group)))
+    }
+
+    /// Returns this node's status, or `None` if the node is shutting down.
+    pub async fn status(&self) -> Option<NodeStatus> {
+        let (answer, status) = oneshot::channel();
+        self.push(Incoming::Status(answer));
+        status.await.ok()
+    }
+
+    /// Queries a group's state. Returns `None` if the item does not exist.
+    pub async fn query(&self, group: GroupId, query: Query) -> Option<serde_json::Value> {
+        let (pending, answer) = PendingQuery::at(query);
+        self.push(Incoming::Query(group, pending));
+        answer.await.ok()
+    }
+
+    /// Takes a snapshot of a group, and returns the last entry that it covers.
+    pub async fn take_snapshot(&self, group: GroupId) -> Option<EntryId> {
+        let (answer, taken) = oneshot::channel();
+        self.push(Incoming::TakeSnapshot(group, answer));
+        taken.await.ok()
+    }
+}

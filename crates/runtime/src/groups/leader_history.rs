@@ -1,0 +1,66 @@
+//! The recent leaders of a group, as this node saw them.
+
+use std::collections::VecDeque;
+
+use quorate_contracts::{NodeId, Term, Time};
+use quorate_raft::Raft;
+
+use crate::os::unix_ms;
+
+/// A group's recent leaders, and the time at which its replica last processed an input.
+#[derive(Debug, Default)]
+pub(crate) struct LeaderHistory {
+    /// The recent leaders, oldest first. Each tuple holds the term, the leader's id, and the Unix
+    /// time in milliseconds at which this node learned of that leader.
+    last: VecDeque<(u64, u64, u64)>,
+    /// The number of leaders seen since startup, including those dropped from `last`.
+    pub(crate) heard_of: u64,
+    /// The time at which the replica last processed an input.
+    pub(crate) seen: Time,
+}
+
+impl LeaderHistory {
+    /// The number of leaders to keep.
+    const MOST: usize = 8;
+
+    /// Records the current leader after the replica has processed an input.
+    pub(crate) fn note(&mut self, now: Time, raft: &Raft) {
+        self.seen = now;
+        if let Some(leader) = raft.leader() {
+            self.heard(raft.term(), leader);
+        }
+    }
+
+    fn heard(&mut self, Term(term): Term, NodeId(leader): NodeId) {
+        if self.last.back().is_some_and(|last| (last.0, last.1) == (term, leader)) {
+            return;
+        }
+        self.heard_of += 1;
+        self.last.push_back((term, leader, unix_ms()));
+        if self.last.len() > Self::MOST {
+            self.last.pop_front();
+        }
+    }
+
+    /// The recent leaders, oldest first.
+    pub(crate) fn told(&self) -> Vec<(u64, u64, u64)> {
+        self.last.iter().copied().collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn leader_history_keeps_one_entry_per_term_and_drops_the_oldest() {
+        let mut reigns = LeaderHistory::default();
+        for term in 1..=10 {
+            reigns.heard(Term(term), NodeId(term % 3 + 1));
+            reigns.heard(Term(term), NodeId(term % 3 + 1));
+        }
+        let terms: Vec<u64> = reigns.told().iter().map(|reign| reign.0).collect();
+        assert_eq!(terms, (3..=10).collect::<Vec<_>>());
+        assert_eq!(reigns.heard_of, 10);
+    }
+}

@@ -1,0 +1,29 @@
+//! Hosts all Raft groups of a node on the control thread, with one log and one timer queue.
+//!
+//! | file | what it does |
+//! | --- | --- |
+//! | `host` | the driver that the event loop runs |
+//! | `inbox` | commands for the groups |
+//! | `builder` | creates groups from their recovered state |
+//! | `group` | connects a group to the log, the network and monitoring |
+//! | `peers` | applies the member list to the node's connections |
+//! | `backups`, `leader_history` | pending snapshots and recent leaders of a group |
+//! | `idle` | empty groups, for measuring the overhead of a group |
+
+mod backups;
+mod builder;
+mod group;
+mod host;
+pub(crate) mod idle;
+mod inbox;
+mod leader_history;
+mod peers;
+
+pub(crate) use builder::AllRecovered;
+pub use builder::{GroupBuilder, first_request};
+pub use group::Inspect;
+pub(crate) use group::{Administered, Shared};
+pub(crate) use host::{Host, Inputs};
+pub use inbox::{Inbox, Incoming};
+pub use peers::Progress;
+pub(crate) use peers::{MembershipRequest, Peers};

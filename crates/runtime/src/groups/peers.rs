@@ -1,0 +1,206 @@
+//! Applies the member list to the node. This module decides which nodes to connect to and accept
+//! connections from. It also saves the list for the next startup and publishes this node's client
+//! addresses. `quorate_node` applies the list to the groups.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+use std::time::Duration;
+
+use quorate_contracts::{NodeId, Time};
+use quorate_node::{MembershipTracker, RosterComparison};
+use quorate_roster::{Change, Convergence, Edit, NotChanged, Roster, RosterVersion};
+use tokio::sync::oneshot;
+
+use crate::catalog::Catalog;
+use crate::config::MemberAddress;
+use crate::disk::DataDir;
+use crate::event_loop::RequestQueue;
+use crate::members::{KnownMembers, Members};
+
+/// Removed members can still connect for this many seconds, so that they learn of their removal.
+const GRACE_PERIOD_S: u32 = 3;
+
+/// A request from this node to the system group.
+pub(crate) enum MembershipRequest {
+    /// Change the member list.
+    Change { change: Change, answer: Option<oneshot::Sender<Result<Roster, NotChanged>>> },
+    /// Confirm which member list is the newest.
+    Confirm,
+}
+
+/// The groups' progress in applying a member list, as this node sees it.
+#[derive(Clone, Debug)]
+pub struct Progress {
+    /// The newest member list.
+    pub roster: Roster,
+    /// How far the groups have applied it.
+    pub convergence: Convergence,
+    /// The other members to which this node has an open connection.
+    pub connected: BTreeSet<NodeId>,
+}
+
+/// A caller that is waiting for the groups to apply a member list.
+struct Waiting {
+    version: Option<RosterVersion>,
+    stage: Convergence,
+    until: Time,
+    answer: oneshot::Sender<Progress>,
+}
+
+/// Updates the node's connections when the member list changes.
+pub(crate) struct Peers {
+    node: NodeId,
+    /// This node's entry in the configured member list.
+    own: MemberAddress,
+    catalog: Catalog,
+    /// The number of seconds since all groups finished applying the member list.
+    quiet_s: u32,
+    waiting: Vec<Waiting>,
+    registry: RequestQueue<MembershipRequest>,
+    data_dir: Rc<DataDir>,
+    known: KnownMembers,
+}
+
+impl Peers {
+    pub(crate) fn new(
+        own: MemberAddress,
+        catalog: Catalog,
+        registry: RequestQueue<MembershipRequest>,
+        data_dir: Rc<DataDir>,
+        known: KnownMembers,
+    ) -> Self {
+        let node = NodeId(own.id);
+        Self { node, own, catalog, quiet_s: 0, waiting: Vec::new(), registry, data_dir, known }
+    }
+
+    /// Dials the members of the initial list.
+    pub(crate) fn begin(&self, roster: &Roster, members: &Members) {
+        let addresses = addresses(roster);
+        self.known.list(roster);
+        self.known.allow(addresses.keys().copied());
+        members.dial(addresses);
+    }
+
+    /// Stores a new member list and dials its members.
+    pub(crate) fn take(
+        &mut self,
+        taken: RosterComparison,
+        tracker: &MembershipTracker,
+        members: &Members,
+    ) {
+        let roster = tracker.roster();
+        if taken == RosterComparison::Known {
+            return;
+        }
+        if let Err(error) = self.data_dir.remember_roster(roster) {
+            tracing::warn!(%error, "cannot write members.json: the next start will use an older list of members");
+        }
+        self.known.list(roster);
+        if taken == RosterComparison::Amended {
+            return;
+        }
+        let (version, count) = (roster.version.0, roster.members.len());
+        tracing::info!(version, members = count, "the list of members has changed");
+        if !tracker.is_member() {
+            tracing::warn!("this node was removed from the cluster; stop it");
+        }
+        self.quiet_s = 0;
+        let mut dialled = members.addresses();
+        dialled.extend(addresses(roster));
+        self.known.allow(dialled.keys().copied());
+        members.dial(dialled);
+    }
+
+    /// Whether any caller is waiting for a membership change to make progress.
+    pub(crate) fn is_busy(&self) -> bool {
+        !self.waiting.is_empty()
+    }
+
+    /// The earliest time at which a waiting caller times out.
+    pub(crate) fn deadline(&self) -> Option<Time> {
+        self.waiting.iter().map(|waiting| waiting.until).min()
+    }
+
+    pub(crate) fn wait(
+        &mut self,
+        now: Time,
+        (version, stage): (Option<RosterVersion>, Convergence),
+        timeout: Duration,
+        answer: oneshot::Sender<Progress>,
+    ) {
+        self.waiting.push(Waiting { version, stage, until: now + timeout, answer });
+    }
+
+    /// Asks the system group to confirm that this node's member list is up to date.
+    pub(crate) fn confirm(&self) {
+        self.registry.push(MembershipRequest::Confirm);
+    }
+
+    /// Submits a change to the system group, without waiting for the result.
+    pub(crate) fn ask_for(&self, change: Change) {
+        self.registry.push(MembershipRequest::Change { change, answer: None });
+    }
+
+    /// Replies to each waiting caller once the groups have reached the requested stage or the wait
+    /// has timed out.
+    pub(crate) fn answer(&mut self, now: Time, tracker: &MembershipTracker, members: &Members) {
+        let (version, convergence) = (tracker.roster().version, tracker.convergence());
+        let is_over = |waiting: &mut Waiting| {
+            let done = waiting.version.is_none_or(|wanted| wanted < version)
+                || waiting.version == Some(version) && convergence >= waiting.stage;
+            done || waiting.until <= now
+        };
+        for waiting in self.waiting.extract_if(.., is_over) {
+            let (roster, connected) = (tracker.roster().clone(), members.connected());
+            let _ = waiting.answer.send(Progress { roster, convergence, connected });
+        }
+    }
+
+    /// Publishes this node's client addresses. They are missing from the member list if the node
+    /// was added with only its member address.
+    fn publish(&self, roster: &Roster) {
+        let Some(known) = roster.members.get(&self.node) else { return };
+        let lacks = |service: &str, text: &str| match known.published.get(service) {
+            None => true,
+            // Do not overwrite a value that clients have set.
+            Some(known) => known.as_str() != text && !self.catalog.belongs_to_clients(service),
+        };
+        // Publish the ports under the host name that other members connect to, which may differ
+        // from the one in this node's configuration.
+        let own = MemberAddress { member: known.address.clone(), ..self.own.clone() };
+        let mut published = self.catalog.member(&own).published;
+        published.retain(|service, text| lacks(service, text));
+        if published.is_empty() || roster.version == RosterVersion(0) {
+            return;
+        }
+        // If clients can edit any of these values, the list must get a new version.
+        let another = published.keys().any(|service| self.catalog.belongs_to_clients(service));
+        let edit = Edit::Publish { member: self.node, published, another };
+        let change = Change { from: Some(roster.version), edit };
+        self.ask_for(change);
+    }
+
+    /// Disconnects removed members after a grace period. If this node was itself removed, it stops
+    /// connecting to the others. This method is called once a second.
+    pub(crate) fn second(&mut self, tracker: &MembershipTracker, members: &Members) {
+        let (roster, convergence) = (tracker.roster(), tracker.convergence());
+        if convergence > Convergence::Unsettled {
+            self.publish(roster);
+        }
+        if convergence != Convergence::Complete || roster.version == RosterVersion(0) {
+            self.quiet_s = 0;
+            return;
+        }
+        self.quiet_s += 1;
+        if self.quiet_s != GRACE_PERIOD_S {
+            return;
+        }
+        let addresses = if tracker.is_member() { addresses(roster) } else { BTreeMap::new() };
+        self.known.allow(addresses.keys().copied());
+        members.dial(addresses);
+    }
+}
+
+fn addresses(roster: &Roster) -> BTreeMap<NodeId, String> {
+    roster.members.iter().map(|(id, member)| (*id, member.address.clone())).collect()
+}

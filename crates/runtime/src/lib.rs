@@ -1,0 +1,47 @@
+//! Hosts replicas and accepts connections. The runtime names no service: a service describes itself
+//! with a [`catalog::Descriptor`], and starts through [`service::NodeService`]. All protocol logic
+//! lives in the pure crates, which this crate drives by the rules of `contracts::Process`.
+//!
+//! A module uses only modules in lower rows.
+//!
+//! | modules | what they do |
+//! | --- | --- |
+//! | `serve`, `offline` | run a node; create and repair the data directory of a stopped node |
+//! | `chains` | hosts a chain replica on a thread of its own |
+//! | `service` | the interface between a node and its services |
+//! | `views`, `membership`, `calls` | leases; changes to the member list; calls between members |
+//! | `groups` | hosts all Raft groups on the control thread |
+//! | `catalog`, `status`, `query`, `edits` | what a node knows about its services, and reports to operators |
+//! | `members` | authenticated connections between members |
+//! | `net` | the accept loop, connections and the HTTP server |
+//! | `error`, `config`, `traces` | a node's settings; OpenTelemetry traces of writes |
+//! | `threads`, `event_loop` | the event loop, and queues between tasks and threads |
+//! | `tls`, `disk` | certificates; the data directory, and file I/O on dedicated threads |
+//! | `os`, `address`, `sync`, `permits`, `log_rate_limit` | clocks, limits and small tools |
+
+pub mod address;
+pub mod calls;
+pub mod catalog;
+pub mod chains;
+pub mod config;
+pub mod disk;
+pub mod edits;
+pub mod error;
+pub mod event_loop;
+pub mod groups;
+mod log_rate_limit;
+pub mod members;
+pub mod membership;
+pub mod net;
+pub mod offline;
+pub mod os;
+mod permits;
+pub mod query;
+pub mod serve;
+pub mod service;
+pub mod status;
+pub mod sync;
+pub mod threads;
+pub mod tls;
+pub mod traces;
+pub mod views;

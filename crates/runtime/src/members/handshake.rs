@@ -1,0 +1,394 @@
+//! The handshake between members. It verifies the identity of the peer's data directory, and checks
+//! that the peer knows the cluster's secret.
+//!
+//! ```text
+//! dialled ◀── hello ─── dials        "QRTM" | version 4 | cluster 8 | node 8 | incarnation 8 | to node 8
+//! only with a secret (version 2):
+//!         ◀── nonce 32 ──
+//!         ─── nonce 32 | proof 32 ──▶
+//!         ◀── proof 32 ──
+//! proof    HMAC-SHA-256(secret, who proves 1 | hello | nonce of the dialler | nonce of the dialled)
+//! ```
+//!
+//! A member that joined a running cluster sets a flag in the version field. Any incarnation of such
+//! a member is accepted, because Raft can tell its incarnations apart. Raft identifies founding
+//! members only by id, so the handshake accepts only their first incarnation.
+//!
+//! The secret only authenticates the handshake. Encryption and protection against tampering require TLS.
+
+use std::time::Duration;
+use std::{fmt, io};
+
+use bytes::BytesMut;
+use quorate_contracts::{Incarnation, NodeId, WireReader};
+use quorate_storage::Identity;
+use ring::hmac;
+use thiserror::Error;
+
+use super::rejection::Rejection;
+use super::{KnownMembers, Lane};
+use crate::disk::DataDir;
+use crate::net::Channel;
+
+const MAGIC: &[u8; 4] = b"QRTM";
+/// The protocol versions for a handshake without a shared secret and with one.
+const PLAIN: u32 = 1;
+const WITH_SECRET: u32 = 2;
+/// A flag in the version field that is set if the connecting node joined a running cluster.
+const JOINED: u32 = 1 << 16;
+/// The offset of the lane number, which is stored in the most significant byte of the version
+/// field.
+const LANE_AT: usize = 4;
+const HELLO_BYTES: usize = 40;
+const NONCE_BYTES: usize = 32;
+const PROOF_BYTES: usize = 32;
+
+type Hello = [u8; HELLO_BYTES];
+type Nonce = [u8; NONCE_BYTES];
+
+/// The identity that a member presents in the handshake.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct LocalMember {
+    pub(crate) identity: Identity,
+    /// Whether the member joined a running cluster.
+    pub(crate) joined: bool,
+    pub(crate) lane: Lane,
+}
+
+/// The members' shared secret.
+#[derive(Clone)]
+pub(crate) struct Secret(hmac::Key);
+
+impl fmt::Debug for Secret {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a secret")
+    }
+}
+
+/// Identifies which side is proving that it knows the secret. This value is included in the signed
+/// data to prevent reflection attacks.
+#[derive(Clone, Copy)]
+enum Prover {
+    Dials = 1,
+    Dialled = 2,
+}
+
+impl Secret {
+    pub(crate) fn new(secret: &[u8]) -> Self {
+        Self(hmac::Key::new(hmac::HMAC_SHA256, secret))
+    }
+
+    fn said(prover: Prover, hello: &Hello, dials: &Nonce, dialled: &Nonce) -> Vec<u8> {
+        [&[prover as u8][..], hello, dials, dialled].concat()
+    }
+
+    fn prove(&self, prover: Prover, hello: &Hello, dials: &Nonce, dialled: &Nonce) -> Vec<u8> {
+        hmac::sign(&self.0, &Self::said(prover, hello, dials, dialled)).as_ref().to_vec()
+    }
+
+    fn is_proven(
+        &self,
+        proof: &[u8; PROOF_BYTES],
+        prover: Prover,
+        hello: &Hello,
+        nonces: (&Nonce, &Nonce),
+    ) -> bool {
+        let said = Self::said(prover, hello, nonces.0, nonces.1);
+        hmac::verify(&self.0, &said, proof).is_ok()
+    }
+}
+
+/// Why a member's connection is closed.
+#[derive(Debug, Error)]
+pub(super) enum Refused {
+    #[error("it did not complete the handshake: {0}")]
+    Silent(io::Error),
+    #[error("TLS failed: {0}")]
+    Tls(io::Error),
+    #[error("it does not speak our protocol")]
+    Stranger,
+    #[error("it speaks version {0} of the protocol; this build speaks {PLAIN} and {WITH_SECRET}")]
+    Version(u32),
+    #[error("it has no `member_secret_file`, and this member has one")]
+    NoSecret,
+    #[error("it has a `member_secret_file`, and this member has none")]
+    UnknownSecret,
+    #[error("its `member_secret_file` is a different one")]
+    WrongSecret,
+    #[error("it belongs to another cluster ({0:x})")]
+    OtherCluster(u64),
+    #[error("it is {0}, which is not another member, or it meant to reach a different node")]
+    NotAMember(NodeId),
+    #[error(
+        "{0} has come back with an empty or foreign data directory ({1}); it must be removed, added again, and started with `join = true`"
+    )]
+    Reborn(NodeId, Incarnation),
+    #[error("its message is damaged: {0}")]
+    Malformed(&'static str),
+    #[error("it sent nothing for {} ms", .0.as_millis())]
+    Mute(Duration),
+    #[error("cannot write peers.json: {0}")]
+    Io(io::Error),
+}
+
+/// Runs the handshake on an outgoing connection.
+pub(super) async fn send_hello(
+    channel: &Channel,
+    own: LocalMember,
+    to: NodeId,
+    secret: Option<&Secret>,
+) -> io::Result<()> {
+    let hello = hello(own, to, secret.is_some());
+    channel.write_all(&hello).await?;
+    let Some(secret) = secret else { return Ok(()) };
+    let nonce = nonce()?;
+    channel.write_all(&nonce).await?;
+    let (mut theirs, mut proof) = ([0; NONCE_BYTES], [0; PROOF_BYTES]);
+    channel.read_exact(&mut theirs).await?;
+    channel.read_exact(&mut proof).await?;
+    if !secret.is_proven(&proof, Prover::Dialled, &hello, (&nonce, &theirs)) {
+        return Err(io::Error::new(
+            io::ErrorKind::InvalidData,
+            "its `member_secret_file` is a different one",
+        ));
+    }
+    channel.write_all(&secret.prove(Prover::Dials, &hello, &nonce, &theirs)).await
+}
+
+/// Runs the handshake on an incoming connection, and returns the member's id.
+pub(super) async fn receive_hello(
+    channel: &Channel,
+    data_dir: &DataDir,
+    members: &KnownMembers,
+    secret: Option<&Secret>,
+) -> Result<(NodeId, Lane), Refused> {
+    let mut hello = [0; HELLO_BYTES];
+    channel.read_exact(&mut hello).await.map_err(Refused::Silent)?;
+    let (version, joined) = version(&hello)?;
+    match (version, secret) {
+        (PLAIN, None) => {}
+        (PLAIN, Some(_)) => return Err(Refused::NoSecret),
+        (WITH_SECRET, None) => return Err(Refused::UnknownSecret),
+        (WITH_SECRET, Some(secret)) => exchange_proofs(channel, &hello, secret).await?,
+        (other, _) => return Err(Refused::Version(other)),
+    }
+    let checked = check_identity(&hello, joined, data_dir, members)
+        .map(|member| (member, Lane(hello[LANE_AT])));
+    let rejection = match checked {
+        Err(Refused::OtherCluster(_)) => Rejection::OtherCluster,
+        Err(Refused::Reborn(..)) => Rejection::OtherDirectory,
+        _ => return checked,
+    };
+    let _ = channel.write_all(&[rejection as u8]).await; // the dialler may have closed already
+    checked
+}
+
+async fn exchange_proofs(channel: &Channel, hello: &Hello, secret: &Secret) -> Result<(), Refused> {
+    let mut theirs = [0; NONCE_BYTES];
+    channel.read_exact(&mut theirs).await.map_err(Refused::Silent)?;
+    let own = nonce().map_err(Refused::Io)?;
+    let answer = [&own[..], &secret.prove(Prover::Dialled, hello, &theirs, &own)].concat();
+    channel.write_all(&answer).await.map_err(Refused::Silent)?;
+    let mut proof = [0; PROOF_BYTES];
+    // A read error here indicates a wrong secret, because a peer with a different secret rejects
+    // our proof and closes the connection.
+    channel.read_exact(&mut proof).await.map_err(|_| Refused::WrongSecret)?;
+    if secret.is_proven(&proof, Prover::Dials, hello, (&theirs, &own)) {
+        Ok(())
+    } else {
+        Err(Refused::WrongSecret)
+    }
+}
+
+fn nonce() -> io::Result<Nonce> {
+    let mut nonce = [0; NONCE_BYTES];
+    getrandom::fill(&mut nonce).map_err(io::Error::other)?;
+    Ok(nonce)
+}
+
+fn hello(own: LocalMember, to: NodeId, with_secret: bool) -> Hello {
+    let LocalMember { identity, joined, lane } = own;
+    let version = if with_secret { WITH_SECRET } else { PLAIN };
+    let version = if joined { version | JOINED } else { version };
+    let mut out = BytesMut::with_capacity(HELLO_BYTES);
+    out.extend_from_slice(MAGIC);
+    out.extend_from_slice(&version.to_be_bytes());
+    for word in [identity.cluster.0, identity.node.0, identity.incarnation.0, to.0] {
+        out.extend_from_slice(&word.to_be_bytes());
+    }
+    let mut hello = [0; HELLO_BYTES];
+    hello.copy_from_slice(&out);
+    hello[LANE_AT] = lane.0;
+    hello
+}
+
+/// Returns the protocol version, and whether the connecting node joined a running cluster.
+fn version(hello: &Hello) -> Result<(u32, bool), Refused> {
+    if &hello[..4] != MAGIC {
+        return Err(Refused::Stranger);
+    }
+    let word = u32::from_be_bytes([0, hello[5], hello[6], hello[7]]);
+    Ok((word & !JOINED, word & JOINED != 0))
+}
+
+fn check_identity(
+    hello: &Hello,
+    joined: bool,
+    data_dir: &DataDir,
+    members: &KnownMembers,
+) -> Result<NodeId, Refused> {
+    let mut input = WireReader::from_slice(&hello[8..]);
+    let mut word = || input.u64().unwrap_or_default();
+    let (cluster, from) = (word(), NodeId(word()));
+    let (incarnation, to) = (Incarnation(word()), NodeId(word()));
+    let own = data_dir.identity();
+    if cluster != own.cluster.0 {
+        return Err(Refused::OtherCluster(cluster));
+    }
+    if to != own.node || from == own.node || !members.contains(from) {
+        return Err(Refused::NotAMember(from));
+    }
+    if joined {
+        return Ok(from);
+    }
+    match data_dir.knows_peer(from, incarnation) {
+        Ok(true) => Ok(from),
+        Ok(false) => Err(Refused::Reborn(from, incarnation)),
+        Err(error) => Err(Refused::Io(error)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::PathBuf;
+
+    use quorate_contracts::ClusterId;
+
+    use super::*;
+    use crate::net::channel::tests::both;
+    use crate::os::random_u64;
+
+    /// A member's temporary data directory.
+    struct Own {
+        path: PathBuf,
+        data_dir: DataDir,
+    }
+
+    impl Own {
+        fn new() -> Self {
+            let path =
+                std::env::temp_dir().join(format!("quorate-hello-{}", random_u64().unwrap()));
+            DataDir::format(&path, ClusterId(7), NodeId(1)).unwrap();
+            let data_dir = DataDir::open(&path, NodeId(1)).unwrap();
+            Self { path, data_dir }
+        }
+
+        /// Runs a handshake. Returns the result on the accepting side, and whether the connecting
+        /// side succeeded.
+        fn meets(
+            &self,
+            identity: Identity,
+            theirs: Option<&str>,
+            own: Option<&str>,
+        ) -> (Result<NodeId, String>, bool) {
+            self.meets_one(
+                LocalMember { identity, joined: false, lane: Lane::CONTROL },
+                theirs,
+                own,
+            )
+        }
+
+        fn meets_one(
+            &self,
+            other: LocalMember,
+            theirs: Option<&str>,
+            own: Option<&str>,
+        ) -> (Result<NodeId, String>, bool) {
+            let secret = |text: &str| Secret::new(text.as_bytes());
+            let (theirs, own) = (theirs.map(secret), own.map(secret));
+            let (heard, said) = both(
+                async |stream| {
+                    let channel = Channel::plain(stream);
+                    let known = KnownMembers::default();
+                    known.allow([NodeId(1), NodeId(2)]);
+                    receive_hello(&channel, &self.data_dir, &known, own.as_ref())
+                        .await
+                        .map(|(member, _)| member)
+                },
+                async |stream| {
+                    send_hello(&Channel::plain(stream), other, NodeId(1), theirs.as_ref()).await
+                },
+            );
+            (heard.map_err(|refused| refused.to_string()), said.is_ok())
+        }
+    }
+
+    impl Drop for Own {
+        fn drop(&mut self) {
+            let _ = std::fs::remove_dir_all(&self.path);
+        }
+    }
+
+    fn member() -> Identity {
+        Identity { cluster: ClusterId(7), node: NodeId(2), incarnation: Incarnation(20) }
+    }
+
+    /// RPC-8: if a secret is configured, both sides must prove that they know it.
+    #[test]
+    fn the_handshake_requires_matching_secrets() {
+        let own = Own::new();
+        assert_eq!(own.meets(member(), None, None).0, Ok(NodeId(2)));
+        assert_eq!(own.meets(member(), Some("alike"), Some("alike")), (Ok(NodeId(2)), true));
+        for (theirs, ours, reason) in [
+            (None, Some("alike"), "this member has one"),
+            (Some("alike"), None, "this member has none"),
+            (Some("other"), Some("alike"), "is a different one"),
+        ] {
+            let (heard, _) = own.meets(member(), theirs, ours);
+            assert!(heard.as_ref().is_err_and(|refused| refused.contains(reason)), "{heard:?}");
+        }
+        assert!(!own.meets(member(), Some("other"), Some("alike")).1, "the dialler is not fooled");
+    }
+
+    /// RPC-8: identities are checked even without a secret.
+    #[test]
+    fn a_wrong_cluster_node_id_or_incarnation_is_refused() {
+        let own = Own::new();
+        assert_eq!(own.meets(member(), None, None).0, Ok(NodeId(2)));
+        for (identity, reason) in [
+            (Identity { cluster: ClusterId(8), ..member() }, "another cluster (8)"),
+            (Identity { node: NodeId(3), ..member() }, "n3, which is not another member"),
+            (Identity { node: NodeId(1), ..member() }, "n1, which is not another member"),
+            (Identity { incarnation: Incarnation(21), ..member() }, "n2 has come back"),
+        ] {
+            let (heard, _) = own.meets(identity, None, None);
+            assert!(heard.as_ref().is_err_and(|refused| refused.contains(reason)), "{heard:?}");
+        }
+    }
+
+    /// RPC-8, RAFT-22: a node that joined a running cluster may reuse the id of an earlier member.
+    /// Raft decides whether that node's vote counts.
+    #[test]
+    fn a_joined_node_may_reuse_a_former_members_id() {
+        let own = Own::new();
+        assert_eq!(own.meets(member(), None, None).0, Ok(NodeId(2)));
+        let identity = Identity { incarnation: Incarnation(21), ..member() };
+        assert!(own.meets(identity, None, None).0.is_err());
+        let joined = LocalMember { identity, joined: true, lane: Lane::CONTROL };
+        assert_eq!(own.meets_one(joined, None, None).0, Ok(NodeId(2)));
+        assert_eq!(own.meets(member(), None, None).0, Ok(NodeId(2)), "nor is the first forgotten");
+    }
+
+    /// A proof cannot be replayed by the other side or in another handshake.
+    #[test]
+    fn a_proof_cannot_be_replayed() {
+        let secret = Secret::new(b"a secret of sixteen bytes");
+        let (hello, dials, dialled) = ([1; HELLO_BYTES], [2; NONCE_BYTES], [3; NONCE_BYTES]);
+        let proof = secret.prove(Prover::Dials, &hello, &dials, &dialled);
+        let proof: [u8; PROOF_BYTES] = proof.try_into().unwrap();
+        let good = |prover, nonces| secret.is_proven(&proof, prover, &hello, nonces);
+        assert!(good(Prover::Dials, (&dials, &dialled)));
+        assert!(!good(Prover::Dialled, (&dials, &dialled)));
+        assert!(!good(Prover::Dials, (&dials, &dials)));
+    }
+}

@@ -1,0 +1,360 @@
+//! Incoming connections from other members.
+
+use std::cell::{Cell, RefCell};
+use std::mem::{Discriminant, discriminant};
+use std::net::IpAddr;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::{Buf, Bytes, BytesMut};
+use quorate_contracts::{GroupId, Malformed, NodeId, WireFormat, WireReader};
+use quorate_node::Detector;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{Notify, Semaphore};
+
+use super::handshake::{self, Refused};
+use super::keepalive::{Keepalive, now};
+use super::{
+    HELLO_TIMEOUT, KEEPALIVE_GROUP, KEEPALIVES, KnownMembers, Lane, Lanes, MemberAuth, Traffic,
+};
+use crate::disk::DataDir;
+use crate::event_loop::Queue;
+use crate::log_rate_limit::LogRateLimit;
+use crate::net::Channel;
+
+const FRAME_HEADER_BYTES: usize = 16;
+/// The maximum size of a frame. It is large enough for any append message, even one that contains
+/// an entry of the maximum size.
+const FRAME_BYTES_MAX: usize = 64 << 20;
+const READ_BYTES: usize = 64 << 10;
+/// The maximum number of concurrent handshakes.
+const HANDSHAKES_MAX: usize = 64;
+
+/// What an incoming connection reports to an event loop.
+pub(crate) enum MemberEvent {
+    /// A member's encoded message, which its group will decode.
+    Message { inbound: Rc<Inbound>, group: GroupId, body: Bytes },
+    /// A member's connection was lost.
+    Lost(NodeId),
+    /// A member has been silent for too long, although its connection is open.
+    Suspected(NodeId),
+}
+
+pub(crate) type MemberEvents = Queue<MemberEvent>;
+
+/// The event loop's handle to an incoming connection.
+#[derive(Debug)]
+pub(crate) struct Inbound {
+    member: NodeId,
+    refused: Cell<Option<Malformed>>,
+    over: Notify,
+    /// Whether any data has arrived since the last check.
+    heard: Cell<bool>,
+    /// The failure detector, which is created when the member sends its first adaptive keepalive.
+    detector: RefCell<Option<Detector>>,
+}
+
+impl Inbound {
+    fn new(member: NodeId) -> Self {
+        Self {
+            member,
+            refused: Cell::new(None),
+            over: Notify::new(),
+            heard: Cell::new(false),
+            detector: RefCell::default(),
+        }
+    }
+
+    fn record_arrival(&self) {
+        self.heard.set(true);
+        if let Some(detector) = &mut *self.detector.borrow_mut() {
+            detector.record_arrival(now());
+        }
+    }
+
+    fn record_keepalive(&self, keepalive: &Keepalive, traffic: &Traffic) {
+        let (now, mut detector) = (now(), self.detector.borrow_mut());
+        let detector = detector.get_or_insert_with(|| Detector::new(now, keepalive.interval));
+        detector.record_delay(keepalive.delay);
+        if let Some(echo) = keepalive.echo {
+            detector.record_round_trip(now.since(echo));
+        }
+        traffic.record_timestamp(self.member, keepalive.timestamp, now);
+    }
+
+    /// The member at the other end.
+    pub(crate) fn member(&self) -> NodeId {
+        self.member
+    }
+
+    /// Closes the connection after a malformed message. The rest of the node is unaffected (RPC-7).
+    pub(crate) fn refuse(&self, reason: Malformed) {
+        self.refused.set(Some(reason));
+        self.over.notify_one();
+    }
+}
+
+/// Accepts connections from other members.
+pub(crate) struct Acceptor {
+    data_dir: Rc<DataDir>,
+    members: KnownMembers,
+    auth: MemberAuth,
+    events: MemberEvents,
+    lanes: Lanes,
+    /// A member is considered unreachable if it sends nothing for this long.
+    silence: Duration,
+    traffic: Traffic,
+    refusals: RefCell<LogRateLimit<Discriminant<Refused>>>,
+}
+
+impl Acceptor {
+    pub(crate) fn new(
+        data_dir: Rc<DataDir>,
+        members: KnownMembers,
+        auth: MemberAuth,
+        events: MemberEvents,
+        lanes: Lanes,
+        silence: Duration,
+        traffic: Traffic,
+    ) -> Self {
+        let refusals = RefCell::default();
+        Self { data_dir, members, auth, events, lanes, silence, traffic, refusals }
+    }
+
+    pub(crate) async fn accept(self, listener: TcpListener) {
+        let acceptor = Rc::new(self);
+        let places = Arc::new(Semaphore::new(HANDSHAKES_MAX));
+        loop {
+            let Ok(place) = places.clone().acquire_owned().await else { return };
+            match listener.accept().await {
+                Ok((stream, peer)) => {
+                    let acceptor = acceptor.clone();
+                    tokio::task::spawn_local(async move {
+                        let told = match acceptor.handshake(stream).await {
+                            Ok((channel, (member, Lane::CONTROL))) => {
+                                drop(place);
+                                let Self { events, traffic, silence, .. } = &*acceptor;
+                                listen(&channel, member, events, traffic, *silence).await
+                            }
+                            Ok((channel, (member, lane))) => {
+                                return acceptor.lanes.hand_over(lane, member, channel);
+                            }
+                            Err(reason) => Err(reason),
+                        };
+                        told.unwrap_or_else(|reason| acceptor.log_refusal(peer.ip(), &reason));
+                    });
+                }
+                Err(error) => {
+                    tracing::warn!(%error, "cannot accept a member's connection");
+                    tokio::time::sleep(Duration::from_millis(50)).await;
+                }
+            }
+        }
+    }
+
+    fn log_refusal(&self, peer: IpAddr, reason: &Refused) {
+        // Log this only at debug level, because it is normal for a node to keep connecting before
+        // it is added or after it is removed.
+        if let Refused::NotAMember(_) = reason {
+            return tracing::debug!(%peer, %reason, "a member's connection is closed");
+        }
+        match self.refusals.borrow_mut().hear(Instant::now(), peer, discriminant(reason)) {
+            Some(0) => tracing::warn!(%peer, %reason, "a member's connection is closed"),
+            Some(more) => {
+                tracing::warn!(%peer, %reason, more, "closed a member's connection again");
+            }
+            None => {}
+        }
+    }
+
+    /// Runs the handshakes and identifies the member.
+    async fn handshake(&self, stream: TcpStream) -> Result<(Channel, (NodeId, Lane)), Refused> {
+        let hello = async {
+            let channel = match &self.auth.tls {
+                None => Channel::plain(stream),
+                Some((tls, _)) => {
+                    Channel::accept(stream, tls.current()).await.map_err(Refused::Tls)?
+                }
+            };
+            let secret = self.auth.secret.as_ref();
+            let member =
+                handshake::receive_hello(&channel, &self.data_dir, &self.members, secret).await?;
+            Ok((channel, member))
+        };
+        let heard = tokio::time::timeout(HELLO_TIMEOUT, hello).await;
+        heard.unwrap_or_else(|_| Err(Refused::Silent(std::io::ErrorKind::TimedOut.into())))
+    }
+}
+
+/// Puts a member's messages into the queue until its connection ends.
+pub(super) async fn listen(
+    channel: &Channel,
+    member: NodeId,
+    events: &MemberEvents,
+    traffic: &Traffic,
+    silence: Duration,
+) -> Result<(), Refused> {
+    let inbound = Rc::new(Inbound::new(member));
+    // Run the detector in a separate task, so that its timer is not polled for every packet.
+    let detector =
+        tokio::task::spawn_local(report_suspicions(inbound.clone(), events.clone(), silence));
+    let result = tokio::select! {
+        result = read_frames(channel, &inbound, events, traffic) => result,
+        () = inbound.over.notified() => Ok(()),
+        () = falls_silent(&inbound, silence) => Err(Refused::Mute(silence)),
+    };
+    detector.abort();
+    events.push(MemberEvent::Lost(member));
+    match inbound.refused.get() {
+        Some(Malformed(reason)) => Err(Refused::Malformed(reason)),
+        None => result,
+    }
+}
+
+/// Runs the adaptive failure detector. The connection stays open when the detector suspects a
+/// failure, because the member may still be alive.
+async fn report_suspicions(inbound: Rc<Inbound>, events: MemberEvents, silence: Duration) {
+    loop {
+        let deadline = inbound.detector.borrow().as_ref().and_then(Detector::deadline);
+        tokio::time::sleep(deadline.map_or(silence / KEEPALIVES, |at| at.since(now()))).await;
+        if let Some(detector) = &mut *inbound.detector.borrow_mut()
+            && detector.check(now())
+        {
+            let timeout_ms = detector.timeout().as_millis();
+            tracing::info!(member = %inbound.member, timeout_ms, "a member has stopped responding");
+            events.push(MemberEvent::Suspected(inbound.member));
+        }
+    }
+}
+
+/// Returns once no data has arrived for `silence`. The function counts timer ticks rather than
+/// elapsed time. If this process was paused, it therefore reads the socket before it gives up on
+/// the member.
+async fn falls_silent(inbound: &Inbound, silence: Duration) {
+    let mut silent = 0;
+    while silent <= KEEPALIVES {
+        tokio::time::sleep(silence / KEEPALIVES).await;
+        silent = if inbound.heard.replace(false) { 0 } else { silent + 1 };
+    }
+}
+
+/// Reads frames until the connection closes or a frame is malformed.
+async fn read_frames(
+    channel: &Channel,
+    inbound: &Rc<Inbound>,
+    events: &MemberEvents,
+    traffic: &Traffic,
+) -> Result<(), Refused> {
+    let mut buffer = BytesMut::with_capacity(READ_BYTES);
+    let mut more = channel.may_hold_more();
+    loop {
+        if more {
+            tokio::task::coop::consume_budget().await;
+        } else if channel.readable().await.is_err() {
+            return Ok(());
+        }
+        buffer.reserve(READ_BYTES / 8);
+        match channel.try_read(&mut buffer) {
+            Ok(0) => return Ok(()),
+            Ok(read) => {
+                inbound.record_arrival();
+                traffic.received(inbound.member, read);
+                more = channel.may_hold_more();
+                take_frames(&mut buffer, inbound, events, traffic)?;
+            }
+            Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => more = false,
+            Err(_) => return Ok(()),
+        }
+    }
+}
+
+fn take_frames(
+    buffer: &mut BytesMut,
+    inbound: &Rc<Inbound>,
+    events: &MemberEvents,
+    traffic: &Traffic,
+) -> Result<(), Refused> {
+    while let Some(head) = buffer.first_chunk::<FRAME_HEADER_BYTES>() {
+        let mut input = WireReader::from_slice(head);
+        let (Ok(length), Ok(checksum)) = (input.u32(), input.u32()) else { return Ok(()) };
+        let length = length as usize;
+        if !(8..=FRAME_BYTES_MAX).contains(&length) {
+            return Err(Refused::Malformed("its length is out of range"));
+        }
+        if buffer.len() < 8 + length {
+            buffer.reserve(8 + length - buffer.len());
+            return Ok(());
+        }
+        buffer.advance(8);
+        let mut body = buffer.split_to(length).freeze();
+        if crc32c::crc32c(&body) != checksum {
+            return Err(Refused::Malformed("it fails its checksum"));
+        }
+        let group = GroupId(body.get_u64());
+        if group == KEEPALIVE_GROUP {
+            if let Ok(keepalive) = Keepalive::decode(&mut WireReader::from_slice(&body)) {
+                inbound.record_keepalive(&keepalive, traffic);
+            }
+            continue;
+        }
+        events.push(MemberEvent::Message { inbound: inbound.clone(), group, body });
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn passes(speaks_every: Option<u64>, within: u64) -> bool {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        runtime.block_on(async {
+            let inbound = Inbound::new(NodeId(2));
+            let speaks = async {
+                loop {
+                    tokio::time::sleep(Duration::from_millis(speaks_every.unwrap_or(60_000))).await;
+                    inbound.heard.set(true);
+                }
+            };
+            tokio::select! {
+                () = falls_silent(&inbound, Duration::from_millis(40)) => false,
+                () = speaks => unreachable!(),
+                () = tokio::time::sleep(Duration::from_millis(within)) => true,
+            }
+        })
+    }
+
+    /// RAFT-23: an idle connection times out unless it receives keepalives.
+    #[test]
+    fn a_silent_connection_times_out() {
+        assert!(!passes(None, 60_000));
+        assert!(passes(Some(1), 500));
+    }
+
+    /// RPC-7: the connection is closed if a frame has an invalid checksum or length. Keepalives are
+    /// not delivered to any group.
+    #[test]
+    fn frames_with_a_bad_length_or_checksum_are_rejected() {
+        let events = MemberEvents::new(Arc::new(Notify::new()));
+        let inbound = Rc::new(Inbound::new(NodeId(2)));
+        let take = |bytes: &[u8]| {
+            let mut buffer = BytesMut::from(bytes);
+            let taken = take_frames(&mut buffer, &inbound, &events, &Traffic::default());
+            (taken.map_err(|refused| refused.to_string()), events.take().len())
+        };
+        let good = super::super::framed(&7_u64.to_be_bytes());
+        let sign = super::super::framed(&KEEPALIVE_GROUP.0.to_be_bytes());
+        assert_eq!(take(&good), (Ok(()), 1));
+        assert_eq!(take(&[&good[..], &sign, &good].concat()), (Ok(()), 2));
+        assert_eq!(take(&good[..good.len() - 1]), (Ok(()), 0));
+        let mut damaged = good.to_vec();
+        damaged[9] ^= 1;
+        assert!(take(&damaged).0.is_err_and(|refused| refused.contains("checksum")));
+        for length in [0_u32, 7, u32::MAX] {
+            let mut wrong = good.to_vec();
+            wrong[..4].copy_from_slice(&length.to_be_bytes());
+            assert!(take(&wrong).0.is_err_and(|refused| refused.contains("length")), "{length}");
+        }
+    }
+}

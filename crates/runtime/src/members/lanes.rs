@@ -1,0 +1,52 @@
+//! Additional connections for bulk data. They are accepted on the member port and pass the same
+//! checks as the control connection. Each one is then handed over to the thread that runs its
+//! service.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use quorate_contracts::NodeId;
+
+use super::inbound::listen;
+use super::{MemberEvents, Traffic};
+use crate::net::{Channel, Detached};
+
+/// Identifies one of the connections that a node opens to each member.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct Lane(pub u8);
+
+impl Lane {
+    /// The connection that carries the Raft groups' messages.
+    pub(crate) const CONTROL: Self = Self(0);
+}
+
+/// The handler for each lane's incoming connections.
+#[derive(Default)]
+pub(crate) struct Lanes(BTreeMap<Lane, Box<dyn Fn(NodeId, Detached)>>);
+
+impl Lanes {
+    pub(crate) fn open(&mut self, lane: Lane, receive: impl Fn(NodeId, Detached) + 'static) {
+        self.0.insert(lane, Box::new(receive));
+    }
+
+    /// Passes a connection to the service that owns the lane. If that service is disabled on this
+    /// node, the connection is closed.
+    pub(super) fn hand_over(&self, lane: Lane, member: NodeId, channel: Channel) {
+        if let (Some(receive), Ok(channel)) = (self.0.get(&lane), channel.detach()) {
+            receive(member, channel);
+        }
+    }
+}
+
+/// Reads from a connection after it has been handed over to its service's thread.
+pub(crate) async fn listen_on_lane(
+    channel: Detached,
+    member: NodeId,
+    events: MemberEvents,
+    silence: Duration,
+) {
+    let Ok(channel) = channel.attach() else { return };
+    if let Err(reason) = listen(&channel, member, &events, &Traffic::default(), silence).await {
+        tracing::warn!(%member, %reason, "closed a member's data connection");
+    }
+}

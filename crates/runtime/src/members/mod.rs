@@ -1,0 +1,426 @@
+//! Connections between members.
+//!
+//! Each member connects to every other member. It writes to its outgoing connections and reads from
+//! its incoming ones. No tie-break is therefore needed when two members connect to each other at
+//! the same time. A crashed process is detected when its connection closes.
+//!
+//! ```text
+//! hello    "QRTM" | version 4 | cluster 8 | node 8 | incarnation 8 | to node 8        (`handshake`, with the secret)
+//! frame    bytes 4 | CRC-32C 4 | group 8 | message
+//! ```
+//!
+//! Members send keepalives on idle connections. A connection is considered lost if nothing arrives
+//! for an election timeout. One stream of keepalives is therefore enough to detect failures for all
+//! hibernating groups (RAFT-23).
+//!
+//! | file | what it does |
+//! | --- | --- |
+//! | here | outgoing connections and their send queues |
+//! | `handshake` | the handshake: identity and shared secret |
+//! | `inbound` | incoming connections |
+//! | `keepalive` | timestamps for adaptive failure detection |
+//! | `rejection` | tells a node why its connection is rejected |
+//! | `lanes` | further connections, for bulk data |
+//! | `traffic` | byte counters |
+
+mod handshake;
+mod inbound;
+mod keepalive;
+mod lanes;
+mod rejection;
+mod traffic;
+
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+use bytes::{Bytes, BytesMut};
+use quorate_contracts::{ClusterId, GroupId, NodeId, Random, WireFormat, WireWriter};
+use quorate_roster::Roster;
+use quorate_storage::Identity;
+use rustls::pki_types::ServerName;
+use rustls::{ClientConfig, ServerConfig};
+use tokio::net::TcpStream;
+use tokio::sync::Notify;
+
+use crate::disk::DataDir;
+use crate::net::{Channel, Outbox};
+use crate::tls::Reloadable;
+use handshake::LocalMember;
+use keepalive::Keepalive;
+use rejection::{LastRejection, Rejection};
+
+pub(crate) use handshake::Secret;
+pub(crate) use inbound::{Acceptor, MemberEvent, MemberEvents};
+pub use lanes::Lane;
+pub(crate) use lanes::{Lanes, listen_on_lane};
+pub use traffic::MemberTraffic;
+pub(crate) use traffic::Traffic;
+
+/// The maximum number of bytes to queue for a slow member. Messages are dropped if the limit is
+/// exceeded, which is safe because Raft tolerates message loss.
+const BACKLOG_BYTES_MAX: usize = 64 << 20;
+/// The reserved group id that marks a frame as a keepalive.
+const KEEPALIVE_GROUP: GroupId = GroupId(u64::MAX - 1);
+/// The number of keepalives to send per timeout period.
+const KEEPALIVES: u32 = 4;
+/// The number of keepalives to send per timeout period when adaptive failure detection is on.
+const ADAPTIVE_KEEPALIVES: u32 = 10;
+/// The handshake timeout.
+const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
+/// A connection is treated as refused if it closes within this time.
+const REFUSED_WITHIN: Duration = Duration::from_millis(200);
+/// The maximum number of times that the reconnect delay is doubled after consecutive refusals.
+const REFUSALS_MAX: u32 = 3;
+
+/// The credentials that members use to authenticate each other. They are checked in addition to the
+/// identity of the data directory (RPC-8).
+#[derive(Clone, Default)]
+pub(crate) struct MemberAuth {
+    /// A secret that all members know.
+    pub(crate) secret: Option<Secret>,
+    /// The mutual TLS configurations for incoming and outgoing connections.
+    pub(crate) tls: Option<(Reloadable<ServerConfig>, Reloadable<ClientConfig>)>,
+}
+
+impl MemberAuth {
+    /// Whether authentication is disabled, in which case anyone who knows the cluster and node ids
+    /// can connect.
+    pub(crate) fn is_disabled(&self) -> bool {
+        self.secret.is_none() && self.tls.is_none()
+    }
+}
+
+/// This node's current view of the members.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct KnownMembers {
+    allowed: Rc<RefCell<BTreeSet<NodeId>>>,
+    roster: Rc<RefCell<Roster>>,
+}
+
+impl KnownMembers {
+    /// Sets the nodes that may connect. These are the current members and any that were removed
+    /// recently.
+    pub(crate) fn allow(&self, members: impl IntoIterator<Item = NodeId>) {
+        *self.allowed.borrow_mut() = members.into_iter().collect();
+    }
+
+    pub(crate) fn contains(&self, node: NodeId) -> bool {
+        self.allowed.borrow().contains(&node)
+    }
+
+    /// Replaces the member list.
+    pub(crate) fn list(&self, roster: &Roster) {
+        self.roster.borrow_mut().clone_from(roster);
+    }
+
+    /// The member list.
+    pub(crate) fn roster(&self) -> Roster {
+        self.roster.borrow().clone()
+    }
+}
+
+/// The outgoing connections to the other members.
+pub(crate) struct Members {
+    connector: Connector,
+    seed: u64,
+    connections: Connections,
+    packets_sent: Rc<Cell<u64>>,
+    traffic: Traffic,
+}
+
+type Connections = Rc<RefCell<BTreeMap<NodeId, Rc<Outbound>>>>;
+
+/// The outgoing connection to one member.
+#[derive(Debug)]
+struct Outbound {
+    address: String,
+    outbox: RefCell<Option<Rc<Outbox>>>,
+    /// Whether anything has been sent since the keepalive timer last fired.
+    used: Cell<bool>,
+    /// Signalled when the member is removed or changes its address.
+    closed: Notify,
+    rejection: LastRejection,
+}
+
+impl Members {
+    /// Creates an empty set of connections. Other members consider this node unreachable if it
+    /// sends nothing for `silence`.
+    pub(crate) fn new(
+        connector: Connector,
+        silence: Duration,
+        is_adaptive: bool,
+        seed: u64,
+        traffic: Traffic,
+    ) -> Self {
+        let (connections, packets_sent) = (Connections::default(), Rc::new(Cell::new(0)));
+        let every = silence / if is_adaptive { ADAPTIVE_KEEPALIVES } else { KEEPALIVES };
+        let counts = (packets_sent.clone(), traffic.clone());
+        tokio::task::spawn_local(send_keepalives(connections.clone(), every, is_adaptive, counts));
+        Self { connector, seed, connections, packets_sent, traffic }
+    }
+
+    /// Sets the members that this node keeps connections to. The entry for this node itself is
+    /// ignored.
+    pub(crate) fn dial(&self, mut addresses: BTreeMap<NodeId, String>) {
+        addresses.remove(&self.connector.identity().node);
+        self.connections.borrow_mut().retain(|to, outbound| {
+            let stays = addresses.get(to) == Some(&outbound.address);
+            if !stays {
+                outbound.closed.notify_one();
+            }
+            stays
+        });
+        for (to, address) in addresses {
+            self.connections.borrow_mut().entry(to).or_insert_with(|| self.outbound(to, address));
+        }
+    }
+
+    fn outbound(&self, to: NodeId, address: String) -> Rc<Outbound> {
+        let outbound = Rc::new(Outbound {
+            address: address.clone(),
+            outbox: RefCell::default(),
+            used: Cell::default(),
+            closed: Notify::new(),
+            rejection: LastRejection::default(),
+        });
+        let dialler = Dialler { connector: self.connector.clone(), to, address };
+        let (random, dialled) = (Random::new(self.seed ^ to.0), outbound.clone());
+        tokio::task::spawn_local(async move {
+            tokio::select! {
+                () = dialler.keep_dialling(&dialled, random) => {}
+                () = dialled.closed.notified() => {}
+            }
+            if let Some(outbox) = dialled.outbox.borrow_mut().take() {
+                outbox.abort();
+            }
+        });
+        outbound
+    }
+
+    /// The cluster's id.
+    pub(crate) fn cluster(&self) -> ClusterId {
+        self.connector.identity().cluster
+    }
+
+    /// The address of each member that this node connects to.
+    pub(crate) fn addresses(&self) -> BTreeMap<NodeId, String> {
+        self.connections
+            .borrow()
+            .iter()
+            .map(|(to, outbound)| (*to, outbound.address.clone()))
+            .collect()
+    }
+
+    /// The members to which this node has an open connection.
+    pub(crate) fn connected(&self) -> BTreeSet<NodeId> {
+        let connections = self.connections.borrow();
+        let open = connections.iter().filter(|(_, outbound)| outbound.outbox.borrow().is_some());
+        open.map(|(to, _)| *to).collect()
+    }
+
+    /// The members that currently reject this node's connections, and the reason that each one
+    /// gave.
+    pub(crate) fn rejections(&self) -> Vec<(u64, String)> {
+        let connections = self.connections.borrow();
+        connections
+            .iter()
+            .filter_map(|(by, outbound)| Some((by.0, outbound.rejection.current()?.to_string())))
+            .collect()
+    }
+
+    /// Adds a message to a member's batch. If the member is not connected, drops the message and
+    /// returns false.
+    pub(crate) fn push(&self, to: NodeId, group: GroupId, message: &impl WireFormat) -> bool {
+        let connections = self.connections.borrow();
+        let Some(outbound) = connections.get(&to) else { return false };
+        let outbox = outbound.outbox.borrow();
+        if let Some(outbox) = &*outbox {
+            let frame = frame(group, message);
+            self.traffic.sent(to, frame.len());
+            outbox.push(&frame);
+        } else {
+            self.traffic.lost(to);
+        }
+        outbox.is_some()
+    }
+
+    /// Sends all batches.
+    pub(crate) fn flush(&self) {
+        for outbound in self.connections.borrow().values() {
+            if let Some(outbox) = &*outbound.outbox.borrow()
+                && outbox.backlog() > 0
+            {
+                self.packets_sent.set(self.packets_sent.get() + 1);
+                outbound.used.set(true);
+                outbox.flush();
+            }
+        }
+    }
+
+    /// The number of packets sent since startup. Each batch of messages to a member counts as one
+    /// packet.
+    pub(crate) fn packets_sent(&self) -> u64 {
+        self.packets_sent.get()
+    }
+
+    /// The traffic exchanged with each member since startup.
+    pub(crate) fn traffic(&self) -> Vec<MemberTraffic> {
+        self.traffic.counted()
+    }
+}
+
+/// Sends keepalives on idle connections. With adaptive failure detection, they are sent on busy
+/// connections too, because they are used to measure the round-trip time.
+async fn send_keepalives(
+    connections: Connections,
+    interval: Duration,
+    is_adaptive: bool,
+    (packets_sent, traffic): (Rc<Cell<u64>>, Traffic),
+) {
+    loop {
+        let due = keepalive::now() + interval;
+        tokio::time::sleep(interval).await;
+        let timestamp = keepalive::now();
+        for (to, outbound) in
+            connections.borrow().iter().filter(|(_, outbound)| is_adaptive || !outbound.used.take())
+        {
+            let Some(outbox) = &*outbound.outbox.borrow() else { continue };
+            let (delay, echo) = (timestamp.since(due), traffic.take_echo(*to, timestamp));
+            let packet = match is_adaptive {
+                true => frame(KEEPALIVE_GROUP, &Keepalive { interval, delay, timestamp, echo }),
+                false => framed(&KEEPALIVE_GROUP.0.to_be_bytes()),
+            };
+            packets_sent.set(packets_sent.get() + 1);
+            traffic.sent(*to, packet.len());
+            outbox.push(&packet);
+            outbox.flush();
+        }
+    }
+}
+
+fn frame(group: GroupId, message: &impl WireFormat) -> Bytes {
+    let mut out = WireWriter::with_capacity(256);
+    out.u64(group.0);
+    message.encode(&mut out);
+    framed(&out.finish())
+}
+
+fn framed(body: &[u8]) -> Bytes {
+    let mut frame = BytesMut::with_capacity(8 + body.len());
+    frame.extend_from_slice(&(body.len() as u32).to_be_bytes());
+    frame.extend_from_slice(&crc32c::crc32c(body).to_be_bytes());
+    frame.extend_from_slice(body);
+    frame.freeze()
+}
+
+/// Keeps a connection to one member open.
+struct Dialler {
+    connector: Connector,
+    to: NodeId,
+    address: String,
+}
+
+impl Dialler {
+    /// Connects to the member, and reconnects whenever the connection is lost. The host name is
+    /// resolved again for each attempt.
+    async fn keep_dialling(self, outbound: &Outbound, mut random: Random) {
+        let mut said = None;
+        let mut refused = 0;
+        loop {
+            match self.connector.connect(self.to, &self.address).await {
+                Ok(channel) => {
+                    said = None;
+                    let begun = Instant::now();
+                    if let Some(reason) = use_until_closed(Rc::new(channel), outbound).await {
+                        self.report(outbound, reason);
+                    }
+                    let at_once = begun.elapsed() < REFUSED_WITHIN;
+                    refused = if at_once { refused + 1 } else { 0 };
+                }
+                // Log an authentication failure only once. Log nothing if the member is simply
+                // down.
+                Err(error) => {
+                    if error.kind() == io::ErrorKind::InvalidData && said != Some(error.kind()) {
+                        tracing::warn!(member = %self.to, address = self.address, %error, "refused a member");
+                    }
+                    said = Some(error.kind());
+                }
+            }
+            // Back off while the member refuses this node.
+            let backoff = 1 << refused.min(REFUSALS_MAX);
+            tokio::time::sleep(Duration::from_millis(backoff * random.between(20, 100))).await;
+        }
+    }
+
+    /// Records a rejection, and logs it unless the reason is the same as last time.
+    fn report(&self, outbound: &Outbound, reason: Rejection) {
+        if outbound.rejection.current() != Some(reason) {
+            tracing::error!(member = %self.to, address = self.address, %reason, "rejected by a member");
+        }
+        outbound.rejection.record(reason);
+    }
+}
+
+/// Opens authenticated connections to other members, on one lane. Any thread can use it.
+#[derive(Clone)]
+pub struct Connector {
+    own: LocalMember,
+    auth: MemberAuth,
+}
+
+impl Connector {
+    pub(crate) fn new(data_dir: &DataDir, auth: MemberAuth) -> Self {
+        let (identity, joined) = (data_dir.identity(), data_dir.has_joined());
+        Self { own: LocalMember { identity, joined, lane: Lane::CONTROL }, auth }
+    }
+
+    pub(crate) fn on_lane(&self, lane: Lane) -> Self {
+        Self { own: LocalMember { lane, ..self.own }, auth: self.auth.clone() }
+    }
+
+    /// This node's identity.
+    pub fn identity(&self) -> Identity {
+        self.own.identity
+    }
+
+    /// Connects to a member and runs the handshakes.
+    pub async fn connect(&self, to: NodeId, address: &str) -> io::Result<Channel> {
+        let Self { own, auth } = self;
+        let handshakes = async {
+            let stream = TcpStream::connect(address).await?;
+            stream.set_nodelay(true)?;
+            let channel = match &auth.tls {
+                None => Channel::plain(stream),
+                Some((_, config)) => {
+                    let host = address.rsplit_once(':').map_or("", |(host, _)| host);
+                    let name = host.trim_start_matches('[').trim_end_matches(']').to_string();
+                    let name = ServerName::try_from(name).map_err(io::Error::other)?;
+                    Channel::connect(stream, config.current(), name).await?
+                }
+            };
+            handshake::send_hello(&channel, *own, to, auth.secret.as_ref()).await?;
+            Ok(channel)
+        };
+        tokio::time::timeout(HELLO_TIMEOUT, handshakes).await?
+    }
+}
+
+/// Sends messages on a connection until it closes. If the member rejected this node, returns the
+/// reason.
+async fn use_until_closed(channel: Rc<Channel>, outbound: &Outbound) -> Option<Rejection> {
+    let outbox = Outbox::start(channel.clone(), BACKLOG_BYTES_MAX);
+    *outbound.outbox.borrow_mut() = Some(outbox.clone());
+    // After the handshake, the peer writes to this connection only to reject it.
+    let mut byte = [0];
+    let rejection = tokio::select! {
+        biased;
+        read = channel.read_exact(&mut byte) => read.ok().and(Rejection::decode(byte[0])),
+        () = outbox.ended() => None,
+    };
+    outbox.abort();
+    *outbound.outbox.borrow_mut() = None;
+    rejection
+}

@@ -1,0 +1,230 @@
+//! Submits this node's requests to the system group. All membership changes go through
+//! [`MembershipHandle`], whichever protocol a client uses to ask for them.
+
+mod own_address;
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use quorate_contracts::{GroupId, NodeId};
+use quorate_node::ClientAdapter;
+use quorate_raft::Replica;
+use quorate_roster::{
+    Change, Convergence, Edit, NotChanged, Registrar, RegistrarReply, RegistrarRequest, Roster,
+    RosterVersion, Ticket,
+};
+use tokio::sync::oneshot;
+
+use crate::catalog::Catalog;
+use crate::event_loop::RequestQueue;
+use crate::groups::{Inbox, Incoming, Inspect, MembershipRequest, Progress};
+use crate::status::{GroupStatus, NodeStatus};
+use crate::threads::LocalFuture;
+use own_address::{Unknown, names_everywhere};
+
+pub(crate) use own_address::OwnAddress;
+
+/// How long a majority of the new voters may take to catch up.
+const TIMEOUT: Duration = Duration::from_secs(8);
+/// How long a promoted learner may take to become a voter.
+const PROMOTION_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The condition that a membership change must meet to succeed. If the condition is not met in
+/// time, the change is rolled back.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Goal {
+    /// A majority of the new voters must be active. The remaining voters are given some time to
+    /// catch up.
+    InForce,
+    /// No member may hold a role that the new list does not allow. New members do not have to be
+    /// running yet.
+    Listed,
+    /// Every member must have the role that the list assigns to it.
+    Complete,
+}
+
+impl Goal {
+    /// Returns the stage to wait for, the timeout, and the earliest stage that still counts as
+    /// success.
+    fn terms(self) -> (Convergence, Duration, Convergence) {
+        match self {
+            Self::InForce => (Convergence::Complete, TIMEOUT, Convergence::Settled),
+            Self::Listed => (Convergence::Waiting, TIMEOUT, Convergence::Waiting),
+            Self::Complete => (Convergence::Complete, PROMOTION_TIMEOUT, Convergence::Complete),
+        }
+    }
+}
+
+/// Returns the reason why the given members must not be removed, if there is one.
+pub type RemovalGuard = Box<dyn Fn(Vec<NodeId>) -> LocalFuture<'static, Option<&'static str>>>;
+
+/// The handle used to request membership changes.
+#[derive(Clone)]
+pub struct MembershipHandle {
+    queue: RequestQueue<MembershipRequest>,
+    inbox: Inbox,
+    /// The services that publish addresses in the member list.
+    pub catalog: Catalog,
+    own: Option<OwnAddress>,
+    guards: Rc<RefCell<Vec<RemovalGuard>>>,
+}
+
+impl MembershipHandle {
+    /// Creates a handle to the system group behind `inbox`.
+    pub fn new(inbox: Inbox, catalog: Catalog) -> Self {
+        let queue = inbox.requests(GroupId::SYSTEM);
+        Self { queue, inbox, catalog, own: None, guards: Rc::default() }
+    }
+
+    /// Lets the handle ask the other members for this node's address.
+    pub(crate) fn with_own_address(self, own: OwnAddress) -> Self {
+        Self { own: Some(own), ..self }
+    }
+
+    pub(crate) fn queue(&self) -> RequestQueue<MembershipRequest> {
+        self.queue.clone()
+    }
+
+    /// Lets a service refuse the removal of members.
+    pub fn add_guard(&self, guard: RemovalGuard) {
+        self.guards.borrow_mut().push(guard);
+    }
+
+    /// The groups' current progress in applying the member list.
+    pub async fn now(&self) -> Result<Progress, NotChanged> {
+        self.progress(None, Convergence::Complete, Duration::ZERO).await
+    }
+
+    /// Changes the member list and waits for every group to apply it. The change is rolled back if
+    /// `goal` is not met in time.
+    pub async fn change(&self, change: Change, goal: Goal) -> Result<Roster, NotChanged> {
+        let Progress { roster: before, convergence, .. } = self.now().await?;
+        if convergence == Convergence::Unsettled {
+            return Err(NotChanged::InProgress);
+        }
+        if change.from.is_some_and(|from| from != before.version) {
+            return Err(NotChanged::OtherVersion);
+        }
+        let Change { edit, .. } = change;
+        if names_everywhere(&edit, &before.members) {
+            return Err(NotChanged::NoAddress);
+        }
+        self.check_removal(edit.removed(&before.members)).await?;
+        let before = self.correct_own_address(before).await?;
+        let roster = self.ask(before.version, edit).await?;
+        let (stage, timeout, enough) = goal.terms();
+        let reached = self.progress(Some(roster.version), stage, timeout).await?;
+        if reached.roster.version != roster.version || reached.convergence >= enough {
+            return Ok(roster);
+        }
+        match self.ask(roster.version, Edit::Replace(before.members)).await {
+            Ok(_) => Err(NotChanged::NoQuorum),
+            Err(_) => Err(NotChanged::Unknown),
+        }
+    }
+
+    async fn check_removal(&self, removed: Vec<NodeId>) -> Result<(), NotChanged> {
+        let checks: Vec<_> =
+            self.guards.borrow().iter().map(|guard| guard(removed.clone())).collect();
+        for check in checks {
+            if let Some(reason) = check.await {
+                tracing::warn!(?removed, "refused to change the members: {reason}");
+                return Err(NotChanged::StillNeeded(reason));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the member list. If the list has a wildcard address for this node, that address is
+    /// replaced first.
+    async fn correct_own_address(&self, before: Roster) -> Result<Roster, NotChanged> {
+        let Some(own) = &self.own else { return Ok(before) };
+        match own.correct(&before).await {
+            None => Ok(before),
+            Some(Ok(members)) => self.ask(before.version, Edit::Replace(members)).await,
+            Some(Err(Unknown)) => {
+                tracing::warn!(
+                    "members cannot be changed: this node's own address is 0.0.0.0 in its configuration, and no other member knows a better one"
+                );
+                Err(NotChanged::NoAddress)
+            }
+        }
+    }
+
+    async fn ask(&self, from: RosterVersion, edit: Edit) -> Result<Roster, NotChanged> {
+        let (answer, changed) = oneshot::channel();
+        let change = Change { from: Some(from), edit };
+        self.queue.push(MembershipRequest::Change { change, answer: Some(answer) });
+        changed.await.unwrap_or(Err(NotChanged::Unknown))
+    }
+
+    /// Waits until the groups reach the given stage or the timeout expires, and returns their
+    /// progress.
+    async fn progress(
+        &self,
+        version: Option<RosterVersion>,
+        stage: Convergence,
+        timeout: Duration,
+    ) -> Result<Progress, NotChanged> {
+        let (answer, progress) = oneshot::channel();
+        self.inbox.push(Incoming::Progress { version, stage, timeout, answer });
+        progress.await.map_err(|_| NotChanged::Unknown)
+    }
+}
+
+/// The adapter that connects the system group to the rest of the node.
+pub struct Registry {
+    queue: RequestQueue<MembershipRequest>,
+    inbox: Inbox,
+    asked: BTreeMap<Ticket, oneshot::Sender<Result<Roster, NotChanged>>>,
+    next: u64,
+}
+
+impl Registry {
+    pub(crate) fn new(membership: &MembershipHandle) -> Self {
+        let (queue, inbox) = (membership.queue(), membership.inbox.clone());
+        Self { queue, inbox, asked: BTreeMap::new(), next: 0 }
+    }
+
+    fn arrived(&mut self, arrival: MembershipRequest) -> RegistrarRequest {
+        match arrival {
+            MembershipRequest::Confirm => RegistrarRequest::Confirm,
+            MembershipRequest::Change { change, answer } => {
+                let ticket = Ticket(self.next);
+                self.next += 1;
+                self.asked.extend(answer.map(|answer| (ticket, answer)));
+                RegistrarRequest::Change { ticket, change }
+            }
+        }
+    }
+}
+
+impl ClientAdapter<Registrar> for Registry {
+    fn requests(&mut self, requests: &mut Vec<RegistrarRequest>) {
+        requests.extend(self.queue.take().into_iter().map(|arrival| self.arrived(arrival)));
+    }
+
+    fn reply(&mut self, reply: RegistrarReply) {
+        match reply {
+            RegistrarReply::News(roster) => self.inbox.push(Incoming::Roster(roster)),
+            RegistrarReply::Younger(younger) => self.inbox.push(Incoming::Younger(younger)),
+            RegistrarReply::Confirmed(Some(roster)) => {
+                self.inbox.push(Incoming::Confirmed(roster));
+            }
+            RegistrarReply::Confirmed(None) => {}
+            RegistrarReply::Changed { ticket, outcome } => {
+                if let Some(answer) = self.asked.remove(&ticket) {
+                    let _ = answer.send(outcome);
+                }
+            }
+        }
+    }
+}
+
+impl Inspect<Registrar> for Registry {
+    fn report(&self, replica: &Replica<Registrar>, status: &mut NodeStatus) {
+        status.groups.push(GroupStatus::new("system", &replica.status()));
+    }
+}

@@ -1,0 +1,182 @@
+//! A socket's bounded send queue. The event loop writes directly to the socket at the end of each
+//! batch, and a background task writes any bytes that the socket did not accept.
+
+use std::cell::{Cell, RefCell};
+use std::io;
+use std::rc::Rc;
+
+use bytes::{Buf, BytesMut};
+use tokio::sync::Notify;
+
+use crate::net::Channel;
+
+/// One connection's send queue.
+#[derive(Debug)]
+pub struct Outbox {
+    channel: Rc<Channel>,
+    buffer: RefCell<BytesMut>,
+    /// The connection is dropped if more bytes than this are queued.
+    limit: usize,
+    /// Whether to close the connection once the queue is empty.
+    closing: Cell<bool>,
+    broken: Cell<bool>,
+    more: Notify,
+    ended: Notify,
+    on_sent: RefCell<Option<OnSent>>,
+}
+
+/// A callback that runs once all previously queued bytes have been sent.
+struct OnSent {
+    /// The number of bytes that must still be sent before the callback runs.
+    left: usize,
+    call: Box<dyn FnOnce()>,
+}
+
+impl std::fmt::Debug for OnSent {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("WhenOut").field("left", &self.left).finish_non_exhaustive()
+    }
+}
+
+impl Outbox {
+    /// Creates a queue and spawns its writer task.
+    pub fn start(channel: Rc<Channel>, limit: usize) -> Rc<Self> {
+        let outbox = Self::start_alone(channel, limit);
+        let late = outbox.clone();
+        tokio::task::spawn_local(async move { late.write_late().await });
+        outbox
+    }
+
+    /// Creates a queue without spawning a writer task. The caller must run
+    /// [`write_late`](Self::write_late).
+    pub fn start_alone(channel: Rc<Channel>, limit: usize) -> Rc<Self> {
+        Rc::new(Self {
+            channel,
+            buffer: RefCell::new(BytesMut::new()),
+            limit,
+            closing: Cell::new(false),
+            broken: Cell::new(false),
+            more: Notify::new(),
+            ended: Notify::new(),
+            on_sent: RefCell::new(None),
+        })
+    }
+
+    /// Adds bytes to the batch. Drops the connection if the queue is already over its limit.
+    pub fn push(&self, bytes: &[u8]) {
+        if self.broken.get() {
+            return;
+        }
+        let mut buffer = self.buffer.borrow_mut();
+        if buffer.len() > self.limit {
+            drop(buffer);
+            return self.abort();
+        }
+        buffer.extend_from_slice(bytes);
+    }
+
+    /// The number of queued bytes.
+    pub fn backlog(&self) -> usize {
+        self.buffer.borrow().len()
+    }
+
+    /// Runs `call` once all bytes queued so far are sent, unless the connection is dropped first.
+    pub fn on_sent(&self, call: impl FnOnce() + 'static) {
+        *self.on_sent.borrow_mut() = Some(OnSent { left: self.backlog(), call: Box::new(call) });
+        self.left(0);
+    }
+
+    /// Records that this many bytes have been sent.
+    fn left(&self, bytes: usize) {
+        let mut on_sent = self.on_sent.borrow_mut();
+        if let Some(waiting) = on_sent.as_mut() {
+            waiting.left = waiting.left.saturating_sub(bytes);
+        }
+        if let Some(done) = on_sent.take_if(|waiting| waiting.left == 0) {
+            (done.call)();
+        }
+    }
+
+    /// Writes as much as the socket accepts, and leaves the rest to the writer task.
+    pub fn flush(&self) {
+        if !self.broken.get() && !self.write_some() {
+            self.more.notify_one();
+        }
+        self.end_if_done();
+    }
+
+    /// Closes the connection once the queue is empty.
+    pub fn close(&self) {
+        self.closing.set(true);
+        self.end_if_done();
+    }
+
+    /// Drops the connection at once.
+    pub fn abort(&self) {
+        self.broken.set(true);
+        self.on_sent.borrow_mut().take();
+        self.buffer.borrow_mut().clear();
+        self.more.notify_one();
+        self.ended.notify_waiters();
+        self.ended.notify_one();
+    }
+
+    /// Whether the connection was dropped.
+    pub fn is_broken(&self) -> bool {
+        self.broken.get()
+    }
+
+    /// Waits until this side has closed the connection.
+    pub async fn ended(&self) {
+        if !self.broken.get() {
+            self.ended.notified().await;
+        }
+    }
+
+    fn end_if_done(&self) {
+        if self.closing.get() && !self.broken.get() && self.is_out() {
+            self.channel.close_notify();
+            self.abort();
+        }
+    }
+
+    fn is_out(&self) -> bool {
+        self.buffer.borrow().is_empty() && self.channel.try_flush().unwrap_or(true)
+    }
+
+    /// Writes as much as the socket accepts, and returns whether the queue is now empty.
+    fn write_some(&self) -> bool {
+        let mut buffer = self.buffer.borrow_mut();
+        let written = loop {
+            if buffer.is_empty() {
+                break self.channel.try_flush();
+            }
+            match self.channel.try_write(&buffer) {
+                Ok(written) => {
+                    buffer.advance(written);
+                    self.left(written);
+                }
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => break Ok(false),
+                Err(error) => break Err(error),
+            }
+        };
+        drop(buffer);
+        written.unwrap_or_else(|_| {
+            self.abort();
+            true
+        })
+    }
+
+    /// Writes queued bytes until the connection ends.
+    pub async fn write_late(&self) {
+        while !self.broken.get() {
+            self.more.notified().await;
+            while !self.broken.get() && !self.write_some() {
+                if self.channel.writable().await.is_err() {
+                    self.abort();
+                }
+            }
+            self.end_if_done();
+        }
+    }
+}

@@ -1,0 +1,9 @@
+//! Creates and repairs the data directories of nodes that are not running.
+
+mod bootstrap;
+mod log;
+mod recover;
+
+pub use bootstrap::{Bootstrap, BootstrapError};
+pub use log::OfflineError;
+pub use recover::{LogEnd, RecoverError, Recovery, Survivor};

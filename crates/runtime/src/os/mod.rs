@@ -1,0 +1,35 @@
+//! What a node asks of the operating system, apart from sockets and files.
+
+mod clock;
+pub mod open_files;
+mod service_manager;
+
+use std::io;
+
+pub use clock::unix_ms;
+pub(crate) use clock::{since_1970, since_boot};
+pub use open_files::raise_open_files;
+pub(crate) use service_manager::notify_service_manager;
+
+/// Returns 64 random bits from the operating system.
+pub fn random_u64() -> io::Result<u64> {
+    getrandom::u64().map_err(io::Error::other)
+}
+
+/// The CPU time of all threads in milliseconds, or 0 if it is unavailable.
+pub(crate) fn cpu_ms() -> u64 {
+    // Linux reports CPU time in ticks. There are 100 ticks per second on all common machines.
+    const TICK_MS: u64 = 10;
+    let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
+    // Skip the process name, which may contain any character. `utime` and `stime` are the 12th and
+    // 13th fields after the name.
+    let fields = stat.rsplit_once(") ").map_or("", |(_, fields)| fields).split_whitespace();
+    fields.skip(11).take(2).filter_map(|ticks| ticks.parse::<u64>().ok()).sum::<u64>() * TICK_MS
+}
+
+/// The resident memory of this process, or 0 if it is unavailable.
+pub(crate) fn resident_bytes() -> u64 {
+    let statm = std::fs::read_to_string("/proc/self/statm").unwrap_or_default();
+    let pages = statm.split_whitespace().nth(1).and_then(|pages| pages.parse::<u64>().ok());
+    pages.unwrap_or(0) * rustix::param::page_size() as u64
+}

@@ -1,0 +1,333 @@
+//! Runs a node. The node opens its data directory, listens on its ports and runs until it is told
+//! to stop.
+
+use std::io;
+use std::path::PathBuf;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_contracts::{GroupId, NoState, NodeId, Recovered};
+use quorate_node::{MembershipTracker, Node};
+use quorate_roster::{Registrar, Roster};
+use quorate_storage::{Completion, Damage, Storage, StorageOptions};
+use tokio::net::TcpListener;
+use tokio::sync::{Notify, oneshot};
+
+use crate::calls::{CALLS, Calls, MemberClient, Reporter};
+use crate::catalog::Catalog;
+use crate::config::{ConfigError, MemberAddress, NodeConfig};
+use crate::disk::{DataDir, RealDisk};
+use crate::error::ServeError;
+use crate::event_loop::{EventLoop, Mailbox, Queue, local_runtime};
+use crate::groups::idle::{self, Closed, Idle};
+use crate::groups::{
+    AllRecovered, GroupBuilder, Host, Inbox, Inputs, Peers, Shared, first_request,
+};
+use crate::members::{
+    Acceptor, Connector, KnownMembers, Lanes, MemberAuth, Members, Secret, Traffic,
+};
+use crate::membership::{MembershipHandle, OwnAddress, Registry};
+use crate::net::{listen, warn_if_open};
+use crate::os::{notify_service_manager, random_u64};
+use crate::service::{NodeService, OpenContext, Services, Start, StartContext};
+use crate::threads::{ConnectionThread, LocalFuture};
+use crate::tls::{CertificateLoader, Certificates};
+use crate::views::ViewService;
+
+/// What a node runs. The caller has checked the configuration.
+pub struct Setup<'a> {
+    /// The node's own settings.
+    pub config: &'a NodeConfig,
+    /// The whole configuration, including the services' tables.
+    pub settings: serde_json::Value,
+    /// All services, also those that are off.
+    pub catalog: Catalog,
+    /// The services, in the order in which they start.
+    pub services: &'a [&'a dyn NodeService],
+    /// Opens the admin port.
+    pub open_admin: &'a dyn Fn(&mut OpenContext<'_>) -> Result<StartAdmin, ServeError>,
+}
+
+/// Starts serving the admin port.
+pub type StartAdmin = Box<dyn FnOnce(NodeHandle)>;
+
+/// The admin port's access to a running node.
+pub struct NodeHandle {
+    /// Answers queries about this node and the other members.
+    pub reporter: Reporter,
+    /// The running services.
+    pub services: Services,
+    /// The directory that holds the log and the snapshots.
+    pub log: PathBuf,
+}
+
+/// How a node shuts down.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Stop {
+    /// The node shuts down gracefully, after transferring leadership and answering pending
+    /// requests. This takes a second or two.
+    InOrder,
+    /// The node exits immediately. This is safe because it is equivalent to a crash, and the other
+    /// members detect it just as quickly.
+    AtOnce,
+}
+
+/// The time limit for a graceful shutdown.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(2_500);
+
+/// Runs a node until `stop` completes.
+pub fn serve(setup: &Setup<'_>, stop: LocalFuture<'_, Stop>) -> Result<(), ServeError> {
+    let mut data_dir = DataDir::open(&setup.config.data_dir, NodeId(setup.config.node))?;
+    if setup.config.join {
+        data_dir.joins()?;
+    }
+    // The directory stays locked until the runtime and its tasks are gone.
+    let data_dir = Rc::new(data_dir);
+    let runtime = local_runtime("control")?;
+    runtime.block_on(run(setup, &data_dir, stop))
+}
+
+async fn run(
+    setup: &Setup<'_>,
+    data_dir: &Rc<DataDir>,
+    stop: LocalFuture<'_, Stop>,
+) -> Result<(), ServeError> {
+    let opened = open_ports(setup)?;
+    let threads = ConnectionThread::start_all(setup.config.connection_threads)?;
+    let waker = Arc::new(Notify::new());
+    let (host, services) = start(setup, data_dir, opened, &threads, &waker)?;
+    notify_service_manager("READY=1");
+    let (mut host, stop) = run_host(host, EventLoop::new(waker.clone()), stop).await?;
+    notify_service_manager("STOPPING=1");
+    if stop == Stop::InOrder {
+        shut_down(&services, &mut host, EventLoop::new(waker)).await;
+    }
+    Ok(())
+}
+
+/// A node whose ports are open, and whose log has not been read yet.
+struct Opened<'a> {
+    own: &'a MemberAddress,
+    member_port: TcpListener,
+    auth: MemberAuth,
+    admin: StartAdmin,
+    services: Vec<Start>,
+    certificates: Certificates,
+}
+
+fn open_ports<'a>(setup: &Setup<'a>) -> Result<Opened<'a>, ServeError> {
+    let config = setup.config;
+    let own = config.own_address().ok_or_else(|| {
+        ConfigError::Invalid(format!("`members` has no entry with id = {}", config.node))
+    })?;
+    let mut loader = CertificateLoader::default();
+    let secret = config.member_secret()?.map(|secret| Secret::new(&secret));
+    let tls = config.member_tls.as_ref().map(|tls| loader.members(tls));
+    let auth = MemberAuth { secret, tls: tls.transpose().map_err(ConfigError::from)? };
+    let member_port = listen(own.member_listen.as_ref().unwrap_or(&own.member), "members")?;
+    let mut node = OpenContext { config, own, loader: &mut loader };
+    let admin = (setup.open_admin)(&mut node)?;
+    if auth.is_disabled() {
+        let text = "the members' port is open beyond loopback, without `member_tls` or `member_secret_file`";
+        warn_if_open(&member_port, text);
+    }
+    let services = setup.services.iter().filter_map(|service| service.open(&mut node).transpose());
+    let (services, certificates) = (services.collect::<Result<_, _>>()?, loader.certificates());
+    tokio::task::spawn_local(loader.watch());
+    Ok(Opened { own, member_port, auth, admin, services, certificates })
+}
+
+/// Opens the log, starts the services and their groups, and accepts members and administrators.
+fn start(
+    &Setup { config, catalog, ref settings, .. }: &Setup<'_>,
+    data_dir: &Rc<DataDir>,
+    opened: Opened<'_>,
+    threads: &[ConnectionThread],
+    waker: &Arc<Notify>,
+) -> Result<(Host, Services), ServeError> {
+    let roster = data_dir.roster()?.unwrap_or_else(|| catalog.roster(&config.members));
+    let (inbox, events) = (Inbox::new(waker.clone()), Queue::new(waker.clone()));
+    let completions = Mailbox::new(waker.clone());
+    let (storage, recovered) = open_log(config, data_dir, &roster, completions.clone())?;
+
+    let (own, known, incarnation) =
+        (NodeId(config.node), KnownMembers::default(), random_u64()? | 1);
+    let calls = inbox.requests(CALLS);
+    let client = MemberClient {
+        own,
+        catalog,
+        members: known.clone(),
+        inbox: inbox.clone(),
+        calls: calls.clone(),
+    };
+    let reporter = Reporter::start(client.clone(), opened.certificates, incarnation);
+    let membership = MembershipHandle::new(inbox.clone(), catalog)
+        .with_own_address(OwnAddress::new(opened.own, client));
+    let connector = Connector::new(data_dir, opened.auth.clone());
+
+    let mut context = StartContext {
+        config,
+        settings,
+        catalog,
+        data_dir,
+        roster: &roster,
+        groups: GroupBuilder::new(config, data_dir, recovered)?,
+        inbox: &inbox,
+        threads,
+        membership: &membership,
+        disk: storage.disk().gauge(),
+        views: ViewService::new(&inbox),
+        exports: Default::default(),
+        lanes: Lanes::default(),
+        connector: connector.clone(),
+    };
+    let services = Services::start(opened.services, &mut context)?;
+    let StartContext { mut groups, views, lanes, .. } = context;
+    groups.add(Calls::new(calls, reporter.clone(), incarnation));
+    host_own_groups(config, catalog, &membership, &mut groups)?;
+    views.host(own, &mut groups)?;
+
+    let (silence, traffic) = (silence(config), Traffic::default());
+    let members =
+        Members::new(connector, silence, is_adaptive(config), random_u64()?, traffic.clone());
+    let peers = Peers::new(
+        opened.own.clone(),
+        catalog,
+        membership.queue(),
+        data_dir.clone(),
+        known.clone(),
+    );
+    peers.begin(&roster, &members);
+    let acceptor = Acceptor::new(
+        data_dir.clone(),
+        known,
+        opened.auth,
+        events.clone(),
+        lanes,
+        silence,
+        traffic,
+    );
+    tokio::task::spawn_local(acceptor.accept(opened.member_port));
+    (opened.admin)(NodeHandle { reporter, services: services.clone(), log: data_dir.log() });
+
+    let node = Node::new(groups.into_hosted(), MembershipTracker::new(own, roster));
+    let inputs = Inputs { inbox, events, completions };
+    Ok((Host::new(own, catalog, node, Shared::new(storage, members), peers, inputs), services))
+}
+
+/// Starts the system group, which stores the member list. Also starts any idle groups that a
+/// benchmark has requested.
+fn host_own_groups(
+    config: &NodeConfig,
+    catalog: Catalog,
+    membership: &MembershipHandle,
+    groups: &mut GroupBuilder<'_>,
+) -> io::Result<()> {
+    let members = catalog.roster(&config.members).members;
+    let registrar = Registrar::new(NodeId(config.node), members, first_request()?);
+    let machine = quorate_roster::Registry::default();
+    groups.host((GroupId::SYSTEM, None), (machine, registrar), Registry::new(membership))?;
+    for number in 0..config.idle_groups {
+        let id = GroupId(idle::FIRST_GROUP + number);
+        groups.host((id, None), (NoState, Idle), Closed)?;
+    }
+    Ok(())
+}
+
+/// Returns how long a member may be silent before it is considered unreachable.
+fn silence(config: &NodeConfig) -> Duration {
+    Duration::from_millis(config.election_timeout_min_ms)
+}
+
+/// Whether adaptive failure detection is on. Setting a custom election timeout turns it off, unless
+/// the operator enables it explicitly.
+fn is_adaptive(config: &NodeConfig) -> bool {
+    let is_default = silence(config) == quorate_raft::Timing::default().election_min;
+    config.adaptive_failure_detection.unwrap_or(is_default)
+}
+
+/// Shuts down gracefully: stops accepting clients, transfers leadership and answers pending requests.
+async fn shut_down(services: &Services, host: &mut Host, mut event_loop: EventLoop) {
+    services.close();
+    let drained = async {
+        services.quiesce().await;
+        host.shut_down(&mut event_loop).await;
+    };
+    if tokio::time::timeout(SHUTDOWN_TIMEOUT, drained).await.is_err() {
+        tracing::warn!(
+            "stopped before all leadership was handed over and all requests were answered"
+        );
+    }
+    // Let the last replies reach the connection threads.
+    tokio::task::yield_now().await;
+    services.flush().await;
+}
+
+/// Runs the event loop until `stop` completes or the disk fails.
+///
+/// The loop runs as a spawned task, because waking the runtime's main future would cost two system
+/// calls per packet.
+async fn run_host(
+    mut host: Host,
+    mut event_loop: EventLoop,
+    stop: LocalFuture<'_, Stop>,
+) -> Result<(Host, Stop), ServeError> {
+    let (halt, halted) = oneshot::channel::<()>();
+    let mut running = tokio::task::spawn_local(async move {
+        let failure = tokio::select! {
+            reason = event_loop.run(&mut host) => Some(reason),
+            _ = halted => None,
+        };
+        (host, failure)
+    });
+    let (stop, ended) = tokio::select! {
+        ended = &mut running => (Stop::AtOnce, ended),
+        stop = stop => {
+            drop(halt);
+            (stop, running.await)
+        }
+    };
+    match ended {
+        Ok((host, None)) => Ok((host, stop)),
+        Ok((_, Some(reason))) => Err(ServeError::DiskFailed(reason)),
+        Err(error) => std::panic::resume_unwind(error.into_panic()),
+    }
+}
+
+fn open_log(
+    config: &NodeConfig,
+    data_dir: &DataDir,
+    roster: &Roster,
+    completions: Mailbox<Completion>,
+) -> Result<(Storage<RealDisk>, AllRecovered), ServeError> {
+    let delay = config.disk_delay_file.as_deref();
+    let completed = move |completion| completions.push(completion);
+    let disk = RealDisk::delayed(&data_dir.log(), delay, completed)?;
+    let options = StorageOptions { alone: roster.members.len() == 1, ..config.storage() };
+    let (storage, recovered) =
+        Storage::open(disk, data_dir.identity(), options).map_err(|error| {
+            let directory = data_dir.log().display().to_string();
+            ServeError::Open { directory, error }
+        })?;
+    log_damage(storage.damage(), &recovered);
+    Ok((storage, recovered))
+}
+
+/// Reports damage to the log, which will be repaired with data from other members. In a single-node
+/// cluster, such damage would already have prevented the log from opening.
+fn log_damage(damage: &[Damage], recovered: &AllRecovered) {
+    for Damage { file, byte, what, .. } in damage {
+        tracing::warn!(%file, byte, %what, "found damaged data");
+    }
+    if damage.is_empty() {
+        return;
+    }
+    if recovered.values().all(Recovered::is_whole) {
+        tracing::warn!(
+            "nothing is lost: the damaged data has been replaced since, or exists elsewhere in the log"
+        );
+    } else {
+        tracing::warn!("this node does not lead until another member has sent the lost data");
+    }
+}

@@ -1,0 +1,86 @@
+//! A service starts in two steps, so that all ports can be opened before the log is read. A port
+//! conflict is therefore reported immediately, and clients that connect early simply wait.
+
+use quorate_contracts::NodeId;
+use quorate_roster::Roster;
+
+use super::Running;
+use crate::catalog::Catalog;
+use crate::config::{MemberAddress, NodeConfig};
+use crate::disk::{DataDir, DiskGauge};
+use crate::error::ServeError;
+use crate::groups::{GroupBuilder, Inbox};
+use crate::members::{Connector, Lane, Lanes};
+use crate::membership::MembershipHandle;
+use crate::net::Detached;
+use crate::threads::ConnectionThread;
+use crate::tls::CertificateLoader;
+use crate::views::ViewService;
+
+/// A function that starts a service after its ports have been opened. It adds the service's groups
+/// to the node. The service accepts clients once it is ready.
+pub type Start = Box<dyn FnOnce(&mut StartContext<'_>) -> Result<Box<dyn Running>, ServeError>>;
+
+/// The context that a service needs to open its ports.
+pub struct OpenContext<'a> {
+    /// The node's own settings.
+    pub config: &'a NodeConfig,
+    /// This node's entry in the list of members.
+    pub own: &'a MemberAddress,
+    /// Reads certificates and keys, and reloads them when they change.
+    pub loader: &'a mut CertificateLoader,
+}
+
+/// The context that a service needs to start.
+pub struct StartContext<'a> {
+    /// The node's own settings.
+    pub config: &'a NodeConfig,
+    /// The whole configuration, including the tables of other services.
+    pub settings: &'a serde_json::Value,
+    /// All services, also those that are off.
+    pub catalog: Catalog,
+    /// The node's data directory.
+    pub data_dir: &'a DataDir,
+    /// The member list as of the node's start.
+    pub roster: &'a Roster,
+    /// Hosts the service's groups.
+    pub groups: GroupBuilder<'a>,
+    /// The event loop's inbox.
+    pub inbox: &'a Inbox,
+    /// The threads that serve client connections. If the list is empty, the control thread serves
+    /// them.
+    pub threads: &'a [ConnectionThread],
+    /// Reads and changes the member list.
+    pub membership: &'a MembershipHandle,
+    /// Statistics for the disk that holds the log.
+    pub disk: DiskGauge,
+    /// Provides views and leases to services that replicate without Raft.
+    pub(crate) views: ViewService,
+    /// The handles that a service offers to the services that start after it, found by their type.
+    pub exports: hyper::http::Extensions,
+    pub(crate) lanes: Lanes,
+    pub(crate) connector: Connector,
+}
+
+impl StartContext<'_> {
+    /// Opens a lane for a service's bulk data. `receive` gets each connection that a member opens
+    /// on the lane, and the returned connector opens connections to members.
+    pub fn open_lane(
+        &mut self,
+        lane: Lane,
+        receive: impl Fn(NodeId, Detached) + 'static,
+    ) -> Connector {
+        self.lanes.open(lane, receive);
+        self.connector(lane)
+    }
+
+    /// Returns a connector for a lane that is opened later.
+    pub fn connector(&self, lane: Lane) -> Connector {
+        self.connector.on_lane(lane)
+    }
+
+    /// This node's id.
+    pub fn node(&self) -> NodeId {
+        NodeId(self.config.node)
+    }
+}

@@ -1,0 +1,96 @@
+//! The interface between a node and its services.
+
+mod context;
+mod traits;
+
+use std::fs::File;
+use std::io;
+use std::rc::Rc;
+
+use crate::edits::{Author, EditError, EditResult};
+use crate::error::ServeError;
+use crate::status::{Metrics, NodeStatus};
+
+pub use crate::threads::LocalFuture;
+pub use context::{OpenContext, Start, StartContext};
+pub use traits::{NodeService, Running};
+
+/// The services that have started.
+#[derive(Clone)]
+pub struct Services(Rc<[Box<dyn Running>]>);
+
+impl Services {
+    /// Starts the services whose ports are open.
+    pub(crate) fn start(
+        opened: Vec<Start>,
+        node: &mut StartContext<'_>,
+    ) -> Result<Self, ServeError> {
+        opened.into_iter().map(|start| start(node)).collect::<Result<_, _>>().map(Self)
+    }
+
+    /// Stops accepting clients.
+    pub(crate) fn close(&self) {
+        self.0.iter().for_each(|service| service.close());
+    }
+
+    /// Waits until all requests accepted by other threads have reached the control thread. Call
+    /// this after `close`.
+    pub(crate) async fn quiesce(&self) {
+        for service in &*self.0 {
+            service.quiesce().await;
+        }
+    }
+
+    /// Waits briefly for the last replies to be sent.
+    pub(crate) async fn flush(&self) {
+        for service in &*self.0 {
+            service.flush().await;
+        }
+    }
+
+    /// Waits until this node has applied every acknowledged write. Returns false if the node could
+    /// not catch up.
+    pub async fn catch_up(&self) -> bool {
+        for service in &*self.0 {
+            if !service.catch_up().await {
+                return false;
+            }
+        }
+        true
+    }
+
+    /// Takes snapshots of the state that services keep outside their Raft groups. The snapshots are
+    /// ordered by service, starting with the service that was added to Quorate most recently.
+    pub async fn back_up(&self, status: &NodeStatus) -> io::Result<Vec<File>> {
+        let mut files = Vec::new();
+        for service in self.0.iter().rev() {
+            files.extend(service.back_up(status).await?);
+        }
+        if files.len() < status.views.len() {
+            return Err(io::Error::other(
+                "a service of the cluster is off on this node; ask another node",
+            ));
+        }
+        Ok(files)
+    }
+
+    /// Renders the metrics of the services and of the node.
+    pub async fn metrics(&self, status: &NodeStatus) -> String {
+        let mut metrics = Metrics::default();
+        for service in &*self.0 {
+            service.add_metrics(status, &mut metrics).await;
+        }
+        metrics.add_node(status);
+        metrics.to_string()
+    }
+
+    /// Applies an edit from the dashboard.
+    pub async fn edit(&self, edit: &serde_json::Value, author: &Author) -> EditResult {
+        let act = edit["act"].as_str().unwrap_or_default();
+        let thing = act.rsplit_once('_').map_or("", |(_, thing)| thing);
+        match self.0.iter().find_map(|service| service.edit(thing, edit, author)) {
+            Some(made) => made.await,
+            None => Err(EditError::Malformed(format!("no service knows the act `{act}`"))),
+        }
+    }
+}

@@ -1,0 +1,80 @@
+//! What a service implements. [`NodeService`] is a configured service, whether or not it is enabled.
+//! [`Running`] represents a service that has started.
+
+use std::fs::File;
+use std::io;
+use std::path::Path;
+
+use serde_json::Value;
+
+use super::{LocalFuture, OpenContext, Start};
+use crate::config::{ConfigError, NodeConfig};
+use crate::edits::{Author, EditResult};
+use crate::error::ServeError;
+use crate::status::{Metrics, NodeStatus};
+use crate::tls::ClientTls;
+
+/// A configured service. The type of the service's configuration table implements this trait.
+pub trait NodeService {
+    /// Opens the service's ports. Returns the function that starts it, or `None` if it is disabled.
+    fn open(&self, node: &mut OpenContext<'_>) -> Result<Option<Start>, ServeError>;
+
+    /// Validates the settings.
+    fn check(&self, _: &NodeConfig) -> Result<(), ConfigError> {
+        Ok(())
+    }
+
+    /// Resolves relative paths against the configuration file's directory.
+    fn resolve(&mut self, _directory: &Path) {}
+
+    /// Returns the service's client TLS settings, if any, along with the label that identifies the
+    /// certificate in the status and metrics.
+    fn tls(&self) -> Option<(&'static str, &ClientTls)> {
+        None
+    }
+}
+
+/// A service that has started.
+pub trait Running {
+    /// Stops accepting connections, and tells connected clients that the node is shutting down.
+    fn close(&self) {}
+
+    /// Waits until all requests accepted by other threads have reached the control thread. This is
+    /// called after `close`.
+    fn quiesce(&self) -> LocalFuture<'_, ()> {
+        Box::pin(async {})
+    }
+
+    /// Waits briefly for the last replies to be sent.
+    fn flush(&self) -> LocalFuture<'_, ()> {
+        Box::pin(async {})
+    }
+
+    /// Waits until this node has applied every acknowledged write, as a linearizable read does.
+    /// Returns false if the node could not catch up.
+    fn catch_up(&self) -> LocalFuture<'_, bool> {
+        Box::pin(async { true })
+    }
+
+    /// Takes an up-to-date snapshot of the state that the service keeps outside its Raft groups.
+    /// Returns `None` if there is no such state.
+    fn back_up<'a>(&'a self, _: &'a NodeStatus) -> LocalFuture<'a, io::Result<Option<File>>> {
+        Box::pin(async { Ok(None) })
+    }
+
+    /// Adds the service's metrics to the node's metrics.
+    fn add_metrics<'a>(&'a self, _: &'a NodeStatus, _: &'a mut Metrics) -> LocalFuture<'a, ()> {
+        Box::pin(async {})
+    }
+
+    /// Applies an edit from the dashboard, or returns `None` if `thing` belongs to another service.
+    /// An edit's `act` consists of a verb and an object type, as in `set_znode`.
+    fn edit(
+        &self,
+        _thing: &str,
+        _edit: &Value,
+        _author: &Author,
+    ) -> Option<LocalFuture<'static, EditResult>> {
+        None
+    }
+}

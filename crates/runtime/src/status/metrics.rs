@@ -1,0 +1,230 @@
+//! Prometheus metrics for the node, Raft and the log. Each service adds its own metrics in
+//! `Running::add_metrics`.
+
+use std::fmt::{self, Display, Write};
+
+use super::ServiceStatuses;
+use crate::status::{DiskState, GroupStatus, NodeStatus};
+use crate::tls::CertificateStatus;
+use crate::traces::SpanCounts;
+
+/// Adds the metrics that are not specific to a service.
+fn add(metrics: &mut Metrics, status: &NodeStatus<impl ServiceStatuses>) {
+    let serves = u8::from(status.serves_all());
+    metrics.gauge(
+        "quorate_serving",
+        "1 once the node accepts the clients of every service",
+        serves,
+    );
+    metrics.gauge("process_resident_memory_bytes", "resident memory", status.resident_bytes);
+    metrics.counter("quorate_log_fdatasyncs_total", "fdatasyncs of the log", status.fdatasyncs);
+    metrics.counter("quorate_log_entries_total", "entries written to the log", status.log_entries);
+    metrics.counter("quorate_log_bytes_total", "bytes written to the log", status.log_bytes);
+    let full = status.room != DiskState::Enough;
+    metrics.gauge(
+        "quorate_disk_full",
+        "1 while writes are refused because the disk is full",
+        u8::from(full),
+    );
+    if let Some(free) = status.disk_free_bytes {
+        metrics.gauge("quorate_disk_free_bytes", "free space of the log's disk", free);
+    }
+    let room = status.log_room_bytes;
+    metrics.gauge("quorate_log_room_bytes", "space reserved for the log and not yet used", room);
+    let packets = status.member_packets_sent;
+    metrics.counter("quorate_member_packets_sent_total", "packets written to members", packets);
+    if let Some(SpanCounts { sent, dropped }) = status.spans {
+        metrics.counter("quorate_trace_spans_total", "spans that a collector accepted", sent);
+        let help = "spans dropped because the queue was full or the collector was down";
+        metrics.counter("quorate_trace_spans_dropped_total", help, dropped);
+    }
+    clients(metrics, status);
+    durations(metrics, status);
+    certificates(metrics, &status.certificates);
+    groups(metrics, &status.groups);
+}
+
+fn clients(metrics: &mut Metrics, status: &NodeStatus<impl ServiceStatuses>) {
+    let name = "quorate_clients";
+    metrics.head(name, "clients connected to this node", "gauge");
+    for (service, clients) in status.clients() {
+        metrics.labelled(name, ("service", service), clients.connections);
+    }
+}
+
+/// The bucket boundaries of the exported histograms are the powers of two from 64 us to 17 s. Each
+/// one coincides with a bucket boundary of the internal histogram.
+const BOUNDS_US: std::ops::Range<u32> = 6..25;
+
+/// Adds the histograms of request latency and sync latency.
+fn durations(metrics: &mut Metrics, status: &NodeStatus<impl ServiceStatuses>) {
+    let name = "quorate_answer_seconds";
+    metrics.head(name, "how long clients waited for their answers", "histogram");
+    for (service, clients) in status.clients() {
+        let label = format!("service=\"{service}\"");
+        metrics.buckets(name, &label, &clients.answers_us, clients.answers_sum_us);
+    }
+    let name = "quorate_log_fdatasync_seconds";
+    metrics.head(name, "how long the fdatasyncs of the log took", "histogram");
+    metrics.buckets(name, "disk=\"log\"", &status.syncs_us, status.syncs_sum_us);
+}
+
+fn certificates(metrics: &mut Metrics, certificates: &[CertificateStatus]) {
+    if certificates.is_empty() {
+        return;
+    }
+    type Value = fn(&CertificateStatus) -> u64;
+    let gauges: [(&str, &str, Value); 2] = [
+        (
+            "quorate_certificate_expiry_seconds",
+            "expiry of the certificate in use, in Unix seconds",
+            |certificate| certificate.until_unix_s,
+        ),
+        (
+            "quorate_certificate_refused",
+            "1 while its changed files cannot be loaded",
+            |certificate| u64::from(certificate.refused.is_some()),
+        ),
+    ];
+    for (name, help, value) in gauges {
+        metrics.head(name, help, "gauge");
+        for certificate in certificates {
+            metrics.labelled(name, ("table", &certificate.table), value(certificate));
+        }
+    }
+}
+
+fn groups(metrics: &mut Metrics, groups: &[GroupStatus]) {
+    type Value = fn(&GroupStatus) -> u64;
+    let gauges: [(&str, &str, Value); 7] = [
+        ("quorate_raft_term", "the group's term", |group| group.term),
+        ("quorate_raft_commit_index", "highest index known to be committed", |group| group.commit),
+        ("quorate_raft_applied_index", "highest index applied", |group| group.applied),
+        ("quorate_raft_last_index", "last index of the log", |group| group.last),
+        ("quorate_raft_is_leader", "1 on the leader", |group| u64::from(group.role == "leader")),
+        ("quorate_raft_has_leader", "1 where a leader is known", |group| {
+            u64::from(group.leader.is_some())
+        }),
+        ("quorate_raft_entries_lost", "1 while the disk lacks entries that it had", |group| {
+            u64::from(group.missing.is_some())
+        }),
+    ];
+    for (name, help, value) in gauges {
+        metrics.head(name, help, "gauge");
+        for group in groups {
+            metrics.labelled(name, ("group", &group.name), value(group));
+        }
+    }
+}
+
+/// A writer for Prometheus's text format.
+#[derive(Default)]
+pub struct Metrics {
+    text: String,
+}
+
+impl fmt::Display for Metrics {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.text)
+    }
+}
+
+impl Metrics {
+    /// Writes the metrics that are not specific to a service.
+    pub fn add_node(&mut self, status: &NodeStatus<impl ServiceStatuses>) {
+        add(self, status);
+    }
+
+    /// Writes a gauge.
+    pub fn gauge(&mut self, name: &str, help: &str, value: impl Display) {
+        self.head(name, help, "gauge");
+        self.plain(name, value);
+    }
+
+    /// Writes a histogram of durations in seconds. `label` distinguishes histograms that have the
+    /// same name.
+    fn buckets(&mut self, name: &str, label: &str, counts: &[(u64, u64)], sum_us: u64) {
+        let up_to = |bound: u64| -> u64 {
+            counts.iter().filter(|(end, _)| *end <= bound).map(|(_, count)| count).sum()
+        };
+        for bound_us in BOUNDS_US.map(|power| 1_u64 << power) {
+            let (bound, count) = (bound_us as f64 / 1e6, up_to(bound_us));
+            let _ = writeln!(self.text, "{name}_bucket{{{label},le=\"{bound}\"}} {count}");
+        }
+        let (count, sum) = (up_to(u64::MAX), sum_us as f64 / 1e6);
+        let _ = writeln!(self.text, "{name}_bucket{{{label},le=\"+Inf\"}} {count}");
+        let _ = writeln!(self.text, "{name}_sum{{{label}}} {sum}");
+        let _ = writeln!(self.text, "{name}_count{{{label}}} {count}");
+    }
+
+    /// Writes a counter.
+    pub fn counter(&mut self, name: &str, help: &str, value: impl Display) {
+        self.head(name, help, "counter");
+        self.plain(name, value);
+    }
+
+    /// Writes a metric's HELP and TYPE lines.
+    pub fn head(&mut self, name: &str, help: &str, kind: &str) {
+        let _ = writeln!(self.text, "# HELP {name} {help}\n# TYPE {name} {kind}");
+    }
+
+    /// Writes a sample with one label.
+    pub fn labelled(&mut self, name: &str, (label, of): (&str, &str), value: impl Display) {
+        let _ = writeln!(self.text, "{name}{{{label}=\"{of}\"}} {value}");
+    }
+
+    /// Writes a sample without labels.
+    pub fn plain(&mut self, name: &str, value: impl Display) {
+        let _ = writeln!(self.text, "{name} {value}");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::status::sections::tests::with_two_services;
+
+    fn text(status: &NodeStatus<impl ServiceStatuses>) -> String {
+        let mut metrics = Metrics::default();
+        add(&mut metrics, status);
+        metrics.text
+    }
+
+    /// KV-8: a node is reported as serving only when all of its services accept clients.
+    #[test]
+    fn a_node_serves_once_all_of_its_services_do() {
+        let mut status = with_two_services();
+        status.services[0].1.serving = true;
+        assert!(text(&status).contains("\nquorate_serving 0\n"));
+        status.services[1].1.serving = true;
+        assert!(text(&status).contains("\nquorate_serving 1\n"));
+    }
+
+    /// Histogram buckets are cumulative.
+    #[test]
+    fn latencies_are_exported_as_histograms() {
+        let mut status = with_two_services();
+        let clients = &mut status.services[1].1;
+        clients.answers_us = vec![(5, 1), (128, 2), (160, 3), (1 << 26, 4)];
+        clients.answers_sum_us = 2_500_000;
+        (status.syncs_us, status.syncs_sum_us) = (vec![(1 << 10, 7)], 7_000);
+        let text = text(&status);
+        for line in [
+            "bucket{service=\"second\",le=\"0.000064\"} 1",
+            "bucket{service=\"second\",le=\"0.000128\"} 3",
+            "bucket{service=\"second\",le=\"0.000256\"} 6",
+            "bucket{service=\"second\",le=\"16.777216\"} 6",
+            "bucket{service=\"second\",le=\"+Inf\"} 10",
+            "sum{service=\"second\"} 2.5",
+            "count{service=\"second\"} 10",
+            "count{service=\"first\"} 0",
+        ] {
+            assert!(
+                text.contains(&format!("\nquorate_answer_seconds_{line}\n")),
+                "{line}:\n{text}"
+            );
+        }
+        let syncs = "\nquorate_log_fdatasync_seconds_bucket{disk=\"log\",le=\"0.001024\"} 7\n";
+        assert!(text.contains(syncs), "{text}");
+    }
+}

@@ -1,0 +1,317 @@
+//! A node's status, as reported by `GET /status`, `quorate status` and the metrics.
+
+mod metrics;
+mod sections;
+mod stats;
+
+use quorate_contracts::{DiskSpace, GroupId, NodeId, Time};
+use quorate_raft::{FollowerView, Raft, RoleName, Status};
+use quorate_views::{Role, View};
+use serde::{Deserialize, Serialize};
+
+use crate::members::MemberTraffic;
+use crate::tls::CertificateStatus;
+use crate::traces::SpanCounts;
+
+pub use metrics::Metrics;
+pub use sections::{Sections, ServiceStatus, ServiceStatuses};
+pub use stats::{Stats, seconds_between};
+
+/// The status of a node. `S` holds the services' parts, which are opaque to the runtime.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default, bound(deserialize = "S: Default + Deserialize<'de>"))]
+pub struct NodeStatus<S = Sections> {
+    /// The node's id.
+    pub id: u64,
+    /// The node's process id.
+    pub pid: u32,
+    /// The cluster id in hexadecimal, as accepted by `quorate format`. Older builds leave it empty.
+    pub cluster: String,
+    /// The version of the binary. Older builds leave it empty.
+    pub version: String,
+    /// The id of each member that rejects this node's connections, with the reason.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub rejections: Vec<(u64, String)>,
+    /// Resident memory in bytes.
+    pub resident_bytes: u64,
+    /// The number of `fdatasync` calls on the log since startup.
+    pub fdatasyncs: u64,
+    /// Entries written to the log since startup.
+    pub log_entries: u64,
+    /// Bytes written to the log since startup.
+    pub log_bytes: u64,
+    /// Whether the log has enough disk space.
+    pub room: DiskState,
+    /// Free bytes on the log's disk, if known.
+    pub disk_free_bytes: Option<u64>,
+    /// Disk space that the log has reserved but not used yet.
+    pub log_room_bytes: u64,
+    /// The number of packets sent to other members since startup.
+    pub member_packets_sent: u64,
+    /// Counters of the traffic exchanged with each member.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub member_traffic: Vec<MemberTraffic>,
+    /// The node's clock, in Unix milliseconds. The value is 0 if the node runs an older build.
+    pub unix_ms: u64,
+    /// The node's uptime in milliseconds.
+    pub uptime_ms: u64,
+    /// The version of the node's member list. The list in the configuration is version 0.
+    pub roster_version: u64,
+    /// The node's CPU time in milliseconds.
+    pub cpu_ms: u64,
+    /// The histogram of fdatasync latencies since startup. Each pair holds a bucket's upper bound
+    /// in microseconds and its count.
+    pub syncs_us: Vec<(u64, u64)>,
+    /// The sum of all fdatasync latencies.
+    pub syncs_sum_us: u64,
+    /// The number of log segments.
+    pub segments: usize,
+    /// The total size of the log segments.
+    pub segment_bytes: u64,
+    /// The number of snapshot files.
+    pub snapshots: usize,
+    /// The total size of the snapshot files.
+    pub snapshot_bytes: u64,
+    /// The number of idle groups that the node hosts for `quorate bench groups`.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub idle_groups: usize,
+    /// The number of idle groups that have a leader.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub idle_groups_with_leader: usize,
+    /// The status of each certificate that the node uses.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub certificates: Vec<CertificateStatus>,
+    /// Counters of exported spans, if tracing is on.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub spans: Option<SpanCounts>,
+    /// The status of the node's services.
+    #[serde(flatten)]
+    pub services: S,
+    /// The status of the node's Raft groups.
+    pub groups: Vec<GroupStatus>,
+    /// The latest views that this node has applied.
+    pub views: Vec<ViewStatus>,
+}
+
+/// The state of the log's disk space, as reported in `/status`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum DiskState {
+    /// There is enough disk space.
+    #[default]
+    Enough,
+    /// New writes are refused.
+    Little,
+    /// The node accepts no new log entries, but still votes in elections.
+    Reserve,
+}
+
+impl From<DiskSpace> for DiskState {
+    fn from(room: DiskSpace) -> Self {
+        match room {
+            DiskSpace::Enough => Self::Enough,
+            DiskSpace::Little => Self::Little,
+            DiskSpace::Reserve => Self::Reserve,
+        }
+    }
+}
+
+/// The client statistics of one service on one node.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ClientsStatus {
+    /// Whether the service has caught up and accepts clients.
+    pub serving: bool,
+    /// Open connections.
+    pub connections: usize,
+    /// The number of watches that clients have set.
+    pub watches: usize,
+    /// The number of client requests that have not been answered yet.
+    pub outstanding: usize,
+    /// The histogram of request latencies since startup. Each pair holds a bucket's upper bound in
+    /// microseconds and its count.
+    pub answers_us: Vec<(u64, u64)>,
+    /// The sum of all request latencies.
+    pub answers_sum_us: u64,
+}
+
+impl<S: ServiceStatuses> NodeStatus<S> {
+    /// Whether every service accepts clients. Once this is true, it stays true even if a group
+    /// loses its leader.
+    pub fn serves_all(&self) -> bool {
+        self.clients().all(|(_, clients)| clients.serving)
+    }
+
+    /// Returns the name and client statistics of each enabled service.
+    pub fn clients(&self) -> impl Iterator<Item = (&'static str, &ClientsStatus)> {
+        self.services.all().into_iter().filter_map(ServiceStatus::clients)
+    }
+
+    /// The groups that have no known leader. Writes to these groups have to wait.
+    pub fn leaderless(&self) -> impl Iterator<Item = &GroupStatus> {
+        self.groups.iter().filter(|group| group.leader.is_none())
+    }
+}
+
+fn is_zero(count: &usize) -> bool {
+    *count == 0
+}
+
+/// The status of one group on one node.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct GroupStatus {
+    /// The group's id.
+    pub id: u64,
+    /// The group's name.
+    pub name: String,
+    /// `leader`, `follower`, `candidate` or `learner`.
+    pub role: String,
+    /// The current term.
+    pub term: u64,
+    /// Highest index known to be committed.
+    pub commit: u64,
+    /// Highest index applied.
+    pub applied: u64,
+    /// The leader, if known.
+    pub leader: Option<u64>,
+    /// The last index of the log.
+    pub last: u64,
+    /// Whether the group is hibernating, which means that it is idle and sends no heartbeats.
+    #[serde(default)]
+    pub asleep: bool,
+    /// Describes any acknowledged data that is missing from this node's disk. The field is cleared
+    /// once another member has resent the data.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub missing: Option<String>,
+    /// Whether the node has been waiting a long time for a leader to resend the missing data. The
+    /// likely cause is that too few members with intact data are running to form a majority.
+    #[serde(default)]
+    pub stranded: bool,
+    /// The log begins after this index.
+    pub base: u64,
+    /// Highest index that is durable on this node.
+    pub durable: u64,
+    /// The last index that the newest snapshot covers.
+    pub snapshot: Option<u64>,
+    /// The first index and the term number of each recent term in the log.
+    pub terms: Vec<(u64, u64)>,
+    /// The voting members.
+    pub voters: Vec<u64>,
+    /// The members that receive the log but do not vote.
+    pub learners: Vec<u64>,
+    /// The replication progress of each follower. It is empty unless this node is the leader.
+    pub followers: Vec<FollowerStatus>,
+    /// The recent leaders, oldest first. Each tuple holds the term, the leader's id, and the Unix
+    /// time in milliseconds at which this node learned of that leader.
+    pub reigns: Vec<(u64, u64, u64)>,
+    /// The number of leaders that this node has seen since it started.
+    pub leaders_seen: u64,
+}
+
+/// A follower's replication progress, as tracked by the leader.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct FollowerStatus {
+    /// The member.
+    pub id: u64,
+    /// `matchIndex`: the follower's log is durable and matches the leader's up to this index.
+    pub matched: u64,
+    /// `nextIndex`: the next entry to send.
+    pub next: u64,
+    /// `probe`, `replicate`, `snapshot` or `asleep`.
+    pub feed: String,
+    /// Milliseconds since the follower's last message.
+    pub heard_ms: u64,
+}
+
+impl FollowerStatus {
+    fn new(now: Time, view: &FollowerView) -> Self {
+        Self {
+            id: view.node.0,
+            matched: view.matched.0,
+            next: view.next.0,
+            feed: view.feed.to_string(),
+            heard_ms: now.since(view.heard).as_millis() as u64,
+        }
+    }
+}
+
+/// The maximum number of terms to report. It equals the number of log entries that the dashboard
+/// shows, because each entry may be from a different term.
+const TERMS_TOLD_MAX: usize = 64;
+
+impl GroupStatus {
+    /// Summarizes a replica of the named group.
+    pub fn new(name: &str, status: &Status) -> Self {
+        let role = match status.role {
+            RoleName::Leader => "leader",
+            RoleName::Follower => "follower",
+            RoleName::PreCandidate | RoleName::Candidate => "candidate",
+            RoleName::Learner => "learner",
+        };
+        Self {
+            name: name.to_string(),
+            role: role.to_string(),
+            term: status.term.0,
+            commit: status.commit.0,
+            applied: status.applied.0,
+            leader: status.leader.map(|node| node.0),
+            last: status.last.index.0,
+            asleep: status.asleep,
+            missing: status.missing.as_ref().map(ToString::to_string),
+            stranded: status.stranded,
+            ..Self::default()
+        }
+    }
+
+    /// Adds details of the group's log.
+    pub(crate) fn add_log(&mut self, id: GroupId, now: Time, raft: &Raft, status: &Status) {
+        let ids = |nodes: &std::collections::BTreeSet<_>| nodes.iter().map(id_of).collect();
+        let starts = raft.term_starts();
+        let untold = starts.len().saturating_sub(TERMS_TOLD_MAX);
+        self.id = id.0;
+        self.base = status.base.index.0;
+        self.durable = status.durable.0;
+        self.snapshot = raft.snapshot_index().map(|index| index.0);
+        self.terms = starts.skip(untold).map(|start| (start.index.0, start.term.0)).collect();
+        self.voters = ids(&status.membership.voters);
+        self.learners = ids(&status.membership.learners);
+        let followers = raft.followers();
+        self.followers = followers.iter().map(|view| FollowerStatus::new(now, view)).collect();
+    }
+}
+
+fn id_of(node: &NodeId) -> u64 {
+    node.0
+}
+
+/// The latest version of a view that one node has applied.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ViewStatus {
+    /// The view's name.
+    pub name: String,
+    /// The epoch, which increases with each membership change.
+    pub epoch: u64,
+    /// The nodes that are serving, in order. For a chain, the order is from head to tail.
+    pub serving: Vec<u64>,
+    /// The nodes that are joining and are still copying the state.
+    pub joining: Vec<u64>,
+    /// Removed nodes that may still hold a lease. No write can commit until this list is empty.
+    pub leaving: Vec<u64>,
+}
+
+impl ViewStatus {
+    pub(crate) fn new(name: &str, view: &View) -> Self {
+        let with_role =
+            |role| view.members.iter().filter(|it| it.role == role).map(|it| it.node.0).collect();
+        Self {
+            name: name.into(),
+            epoch: view.epoch.0,
+            serving: with_role(Role::Serving),
+            joining: with_role(Role::Joining),
+            leaving: view.leaving.keys().map(|node| node.0).collect(),
+        }
+    }
+}

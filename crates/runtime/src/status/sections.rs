@@ -1,0 +1,101 @@
+//! The services' parts of a node's status. Each service defines the type of its part.
+
+use std::any::Any;
+
+use serde::{Serialize, Serializer};
+use serde_json::Value;
+
+use super::{ClientsStatus, Stats};
+
+/// One service's part of a node's status.
+pub trait ServiceStatus: Any + Send + Sync {
+    /// An object with the fields that the service adds to `/status`.
+    fn to_json(&self) -> Value;
+
+    /// The service's name and client statistics, if it reports any.
+    fn clients(&self) -> Option<(&'static str, &ClientsStatus)> {
+        None
+    }
+
+    /// Adds the service's counts to the overview.
+    fn add_stats(&self, _: &mut Stats) {}
+}
+
+/// A collection of the parts of all services.
+pub trait ServiceStatuses {
+    /// The parts, in the order of the services.
+    fn all(&self) -> Vec<&dyn ServiceStatus>;
+}
+
+/// The parts that a running node has collected, found by their type.
+#[derive(Default)]
+pub struct Sections(pub(crate) Vec<Box<dyn ServiceStatus>>);
+
+impl Sections {
+    /// Returns a service's part. Each service in the node's catalog has one.
+    pub fn get<T: ServiceStatus>(&self) -> &T {
+        let mut parts = self.0.iter().map(|part| &**part as &dyn Any);
+        parts.find_map(<dyn Any>::downcast_ref).expect("the service is in the catalog")
+    }
+
+    /// Replaces a service's part.
+    pub fn set<T: ServiceStatus>(&mut self, status: T) {
+        match self.0.iter_mut().find(|part| (&***part as &dyn Any).is::<T>()) {
+            Some(part) => *part = Box::new(status),
+            None => self.0.push(Box::new(status)),
+        }
+    }
+}
+
+impl ServiceStatuses for Sections {
+    fn all(&self) -> Vec<&dyn ServiceStatus> {
+        self.0.iter().map(|part| &**part).collect()
+    }
+}
+
+impl Serialize for Sections {
+    fn serialize<S: Serializer>(&self, out: S) -> Result<S::Ok, S::Error> {
+        let parts: Vec<Value> = self.0.iter().map(|part| part.to_json()).collect();
+        out.collect_map(parts.iter().filter_map(Value::as_object).flatten())
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use super::*;
+
+    /// Services that have only a name and clients.
+    pub(crate) type Fakes = [(&'static str, ClientsStatus); 2];
+
+    impl ServiceStatus for (&'static str, ClientsStatus) {
+        fn to_json(&self) -> Value {
+            serde_json::json!({ self.0: self.1 })
+        }
+
+        fn clients(&self) -> Option<(&'static str, &ClientsStatus)> {
+            Some((self.0, &self.1))
+        }
+    }
+
+    impl ServiceStatuses for Fakes {
+        fn all(&self) -> Vec<&dyn ServiceStatus> {
+            vec![&self[0], &self[1]]
+        }
+    }
+
+    /// The status of a node with the services `first` and `second`.
+    pub(crate) fn with_two_services() -> crate::status::NodeStatus<Fakes> {
+        let services = ["first", "second"].map(|name| (name, ClientsStatus::default()));
+        crate::status::NodeStatus { services, ..Default::default() }
+    }
+
+    #[test]
+    fn a_part_replaces_the_earlier_one_of_its_type() {
+        let mut sections = Sections::default();
+        for connections in [1, 2] {
+            sections.set(("first", ClientsStatus { connections, ..ClientsStatus::default() }));
+        }
+        assert_eq!(sections.get::<(&str, ClientsStatus)>().1.connections, 2);
+        assert_eq!(serde_json::to_value(&sections).unwrap()["first"]["connections"], 2);
+    }
+}

@@ -1,0 +1,74 @@
+//! Logs failed TLS handshakes. Plain HTTP probes and untrusted clients keep retrying, so each kind
+//! of error is logged at most once a minute for each address.
+
+use std::io::{self, ErrorKind};
+use std::mem::{Discriminant, discriminant};
+use std::net::SocketAddr;
+use std::sync::Mutex;
+use std::time::Instant;
+
+use crate::log_rate_limit::LogRateLimit;
+use crate::sync::lock;
+
+/// The kind of error. It excludes details that vary between messages, such as timestamps and names.
+type Reason = (ErrorKind, Option<Discriminant<rustls::Error>>);
+
+/// Tracks the failed handshakes on one port.
+#[derive(Debug)]
+pub struct HandshakeFailures {
+    /// The kind of peer, such as `a client`.
+    who: &'static str,
+    complaints: Mutex<LogRateLimit<Reason>>,
+}
+
+impl HandshakeFailures {
+    /// Creates the log for a port. `who` is the kind of peer.
+    pub fn new(who: &'static str) -> Self {
+        Self { who, complaints: Mutex::default() }
+    }
+
+    /// Logs a failure, unless it was logged recently.
+    pub fn tell(&self, peer: SocketAddr, reason: &io::Error) {
+        match self.hear(Instant::now(), peer, reason) {
+            Some(0) => tracing::info!(%peer, %reason, "TLS handshake failed with {}", self.who),
+            Some(more) => {
+                tracing::info!(%peer, %reason, more, "TLS handshake failed with {}, as before", self.who);
+            }
+            None => {}
+        }
+    }
+
+    fn hear(&self, now: Instant, peer: SocketAddr, reason: &io::Error) -> Option<u64> {
+        let inner = reason.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
+        let kind = (reason.kind(), inner.map(discriminant));
+        let mut complaints = lock(&self.complaints);
+        complaints.hear(now, peer.ip(), kind)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use rustls::{CertificateError, Error};
+
+    use super::*;
+
+    /// A thousand probes produce only two log lines, even if they come from different source ports.
+    #[test]
+    fn handshake_failures_are_logged_once_a_minute_per_reason() {
+        let (failures, began) = (HandshakeFailures::new("a client"), Instant::now());
+        let told = |port: u16, after_s: u64, error: Error| {
+            let reason = io::Error::new(ErrorKind::InvalidData, error);
+            let now = began + Duration::from_secs(after_s);
+            failures.hear(now, SocketAddr::from(([10, 0, 0, 1], port)), &reason)
+        };
+        let expired = || Error::InvalidCertificate(CertificateError::Expired);
+        assert_eq!(told(1, 0, Error::NoCertificatesPresented), Some(0));
+        assert_eq!(told(1, 1, expired()), Some(0), "another reason");
+        for port in 2..1_000 {
+            assert_eq!(told(port, 59, Error::NoCertificatesPresented), None);
+        }
+        assert_eq!(told(1, 60, Error::NoCertificatesPresented), Some(998));
+    }
+}

@@ -1,0 +1,427 @@
+//! Builds rustls configurations from PEM files, and maps client certificates to user names.
+
+mod authority;
+mod failures;
+pub mod handshakes;
+mod inspect;
+mod reload;
+mod subject;
+mod version1;
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
+use rustls::server::WebPkiClientVerifier;
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::{ClientConfig, InconsistentKeys, RootCertStore, ServerConfig};
+use serde::{Deserialize, Serialize};
+use thiserror::Error;
+
+use authority::Lenient;
+
+pub use failures::HandshakeFailures;
+pub use inspect::{CertificateUse, Validity};
+pub(crate) use reload::Certificates;
+pub use reload::{CertificateLoader, CertificateStatus, Reloadable};
+pub use subject::{common_name, subject};
+
+/// TLS for clients (`[client_tls]`).
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ClientTls {
+    /// This server's certificate, followed by any intermediates (PEM).
+    pub certificate: PathBuf,
+    /// The certificate's private key (PEM).
+    pub key: PathBuf,
+    /// The CAs that issue client certificates (PEM). Required unless `client_certificate` is
+    /// `none`.
+    #[serde(default)]
+    pub ca: Option<PathBuf>,
+    /// Certificate revocation lists (PEM or DER).
+    #[serde(default)]
+    pub crl: Option<PathBuf>,
+    /// Whether clients need a certificate.
+    #[serde(default)]
+    pub client_certificate: ClientCertificate,
+}
+
+/// Whether clients must present a certificate (ZooKeeper's `ssl.clientAuth`).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum ClientCertificate {
+    /// No certificate is requested.
+    None,
+    /// A certificate is optional, but must be valid if sent.
+    Want,
+    /// A valid certificate is required.
+    #[default]
+    Need,
+}
+
+/// Mutual TLS between members (`[member_tls]`).
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct MemberTls {
+    /// This member's certificate (PEM). It must be valid for the host in the `member` address, and
+    /// must allow both server and client authentication.
+    pub certificate: PathBuf,
+    /// The certificate's private key (PEM).
+    pub key: PathBuf,
+    /// The CA that issues member certificates (PEM). Any host that has a certificate from this CA
+    /// is trusted as a member.
+    pub ca: PathBuf,
+}
+
+/// An error in setting up TLS.
+#[derive(Debug, Error)]
+#[expect(missing_docs, reason = "the messages say it")]
+pub enum TlsError {
+    #[error("{path}: {error}")]
+    Pem { path: PathBuf, error: rustls::pki_types::pem::Error },
+    #[error("{path} does not contain a certificate")]
+    Empty { path: PathBuf },
+    #[error("{path}: {error}")]
+    Unusable { path: PathBuf, error: rustls::Error },
+    #[error("{path}: {error}")]
+    Authority { path: PathBuf, error: String },
+    #[error("`ca` is missing: the authority of the clients' certificates")]
+    NoAuthority,
+}
+
+impl ClientTls {
+    /// Checks that the files can be loaded and that the key matches the certificate.
+    pub fn check(&self) -> Result<(), TlsError> {
+        self.acceptor().map(drop)
+    }
+
+    /// The server configuration.
+    pub fn acceptor(&self) -> Result<Arc<ServerConfig>, TlsError> {
+        let (certificates, key) = identity(&self.certificate, &self.key)?;
+        let builder = ServerConfig::builder_with_provider(provider())
+            .with_safe_default_protocol_versions()
+            .map_err(|error| unusable(&self.certificate, error))?;
+        let builder = match self.client_certificate {
+            ClientCertificate::None => builder.with_no_client_auth(),
+            mode => {
+                let ca = self.ca.as_deref().ok_or(TlsError::NoAuthority)?;
+                let optional = mode == ClientCertificate::Want;
+                builder.with_client_cert_verifier(verifier(ca, self.crl.as_deref(), optional)?)
+            }
+        };
+        let own =
+            certified(certificates, key).map_err(|error| unusable(&self.certificate, error))?;
+        Ok(Arc::new(builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(own)))))
+    }
+
+    /// Resolves relative paths against the configuration file's directory.
+    pub fn resolve(&mut self, directory: &Path) {
+        self.certificate = directory.join(&self.certificate);
+        self.key = directory.join(&self.key);
+        self.ca = self.ca.take().map(|ca| directory.join(ca));
+        self.crl = self.crl.take().map(|crl| directory.join(crl));
+    }
+}
+
+impl MemberTls {
+    /// Checks that the files can be used for both incoming and outgoing connections.
+    pub fn check(&self) -> Result<(), TlsError> {
+        self.acceptor()?;
+        self.dialler().map(drop)
+    }
+
+    /// The server configuration, which requires a client certificate.
+    pub fn acceptor(&self) -> Result<Arc<ServerConfig>, TlsError> {
+        let tls = ClientTls {
+            certificate: self.certificate.clone(),
+            key: self.key.clone(),
+            ca: Some(self.ca.clone()),
+            crl: None,
+            client_certificate: ClientCertificate::Need,
+        };
+        tls.acceptor()
+    }
+
+    /// The client configuration.
+    pub fn dialler(&self) -> Result<Arc<ClientConfig>, TlsError> {
+        dialler(&self.ca, Some((&self.certificate, &self.key)))
+    }
+
+    /// Resolves relative paths against the configuration file's directory.
+    pub fn resolve(&mut self, directory: &Path) {
+        for path in [&mut self.certificate, &mut self.key, &mut self.ca] {
+            *path = directory.join(&*path);
+        }
+    }
+}
+
+/// A client configuration that trusts `ca`. `own` is an optional client certificate and its key (PEM).
+pub fn dialler(ca: &Path, own: Option<(&Path, &Path)>) -> Result<Arc<ClientConfig>, TlsError> {
+    let builder = ClientConfig::builder_with_provider(provider())
+        .with_safe_default_protocol_versions()
+        .map_err(|error| unusable(ca, error))?
+        .with_root_certificates(roots(ca)?);
+    let Some((certificate, key)) = own else { return Ok(Arc::new(builder.with_no_client_auth())) };
+    let (certificates, key) = identity(certificate, key)?;
+    let own = certified(certificates, key).map_err(|error| unusable(certificate, error))?;
+    Ok(Arc::new(builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(own)))))
+}
+
+fn provider() -> Arc<rustls::crypto::CryptoProvider> {
+    Arc::new(rustls::crypto::ring::default_provider())
+}
+
+fn unusable(path: &Path, error: rustls::Error) -> TlsError {
+    TlsError::Unusable { path: path.to_path_buf(), error }
+}
+
+type Identity = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
+
+fn identity(certificate: &Path, key: &Path) -> Result<Identity, TlsError> {
+    let path = key.to_path_buf();
+    let key = PrivateKeyDer::from_pem_file(key).map_err(|error| TlsError::Pem { path, error })?;
+    Ok((certificates(certificate)?, key))
+}
+
+/// Pairs a certificate chain with its key. Fails if they do not match.
+fn certified(
+    chain: Vec<CertificateDer<'static>>,
+    key: PrivateKeyDer<'static>,
+) -> Result<CertifiedKey, rustls::Error> {
+    let Some(own) = chain.first().filter(|own| version1::is_version1(own)) else {
+        return CertifiedKey::from_der(chain, key, &provider());
+    };
+    let key = provider().key_provider.load_private_key(key)?;
+    if !key.public_key().is_some_and(|key| version1::has_key(own, &key)) {
+        return Err(InconsistentKeys::KeyMismatch.into());
+    }
+    Ok(CertifiedKey::new(chain, key))
+}
+
+fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+    let pem = |error| TlsError::Pem { path: path.to_path_buf(), error };
+    let all = CertificateDer::pem_file_iter(path).map_err(pem)?;
+    let all = all.collect::<Result<Vec<_>, _>>().map_err(pem)?;
+    if all.is_empty() { Err(TlsError::Empty { path: path.to_path_buf() }) } else { Ok(all) }
+}
+
+fn roots(path: &Path) -> Result<Arc<RootCertStore>, TlsError> {
+    let mut roots = RootCertStore::empty();
+    for certificate in certificates(path)? {
+        roots.add(certificate).map_err(|error| unusable(path, error))?;
+    }
+    Ok(Arc::new(roots))
+}
+
+fn verifier(
+    ca: &Path,
+    crl: Option<&Path>,
+    optional: bool,
+) -> Result<Arc<dyn rustls::server::danger::ClientCertVerifier>, TlsError> {
+    let taken_back = crl.map(taken_back).transpose()?.unwrap_or_default();
+    // Check only the client's own certificate for revocation, because a revocation list covers only
+    // certificates that its CA signed directly.
+    let builder = WebPkiClientVerifier::builder_with_provider(roots(ca)?, provider())
+        .with_crls(taken_back.clone())
+        .only_check_end_entity_revocation()
+        .allow_unknown_revocation_status();
+    let builder = if optional { builder.allow_unauthenticated() } else { builder };
+    let otherwise = builder.build().map_err(|error| TlsError::Authority {
+        path: ca.to_path_buf(),
+        error: error.to_string(),
+    })?;
+    let (authorities, algorithms) =
+        (certificates(ca)?, provider().signature_verification_algorithms);
+    Ok(Arc::new(Lenient { authorities, taken_back, algorithms, otherwise }))
+}
+
+/// Reads revocation lists from a file. A PEM file may contain several lists, whereas a DER file
+/// contains one.
+fn taken_back(path: &Path) -> Result<Vec<CertificateRevocationListDer<'static>>, TlsError> {
+    let pem = |error| TlsError::Pem { path: path.to_path_buf(), error };
+    let bytes =
+        std::fs::read(path).map_err(|error| pem(rustls::pki_types::pem::Error::Io(error)))?;
+    let lists = CertificateRevocationListDer::pem_slice_iter(&bytes);
+    let lists = lists.collect::<Result<Vec<_>, _>>().map_err(pem)?;
+    // If the file contains no PEM lists, treat it as DER and let rustls reject it if it is invalid.
+    // Returning no lists would disable revocation checks.
+    Ok(if lists.is_empty() { vec![bytes.into()] } else { lists })
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use base64::prelude::{BASE64_STANDARD, Engine};
+    use rcgen::{
+        BasicConstraints, CertificateParams, DistinguishedName, DnType, IsCa, Issuer, KeyPair,
+        SigningKey,
+    };
+    use rustls::pki_types::UnixTime;
+    use x509_parser::prelude::{FromDer, X509Certificate};
+
+    use super::*;
+
+    /// A CA for tests, together with the certificate files that it has issued.
+    pub(crate) struct Authority {
+        issuer: Issuer<'static, KeyPair>,
+        directory: PathBuf,
+    }
+
+    impl Authority {
+        pub(crate) fn new() -> Self {
+            let directory = std::env::temp_dir()
+                .join(format!("quorate-tls-{}", crate::os::random_u64().unwrap()));
+            std::fs::create_dir_all(&directory).unwrap();
+            let mut params = CertificateParams::new(Vec::new()).unwrap();
+            params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+            let key = KeyPair::generate().unwrap();
+            let certificate = params.self_signed(&key).unwrap();
+            std::fs::write(directory.join("ca.pem"), certificate.pem()).unwrap();
+            Self { issuer: Issuer::new(params, key), directory }
+        }
+
+        /// Issues a certificate for 127.0.0.1 that works for both servers and clients.
+        pub(crate) fn certify(&self, name: &str) -> MemberTls {
+            let mut params = CertificateParams::new(vec!["127.0.0.1".to_string()]).unwrap();
+            params.distinguished_name = DistinguishedName::new();
+            params.distinguished_name.push(DnType::OrganizationName, "Quorate, tests");
+            params.distinguished_name.push(DnType::CommonName, name);
+            let key = KeyPair::generate().unwrap();
+            let certificate = params.signed_by(&key, &self.issuer).unwrap();
+            let file = |suffix: &str| self.directory.join(format!("{name}{suffix}"));
+            std::fs::write(file(".pem"), certificate.pem()).unwrap();
+            std::fs::write(file(".key"), key.serialize_pem()).unwrap();
+            let ca = self.directory.join("ca.pem");
+            MemberTls { certificate: file(".pem"), key: file(".key"), ca }
+        }
+    }
+
+    impl Authority {
+        /// Like `certify`, but issues an X.509 version 1 certificate.
+        pub(crate) fn certify_version1(&self, name: &str) -> MemberTls {
+            let tls = self.certify(name);
+            let made = certificates(&tls.certificate).unwrap().remove(0);
+            let der =
+                version1::tests::as_version1(&made, |text| self.issuer.key().sign(text).unwrap());
+            std::fs::write(&tls.certificate, pem(&der)).unwrap();
+            tls
+        }
+
+        /// Writes a revocation list that revokes the certificate with this serial number.
+        pub(crate) fn list_of_taken_back(&self, serial: &[u8]) -> PathBuf {
+            let file = self.directory.join("taken-back");
+            std::fs::write(&file, self.take_back(serial).der()).unwrap();
+            file
+        }
+
+        fn take_back(&self, serial: &[u8]) -> rcgen::CertificateRevocationList {
+            let taken_back = rcgen::RevokedCertParams {
+                serial_number: serial.to_vec().into(),
+                revocation_time: rcgen::date_time_ymd(2026, 1, 1),
+                reason_code: None,
+                invalidity_date: None,
+            };
+            let params = rcgen::CertificateRevocationListParams {
+                this_update: rcgen::date_time_ymd(2026, 1, 1),
+                next_update: rcgen::date_time_ymd(2046, 1, 1),
+                crl_number: vec![1].into(),
+                issuing_distribution_point: None,
+                revoked_certs: vec![taken_back],
+                key_identifier_method: rcgen::KeyIdMethod::Sha256,
+            };
+            params.signed_by(&self.issuer).unwrap()
+        }
+    }
+
+    fn pem(der: &[u8]) -> String {
+        let text = BASE64_STANDARD.encode(der);
+        format!("-----BEGIN CERTIFICATE-----\n{text}\n-----END CERTIFICATE-----\n")
+    }
+
+    impl Drop for Authority {
+        fn drop(&mut self) {
+            let _ = std::fs::remove_dir_all(&self.directory);
+        }
+    }
+
+    pub(crate) fn server(authority: &Authority, mode: ClientCertificate) -> Arc<ServerConfig> {
+        let MemberTls { certificate, key, ca } = authority.certify("server");
+        let tls = ClientTls { certificate, key, ca: Some(ca), crl: None, client_certificate: mode };
+        tls.acceptor().unwrap()
+    }
+
+    pub(crate) fn client(authority: &Authority) -> Arc<ClientConfig> {
+        authority.certify("client").dialler().unwrap()
+    }
+
+    pub(crate) fn client_of(authority: &Authority, trusts: &Authority) -> Arc<ClientConfig> {
+        let ca = trusts.directory.join("ca.pem");
+        MemberTls { ca, ..authority.certify("client") }.dialler().unwrap()
+    }
+
+    pub(crate) fn client_without_certificate(trusts: &Authority) -> Arc<ClientConfig> {
+        dialler(&trusts.directory.join("ca.pem"), None).unwrap()
+    }
+
+    /// ZK-18: a revoked certificate is refused, whether the revocation list is in PEM or DER
+    /// format. A file that contains no list is rejected, because it would revoke nothing.
+    #[test]
+    fn a_revoked_certificate_is_rejected() {
+        let authority = Authority::new();
+        let MemberTls { certificate, ca, .. } = authority.certify("client");
+        let certificate = certificates(&certificate).unwrap().remove(0);
+        let (_, parsed) = X509Certificate::from_der(&certificate).unwrap();
+        let list = authority.take_back(parsed.raw_serial());
+        let file = authority.directory.join("list");
+        let judge = |bytes: &[u8]| {
+            std::fs::write(&file, bytes).unwrap();
+            let verifier = verifier(&ca, Some(&file), false)?;
+            Ok::<_, TlsError>(verifier.verify_client_cert(&certificate, &[], UnixTime::now()))
+        };
+        for bytes in [list.der().to_vec(), list.pem().unwrap().into_bytes()] {
+            let refused = judge(&bytes).unwrap().unwrap_err();
+            assert_eq!(refused, rustls::CertificateError::Revoked.into());
+        }
+        let none = authority.take_back(&[1]);
+        assert!(judge(none.der()).unwrap().is_ok());
+        assert!(judge(b"no list").is_err());
+    }
+
+    /// KV-8: a client can authenticate with the CA's own certificate, unless it has expired.
+    /// Another CA's certificate is refused.
+    #[test]
+    fn a_trusted_ca_certificate_is_accepted_as_a_client_certificate() {
+        let (authority, other) = (Authority::new(), Authority::new());
+        let ca = |authority: &Authority| authority.directory.join("ca.pem");
+        let verifier = verifier(&ca(&authority), None, false).unwrap();
+        let judge = |authority, at| {
+            let own = certificates(&ca(authority)).unwrap().remove(0);
+            verifier.verify_client_cert(&own, &[], at).is_ok()
+        };
+        let in_three_thousand_years = std::time::Duration::from_secs(3_000 * 366 * 86_400);
+        assert!(judge(&authority, UnixTime::now()));
+        assert!(!judge(&other, UnixTime::now()));
+        assert!(!judge(&authority, UnixTime::since_unix_epoch(in_three_thousand_years)));
+    }
+
+    /// ZK-18: when TLS setup fails, the error message says which file is at fault.
+    #[test]
+    fn a_missing_ca_key_or_certificate_gives_a_specific_error() {
+        let authority = Authority::new();
+        let MemberTls { certificate, key, .. } = authority.certify("server");
+        let mut tls = ClientTls {
+            certificate: certificate.clone(),
+            key: key.clone(),
+            ca: None,
+            crl: None,
+            client_certificate: ClientCertificate::Need,
+        };
+        assert!(matches!(tls.acceptor(), Err(TlsError::NoAuthority)));
+        tls.client_certificate = ClientCertificate::None;
+        assert!(tls.acceptor().is_ok());
+        tls.key = certificate.with_extension("missing");
+        assert!(tls.acceptor().unwrap_err().to_string().contains("server.missing"));
+        (tls.key, tls.certificate) = (key.clone(), key);
+        assert!(matches!(tls.acceptor(), Err(TlsError::Empty { .. })));
+    }
+}

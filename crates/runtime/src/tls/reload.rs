@@ -1,0 +1,345 @@
+//! Reloads certificates and keys when their files change, or on SIGHUP. Only new connections are affected.
+//!
+//! The files are reloaded only after they have stopped changing, because a certificate and its key
+//! do not match until both have been written. If the files are invalid, the node keeps its old
+//! certificate and key, and reports the problem in its log, status and metrics.
+
+use std::fmt::Display;
+use std::fs;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::time::{Duration, SystemTime};
+
+use rustls::{ClientConfig, ServerConfig};
+use serde::{Deserialize, Serialize};
+use tokio::signal::unix::{SignalKind, signal};
+
+use super::inspect::CertificateUse;
+use super::{ClientTls, MemberTls, TlsError};
+use crate::sync::lock;
+
+/// The polling interval.
+const LOOK: Duration = Duration::from_secs(2);
+
+/// A value that is reloaded from files.
+#[derive(Debug)]
+pub struct Reloadable<T>(Arc<RwLock<Arc<T>>>);
+
+impl<T> Clone for Reloadable<T> {
+    fn clone(&self) -> Self {
+        Self(self.0.clone())
+    }
+}
+
+impl<T> Reloadable<T> {
+    /// Wraps the first version.
+    pub fn new(value: Arc<T>) -> Self {
+        Self(Arc::new(RwLock::new(value)))
+    }
+
+    /// The current value.
+    pub fn current(&self) -> Arc<T> {
+        self.0.read().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    fn set(&self, value: Arc<T>) {
+        *self.0.write().unwrap_or_else(PoisonError::into_inner) = value;
+    }
+}
+
+/// The status of one certificate.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct CertificateStatus {
+    /// The label of the configuration table that refers to the certificate, such as `member_tls`,
+    /// `client_tls`, `etcd_tls`, `admin_tls` or `metrics_tls`.
+    pub table: String,
+    /// The time at which the current certificate expires, in Unix seconds.
+    pub until_unix_s: u64,
+    /// The number of reloads.
+    pub renewed: u64,
+    /// The reason why the files on disk could not be loaded, if the last reload failed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub refused: Option<String>,
+}
+
+/// All certificates of a node.
+#[derive(Clone, Default)]
+pub(crate) struct Certificates {
+    statuses: Arc<Mutex<Vec<CertificateStatus>>>,
+}
+
+/// The files that one configuration table refers to, and the function that reloads them.
+struct Source {
+    table: &'static str,
+    /// The certificate and the index of its status entry, or `None` if the configuration table
+    /// refers only to keys.
+    certificate: Option<(CertificateUse, usize)>,
+    files: Vec<PathBuf>,
+    renew: Box<dyn Fn() -> Result<(), String>>,
+    /// The files' modification times and sizes at the last reload attempt.
+    taken: Stamps,
+    seen: Stamps,
+}
+
+type Stamps = Vec<Option<(SystemTime, u64)>>;
+
+/// Each file's modification time and size.
+fn stamps(files: &[PathBuf]) -> Stamps {
+    let stamp = |file: &PathBuf| {
+        let found = fs::metadata(file).ok()?;
+        Some((found.modified().ok()?, found.len()))
+    };
+    files.iter().map(stamp).collect()
+}
+
+/// Watches a node's certificate files.
+#[derive(Default)]
+pub struct CertificateLoader {
+    sources: Vec<Source>,
+    certificates: Certificates,
+}
+
+impl CertificateLoader {
+    /// Builds a server configuration for a client port. The configuration is rebuilt whenever its
+    /// files change. `adapt` applies any settings that are specific to the port.
+    pub fn acceptor(
+        &mut self,
+        table: &'static str,
+        tls: &ClientTls,
+        adapt: impl Fn(&mut ServerConfig) + 'static,
+    ) -> Result<Reloadable<ServerConfig>, TlsError> {
+        let read = {
+            let tls = tls.clone();
+            move || {
+                let mut server = Arc::unwrap_or_clone(tls.acceptor()?);
+                adapt(&mut server);
+                Ok::<_, TlsError>(Arc::new(server))
+            }
+        };
+        let server = Reloadable::new(read()?);
+        let used = CertificateUse {
+            table,
+            certificate: tls.certificate.clone(),
+            key: tls.key.clone(),
+            ca: tls.ca.clone(),
+            dialled_as: None,
+        };
+        let further = tls.ca.iter().chain(&tls.crl).cloned().collect();
+        let renewed = server.clone();
+        self.add(used, further, Box::new(move || read().map(|new| renewed.set(new))));
+        Ok(server)
+    }
+
+    /// Builds the TLS configurations for incoming and outgoing member connections. They are rebuilt
+    /// whenever their files change.
+    pub fn members(
+        &mut self,
+        tls: &MemberTls,
+    ) -> Result<(Reloadable<ServerConfig>, Reloadable<ClientConfig>), TlsError> {
+        let (server, client) = (Reloadable::new(tls.acceptor()?), Reloadable::new(tls.dialler()?));
+        let used = CertificateUse {
+            table: "member_tls",
+            certificate: tls.certificate.clone(),
+            key: tls.key.clone(),
+            ca: Some(tls.ca.clone()),
+            dialled_as: None,
+        };
+        let (renewed, tls) = ((server.clone(), client.clone()), tls.clone());
+        let further = vec![tls.ca.clone()];
+        let renew = move || {
+            let new = (tls.acceptor()?, tls.dialler()?);
+            renewed.0.set(new.0);
+            renewed.1.set(new.1);
+            Ok(())
+        };
+        self.add(used, further, Box::new(renew));
+        Ok((server, client))
+    }
+
+    /// Builds a value from standalone key files, and rebuilds it whenever those files change.
+    pub fn keys<T: 'static, E: Display>(
+        &mut self,
+        table: &'static str,
+        files: Vec<PathBuf>,
+        read: impl Fn() -> Result<T, E> + 'static,
+    ) -> Result<Reloadable<T>, E> {
+        let keys = Reloadable::new(Arc::new(read()?));
+        let renewed = keys.clone();
+        let renew = move || {
+            renewed.set(Arc::new(read().map_err(|error| error.to_string())?));
+            Ok(())
+        };
+        let taken = stamps(&files);
+        let (renew, seen) = (Box::new(renew), taken.clone());
+        self.sources.push(Source { table, certificate: None, files, renew, seen, taken });
+        Ok(keys)
+    }
+
+    fn add(
+        &mut self,
+        used: CertificateUse,
+        further: Vec<PathBuf>,
+        renew: Box<dyn Fn() -> Result<(), TlsError>>,
+    ) {
+        let own = [used.certificate.clone(), used.key.clone()];
+        let files: Vec<PathBuf> = own.into_iter().chain(further).collect();
+        let status = CertificateStatus {
+            table: used.table.to_owned(),
+            until_unix_s: until(&used),
+            ..CertificateStatus::default()
+        };
+        let mut statuses = self.certificates.lock();
+        statuses.push(status);
+        let (table, certificate) = (used.table, Some((used, statuses.len() - 1)));
+        let renew = Box::new(move || renew().map_err(|error| error.to_string()));
+        let taken = stamps(&files);
+        let seen = taken.clone();
+        self.sources.push(Source { table, certificate, files, renew, seen, taken });
+    }
+
+    /// A handle to the certificates' status.
+    pub(crate) fn certificates(&self) -> Certificates {
+        self.certificates.clone()
+    }
+
+    /// Polls the files for changes forever. SIGHUP triggers an immediate reload.
+    pub(crate) async fn watch(mut self) {
+        let Ok(mut told) = signal(SignalKind::hangup()) else { return };
+        loop {
+            tokio::select! {
+                _ = tokio::time::sleep(LOOK) => self.look(),
+                _ = told.recv() => {
+                    tracing::info!("SIGHUP: reading certificates again");
+                    self.read_again();
+                }
+            }
+        }
+    }
+
+    /// Reloads modified files once they have stopped changing.
+    fn look(&mut self) {
+        for source in &mut self.sources {
+            let now = stamps(&source.files);
+            let settled = now == source.seen;
+            source.seen = now;
+            if settled && source.seen != source.taken {
+                source.take(&self.certificates);
+            }
+        }
+    }
+
+    /// Reloads the files that have changed.
+    pub fn read_again(&mut self) {
+        for source in &mut self.sources {
+            source.seen = stamps(&source.files);
+            source.take(&self.certificates);
+        }
+    }
+}
+
+impl Source {
+    fn take(&mut self, certificates: &Certificates) {
+        self.taken = self.seen.clone();
+        let (table, renewed) = (self.table, (self.renew)());
+        match &renewed {
+            Ok(()) => tracing::info!(table, "read the changed certificate files"),
+            Err(error) => {
+                tracing::error!(table, %error, "cannot use the changed certificate files; the old ones stay in use");
+            }
+        }
+        let Some((used, at)) = &self.certificate else { return };
+        let status = &mut certificates.lock()[*at];
+        if renewed.is_ok() {
+            status.until_unix_s = until(used);
+            status.renewed += 1;
+        }
+        status.refused = renewed.err();
+    }
+}
+
+impl Certificates {
+    fn lock(&self) -> std::sync::MutexGuard<'_, Vec<CertificateStatus>> {
+        lock(&self.statuses)
+    }
+
+    /// The status of each certificate.
+    pub(crate) fn status(&self) -> Vec<CertificateStatus> {
+        self.lock().clone()
+    }
+}
+
+/// Returns a certificate's expiry time in Unix seconds, or 0 if the certificate cannot be read.
+fn until(used: &CertificateUse) -> u64 {
+    let until = used.validity().map(|validity| validity.until);
+    until
+        .ok()
+        .and_then(|at| at.duration_since(SystemTime::UNIX_EPOCH).ok())
+        .map_or(0, |d| d.as_secs())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use super::super::ClientCertificate;
+    use super::super::tests::Authority;
+    use super::*;
+
+    fn copy(from: &Path, to: &Path) {
+        let was = fs::metadata(to).and_then(|file| file.modified()).ok();
+        fs::copy(from, to).unwrap();
+        // Advance the modification time explicitly, because the file system's timestamps may be too
+        // coarse to show the change.
+        let later = was.unwrap_or(SystemTime::now()) + Duration::from_secs(1);
+        fs::File::options().write(true).open(to).unwrap().set_modified(later).unwrap();
+    }
+
+    /// The node keeps its old certificate if the new key has not been written yet, or if the new
+    /// files are damaged.
+    #[test]
+    fn certificates_reload_once_the_files_are_stable_and_the_key_matches() {
+        let authority = Authority::new();
+        let (old, new) = (authority.certify("renewal-old"), authority.certify("renewal-new"));
+        let tls = ClientTls {
+            certificate: old.certificate.clone(),
+            key: old.key.clone(),
+            ca: Some(old.ca.clone()),
+            crl: None,
+            client_certificate: ClientCertificate::Need,
+        };
+        let mut loader = CertificateLoader::default();
+        let server = loader.acceptor("client_tls", &tls, |_| ()).unwrap();
+        let certificates = loader.certificates();
+        let first = server.current();
+        let told = |wanted: (u64, bool)| {
+            let status = certificates.status().remove(0);
+            assert_eq!((status.renewed, status.refused.is_some()), wanted, "{status:?}");
+        };
+        loader.look();
+        loader.look();
+        told((0, false));
+        copy(&new.certificate, &old.certificate);
+        loader.look();
+        told((0, false)); // the file may still be changing
+        loader.look();
+        told((0, true)); // the key does not match
+        assert!(Arc::ptr_eq(&first, &server.current()));
+        copy(&new.key, &old.key);
+        loader.look();
+        loader.look();
+        told((1, false));
+        let second = server.current();
+        assert!(!Arc::ptr_eq(&first, &second));
+        fs::write(&old.certificate, "no certificate").unwrap();
+        loader.read_again();
+        told((1, true));
+        fs::remove_file(&old.key).unwrap();
+        loader.look();
+        loader.look();
+        told((1, true));
+        assert!(Arc::ptr_eq(&second, &server.current()));
+        let until = certificates.status()[0].until_unix_s;
+        assert!(until > 0, "that of the one in use");
+    }
+}

@@ -1,0 +1,66 @@
+//! Serves the routes of ZooKeeper's AdminServer on the admin port. `/commands` lists the commands,
+//! `/commands/NAME` runs one, and `POST /commands/snapshot` writes a snapshot to disk.
+
+use axum::Router;
+use axum::extract::{Path, State};
+use axum::response::{IntoResponse, Response};
+use axum::routing::{get, post};
+use quorate_admin::{AdminHandle, Unavailable, json_type, refuse_backup};
+use quorate_contracts::GroupId;
+use quorate_runtime::query::Query;
+use serde_json::json;
+
+use super::commands;
+use crate::Status;
+
+/// The commands that reset statistics.
+pub(super) const RESETS: [&str; 4] =
+    ["/commands/stat_reset", "/commands/srst", "/commands/connection_stat_reset", "/commands/crst"];
+
+/// Builds the AdminServer routes. Taking a snapshot requires the same permission as taking a
+/// backup, because a snapshot contains all the data.
+pub(super) fn routes(may_back_up: bool) -> Router<AdminHandle> {
+    let snapshot = if may_back_up { post(take_snapshot) } else { post(refuse_backup) };
+    Router::new()
+        .route("/commands", get(async || commands::index()))
+        .route("/commands/snapshot", snapshot)
+        .route("/commands/{name}", get(give_command))
+}
+
+/// The name of an AdminServer command.
+struct Command(String);
+
+/// The command name, if this query is an AdminServer command.
+pub(super) fn command_of(look: &Query) -> Option<String> {
+    match look {
+        Query::Own(own) => own.downcast_ref().map(|Command(name)| name.clone()),
+        _ => None,
+    }
+}
+
+async fn give_command(
+    State(admin): State<AdminHandle>,
+    Path(name): Path<String>,
+) -> Result<Response, Unavailable> {
+    let text = if commands::is_last_snapshot(&name) {
+        commands::last_snapshot(&admin.status().await?, admin.log()).to_string()
+    } else {
+        let command = Query::own(Command(name));
+        let text = admin.look(GroupId::COORDINATION, command).await?.ok_or(Unavailable)?;
+        text.as_str().unwrap_or_default().to_owned()
+    };
+    Ok((json_type(), text).into_response())
+}
+
+/// Implements the AdminServer's `snapshot` command, without the option to stream the snapshot.
+async fn take_snapshot(State(admin): State<AdminHandle>) -> Result<Response, Unavailable> {
+    if let Err(behind) = admin.catch_up().await? {
+        return Ok(behind.into_response());
+    }
+    let path = admin.take_snapshot(GroupId::COORDINATION).await?;
+    let bytes = path.metadata().map_or(0, |file| file.len());
+    let zxid = admin.status().await?.services.get::<Status>().snapshot_zxid.clone();
+    let text =
+        json!({ "command": "snapshot", "error": null, "last_zxid": zxid, "snapshot_size": bytes });
+    Ok((json_type(), text.to_string()).into_response())
+}

@@ -1,0 +1,313 @@
+//! Accepts and serves connections from ZooKeeper clients.
+
+use std::cell::Cell;
+use std::io::ErrorKind;
+use std::net::SocketAddr;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use quorate_runtime::event_loop::RequestQueue;
+use quorate_runtime::net::{Channel, Outbox};
+use quorate_runtime::threads::Remote;
+use quorate_runtime::tls::{HandshakeFailures, Reloadable, subject};
+use quorate_zk::server::{ClientRequest, ConnectionId};
+use quorate_zk::wire::framing::{Frame, Framer};
+use rustls::ServerConfig;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc};
+
+/// The size of each read. A connection buffers at most this much input in addition to one packet.
+const READ_BYTES: usize = 16 << 10;
+/// How long a closing connection waits for the client to read pending output.
+const LINGER: Duration = Duration::from_secs(5);
+
+/// A message to the group from a client connection or the admin port.
+pub(crate) enum Arrival {
+    /// A client connected; its requests follow.
+    Connected { connection: ConnectionId, client: Client },
+    /// A client request.
+    Request(ClientRequest),
+    /// A four-letter word from the admin port.
+    Word { word: [u8; 4], answer: Answer },
+    /// Calls `answer` once this node has applied all previously acknowledged writes.
+    Barrier { answer: Answer },
+    /// A command of ZooKeeper's AdminServer.
+    Command { name: String, answer: Answer },
+    /// The dashboard's in-process client has connected. Its output goes to `told`.
+    Visit { connection: ConnectionId, told: mpsc::UnboundedSender<Bytes> },
+}
+
+/// Receives the output of an admin command.
+pub(super) type Answer = Box<dyn FnOnce(String)>;
+
+/// The handle through which the server controls one client connection.
+#[derive(Debug)]
+pub(crate) struct Client {
+    outbox: Rc<Outbox>,
+    tap: Rc<Tap>,
+}
+
+/// Pauses and resumes reading from a connection.
+#[derive(Debug, Default)]
+struct Tap {
+    closed: Cell<bool>,
+    changed: Notify,
+}
+
+impl Client {
+    pub(crate) fn push(&self, bytes: &[u8]) {
+        self.outbox.push(bytes);
+    }
+
+    pub(crate) fn flush(&self) {
+        self.outbox.flush();
+    }
+
+    pub(crate) fn pause(&self, paused: bool) {
+        self.tap.closed.set(paused);
+        self.tap.changed.notify_one();
+    }
+
+    /// Runs `call` once all output queued so far is sent.
+    pub(crate) fn on_sent(&self, call: impl FnOnce() + 'static) {
+        self.outbox.on_sent(call);
+    }
+
+    /// Whether output is waiting to be sent.
+    pub(crate) fn has_pending_output(&self) -> bool {
+        self.outbox.backlog() > 0
+    }
+
+    /// Closes the connection once pending output is sent, or after `LINGER`.
+    pub(crate) fn end(self) {
+        self.outbox.flush();
+        self.outbox.close();
+        if !self.outbox.is_broken() {
+            tokio::task::spawn_local(async move {
+                tokio::time::sleep(LINGER).await;
+                self.outbox.abort();
+            });
+        }
+    }
+}
+
+/// Per-connection limits.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ClientLimits {
+    pub(crate) packet_bytes_max: usize,
+    pub(crate) backlog_bytes_max: usize,
+}
+
+/// Accepts clients. The plain and TLS ports share connection ids and the connection limit.
+#[derive(Clone)]
+pub(crate) struct Reception {
+    limits: ClientLimits,
+    /// The request queue of each thread that serves connections.
+    queues: Vec<Remote<RequestQueue<Arrival>>>,
+    numbered: Rc<Cell<u64>>,
+    places: Arc<Semaphore>,
+    failures: Arc<HandshakeFailures>,
+}
+
+impl Reception {
+    /// Creates an acceptor that allows up to `connections_max` concurrent clients; 0 means no
+    /// limit.
+    pub(crate) fn new(
+        limits: ClientLimits,
+        connections_max: usize,
+        queues: Vec<Remote<RequestQueue<Arrival>>>,
+    ) -> Self {
+        let places = match connections_max {
+            0 => Semaphore::MAX_PERMITS,
+            limit => limit.min(Semaphore::MAX_PERMITS),
+        };
+        Self {
+            limits,
+            queues,
+            numbered: Rc::default(),
+            places: Arc::new(Semaphore::new(places)),
+            failures: Arc::new(HandshakeFailures::new("a client")),
+        }
+    }
+
+    /// Accepts connections, with TLS if `tls` is set. At the connection limit, new clients wait in the listen backlog.
+    pub(crate) async fn accept(self, listener: TcpListener, tls: Option<Reloadable<ServerConfig>>) {
+        loop {
+            match listener.accept().await {
+                Ok((stream, _)) => {
+                    let Ok(place) = self.places.clone().acquire_owned().await else { return };
+                    self.hand_over(stream, tls.clone(), place);
+                }
+                Err(error) => {
+                    // This usually means that the process has run out of file descriptors. Wait for
+                    // some to be closed.
+                    tracing::warn!(%error, "cannot accept a client");
+                    tokio::time::sleep(Duration::from_millis(50)).await;
+                }
+            }
+        }
+    }
+
+    fn hand_over(
+        &self,
+        stream: TcpStream,
+        tls: Option<Reloadable<ServerConfig>>,
+        place: OwnedSemaphorePermit,
+    ) {
+        self.numbered.update(|number| number + 1);
+        let connection = ConnectionId(self.numbered.get());
+        let Ok(stream) = stream.into_std() else { return };
+        let queue = &self.queues[thread_of(connection, self.queues.len())];
+        let (limits, failures) = (self.limits, self.failures.clone());
+        queue.run(move |queue| {
+            let accepted = Accepted { connection, limits, queue: queue.clone(), failures };
+            tokio::task::spawn_local(async move {
+                accepted.welcome(stream, tls).await;
+                drop(place);
+            });
+        });
+    }
+}
+
+/// The index of the thread that serves a connection.
+pub(super) fn thread_of(connection: ConnectionId, threads: usize) -> usize {
+    connection.0 as usize % threads
+}
+
+/// A newly accepted connection that has been handed to the thread that will serve it.
+struct Accepted {
+    connection: ConnectionId,
+    limits: ClientLimits,
+    queue: Rc<RequestQueue<Arrival>>,
+    failures: Arc<HandshakeFailures>,
+}
+
+impl Accepted {
+    async fn welcome(&self, stream: std::net::TcpStream, tls: Option<Reloadable<ServerConfig>>) {
+        let Ok(stream) = TcpStream::from_std(stream) else { return };
+        let (Ok(peer), Ok(())) = (stream.peer_addr(), stream.set_nodelay(true)) else { return };
+        let channel = match tls {
+            None => Ok(Channel::plain(stream)),
+            Some(tls) => Channel::accept_client(stream, tls.current()).await,
+        };
+        match channel {
+            Ok(channel) => self.attend(channel, peer).await,
+            Err(reason) => self.failures.tell(peer, &reason),
+        }
+    }
+
+    async fn attend(&self, channel: Channel, peer: SocketAddr) {
+        let Ok(secret) = secret() else { return };
+        let certificate = channel.peer_certificate().and_then(|shown| subject(&shown));
+        let connection = self.connection;
+        let channel = Rc::new(channel);
+        let outbox = Outbox::start(channel.clone(), self.limits.backlog_bytes_max);
+        let tap = Rc::new(Tap::default());
+        let client = Client { outbox: outbox.clone(), tap: tap.clone() };
+        self.queue.push(Arrival::Connected { connection, client });
+        let (peer, port) = (peer.ip(), peer.port());
+        let opened = ClientRequest::Opened { connection, peer, port, secret, certificate };
+        self.queue.push(Arrival::Request(opened));
+        let reader = Reader { channel: &channel, connection, tap: &tap, queue: &self.queue };
+        let end = tokio::select! {
+            end = reader.read(self.limits.packet_bytes_max) => end,
+            () = outbox.ended() => End::Broken,
+        };
+        if end == End::HalfClosed {
+            // Keep the connection open, because a client that half-closes still expects its
+            // responses.
+            self.queue.push(Arrival::Request(ClientRequest::HalfClosed { connection }));
+            outbox.ended().await;
+        }
+        self.queue.push(Arrival::Request(ClientRequest::Closed { connection }));
+    }
+}
+
+/// Returns 16 random bytes from the operating system.
+fn secret() -> Result<[u8; 16], getrandom::Error> {
+    let mut secret = [0; 16];
+    getrandom::fill(&mut secret)?;
+    Ok(secret)
+}
+
+/// The reason that reading stopped.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum End {
+    /// The socket reached EOF. The client may still be reading, because a half-close looks the same
+    /// as a full close to the receiver.
+    HalfClosed,
+    /// The connection failed, or the client sent a malformed packet.
+    Broken,
+}
+
+/// The read side of a connection.
+struct Reader<'a> {
+    channel: &'a Channel,
+    connection: ConnectionId,
+    tap: &'a Tap,
+    queue: &'a RequestQueue<Arrival>,
+}
+
+impl Reader<'_> {
+    /// Reads packets until EOF, an error or a malformed packet.
+    async fn read(&self, packet_bytes_max: usize) -> End {
+        let mut framer = Framer::new(packet_bytes_max);
+        let mut buffer = BytesMut::new();
+        // Check for buffered data, because the first request may have arrived together with the end
+        // of the TLS handshake.
+        let mut more = self.channel.may_hold_more();
+        loop {
+            // Apply backpressure by not reading while the service has paused this client.
+            while self.tap.closed.get() {
+                self.tap.changed.notified().await;
+            }
+            if more {
+                tokio::task::coop::consume_budget().await;
+            } else if self.channel.readable().await.is_err() {
+                return End::Broken;
+            }
+            buffer.reserve(READ_BYTES);
+            match self.channel.try_read(&mut buffer) {
+                Ok(0) => return End::HalfClosed,
+                Ok(_) => more = self.channel.may_hold_more(),
+                Err(error) if error.kind() == ErrorKind::WouldBlock => {
+                    more = false;
+                    // Free the buffer when it is empty, so that idle connections do not hold on to
+                    // memory.
+                    if buffer.is_empty() {
+                        buffer = BytesMut::new();
+                    }
+                    continue;
+                }
+                // Treat this as a normal EOF, because many TLS clients close without sending
+                // close_notify.
+                Err(error) if error.kind() == ErrorKind::UnexpectedEof => return End::HalfClosed,
+                Err(_) => return End::Broken,
+            }
+            if !self.take_packets(&mut framer, &mut buffer) {
+                return End::Broken;
+            }
+        }
+    }
+
+    /// Forwards all complete packets. Returns false if one is malformed.
+    fn take_packets(&self, framer: &mut Framer, buffer: &mut BytesMut) -> bool {
+        let connection = self.connection;
+        loop {
+            let request = match framer.next(buffer) {
+                Ok(Some(Frame::Packet(packet))) => ClientRequest::Packet { connection, packet },
+                Ok(Some(Frame::FourLetterWord(word))) => {
+                    ClientRequest::FourLetterWord { connection, word, by_administrator: false }
+                }
+                Ok(None) => return true,
+                Err(reason) => {
+                    tracing::info!(connection = connection.0, %reason, "closing a client connection after an invalid packet");
+                    return false;
+                }
+            };
+            self.queue.push(Arrival::Request(request));
+        }
+    }
+}

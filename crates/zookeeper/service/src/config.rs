@@ -1,0 +1,192 @@
+//! The `[zookeeper]` table of the configuration.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::path::Path;
+use std::time::Duration;
+
+use quorate_contracts::NodeId;
+use quorate_runtime::catalog::Catalog;
+use quorate_runtime::config::units::{self, KIB, Setting, bytes, ms};
+use quorate_runtime::config::{ConfigError, NodeConfig};
+use quorate_runtime::error::ServeError;
+use quorate_runtime::groups::first_request;
+use quorate_runtime::tls::ClientTls;
+use quorate_zk::server::{OpenWords, ServerConfig};
+use quorate_zk::wire::framing::PACKET_BYTES_MAX;
+use serde::{Deserialize, Serialize};
+
+use super::conf::conf;
+use super::front::ensemble;
+use crate::{PORT, TLS_PORT};
+
+/// Settings, limits and credentials of the ZooKeeper service.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Config {
+    /// The shortest session timeout that the server grants.
+    pub session_timeout_min_ms: u32,
+    /// The longest session timeout that the server grants.
+    pub session_timeout_max_ms: u32,
+    /// The superuser's digest, in the form `user:base64(sha1(user:password))`. Unset by default.
+    pub super_digest: Option<String>,
+    /// The SASL DIGEST-MD5 passwords, keyed by user name. Empty by default.
+    pub sasl_passwords: BTreeMap<String, String>,
+    /// The SASL user name of the superuser. Unset by default.
+    pub sasl_super_user: Option<String>,
+    /// The subject of the superuser's certificate. Unset by default.
+    pub x509_super_user: Option<String>,
+    /// The allowed four-letter words, or `*` for all. The default is all except `wchc` and `wchp`.
+    pub four_letter_words: Vec<String>,
+    /// The maximum number of connections from one address; 0 means no limit.
+    pub connections_per_address_max: usize,
+    /// The maximum total number of connections; 0 means no limit. At the limit, new connections
+    /// wait.
+    pub connections_max: usize,
+    /// TLS settings for the members' `zookeeper_tls` addresses.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tls: Option<ClientTls>,
+    /// Whether clients may change the membership with ZooKeeper's `reconfig` (`reconfigEnabled`).
+    pub reconfig_enabled: bool,
+    /// Whether all reads are linearizable. If so, each read checks with the leader first.
+    pub linearizable_reads: bool,
+    /// Whether read-only clients are served from local state while there is no quorum.
+    pub read_only_mode: bool,
+    /// How often the leader checks for empty containers and expired TTL znodes.
+    pub container_check_ms: u64,
+    /// The largest packet accepted from a client (ZooKeeper's `jute.maxbuffer`).
+    pub packet_bytes_max: usize,
+    /// The maximum size of a response that lists znodes, or 0 for no limit. A request is refused if
+    /// its response would be larger.
+    pub listing_bytes_max: usize,
+    /// The maximum amount of unsent output per client. A client that exceeds this limit is
+    /// disconnected.
+    pub client_backlog_bytes_max: usize,
+}
+
+/// Maps each top-level configuration alias to the corresponding key in this table.
+pub(super) const ALIASES: [(&str, &str); 17] = [
+    ("session_timeout_min_ms", "session_timeout_min_ms"),
+    ("session_timeout_max_ms", "session_timeout_max_ms"),
+    ("super_digest", "super_digest"),
+    ("sasl_passwords", "sasl_passwords"),
+    ("sasl_super_user", "sasl_super_user"),
+    ("x509_super_user", "x509_super_user"),
+    ("four_letter_words", "four_letter_words"),
+    ("connections_per_address_max", "connections_per_address_max"),
+    ("connections_max", "connections_max"),
+    ("client_tls", "tls"),
+    ("reconfig_enabled", "reconfig_enabled"),
+    ("linearizable_reads", "linearizable_reads"),
+    ("read_only_mode", "read_only_mode"),
+    ("container_check_ms", "container_check_ms"),
+    ("packet_bytes_max", "packet_bytes_max"),
+    ("listing_bytes_max", "listing_bytes_max"),
+    ("client_backlog_bytes_max", "client_backlog_bytes_max"),
+];
+
+impl Default for Config {
+    fn default() -> Self {
+        Self {
+            session_timeout_min_ms: 4_000,
+            session_timeout_max_ms: 40_000,
+            super_digest: None,
+            sasl_passwords: BTreeMap::new(),
+            sasl_super_user: None,
+            x509_super_user: None,
+            four_letter_words: OpenWords::default().names(),
+            connections_per_address_max: 0,
+            connections_max: 0,
+            tls: None,
+            reconfig_enabled: false,
+            linearizable_reads: false,
+            read_only_mode: false,
+            container_check_ms: 60_000,
+            packet_bytes_max: PACKET_BYTES_MAX,
+            listing_bytes_max: PACKET_BYTES_MAX,
+            client_backlog_bytes_max: 16 << 20,
+        }
+    }
+}
+
+impl Config {
+    /// Validates the values.
+    pub(super) fn check(&self, node: &NodeConfig) -> Result<(), ConfigError> {
+        units::check(self.sizes())?;
+        let own = node.own_address();
+        let listens = own.is_some_and(|own| own.port(TLS_PORT).is_some());
+        let serves = own.is_some_and(|own| own.port(PORT).or(own.port(TLS_PORT)).is_some());
+        let wrong = if self.tls.is_some() != listens {
+            "set both `[zookeeper.tls]` and this member's `zookeeper_tls`, or neither"
+        } else if !serves {
+            "this member's entry in `members` needs `zookeeper`, `zookeeper_tls` or both"
+        } else if self.session_timeout_min_ms > self.session_timeout_max_ms {
+            "`session_timeout_min_ms` is above `session_timeout_max_ms`"
+        } else {
+            return self.open_words().map(drop);
+        };
+        Err(ConfigError::Invalid(wrong.to_owned()))
+    }
+
+    fn sizes(&self) -> [Setting; 5] {
+        let (packet, listing) = (self.packet_bytes_max as u64, self.listing_bytes_max as u64);
+        let backlog = self.client_backlog_bytes_max as u64;
+        [
+            ms("session_timeout_max_ms", self.session_timeout_max_ms.into(), 1_000),
+            ms("container_check_ms", self.container_check_ms, 10),
+            bytes("packet_bytes_max", packet, KIB),
+            bytes("listing_bytes_max", listing, KIB).or_zero(),
+            bytes("client_backlog_bytes_max", backlog, 4 * KIB),
+        ]
+    }
+
+    /// Resolves relative paths against the directory of the configuration file.
+    pub(super) fn resolve(&mut self, directory: &Path) {
+        self.tls.iter_mut().for_each(|tls| tls.resolve(directory));
+    }
+
+    /// The allowed four-letter words.
+    pub fn open_words(&self) -> Result<OpenWords, ConfigError> {
+        let words = self.four_letter_words.iter().map(String::as_str);
+        OpenWords::named(words).map_err(|word| {
+            let what = format!("`four_letter_words`: unknown word `{word}`; `*` allows all words");
+            ConfigError::Invalid(what)
+        })
+    }
+
+    /// Builds the `quorate_zk` server configuration for this node.
+    pub(super) fn server(
+        &self,
+        node: &NodeConfig,
+        catalog: Catalog,
+    ) -> Result<ServerConfig, ServeError> {
+        let mut server = ServerConfig::new(NodeId(node.node), first_request()?);
+        server.session_timeout_min_ms = self.session_timeout_min_ms;
+        server.session_timeout_max_ms = self.session_timeout_max_ms;
+        server.super_digest.clone_from(&self.super_digest);
+        server.sasl_passwords.clone_from(&self.sasl_passwords);
+        server.sasl_super_user.clone_from(&self.sasl_super_user);
+        server.x509_super_user.clone_from(&self.x509_super_user);
+        server.open_words = self.open_words()?;
+        let base = catalog.roster(&node.members);
+        server.servers = ensemble(&base);
+        // Some clients connect only to the addresses in `/zookeeper/config`. To avoid giving them
+        // unusable addresses, leave that znode empty if the server is standalone, or if any
+        // member's client address is missing or a wildcard.
+        let is_reachable = |address: SocketAddr| !address.ip().is_unspecified();
+        let reachable =
+            node.members.iter().all(|member| member.port(PORT).is_some_and(is_reachable));
+        if reachable && base.members.len() > 1 {
+            server.ensemble.clone_from(&server.servers);
+        }
+        server.reconfig_enabled = self.reconfig_enabled;
+        server.linearizable_reads = self.linearizable_reads;
+        server.read_only_mode = self.read_only_mode;
+        server.reap_interval = Duration::from_millis(self.container_check_ms);
+        server.connections_per_address_max = self.connections_per_address_max;
+        server.unread_bytes_max = self.client_backlog_bytes_max;
+        server.listing_bytes_max = self.listing_bytes_max;
+        server.conf = conf(node, self);
+        Ok(server)
+    }
+}

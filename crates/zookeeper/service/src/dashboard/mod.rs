@@ -1,0 +1,95 @@
+//! The dashboard's Znodes page and its routes.
+//!
+//! | path | response |
+//! | --- | --- |
+//! | `/dashboard/znodes/PATH` | JSON: a znode and its children |
+//! | `/dashboard/watches/znodes/PATH` | JSON: the watches on it, by node |
+
+mod edits;
+mod znodes;
+
+use axum::Router;
+use axum::extract::{Path, State};
+use axum::response::Response;
+use axum::routing::get;
+use quorate_admin::{Dashboard, Page, Unavailable};
+use quorate_contracts::{GroupId, WireReader, WireWriter};
+use quorate_runtime::query::{Query, Watched};
+use quorate_zk::server::Server;
+use quorate_zk::tree::Tree;
+use serde_json::Value;
+
+pub(super) use edits::Visitor;
+
+/// The dashboard's Znodes page.
+pub(super) const PAGE: Page = Page {
+    name: "znodes",
+    title: "Znodes",
+    html: include_str!("znodes.html"),
+    script: include_str!("znodes.js"),
+};
+
+/// The routes that supply the page's data.
+pub(super) fn routes() -> Router<Dashboard> {
+    Router::new()
+        .route("/dashboard/znodes/", get(give_znode))
+        .route("/dashboard/znodes/{*path}", get(give_znode))
+        .route("/dashboard/watches/znodes/", get(give_watches))
+        .route("/dashboard/watches/znodes/{*path}", get(give_watches))
+}
+
+/// A query for the znode at this path.
+struct ZnodeAt(String);
+
+async fn give_znode(
+    State(dashboard): State<Dashboard>,
+    below: Option<Path<String>>,
+) -> Result<Response, Unavailable> {
+    let group = (GroupId::COORDINATION, "znode");
+    dashboard.show_data(group, Query::own(ZnodeAt(path(below)))).await
+}
+
+async fn give_watches(
+    State(dashboard): State<Dashboard>,
+    below: Option<Path<String>>,
+) -> Result<Response, Unavailable> {
+    dashboard.show_watches(watched(&path(below))).await
+}
+
+/// Builds a znode path from the remainder of the URL. `None` refers to the root znode.
+fn path(below: Option<Path<String>>) -> String {
+    format!("/{}", below.map_or(String::new(), |Path(below)| below))
+}
+
+/// Builds a query for the watches on the znode at this path.
+fn watched(path: &str) -> Watched {
+    let mut what = WireWriter::default();
+    what.bytes(path.as_bytes());
+    Watched { group: GroupId::COORDINATION, what: what.finish() }
+}
+
+/// Answers a dashboard query. Returns `None` if nothing matches.
+pub(super) fn show(look: &Query, tree: &Tree, server: &Server) -> Option<Value> {
+    match look {
+        Query::Clients => Some(znodes::clients(tree, server)),
+        Query::Watches(what) => {
+            let path = WireReader::new(what).str().ok()?;
+            Some(znodes::watches(path, tree, server))
+        }
+        Query::Own(own) => znodes::znode(&own.downcast_ref::<ZnodeAt>()?.0, tree),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use quorate_contracts::WireFormat;
+
+    use super::*;
+
+    /// The encoding must stay compatible with members that run other versions.
+    #[test]
+    fn the_watch_query_encoding_is_stable() {
+        assert_eq!(watched("/app").to_bytes(), Bytes::from_static(b"\x01\0\0\0\x04/app"));
+    }
+}

@@ -1,0 +1,164 @@
+//! Dashboard views of znodes, sessions and clients. Znodes are read as `world:anyone`, because users of the admin port
+//! have no ZooKeeper identity.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use quorate_runtime::query::LISTED_MAX;
+use quorate_zk::command::{AclEntry, SessionId, Stat};
+use quorate_zk::server::{ClientView, Server, WatchView};
+use quorate_zk::tree::{Tree, Znode, anyone};
+use serde_json::{Value, json};
+
+/// The maximum number of watches that each member lists for a znode.
+const WATCHES_MAX: usize = 100;
+/// Displayed znode data is truncated to this many bytes.
+const DATA_BYTES_MAX: usize = 64 << 10;
+
+/// A znode and its children, or `None` if it does not exist.
+pub(super) fn znode(path: &str, tree: &Tree) -> Option<Value> {
+    let znode = tree.znode(path)?;
+    let Ok(readable) = tree.readable(path, &[anyone()]) else {
+        return Some(json!({ "path": path, "hidden": true }));
+    };
+    let data = readable.data();
+    let shown = data.map(|data| BASE64.encode(&data[..data.len().min(DATA_BYTES_MAX)]));
+    let acl = readable.acl_for(&[anyone()]).unwrap_or_default();
+    Some(json!({
+        "path": path,
+        "data": shown,
+        "data_bytes": data.map_or(0, <[u8]>::len),
+        "stat": stat(&znode.stat()),
+        "holder": holder(&znode, tree),
+        "acl": acl.iter().map(acl_entry).collect::<Vec<_>>(),
+        "children": children(path, &readable, tree),
+        "descendants": readable.descendants(),
+    }))
+}
+
+/// Returns the `LISTED_MAX` most recently created children, sorted by name.
+fn children(path: &str, znode: &Znode<'_>, tree: &Tree) -> Vec<Value> {
+    let mut names: Vec<&str> = znode.children().take(LISTED_MAX).collect();
+    names.sort_unstable();
+    let base = if path == "/" { "" } else { path };
+    let child = |name: &&str| {
+        let stat = tree.znode(&format!("{base}/{name}")).map(|child| child.stat());
+        let (children, ephemeral) =
+            stat.map_or((0, false), |stat| (stat.num_children, stat.ephemeral_owner > 0));
+        json!({ "name": name, "children": children, "ephemeral": ephemeral })
+    };
+    names.iter().map(child).collect()
+}
+
+/// For an ephemeral znode, returns the server to which the owning session is attached.
+fn holder(znode: &Znode<'_>, tree: &Tree) -> Option<Value> {
+    let id = SessionId(znode.stat().ephemeral_owner);
+    let session = tree.session(id)?;
+    Some(json!({ "session": hex(id.0), "server": session.server.0 }))
+}
+
+fn stat(stat: &Stat) -> Value {
+    json!({
+        "czxid": hex(stat.czxid.0), "mzxid": hex(stat.mzxid.0), "pzxid": hex(stat.pzxid.0),
+        "ctime": stat.ctime, "mtime": stat.mtime, "version": stat.version,
+        "cversion": stat.cversion, "aversion": stat.aversion,
+        "ephemeral_owner": hex(stat.ephemeral_owner), "data_length": stat.data_length,
+        "num_children": stat.num_children,
+    })
+}
+
+fn acl_entry(entry: &AclEntry) -> Value {
+    let letters = ["r", "w", "c", "d", "a"];
+    let perms: String =
+        (0..5).filter(|bit| entry.perms & 1 << bit != 0).map(|bit| letters[bit]).collect();
+    json!({ "perms": perms, "scheme": entry.identity.scheme, "id": entry.identity.id })
+}
+
+/// Lists the cluster's sessions and the clients that are connected to this node.
+pub(super) fn clients(tree: &Tree, server: &Server) -> Value {
+    let sessions = tree.sessions().take(LISTED_MAX).map(|(id, session)| {
+        json!({
+            "session": hex(id.0), "server": session.server.0, "timeout_ms": session.timeout_ms,
+            "ephemerals": session.ephemerals(),
+        })
+    });
+    json!({
+        "sessions": sessions.collect::<Vec<_>>(),
+        "sessions_total": tree.sessions().len(),
+        "clients": server.clients_view().take(LISTED_MAX).map(client).collect::<Vec<_>>(),
+        "clients_total": server.connections(),
+    })
+}
+
+fn client(client: ClientView) -> Value {
+    json!({
+        "service": "zookeeper", "peer": client.peer.to_string(), "port": client.port,
+        "session": client.session.map(|session| hex(session.0)),
+        "timeout_ms": client.timeout_ms, "idle_ms": client.idle.as_millis() as u64,
+        "outstanding": client.outstanding, "received": client.received, "sent": client.sent,
+        "watches": client.watches, "last": client.last_operation,
+        "mean_ms": client.mean_latency_ms,
+    })
+}
+
+/// Lists this node's watches on a znode, unless the viewer cannot read the znode. The watches are
+/// also hidden if the znode is not found, because it may exist with a restrictive ACL that this
+/// node has not yet seen.
+pub(super) fn watches(path: &str, tree: &Tree, server: &Server) -> Value {
+    if tree.readable(path, &[anyone()]).is_err() {
+        return json!({ "hidden": true });
+    }
+    let watches: Vec<Value> = server.watches_at(path).take(WATCHES_MAX).map(watch).collect();
+    json!({ "watches": watches, "total": server.watches_at(path).count() })
+}
+
+fn watch(watch: WatchView) -> Value {
+    json!({ "kind": watch.kind, "session": watch.session.map(|session| hex(session.0)) })
+}
+
+/// Formats an id as a hexadecimal string, as ZooKeeper's tools do. A string is needed because a
+/// 64-bit number would lose precision in JavaScript.
+fn hex(id: i64) -> String {
+    format!("0x{id:x}")
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_contracts::{LogIndex, NodeId, RequestId, StateMachine, WireWriter};
+    use quorate_zk::command::{Attachment, Body, Command, CreateMode, Identity, Op};
+    use quorate_zk::server::ServerConfig;
+    use quorate_zk::tree::perms;
+
+    use super::*;
+
+    /// A tree in which anyone can read `/open` and only bob can read `/closed`.
+    fn tree() -> Tree {
+        let mut tree = Tree::new();
+        let mut apply = |at: u64, body: Body<'_>| {
+            let mut command = WireWriter::default();
+            Command { unix_ms: 1_000, body }.encode(&mut command);
+            tree.apply(LogIndex(at), &command.finish(), &mut Vec::new());
+        };
+        let (server, nonce, password) = (NodeId(1), RequestId(1), [1; 16]);
+        apply(1, Body::CreateSession { server, nonce, password, timeout_ms: 4_000 });
+        let bob = Identity { scheme: "digest".to_string(), id: "bob:x".to_string() };
+        for (sequence, path, identity) in [(1, "/open", anyone()), (2, "/closed", bob)] {
+            let acl = vec![AclEntry { perms: perms::ALL, identity }];
+            let op = Op::Create { path, data: None, acl, mode: CreateMode::Persistent };
+            let (session, attachment) = (SessionId(1 << 56 | 1), Attachment(1));
+            let identities = Vec::new();
+            apply(sequence + 1, Body::Write { session, attachment, sequence, identities, op });
+        }
+        tree
+    }
+
+    /// No member reveals the watches on a znode that the viewer cannot read.
+    #[test]
+    fn watches_are_hidden_with_their_znode() {
+        let (tree, server) = (tree(), Server::new(ServerConfig::new(NodeId(1), RequestId(1))));
+        let told = |path| watches(path, &tree, &server);
+        assert!(tree.znode("/closed").is_some());
+        assert_eq!(told("/open"), json!({ "watches": [], "total": 0 }));
+        assert_eq!(told("/closed"), json!({ "hidden": true }));
+        assert_eq!(told("/not/there"), json!({ "hidden": true }));
+    }
+}

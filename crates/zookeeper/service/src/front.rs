@@ -1,0 +1,338 @@
+//! The front end of the coordination group. It passes requests to `quorate_zk` and routes the
+//! replies back to the client connections.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_contracts::{DiskSpace, NodeId, RequestId};
+use quorate_node::ClientAdapter;
+use quorate_raft::Replica;
+use quorate_roster::{Change, Edit, List, Member, NotChanged, Roster, RosterVersion};
+use quorate_runtime::disk::DiskGauge;
+use quorate_runtime::event_loop::RequestQueue;
+use quorate_runtime::groups::Inspect;
+use quorate_runtime::membership::{Goal, MembershipHandle};
+use quorate_runtime::query::PendingQuery;
+use quorate_runtime::status::{GroupStatus, NodeStatus};
+use quorate_zk::command::ErrorCode;
+use quorate_zk::ensemble::{EnsembleEdit, Reconfiguration, ServerLine, config_text};
+use quorate_zk::server::{ClientReply, ClientRequest, ConnectionId, HostFacts, Server};
+use tokio::sync::{Notify, mpsc};
+
+use super::clients::{Answer, Arrival, thread_of};
+use super::relay::Replies;
+use super::sockets::Sockets;
+use super::status::Status;
+use super::{admin, dashboard};
+
+/// Receives the output of an in-process connection, which has no socket.
+enum Listener {
+    Question(Answer),
+    Visitor(mpsc::UnboundedSender<Bytes>),
+}
+
+/// The first connection id for admin commands.
+const QUESTIONS_FROM: u64 = 1 << 63;
+
+/// The front end of the coordination group.
+pub(super) struct ZooKeeperFront {
+    queue: RequestQueue<Arrival>,
+    /// Notified when the node can accept clients.
+    serving: Rc<Notify>,
+    membership: MembershipHandle,
+    sockets: Sockets,
+    /// The reply queue of each connection thread.
+    threads: Vec<Replies>,
+    listeners: BTreeMap<ConnectionId, Listener>,
+    next_question: u64,
+    disk: DiskGauge,
+}
+
+impl ZooKeeperFront {
+    pub(crate) fn new(
+        queue: RequestQueue<Arrival>,
+        serving: Rc<Notify>,
+        membership: MembershipHandle,
+        disk: DiskGauge,
+        threads: Vec<Replies>,
+    ) -> Self {
+        Self {
+            queue,
+            serving,
+            membership,
+            sockets: Sockets::default(),
+            threads,
+            listeners: BTreeMap::new(),
+            next_question: QUESTIONS_FROM,
+            disk,
+        }
+    }
+
+    /// Updates the connection tables, and returns the request that must be passed to the service.
+    fn admit(&mut self, arrival: Arrival) -> Option<ClientRequest> {
+        match arrival {
+            Arrival::Connected { connection, client } => {
+                self.sockets.insert(connection, client);
+                None
+            }
+            Arrival::Request(request) => {
+                if let ClientRequest::Closed { connection } = &request {
+                    self.sockets.close(*connection);
+                    self.listeners.remove(connection);
+                }
+                Some(request)
+            }
+            Arrival::Barrier { answer } => {
+                Some(ClientRequest::Barrier { connection: self.open_admin_connection(answer) })
+            }
+            Arrival::Command { name, answer } => {
+                let connection = self.open_admin_connection(answer);
+                Some(ClientRequest::AdminCommand { connection, name })
+            }
+            Arrival::Word { word, answer } => {
+                let connection = self.open_admin_connection(answer);
+                Some(ClientRequest::FourLetterWord { connection, word, by_administrator: true })
+            }
+            Arrival::Visit { connection, told } => {
+                self.listeners.insert(connection, Listener::Visitor(told));
+                None
+            }
+        }
+    }
+
+    /// Opens an in-process connection to run one admin command. The command's output is passed to
+    /// `answer`.
+    fn open_admin_connection(&mut self, answer: Answer) -> ConnectionId {
+        let connection = ConnectionId(self.next_question);
+        self.next_question += 1;
+        self.listeners.insert(connection, Listener::Question(answer));
+        connection
+    }
+
+    /// Delivers a reply to an in-process connection.
+    fn tell_listener(&mut self, connection: ConnectionId, reply: ClientReply) {
+        match reply {
+            ClientReply::Write { bytes, .. } => match self.listeners.remove(&connection) {
+                Some(Listener::Question(answer)) => {
+                    answer(String::from_utf8_lossy(&bytes).into_owned())
+                }
+                Some(Listener::Visitor(told)) if told.send(bytes).is_ok() => {
+                    self.listeners.insert(connection, Listener::Visitor(told));
+                }
+                Some(Listener::Visitor(_)) | None => {}
+            },
+            ClientReply::Close { .. } => drop(self.listeners.remove(&connection)),
+            _ => {}
+        }
+    }
+
+    /// Asks the node to change the member list, and reports the outcome to the service.
+    fn reconfigure(&self, id: RequestId, wanted: Reconfiguration) {
+        let (queue, membership) = (self.queue.clone(), self.membership.clone());
+        tokio::task::spawn_local(async move {
+            let changed = membership.change(change(wanted), Goal::InForce).await;
+            let outcome = changed.map(|roster| roster.version.0 as i64).map_err(error_code);
+            queue.push(Arrival::Request(ClientRequest::Reconfigured { id, outcome }));
+        });
+    }
+}
+
+impl ClientAdapter<Server> for ZooKeeperFront {
+    fn requests(&mut self, requests: &mut Vec<ClientRequest>) {
+        let mut arrivals = self.queue.take();
+        requests.extend(arrivals.drain(..).filter_map(|arrival| self.admit(arrival)));
+        self.queue.give_back(arrivals);
+    }
+
+    fn reply(&mut self, reply: ClientReply) {
+        let connection = match reply {
+            ClientReply::Reconfigure { id, wanted } => return self.reconfigure(id, wanted),
+            ClientReply::Write { connection, .. }
+            | ClientReply::TellWhenOut { connection }
+            | ClientReply::Close { connection }
+            | ClientReply::Pause { connection }
+            | ClientReply::Resume { connection } => connection,
+        };
+        if self.listeners.contains_key(&connection) {
+            self.tell_listener(connection, reply);
+        } else if !self.threads.is_empty() {
+            let thread = thread_of(connection, self.threads.len());
+            self.threads[thread].push(connection, reply);
+        } else {
+            self.sockets.carry_out(connection, reply, &self.queue);
+        }
+    }
+
+    fn flush(&mut self) {
+        self.sockets.flush();
+        self.threads.iter_mut().for_each(Replies::flush);
+    }
+
+    fn open(&mut self) {
+        self.queue.push(Arrival::Request(ClientRequest::Serving));
+        self.serving.notify_one();
+    }
+
+    fn members(&mut self, roster: &Roster) {
+        let config = ensemble(roster);
+        self.queue.push(Arrival::Request(ClientRequest::Ensemble { config }));
+    }
+
+    fn facts(&self, replica: &Replica<Server>, uptime: Duration) -> Option<ClientRequest> {
+        let voters = replica.raft().membership().voters.len();
+        let room = replica.raft().room();
+        Some(ClientRequest::HostFacts(Box::new(host_facts(uptime, voters, room, &self.disk))))
+    }
+
+    fn drain(&mut self) {
+        self.sockets.drain();
+    }
+
+    fn is_busy(&self, replica: &Replica<Server>) -> bool {
+        replica.service().outstanding() > 0 || self.sockets.has_pending_output()
+    }
+}
+
+impl Inspect<Server> for ZooKeeperFront {
+    fn report(&self, replica: &Replica<Server>, status: &mut NodeStatus) {
+        status.services.set(Status::new(replica));
+        status.groups.push(GroupStatus::new("coordination", &replica.status()));
+    }
+
+    fn look(&mut self, replica: &Replica<Server>, pending: PendingQuery) {
+        if let Some(name) = admin::command_of(&pending.look) {
+            let answer = Box::new(|text: String| pending.answer(Some(text.into())));
+            self.queue.push(Arrival::Command { name, answer });
+            return;
+        }
+        let shown = dashboard::show(&pending.look, replica.machine(), replica.service());
+        pending.answer(shown);
+    }
+}
+
+/// The roster key under which a member publishes its ZooKeeper server line.
+pub(crate) const PUBLISHED: &str = "zookeeper";
+
+/// The content of `/zookeeper/config`. A member without a published server line is listed without a client port.
+pub(crate) fn ensemble(roster: &Roster) -> String {
+    let line = |(id, member): (&NodeId, &Member)| {
+        let published = member.published.get(PUBLISHED).map(|text| in_its_role(*id, member, text));
+        let role = if member.votes { "participant" } else { "observer" };
+        let bare = || {
+            let election = election_port(&member.address);
+            format!("{}:{election}:{role}", member.address)
+        };
+        (id.0, published.unwrap_or_else(bare))
+    };
+    let lines: Vec<(u64, String)> = roster.members.iter().map(line).collect();
+    config_text(lines.iter().map(|(id, value)| (*id, &**value)), roster.version.0)
+}
+
+/// Rewrites a published server line with the member's current role.
+fn in_its_role(id: NodeId, member: &Member, text: &str) -> String {
+    match ServerLine::parse(&format!("server.{}={text}", id.0)) {
+        Some(line) => ServerLine { observer: !member.votes, ..line }.value(),
+        None => text.to_string(),
+    }
+}
+
+/// Returns a placeholder election port, on which nothing listens. Quorate members need only one
+/// port, but Java clients reject a server line whose two ports are equal. That would make Curator
+/// ignore ensemble changes.
+pub(crate) fn election_port(member: &str) -> u16 {
+    let port = member.rsplit(':').next().and_then(|port| port.parse::<u16>().ok());
+    port.map_or(0, |port| port.checked_add(1).unwrap_or(port - 1))
+}
+
+/// Converts a ZooKeeper reconfig request into a roster change.
+fn change(wanted: Reconfiguration) -> Change {
+    let edit = match wanted.edit {
+        EnsembleEdit::Replace(lines) => Edit::Replace(list(lines)),
+        EnsembleEdit::Merge { joining, leaving } => Edit::Merge {
+            joining: list(joining),
+            leaving: leaving.into_iter().map(NodeId).collect(),
+        },
+    };
+    let from = wanted.from_version.map(|version| RosterVersion(version as u64));
+    Change { from, edit }
+}
+
+fn list(lines: Vec<ServerLine>) -> List {
+    let member = |line: ServerLine| {
+        let published = BTreeMap::from([(PUBLISHED.to_string(), line.value())]);
+        let address = format!("{}:{}", line.host, line.port);
+        (NodeId(line.id), Member { votes: !line.observer, address, published })
+    };
+    lines.into_iter().map(member).collect()
+}
+
+fn error_code(reason: NotChanged) -> ErrorCode {
+    match reason {
+        NotChanged::OtherVersion => ErrorCode::BadVersion,
+        NotChanged::InvalidMembership | NotChanged::NoAddress | NotChanged::StillNeeded(_) => {
+            ErrorCode::BadArguments
+        }
+        NotChanged::NoQuorum => ErrorCode::NewConfigNoQuorum,
+        NotChanged::InProgress => ErrorCode::ReconfigInProgress,
+        NotChanged::Unknown => ErrorCode::OperationTimeout,
+    }
+}
+
+fn host_facts(uptime: Duration, voters: usize, room: DiskSpace, disk: &DiskGauge) -> HostFacts {
+    let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
+    let environment = [
+        ("host.name", rustix::system::uname().nodename().to_string_lossy().into_owned()),
+        ("os.name", rustix::system::uname().sysname().to_string_lossy().into_owned()),
+        ("os.version", rustix::system::uname().release().to_string_lossy().into_owned()),
+        ("os.arch", std::env::consts::ARCH.to_string()),
+    ];
+    HostFacts {
+        uptime_ms: uptime.as_millis() as u64,
+        open_files: quorate_runtime::os::open_files::count(),
+        open_files_max: limit.unwrap_or(u64::MAX),
+        environment: environment.map(|(key, value)| (key.to_string(), value)).into(),
+        voters,
+        room,
+        log_bytes: disk.files(".log").bytes,
+        snapshot_bytes: disk.files(".snap").bytes,
+        fsyncs: disk.syncs(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// ZK-17: Java's QuorumServer requires two different ports.
+    #[test]
+    fn the_two_ports_of_a_server_line_differ() {
+        let ports = ["10.0.0.1:7400", "[fd00::2]:65535"].map(election_port);
+        assert_eq!(ports, [7401, 65534]);
+    }
+
+    /// ZK-18: a promoted observer is listed as a participant.
+    #[test]
+    fn a_server_line_shows_the_members_current_role() {
+        let line = ServerLine::parse("server.4=h4:1:2:observer;c4:3").expect("a valid server line");
+        let mut members = list(vec![line]);
+        members.entry(NodeId(4)).and_modify(|member| member.votes = true);
+        let text = ensemble(&Roster { version: RosterVersion(1), members });
+        assert_eq!(text, "server.4=h4:1:2:participant;c4:3\nversion=1");
+    }
+
+    /// ZK-18: clients read back the server lines that they wrote, with the roster's version.
+    #[test]
+    fn server_lines_are_published_as_configured() {
+        let lines = ["server.4=h4:1:2:observer;c4:3", "server.1=h1:1:2:participant;0.0.0.0:3"];
+        let lines = lines.map(|line| ServerLine::parse(line).expect("a valid server line"));
+        let mut members = list(lines.to_vec());
+        members.insert(NodeId(7), Member { address: "h7:7400".into(), ..Member::default() });
+        let roster = Roster { version: RosterVersion(0x2c), members };
+        let text = "server.1=h1:1:2:participant;0.0.0.0:3\nserver.4=h4:1:2:observer;c4:3\n\
+                    server.7=h7:7400:7401:observer\nversion=2c";
+        assert_eq!(ensemble(&roster), text);
+        assert_eq!(roster.observers(), [NodeId(4), NodeId(7)].into());
+    }
+}

@@ -1,0 +1,32 @@
+//! Serves the ZooKeeper protocol from the coordination group.
+//!
+//! | file | what it does |
+//! | --- | --- |
+//! | `service` | ports, startup and shutdown |
+//! | `config`, `zoo_cfg` | its table in the configuration; ZooKeeper's own configuration file |
+//! | `front` | passes requests to the group and routes its replies |
+//! | `clients` | client connections |
+//! | `sockets`, `relay` | writing replies to connections, also across threads |
+//! | `status`, `metrics` | `/status` and Prometheus metrics |
+//! | `admin`, `commands` | the commands of ZooKeeper's AdminServer |
+//! | `conf` | the configuration under ZooKeeper's key names |
+//! | `dashboard` | the Znodes page and the client list |
+//!
+//! `quorate_zk` implements the semantics of the requests.
+
+mod admin;
+mod clients;
+mod commands;
+mod conf;
+mod config;
+mod dashboard;
+mod front;
+mod metrics;
+mod relay;
+mod service;
+mod sockets;
+mod status;
+
+pub use config::Config;
+pub use service::{DESCRIPTOR, PORT, TLS_PORT, WEB};
+pub use status::Status;

@@ -1,0 +1,113 @@
+//! Forwards requests from a connection thread to the group's front end, and returns the replies.
+
+use std::cell::RefCell;
+use std::collections::VecDeque;
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::BytesMut;
+use quorate_runtime::event_loop::RequestQueue;
+use quorate_runtime::threads::Remote;
+use quorate_zk::server::{ClientReply, ClientRequest, ConnectionId};
+
+use super::clients::Arrival;
+use super::sockets::Sockets;
+
+/// Replies larger than this are forwarded without being copied.
+const COPIED_BYTES_MAX: usize = 4 << 10;
+const BUFFER_BYTES: usize = 32 << 10;
+
+/// A reply and its destination connection.
+type Addressed = (ConnectionId, ClientReply);
+
+/// A proxy for the group's front end that runs on a connection thread.
+pub(super) struct Relay {
+    pub(super) sockets: Rc<RefCell<Sockets>>,
+    pub(super) requests: RequestQueue<Arrival>,
+    /// The queue of replies. If several batches are waiting, they are sent with a single flush.
+    replies: RequestQueue<Addressed>,
+}
+
+impl Relay {
+    pub(super) fn new(front: Remote<RequestQueue<Arrival>>) -> Rc<Self> {
+        let sockets = Rc::new(RefCell::new(Sockets::default()));
+        let send = front.request_sender(|front, request| front.push(Arrival::Request(request)));
+        let shared = sockets.clone();
+        let requests = RequestQueue::with_handler(move |batch: VecDeque<Arrival>| {
+            let mut sockets = shared.borrow_mut();
+            send(batch.into_iter().filter_map(|arrival| admit(&mut sockets, arrival)).collect());
+        });
+        let (shared, queue) = (sockets.clone(), requests.clone());
+        let replies = RequestQueue::with_handler(move |batch| {
+            let mut sockets = shared.borrow_mut();
+            for (connection, reply) in batch {
+                sockets.carry_out(connection, reply, &queue);
+            }
+            sockets.flush();
+        });
+        Rc::new(Self { sockets, requests, replies })
+    }
+
+    /// Waits until all replies are sent. The caller is responsible for applying a timeout.
+    pub(super) async fn flush(self: Rc<Self>) {
+        tokio::task::yield_now().await;
+        while self.sockets.borrow().has_pending_output() {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    }
+}
+
+fn admit(sockets: &mut Sockets, arrival: Arrival) -> Option<ClientRequest> {
+    match arrival {
+        Arrival::Connected { connection, client } => {
+            sockets.insert(connection, client);
+            None
+        }
+        Arrival::Request(request) => {
+            if let ClientRequest::Closed { connection } = request {
+                sockets.close(connection);
+            }
+            Some(request)
+        }
+        _ => unreachable!("the admin port runs on the control thread"),
+    }
+}
+
+/// The control thread's end of a relay. It copies small replies into a shared buffer, because
+/// freeing many small allocations on a different thread is slow.
+pub(super) struct Replies {
+    queue: RequestQueue<Addressed>,
+    buffer: BytesMut,
+    /// The connection to which the buffered bytes will be sent.
+    buffered: ConnectionId,
+}
+
+impl Replies {
+    pub(super) fn new(relay: &Remote<Relay>) -> Self {
+        let queue = relay.clone().reply_queue(|relay, reply| relay.replies.push(reply));
+        Self { queue, buffer: BytesMut::with_capacity(BUFFER_BYTES), buffered: ConnectionId(0) }
+    }
+
+    pub(super) fn push(&mut self, connection: ConnectionId, reply: ClientReply) {
+        match reply {
+            ClientReply::Write { bytes, .. } if bytes.len() <= COPIED_BYTES_MAX => {
+                if connection != self.buffered || self.buffer.len() >= BUFFER_BYTES {
+                    self.flush();
+                    self.buffered = connection;
+                }
+                self.buffer.extend_from_slice(&bytes);
+            }
+            reply => {
+                self.flush();
+                self.queue.push((connection, reply));
+            }
+        }
+    }
+
+    pub(super) fn flush(&mut self) {
+        if !self.buffer.is_empty() {
+            let (connection, bytes) = (self.buffered, self.buffer.split().freeze());
+            self.queue.push((connection, ClientReply::Write { connection, bytes }));
+        }
+    }
+}

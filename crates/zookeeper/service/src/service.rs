@@ -1,0 +1,269 @@
+//! Integrates the ZooKeeper service into the node. This module opens the ports and handles startup
+//! and shutdown.
+
+use std::path::Path;
+use std::rc::Rc;
+use std::time::Duration;
+
+use quorate_admin::Web;
+use quorate_contracts::GroupId;
+use quorate_runtime::catalog::{Descriptor, MemberKey, ServiceGroup};
+use quorate_runtime::config::{ConfigError, MemberAddress, NodeConfig};
+use quorate_runtime::edits::{Author, EditResult};
+use quorate_runtime::error::ServeError;
+use quorate_runtime::event_loop::RequestQueue;
+use quorate_runtime::net::{listen, listen_unencrypted};
+use quorate_runtime::service::{
+    LocalFuture, NodeService, OpenContext, Running, Start, StartContext,
+};
+use quorate_runtime::status::{Metrics, NodeStatus};
+use quorate_runtime::threads::{ConnectionThread, Remote, ask_all};
+use quorate_runtime::tls::{ClientTls, Reloadable};
+use quorate_zk::server::Server;
+use quorate_zk::tree::Tree;
+use rustls::ServerConfig as TlsConfig;
+use serde_json::Value;
+use tokio::net::TcpListener;
+use tokio::sync::{Notify, oneshot};
+use tokio::task::JoinHandle;
+use tokio::time::timeout;
+
+use super::clients::{Arrival, ClientLimits, Reception};
+use super::dashboard::{self, Visitor};
+use super::front::{ZooKeeperFront, election_port};
+use super::relay::{Relay, Replies};
+use super::{admin, config, metrics};
+use crate::{Config, Status};
+
+/// The fixed facts about the service.
+pub const DESCRIPTOR: Descriptor = Descriptor {
+    aliases: &config::ALIASES,
+    secret_keys: &["sasl_passwords", "super_digest"],
+    member_keys: &[
+        MemberKey { name: PORT, is_port: true },
+        MemberKey { name: TLS_PORT, is_port: true },
+    ],
+    groups: &GROUPS,
+    published,
+    moved,
+    // Clients can change the membership with `reconfig`.
+    clients_edit_members: true,
+    ..Descriptor::new::<Status>("zookeeper")
+};
+
+/// What the service adds to the admin port.
+pub const WEB: Web = Web {
+    page: dashboard::PAGE,
+    dashboard_routes: dashboard::routes,
+    admin_routes: admin::routes,
+    admin_only_paths: &admin::RESETS,
+};
+
+/// The key of the plaintext port in an entry of `members`. Without it, clients must use TLS.
+pub const PORT: &str = "zookeeper";
+/// The key of the TLS port in an entry of `members` (see `tls` in `[zookeeper]`).
+pub const TLS_PORT: &str = "zookeeper_tls";
+
+fn published(member: &MemberAddress) -> Option<String> {
+    let role = if member.observer { "observer" } else { "participant" };
+    let (address, member) = (member.port(PORT)?, &member.member);
+    Some(format!("{member}:{}:{role};{address}", election_port(member)))
+}
+
+fn moved(line: &mut String, from: &str, to: &str) {
+    if let Some(rest) = line.strip_prefix(&format!("{from}:")) {
+        *line = format!("{to}:{rest}");
+    }
+}
+
+/// The service's only group. Recovery must skip ahead in its log, because clients remember zxids,
+/// which are log positions.
+const GROUPS: [ServiceGroup; 1] =
+    [ServiceGroup { id: GroupId::COORDINATION, recovery_index_gap: 1 << 17 }];
+
+/// How long to wait for the remaining replies to be sent during shutdown.
+const FLUSH_TIMEOUT: Duration = Duration::from_millis(500);
+
+impl NodeService for Config {
+    fn open(&self, node: &mut OpenContext<'_>) -> Result<Option<Start>, ServeError> {
+        let plain =
+            node.own.port(PORT).map(|address| listen_unencrypted(address, "ZooKeeper clients"));
+        let plain = plain.transpose()?;
+        let secure = match (node.own.port(TLS_PORT), &self.tls) {
+            (Some(address), Some(tls)) => {
+                let tls = node.loader.acceptor("client_tls", tls, |_| ());
+                let tls = tls.map_err(ConfigError::from)?;
+                Some((listen(address, "ZooKeeper clients with TLS")?, tls))
+            }
+            _ => None,
+        };
+        let config = self.clone();
+        Ok(Some(Box::new(move |node| start(node, &config, Ports { plain, secure }))))
+    }
+
+    fn check(&self, config: &NodeConfig) -> Result<(), ConfigError> {
+        Self::check(self, config)
+    }
+
+    fn resolve(&mut self, directory: &Path) {
+        Self::resolve(self, directory);
+    }
+
+    fn tls(&self) -> Option<(&'static str, &ClientTls)> {
+        Some(("client_tls", self.tls.as_ref()?))
+    }
+}
+
+/// The client listeners. At least one is present.
+struct Ports {
+    plain: Option<TcpListener>,
+    secure: Option<(TcpListener, Reloadable<TlsConfig>)>,
+}
+
+fn start(
+    node: &mut StartContext<'_>,
+    config: &Config,
+    ports: Ports,
+) -> Result<Box<dyn Running>, ServeError> {
+    let (queue, serving) = (node.inbox.requests(GroupId::COORDINATION), Rc::new(Notify::new()));
+    let (last, term) = node.groups.end(GroupId::COORDINATION);
+    tracing::info!(%last, %term, "opened the log");
+    let (relays, queues) = start_relays(node, &queue);
+    let front = ZooKeeperFront::new(
+        queue.clone(),
+        serving.clone(),
+        node.membership.clone(),
+        node.disk.clone(),
+        relays.iter().map(Replies::new).collect(),
+    );
+    let server = Server::new(config.server(node.config, node.catalog)?);
+    let group = (GroupId::COORDINATION, Some("coordination"));
+    node.groups.host(group, (Tree::new(), server), front)?;
+
+    let limits = ClientLimits {
+        packet_bytes_max: config.packet_bytes_max,
+        backlog_bytes_max: config.client_backlog_bytes_max,
+    };
+    let reception = Reception::new(limits, config.connections_max, queues);
+    if config.read_only_mode {
+        // Accept connections immediately, because read-only clients may connect before this node
+        // has caught up. The service decides which clients to admit.
+        serving.notify_one();
+    }
+    let acceptor = tokio::task::spawn_local(accept(reception, serving, ports));
+    let visitor = Visitor::new(queue.clone());
+    Ok(Box::new(Open { queue, acceptor, visitor, relays }))
+}
+
+/// Starts a relay on each connection thread. Also returns the queues among which new connections
+/// are distributed.
+fn start_relays(
+    node: &StartContext<'_>,
+    front: &RequestQueue<Arrival>,
+) -> (Vec<Remote<Relay>>, Vec<Remote<RequestQueue<Arrival>>>) {
+    let front = Remote::new(Rc::new(front.clone()));
+    if node.threads.is_empty() {
+        return (Vec::new(), vec![front]);
+    }
+    let start = |thread: &ConnectionThread| {
+        let (front, (queue, jobs)) = (front.clone(), Remote::channel());
+        let relay = thread.create(|| Relay::new(front));
+        relay.run(|relay| {
+            drop(tokio::task::spawn_local(jobs.serve(Rc::new(relay.requests.clone()))))
+        });
+        (relay, queue)
+    };
+    node.threads.iter().map(start).unzip()
+}
+
+/// Accepts clients once the node has caught up.
+async fn accept(reception: Reception, serving: Rc<Notify>, ports: Ports) {
+    serving.notified().await;
+    tracing::info!("serving clients");
+    let plain = ports.plain.map(|listener| (listener, None));
+    let secure = ports.secure.map(|(listener, tls)| (listener, Some(tls)));
+    let accept = async |port| {
+        if let Some((listener, tls)) = port {
+            reception.clone().accept(listener, tls).await;
+        }
+    };
+    tokio::join!(accept(plain), accept(secure));
+}
+
+/// The running service.
+struct Open {
+    queue: RequestQueue<Arrival>,
+    acceptor: JoinHandle<()>,
+    /// Applies edits from the dashboard.
+    visitor: Visitor,
+    relays: Vec<Remote<Relay>>,
+}
+
+impl Running for Open {
+    fn close(&self) {
+        self.acceptor.abort();
+    }
+
+    fn quiesce(&self) -> LocalFuture<'_, ()> {
+        Box::pin(ask_all(&self.relays, |relay| async move {
+            relay.sockets.borrow_mut().drain();
+            tokio::task::yield_now().await;
+        }))
+    }
+
+    fn flush(&self) -> LocalFuture<'_, ()> {
+        Box::pin(async {
+            _ = timeout(FLUSH_TIMEOUT, ask_all::<_, _, ()>(&self.relays, Relay::flush)).await
+        })
+    }
+
+    fn catch_up(&self) -> LocalFuture<'_, bool> {
+        Box::pin(async {
+            let (answer, passed) = oneshot::channel();
+            let answer = Box::new(|text| drop(answer.send(text)));
+            self.queue.push(Arrival::Barrier { answer });
+            passed.await.is_ok()
+        })
+    }
+
+    fn add_metrics<'a>(
+        &'a self,
+        _: &'a NodeStatus,
+        metrics: &'a mut Metrics,
+    ) -> LocalFuture<'a, ()> {
+        Box::pin(async move {
+            let (answer, mntr) = oneshot::channel();
+            let answer = Box::new(|text| drop(answer.send(text)));
+            self.queue.push(Arrival::Word { word: *b"mntr", answer });
+            metrics::add(metrics, &mntr.await.unwrap_or_default());
+        })
+    }
+
+    fn edit(
+        &self,
+        thing: &str,
+        edit: &Value,
+        author: &Author,
+    ) -> Option<LocalFuture<'static, EditResult>> {
+        (thing == "znode").then(|| self.visitor.edit(edit, author))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_roster::Member;
+
+    use super::*;
+
+    /// ZK-18: ZooKeeper clients see a member's new address even if the address was changed through
+    /// another API.
+    #[test]
+    fn changing_a_members_address_updates_its_server_line() {
+        let line = "h1:1:2:participant;c1:3".to_string();
+        let published = [(DESCRIPTOR.name.to_string(), line)].into();
+        let member = Member { address: "h1:1".into(), votes: true, published };
+        let moved = quorate_runtime::catalog::Catalog(&[&DESCRIPTOR]).moved(&member, "new:7");
+        assert_eq!(moved.published["zookeeper"], "new:7:2:participant;c1:3");
+        assert_eq!(moved.address, "new:7");
+    }
+}

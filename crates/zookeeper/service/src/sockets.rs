@@ -1,0 +1,75 @@
+//! Delivers the service's replies to the client sockets. This code runs either on the control
+//! thread or on a connection thread.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use quorate_runtime::event_loop::RequestQueue;
+use quorate_zk::server::{ClientReply, ClientRequest, ConnectionId};
+
+use super::clients::{Arrival, Client};
+
+/// The sockets of one thread.
+#[derive(Default)]
+pub(super) struct Sockets {
+    clients: BTreeMap<ConnectionId, Client>,
+    /// Clients that have had output queued since the last flush.
+    written: BTreeSet<ConnectionId>,
+    /// Set during graceful shutdown, when the server no longer reads from clients.
+    draining: bool,
+}
+
+impl Sockets {
+    pub(super) fn insert(&mut self, connection: ConnectionId, client: Client) {
+        self.clients.insert(connection, client);
+    }
+
+    pub(super) fn close(&mut self, connection: ConnectionId) {
+        if let Some(client) = self.clients.remove(&connection) {
+            client.end();
+        }
+    }
+
+    /// Delivers a reply to a connection, unless the connection has closed. `queue` is this thread's
+    /// request queue.
+    pub(super) fn carry_out(
+        &mut self,
+        connection: ConnectionId,
+        reply: ClientReply,
+        queue: &RequestQueue<Arrival>,
+    ) {
+        let Some(client) = self.clients.get(&connection) else { return };
+        match reply {
+            ClientReply::Write { bytes, .. } => {
+                client.push(&bytes);
+                self.written.insert(connection);
+            }
+            ClientReply::TellWhenOut { .. } => {
+                let queue = queue.clone();
+                client.on_sent(move || {
+                    queue.push(Arrival::Request(ClientRequest::Out { connection }))
+                });
+            }
+            ClientReply::Close { .. } => self.close(connection),
+            ClientReply::Pause { .. } => client.pause(true),
+            ClientReply::Resume { .. } => client.pause(self.draining),
+            ClientReply::Reconfigure { .. } => {}
+        }
+    }
+
+    pub(super) fn flush(&mut self) {
+        for connection in std::mem::take(&mut self.written) {
+            if let Some(client) = self.clients.get(&connection) {
+                client.flush();
+            }
+        }
+    }
+
+    pub(super) fn drain(&mut self) {
+        self.draining = true;
+        self.clients.values().for_each(|client| client.pause(true));
+    }
+
+    pub(super) fn has_pending_output(&self) -> bool {
+        self.clients.values().any(Client::has_pending_output)
+    }
+}
