@@ -11,7 +11,6 @@ use quorate_contracts::{GroupId, NoState, NodeId, Recovered};
 use quorate_node::{MembershipTracker, Node};
 use quorate_roster::{Registrar, Roster};
 use quorate_storage::{Completion, Damage, Storage, StorageOptions};
-use tokio::net::TcpListener;
 use tokio::sync::{Notify, oneshot};
 
 use crate::calls::{CALLS, Calls, MemberClient, Reporter};
@@ -28,7 +27,7 @@ use crate::members::{
     Acceptor, Connector, KnownMembers, Lanes, MemberAuth, Members, Secret, Traffic,
 };
 use crate::membership::{MembershipHandle, OwnAddress, Registry};
-use crate::net::{listen, warn_if_open};
+use crate::net::Port;
 use crate::os::{notify_service_manager, random_u64};
 use crate::service::{NodeService, OpenContext, Services, Start, StartContext};
 use crate::threads::{ConnectionThread, LocalFuture};
@@ -109,7 +108,7 @@ async fn run(
 /// A node whose ports are open, and whose log has not been read yet.
 struct Opened<'a> {
     own: &'a MemberAddress,
-    member_port: TcpListener,
+    member_port: Port,
     auth: MemberAuth,
     admin: StartAdmin,
     services: Vec<Start>,
@@ -125,12 +124,12 @@ fn open_ports<'a>(setup: &Setup<'a>) -> Result<Opened<'a>, ServeError> {
     let secret = config.member_secret()?.map(|secret| Secret::new(&secret));
     let tls = config.member_tls.as_ref().map(|tls| loader.members(tls));
     let auth = MemberAuth { secret, tls: tls.transpose().map_err(ConfigError::from)? };
-    let member_port = listen(own.member_listen.as_ref().unwrap_or(&own.member), "members")?;
+    let member_port = Port::bind(own.member_listen.as_ref().unwrap_or(&own.member), "members")?;
     let mut node = OpenContext { config, own, loader: &mut loader };
     let admin = (setup.open_admin)(&mut node)?;
     if auth.is_disabled() {
         let text = "the members' port is open beyond loopback, without `member_tls` or `member_secret_file`";
-        warn_if_open(&member_port, text);
+        member_port.warn_if_open(text);
     }
     let services = setup.services.iter().filter_map(|service| service.open(&mut node).transpose());
     let (services, certificates) = (services.collect::<Result<_, _>>()?, loader.certificates());

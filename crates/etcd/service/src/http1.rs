@@ -14,12 +14,11 @@ use std::task::{Context, Poll, Waker, ready};
 use bytes::Bytes;
 use http_body::{Body as _, Frame, SizeHint};
 use hyper::body::Incoming;
-use hyper::server::conn::http1::Builder;
 use hyper::service::service_fn;
 use hyper::{Request, Response};
-use hyper_util::rt::TokioIo;
 use quorate_etcd::Code;
 use quorate_etcd::grpc::Status;
+use quorate_runtime::net::http::{self, HttpOptions};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::sync::Notify;
 
@@ -48,11 +47,8 @@ where
     });
     // As in etcd, there is no idle timeout. Closing a pooled connection would make the client's
     // next call fail.
-    let served = Builder::new()
-        .header_read_timeout(None)
-        .serve_connection(TokioIo::new(socket), service)
-        .without_shutdown()
-        .await;
+    let options = HttpOptions { eof_cancels: true, ..HttpOptions::default() };
+    let served = http::serve(socket, options, service).without_shutdown().await;
     let (mut socket, rest) = match served {
         Ok(parts) => (parts.io.into_inner(), parts.read_buf),
         Err(error) => return tracing::debug!(%error, "an etcd client's connection ended"),

@@ -266,7 +266,12 @@ pub(super) mod tests {
         let address = listener.local_addr().expect("it is bound");
         let mut client = TcpStream::connect(address).await.expect("the listener is open");
         let (socket, peer) = listener.accept().await.expect("the client connected");
-        listen::set_up(&socket, send_timeout).expect("the kernel knows these options");
+        quorate_runtime::net::PortOptions {
+            user_timeout: Some(send_timeout),
+            ..Default::default()
+        }
+        .apply(&socket)
+        .expect("the kernel knows these options");
         let text = r#"{"key":"AA==","range_end":"AA=="}"#;
         let head = format!("POST /v3/kv/range HTTP/1.1\r\nContent-Length: {}\r\n", text.len());
         let request = format!("{head}\r\n{text}");

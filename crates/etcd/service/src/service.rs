@@ -16,16 +16,15 @@ use quorate_runtime::edits::{Author, EditResult};
 use quorate_runtime::error::ServeError;
 use quorate_runtime::event_loop::RequestQueue;
 use quorate_runtime::groups::first_request;
-use quorate_runtime::net::{listen, listen_unencrypted};
+use quorate_runtime::net::Port;
 use quorate_runtime::os::random_u64;
 use quorate_runtime::service::{
     LocalFuture, NodeService, OpenContext, Running, Start, StartContext,
 };
 use quorate_runtime::status::{Metrics, NodeStatus};
 use quorate_runtime::threads::{ConnectionThread, Remote, ask_all};
-use quorate_runtime::tls::ClientTls;
+use quorate_runtime::tls::{ClientCertificate, ClientTls};
 use serde_json::Value;
-use tokio::net::TcpListener;
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 
@@ -35,9 +34,8 @@ use super::arrival::Arrival;
 use super::desk::Desk;
 use super::front::EtcdFront;
 use super::jwt::Signed;
-use super::listen::{Security, accept};
 use super::relay::Relay;
-use super::{config, dashboard};
+use super::{config, dashboard, listen};
 use crate::{Config, Status};
 
 /// The fixed facts about the service.
@@ -72,16 +70,16 @@ const GROUPS: [ServiceGroup; 1] = [ServiceGroup { id: GroupId::KEY_VALUE, recove
 impl NodeService for Config {
     fn open(&self, node: &mut OpenContext<'_>) -> Result<Option<Start>, ServeError> {
         let config = self.clone();
-        let security = Security::new(self, node.loader).map_err(ConfigError::from)?;
+        let options = listen::options(self, node.loader).map_err(ConfigError::from)?;
         let signed = config.jwt.as_ref().map(|jwt| Signed::new(jwt, node.loader)).transpose();
         let signed = signed.map_err(|error| ConfigError::Invalid(error.to_string()))?;
-        let open = |address| match config.needs_tls() {
-            true => listen(address, "etcd clients"),
-            false => listen_unencrypted(address, "etcd clients"),
+        let open = |address| {
+            Port::bind(address, "etcd clients")
+                .map(|port| port.with(options).warn_unless(config.needs_tls()))
         };
         // A member without an etcd port still replicates the data.
-        let listener = node.own.port(PORT).map(open).transpose()?;
-        Ok(Some(Box::new(move |node| start(node, &config, listener, security, signed))))
+        let port = node.own.port(PORT).map(open).transpose()?;
+        Ok(Some(Box::new(move |node| start(node, &config, port, signed))))
     }
 
     fn check(&self, _: &NodeConfig) -> Result<(), ConfigError> {
@@ -100,8 +98,7 @@ impl NodeService for Config {
 fn start(
     node: &mut StartContext<'_>,
     config: &Config,
-    listener: Option<TcpListener>,
-    security: Option<Security>,
+    port: Option<Port>,
     signed: Option<Signed>,
 ) -> Result<Box<dyn Running>, ServeError> {
     let queue = node.inbox.requests(GroupId::KEY_VALUE);
@@ -113,11 +110,13 @@ fn start(
 
     let desk = Desk::new(queue);
     let apis = control.apis.clone();
-    let acceptor = listener.map(|listener| {
+    let names_users =
+        config.tls.as_ref().is_some_and(|tls| tls.client_certificate == ClientCertificate::Need);
+    let acceptor = port.map(|port| {
         let apis = apis.clone();
         tokio::task::spawn_local(async move {
             serving.notified().await;
-            accept(apis, listener, security).await;
+            listen::accept(apis, port, names_users).await;
         })
     });
     Ok(Box::new(Open { apis, desk, acceptor }))

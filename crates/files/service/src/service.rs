@@ -4,7 +4,6 @@
 //! to be enabled on only some of the members. Backups omit the group, because the namespace is
 //! useless without its chunks.
 
-use std::net::TcpListener;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -16,15 +15,14 @@ use quorate_runtime::config::{ConfigError, NodeConfig};
 use quorate_runtime::error::ServeError;
 use quorate_runtime::groups::first_request;
 use quorate_runtime::members::Lane;
-use quorate_runtime::net::{listen, listen_unencrypted};
+use quorate_runtime::net::{Port, PortOptions};
 use quorate_runtime::os::random_u64;
 use quorate_runtime::service::{
     LocalFuture, NodeService, OpenContext, Running, Start, StartContext,
 };
 use quorate_runtime::status::{Metrics, NodeStatus};
-use quorate_runtime::tls::{ClientTls, Reloadable};
+use quorate_runtime::tls::ClientTls;
 use quorate_webhdfs::FileAccess;
-use rustls::ServerConfig;
 use tokio::sync::mpsc;
 
 use super::disks::Disks;
@@ -62,12 +60,10 @@ impl NodeService for Config {
         let tls = config.tls.as_ref().map(|tls| node.loader.acceptor(TLS_LABEL, tls, |_| {}));
         let tls = tls.transpose().map_err(ConfigError::from)?;
         let is_exposed = tls.is_none() && (config.allow_anonymous || config.tokens.is_some());
-        let listener = match config.listen {
-            Some(address) if is_exposed => Some(listen_unencrypted(address, CLIENTS)?.into_std()?),
-            Some(address) => Some(listen(address, CLIENTS)?.into_std()?),
-            None => None,
-        };
-        Ok(Some(Box::new(move |node| start(node, &config, listener, tls))))
+        let options = PortOptions { tls, ..PortOptions::default() };
+        let port = config.listen.map(|address| Port::bind(address, CLIENTS)).transpose()?;
+        let port = port.map(|port| port.with(options).warn_unless(!is_exposed));
+        Ok(Some(Box::new(move |node| start(node, &config, port))))
     }
 
     fn check(&self, _: &NodeConfig) -> Result<(), ConfigError> {
@@ -86,8 +82,7 @@ impl NodeService for Config {
 fn start(
     node: &mut StartContext<'_>,
     config: &Config,
-    listener: Option<TcpListener>,
-    tls: Option<Reloadable<ServerConfig>>,
+    port: Option<Port>,
 ) -> Result<Box<dyn Running>, ServeError> {
     let (shared, orders) = Shared::new();
     let (file_system, calls) = FileSystem::new();
@@ -114,8 +109,7 @@ fn start(
         connector,
         seed: random_u64()?,
         shared: shared.clone(),
-        listener,
-        tls,
+        port,
         orders,
         calls,
         to_master,

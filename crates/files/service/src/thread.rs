@@ -2,22 +2,19 @@
 //! the other members to start their data threads.
 
 use std::io;
-use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
 use quorate_files::DataNode;
 use quorate_runtime::event_loop::{EventLoop, spawn_thread};
 use quorate_runtime::members::Connector;
-use quorate_runtime::tls::Reloadable;
-use rustls::ServerConfig;
-use tokio::net::{TcpListener, TcpStream};
+use quorate_runtime::net::Port;
 use tokio::sync::mpsc;
 use tokio::task::spawn_local;
 
 use super::config::Config;
 use super::disks::Disks;
 use super::driver::Driver;
-use super::http::{Access, Api, Port, accept, serve_services};
+use super::http::{Access, Api, accept, serve_services};
 use super::hub::{Commands, Hub, Shared, ToMaster};
 use super::links::Links;
 use crate::file_system::FileOrder;
@@ -30,8 +27,7 @@ pub(super) struct Setup {
     pub(super) connector: Connector,
     pub(super) seed: u64,
     pub(super) shared: Arc<Shared>,
-    pub(super) listener: Option<std::net::TcpListener>,
-    pub(super) tls: Option<Reloadable<ServerConfig>>,
+    pub(super) port: Option<Port>,
     pub(super) orders: Commands,
     pub(super) calls: mpsc::Receiver<FileOrder>,
     pub(super) to_master: ToMaster,
@@ -41,7 +37,7 @@ pub(super) async fn start_on_first_use(mut setup: Setup) {
     let first_call = tokio::select! {
         () = async {}, if setup.disks.were_used() => None,
         () = setup.shared.needed.notified() => None,
-        Some(_) = await_client(setup.listener.as_ref()) => None,
+        Some(_) = async { Some(setup.port.as_ref()?.wait_for_client().await) } => None,
         Some(call) = setup.calls.recv() => Some(call),
     };
     let thread =
@@ -53,21 +49,12 @@ fn report(error: io::Error) {
     tracing::error!(%error, "the file service has stopped on this node; fix the cause and restart the node");
 }
 
-/// Waits until a client connects, without accepting the connection.
-async fn await_client(listener: Option<&std::net::TcpListener>) -> Option<io::Result<()>> {
-    // Wrap the listener in a `TcpStream`, because tokio's listener cannot wait for a connection
-    // without accepting it.
-    let socket = listener?.try_clone().and_then(|it| TcpStream::from_std(OwnedFd::from(it).into()));
-    Some(async { socket?.readable().await.map(drop) }.await)
-}
-
 async fn run(setup: Setup, first_call: Option<FileOrder>) -> io::Result<()> {
     let Setup { config, disks, connector, .. } = setup;
     let hub = Hub::new(setup.shared, setup.to_master);
     let api = Api::new(hub.clone(), setup.access, &config);
-    if let Some(listener) = setup.listener {
-        let port = Port { tls: setup.tls, needs_grant: false };
-        spawn_local(accept(api.clone(), TcpListener::from_std(listener)?, port));
+    if let Some(port) = setup.port {
+        spawn_local(accept(api.clone(), port, false));
     }
     spawn_local(serve_services(api, first_call, setup.calls));
     let node = DataNode::new(connector.identity().node, config.core(), disks.count(), setup.seed);

@@ -11,10 +11,9 @@ use std::time::Duration;
 use bytes::BytesMut;
 use quorate_contracts::NodeId;
 use quorate_guests::{Greeting, Peer};
-use quorate_runtime::net::{Channel, Detached};
+use quorate_runtime::net::{Accepted, Channel, Detached, Limit, Port};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpListener;
-use tokio::task::JoinSet;
+use tokio::task::spawn_local;
 use tokio::time::timeout;
 
 use super::modules;
@@ -45,23 +44,13 @@ pub(super) async fn dial(site: Rc<Site>, name: String, process: Rc<Process>, to:
 }
 
 /// Accepts connections from edges that run outside the cluster.
-pub(super) async fn accept_edges(site: Rc<Site>, listener: TcpListener) {
-    let mut strangers = JoinSet::new();
-    loop {
-        match listener.accept().await {
-            Ok((stream, _)) => {
-                _ = strangers.spawn_local(welcome(
-                    site.clone(),
-                    Peer::Remote,
-                    Channel::plain(stream),
-                ))
-            }
-            Err(_) => tokio::time::sleep(Duration::from_millis(50)).await,
-        }
-        if strangers.len() >= HANDSHAKES_MAX {
-            strangers.join_next().await;
-        }
+pub(super) async fn accept_edges(site: Rc<Site>, mut port: Port) {
+    port.options.limit = Some(Limit::waiting(HANDSHAKES_MAX));
+    async fn serve(site: Rc<Site>, accepted: Accepted) -> Option<()> {
+        let (channel, _slot) = accepted.into_channel().await?;
+        welcome(site, Peer::Remote, channel).await.ok()
     }
+    port.accept(|accepted| drop(spawn_local(serve(site.clone(), accepted)))).await;
 }
 
 /// Reads a connection's greeting and then hands the connection over.

@@ -10,13 +10,12 @@ use quorate_runtime::catalog::Descriptor;
 use quorate_runtime::error::ServeError;
 use quorate_runtime::groups::first_request;
 use quorate_runtime::members::Lane;
-use quorate_runtime::net::listen;
+use quorate_runtime::net::Port;
 use quorate_runtime::service::{
     LocalFuture, NodeService, OpenContext, Running, Start, StartContext,
 };
 use quorate_runtime::status::{Metrics, NodeStatus};
 use quorate_runtime::views::shorten_election_timeout;
-use tokio::net::TcpListener;
 use tokio::task::{JoinHandle, spawn_local};
 
 use super::front::GuestsFront;
@@ -44,7 +43,7 @@ pub const WEB: Web = Web {
 impl NodeService for Config {
     fn open(&self, _: &mut OpenContext<'_>) -> Result<Option<Start>, ServeError> {
         let address = self.listen;
-        let listener = address.map(|it| listen(it, "the edges of guests")).transpose()?;
+        let listener = address.map(|it| Port::bind(it, "the edges of guests")).transpose()?;
         let config = self.clone();
         Ok(Some(Box::new(move |node| start(node, &config, listener))))
     }
@@ -59,7 +58,7 @@ impl NodeService for Config {
 fn start(
     node: &mut StartContext<'_>,
     config: &Config,
-    listener: Option<TcpListener>,
+    listener: Option<Port>,
 ) -> Result<Box<dyn Running>, ServeError> {
     let site = Rc::new(Site {
         config: config.clone(),

@@ -9,7 +9,7 @@ mod zoo_cfg;
 use quorate_runtime::serve::Setup;
 
 pub use config::ServeConfig;
-pub use quorate_admin::player_page;
+pub use quorate_admin::{player_page, serve_router};
 pub use quorate_etcd_service::{Config as EtcdConfig, EtcdJwt, PORT as ETCD_PORT, hash_password};
 pub use quorate_files_service::{State as FilesState, Status as FilesStatus};
 pub use quorate_guests_service::{Config as GuestsConfig, GuestStatus};
@@ -25,6 +25,7 @@ pub use quorate_runtime::disk::{
     DataDir, DataDirError, LockError, RealDisk, absolute, lock_file, write_atomically,
 };
 pub use quorate_runtime::error::ServeError;
+pub use quorate_runtime::net::Port;
 pub use quorate_runtime::net::http::cross_site_error;
 pub use quorate_runtime::offline::{
     Bootstrap, BootstrapError, LogEnd, RecoverError, Recovery, Survivor,

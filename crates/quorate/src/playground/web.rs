@@ -25,7 +25,9 @@ use axum::http::{StatusCode, header};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
-use quorate_server::{ClusterStatus, MemberListed, NodeStatus, cross_site_error, dashboard_file};
+use quorate_server::{
+    ClusterStatus, MemberListed, NodeStatus, Port, cross_site_error, dashboard_file, serve_router,
+};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::sync::{Mutex, mpsc, oneshot};
@@ -100,7 +102,9 @@ impl Web {
 
     /// Serves requests until the process exits.
     pub(super) async fn serve(self, listener: tokio::net::TcpListener) {
-        let _ = axum::serve(listener, self.router()).await;
+        if let Ok(port) = listener.into_std().and_then(|it| Port::new(it, "the playground")) {
+            serve_router(port, self.router()).await;
+        }
     }
 
     fn router(self) -> Router {

@@ -9,10 +9,11 @@ use quorate_chain::Replica;
 use quorate_contracts::Time;
 use quorate_redis::{Config, ConnectionId, Request, Response, Server};
 use quorate_runtime::chains::ChainAdapter;
+use quorate_runtime::net::Port;
 use tokio::sync::{Notify, oneshot};
 use tokio::task::JoinHandle;
 
-use super::sockets::{Listener, Socket, Sockets};
+use super::sockets::{Socket, Sockets};
 use super::status::Published;
 
 /// The server stops processing a client's commands while the client has this much unread output.
@@ -33,13 +34,12 @@ pub(super) struct RedisFront {
 impl RedisFront {
     pub(super) fn start(
         config: Config,
-        listeners: Vec<Listener>,
+        listeners: Vec<(quorate_redis::Port, Port)>,
         published: Published,
         waker: Arc<Notify>,
     ) -> io::Result<Self> {
         let sockets = Sockets::new(waker);
-        let acceptors =
-            listeners.into_iter().map(|it| sockets.clone().accept(it)).collect::<Result<_, _>>()?;
+        let acceptors = listeners.into_iter().map(|it| sockets.clone().accept(it)).collect();
         let (unflushed, catching_up, has_started) = Default::default();
         Ok(Self { config, sockets, acceptors, unflushed, catching_up, published, has_started })
     }

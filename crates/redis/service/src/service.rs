@@ -9,14 +9,14 @@ use std::time::Instant;
 
 use quorate_admin::{Page, Web};
 use quorate_contracts::{GroupId, NodeId};
-use quorate_redis::{Addresses, Config as ServerConfig, Port};
+use quorate_redis::{Addresses, Config as ServerConfig, Port as PortKind};
 use quorate_runtime::address::reachable;
 use quorate_runtime::catalog::Descriptor;
 use quorate_runtime::chains::{Chain, ChainName, Durability};
 use quorate_runtime::config::{ConfigError, NodeConfig};
 use quorate_runtime::error::ServeError;
 use quorate_runtime::members::Lane;
-use quorate_runtime::net::{listen, listen_unencrypted};
+use quorate_runtime::net::{Port, PortOptions};
 use quorate_runtime::service::{
     LocalFuture, NodeService, OpenContext, Running, Start, StartContext,
 };
@@ -24,7 +24,7 @@ use quorate_runtime::status::{Metrics, NodeStatus};
 use quorate_runtime::tls::{ClientCertificate, ClientTls};
 
 use super::front::RedisFront;
-use super::sockets::Listener;
+use super::sockets::KEEPALIVE;
 use super::status::Published;
 use crate::{Config, Status};
 
@@ -52,28 +52,29 @@ impl NodeService for Config {
         let tls = tls.transpose().map_err(ConfigError::from)?;
         let mut listeners = Vec::new();
         for (address, port, who) in [
-            (config.listen, Port::Data, "Redis clients"),
-            (config.sentinel_listen, Port::Sentinel, "Sentinel clients"),
+            (config.listen, PortKind::Data, "Redis clients"),
+            (config.sentinel_listen, PortKind::Sentinel, "Sentinel clients"),
         ] {
             let Some(address) = address else { continue };
             let is_guarded = tls.is_some() || !config.allow_anonymous;
-            let socket = match if is_guarded {
-                listen(address, who)
-            } else {
-                listen_unencrypted(address, who)
-            } {
+            let socket = match Port::bind(address, who) {
                 // Tolerate a conflict on the Sentinel port. A port offset can move this port into
                 // the kernel's ephemeral range, where an outgoing connection may already be using
                 // it.
                 Err(ServeError::Listen { error, .. })
-                    if port == Port::Sentinel && error.kind() == io::ErrorKind::AddrInUse =>
+                    if port == PortKind::Sentinel && error.kind() == io::ErrorKind::AddrInUse =>
                 {
                     tracing::error!(%address, "the Sentinel port is in use; this node starts without it");
                     continue;
                 }
                 opened => opened?,
             };
-            listeners.push(Listener { socket: socket.into_std()?, port, tls: tls.clone() });
+            let options = PortOptions {
+                tls: tls.clone(),
+                keepalive: Some(KEEPALIVE),
+                ..PortOptions::default()
+            };
+            listeners.push((port, socket.with(options).warn_unless(is_guarded)));
         }
         let server = server_config(node, &config)?;
         Ok(Some(Box::new(move |node| start(node, &config, listeners, server))))
@@ -116,7 +117,7 @@ fn server_config(node: &OpenContext<'_>, config: &Config) -> Result<ServerConfig
 fn start(
     node: &mut StartContext<'_>,
     config: &Config,
-    listeners: Vec<Listener>,
+    listeners: Vec<(PortKind, Port)>,
     server: ServerConfig,
 ) -> Result<Box<dyn Running>, ServeError> {
     let members = node.roster.members.len();

@@ -7,13 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use quorate_redis::{ConnectionId, Peer, Port, Request};
-use quorate_runtime::net::{Channel, Outbox};
-use quorate_runtime::tls::Reloadable;
+use quorate_redis::{ConnectionId, Peer, Port as PortKind, Request};
+use quorate_runtime::net::{Accepted, Channel, Outbox, Port, Slot};
 use rustc_hash::FxHashMap;
-use rustix::net::sockopt::{set_socket_keepalive, set_tcp_keepidle};
-use rustls::ServerConfig;
-use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Notify;
 use tokio::task::{JoinHandle, spawn_local};
 
@@ -22,14 +18,7 @@ const READ_BYTES: usize = 16 << 10;
 /// A subscriber or monitor that falls this far behind is disconnected.
 const BACKLOG_BYTES_MAX: usize = 128 << 20;
 /// The idle time before TCP keepalive probes start. Redis uses the same value.
-const KEEPALIVE: Duration = Duration::from_secs(300);
-
-/// A bound listener that is being moved to the service's thread.
-pub(super) struct Listener {
-    pub(super) socket: std::net::TcpListener,
-    pub(super) port: Port,
-    pub(super) tls: Option<Reloadable<ServerConfig>>,
-}
+pub(super) const KEEPALIVE: Duration = Duration::from_secs(300);
 
 pub(super) struct Socket {
     pub(super) outbox: Rc<Outbox>,
@@ -69,24 +58,14 @@ impl Sockets {
         requests.push(request);
     }
 
-    pub(super) fn accept(self: Rc<Self>, listener: Listener) -> io::Result<JoinHandle<()>> {
-        let Listener { socket, port, tls } = listener;
-        let socket = TcpListener::from_std(socket)?;
-        Ok(spawn_local(async move {
-            loop {
-                let stream = next_client(&socket).await;
-                let (sockets, tls) = (self.clone(), tls.as_ref().map(Reloadable::current));
-                spawn_local(async move {
-                    match Box::pin(open(stream, port, tls)).await {
-                        Ok((channel, peer)) => sockets.serve(channel, peer).await,
-                        Err(error) => tracing::debug!(%error, "a Redis client failed to connect"),
-                    }
-                });
-            }
-        }))
+    pub(super) fn accept(self: Rc<Self>, (kind, port): (PortKind, Port)) -> JoinHandle<()> {
+        spawn_local(
+            port.accept(move |accepted| drop(spawn_local(self.clone().serve(accepted, kind)))),
+        )
     }
 
-    async fn serve(self: Rc<Self>, channel: Rc<Channel>, peer: Peer) {
+    async fn serve(self: Rc<Self>, accepted: Accepted, port: PortKind) {
+        let Some((channel, peer, _slot)) = Box::pin(open(accepted, port)).await else { return };
         self.last_id.update(|id| id + 1);
         let id = ConnectionId(self.last_id.get());
         let outbox = Outbox::start_alone(channel.clone(), BACKLOG_BYTES_MAX);
@@ -142,28 +121,9 @@ impl Sockets {
     }
 }
 
-async fn next_client(listener: &TcpListener) -> TcpStream {
-    loop {
-        match listener.accept().await {
-            Ok((stream, _)) => return stream,
-            Err(error) => tracing::warn!(%error, "cannot accept a Redis client"),
-        }
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
-}
-
-async fn open(
-    stream: TcpStream,
-    port: Port,
-    tls: Option<Arc<ServerConfig>>,
-) -> io::Result<(Rc<Channel>, Peer)> {
-    let peer = Peer { remote: stream.peer_addr()?, local: stream.local_addr()?, port };
-    stream.set_nodelay(true)?;
-    set_socket_keepalive(&stream, true)?;
-    set_tcp_keepidle(&stream, KEEPALIVE)?;
-    let channel = match tls {
-        Some(tls) => Channel::accept_client(stream, tls).await?,
-        None => Channel::plain(stream),
-    };
-    Ok((Rc::new(channel), peer))
+async fn open(accepted: Accepted, port: PortKind) -> Option<(Rc<Channel>, Peer, Slot)> {
+    let remote = accepted.peer;
+    let (channel, slot) = accepted.into_channel().await?;
+    let local = channel.socket().local_addr().ok()?;
+    Some((Rc::new(channel), Peer { remote, local, port }, slot))
 }

@@ -37,7 +37,7 @@ use quorate_runtime::catalog::Catalog;
 use quorate_runtime::config::{ConfigError, NodeConfig};
 use quorate_runtime::error::ServeError;
 use quorate_runtime::net::http::cross_site_error;
-use quorate_runtime::net::{listen, warn_if_open};
+use quorate_runtime::net::{Port, PortOptions};
 use quorate_runtime::query::Query;
 use quorate_runtime::serve::{NodeHandle, StartAdmin};
 use quorate_runtime::service::OpenContext;
@@ -48,7 +48,7 @@ use quorate_runtime::tls::ClientTls;
 use access::Access;
 
 pub use backup::refuse as refuse_backup;
-pub use connections::Peer;
+pub use connections::{Peer, serve_router};
 pub use dashboard::{Dashboard, Page, dashboard_file, player_page};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -92,23 +92,22 @@ pub fn open(
     let (tls, metrics_tls) =
         (load("admin_tls", &config.admin_tls)?, load("metrics_tls", &config.metrics_tls)?);
     let access = Access::new(config.admin_access.as_ref())?;
-    let port = listen(node.own.admin, "administrators")?;
+    let port = Port::bind(node.own.admin, "administrators")?;
     let metrics =
-        config.metrics.map(|address| listen(address, "scrapers of metrics")).transpose()?;
+        config.metrics.map(|address| Port::bind(address, "scrapers of metrics")).transpose()?;
     if !access.is_guarded() {
-        warn_if_open(
-            &port,
+        port.warn_if_open(
             "the admin port is open beyond loopback without authentication: see `admin_access`",
         );
     } else if tls.is_none() {
-        warn_if_open(
-            &port,
+        port.warn_if_open(
             "administrators' tokens travel unencrypted beyond loopback: see `admin_tls`",
         );
     }
     // A backup bypasses all access control lists, so allow it only on loopback or with
     // authentication.
     let may_back_up = node.own.admin.ip().is_loopback() || access.is_guarded();
+    let with_tls = |tls| PortOptions { tls, ..PortOptions::default() };
     Ok(Box::new(move |node| {
         let (catalog, log) = (node.reporter.others().catalog, node.log.clone());
         let admin = AdminHandle { node: Remote::new(Rc::new(node)), catalog, log };
@@ -116,10 +115,10 @@ pub fn open(
             // Any Host header is accepted, because scrapers may reach the node under any host name.
             let router =
                 Router::new().route("/metrics", get(give_metrics)).with_state(admin.clone());
-            tokio::task::spawn_local(connections::serve(port, metrics_tls, router));
+            tokio::task::spawn_local(serve_router(port.with(with_tls(metrics_tls)), router));
         }
         let router = router(admin, &config, web, access, may_back_up);
-        tokio::task::spawn_local(connections::serve(port, tls, router));
+        tokio::task::spawn_local(serve_router(port.with(with_tls(tls)), router));
     }))
 }
 

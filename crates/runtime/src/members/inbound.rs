@@ -4,14 +4,13 @@ use std::cell::{Cell, RefCell};
 use std::mem::{Discriminant, discriminant};
 use std::net::IpAddr;
 use std::rc::Rc;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::{Buf, Bytes, BytesMut};
 use quorate_contracts::{GroupId, Malformed, NodeId, WireFormat, WireReader};
 use quorate_node::Detector;
-use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{Notify, Semaphore};
+use tokio::net::TcpStream;
+use tokio::sync::Notify;
 
 use super::handshake::{self, Refused};
 use super::keepalive::{Keepalive, now};
@@ -21,7 +20,7 @@ use super::{
 use crate::disk::DataDir;
 use crate::event_loop::Queue;
 use crate::log_rate_limit::LogRateLimit;
-use crate::net::Channel;
+use crate::net::{Accepted, Channel, Limit, Port};
 
 const FRAME_HEADER_BYTES: usize = 16;
 /// The maximum size of a frame. It is large enough for any append message, even one that contains
@@ -122,35 +121,26 @@ impl Acceptor {
         Self { data_dir, members, auth, events, lanes, silence, traffic, refusals }
     }
 
-    pub(crate) async fn accept(self, listener: TcpListener) {
+    pub(crate) async fn accept(self, mut port: Port) {
+        port.options.limit = Some(Limit::waiting(HANDSHAKES_MAX));
         let acceptor = Rc::new(self);
-        let places = Arc::new(Semaphore::new(HANDSHAKES_MAX));
-        loop {
-            let Ok(place) = places.clone().acquire_owned().await else { return };
-            match listener.accept().await {
-                Ok((stream, peer)) => {
-                    let acceptor = acceptor.clone();
-                    tokio::task::spawn_local(async move {
-                        let told = match acceptor.handshake(stream).await {
-                            Ok((channel, (member, Lane::CONTROL))) => {
-                                drop(place);
-                                let Self { events, traffic, silence, .. } = &*acceptor;
-                                listen(&channel, member, events, traffic, *silence).await
-                            }
-                            Ok((channel, (member, lane))) => {
-                                return acceptor.lanes.hand_over(lane, member, channel);
-                            }
-                            Err(reason) => Err(reason),
-                        };
-                        told.unwrap_or_else(|reason| acceptor.log_refusal(peer.ip(), &reason));
-                    });
-                }
-                Err(error) => {
-                    tracing::warn!(%error, "cannot accept a member's connection");
-                    tokio::time::sleep(Duration::from_millis(50)).await;
-                }
+        port.accept(|accepted| drop(tokio::task::spawn_local(acceptor.clone().serve(accepted))))
+            .await;
+    }
+
+    async fn serve(self: Rc<Self>, accepted: Accepted) {
+        let peer = accepted.peer.ip();
+        let Ok((stream, slot)) = accepted.into_socket() else { return };
+        let handshake = self.handshake(stream).await;
+        drop(slot);
+        let ended = match handshake {
+            Ok((channel, (member, Lane::CONTROL))) => {
+                listen(&channel, member, &self.events, &self.traffic, self.silence).await
             }
-        }
+            Ok((channel, (member, lane))) => return self.lanes.hand_over(lane, member, channel),
+            Err(reason) => Err(reason),
+        };
+        ended.unwrap_or_else(|reason| self.log_refusal(peer, &reason));
     }
 
     fn log_refusal(&self, peer: IpAddr, reason: &Refused) {
@@ -305,6 +295,8 @@ fn take_frames(
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
     use super::*;
 
     fn passes(speaks_every: Option<u64>, within: u64) -> bool {

@@ -14,7 +14,7 @@ use rustls::{ClientConfig, ClientConnection, Connection, ServerConfig, ServerCon
 use tokio::io::Interest;
 use tokio::net::TcpStream;
 
-use crate::tls::handshakes;
+use super::Stream;
 
 /// The number of bytes that the TLS layer may buffer while the socket's send buffer is full.
 const TLS_BUFFER_BYTES: usize = 64 << 10;
@@ -41,6 +41,18 @@ impl Detached {
     /// Registers the connection with the current thread's runtime.
     pub fn attach(self) -> io::Result<Channel> {
         Ok(Channel { stream: TcpStream::from_std(self.stream)?, tls: self.tls })
+    }
+}
+
+impl From<Stream> for Channel {
+    fn from(stream: Stream) -> Self {
+        match stream {
+            Stream::Plain(stream) => Self::plain(stream),
+            Stream::Tls(stream) => {
+                let (stream, tls) = stream.into_inner();
+                Self::with_tls(stream, tls.into())
+            }
+        }
     }
 }
 
@@ -71,15 +83,13 @@ impl Channel {
         Self::shake_hands(stream, tls.into()).await
     }
 
-    /// Like [`Self::accept`], but runs the handshake on a worker thread and applies a timeout.
-    pub async fn accept_client(stream: TcpStream, config: Arc<ServerConfig>) -> io::Result<Self> {
-        let (stream, tls) = handshakes::accept(stream, config).await?.into_inner();
-        Self::shake_hands(stream, tls.into()).await
+    fn with_tls(stream: TcpStream, mut tls: Connection) -> Self {
+        tls.set_buffer_limit(Some(TLS_BUFFER_BYTES));
+        Self { stream, tls: Some(RefCell::new(tls)) }
     }
 
-    async fn shake_hands(stream: TcpStream, mut tls: Connection) -> io::Result<Self> {
-        tls.set_buffer_limit(Some(TLS_BUFFER_BYTES));
-        let channel = Self { stream, tls: Some(RefCell::new(tls)) };
+    async fn shake_hands(stream: TcpStream, tls: Connection) -> io::Result<Self> {
+        let channel = Self::with_tls(stream, tls);
         loop {
             while !channel.try_flush()? {
                 channel.stream.writable().await?;

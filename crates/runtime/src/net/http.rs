@@ -1,8 +1,45 @@
-//! Checks that every HTTP port applies to its requests.
+//! The HTTP/1.1 server that every HTTP port uses, and the checks that they apply to requests.
+
+use std::error::Error;
+use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
+use hyper::body::{Body, Incoming};
 use hyper::header::{self, HeaderMap};
+use hyper::server::conn::http1::{Builder, Connection};
+use hyper::service::HttpService;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use tokio::io::{AsyncRead, AsyncWrite};
+
+/// How an HTTP port differs from the others.
+#[derive(Clone, Copy, Default)]
+pub struct HttpOptions {
+    /// How long a client may take to send a request's head, if there is a limit.
+    pub idle_max: Option<Duration>,
+    /// The size limit for a request's head, and for each read of its body.
+    pub buffer_bytes_max: Option<usize>,
+    /// Whether the end of a client's input cancels its request. Otherwise the client may half-close
+    /// the connection after its last request, which is common in scripts that use `nc`.
+    pub eof_cancels: bool,
+    /// Whether header names are written like `Content-Length`.
+    pub title_case: bool,
+}
+
+/// Returns the future that serves one connection.
+pub fn serve<I, S>(stream: I, options: HttpOptions, service: S) -> Connection<TokioIo<I>, S>
+where
+    I: AsyncRead + AsyncWrite + Unpin,
+    S: HttpService<Incoming, ResBody: Body<Error: Into<Box<dyn Error + Send + Sync>>> + 'static>,
+{
+    let mut http = Builder::new();
+    http.timer(TokioTimer::new()).header_read_timeout(options.idle_max);
+    http.half_close(!options.eof_cancels).title_case_headers(options.title_case);
+    if let Some(max) = options.buffer_bytes_max {
+        http.max_buf_size(max);
+    }
+    http.serve_connection(TokioIo::new(stream), service)
+}
 
 /// Extracts the token from a request. It is either a bearer token or the password in HTTP Basic
 /// authentication, in which case the user name is ignored.

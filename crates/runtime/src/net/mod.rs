@@ -4,7 +4,9 @@ pub(crate) mod channel;
 pub mod http;
 mod outbox;
 mod port;
+mod stream;
 
 pub use channel::{Channel, Detached};
 pub use outbox::Outbox;
-pub use port::{listen, listen_unencrypted, warn_if_open};
+pub use port::{Accepted, Limit, Port, PortOptions, Slot};
+pub use stream::Stream;

@@ -1,51 +1,235 @@
-//! A node's listeners.
+//! The accept loop. Every port of a node uses it, with the port's own TLS settings and limit.
 
 use std::fmt::Display;
-use std::net::{SocketAddr, ToSocketAddrs};
+use std::io::{self, Write};
+use std::net::{SocketAddr, TcpListener, TcpStream, ToSocketAddrs};
+use std::os::fd::{AsFd, OwnedFd};
+use std::sync::Arc;
+use std::time::Duration;
 
-use tokio::net::TcpListener;
+use rustix::net::sockopt;
+use rustls::ServerConfig;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::{sleep, timeout};
 
+use super::{Channel, Stream};
 use crate::error::ServeError;
-
-/// Logs a warning if other machines can reach the port.
-pub fn warn_if_open(listener: &TcpListener, text: &str) {
-    if let Some(address) = listener.local_addr().ok().filter(|at| !at.ip().is_loopback()) {
-        tracing::warn!(%address, "{text}");
-    }
-}
+use crate::tls::{HandshakeFailures, Reloadable, handshakes};
 
 /// The listen backlog, capped by `net.core.somaxconn`. It is large because thousands of clients
 /// reconnect at once when a leader fails. If the queue overflowed, their connection attempts would
 /// be retried only after one, three and seven seconds.
 const BACKLOG: i32 = 65_535;
+/// How long to wait after `accept` fails. The usual cause is a lack of file descriptors.
+const RETRY_DELAY: Duration = Duration::from_millis(50);
+/// The first byte of a TLS connection (RFC 8446, 5.1).
+const TLS_HANDSHAKE: u8 = 22;
 
-/// Binds a listener to an address. `who` describes the kind of client that uses the port.
-pub fn listen(
-    address: impl ToSocketAddrs + Display,
+/// A bound listener. It can move to another thread before it accepts.
+pub struct Port {
+    listener: TcpListener,
+    /// The kind of peer that uses the port, such as `members`.
     who: &'static str,
-) -> Result<TcpListener, ServeError> {
-    let bound = std::net::TcpListener::bind(&address).and_then(|listener| {
-        rustix::net::listen(&listener, BACKLOG)?;
-        listener.set_nonblocking(true)?;
-        TcpListener::from_std(listener)
-    });
-    bound.map_err(|error| ServeError::Listen { address: address.to_string(), what: who, error })
+    /// How the port treats its connections.
+    pub options: PortOptions,
 }
 
-/// Listens for plaintext clients, and warns if other machines can reach the port.
-pub fn listen_unencrypted(
-    address: SocketAddr,
-    who: &'static str,
-) -> Result<TcpListener, ServeError> {
-    let listener = listen(address, who)?;
-    warn_if_open(&listener, "listening beyond loopback, without TLS or authentication");
-    Ok(listener)
+/// How a port treats its connections. By default, it accepts any number of plaintext connections.
+#[derive(Clone, Default)]
+pub struct PortOptions {
+    /// The TLS configuration, if the port uses TLS.
+    pub tls: Option<Reloadable<ServerConfig>>,
+    /// Whether a port with TLS also accepts plaintext.
+    pub also_plain: bool,
+    /// The limit on concurrent connections.
+    pub limit: Option<Limit>,
+    /// The idle time before TCP keepalive probes start.
+    pub keepalive: Option<Duration>,
+    /// How long output may stay unacknowledged before the kernel closes the connection.
+    pub user_timeout: Option<Duration>,
+}
+
+impl PortOptions {
+    /// Sets the options of a socket, and disables Nagle's algorithm.
+    pub fn apply(&self, socket: &impl AsFd) -> io::Result<()> {
+        sockopt::set_tcp_nodelay(socket, true)?;
+        if let Some(idle) = self.keepalive {
+            sockopt::set_socket_keepalive(socket, true)?;
+            sockopt::set_tcp_keepidle(socket, idle)?;
+        }
+        if let Some(limit) = self.user_timeout {
+            sockopt::set_tcp_user_timeout(
+                socket,
+                limit.as_millis().try_into().unwrap_or(u32::MAX),
+            )?;
+        }
+        Ok(())
+    }
+}
+
+/// A limit on concurrent connections. Clones share it, so it can cover several ports.
+#[derive(Clone)]
+pub struct Limit {
+    slots: Arc<Semaphore>,
+    refusal: Option<&'static [u8]>,
+}
+
+impl Limit {
+    /// At the limit, new clients wait in the listen backlog.
+    pub fn waiting(max: usize) -> Self {
+        Self { slots: Arc::new(Semaphore::new(max.min(Semaphore::MAX_PERMITS))), refusal: None }
+    }
+
+    /// At the limit, new clients are sent `refusal` and disconnected.
+    pub fn refusing(max: usize, refusal: &'static [u8]) -> Self {
+        Self { refusal: Some(refusal), ..Self::waiting(max) }
+    }
+
+    async fn admit(&self, mut socket: &TcpStream) -> Option<Slot> {
+        let slots = self.slots.clone();
+        let permit = match self.refusal {
+            None => slots.acquire_owned().await.ok(),
+            Some(refusal) => {
+                slots.try_acquire_owned().inspect_err(|_| _ = socket.write(refusal)).ok()
+            }
+        };
+        Some(Slot { _permit: Some(permit?) })
+    }
+}
+
+/// Counts a connection towards its port's limit until it is dropped.
+pub struct Slot {
+    _permit: Option<OwnedSemaphorePermit>,
+}
+
+impl Port {
+    /// Binds an address. `who` describes the kind of peer that uses the port.
+    pub fn bind(
+        address: impl ToSocketAddrs + Display,
+        who: &'static str,
+    ) -> Result<Self, ServeError> {
+        let bound = TcpListener::bind(&address).and_then(|listener| Self::new(listener, who));
+        bound.map_err(|error| ServeError::Listen { address: address.to_string(), what: who, error })
+    }
+
+    /// Takes over a bound listener.
+    pub fn new(listener: TcpListener, who: &'static str) -> io::Result<Self> {
+        rustix::net::listen(&listener, BACKLOG)?;
+        listener.set_nonblocking(true)?;
+        Ok(Self { listener, who, options: PortOptions::default() })
+    }
+
+    /// Replaces the options.
+    pub fn with(self, options: PortOptions) -> Self {
+        Self { options, ..self }
+    }
+
+    /// Logs a warning if other machines can reach the port.
+    pub fn warn_if_open(&self, text: &str) {
+        if let Some(address) = self.listener.local_addr().ok().filter(|at| !at.ip().is_loopback()) {
+            tracing::warn!(%address, "{text}");
+        }
+    }
+
+    /// Warns that other machines can reach the port, unless it is protected.
+    pub fn warn_unless(self, is_protected: bool) -> Self {
+        if !is_protected {
+            self.warn_if_open("listening beyond loopback, without TLS or authentication");
+        }
+        self
+    }
+
+    /// Waits until a client connects, without accepting the connection.
+    pub async fn wait_for_client(&self) -> io::Result<()> {
+        // Wrap the listener in a `TcpStream`, because tokio's listener cannot wait for a connection
+        // without accepting it.
+        let socket = OwnedFd::from(self.listener.try_clone()?).into();
+        tokio::net::TcpStream::from_std(socket)?.readable().await
+    }
+
+    /// Passes each new connection to `serve`, until the future is dropped.
+    pub async fn accept(self, mut serve: impl FnMut(Accepted)) {
+        let Self { listener, who, options } = self;
+        let shared = Arc::new((options, HandshakeFailures::new(who)));
+        let listener = match tokio::net::TcpListener::from_std(listener) {
+            Ok(listener) => listener,
+            Err(error) => return tracing::error!(%error, "cannot use the port for {who}"),
+        };
+        loop {
+            let accepted = listener.accept().await;
+            let (socket, peer) = match accepted.and_then(|(it, peer)| Ok((it.into_std()?, peer))) {
+                Ok(accepted) => accepted,
+                Err(error) => {
+                    tracing::warn!(%error, "cannot accept a connection on the port for {who}");
+                    sleep(RETRY_DELAY).await;
+                    continue;
+                }
+            };
+            let slot = match &shared.0.limit {
+                Some(limit) => limit.admit(&socket).await,
+                None => Some(Slot { _permit: None }),
+            };
+            if let Some(slot) = slot {
+                serve(Accepted { socket, peer, slot, shared: shared.clone() });
+            }
+        }
+    }
+}
+
+/// A new connection. It can move to the thread that will serve it, which then sets it up.
+pub struct Accepted {
+    socket: TcpStream,
+    /// The address that the client connects from.
+    pub peer: SocketAddr,
+    slot: Slot,
+    shared: Arc<(PortOptions, HandshakeFailures)>,
+}
+
+impl Accepted {
+    /// Sets up the socket without TLS.
+    pub fn into_socket(self) -> io::Result<(tokio::net::TcpStream, Slot)> {
+        self.shared.0.apply(&self.socket)?;
+        Ok((tokio::net::TcpStream::from_std(self.socket)?, self.slot))
+    }
+
+    /// Sets up the connection for async reads and writes. Returns `None` if that fails, and logs a
+    /// failed TLS handshake.
+    pub async fn into_stream(self) -> Option<(Stream, Slot)> {
+        let (peer, shared) = (self.peer, self.shared.clone());
+        let ((socket, slot), (options, failures)) = (self.into_socket().ok()?, &*shared);
+        let Some(tls) = &options.tls else { return Some((Stream::Plain(socket), slot)) };
+        // The box keeps the handshake's state out of the task of every plaintext connection.
+        let stream = Box::pin(secure(socket, tls.current(), options.also_plain)).await;
+        Some((stream.inspect_err(|reason| failures.tell(peer, reason)).ok()?, slot))
+    }
+
+    /// Like [`Self::into_stream`], but for callers that wait for readiness themselves.
+    pub async fn into_channel(self) -> Option<(Channel, Slot)> {
+        let (stream, slot) = self.into_stream().await?;
+        Some((stream.into(), slot))
+    }
+}
+
+async fn secure(
+    socket: tokio::net::TcpStream,
+    tls: Arc<ServerConfig>,
+    also_plain: bool,
+) -> io::Result<Stream> {
+    let mut first = [0];
+    if also_plain
+        && timeout(handshakes::TIMEOUT, socket.peek(&mut first)).await?? == 1
+        && first[0] != TLS_HANDSHAKE
+    {
+        return Ok(Stream::Plain(socket));
+    }
+    Ok(Stream::Tls(Box::new(handshakes::accept(socket, tls).await?)))
 }
 
 #[cfg(test)]
 mod tests {
-    use std::net::TcpStream;
-    use std::time::Duration;
+    use std::io::Read;
+
+    use tokio::sync::mpsc::unbounded_channel;
 
     use super::*;
     use crate::os::raise_open_files;
@@ -60,11 +244,45 @@ mod tests {
             return; // the system's backlog limit is too low
         }
         raise_open_files();
-        let listener = listen("127.0.0.1:0", "clients").unwrap();
-        let address = listener.local_addr().unwrap();
+        let port = Port::bind("127.0.0.1:0", "clients").unwrap();
+        let address = port.listener.local_addr().unwrap();
         let timeout = Duration::from_secs(20);
         let knock = |_| TcpStream::connect_timeout(&address, timeout).unwrap();
         let waiting: Vec<TcpStream> = (0..CLIENTS).map(knock).collect();
         assert_eq!(waiting.len(), CLIENTS);
+    }
+
+    /// Opens a port with room for one connection, and connects twice. Returns the second client,
+    /// and the first and further connections that the port passes on.
+    async fn connect_twice(
+        limit: Limit,
+    ) -> (TcpStream, Accepted, tokio::sync::mpsc::UnboundedReceiver<Accepted>) {
+        let mut port = Port::bind("127.0.0.1:0", "clients").unwrap();
+        port.options.limit = Some(limit);
+        let [_first, second] =
+            [(); 2].map(|()| TcpStream::connect(port.listener.local_addr().unwrap()).unwrap());
+        let (sender, mut accepted) = unbounded_channel();
+        tokio::spawn(port.accept(move |connection| drop(sender.send(connection))));
+        (second, accepted.recv().await.unwrap(), accepted)
+    }
+
+    #[tokio::test]
+    async fn at_a_waiting_limit_a_client_is_served_when_another_leaves() {
+        let (second, first, mut accepted) = connect_twice(Limit::waiting(1)).await;
+        tokio::task::yield_now().await;
+        assert!(accepted.is_empty());
+        drop(first);
+        assert_eq!(accepted.recv().await.unwrap().peer, second.local_addr().unwrap());
+    }
+
+    #[tokio::test]
+    async fn at_a_refusing_limit_a_client_is_told_why() {
+        let (mut second, _first, accepted) = connect_twice(Limit::refusing(1, b"full")).await;
+        let read = tokio::task::spawn_blocking(move || {
+            let mut text = String::new();
+            second.read_to_string(&mut text).map(|_| text)
+        });
+        assert_eq!(read.await.unwrap().unwrap(), "full");
+        assert!(accepted.is_empty());
     }
 }

@@ -15,24 +15,26 @@ type Reason = (ErrorKind, Option<Discriminant<rustls::Error>>);
 
 /// Tracks the failed handshakes on one port.
 #[derive(Debug)]
-pub struct HandshakeFailures {
-    /// The kind of peer, such as `a client`.
+pub(crate) struct HandshakeFailures {
+    /// The kind of peer, such as `administrators`.
     who: &'static str,
     complaints: Mutex<LogRateLimit<Reason>>,
 }
 
 impl HandshakeFailures {
     /// Creates the log for a port. `who` is the kind of peer.
-    pub fn new(who: &'static str) -> Self {
+    pub(crate) fn new(who: &'static str) -> Self {
         Self { who, complaints: Mutex::default() }
     }
 
     /// Logs a failure, unless it was logged recently.
-    pub fn tell(&self, peer: SocketAddr, reason: &io::Error) {
+    pub(crate) fn tell(&self, peer: SocketAddr, reason: &io::Error) {
         match self.hear(Instant::now(), peer, reason) {
-            Some(0) => tracing::info!(%peer, %reason, "TLS handshake failed with {}", self.who),
+            Some(0) => {
+                tracing::info!(%peer, %reason, "TLS handshake failed on the port for {}", self.who)
+            }
             Some(more) => {
-                tracing::info!(%peer, %reason, more, "TLS handshake failed with {}, as before", self.who);
+                tracing::info!(%peer, %reason, more, "TLS handshake failed on the port for {}, as before", self.who);
             }
             None => {}
         }

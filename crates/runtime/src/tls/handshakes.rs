@@ -21,7 +21,7 @@ use crate::sync::{Mutex, lock};
 
 /// How long a client may take to start its handshake. A second timeout of the same length applies
 /// to finishing it. Time spent waiting in the queue does not count.
-pub const TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
 /// After this long, a handshake no longer counts towards the concurrency limit, so that slow
 /// clients do not block others.
 const SLOT_TIME: Duration = Duration::from_millis(100);
@@ -34,7 +34,7 @@ const NICENESS: i32 = 5;
 static SLOTS: Semaphore = Semaphore::const_new(64);
 
 /// Completes the server's side of a handshake. The socket stays registered with the caller's runtime.
-pub async fn accept(
+pub(crate) async fn accept(
     socket: TcpStream,
     config: Arc<ServerConfig>,
 ) -> io::Result<TlsStream<TcpStream>> {

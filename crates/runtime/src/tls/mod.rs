@@ -2,7 +2,7 @@
 
 mod authority;
 mod failures;
-pub mod handshakes;
+pub(crate) mod handshakes;
 mod inspect;
 mod reload;
 mod subject;
@@ -21,7 +21,7 @@ use thiserror::Error;
 
 use authority::Lenient;
 
-pub use failures::HandshakeFailures;
+pub(crate) use failures::HandshakeFailures;
 pub use inspect::{CertificateUse, Validity};
 pub(crate) use reload::Certificates;
 pub use reload::{CertificateLoader, CertificateStatus, Reloadable};

@@ -4,19 +4,16 @@ use std::cell::Cell;
 use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::rc::Rc;
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use quorate_runtime::event_loop::RequestQueue;
-use quorate_runtime::net::{Channel, Outbox};
+use quorate_runtime::net::{Accepted, Channel, Outbox};
 use quorate_runtime::threads::Remote;
-use quorate_runtime::tls::{HandshakeFailures, Reloadable, subject};
+use quorate_runtime::tls::subject;
 use quorate_zk::server::{ClientRequest, ConnectionId};
 use quorate_zk::wire::framing::{Frame, Framer};
-use rustls::ServerConfig;
-use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio::sync::{Notify, mpsc};
 
 /// The size of each read. A connection buffers at most this much input in addition to one packet.
 const READ_BYTES: usize = 16 << 10;
@@ -100,72 +97,29 @@ pub(crate) struct ClientLimits {
     pub(crate) backlog_bytes_max: usize,
 }
 
-/// Accepts clients. The plain and TLS ports share connection ids and the connection limit.
-#[derive(Clone)]
-pub(crate) struct Reception {
+/// Numbers new connections, and distributes them among the threads that serve them.
+pub(crate) struct Dispatcher {
     limits: ClientLimits,
-    /// The request queue of each thread that serves connections.
+    /// The request queue of each thread.
     queues: Vec<Remote<RequestQueue<Arrival>>>,
-    numbered: Rc<Cell<u64>>,
-    places: Arc<Semaphore>,
-    failures: Arc<HandshakeFailures>,
+    last_id: Cell<u64>,
 }
 
-impl Reception {
-    /// Creates an acceptor that allows up to `connections_max` concurrent clients; 0 means no
-    /// limit.
-    pub(crate) fn new(
-        limits: ClientLimits,
-        connections_max: usize,
-        queues: Vec<Remote<RequestQueue<Arrival>>>,
-    ) -> Self {
-        let places = match connections_max {
-            0 => Semaphore::MAX_PERMITS,
-            limit => limit.min(Semaphore::MAX_PERMITS),
-        };
-        Self {
-            limits,
-            queues,
-            numbered: Rc::default(),
-            places: Arc::new(Semaphore::new(places)),
-            failures: Arc::new(HandshakeFailures::new("a client")),
-        }
+impl Dispatcher {
+    pub(crate) fn new(limits: ClientLimits, queues: Vec<Remote<RequestQueue<Arrival>>>) -> Self {
+        Self { limits, queues, last_id: Cell::default() }
     }
 
-    /// Accepts connections, with TLS if `tls` is set. At the connection limit, new clients wait in the listen backlog.
-    pub(crate) async fn accept(self, listener: TcpListener, tls: Option<Reloadable<ServerConfig>>) {
-        loop {
-            match listener.accept().await {
-                Ok((stream, _)) => {
-                    let Ok(place) = self.places.clone().acquire_owned().await else { return };
-                    self.hand_over(stream, tls.clone(), place);
-                }
-                Err(error) => {
-                    // This usually means that the process has run out of file descriptors. Wait for
-                    // some to be closed.
-                    tracing::warn!(%error, "cannot accept a client");
-                    tokio::time::sleep(Duration::from_millis(50)).await;
-                }
-            }
-        }
-    }
-
-    fn hand_over(
-        &self,
-        stream: TcpStream,
-        tls: Option<Reloadable<ServerConfig>>,
-        place: OwnedSemaphorePermit,
-    ) {
-        self.numbered.update(|number| number + 1);
-        let connection = ConnectionId(self.numbered.get());
-        let Ok(stream) = stream.into_std() else { return };
-        let queue = &self.queues[thread_of(connection, self.queues.len())];
-        let (limits, failures) = (self.limits, self.failures.clone());
-        queue.run(move |queue| {
-            let accepted = Accepted { connection, limits, queue: queue.clone(), failures };
+    pub(crate) fn dispatch(&self, accepted: Accepted) {
+        self.last_id.update(|id| id + 1);
+        let (connection, limits) = (ConnectionId(self.last_id.get()), self.limits);
+        self.queues[thread_of(connection, self.queues.len())].run(move |queue| {
+            let new = NewConnection { connection, limits, queue: queue.clone() };
             tokio::task::spawn_local(async move {
-                accepted.welcome(stream, tls).await;
-                drop(place);
+                let peer = accepted.peer;
+                if let Some((channel, _slot)) = accepted.into_channel().await {
+                    new.serve(channel, peer).await;
+                }
             });
         });
     }
@@ -177,28 +131,14 @@ pub(super) fn thread_of(connection: ConnectionId, threads: usize) -> usize {
 }
 
 /// A newly accepted connection that has been handed to the thread that will serve it.
-struct Accepted {
+struct NewConnection {
     connection: ConnectionId,
     limits: ClientLimits,
     queue: Rc<RequestQueue<Arrival>>,
-    failures: Arc<HandshakeFailures>,
 }
 
-impl Accepted {
-    async fn welcome(&self, stream: std::net::TcpStream, tls: Option<Reloadable<ServerConfig>>) {
-        let Ok(stream) = TcpStream::from_std(stream) else { return };
-        let (Ok(peer), Ok(())) = (stream.peer_addr(), stream.set_nodelay(true)) else { return };
-        let channel = match tls {
-            None => Ok(Channel::plain(stream)),
-            Some(tls) => Channel::accept_client(stream, tls.current()).await,
-        };
-        match channel {
-            Ok(channel) => self.attend(channel, peer).await,
-            Err(reason) => self.failures.tell(peer, &reason),
-        }
-    }
-
-    async fn attend(&self, channel: Channel, peer: SocketAddr) {
+impl NewConnection {
+    async fn serve(&self, channel: Channel, peer: SocketAddr) {
         let Ok(secret) = secret() else { return };
         let certificate = channel.peer_certificate().and_then(|shown| subject(&shown));
         let connection = self.connection;

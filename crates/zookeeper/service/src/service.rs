@@ -5,6 +5,7 @@ use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use quorate_admin::Web;
 use quorate_contracts::GroupId;
 use quorate_runtime::catalog::{Descriptor, MemberKey, ServiceGroup};
@@ -12,23 +13,21 @@ use quorate_runtime::config::{ConfigError, MemberAddress, NodeConfig};
 use quorate_runtime::edits::{Author, EditResult};
 use quorate_runtime::error::ServeError;
 use quorate_runtime::event_loop::RequestQueue;
-use quorate_runtime::net::{listen, listen_unencrypted};
+use quorate_runtime::net::{Limit, Port, PortOptions};
 use quorate_runtime::service::{
     LocalFuture, NodeService, OpenContext, Running, Start, StartContext,
 };
 use quorate_runtime::status::{Metrics, NodeStatus};
 use quorate_runtime::threads::{ConnectionThread, Remote, ask_all};
-use quorate_runtime::tls::{ClientTls, Reloadable};
+use quorate_runtime::tls::ClientTls;
 use quorate_zk::server::Server;
 use quorate_zk::tree::Tree;
-use rustls::ServerConfig as TlsConfig;
 use serde_json::Value;
-use tokio::net::TcpListener;
 use tokio::sync::{Notify, oneshot};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
-use super::clients::{Arrival, ClientLimits, Reception};
+use super::clients::{Arrival, ClientLimits, Dispatcher};
 use super::dashboard::{self, Visitor};
 use super::front::{ZooKeeperFront, election_port};
 use super::relay::{Relay, Replies};
@@ -86,19 +85,25 @@ const FLUSH_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl NodeService for Config {
     fn open(&self, node: &mut OpenContext<'_>) -> Result<Option<Start>, ServeError> {
-        let plain =
-            node.own.port(PORT).map(|address| listen_unencrypted(address, "ZooKeeper clients"));
-        let plain = plain.transpose()?;
-        let secure = match (node.own.port(TLS_PORT), &self.tls) {
-            (Some(address), Some(tls)) => {
-                let tls = node.loader.acceptor("client_tls", tls, |_| ());
-                let tls = tls.map_err(ConfigError::from)?;
-                Some((listen(address, "ZooKeeper clients with TLS")?, tls))
-            }
-            _ => None,
-        };
+        // The ports share the connection limit.
+        let limit = (self.connections_max > 0).then(|| Limit::waiting(self.connections_max));
+        let options = PortOptions { limit, ..PortOptions::default() };
+        let mut ports = Vec::new();
+        if let Some(address) = node.own.port(PORT) {
+            ports.push(
+                Port::bind(address, "ZooKeeper clients")?.with(options.clone()).warn_unless(false),
+            );
+        }
+        if let (Some(address), Some(tls)) = (node.own.port(TLS_PORT), &self.tls) {
+            let tls =
+                Some(node.loader.acceptor("client_tls", tls, |_| ()).map_err(ConfigError::from)?);
+            ports.push(
+                Port::bind(address, "ZooKeeper clients with TLS")?
+                    .with(PortOptions { tls, ..options }),
+            );
+        }
         let config = self.clone();
-        Ok(Some(Box::new(move |node| start(node, &config, Ports { plain, secure }))))
+        Ok(Some(Box::new(move |node| start(node, &config, ports))))
     }
 
     fn check(&self, config: &NodeConfig) -> Result<(), ConfigError> {
@@ -114,16 +119,10 @@ impl NodeService for Config {
     }
 }
 
-/// The client listeners. At least one is present.
-struct Ports {
-    plain: Option<TcpListener>,
-    secure: Option<(TcpListener, Reloadable<TlsConfig>)>,
-}
-
 fn start(
     node: &mut StartContext<'_>,
     config: &Config,
-    ports: Ports,
+    ports: Vec<Port>,
 ) -> Result<Box<dyn Running>, ServeError> {
     let (queue, serving) = (node.inbox.requests(GroupId::COORDINATION), Rc::new(Notify::new()));
     let (last, term) = node.groups.end(GroupId::COORDINATION);
@@ -144,13 +143,13 @@ fn start(
         packet_bytes_max: config.packet_bytes_max,
         backlog_bytes_max: config.client_backlog_bytes_max,
     };
-    let reception = Reception::new(limits, config.connections_max, queues);
+    let dispatcher = Dispatcher::new(limits, queues);
     if config.read_only_mode {
         // Accept connections immediately, because read-only clients may connect before this node
         // has caught up. The service decides which clients to admit.
         serving.notify_one();
     }
-    let acceptor = tokio::task::spawn_local(accept(reception, serving, ports));
+    let acceptor = tokio::task::spawn_local(accept(dispatcher, serving, ports));
     let visitor = Visitor::new(queue.clone());
     Ok(Box::new(Open { queue, acceptor, visitor, relays }))
 }
@@ -177,17 +176,10 @@ fn start_relays(
 }
 
 /// Accepts clients once the node has caught up.
-async fn accept(reception: Reception, serving: Rc<Notify>, ports: Ports) {
+async fn accept(dispatcher: Dispatcher, serving: Rc<Notify>, ports: Vec<Port>) {
     serving.notified().await;
     tracing::info!("serving clients");
-    let plain = ports.plain.map(|listener| (listener, None));
-    let secure = ports.secure.map(|(listener, tls)| (listener, Some(tls)));
-    let accept = async |port| {
-        if let Some((listener, tls)) = port {
-            reception.clone().accept(listener, tls).await;
-        }
-    };
-    tokio::join!(accept(plain), accept(secure));
+    join_all(ports.into_iter().map(|port| port.accept(|new| dispatcher.dispatch(new)))).await;
 }
 
 /// The running service.

@@ -4,10 +4,12 @@ use std::rc::Rc;
 
 use quorate_files::{Error, Health, Replicas, Reply, Request};
 use quorate_namespace::{Answer, ChunkId, Edit, Outcome, Query};
+use quorate_runtime::net::Limit;
 use quorate_webhdfs::{Response, Settings};
 use tokio::sync::Semaphore;
 
 use super::access::Access;
+use super::connections::TOO_MANY;
 use crate::config::Config;
 use crate::hub::Hub;
 
@@ -21,16 +23,18 @@ pub(crate) struct Api {
     pub(super) hub: Rc<Hub>,
     pub(super) access: Access,
     pub(super) settings: Settings,
-    pub(super) connections_max: usize,
+    /// The connection limit, which the ports share.
+    pub(super) limit: Limit,
     /// The memory budget for request bodies, with one permit per byte.
     pub(super) receiving: Semaphore,
 }
 
 impl Api {
     pub(crate) fn new(hub: Rc<Hub>, access: Access, config: &Config) -> Rc<Self> {
-        let (settings, connections_max) = (config.settings(), config.connections_max);
+        let (settings, limit) =
+            (config.settings(), Limit::refusing(config.connections_max, TOO_MANY));
         let receiving = Semaphore::new(RECEIVING_BYTES_MAX);
-        Rc::new(Self { hub, access, settings, connections_max, receiving })
+        Rc::new(Self { hub, access, settings, limit, receiving })
     }
 
     pub(super) async fn query(

@@ -1,7 +1,6 @@
 //! Accepts clients, and serves their connections.
 
 use std::convert::Infallible;
-use std::io::{self, Write};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -9,15 +8,12 @@ use bytes::Bytes;
 use hyper::body::Incoming;
 use hyper::header;
 use hyper::http::request::Parts;
-use hyper::server::conn::http1::Builder;
 use hyper::service::service_fn;
-use hyper_util::rt::{TokioIo, TokioTimer};
+use quorate_runtime::net::http::{self, HttpOptions};
+use quorate_runtime::net::{Accepted, Port, Stream};
 use quorate_runtime::os::unix_ms;
-use quorate_runtime::tls::{Reloadable, common_name, handshakes};
+use quorate_runtime::tls::common_name;
 use quorate_webhdfs::{Context, Operation, Request, Response};
-use rustls::ServerConfig;
-use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpListener, TcpStream};
 use tokio::task::spawn_local;
 
 use super::access::Peer;
@@ -32,67 +28,49 @@ const IDLE_MAX: Duration = Duration::from_secs(600);
 const DISCARD_TIME_MAX: Duration = Duration::from_secs(30);
 /// The size limit for a request's headers, and for each read of its body.
 const BUFFER_BYTES_MAX: usize = 256 << 10;
-const TOO_MANY: &[u8] = b"HTTP/1.1 503 Too Many Connections\r\nRetry-After: 1\r\nConnection: close\r\nContent-Length: 0\r\n\r\n";
+pub(super) const TOO_MANY: &[u8] = b"HTTP/1.1 503 Too Many Connections\r\nRetry-After: 1\r\nConnection: close\r\nContent-Length: 0\r\n\r\n";
 
-/// The settings of a listener.
-#[derive(Clone)]
-pub(crate) struct Port {
-    pub(crate) tls: Option<Reloadable<ServerConfig>>,
-    /// Whether the listener serves only the node's child processes.
-    pub(crate) needs_grant: bool,
-}
+const HTTP: HttpOptions = HttpOptions {
+    idle_max: Some(IDLE_MAX),
+    buffer_bytes_max: Some(BUFFER_BYTES_MAX),
+    eof_cancels: false,
+    title_case: true,
+};
 
-trait Stream: AsyncRead + AsyncWrite + Unpin {}
-
-impl<S: AsyncRead + AsyncWrite + Unpin> Stream for S {}
-
-/// Accepts clients until the node shuts down.
-pub(crate) async fn accept(api: Rc<Api>, listener: TcpListener, port: Port) {
+/// Accepts clients until the node shuts down. `needs_grant` says whether the port serves only the
+/// node's child processes.
+pub(crate) async fn accept(api: Rc<Api>, mut port: Port, needs_grant: bool) {
+    (port.options.limit, port.options.user_timeout) = (Some(api.limit.clone()), Some(IDLE_MAX));
     let mut closing = api.hub.shared.closing.subscribe();
-    loop {
-        let accepted = tokio::select! {
-            accepted = listener.accept() => accepted,
-            _ = closing.wait_for(|is_closing| *is_closing) => return,
-        };
-        let is_full = api.hub.shared.activity().connections >= api.connections_max;
-        match accepted {
-            Ok((socket, _)) if is_full => {
-                _ = socket.into_std().and_then(|mut socket| socket.write(TOO_MANY))
-            }
-            Ok((socket, _)) => drop(spawn_local(Connection::new(&api, &port).serve(socket))),
-            Err(error) => {
-                tracing::warn!(%error, "cannot accept a WebHDFS client");
-                tokio::time::sleep(Duration::from_millis(100)).await;
-            }
-        }
+    tokio::select! {
+        () = port.accept(|new| drop(spawn_local(Connection::new(&api, needs_grant).serve(new)))) => {}
+        _ = closing.wait_for(|is_closing| *is_closing) => {}
     }
 }
 
 /// A client connection. It is counted as open until this value is dropped.
 struct Connection {
     api: Rc<Api>,
-    port: Port,
+    has_tls: bool,
     peer: Peer,
     /// The server address that the client connected to.
     address: String,
 }
 
 impl Connection {
-    fn new(api: &Rc<Api>, port: &Port) -> Self {
+    fn new(api: &Rc<Api>, needs_grant: bool) -> Self {
         api.hub.shared.activity().connections += 1;
-        let peer = Peer { needs_grant: port.needs_grant, ..Peer::default() };
-        Self { api: api.clone(), port: port.clone(), peer, address: String::new() }
+        let peer = Peer { needs_grant, ..Peer::default() };
+        Self { api: api.clone(), has_tls: false, peer, address: String::new() }
     }
 
-    async fn serve(mut self, socket: TcpStream) {
-        let Ok(stream) = self.welcome(socket).await else { return };
-        let connection = Builder::new()
-            .timer(TokioTimer::new())
-            .header_read_timeout(IDLE_MAX)
-            .half_close(true)
-            .title_case_headers(true)
-            .max_buf_size(BUFFER_BYTES_MAX)
-            .serve_connection(TokioIo::new(stream), service_fn(|request| self.answer(request)));
+    async fn serve(mut self, accepted: Accepted) {
+        self.peer.is_loopback = accepted.peer.ip().to_canonical().is_loopback();
+        let Some((stream, _slot)) = accepted.into_stream().await else { return };
+        let Ok(address) = stream.socket().local_addr() else { return };
+        (self.address, self.has_tls) = (address.to_string(), matches!(stream, Stream::Tls(_)));
+        self.peer.certified = stream.peer_certificate().and_then(common_name);
+        let connection = http::serve(stream, HTTP, service_fn(|request| self.answer(request)));
         let mut connection = std::pin::pin!(connection);
         let mut closing = self.api.hub.shared.closing.subscribe();
         tokio::select! {
@@ -102,18 +80,6 @@ impl Connection {
         }
         connection.as_mut().graceful_shutdown();
         _ = connection.await;
-    }
-
-    async fn welcome(&mut self, socket: TcpStream) -> io::Result<Box<dyn Stream>> {
-        socket.set_nodelay(true)?;
-        rustix::net::sockopt::set_tcp_user_timeout(&socket, IDLE_MAX.as_millis() as u32)?;
-        self.address = socket.local_addr()?.to_string();
-        self.peer.is_loopback = socket.peer_addr()?.ip().to_canonical().is_loopback();
-        let Some(tls) = &self.port.tls else { return Ok(Box::new(socket)) };
-        let stream = handshakes::accept(socket, tls.current()).await?;
-        let chain = stream.get_ref().1.peer_certificates();
-        self.peer.certified = chain.and_then(|chain| common_name(chain.first()?));
-        Ok(Box::new(stream))
     }
 
     async fn answer(&self, request: hyper::Request<Incoming>) -> Result<Reply, Infallible> {
@@ -143,7 +109,7 @@ impl Connection {
             Ok(caller) => request.operation(Context {
                 caller,
                 unix_ms: unix_ms().cast_signed(),
-                tls: self.port.tls.is_some(),
+                tls: self.has_tls,
                 host: host.unwrap_or(&self.address),
                 settings: &self.api.settings,
             }),

@@ -2,20 +2,20 @@
 
 use std::future::poll_fn;
 use std::io;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::pin::Pin;
 use std::rc::Rc;
 
 use bytes::Bytes;
 use http_body::Body;
+use quorate_runtime::net::Port;
 use quorate_runtime::os::{random_u64, unix_ms};
 use quorate_webhdfs::{Context, Grant, Request};
-use tokio::net::TcpListener;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::spawn_local;
 
 use super::api::Api;
-use super::connections::{Port, accept};
+use super::connections::accept;
 use super::content::whole;
 use super::routing::carry_out;
 use super::upload::Source;
@@ -69,9 +69,9 @@ async fn grant(api: Rc<Api>, user: String, port: &mut Option<SocketAddr>) -> io:
     let address = match *port {
         Some(address) => address,
         None => {
-            let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
+            let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
             let address = listener.local_addr()?;
-            spawn_local(accept(api.clone(), listener, Port { tls: None, needs_grant: true }));
+            spawn_local(accept(api.clone(), Port::new(listener, "the tasks of jobs")?, true));
             *port.insert(address)
         }
     };

@@ -22,5 +22,5 @@ mod upload;
 
 pub(super) use access::Access;
 pub(super) use api::Api;
-pub(super) use connections::{Port, accept};
+pub(super) use connections::accept;
 pub(super) use local::serve_services;
