@@ -26,25 +26,25 @@ impl<Kind> Default for LogRateLimit<Kind> {
 struct Said {
     at: Instant,
     /// The number of repeats suppressed since the refusal was last logged.
-    unsaid: u64,
+    suppressed: u64,
 }
 
 impl<Kind: Eq + Hash> LogRateLimit<Kind> {
     /// Records a refusal. If it should be logged, returns the number of suppressed repeats.
-    pub(crate) fn hear(&mut self, now: Instant, peer: IpAddr, kind: Kind) -> Option<u64> {
+    pub(crate) fn admit(&mut self, now: Instant, peer: IpAddr, kind: Kind) -> Option<u64> {
         let key = (peer, kind);
-        if let Some(said) = self.0.get_mut(&key).filter(|said| now < said.at + QUIET) {
-            said.unsaid += 1;
+        if let Some(logged) = self.0.get_mut(&key).filter(|logged| now < logged.at + QUIET) {
+            logged.suppressed += 1;
             return None;
         }
         if !self.0.contains_key(&key) && self.0.len() >= KNOWN_MAX {
-            self.0.retain(|_, said| now < said.at + QUIET);
+            self.0.retain(|_, logged| now < logged.at + QUIET);
             if self.0.len() >= KNOWN_MAX {
                 return None;
             }
         }
-        let before = self.0.insert(key, Said { at: now, unsaid: 0 });
-        Some(before.map_or(0, |said| said.unsaid))
+        let before = self.0.insert(key, Said { at: now, suppressed: 0 });
+        Some(before.map_or(0, |logged| logged.suppressed))
     }
 }
 
@@ -58,19 +58,19 @@ mod tests {
     /// RPC-8: refusals are logged, but cannot flood the log.
     #[test]
     fn refusals_are_logged_once_a_minute_per_host_and_reason() {
-        let (mut complaints, began) = (LogRateLimit::default(), Instant::now());
+        let (mut limit, began) = (LogRateLimit::default(), Instant::now());
         let peer = |n: u32| IpAddr::from(n.to_be_bytes());
         let at = |seconds| began + Duration::from_secs(seconds);
-        assert_eq!(complaints.hear(at(0), peer(1), SECRET), Some(0));
+        assert_eq!(limit.admit(at(0), peer(1), SECRET), Some(0));
         for _ in 0..500 {
-            assert_eq!(complaints.hear(at(59), peer(1), SECRET), None);
+            assert_eq!(limit.admit(at(59), peer(1), SECRET), None);
         }
-        assert_eq!(complaints.hear(at(59), peer(1), STRANGER), Some(0), "another reason");
-        assert_eq!(complaints.hear(at(59), peer(2), SECRET), Some(0), "another host");
-        assert_eq!(complaints.hear(at(60), peer(1), SECRET), Some(500));
-        let told = (3..5_000).filter_map(|n| complaints.hear(at(61), peer(n), STRANGER));
-        assert_eq!(told.count(), KNOWN_MAX - 3);
-        assert_eq!(complaints.hear(at(200), peer(4_999), STRANGER), Some(0));
-        assert!(complaints.0.len() < 10, "what is long past is forgotten");
+        assert_eq!(limit.admit(at(59), peer(1), STRANGER), Some(0), "another reason");
+        assert_eq!(limit.admit(at(59), peer(2), SECRET), Some(0), "another host");
+        assert_eq!(limit.admit(at(60), peer(1), SECRET), Some(500));
+        let admitted = (3..5_000).filter_map(|n| limit.admit(at(61), peer(n), STRANGER));
+        assert_eq!(admitted.count(), KNOWN_MAX - 3);
+        assert_eq!(limit.admit(at(200), peer(4_999), STRANGER), Some(0));
+        assert!(limit.0.len() < 10, "what is long past is forgotten");
     }
 }

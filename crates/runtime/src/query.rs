@@ -80,7 +80,7 @@ pub fn is_of_one_node(key: &str) -> bool {
 }
 
 /// Merges the responses of several services by concatenating lists and summing numbers.
-pub(crate) fn put_together(answers: impl IntoIterator<Item = Value>) -> Option<Value> {
+pub(crate) fn merge(answers: impl IntoIterator<Item = Value>) -> Option<Value> {
     answers.into_iter().reduce(|mut all, more| {
         if let (Value::Object(all), Value::Object(more)) = (&mut all, more) {
             for (key, more) in more {
@@ -111,8 +111,8 @@ mod tests {
     fn client_lists_of_all_services_are_merged() {
         let one = json!({ "clients": [1, 2], "clients_total": 7, "sessions_total": 3 });
         let other = json!({ "clients": [3], "clients_total": 1 });
-        let told = json!({ "clients": [1, 2, 3], "clients_total": 8, "sessions_total": 3 });
-        assert_eq!(put_together([one, other]), Some(told));
-        assert_eq!(put_together([]), None);
+        let merged = json!({ "clients": [1, 2, 3], "clients_total": 8, "sessions_total": 3 });
+        assert_eq!(merge([one, other]), Some(merged));
+        assert_eq!(merge([]), None);
     }
 }

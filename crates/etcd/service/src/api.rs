@@ -1,5 +1,5 @@
 //! The state shared by all request handlers. The handlers themselves are defined in `unary`,
-//! `about` and `cluster`.
+//! `maintenance` and `cluster`.
 
 use quorate_runtime::catalog::Catalog;
 use std::path::PathBuf;
@@ -16,11 +16,11 @@ use quorate_runtime::service::StartContext;
 use quorate_runtime::threads::Remote;
 use tokio::sync::Semaphore;
 
-use super::connected::Connected;
-use super::counts::Counts;
-use super::desk::Desk;
-use super::large::Places;
-use super::parting::Parting;
+use super::connections::Connections;
+use super::counters::Counters;
+use super::goaway::Http2Connections;
+use super::group_handle::GroupHandle;
+use super::reply_limit::ReplyPermits;
 
 /// The memory budget for requests in flight. When it is used up, new requests wait.
 const ROOM_KIB: usize = 128 << 10;
@@ -31,26 +31,26 @@ const SNAPSHOTS_MAX: usize = 2;
 
 /// State shared by the request handlers of one thread.
 pub(crate) struct Api {
-    pub(super) desk: Desk,
-    pub(super) about: About,
+    pub(super) group_handle: GroupHandle,
+    pub(super) info: NodeInfo,
     /// The request memory budget, one permit per KiB.
     pub(super) room: Arc<Semaphore>,
     /// Permits for large replies.
-    pub(super) large: Places,
+    pub(super) large: ReplyPermits,
     /// Permits for snapshots.
     pub(super) snapshots: Arc<Semaphore>,
     /// Call and byte counters.
-    pub(super) counts: Counts,
+    pub(super) counts: Counters,
     /// The open connections.
-    pub(super) connected: Rc<Connected>,
-    pub(super) parting: Parting,
+    pub(super) connected: Rc<Connections>,
+    pub(super) http2_connections: Http2Connections,
 }
 
 /// The limits and the connection count that are shared by all threads.
 #[derive(Clone)]
 pub(super) struct Shared {
     room: Arc<Semaphore>,
-    large: Places,
+    large: ReplyPermits,
     snapshots: Arc<Semaphore>,
     pub(super) connections: Arc<AtomicUsize>,
 }
@@ -58,7 +58,7 @@ pub(super) struct Shared {
 impl Default for Shared {
     fn default() -> Self {
         let [room, snapshots] = [ROOM_KIB, SNAPSHOTS_MAX].map(Semaphore::new).map(Arc::new);
-        Self { room, large: Places::default(), snapshots, connections: Arc::default() }
+        Self { room, large: ReplyPermits::default(), snapshots, connections: Arc::default() }
     }
 }
 
@@ -74,13 +74,22 @@ pub(super) struct Control {
 impl Api {
     /// Creates the state of one thread.
     pub(super) fn new(
-        desk: Desk,
-        about: About,
+        group_handle: GroupHandle,
+        info: NodeInfo,
         Shared { room, large, snapshots, connections }: Shared,
     ) -> Rc<Self> {
-        let (counts, parting) = Default::default();
-        let connected = Rc::new(Connected::new(connections));
-        Rc::new(Self { desk, about, room, large, snapshots, counts, connected, parting })
+        let (counts, http2_connections) = Default::default();
+        let connected = Rc::new(Connections::new(connections));
+        Rc::new(Self {
+            group_handle,
+            info,
+            room,
+            large,
+            snapshots,
+            counts,
+            connected,
+            http2_connections,
+        })
     }
 
     /// Runs a task on the control thread.
@@ -91,17 +100,17 @@ impl Api {
     where
         F: Future<Output: Send> + 'static,
     {
-        self.about.control.ask(task).await.map_err(|_| Refusal::Stopped)
+        self.info.control.ask(task).await.map_err(|_| Refusal::Stopped)
     }
 
     /// Starts a graceful shutdown by telling clients to send new calls to other nodes.
     pub(crate) fn send_goaway(&self) {
-        self.parting.send_goaway();
+        self.http2_connections.send_goaway();
     }
 
     /// Waits until the remaining replies are sent.
     pub(crate) async fn flush(&self) {
-        self.parting.flush().await;
+        self.http2_connections.flush().await;
     }
 }
 
@@ -112,7 +121,7 @@ pub(super) fn kib(bytes: usize) -> u32 {
 
 /// Node settings that are fixed at startup, and handles for querying the event loop.
 #[derive(Clone)]
-pub(crate) struct About {
+pub(crate) struct NodeInfo {
     pub(super) control: Remote<Control>,
     pub(super) cluster_id: u64,
     pub(super) node: NodeId,
@@ -127,7 +136,7 @@ pub(crate) struct About {
     pub(super) log: PathBuf,
 }
 
-impl About {
+impl NodeInfo {
     pub(super) fn new(
         node: &StartContext<'_>,
         etcd: &crate::Config,

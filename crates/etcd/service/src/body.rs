@@ -13,8 +13,8 @@ use hyper::{Response, StatusCode};
 use quorate_etcd::grpc::Status;
 use tokio::sync::mpsc;
 
+use super::connection_state::Disconnected;
 use super::outgoing::Outgoing;
-use super::wire::Gone;
 
 /// A text body is passed to the transport in chunks of this size, so that the transport never has
 /// to copy the whole body at once.
@@ -28,16 +28,18 @@ pub(super) type Messages = mpsc::Receiver<Result<Bytes, Status>>;
 /// The sending half of a response stream. A slow client applies backpressure to the sender.
 pub(super) enum Sender {
     /// Sends messages as JSON lines.
-    Lines(mpsc::Sender<Result<Bytes, Status>>),
+    JsonLines(mpsc::Sender<Result<Bytes, Status>>),
     /// Sends messages as gRPC frames.
     Grpc(Outgoing),
 }
 
 impl Sender {
     /// Sends a message, or ends the stream with an error.
-    pub(super) async fn send(&self, message: Result<Bytes, Status>) -> Result<(), Gone> {
+    pub(super) async fn send(&self, message: Result<Bytes, Status>) -> Result<(), Disconnected> {
         match (self, message) {
-            (Self::Lines(lines), message) => lines.send(message).await.map_err(|_| Gone),
+            (Self::JsonLines(lines), message) => {
+                lines.send(message).await.map_err(|_| Disconnected)
+            }
             (Self::Grpc(out), Ok(message)) => out.send(&message).await,
             (Self::Grpc(out), Err(status)) => {
                 out.fail(&status);
@@ -49,7 +51,7 @@ impl Sender {
     /// Waits until the client disconnects.
     pub(super) async fn closed(&self) {
         match self {
-            Self::Lines(lines) => lines.closed().await,
+            Self::JsonLines(lines) => lines.closed().await,
             Self::Grpc(out) => out.closed().await,
         }
     }
@@ -66,7 +68,7 @@ impl Sender {
 /// Creates the channel for a stream of JSON lines.
 pub(super) fn lines() -> (Sender, Messages) {
     let (out, messages) = mpsc::channel(MESSAGES_AHEAD);
-    (Sender::Lines(out), messages)
+    (Sender::JsonLines(out), messages)
 }
 
 /// The output format of a stream.

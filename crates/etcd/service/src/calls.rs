@@ -1,7 +1,7 @@
 //! Dispatches the requests of one HTTP/2 connection.
 //!
 //! A small KV call takes the fast path if its whole request arrives at once. The call is submitted
-//! to the group immediately, and the reply is written directly to the connection (see `direct`).
+//! to the group immediately, and the reply is written directly to the connection (see `direct_reply`).
 //! Every other request is handled by a separate task.
 
 use std::rc::Rc;
@@ -18,16 +18,16 @@ use quorate_http2::{ErrorCode, Event, Field, Fields, StreamId};
 use tokio::sync::Notify;
 
 use super::api::{Api, kib};
-use super::arrival::Caller;
 use super::body::Body;
-use super::connected::Client;
-use super::counts::{Counted, Counts, Method};
-use super::direct::Direct;
+use super::connection_state::{ConnectionState, Disconnected};
+use super::connections::Client;
+use super::counters::{CallInFlight, Counters, Method};
+use super::direct_reply::DirectReply;
 use super::incoming::{Bodies, RequestBody};
-use super::large::may_be_large;
+use super::message::Caller;
 use super::outgoing::Outgoing;
+use super::reply_limit::may_be_large;
 use super::upload::Upload;
-use super::wire::{Gone, Wire};
 use super::{grpc, pages};
 
 /// The path prefix of the KV service.
@@ -43,7 +43,7 @@ const UNDER_WAY_MAX: usize = 20_000;
 /// Dispatches the requests that arrive on one connection.
 pub(super) struct Calls {
     api: Rc<Api>,
-    wire: Rc<Wire>,
+    wire: Rc<ConnectionState>,
     user: Option<CertifiedUser>,
     client: Rc<Client>,
     /// Request bodies that are still arriving.
@@ -52,11 +52,11 @@ pub(super) struct Calls {
     begun: Option<(StreamId, Arc<Fields>)>,
     /// The parsed headers of the last KV call. They are cached because the next call usually has
     /// the same headers.
-    known: Option<Known>,
+    known: Option<CachedHead>,
 }
 
 /// The parsed headers of a KV call.
-struct Known {
+struct CachedHead {
     /// Identical header blocks share one allocation. The reference is weak so that this cache does
     /// not keep large headers alive.
     fields: Weak<Fields>,
@@ -67,7 +67,7 @@ struct Known {
 impl Calls {
     pub(super) fn new(
         api: Rc<Api>,
-        wire: Rc<Wire>,
+        wire: Rc<ConnectionState>,
         user: Option<CertifiedUser>,
         client: Rc<Client>,
     ) -> Self {
@@ -80,7 +80,7 @@ impl Calls {
     }
 
     /// The counters shared by all etcd connections on this thread.
-    pub(super) fn counts(&self) -> &Counts {
+    pub(super) fn counts(&self) -> &Counters {
         &self.api.counts
     }
 
@@ -174,17 +174,17 @@ impl Calls {
         place.forget();
         self.client.record_credentials(&known.context);
         let (room, wire) = (self.api.room.clone(), self.wire.clone());
-        let counted = Counted::begin(Some(known.method.clone())).attach_to(&self.client);
-        let caller = Caller::Direct(Direct::new(room, kib, wire, stream, counted));
-        self.api.desk.submit(known.context.clone(), request, caller);
+        let counted = CallInFlight::begin(Some(known.method.clone())).attach_to(&self.client);
+        let caller = Caller::DirectReply(DirectReply::new(room, kib, wire, stream, counted));
+        self.api.group_handle.submit(known.context.clone(), request, caller);
         true
     }
 
     /// Parses the headers if they belong to a valid KV call.
-    fn parse_kv_headers(&self, fields: &Arc<Fields>) -> Option<Known> {
+    fn parse_kv_headers(&self, fields: &Arc<Fields>) -> Option<CachedHead> {
         let path = fields.text(":path").filter(|path| path.starts_with(KEYS) && is_grpc(fields))?;
         let (method, context) = (self.api.counts.method(path)?, self.identify_caller(fields).ok()?);
-        Some(Known { fields: Arc::downgrade(fields), method, context })
+        Some(CachedHead { fields: Arc::downgrade(fields), method, context })
     }
 
     fn identify_caller(&self, fields: &Fields) -> Result<Context, Refusal> {
@@ -222,7 +222,7 @@ fn is_grpc(fields: &Fields) -> bool {
 /// Answers a plain HTTP request.
 async fn serve_page(
     api: Rc<Api>,
-    wire: Rc<Wire>,
+    wire: Rc<ConnectionState>,
     stream: StreamId,
     fields: Arc<Fields>,
     body: RequestBody,
@@ -260,12 +260,12 @@ fn request(fields: &Fields, body: RequestBody) -> hyper::http::Result<HttpReques
 }
 
 async fn send(
-    wire: &Wire,
+    wire: &ConnectionState,
     stream: StreamId,
     waker: &Notify,
     response: HttpResponse<Body>,
     is_head: bool,
-) -> Result<(), Gone> {
+) -> Result<(), Disconnected> {
     let (head, body) = response.into_parts();
     let status = head.status.as_str().to_string();
     let mut fields = vec![Field::new(":status", status.as_bytes())];
@@ -284,7 +284,7 @@ async fn send(
     loop {
         let piece = tokio::select! {
             piece = written.next() => piece,
-            () = wire.wait_closed(stream, waker) => return Err(Gone),
+            () = wire.wait_closed(stream, waker) => return Err(Disconnected),
         };
         let Some(piece) = piece else { break };
         wire.output().send_data(stream, piece, false);
@@ -308,9 +308,9 @@ mod tests {
     use quorate_etcd::messages::etcdserverpb::PutRequest;
     use quorate_http2::{Connection, Limits};
 
-    use super::super::connected::Connected;
-    use super::super::large::tests::api;
-    use super::super::wire::tests::carry;
+    use super::super::connection_state::tests::carry;
+    use super::super::connections::Connections;
+    use super::super::reply_limit::tests::api;
     use super::*;
 
     /// ZK-20 (applied to etcd): cancelled calls keep running, so they count against the
@@ -318,7 +318,7 @@ mod tests {
     #[test]
     fn cancelled_calls_still_count_toward_the_in_flight_limit() {
         let (api, queue) = api();
-        let (wire, connected) = (Wire::new(Duration::MAX), Rc::<Connected>::default());
+        let (wire, connected) = (ConnectionState::new(Duration::MAX), Rc::<Connections>::default());
         let connection = connected.register("10.0.0.7:4711".parse().unwrap());
         let mut calls = Calls::new(api, wire.clone(), None, connection.client());
         let limits =

@@ -43,7 +43,7 @@ enum MemberChange {
 }
 
 /// The cluster state against which a change is validated.
-struct Facts<'a> {
+struct ClusterState<'a> {
     members: &'a List,
     /// The connected members, including this node.
     alive: BTreeSet<NodeId>,
@@ -51,7 +51,7 @@ struct Facts<'a> {
     catalog: Catalog,
 }
 
-impl Facts<'_> {
+impl ClusterState<'_> {
     fn voters(&self) -> impl Iterator<Item = (&NodeId, &Member)> {
         self.members.iter().filter(|(_, member)| member.votes)
     }
@@ -100,7 +100,7 @@ impl Facts<'_> {
 
     /// Validates a membership change. Returns the edit to apply to the roster, and the stage that
     /// the change must reach before the call returns.
-    fn judge(&self, requested: &MemberChange) -> Result<(Edit, Goal), Refusal> {
+    fn validate(&self, requested: &MemberChange) -> Result<(Edit, Goal), Refusal> {
         match requested {
             MemberChange::Add { address, learner } => {
                 self.check_address(address, None)?;
@@ -197,11 +197,11 @@ impl Api {
         context: &Context,
         request: pb::MemberListRequest,
     ) -> Result<pb::MemberListResponse, Status> {
-        self.desk.call(context, Request::Known).await?;
+        self.group_handle.call(context, Request::Known).await?;
         if request.linearizable {
             // Perform an arbitrary linearizable read to confirm that this member is not cut off
             // from the cluster.
-            self.desk.call(context, Request::AuthStatus(pb::AuthStatusRequest {})).await?;
+            self.group_handle.call(context, Request::AuthStatus(pb::AuthStatusRequest {})).await?;
         }
         let header = self.cluster_header().await?;
         Ok(pb::MemberListResponse { header, members: self.members().await? })
@@ -210,7 +210,7 @@ impl Api {
     /// This node's view of the member list.
     pub(super) async fn members(&self) -> Result<Vec<pb::Member>, Status> {
         let now = self.progress().await?;
-        Ok(self.about.schemes.members(&now.roster))
+        Ok(self.info.schemes.members(&now.roster))
     }
 
     async fn progress(&self) -> Result<Progress, Refusal> {
@@ -227,8 +227,8 @@ impl Api {
         let requested = MemberChange::Add { address: address.clone(), learner: request.is_learner };
         let roster = self.change_members(context, &requested).await?;
         let member = roster.members.iter().find(|(_, member)| member.address == address);
-        let member = member.map(|(id, member)| self.about.schemes.member(*id, member));
-        let (header, members) = (self.cluster_header().await?, self.about.schemes.members(&roster));
+        let member = member.map(|(id, member)| self.info.schemes.member(*id, member));
+        let (header, members) = (self.cluster_header().await?, self.info.schemes.members(&roster));
         Ok(pb::MemberAddResponse { header, member, members })
     }
 
@@ -239,7 +239,7 @@ impl Api {
     ) -> Result<pb::MemberRemoveResponse, Status> {
         let roster =
             self.change_members(context, &MemberChange::Remove(NodeId(request.id))).await?;
-        let members = self.about.schemes.members(&roster);
+        let members = self.info.schemes.members(&roster);
         Ok(pb::MemberRemoveResponse { header: self.cluster_header().await?, members })
     }
 
@@ -251,7 +251,7 @@ impl Api {
         let address = address(&request.peer_ur_ls)?;
         let requested = MemberChange::Update { id: NodeId(request.id), address };
         let roster = self.change_members(context, &requested).await?;
-        let members = self.about.schemes.members(&roster);
+        let members = self.info.schemes.members(&roster);
         Ok(pb::MemberUpdateResponse { header: self.cluster_header().await?, members })
     }
 
@@ -262,14 +262,14 @@ impl Api {
     ) -> Result<pb::MemberPromoteResponse, Status> {
         let roster =
             self.change_members(context, &MemberChange::Promote(NodeId(request.id))).await?;
-        let members = self.about.schemes.members(&roster);
+        let members = self.info.schemes.members(&roster);
         Ok(pb::MemberPromoteResponse { header: self.cluster_header().await?, members })
     }
 
     /// Builds the header for a Cluster service response. These headers do not include a revision.
     async fn cluster_header(&self) -> Result<Option<pb::ResponseHeader>, Status> {
         let (_, group) = self.node_status().await?;
-        Ok(self.about.header(group.term, 0))
+        Ok(self.info.header(group.term, 0))
     }
 
     /// Applies a membership change, after waiting for any change in progress.
@@ -283,14 +283,14 @@ impl Api {
             let may_get_ready = attempt < PROMOTE_ATTEMPTS;
             let now = self.progress().await?;
             let Progress { roster, connected: mut alive, .. } = now;
-            alive.insert(self.about.node);
-            let facts = Facts {
+            alive.insert(self.info.node);
+            let state = ClusterState {
                 members: &roster.members,
                 alive,
-                learners_max: self.about.learners_max,
-                catalog: self.about.catalog,
+                learners_max: self.info.learners_max,
+                catalog: self.info.catalog,
             };
-            let (edit, goal) = match facts.judge(requested) {
+            let (edit, goal) = match state.validate(requested) {
                 Err(Refusal::LearnerNotReady) if may_get_ready => {
                     tokio::time::sleep(RETRY_DELAY).await;
                     continue;
@@ -334,11 +334,11 @@ mod tests {
         text.split_whitespace().enumerate().map(member).collect()
     }
 
-    fn judge(text: &str, alive: &[u64], requested: &MemberChange) -> Result<Edit, Refusal> {
+    fn validate(text: &str, alive: &[u64], requested: &MemberChange) -> Result<Edit, Refusal> {
         let members = members(text);
         let alive = alive.iter().copied().map(NodeId).collect();
-        Facts { members: &members, alive, learners_max: 1, catalog: Catalog(&[]) }
-            .judge(requested)
+        ClusterState { members: &members, alive, learners_max: 1, catalog: Catalog(&[]) }
+            .validate(requested)
             .map(|(edit, _)| edit)
     }
 
@@ -380,14 +380,14 @@ mod tests {
             ("v l", &[1], promote(2), Some(Refusal::LearnerNotReady)),
             ("v l-", &[1], promote(2), Some(Refusal::LearnerNotReady)),
         ] {
-            assert_eq!(judge(text, alive, &requested).err(), expected, "{text} {alive:?}");
+            assert_eq!(validate(text, alive, &requested).err(), expected, "{text} {alive:?}");
         }
     }
 
     /// KV-9: a new member gets a fresh id, and has no name until it starts.
     #[test]
     fn an_added_member_is_listed_without_a_name() {
-        let edit = judge("v v", &[1, 2], &add(9, true));
+        let edit = validate("v v", &[1, 2], &add(9, true));
         let joining =
             List::from([(NodeId(3), Member { address: "h9:1".into(), ..Member::default() })]);
         assert_eq!(edit, Ok(Edit::Merge { joining: joining.clone(), leaving: BTreeSet::new() }));

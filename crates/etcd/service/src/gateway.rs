@@ -20,8 +20,8 @@ use super::api::Api;
 use super::body::{Body, Encoding, Written, lines};
 use super::grpc::context;
 use super::json::{describe, parse, write};
-use super::large::in_place;
 use super::methods::{Kind, ROUTES};
+use super::reply_limit::in_place;
 use super::streams;
 use super::upload::{JsonMessages, Requests, Upload};
 
@@ -106,14 +106,14 @@ async fn stream(
     let (out, messages) = lines();
     let requests = Requests::Json(requests);
     tokio::task::spawn_local(streams::serve(api, kind, context, requests, out));
-    let written = Written::begin(messages, Box::new(Lines(described.output()))).await?;
+    let written = Written::begin(messages, Box::new(JsonLines(described.output()))).await?;
     Ok(reply(StatusCode::OK, Body::Stream(written)))
 }
 
 /// The size limit of a JSON request. It leaves room for the overhead of base64 encoding and field
 /// names.
 pub(super) fn text_bytes_max(api: &Api) -> usize {
-    2 * api.about.request_bytes_max
+    2 * api.info.request_bytes_max
 }
 
 /// Reads gRPC metadata from HTTP headers, with or without the gateway's prefix.
@@ -133,9 +133,9 @@ fn reply(code: StatusCode, body: Body) -> Response<Body> {
 }
 
 /// Encodes a stream as JSON lines.
-struct Lines(MessageDescriptor);
+struct JsonLines(MessageDescriptor);
 
-impl Encoding for Lines {
+impl Encoding for JsonLines {
     fn message(&self, message: Bytes) -> Bytes {
         match write(&self.0, message) {
             Ok(result) => format!("{{\"result\":{result}}}\n").into(),

@@ -35,7 +35,7 @@ pub(super) async fn answer(
         Err(refusal) => return out.reply(Err(refusal.into())).await,
     };
     let method = fields.text(":path").unwrap_or_default();
-    let mut requests = Requests::new(body, api.about.request_bytes_max);
+    let mut requests = Requests::new(body, api.info.request_bytes_max);
     if let Some(kind) = Kind::of(method) {
         return Box::pin(streams::serve(api, kind, context, requests, Sender::Grpc(out))).await;
     }

@@ -24,7 +24,7 @@ use tokio::sync::Notify;
 
 use super::api::Api;
 use super::body::Body;
-use super::connected::Client;
+use super::connections::Client;
 use super::upload::Upload;
 use super::websocket::{self, Upgrade};
 use super::{gateway, pages};
@@ -34,7 +34,8 @@ pub(super) async fn serve<S>(api: Rc<Api>, client: Rc<Client>, first: Bytes, str
 where
     S: AsyncRead + AsyncWrite + Unpin + 'static,
 {
-    let (answering, upgrade) = (Rc::<Answering>::default(), RefCell::<Option<Upgrade>>::default());
+    let (answering, upgrade) =
+        (Rc::<ResponseTracker>::default(), RefCell::<Option<Upgrade>>::default());
     let socket = Socket { first, stream, answering: answering.clone(), has_ended: false };
     let service = service_fn(|request: Request<Incoming>| {
         // Mark the response as in progress now, because the next read from the socket may already
@@ -62,12 +63,12 @@ where
 async fn answer(
     api: &Rc<Api>,
     client: &Rc<Client>,
-    answered: Option<Answered>,
+    answered: Option<ResponseGuard>,
     upgrade: &RefCell<Option<Upgrade>>,
     request: Request<Incoming>,
 ) -> Response<Answer> {
     client.record_activity();
-    let _under_way = client.begin_call("HTTP", false);
+    let _call = client.begin_call("HTTP", false);
     let (head, body) = request.into_parts();
     let upload = match &answered {
         Some(answered) => answered.whole(Upload::Http1(body), gateway::text_bytes_max(api)).await,
@@ -97,7 +98,7 @@ async fn respond(
 
 /// Tracks the response in progress. EOF is hidden from hyper until that response is sent.
 #[derive(Default)]
-struct Answering {
+struct ResponseTracker {
     is_under_way: Cell<bool>,
     /// Whether the response is complete and will be sent by the next flush.
     is_leaving: Cell<bool>,
@@ -107,10 +108,10 @@ struct Answering {
     ended: Notify,
 }
 
-impl Answering {
-    fn begin(self: &Rc<Self>) -> Answered {
+impl ResponseTracker {
+    fn begin(self: &Rc<Self>) -> ResponseGuard {
         self.is_under_way.set(true);
-        Answered(self.clone())
+        ResponseGuard(self.clone())
     }
 
     /// Delivers any delayed EOF to the reader if this flush completed the response.
@@ -125,9 +126,9 @@ impl Answering {
 }
 
 /// Marks the response as complete when dropped.
-struct Answered(Rc<Answering>);
+struct ResponseGuard(Rc<ResponseTracker>);
 
-impl Answered {
+impl ResponseGuard {
     /// Reads the whole request body. Fails if the client half-closes first.
     async fn whole(&self, upload: Upload, bytes_max: usize) -> Result<Upload, Status> {
         tokio::select! {
@@ -138,7 +139,7 @@ impl Answered {
     }
 }
 
-impl Drop for Answered {
+impl Drop for ResponseGuard {
     fn drop(&mut self) {
         self.0.is_leaving.set(true);
     }
@@ -146,7 +147,7 @@ impl Drop for Answered {
 
 struct Answer {
     body: Body,
-    _answered: Option<Answered>,
+    _answered: Option<ResponseGuard>,
 }
 
 impl http_body::Body for Answer {
@@ -174,7 +175,7 @@ impl http_body::Body for Answer {
 struct Socket<S> {
     first: Bytes,
     stream: S,
-    answering: Rc<Answering>,
+    answering: Rc<ResponseTracker>,
     has_ended: bool,
 }
 
@@ -233,7 +234,7 @@ mod tests {
     use tokio::io::AsyncReadExt;
     use tokio::task::{LocalSet, spawn_local, yield_now};
 
-    use super::super::large::tests::api;
+    use super::super::reply_limit::tests::api;
     use super::*;
 
     /// The different ways in which a client can half-close a connection.

@@ -18,7 +18,7 @@ use tokio::task::coop::has_budget_remaining;
 use tokio::time::{Instant, Sleep, sleep};
 
 use super::calls::Calls;
-use super::wire::{READ_TIMEOUT, Wire};
+use super::connection_state::{ConnectionState, READ_TIMEOUT};
 
 /// The maximum size of one read.
 const READ_BYTES: usize = 64 << 10;
@@ -35,11 +35,14 @@ thread_local! {
 }
 
 /// Serves a connection until it ends. `first` holds the bytes already read from it.
-pub(super) async fn serve<S>(stream: S, first: &[u8], calls: impl FnOnce(Rc<Wire>) -> Calls)
-where
+pub(super) async fn serve<S>(
+    stream: S,
+    first: &[u8],
+    calls: impl FnOnce(Rc<ConnectionState>) -> Calls,
+) where
     S: AsyncRead + AsyncWrite + Unpin,
 {
-    let wire = Wire::new(READ_TIMEOUT);
+    let wire = ConnectionState::new(READ_TIMEOUT);
     let mut socket =
         Socket { stream, wire: wire.clone(), calls: calls(wire), liveness: Liveness::new() };
     socket.take(first);
@@ -50,7 +53,7 @@ where
 
 struct Socket<S> {
     stream: S,
-    wire: Rc<Wire>,
+    wire: Rc<ConnectionState>,
     calls: Calls,
     liveness: Liveness,
 }
@@ -162,7 +165,7 @@ impl Liveness {
     }
 
     /// Returns `Ready` when the peer has failed to answer a ping.
-    fn poll(&mut self, context: &mut Context<'_>, wire: &Wire) -> Poll<io::Error> {
+    fn poll(&mut self, context: &mut Context<'_>, wire: &ConnectionState) -> Poll<io::Error> {
         if self.is_armed && Instant::now() < self.due {
             return Poll::Pending;
         }
@@ -192,7 +195,7 @@ mod tests {
     use quorate_http2::PREFACE;
     use tokio::io::{BufWriter, duplex};
 
-    use super::super::large::tests::api;
+    use super::super::reply_limit::tests::api;
     use super::*;
 
     /// Returns the bytes that a new connection sends through a buffering layer such as TLS.

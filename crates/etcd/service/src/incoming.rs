@@ -8,14 +8,14 @@ use bytes::Bytes;
 use quorate_http2::StreamId;
 use tokio::sync::Notify;
 
-use super::wire::{Gone, Wire};
+use super::connection_state::{ConnectionState, Disconnected};
 
 /// The request bodies that are still arriving on a connection and are still needed by a handler.
-pub(super) type Bodies = RefCell<BTreeMap<StreamId, Rc<Arriving>>>;
+pub(super) type Bodies = RefCell<BTreeMap<StreamId, Rc<BodySender>>>;
 
 /// The connection's side of a request body.
 #[derive(Default)]
-pub(super) struct Arriving {
+pub(super) struct BodySender {
     state: RefCell<State>,
     waker: Notify,
 }
@@ -27,7 +27,7 @@ struct State {
     is_gone: bool,
 }
 
-impl Arriving {
+impl BodySender {
     pub(super) fn push(&self, data: Bytes) {
         self.state.borrow_mut().data.push_back(data);
         self.waker.notify_one();
@@ -47,21 +47,21 @@ impl Arriving {
 /// The handler's side of a request body. The stream's flow-control window is replenished only as
 /// the handler reads, which limits the amount of buffered data.
 pub(super) struct RequestBody {
-    wire: Rc<Wire>,
+    wire: Rc<ConnectionState>,
     stream: StreamId,
-    arriving: Rc<Arriving>,
+    arriving: Rc<BodySender>,
     bodies: Rc<Bodies>,
 }
 
 impl RequestBody {
     /// Creates a body. `has_ended` is true if the headers already ended the stream.
     pub(super) fn new(
-        wire: Rc<Wire>,
+        wire: Rc<ConnectionState>,
         stream: StreamId,
         bodies: Rc<Bodies>,
         has_ended: bool,
     ) -> Self {
-        let arriving = Rc::<Arriving>::default();
+        let arriving = Rc::<BodySender>::default();
         if has_ended {
             arriving.end();
         } else {
@@ -71,7 +71,7 @@ impl RequestBody {
     }
 
     /// Reads the next chunk. Returns `None` at the end of the body. This method is cancel safe.
-    pub(super) async fn next(&mut self) -> Option<Result<Bytes, Gone>> {
+    pub(super) async fn next(&mut self) -> Option<Result<Bytes, Disconnected>> {
         loop {
             {
                 let mut state = self.arriving.state.borrow_mut();
@@ -80,7 +80,7 @@ impl RequestBody {
                     return Some(Ok(data));
                 }
                 if state.is_gone {
-                    return Some(Err(Gone));
+                    return Some(Err(Disconnected));
                 }
                 if state.has_ended {
                     return None;
@@ -108,7 +108,7 @@ mod tests {
     /// arrived.
     #[test]
     fn an_abandoned_body_is_discarded() {
-        let (wire, bodies) = (Wire::new(Duration::MAX), Rc::<Bodies>::default());
+        let (wire, bodies) = (ConnectionState::new(Duration::MAX), Rc::<Bodies>::default());
         let body = RequestBody::new(wire, StreamId(1), bodies.clone(), false);
         bodies.borrow()[&StreamId(1)].push(Bytes::from_static(b"more"));
         drop(body);

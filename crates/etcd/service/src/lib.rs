@@ -1,10 +1,10 @@
 //! The etcd port: the v3 API over gRPC and JSON, health checks and metrics.
 //!
 //! ```text
-//!  socket ─ listen ─┬─ http2 ─ calls ─┬──────────────────────────┬─ desk ══ front ─ replica
+//!  socket ─ listen ─┬─ http2 ─ calls ─┬───────────────────────────┬─ group_handle ══ adapter ─ replica
 //!                   │                 ├─ grpc ─┬─ unary ─┬─ locks ┤
-//!                   └─ pages ─ gateway┴────────┘         └─ about, cluster
-//!                                     └─ streams ────────────────┘
+//!                   └─ pages ─ gateway┴────────┘         └─ maintenance, cluster
+//!                                     └─ streams ─────────────────┘
 //! ```
 //!
 //! The modules are layered. Each module imports only from modules in the same row of this table or
@@ -13,72 +13,72 @@
 //! | modules | purpose |
 //! | --- | --- |
 //! | `service`, `listen` | startup and shutdown; accepting connections |
-//! | `front` | the group's side: passes requests to the service and routes its replies |
+//! | `adapter` | the group's side: passes requests to the service and routes its replies |
 //! | `http2`, `calls` | the socket of an HTTP/2 connection; dispatching its requests |
 //! | `http1`, `websocket` | HTTP/1.1 connections and WebSockets |
 //! | `pages`, `probes`, `metrics` | plain HTTP routes; health checks; metrics under etcd's names |
 //! | `grpc`, `gateway` | calls as gRPC and as JSON |
 //! | `unary`, `streams` | dispatching calls by method |
 //! | `ranges`, `snapshots` | large ranges in chunks; the state as a database file |
-//! | `locks`, `turns` | server-side locks and elections, and their queue |
-//! | `about`, `cluster` | member status and leadership transfer; membership changes |
+//! | `locks`, `lock_queue` | server-side locks and elections, and their queue |
+//! | `maintenance`, `cluster` | member status and leadership transfer; membership changes |
 //! | `dashboard`, `status` | the Keys page; `/status` |
-//! | `api`, `desk` | the handlers' shared state, and their handle to the group |
+//! | `api`, `group_handle` | the handlers' shared state, and their handle to the group |
 //! | `config`, `passwords`, `jwt` | the `[etcd]` table; password hashing; self-contained tokens |
 //! | `archive` | old versions of keys in temporary files |
-//! | `relay`, `arrival` | messages between connections and the front, also across threads |
-//! | `direct`, `watcher` | fast paths: replies and watch events written directly to a connection |
+//! | `relay`, `message` | messages between connections and the front, also across threads |
+//! | `direct_reply`, `watcher` | fast paths: replies and watch events written directly to a connection |
 //! | `upload`, `incoming`, `json` | request bodies; JSON encoding |
-//! | `body`, `outgoing`, `large` | responses; the limit on large ones |
-//! | `wire`, `parting` | shared HTTP/2 connection state; graceful shutdown |
-//! | `counts`, `connected`, `methods` | statistics by method and by connection; the method table |
+//! | `body`, `outgoing`, `reply_limit` | responses; the limit on large ones |
+//! | `connection_state`, `goaway` | shared HTTP/2 connection state; graceful shutdown |
+//! | `counters`, `connections`, `methods` | statistics by method and by connection; the method table |
 //!
 //! `quorate_etcd` implements the semantics of the calls.
 
-mod about;
+mod adapter;
 mod api;
 mod archive;
 mod archive_page;
-mod arrival;
 mod body;
 mod calls;
 mod cluster;
 mod config;
-mod connected;
-mod counts;
+mod connection_state;
+mod connections;
+mod counters;
 mod dashboard;
-mod desk;
-mod direct;
-mod front;
+mod direct_reply;
 mod gateway;
+mod goaway;
+mod group_handle;
 mod grpc;
 mod http1;
 mod http2;
 mod incoming;
 mod json;
 mod jwt;
-mod large;
 mod listen;
+mod lock_queue;
 mod locks;
+mod maintenance;
+mod message;
 mod methods;
 mod metrics;
 mod outgoing;
 mod pages;
-mod parting;
 mod passwords;
 mod probes;
 mod ranges;
 mod relay;
+mod reply_limit;
 mod service;
 mod snapshots;
 mod status;
 mod streams;
-mod turns;
 mod unary;
 mod upload;
 mod watcher;
 mod websocket;
-mod wire;
 
 use quorate_runtime::sync::{Mutex, lock};
 

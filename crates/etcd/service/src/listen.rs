@@ -16,7 +16,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 use super::api::Api;
 use super::calls::{Calls, CertifiedUser};
 use super::config::Config;
-use super::wire::READ_TIMEOUT;
+use super::connection_state::READ_TIMEOUT;
 use super::{http1, http2};
 
 /// The number of bytes needed to distinguish the HTTP/2 preface from any HTTP/1.1 method.
@@ -80,7 +80,7 @@ pub(super) async fn serve<S>(
     match first_bytes(&mut stream, &mut first).await {
         Ok(()) if PREFACE.starts_with(&first[..METHOD_BYTES]) => {
             let calls = |wire| {
-                api.parting.register(&wire);
+                api.http2_connections.register(&wire);
                 Calls::new(api, wire, user, client)
             };
             http2::serve(stream, &first, calls).await;

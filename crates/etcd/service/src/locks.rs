@@ -1,4 +1,4 @@
-//! etcd's server-side locks and elections, built on `turns`. A lock is only safe with a fencing token, so the holder
+//! etcd's server-side locks and elections, built on `lock_queue`. A lock is only safe with a fencing token, so the holder
 //! should compare its key's create revision in each transaction.
 
 use std::rc::Rc;
@@ -14,8 +14,8 @@ use quorate_etcd::{Code, prefix_end};
 
 use super::api::Api;
 use super::body::Sender;
+use super::lock_queue;
 use super::methods::unknown;
-use super::turns;
 
 /// Answers a Lock or Election call. The call may block indefinitely.
 pub(super) async fn answer(
@@ -52,7 +52,8 @@ async fn take_lock(
     request: lock::LockRequest,
 ) -> Result<lock::LockResponse, Status> {
     let taken =
-        turns::take(&api.desk, context, &request.name, request.lease, &Bytes::new()).await?;
+        lock_queue::take(&api.group_handle, context, &request.name, request.lease, &Bytes::new())
+            .await?;
     Ok(lock::LockResponse { header: Some(taken.1), key: taken.0.key.clone() })
 }
 
@@ -61,8 +62,8 @@ async fn unlock(
     context: &Context,
     request: lock::UnlockRequest,
 ) -> Result<lock::UnlockResponse, Status> {
-    let delete = Request::DeleteRange(turns::delete(&request.key));
-    let header = match *api.desk.call(context, delete).await? {
+    let delete = Request::DeleteRange(lock_queue::delete(&request.key));
+    let header = match *api.group_handle.call(context, delete).await? {
         Response::DeleteRange(reply) => reply.header,
         _ => None,
     };
@@ -75,7 +76,8 @@ async fn campaign(
     request: election::CampaignRequest,
 ) -> Result<election::CampaignResponse, Status> {
     let election::CampaignRequest { name, lease, value } = request;
-    let (place, header) = turns::take(&api.desk, context, &name, lease, &value).await?;
+    let (place, header) =
+        lock_queue::take(&api.group_handle, context, &name, lease, &value).await?;
     let (key, rev, lease) = (place.key.clone(), place.created, place.lease);
     let leader = election::LeaderKey { name, key, rev, lease };
     Ok(election::CampaignResponse { header: Some(header), leader: Some(leader) })
@@ -90,7 +92,8 @@ async fn proclaim(
     let put =
         pb::PutRequest { key: key.clone(), value: request.value, lease, ..Default::default() };
     let put = Op::RequestPut(put);
-    let (done, header) = turns::run_if_created_at(&api.desk, context, &key, rev, put).await?;
+    let (done, header) =
+        lock_queue::run_if_created_at(&api.group_handle, context, &key, rev, put).await?;
     if !done {
         return Err(Status::new(Code::Unknown, "election: not leader"));
     }
@@ -102,7 +105,7 @@ async fn leader(
     context: &Context,
     request: election::LeaderRequest,
 ) -> Result<election::LeaderResponse, Status> {
-    let (first, header) = turns::first(&api.desk, context, &request.name).await?;
+    let (first, header) = lock_queue::first(&api.group_handle, context, &request.name).await?;
     let first = first.ok_or_else(|| Status::new(Code::Unknown, "election: no leader"))?;
     Ok(election::LeaderResponse { header: Some(header), kv: Some(first) })
 }
@@ -113,8 +116,9 @@ async fn resign(
     request: election::ResignRequest,
 ) -> Result<election::ResignResponse, Status> {
     let election::LeaderKey { key, rev, .. } = named(request.leader)?;
-    let delete = Op::RequestDeleteRange(turns::delete(&key));
-    let (_, header) = turns::run_if_created_at(&api.desk, context, &key, rev, delete).await?;
+    let delete = Op::RequestDeleteRange(lock_queue::delete(&key));
+    let (_, header) =
+        lock_queue::run_if_created_at(&api.group_handle, context, &key, rev, delete).await?;
     Ok(election::ResignResponse { header: Some(header) })
 }
 
@@ -145,22 +149,23 @@ async fn observe_until(
     name: &Bytes,
     out: &Sender,
 ) -> Result<(), Status> {
-    let prefix = Bytes::from(turns::prefix(name));
-    let mut told: Option<KeyValue> = None;
+    let prefix = Bytes::from(lock_queue::prefix(name));
+    let mut last_sent: Option<KeyValue> = None;
     loop {
-        let (first, header) = turns::first(&api.desk, context, name).await?;
-        if first.is_some() && first != told {
+        let (first, header) = lock_queue::first(&api.group_handle, context, name).await?;
+        if first.is_some() && first != last_sent {
             let response = election::LeaderResponse { header: Some(header), kv: first.clone() };
             if out.send(Ok(response.encode_to_vec().into())).await.is_err() {
                 return Ok(());
             }
-            told = first;
+            last_sent = first;
         }
         let end = Bytes::from(prefix_end(&prefix));
         let from = header.revision + 1;
-        let mut watch = turns::watch(&api.desk, context, prefix.clone(), end, from, false);
+        let mut watch =
+            lock_queue::watch(&api.group_handle, context, prefix.clone(), end, from, false);
         // Wait for any event under the prefix, since each one may change the leader or its value.
-        while turns::next_events(&mut watch).await?.is_some_and(|events| events.is_empty()) {}
+        while lock_queue::next_events(&mut watch).await?.is_some_and(|events| events.is_empty()) {}
     }
 }
 

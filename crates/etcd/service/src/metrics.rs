@@ -15,7 +15,7 @@ use quorate_runtime::threads::ask_all;
 use super::ETCD_VERSION;
 use super::api::Api;
 use super::body::{Body, plain};
-use super::counts::Counts;
+use super::counters::Counters;
 use crate::Status;
 
 /// Answers `/metrics`.
@@ -29,14 +29,14 @@ pub(super) async fn answer(api: &Api) -> Response<Body> {
     let threads = api.ask_control(|control| async move {
         ask_all(&control.apis, |api| ready(api.counts.copy())).await
     });
-    let counts = Counts::sum(threads.await.unwrap_or_default());
+    let counts = Counters::sum(threads.await.unwrap_or_default());
     let numbers = numbers(api, &counts, &status, &group);
     let syncs = syncs(&status.syncs_us, status.syncs_sum_us);
     let peers = peers(&status.member_traffic);
     plain(StatusCode::OK, numbers + &version + &syncs + &peers + &counts.text())
 }
 
-fn numbers(api: &Api, counts: &Counts, status: &NodeStatus, group: &GroupStatus) -> String {
+fn numbers(api: &Api, counts: &Counters, status: &NodeStatus, group: &GroupStatus) -> String {
     let kv = &status.services.get::<Status>();
     let started = status.unix_ms.saturating_sub(status.uptime_ms) as f64 / 1e3;
     let numbers = [
@@ -48,7 +48,7 @@ fn numbers(api: &Api, counts: &Counts, status: &NodeStatus, group: &GroupStatus)
         ("etcd_server_proposals_applied_total", "gauge", group.applied as f64),
         ("etcd_server_proposals_pending", "gauge", kv.clients.outstanding as f64),
         ("etcd_server_proposals_failed_total", "counter", kv.proposals_failed as f64),
-        ("etcd_server_quota_backend_bytes", "gauge", api.about.quota_bytes as f64),
+        ("etcd_server_quota_backend_bytes", "gauge", api.info.quota_bytes as f64),
         ("etcd_mvcc_db_total_size_in_bytes", "gauge", kv.bytes as f64),
         ("etcd_mvcc_db_total_size_in_use_in_bytes", "gauge", kv.bytes as f64),
         ("etcd_debugging_mvcc_keys_total", "gauge", kv.keys as f64),

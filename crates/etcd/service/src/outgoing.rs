@@ -11,9 +11,9 @@ use quorate_etcd::server::Response;
 use quorate_http2::{Field, FieldList, StreamId};
 use tokio::sync::Notify;
 
-use super::counts::Counted;
-use super::large::{Place, in_place};
-use super::wire::{Gone, Wire};
+use super::connection_state::{ConnectionState, Disconnected};
+use super::counters::CallInFlight;
+use super::reply_limit::{ReplyPermit, in_place};
 
 const OK: Field<'static> = Field::new(":status", b"200");
 const GRPC: Field<'static> = Field::new("content-type", b"application/grpc");
@@ -23,7 +23,7 @@ static HEAD: [Field<'static>; 2] = [OK, GRPC];
 static GOOD: [Field<'static>; 1] = [Field::new("grpc-status", b"0")];
 
 /// Answers a unary call.
-pub(super) fn reply(wire: &Wire, stream: StreamId, reply: Result<Reply, Status>) {
+pub(super) fn reply(wire: &ConnectionState, stream: StreamId, reply: Result<Reply, Status>) {
     match reply {
         Ok(Reply { framed, left, place }) => {
             let mut http = wire.output();
@@ -42,7 +42,7 @@ pub(super) fn reply(wire: &Wire, stream: StreamId, reply: Result<Reply, Status>)
 }
 
 /// Sends an error as a trailers-only response.
-fn refuse(wire: &Wire, stream: StreamId, status: &Status) {
+fn refuse(wire: &ConnectionState, stream: StreamId, status: &Status) {
     with_status(status, |code, text| {
         wire.output().send_head(stream, &[OK, GRPC, code, text], true)
     });
@@ -57,15 +57,15 @@ fn with_status(status: &Status, send: impl FnOnce(Field<'_>, Field<'_>)) {
 
 /// The response stream of one call. Dropping it ends the stream with status OK.
 pub(super) struct Outgoing {
-    wire: Rc<Wire>,
+    wire: Rc<ConnectionState>,
     stream: StreamId,
     waker: Rc<Notify>,
     begun: Cell<bool>,
-    counted: Counted,
+    counted: CallInFlight,
 }
 
 impl Outgoing {
-    pub(super) fn new(wire: Rc<Wire>, stream: StreamId, counted: Counted) -> Self {
+    pub(super) fn new(wire: Rc<ConnectionState>, stream: StreamId, counted: CallInFlight) -> Self {
         Self { waker: wire.subscribe(stream), wire, stream, begun: Cell::new(false), counted }
     }
 
@@ -88,7 +88,7 @@ impl Outgoing {
     }
 
     /// Sends a message, waiting for flow control if necessary.
-    pub(super) async fn send(&self, message: &[u8]) -> Result<(), Gone> {
+    pub(super) async fn send(&self, message: &[u8]) -> Result<(), Disconnected> {
         self.send_piece(frame(message)).await
     }
 
@@ -117,7 +117,7 @@ impl Outgoing {
     }
 
     /// Sends a chunk of an already framed message.
-    pub(super) async fn send_piece(&self, piece: Bytes) -> Result<(), Gone> {
+    pub(super) async fn send_piece(&self, piece: Bytes) -> Result<(), Disconnected> {
         self.begin();
         self.wire.output().send_data(self.stream, piece, false);
         self.wire.wait_sent(self.stream, &self.waker).await
@@ -162,7 +162,7 @@ pub(super) struct Reply {
     pub(super) framed: Bytes,
     pub(super) left: Option<Left>,
     /// The permit of a large reply, held until the reply is sent.
-    pub(super) place: Option<Place>,
+    pub(super) place: Option<ReplyPermit>,
 }
 
 impl Reply {

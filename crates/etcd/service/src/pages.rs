@@ -29,7 +29,7 @@ pub(super) async fn answer(api: Rc<Api>, request: Request<Upload>) -> Response<B
 /// requests with non-canonical paths.
 pub(super) fn early(api: &Api, request: &Request<Upload>) -> Option<Response<Body>> {
     let (headers, uri) = (request.headers(), request.uri());
-    if let Some(cause) = quorate_runtime::net::http::cross_origin_error(headers, &api.about.names)
+    if let Some(cause) = quorate_runtime::net::http::cross_origin_error(headers, &api.info.names)
         && !websocket::is_from_program(headers)
     {
         return Some(plain(StatusCode::FORBIDDEN, cause));

@@ -15,8 +15,8 @@ use quorate_runtime::event_loop::RequestQueue;
 use quorate_runtime::os::random_u64;
 use ring::pbkdf2::{self, PBKDF2_HMAC_SHA256};
 
-use super::arrival::Arrival;
 use super::jwt::Signer;
+use super::message::GroupMessage;
 
 /// The bcrypt cost, which matches etcd's default. Its 2^10 rounds take about 50 ms.
 const COST: u32 = 10;
@@ -31,18 +31,18 @@ const ROUNDS_MAX: u32 = 10_000_000;
 const HASH_BYTES: usize = 32;
 
 /// Hashes a password and sends the result to the group.
-pub(super) fn hash(queue: RequestQueue<Arrival>, call: CallId, password: String) {
+pub(super) fn hash(queue: RequestQueue<GroupMessage>, call: CallId, password: String) {
     tokio::task::spawn_local(async move {
         let hashed = tokio::task::spawn_blocking(move || hashed(&password, &salt())).await;
         let hash = hashed.unwrap_or_default();
-        queue.push(Arrival::Asked(ClientRequest::PasswordHashed { call, hash }));
+        queue.push(GroupMessage::Asked(ClientRequest::PasswordHashed { call, hash }));
     });
 }
 
 /// Verifies a password and sends a new token to the group. The token is a JWT if a signer is
 /// configured, and a random secret otherwise.
 pub(super) fn check(
-    queue: RequestQueue<Arrival>,
+    queue: RequestQueue<GroupMessage>,
     call: CallId,
     (password, hash): (String, String),
     caller: Caller,
@@ -55,7 +55,7 @@ pub(super) fn check(
             (true, None) => secret().map(NewToken::Secret).ok_or(Refusal::AuthFailed),
         };
         let token = tokio::task::spawn_blocking(work).await.unwrap_or(Err(Refusal::AuthFailed));
-        queue.push(Arrival::Asked(ClientRequest::PasswordChecked { call, token }));
+        queue.push(GroupMessage::Asked(ClientRequest::PasswordChecked { call, token }));
     });
 }
 

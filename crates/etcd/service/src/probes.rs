@@ -5,9 +5,9 @@ use quorate_etcd::Refusal;
 use quorate_etcd::messages::etcdserverpb as pb;
 use quorate_etcd::server::{Context, Request as Call};
 
-use super::about::probe;
 use super::api::Api;
 use super::body::{Body, plain};
+use super::maintenance::probe;
 use crate::Status;
 
 /// All values of a query parameter.
@@ -44,7 +44,7 @@ async fn unhealthy(api: &Api, query: &str) -> Option<String> {
 async fn read_error(api: &Api, serializable: bool) -> Option<String> {
     let request = Call::Range(pb::RangeRequest { serializable, ..probe() });
     let context = Context { requires_leader: !serializable, ..Context::default() };
-    match api.desk.call(&context, request).await {
+    match api.group_handle.call(&context, request).await {
         Ok(_) => None,
         Err(Refusal::NoLeader) => Some("RAFT NO LEADER".to_string()),
         Err(refusal) if refusal.code() == quorate_etcd::Code::Unavailable => {

@@ -6,7 +6,7 @@
 //! so at most two chunks are in memory. If the revision is compacted before the first byte is sent,
 //! the read starts over. If it is compacted later, the call fails.
 //!
-//! If a range is filtered or is not sorted by key, its reply is built all at once. The `large`
+//! If a range is filtered or is not sorted by key, its reply is built all at once. The `reply_limit`
 //! module limits the number of concurrent large replies, whether or not they are chunked.
 
 use bytes::{BufMut, Bytes, BytesMut};
@@ -20,8 +20,8 @@ use quorate_etcd::{Code, Refusal, check};
 
 use super::api::Api;
 use super::body::Sender;
-use super::large::Place;
 use super::outgoing::{Outgoing, Reply};
+use super::reply_limit::ReplyPermit;
 
 /// The chunk size. A reply smaller than this is not split.
 pub(super) const PIECE_BYTES: usize = 1 << 20;
@@ -33,11 +33,11 @@ const KEYS_PER_STEP: u64 = 20_000;
 const TRIES: usize = 3;
 
 /// The reply to a range request.
-enum Ranged {
+enum RangeReply {
     /// A complete message.
     Whole(Reply),
     /// The first chunk of the frame, and the rest of the range.
-    Pieces(Bytes, Rest, Place),
+    Pieces(Bytes, Rest, ReplyPermit),
 }
 
 /// The unread part of a range.
@@ -73,8 +73,8 @@ impl Rest {
 /// Answers `KV/Range`.
 pub(super) async fn answer(api: &Api, context: &Context, message: Bytes, out: Outgoing) {
     match ranged(api, context, message).await {
-        Ok(Ranged::Whole(reply)) => out.reply(Ok(reply)).await,
-        Ok(Ranged::Pieces(head, rest, _place)) => send(api, context, rest, head, out).await,
+        Ok(RangeReply::Whole(reply)) => out.reply(Ok(reply)).await,
+        Ok(RangeReply::Pieces(head, rest, _place)) => send(api, context, rest, head, out).await,
         Err(status) => out.reply(Err(status)).await,
     }
 }
@@ -97,7 +97,8 @@ async fn streamed(
     check::range(&request)?;
     refuse_orders(&request)?;
     if !is_in_order(&request) {
-        let Response::Range(response) = *api.desk.call(context, Request::Range(request)).await?
+        let Response::Range(response) =
+            *api.group_handle.call(context, Request::Range(request)).await?
         else {
             return Err(not_a_range());
         };
@@ -148,11 +149,11 @@ fn not_a_range() -> Status {
     Status::new(Code::Internal, "unexpected response to a range request")
 }
 
-async fn ranged(api: &Api, context: &Context, message: Bytes) -> Result<Ranged, Status> {
+async fn ranged(api: &Api, context: &Context, message: Bytes) -> Result<RangeReply, Status> {
     let request: pb::RangeRequest = decode(message)?;
     if !is_in_order(&request) {
         // This range cannot be read in chunks.
-        return api.call(context, 0, Request::Range(request)).await.map(Ranged::Whole);
+        return api.call(context, 0, Request::Range(request)).await.map(RangeReply::Whole);
     }
     let mut tries = 1;
     loop {
@@ -171,14 +172,18 @@ fn is_compacted(status: &Status) -> bool {
 
 /// Reads the first chunk. If the range is large and no permit is free, drops the chunk, waits for a
 /// permit and tries again.
-async fn begin(api: &Api, context: &Context, request: pb::RangeRequest) -> Result<Ranged, Status> {
+async fn begin(
+    api: &Api,
+    context: &Context,
+    request: pb::RangeRequest,
+) -> Result<RangeReply, Status> {
     let mut place = api.large.take_now();
     loop {
         let (first, next) = piece(api, context, request.clone(), true).await?;
-        let Some(next) = next else { return Ok(Ranged::Whole(first.encode_to_vec().into())) };
+        let Some(next) = next else { return Ok(RangeReply::Whole(first.encode_to_vec().into())) };
         if let Some(place) = place {
             let begun = Box::pin(in_pieces(api, context, request, first, next)).await;
-            return begun.map(|(head, rest)| Ranged::Pieces(head, rest, place));
+            return begun.map(|(head, rest)| RangeReply::Pieces(head, rest, place));
         }
         drop(first);
         place = Some(api.large.take().await.ok_or(Refusal::Stopped)?);
@@ -221,7 +226,9 @@ async fn measure(api: &Api, context: &Context, rest: &Rest) -> Result<u64, Statu
     let mut rest = Rest { request: request.clone(), next: next.clone(), limit: *limit };
     loop {
         let request = Request::RangeBytes(rest.request(), KEYS_PER_STEP);
-        let Response::RangeBytes(more, keys, next) = *api.desk.call(context, request).await? else {
+        let Response::RangeBytes(more, keys, next) =
+            *api.group_handle.call(context, request).await?
+        else {
             return Err(Status::new(Code::Internal, "unexpected response while measuring a range"));
         };
         bytes += more;
@@ -256,7 +263,7 @@ async fn piece(
     is_first: bool,
 ) -> Result<(pb::RangeResponse, Option<Bytes>), Status> {
     let piece = Request::RangePiece { range, bytes_max: PIECE_BYTES, is_first };
-    match *api.desk.call(context, piece).await? {
+    match *api.group_handle.call(context, piece).await? {
         Response::RangePiece(response, next) => Ok((response, next)),
         _ => Err(not_a_range()),
     }

@@ -12,20 +12,20 @@ use quorate_runtime::event_loop::RequestQueue;
 use quorate_runtime::threads::{Jobs, Remote};
 use rustc_hash::FxHashMap;
 
-use super::arrival::{Arrival, Caller, Listener, Packed, Relayed};
+use super::message::{Caller, GroupMessage, Listener, Packed, Relayed};
 
-/// An `Arrival` that can be sent between threads, because its caller has been replaced by a ticket.
-type Portable = Arrival<u64, ()>;
+/// An `GroupMessage` that can be sent between threads, because its caller has been replaced by a ticket.
+type RelayedMessage = GroupMessage<u64, ()>;
 
 /// A relay that has not yet been attached to its connection thread.
 pub(super) struct Relay {
-    entrance: Remote<Entrance>,
+    entrance: Remote<RelayReceiver>,
     answers: Jobs<RefCell<Destinations>>,
 }
 
 /// The control thread's end of a relay.
-struct Entrance {
-    front: RequestQueue<Arrival>,
+struct RelayReceiver {
+    adapter: RequestQueue<GroupMessage>,
     answers: Rc<RequestQueue<Relayed>>,
 }
 
@@ -40,64 +40,70 @@ struct Destinations {
 
 impl Relay {
     /// Creates a relay. This must be called on the control thread.
-    pub(super) fn new(front: RequestQueue<Arrival>) -> Self {
+    pub(super) fn new(adapter: RequestQueue<GroupMessage>) -> Self {
         let (destinations, jobs) = Remote::<RefCell<Destinations>>::channel();
         let answers = destinations
             .reply_queue(|destinations, answer| destinations.borrow_mut().deliver(answer));
         Self {
-            entrance: Remote::new(Rc::new(Entrance { front, answers: Rc::new(answers) })),
+            entrance: Remote::new(Rc::new(RelayReceiver { adapter, answers: Rc::new(answers) })),
             answers: jobs,
         }
     }
 
     /// Attaches the relay to the current thread. Returns the queue to which this thread's
     /// connections submit their requests.
-    pub(super) fn attach(self) -> RequestQueue<Arrival> {
+    pub(super) fn attach(self) -> RequestQueue<GroupMessage> {
         let destinations = Rc::new(RefCell::default());
         tokio::task::spawn_local(self.answers.serve(destinations.clone()));
-        let send = self.entrance.request_sender(|entrance, arrival| entrance.admit(arrival));
-        RequestQueue::with_handler(move |batch: VecDeque<Arrival>| {
+        let send =
+            self.entrance.request_sender(|entrance, group_message| entrance.admit(group_message));
+        RequestQueue::with_handler(move |batch: VecDeque<GroupMessage>| {
             let mut destinations = destinations.borrow_mut();
-            send(batch.into_iter().map(|arrival| destinations.register(arrival)).collect());
+            send(
+                batch
+                    .into_iter()
+                    .map(|group_message| destinations.register(group_message))
+                    .collect(),
+            );
         })
     }
 }
 
-impl Entrance {
-    fn admit(&self, arrival: Portable) {
-        self.front.push(match arrival {
-            Arrival::Call { context, request, caller } => Arrival::Call {
+impl RelayReceiver {
+    fn admit(&self, group_message: RelayedMessage) {
+        self.adapter.push(match group_message {
+            GroupMessage::Call { context, request, caller } => GroupMessage::Call {
                 context,
                 request,
                 caller: Caller::Relay(self.answers.clone(), caller),
             },
-            Arrival::Opened { stream, watcher, listener: () } => Arrival::Opened {
+            GroupMessage::Opened { stream, watcher, listener: () } => GroupMessage::Opened {
                 stream,
                 watcher,
                 listener: Listener::Relay(self.answers.clone(), stream),
             },
-            Arrival::Asked(request) => Arrival::Asked(request),
+            GroupMessage::Asked(request) => GroupMessage::Asked(request),
         });
     }
 }
 
 impl Destinations {
-    fn register(&mut self, arrival: Arrival) -> Portable {
-        match arrival {
-            Arrival::Call { context, request, caller } => {
+    fn register(&mut self, group_message: GroupMessage) -> RelayedMessage {
+        match group_message {
+            GroupMessage::Call { context, request, caller } => {
                 self.last_ticket += 1;
                 self.calls.insert(self.last_ticket, caller);
-                Arrival::Call { context, request, caller: self.last_ticket }
+                GroupMessage::Call { context, request, caller: self.last_ticket }
             }
-            Arrival::Opened { stream, watcher, listener } => {
+            GroupMessage::Opened { stream, watcher, listener } => {
                 self.streams.insert(stream, listener);
-                Arrival::Opened { stream, watcher, listener: () }
+                GroupMessage::Opened { stream, watcher, listener: () }
             }
-            Arrival::Asked(request) => {
+            GroupMessage::Asked(request) => {
                 if let ClientRequest::StreamClosed { stream } = &request {
                     self.streams.remove(stream);
                 }
-                Arrival::Asked(request)
+                GroupMessage::Asked(request)
             }
         }
     }
@@ -109,7 +115,7 @@ impl Destinations {
                     caller.answer(answer);
                 }
             }
-            Relayed::Told(stream, told) => {
+            Relayed::StreamResponse(stream, told) => {
                 if let Some(listener) = self.streams.get(&stream) {
                     listener.send(told, &mut self.packed);
                 }

@@ -28,12 +28,12 @@ use serde_json::Value;
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 
-use super::api::{About, Api, Control, Shared};
+use super::adapter::EtcdAdapter;
+use super::api::{Api, Control, NodeInfo, Shared};
 use super::archive::FileArchive;
-use super::arrival::Arrival;
-use super::desk::Desk;
-use super::front::EtcdFront;
+use super::group_handle::GroupHandle;
 use super::jwt::Signed;
+use super::message::GroupMessage;
 use super::relay::Relay;
 use super::{config, dashboard, listen};
 use crate::{Config, Status};
@@ -103,12 +103,12 @@ fn start(
 ) -> Result<Box<dyn Running>, ServeError> {
     let queue = node.inbox.requests(GroupId::KEY_VALUE);
     let (serving, control) = (Rc::new(Notify::new()), start_apis(node, config, &queue));
-    let front = EtcdFront::new(queue.clone(), serving.clone(), signed, control.clone());
+    let adapter = EtcdAdapter::new(queue.clone(), serving.clone(), signed, control.clone());
     let server = Server::new(server_config(node, config)?, random_u64()?);
     let store = Store::with_archive(Arc::new(FileArchive::start(node.data_dir.log())?));
-    node.groups.host((GroupId::KEY_VALUE, Some("kv")), (store, server), front)?;
+    node.groups.host((GroupId::KEY_VALUE, Some("kv")), (store, server), adapter)?;
 
-    let desk = Desk::new(queue);
+    let group_handle = GroupHandle::new(queue);
     let apis = control.apis.clone();
     let names_users =
         config.tls.as_ref().is_some_and(|tls| tls.client_certificate == ClientCertificate::Need);
@@ -119,7 +119,7 @@ fn start(
             listen::accept(apis, port, names_users).await;
         })
     });
-    Ok(Box::new(Open { apis, desk, acceptor }))
+    Ok(Box::new(RunningEtcd { apis, group_handle, acceptor }))
 }
 
 /// Creates the request handlers' state on each connection thread. If there are no connection
@@ -127,17 +127,17 @@ fn start(
 fn start_apis(
     node: &StartContext<'_>,
     config: &Config,
-    front: &RequestQueue<Arrival>,
+    adapter: &RequestQueue<GroupMessage>,
 ) -> Rc<Control> {
     let ((control, jobs), shared) = (Remote::channel(), Shared::default());
-    let (about, connections) = (About::new(node, config, control), shared.connections.clone());
+    let (info, connections) = (NodeInfo::new(node, config, control), shared.connections.clone());
     let start = |thread: &ConnectionThread| {
-        let (relay, about, shared) = (Relay::new(front.clone()), about.clone(), shared.clone());
-        thread.create(|| Api::new(Desk::new(relay.attach()), about, shared))
+        let (relay, info, shared) = (Relay::new(adapter.clone()), info.clone(), shared.clone());
+        thread.create(|| Api::new(GroupHandle::new(relay.attach()), info, shared))
     };
     let mut apis: Vec<_> = node.threads.iter().map(start).collect();
     if apis.is_empty() {
-        apis.push(Remote::new(Api::new(Desk::new(front.clone()), about, shared)));
+        apis.push(Remote::new(Api::new(GroupHandle::new(adapter.clone()), info, shared)));
     }
     let (inbox, membership) = (node.inbox.clone(), node.membership.clone());
     let control = Rc::new(Control { inbox, membership, apis, connections });
@@ -158,13 +158,13 @@ fn server_config(node: &StartContext<'_>, config: &Config) -> Result<ServerConfi
 }
 
 /// The running service.
-struct Open {
+struct RunningEtcd {
     apis: Vec<Remote<Api>>,
-    desk: Desk,
+    group_handle: GroupHandle,
     acceptor: Option<JoinHandle<()>>,
 }
 
-impl Running for Open {
+impl Running for RunningEtcd {
     fn close(&self) {
         self.acceptor.iter().for_each(JoinHandle::abort);
     }
@@ -187,7 +187,7 @@ impl Running for Open {
     fn catch_up(&self) -> LocalFuture<'_, bool> {
         // Use `AuthStatus`, because it is the cheapest linearizable read that needs no credentials.
         let read = Request::AuthStatus(Default::default());
-        Box::pin(async { self.desk.call(&Context::default(), read).await.is_ok() })
+        Box::pin(async { self.group_handle.call(&Context::default(), read).await.is_ok() })
     }
 
     fn add_metrics<'a>(
@@ -205,6 +205,6 @@ impl Running for Open {
         edit: &Value,
         author: &Author,
     ) -> Option<LocalFuture<'static, EditResult>> {
-        (thing == "key").then(|| dashboard::edit(&self.desk, edit, author))
+        (thing == "key").then(|| dashboard::edit(&self.group_handle, edit, author))
     }
 }

@@ -46,7 +46,7 @@ async fn send_until(api: &Api, context: &Context, out: &Sender) -> Result<(), St
     let _place = api.snapshots.acquire().await;
     let (taken, last) = take(api).await?;
     let origin = Origin { applied: last, members: members(&api.members().await?) };
-    let log = api.about.log.clone();
+    let log = api.info.log.clone();
     let made = tokio::task::spawn_blocking(move || make(taken, &origin, &log));
     let made = made.await.map_err(io::Error::other).and_then(|made| made);
     let (mut file, bytes) = made.map_err(|error| failed(&error))?;
@@ -70,11 +70,11 @@ async fn send_until(api: &Api, context: &Context, out: &Sender) -> Result<(), St
 /// it.
 async fn take(api: &Api) -> Result<(File, EntryId), Status> {
     let (taken, last) = oneshot::channel();
-    api.about
+    api.info
         .control
         .run(|control| control.inbox.push(Incoming::TakeSnapshot(GroupId::KEY_VALUE, taken)));
     let last = last.await.map_err(|_| Refusal::Stopped)?;
-    let path = api.about.log.join(finished_name(GroupId::KEY_VALUE, last));
+    let path = api.info.log.join(finished_name(GroupId::KEY_VALUE, last));
     Ok((File::open(path).map_err(|error| failed(&error))?, last))
 }
 

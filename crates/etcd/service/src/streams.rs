@@ -13,9 +13,9 @@ use quorate_etcd::messages::health::{HealthCheckRequest, HealthCheckResponse};
 use quorate_etcd::server::Context;
 
 use super::api::Api;
-use super::arrival::Told;
 use super::body::Sender;
-use super::desk::Stream;
+use super::group_handle::Stream;
+use super::message::StreamResponse;
 use super::methods::Kind;
 use super::outgoing::Outgoing;
 use super::upload::Requests;
@@ -39,11 +39,11 @@ pub(super) async fn serve(
         },
         Kind::Watch => match out {
             Sender::Grpc(out) => watch_direct(&api, &context, requests, out).await,
-            lines => watch(api.desk.open_watch(&context), requests, lines).await,
+            lines => watch(api.group_handle.open_watch(&context), requests, lines).await,
         },
         Kind::KeepAlive => {
             out.begin();
-            keep_alive(api.desk.open_keep_alive(), &context, requests, out).await;
+            keep_alive(api.group_handle.open_keep_alive(), &context, requests, out).await;
         }
         Kind::Snapshot => match requests.only().await {
             Ok(_) => snapshots::send(api, context, out).await,
@@ -76,7 +76,7 @@ async fn health(api: &Api, requests: &mut Requests) -> Result<Vec<u8>, Status> {
 /// Forwards gRPC watch requests. The group's front end writes the responses directly to the
 /// connection.
 async fn watch_direct(api: &Api, context: &Context, mut requests: Requests, out: Outgoing) {
-    let (asking, watcher) = api.desk.open_direct_watch(context, out);
+    let (handle, watcher) = api.group_handle.open_direct_watch(context, out);
     loop {
         let request = tokio::select! {
             biased;
@@ -84,7 +84,7 @@ async fn watch_direct(api: &Api, context: &Context, mut requests: Requests, out:
             () = watcher.track_reads() => return,
         };
         match request.map(|request| request.and_then(decode::<pb::WatchRequest>)) {
-            Some(Ok(request)) => asking.watch(request),
+            Some(Ok(request)) => handle.watch(request),
             Some(Err(status)) => return watcher.fail(&status),
             // Watches continue after the client half-closes.
             None => return watcher.track_reads().await,
@@ -94,29 +94,29 @@ async fn watch_direct(api: &Api, context: &Context, mut requests: Requests, out:
 
 /// Relays watch requests and responses for the gateway. Watches continue after the request body ends.
 async fn watch(mut stream: Stream, mut requests: Requests, out: Sender) {
-    let mut asking = true;
+    let mut is_sending = true;
     loop {
-        let told = tokio::select! {
+        let next = tokio::select! {
             biased;
-            told = stream.receive() => told,
-            request = requests.next(), if asking => {
+            next = stream.receive() => next,
+            request = requests.next(), if is_sending => {
                 match request.map(|request| request.and_then(decode::<pb::WatchRequest>)) {
                     Some(Ok(request)) => stream.watch(request),
                     Some(Err(status)) => return end(&out, status).await,
-                    None => asking = false,
+                    None => is_sending = false,
                 }
                 continue;
             }
             () = out.closed() => return,
         };
-        match told {
-            Some(Told::Watch(response, bytes)) => {
+        match next {
+            Some(StreamResponse::Watch(response, bytes)) => {
                 if out.send(Ok(response.encode_to_vec().into())).await.is_err() {
                     return;
                 }
                 stream.report_sent(bytes);
             }
-            Some(Told::End(refusal)) => return end(&out, refusal.into()).await,
+            Some(StreamResponse::End(refusal)) => return end(&out, refusal.into()).await,
             _ => return,
         }
     }
@@ -125,31 +125,31 @@ async fn watch(mut stream: Stream, mut requests: Requests, out: Sender) {
 /// Answers each keep-alive request. Once the client has finished sending, delivers the outstanding
 /// responses and ends the stream.
 async fn keep_alive(mut stream: Stream, context: &Context, mut requests: Requests, out: Sender) {
-    let (mut asking, mut outstanding, mut failed) = (true, 0, None);
-    while asking || outstanding > 0 {
-        let told = tokio::select! {
+    let (mut is_sending, mut outstanding, mut failed) = (true, 0, None);
+    while is_sending || outstanding > 0 {
+        let next = tokio::select! {
             biased;
-            told = stream.receive(), if outstanding > 0 => told,
-            request = requests.next(), if asking && outstanding < KEEP_ALIVES_MAX => {
+            next = stream.receive(), if outstanding > 0 => next,
+            request = requests.next(), if is_sending && outstanding < KEEP_ALIVES_MAX => {
                 match request.map(|request| request.and_then(decode::<pb::LeaseKeepAliveRequest>)) {
                     Some(Ok(request)) => {
                         stream.keep_alive(context, request);
                         outstanding += 1;
                     }
-                    ended => (asking, failed) = (false, ended.and_then(Result::err)),
+                    ended => (is_sending, failed) = (false, ended.and_then(Result::err)),
                 }
                 continue;
             }
             () = out.closed() => return,
         };
         outstanding -= 1;
-        match told {
-            Some(Told::KeepAlive(response)) => {
+        match next {
+            Some(StreamResponse::KeepAlive(response)) => {
                 if out.send(Ok(response.encode_to_vec().into())).await.is_err() {
                     return;
                 }
             }
-            Some(Told::End(refusal)) => return end(&out, refusal.into()).await,
+            Some(StreamResponse::End(refusal)) => return end(&out, refusal.into()).await,
             _ => return,
         }
     }

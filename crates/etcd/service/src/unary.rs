@@ -56,7 +56,7 @@ impl Api {
     ) -> Result<Reply, Status> {
         let place = self.large.take_for(&request).await;
         let _room = self.reserve_room(bytes).await;
-        let reply = Reply::from(&*self.desk.call(context, request).await?);
+        let reply = Reply::from(&*self.group_handle.call(context, request).await?);
         let is_large = reply.framed.len() > PIECE_BYTES;
         Ok(Reply { place: place.filter(|_| is_large), ..reply })
     }

@@ -13,9 +13,9 @@ use quorate_etcd::json::Values;
 use quorate_etcd::{Code, Refusal};
 use tokio::sync::mpsc;
 
+use super::connection_state::Disconnected;
 use super::incoming::RequestBody;
 use super::json;
-use super::wire::Gone;
 
 /// The source of a request body.
 pub(super) enum Upload {
@@ -35,14 +35,14 @@ impl From<Bytes> for Upload {
 
 impl Upload {
     /// Reads the next chunk. Returns `None` at the end of the body. This method is cancel safe.
-    async fn next(&mut self) -> Option<Result<Bytes, Gone>> {
+    async fn next(&mut self) -> Option<Result<Bytes, Disconnected>> {
         match self {
             Self::Http1(body) => loop {
                 let frame = poll_fn(|context| Pin::new(&mut *body).poll_frame(context)).await?;
                 match frame.map(|frame| frame.into_data()) {
                     Ok(Ok(data)) => return Some(Ok(data)),
                     Ok(Err(_)) => {} // trailers
-                    Err(_) => return Some(Err(Gone)),
+                    Err(_) => return Some(Err(Disconnected)),
                 }
             },
             Self::Http2(body) => body.next().await,
@@ -59,7 +59,7 @@ impl Upload {
         }
         let mut whole = Vec::new();
         while let Some(piece) = self.next().await {
-            whole.extend_from_slice(&piece.map_err(|Gone| Refusal::Stopped)?);
+            whole.extend_from_slice(&piece.map_err(|Disconnected| Refusal::Stopped)?);
             if whole.len() > bytes_max {
                 return Err(Refusal::RequestTooLarge.into());
             }
@@ -90,7 +90,7 @@ impl JsonMessages {
             }
             match self.upload.next().await {
                 Some(Ok(piece)) => self.values.push(&piece),
-                Some(Err(Gone)) => return None,
+                Some(Err(Disconnected)) => return None,
                 None => {
                     let rest = self.values.rest()?;
                     return Some(json::parse(&rest, &self.message));

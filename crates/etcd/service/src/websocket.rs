@@ -28,7 +28,7 @@ use tokio_tungstenite::tungstenite::{Error, Message, Utf8Bytes};
 
 use super::api::Api;
 use super::body::Body;
-use super::connected::Client;
+use super::connections::Client;
 use super::gateway;
 use super::upload::Upload;
 
@@ -123,7 +123,7 @@ pub(super) async fn serve<S>(
 ) where
     S: AsyncRead + AsyncWrite + Unpin,
 {
-    let _under_way = client.begin_call("WebSocket", true);
+    let _call = client.begin_call("WebSocket", true);
     let message_bytes_max = Some(gateway::text_bytes_max(&api));
     let config = WebSocketConfig::default()
         .read_buffer_size(READ_BYTES)
@@ -134,28 +134,28 @@ pub(super) async fn serve<S>(
         WebSocketStream::from_partially_read(stream, rest.to_vec(), Role::Server, Some(config));
     let (mut sink, source) = socket.await.split();
     let (pieces, upload) = mpsc::channel(1);
-    let mut hearing = pin!(hear(source, client, pieces));
-    let telling = async {
+    let mut reading = pin!(read_messages(source, client, pieces));
+    let sending = async {
         let mut request = Request::new(Upload::WebSocket(upload));
         *request.headers_mut() = upgrade.headers;
         let response = gateway::answer(api, upgrade.method, request).await;
         tell(&mut sink, response.into_body()).await?;
         sink.close().await
     };
-    let told = tokio::select! {
+    let sent = tokio::select! {
         biased;
-        told = telling => told,
-        () = &mut hearing => return, // the client has gone
+        sent = sending => sent,
+        () = &mut reading => return, // the client has gone
     };
-    if told.is_ok() {
+    if sent.is_ok() {
         // Drain the input first. Closing a socket that has unread input resets the connection, and
         // the client could lose the last message.
-        let _ = tokio::time::timeout(CLOSE_TIMEOUT, hearing).await;
+        let _ = tokio::time::timeout(CLOSE_TIMEOUT, reading).await;
     }
 }
 
 /// Forwards the client's messages until it disconnects.
-async fn hear<S>(
+async fn read_messages<S>(
     mut source: SplitStream<WebSocketStream<S>>,
     client: &Client,
     pieces: mpsc::Sender<Bytes>,

@@ -20,7 +20,7 @@ use quorate_guests::{Action, CONTROL_BYTES_MAX, MODULE_BYTES_MAX, Spec, check_na
 use quorate_runtime::query::Query;
 use serde_json::{Value, json};
 
-use super::site::GROUP;
+use super::local_guests::GROUP;
 
 /// A request about one guest.
 pub(super) enum Call {

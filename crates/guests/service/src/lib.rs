@@ -5,20 +5,20 @@
 //! | --- | --- |
 //! | `service`, `config`, `status` | wiring, `[guests]`, status and metrics |
 //! | `api` | the routes of `quorate guest` |
-//! | `front` | follows the registry: starts and stops each guest's supervisor |
-//! | `site` | this node's guests, and their shared state |
+//! | `adapter` | follows the registry: starts and stops each guest's supervisor |
+//! | `local_guests` | this node's guests, and their shared state |
 //! | `supervisor`, `process` | keep a guest's replica and edge running |
 //! | `links` | authenticated connections for those processes |
 //! | `modules` | stores modules, and copies them between nodes |
 
+mod adapter;
 mod api;
 mod config;
-mod front;
 mod links;
+mod local_guests;
 mod modules;
 mod process;
 mod service;
-mod site;
 mod status;
 mod supervisor;
 

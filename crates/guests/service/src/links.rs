@@ -16,9 +16,9 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::task::spawn_local;
 use tokio::time::timeout;
 
+use super::local_guests::LocalGuests;
 use super::modules;
 use super::process::Process;
-use super::site::Site;
 
 const GREETING_TIMEOUT: Duration = Duration::from_secs(2);
 /// A relay closes its connection if the other member stops reading for this long.
@@ -28,13 +28,18 @@ const HANDSHAKES_MAX: usize = 64;
 const RELAY_BYTES: usize = 64 << 10;
 
 /// Connects a local process to the replica of the same guest on node `to`.
-pub(super) async fn dial(site: Rc<Site>, name: String, process: Rc<Process>, to: NodeId) {
+pub(super) async fn dial(
+    local_guests: Rc<LocalGuests>,
+    name: String,
+    process: Rc<Process>,
+    to: NodeId,
+) {
     let connect = async {
-        if to != site.node() {
-            return descriptor(site.dial(to, &Greeting::Replica(name)).await?);
+        if to != local_guests.node() {
+            return descriptor(local_guests.dial(to, &Greeting::Replica(name)).await?);
         }
         let (near, far) = UnixStream::pair()?;
-        replica(&site, &name)?.pass(Peer::Member(to), &far.into());
+        replica(&local_guests, &name)?.pass(Peer::Member(to), &far.into());
         Ok(near.into())
     };
     if process.dialling.borrow_mut().insert(to) {
@@ -44,31 +49,36 @@ pub(super) async fn dial(site: Rc<Site>, name: String, process: Rc<Process>, to:
 }
 
 /// Accepts connections from edges that run outside the cluster.
-pub(super) async fn accept_edges(site: Rc<Site>, mut port: Port) {
+pub(super) async fn accept_edges(local_guests: Rc<LocalGuests>, mut port: Port) {
     port.options.limit = Some(Limit::waiting(HANDSHAKES_MAX));
-    async fn serve(site: Rc<Site>, accepted: Accepted) -> Option<()> {
+    async fn serve(local_guests: Rc<LocalGuests>, accepted: Accepted) -> Option<()> {
         let (channel, _slot) = accepted.into_channel().await?;
-        welcome(site, Peer::Remote, channel).await.ok()
+        read_greeting(local_guests, Peer::Remote, channel).await.ok()
     }
-    port.accept(|accepted| drop(spawn_local(serve(site.clone(), accepted)))).await;
+    port.accept(|accepted| drop(spawn_local(serve(local_guests.clone(), accepted)))).await;
 }
 
 /// Reads a connection's greeting and then hands the connection over.
-pub(super) async fn welcome(site: Rc<Site>, peer: Peer, channel: Channel) -> io::Result<()> {
+pub(super) async fn read_greeting(
+    local_guests: Rc<LocalGuests>,
+    peer: Peer,
+    channel: Channel,
+) -> io::Result<()> {
     let mut greeting = [0; Greeting::BYTES];
     timeout(GREETING_TIMEOUT, channel.read_exact(&mut greeting)).await??;
     match Greeting::from_padded(&greeting).map_err(io::Error::other)? {
-        Greeting::Replica(name) => replica(&site, &name)?.pass(peer, &descriptor(channel)?),
+        Greeting::Replica(name) => replica(&local_guests, &name)?.pass(peer, &descriptor(channel)?),
         Greeting::Module(hash) if peer != Peer::Remote => {
-            modules::send(&site, hash, &channel).await?
+            modules::send(&local_guests, hash, &channel).await?
         }
         Greeting::Module(_) => {}
     }
     Ok(())
 }
 
-fn replica(site: &Site, name: &str) -> io::Result<Rc<Process>> {
-    site.guest(name)
+fn replica(local_guests: &LocalGuests, name: &str) -> io::Result<Rc<Process>> {
+    local_guests
+        .guest(name)
         .and_then(|guest| guest.replica.borrow().clone())
         .ok_or(ErrorKind::NotFound.into())
 }

@@ -15,7 +15,7 @@ use ring::digest::{SHA256, digest};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
-use super::site::{Guest, Site};
+use super::local_guests::{Guest, LocalGuests};
 
 const FILE: &str = "module.wasm";
 const PIECE_BYTES: usize = 64 << 10;
@@ -46,21 +46,21 @@ async fn load(directory: &Path, hash: [u8; 32]) -> io::Result<Vec<u8>> {
 
 /// Returns the path of the guest's module. If the local copy is missing or damaged, fetches the
 /// module from another node.
-pub(super) async fn obtain(site: &Site, guest: &Guest) -> io::Result<PathBuf> {
+pub(super) async fn obtain(local_guests: &LocalGuests, guest: &Guest) -> io::Result<PathBuf> {
     let (hash, path) = (guest.record.borrow().spec.module, guest.directory.join(FILE));
     if load(&guest.directory, hash).await.is_ok() {
         return Ok(path);
     }
-    for node in site.nodes().into_iter().filter(|node| *node != site.node()) {
-        if let Ok(module) = fetch(site, node, hash).await {
+    for node in local_guests.nodes().into_iter().filter(|node| *node != local_guests.node()) {
+        if let Ok(module) = fetch(local_guests, node, hash).await {
             return store(guest.directory.clone(), hash, module).await.map(|()| path);
         }
     }
     Err(io::Error::other("no reachable node has the module"))
 }
 
-async fn fetch(site: &Site, from: NodeId, hash: [u8; 32]) -> io::Result<Bytes> {
-    let (channel, mut length) = (site.dial(from, &Greeting::Module(hash)).await?, [0; 4]);
+async fn fetch(local_guests: &LocalGuests, from: NodeId, hash: [u8; 32]) -> io::Result<Bytes> {
+    let (channel, mut length) = (local_guests.dial(from, &Greeting::Module(hash)).await?, [0; 4]);
     timeout(PIECE_TIMEOUT, channel.read_exact(&mut length)).await??;
     let mut module = vec![0; MODULE_BYTES_MAX.min(u32::from_be_bytes(length) as usize)];
     for piece in module.chunks_mut(PIECE_BYTES) {
@@ -70,8 +70,12 @@ async fn fetch(site: &Site, from: NodeId, hash: [u8; 32]) -> io::Result<Bytes> {
     Ok(module.into())
 }
 
-pub(super) async fn send(site: &Site, hash: [u8; 32], channel: &Channel) -> io::Result<()> {
-    let guests: Vec<_> = site.guests.borrow().values().cloned().collect();
+pub(super) async fn send(
+    local_guests: &LocalGuests,
+    hash: [u8; 32],
+    channel: &Channel,
+) -> io::Result<()> {
+    let guests: Vec<_> = local_guests.guests.borrow().values().cloned().collect();
     for guest in guests.iter().filter(|it| it.record.borrow().spec.module == hash) {
         let Ok(module) = load(&guest.directory, hash).await else { continue };
         channel.write_all(&(module.len() as u32).to_be_bytes()).await?;
@@ -89,12 +93,12 @@ pub(super) fn delete(directory: PathBuf) {
 
 /// Deletes the leftover files of guests that were never created, or were removed while this node
 /// was down.
-pub(super) fn sweep(site: &Site) {
-    for entry in fs::read_dir(&site.directory).into_iter().flatten().flatten() {
+pub(super) fn sweep(local_guests: &LocalGuests) {
+    for entry in fs::read_dir(&local_guests.directory).into_iter().flatten().flatten() {
         let age =
             entry.metadata().and_then(|it| it.modified()).ok().and_then(|it| it.elapsed().ok());
         if age > Some(UNCLAIMED)
-            && site.guests.borrow().values().all(|it| it.directory != entry.path())
+            && local_guests.guests.borrow().values().all(|it| it.directory != entry.path())
         {
             delete(entry.path());
         }

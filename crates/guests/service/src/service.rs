@@ -18,8 +18,8 @@ use quorate_runtime::status::{Metrics, NodeStatus};
 use quorate_runtime::views::shorten_election_timeout;
 use tokio::task::{JoinHandle, spawn_local};
 
-use super::front::GuestsFront;
-use super::site::{GROUP, Site};
+use super::adapter::GuestsAdapter;
+use super::local_guests::{GROUP, LocalGuests};
 use super::{api, links};
 use crate::{Config, Status};
 
@@ -60,7 +60,7 @@ fn start(
     config: &Config,
     listener: Option<Port>,
 ) -> Result<Box<dyn Running>, ServeError> {
-    let site = Rc::new(Site {
+    let local_guests = Rc::new(LocalGuests {
         config: config.clone(),
         directory: node.data_dir.path().join("guests"),
         connector: node.connector(LANE),
@@ -69,22 +69,22 @@ fn start(
         members: RefCell::default(),
         guests: RefCell::default(),
     });
-    site.set_members(node.roster);
-    let (parts, front) =
-        ((Registry::default(), Registrar(node.node())), GuestsFront::new(site.clone()));
-    node.groups.host_timed((GROUP, None), parts, front, shorten_election_timeout)?;
-    let edges = listener.map(|it| spawn_local(links::accept_edges(site.clone(), it)));
+    local_guests.set_members(node.roster);
+    let (parts, adapter) =
+        ((Registry::default(), Registrar(node.node())), GuestsAdapter::new(local_guests.clone()));
+    node.groups.host_timed((GROUP, None), parts, adapter, shorten_election_timeout)?;
+    let edges = listener.map(|it| spawn_local(links::accept_edges(local_guests.clone(), it)));
     node.open_lane(LANE, move |member, channel| {
         if let Ok(channel) = channel.attach() {
-            spawn_local(links::welcome(site.clone(), Peer::Member(member), channel));
+            spawn_local(links::read_greeting(local_guests.clone(), Peer::Member(member), channel));
         }
     });
-    Ok(Box::new(Open(edges)))
+    Ok(Box::new(RunningGuests(edges)))
 }
 
-struct Open(Option<JoinHandle<()>>);
+struct RunningGuests(Option<JoinHandle<()>>);
 
-impl Running for Open {
+impl Running for RunningGuests {
     fn close(&self) {
         self.0.iter().for_each(JoinHandle::abort);
     }

@@ -12,8 +12,8 @@ use tokio::process::Command;
 use tokio::task::spawn_local;
 use tokio::time::{Instant, sleep, sleep_until};
 
+use super::local_guests::{Guest, LocalGuests};
 use super::process::Process;
-use super::site::{Guest, Site};
 use super::{links, modules};
 
 /// The minimum interval between restarts of a process.
@@ -29,7 +29,7 @@ enum Kind {
 }
 
 /// Supervises a guest until it ends. Aborting this task kills the guest's processes.
-pub(super) async fn supervise(site: Rc<Site>, guest: Rc<Guest>) {
+pub(super) async fn supervise(local_guests: Rc<LocalGuests>, guest: Rc<Guest>) {
     let mut record = guest.record.subscribe();
     if record.borrow().ended.is_some() {
         return;
@@ -38,8 +38,11 @@ pub(super) async fn supervise(site: Rc<Site>, guest: Rc<Guest>) {
         _ = record.wait_for(|record| record.ended.is_some()).await;
         sleep(GRACE).await;
     };
-    let [replica, edge] =
-        [Kind::Replica, Kind::Edge].map(|kind| Keeper { site: &site, guest: &guest, kind });
+    let [replica, edge] = [Kind::Replica, Kind::Edge].map(|kind| Supervisor {
+        local_guests: &local_guests,
+        guest: &guest,
+        kind,
+    });
     tokio::select! {
         () = replica.keep_running() => {}
         () = edge.keep_running() => {}
@@ -49,13 +52,13 @@ pub(super) async fn supervise(site: Rc<Site>, guest: Rc<Guest>) {
     edge.forget();
 }
 
-struct Keeper<'a> {
-    site: &'a Rc<Site>,
+struct Supervisor<'a> {
+    local_guests: &'a Rc<LocalGuests>,
     guest: &'a Guest,
     kind: Kind,
 }
 
-impl Keeper<'_> {
+impl Supervisor<'_> {
     async fn keep_running(&self) {
         loop {
             let began = Instant::now();
@@ -75,22 +78,24 @@ impl Keeper<'_> {
     }
 
     async fn command(&self) -> io::Result<Command> {
-        let mut command = Command::new(self.site.config.find_program().map_err(io::Error::other)?);
+        let mut command =
+            Command::new(self.local_guests.config.find_program().map_err(io::Error::other)?);
         if self.kind == Kind::Edge {
             command.args(["node-edge", &self.address()?]);
         } else {
-            let module = modules::obtain(self.site, self.guest).await?;
+            let module = modules::obtain(self.local_guests, self.guest).await?;
             command
-                .args(["replica", &self.site.node().0.to_string(), &self.guest.name])
+                .args(["replica", &self.local_guests.node().0.to_string(), &self.guest.name])
                 .arg(module);
         }
         Ok(command)
     }
 
     fn address(&self) -> io::Result<String> {
-        let port = self.guest.record.borrow().spec.port.checked_add(self.site.config.port_offset);
+        let port =
+            self.guest.record.borrow().spec.port.checked_add(self.local_guests.config.port_offset);
         let address = self
-            .site
+            .local_guests
             .config
             .listen
             .zip(port)
@@ -99,7 +104,7 @@ impl Keeper<'_> {
     }
 
     fn update(&self) -> Order {
-        Order::Update(Box::new(self.guest.record.borrow().clone()), self.site.nodes())
+        Order::Update(Box::new(self.guest.record.borrow().clone()), self.local_guests.nodes())
     }
 
     async fn run(&self) -> io::Result<()> {
@@ -133,22 +138,27 @@ impl Keeper<'_> {
     }
 
     fn handle(&self, process: &Rc<Process>, report: Report) {
-        let Self { site, guest, .. } = *self;
+        let Self { local_guests, guest, .. } = *self;
         match report {
             Report::Dial(node) => {
                 _ = spawn_local(links::dial(
-                    site.clone(),
+                    local_guests.clone(),
                     guest.name.clone(),
                     process.clone(),
                     node,
                 ))
             }
-            Report::Propose(action) => _ = site.propose(&guest.name, action),
+            Report::Propose(action) => _ = local_guests.propose(&guest.name, action),
             Report::Figures(stats) => _ = guest.stats.replace(stats),
             Report::Printed(bytes) => guest.print(&bytes),
             Report::Problem(problem) => guest.complain(problem),
             Report::Listening => {
-                let member = site.members.borrow().get(&site.node()).cloned().unwrap_or_default();
+                let member = local_guests
+                    .members
+                    .borrow()
+                    .get(&local_guests.node())
+                    .cloned()
+                    .unwrap_or_default();
                 guest.address.replace(self.address().ok().map(|it| reachable(&it, &member)));
             }
         }

@@ -6,14 +6,14 @@
 //! | `config` | `[jobs]` in the configuration |
 //! | `service` | starts the group |
 //! | `routes` | the HTTP API, and who may use it |
-//! | `front` | connects the routes and the worker to `quorate_jobs::Server` |
+//! | `adapter` | connects the routes and the worker to `quorate_jobs::Server` |
 //! | `worker/` | task processes, their limits and files, and the transfer of map output |
 //! | `sandbox` | confinement of task processes |
 //! | `status` | status and metrics |
 //! | `dashboard/` | the page with jobs and their timelines |
 
+mod adapter;
 mod config;
-mod front;
 mod routes;
 mod sandbox;
 mod service;

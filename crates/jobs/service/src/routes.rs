@@ -22,7 +22,7 @@ use quorate_runtime::config::{Caller, Role};
 use quorate_runtime::query::Query;
 use tokio::sync::oneshot;
 
-use super::front::{GROUP, JobsQuery};
+use super::adapter::{GROUP, JobsQuery};
 use super::worker::LogRequest;
 
 /// Whether the admin port authenticates its clients or listens on loopback.

@@ -15,7 +15,7 @@ use quorate_runtime::service::{
 };
 use quorate_runtime::status::{Metrics, NodeStatus};
 
-use super::front::{GROUP, JobsFront};
+use super::adapter::{GROUP, JobsAdapter};
 use super::routes;
 use super::worker::{Command, LANE, WorkerThread};
 use crate::{Config, Status};
@@ -55,7 +55,7 @@ fn start(node: &mut StartContext<'_>, config: &Config) -> Result<Box<dyn Running
     let (queue, session) = (node.inbox.requests(GROUP), random_u64()?);
     let worker = Rc::new(WorkerThread::new(node, config, session, queue.clone())?);
     let for_lane = worker.clone();
-    node.open_lane(LANE, move |_, channel| for_lane.order(Command::Serve(Box::new(channel))));
+    node.open_lane(LANE, move |_, channel| for_lane.send(Command::Serve(Box::new(channel))));
     let (slots, worker_timeout) =
         (config.slots.unwrap_or(0), Duration::from_millis(config.worker_timeout_ms));
     let server =
@@ -63,14 +63,14 @@ fn start(node: &mut StartContext<'_>, config: &Config) -> Result<Box<dyn Running
     node.groups.host(
         (GROUP, None),
         (Jobs::default(), server),
-        JobsFront::new(queue, worker, config.slots),
+        JobsAdapter::new(queue, worker, config.slots),
     )?;
-    Ok(Box::new(Open))
+    Ok(Box::new(RunningJobs))
 }
 
-struct Open;
+struct RunningJobs;
 
-impl Running for Open {
+impl Running for RunningJobs {
     fn add_metrics<'a>(
         &'a self,
         node: &'a NodeStatus,

@@ -15,19 +15,19 @@ use crate::{CATALOG, ServeConfig, ServicesConfig};
 
 /// Parses the file's text.
 pub(crate) fn parse(text: &str) -> Result<ServeConfig, String> {
-    let told = |mut error: Error| {
+    let message = |mut error: Error| {
         error.set_input(Some(text));
         explain(text, &error)
     };
-    let mut file = DeTable::parse(text).map_err(told)?;
+    let mut file = DeTable::parse(text).map_err(message)?;
     let services = take_services(text, file.get_mut())?;
-    let services = ServicesConfig::deserialize(Deserializer::from(services)).map_err(told)?;
+    let services = ServicesConfig::deserialize(Deserializer::from(services)).map_err(message)?;
     let keys: Vec<_> = file.get_ref().keys().map(Spanned::span).collect();
-    let clients = take_member_keys(file.get_mut()).map_err(told)?;
+    let clients = take_member_keys(file.get_mut()).map_err(message)?;
     let mut own = NodeConfig::deserialize(Deserializer::from(file)).map_err(|error| {
         let is_unknown_key = error.span().is_some_and(|span| keys.contains(&span));
         let hint = if is_unknown_key { tables() } else { String::new() };
-        told(error) + &hint
+        message(error) + &hint
     })?;
     own.members.iter_mut().zip(clients).for_each(|(member, clients)| member.clients = clients);
     Ok(ServeConfig { own, services })
@@ -184,9 +184,9 @@ mod tests {
 
     #[test]
     fn a_duplicate_key_error_names_both_lines() {
-        let told = wrong("node = 1\nclient_tls = {}\n\n[zookeeper]\ntls = {}\n");
+        let message = wrong("node = 1\nclient_tls = {}\n\n[zookeeper]\ntls = {}\n");
         assert_eq!(
-            told,
+            message,
             "`client_tls` in line 2 is the same as `tls` of `[zookeeper]` in line 5: leave one of them out"
         );
     }
@@ -204,8 +204,8 @@ mod tests {
             // unknown, the parser would report that first.
             let table = format!("[{}]\n{inside} = [[]]\n", service.name);
             for text in [format!("{outside} = [[]]\n"), table] {
-                let told = wrong(&text);
-                assert!(!told.contains("unknown field"), "{text}{told}");
+                let message = wrong(&text);
+                assert!(!message.contains("unknown field"), "{text}{message}");
             }
         }
     }
@@ -259,23 +259,29 @@ mod tests {
             "[zookeeper]\nsuper_digest = [\"root:hunter2\"]\n",
             "[zookeeper.sasl_passwords]\nbob = [\"hunter2\"]\n",
         ] {
-            let told = wrong(text);
-            assert!(told.starts_with("line ") && !told.contains("hunter2"), "{text}{told}");
+            let message = wrong(text);
+            assert!(
+                message.starts_with("line ") && !message.contains("hunter2"),
+                "{text}{message}"
+            );
         }
     }
 
     #[test]
     fn parse_errors_quote_lines_without_secrets() {
-        let told = wrong("node = 1\nheartbeat_ms = \"often\"\n");
-        assert!(told.contains("line 2") && told.contains("heartbeat_ms = \"often\""), "{told}");
+        let message = wrong("node = 1\nheartbeat_ms = \"often\"\n");
+        assert!(
+            message.contains("line 2") && message.contains("heartbeat_ms = \"often\""),
+            "{message}"
+        );
     }
 
     #[test]
     fn an_unknown_top_level_key_error_suggests_service_tables() {
-        let told = wrong("node = 1\nsuper_digst = \"x\"\n");
+        let message = wrong("node = 1\nsuper_digst = \"x\"\n");
         assert!(
-            told.contains("unknown field `super_digst`") && told.contains("`[zookeeper]`"),
-            "{told}"
+            message.contains("unknown field `super_digst`") && message.contains("`[zookeeper]`"),
+            "{message}"
         );
         assert!(!wrong("[[members]]\nport = 7\n").contains("[zookeeper]"));
     }

@@ -5,12 +5,12 @@
 //! | `config` | `[redis]` in the configuration |
 //! | `service` | opens the ports and starts the chain |
 //! | `sockets` | accepts clients and reads their bytes |
-//! | `front` | carries bytes between the sockets and `quorate_redis::Server` |
+//! | `adapter` | carries bytes between the sockets and `quorate_redis::Server` |
 //! | `status` | status and metrics |
 //! | `dashboard/` | the page that shows the chain |
 
+mod adapter;
 mod config;
-mod front;
 mod service;
 mod sockets;
 mod status;

@@ -23,7 +23,7 @@ use quorate_runtime::service::{
 use quorate_runtime::status::{Metrics, NodeStatus};
 use quorate_runtime::tls::{ClientCertificate, ClientTls};
 
-use super::front::RedisFront;
+use super::adapter::RedisAdapter;
 use super::sockets::KEEPALIVE;
 use super::status::Published;
 use crate::{Config, Status};
@@ -123,22 +123,27 @@ fn start(
     let members = node.roster.members.len();
     let replicas_min = config.min_replicas.unwrap_or(members.min(2));
     let published = Published::new(&server.addresses.client, config.durability, replicas_min);
-    let for_front = published.clone();
+    let for_adapter = published.clone();
     let chain = Chain::start(
         node,
         CHAIN,
         (config.durability, replicas_min),
         move |waker| {
-            RedisFront::start(ServerConfig { replicas_min, ..server }, listeners, for_front, waker)
+            RedisAdapter::start(
+                ServerConfig { replicas_min, ..server },
+                listeners,
+                for_adapter,
+                waker,
+            )
         },
         move |has_failed, status| status.services.set(published.read(has_failed)),
     )?;
-    Ok(Box::new(Open(chain)))
+    Ok(Box::new(RunningRedis(chain)))
 }
 
-struct Open(Chain);
+struct RunningRedis(Chain);
 
-impl Running for Open {
+impl Running for RunningRedis {
     fn back_up<'a>(&'a self, status: &'a NodeStatus) -> LocalFuture<'a, io::Result<Option<File>>> {
         Box::pin(self.0.back_up(status))
     }

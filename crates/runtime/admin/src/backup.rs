@@ -41,8 +41,8 @@ pub(super) async fn give(State(admin): State<AdminHandle>) -> Result<Response, U
     let groups = groups.filter(|group| status.groups.iter().any(|running| running.id == group.0));
     // Start all snapshots together, so that they are taken at nearly the same time.
     let taken: Vec<_> = groups.map(|group| tokio::spawn(admin.clone().snapshot(group))).collect();
-    let others = admin.ask(TIMEOUT, async move |node| node.services.back_up(&status).await);
-    let mut files = match others.await? {
+    let client = admin.ask(TIMEOUT, async move |node| node.services.back_up(&status).await);
+    let mut files = match client.await? {
         Ok(files) => files,
         Err(error) => {
             let text = serde_json::json!({"error": error.to_string()}).to_string();
@@ -52,7 +52,7 @@ pub(super) async fn give(State(admin): State<AdminHandle>) -> Result<Response, U
     for snapshot in taken {
         files.push(snapshot.await.map_err(|_| Unavailable)??);
     }
-    let Ok(body) = Sending::begin(files) else { return Err(Unavailable) };
+    let Ok(body) = FileStream::begin(files) else { return Err(Unavailable) };
     Ok(Body::new(body).into_response())
 }
 
@@ -66,7 +66,7 @@ impl AdminHandle {
     /// Takes a snapshot of a group and returns its path. The snapshot file stays on disk.
     pub async fn take_snapshot(&self, group: GroupId) -> Result<PathBuf, Unavailable> {
         let taken = self
-            .ask(TIMEOUT, async move |node| node.reporter.others().inbox.take_snapshot(group).await)
+            .ask(TIMEOUT, async move |node| node.reporter.client().inbox.take_snapshot(group).await)
             .await?;
         Ok(self.log.join(finished_name(group, taken.ok_or(Unavailable)?)))
     }
@@ -80,12 +80,12 @@ pub async fn refuse() -> Response {
 }
 
 /// A response body that streams files. The files are read on a separate thread.
-struct Sending {
+struct FileStream {
     pieces: mpsc::Receiver<io::Result<Bytes>>,
     left: u64,
 }
 
-impl Sending {
+impl FileStream {
     fn begin(files: Vec<File>) -> io::Result<Self> {
         let mut left = 0;
         for file in &files {
@@ -110,7 +110,7 @@ fn read(mut file: File, sender: &mpsc::Sender<io::Result<Bytes>>) -> bool {
     }
 }
 
-impl HttpBody for Sending {
+impl HttpBody for FileStream {
     type Data = Bytes;
     type Error = io::Error;
 

@@ -18,9 +18,9 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The node could not confirm that it is up to date.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Behind;
+pub struct NotCaughtUp;
 
-impl IntoResponse for Behind {
+impl IntoResponse for NotCaughtUp {
     fn into_response(self) -> Response {
         let text = "{\"error\":\"this node may lack acknowledged writes: no majority of the members answers it, or it is still catching up. Ask another node, or try again later\"}";
         (StatusCode::SERVICE_UNAVAILABLE, json_type(), text).into_response()
@@ -29,11 +29,11 @@ impl IntoResponse for Behind {
 
 impl AdminHandle {
     /// Waits until this node has every write that was acknowledged before the call.
-    pub async fn catch_up(&self) -> Result<Result<(), Behind>, Unavailable> {
+    pub async fn catch_up(&self) -> Result<Result<(), NotCaughtUp>, Unavailable> {
         let catch_up =
             async |node: Rc<NodeHandle>| match timeout(TIMEOUT, node.services.catch_up()).await {
                 Ok(true) => Ok(()),
-                _ => Err(Behind),
+                _ => Err(NotCaughtUp),
             };
         self.ask(TIMEOUT + Duration::from_secs(1), catch_up).await
     }

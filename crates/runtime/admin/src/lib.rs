@@ -109,7 +109,7 @@ pub fn open(
     let may_back_up = node.own.admin.ip().is_loopback() || access.is_guarded();
     let with_tls = |tls| PortOptions { tls, ..PortOptions::default() };
     Ok(Box::new(move |node| {
-        let (catalog, log) = (node.reporter.others().catalog, node.log.clone());
+        let (catalog, log) = (node.reporter.client().catalog, node.log.clone());
         let admin = AdminHandle { node: Remote::new(Rc::new(node)), catalog, log };
         if let Some(port) = metrics {
             // Any Host header is accepted, because scrapers may reach the node under any host name.
@@ -152,7 +152,7 @@ impl AdminHandle {
         group: GroupId,
         query: Query,
     ) -> Result<Option<serde_json::Value>, Unavailable> {
-        self.ask(TIMEOUT, async move |node| node.reporter.others().inbox.query(group, query).await)
+        self.ask(TIMEOUT, async move |node| node.reporter.client().inbox.query(group, query).await)
             .await
     }
 
@@ -206,7 +206,7 @@ async fn give_status(State(admin): State<AdminHandle>) -> Result<Response, Unava
 }
 
 async fn give_cluster(State(admin): State<AdminHandle>) -> Result<Response, Unavailable> {
-    let cluster = admin.ask(TIMEOUT, async |node| node.reporter.others().cluster().await).await?;
+    let cluster = admin.ask(TIMEOUT, async |node| node.reporter.client().cluster().await).await?;
     Ok((json_type(), serde_json::to_string(&cluster).unwrap_or_default()).into_response())
 }
 
@@ -215,7 +215,7 @@ async fn give_lead(
     Path(id): Path<u64>,
 ) -> Result<Response, Unavailable> {
     let done =
-        admin.ask(TIMEOUT, async move |node| node.reporter.others().lead(NodeId(id)).await).await?;
+        admin.ask(TIMEOUT, async move |node| node.reporter.client().lead(NodeId(id)).await).await?;
     let (code, text) = match done {
         Ok(text) => (StatusCode::OK, serde_json::json!({ "done": text })),
         Err(error) => (StatusCode::CONFLICT, serde_json::json!({ "error": error })),

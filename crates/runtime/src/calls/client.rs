@@ -12,7 +12,7 @@ use serde_json::Value;
 use tokio::sync::oneshot;
 
 use crate::address::reachable;
-use crate::calls::{self, Answered, Ask};
+use crate::calls::{self, CallResult, MemberRequest};
 use crate::catalog::{ADMIN, Catalog};
 use crate::event_loop::RequestQueue;
 use crate::groups::Inbox;
@@ -74,7 +74,7 @@ pub struct MemberClient {
     pub(crate) members: KnownMembers,
     /// This node's own groups.
     pub inbox: Inbox,
-    pub(crate) calls: RequestQueue<calls::Arrival>,
+    pub(crate) calls: RequestQueue<calls::CallInput>,
 }
 
 impl MemberClient {
@@ -85,7 +85,7 @@ impl MemberClient {
             .members
             .keys()
             .filter(|member| **member != self.own)
-            .map(|member| (*member, self.ask(*member, Ask::Status, STATUS_TIMEOUT)))
+            .map(|member| (*member, self.ask(*member, MemberRequest::Status, STATUS_TIMEOUT)))
             .collect();
         let listed = roster
             .members
@@ -120,8 +120,8 @@ impl MemberClient {
         // Start the transfers in parallel, so that no group waits for another group's election.
         let asked: Vec<_> = led_by_others
             .map(|GroupStatus { id, name, leader, .. }| {
-                let others = self.clone();
-                let handed = async move { others.hand_over(GroupId(id), leader, to).await };
+                let client = self.clone();
+                let handed = async move { client.hand_over(GroupId(id), leader, to).await };
                 (name, tokio::task::spawn_local(handed))
             })
             .collect();
@@ -154,7 +154,7 @@ impl MemberClient {
         if leader == self.own {
             return calls::lead(&self.inbox, group, to).await.map(drop);
         }
-        let ask = Ask::Lead { group, to };
+        let ask = MemberRequest::Lead { group, to };
         let answered = self.ask(leader, ask, LEAD_TIMEOUT).await;
         let answered = answered.unwrap_or(Err(Failure::NotReached));
         answered.map(drop).map_err(|failure| explain(leader, failure))
@@ -164,11 +164,11 @@ impl MemberClient {
     pub(crate) fn ask(
         &self,
         to: NodeId,
-        ask: Ask,
+        ask: MemberRequest,
         timeout: Duration,
-    ) -> oneshot::Receiver<Answered> {
+    ) -> oneshot::Receiver<CallResult> {
         let (answer, answered) = oneshot::channel();
-        self.calls.push(calls::Arrival::Ask { to, ask, timeout, answer });
+        self.calls.push(calls::CallInput::MemberRequest { to, ask, timeout, answer });
         answered
     }
 }

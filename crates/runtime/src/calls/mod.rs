@@ -27,20 +27,20 @@ use crate::query::Watched;
 use crate::status::NodeStatus;
 
 pub use client::{ClusterStatus, MemberClient, MemberListed};
-pub use reporter::{Gathered, POINTS_MAX, Reporter, Seen, Wanted};
+pub use reporter::{ClusterAnswers, ClusterQuery, Cursor, POINTS_MAX, Reporter};
 
 /// The group id reserved for calls.
 pub(crate) const CALLS: GroupId = GroupId(u64::MAX);
 
 /// A request from one member to another.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Ask {
+pub(crate) enum MemberRequest {
     /// Returns [`NodeStatus`] as JSON.
     Status,
     /// Transfers a group's leadership.
     Lead { group: GroupId, to: NodeId },
     /// Returns new dashboard data as JSON.
-    News(Seen),
+    News(Cursor),
     /// Returns the connected clients as JSON.
     Clients,
     /// Returns an empty reply.
@@ -52,17 +52,22 @@ pub(crate) enum Ask {
 }
 
 /// The result of a call.
-pub(crate) type Answered = Result<Bytes, Failure>;
+pub(crate) type CallResult = Result<Bytes, Failure>;
 
 /// An input from another task in this process.
-pub(crate) enum Arrival {
+pub(crate) enum CallInput {
     /// Starts a call to a member.
-    Ask { to: NodeId, ask: Ask, timeout: Duration, answer: oneshot::Sender<Answered> },
+    MemberRequest {
+        to: NodeId,
+        ask: MemberRequest,
+        timeout: Duration,
+        answer: oneshot::Sender<CallResult>,
+    },
     /// An incoming call has finished.
     Finished { ticket: Ticket, outcome: Outcome },
 }
 
-impl WireFormat for Ask {
+impl WireFormat for MemberRequest {
     fn encode(&self, out: &mut WireWriter) {
         match self {
             Self::Status => out.u8(1),
@@ -93,7 +98,7 @@ impl WireFormat for Ask {
         match input.u8()? {
             1 => Ok(Self::Status),
             2 => Ok(Self::Lead { group: GroupId(input.u64()?), to: NodeId(input.u64()?) }),
-            3 => Ok(Self::News(Seen { incarnation: input.u64()?, through_ms: input.u64()? })),
+            3 => Ok(Self::News(Cursor { incarnation: input.u64()?, through_ms: input.u64()? })),
             4 => Ok(Self::Clients),
             5 => Ok(Self::Ping),
             6 => Ok(Self::Watches(Watched::decode(input)?)),
@@ -103,7 +108,7 @@ impl WireFormat for Ask {
     }
 }
 
-impl Ask {
+impl MemberRequest {
     /// Returns the retry policy. Only idempotent requests are retried. A leadership transfer is not
     /// idempotent, because the old leader may have been elected again before the retry arrives.
     fn repeat(&self) -> Repeat {
@@ -115,7 +120,7 @@ impl Ask {
 
     /// Executes the request.
     pub(crate) async fn run(self, reporter: &Reporter) -> Outcome {
-        let inbox = &reporter.others().inbox;
+        let inbox = &reporter.client().inbox;
         match self {
             Self::Status => in_json(inbox.status().await),
             Self::Lead { group, to } => match lead(inbox, group, to).await {
@@ -127,7 +132,7 @@ impl Ask {
             Self::Ping => Outcome::Done(Bytes::new()),
             Self::Watches(watched) => in_json(reporter.watches(watched).await),
             Self::AddressOf(member) => {
-                match reporter.others().members.roster().members.get(&member) {
+                match reporter.client().members.roster().members.get(&member) {
                     Some(known) => Outcome::Done(known.address.clone().into()),
                     None => Outcome::Failed(format!("{member} is not known here")),
                 }
@@ -173,18 +178,22 @@ pub(crate) async fn lead(inbox: &Inbox, group: GroupId, to: NodeId) -> Result<St
 
 /// This process's RPC endpoint, which both makes and serves calls.
 pub(crate) struct Calls {
-    queue: RequestQueue<Arrival>,
+    queue: RequestQueue<CallInput>,
     reporter: Reporter,
     caller: Caller,
     callee: Callee,
-    waiting: BTreeMap<CallId, oneshot::Sender<Answered>>,
+    waiting: BTreeMap<CallId, oneshot::Sender<CallResult>>,
     out: Vec<(NodeId, Message)>,
-    done: Vec<(CallId, Answered)>,
+    done: Vec<(CallId, CallResult)>,
 }
 
 impl Calls {
     /// Creates the endpoint. `incarnation` must be different each time the process starts.
-    pub(crate) fn new(queue: RequestQueue<Arrival>, reporter: Reporter, incarnation: u64) -> Self {
+    pub(crate) fn new(
+        queue: RequestQueue<CallInput>,
+        reporter: Reporter,
+        incarnation: u64,
+    ) -> Self {
         Self {
             queue,
             reporter,
@@ -196,16 +205,16 @@ impl Calls {
         }
     }
 
-    fn arrived(&mut self, now: Time, arrival: Arrival) {
+    fn arrived(&mut self, now: Time, arrival: CallInput) {
         match arrival {
-            Arrival::Ask { to, ask, timeout, answer } => {
+            CallInput::MemberRequest { to, ask, timeout, answer } => {
                 let (body, repeat) = (ask.to_bytes(), ask.repeat());
                 match self.caller.call(now, to, body, repeat, timeout, &mut self.out) {
                     Ok(call) => drop(self.waiting.insert(call, answer)),
                     Err(failure) => drop(answer.send(Err(failure))),
                 }
             }
-            Arrival::Finished { ticket, outcome } => {
+            CallInput::Finished { ticket, outcome } => {
                 if let Some((to, answer)) = self.callee.finished(ticket, outcome) {
                     self.out.push((to, Message::Answer(answer)));
                 }
@@ -223,13 +232,13 @@ impl Calls {
 
     fn run(&self, ticket: Ticket, body: &Bytes, timeout_ms: u32) {
         let (ask, reporter, queue) =
-            (Ask::from_bytes(body), self.reporter.clone(), self.queue.clone());
+            (MemberRequest::from_bytes(body), self.reporter.clone(), self.queue.clone());
         tokio::task::spawn_local(async move {
             let outcome = match ask {
                 Ok(ask) => in_time(timeout_ms, ask.run(&reporter)).await,
                 Err(error) => Outcome::Failed(error.to_string()),
             };
-            queue.push(Arrival::Finished { ticket, outcome });
+            queue.push(CallInput::Finished { ticket, outcome });
         });
     }
 
@@ -309,13 +318,13 @@ mod tests {
     #[test]
     fn member_requests_round_trip_and_unknown_ones_are_rejected() {
         for ask in [
-            Ask::Clients,
-            Ask::Watches(Watched { group: GroupId(7), what: Bytes::from_static(b"x") }),
-            Ask::AddressOf(NodeId(2)),
+            MemberRequest::Clients,
+            MemberRequest::Watches(Watched { group: GroupId(7), what: Bytes::from_static(b"x") }),
+            MemberRequest::AddressOf(NodeId(2)),
         ] {
-            assert_eq!(Ask::from_bytes(&ask.to_bytes()), Ok(ask));
+            assert_eq!(MemberRequest::from_bytes(&ask.to_bytes()), Ok(ask));
         }
-        let unknown = Ask::from_bytes(&Bytes::from_static(&[0xff, 1, 2]));
+        let unknown = MemberRequest::from_bytes(&Bytes::from_static(&[0xff, 1, 2]));
         assert_eq!(unknown, Err(Malformed("an unknown request between members")));
     }
 

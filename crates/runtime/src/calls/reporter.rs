@@ -15,9 +15,9 @@ use quorate_rpc::{Failure, Outcome};
 use serde_json::{Value, json};
 
 use super::client::STATUS_TIMEOUT;
-use crate::calls::{Ask, MemberClient, MemberListed};
+use crate::calls::{MemberClient, MemberListed, MemberRequest};
 use crate::catalog::Catalog;
-use crate::query::{Query, Watched, is_of_one_node, put_together};
+use crate::query::{Query, Watched, is_of_one_node, merge};
 use crate::status::{NodeStatus, Stats};
 use crate::tls::Certificates;
 
@@ -53,7 +53,7 @@ const USED_OF_SERVICES: [&str; 3] = ["serving", "connections", "alarms"];
 
 /// The newest data point that the caller has already received from a node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Seen {
+pub struct Cursor {
     /// Identifies the process that produced the data point. The value changes with every restart.
     pub incarnation: u64,
     /// The data point's timestamp, in milliseconds since that process started.
@@ -61,28 +61,30 @@ pub struct Seen {
 }
 
 /// A query to all members.
-pub enum Wanted {
+pub enum ClusterQuery {
     /// Each member's status, and the data points that the caller has not received yet.
-    News(BTreeMap<u64, Seen>),
+    News(BTreeMap<u64, Cursor>),
     /// Each member's clients.
     Clients,
     /// The clients that are watching this item on each member.
     Watches(Watched),
 }
 
-impl Wanted {
-    fn of(&self, member: NodeId) -> Ask {
+impl ClusterQuery {
+    fn of(&self, member: NodeId) -> MemberRequest {
         match self {
-            Self::News(seen) => Ask::News(seen.get(&member.0).copied().unwrap_or_default()),
-            Self::Clients => Ask::Clients,
-            Self::Watches(watched) => Ask::Watches(watched.clone()),
+            Self::News(seen) => {
+                MemberRequest::News(seen.get(&member.0).copied().unwrap_or_default())
+            }
+            Self::Clients => MemberRequest::Clients,
+            Self::Watches(watched) => MemberRequest::Watches(watched.clone()),
         }
     }
 }
 
 /// The members' answers.
 #[derive(Default)]
-pub struct Gathered {
+pub struct ClusterAnswers {
     /// The member list.
     pub members: BTreeMap<u64, MemberListed>,
     /// Each member's response, or `None` if the member did not respond.
@@ -97,10 +99,10 @@ struct Point {
 
 /// Answers dashboard queries.
 #[derive(Clone)]
-pub struct Reporter(Rc<Known>);
+pub struct Reporter(Rc<Samples>);
 
-struct Known {
-    others: MemberClient,
+struct Samples {
+    client: MemberClient,
     certificates: Certificates,
     incarnation: u64,
     points: RefCell<VecDeque<Point>>,
@@ -112,38 +114,38 @@ struct Known {
 impl Reporter {
     /// Starts sampling. `incarnation` must be different each time the process starts.
     pub(crate) fn start(
-        others: MemberClient,
+        client: MemberClient,
         certificates: Certificates,
         incarnation: u64,
     ) -> Self {
-        let reporter = Self(Rc::new(Known {
-            others,
+        let reporter = Self(Rc::new(Samples {
+            client,
             certificates,
             incarnation,
             points: RefCell::default(),
             trips_us: RefCell::default(),
             measured: Cell::default(),
         }));
-        tokio::task::spawn_local(reporter.clone().take_notes());
+        tokio::task::spawn_local(reporter.clone().sample());
         reporter
     }
 
     /// The handle used to call the other members.
-    pub fn others(&self) -> &MemberClient {
-        &self.0.others
+    pub fn client(&self) -> &MemberClient {
+        &self.0.client
     }
 
     /// This node's status with its certificates, or `None` if the node is shutting down.
     pub async fn status(&self) -> Option<NodeStatus> {
-        let status = self.0.others.inbox.status().await?;
+        let status = self.0.client.inbox.status().await?;
         Some(NodeStatus { certificates: self.0.certificates.status(), ..status })
     }
 
-    async fn take_notes(self) {
+    async fn sample(self) {
         let mut before: Option<NodeStatus> = None;
         loop {
             tokio::time::sleep(EVERY).await;
-            let Some(now) = self.0.others.inbox.status().await else { return };
+            let Some(now) = self.0.client.inbox.status().await else { return };
             if before.is_some() {
                 self.note(now.uptime_ms, &Stats::between(&now, before.as_ref()));
             }
@@ -160,7 +162,7 @@ impl Reporter {
     }
 
     /// Returns this node's dashboard data, or `None` if the node is shutting down.
-    pub async fn news(&self, seen: Seen) -> Option<Value> {
+    pub async fn news(&self, seen: Cursor) -> Option<Value> {
         let status = self.status().await?;
         // Only leaders measure round-trip times, because the dashboard shows them only between a
         // leader and its followers.
@@ -172,20 +174,20 @@ impl Reporter {
         let known = if seen.incarnation == self.0.incarnation { seen.through_ms } else { 0 };
         let points = self.0.points.borrow();
         let points: Vec<Value> =
-            points.iter().filter(|point| point.at_ms > known).map(Point::told).collect();
+            points.iter().filter(|point| point.at_ms > known).map(Point::to_json).collect();
         let trips = self.0.trips_us.borrow();
         Some(
-            json!({ "status": used(json!(status), self.0.others.catalog), "life": self.0.incarnation, "points": points, "trips_us": *trips }),
+            json!({ "status": used(json!(status), self.0.client.catalog), "life": self.0.incarnation, "points": points, "trips_us": *trips }),
         )
     }
 
     /// The clients of all services on this node, and what all nodes know about them.
     pub async fn clients_page(&self) -> Option<Value> {
         let mut answers = Vec::new();
-        for group in self.0.others.catalog.groups() {
-            answers.extend(self.0.others.inbox.query(group.id, Query::Clients).await);
+        for group in self.0.client.catalog.groups() {
+            answers.extend(self.0.client.inbox.query(group.id, Query::Clients).await);
         }
-        put_together(answers)
+        merge(answers)
     }
 
     /// The clients of all services on this node.
@@ -197,7 +199,7 @@ impl Reporter {
 
     /// Lists the clients of this node that are watching an item.
     pub async fn watches(&self, watched: Watched) -> Option<Value> {
-        self.0.others.inbox.query(watched.group, Query::Watches(watched.what)).await
+        self.0.client.inbox.query(watched.group, Query::Watches(watched.what)).await
     }
 
     fn measure(&self) {
@@ -205,7 +207,7 @@ impl Reporter {
             return;
         }
         self.0.measured.set(Some(Instant::now()));
-        let MemberClient { own, members, .. } = &self.0.others;
+        let MemberClient { own, members, .. } = &self.0.client;
         for member in members.roster().members.into_keys().filter(|member| member != own) {
             tokio::task::spawn_local(self.clone().ping(member));
         }
@@ -213,7 +215,7 @@ impl Reporter {
 
     async fn ping(self, member: NodeId) {
         let began = Instant::now();
-        let answer = self.0.others.ask(member, Ask::Ping, STATUS_TIMEOUT).await;
+        let answer = self.0.client.ask(member, MemberRequest::Ping, STATUS_TIMEOUT).await;
         let took = began.elapsed().as_micros() as u64;
         let mut trips = self.0.trips_us.borrow_mut();
         // A member that runs an older build replies with an error, which still gives a valid
@@ -227,15 +229,15 @@ impl Reporter {
     }
 
     /// Queries all members in parallel, including this node.
-    pub async fn gather(&self, wanted: Wanted) -> Gathered {
-        let MemberClient { own, members, .. } = &self.0.others;
+    pub async fn gather(&self, wanted: ClusterQuery) -> ClusterAnswers {
+        let MemberClient { own, members, .. } = &self.0.client;
         let members = members.roster().members;
         let listed = members
             .iter()
-            .map(|(id, member)| (id.0, MemberListed::new(member, self.0.others.catalog)))
+            .map(|(id, member)| (id.0, MemberListed::new(member, self.0.client.catalog)))
             .collect();
         let others = members.into_keys().filter(|member| member != own);
-        let ask = |to: NodeId| (to, self.0.others.ask(to, wanted.of(to), STATUS_TIMEOUT));
+        let ask = |to: NodeId| (to, self.0.client.ask(to, wanted.of(to), STATUS_TIMEOUT));
         let asked: Vec<_> = others.map(ask).collect();
         let mut answers = BTreeMap::new();
         if let Outcome::Done(json) = wanted.of(*own).run(self).await {
@@ -249,17 +251,17 @@ impl Reporter {
             };
             answers.insert(member.0, answer);
         }
-        Gathered { members: listed, answers }
+        ClusterAnswers { members: listed, answers }
     }
 
     /// Requests a member's status as a fallback, in case it runs an older build that does not
     /// support the query.
-    async fn ask_older(&self, member: NodeId, wanted: &Wanted) -> Option<Value> {
-        let Wanted::News(_) = wanted else { return None };
-        let answer = self.0.others.ask(member, Ask::Status, STATUS_TIMEOUT).await.ok()?;
+    async fn ask_older(&self, member: NodeId, wanted: &ClusterQuery) -> Option<Value> {
+        let ClusterQuery::News(_) = wanted else { return None };
+        let answer = self.0.client.ask(member, MemberRequest::Status, STATUS_TIMEOUT).await.ok()?;
         let status: Value = serde_json::from_slice(&answer.ok()?).ok()?;
         Some(
-            json!({ "status": used(status, self.0.others.catalog), "life": 0, "points": [], "trips_us": {} }),
+            json!({ "status": used(status, self.0.client.catalog), "life": 0, "points": [], "trips_us": {} }),
         )
     }
 }
@@ -309,7 +311,7 @@ fn values(stats: &Stats) -> [f32; STATS] {
 impl Point {
     /// Encodes the data point as a timestamp followed by its values. Values below 100 are rounded
     /// to one decimal place, and others to integers.
-    fn told(&self) -> Value {
+    fn to_json(&self) -> Value {
         let value = |value: &f32| match f64::from(*value) {
             value if value.is_nan() => Value::Null,
             value if value < 100.0 && value.fract() != 0.0 => {
@@ -337,8 +339,8 @@ mod tests {
             ..Stats::default()
         };
         let point = Point { at_ms: 4_000, values: values(&stats) };
-        let told = point.told().to_string();
-        assert_eq!(told, "[4000,1235,320,null,0.3,0,null,0,0,0,0,0,0,0,0,12.3]");
+        let shown = point.to_json().to_string();
+        assert_eq!(shown, "[4000,1235,320,null,0.3,0,null,0,0,0,0,0,0,0,0,12.3]");
     }
 
     /// The status is filtered because it consists mostly of histograms and counters that the
@@ -351,15 +353,15 @@ mod tests {
             json!({ "serving": false, "connections": 0, "answers_us": [[8, 1]], "zxid": "0x1" });
         status.as_object_mut().unwrap().extend(clients.as_object().unwrap().clone());
         (status["first"], status["second"]) = (clients, json!({ "state": "off" }));
-        let told = used(status, CATALOG);
+        let shown = used(status, CATALOG);
         assert!(
-            USED.iter().all(|key| !told[*key].is_null()
+            USED.iter().all(|key| !shown[*key].is_null()
                 || matches!(*key, "certificates" | "disk_free_bytes" | "rejections")),
-            "{told}"
+            "{shown}"
         );
-        assert!(told["answers_us"].is_null() && told["zxid"].is_null(), "{told}");
-        assert_eq!((&told["serving"], &told["connections"]), (&json!(false), &json!(0)));
-        assert_eq!(told["first"], json!({ "serving": false, "connections": 0 }));
-        assert_eq!(told["second"]["state"], "off");
+        assert!(shown["answers_us"].is_null() && shown["zxid"].is_null(), "{shown}");
+        assert_eq!((&shown["serving"], &shown["connections"]), (&json!(false), &json!(0)));
+        assert_eq!(shown["first"], json!({ "serving": false, "connections": 0 }));
+        assert_eq!(shown["second"]["state"], "off");
     }
 }

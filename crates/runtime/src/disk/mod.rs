@@ -218,12 +218,12 @@ impl Worker {
                 let _ = aside.send((ticket, operation)); // cannot fail; see `submit`
                 continue;
             }
-            let result = self.carry_out(operation);
+            let result = self.execute(operation);
             completed(Completion { ticket, result });
         }
     }
 
-    fn carry_out(&mut self, operation: Operation) -> io::Result<Bytes> {
+    fn execute(&mut self, operation: Operation) -> io::Result<Bytes> {
         let is_log_append = operation.is_log_append();
         match operation {
             Operation::Create { name, bytes } => {
@@ -352,8 +352,8 @@ mod tests {
             Worker { directory: directory.clone(), open, gauge, delay, aside, zeroing };
         for content in ["old", "new"] {
             fs::write(directory.join("a"), content).unwrap();
-            worker.carry_out(Operation::Rename { from: "a".into(), to: "b".into() }).unwrap();
-            let read = worker.carry_out(Operation::Read { name: "b".into(), offset: 0, length: 3 });
+            worker.execute(Operation::Rename { from: "a".into(), to: "b".into() }).unwrap();
+            let read = worker.execute(Operation::Read { name: "b".into(), offset: 0, length: 3 });
             assert_eq!(read.unwrap(), content);
         }
         fs::remove_dir_all(directory).unwrap();

@@ -16,7 +16,7 @@ impl Backups {
 
     /// Notifies the waiting callers when their snapshot is finished. If the snapshot was cancelled,
     /// their channels are closed instead.
-    pub(crate) fn hear(&mut self, news: &SnapshotInput) {
+    pub(crate) fn notify(&mut self, news: &SnapshotInput) {
         match news {
             SnapshotInput::Finished { meta, .. } => {
                 for (_, taken) in self.0.extract_if(.., |(from, _)| *from <= meta.last.index) {

@@ -16,7 +16,7 @@ use crate::groups::leader_history::LeaderHistory;
 use crate::members;
 use crate::query::PendingQuery;
 use crate::status::NodeStatus;
-use crate::traces::{Stamp, Tracer};
+use crate::traces::{Tracer, UnixNanos};
 
 /// The resources shared by all groups of a node.
 pub(crate) struct Shared {
@@ -151,14 +151,14 @@ pub(crate) struct GroupMonitor {
     stranded: bool,
     /// Receives the outcome of the pending leadership transfer.
     transfer: Option<oneshot::Sender<TransferOutcome>>,
-    reigns: LeaderHistory,
+    leaders: LeaderHistory,
     /// Whether this node was the leader after the previous step.
     was_leader: bool,
     /// The new member that has not caught up yet. It is remembered so that the wait is logged only
     /// once, even though the leader retries many times a second.
     awaited: Option<NodeId>,
     /// The tracer and the start time of the current step, or `None` if tracing is off.
-    tracer: Option<Box<(Tracer, Stamp)>>,
+    tracer: Option<Box<(Tracer, UnixNanos)>>,
 }
 
 impl GroupMonitor {
@@ -168,7 +168,7 @@ impl GroupMonitor {
             backups: Backups::default(),
             stranded: false,
             transfer: None,
-            reigns: LeaderHistory::default(),
+            leaders: LeaderHistory::default(),
             was_leader: false,
             awaited: None,
             tracer: tracer.map(|tracer| Box::new((tracer, 0))),
@@ -188,8 +188,8 @@ impl GroupMonitor {
 
     /// Records the current leader, and logs changes of leadership.
     fn record_leader(&mut self, now: Time, raft: &Raft) {
-        let known = self.reigns.heard_of;
-        self.reigns.note(now, raft);
+        let known = self.leaders.count;
+        self.leaders.note(now, raft);
         let was_leader = std::mem::replace(&mut self.was_leader, raft.is_leader());
         let (group, term) = (self.id, raft.term().0);
         // Skip idle groups, because a benchmark creates thousands of them and they would flood the
@@ -200,7 +200,7 @@ impl GroupMonitor {
         if was_leader && !raft.is_leader() {
             tracing::info!(%group, term, "stepped down as leader");
         }
-        match raft.leader().filter(|_| self.reigns.heard_of > known) {
+        match raft.leader().filter(|_| self.leaders.count > known) {
             Some(_) if raft.is_leader() => tracing::info!(%group, term, "became leader"),
             Some(leader) => tracing::info!(%group, term, %leader, "following a new leader"),
             None => {}
@@ -259,7 +259,7 @@ impl<S: Service> Probe<S, Shared> for GroupMonitor {
     }
 
     fn snapshot(&mut self, input: &SnapshotInput) {
-        self.backups.hear(input);
+        self.backups.notify(input);
     }
 
     fn transferred(&mut self, outcome: TransferOutcome, _: &mut Shared) {
@@ -308,12 +308,12 @@ impl<S: Service, F: Inspect<S>> Administered for Group<S, F, GroupMonitor> {
         if let Some(tracer) = &monitor.tracer {
             status.spans = Some(tracer.0.counts());
         }
-        let reigns = &monitor.reigns;
+        let leaders = &monitor.leaders;
         for group in &mut status.groups[own..] {
             let (raft, replica) = (self.replica().raft(), self.replica().status());
-            group.add_log(monitor.id, reigns.seen, raft, &replica);
-            group.reigns = reigns.told();
-            group.leaders_seen = reigns.heard_of;
+            group.add_log(monitor.id, leaders.seen, raft, &replica);
+            group.reigns = leaders.recent();
+            group.leaders_seen = leaders.count;
         }
     }
 
@@ -361,10 +361,10 @@ mod tests {
             last: EntryId { index: LogIndex(last), term: Term(1) },
         };
         let done = ChangeOutcome::Done { at: LogIndex(9) };
-        let told =
+        let recent =
             [behind(4, 7), ChangeOutcome::Busy, behind(4, 8), behind(5, 8), done, behind(4, 9)]
                 .map(|outcome| monitor.record_change(&outcome));
-        assert_eq!(told, [true, false, false, true, true, true]);
+        assert_eq!(recent, [true, false, false, true, true, true]);
     }
 
     #[test]

@@ -14,7 +14,7 @@ pub(crate) struct LeaderHistory {
     /// time in milliseconds at which this node learned of that leader.
     last: VecDeque<(u64, u64, u64)>,
     /// The number of leaders seen since startup, including those dropped from `last`.
-    pub(crate) heard_of: u64,
+    pub(crate) count: u64,
     /// The time at which the replica last processed an input.
     pub(crate) seen: Time,
 }
@@ -27,15 +27,15 @@ impl LeaderHistory {
     pub(crate) fn note(&mut self, now: Time, raft: &Raft) {
         self.seen = now;
         if let Some(leader) = raft.leader() {
-            self.heard(raft.term(), leader);
+            self.record_leader(raft.term(), leader);
         }
     }
 
-    fn heard(&mut self, Term(term): Term, NodeId(leader): NodeId) {
+    fn record_leader(&mut self, Term(term): Term, NodeId(leader): NodeId) {
         if self.last.back().is_some_and(|last| (last.0, last.1) == (term, leader)) {
             return;
         }
-        self.heard_of += 1;
+        self.count += 1;
         self.last.push_back((term, leader, unix_ms()));
         if self.last.len() > Self::MOST {
             self.last.pop_front();
@@ -43,7 +43,7 @@ impl LeaderHistory {
     }
 
     /// The recent leaders, oldest first.
-    pub(crate) fn told(&self) -> Vec<(u64, u64, u64)> {
+    pub(crate) fn recent(&self) -> Vec<(u64, u64, u64)> {
         self.last.iter().copied().collect()
     }
 }
@@ -54,13 +54,13 @@ mod tests {
 
     #[test]
     fn leader_history_keeps_one_entry_per_term_and_drops_the_oldest() {
-        let mut reigns = LeaderHistory::default();
+        let mut leaders = LeaderHistory::default();
         for term in 1..=10 {
-            reigns.heard(Term(term), NodeId(term % 3 + 1));
-            reigns.heard(Term(term), NodeId(term % 3 + 1));
+            leaders.record_leader(Term(term), NodeId(term % 3 + 1));
+            leaders.record_leader(Term(term), NodeId(term % 3 + 1));
         }
-        let terms: Vec<u64> = reigns.told().iter().map(|reign| reign.0).collect();
+        let terms: Vec<u64> = leaders.recent().iter().map(|leader| leader.0).collect();
         assert_eq!(terms, (3..=10).collect::<Vec<_>>());
-        assert_eq!(reigns.heard_of, 10);
+        assert_eq!(leaders.count, 10);
     }
 }

@@ -78,12 +78,12 @@ impl Secret {
         Self(hmac::Key::new(hmac::HMAC_SHA256, secret))
     }
 
-    fn said(prover: Prover, hello: &Hello, dials: &Nonce, dialled: &Nonce) -> Vec<u8> {
+    fn transcript(prover: Prover, hello: &Hello, dials: &Nonce, dialled: &Nonce) -> Vec<u8> {
         [&[prover as u8][..], hello, dials, dialled].concat()
     }
 
     fn prove(&self, prover: Prover, hello: &Hello, dials: &Nonce, dialled: &Nonce) -> Vec<u8> {
-        hmac::sign(&self.0, &Self::said(prover, hello, dials, dialled)).as_ref().to_vec()
+        hmac::sign(&self.0, &Self::transcript(prover, hello, dials, dialled)).as_ref().to_vec()
     }
 
     fn is_proven(
@@ -93,8 +93,8 @@ impl Secret {
         hello: &Hello,
         nonces: (&Nonce, &Nonce),
     ) -> bool {
-        let said = Self::said(prover, hello, nonces.0, nonces.1);
-        hmac::verify(&self.0, &said, proof).is_ok()
+        let transcript = Self::transcript(prover, hello, nonces.0, nonces.1);
+        hmac::verify(&self.0, &transcript, proof).is_ok()
     }
 }
 
@@ -306,7 +306,7 @@ mod tests {
         ) -> (Result<NodeId, String>, bool) {
             let secret = |text: &str| Secret::new(text.as_bytes());
             let (theirs, own) = (theirs.map(secret), own.map(secret));
-            let (heard, said) = both(
+            let (heard, transcript) = both(
                 async |stream| {
                     let channel = Channel::plain(stream);
                     let known = KnownMembers::default();
@@ -319,7 +319,7 @@ mod tests {
                     send_hello(&Channel::plain(stream), other, NodeId(1), theirs.as_ref()).await
                 },
             );
-            (heard.map_err(|refused| refused.to_string()), said.is_ok())
+            (heard.map_err(|refused| refused.to_string()), transcript.is_ok())
         }
     }
 

@@ -149,7 +149,7 @@ impl Acceptor {
         if let Refused::NotAMember(_) = reason {
             return tracing::debug!(%peer, %reason, "a member's connection is closed");
         }
-        match self.refusals.borrow_mut().hear(Instant::now(), peer, discriminant(reason)) {
+        match self.refusals.borrow_mut().admit(Instant::now(), peer, discriminant(reason)) {
             Some(0) => tracing::warn!(%peer, %reason, "a member's connection is closed"),
             Some(more) => {
                 tracing::warn!(%peer, %reason, more, "closed a member's connection again");

@@ -327,12 +327,12 @@ impl Dialler {
     /// Connects to the member, and reconnects whenever the connection is lost. The host name is
     /// resolved again for each attempt.
     async fn keep_dialling(self, outbound: &Outbound, mut random: Random) {
-        let mut said = None;
+        let mut logged = None;
         let mut refused = 0;
         loop {
             match self.connector.connect(self.to, &self.address).await {
                 Ok(channel) => {
-                    said = None;
+                    logged = None;
                     let begun = Instant::now();
                     if let Some(reason) = use_until_closed(Rc::new(channel), outbound).await {
                         self.report(outbound, reason);
@@ -343,10 +343,10 @@ impl Dialler {
                 // Log an authentication failure only once. Log nothing if the member is simply
                 // down.
                 Err(error) => {
-                    if error.kind() == io::ErrorKind::InvalidData && said != Some(error.kind()) {
+                    if error.kind() == io::ErrorKind::InvalidData && logged != Some(error.kind()) {
                         tracing::warn!(member = %self.to, address = self.address, %error, "refused a member");
                     }
-                    said = Some(error.kind());
+                    logged = Some(error.kind());
                 }
             }
             // Back off while the member refuses this node.

@@ -11,7 +11,7 @@ use std::time::Duration;
 use quorate_contracts::NodeId;
 use quorate_roster::{Edit, List, Member, Roster};
 
-use crate::calls::{Ask, MemberClient};
+use crate::calls::{MemberClient, MemberRequest};
 use crate::config::MemberAddress;
 
 /// How long to wait for another member to respond.
@@ -21,12 +21,12 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Clone)]
 pub(crate) struct OwnAddress {
     configured: MemberAddress,
-    others: MemberClient,
+    client: MemberClient,
 }
 
 impl OwnAddress {
-    pub(crate) fn new(configured: &MemberAddress, others: MemberClient) -> Self {
-        Self { configured: configured.clone(), others }
+    pub(crate) fn new(configured: &MemberAddress, client: MemberClient) -> Self {
+        Self { configured: configured.clone(), client }
     }
 
     /// Returns a copy of the member list in which this node's wildcard address is replaced by a
@@ -39,7 +39,7 @@ impl OwnAddress {
         let own =
             MemberAddress { member: address, observer: !listed.votes, ..self.configured.clone() };
         let mut members = roster.members.clone();
-        members.insert(id, self.others.catalog.member(&own));
+        members.insert(id, self.client.catalog.member(&own));
         Some(Ok(members))
     }
 
@@ -47,16 +47,16 @@ impl OwnAddress {
         if !is_everywhere(&self.configured.member) {
             return Some(self.configured.member.clone());
         }
-        let own = self.others.own;
+        let own = self.client.own;
         let asked: Vec<_> = roster
             .members
             .keys()
             .filter(|member| **member != own)
-            .map(|member| self.others.ask(*member, Ask::AddressOf(own), TIMEOUT))
+            .map(|member| self.client.ask(*member, MemberRequest::AddressOf(own), TIMEOUT))
             .collect();
         for answer in asked {
-            let told = answer.await.ok().and_then(Result::ok);
-            let address = told.and_then(|text| String::from_utf8(text.to_vec()).ok());
+            let reply = answer.await.ok().and_then(Result::ok);
+            let address = reply.and_then(|text| String::from_utf8(text.to_vec()).ok());
             if let Some(address) = address.filter(|address| !is_everywhere(address)) {
                 return Some(address);
             }

@@ -202,7 +202,7 @@ impl Channel {
         let Some(tls) = &self.tls else { return Ok(true) };
         let mut tls = tls.borrow_mut();
         while tls.wants_write() {
-            match tls.write_tls(&mut Tried(&self.stream)) {
+            match tls.write_tls(&mut NonBlocking(&self.stream)) {
                 Ok(_) => {}
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(false),
                 Err(error) => return Err(error),
@@ -251,22 +251,22 @@ impl Channel {
     fn take_ciphertext(&self) -> io::Result<usize> {
         let Some(tls) = &self.tls else { return Ok(0) };
         let mut tls = tls.borrow_mut();
-        let count = tls.read_tls(&mut Tried(&self.stream))?;
+        let count = tls.read_tls(&mut NonBlocking(&self.stream))?;
         tls.process_new_packets().map_err(|error| io::Error::new(ErrorKind::InvalidData, error))?;
         Ok(count)
     }
 }
 
 /// Adapts the socket to `Read` and `Write`, for rustls.
-struct Tried<'a>(&'a TcpStream);
+struct NonBlocking<'a>(&'a TcpStream);
 
-impl Read for Tried<'_> {
+impl Read for NonBlocking<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         self.0.try_read(buffer)
     }
 }
 
-impl Write for Tried<'_> {
+impl Write for NonBlocking<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.0.try_write(bytes)
     }

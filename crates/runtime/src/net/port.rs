@@ -200,7 +200,7 @@ impl Accepted {
         let Some(tls) = &options.tls else { return Some((Stream::Plain(socket), slot)) };
         // The box keeps the handshake's state out of the task of every plaintext connection.
         let stream = Box::pin(secure(socket, tls.current(), options.also_plain)).await;
-        Some((stream.inspect_err(|reason| failures.tell(peer, reason)).ok()?, slot))
+        Some((stream.inspect_err(|reason| failures.log(peer, reason)).ok()?, slot))
     }
 
     /// Like [`Self::into_stream`], but for callers that wait for readiness themselves.

@@ -239,7 +239,7 @@ impl FollowerStatus {
 
 /// The maximum number of terms to report. It equals the number of log entries that the dashboard
 /// shows, because each entry may be from a different term.
-const TERMS_TOLD_MAX: usize = 64;
+const TERMS_MAX: usize = 64;
 
 impl GroupStatus {
     /// Summarizes a replica of the named group.
@@ -269,12 +269,12 @@ impl GroupStatus {
     pub(crate) fn add_log(&mut self, id: GroupId, now: Time, raft: &Raft, status: &Status) {
         let ids = |nodes: &std::collections::BTreeSet<_>| nodes.iter().map(id_of).collect();
         let starts = raft.term_starts();
-        let untold = starts.len().saturating_sub(TERMS_TOLD_MAX);
+        let skipped = starts.len().saturating_sub(TERMS_MAX);
         self.id = id.0;
         self.base = status.base.index.0;
         self.durable = status.durable.0;
         self.snapshot = raft.snapshot_index().map(|index| index.0);
-        self.terms = starts.skip(untold).map(|start| (start.index.0, start.term.0)).collect();
+        self.terms = starts.skip(skipped).map(|start| (start.index.0, start.term.0)).collect();
         self.voters = ids(&status.membership.voters);
         self.learners = ids(&status.membership.learners);
         let followers = raft.followers();

@@ -18,18 +18,18 @@ type Reason = (ErrorKind, Option<Discriminant<rustls::Error>>);
 pub(crate) struct HandshakeFailures {
     /// The kind of peer, such as `administrators`.
     who: &'static str,
-    complaints: Mutex<LogRateLimit<Reason>>,
+    limit: Mutex<LogRateLimit<Reason>>,
 }
 
 impl HandshakeFailures {
     /// Creates the log for a port. `who` is the kind of peer.
     pub(crate) fn new(who: &'static str) -> Self {
-        Self { who, complaints: Mutex::default() }
+        Self { who, limit: Mutex::default() }
     }
 
     /// Logs a failure, unless it was logged recently.
-    pub(crate) fn tell(&self, peer: SocketAddr, reason: &io::Error) {
-        match self.hear(Instant::now(), peer, reason) {
+    pub(crate) fn log(&self, peer: SocketAddr, reason: &io::Error) {
+        match self.admit(Instant::now(), peer, reason) {
             Some(0) => {
                 tracing::info!(%peer, %reason, "TLS handshake failed on the port for {}", self.who)
             }
@@ -40,11 +40,11 @@ impl HandshakeFailures {
         }
     }
 
-    fn hear(&self, now: Instant, peer: SocketAddr, reason: &io::Error) -> Option<u64> {
+    fn admit(&self, now: Instant, peer: SocketAddr, reason: &io::Error) -> Option<u64> {
         let inner = reason.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
         let kind = (reason.kind(), inner.map(discriminant));
-        let mut complaints = lock(&self.complaints);
-        complaints.hear(now, peer.ip(), kind)
+        let mut limit = lock(&self.limit);
+        limit.admit(now, peer.ip(), kind)
     }
 }
 
@@ -60,17 +60,17 @@ mod tests {
     #[test]
     fn handshake_failures_are_logged_once_a_minute_per_reason() {
         let (failures, began) = (HandshakeFailures::new("a client"), Instant::now());
-        let told = |port: u16, after_s: u64, error: Error| {
+        let admitted = |port: u16, after_s: u64, error: Error| {
             let reason = io::Error::new(ErrorKind::InvalidData, error);
             let now = began + Duration::from_secs(after_s);
-            failures.hear(now, SocketAddr::from(([10, 0, 0, 1], port)), &reason)
+            failures.admit(now, SocketAddr::from(([10, 0, 0, 1], port)), &reason)
         };
         let expired = || Error::InvalidCertificate(CertificateError::Expired);
-        assert_eq!(told(1, 0, Error::NoCertificatesPresented), Some(0));
-        assert_eq!(told(1, 1, expired()), Some(0), "another reason");
+        assert_eq!(admitted(1, 0, Error::NoCertificatesPresented), Some(0));
+        assert_eq!(admitted(1, 1, expired()), Some(0), "another reason");
         for port in 2..1_000 {
-            assert_eq!(told(port, 59, Error::NoCertificatesPresented), None);
+            assert_eq!(admitted(port, 59, Error::NoCertificatesPresented), None);
         }
-        assert_eq!(told(1, 60, Error::NoCertificatesPresented), Some(998));
+        assert_eq!(admitted(1, 60, Error::NoCertificatesPresented), Some(998));
     }
 }

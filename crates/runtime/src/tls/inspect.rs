@@ -118,9 +118,9 @@ mod tests {
         let mut strange = used(authority.certify("n3"), "127.0.0.1");
         strange.ca = Some(other.certify("x").ca);
         let strange = strange.verify(now).unwrap_err();
-        let told = strange.to_string();
+        let message = strange.to_string();
         // The error may be a bad signature, because both CAs in this test have the same name.
-        assert!(told.contains("UnknownIssuer") || told.contains("BadSignature"), "{told}");
+        assert!(message.contains("UnknownIssuer") || message.contains("BadSignature"), "{message}");
         let mut mixed = used(authority.certify("n4"), "127.0.0.1");
         mixed.key = authority.certify("n5").key;
         assert!(mixed.verify(now).unwrap_err().to_string().contains("n5.key"));

@@ -205,11 +205,11 @@ impl CertificateLoader {
 
     /// Polls the files for changes forever. SIGHUP triggers an immediate reload.
     pub(crate) async fn watch(mut self) {
-        let Ok(mut told) = signal(SignalKind::hangup()) else { return };
+        let Ok(mut hangups) = signal(SignalKind::hangup()) else { return };
         loop {
             tokio::select! {
                 _ = tokio::time::sleep(LOOK) => self.look(),
-                _ = told.recv() => {
+                _ = hangups.recv() => {
                     tracing::info!("SIGHUP: reading certificates again");
                     self.read_again();
                 }
@@ -312,32 +312,32 @@ mod tests {
         let server = loader.acceptor("client_tls", &tls, |_| ()).unwrap();
         let certificates = loader.certificates();
         let first = server.current();
-        let told = |wanted: (u64, bool)| {
+        let reload_and_expect = |wanted: (u64, bool)| {
             let status = certificates.status().remove(0);
             assert_eq!((status.renewed, status.refused.is_some()), wanted, "{status:?}");
         };
         loader.look();
         loader.look();
-        told((0, false));
+        reload_and_expect((0, false));
         copy(&new.certificate, &old.certificate);
         loader.look();
-        told((0, false)); // the file may still be changing
+        reload_and_expect((0, false)); // the file may still be changing
         loader.look();
-        told((0, true)); // the key does not match
+        reload_and_expect((0, true)); // the key does not match
         assert!(Arc::ptr_eq(&first, &server.current()));
         copy(&new.key, &old.key);
         loader.look();
         loader.look();
-        told((1, false));
+        reload_and_expect((1, false));
         let second = server.current();
         assert!(!Arc::ptr_eq(&first, &second));
         fs::write(&old.certificate, "no certificate").unwrap();
         loader.read_again();
-        told((1, true));
+        reload_and_expect((1, true));
         fs::remove_file(&old.key).unwrap();
         loader.look();
         loader.look();
-        told((1, true));
+        reload_and_expect((1, true));
         assert!(Arc::ptr_eq(&second, &server.current()));
         let until = certificates.status()[0].until_unix_s;
         assert!(until > 0, "that of the one in use");

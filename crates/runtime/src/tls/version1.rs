@@ -187,11 +187,11 @@ pub(super) mod tests {
     }
 
     fn carry(from: &mut Connection, to: &mut Connection) -> Result<(), Error> {
-        let mut said = Vec::new();
+        let mut outcomes = Vec::new();
         while from.wants_write() {
-            from.write_tls(&mut said).expect("memory takes all");
+            from.write_tls(&mut outcomes).expect("memory takes all");
         }
-        let mut rest = &said[..];
+        let mut rest = &outcomes[..];
         while !rest.is_empty() {
             to.read_tls(&mut rest).expect("memory gives all");
             to.process_new_packets()?;

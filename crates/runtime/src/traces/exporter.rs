@@ -19,7 +19,7 @@ use quorate_contracts::{EntryId, NodeId};
 use serde::{Deserialize, Serialize};
 use tokio::net::TcpStream;
 
-use super::Stamp;
+use super::UnixNanos;
 use super::otlp::{
     self, ExportTraceServiceRequest, INTERNAL, KeyValue, Resource, ResourceSpans, SERVER,
     ScopeSpans, Value,
@@ -40,8 +40,8 @@ pub(crate) struct Span {
     pub(super) id: u64,
     pub(super) parent: Option<u64>,
     pub(super) name: &'static str,
-    pub(super) from: Stamp,
-    pub(super) to: Stamp,
+    pub(super) from: UnixNanos,
+    pub(super) to: UnixNanos,
     pub(super) group: &'static str,
     pub(super) entry: EntryId,
 }

@@ -39,9 +39,9 @@ pub(crate) use exporter::{Exporter, Span, collector};
 const FOLLOWED_MAX: usize = 16_384;
 
 /// Nanoseconds since the Unix epoch.
-pub(crate) type Stamp = u64;
+pub(crate) type UnixNanos = u64;
 
-fn stamp() -> Stamp {
+fn stamp() -> UnixNanos {
     u64::try_from(since_1970().as_nanos()).unwrap_or(u64::MAX)
 }
 
@@ -59,34 +59,34 @@ pub(crate) struct Tracer {
     exporter: Exporter,
     /// The time at which this round's client requests arrived. It is `None` if there were no
     /// requests, for example when the node makes a proposal of its own.
-    received: Option<Stamp>,
+    received: Option<UnixNanos>,
     /// Writes that this node has proposed but not yet appended to its log.
     proposed: BTreeMap<WriteId, Start>,
     /// The traced writes that have reached this node's log, ordered by log index.
-    logged: VecDeque<Way>,
+    logged: VecDeque<WriteProgress>,
 }
 
 /// When a write arrived and when it was proposed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Start {
-    received: Stamp,
-    proposed: Stamp,
+    received: UnixNanos,
+    proposed: UnixNanos,
 }
 
 /// A write's progress on this node.
 #[derive(Debug)]
-struct Way {
+struct WriteProgress {
     id: WriteId,
     entry: EntryId,
     /// The times at which the write arrived and was proposed. They are known only on the node that
     /// received the request.
     start: Option<Start>,
     mark: WriteMark,
-    logged: Stamp,
-    durable: Option<Stamp>,
-    committed: Option<Stamp>,
-    applied: Option<Stamp>,
-    answered: Option<Stamp>,
+    logged: UnixNanos,
+    durable: Option<UnixNanos>,
+    committed: Option<UnixNanos>,
+    applied: Option<UnixNanos>,
+    answered: Option<UnixNanos>,
 }
 
 impl Tracer {
@@ -116,7 +116,7 @@ impl Tracer {
     }
 
     /// The current time, to be passed to [`reached`](Self::reached).
-    pub(crate) fn now(&self) -> Stamp {
+    pub(crate) fn now(&self) -> UnixNanos {
         stamp()
     }
 
@@ -142,7 +142,7 @@ impl Tracer {
     pub(crate) fn logged(&mut self, mark: WriteMark, record: &Record) {
         let first = record.entries.first().map(|entry| entry.id.index);
         if let Some(replaced) = record.truncate_from.or(first) {
-            while self.logged.back().is_some_and(|way| way.entry.index >= replaced) {
+            while self.logged.back().is_some_and(|progress| progress.entry.index >= replaced) {
                 self.logged.pop_back();
             }
         }
@@ -159,7 +159,7 @@ impl Tracer {
         let proposed = self.proposed.remove(&id);
         let here = (id.0 == self.node).then(|| self.start());
         let logged = stamp();
-        let way = Way {
+        let progress = WriteProgress {
             id,
             entry: entry.id,
             start: proposed.or(here),
@@ -170,7 +170,7 @@ impl Tracer {
             applied: None,
             answered: None,
         };
-        self.logged.push_back(way);
+        self.logged.push_back(progress);
     }
 
     /// The timestamps for a local proposal.
@@ -182,20 +182,21 @@ impl Tracer {
     /// Records that the log is durable up to this mark.
     pub(crate) fn durable(&mut self, mark: WriteMark) {
         let now = stamp();
-        let written = self.logged.iter_mut().take_while(|way| way.mark <= mark);
-        written.for_each(|way| way.durable = way.durable.or(Some(now)));
+        let written = self.logged.iter_mut().take_while(|progress| progress.mark <= mark);
+        written.for_each(|progress| progress.durable = progress.durable.or(Some(now)));
     }
 
     /// Records the commit and applied indexes after the step that started at `began`.
-    pub(crate) fn reached(&mut self, began: Stamp, commit: LogIndex, applied: LogIndex) {
+    pub(crate) fn reached(&mut self, began: UnixNanos, commit: LogIndex, applied: LogIndex) {
         if self.logged.is_empty() {
             return;
         }
         let now = stamp();
-        for way in self.logged.iter_mut().take_while(|way| way.entry.index <= commit) {
-            way.committed = way.committed.or(Some(began.max(way.logged)));
-            if way.entry.index <= applied {
-                way.applied = way.applied.or(Some(now));
+        for progress in self.logged.iter_mut().take_while(|progress| progress.entry.index <= commit)
+        {
+            progress.committed = progress.committed.or(Some(began.max(progress.logged)));
+            if progress.entry.index <= applied {
+                progress.applied = progress.applied.or(Some(now));
             }
         }
     }
@@ -207,11 +208,11 @@ impl Tracer {
             return;
         }
         let now = stamp();
-        for way in self.logged.iter_mut().take_while(|way| way.applied.is_some()) {
-            way.answered = way.answered.or(Some(now));
+        for progress in self.logged.iter_mut().take_while(|progress| progress.applied.is_some()) {
+            progress.answered = progress.answered.or(Some(now));
         }
-        while let Some(way) = self.logged.pop_front_if(|way| way.is_complete()) {
-            self.tell(&way);
+        while let Some(progress) = self.logged.pop_front_if(|progress| progress.is_complete()) {
+            self.tell(&progress);
         }
     }
 
@@ -228,13 +229,13 @@ impl Tracer {
         Random::new(self.seed ^ origin.0.rotate_left(48) ^ request.0)
     }
 
-    fn tell(&self, way: &Way) {
-        let mut numbers = self.numbers(way.id);
+    fn tell(&self, progress: &WriteProgress) {
+        let mut numbers = self.numbers(progress.id);
         let _chooses = numbers.next_u64();
         let trace = u128::from(numbers.next_u64()) << 64 | u128::from(numbers.next_u64() | 1);
         let write = numbers.next_u64() | 1;
         let mut own = numbers.derive(&self.node.to_string());
-        let mut tell = |name, from: Stamp, to: Option<Stamp>| {
+        let mut tell = |name, from: UnixNanos, to: Option<UnixNanos>| {
             let is_write = name == WRITE;
             self.exporter.tell(Span {
                 trace,
@@ -244,18 +245,18 @@ impl Tracer {
                 from,
                 to: to.unwrap_or(from).max(from),
                 group: self.group,
-                entry: way.entry,
+                entry: progress.entry,
             });
         };
-        if let Some(Start { received, proposed }) = way.start {
-            tell(WRITE, received, way.answered);
+        if let Some(Start { received, proposed }) = progress.start {
+            tell(WRITE, received, progress.answered);
             tell("propose", received, Some(proposed));
         }
-        tell("log", way.logged, way.durable);
-        tell("commit", way.logged, way.committed);
-        tell("apply", way.committed.unwrap_or(way.logged), way.applied);
-        if way.start.is_some() {
-            tell("answer", way.applied.unwrap_or(way.logged), way.answered);
+        tell("log", progress.logged, progress.durable);
+        tell("commit", progress.logged, progress.committed);
+        tell("apply", progress.committed.unwrap_or(progress.logged), progress.applied);
+        if progress.start.is_some() {
+            tell("answer", progress.applied.unwrap_or(progress.logged), progress.answered);
         }
     }
 }
@@ -263,7 +264,7 @@ impl Tracer {
 /// The name of the root span.
 const WRITE: &str = "write";
 
-impl Way {
+impl WriteProgress {
     fn is_complete(&self) -> bool {
         self.durable.is_some() && self.answered.is_some()
     }

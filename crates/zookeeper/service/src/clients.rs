@@ -21,7 +21,7 @@ const READ_BYTES: usize = 16 << 10;
 const LINGER: Duration = Duration::from_secs(5);
 
 /// A message to the group from a client connection or the admin port.
-pub(crate) enum Arrival {
+pub(crate) enum GroupMessage {
     /// A client connected; its requests follow.
     Connected { connection: ConnectionId, client: Client },
     /// A client request.
@@ -32,8 +32,8 @@ pub(crate) enum Arrival {
     Barrier { answer: Answer },
     /// A command of ZooKeeper's AdminServer.
     Command { name: String, answer: Answer },
-    /// The dashboard's in-process client has connected. Its output goes to `told`.
-    Visit { connection: ConnectionId, told: mpsc::UnboundedSender<Bytes> },
+    /// The dashboard's in-process client has connected. Its output goes to `output`.
+    LocalConnection { connection: ConnectionId, output: mpsc::UnboundedSender<Bytes> },
 }
 
 /// Receives the output of an admin command.
@@ -43,12 +43,12 @@ pub(super) type Answer = Box<dyn FnOnce(String)>;
 #[derive(Debug)]
 pub(crate) struct Client {
     outbox: Rc<Outbox>,
-    tap: Rc<Tap>,
+    switch: Rc<ReadSwitch>,
 }
 
 /// Pauses and resumes reading from a connection.
 #[derive(Debug, Default)]
-struct Tap {
+struct ReadSwitch {
     closed: Cell<bool>,
     changed: Notify,
 }
@@ -63,8 +63,8 @@ impl Client {
     }
 
     pub(crate) fn pause(&self, paused: bool) {
-        self.tap.closed.set(paused);
-        self.tap.changed.notify_one();
+        self.switch.closed.set(paused);
+        self.switch.changed.notify_one();
     }
 
     /// Runs `call` once all output queued so far is sent.
@@ -101,12 +101,15 @@ pub(crate) struct ClientLimits {
 pub(crate) struct Dispatcher {
     limits: ClientLimits,
     /// The request queue of each thread.
-    queues: Vec<Remote<RequestQueue<Arrival>>>,
+    queues: Vec<Remote<RequestQueue<GroupMessage>>>,
     last_id: Cell<u64>,
 }
 
 impl Dispatcher {
-    pub(crate) fn new(limits: ClientLimits, queues: Vec<Remote<RequestQueue<Arrival>>>) -> Self {
+    pub(crate) fn new(
+        limits: ClientLimits,
+        queues: Vec<Remote<RequestQueue<GroupMessage>>>,
+    ) -> Self {
         Self { limits, queues, last_id: Cell::default() }
     }
 
@@ -134,7 +137,7 @@ pub(super) fn thread_of(connection: ConnectionId, threads: usize) -> usize {
 struct NewConnection {
     connection: ConnectionId,
     limits: ClientLimits,
-    queue: Rc<RequestQueue<Arrival>>,
+    queue: Rc<RequestQueue<GroupMessage>>,
 }
 
 impl NewConnection {
@@ -144,13 +147,13 @@ impl NewConnection {
         let connection = self.connection;
         let channel = Rc::new(channel);
         let outbox = Outbox::start(channel.clone(), self.limits.backlog_bytes_max);
-        let tap = Rc::new(Tap::default());
-        let client = Client { outbox: outbox.clone(), tap: tap.clone() };
-        self.queue.push(Arrival::Connected { connection, client });
+        let switch = Rc::new(ReadSwitch::default());
+        let client = Client { outbox: outbox.clone(), switch: switch.clone() };
+        self.queue.push(GroupMessage::Connected { connection, client });
         let (peer, port) = (peer.ip(), peer.port());
         let opened = ClientRequest::Opened { connection, peer, port, secret, certificate };
-        self.queue.push(Arrival::Request(opened));
-        let reader = Reader { channel: &channel, connection, tap: &tap, queue: &self.queue };
+        self.queue.push(GroupMessage::Request(opened));
+        let reader = Reader { channel: &channel, connection, switch: &switch, queue: &self.queue };
         let end = tokio::select! {
             end = reader.read(self.limits.packet_bytes_max) => end,
             () = outbox.ended() => End::Broken,
@@ -158,10 +161,10 @@ impl NewConnection {
         if end == End::HalfClosed {
             // Keep the connection open, because a client that half-closes still expects its
             // responses.
-            self.queue.push(Arrival::Request(ClientRequest::HalfClosed { connection }));
+            self.queue.push(GroupMessage::Request(ClientRequest::HalfClosed { connection }));
             outbox.ended().await;
         }
-        self.queue.push(Arrival::Request(ClientRequest::Closed { connection }));
+        self.queue.push(GroupMessage::Request(ClientRequest::Closed { connection }));
     }
 }
 
@@ -186,8 +189,8 @@ enum End {
 struct Reader<'a> {
     channel: &'a Channel,
     connection: ConnectionId,
-    tap: &'a Tap,
-    queue: &'a RequestQueue<Arrival>,
+    switch: &'a ReadSwitch,
+    queue: &'a RequestQueue<GroupMessage>,
 }
 
 impl Reader<'_> {
@@ -200,8 +203,8 @@ impl Reader<'_> {
         let mut more = self.channel.may_hold_more();
         loop {
             // Apply backpressure by not reading while the service has paused this client.
-            while self.tap.closed.get() {
-                self.tap.changed.notified().await;
+            while self.switch.closed.get() {
+                self.switch.changed.notified().await;
             }
             if more {
                 tokio::task::coop::consume_budget().await;
@@ -247,7 +250,7 @@ impl Reader<'_> {
                     return false;
                 }
             };
-            self.queue.push(Arrival::Request(request));
+            self.queue.push(GroupMessage::Request(request));
         }
     }
 }

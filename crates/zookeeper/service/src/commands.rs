@@ -70,8 +70,11 @@ mod tests {
     fn last_snapshot_reports_the_zxid_or_minus_one_without_a_snapshot() {
         let mut status = <NodeStatus>::default();
         status.services.set(Status::default());
-        let told = last_snapshot(&status, Path::new("/nonexistent"));
-        assert_eq!((&told["zxid"], &told["timestamp"]), (&json!("ffffffffffffffff"), &json!(-1)));
+        let output = last_snapshot(&status, Path::new("/nonexistent"));
+        assert_eq!(
+            (&output["zxid"], &output["timestamp"]),
+            (&json!("ffffffffffffffff"), &json!(-1))
+        );
         status.services.set(Status { snapshot_zxid: Some("0x1a".into()), ..Status::default() });
         assert_eq!(last_snapshot(&status, Path::new("/nonexistent"))["zxid"], json!("1a"));
     }

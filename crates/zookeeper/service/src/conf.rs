@@ -5,7 +5,7 @@ use std::path::Path;
 
 use quorate_runtime::config::NodeConfig;
 
-use super::front::election_port;
+use super::adapter::election_port;
 use crate::{Config, PORT, TLS_PORT};
 
 /// Returns the keys and values in the same order as ZooKeeper, because tools parse the output line

@@ -16,8 +16,8 @@ use quorate_zk::server::{OpenWords, ServerConfig};
 use quorate_zk::wire::framing::PACKET_BYTES_MAX;
 use serde::{Deserialize, Serialize};
 
+use super::adapter::ensemble;
 use super::conf::conf;
-use super::front::ensemble;
 use crate::{PORT, TLS_PORT};
 
 /// Settings, limits and credentials of the ZooKeeper service.

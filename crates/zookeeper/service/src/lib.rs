@@ -3,8 +3,8 @@
 //! | file | what it does |
 //! | --- | --- |
 //! | `service` | ports, startup and shutdown |
-//! | `config`, `zoo_cfg` | its table in the configuration; ZooKeeper's own configuration file |
-//! | `front` | passes requests to the group and routes its replies |
+//! | `config` | `[zookeeper]` in the configuration |
+//! | `adapter` | passes requests to the group and routes its replies |
 //! | `clients` | client connections |
 //! | `sockets`, `relay` | writing replies to connections, also across threads |
 //! | `status`, `metrics` | `/status` and Prometheus metrics |
@@ -14,13 +14,13 @@
 //!
 //! `quorate_zk` implements the semantics of the requests.
 
+mod adapter;
 mod admin;
 mod clients;
 mod commands;
 mod conf;
 mod config;
 mod dashboard;
-mod front;
 mod metrics;
 mod relay;
 mod service;

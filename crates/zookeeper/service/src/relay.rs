@@ -10,7 +10,7 @@ use quorate_runtime::event_loop::RequestQueue;
 use quorate_runtime::threads::Remote;
 use quorate_zk::server::{ClientReply, ClientRequest, ConnectionId};
 
-use super::clients::Arrival;
+use super::clients::GroupMessage;
 use super::sockets::Sockets;
 
 /// Replies larger than this are forwarded without being copied.
@@ -23,25 +23,26 @@ type Addressed = (ConnectionId, ClientReply);
 /// A proxy for the group's front end that runs on a connection thread.
 pub(super) struct Relay {
     pub(super) sockets: Rc<RefCell<Sockets>>,
-    pub(super) requests: RequestQueue<Arrival>,
+    pub(super) requests: RequestQueue<GroupMessage>,
     /// The queue of replies. If several batches are waiting, they are sent with a single flush.
     replies: RequestQueue<Addressed>,
 }
 
 impl Relay {
-    pub(super) fn new(front: Remote<RequestQueue<Arrival>>) -> Rc<Self> {
+    pub(super) fn new(adapter: Remote<RequestQueue<GroupMessage>>) -> Rc<Self> {
         let sockets = Rc::new(RefCell::new(Sockets::default()));
-        let send = front.request_sender(|front, request| front.push(Arrival::Request(request)));
+        let send =
+            adapter.request_sender(|adapter, request| adapter.push(GroupMessage::Request(request)));
         let shared = sockets.clone();
-        let requests = RequestQueue::with_handler(move |batch: VecDeque<Arrival>| {
+        let requests = RequestQueue::with_handler(move |batch: VecDeque<GroupMessage>| {
             let mut sockets = shared.borrow_mut();
-            send(batch.into_iter().filter_map(|arrival| admit(&mut sockets, arrival)).collect());
+            send(batch.into_iter().filter_map(|message| admit(&mut sockets, message)).collect());
         });
         let (shared, queue) = (sockets.clone(), requests.clone());
         let replies = RequestQueue::with_handler(move |batch| {
             let mut sockets = shared.borrow_mut();
             for (connection, reply) in batch {
-                sockets.carry_out(connection, reply, &queue);
+                sockets.deliver(connection, reply, &queue);
             }
             sockets.flush();
         });
@@ -57,13 +58,13 @@ impl Relay {
     }
 }
 
-fn admit(sockets: &mut Sockets, arrival: Arrival) -> Option<ClientRequest> {
-    match arrival {
-        Arrival::Connected { connection, client } => {
+fn admit(sockets: &mut Sockets, message: GroupMessage) -> Option<ClientRequest> {
+    match message {
+        GroupMessage::Connected { connection, client } => {
             sockets.insert(connection, client);
             None
         }
-        Arrival::Request(request) => {
+        GroupMessage::Request(request) => {
             if let ClientRequest::Closed { connection } = request {
                 sockets.close(connection);
             }

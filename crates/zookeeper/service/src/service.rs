@@ -27,9 +27,9 @@ use tokio::sync::{Notify, oneshot};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
-use super::clients::{Arrival, ClientLimits, Dispatcher};
-use super::dashboard::{self, Visitor};
-use super::front::{ZooKeeperFront, election_port};
+use super::adapter::{ZooKeeperAdapter, election_port};
+use super::clients::{ClientLimits, Dispatcher, GroupMessage};
+use super::dashboard::{self, DashboardClient};
 use super::relay::{Relay, Replies};
 use super::{admin, config, metrics};
 use crate::{Config, Status};
@@ -128,7 +128,7 @@ fn start(
     let (last, term) = node.groups.end(GroupId::COORDINATION);
     tracing::info!(%last, %term, "opened the log");
     let (relays, queues) = start_relays(node, &queue);
-    let front = ZooKeeperFront::new(
+    let adapter = ZooKeeperAdapter::new(
         queue.clone(),
         serving.clone(),
         node.membership.clone(),
@@ -137,7 +137,7 @@ fn start(
     );
     let server = Server::new(config.server(node.config, node.catalog)?);
     let group = (GroupId::COORDINATION, Some("coordination"));
-    node.groups.host(group, (Tree::new(), server), front)?;
+    node.groups.host(group, (Tree::new(), server), adapter)?;
 
     let limits = ClientLimits {
         packet_bytes_max: config.packet_bytes_max,
@@ -150,23 +150,23 @@ fn start(
         serving.notify_one();
     }
     let acceptor = tokio::task::spawn_local(accept(dispatcher, serving, ports));
-    let visitor = Visitor::new(queue.clone());
-    Ok(Box::new(Open { queue, acceptor, visitor, relays }))
+    let dashboard_client = DashboardClient::new(queue.clone());
+    Ok(Box::new(RunningZooKeeper { queue, acceptor, dashboard_client, relays }))
 }
 
 /// Starts a relay on each connection thread. Also returns the queues among which new connections
 /// are distributed.
 fn start_relays(
     node: &StartContext<'_>,
-    front: &RequestQueue<Arrival>,
-) -> (Vec<Remote<Relay>>, Vec<Remote<RequestQueue<Arrival>>>) {
-    let front = Remote::new(Rc::new(front.clone()));
+    adapter: &RequestQueue<GroupMessage>,
+) -> (Vec<Remote<Relay>>, Vec<Remote<RequestQueue<GroupMessage>>>) {
+    let adapter = Remote::new(Rc::new(adapter.clone()));
     if node.threads.is_empty() {
-        return (Vec::new(), vec![front]);
+        return (Vec::new(), vec![adapter]);
     }
     let start = |thread: &ConnectionThread| {
-        let (front, (queue, jobs)) = (front.clone(), Remote::channel());
-        let relay = thread.create(|| Relay::new(front));
+        let (adapter, (queue, jobs)) = (adapter.clone(), Remote::channel());
+        let relay = thread.create(|| Relay::new(adapter));
         relay.run(|relay| {
             drop(tokio::task::spawn_local(jobs.serve(Rc::new(relay.requests.clone()))))
         });
@@ -183,15 +183,15 @@ async fn accept(dispatcher: Dispatcher, serving: Rc<Notify>, ports: Vec<Port>) {
 }
 
 /// The running service.
-struct Open {
-    queue: RequestQueue<Arrival>,
+struct RunningZooKeeper {
+    queue: RequestQueue<GroupMessage>,
     acceptor: JoinHandle<()>,
     /// Applies edits from the dashboard.
-    visitor: Visitor,
+    dashboard_client: DashboardClient,
     relays: Vec<Remote<Relay>>,
 }
 
-impl Running for Open {
+impl Running for RunningZooKeeper {
     fn close(&self) {
         self.acceptor.abort();
     }
@@ -213,7 +213,7 @@ impl Running for Open {
         Box::pin(async {
             let (answer, passed) = oneshot::channel();
             let answer = Box::new(|text| drop(answer.send(text)));
-            self.queue.push(Arrival::Barrier { answer });
+            self.queue.push(GroupMessage::Barrier { answer });
             passed.await.is_ok()
         })
     }
@@ -226,7 +226,7 @@ impl Running for Open {
         Box::pin(async move {
             let (answer, mntr) = oneshot::channel();
             let answer = Box::new(|text| drop(answer.send(text)));
-            self.queue.push(Arrival::Word { word: *b"mntr", answer });
+            self.queue.push(GroupMessage::Word { word: *b"mntr", answer });
             metrics::add(metrics, &mntr.await.unwrap_or_default());
         })
     }
@@ -237,7 +237,7 @@ impl Running for Open {
         edit: &Value,
         author: &Author,
     ) -> Option<LocalFuture<'static, EditResult>> {
-        (thing == "znode").then(|| self.visitor.edit(edit, author))
+        (thing == "znode").then(|| self.dashboard_client.edit(edit, author))
     }
 }
 

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_runtime::event_loop::RequestQueue;
 use quorate_zk::server::{ClientReply, ClientRequest, ConnectionId};
 
-use super::clients::{Arrival, Client};
+use super::clients::{Client, GroupMessage};
 
 /// The sockets of one thread.
 #[derive(Default)]
@@ -31,11 +31,11 @@ impl Sockets {
 
     /// Delivers a reply to a connection, unless the connection has closed. `queue` is this thread's
     /// request queue.
-    pub(super) fn carry_out(
+    pub(super) fn deliver(
         &mut self,
         connection: ConnectionId,
         reply: ClientReply,
-        queue: &RequestQueue<Arrival>,
+        queue: &RequestQueue<GroupMessage>,
     ) {
         let Some(client) = self.clients.get(&connection) else { return };
         match reply {
@@ -46,7 +46,7 @@ impl Sockets {
             ClientReply::TellWhenOut { .. } => {
                 let queue = queue.clone();
                 client.on_sent(move || {
-                    queue.push(Arrival::Request(ClientRequest::Out { connection }))
+                    queue.push(GroupMessage::Request(ClientRequest::Out { connection }))
                 });
             }
             ClientReply::Close { .. } => self.close(connection),

@@ -3,7 +3,7 @@
 use quorate_etcd::server::Server;
 use serde_json::{Value, json};
 
-use super::super::connected::CallerView;
+use super::super::connections::CallerView;
 
 /// Builds the JSON client list. `some` holds the clients to show, and `total` is the total number
 /// of connected clients.

@@ -10,7 +10,7 @@ use quorate_runtime::service::LocalFuture;
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::super::desk::Desk;
+use super::super::group_handle::GroupHandle;
 
 /// An edit to a key. Each edit specifies the revision that the key is expected to have.
 #[derive(Clone, PartialEq, Eq, Debug, Deserialize)]
@@ -29,12 +29,16 @@ enum Edit {
 }
 
 /// Applies an edit and returns the new revision.
-pub(crate) fn edit(desk: &Desk, edit: &Value, author: &Author) -> LocalFuture<'static, EditResult> {
-    let (desk, edit, author) = (desk.clone(), read_edit(edit), author.clone());
-    Box::pin(in_time(async move { make(&desk, edit?, &author).await }))
+pub(crate) fn edit(
+    group_handle: &GroupHandle,
+    edit: &Value,
+    author: &Author,
+) -> LocalFuture<'static, EditResult> {
+    let (group_handle, edit, author) = (group_handle.clone(), read_edit(edit), author.clone());
+    Box::pin(in_time(async move { make(&group_handle, edit?, &author).await }))
 }
 
-async fn make(desk: &Desk, edit: Edit, author: &Author) -> EditResult {
+async fn make(group_handle: &GroupHandle, edit: Edit, author: &Author) -> EditResult {
     match edit {
         Edit::Put { key, value, mod_revision } => {
             author.note("put key", &key);
@@ -45,18 +49,23 @@ async fn make(desk: &Desk, edit: Edit, author: &Author) -> EditResult {
                 ignore_lease: mod_revision > 0,
                 ..Default::default()
             };
-            transact(desk, key, mod_revision, KeyOp::RequestPut(put)).await
+            transact(group_handle, key, mod_revision, KeyOp::RequestPut(put)).await
         }
         Edit::Delete { key, mod_revision } => {
             author.note("delete key", &key);
             let delete = pb::DeleteRangeRequest { key: key.clone().into(), ..Default::default() };
-            transact(desk, key, mod_revision, KeyOp::RequestDeleteRange(delete)).await
+            transact(group_handle, key, mod_revision, KeyOp::RequestDeleteRange(delete)).await
         }
     }
 }
 
 /// Runs `act` if the key was last modified at `revision`.
-async fn transact(desk: &Desk, key: String, revision: u32, act: KeyOp) -> EditResult {
+async fn transact(
+    group_handle: &GroupHandle,
+    key: String,
+    revision: u32,
+    act: KeyOp,
+) -> EditResult {
     let unchanged = pb::Compare {
         result: CompareResult::Equal.into(),
         target: CompareTarget::Mod.into(),
@@ -66,7 +75,7 @@ async fn transact(desk: &Desk, key: String, revision: u32, act: KeyOp) -> EditRe
     };
     let success = vec![pb::RequestOp { request: Some(act) }];
     let txn = pb::TxnRequest { compare: vec![unchanged], success, failure: Vec::new() };
-    match desk.call(&Context::default(), Request::Txn(txn)).await {
+    match group_handle.call(&Context::default(), Request::Txn(txn)).await {
         Ok(reply) => match *reply {
             Response::Txn(reply) if reply.succeeded => {
                 Ok(reply.header.map(|header| header.revision))

@@ -48,13 +48,13 @@ pub(super) fn list(prefix: &str, from: Option<&[u8]>, at: At, store: &Store) -> 
         keys_only: true,
         ..RangeRequest::default()
     };
-    let mut told = read(store, &request, at);
-    if told["error"].is_null() {
+    let mut json_answer = read(store, &request, at);
+    if json_answer["error"].is_null() {
         let leases = store.leases().take(LEASES_MAX);
-        told["leases"] = leases.map(|(id, ttl)| lease(id, ttl, store)).collect();
-        told["leases_total"] = store.leases().len().into();
+        json_answer["leases"] = leases.map(|(id, ttl)| lease(id, ttl, store)).collect();
+        json_answer["leases_total"] = store.leases().len().into();
     }
-    told
+    json_answer
 }
 
 fn lease(id: LeaseId, ttl: i64, store: &Store) -> Value {

@@ -45,7 +45,7 @@ pub(super) fn routes() -> Router<Dashboard> {
 }
 
 /// A dashboard query specific to this service.
-enum Shown {
+enum KeysQuery {
     /// A page of keys with this prefix.
     Keys { prefix: String, from: keys::Cursor, at: keys::At },
     /// One key with its value.
@@ -69,7 +69,7 @@ async fn give_keys(
 ) -> Result<Response, Unavailable> {
     let from = keys::named("from", query.as_deref());
     let at = keys::At { revision, all: dashboard.has_all(&caller) };
-    let shown = Shown::Keys { prefix, from, at };
+    let shown = KeysQuery::Keys { prefix, from, at };
     dashboard.show_data((GroupId::KEY_VALUE, "key"), Query::own(shown)).await
 }
 
@@ -81,7 +81,7 @@ async fn give_key(
 ) -> Result<Response, Unavailable> {
     let key = keys::named("raw", query.as_deref()).unwrap_or_else(|| key.into_bytes());
     let at = keys::At { revision, all: dashboard.has_all(&caller) };
-    dashboard.show_data((GroupId::KEY_VALUE, "key"), Query::own(Shown::Key { key, at })).await
+    dashboard.show_data((GroupId::KEY_VALUE, "key"), Query::own(KeysQuery::Key { key, at })).await
 }
 
 async fn give_all_watches(
@@ -116,9 +116,9 @@ pub(super) fn show(look: &Query, store: &Store, server: &Server) -> Option<Value
             let (prefix, all) = (what.str().ok()?, what.bool().ok()?);
             Some(watches::watches(prefix, all, store, server))
         }
-        Query::Own(own) => Some(match own.downcast_ref::<Shown>()? {
-            Shown::Keys { prefix, from, at } => keys::list(prefix, from.as_deref(), *at, store),
-            Shown::Key { key, at } => keys::one(key, *at, store),
+        Query::Own(own) => Some(match own.downcast_ref::<KeysQuery>()? {
+            KeysQuery::Keys { prefix, from, at } => keys::list(prefix, from.as_deref(), *at, store),
+            KeysQuery::Key { key, at } => keys::one(key, *at, store),
         }),
         Query::Clients => None,
     }

@@ -72,20 +72,20 @@ mod tests {
         server
     }
 
-    fn keys(told: &Value) -> Vec<&str> {
-        let watches = told["watches"].as_array().unwrap();
+    fn keys(json_answer: &Value) -> Vec<&str> {
+        let watches = json_answer["watches"].as_array().unwrap();
         watches.iter().map(|watch| watch["key"].as_str().unwrap()).collect()
     }
 
     #[test]
     fn watches_that_overlap_a_prefix_are_listed() {
         let server = watching(&[("a/1", ""), ("a/1", ""), ("b", ""), ("a/", "a0"), ("\0", "\0")]);
-        let told = |prefix: &str| watches(prefix, false, &Store::default(), &server);
-        assert_eq!(keys(&told("")), ["a/1", "b", "\0", "a/"]);
-        assert_eq!(told("")["total"], 5);
-        assert_eq!(keys(&told("a/")), ["a/1", "\0", "a/"]);
-        assert_eq!(told("a/")["watches"][0]["count"], 2);
-        assert_eq!(keys(&told("a/2")), ["\0", "a/"]);
+        let json_answer = |prefix: &str| watches(prefix, false, &Store::default(), &server);
+        assert_eq!(keys(&json_answer("")), ["a/1", "b", "\0", "a/"]);
+        assert_eq!(json_answer("")["total"], 5);
+        assert_eq!(keys(&json_answer("a/")), ["a/1", "\0", "a/"]);
+        assert_eq!(json_answer("a/")["watches"][0]["count"], 2);
+        assert_eq!(keys(&json_answer("a/2")), ["\0", "a/"]);
     }
 
     /// The response fits in one RPC, regardless of the number and length of keys.
@@ -94,8 +94,8 @@ mod tests {
         let names: Vec<String> =
             (0..300).map(|at| format!("{at:03}{}", "\u{1}".repeat(4_000))).collect();
         let watched: Vec<_> = names.iter().map(|name| (name.as_str(), "\0")).collect();
-        let told = watches("", false, &Store::default(), &watching(&watched));
-        assert_eq!((keys(&told).len(), &told["total"]), (LISTED_MAX, &json!(300)));
-        assert!(told.to_string().len() < quorate_rpc::BODY_BYTES_MAX / 2);
+        let json_answer = watches("", false, &Store::default(), &watching(&watched));
+        assert_eq!((keys(&json_answer).len(), &json_answer["total"]), (LISTED_MAX, &json!(300)));
+        assert!(json_answer.to_string().len() < quorate_rpc::BODY_BYTES_MAX / 2);
     }
 }

@@ -134,6 +134,6 @@ fn key_errors_name_the_file() {
     let missing = jwt(Algorithm::RS256, &None, &Some(directory.join("missing"))).check();
     assert!(missing.unwrap_err().to_string().contains("missing: "));
     let other_kind = file(&directory, "ec.key", KeyPair::generate().unwrap().serialize_pem());
-    let told = jwt(Algorithm::EdDSA, &None, &other_kind).check().unwrap_err().to_string();
-    assert!(told.contains("ec.key is not a valid key for EdDSA"), "{told}");
+    let message = jwt(Algorithm::EdDSA, &None, &other_kind).check().unwrap_err().to_string();
+    assert!(message.contains("ec.key is not a valid key for EdDSA"), "{message}");
 }

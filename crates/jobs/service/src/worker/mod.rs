@@ -56,7 +56,7 @@ pub(super) struct LogRequest {
 pub(super) struct WorkerThread {
     setup: Arc<Setup>,
     queue: RequestQueue<Request>,
-    orders: OnceCell<mpsc::UnboundedSender<Command>>,
+    commands: OnceCell<mpsc::UnboundedSender<Command>>,
 }
 
 impl WorkerThread {
@@ -69,7 +69,7 @@ impl WorkerThread {
         Ok(Self {
             setup: Arc::new(Setup::new(node, config.clone(), session)?),
             queue,
-            orders: OnceCell::new(),
+            commands: OnceCell::new(),
         })
     }
 
@@ -79,8 +79,8 @@ impl WorkerThread {
 
     /// Sends a work item to the thread. If the thread could not be started, task attempts fail on
     /// this node and are retried on other nodes.
-    pub(super) fn order(&self, order: Command) {
-        let Err(unsent) = self.orders.get_or_init(|| self.start()).send(order) else { return };
+    pub(super) fn send(&self, command: Command) {
+        let Err(unsent) = self.commands.get_or_init(|| self.start()).send(command) else { return };
         let id = match unsent.0 {
             Command::Act(Action::Run(assignment)) => assignment.id,
             Command::Act(Action::Fetch { reduce: id, .. } | Action::Stop(id)) => id,
@@ -93,7 +93,7 @@ impl WorkerThread {
     }
 
     fn start(&self) -> mpsc::UnboundedSender<Command> {
-        let (sender, orders) = mpsc::unbounded_channel();
+        let (sender, commands) = mpsc::unbounded_channel();
         let (events, mut reported) = mpsc::unbounded_channel();
         let (setup, queue) = (self.setup.clone(), self.queue.clone());
         spawn_local(async move {
@@ -101,7 +101,7 @@ impl WorkerThread {
                 queue.push(event);
             }
         });
-        if let Err(error) = spawn_thread("jobs", || work(setup, orders, events)) {
+        if let Err(error) = spawn_thread("jobs", || work(setup, commands, events)) {
             tracing::error!(
                 ?error,
                 "cannot start the worker for jobs; fix the cause and restart the node"
@@ -113,7 +113,7 @@ impl WorkerThread {
 
 async fn work(
     setup: Arc<Setup>,
-    mut orders: mpsc::UnboundedReceiver<Command>,
+    mut commands: mpsc::UnboundedReceiver<Command>,
     events: mpsc::UnboundedSender<Request>,
 ) {
     // On Linux, this lowers the priority of the calling thread only. The call fails if the node
@@ -126,9 +126,9 @@ async fn work(
         );
     }
     let attempts = Rc::new(Attempts::new(setup.clone(), events));
-    while let Some(order) = orders.recv().await {
+    while let Some(command) = commands.recv().await {
         let setup = setup.clone();
-        match order {
+        match command {
             Command::Act(action) => attempts.act(action),
             Command::Serve(channel) => drop(spawn_local(async move {
                 if let Err(error) = transfer::serve(&setup, *channel).await {

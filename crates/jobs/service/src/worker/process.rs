@@ -87,7 +87,7 @@ impl<'a> Process<'a> {
             let step = tokio::select! {
                 line = reports.next_line() => {
                     reports.get_mut().set_limit(REPORT_BYTES_MAX);
-                    self.hear(&line.ok()??)
+                    self.read_report(&line.ok()??)
                 }
                 is_open = self.read_log(stderr), if has_stderr => {
                     has_stderr = is_open;
@@ -110,7 +110,7 @@ impl<'a> Process<'a> {
         }
     }
 
-    fn hear(&mut self, line: &str) -> Result<Option<Ending>, String> {
+    fn read_report(&mut self, line: &str) -> Result<Option<Ending>, String> {
         self.reported = Instant::now();
         match serde_json::from_str(line)
             .map_err(|error| format!("the task's report is not valid: {error}"))?

@@ -31,7 +31,7 @@ const MESSAGE_BYTES_MAX: u64 = 1 << 20;
 const STALL: Duration = Duration::from_secs(5);
 
 #[derive(Serialize, Deserialize)]
-enum Wanted {
+enum TransferRequest {
     Segments { partition: u32, maps: Vec<AttemptId> },
     Log(AttemptId),
 }
@@ -48,7 +48,7 @@ struct Connection {
 }
 
 impl Connection {
-    async fn ask(setup: &Setup, node: u64, wanted: &Wanted) -> io::Result<Self> {
+    async fn ask(setup: &Setup, node: u64, wanted: &TransferRequest) -> io::Result<Self> {
         let connection = Self { channel: setup.dial(node).await?, buffer: BytesMut::new() };
         connection.write_message(&serde_json::to_vec(wanted)?).await?;
         Ok(connection)
@@ -108,8 +108,8 @@ fn pieces(length: u64) -> impl Iterator<Item = (u64, usize)> {
 pub(super) async fn serve(setup: &Setup, channel: Detached) -> io::Result<()> {
     let mut connection = Connection { channel: channel.attach()?, buffer: BytesMut::new() };
     match serde_json::from_slice(&connection.read_message().await?)? {
-        Wanted::Log(id) => connection.write_message(&setup.folders.read_log(id)?).await,
-        Wanted::Segments { partition, maps } => {
+        TransferRequest::Log(id) => connection.write_message(&setup.folders.read_log(id)?).await,
+        TransferRequest::Segments { partition, maps } => {
             let mut buffer = vec![0; PIECE_BYTES];
             for map in maps {
                 connection
@@ -125,7 +125,7 @@ pub(super) async fn fetch_log(setup: &Setup, node: u64, id: AttemptId) -> io::Re
     if node == setup.node {
         return setup.folders.read_log(id);
     }
-    Ok(Connection::ask(setup, node, &Wanted::Log(id)).await?.read_message().await?.into())
+    Ok(Connection::ask(setup, node, &TransferRequest::Log(id)).await?.read_message().await?.into())
 }
 
 /// Fetches the segments that a reduce task needs, one from each map output, and adds them to `out`.
@@ -146,7 +146,7 @@ pub(super) async fn fetch_segments(
     let path = folder.join(format!("from-{node}"));
     fs::create_dir_all(&folder).map_err(here)?;
     let mut file = File::options().create(true).append(true).open(&path).map_err(here)?;
-    let wanted = Wanted::Segments { partition: reduce.task, maps: maps.clone() };
+    let wanted = TransferRequest::Segments { partition: reduce.task, maps: maps.clone() };
     let mut connection = Connection::ask(setup, node, &wanted).await.map_err(Source)?;
     for map in maps {
         let length = connection.read(8).await.map_err(Source)?.get_u64();

@@ -145,7 +145,7 @@ fn ignored_settings_produce_warnings() {
         "dataDir=HERE\nclientPort=2181\nforceSync=no\nfancyNewKey=1\ndataLogDir=/log\nskipACL=no\nsnapCount=10\nenforceQuota=false\n\
          ssl.quorum.ciphersuites=A\nSASLAuthenticationProvider.superPassword=hunter2\nnewPassword=hunter2\nauthProvider.1=org.example.Own\n",
     )]);
-    let told = [
+    let messages = [
         "SASLAuthenticationProvider.superPassword has no effect: `superUser` names",
         "authProvider.1=org.example.Own has no effect: this provider is not supported",
         "dataLogDir=/log has no effect: the log is in dataDir",
@@ -155,16 +155,16 @@ fn ignored_settings_produce_warnings() {
         "newPassword is an unknown setting and has no effect",
         "ssl.quorum.ciphersuites=A has no effect: the ciphers are",
     ];
-    assert_eq!(warnings.len(), told.len(), "{warnings:#?}");
-    for (warning, told) in warnings.iter().zip(told) {
-        assert!(warning.starts_with(told), "{warning}");
+    assert_eq!(warnings.len(), messages.len(), "{warnings:#?}");
+    for (warning, messages) in warnings.iter().zip(messages) {
+        assert!(warning.starts_with(messages), "{warning}");
     }
 }
 
 /// An error names the file and line.
 #[test]
 fn mistakes_are_named() {
-    for (text, told) in [
+    for (text, messages) in [
         ("dataDir=HERE\ntickTime=soon\n", "line 2: tickTime=soon is not a number"),
         (
             "dataDir=HERE\nreconfigEnabled=on\n",
@@ -180,7 +180,7 @@ fn mistakes_are_named() {
         ),
     ] {
         let refused = refusal(text);
-        assert!(refused.contains(told), "{text:?} gives {refused}");
+        assert!(refused.contains(messages), "{text:?} gives {refused}");
     }
 }
 
@@ -191,7 +191,7 @@ const THREE: &str =
 #[test]
 fn equivalent_syntax_gives_the_same_configuration() {
     let plain = format!("tickTime=2000\ndataDir=HERE\nclientPort=2181\n{THREE}");
-    let told = |text: &str| {
+    let messages = |text: &str| {
         let ZooCfg { config, warnings } = read(&[("myid", "1\n"), ("zoo.cfg", text)]);
         assert_eq!(warnings, [""; 0]);
         config.check().unwrap();
@@ -207,7 +207,7 @@ fn equivalent_syntax_gives_the_same_configuration() {
         plain.replace("tickTime=2000", "tickTime=2000\nminSessionTimeout=-1\nmaxSessionTimeout=-1"),
         plain.replace("3888\n", "3888:PARTICIPANT\n"),
     ] {
-        assert_eq!(told(&text), told(&plain), "{text}");
+        assert_eq!(messages(&text), messages(&plain), "{text}");
     }
 }
 

@@ -124,8 +124,12 @@ fn every_key_is_documented_with_its_default() {
         // A setting that is off by default is not serialized, but its documented default may be
         // `false` or 0.
         for (key, default) in keys.iter_mut().filter(|(_, default)| *default == "none") {
-            let said = page[&name].get(key).filter(|said| ["false", "0"].contains(&said.as_str()));
-            said.into_iter().for_each(|said| default.clone_from(said));
+            let documented_default = page[&name]
+                .get(key)
+                .filter(|documented_default| ["false", "0"].contains(&documented_default.as_str()));
+            documented_default
+                .into_iter()
+                .for_each(|documented_default| default.clone_from(documented_default));
         }
         assert_eq!(page[&name], keys, "{name}");
     }

@@ -14,7 +14,7 @@ use axum::http::header;
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use http_body::Frame;
-use quorate_runtime::calls::Wanted;
+use quorate_runtime::calls::ClusterQuery;
 use quorate_runtime::os::unix_ms;
 use quorate_runtime::sync::lock;
 use serde_json::Value;
@@ -63,7 +63,7 @@ impl Broadcaster {
             }
             let next = tokio::time::Instant::now() + INTERVAL;
             let seen = self.with_state(|cluster| cluster.seen());
-            if let Ok(gathered) = admin.gather(Wanted::News(seen)).await {
+            if let Ok(gathered) = admin.gather(ClusterQuery::News(seen)).await {
                 let event =
                     event(&self.with_state(|cluster| cluster.take(clock.now_ms(), gathered)));
                 self.latest.send_modify(|step| *step = Patch { number: step.number + 1, event });

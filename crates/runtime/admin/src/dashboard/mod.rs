@@ -33,7 +33,7 @@ use axum::response::{IntoResponse, Redirect, Response};
 use axum::routing::{get, post};
 use bytes::Bytes;
 use quorate_contracts::GroupId;
-use quorate_runtime::calls::{Gathered, Wanted};
+use quorate_runtime::calls::{ClusterAnswers, ClusterQuery};
 use quorate_runtime::config::{Caller, DashboardEdits, NodeConfig, Role};
 use quorate_runtime::edits::{Author, EditError};
 use quorate_runtime::query::{Query, Watched, is_of_one_node};
@@ -110,13 +110,13 @@ async fn give_clients(State(dashboard): State<Dashboard>) -> Result<Response, Un
 /// Responds with the cluster's sessions and the clients of every node. The sessions are the same on
 /// all nodes.
 async fn give_all_clients(State(dashboard): State<Dashboard>) -> Result<Response, Unavailable> {
-    let gathered = dashboard.admin.gather(Wanted::Clients).await?;
-    let mut told = dashboard.own_clients().await?;
-    if let Some(told) = told.as_object_mut() {
-        told.retain(|key, _| !is_of_one_node(key));
-        told.insert("nodes".to_string(), json!(gathered.answers));
+    let gathered = dashboard.admin.gather(ClusterQuery::Clients).await?;
+    let mut body = dashboard.own_clients().await?;
+    if let Some(body) = body.as_object_mut() {
+        body.retain(|key, _| !is_of_one_node(key));
+        body.insert("nodes".to_string(), json!(gathered.answers));
     }
-    Ok((json_type(), told.to_string()).into_response())
+    Ok((json_type(), body.to_string()).into_response())
 }
 
 /// Responds with the current user and their permissions.
@@ -164,7 +164,7 @@ async fn make_edit(
     let edited = dashboard
         .admin
         .ask(EDIT_TIMEOUT, async move |node| node.services.edit(&edit, &author).await);
-    let told = match edited.await.unwrap_or(Err(EditError::Unknown)) {
+    let body = match edited.await.unwrap_or(Err(EditError::Unknown)) {
         Err(EditError::Malformed(why)) => return refuse(StatusCode::BAD_REQUEST, &why),
         Ok(revision) => json!({ "done": true, "revision": revision }),
         Err(EditError::Moved) => {
@@ -176,7 +176,7 @@ async fn make_edit(
             json!({ "error": "the outcome is unknown: check before you try again" })
         }
     };
-    (json_type(), told.to_string()).into_response()
+    (json_type(), body.to_string()).into_response()
 }
 
 impl Dashboard {
@@ -216,7 +216,7 @@ impl Dashboard {
         if !self.data {
             return Ok(not_shown());
         }
-        let gathered = self.admin.gather(Wanted::Watches(watched)).await?;
+        let gathered = self.admin.gather(ClusterQuery::Watches(watched)).await?;
         Ok((json_type(), json!({ "nodes": gathered.answers }).to_string()).into_response())
     }
 
@@ -229,7 +229,7 @@ impl Dashboard {
 
 impl AdminHandle {
     /// Collects dashboard data from every member.
-    async fn gather(&self, wanted: Wanted) -> Result<Gathered, Unavailable> {
+    async fn gather(&self, wanted: ClusterQuery) -> Result<ClusterAnswers, Unavailable> {
         self.ask(TIMEOUT, async |node| node.reporter.gather(wanted).await).await
     }
 }

@@ -8,7 +8,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use quorate_runtime::calls::{Gathered, POINTS_MAX, Seen};
+use quorate_runtime::calls::{ClusterAnswers, Cursor, POINTS_MAX};
 use serde_json::{Value, json};
 
 /// The cluster's state, and the time series for the last few minutes.
@@ -18,14 +18,14 @@ pub(super) struct ClusterState {
     state: Value,
     /// The time at which `state` was collected, in milliseconds on this node's clock.
     at_ms: u64,
-    nodes: BTreeMap<u64, Curves>,
+    nodes: BTreeMap<u64, TimeSeries>,
 }
 
 /// The time series of one node. Each data point starts with a timestamp, which uses the clock of
 /// the node that serves the dashboard.
 #[derive(Default)]
-struct Curves {
-    seen: Seen,
+struct TimeSeries {
+    seen: Cursor,
     points: VecDeque<Value>,
 }
 
@@ -35,7 +35,7 @@ impl ClusterState {
     }
 
     /// The newest data point received so far from each node.
-    pub(super) fn seen(&self) -> BTreeMap<u64, Seen> {
+    pub(super) fn seen(&self) -> BTreeMap<u64, Cursor> {
         self.nodes.iter().map(|(id, curves)| (*id, curves.seen)).collect()
     }
 
@@ -47,7 +47,7 @@ impl ClusterState {
     }
 
     /// Stores the members' responses, and returns the patch to send to open pages.
-    pub(super) fn take(&mut self, at_ms: u64, gathered: Gathered) -> Value {
+    pub(super) fn take(&mut self, at_ms: u64, gathered: ClusterAnswers) -> Value {
         let (mut nodes, mut unreachable) = (Vec::new(), Vec::new());
         let (mut links, mut points) = (BTreeMap::new(), BTreeMap::new());
         for (id, answer) in gathered.answers {
@@ -73,7 +73,7 @@ impl ClusterState {
     }
 }
 
-impl Curves {
+impl TimeSeries {
     /// Stores and returns the new points.
     fn take(&mut self, at_ms: u64, news: &mut Value) -> Vec<Value> {
         let now_there = news["status"]["uptime_ms"].as_u64().unwrap_or_default();
@@ -81,7 +81,7 @@ impl Curves {
         for point in &mut points {
             let there = point[0].as_u64().unwrap_or_default();
             let incarnation = news["life"].as_u64().unwrap_or_default();
-            self.seen = Seen { incarnation, through_ms: there };
+            self.seen = Cursor { incarnation, through_ms: there };
             point[0] = at_ms.saturating_sub(now_there.saturating_sub(there)).into();
         }
         self.points.extend(points.iter().cloned());
@@ -157,20 +157,23 @@ mod tests {
         }
     }
 
-    fn said(uptime_ms: u64, commit: u64, points: &Value) -> Gathered {
+    fn answers_at(uptime_ms: u64, commit: u64, points: &Value) -> ClusterAnswers {
         let status =
             json!({ "uptime_ms": uptime_ms, "groups": [{ "name": "kv", "commit": commit }] });
         let news = json!({ "status": status, "life": 7, "points": points, "trips_us": {} });
         let answers = [(1, Some(news)), (2, None)].into();
-        Gathered { answers, members: [(1, Default::default()), (2, Default::default())].into() }
+        ClusterAnswers {
+            answers,
+            members: [(1, Default::default()), (2, Default::default())].into(),
+        }
     }
 
     #[test]
     fn up_to_date_pages_receive_only_the_diff() {
         let mut cluster = ClusterState::new(1);
-        cluster.take(100_000, said(5_000, 8, &json!([[2_000, 1], [4_000, 2]])));
-        assert_eq!(cluster.seen()[&1], Seen { incarnation: 7, through_ms: 4_000 });
-        let next = cluster.take(101_000, said(6_000, 9, &json!([[6_000, 3]])));
+        cluster.take(100_000, answers_at(5_000, 8, &json!([[2_000, 1], [4_000, 2]])));
+        assert_eq!(cluster.seen()[&1], Cursor { incarnation: 7, through_ms: 4_000 });
+        let next = cluster.take(101_000, answers_at(6_000, 9, &json!([[6_000, 3]])));
         let changed = json!({ "nodes": { "0": { "uptime_ms": [6_000], "groups": { "0": { "commit": [9] } } } } });
         assert_eq!(
             next,
@@ -187,7 +190,7 @@ mod tests {
     fn the_oldest_points_are_dropped_at_the_limit() {
         let mut cluster = ClusterState::new(1);
         for at in 1..=POINTS_MAX as u64 + 10 {
-            cluster.take(at * 2_000, said(at * 2_000, 1, &json!([[at * 2_000, at]])));
+            cluster.take(at * 2_000, answers_at(at * 2_000, 1, &json!([[at * 2_000, at]])));
         }
         let points = cluster.whole()["points"]["1"].as_array().unwrap().clone();
         assert_eq!((points.len(), &points[0][1]), (POINTS_MAX, &json!(11)));

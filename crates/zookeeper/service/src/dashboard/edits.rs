@@ -17,7 +17,7 @@ use serde::Deserialize;
 use serde_json::Value;
 use tokio::sync::mpsc;
 
-use super::super::clients::Arrival;
+use super::super::clients::GroupMessage;
 
 /// An edit to a znode. An edit to an existing znode specifies the version that the znode is
 /// expected to have.
@@ -50,20 +50,20 @@ const VISITS_FROM: u64 = 1 << 62;
 
 /// An in-process ZooKeeper client for the dashboard.
 #[derive(Clone)]
-pub(crate) struct Visitor {
-    queue: RequestQueue<Arrival>,
+pub(crate) struct DashboardClient {
+    queue: RequestQueue<GroupMessage>,
     next_visit: Rc<Cell<u64>>,
 }
 
-impl Visitor {
-    pub(crate) fn new(queue: RequestQueue<Arrival>) -> Self {
+impl DashboardClient {
+    pub(crate) fn new(queue: RequestQueue<GroupMessage>) -> Self {
         Self { queue, next_visit: Rc::new(Cell::new(VISITS_FROM)) }
     }
 
     /// Applies an edit.
     pub(crate) fn edit(&self, edit: &Value, author: &Author) -> LocalFuture<'static, EditResult> {
-        let (visitor, edit, author) = (self.clone(), read_edit(edit), author.clone());
-        Box::pin(in_time(async move { visitor.make(edit?, &author).await }))
+        let (dashboard_client, edit, author) = (self.clone(), read_edit(edit), author.clone());
+        Box::pin(in_time(async move { dashboard_client.make(edit?, &author).await }))
     }
 
     async fn make(&self, edit: Edit, author: &Author) -> EditResult {
@@ -73,49 +73,50 @@ impl Visitor {
                 let (path, data) = (path.as_str(), Some(data.as_slice()));
                 let acl = vec![AclEntry { perms: perms::ALL, identity: anyone() }];
                 let create = Op::Create { path, data, acl, mode: CreateMode::Persistent };
-                self.visit(opcode::CREATE2, &create, author).await
+                self.local(opcode::CREATE2, &create, author).await
             }
             Edit::Set { path, data, version } => {
                 author.note("set znode", &path);
                 let (path, data) = (path.as_str(), Some(data.as_slice()));
                 let set = Op::SetData { path, data, version: numbered(version)? };
-                self.visit(opcode::SET_DATA, &set, author).await
+                self.local(opcode::SET_DATA, &set, author).await
             }
             Edit::Delete { path, version } => {
                 author.note("delete znode", &path);
                 let delete = Op::Delete { path: &path, version: numbered(version)? };
-                self.visit(opcode::DELETE, &delete, author).await
+                self.local(opcode::DELETE, &delete, author).await
             }
         }
     }
 
     /// Opens a session, sends one request and closes the session.
-    async fn visit(&self, opcode: i32, op: &Op<'_>, author: &Author) -> EditResult {
+    async fn local(&self, opcode: i32, op: &Op<'_>, author: &Author) -> EditResult {
         let connection = ConnectionId(self.next_visit.get());
         self.next_visit.set(connection.0 + 1);
-        let (reporter, told) = mpsc::unbounded_channel();
-        self.queue.push(Arrival::Visit { connection, told: reporter });
-        let mut visit = Visit { connection, queue: &self.queue, told, rest: Bytes::new() };
+        let (sender, receiver) = mpsc::unbounded_channel();
+        self.queue.push(GroupMessage::LocalConnection { connection, output: sender });
+        let mut local =
+            LocalConnection { connection, queue: &self.queue, receiver, rest: Bytes::new() };
         let (peer, port) = (author.address.ip(), author.address.port());
         let mut secret = [0; 16];
         getrandom::fill(&mut secret).map_err(|error| EditError::Refused(error.to_string()))?;
         let opened = ClientRequest::Opened { connection, peer, port, secret, certificate: None };
-        visit.ask(opened);
+        local.ask(opened);
         let hello = ConnectRequest {
             timeout_ms: SESSION_TIMEOUT_MS,
             password: vec![0; 16],
             ..ConnectRequest::default()
         };
-        visit.send(hello.encode());
+        local.send(hello.encode());
         let no_session = || EditError::Refused("the node is not accepting new sessions".to_owned());
-        let greeting = visit.answer().await.ok_or_else(no_session)?;
+        let greeting = local.answer().await.ok_or_else(no_session)?;
         if ConnectResponse::decode(&greeting).map_or(0, |response| response.session) == 0 {
             return Err(no_session());
         }
-        visit.send(request(1, opcode, |out| op.encode_request(out)));
-        let answer = visit.answer().await;
-        visit.send(request(2, opcode::CLOSE_SESSION, |_| {}));
-        visit.answer().await;
+        local.send(request(1, opcode, |out| op.encode_request(out)));
+        let answer = local.answer().await;
+        local.send(request(2, opcode::CLOSE_SESSION, |_| {}));
+        local.answer().await;
         let header =
             answer.and_then(|answer| ReplyHeader::decode(&mut JuteReader::new(&answer)).ok());
         outcome(header.map(|header| header.error))
@@ -123,19 +124,19 @@ impl Visitor {
 }
 
 /// An in-process connection without a socket. The connection is closed on drop.
-struct Visit<'a> {
+struct LocalConnection<'a> {
     connection: ConnectionId,
-    queue: &'a RequestQueue<Arrival>,
-    told: mpsc::UnboundedReceiver<Bytes>,
+    queue: &'a RequestQueue<GroupMessage>,
+    receiver: mpsc::UnboundedReceiver<Bytes>,
     /// Received bytes that are not parsed yet.
     rest: Bytes,
 }
 
 const LENGTH_BYTES: usize = 4;
 
-impl Visit<'_> {
+impl LocalConnection<'_> {
     fn ask(&self, request: ClientRequest) {
-        self.queue.push(Arrival::Request(request));
+        self.queue.push(GroupMessage::Request(request));
     }
 
     /// Sends a packet, which must include its length prefix.
@@ -148,7 +149,7 @@ impl Visit<'_> {
     /// the connection.
     async fn answer(&mut self) -> Option<Bytes> {
         if self.rest.is_empty() {
-            self.rest = self.told.recv().await?;
+            self.rest = self.receiver.recv().await?;
         }
         let length = u32::from_be_bytes(self.rest.get(..LENGTH_BYTES)?.try_into().ok()?) as usize;
         let end = (LENGTH_BYTES + length).min(self.rest.len());
@@ -156,7 +157,7 @@ impl Visit<'_> {
     }
 }
 
-impl Drop for Visit<'_> {
+impl Drop for LocalConnection<'_> {
     fn drop(&mut self) {
         self.ask(ClientRequest::Closed { connection: self.connection });
     }

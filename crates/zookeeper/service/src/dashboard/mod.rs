@@ -19,7 +19,7 @@ use quorate_zk::server::Server;
 use quorate_zk::tree::Tree;
 use serde_json::Value;
 
-pub(super) use edits::Visitor;
+pub(super) use edits::DashboardClient;
 
 /// The dashboard's Znodes page.
 pub(super) const PAGE: Page = Page {

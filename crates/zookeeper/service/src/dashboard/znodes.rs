@@ -155,10 +155,10 @@ mod tests {
     #[test]
     fn watches_are_hidden_with_their_znode() {
         let (tree, server) = (tree(), Server::new(ServerConfig::new(NodeId(1), RequestId(1))));
-        let told = |path| watches(path, &tree, &server);
+        let output = |path| watches(path, &tree, &server);
         assert!(tree.znode("/closed").is_some());
-        assert_eq!(told("/open"), json!({ "watches": [], "total": 0 }));
-        assert_eq!(told("/closed"), json!({ "hidden": true }));
-        assert_eq!(told("/not/there"), json!({ "hidden": true }));
+        assert_eq!(output("/open"), json!({ "watches": [], "total": 0 }));
+        assert_eq!(output("/closed"), json!({ "hidden": true }));
+        assert_eq!(output("/not/there"), json!({ "hidden": true }));
     }
 }

@@ -20,7 +20,7 @@ use super::status::Published;
 /// The limit is high because many clients send a whole pipeline before reading any replies.
 const UNREAD_BYTES_MAX: usize = 64 << 20;
 
-pub(super) struct RedisFront {
+pub(super) struct RedisAdapter {
     config: Config,
     sockets: Rc<Sockets>,
     acceptors: Vec<JoinHandle<()>>,
@@ -31,7 +31,7 @@ pub(super) struct RedisFront {
     has_started: bool,
 }
 
-impl RedisFront {
+impl RedisAdapter {
     pub(super) fn start(
         config: Config,
         listeners: Vec<(quorate_redis::Port, Port)>,
@@ -49,7 +49,7 @@ impl RedisFront {
     }
 
     /// Applies a response from the server. Returns `None` if the connection has closed.
-    fn carry_out(&mut self, response: Response) -> Option<()> {
+    fn apply(&mut self, response: Response) -> Option<()> {
         match response {
             Response::Send(id, bytes) => {
                 let socket = self.socket(id)?;
@@ -73,7 +73,7 @@ impl RedisFront {
     }
 }
 
-impl ChainAdapter for RedisFront {
+impl ChainAdapter for RedisAdapter {
     type Service = Server;
 
     fn start_service(&mut self, seed: u64) -> Server {
@@ -93,7 +93,7 @@ impl ChainAdapter for RedisFront {
     }
 
     fn reply(&mut self, response: Response) {
-        self.carry_out(response);
+        self.apply(response);
     }
 
     fn flush(&mut self) {

@@ -11,11 +11,11 @@ use quorate_etcd::server::{ClientRequest, Context, Request, StreamId};
 use quorate_runtime::event_loop::RequestQueue;
 use tokio::sync::{mpsc, oneshot};
 
-use super::direct::{Answer, Direct};
+use super::direct_reply::{Answer, DirectReply};
 use super::watcher::Watcher;
 
 /// A message from a connection to the group.
-pub(crate) enum Arrival<C = Caller, L = Listener> {
+pub(crate) enum GroupMessage<C = Caller, L = Listener> {
     /// A unary call. Its reply is sent to `caller`.
     Call { context: Context, request: Box<Request>, caller: C },
     /// A newly opened stream. Its responses are sent to `listener`. For a watch stream, `watcher`
@@ -30,7 +30,7 @@ pub(crate) enum Caller {
     /// A task that is waiting for the reply.
     Task(oneshot::Sender<Answer>),
     /// The reply is written directly to the connection (the fast path).
-    Direct(Direct),
+    DirectReply(DirectReply),
     /// The reply is relayed to a connection thread. The number identifies the call on that thread.
     Relay(Rc<RequestQueue<Relayed>>, u64),
 }
@@ -38,14 +38,14 @@ pub(crate) enum Caller {
 /// A message from the group's front end to a connection thread.
 pub(crate) enum Relayed {
     Answer(u64, Answer),
-    Told(StreamId, Told),
+    StreamResponse(StreamId, StreamResponse),
 }
 
 impl Caller {
     pub(super) fn answer(self, answer: Answer) {
         match self {
             Self::Task(task) => drop(task.send(answer)), // the client may have gone
-            Self::Direct(call) => call.answer(answer),
+            Self::DirectReply(call) => call.answer(answer),
             Self::Relay(thread, ticket) => thread.push(Relayed::Answer(ticket, answer)),
         }
     }
@@ -54,23 +54,25 @@ impl Caller {
 /// The destination of a stream's responses.
 pub(crate) enum Listener {
     /// A task receives the responses through a channel.
-    Task(mpsc::UnboundedSender<Told>),
+    Task(mpsc::UnboundedSender<StreamResponse>),
     /// The responses are written directly to the connection. This is used for gRPC watches.
-    Direct(Rc<Watcher>),
+    DirectReply(Rc<Watcher>),
     /// The responses are relayed to a connection thread.
     Relay(Rc<RequestQueue<Relayed>>, StreamId),
 }
 
 impl Listener {
-    pub(super) fn send(&self, told: Told, packed: &mut Packed) {
-        match (self, told) {
-            (Self::Task(task), told) => drop(task.send(told)), // the client may have gone
-            (Self::Direct(watcher), Told::Watch(response, bytes)) => {
+    pub(super) fn send(&self, next: StreamResponse, packed: &mut Packed) {
+        match (self, next) {
+            (Self::Task(task), next) => drop(task.send(next)), // the client may have gone
+            (Self::DirectReply(watcher), StreamResponse::Watch(response, bytes)) => {
                 watcher.send(packed.frame(response), bytes)
             }
-            (Self::Direct(watcher), Told::End(refusal)) => watcher.end(refusal),
-            (Self::Direct(_), Told::KeepAlive(_)) => {}
-            (Self::Relay(thread, stream), told) => thread.push(Relayed::Told(*stream, told)),
+            (Self::DirectReply(watcher), StreamResponse::End(refusal)) => watcher.end(refusal),
+            (Self::DirectReply(_), StreamResponse::KeepAlive(_)) => {}
+            (Self::Relay(thread, stream), next) => {
+                thread.push(Relayed::StreamResponse(*stream, next))
+            }
         }
     }
 }
@@ -94,7 +96,7 @@ impl Packed {
 /// A response on a stream. The queue of responses cannot grow without bound, because the service
 /// limits the amount of unsent watch data and the stream's task limits the number of outstanding
 /// keep-alives.
-pub(crate) enum Told {
+pub(crate) enum StreamResponse {
     /// A watch response and its size in bytes. The size is reported to the service once the
     /// response has been sent.
     Watch(Box<pb::WatchResponse>, usize),

@@ -21,14 +21,14 @@ use quorate_etcd::messages::mvccpb::{Event, KeyValue};
 use quorate_etcd::server::{Context, Request, Response};
 use quorate_etcd::{Code, Refusal, prefix_end};
 
-use super::arrival::Told;
-use super::desk::{Desk, Stream};
+use super::group_handle::{GroupHandle, Stream};
+use super::message::StreamResponse;
 
 /// If a request does not specify a lease, the server grants one with this TTL, in seconds.
 const LEASE_TTL: i64 = 60;
 
 /// A client's entry in a wait queue. Dropping the entry deletes the key, unless `keep` was called.
-pub(super) struct Place {
+pub(super) struct QueueEntry {
     pub(super) key: Bytes,
     pub(super) lease: i64,
     /// The key's create revision, which determines its position in the queue.
@@ -36,10 +36,10 @@ pub(super) struct Place {
     /// The revision at which this call wrote the key. If the key has a later revision, the client
     /// has retried the call.
     written: i64,
-    giving_up: Option<(Desk, Context)>,
+    giving_up: Option<(GroupHandle, Context)>,
 }
 
-impl Place {
+impl QueueEntry {
     /// Prevents the key from being deleted on drop. The client becomes responsible for deleting the
     /// key.
     fn keep(mut self) -> Self {
@@ -48,12 +48,12 @@ impl Place {
     }
 }
 
-impl Drop for Place {
+impl Drop for QueueEntry {
     fn drop(&mut self) {
-        if let Some((desk, context)) = self.giving_up.take() {
+        if let Some((group_handle, context)) = self.giving_up.take() {
             let abort = Op::RequestDeleteRange(delete(&self.key));
             let is_ours = TargetUnion::ModRevision(self.written);
-            drop(desk.send(&context, Request::Txn(if_equal(&self.key, is_ours, abort))));
+            drop(group_handle.send(&context, Request::Txn(if_equal(&self.key, is_ours, abort))));
         }
     }
 }
@@ -61,15 +61,15 @@ impl Drop for Place {
 /// Joins the queue and waits to reach the front. If the lease already has an entry in the queue,
 /// that entry keeps its position.
 pub(super) async fn take(
-    desk: &Desk,
+    group_handle: &GroupHandle,
     context: &Context,
     name: &Bytes,
     lease: i64,
     value: &Bytes,
-) -> Result<(Place, pb::ResponseHeader), Status> {
-    let lease = if lease == 0 { grant(desk, context).await? } else { lease };
-    let place = get_in_line(desk, context, name, lease, value).await?;
-    let header = wait_for_turn(desk, context, &place, &prefix(name)).await?;
+) -> Result<(QueueEntry, pb::ResponseHeader), Status> {
+    let lease = if lease == 0 { grant(group_handle, context).await? } else { lease };
+    let place = get_in_line(group_handle, context, name, lease, value).await?;
+    let header = wait_for_turn(group_handle, context, &place, &prefix(name)).await?;
     Ok((place.keep(), header))
 }
 
@@ -80,24 +80,24 @@ pub(super) fn prefix(name: &[u8]) -> Vec<u8> {
 
 /// The first key in the queue, or `None` if the queue is empty.
 pub(super) async fn first(
-    desk: &Desk,
+    group_handle: &GroupHandle,
     context: &Context,
     name: &[u8],
 ) -> Result<(Option<KeyValue>, pb::ResponseHeader), Status> {
     let order = SortOrder::Ascend;
-    let (kvs, header) = range(desk, context, by_age(&prefix(name), order, 0)).await?;
+    let (kvs, header) = range(group_handle, context, by_age(&prefix(name), order, 0)).await?;
     Ok((kvs.into_iter().next(), header))
 }
 
 /// Runs `op` if the key still has this create revision. Returns whether it ran.
 pub(super) async fn run_if_created_at(
-    desk: &Desk,
+    group_handle: &GroupHandle,
     context: &Context,
     key: &Bytes,
     created: i64,
     op: Op,
 ) -> Result<(bool, pb::ResponseHeader), Status> {
-    let reply = txn(desk, context, if_created(key, created, op)).await?;
+    let reply = txn(group_handle, context, if_created(key, created, op)).await?;
     Ok((reply.succeeded, reply.header.unwrap_or_default()))
 }
 
@@ -106,21 +106,21 @@ pub(super) fn delete(key: &Bytes) -> pb::DeleteRangeRequest {
     pb::DeleteRangeRequest { key: key.clone(), ..Default::default() }
 }
 
-async fn grant(desk: &Desk, context: &Context) -> Result<i64, Status> {
+async fn grant(group_handle: &GroupHandle, context: &Context) -> Result<i64, Status> {
     let request = pb::LeaseGrantRequest { ttl: LEASE_TTL, id: 0 };
-    match *desk.call(context, Request::LeaseGrant(request)).await? {
+    match *group_handle.call(context, Request::LeaseGrant(request)).await? {
         Response::LeaseGrant(reply) => Ok(reply.id),
         _ => Err(no_such_reply()),
     }
 }
 
 async fn get_in_line(
-    desk: &Desk,
+    group_handle: &GroupHandle,
     context: &Context,
     name: &Bytes,
     lease: i64,
     value: &Bytes,
-) -> Result<Place, Status> {
+) -> Result<QueueEntry, Status> {
     let key = Bytes::from([&prefix(name)[..], format!("{lease:x}").as_bytes()].concat());
     let put =
         pb::PutRequest { key: key.clone(), value: value.clone(), lease, ..Default::default() };
@@ -130,7 +130,7 @@ async fn get_in_line(
     // cleanup of an earlier call from deleting it.
     let again = [Op::RequestRange(get), Op::RequestPut(put)];
     request.failure.extend(again.map(|op| pb::RequestOp { request: Some(op) }));
-    let reply = txn(desk, context, request).await?;
+    let reply = txn(group_handle, context, request).await?;
     let header = reply.header.unwrap_or_default();
     let found = reply.responses.into_iter().find_map(|op| match op.response {
         Some(OpReply::ResponseRange(range)) => range.kvs.into_iter().next(),
@@ -138,26 +138,26 @@ async fn get_in_line(
     });
     let written = header.revision;
     let created = found.map_or(written, |kv: KeyValue| kv.create_revision);
-    let giving_up = Some((desk.clone(), context.clone()));
-    Ok(Place { key, lease, created, written, giving_up })
+    let giving_up = Some((group_handle.clone(), context.clone()));
+    Ok(QueueEntry { key, lease, created, written, giving_up })
 }
 
 /// Waits until all older keys under the prefix have been deleted. Only the immediate predecessor is
 /// watched at any time.
 async fn wait_for_turn(
-    desk: &Desk,
+    group_handle: &GroupHandle,
     context: &Context,
-    place: &Place,
+    place: &QueueEntry,
     prefix: &[u8],
 ) -> Result<pb::ResponseHeader, Status> {
     loop {
         let older = by_age(prefix, SortOrder::Descend, place.created - 1);
-        let (before, seen) = range(desk, context, older).await?;
+        let (before, seen) = range(group_handle, context, older).await?;
         let Some(before) = before.into_iter().next() else { break };
-        wait_until_gone(desk, context, before.key, seen.revision + 1).await?;
+        wait_until_gone(group_handle, context, before.key, seen.revision + 1).await?;
     }
     let own = pb::RangeRequest { key: place.key.clone(), ..Default::default() };
-    let (own, seen) = range(desk, context, own).await?;
+    let (own, seen) = range(group_handle, context, own).await?;
     match own.first() {
         Some(own) if own.create_revision == place.created => Ok(seen),
         // The lease expired during the wait.
@@ -166,12 +166,12 @@ async fn wait_for_turn(
 }
 
 async fn wait_until_gone(
-    desk: &Desk,
+    group_handle: &GroupHandle,
     context: &Context,
     key: Bytes,
     from: i64,
 ) -> Result<(), Status> {
-    let mut watch = watch(desk, context, key, Bytes::new(), from, true);
+    let mut watch = watch(group_handle, context, key, Bytes::new(), from, true);
     while let Some(events) = next_events(&mut watch).await? {
         if events.iter().any(|event| event.r#type() == EventType::Delete) {
             break;
@@ -182,14 +182,14 @@ async fn wait_until_gone(
 
 /// Watches a range, starting at a revision.
 pub(super) fn watch(
-    desk: &Desk,
+    group_handle: &GroupHandle,
     context: &Context,
     key: Bytes,
     range_end: Bytes,
     start_revision: i64,
     only_deletes: bool,
 ) -> Stream {
-    let stream = desk.open_watch(context);
+    let stream = group_handle.open_watch(context);
     let filters = if only_deletes { vec![FilterType::Noput.into()] } else { Vec::new() };
     let create =
         pb::WatchCreateRequest { key, range_end, start_revision, filters, ..Default::default() };
@@ -201,7 +201,7 @@ pub(super) fn watch(
 /// must read the keys again.
 pub(super) async fn next_events(stream: &mut Stream) -> Result<Option<Vec<Event>>, Status> {
     match stream.receive().await {
-        Some(Told::Watch(response, bytes)) => {
+        Some(StreamResponse::Watch(response, bytes)) => {
             stream.report_sent(bytes);
             match response.canceled {
                 true if response.compact_revision != 0 => Ok(None),
@@ -209,7 +209,7 @@ pub(super) async fn next_events(stream: &mut Stream) -> Result<Option<Vec<Event>
                 false => Ok(Some(response.events)),
             }
         }
-        Some(Told::End(refusal)) => Err(refusal.into()),
+        Some(StreamResponse::End(refusal)) => Err(refusal.into()),
         _ => Err(Refusal::Stopped.into()),
     }
 }
@@ -246,22 +246,22 @@ fn if_equal(key: &Bytes, revision: TargetUnion, op: Op) -> pb::TxnRequest {
 }
 
 async fn txn(
-    desk: &Desk,
+    group_handle: &GroupHandle,
     context: &Context,
     request: pb::TxnRequest,
 ) -> Result<pb::TxnResponse, Status> {
-    match *desk.call(context, Request::Txn(request)).await? {
+    match *group_handle.call(context, Request::Txn(request)).await? {
         Response::Txn(reply) => Ok(reply),
         _ => Err(no_such_reply()),
     }
 }
 
 async fn range(
-    desk: &Desk,
+    group_handle: &GroupHandle,
     context: &Context,
     request: pb::RangeRequest,
 ) -> Result<(Vec<KeyValue>, pb::ResponseHeader), Status> {
-    match *desk.call(context, Request::Range(request)).await? {
+    match *group_handle.call(context, Request::Range(request)).await? {
         Response::Range(reply) => Ok((reply.kvs, reply.header.unwrap_or_default())),
         _ => Err(no_such_reply()),
     }

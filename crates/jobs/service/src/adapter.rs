@@ -28,7 +28,7 @@ pub(super) enum JobsQuery {
     Log(LogRequest),
 }
 
-pub(super) struct JobsFront {
+pub(super) struct JobsAdapter {
     queue: RequestQueue<Request>,
     worker: Rc<WorkerThread>,
     slots: Option<u32>,
@@ -36,7 +36,7 @@ pub(super) struct JobsFront {
     calls: u64,
 }
 
-impl JobsFront {
+impl JobsAdapter {
     pub(super) fn new(
         queue: RequestQueue<Request>,
         worker: Rc<WorkerThread>,
@@ -46,7 +46,7 @@ impl JobsFront {
     }
 }
 
-impl ClientAdapter<Server> for JobsFront {
+impl ClientAdapter<Server> for JobsAdapter {
     fn requests(&mut self, requests: &mut Vec<Request>) {
         requests.extend(self.queue.take());
     }
@@ -54,7 +54,7 @@ impl ClientAdapter<Server> for JobsFront {
     fn reply(&mut self, reply: Reply) {
         match reply {
             Reply::Answer(call, answer) => _ = self.callers.remove(&call).map(|it| it.send(answer)),
-            Reply::Action(action) => self.worker.order(Command::Act(action)),
+            Reply::Action(action) => self.worker.send(Command::Act(action)),
         }
     }
 
@@ -63,7 +63,7 @@ impl ClientAdapter<Server> for JobsFront {
     }
 }
 
-impl Inspect<Server> for JobsFront {
+impl Inspect<Server> for JobsAdapter {
     fn report(&self, replica: &Replica<Server>, status: &mut NodeStatus) {
         let jobs = replica.machine();
         status.services.set(Status {
@@ -88,7 +88,7 @@ impl Inspect<Server> for JobsFront {
                 self.callers.insert(self.calls, caller);
                 self.queue.push(Request::Call(self.calls, call));
             }
-            JobsQuery::Log(request) => self.worker.order(Command::Log(request)),
+            JobsQuery::Log(request) => self.worker.send(Command::Log(request)),
         }
     }
 }

@@ -19,8 +19,8 @@ use tokio::sync::oneshot;
 use tokio::task::{JoinHandle, spawn_local};
 
 use super::api::{Call, refusal};
+use super::local_guests::{Guest, LocalGuests};
 use super::modules;
-use super::site::{Guest, Site};
 use super::status::Status;
 use super::supervisor::supervise;
 
@@ -28,8 +28,8 @@ const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(4);
 
 type Waiting = Rc<RefCell<BTreeMap<RequestId, oneshot::Sender<Result<(), Rejection>>>>>;
 
-pub(super) struct GuestsFront {
-    site: Rc<Site>,
+pub(super) struct GuestsAdapter {
+    local_guests: Rc<LocalGuests>,
     /// Whether guests may start. This is false while the node replays its log, because the log may
     /// mention guests that were removed long ago.
     is_open: bool,
@@ -38,14 +38,14 @@ pub(super) struct GuestsFront {
     waiting: Waiting,
 }
 
-impl GuestsFront {
-    pub(super) fn new(site: Rc<Site>) -> Self {
+impl GuestsAdapter {
+    pub(super) fn new(local_guests: Rc<LocalGuests>) -> Self {
         let (is_open, records, supervisors, waiting) = Default::default();
-        Self { site, is_open, records, supervisors, waiting }
+        Self { local_guests, is_open, records, supervisors, waiting }
     }
 
     fn follow(&mut self) {
-        let mut guests = self.site.guests.borrow_mut();
+        let mut guests = self.local_guests.guests.borrow_mut();
         let is_gone = |name: &String, guest: &mut Rc<Guest>| {
             self.records.get(name).is_none_or(|record| record.spec != guest.record.borrow().spec)
         };
@@ -57,11 +57,13 @@ impl GuestsFront {
             let guest = guests.entry(name.clone()).or_insert_with(|| {
                 let guest = Guest::new(
                     name.clone(),
-                    self.site.directory_of(name, &record.spec),
+                    self.local_guests.directory_of(name, &record.spec),
                     record.clone(),
                 );
-                self.supervisors
-                    .insert(name.clone(), spawn_local(supervise(self.site.clone(), guest.clone())));
+                self.supervisors.insert(
+                    name.clone(),
+                    spawn_local(supervise(self.local_guests.clone(), guest.clone())),
+                );
                 guest
             });
             if guest.record.send_replace(record.clone()) != *record {
@@ -79,9 +81,9 @@ impl GuestsFront {
     }
 }
 
-impl ClientAdapter<Registrar> for GuestsFront {
+impl ClientAdapter<Registrar> for GuestsAdapter {
     fn requests(&mut self, requests: &mut Vec<Request>) {
-        requests.extend(self.site.queue.take());
+        requests.extend(self.local_guests.queue.take());
     }
 
     fn reply(&mut self, notice: Notice) {
@@ -97,20 +99,20 @@ impl ClientAdapter<Registrar> for GuestsFront {
     }
 
     fn open(&mut self) {
-        self.is_open = self.site.config.listen.is_some();
+        self.is_open = self.local_guests.config.listen.is_some();
         self.follow();
     }
 
     fn members(&mut self, roster: &Roster) {
-        self.site.set_members(roster);
+        self.local_guests.set_members(roster);
         self.follow();
     }
 }
 
-impl Inspect<Registrar> for GuestsFront {
+impl Inspect<Registrar> for GuestsAdapter {
     fn report(&self, replica: &Replica<Registrar>, status: &mut NodeStatus) {
-        let all = self.site.guests.borrow().values().map(|guest| guest.status()).collect();
-        status.services.set(Status { listen: self.site.config.listen, all });
+        let all = self.local_guests.guests.borrow().values().map(|guest| guest.status()).collect();
+        status.services.set(Status { listen: self.local_guests.config.listen, all });
         if !self.records.is_empty() {
             status.groups.push(GroupStatus::new("guests", &replica.status()));
         }
@@ -120,38 +122,47 @@ impl Inspect<Registrar> for GuestsFront {
         let Query::Own(call) = std::mem::replace(&mut pending.look, Query::Clients) else { return };
         let Ok(call) = call.downcast::<(String, Call)>() else { return };
         if !self.is_open {
-            return pending
-                .answer(self.site.config.listen.map(|_| rejected(&Rejection::Unavailable)));
+            return pending.answer(
+                self.local_guests.config.listen.map(|_| rejected(&Rejection::Unavailable)),
+            );
         }
-        let (site, waiting, (name, call)) = (self.site.clone(), self.waiting.clone(), *call);
+        let (local_guests, waiting, (name, call)) =
+            (self.local_guests.clone(), self.waiting.clone(), *call);
         spawn_local(async move {
-            let (Ok(value) | Err(value)) = execute(&site, &waiting, &name, call).await;
+            let (Ok(value) | Err(value)) = execute(&local_guests, &waiting, &name, call).await;
             pending.answer(Some(value));
         });
     }
 }
 
-async fn execute(site: &Site, waiting: &Waiting, name: &str, call: Call) -> Result<Value, Value> {
+async fn execute(
+    local_guests: &LocalGuests,
+    waiting: &Waiting,
+    name: &str,
+    call: Call,
+) -> Result<Value, Value> {
     let action = match call {
         Call::Logs(offset) => {
-            let guest = site.guest(name).ok_or(rejected(&Rejection::Unknown))?;
+            let guest = local_guests.guest(name).ok_or(rejected(&Rejection::Unknown))?;
             let (text, next) = guest.printed(offset);
             return Ok(json!({ "text": text, "next": next, "ended": guest.status().ended }));
         }
         Call::Run(spec, module) => {
-            site.config
+            local_guests
+                .config
                 .find_program()
-                .map_err(|error| refusal(501, &format!("on {}, {error}", site.node())))?;
-            let stored = modules::store(site.directory_of(name, &spec), spec.module, module).await;
+                .map_err(|error| refusal(501, &format!("on {}, {error}", local_guests.node())))?;
+            let stored =
+                modules::store(local_guests.directory_of(name, &spec), spec.module, module).await;
             stored.map_err(|error| refusal(507, &format!("cannot store the module: {error}")))?;
             Action::Create(spec)
         }
-        Call::Act(Action::Move(Some(to))) if !site.nodes().contains(&to) => {
+        Call::Act(Action::Move(Some(to))) if !local_guests.nodes().contains(&to) => {
             return Err(refusal(409, &format!("{to} is not a member")));
         }
         Call::Act(action) => action,
     };
-    let (id, (sender, outcome)) = (site.propose(name, action), oneshot::channel());
+    let (id, (sender, outcome)) = (local_guests.propose(name, action), oneshot::channel());
     waiting.borrow_mut().insert(id, sender);
     let outcome = tokio::time::timeout(PROPOSAL_TIMEOUT, outcome).await;
     waiting.borrow_mut().remove(&id);
@@ -160,8 +171,8 @@ async fn execute(site: &Site, waiting: &Waiting, name: &str, call: Call) -> Resu
     };
     outcome.map_err(|rejection| rejected(&rejection))?;
     // The node has just applied an entry that it proposed, so its list of guests is up to date.
-    modules::sweep(site);
-    Ok(json!({ "epoch": site.guest(name).map(|guest| guest.status().epoch) }))
+    modules::sweep(local_guests);
+    Ok(json!({ "epoch": local_guests.guest(name).map(|guest| guest.status().epoch) }))
 }
 
 fn rejected(rejection: &Rejection) -> Value {

@@ -6,7 +6,7 @@ use std::cell::RefCell;
 use std::rc::{Rc, Weak};
 use std::time::Duration;
 
-use super::wire::Wire;
+use super::connection_state::ConnectionState;
 
 /// The time limit for the final flush. A slow reader may lose the last messages.
 const TIMEOUT: Duration = Duration::from_millis(500);
@@ -17,14 +17,14 @@ const FEW: usize = 64;
 
 /// The HTTP/2 connections that one thread serves.
 #[derive(Default)]
-pub(super) struct Parting {
-    open: RefCell<Vec<Weak<Wire>>>,
+pub(super) struct Http2Connections {
+    open: RefCell<Vec<Weak<ConnectionState>>>,
     forget_at: std::cell::Cell<usize>,
 }
 
-impl Parting {
+impl Http2Connections {
     /// Registers a new connection.
-    pub(super) fn register(&self, wire: &Rc<Wire>) {
+    pub(super) fn register(&self, wire: &Rc<ConnectionState>) {
         let mut open = self.open.borrow_mut();
         if open.len() >= self.forget_at.get().max(FEW) {
             open.retain(|wire| wire.strong_count() > 0);
@@ -40,15 +40,15 @@ impl Parting {
 
     /// Waits until all pending output is written, or the time limit passes.
     pub(super) async fn flush(&self) {
-        let said = async {
+        let sent = async {
             while self.wires().iter().any(|wire| !wire.state().pending().is_empty()) {
                 tokio::time::sleep(POLL).await;
             }
         };
-        drop(tokio::time::timeout(TIMEOUT, said).await);
+        drop(tokio::time::timeout(TIMEOUT, sent).await);
     }
 
-    fn wires(&self) -> Vec<Rc<Wire>> {
+    fn wires(&self) -> Vec<Rc<ConnectionState>> {
         self.open.borrow().iter().filter_map(Weak::upgrade).collect()
     }
 }

@@ -21,15 +21,15 @@ use rustc_hash::FxHashMap;
 use tokio::sync::Notify;
 
 use super::api::Control;
-use super::arrival::{Arrival, Caller, Listener, Packed, Told};
-use super::connected::CallerView;
+use super::connections::CallerView;
 use super::jwt::Signed;
+use super::message::{Caller, GroupMessage, Listener, Packed, StreamResponse};
 use super::status::Status;
 use super::{dashboard, passwords};
 
 /// The front end of the key/value group.
-pub(super) struct EtcdFront {
-    queue: RequestQueue<Arrival>,
+pub(super) struct EtcdAdapter {
+    queue: RequestQueue<GroupMessage>,
     /// The JWT verifier, if one is configured.
     signed: Option<Signed>,
     control: Rc<Control>,
@@ -44,14 +44,14 @@ pub(super) struct EtcdFront {
     streams: BTreeMap<StreamId, Listener>,
     /// Stream responses that are waiting to be delivered. Raft messages are sent first, because a
     /// single write can fan out to thousands of streams.
-    told: Vec<(StreamId, Told)>,
+    stream_response: Vec<(StreamId, StreamResponse)>,
     /// Set during graceful shutdown, when new calls are refused.
     draining: bool,
 }
 
-impl EtcdFront {
+impl EtcdAdapter {
     pub(crate) fn new(
-        queue: RequestQueue<Arrival>,
+        queue: RequestQueue<GroupMessage>,
         serving: Rc<Notify>,
         signed: Option<Signed>,
         control: Rc<Control>,
@@ -66,32 +66,32 @@ impl EtcdFront {
             next_call: CallId(1),
             answers: Histogram::default(),
             streams: BTreeMap::new(),
-            told: Vec::new(),
+            stream_response: Vec::new(),
             draining: false,
         }
     }
 
     /// Records where to send the reply, and returns the request that must be passed to the service.
-    fn admit(&mut self, now: Instant, arrival: Arrival) -> Option<ClientRequest> {
-        match arrival {
-            Arrival::Call { caller, .. } if self.draining => {
+    fn admit(&mut self, now: Instant, group_message: GroupMessage) -> Option<ClientRequest> {
+        match group_message {
+            GroupMessage::Call { caller, .. } if self.draining => {
                 caller.answer(Err(Refusal::Stopped));
                 None
             }
-            Arrival::Call { mut context, request, caller } => {
+            GroupMessage::Call { mut context, request, caller } => {
                 self.recognize(&mut context);
                 let call = self.next_call;
                 self.next_call = CallId(call.0 + 1);
                 self.calls.insert(call, (now, caller));
                 Some(ClientRequest::Call { call, context, request })
             }
-            Arrival::Opened { stream, watcher, listener } => {
+            GroupMessage::Opened { stream, watcher, listener } => {
                 self.streams.insert(stream, listener);
                 let mut context = watcher?;
                 self.recognize(&mut context);
                 Some(ClientRequest::WatchOpened { stream, context })
             }
-            Arrival::Asked(mut request) => {
+            GroupMessage::Asked(mut request) => {
                 match &mut request {
                     ClientRequest::StreamClosed { stream } => drop(self.streams.remove(stream)),
                     ClientRequest::KeepAlive { context, .. } => self.recognize(context),
@@ -125,15 +125,16 @@ impl EtcdFront {
         });
     }
 
-    fn tell(&mut self, stream: StreamId, told: Told) {
-        self.told.push((stream, told));
+    fn respond(&mut self, stream: StreamId, stream_response: StreamResponse) {
+        self.stream_response.push((stream, stream_response));
     }
 }
 
-impl ClientAdapter<Server> for EtcdFront {
+impl ClientAdapter<Server> for EtcdAdapter {
     fn requests(&mut self, requests: &mut Vec<ClientRequest>) {
         let (now, mut arrivals) = (Instant::now(), self.queue.take());
-        requests.extend(arrivals.drain(..).filter_map(|arrival| self.admit(now, arrival)));
+        requests
+            .extend(arrivals.drain(..).filter_map(|group_message| self.admit(now, group_message)));
         self.queue.give_back(arrivals);
     }
 
@@ -146,12 +147,14 @@ impl ClientAdapter<Server> for EtcdFront {
                 }
             }
             ClientReply::Watch { stream, response, bytes } => {
-                self.tell(stream, Told::Watch(response, bytes));
+                self.respond(stream, StreamResponse::Watch(response, bytes));
             }
             ClientReply::KeepAlive { stream, response } => {
-                self.tell(stream, Told::KeepAlive(response));
+                self.respond(stream, StreamResponse::KeepAlive(response));
             }
-            ClientReply::End { stream, refusal } => self.tell(stream, Told::End(refusal)),
+            ClientReply::End { stream, refusal } => {
+                self.respond(stream, StreamResponse::End(refusal))
+            }
             ClientReply::CheckPassword { call, password, hash, caller } => {
                 let signer = self.signed.as_ref().map(Signed::signer);
                 passwords::check(self.queue.clone(), call, (password, hash), caller, signer);
@@ -164,9 +167,9 @@ impl ClientAdapter<Server> for EtcdFront {
 
     fn flush(&mut self) {
         let mut packed = Packed::default();
-        for (stream, told) in self.told.drain(..) {
+        for (stream, stream_response) in self.stream_response.drain(..) {
             if let Some(listener) = self.streams.get(&stream) {
-                listener.send(told, &mut packed);
+                listener.send(stream_response, &mut packed);
             }
         }
     }
@@ -189,7 +192,7 @@ impl ClientAdapter<Server> for EtcdFront {
     }
 }
 
-impl Inspect<Server> for EtcdFront {
+impl Inspect<Server> for EtcdAdapter {
     fn report(&self, replica: &Replica<Server>, status: &mut NodeStatus) {
         let (store, service) = (replica.machine(), replica.service());
         status.services.set(Status {

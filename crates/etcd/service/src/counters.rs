@@ -8,7 +8,7 @@ use std::rc::Rc;
 use quorate_etcd::Code;
 use quorate_etcd::grpc::OPEN_CLIENT;
 
-use super::connected::{Client, UnderWay};
+use super::connections::{CallGuard, Client};
 use super::methods::{Kind, ROUTES};
 
 /// Methods that are not available through the JSON gateway.
@@ -20,7 +20,7 @@ const GRPC_ONLY: [&str; 4] = [
 ];
 
 /// Totals since the node started.
-pub(super) struct Counts {
+pub(super) struct Counters {
     /// The counters for each method, keyed by path. Unknown methods are not counted, so clients
     /// cannot grow this map.
     methods: BTreeMap<&'static str, Rc<Method>>,
@@ -62,7 +62,7 @@ impl Method {
     }
 }
 
-impl Default for Counts {
+impl Default for Counters {
     fn default() -> Self {
         let methods = ROUTES.into_iter().map(|(_, method)| method).chain(GRPC_ONLY);
         Self {
@@ -74,22 +74,22 @@ impl Default for Counts {
 }
 
 /// A copy of one thread's counters.
-pub(super) struct Copied {
+pub(super) struct CounterSnapshot {
     methods: Vec<Method>,
     received: u64,
     sent: u64,
 }
 
-impl Counts {
-    pub(super) fn copy(&self) -> Copied {
+impl Counters {
+    pub(super) fn copy(&self) -> CounterSnapshot {
         let methods = self.methods.values().map(|method| Method::clone(method)).collect();
-        Copied { methods, received: self.received.get(), sent: self.sent.get() }
+        CounterSnapshot { methods, received: self.received.get(), sent: self.sent.get() }
     }
 
     /// Adds up the counters of all threads.
-    pub(super) fn sum(threads: Vec<Copied>) -> Self {
+    pub(super) fn sum(threads: Vec<CounterSnapshot>) -> Self {
         let sum = Self::default();
-        for Copied { methods, received, sent } in threads {
+        for CounterSnapshot { methods, received, sent } in threads {
             sum.received.update(|bytes| bytes + received);
             sum.sent.update(|bytes| bytes + sent);
             for (total, method) in sum.methods.values().zip(methods) {
@@ -110,8 +110,8 @@ impl Counts {
     }
 
     /// Counts the start of a call.
-    pub(super) fn begin(&self, path: &str) -> Counted {
-        Counted::begin(self.method(path))
+    pub(super) fn begin(&self, path: &str) -> CallInFlight {
+        CallInFlight::begin(self.method(path))
     }
 
     /// Formats the counters for Prometheus, using the same metric names as Go's gRPC servers.
@@ -138,13 +138,13 @@ impl Counts {
 }
 
 /// A call in flight. If it is dropped without an outcome, it counts as cancelled.
-pub(super) struct Counted {
+pub(super) struct CallInFlight {
     method: Cell<Option<Rc<Method>>>,
     /// A guard that counts the call as in flight in the client's statistics.
-    under_way: Option<UnderWay>,
+    under_way: Option<CallGuard>,
 }
 
-impl Counted {
+impl CallInFlight {
     /// Counts the start of a call to this method.
     pub(super) fn begin(method: Option<Rc<Method>>) -> Self {
         if let Some(method) = &method {
@@ -169,7 +169,7 @@ impl Counted {
     }
 }
 
-impl Drop for Counted {
+impl Drop for CallInFlight {
     fn drop(&mut self) {
         self.finish(Some(Code::Canceled));
     }
@@ -183,7 +183,7 @@ mod tests {
     /// rely on these counts.
     #[test]
     fn only_the_first_outcome_of_a_call_counts() {
-        let counts = Counts::default();
+        let counts = Counters::default();
         let put = "/etcdserverpb.KV/Put";
         counts.begin(put).finish(None);
         counts.begin(put).finish(Some(Code::Unavailable));
@@ -193,9 +193,9 @@ mod tests {
         drop(call);
         drop(counts.begin("/etcdserverpb.Watch/Watch"));
         drop(counts.begin("/made.Up/Method"));
-        let other_thread = Counts::default();
+        let other_thread = Counters::default();
         other_thread.begin(put).finish(None);
-        let text = Counts::sum(vec![counts.copy(), other_thread.copy()]).text();
+        let text = Counters::sum(vec![counts.copy(), other_thread.copy()]).text();
         let put = "grpc_method=\"Put\",grpc_service=\"etcdserverpb.KV\",grpc_type=\"unary\"";
         let watch =
             "grpc_method=\"Watch\",grpc_service=\"etcdserverpb.Watch\",grpc_type=\"bidi_stream\"";

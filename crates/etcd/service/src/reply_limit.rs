@@ -1,7 +1,7 @@
 //! Limits the number of large replies in memory, across all transports. Each large reply needs a
-//! permit (`Place`).
+//! permit (`ReplyPermit`).
 //!
-//! A permit is held until the reply is sent or the client times out (`wire::READ_TIMEOUT`). That
+//! A permit is held until the reply is sent or the client times out (`connection_state::READ_TIMEOUT`). That
 //! can take a long time, so a call must hold no other resource while it waits for a permit. For
 //! this reason, `unary` reserves request memory only after it has the permit. Similarly, `ranges`
 //! drops its first chunk before waiting and reads it again afterwards.
@@ -23,49 +23,49 @@ const FEW_KEYS: i64 = 16;
 
 /// The pool of permits.
 #[derive(Clone)]
-pub(super) struct Places(Arc<Semaphore>);
+pub(super) struct ReplyPermits(Arc<Semaphore>);
 
 /// A permit for one large reply, released on drop.
-pub(super) type Place = OwnedSemaphorePermit;
+pub(super) type ReplyPermit = OwnedSemaphorePermit;
 
-impl Default for Places {
+impl Default for ReplyPermits {
     fn default() -> Self {
         Self(Arc::new(Semaphore::new(REPLIES_MAX)))
     }
 }
 
-impl Places {
+impl ReplyPermits {
     /// Waits for a permit.
-    pub(super) async fn take(&self) -> Option<Place> {
+    pub(super) async fn take(&self) -> Option<ReplyPermit> {
         self.0.clone().acquire_owned().await.ok()
     }
 
     /// Takes a permit if one is free.
-    pub(super) fn take_now(&self) -> Option<Place> {
+    pub(super) fn take_now(&self) -> Option<ReplyPermit> {
         self.0.clone().try_acquire_owned().ok()
     }
 
     /// Waits for a permit if the reply to this request may be large.
-    pub(super) async fn take_for(&self, request: &Request) -> Option<Place> {
+    pub(super) async fn take_for(&self, request: &Request) -> Option<ReplyPermit> {
         if may_be_large(request) { self.take().await } else { None }
     }
 }
 
 /// Attaches a permit to a buffer. The permit is released when the last slice of the buffer is
 /// dropped.
-pub(super) fn in_place(bytes: Bytes, place: Option<Place>) -> Bytes {
+pub(super) fn in_place(bytes: Bytes, place: Option<ReplyPermit>) -> Bytes {
     match place {
-        Some(place) => Bytes::from_owner(InPlace { bytes, _place: place }),
+        Some(place) => Bytes::from_owner(PermittedBytes { bytes, _place: place }),
         None => bytes,
     }
 }
 
-struct InPlace {
+struct PermittedBytes {
     bytes: Bytes,
-    _place: Place,
+    _place: ReplyPermit,
 }
 
-impl AsRef<[u8]> for InPlace {
+impl AsRef<[u8]> for PermittedBytes {
     fn as_ref(&self) -> &[u8] {
         &self.bytes
     }
@@ -132,11 +132,11 @@ pub(super) mod tests {
     use tokio::sync::Notify;
     use tokio::time::{sleep, timeout};
 
-    use super::super::api::{About, Api, Schemes};
-    use super::super::arrival::{Arrival, Caller};
-    use super::super::desk::Desk;
+    use super::super::api::{Api, NodeInfo, Schemes};
+    use super::super::connection_state::tests::asked;
+    use super::super::group_handle::GroupHandle;
+    use super::super::message::{Caller, GroupMessage};
     use super::super::outgoing::{Outgoing, Reply};
-    use super::super::wire::tests::asked;
     use super::super::{gateway, listen, ranges};
     use super::*;
     use quorate_runtime::event_loop::RequestQueue;
@@ -145,9 +145,9 @@ pub(super) mod tests {
 
     /// Creates an `Api` that has no store behind it. Also returns the queue that receives its
     /// calls.
-    pub(crate) fn api() -> (Rc<Api>, RequestQueue<Arrival>) {
+    pub(crate) fn api() -> (Rc<Api>, RequestQueue<GroupMessage>) {
         let inbox = Inbox::new(Arc::new(Notify::new()));
-        let about = About {
+        let info = NodeInfo {
             control: Remote::channel().0,
             cluster_id: 1,
             node: NodeId(1),
@@ -160,7 +160,7 @@ pub(super) mod tests {
             log: PathBuf::new(),
         };
         let queue = inbox.requests(GroupId::KEY_VALUE);
-        (Api::new(Desk::new(queue.clone()), about, Default::default()), queue)
+        (Api::new(GroupHandle::new(queue.clone()), info, Default::default()), queue)
     }
 
     fn poll<F: Future>(call: Pin<&mut F>) -> Poll<F::Output> {
@@ -168,9 +168,9 @@ pub(super) mod tests {
     }
 
     /// Answers the next queued call. Returns false if there is none.
-    fn answer(queue: &RequestQueue<Arrival>, response: Response) -> bool {
+    fn answer(queue: &RequestQueue<GroupMessage>, response: Response) -> bool {
         match queue.take().pop_front() {
-            Some(Arrival::Call { caller: Caller::Task(task), .. }) => {
+            Some(GroupMessage::Call { caller: Caller::Task(task), .. }) => {
                 task.send(Ok(Box::new(response))).is_ok()
             }
             _ => false,
@@ -181,7 +181,7 @@ pub(super) mod tests {
     /// released together with the reply.
     fn takes_a_place<T>(
         api: &Api,
-        queue: &RequestQueue<Arrival>,
+        queue: &RequestQueue<GroupMessage>,
         call: impl Future<Output = T>,
         response: Response,
     ) {

@@ -21,10 +21,10 @@ const LIMITS: Limits =
 
 /// The client has disconnected.
 #[derive(Debug)]
-pub(super) struct Gone;
+pub(super) struct Disconnected;
 
 /// The state of an HTTP/2 connection, shared by its socket task and its request handlers.
-pub(super) struct Wire {
+pub(super) struct ConnectionState {
     http: RefCell<Connection>,
     /// Wakes the socket task.
     writer: RefCell<Waker>,
@@ -34,7 +34,7 @@ pub(super) struct Wire {
     send_timeout: Duration,
 }
 
-impl Wire {
+impl ConnectionState {
     pub(super) fn new(send_timeout: Duration) -> Rc<Self> {
         Rc::new(Self {
             http: RefCell::new(Connection::server(LIMITS)),
@@ -73,7 +73,11 @@ impl Wire {
 
     /// Waits until a stream's queued data is sent. If the client stops reading, the stream is
     /// reset, because its reply may be holding a permit that other calls need.
-    pub(super) async fn wait_sent(&self, stream: StreamId, notify: &Notify) -> Result<(), Gone> {
+    pub(super) async fn wait_sent(
+        &self,
+        stream: StreamId,
+        notify: &Notify,
+    ) -> Result<(), Disconnected> {
         while !self.state().has_room(stream) {
             let before = self.state().held_back_bytes(stream);
             let is_late = timeout(self.send_timeout, notify.notified()).await.is_err();
@@ -81,7 +85,7 @@ impl Wire {
                 self.output().reset(stream, ErrorCode::CANCEL);
             }
         }
-        if self.state().is_open(stream) { Ok(()) } else { Err(Gone) }
+        if self.state().is_open(stream) { Ok(()) } else { Err(Disconnected) }
     }
 
     /// Waits until a stream is closed.
@@ -130,8 +134,8 @@ pub(super) mod tests {
     }
 
     /// Creates a connected client and server with one open request.
-    pub(crate) fn asked(send_timeout: Duration) -> (Connection, Rc<Wire>, StreamId) {
-        let wire = Wire::new(send_timeout);
+    pub(crate) fn asked(send_timeout: Duration) -> (Connection, Rc<ConnectionState>, StreamId) {
+        let wire = ConnectionState::new(send_timeout);
         let mut client = Connection::client(Limits { stream_window_bytes: WINDOW, ..LIMITS });
         let request = [
             Field::new(":method", b"POST"),
@@ -162,7 +166,7 @@ pub(super) mod tests {
         }
         assert!(poll().is_pending(), "it has read a little");
         sleep(2 * TIMEOUT).await;
-        assert!(matches!(poll(), Poll::Ready(Err(Gone))));
+        assert!(matches!(poll(), Poll::Ready(Err(Disconnected))));
         assert_eq!(wire.state().queued_bytes(), 0);
     }
 }

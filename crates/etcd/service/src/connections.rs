@@ -14,7 +14,7 @@ use quorate_etcd::server::Context;
 
 /// The open connections, oldest first.
 #[derive(Default)]
-pub(crate) struct Connected {
+pub(crate) struct Connections {
     open: RefCell<BTreeMap<u64, Rc<Client>>>,
     next: Cell<u64>,
     /// The number of connections on all threads.
@@ -37,7 +37,7 @@ pub(super) struct Client {
 pub(super) struct Connection {
     client: Rc<Client>,
     number: u64,
-    connected: Rc<Connected>,
+    connected: Rc<Connections>,
 }
 
 /// A copy of one client's statistics.
@@ -57,7 +57,7 @@ pub(crate) struct CallerView {
     pub(crate) context: Context,
 }
 
-impl Connected {
+impl Connections {
     pub(super) fn new(total: Arc<AtomicUsize>) -> Self {
         Self { total, ..Self::default() }
     }
@@ -120,10 +120,10 @@ impl Client {
     }
 
     /// Records a call or stream. It counts as in flight until the returned guard is dropped.
-    pub(super) fn begin_call(self: &Rc<Self>, method: &'static str, is_stream: bool) -> UnderWay {
+    pub(super) fn begin_call(self: &Rc<Self>, method: &'static str, is_stream: bool) -> CallGuard {
         self.asked.set(self.asked.get() + 1);
         self.last.set(method);
-        let under_way = UnderWay { client: self.clone(), is_stream };
+        let under_way = CallGuard { client: self.clone(), is_stream };
         under_way.count().set(under_way.count().get() + 1);
         under_way
     }
@@ -142,18 +142,18 @@ impl Client {
 }
 
 /// A guard that represents an unanswered call or an open stream.
-pub(super) struct UnderWay {
+pub(super) struct CallGuard {
     client: Rc<Client>,
     is_stream: bool,
 }
 
-impl UnderWay {
+impl CallGuard {
     fn count(&self) -> &Cell<usize> {
         if self.is_stream { &self.client.streams } else { &self.client.outstanding }
     }
 }
 
-impl Drop for UnderWay {
+impl Drop for CallGuard {
     fn drop(&mut self) {
         self.count().set(self.count().get() - 1);
     }
@@ -167,7 +167,7 @@ mod tests {
 
     #[test]
     fn a_client_is_listed_with_its_open_calls_until_it_disconnects() {
-        let connected = Rc::new(Connected::default());
+        let connected = Rc::new(Connections::default());
         let peer: SocketAddr = "10.0.0.7:4711".parse().unwrap();
         let (first, other) = (connected.register(peer), connected.register(peer));
         let client = first.client();

@@ -9,29 +9,29 @@ use quorate_etcd::server::Response;
 use quorate_http2::StreamId;
 use tokio::sync::Semaphore;
 
-use super::counts::Counted;
+use super::connection_state::ConnectionState;
+use super::counters::CallInFlight;
 use super::outgoing::{Reply, reply};
-use super::wire::Wire;
 
 /// A call whose reply is written directly to its connection.
-pub(crate) struct Direct {
+pub(crate) struct DirectReply {
     room: Arc<Semaphore>,
-    wire: Rc<Wire>,
+    wire: Rc<ConnectionState>,
     stream: StreamId,
     /// The call's share of the request memory budget, released on drop.
     kib: u32,
-    counted: Counted,
+    counted: CallInFlight,
     is_answered: bool,
 }
 
-impl Direct {
+impl DirectReply {
     /// Takes ownership of `kib` permits, which the caller must already have acquired from `room`.
     pub(super) fn new(
         room: Arc<Semaphore>,
         kib: u32,
-        wire: Rc<Wire>,
+        wire: Rc<ConnectionState>,
         stream: StreamId,
-        counted: Counted,
+        counted: CallInFlight,
     ) -> Self {
         Self { room, wire, stream, kib, counted, is_answered: false }
     }
@@ -49,7 +49,7 @@ impl Direct {
     }
 }
 
-impl Drop for Direct {
+impl Drop for DirectReply {
     fn drop(&mut self) {
         if !self.is_answered {
             self.send(Err(Refusal::Stopped));

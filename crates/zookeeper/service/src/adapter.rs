@@ -21,7 +21,7 @@ use quorate_zk::ensemble::{EnsembleEdit, Reconfiguration, ServerLine, config_tex
 use quorate_zk::server::{ClientReply, ClientRequest, ConnectionId, HostFacts, Server};
 use tokio::sync::{Notify, mpsc};
 
-use super::clients::{Answer, Arrival, thread_of};
+use super::clients::{Answer, GroupMessage, thread_of};
 use super::relay::Replies;
 use super::sockets::Sockets;
 use super::status::Status;
@@ -30,15 +30,15 @@ use super::{admin, dashboard};
 /// Receives the output of an in-process connection, which has no socket.
 enum Listener {
     Question(Answer),
-    Visitor(mpsc::UnboundedSender<Bytes>),
+    DashboardClient(mpsc::UnboundedSender<Bytes>),
 }
 
 /// The first connection id for admin commands.
 const QUESTIONS_FROM: u64 = 1 << 63;
 
 /// The front end of the coordination group.
-pub(super) struct ZooKeeperFront {
-    queue: RequestQueue<Arrival>,
+pub(super) struct ZooKeeperAdapter {
+    queue: RequestQueue<GroupMessage>,
     /// Notified when the node can accept clients.
     serving: Rc<Notify>,
     membership: MembershipHandle,
@@ -50,9 +50,9 @@ pub(super) struct ZooKeeperFront {
     disk: DiskGauge,
 }
 
-impl ZooKeeperFront {
+impl ZooKeeperAdapter {
     pub(crate) fn new(
-        queue: RequestQueue<Arrival>,
+        queue: RequestQueue<GroupMessage>,
         serving: Rc<Notify>,
         membership: MembershipHandle,
         disk: DiskGauge,
@@ -71,32 +71,32 @@ impl ZooKeeperFront {
     }
 
     /// Updates the connection tables, and returns the request that must be passed to the service.
-    fn admit(&mut self, arrival: Arrival) -> Option<ClientRequest> {
-        match arrival {
-            Arrival::Connected { connection, client } => {
+    fn admit(&mut self, message: GroupMessage) -> Option<ClientRequest> {
+        match message {
+            GroupMessage::Connected { connection, client } => {
                 self.sockets.insert(connection, client);
                 None
             }
-            Arrival::Request(request) => {
+            GroupMessage::Request(request) => {
                 if let ClientRequest::Closed { connection } = &request {
                     self.sockets.close(*connection);
                     self.listeners.remove(connection);
                 }
                 Some(request)
             }
-            Arrival::Barrier { answer } => {
+            GroupMessage::Barrier { answer } => {
                 Some(ClientRequest::Barrier { connection: self.open_admin_connection(answer) })
             }
-            Arrival::Command { name, answer } => {
+            GroupMessage::Command { name, answer } => {
                 let connection = self.open_admin_connection(answer);
                 Some(ClientRequest::AdminCommand { connection, name })
             }
-            Arrival::Word { word, answer } => {
+            GroupMessage::Word { word, answer } => {
                 let connection = self.open_admin_connection(answer);
                 Some(ClientRequest::FourLetterWord { connection, word, by_administrator: true })
             }
-            Arrival::Visit { connection, told } => {
-                self.listeners.insert(connection, Listener::Visitor(told));
+            GroupMessage::LocalConnection { connection, output } => {
+                self.listeners.insert(connection, Listener::DashboardClient(output));
                 None
             }
         }
@@ -118,10 +118,10 @@ impl ZooKeeperFront {
                 Some(Listener::Question(answer)) => {
                     answer(String::from_utf8_lossy(&bytes).into_owned())
                 }
-                Some(Listener::Visitor(told)) if told.send(bytes).is_ok() => {
-                    self.listeners.insert(connection, Listener::Visitor(told));
+                Some(Listener::DashboardClient(output)) if output.send(bytes).is_ok() => {
+                    self.listeners.insert(connection, Listener::DashboardClient(output));
                 }
-                Some(Listener::Visitor(_)) | None => {}
+                Some(Listener::DashboardClient(_)) | None => {}
             },
             ClientReply::Close { .. } => drop(self.listeners.remove(&connection)),
             _ => {}
@@ -134,15 +134,15 @@ impl ZooKeeperFront {
         tokio::task::spawn_local(async move {
             let changed = membership.change(change(wanted), Goal::InForce).await;
             let outcome = changed.map(|roster| roster.version.0 as i64).map_err(error_code);
-            queue.push(Arrival::Request(ClientRequest::Reconfigured { id, outcome }));
+            queue.push(GroupMessage::Request(ClientRequest::Reconfigured { id, outcome }));
         });
     }
 }
 
-impl ClientAdapter<Server> for ZooKeeperFront {
+impl ClientAdapter<Server> for ZooKeeperAdapter {
     fn requests(&mut self, requests: &mut Vec<ClientRequest>) {
         let mut arrivals = self.queue.take();
-        requests.extend(arrivals.drain(..).filter_map(|arrival| self.admit(arrival)));
+        requests.extend(arrivals.drain(..).filter_map(|message| self.admit(message)));
         self.queue.give_back(arrivals);
     }
 
@@ -161,7 +161,7 @@ impl ClientAdapter<Server> for ZooKeeperFront {
             let thread = thread_of(connection, self.threads.len());
             self.threads[thread].push(connection, reply);
         } else {
-            self.sockets.carry_out(connection, reply, &self.queue);
+            self.sockets.deliver(connection, reply, &self.queue);
         }
     }
 
@@ -171,13 +171,13 @@ impl ClientAdapter<Server> for ZooKeeperFront {
     }
 
     fn open(&mut self) {
-        self.queue.push(Arrival::Request(ClientRequest::Serving));
+        self.queue.push(GroupMessage::Request(ClientRequest::Serving));
         self.serving.notify_one();
     }
 
     fn members(&mut self, roster: &Roster) {
         let config = ensemble(roster);
-        self.queue.push(Arrival::Request(ClientRequest::Ensemble { config }));
+        self.queue.push(GroupMessage::Request(ClientRequest::Ensemble { config }));
     }
 
     fn facts(&self, replica: &Replica<Server>, uptime: Duration) -> Option<ClientRequest> {
@@ -195,7 +195,7 @@ impl ClientAdapter<Server> for ZooKeeperFront {
     }
 }
 
-impl Inspect<Server> for ZooKeeperFront {
+impl Inspect<Server> for ZooKeeperAdapter {
     fn report(&self, replica: &Replica<Server>, status: &mut NodeStatus) {
         status.services.set(Status::new(replica));
         status.groups.push(GroupStatus::new("coordination", &replica.status()));
@@ -204,7 +204,7 @@ impl Inspect<Server> for ZooKeeperFront {
     fn look(&mut self, replica: &Replica<Server>, pending: PendingQuery) {
         if let Some(name) = admin::command_of(&pending.look) {
             let answer = Box::new(|text: String| pending.answer(Some(text.into())));
-            self.queue.push(Arrival::Command { name, answer });
+            self.queue.push(GroupMessage::Command { name, answer });
             return;
         }
         let shown = dashboard::show(&pending.look, replica.machine(), replica.service());

@@ -34,12 +34,12 @@ impl Api {
     }
 
     pub(super) async fn status(&self, context: &Context) -> Result<pb::StatusResponse, Status> {
-        self.desk.call(context, Request::Known).await?;
+        self.group_handle.call(context, Request::Known).await?;
         let (status, group) = self.node_status().await?;
         // Report at least 1, because the JSON encoding omits zeros and clients expect a size.
         let bytes = status.services.get::<crate::Status>().bytes.max(1) as i64;
         Ok(pb::StatusResponse {
-            header: self.about.header(group.term, status.services.get::<crate::Status>().revision),
+            header: self.info.header(group.term, status.services.get::<crate::Status>().revision),
             version: ETCD_VERSION.to_string(),
             db_size: bytes,
             leader: group.leader.unwrap_or(0),
@@ -50,7 +50,7 @@ impl Api {
             db_size_in_use: bytes,
             is_learner: group.role == "learner",
             storage_version: ETCD_MINOR.to_string(),
-            db_size_quota: self.about.quota_bytes as i64,
+            db_size_quota: self.info.quota_bytes as i64,
             // No downgrade is ever in progress.
             downgrade_info: Some(pb::DowngradeInfo::default()),
         })
@@ -81,7 +81,7 @@ impl Api {
 
     /// Fails unless the caller has administrator rights.
     pub(super) async fn check_admin(&self, context: &Context) -> Result<(), Status> {
-        self.desk.call(context, Request::Admin).await?;
+        self.group_handle.call(context, Request::Admin).await?;
         Ok(())
     }
 
@@ -96,16 +96,16 @@ impl Api {
             return Err(Refusal::NotLeader.into());
         }
         let to = NodeId(request.target_id);
-        if to != self.about.node {
+        if to != self.info.node {
             self.lead(to).await?;
         }
-        let header = self.about.header(group.term, status.services.get::<crate::Status>().revision);
+        let header = self.info.header(group.term, status.services.get::<crate::Status>().revision);
         Ok(pb::MoveLeaderResponse { header })
     }
 
     async fn lead(&self, to: NodeId) -> Result<(), Status> {
         let (answer, outcome) = oneshot::channel();
-        self.about.control.run(move |control| {
+        self.info.control.run(move |control| {
             control.inbox.push(Incoming::Lead { group: GroupId::KEY_VALUE, to, answer })
         });
         match outcome.await {

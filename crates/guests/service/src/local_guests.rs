@@ -26,7 +26,7 @@ const CONSOLE_BYTES_MAX: usize = 256 << 10;
 /// A problem is removed from the status if it does not recur for this long.
 const PROBLEM_SHOWN: Duration = Duration::from_secs(10);
 
-pub(super) struct Site {
+pub(super) struct LocalGuests {
     pub(super) config: Config,
     pub(super) directory: PathBuf,
     pub(super) connector: Connector,
@@ -36,7 +36,7 @@ pub(super) struct Site {
     pub(super) guests: RefCell<BTreeMap<String, Rc<Guest>>>,
 }
 
-impl Site {
+impl LocalGuests {
     pub(super) fn node(&self) -> NodeId {
         self.connector.identity().node
     }

@@ -9,19 +9,19 @@ use quorate_etcd::server::{ClientRequest, Context, Request, StreamId};
 use quorate_runtime::event_loop::RequestQueue;
 use tokio::sync::{mpsc, oneshot};
 
-use super::arrival::{Arrival, Caller, Listener, Told};
-use super::direct::Answer;
+use super::direct_reply::Answer;
+use super::message::{Caller, GroupMessage, Listener, StreamResponse};
 use super::outgoing::Outgoing;
 use super::watcher::Watcher;
 
 /// A handle to the key/value group.
 #[derive(Clone)]
-pub(crate) struct Desk {
-    queue: RequestQueue<Arrival>,
+pub(crate) struct GroupHandle {
+    queue: RequestQueue<GroupMessage>,
 }
 
-impl Desk {
-    pub(crate) fn new(queue: RequestQueue<Arrival>) -> Self {
+impl GroupHandle {
+    pub(crate) fn new(queue: RequestQueue<GroupMessage>) -> Self {
         Self { queue }
     }
 
@@ -34,7 +34,7 @@ impl Desk {
 
     /// Queues a call. The reply will be sent to `caller`.
     pub(super) fn submit(&self, context: Context, request: Request, caller: Caller) {
-        self.queue.push(Arrival::Call { context, request: Box::new(request), caller });
+        self.queue.push(GroupMessage::Call { context, request: Box::new(request), caller });
     }
 
     /// Makes a call and waits for its answer.
@@ -53,11 +53,11 @@ impl Desk {
     }
 
     fn open(&self, watcher: Option<Context>) -> Stream {
-        let (reporter, told) = mpsc::unbounded_channel();
-        let asking = self.allocate_stream();
-        let listener = Listener::Task(reporter);
-        self.queue.push(Arrival::Opened { stream: asking.stream, watcher, listener });
-        Stream { asking, told }
+        let (sender, receiver) = mpsc::unbounded_channel();
+        let handle = self.allocate_stream();
+        let listener = Listener::Task(sender);
+        self.queue.push(GroupMessage::Opened { stream: handle.stream, watcher, listener });
+        Stream { handle, receiver }
     }
 
     /// Opens a watch stream whose responses are written directly to the connection.
@@ -65,42 +65,43 @@ impl Desk {
         &self,
         context: &Context,
         out: Outgoing,
-    ) -> (Asking, Rc<Watcher>) {
-        let asking = self.allocate_stream();
-        let (stream, queue) = (asking.stream, self.queue.clone());
-        let report =
-            move |bytes| queue.push(Arrival::Asked(ClientRequest::WatchSent { stream, bytes }));
+    ) -> (StreamHandle, Rc<Watcher>) {
+        let handle = self.allocate_stream();
+        let (stream, queue) = (handle.stream, self.queue.clone());
+        let report = move |bytes| {
+            queue.push(GroupMessage::Asked(ClientRequest::WatchSent { stream, bytes }))
+        };
         let watcher = Rc::new(Watcher::new(out, report));
-        let listener = Listener::Direct(watcher.clone());
-        self.queue.push(Arrival::Opened { stream, watcher: Some(context.clone()), listener });
-        (asking, watcher)
+        let listener = Listener::DirectReply(watcher.clone());
+        self.queue.push(GroupMessage::Opened { stream, watcher: Some(context.clone()), listener });
+        (handle, watcher)
     }
 
-    fn allocate_stream(&self) -> Asking {
+    fn allocate_stream(&self) -> StreamHandle {
         static NEXT: AtomicU64 = AtomicU64::new(1);
         let stream = StreamId(NEXT.fetch_add(1, Ordering::Relaxed));
-        Asking { stream, queue: self.queue.clone() }
+        StreamHandle { stream, queue: self.queue.clone() }
     }
 }
 
 /// The client's side of a stream. Dropping this handle ends the stream.
-pub(crate) struct Asking {
+pub(crate) struct StreamHandle {
     stream: StreamId,
-    queue: RequestQueue<Arrival>,
+    queue: RequestQueue<GroupMessage>,
 }
 
-impl Asking {
+impl StreamHandle {
     /// Sends a watch request.
     pub(crate) fn watch(&self, request: pb::WatchRequest) {
         self.ask(ClientRequest::Watch { stream: self.stream, request });
     }
 
     fn ask(&self, request: ClientRequest) {
-        self.queue.push(Arrival::Asked(request));
+        self.queue.push(GroupMessage::Asked(request));
     }
 }
 
-impl Drop for Asking {
+impl Drop for StreamHandle {
     fn drop(&mut self) {
         self.ask(ClientRequest::StreamClosed { stream: self.stream });
     }
@@ -108,29 +109,29 @@ impl Drop for Asking {
 
 /// A stream whose responses are received by a task.
 pub(crate) struct Stream {
-    asking: Asking,
-    told: mpsc::UnboundedReceiver<Told>,
+    handle: StreamHandle,
+    receiver: mpsc::UnboundedReceiver<StreamResponse>,
 }
 
 impl Stream {
     /// Receives the next response. Returns `None` when the node stops. This method is cancel safe.
-    pub(crate) async fn receive(&mut self) -> Option<Told> {
-        self.told.recv().await
+    pub(crate) async fn receive(&mut self) -> Option<StreamResponse> {
+        self.receiver.recv().await
     }
 
     /// Sends a watch request.
     pub(crate) fn watch(&self, request: pb::WatchRequest) {
-        self.asking.watch(request);
+        self.handle.watch(request);
     }
 
     /// Sends a keep-alive request.
     pub(crate) fn keep_alive(&self, context: &Context, request: pb::LeaseKeepAliveRequest) {
-        let (stream, context) = (self.asking.stream, context.clone());
-        self.asking.ask(ClientRequest::KeepAlive { stream, context, request });
+        let (stream, context) = (self.handle.stream, context.clone());
+        self.handle.ask(ClientRequest::KeepAlive { stream, context, request });
     }
 
     /// Tells the service how many bytes were sent to the client, so that it can send more events.
     pub(crate) fn report_sent(&self, bytes: usize) {
-        self.asking.ask(ClientRequest::WatchSent { stream: self.asking.stream, bytes });
+        self.handle.ask(ClientRequest::WatchSent { stream: self.handle.stream, bytes });
     }
 }
