@@ -168,3 +168,32 @@ impl WireFormat for Event {
         })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn turns_keep_their_encoding() {
+        let id = ConnectionId(3);
+        let events = vec![
+            Event::Opened(id),
+            Event::Dialled(id),
+            Event::Received(id, "in".into()),
+            Event::Finished(id),
+            Event::Reset(id),
+            Event::Room(id, 4),
+        ];
+        let encoded = [Turn::default(), Turn { call: 1, time_ns: 2, events }].map(|value| {
+            let bytes = value.to_bytes();
+            assert_eq!(Turn::from_bytes(&bytes), Ok(value));
+            quorate_contracts::hex(&bytes)
+        });
+        let expected = [
+            "0000000000000000000000000000000000000000",
+            "000000000000000100000000000000020000000601000000000000000302000000000000000303000000\
+             000000000300000002696e04000000000000000305000000000000000306000000000000000300000004",
+        ];
+        assert_eq!(encoded, expected);
+    }
+}

@@ -228,3 +228,59 @@ pub(crate) struct Transfer {
 }
 
 codec!(struct Transfer { epoch, run, origin, turns, time_ns, is_history, bytes });
+
+#[cfg(test)]
+mod tests {
+    use quorate_guests::codec::Codec;
+
+    use super::*;
+
+    #[test]
+    fn messages_keep_their_encoding() {
+        let epoch = Epoch(3);
+        let inputs = vec![Input::Stream(4, Signal::Data(5, "data".into()))];
+        let entry = Entry { call: 1, time_ns: 1 << 40, digest: Some((6, 7)), inputs };
+        let transfer = Transfer {
+            epoch,
+            run: Epoch(2),
+            origin: ([7; 32], 8),
+            turns: 9,
+            time_ns: 10,
+            is_history: true,
+            bytes: 11,
+        };
+        let encoded = [
+            Body::Standing(ReplicaState::Primary { epoch, run: Epoch(2) }),
+            Body::Up(
+                epoch,
+                vec![Up::Resume { sockets: vec![(Socket(1), 200)], reaches_backup: true }],
+            ),
+            Body::Down(epoch, vec![Down::Dial, Down::Stream(Socket(1), Signal::Reset)]),
+            Body::Accept(Incarnation(u64::MAX)),
+            Body::Transfer(transfer),
+            Body::Log(Frame {
+                epoch,
+                entry: Some(entry),
+                relayed: vec![(EdgeId(9), vec![])],
+                is_urgent: true,
+            }),
+            Body::Ack(Ack { received: 1, queued_bytes: 2, lag_us: Some(3), transferred: 4 }),
+        ]
+        .map(Message)
+        .map(|value| {
+            let bytes = value.encoded();
+            assert_eq!(Message::parse(&bytes), Ok(value));
+            quorate_contracts::hex(&bytes)
+        });
+        let expected = [
+            "02030302",
+            "030301010101c80101",
+            "04030202010105",
+            "06ffffffffffffffffff01",
+            "070302070707070707070707070707070707070707070707070707070707070707070708090a010b",
+            "090301018080808080200106070102040105000000046461746101090001",
+            "0a0102010304",
+        ];
+        assert_eq!(encoded, expected);
+    }
+}

@@ -135,6 +135,7 @@ mod tests {
     use quorate_contracts::Random;
 
     use super::*;
+    use crate::heartbeat::{CopyOrder, Holding};
 
     #[test]
     fn a_mutated_header_is_refused_or_re_encodes_to_the_same_bytes() {
@@ -157,5 +158,46 @@ mod tests {
             header[at] = random.next_u64() as u8;
             assert!(decode(&header).iter().all(|other| header.starts_with(&other.encode().0)));
         }
+    }
+
+    #[test]
+    fn headers_keep_their_encoding() {
+        let (chunk, nodes) = (ChunkId(7), || vec![NodeId(2)]);
+        let route = Route { chunk, primary: NodeId(1), rest: nodes() };
+        let changes = vec![(chunk, Some(Holding { length: 5, growing: true }))];
+        let heartbeat =
+            Heartbeat { boot: 1, sequence: 2, rack: "r".into(), changes, ..Heartbeat::default() };
+        let copy = vec![CopyOrder { chunk, length: 5, sources: nodes() }];
+        let encoded = [
+            Head::Append { route, offset: 3, sums: vec![4], tail: Tail { length: 5, sum: 6 } },
+            Head::Synced { chunk, length: 5 },
+            Head::Broken { chunk, at: NodeId(2) },
+            Head::Finish { chunk },
+            Head::Fetch { id: 1, range: Extent { chunk, offset: 300, length: 5 } },
+            Head::Fetched { id: 1 },
+            Head::Record { id: 1, replication: 3, edit: "edit".into() },
+            Head::Recorded { id: 1, appended: Some((9, true)), in_doubt: false },
+            Head::Heartbeat { heartbeat },
+            Head::Orders { orders: Orders { boot: 1, session: 3, copy, ..Orders::default() } },
+        ]
+        .map(|head| {
+            quorate_contracts::hex(&Message { head, payload: "payload".into() }.encode().0)
+        });
+        let expected = [
+            "010100000000000000070000000000000001000000010000000000000002000000030000000100000004\
+             000000050000000600000000",
+            "0102000000000000000700000005f4e36970",
+            "010300000000000000070000000000000002f4e36970",
+            "01040000000000000007f4e36970",
+            "0105000000000000000100000000000000070000012c00000005f4e36970",
+            "01060000000000000001f4e36970",
+            "01070000000000000001000000030000000465646974f4e36970",
+            "010800000000000000010100000000000000090100f4e36970",
+            "010900000000000000010000000000000002000000000000000000000000000000000000000000000000\
+             000000017200000000000000010000000000000007010000000501000000000000000000f4e36970",
+            "010a00000000000000010000000000000000000000000000000300000000000000000000000000000000\
+             000000000000000100000000000000070000000500000001000000000000000200000000f4e36970",
+        ];
+        assert_eq!(encoded, expected);
     }
 }

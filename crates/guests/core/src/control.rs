@@ -117,3 +117,40 @@ impl Greeting {
         Self::get(&mut codec::WireReader::from_slice(body))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reports_keep_their_encoding() {
+        let stats = ReplicaStats {
+            role: "primary".into(),
+            turns: u64::MAX,
+            lag_us: 128,
+            ..ReplicaStats::default()
+        };
+        let encoded = [
+            Report::Dial(NodeId(300)),
+            Report::Propose(Action::Remove),
+            Report::Figures(stats),
+            Report::Listening,
+            Report::Printed("out".into()),
+            Report::Problem("bad".into()),
+        ]
+        .map(|value| {
+            let bytes = value.encoded();
+            assert_eq!(Report::parse(&bytes), Ok(value));
+            quorate_contracts::hex(&bytes)
+        });
+        let expected = [
+            "01ac02",
+            "0202",
+            "03000000077072696d617279ffffffffffffffffff01008001000000",
+            "04",
+            "05000000036f7574",
+            "0600000003626164",
+        ];
+        assert_eq!(encoded, expected);
+    }
+}

@@ -476,4 +476,45 @@ mod tests {
         let again = restored(&mut registry);
         assert_eq!((again.digest(), again), (registry.digest(), registry));
     }
+
+    #[test]
+    fn commands_and_snapshots_keep_their_encoding() {
+        let published = [("zk".into(), "a:1".into())].into();
+        let mut registry = Registry::default();
+        let mut encoded = Vec::new();
+        for (at, from, edit) in [
+            (1, Some(0), merge(&[(2, false)], &[9])),
+            (2, None, Edit::Replace(list(&[(1, true)]))),
+            (3, None, Edit::Publish { member: NodeId(1), published, another: true }),
+            (4, None, Edit::Bootstrap { groups: vec![GroupId(5)], members: "m".into() }),
+        ] {
+            let change = Change { from: from.map(RosterVersion), edit };
+            let command =
+                Command { by: NodeId(1), nonce: RequestId(at), base: list(&[(1, true)]), change };
+            let bytes = command.to_bytes();
+            assert_eq!(Command::from_bytes(&bytes), Ok(command));
+            registry.apply(LogIndex(at), &bytes, &mut Vec::new()).expect("the change is valid");
+            encoded.push(quorate_contracts::hex(&bytes));
+        }
+        encoded.extend(
+            [Registry::default(), registry].map(|it| quorate_contracts::hex(&it.to_bytes())),
+        );
+        let expected = [
+            "0100000000000000010000000000000001000000010000000000000001010000000a686f7374313a3734\
+             30300000000001000000000000000001000000010000000000000002000000000a686f7374323a373430\
+             3000000000000000010000000000000009",
+            "0100000000000000010000000000000002000000010000000000000001010000000a686f7374313a3734\
+             30300000000000000000000000000002000000010000000000000001010000000a686f7374313a373430\
+             3000000000",
+            "0100000000000000010000000000000003000000010000000000000001010000000a686f7374313a3734\
+             3030000000000000000000000000000300000000000000010100000001000000027a6b00000003613a31",
+            "0100000000000000010000000000000004000000010000000000000001010000000a686f7374313a3734\
+             30300000000000000000000000000004000000010000000000000005000000016d",
+            "010000000000000000000000000000000000",
+            "020000000000000001000000000000000301000000000000000300000001000000000000000101000000\
+             0a686f7374313a3734303000000001000000027a6b00000003613a310000000100000000000000050000\
+             00016d",
+        ];
+        assert_eq!(encoded, expected);
+    }
 }

@@ -339,4 +339,22 @@ mod tests {
         change(&mut views, 3, 0, &[1, 2]).expect("it is new");
         _ = change(&mut views, 3, 1, &[1]);
     }
+
+    #[test]
+    fn commands_and_snapshots_keep_their_encoding() {
+        let mut views = Views::default();
+        change(&mut views, 1, 0, &[1, 2]).expect("it is new");
+        change(&mut views, 2, 1, &[1]).expect("the epoch is right");
+        let change = Change { name: "a".into(), from: Epoch(2), members: members(&[3]) };
+        let settle = Command::Settle { name: "a".into(), left: [(NodeId(2), LogIndex(4))].into() };
+        let encoded = [Command::Change(change).to_bytes(), settle.to_bytes(), views.to_bytes()]
+            .map(|bytes| quorate_contracts::hex(&bytes));
+        let expected = [
+            "0100000001610000000000000002000000010000000000000003000000000000000701",
+            "0200000001610000000100000000000000020000000000000004",
+            "0100000000000000020000000100000005636861696e0000000000000002000000010000000000000001\
+             0000000000000007010000000100000000000000020000000000000002",
+        ];
+        assert_eq!(encoded, expected);
+    }
 }

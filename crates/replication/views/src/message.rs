@@ -104,7 +104,7 @@ mod tests {
     use crate::{Epoch, Member, Role};
 
     #[test]
-    fn messages_round_trip_through_their_encoding() {
+    fn messages_keep_their_encoding() {
         let member = |node, role| Member { node: NodeId(node), incarnation: Incarnation(9), role };
         let members = vec![member(1, Role::Serving), member(2, Role::Joining)];
         let leaving = BTreeMap::from([(NodeId(3), LogIndex(7))]);
@@ -117,13 +117,28 @@ mod tests {
         };
         let change = Change { name: "chain".to_owned(), from: Epoch(4), members };
         let ask = Ask { nonce: Nonce(5), seen: LogIndex(7) };
-        for message in [
+        let encoded = [
             Message::Ask(ask),
             Message::Change(change),
             Message::News(update(None)),
             Message::News(update(Some(Nonce(5)))),
-        ] {
-            assert_eq!(Message::from_bytes(&message.to_bytes()), Ok(message));
-        }
+        ]
+        .map(|message| {
+            let bytes = message.to_bytes();
+            assert_eq!(Message::from_bytes(&bytes), Ok(message));
+            quorate_contracts::hex(&bytes)
+        });
+        let expected = [
+            "0100000000000000050000000000000007",
+            "0200000005636861696e0000000000000004000000020000000000000001000000000000000901000000\
+             0000000002000000000000000900",
+            "0300000000000000000000000000000000070000000100000005636861696e0000000000000004000000\
+             020000000000000001000000000000000901000000000000000200000000000000090000000001000000\
+             00000000030000000000000007000000010000000000000003",
+            "0301000000000000000500000000000000070000000100000005636861696e0000000000000004000000\
+             020000000000000001000000000000000901000000000000000200000000000000090000000001000000\
+             00000000030000000000000007000000010000000000000003",
+        ];
+        assert_eq!(encoded, expected);
     }
 }

@@ -2,7 +2,7 @@
 //! gives the same results as one that is never copied.
 
 use quorate_contracts::Random;
-use quorate_kernel::{CALLS, Step};
+use quorate_kernel::{CALLS, Saved, Step};
 use quorate_machine::{ConnectionId, Event, Turn};
 
 use crate::harness::{DATA, Guest, VECTORS};
@@ -49,4 +49,37 @@ fn a_copied_kernel_behaves_like_the_original() {
         assert_eq!(guests[0].kernel.digest(), guests[1].kernel.digest(), "seed {seed}");
         assert!(guests[0].memory == guests[1].memory, "seed {seed}");
     }
+}
+
+#[test]
+fn a_saved_kernel_keeps_its_encoding() {
+    let setup = quorate_kernel::Setup {
+        args: vec!["guest".into()],
+        memory_bytes: 1 << 20,
+        ..Default::default()
+    };
+    let (mut guest, id) = (Guest::with(setup), ConnectionId(1));
+    guest.put(PATHS, b"file");
+    let fd = guest.ask("path_open", &[5, 0, PATHS, 4, 1, u64::MAX, 0, 0]).unwrap();
+    guest.write(fd, "content").unwrap();
+    guest.turn(9, &[Event::Opened(id), Event::Received(id, "hello".into())]);
+    let mut saved = Vec::new();
+    guest.kernel.save(&mut saved);
+    let encoded = [quorate_contracts::hex(&saved)];
+    let expected =
+        ["000000010000000567756573740000000000000000001000000000000000000000000000000000000000\
+         000000000000000000000000000000000000000000000000000000070100000000000000000000000000\
+         00000000000000003fffffdb000000000000000001000000000000000000000000000000000000000000\
+         3fffffdb0000000000000000010000000000000000000000000000000000000000003fffffdb00000000\
+         00000000010100000000000000000000000000000000000000003fffffdb000000000000000001020000\
+         0000000000000000000000000000000000003fffffdb0000000000000000010400000000000000010000\
+         000000000000000000003fffffff0000000000000000010400000000000000020000000000000000ffff\
+         ffffffffffff00000000000000070000000100000000000000010000000568656c6c6f00000000000000\
+         000000000000040000000000000000010000000000000001000000000000020000000000000001010000\
+         00010000000466696c650000000000000002000000000000000100000000000000000000000100000000\
+         000000010000000000000000000000000000000000000000000000020000000000000000010000000763\
+         6f6e74656e74000000000000000100000000000000010000000000000000000000000000000000000000\
+         000000020000000000100000000000000000020700000000000000090000000000000000000000000000\
+         000000000000000000000200eb4fcb18dfecd9ab"];
+    assert_eq!(encoded, expected);
 }

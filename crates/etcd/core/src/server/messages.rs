@@ -63,3 +63,26 @@ impl WireFormat for ServerMessage {
         })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn messages_keep_their_encoding() {
+        let encoded = [
+            ServerMessage::Ask { ticket: 1, lease: LeaseId(-2), renew: true },
+            ServerMessage::Answer { ticket: 1, ttl: -1, granted: 60 },
+        ]
+        .map(|value| {
+            let bytes = value.to_bytes();
+            assert_eq!(ServerMessage::from_bytes(&bytes), Ok(value));
+            quorate_contracts::hex(&bytes)
+        });
+        let expected = [
+            "010000000000000001fffffffffffffffe01",
+            "020000000000000001ffffffffffffffff000000000000003c",
+        ];
+        assert_eq!(encoded, expected);
+    }
+}

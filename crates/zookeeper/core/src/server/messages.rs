@@ -40,3 +40,23 @@ impl WireFormat for ServerMessage {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn messages_keep_their_encoding() {
+        let encoded = [
+            ServerMessage::Touched { sessions: vec![SessionId(1), SessionId(-2)] },
+            ServerMessage::Acknowledged,
+        ]
+        .map(|value| {
+            let bytes = value.to_bytes();
+            assert_eq!(ServerMessage::from_bytes(&bytes), Ok(value));
+            quorate_contracts::hex(&bytes)
+        });
+        let expected = ["01000000020000000000000001fffffffffffffffe", "02"];
+        assert_eq!(encoded, expected);
+    }
+}
