@@ -6,7 +6,7 @@ use std::io::{self, Write};
 
 use bytes::{Buf, Bytes};
 use quorate_contracts::{Malformed, WireFormat, WireReader};
-use quorate_kernel::{Saved, Setup};
+use quorate_kernel::Setup;
 use quorate_machine::Turn;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -48,7 +48,7 @@ impl Recording {
         let start = if from_state {
             Start::State(start)
         } else {
-            Start::Boot(Setup::load(&mut WireReader::new(&start))?)
+            Start::Boot(Setup::decode(&mut WireReader::new(&start))?)
         };
         let mut turns = Vec::new();
         while let Some(batch) = next_frame(&mut rest)? {
@@ -76,11 +76,7 @@ pub(crate) fn write_header(out: &mut dyn Write, module: &[u8], start: &Start) ->
     write_frame(out, module)?;
     match start {
         Start::State(state) => write_frame(out, state),
-        Start::Boot(setup) => {
-            let mut bytes = Vec::new();
-            setup.save(&mut bytes);
-            write_frame(out, &bytes)
-        }
+        Start::Boot(setup) => write_frame(out, &setup.encoded()),
     }
 }
 

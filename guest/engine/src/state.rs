@@ -2,8 +2,8 @@
 //! all zero. It contains no native addresses.
 
 use bytes::{BufMut, Bytes};
-use quorate_contracts::{Malformed, WireReader};
-use quorate_kernel::{Kernel, Saved};
+use quorate_contracts::{Malformed, WireFormat, WireReader, WireWriter};
+use quorate_kernel::Kernel;
 use rustix::mm::{Advice, madvise};
 
 const VERSION: u8 = 1;
@@ -27,9 +27,11 @@ impl<'a> Image<'a> {
             &mut out,
             kernel.file_bytes() as usize + self.pages.len() * PAGE_BYTES + HUGE_PAGE_BYTES,
         );
-        self.layout.save(&mut out);
-        kernel.save(&mut out);
-        self.globals.save(&mut out);
+        WireWriter::append(&mut out, |out| {
+            out.u64(self.layout);
+            out.put(kernel);
+            out.put(&self.globals);
+        });
         out.put_u32(self.pages.len() as u32);
         for part in self.pages.iter().map(|page| page.unwrap_or_default()).chain([self.stack]) {
             out.put_u32(part.len() as u32);
@@ -43,7 +45,7 @@ impl<'a> Image<'a> {
         if input.u8()? != VERSION {
             return Err(Malformed("it comes from another version of quorate-guest"));
         }
-        let (layout, kernel, globals) = (input.u64()?, Kernel::load(input)?, Saved::load(input)?);
+        let (layout, kernel, globals) = (input.u64()?, Kernel::decode(input)?, input.get()?);
         let pages = (0..input.count(4)?).map(|_| match input.bytes()? {
             [] => Ok(None),
             page if page.len() == PAGE_BYTES => Ok(Some(page)),

@@ -5,8 +5,7 @@ use std::io::{self, IoSliceMut};
 use std::mem::MaybeUninit;
 use std::os::fd::OwnedFd;
 
-use quorate_contracts::NodeId;
-use quorate_guests::codec::Codec;
+use quorate_contracts::{NodeId, WireFormat};
 use quorate_guests::{CONTROL_BYTES_MAX, Order, Record, Report};
 use rustix::io::Errno;
 use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendFlags, recvmsg, send};
@@ -54,5 +53,5 @@ fn receive(flags: RecvFlags) -> Result<(Order, Option<OwnedFd>), Errno> {
         RecvAncillaryMessage::ScmRights(mut fds) => fds.next(),
         _ => None,
     });
-    Ok((Order::parse(&packet[..length]).map_err(|_| Errno::PIPE)?, fd))
+    Ok((Order::from_slice(&packet[..length]).map_err(|_| Errno::PIPE)?, fd))
 }

@@ -5,8 +5,8 @@ use std::io::{self, ErrorKind};
 use std::os::fd::OwnedFd;
 
 use bytes::{Buf, BytesMut};
+use quorate_contracts::WireFormat;
 use quorate_guests::Peer;
-use quorate_guests::codec::Codec;
 use quorate_machine::WINDOW_BYTES;
 use quorate_replication::{CONNECTIONS_MAX, LinkEvent, LinkId, Message};
 use rustix::event::epoll::EventFlags;
@@ -70,7 +70,7 @@ impl Links {
         let Some(Link { stream, .. }) = self.links.get_mut(&id) else { return };
         let start = stream.output.len() + HEADER_BYTES;
         stream.output.resize(start, 0);
-        message.put(&mut stream.output);
+        message.append_to(&mut stream.output);
         let length = (stream.output.len() - start) as u32;
         stream.output[start - HEADER_BYTES..start].copy_from_slice(&length.to_be_bytes());
         let is_due = !message.can_wait() || stream.backlog() >= DEFERRED_BYTES_MAX;
@@ -116,7 +116,7 @@ impl Links {
                 return Err(ErrorKind::InvalidData.into());
             }
             let Some(body) = rest.get(..length) else { break };
-            let message = Message::parse(body).map_err(io::Error::other)?;
+            let message = Message::from_slice(body).map_err(io::Error::other)?;
             self.events.push_back((id, LinkEvent::Received(message)));
             input.advance(HEADER_BYTES + length);
         }

@@ -1,10 +1,9 @@
 //! The descriptor table. A new descriptor gets the lowest free number.
 
-use quorate_contracts::{Malformed, WireReader};
+use quorate_contracts::{Malformed, WireFormat, WireReader, WireWriter, wire_format};
 
 use crate::abi::{Errno, require};
 use crate::files::ROOT;
-use crate::saved::{Saved, saved_fields};
 
 pub(crate) const DESCRIPTORS_MAX: usize = 16_384;
 
@@ -38,7 +37,7 @@ pub(crate) struct Descriptor {
     pub(crate) rights: u64,
     pub(crate) position: u64,
 }
-saved_fields!(Descriptor { object, flags, rights, position });
+wire_format!(struct Descriptor { object, flags, rights, position });
 
 impl Descriptor {
     pub(crate) fn stream(object: Object, flags: u64) -> Self {
@@ -65,7 +64,7 @@ impl Descriptor {
 pub(crate) struct Descriptors {
     slots: Vec<Option<Descriptor>>,
 }
-saved_fields!(Descriptors { slots });
+wire_format!(struct Descriptors { slots });
 
 impl Descriptors {
     /// The descriptor of the root directory.
@@ -98,8 +97,8 @@ impl Descriptors {
     }
 }
 
-impl Saved for Object {
-    fn save(&self, out: &mut Vec<u8>) {
+impl WireFormat for Object {
+    fn encode(&self, out: &mut WireWriter) {
         let (tag, id) = match *self {
             Self::Console => (0, 0),
             Self::Listener => (1, 0),
@@ -107,11 +106,11 @@ impl Saved for Object {
             Self::Connection(id) => (3, id),
             Self::Inode(id) => (4, id),
         };
-        out.push(tag);
-        id.save(out);
+        out.u8(tag);
+        out.u64(id);
     }
 
-    fn load(input: &mut WireReader<'_>) -> Result<Self, Malformed> {
+    fn decode(input: &mut WireReader<'_>) -> Result<Self, Malformed> {
         let (tag, id) = (usize::from(input.u8()?), input.u64()?);
         let all =
             [Self::Console, Self::Listener, Self::Upstream, Self::Connection(id), Self::Inode(id)];

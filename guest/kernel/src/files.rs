@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use quorate_contracts::wire_format;
+
 use crate::abi::{Errno, FileType, require};
-use crate::saved::saved_fields;
 
 pub(crate) const ROOT: u64 = 1;
 
@@ -27,7 +28,7 @@ pub(crate) struct Inode {
     pub(crate) accessed_ns: u64,
     pub(crate) modified_ns: u64,
 }
-saved_fields!(Inode { entries, parent, data, links, descriptors, accessed_ns, modified_ns });
+wire_format!(struct Inode { entries, parent, data, links, descriptors, accessed_ns, modified_ns });
 
 impl Inode {
     pub(crate) fn is_directory(&self) -> bool {
@@ -63,7 +64,7 @@ pub(crate) struct Files {
     quota: u64,
     pub(crate) used: u64,
 }
-saved_fields!(Files { inodes, last_inode, quota, used });
+wire_format!(struct Files { inodes, last_inode, quota, used });
 
 impl Files {
     pub(crate) fn new(quota: u64) -> Self {

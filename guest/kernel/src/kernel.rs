@@ -1,5 +1,6 @@
 //! The kernel's state, and the rules that end a turn.
 
+use quorate_contracts::wire_format;
 use quorate_machine::{Origin, Output, Turn};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
@@ -7,7 +8,6 @@ use crate::abi::{Errno, Outcome, Stop};
 use crate::descriptors::Descriptors;
 use crate::files::Files;
 use crate::network::Network;
-use crate::saved::saved_fields;
 
 /// A guest that never blocks must still see time pass, get input and release output. A turn
 /// therefore also ends when its work reaches this budget. A host call costs 1.
@@ -31,7 +31,7 @@ pub struct Setup {
     /// The random seed and the start time.
     pub origin: Origin,
 }
-saved_fields!(Setup { args, env, memory_bytes, upstream, origin });
+wire_format!(struct Setup { args, env, memory_bytes, upstream, origin });
 
 /// The result of a host call.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -52,7 +52,7 @@ pub(crate) struct Attempt {
     /// How many bytes a blocking transfer has completed so far.
     pub(crate) moved: u64,
 }
-saved_fields!(Attempt { waiting_since_ns, moved });
+wire_format!(struct Attempt { waiting_since_ns, moved });
 
 /// The state of a guest outside its module.
 pub struct Kernel {
@@ -73,7 +73,7 @@ pub struct Kernel {
     pub(crate) polls: u64,
     pub(crate) printed: Vec<u8>,
 }
-saved_fields!(Kernel {
+wire_format!(struct Kernel {
     setup, descriptors, network, files, now_ns, random_blocks, attempt, calls, idle_until_ns, written;
     work, polls, printed
 });

@@ -5,7 +5,8 @@
 //! identically, and pause at the same calls.
 //!
 //! A host call that cannot finish pauses the kernel, and is repeated from its start in the next turn. A paused kernel is
-//! therefore plain data, which [`Kernel::save`] copies.
+//! therefore plain data, which its [`WireFormat`](quorate_contracts::WireFormat) copies. The fields
+//! that are not encoded are empty during a pause.
 
 mod abi;
 mod calls;
@@ -14,8 +15,6 @@ mod files;
 mod kernel;
 mod network;
 mod random;
-mod saved;
 
 pub use calls::{CALLS, Call};
 pub use kernel::{Kernel, Setup, Step};
-pub use saved::Saved;

@@ -4,10 +4,10 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::mem::{replace, take};
 
+use quorate_contracts::wire_format;
 use quorate_machine::{ConnectionId, Event, Output, WINDOW_BYTES};
 
 use crate::abi::{Errno, require};
-use crate::saved::saved_fields;
 
 /// The size of the accept backlog. New clients are disconnected while it is full.
 const BACKLOG_MAX: usize = 4096;
@@ -27,7 +27,7 @@ pub(crate) struct Connection {
     reset: bool,
     unsent: Vec<u8>,
 }
-saved_fields!(Connection { received, consumed, room, input_ended, output_ended, reset; unsent });
+wire_format!(struct Connection { received, consumed, room, input_ended, output_ended, reset; unsent });
 
 /// The state of a descriptor that is ready for an operation.
 #[derive(Default)]
@@ -86,7 +86,7 @@ pub(crate) struct Network {
     sending: Vec<u64>,
     pub(crate) outputs: Vec<Output>,
 }
-saved_fields!(Network { connections, backlog, listener_closed, dialling, dialled; sending, outputs });
+wire_format!(struct Network { connections, backlog, listener_closed, dialling, dialled; sending, outputs });
 
 impl Network {
     pub(crate) fn apply(&mut self, event: &Event) {

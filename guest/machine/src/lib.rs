@@ -5,7 +5,7 @@
 //! everything that it does, including where each turn ends.
 
 use bytes::Bytes;
-use quorate_contracts::{Malformed, WireFormat, WireReader, WireWriter};
+use quorate_contracts::wire_format;
 
 /// The maximum number of unconsumed bytes per connection, in each direction.
 pub const WINDOW_BYTES: usize = 256 << 10;
@@ -110,67 +110,17 @@ pub trait Hypervisor {
     fn captured(&mut self, state: Result<Bytes, String>);
 }
 
-impl WireFormat for Origin {
-    fn encode(&self, out: &mut WireWriter) {
-        out.raw(&self.seed);
-        out.u64(self.unix_ns);
-    }
-
-    fn decode(input: &mut WireReader<'_>) -> Result<Self, Malformed> {
-        Ok(Self { seed: input.array()?, unix_ns: input.u64()? })
-    }
-}
-
-impl WireFormat for Turn {
-    fn encode(&self, out: &mut WireWriter) {
-        out.u64(self.call);
-        out.u64(self.time_ns);
-        out.u32(self.events.len() as u32);
-        self.events.iter().for_each(|event| event.encode(out));
-    }
-
-    fn decode(input: &mut WireReader<'_>) -> Result<Self, Malformed> {
-        let (call, time_ns) = (input.u64()?, input.u64()?);
-        let events =
-            (0..input.count(9)?).map(|_| Event::decode(input)).collect::<Result<_, _>>()?;
-        Ok(Self { call, time_ns, events })
-    }
-}
-
-impl WireFormat for Event {
-    fn encode(&self, out: &mut WireWriter) {
-        let (tag, id) = match self {
-            Self::Opened(id) => (1, id),
-            Self::Dialled(id) => (2, id),
-            Self::Received(id, _) => (3, id),
-            Self::Finished(id) => (4, id),
-            Self::Reset(id) => (5, id),
-            Self::Room(id, _) => (6, id),
-        };
-        out.u8(tag);
-        out.u64(id.0);
-        match self {
-            Self::Received(_, bytes) => out.bytes(bytes),
-            Self::Room(_, bytes) => out.u32(*bytes),
-            _ => {}
-        }
-    }
-
-    fn decode(input: &mut WireReader<'_>) -> Result<Self, Malformed> {
-        Ok(match (input.u8()?, ConnectionId(input.u64()?)) {
-            (1, id) => Self::Opened(id),
-            (2, id) => Self::Dialled(id),
-            (3, id) => Self::Received(id, input.shared()?),
-            (4, id) => Self::Finished(id),
-            (5, id) => Self::Reset(id),
-            (6, id) => Self::Room(id, input.u32()?),
-            _ => return Err(Malformed("unknown kind of event")),
-        })
-    }
-}
+wire_format!(struct ConnectionId { 0 });
+wire_format!(struct Origin { seed, unix_ns });
+wire_format!(struct Turn { call, time_ns, events });
+wire_format!(enum Event {
+    1 => Opened(id), 2 => Dialled(id), 3 => Received(id, bytes), 4 => Finished(id), 5 => Reset(id), 6 => Room(id, bytes),
+});
 
 #[cfg(test)]
 mod tests {
+    use quorate_contracts::WireFormat;
+
     use super::*;
 
     #[test]

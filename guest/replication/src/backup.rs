@@ -3,8 +3,7 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use quorate_contracts::{Malformed, Time, WireReader};
-use quorate_guests::codec::Codec;
+use quorate_contracts::{Malformed, Time, WireFormat, WireReader};
 use quorate_machine::{Origin, Pause, Turn};
 
 use crate::context::{Context, Effect};
@@ -99,11 +98,11 @@ impl Backup {
         };
         let mut input = WireReader::from_slice(&image);
         if !self.transfer.is_history {
-            (cx.streams, cx.history) = (Streams::get(&mut input)?, None);
+            (cx.streams, cx.history) = (Streams::decode(&mut input)?, None);
             cx.effects.push(Effect::Restore(image.slice_ref(input.rest())));
             return Ok(());
         }
-        for entry in Vec::<Entry>::get(&mut input)?.into_iter().rev() {
+        for entry in Vec::<Entry>::decode(&mut input)?.into_iter().rev() {
             self.ack.queued_bytes += entry.size();
             self.log.push_front((cx.now, entry));
         }

@@ -3,8 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use quorate_contracts::{NodeId, Time};
-use quorate_guests::codec::Codec;
+use quorate_contracts::{NodeId, Time, WireFormat};
 use quorate_guests::{Action, Peer, Record};
 use quorate_machine::Origin;
 use quorate_views::{Epoch, Member};
@@ -118,7 +117,7 @@ impl Context {
     /// Counts a turn that the guest is about to run.
     pub(crate) fn begin_turn(&mut self, entry: &Entry) {
         self.streams.turns += 1;
-        self.history.iter_mut().for_each(|history| entry.put(history));
+        self.history.iter_mut().for_each(|history| entry.append_to(history));
         self.history.take_if(|history| history.len() > HISTORY_BYTES_MAX);
     }
 }

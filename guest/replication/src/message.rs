@@ -1,8 +1,8 @@
 //! The messages between replicas and edges. `quorate_guests::Greeting` carries the version of this format.
 
 use bytes::Bytes;
-use quorate_contracts::Incarnation;
-use quorate_guests::codec;
+use quorate_contracts::{Incarnation, wire_format};
+use quorate_guests::Leb128;
 use quorate_views::Epoch;
 
 /// Identifies an edge process. The id is random and is only revealed to replicas.
@@ -13,8 +13,8 @@ pub struct EdgeId(pub u64);
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub struct Socket(pub u64);
 
-codec!(struct EdgeId { 0 });
-codec!(struct Socket { 0 });
+wire_format!(Leb128: struct EdgeId { 0 });
+wire_format!(Leb128: struct Socket { 0 });
 
 /// Senders end a message once its payload has reached this size.
 pub(crate) const BATCH_BYTES: usize = 256 << 10;
@@ -25,7 +25,7 @@ pub(crate) const CONFIRM_BYTES: u64 = 16 << 10;
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Message(pub(crate) Body);
 
-codec!(struct Message { 0 });
+wire_format!(Leb128: struct Message { 0 });
 
 impl Message {
     /// Whether the driver may delay this message and send it with a later one, because nothing is
@@ -56,7 +56,7 @@ pub(crate) enum Body {
     Ack(Ack),
 }
 
-codec!(enum Body {
+wire_format!(Leb128: enum Body {
     1 => Attach(edge), 2 => Standing(replica_state), 3 => Up(epoch, items), 4 => Down(epoch, items), 5 => Offer(code),
     6 => Accept(incarnation), 7 => Transfer(transfer), 8 => Chunk(bytes), 9 => Log(frame), 10 => Ack(ack),
 });
@@ -68,7 +68,7 @@ pub(crate) enum ReplicaState {
     Primary { epoch: Epoch, run: Epoch },
 }
 
-codec!(enum ReplicaState { 1 => Spare, 2 => Backup { epoch }, 3 => Primary { epoch, run } });
+wire_format!(Leb128: enum ReplicaState { 1 => Spare, 2 => Backup { epoch }, 3 => Primary { epoch, run } });
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Up {
@@ -85,7 +85,7 @@ pub(crate) enum Up {
     Stream(Socket, Signal),
 }
 
-codec!(enum Up { 1 => Resume { sockets, reaches_backup }, 2 => Open { socket, is_upstream }, 3 => Stream(socket, signal) });
+wire_format!(Leb128: enum Up { 1 => Resume { sockets, reaches_backup }, 2 => Open { socket, is_upstream }, 3 => Stream(socket, signal) });
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Down {
@@ -96,7 +96,7 @@ pub(crate) enum Down {
     Print(u64, Bytes),
 }
 
-codec!(enum Down { 1 => Stream(socket, signal), 2 => Dial, 3 => Print(offset, bytes) });
+wire_format!(Leb128: enum Down { 1 => Stream(socket, signal), 2 => Dial, 3 => Print(offset, bytes) });
 
 /// An update about a connection, in either direction. Repeating a signal has no effect.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -113,7 +113,7 @@ pub(crate) enum Signal {
     Reset,
 }
 
-codec!(enum Signal { 1 => Data(offset, bytes), 2 => Finish(offset), 3 => Close(offset), 4 => Confirm(offset), 5 => Reset });
+wire_format!(Leb128: enum Signal { 1 => Data(offset, bytes), 2 => Finish(offset), 3 => Close(offset), 4 => Confirm(offset), 5 => Reset });
 
 /// The approximate size of an item without its data.
 const ITEM_BYTES: usize = 16;
@@ -161,7 +161,7 @@ pub(crate) struct Entry {
     pub(crate) inputs: Vec<Input>,
 }
 
-codec!(struct Entry { call, time_ns, digest, inputs });
+wire_format!(Leb128: struct Entry { call, time_ns, digest, inputs });
 
 impl Entry {
     pub(crate) fn size(&self) -> u64 {
@@ -184,7 +184,7 @@ pub(crate) enum Input {
     Stream(u64, Signal),
 }
 
-codec!(enum Input { 1 => Open { edge, socket, is_upstream }, 2 => Stream(id, signal) });
+wire_format!(Leb128: enum Input { 1 => Open { edge, socket, is_upstream }, 2 => Stream(id, signal) });
 
 /// A message of the log channel. An empty frame is a heartbeat.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -198,7 +198,7 @@ pub(crate) struct Frame {
     pub(crate) is_urgent: bool,
 }
 
-codec!(struct Frame { epoch, entry, relayed, is_urgent });
+wire_format!(Leb128: struct Frame { epoch, entry, relayed, is_urgent });
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Ack {
@@ -212,7 +212,7 @@ pub(crate) struct Ack {
     pub(crate) transferred: u64,
 }
 
-codec!(struct Ack { received, queued_bytes, lag_us, transferred });
+wire_format!(Leb128: struct Ack { received, queued_bytes, lag_us, transferred });
 
 /// The header of a state transfer. The chunks that follow hold either `Streams` and then the
 /// guest's state, or all entries since the start.
@@ -227,11 +227,11 @@ pub(crate) struct Transfer {
     pub(crate) bytes: u64,
 }
 
-codec!(struct Transfer { epoch, run, origin, turns, time_ns, is_history, bytes });
+wire_format!(Leb128: struct Transfer { epoch, run, origin, turns, time_ns, is_history, bytes });
 
 #[cfg(test)]
 mod tests {
-    use quorate_guests::codec::Codec;
+    use quorate_contracts::WireFormat;
 
     use super::*;
 
@@ -269,7 +269,7 @@ mod tests {
         .map(Message)
         .map(|value| {
             let bytes = value.encoded();
-            assert_eq!(Message::parse(&bytes), Ok(value));
+            assert_eq!(Message::from_slice(&bytes), Ok(value));
             quorate_contracts::hex(&bytes)
         });
         let expected = [

@@ -3,7 +3,8 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use quorate_guests::codec;
+use quorate_contracts::wire_format;
+use quorate_guests::Leb128;
 
 #[derive(Default, Debug)]
 pub(crate) struct Retained {
@@ -11,7 +12,7 @@ pub(crate) struct Retained {
     bytes: VecDeque<u8>,
 }
 
-codec!(struct Retained { start, bytes });
+wire_format!(Leb128: struct Retained { start, bytes });
 
 impl Retained {
     pub(crate) fn len(&self) -> usize {

@@ -4,7 +4,8 @@
 
 use std::collections::BTreeMap;
 
-use quorate_guests::codec;
+use quorate_contracts::wire_format;
+use quorate_guests::Leb128;
 use quorate_machine::{ConnectionId, Event, Output, Pause, WINDOW_BYTES};
 
 use crate::message::{CONFIRM_BYTES, Down, EdgeId, Input, Signal, Socket};
@@ -28,7 +29,7 @@ pub(crate) struct Streams {
     sent_bytes: u64,
 }
 
-codec!(struct Streams { turns, dials, console, connections, edges, last_id, sent_bytes });
+wire_format!(Leb128: struct Streams { turns, dials, console, connections, edges, last_id, sent_bytes });
 
 #[derive(Default, Debug)]
 struct Sockets {
@@ -38,7 +39,7 @@ struct Sockets {
     ids: BTreeMap<Socket, u64>,
 }
 
-codec!(struct Sockets { newest, ids });
+wire_format!(Leb128: struct Sockets { newest, ids });
 
 #[derive(Debug)]
 pub(crate) struct Connection {
@@ -51,7 +52,7 @@ pub(crate) struct Connection {
     end: Option<Signal>,
 }
 
-codec!(struct Connection { edge, is_upstream, socket, input, output, end });
+wire_format!(Leb128: struct Connection { edge, is_upstream, socket, input, output, end });
 
 #[derive(Default, Debug)]
 struct Incoming {
@@ -60,7 +61,7 @@ struct Incoming {
     is_finished: bool,
 }
 
-codec!(struct Incoming { received, consumed, is_finished });
+wire_format!(Leb128: struct Incoming { received, consumed, is_finished });
 
 impl Streams {
     pub(crate) fn connections(&self) -> &BTreeMap<u64, Connection> {

@@ -4,10 +4,9 @@
 //! act immediately. A node resends each change until the master acknowledges it. A new session
 //! starts with a full report of the node's replicas.
 
-use quorate_contracts::NodeId;
+use quorate_contracts::{NodeId, wire_format};
 use quorate_namespace::ChunkId;
 
-use crate::codec::fields;
 use crate::health::DiskHealth;
 
 /// The state of a chunkserver's replica of one chunk.
@@ -71,9 +70,9 @@ pub(crate) struct CopyOrder {
     pub(crate) sources: Vec<NodeId>,
 }
 
-fields!(struct Holding { length, growing });
-fields!(struct Fence { term, serial });
-fields!(struct DiskHealth { capacity, free, used, full, failed });
-fields!(struct Heartbeat { boot, sequence, session, obeyed, rack, disks, changes, complete, leases, copying });
-fields!(struct Orders { boot, sequence, session, fence, delete, copy, live });
-fields!(struct CopyOrder { chunk, length, sources });
+wire_format!(struct Holding { length, growing });
+wire_format!(struct Fence { term, serial });
+wire_format!(struct DiskHealth { capacity, free, used, full, failed });
+wire_format!(struct Heartbeat { boot, sequence, session, obeyed, rack, disks, changes, complete, leases, copying });
+wire_format!(struct Orders { boot, sequence, session, fence, delete, copy, live });
+wire_format!(struct CopyOrder { chunk, length, sources });

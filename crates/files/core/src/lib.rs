@@ -20,7 +20,6 @@
 //! Only a bug can fail an assertion. Bad messages, damaged files and I/O errors are handled as
 //! ordinary failures.
 
-mod codec;
 mod config;
 mod disk;
 mod error;

@@ -3,10 +3,9 @@
 
 use bytes::Bytes;
 use crc32c::crc32c;
-use quorate_contracts::{Malformed, NodeId, WireReader, WireWriter};
+use quorate_contracts::{Malformed, NodeId, WireReader, WireWriter, wire_format};
 use quorate_namespace::{ChunkId, Extent};
 
-use crate::codec::{Field, fields};
 use crate::config::PIECE_BYTES_MAX;
 use crate::heartbeat::{Heartbeat, Orders};
 use crate::piece::Tail;
@@ -83,9 +82,9 @@ pub(crate) struct Route {
     pub(crate) rest: Vec<NodeId>,
 }
 
-fields!(struct Tail { length, sum });
-fields!(struct Route { chunk, primary, rest });
-fields!(enum Head {
+wire_format!(struct Tail { length, sum });
+wire_format!(struct Route { chunk, primary, rest });
+wire_format!(enum Head {
     1 => Append { route, offset, sums, tail },
     2 => Synced { chunk, length },
     3 => Broken { chunk, at },
@@ -104,7 +103,7 @@ impl Message {
     pub fn encode(&self) -> (Bytes, Bytes) {
         let mut header = WireWriter::with_capacity(160);
         header.u8(FORMAT);
-        self.head.put(&mut header);
+        header.put(&self.head);
         header.u32(self.payload_sum());
         (header.finish(), self.payload.clone())
     }
@@ -118,7 +117,7 @@ impl Message {
         if payload.len() > PIECE_BYTES_MAX as usize {
             return Err(Malformed("the payload is too long"));
         }
-        let message = Self { head: Head::get(&mut input)?, payload };
+        let message = Self { head: input.get()?, payload };
         let is_intact = input.u32()? == message.payload_sum();
         is_intact.then_some(message).ok_or(Malformed("the payload fails its checksum"))
     }

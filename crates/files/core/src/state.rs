@@ -10,12 +10,10 @@ use std::io::Read;
 
 use bytes::Bytes;
 use quorate_contracts::{
-    BadSnapshot, LogIndex, NodeId, Progress, Proposal, RequestId, StateMachine, WireReader,
-    WireWriter,
+    BadSnapshot, Fixed, LogIndex, NodeId, Progress, Proposal, RequestId, StateMachine, WireFormat,
+    WireReader, wire_format,
 };
 use quorate_namespace::{Command, Done, Namespace, Outcome};
-
-use crate::codec::{Field, fields};
 
 pub(crate) const FORMAT: u32 = 1;
 const RECOVERY: &[u8] = b"recovered";
@@ -63,10 +61,10 @@ pub(crate) enum Item {
     Forget { node: NodeId },
 }
 
-fields!(struct Tables { proposers, servers });
-fields!(struct Proposer { node, boot });
-fields!(struct Batch { proposer, number, oldest, items });
-fields!(enum Item {
+wire_format!(struct Tables { proposers, servers });
+wire_format!(struct Proposer { node, boot });
+wire_format!(struct Batch { proposer, number, oldest, items });
+wire_format!(enum Item {
     1 => Namespace { command },
     2 => Register { node },
     3 => Drain { node, draining },
@@ -142,10 +140,7 @@ impl Tables {
     }
 
     fn save(&self) -> Bytes {
-        let (mut tables, mut out) = (WireWriter::default(), WireWriter::default());
-        self.put(&mut tables);
-        (FORMAT, tables.finish()).put(&mut out);
-        out.finish()
+        WireFormat::<Fixed>::to_bytes(&(FORMAT, self.to_bytes()))
     }
 
     fn load(reader: &mut dyn Read) -> Result<Self, BadSnapshot> {
@@ -157,7 +152,8 @@ impl Tables {
         }
         let mut bytes = Vec::new();
         reader.take(length.into()).read_to_end(&mut bytes)?;
-        Self::get(&mut WireReader::from_slice(&bytes)).map_err(|bad| BadSnapshot::Malformed(bad.0))
+        Self::decode(&mut WireReader::from_slice(&bytes))
+            .map_err(|bad| BadSnapshot::Malformed(bad.0))
     }
 }
 
@@ -170,7 +166,7 @@ impl StateMachine for State {
             let _ = self.namespace.execute(&Command::SkipIds);
             return None;
         }
-        let (format, batch) = <(u32, Batch)>::get(&mut WireReader::from_slice(entry)).ok()?;
+        let (format, batch) = WireReader::from_slice(entry).get::<(u32, Batch)>().ok()?;
         if format != FORMAT || !self.is_due(&batch) {
             return None;
         }

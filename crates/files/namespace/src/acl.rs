@@ -4,7 +4,9 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use crate::codec::{fields, variants};
+use quorate_contracts::wire_format;
+
+use crate::codec::Ordered;
 use crate::error::{Result, ensure};
 
 /// The maximum number of entries. It applies separately to access entries and default entries.
@@ -40,7 +42,7 @@ pub enum AclTag {
     /// Everyone else.
     Other,
 }
-variants!(AclTag: 1 User, 2 Group, 3 Mask, 4 Other,);
+wire_format!(Ordered: enum AclTag { 1 => User, 2 => Group, 3 => Mask, 4 => Other });
 
 const TAGS: [(AclTag, &str); 4] = [
     (AclTag::User, "user"),
@@ -64,7 +66,7 @@ pub struct AclEntry {
     /// The `rwx` bits.
     pub bits: u8,
 }
-fields!(AclEntry: default, tag, name, bits);
+wire_format!(Ordered: struct AclEntry { default, tag, name, bits });
 
 impl AclEntry {
     /// Parses an entry. The permission bits are optional when the entry is being removed.
@@ -104,7 +106,7 @@ pub enum AclChange {
     /// Removes everything except the owner, group and "other" entries.
     RemoveAll,
 }
-variants!(AclChange: 1 Set(entries), 2 Modify(entries), 3 Remove(entries), 4 RemoveDefault, 5 RemoveAll,);
+wire_format!(Ordered: enum AclChange { 1 => Set(entries), 2 => Modify(entries), 3 => Remove(entries), 4 => RemoveDefault, 5 => RemoveAll });
 
 impl AclChange {
     pub(crate) fn entries(&self) -> &[AclEntry] {

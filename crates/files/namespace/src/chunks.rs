@@ -1,6 +1,6 @@
 //! The chunk table, and its index of the extents that use each chunk.
 
-use crate::codec::Field;
+use crate::codec::encoded;
 use crate::error::{Result, ensure};
 use crate::extent::{Chunk, ChunkId, Extent};
 use crate::schema;
@@ -17,7 +17,7 @@ impl Namespace {
 
     /// Iterates over the chunks in id order, starting at `id`.
     pub fn chunks_from(&self, id: ChunkId) -> impl Iterator<Item = (ChunkId, Chunk)> {
-        self.store.scan(schema::chunks(), &id.encoded()).map(|row| (row.key(), row.value()))
+        self.store.scan(schema::chunks(), &encoded(&id)).map(|row| (row.key(), row.value()))
     }
 
     /// Returns the next chunk id to be allocated. If a smaller id is not in the table, that chunk
@@ -40,7 +40,7 @@ impl Namespace {
     }
 
     pub(crate) fn uses(&self, chunk: ChunkId, from: u32) -> impl Iterator<Item = (Place, Extent)> {
-        self.store.scan(schema::uses(chunk), &from.encoded()).map(move |row| {
+        self.store.scan(schema::uses(chunk), &encoded(&from)).map(move |row| {
             let (offset, place) = row.key();
             (place, Extent { chunk, offset, length: row.value() })
         })

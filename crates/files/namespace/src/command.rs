@@ -1,7 +1,9 @@
 //! The commands that are replicated through the log. The variant tags are part of the log format.
 
+use quorate_contracts::wire_format;
+
 use crate::acl::AclChange;
-use crate::codec::{fields, variants};
+use crate::codec::Ordered;
 use crate::error::Error;
 use crate::extent::{ChunkId, Extent};
 
@@ -15,7 +17,7 @@ pub struct Caller {
     /// A superuser passes all permission checks.
     pub superuser: bool,
 }
-fields!(Caller: user, groups, superuser);
+wire_format!(Ordered: struct Caller { user, groups, superuser });
 
 impl Caller {
     /// A superuser with this name.
@@ -32,7 +34,7 @@ pub struct CallId {
     /// Increases with each new call. Gaps are allowed.
     pub sequence: u64,
 }
-fields!(CallId: client, sequence);
+wire_format!(Ordered: struct CallId { client, sequence });
 
 /// A change to the namespace or the chunk table.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -54,10 +56,10 @@ pub enum Command {
     /// because the next ids may already be in use.
     SkipIds,
 }
-variants!(Command:
-    1 Edit(edit), 2 Allocate { replication }, 3 Seal { chunks }, 4 Relocate { from, to },
-    5 Collect { unix_ms }, 6 SkipIds,
-);
+wire_format!(Ordered: enum Command {
+    1 => Edit(edit), 2 => Allocate { replication }, 3 => Seal { chunks }, 4 => Relocate { from, to },
+    5 => Collect { unix_ms }, 6 => SkipIds,
+});
 
 impl From<Edit> for Command {
     fn from(edit: Edit) -> Self {
@@ -79,7 +81,7 @@ pub struct Edit {
     /// The change to make at the path.
     pub change: Change,
 }
-fields!(Edit: id, unix_ms, caller, path, change);
+wire_format!(Ordered: struct Edit { id, unix_ms, caller, path, change });
 
 impl Edit {
     /// Sets the extents of a `Create` or an `Append`. Does nothing for other changes.
@@ -142,15 +144,15 @@ pub enum Change {
     /// Deletes a snapshot.
     DeleteSnapshot { name: String },
 }
-variants!(Change:
-    1 Create { options, extents }, 2 Append { record, extents }, 3 MakeDirectory { mode },
-    4 Rename { destination, mode }, 5 Delete { recursive, keep_ms }, 6 Undelete { id, destination },
-    7 Expunge, 8 Concat { sources }, 9 Truncate { length }, 10 Clone { destination },
-    11 SetReplication { replication }, 12 SetOwner { owner, group }, 13 SetPermission { permission },
-    14 SetTimes { modified_ms, accessed_ms }, 15 SetAcl(change), 16 SetQuota { names, space },
-    17 AllowSnapshots { allowed }, 18 CreateSnapshot { name }, 19 RenameSnapshot { old, new },
-    20 DeleteSnapshot { name },
-);
+wire_format!(Ordered: enum Change {
+    1 => Create { options, extents }, 2 => Append { record, extents }, 3 => MakeDirectory { mode },
+    4 => Rename { destination, mode }, 5 => Delete { recursive, keep_ms }, 6 => Undelete { id, destination },
+    7 => Expunge, 8 => Concat { sources }, 9 => Truncate { length }, 10 => Clone { destination },
+    11 => SetReplication { replication }, 12 => SetOwner { owner, group }, 13 => SetPermission { permission },
+    14 => SetTimes { modified_ms, accessed_ms }, 15 => SetAcl(change), 16 => SetQuota { names, space },
+    17 => AllowSnapshots { allowed }, 18 => CreateSnapshot { name }, 19 => RenameSnapshot { old, new },
+    20 => DeleteSnapshot { name },
+});
 
 /// The permission bits of a new file or directory.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -161,7 +163,7 @@ pub struct Mode {
     /// ACL.
     pub unmasked: u16,
 }
-fields!(Mode: masked, unmasked);
+wire_format!(Ordered: struct Mode { masked, unmasked });
 
 impl From<u16> for Mode {
     fn from(bits: u16) -> Self {
@@ -183,7 +185,7 @@ pub struct CreateOptions {
     /// HDFS's block size. It determines splits and the file checksum, and has no effect on chunks.
     pub block_size: u64,
 }
-fields!(CreateOptions: overwrite, parents, mode, replication, block_size);
+wire_format!(Ordered: struct CreateOptions { overwrite, parents, mode, replication, block_size });
 
 impl Default for CreateOptions {
     fn default() -> Self {
@@ -206,7 +208,7 @@ pub enum RenameMode {
     /// destination already has that id, so it is always safe to retry.
     Repeatable(u64),
 }
-variants!(RenameMode: 1 Into, 2 Exact, 3 Overwrite, 4 Repeatable(id),);
+wire_format!(Ordered: enum RenameMode { 1 => Into, 2 => Exact, 3 => Overwrite, 4 => Repeatable(id) });
 
 /// The result of a command that was not refused.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -226,7 +228,7 @@ pub enum Done {
         duplicate: bool,
     },
 }
-variants!(Done: 1 Bool(value), 2 Chunk(id), 3 Appended { offset, duplicate }, 4 Snapshot(unix_ms),);
+wire_format!(Ordered: enum Done { 1 => Bool(value), 2 => Chunk(id), 3 => Appended { offset, duplicate }, 4 => Snapshot(unix_ms) });
 
 /// The result of a command. A command that fails does not change any file.
 pub type Outcome = Result<Done, Error>;

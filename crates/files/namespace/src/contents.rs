@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use crate::chunks::Place;
-use crate::codec::Field;
+use crate::codec::encoded;
 use crate::command::{Done, Outcome};
 use crate::error::{Result, ensure};
 use crate::extent::Extent;
@@ -20,7 +20,7 @@ const COPIED_EXTENTS_MAX: usize = 32_768;
 impl Namespace {
     /// Returns the extents that overlap a byte range of the file, trimmed to that range.
     pub(crate) fn extents(&self, file: File, range: Range<u64>) -> impl Iterator<Item = Extent> {
-        let rows = self.store.scan(schema::extents(file.content), &(range.start + 1).encoded());
+        let rows = self.store.scan(schema::extents(file.content), &encoded(&(range.start + 1)));
         rows.map_while(move |row| {
             let (end, extent) = (row.key::<u64>(), row.value());
             let start = end - u64::from(extent.length);
@@ -50,7 +50,7 @@ impl Namespace {
 
     pub(crate) fn extend_content(&mut self, mut file: File, extents: &[Extent]) -> File {
         let File { content, length, .. } = file;
-        let later = self.store.scan(schema::extents(content), &(length + 1).encoded()).next();
+        let later = self.store.scan(schema::extents(content), &encoded(&(length + 1))).next();
         let end = later.map(|row| row.key::<u64>());
         assert!(
             end.is_none(),

@@ -3,7 +3,9 @@
 
 use std::fmt;
 
-use crate::codec::{fields, variants};
+use quorate_contracts::wire_format;
+
+use crate::codec::Ordered;
 
 /// Why a command or query was refused.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -13,7 +15,7 @@ pub struct Error {
     /// The human-readable message.
     pub message: String,
 }
-fields!(Error: kind, message);
+wire_format!(Ordered: struct Error { kind, message });
 
 /// The cause of a refusal.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -50,10 +52,10 @@ pub enum ErrorKind {
     /// Any other cause, such as an exceeded limit.
     Other,
 }
-variants!(ErrorKind:
-    1 NotFound, 2 Exists, 3 NotDirectory, 4 NotEmpty, 5 Denied, 6 InvalidPath, 7 InvalidArgument,
-    8 NameTooLong, 9 NameQuota, 10 SpaceQuota, 11 Acl, 12 Snapshot, 13 ReadOnly, 14 Fenced, 15 Other,
-);
+wire_format!(Ordered: enum ErrorKind {
+    1 => NotFound, 2 => Exists, 3 => NotDirectory, 4 => NotEmpty, 5 => Denied, 6 => InvalidPath, 7 => InvalidArgument,
+    8 => NameTooLong, 9 => NameQuota, 10 => SpaceQuota, 11 => Acl, 12 => Snapshot, 13 => ReadOnly, 14 => Fenced, 15 => Other,
+});
 
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

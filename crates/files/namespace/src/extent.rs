@@ -2,12 +2,16 @@
 
 use std::fmt;
 
-use crate::codec::fields;
+use quorate_contracts::wire_format;
+
+use crate::codec::Ordered;
 
 /// Identifies a chunk. Ids count up from 1 and are never reused.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct ChunkId(pub u64);
-fields!(ChunkId: 0);
+wire_format!(Ordered: struct ChunkId { 0 });
+// Messages between chunkservers use the default encoding.
+wire_format!(struct ChunkId { 0 });
 
 impl fmt::Display for ChunkId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -31,7 +35,7 @@ pub struct Chunk {
     /// no new extents.
     pub sealed: bool,
 }
-fields!(Chunk: length, live_bytes, replication, sealed);
+wire_format!(Ordered: struct Chunk { length, live_bytes, replication, sealed });
 
 /// A range of bytes in a chunk.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
@@ -43,7 +47,8 @@ pub struct Extent {
     /// The number of bytes.
     pub length: u32,
 }
-fields!(Extent: chunk, offset, length);
+wire_format!(Ordered: struct Extent { chunk, offset, length });
+wire_format!(struct Extent { chunk, offset, length });
 
 impl Extent {
     /// The position after the last byte.

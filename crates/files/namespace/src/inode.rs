@@ -1,9 +1,10 @@
 //! The attributes of files and directories. There are no hard links, so an inode is stored in its directory entry.
 
+use quorate_contracts::wire_format;
 use smol_str::SmolStr;
 
 use crate::acl::AclEntry;
-use crate::codec::{fields, variants};
+use crate::codec::Ordered;
 
 /// A file or directory.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -28,7 +29,7 @@ pub struct Inode {
     /// The attributes that are specific to a file or to a directory.
     pub kind: Kind,
 }
-fields!(Inode: born, id, owner, group, permission, acl, modified_ms, accessed_ms, kind);
+wire_format!(Ordered: struct Inode { born, id, owner, group, permission, acl, modified_ms, accessed_ms, kind });
 
 /// The type of an inode.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -38,7 +39,7 @@ pub enum Kind {
     /// A directory.
     Directory(Directory),
 }
-variants!(Kind: 1 File(file), 2 Directory(directory),);
+wire_format!(Ordered: enum Kind { 1 => File(file), 2 => Directory(directory) });
 
 /// The attributes of a file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -53,7 +54,7 @@ pub struct File {
     /// HDFS's block size.
     pub block_size: u64,
 }
-fields!(File: content, length, replication, block_size);
+wire_format!(Ordered: struct File { content, length, replication, block_size });
 
 /// The attributes of a directory.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -69,7 +70,7 @@ pub struct Directory {
     /// Whether snapshots can be taken.
     pub snapshottable: bool,
 }
-fields!(Directory: children, usage, name_quota, space_quota, snapshottable);
+wire_format!(Ordered: struct Directory { children, usage, name_quota, space_quota, snapshottable });
 
 /// The totals of a subtree. Data that exists only in snapshots or the trash is not counted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -85,7 +86,7 @@ pub struct Usage {
     /// The number of snapshots.
     pub snapshots: u64,
 }
-fields!(Usage: files, directories, length, space, snapshots);
+wire_format!(Ordered: struct Usage { files, directories, length, space, snapshots });
 
 impl Usage {
     /// The number of files and directories.

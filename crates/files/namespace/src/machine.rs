@@ -7,15 +7,14 @@
 use std::convert::Infallible;
 use std::io::Read;
 
+use bytes::Bytes;
 use quorate_contracts::{
     BadSnapshot, LogIndex, Malformed, Progress, StateMachine, WireFormat, WireReader, WireWriter,
 };
 
-use crate::codec::Field;
+use crate::codec::Ordered;
 use crate::command::{Command, DONE, Done, Edit, Outcome};
-use crate::error::{Error, error};
-use crate::extent::{Chunk, ChunkId, Extent};
-use crate::query::{Answer, Query};
+use crate::error::error;
 use crate::schema::OUTCOMES;
 use crate::state::Namespace;
 use crate::store::{Store, hash, read_frame, write_frame};
@@ -58,12 +57,14 @@ impl Namespace {
         hash(self.store.digest(except), &self.counters.encoded())
     }
 
-    fn restore_header(&mut self, mut frame: &[u8]) -> Result<(), BadSnapshot> {
-        let found = u32::get(&mut frame).map_err(damaged)?;
-        if found != FORMAT.into() {
+    fn restore_header(&mut self, frame: &[u8]) -> Result<(), BadSnapshot> {
+        let mut frame = WireReader::from_slice(frame);
+        let found: u32 = WireFormat::<Ordered>::decode(&mut frame).map_err(damaged)?;
+        if found != u32::from(FORMAT) {
             return Err(BadSnapshot::Version { found, known: FORMAT.into() });
         }
-        let (counters, checksum) = Field::decoded(frame).map_err(damaged)?;
+        let (counters, checksum) =
+            WireFormat::<Ordered>::from_slice(frame.rest()).map_err(damaged)?;
         (self.store, self.counters, self.restoring) = (Store::default(), counters, Some(checksum));
         Ok(())
     }
@@ -83,7 +84,7 @@ impl StateMachine for Namespace {
     type Event = Infallible;
 
     fn apply(&mut self, _: LogIndex, command: &[u8], _: &mut Vec<Infallible>) -> Outcome {
-        let command = Command::decode(&mut WireReader::from_slice(command));
+        let command = Command::read_versioned(&mut WireReader::from_slice(command));
         self.execute(&command.map_err(|why| error!(Other, "The command is {why}"))?)
     }
 
@@ -93,7 +94,7 @@ impl StateMachine for Namespace {
 
     fn begin_snapshot(&mut self) {
         let mut header = Vec::new();
-        write_frame(&mut header, |out| (FORMAT, (self.counters, self.hash(None))).put(out));
+        write_frame(&mut header, |out| (FORMAT, (self.counters, self.hash(None))).encode(out));
         self.saving = (header, self.store.image());
     }
 
@@ -133,23 +134,27 @@ impl StateMachine for Namespace {
     }
 }
 
-/// Implements the encoding used in the log and in messages: the format version, followed by the
+/// Gives a type its encoding for the log and for messages: the format version, followed by the
 /// compactly encoded value as a byte string.
-macro_rules! wire {
+macro_rules! versioned {
     ($($type:ty),+) => {$(
-        impl WireFormat for $type {
-            fn encode(&self, out: &mut WireWriter) {
+        impl $type {
+            /// Encodes the value with its format version.
+            pub fn to_versioned(&self) -> Bytes {
+                let mut out = WireWriter::default();
                 out.u8(FORMAT);
                 out.bytes(&self.encoded());
+                out.finish()
             }
 
-            fn decode(input: &mut WireReader<'_>) -> Result<Self, Malformed> {
+            /// Reads a value that [`Self::to_versioned`] wrote.
+            pub fn read_versioned(input: &mut WireReader<'_>) -> Result<Self, Malformed> {
                 match input.u8()? {
-                    FORMAT => Self::decoded(input.bytes()?),
+                    FORMAT => Self::from_slice(input.bytes()?),
                     _ => Err(Malformed("unknown version of the namespace's format")),
                 }
             }
         }
     )+};
 }
-wire!(Command, Edit, Done, Error, Query, Answer, ChunkId, Chunk, Extent);
+versioned!(Command, Edit);

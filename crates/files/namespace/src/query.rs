@@ -1,6 +1,8 @@
 //! Namespace queries and their answers. Long answers are paginated.
 
-use crate::codec::{fields, variants};
+use quorate_contracts::wire_format;
+
+use crate::codec::Ordered;
 use crate::command::{CallId, Caller, Change, Done, Edit};
 use crate::extent::{ChunkId, Extent};
 use crate::inode::Inode;
@@ -15,7 +17,6 @@ pub struct Query {
     /// What to read.
     pub ask: Ask,
 }
-fields!(Query: caller, path, ask);
 
 impl Query {
     /// Asks whether a `Create` or `Append` would be accepted, before its bytes are uploaded.
@@ -63,10 +64,6 @@ pub enum Ask {
     /// Returns [`Answer::Admitted`] or [`Answer::Repeated`]. See [`Query::admit`].
     Admit { id: Option<CallId>, change: Change },
 }
-variants!(Ask:
-    1 Status, 2 Summary, 3 Access { bits }, 4 List { after }, 5 Read { offset, length, file_id },
-    6 Trash, 7 Walk { after }, 8 Admit { id, change },
-);
 
 /// The answer to a query.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -88,10 +85,6 @@ pub enum Answer {
     /// The request has been applied before, so nothing needs to be uploaded.
     Repeated(Done),
 }
-variants!(Answer:
-    1 Status(inode), 2 Listing { entries, remaining }, 3 Slice(slice), 4 Trash(entries),
-    5 Walked { files, next }, 6 Admitted { replication }, 7 Repeated(done),
-);
 
 /// A range of bytes in a file.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -110,7 +103,6 @@ pub struct Slice {
     /// extents, [`Query::next_page`] gives the rest.
     pub extents: Vec<Extent>,
 }
-fields!(Slice: file_id, file_length, block_size, offset, length, extents);
 
 impl Slice {
     fn rest(&self) -> Option<Ask> {
@@ -136,7 +128,7 @@ pub struct Trashed {
     /// The attributes of the deleted file or directory.
     pub inode: Inode,
 }
-fields!(Trashed: id, path, user, deleted_ms, expires_ms, inode);
+wire_format!(Ordered: struct Trashed { id, path, user, deleted_ms, expires_ms, inode });
 
 /// A file and its chunks, for `fsck`.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -150,4 +142,3 @@ pub struct WalkedFile {
     /// The ids of the file's chunks, sorted and without duplicates.
     pub chunks: Vec<ChunkId>,
 }
-fields!(WalkedFile: path, length, replication, chunks);

@@ -2,7 +2,9 @@
 //! rest of the key. Snapshots contain the raw rows, so table numbers and encodings must not change
 //! within a format version.
 
-use crate::codec::{fields, variants};
+use quorate_contracts::wire_format;
+
+use crate::codec::Ordered;
 use crate::command::Outcome;
 use crate::extent::{Chunk, ChunkId, Extent};
 use crate::inode::Inode;
@@ -116,10 +118,10 @@ pub(crate) enum Garbage {
     /// Expunged trash entries.
     Trash(Expunge),
 }
-variants!(Garbage:
-    1 Entries(directory), 2 Extents(content), 3 Writers(file), 4 OldEntries { directory, start },
-    5 Trash(expunge),
-);
+wire_format!(Ordered: enum Garbage {
+    1 => Entries(directory), 2 => Extents(content), 3 => Writers(file), 4 => OldEntries { directory, start },
+    5 => Trash(expunge),
+});
 
 /// Selects trash entries.
 #[derive(Debug)]
@@ -132,7 +134,7 @@ pub(crate) struct Expunge {
     /// The key suffix at which to continue.
     pub(crate) start: Vec<u8>,
 }
-fields!(Expunge: path, user, id_max, start);
+wire_format!(Ordered: struct Expunge { path, user, id_max, start });
 
 /// The state outside the tables.
 #[derive(Clone, Copy, Default, Debug)]
@@ -146,4 +148,4 @@ pub(crate) struct Counters {
     /// The last serial number assigned to a request. Only requests with an id get one.
     pub(crate) request: u64,
 }
-fields!(Counters: id, chunk, epoch, request);
+wire_format!(Ordered: struct Counters { id, chunk, epoch, request });

@@ -12,7 +12,7 @@
 
 use std::ops::Range;
 
-use crate::codec::Field;
+use crate::codec::encoded;
 use crate::inode::{Inode, Kind};
 use crate::schema::{self, Garbage};
 use crate::state::Namespace;
@@ -29,7 +29,7 @@ impl Namespace {
         if let Some(inode) = current.filter(|inode| inode.born <= epoch) {
             return Some((inode, CURRENT));
         }
-        let later = epoch.checked_add(1)?.encoded();
+        let later = encoded(&epoch.checked_add(1)?);
         let row = self.store.scan(schema::old_entries(directory).name(name), &later).next()?;
         Some((row.value(), row.key())).filter(|(inode, _)| inode.born <= epoch)
     }
@@ -95,7 +95,7 @@ impl Namespace {
     }
 
     pub(crate) fn is_pinned(&self, directory: u64, epochs: Range<u64>) -> bool {
-        let first = || self.store.scan(schema::pins(directory), &epochs.start.encoded()).next();
+        let first = || self.store.scan(schema::pins(directory), &encoded(&epochs.start)).next();
         !epochs.is_empty() && first().is_some_and(|pin| epochs.contains(&pin.key()))
     }
 }

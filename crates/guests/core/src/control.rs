@@ -5,10 +5,9 @@
 //! processes, so the processes do not need any secrets.
 
 use bytes::Bytes;
-use quorate_contracts::{Malformed, NodeId};
+use quorate_contracts::{Malformed, NodeId, WireFormat, WireReader, wire_format};
 
-use crate::codec;
-use crate::codec::Codec;
+use crate::Leb128;
 use crate::record::{NAME_BYTES_MAX, Record};
 use crate::registry::Action;
 
@@ -27,7 +26,7 @@ pub enum Order {
     Link(Peer),
 }
 
-codec!(enum Order { 1 => Update(record, nodes), 2 => Link(peer) });
+wire_format!(Leb128: enum Order { 1 => Update(record, nodes), 2 => Link(peer) });
 
 /// The other end of a connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -40,7 +39,7 @@ pub enum Peer {
     Remote,
 }
 
-codec!(enum Peer { 1 => Dialled(node), 2 => Member(node), 3 => Remote });
+wire_format!(Leb128: enum Peer { 1 => Dialled(node), 2 => Member(node), 3 => Remote });
 
 /// A message from a process to its node.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -60,7 +59,7 @@ pub enum Report {
     Problem(String),
 }
 
-codec!(enum Report { 1 => Dial(node), 2 => Propose(action), 3 => Figures(stats), 4 => Listening, 5 => Printed(bytes), 6 => Problem(text) });
+wire_format!(Leb128: enum Report { 1 => Dial(node), 2 => Propose(action), 3 => Figures(stats), 4 => Listening, 5 => Printed(bytes), 6 => Problem(text) });
 
 /// A replica's statistics.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -81,7 +80,7 @@ pub struct ReplicaStats {
     pub pause_us: u64,
 }
 
-codec!(struct ReplicaStats { role, turns, connections, lag_us, gate_bytes, log_bytes, pause_us });
+wire_format!(Leb128: struct ReplicaStats { role, turns, connections, lag_us, gate_bytes, log_bytes, pause_us });
 
 /// The first message on a connection to a node. It states the purpose of the connection.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -92,7 +91,7 @@ pub enum Greeting {
     Module([u8; 32]),
 }
 
-codec!(enum Greeting { 1 => Replica(name), 2 => Module(hash) });
+wire_format!(Leb128: enum Greeting { 1 => Replica(name), 2 => Module(hash) });
 
 impl Greeting {
     /// The size of an encoded greeting. It is fixed so that the node cannot accidentally consume
@@ -105,7 +104,7 @@ impl Greeting {
     /// Encodes the greeting and pads it to its fixed size.
     pub fn to_padded(&self) -> Vec<u8> {
         let mut bytes = Vec::from(Self::MAGIC);
-        self.put(&mut bytes);
+        self.append_to(&mut bytes);
         bytes.resize(Self::BYTES, 0);
         bytes
     }
@@ -114,7 +113,7 @@ impl Greeting {
     pub fn from_padded(bytes: &[u8]) -> Result<Self, Malformed> {
         let body =
             bytes.strip_prefix(Self::MAGIC).ok_or(Malformed("unknown protocol or version"))?;
-        Self::get(&mut codec::WireReader::from_slice(body))
+        Self::decode(&mut WireReader::from_slice(body))
     }
 }
 
@@ -140,7 +139,7 @@ mod tests {
         ]
         .map(|value| {
             let bytes = value.encoded();
-            assert_eq!(Report::parse(&bytes), Ok(value));
+            assert_eq!(Report::from_slice(&bytes), Ok(value));
             quorate_contracts::hex(&bytes)
         });
         let expected = [

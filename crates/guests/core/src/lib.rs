@@ -9,12 +9,13 @@
 //! | `control` | messages between a node and a guest's processes |
 //! | `codec` | the encoding of all these, and of the replicas' protocol |
 
-pub mod codec;
+mod codec;
 mod control;
 mod record;
 mod registrar;
 mod registry;
 
+pub use codec::Leb128;
 pub use control::{
     CONTROL_BYTES_MAX, CONTROL_VERSION, Greeting, Order, Peer, ReplicaStats, Report,
 };

@@ -1,10 +1,9 @@
 //! A guest's settings and the placement of its replicas.
 
-use quorate_contracts::NodeId;
+use quorate_contracts::{NodeId, WireFormat, wire_format};
 use quorate_views::{Epoch, Member, View};
 
-use crate::codec;
-use crate::codec::Codec;
+use crate::Leb128;
 
 /// The maximum size of a module.
 pub const MODULE_BYTES_MAX: usize = 64 << 20;
@@ -36,7 +35,7 @@ pub struct Spec {
     pub is_recorded: bool,
 }
 
-codec!(struct Spec { id, module, port, memory_mib, cpu_seconds, arguments, environment, upstream, is_recorded });
+wire_format!(Leb128: struct Spec { id, module, port, memory_mib, cpu_seconds, arguments, environment, upstream, is_recorded });
 
 impl Spec {
     /// Validates the settings.
@@ -85,7 +84,7 @@ pub struct Record {
     pub ended: Option<String>,
 }
 
-codec!(struct Record { spec, view, run, failovers, restarts, target, ended });
+wire_format!(Leb128: struct Record { spec, view, run, failovers, restarts, target, ended });
 
 impl Record {
     /// The replica that produces the output for clients.

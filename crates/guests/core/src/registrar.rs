@@ -4,9 +4,10 @@
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 
-use quorate_contracts::{NodeId, Proposal, RequestId, Service, ServiceInput, ServiceOutput, Time};
+use quorate_contracts::{
+    NodeId, Proposal, RequestId, Service, ServiceInput, ServiceOutput, Time, WireFormat,
+};
 
-use crate::codec::Codec;
 use crate::record::Record;
 use crate::registry::{Command, Registry, Rejection};
 

@@ -8,12 +8,13 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::io::Read;
 
-use quorate_contracts::{BadSnapshot, LogIndex, Malformed, NodeId, Progress, StateMachine};
+use quorate_contracts::{
+    BadSnapshot, LogIndex, Malformed, NodeId, Progress, StateMachine, WireFormat, wire_format,
+};
 use quorate_views::{Epoch, Member, View};
 use thiserror::Error;
 
-use crate::codec;
-use crate::codec::Codec;
+use crate::Leb128;
 use crate::record::{Record, Spec};
 
 const GUESTS_MAX: usize = 64;
@@ -28,7 +29,7 @@ pub struct Command {
     pub action: Action,
 }
 
-codec!(struct Command { name, action });
+wire_format!(Leb128: struct Command { name, action });
 
 /// A change to one guest.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -45,7 +46,7 @@ pub enum Action {
     End(Epoch, String),
 }
 
-codec!(enum Action { 1 => Create(spec), 2 => Remove, 3 => Move(to), 4 => Change(from, members), 5 => End(from, reason) });
+wire_format!(Leb128: enum Action { 1 => Create(spec), 2 => Remove, 3 => Move(to), 4 => Change(from, members), 5 => End(from, reason) });
 
 /// Why a command had no effect.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
@@ -142,7 +143,7 @@ impl StateMachine for Registry {
     type Event = Infallible;
 
     fn apply(&mut self, at: LogIndex, command: &[u8], _: &mut Vec<Infallible>) -> Self::Outcome {
-        match Command::parse(command) {
+        match Command::from_slice(command) {
             Ok(command) => self.execute(at, command),
             Err(error) => panic!("entry {at} is not a command for guests: {error}"),
         }
@@ -154,7 +155,7 @@ impl StateMachine for Registry {
 
     fn begin_snapshot(&mut self) {
         self.snapshot = vec![SNAPSHOT_VERSION];
-        self.records.put(&mut self.snapshot);
+        self.records.append_to(&mut self.snapshot);
     }
 
     fn snapshot_slice(&mut self, _: usize, out: &mut Vec<u8>) -> Progress {
@@ -170,7 +171,8 @@ impl StateMachine for Registry {
             return Err(BadSnapshot::Version { found, known });
         }
         from.read_to_end(&mut bytes)?;
-        self.records = Codec::parse(&bytes).map_err(|Malformed(it)| BadSnapshot::Malformed(it))?;
+        self.records =
+            WireFormat::from_slice(&bytes).map_err(|Malformed(it)| BadSnapshot::Malformed(it))?;
         Ok(Progress::Done)
     }
 

@@ -1,7 +1,6 @@
 //! Tests of the registry's rules and formats. The protocol's tests are in `guest/replication`.
 
-use quorate_contracts::{Incarnation, LogIndex, NodeId, Random, StateMachine};
-use quorate_guests::codec::Codec;
+use quorate_contracts::{Incarnation, LogIndex, NodeId, Random, StateMachine, WireFormat};
 use quorate_guests::{Action, Command, Greeting, Record, Registry, Rejection, Spec, check_name};
 use quorate_views::{Epoch, Member, Role};
 
@@ -83,7 +82,7 @@ fn format_1_stays_readable() {
     registry.begin_snapshot();
     registry.snapshot_slice(usize::MAX, &mut snapshot);
     let fixture = |name| std::fs::read(format!("tests/formats/1/{name}")).expect("it is there");
-    assert_eq!(Codec::parse(&fixture("commands")), Ok(commands));
+    assert_eq!(WireFormat::from_slice(&fixture("commands")), Ok(commands));
     for bytes in [snapshot, fixture("snapshot")] {
         assert_eq!(
             Registry::restore(&mut &bytes[..]).expect("it reads").records(),
@@ -95,12 +94,12 @@ fn format_1_stays_readable() {
 #[test]
 fn a_damaged_record_is_refused_or_decodes_consistently() {
     let (good, mut random) = (play().records()["chat"].encoded(), Random::new(1));
-    assert!((0..good.len()).all(|length| Record::parse(&good[..length]).is_err()));
+    assert!((0..good.len()).all(|length| Record::from_slice(&good[..length]).is_err()));
     for _ in 0..5_000 {
         let mut bytes = good.clone();
         bytes[random.below(good.len() as u64) as usize] = random.next_u64() as u8;
-        if let Ok(record) = Record::parse(&bytes) {
-            assert_eq!(Record::parse(&record.encoded()), Ok(record));
+        if let Ok(record) = Record::from_slice(&bytes) {
+            assert_eq!(Record::from_slice(&record.encoded()), Ok(record));
         }
     }
 }

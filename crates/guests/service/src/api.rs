@@ -14,8 +14,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::any;
 use bytes::Bytes;
 use quorate_admin::{AdminHandle, Peer, json_type};
-use quorate_contracts::{NodeId, WireReader};
-use quorate_guests::codec::Codec;
+use quorate_contracts::{NodeId, WireFormat, WireReader};
 use quorate_guests::{Action, CONTROL_BYTES_MAX, MODULE_BYTES_MAX, Spec, check_name};
 use quorate_runtime::query::Query;
 use serde_json::{Value, json};
@@ -91,7 +90,7 @@ const TOO_LARGE: &str = "the module exceeds 64 MiB";
 
 fn parse_run(body: &Bytes) -> Result<Call, &'static str> {
     let mut input = WireReader::new(body);
-    let spec = Spec::get(&mut input).map_err(|_| "the settings are malformed")?;
+    let spec = Spec::decode(&mut input).map_err(|_| "the settings are malformed")?;
     spec.check()?;
     let module = body.slice_ref(input.rest());
     if module.len() > MODULE_BYTES_MAX { Err(TOO_LARGE) } else { Ok(Call::Run(spec, module)) }

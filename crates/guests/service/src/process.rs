@@ -7,8 +7,7 @@ use std::mem::MaybeUninit;
 use std::os::fd::{AsFd, OwnedFd};
 use std::process::Stdio;
 
-use quorate_contracts::NodeId;
-use quorate_guests::codec::Codec;
+use quorate_contracts::{NodeId, WireFormat};
 use quorate_guests::{CONTROL_VERSION, Order, Peer, Report};
 use rustix::net::{
     AddressFamily, SendAncillaryBuffer, SendAncillaryMessage, SendFlags, SocketFlags, SocketType,
@@ -52,7 +51,7 @@ impl Process {
             Err(_) => self.socket.recv(buffer).await.ok()?,
             Ok(length) => length,
         };
-        Report::parse(&buffer[..length]).ok()
+        Report::from_slice(&buffer[..length]).ok()
     }
 
     /// Passes a connection to the process. If the process is not reading, the connection is closed

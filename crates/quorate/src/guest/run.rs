@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use quorate_guests::codec::Codec;
+use quorate_contracts::WireFormat;
 use quorate_guests::{EXITED_WELL, MODULE_BYTES_MAX, Spec};
 use quorate_server::random_u64;
 use ring::digest::{SHA256, digest};

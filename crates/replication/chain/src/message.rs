@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use quorate_contracts::{
     Entry, EntryId, LogIndex, Malformed, Refusal, RequestId, WireFormat, WireReader, WireWriter,
+    wire_format,
 };
 use quorate_views::Epoch;
 
@@ -107,9 +108,6 @@ pub enum Body<M> {
     Service(M),
 }
 
-/// The minimum encoded size of an entry.
-const ENTRY_BYTES_MIN: usize = 25;
-
 impl<M: WireFormat> WireFormat for Message<M> {
     fn encode(&self, out: &mut WireWriter) {
         out.u64(self.epoch.0);
@@ -117,122 +115,31 @@ impl<M: WireFormat> WireFormat for Message<M> {
     }
 
     fn decode(input: &mut WireReader<'_>) -> Result<Self, Malformed> {
-        Ok(Self { epoch: Epoch(input.u64()?), body: Body::decode(input)? })
-    }
-}
-
-impl<M: WireFormat> WireFormat for Body<M> {
-    fn encode(&self, out: &mut WireWriter) {
-        match self {
-            Self::Append { prev, entries, synced, commit } => {
-                out.u8(1);
-                out.entry_id(*prev);
-                [synced, commit].into_iter().for_each(|index| out.u64(index.0));
-                out.u32(entries.len() as u32);
-                entries.iter().for_each(|entry| entry.encode(out));
+        match (input.get()?, input.get()?) {
+            (_, Body::Append { prev, entries, .. }) if !is_contiguous(prev, &entries) => {
+                Err(Malformed("entries of a chain have gaps"))
             }
-            Self::Probe => out.u8(2),
-            Self::Ack { last, synced, commit, resend } => {
-                out.u8(3);
-                [last, synced, commit].into_iter().for_each(|index| out.u64(index.0));
-                out.bool(*resend);
-            }
-            Self::AskVersion { number } => {
-                out.u8(4);
-                out.u64(*number);
-            }
-            Self::Version { number, commit } => {
-                out.u8(5);
-                [*number, commit.0].into_iter().for_each(|word| out.u64(word));
-            }
-            Self::Forward(proposals) => {
-                out.u8(6);
-                out.u32(proposals.len() as u32);
-                proposals.iter().for_each(|proposal| out.bytes(proposal));
-            }
-            Self::NotTaken { ids, reason } => {
-                out.u8(7);
-                reason.encode(out);
-                out.u32(ids.len() as u32);
-                ids.iter().for_each(|id| out.u64(id.0));
-            }
-            Self::RollCall => out.u8(8),
-            Self::Present { serving, last } => {
-                out.u8(9);
-                out.bool(*serving);
-                out.u64(last.0);
-            }
-            Self::WantCopy { at_least, copy, offset } => {
-                out.u8(10);
-                [at_least.0, *offset].into_iter().for_each(|word| out.u64(word));
-                out.bool(copy.is_some());
-                copy.iter().for_each(|copy| out.entry_id(*copy));
-            }
-            Self::Piece { copy, offset, bytes, last } => {
-                out.u8(11);
-                out.entry_id(*copy);
-                out.u64(*offset);
-                out.bool(*last);
-                out.bytes(bytes);
-            }
-            Self::CopyAgain { last } => {
-                out.u8(12);
-                out.u64(last.0);
-            }
-            Self::Behind => out.u8(14),
-            Self::Service(message) => {
-                out.u8(13);
-                message.encode(out);
-            }
+            (epoch, body) => Ok(Self { epoch, body }),
         }
     }
-
-    fn decode(input: &mut WireReader<'_>) -> Result<Self, Malformed> {
-        Ok(match input.u8()? {
-            1 => {
-                let (prev, synced) = (input.entry_id()?, LogIndex(input.u64()?));
-                let commit = LogIndex(input.u64()?);
-                let entries = (0..input.count(ENTRY_BYTES_MIN)?).map(|_| Entry::decode(input));
-                let entries = entries.collect::<Result<Vec<_>, _>>()?;
-                if !is_contiguous(prev, &entries) {
-                    return Err(Malformed("entries of a chain have gaps"));
-                }
-                Self::Append { prev, entries, synced, commit }
-            }
-            2 => Self::Probe,
-            3 => {
-                let (last, synced) = (LogIndex(input.u64()?), LogIndex(input.u64()?));
-                Self::Ack { last, synced, commit: LogIndex(input.u64()?), resend: input.bool()? }
-            }
-            4 => Self::AskVersion { number: input.u64()? },
-            5 => Self::Version { number: input.u64()?, commit: LogIndex(input.u64()?) },
-            6 => {
-                let proposals = (0..input.count(4)?).map(|_| input.shared());
-                Self::Forward(proposals.collect::<Result<_, _>>()?)
-            }
-            7 => {
-                let reason = Refusal::decode(input)?;
-                let ids = (0..input.count(8)?).map(|_| input.u64().map(RequestId));
-                Self::NotTaken { ids: ids.collect::<Result<_, _>>()?, reason }
-            }
-            8 => Self::RollCall,
-            9 => Self::Present { serving: input.bool()?, last: LogIndex(input.u64()?) },
-            10 => {
-                let (at_least, offset) = (LogIndex(input.u64()?), input.u64()?);
-                let copy = if input.bool()? { Some(input.entry_id()?) } else { None };
-                Self::WantCopy { at_least, copy, offset }
-            }
-            11 => {
-                let (copy, offset, last) = (input.entry_id()?, input.u64()?, input.bool()?);
-                Self::Piece { copy, offset, bytes: input.shared()?, last }
-            }
-            12 => Self::CopyAgain { last: LogIndex(input.u64()?) },
-            13 => Self::Service(M::decode(input)?),
-            14 => Self::Behind,
-            _ => return Err(Malformed("unknown message of a chain")),
-        })
-    }
 }
+
+wire_format!(enum Body<M> {
+    1 => Append { prev, synced, commit, entries },
+    2 => Probe,
+    3 => Ack { last, synced, commit, resend },
+    4 => AskVersion { number },
+    5 => Version { number, commit },
+    6 => Forward(proposals),
+    7 => NotTaken { reason, ids },
+    8 => RollCall,
+    9 => Present { serving, last },
+    10 => WantCopy { at_least, offset, copy },
+    11 => Piece { copy, offset, last, bytes },
+    12 => CopyAgain { last },
+    13 => Service(message),
+    14 => Behind,
+});
 
 fn is_contiguous(prev: EntryId, entries: &[Entry]) -> bool {
     let mut before = prev.index;
@@ -248,14 +155,7 @@ mod tests {
     #[derive(Clone, PartialEq, Eq, Debug)]
     struct Word(u64);
 
-    impl WireFormat for Word {
-        fn encode(&self, out: &mut WireWriter) {
-            out.u64(self.0);
-        }
-        fn decode(input: &mut WireReader<'_>) -> Result<Self, Malformed> {
-            input.u64().map(Self)
-        }
-    }
+    wire_format!(struct Word { 0 });
 
     fn id(index: u64) -> EntryId {
         EntryId::new(LogIndex(index), Term(2))

@@ -11,6 +11,7 @@
 //!
 //! This crate contains only types that several crates need. Protocols and file formats are defined elsewhere.
 
+mod codec;
 mod gate;
 mod hex;
 mod histogram;
@@ -24,6 +25,7 @@ mod service;
 mod time;
 mod wire;
 
+pub use codec::{Encoding, Fixed, WireFormat};
 pub use gate::Gate;
 pub use hex::hex;
 pub use histogram::Histogram;
@@ -41,4 +43,4 @@ pub use service::{
     ServiceOutput,
 };
 pub use time::Time;
-pub use wire::{Malformed, WireFormat, WireReader, WireWriter};
+pub use wire::{Malformed, WireReader, WireWriter};

@@ -1,88 +1,12 @@
-//! Encoding and decoding of Quorate's binary formats. Numbers are big-endian, lengths are validated before allocating,
-//! and byte strings borrow from the input buffer.
+//! The writer and the reader of Quorate's binary formats. Numbers are big-endian, lengths are
+//! validated before allocating, and byte strings borrow from the input buffer.
 //!
 //! ZooKeeper's jute encoding is implemented separately, in `zk`.
 
-use std::convert::Infallible;
-
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::Bytes;
 use thiserror::Error;
 
-use crate::{Entry, EntryId, EntryKind, LogIndex, Refusal, Term};
-
-/// A value with a binary encoding.
-pub trait WireFormat: Sized {
-    /// Appends the value.
-    fn encode(&self, out: &mut WireWriter);
-    /// Decodes a value, leaving any subsequent bytes in the reader.
-    fn decode(input: &mut WireReader<'_>) -> Result<Self, Malformed>;
-
-    /// Encodes the value into a new buffer.
-    fn to_bytes(&self) -> Bytes {
-        let mut out = WireWriter::default();
-        self.encode(&mut out);
-        out.finish()
-    }
-
-    /// Reads a buffer that holds exactly one value.
-    fn from_bytes(bytes: &Bytes) -> Result<Self, Malformed> {
-        let mut input = WireReader::new(bytes);
-        let value = Self::decode(&mut input)?;
-        if input.is_empty() { Ok(value) } else { Err(Malformed("bytes left over")) }
-    }
-}
-
-/// The message type of services that exchange no messages.
-impl WireFormat for Infallible {
-    fn encode(&self, _: &mut WireWriter) {
-        match *self {}
-    }
-
-    fn decode(_: &mut WireReader<'_>) -> Result<Self, Malformed> {
-        Err(Malformed("this service says nothing"))
-    }
-}
-
-impl WireFormat for Entry {
-    fn encode(&self, out: &mut WireWriter) {
-        out.entry_id(self.id);
-        out.u8(self.kind as u8);
-        out.u32(self.checksum);
-        out.bytes(&self.data);
-    }
-
-    fn decode(input: &mut WireReader<'_>) -> Result<Self, Malformed> {
-        Ok(Self {
-            id: input.entry_id()?,
-            kind: EntryKind::from_u8(input.u8()?).ok_or(Malformed("unknown kind of entry"))?,
-            checksum: input.u32()?,
-            data: input.shared()?,
-        })
-    }
-}
-
-/// The rejection reasons in order of their wire codes, which start at 1.
-const REFUSALS: [Refusal; 6] = [
-    Refusal::NoLeader,
-    Refusal::Busy,
-    Refusal::TooLarge,
-    Refusal::Transferring,
-    Refusal::NoRoom,
-    Refusal::TooFewReplicas,
-];
-
-impl WireFormat for Refusal {
-    fn encode(&self, out: &mut WireWriter) {
-        let at = REFUSALS.iter().position(|refusal| refusal == self);
-        out.u8(at.map_or(0, |at| at as u8 + 1));
-    }
-
-    fn decode(input: &mut WireReader<'_>) -> Result<Self, Malformed> {
-        let number = usize::from(input.u8()?);
-        let found = number.checked_sub(1).and_then(|at| REFUSALS.get(at).copied());
-        found.ok_or(Malformed("unknown reason of a refusal"))
-    }
-}
+use crate::{Encoding, EntryId, Fixed, LogIndex, Term, WireFormat};
 
 /// The input could not be decoded.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
@@ -92,48 +16,65 @@ pub struct Malformed(pub &'static str);
 /// Appends values to a buffer.
 #[derive(Default, Debug)]
 pub struct WireWriter {
-    out: BytesMut,
+    out: Vec<u8>,
 }
 
 impl WireWriter {
     /// Creates an empty buffer with the given capacity in bytes.
     pub fn with_capacity(bytes: usize) -> Self {
-        Self { out: BytesMut::with_capacity(bytes) }
+        Self { out: Vec::with_capacity(bytes) }
+    }
+    /// Lets `write` append to an existing vector.
+    pub fn append(buffer: &mut Vec<u8>, write: impl FnOnce(&mut Self)) {
+        let mut writer = Self { out: std::mem::take(buffer) };
+        write(&mut writer);
+        *buffer = writer.out;
+    }
+    /// Writes a value in the default encoding.
+    pub fn put(&mut self, value: &impl WireFormat) {
+        value.encode(self);
     }
     /// Writes a byte.
+    #[inline]
     pub fn u8(&mut self, value: u8) {
-        self.out.put_u8(value);
+        self.out.push(value);
     }
     /// Writes a four-byte integer.
+    #[inline]
     pub fn u32(&mut self, value: u32) {
-        self.out.put_u32(value);
+        self.raw(&value.to_be_bytes());
     }
     /// Writes an eight-byte integer.
     pub fn u64(&mut self, value: u64) {
-        self.out.put_u64(value);
+        self.raw(&value.to_be_bytes());
     }
     /// Writes a boolean as one byte, 0 or 1.
+    #[inline]
     pub fn bool(&mut self, value: bool) {
-        self.out.put_u8(u8::from(value));
+        self.out.push(u8::from(value));
     }
     /// Writes a byte string with a four-byte length prefix.
     pub fn bytes(&mut self, value: &[u8]) {
-        let length = u32::try_from(value.len()).expect("a byte string is shorter than 4 GiB");
-        self.out.put_u32(length);
-        self.out.put_slice(value);
+        Fixed::write_bytes(value, self);
     }
     /// Writes bytes without a length prefix.
+    #[inline]
     pub fn raw(&mut self, value: &[u8]) {
-        self.out.put_slice(value);
+        self.out.extend_from_slice(value);
     }
     /// Writes the index, then the term.
     pub fn entry_id(&mut self, id: EntryId) {
         self.u64(id.index.0);
         self.u64(id.term.0);
     }
+    /// Discards everything after the first `length` bytes.
+    #[inline]
+    pub fn truncate(&mut self, length: usize) {
+        self.out.truncate(length);
+    }
     /// Returns the encoded bytes.
     pub fn finish(self) -> Bytes {
-        self.out.freeze()
+        self.out.into()
     }
     /// Returns the encoded bytes for long-term storage. If the buffer is large and has a lot of
     /// spare capacity, the bytes are copied into a smaller one.
@@ -173,7 +114,12 @@ impl<'a> WireReader<'a> {
     pub fn from_slice(input: &'a [u8]) -> Self {
         Self { input, whole: None }
     }
+    /// Reads a value in the default encoding.
+    pub fn get<T: WireFormat>(&mut self) -> Result<T, Malformed> {
+        T::decode(self)
+    }
     /// Reads a byte.
+    #[inline]
     pub fn u8(&mut self) -> Result<u8, Malformed> {
         Ok(self.take(1)?[0])
     }
@@ -187,11 +133,7 @@ impl<'a> WireReader<'a> {
     }
     /// Reads a boolean, which must be 0 or 1.
     pub fn bool(&mut self) -> Result<bool, Malformed> {
-        match self.u8()? {
-            0 => Ok(false),
-            1 => Ok(true),
-            _ => Err(Malformed("a truth value is 0 or 1")),
-        }
+        Fixed::read_bool(self)
     }
     /// Reads a byte string without copying it.
     pub fn bytes(&mut self) -> Result<&'a [u8], Malformed> {
@@ -200,12 +142,11 @@ impl<'a> WireReader<'a> {
     }
     /// Reads a byte string. The bytes are copied only if the input buffer is not reference-counted.
     pub fn shared(&mut self) -> Result<Bytes, Malformed> {
-        let bytes = self.bytes()?;
-        Ok(self.whole.map_or_else(|| Bytes::copy_from_slice(bytes), |whole| whole.slice_ref(bytes)))
+        self.bytes().map(|bytes| self.share(bytes))
     }
     /// Reads a UTF-8 string.
     pub fn str(&mut self) -> Result<&'a str, Malformed> {
-        std::str::from_utf8(self.bytes()?).map_err(|_| Malformed("text is not UTF-8"))
+        Fixed::read_text(self)
     }
     /// Reads a fixed number of bytes.
     pub fn array<const N: usize>(&mut self) -> Result<[u8; N], Malformed> {
@@ -235,11 +176,27 @@ impl<'a> WireReader<'a> {
     pub fn is_empty(&self) -> bool {
         self.input.is_empty()
     }
-
-    fn take(&mut self, bytes: usize) -> Result<&'a [u8], Malformed> {
+    /// Reads `bytes` bytes without copying them.
+    #[inline]
+    pub fn take(&mut self, bytes: usize) -> Result<&'a [u8], Malformed> {
         let (taken, rest) = self.input.split_at_checked(bytes).ok_or(Malformed("ends early"))?;
         self.input = rest;
         Ok(taken)
+    }
+
+    /// Returns a part of the input as a reference-counted buffer.
+    #[inline]
+    pub(crate) fn share(&self, bytes: &[u8]) -> Bytes {
+        self.whole.map_or_else(|| Bytes::copy_from_slice(bytes), |whole| whole.slice_ref(bytes))
+    }
+
+    /// Reads one value, which must span the whole input.
+    pub(crate) fn read_all<T>(
+        mut self,
+        read: impl FnOnce(&mut Self) -> Result<T, Malformed>,
+    ) -> Result<T, Malformed> {
+        let value = read(&mut self)?;
+        if self.is_empty() { Ok(value) } else { Err(Malformed("bytes left over")) }
     }
 }
 

@@ -6,13 +6,11 @@ use std::io::Read;
 use bytes::Bytes;
 use quorate_contracts::{
     BadSnapshot, GroupId, LogIndex, Malformed, NodeId, Progress, Proposal, RequestId, StateMachine,
-    WireFormat, WireReader, WireWriter,
+    WireFormat, WireReader, WireWriter, wire_format,
 };
 use thiserror::Error;
 
-use crate::list::{
-    List, Roster, RosterVersion, decode_list, decode_published, encode_list, encode_published,
-};
+use crate::list::{List, Roster, RosterVersion};
 
 /// The maximum number of members in a cluster. The number is limited because every voter takes part
 /// in every write.
@@ -117,38 +115,22 @@ pub fn replacement(by: NodeId, nonce: RequestId, members: &List) -> Bytes {
     Proposal::encode(by, nonce, |out| command.encode(out)).into_data()
 }
 
+wire_format!(enum Edit {
+    1 => Merge { joining, leaving },
+    2 => Replace(list),
+    3 => Publish { member, another, published },
+    4 => Bootstrap { groups, members },
+});
+
 impl WireFormat for Command {
     fn encode(&self, out: &mut WireWriter) {
         out.u8(1); // version
         out.u64(self.by.0);
         out.u64(self.nonce.0);
-        encode_list(&self.base, out);
+        out.put(&self.base);
         out.bool(self.change.from.is_some());
         out.u64(self.change.from.map_or(0, |version| version.0));
-        match &self.change.edit {
-            Edit::Merge { joining, leaving } => {
-                out.u8(1);
-                encode_list(joining, out);
-                out.u32(leaving.len() as u32);
-                leaving.iter().for_each(|id| out.u64(id.0));
-            }
-            Edit::Replace(list) => {
-                out.u8(2);
-                encode_list(list, out);
-            }
-            Edit::Publish { member, published, another } => {
-                out.u8(3);
-                out.u64(member.0);
-                out.bool(*another);
-                encode_published(published, out);
-            }
-            Edit::Bootstrap { groups, members } => {
-                out.u8(4);
-                out.u32(groups.len() as u32);
-                groups.iter().for_each(|group| out.u64(group.0));
-                out.bytes(members);
-            }
-        }
+        out.put(&self.change.edit);
     }
 
     fn decode(input: &mut WireReader<'_>) -> Result<Self, Malformed> {
@@ -156,28 +138,9 @@ impl WireFormat for Command {
             return Err(Malformed("unknown membership change version"));
         }
         let (by, nonce) = (NodeId(input.u64()?), RequestId(input.u64()?));
-        let base = decode_list(input)?;
+        let base = input.get()?;
         let (given, version) = (input.bool()?, RosterVersion(input.u64()?));
-        let edit = match input.u8()? {
-            1 => Edit::Merge {
-                joining: decode_list(input)?,
-                leaving: (0..input.count(8)?)
-                    .map(|_| input.u64().map(NodeId))
-                    .collect::<Result<_, _>>()?,
-            },
-            2 => Edit::Replace(decode_list(input)?),
-            3 => {
-                let (member, another) = (NodeId(input.u64()?), input.bool()?);
-                Edit::Publish { member, another, published: decode_published(input)? }
-            }
-            4 => Edit::Bootstrap {
-                groups: (0..input.count(8)?)
-                    .map(|_| input.u64().map(GroupId))
-                    .collect::<Result<_, _>>()?,
-                members: input.shared()?,
-            },
-            _ => return Err(Malformed("unknown change of members")),
-        };
+        let edit = input.get()?;
         Ok(Self { by, nonce, base, change: Change { from: given.then_some(version), edit } })
     }
 }
@@ -305,17 +268,10 @@ impl WireFormat for Registry {
         // The version 1 encoding ends after the roster. Keep using that version until a group is
         // added, so that older builds can read the snapshot.
         out.u8(if self.initial_members.is_empty() { 1 } else { 2 });
-        let (by, nonce) = self.last.unwrap_or_default();
-        out.u64(by.0);
-        out.u64(nonce.0);
-        out.bool(self.roster.is_some());
-        self.roster.iter().for_each(|roster| roster.encode(out));
+        out.put(&self.last.unwrap_or_default());
+        out.put(&self.roster);
         if !self.initial_members.is_empty() {
-            out.u32(self.initial_members.len() as u32);
-            for (group, members) in &self.initial_members {
-                out.u64(group.0);
-                out.bytes(members);
-            }
+            out.put(&self.initial_members);
         }
     }
 
@@ -324,17 +280,10 @@ impl WireFormat for Registry {
         if !(1..=2).contains(&version) {
             return Err(Malformed("unknown version of the list of members"));
         }
-        let last = (NodeId(input.u64()?), RequestId(input.u64()?));
-        let roster = if input.bool()? { Some(Roster::decode(input)?) } else { None };
+        let (last, roster): (_, Option<Roster>) = input.get()?;
         let last = roster.is_some().then_some(last);
-        let count = if version == 1 { 0 } else { input.count(12)? };
-        let initial_members = (0..count).map(|_| Ok((GroupId(input.u64()?), input.shared()?)));
-        Ok(Self {
-            roster,
-            last,
-            initial_members: initial_members.collect::<Result<_, _>>()?,
-            aside: None,
-        })
+        let initial_members = if version == 1 { InitialMembers::new() } else { input.get()? };
+        Ok(Self { roster, last, initial_members, aside: None })
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_contracts::{Malformed, NodeId, WireFormat, WireReader, WireWriter};
+use quorate_contracts::{NodeId, wire_format};
 
 /// A roster's version, which increases with each change. Version 0 is the configured roster.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
@@ -48,52 +48,6 @@ impl Roster {
     }
 }
 
-impl WireFormat for Member {
-    fn encode(&self, out: &mut WireWriter) {
-        out.bool(self.votes);
-        out.bytes(self.address.as_bytes());
-        encode_published(&self.published, out);
-    }
-
-    fn decode(input: &mut WireReader<'_>) -> Result<Self, Malformed> {
-        let (votes, address) = (input.bool()?, input.str()?.to_string());
-        Ok(Self { votes, address, published: decode_published(input)? })
-    }
-}
-
-pub(crate) fn encode_published(published: &BTreeMap<String, String>, out: &mut WireWriter) {
-    out.u32(published.len() as u32);
-    for (service, text) in published {
-        out.bytes(service.as_bytes());
-        out.bytes(text.as_bytes());
-    }
-}
-
-pub(crate) fn decode_published(
-    input: &mut WireReader<'_>,
-) -> Result<BTreeMap<String, String>, Malformed> {
-    (0..input.count(8)?).map(|_| Ok((input.str()?.to_string(), input.str()?.to_string()))).collect()
-}
-
-pub(crate) fn encode_list(list: &List, out: &mut WireWriter) {
-    out.u32(list.len() as u32);
-    for (id, member) in list {
-        out.u64(id.0);
-        member.encode(out);
-    }
-}
-
-pub(crate) fn decode_list(input: &mut WireReader<'_>) -> Result<List, Malformed> {
-    (0..input.count(17)?).map(|_| Ok((NodeId(input.u64()?), Member::decode(input)?))).collect()
-}
-
-impl WireFormat for Roster {
-    fn encode(&self, out: &mut WireWriter) {
-        out.u64(self.version.0);
-        encode_list(&self.members, out);
-    }
-
-    fn decode(input: &mut WireReader<'_>) -> Result<Self, Malformed> {
-        Ok(Self { version: RosterVersion(input.u64()?), members: decode_list(input)? })
-    }
-}
+wire_format!(struct RosterVersion { 0 });
+wire_format!(struct Member { votes, address, published });
+wire_format!(struct Roster { version, members });

@@ -1,11 +1,11 @@
 //! The system group's service, which proposes changes and notifies the node of each new roster.
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::time::Duration;
 
 use quorate_contracts::{
-    Malformed, NodeId, Proposal, RequestId, Service, ServiceInput, ServiceOutput, Time, WireFormat,
-    WireReader, WireWriter,
+    NodeId, Proposal, RequestId, Service, ServiceInput, ServiceOutput, Time, WireFormat,
 };
 
 use crate::change::{Change, Command, InitialMembers, NotChanged, Registry};
@@ -63,20 +63,6 @@ struct Pending {
     change: Change,
     again_at: Time,
     until: Time,
-}
-
-/// A message type with no values. Registrars never send messages to each other.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Silence {}
-
-impl WireFormat for Silence {
-    fn encode(&self, _: &mut WireWriter) {
-        match *self {}
-    }
-
-    fn decode(_: &mut WireReader<'_>) -> Result<Self, Malformed> {
-        Err(Malformed("unexpected message between registrars"))
-    }
 }
 
 /// One node's instance of the system group's service.
@@ -175,7 +161,7 @@ impl Registrar {
 
 impl Service for Registrar {
     type Machine = Registry;
-    type Message = Silence;
+    type Message = Infallible;
     type Request = RegistrarRequest;
     type Reply = RegistrarReply;
 

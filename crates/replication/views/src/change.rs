@@ -7,13 +7,11 @@ use std::io::Read;
 use bytes::Bytes;
 use quorate_contracts::{
     BadSnapshot, LogIndex, Malformed, NodeId, Progress, StateMachine, WireFormat, WireReader,
-    WireWriter,
+    WireWriter, wire_format,
 };
 use thiserror::Error;
 
-use crate::view::{
-    Epoch, Member, Role, View, decode_leaving, decode_members, encode_leaving, encode_members,
-};
+use crate::view::{Epoch, Member, Role, View};
 
 /// The maximum number of members in a view. The number is limited because every update lists all
 /// members.
@@ -23,8 +21,6 @@ const NAME_BYTES_MAX: usize = 100;
 /// The maximum number of views. The number is limited because all views are sent with every lease
 /// grant.
 const VIEWS_MAX: usize = 1_000;
-/// The minimum encoded size of a name and its view.
-const VIEW_BYTES_MIN: usize = 4 + 8 + 4 + 4;
 
 /// Replaces a view's members. The change is applied only if the view has the expected epoch, so a
 /// duplicate or delayed request is harmless.
@@ -181,27 +177,11 @@ impl StateMachine for Views {
     }
 }
 
-pub(crate) fn encode_views(views: &BTreeMap<String, View>, out: &mut WireWriter) {
-    out.u32(views.len() as u32);
-    for (name, view) in views {
-        out.bytes(name.as_bytes());
-        view.encode(out);
-    }
-}
-
-pub(crate) fn decode_views(
-    input: &mut WireReader<'_>,
-) -> Result<BTreeMap<String, View>, Malformed> {
-    (0..input.count(VIEW_BYTES_MIN)?)
-        .map(|_| Ok((input.str()?.to_owned(), View::decode(input)?)))
-        .collect()
-}
-
 impl WireFormat for Views {
     fn encode(&self, out: &mut WireWriter) {
         out.u8(1); // version
         out.u64(self.as_of.0);
-        encode_views(&self.views, out);
+        out.put(&self.views);
     }
 
     fn decode(input: &mut WireReader<'_>) -> Result<Self, Malformed> {
@@ -209,46 +189,12 @@ impl WireFormat for Views {
             return Err(Malformed("unknown version of the views"));
         }
         let as_of = LogIndex(input.u64()?);
-        Ok(Self { as_of, views: decode_views(input)?, aside: None })
+        Ok(Self { as_of, views: input.get()?, aside: None })
     }
 }
 
-impl WireFormat for Change {
-    fn encode(&self, out: &mut WireWriter) {
-        out.bytes(self.name.as_bytes());
-        out.u64(self.from.0);
-        encode_members(&self.members, out);
-    }
-
-    fn decode(input: &mut WireReader<'_>) -> Result<Self, Malformed> {
-        let (name, from) = (input.str()?.to_owned(), Epoch(input.u64()?));
-        Ok(Self { name, from, members: decode_members(input)? })
-    }
-}
-
-impl WireFormat for Command {
-    fn encode(&self, out: &mut WireWriter) {
-        match self {
-            Self::Change(change) => {
-                out.u8(1);
-                change.encode(out);
-            }
-            Self::Settle { name, left } => {
-                out.u8(2);
-                out.bytes(name.as_bytes());
-                encode_leaving(left, out);
-            }
-        }
-    }
-
-    fn decode(input: &mut WireReader<'_>) -> Result<Self, Malformed> {
-        match input.u8()? {
-            1 => Change::decode(input).map(Self::Change),
-            2 => Ok(Self::Settle { name: input.str()?.to_owned(), left: decode_leaving(input)? }),
-            _ => Err(Malformed("unknown command for views")),
-        }
-    }
-}
+wire_format!(struct Change { name, from, members });
+wire_format!(enum Command { 1 => Change(change), 2 => Settle { name, left } });
 
 #[cfg(test)]
 mod tests {

@@ -2,10 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_contracts::{LogIndex, Malformed, NodeId, WireFormat, WireReader, WireWriter};
+use quorate_contracts::{
+    LogIndex, Malformed, NodeId, WireFormat, WireReader, WireWriter, wire_format,
+};
 
 use crate::Change;
-use crate::change::{decode_views, encode_views};
 use crate::view::View;
 
 /// Identifies a lease request. Nonces differ across restarts, so that a node cannot mistake an old
@@ -53,48 +54,20 @@ impl WireFormat for ViewUpdate {
         out.bool(self.granted.is_some());
         out.u64(self.granted.unwrap_or_default().0);
         out.u64(self.as_of.0);
-        encode_views(&self.views, out);
-        out.u32(self.silent.len() as u32);
-        self.silent.iter().for_each(|node| out.u64(node.0));
+        out.put(&self.views);
+        out.put(&self.silent);
     }
 
     fn decode(input: &mut WireReader<'_>) -> Result<Self, Malformed> {
         let (is_grant, nonce) = (input.bool()?, Nonce(input.u64()?));
-        let (as_of, views) = (LogIndex(input.u64()?), decode_views(input)?);
-        let silent = (0..input.count(8)?).map(|_| input.u64().map(NodeId));
-        let silent = silent.collect::<Result<_, _>>()?;
-        Ok(Self { granted: is_grant.then_some(nonce), as_of, views, silent })
+        let (as_of, views) = (LogIndex(input.u64()?), input.get()?);
+        Ok(Self { granted: is_grant.then_some(nonce), as_of, views, silent: input.get()? })
     }
 }
 
-impl WireFormat for Message {
-    fn encode(&self, out: &mut WireWriter) {
-        match self {
-            Self::Ask(Ask { nonce, seen }) => {
-                out.u8(1);
-                out.u64(nonce.0);
-                out.u64(seen.0);
-            }
-            Self::Change(change) => {
-                out.u8(2);
-                change.encode(out);
-            }
-            Self::News(update) => {
-                out.u8(3);
-                update.encode(out);
-            }
-        }
-    }
-
-    fn decode(input: &mut WireReader<'_>) -> Result<Self, Malformed> {
-        Ok(match input.u8()? {
-            1 => Self::Ask(Ask { nonce: Nonce(input.u64()?), seen: LogIndex(input.u64()?) }),
-            2 => Self::Change(Change::decode(input)?),
-            3 => Self::News(ViewUpdate::decode(input)?),
-            _ => return Err(Malformed("unknown message about views")),
-        })
-    }
-}
+wire_format!(struct Nonce { 0 });
+wire_format!(struct Ask { nonce, seen });
+wire_format!(enum Message { 1 => Ask(ask), 2 => Change(change), 3 => News(update) });
 
 #[cfg(test)]
 mod tests {

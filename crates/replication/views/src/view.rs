@@ -3,9 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use quorate_contracts::{
-    Incarnation, LogIndex, Malformed, NodeId, Term, WireFormat, WireReader, WireWriter,
-};
+use quorate_contracts::{Incarnation, LogIndex, NodeId, Term, wire_format};
 
 /// A view's version number, starting at 1. Every message between members carries an epoch. If that
 /// epoch is lower than the receiver's, the receiver rejects the message. If it is higher, the
@@ -89,58 +87,7 @@ impl View {
     }
 }
 
-impl WireFormat for Member {
-    fn encode(&self, out: &mut WireWriter) {
-        out.u64(self.node.0);
-        out.u64(self.incarnation.0);
-        out.bool(self.role == Role::Serving);
-    }
-
-    fn decode(input: &mut WireReader<'_>) -> Result<Self, Malformed> {
-        let (node, incarnation) = (NodeId(input.u64()?), Incarnation(input.u64()?));
-        let role = if input.bool()? { Role::Serving } else { Role::Joining };
-        Ok(Self { node, incarnation, role })
-    }
-}
-
-/// The encoded sizes of a member and of a (node, index) pair.
-const MEMBER_BYTES: usize = 17;
-const LEAVING_BYTES: usize = 16;
-
-pub(crate) fn encode_members(members: &[Member], out: &mut WireWriter) {
-    out.u32(members.len() as u32);
-    members.iter().for_each(|member| member.encode(out));
-}
-
-pub(crate) fn decode_members(input: &mut WireReader<'_>) -> Result<Vec<Member>, Malformed> {
-    (0..input.count(MEMBER_BYTES)?).map(|_| Member::decode(input)).collect()
-}
-
-pub(crate) fn encode_leaving(leaving: &BTreeMap<NodeId, LogIndex>, out: &mut WireWriter) {
-    out.u32(leaving.len() as u32);
-    for (node, since) in leaving {
-        out.u64(node.0);
-        out.u64(since.0);
-    }
-}
-
-pub(crate) fn decode_leaving(
-    input: &mut WireReader<'_>,
-) -> Result<BTreeMap<NodeId, LogIndex>, Malformed> {
-    (0..input.count(LEAVING_BYTES)?)
-        .map(|_| Ok((NodeId(input.u64()?), LogIndex(input.u64()?))))
-        .collect()
-}
-
-impl WireFormat for View {
-    fn encode(&self, out: &mut WireWriter) {
-        out.u64(self.epoch.0);
-        encode_members(&self.members, out);
-        encode_leaving(&self.leaving, out);
-    }
-
-    fn decode(input: &mut WireReader<'_>) -> Result<Self, Malformed> {
-        let epoch = Epoch(input.u64()?);
-        Ok(Self { epoch, members: decode_members(input)?, leaving: decode_leaving(input)? })
-    }
-}
+wire_format!(struct Epoch { 0 });
+wire_format!(enum Role { 0 => Joining, 1 => Serving });
+wire_format!(struct Member { node, incarnation, role });
+wire_format!(struct View { epoch, members, leaving });

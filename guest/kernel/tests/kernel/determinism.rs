@@ -1,8 +1,8 @@
 //! VM-2: random calls with random arguments never panic. A kernel that is copied at every pause
 //! gives the same results as one that is never copied.
 
-use quorate_contracts::Random;
-use quorate_kernel::{CALLS, Saved, Step};
+use quorate_contracts::{Random, WireFormat};
+use quorate_kernel::{CALLS, Step};
 use quorate_machine::{ConnectionId, Event, Turn};
 
 use crate::harness::{DATA, Guest, VECTORS};
@@ -64,7 +64,7 @@ fn a_saved_kernel_keeps_its_encoding() {
     guest.write(fd, "content").unwrap();
     guest.turn(9, &[Event::Opened(id), Event::Received(id, "hello".into())]);
     let mut saved = Vec::new();
-    guest.kernel.save(&mut saved);
+    guest.kernel.append_to(&mut saved);
     let encoded = [quorate_contracts::hex(&saved)];
     let expected =
         ["000000010000000567756573740000000000000000001000000000000000000000000000000000000000\

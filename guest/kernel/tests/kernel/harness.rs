@@ -1,7 +1,7 @@
 //! A fake guest, through which a test makes host calls directly.
 
-use quorate_contracts::WireReader;
-use quorate_kernel::{Call, Kernel, Saved, Setup, Step};
+use quorate_contracts::{WireFormat, WireReader};
+use quorate_kernel::{Call, Kernel, Setup, Step};
 use quorate_machine::{Event, Output, Turn};
 
 pub(crate) const OK: Step = Step::Return(0);
@@ -47,8 +47,8 @@ impl Guest {
     /// Begins a turn on a copy of the kernel, and returns the outputs of the previous turn.
     pub(crate) fn turn(&mut self, time_ns: u64, events: &[Event]) -> Vec<Output> {
         let (outputs, mut saved) = (self.outputs(), Vec::new());
-        self.kernel.save(&mut saved);
-        self.kernel = Kernel::load(&mut WireReader::from_slice(&saved)).unwrap();
+        self.kernel.append_to(&mut saved);
+        self.kernel = Kernel::decode(&mut WireReader::from_slice(&saved)).unwrap();
         self.kernel.begin(&Turn { call: self.kernel.calls(), time_ns, events: events.to_vec() });
         outputs
     }

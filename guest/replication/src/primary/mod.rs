@@ -7,9 +7,8 @@ mod sessions;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_contracts::{NodeId, Time};
+use quorate_contracts::{NodeId, Time, WireFormat};
 use quorate_guests::ReplicaStats;
-use quorate_guests::codec::Codec;
 use quorate_machine::{Pause, Turn};
 use quorate_views::{Epoch, Member};
 

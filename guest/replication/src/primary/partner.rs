@@ -4,7 +4,8 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_guests::codec::Codec;
+use quorate_contracts::WireFormat;
+use quorate_guests::Leb128;
 use quorate_views::Member;
 
 use crate::context::Context;
@@ -131,7 +132,8 @@ impl Partner {
     /// The fallback for a guest that cannot be captured: the new backup replays it from the start.
     pub(super) fn offer_history(&mut self, cx: &mut Context) {
         if let Some(history) = cx.history.as_ref().filter(|_| self.needs_state()) {
-            let parts = [cx.streams.turns.encoded().into(), history.clone().into()];
+            let parts =
+                [WireFormat::<Leb128>::encoded(&cx.streams.turns).into(), history.clone().into()];
             self.transfer(cx, parts, true);
         }
     }

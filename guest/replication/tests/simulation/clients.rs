@@ -2,9 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use quorate_contracts::{NodeId, WireReader};
+use quorate_contracts::{NodeId, WireFormat, WireReader};
 use quorate_guests::Peer;
-use quorate_guests::codec::Codec;
 use quorate_replication::{Edge, EdgeEffect, EdgeId, Socket};
 
 use crate::model::Reply;
@@ -136,7 +135,7 @@ impl Client {
         self.unparsed.extend(bytes);
         loop {
             let mut input = WireReader::from_slice(&self.unparsed);
-            let Ok(Reply { run, number, hashes, echo }) = Reply::get(&mut input) else { return };
+            let Ok(Reply { run, number, hashes, echo }) = Reply::decode(&mut input) else { return };
             self.unparsed = input.rest().to_vec();
             assert!(
                 self.expected.starts_with(&echo),

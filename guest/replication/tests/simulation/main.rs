@@ -6,9 +6,8 @@ mod network;
 mod process;
 mod world;
 
-use quorate_contracts::{NodeId, Random};
+use quorate_contracts::{NodeId, Random, WireFormat};
 use quorate_guests::Action;
-use quorate_guests::codec::Codec;
 use quorate_replication::{LinkEvent, LinkId, Message};
 use world::{NODES, PLACES, REGISTRY, World};
 
@@ -206,9 +205,9 @@ fn garbage_from_a_remote_edge() {
                 (0..random.below(12))
                     .map(|_| [0, 0, 1, 1, 2, 3, 4, 5, 255][random.below(9) as usize]),
             );
-            let Ok(message) = Message::parse(&bytes) else { continue };
+            let Ok(message) = Message::from_slice(&bytes) else { continue };
             for process in world.processes.values_mut() {
-                let attach = Message::parse(&[1, 99]).expect("it attaches edge 99");
+                let attach = Message::from_slice(&[1, 99]).expect("it attaches edge 99");
                 process.replica.link(link, LinkEvent::Opened(quorate_guests::Peer::Remote));
                 process.replica.link(link, LinkEvent::Received(attach));
                 process.replica.link(link, LinkEvent::Received(message.clone()));

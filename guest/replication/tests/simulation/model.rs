@@ -4,9 +4,8 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
-use quorate_contracts::Random;
-use quorate_guests::codec;
-use quorate_guests::codec::Codec;
+use quorate_contracts::{Random, WireFormat, wire_format};
+use quorate_guests::Leb128;
 use quorate_machine::{ConnectionId, Event, Origin, Output, Turn, WINDOW_BYTES};
 
 const TIMER_NS: u64 = 70_000_000;
@@ -20,7 +19,7 @@ pub(crate) struct Reply {
     pub(crate) echo: Bytes,
 }
 
-codec!(struct Reply { run, number, hashes, echo });
+wire_format!(Leb128: struct Reply { run, number, hashes, echo });
 
 #[derive(Default)]
 struct Peer {
@@ -29,7 +28,7 @@ struct Peer {
     is_finished: bool,
 }
 
-codec!(struct Peer { room, unread, is_finished });
+wire_format!(Leb128: struct Peer { room, unread, is_finished });
 
 #[derive(Default)]
 pub(crate) struct Model {
@@ -44,7 +43,7 @@ pub(crate) struct Model {
     peers: BTreeMap<u64, Peer>,
 }
 
-codec!(struct Model { calls, timer_ns, hash, has_upstream, run, time_ns, replies, lines, peers });
+wire_format!(Leb128: struct Model { calls, timer_ns, hash, has_upstream, run, time_ns, replies, lines, peers });
 
 impl Model {
     pub(crate) fn boot(origin: Origin) -> Self {

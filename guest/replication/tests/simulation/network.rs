@@ -3,9 +3,8 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use quorate_contracts::{NodeId, Random};
+use quorate_contracts::{NodeId, Random, WireFormat};
 use quorate_guests::Peer;
-use quorate_guests::codec::Codec;
 use quorate_replication::{LinkEvent, LinkId, Message};
 
 /// One end of a link. The ids of the two ends differ in their lowest bit.
@@ -56,7 +55,7 @@ impl Network {
     }
 
     pub(crate) fn send(&mut self, from: LinkId, message: &Message) {
-        let decoded = Message::parse(&message.encoded()).expect("a message decodes");
+        let decoded = Message::from_slice(&message.encoded()).expect("a message decodes");
         if self.ends.contains_key(&from.0) {
             self.push(from.0 ^ 1, LinkEvent::Received(decoded));
         }

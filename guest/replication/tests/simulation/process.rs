@@ -1,7 +1,6 @@
 //! A replica with a model guest, driven as `quorate-host` drives the real one.
 
-use quorate_contracts::{Incarnation, NodeId, Time};
-use quorate_guests::codec::Codec;
+use quorate_contracts::{Incarnation, NodeId, Time, WireFormat};
 use quorate_guests::{Action, Peer};
 use quorate_machine::{Output, Pause, Turn};
 use quorate_replication::{Effect, Poll, Replica};
@@ -108,7 +107,7 @@ impl Process {
                 Effect::Propose(action) => self.proposals.push(action),
                 Effect::Boot(origin) => self.guest = Some(Model::boot(origin)),
                 Effect::Restore(state) => {
-                    self.guest = Some(Model::parse(&state).expect("a state decodes"))
+                    self.guest = Some(Model::from_slice(&state).expect("a state decodes"))
                 }
                 Effect::Warn(text) => panic!("No warnings: {text}"),
                 Effect::Halt(fault) => return Err(Exit::Halted(fault)),

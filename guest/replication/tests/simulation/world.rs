@@ -4,8 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_contracts::{LogIndex, NodeId, StateMachine};
-use quorate_guests::codec::Codec;
+use quorate_contracts::{LogIndex, NodeId, StateMachine, WireFormat};
 use quorate_guests::{Action, Command, Peer, Record, Registry, Spec};
 
 use crate::clients::{Clients, History};

@@ -1,6 +1,6 @@
 //! Lease messages that servers exchange directly, without going through the log.
 
-use quorate_contracts::{Malformed, WireFormat, WireReader, WireWriter};
+use quorate_contracts::wire_format;
 
 use crate::LeaseId;
 
@@ -29,43 +29,13 @@ pub enum ServerMessage {
     },
 }
 
-impl WireFormat for ServerMessage {
-    fn encode(&self, out: &mut WireWriter) {
-        match self {
-            Self::Ask { ticket, lease, renew } => {
-                out.u8(1);
-                out.u64(*ticket);
-                out.u64(lease.0 as u64);
-                out.bool(*renew);
-            }
-            Self::Answer { ticket, ttl, granted } => {
-                out.u8(2);
-                out.u64(*ticket);
-                out.u64(*ttl as u64);
-                out.u64(*granted as u64);
-            }
-        }
-    }
-
-    fn decode(input: &mut WireReader<'_>) -> Result<Self, Malformed> {
-        Ok(match input.u8()? {
-            1 => Self::Ask {
-                ticket: input.u64()?,
-                lease: LeaseId(input.u64()? as i64),
-                renew: input.bool()?,
-            },
-            2 => Self::Answer {
-                ticket: input.u64()?,
-                ttl: input.u64()? as i64,
-                granted: input.u64()? as i64,
-            },
-            _ => return Err(Malformed("an unknown message between servers")),
-        })
-    }
-}
+wire_format!(struct LeaseId { 0 });
+wire_format!(enum ServerMessage { 1 => Ask { ticket, lease, renew }, 2 => Answer { ticket, ttl, granted } });
 
 #[cfg(test)]
 mod tests {
+    use quorate_contracts::WireFormat;
+
     use super::*;
 
     #[test]

@@ -1,7 +1,7 @@
 //! The part of the master that manages the data path. It handles heartbeats, chunk placement and
 //! the leader's background tasks.
 
-use quorate_contracts::{NodeId, Random, Time, WireFormat};
+use quorate_contracts::{NodeId, Random, Time};
 use quorate_namespace::{ChunkId, Command};
 
 use super::chunk_health::ChunkHealth;
@@ -149,7 +149,7 @@ impl ChunkManager {
         }
         self.progress.observe(now, sweep.found.census.repair_bytes);
         let chunks = std::mem::take(&mut sweep.found.to_seal);
-        let seal = (!chunks.is_empty()).then(|| Command::Seal { chunks }.to_bytes());
+        let seal = (!chunks.is_empty()).then(|| Command::Seal { chunks }.to_versioned());
         let seal = seal.map(|command| Item::Namespace { command });
         let listings = self.servers.all().filter_map(listing);
         listings.chain(seal).filter(|_| self.is_leading()).collect()

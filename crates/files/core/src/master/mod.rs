@@ -14,9 +14,7 @@ mod sweep;
 
 use std::convert::Infallible;
 
-use quorate_contracts::{
-    NodeId, RequestId, Service, ServiceInput, ServiceOutput, Time, WireFormat,
-};
+use quorate_contracts::{NodeId, RequestId, Service, ServiceInput, ServiceOutput, Time};
 use quorate_namespace::Command;
 
 use crate::config::Config;
@@ -67,7 +65,7 @@ impl Master {
     }
 
     fn propose(&mut self, now: Time, command: &Command, waiter: Waiter) {
-        self.proposals.submit(now, Item::Namespace { command: command.to_bytes() }, waiter);
+        self.proposals.submit(now, Item::Namespace { command: command.to_versioned() }, waiter);
     }
 
     /// Handles a request, and returns the reply if one is available immediately.

@@ -7,7 +7,6 @@ use quorate_contracts::{NodeId, Proposal, Refusal, RequestId, Time};
 use quorate_namespace::{Done, Outcome};
 
 use super::io::{Reply, Ticket};
-use crate::codec::Field;
 use crate::config::Config;
 use crate::error::Error;
 use crate::link::{FromMaster, Job, Notice};
@@ -72,8 +71,8 @@ impl Flight {
         self.attempts += 1;
         self.batch.oldest = oldest;
         Proposal::encode(self.batch.proposer.node, self.id(), |out| {
-            FORMAT.put(out);
-            self.batch.put(out);
+            out.u32(FORMAT);
+            out.put(&self.batch);
         })
     }
 }

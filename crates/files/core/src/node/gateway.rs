@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use crc32c::crc32c;
-use quorate_contracts::{NodeId, Random, Time, WireFormat};
+use quorate_contracts::{NodeId, Random, Time, WireReader};
 use quorate_namespace::{Change, Command, Done, Edit, Outcome};
 
 use super::context::Context;
@@ -81,7 +81,7 @@ impl Gateway {
             let (id, replication) = (cx.serial(), write.replication.into());
             cx.send(
                 to,
-                Head::Record { id, replication, edit: edit.to_bytes() },
+                Head::Record { id, replication, edit: edit.to_versioned() },
                 write.bytes.clone(),
             );
             self.forwarded.insert(id, Forwarded { write, to, at: cx.now });
@@ -116,7 +116,9 @@ impl Gateway {
             return None;
         }
         self.received.insert(from, id);
-        Edit::from_bytes(edit).ok().filter(is_record).map(Command::from)
+        let mut input = WireReader::new(edit);
+        let edit = Edit::read_versioned(&mut input).ok().filter(|_| input.is_empty());
+        edit.filter(is_record).map(Command::from)
     }
 
     /// Handles the primary's reply. If the append failed, this node retries it locally. The retry

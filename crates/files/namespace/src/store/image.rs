@@ -5,11 +5,11 @@
 use std::io::Read;
 use std::sync::Arc;
 
-use quorate_contracts::{BadSnapshot, Malformed};
+use quorate_contracts::{BadSnapshot, Encoding, Malformed, WireReader, WireWriter};
 
 use super::Store;
 use super::page::Page;
-use crate::codec::{Decoded, Field, get_bytes, put_bytes};
+use crate::codec::Ordered;
 
 /// The maximum frame size, which is far larger than any valid page.
 const FRAME_BYTES_MAX: u32 = 16 << 20;
@@ -26,8 +26,10 @@ impl Image {
     pub(crate) fn write_page(&mut self, out: &mut Vec<u8>) -> bool {
         let Some((table, page)) = self.pages.next() else { return false };
         write_frame(out, |out| {
-            table.put(out);
-            page.rows(0).flat_map(<[_; 2]>::from).for_each(|bytes| put_bytes(bytes, out));
+            Ordered::write_count(table, out);
+            page.rows(0)
+                .flat_map(<[_; 2]>::from)
+                .for_each(|bytes| Ordered::write_bytes(bytes, out));
         });
         true
     }
@@ -41,12 +43,15 @@ impl Store {
         Image { pages: pages.collect::<Vec<_>>().into_iter() }
     }
 
-    pub(crate) fn load_page(&mut self, mut frame: &[u8]) -> Decoded<()> {
-        let table =
-            self.tables.get_mut(usize::get(&mut frame)?).ok_or(Malformed("unknown table"))?;
+    pub(crate) fn load_page(&mut self, frame: &[u8]) -> Result<(), Malformed> {
+        let mut frame = WireReader::from_slice(frame);
+        let table = self
+            .tables
+            .get_mut(Ordered::read_count(&mut frame)?)
+            .ok_or(Malformed("unknown table"))?;
         let mut page = Page::default();
         while !frame.is_empty() {
-            let (key, value) = (get_bytes(&mut frame)?, get_bytes(&mut frame)?);
+            let (key, value) = (Ordered::read_bytes(&mut frame)?, Ordered::read_bytes(&mut frame)?);
             u16::try_from(key.len()).map_err(|_| Malformed("a key is too long"))?;
             page.insert(page.len(), (key, value));
         }
@@ -55,10 +60,10 @@ impl Store {
     }
 }
 
-pub(crate) fn write_frame(out: &mut Vec<u8>, content: impl FnOnce(&mut Vec<u8>)) {
+pub(crate) fn write_frame(out: &mut Vec<u8>, content: impl FnOnce(&mut WireWriter)) {
     let start = out.len() + 4;
     out.resize(start, 0);
-    content(out);
+    WireWriter::append(out, content);
     let length = (out.len() - start) as u32;
     out[start - 4..start].copy_from_slice(&length.to_be_bytes());
 }

@@ -8,11 +8,12 @@ mod table;
 use std::marker::PhantomData;
 
 pub(crate) use image::{Image, read_frame, write_frame};
+use quorate_contracts::{WireFormat, WireReader};
 use smallvec::SmallVec;
 use table::Table;
 pub(crate) use table::hash;
 
-use crate::codec::{Field, encode_number};
+use crate::codec::{Ordered, encode_number};
 
 const TABLES: usize = 16;
 
@@ -52,13 +53,13 @@ pub(crate) struct Found<'a, V> {
     value: PhantomData<V>,
 }
 
-impl<'a, V: Field> Found<'a, V> {
+impl<'a, V: WireFormat<Ordered>> Found<'a, V> {
     pub(crate) fn value(&self) -> V {
         stored(self.bytes)
     }
 
     /// The numbers at the start of the suffix.
-    pub(crate) fn key<K: Field>(&self) -> K {
+    pub(crate) fn key<K: WireFormat<Ordered>>(&self) -> K {
         stored(self.suffix)
     }
 
@@ -73,8 +74,9 @@ impl<'a, V: Field> Found<'a, V> {
     }
 }
 
-fn stored<V: Field>(mut bytes: &[u8]) -> V {
-    V::get(&mut bytes).expect("a row is read with the type that it was written with")
+fn stored<V: WireFormat<Ordered>>(bytes: &[u8]) -> V {
+    V::decode(&mut WireReader::from_slice(bytes))
+        .expect("a row is read with the type that it was written with")
 }
 
 #[derive(Clone, Default, Debug)]
@@ -85,13 +87,13 @@ pub(crate) struct Store {
 }
 
 impl Store {
-    pub(crate) fn get<V: Field>(&self, key: &Key<V>) -> Option<V> {
+    pub(crate) fn get<V: WireFormat<Ordered>>(&self, key: &Key<V>) -> Option<V> {
         self.tables[key.table].get(&key.bytes).map(stored)
     }
 
-    pub(crate) fn put<V: Field>(&mut self, key: &Key<V>, value: &V) {
+    pub(crate) fn put<V: WireFormat<Ordered>>(&mut self, key: &Key<V>, value: &V) {
         self.buffer.clear();
-        value.put(&mut self.buffer);
+        value.append_to(&mut self.buffer);
         self.tables[key.table].put((&key.bytes, &self.buffer));
     }
 
@@ -99,7 +101,7 @@ impl Store {
         self.tables[key.table].remove(&key.bytes);
     }
 
-    pub(crate) fn take<V: Field>(&mut self, key: &Key<V>) -> Option<V> {
+    pub(crate) fn take<V: WireFormat<Ordered>>(&mut self, key: &Key<V>) -> Option<V> {
         self.get(key).inspect(|_| self.remove(key))
     }
 

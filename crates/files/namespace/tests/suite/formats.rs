@@ -1,7 +1,7 @@
 //! Tests of the command and snapshot formats. Each file in `tests/formats/` was written by the
 //! first build that used its format version, and must never change.
 
-use quorate_contracts::{BadSnapshot, LogIndex, Random, StateMachine, WireFormat, WireReader};
+use quorate_contracts::{BadSnapshot, LogIndex, Random, StateMachine, WireReader};
 use quorate_namespace::{
     AclChange, AclEntry, CallId, Change, Command, Edit, Namespace, RenameMode,
 };
@@ -52,7 +52,10 @@ fn sample() -> Files {
 #[test]
 fn the_log_and_the_snapshot_of_version_1_keep_their_meaning() {
     let (mut files, mut log) = (sample(), WireReader::from_slice(LOG));
-    assert_eq!(Vec::from_iter(std::iter::from_fn(|| Command::decode(&mut log).ok())), files.log);
+    assert_eq!(
+        Vec::from_iter(std::iter::from_fn(|| Command::read_versioned(&mut log).ok())),
+        files.log
+    );
     let restored = Namespace::restore(&mut &*SNAPSHOT).unwrap();
     assert_eq!(restored.digest(), files.namespace.digest());
     files.namespace = restored;
@@ -79,7 +82,7 @@ fn mutated_commands_leave_a_valid_state_and_refused_ones_do_not_change_usage() {
     for _ in 0..500 {
         let mut namespace = Namespace::default();
         for command in &log {
-            let (mut bytes, before) = (command.to_bytes().to_vec(), namespace.usage());
+            let (mut bytes, before) = (command.to_versioned().to_vec(), namespace.usage());
             let at = random.below(4 * bytes.len() as u64) as usize;
             if let Some(byte) = bytes.get_mut(at) {
                 *byte = random.next_u64() as u8 >> random.below(8);

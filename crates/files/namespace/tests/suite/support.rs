@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_contracts::{LogIndex, Progress, StateMachine, WireFormat};
+use quorate_contracts::{LogIndex, Progress, StateMachine};
 use quorate_namespace::{
     Answer, Ask, Caller, Change, ChunkId, Command, CreateOptions, Done, Edit, Extent, Inode,
     Namespace, Outcome, Query,
@@ -39,7 +39,7 @@ pub(crate) fn saved(namespace: &mut Namespace) -> Vec<u8> {
 
 impl Files {
     pub(crate) fn run(&mut self, command: Command) -> Outcome {
-        let outcome = self.namespace.apply(LogIndex(1), &command.to_bytes(), &mut Vec::new());
+        let outcome = self.namespace.apply(LogIndex(1), &command.to_versioned(), &mut Vec::new());
         self.chunks.retain(|&chunk, _| self.namespace.chunk(chunk).is_some());
         self.log.push(command);
         outcome

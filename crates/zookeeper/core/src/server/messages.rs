@@ -1,6 +1,6 @@
 //! Messages that the servers' ZooKeeper services exchange directly, without going through the log.
 
-use quorate_contracts::{Malformed, WireFormat, WireReader, WireWriter};
+use quorate_contracts::wire_format;
 
 use crate::command::SessionId;
 
@@ -17,32 +17,13 @@ pub enum ServerMessage {
     Acknowledged,
 }
 
-impl WireFormat for ServerMessage {
-    fn encode(&self, out: &mut WireWriter) {
-        match self {
-            Self::Touched { sessions } => {
-                out.u8(1);
-                out.u32(sessions.len() as u32);
-                sessions.iter().for_each(|session| out.u64(session.0 as u64));
-            }
-            Self::Acknowledged => out.u8(2),
-        }
-    }
-
-    fn decode(input: &mut WireReader<'_>) -> Result<Self, Malformed> {
-        match input.u8()? {
-            1 => {
-                let sessions = (0..input.count(8)?).map(|_| Ok(SessionId(input.u64()? as i64)));
-                Ok(Self::Touched { sessions: sessions.collect::<Result<_, _>>()? })
-            }
-            2 => Ok(Self::Acknowledged),
-            _ => Err(Malformed("an unknown message between servers")),
-        }
-    }
-}
+wire_format!(struct SessionId { 0 });
+wire_format!(enum ServerMessage { 1 => Touched { sessions }, 2 => Acknowledged });
 
 #[cfg(test)]
 mod tests {
+    use quorate_contracts::WireFormat;
+
     use super::*;
 
     #[test]

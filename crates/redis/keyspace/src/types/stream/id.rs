@@ -1,6 +1,6 @@
 //! The ID of a stream entry.
 
-use quorate_contracts::{Malformed, WireFormat, WireReader, WireWriter};
+use quorate_contracts::wire_format;
 
 /// An entry ID, written as `ms-sequence`. The ID 0-0 is never assigned to an entry.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
@@ -40,13 +40,4 @@ impl StreamId {
     }
 }
 
-impl WireFormat for StreamId {
-    fn encode(&self, out: &mut WireWriter) {
-        out.u64(self.ms);
-        out.u64(self.sequence);
-    }
-
-    fn decode(input: &mut WireReader<'_>) -> Result<Self, Malformed> {
-        Ok(Self { ms: input.u64()?, sequence: input.u64()? })
-    }
-}
+wire_format!(struct StreamId { ms, sequence });
