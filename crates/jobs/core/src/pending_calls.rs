@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_contracts::{RequestId, Time};
+use quorate_contracts::{RequestId, RetryTimer, Time};
 
 use crate::command::{Command, Rejection};
 use crate::driver::{Answer, Call, Reply};
@@ -29,7 +29,7 @@ enum Stage {
     /// The call has not been confirmed yet. `in_log` counts its proposals that may still be
     /// applied.
     Sending {
-        at: Time,
+        retry: RetryTimer,
         in_log: u32,
     },
     Confirmed,
@@ -47,7 +47,7 @@ impl Pending {
 
     fn deadline(&self) -> Time {
         match self.stage {
-            Stage::Sending { at, .. } => at.min(self.answer_by()),
+            Stage::Sending { retry, .. } => retry.at.min(self.answer_by()),
             _ => self.answer_by(),
         }
     }
@@ -86,7 +86,7 @@ impl Calls {
         let stage = match checked {
             Err(limit) => Stage::Rejected(Rejection::Invalid(limit)),
             Ok(()) if self.0.len() >= CALLS_MAX => Stage::Rejected(Rejection::Busy),
-            Ok(()) => Stage::Sending { at: now, in_log: 0 },
+            Ok(()) => Stage::Sending { retry: RetryTimer::new(now, RESEND, RESEND), in_log: 0 },
         };
         self.0.insert(id, Pending { number, call, since: now, stage });
     }
@@ -114,15 +114,15 @@ impl Calls {
     }
 
     pub(crate) fn refused(&mut self, now: Time, id: RequestId) {
-        if let Some(Pending { stage: Stage::Sending { at, in_log }, .. }) = self.0.get_mut(&id) {
-            (*at, *in_log) = (now + BACKOFF, in_log.saturating_sub(1));
+        if let Some(Pending { stage: Stage::Sending { retry, in_log }, .. }) = self.0.get_mut(&id) {
+            (retry.at, *in_log) = (now + BACKOFF, in_log.saturating_sub(1));
         }
     }
 
     pub(crate) fn send_again(&mut self, now: Time) {
         for pending in self.0.values_mut() {
-            if let Stage::Sending { at, .. } = &mut pending.stage {
-                *at = now;
+            if let Stage::Sending { retry, .. } = &mut pending.stage {
+                retry.at = now;
             }
         }
     }
@@ -131,10 +131,10 @@ impl Calls {
     pub(crate) fn take_sends(&mut self, now: Time) -> Vec<(RequestId, Option<Command>)> {
         let mut sends = Vec::new();
         for (id, pending) in &mut self.0 {
-            if let Stage::Sending { at, in_log } = pending.stage
-                && at <= now
+            if let Stage::Sending { retry, in_log } = &mut pending.stage
+                && retry.fire(now)
             {
-                pending.stage = Stage::Sending { at: now + RESEND, in_log: in_log + 1 };
+                *in_log += 1;
                 sends.push((*id, pending.command()));
             }
         }

@@ -21,6 +21,7 @@ mod log;
 mod machine;
 mod process;
 mod random;
+mod retry;
 mod service;
 mod time;
 mod wire;
@@ -38,6 +39,7 @@ pub use log::{
 pub use machine::{BadSnapshot, NoState, Progress, StateMachine};
 pub use process::{Input, Output, Process, SnapshotInput, SnapshotOutput, When};
 pub use random::Random;
+pub use retry::{ProposalQueue, RetryTimer};
 pub use service::{
     Object, PROPOSAL_HEADER_BYTES, Proposal, ReadOptions, Refusal, Service, ServiceInput,
     ServiceOutput,

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use quorate_contracts::{NodeId, Proposal, Refusal, RequestId, Time};
+use quorate_contracts::{NodeId, Proposal, ProposalQueue, Refusal, RequestId, Time};
 use quorate_namespace::{Done, Outcome};
 
 use super::io::{Reply, Ticket};
@@ -85,9 +85,8 @@ pub(super) struct Proposals {
     /// Commands that have not been proposed yet, each with its deadline.
     queue: VecDeque<(Item, Waiter, Time)>,
     queued_bytes: usize,
-    flights: VecDeque<Flight>,
+    flights: ProposalQueue<Flight>,
     next_number: u64,
-    retry_at: Time,
     pub(super) replies: Vec<Reply>,
 }
 
@@ -104,9 +103,8 @@ impl Proposals {
             has_leader: false,
             queue: VecDeque::new(),
             queued_bytes: 0,
-            flights: VecDeque::new(),
+            flights: ProposalQueue::new(config.heartbeat, config.heartbeat),
             next_number: 0,
-            retry_at: Time::ZERO,
             replies: Vec::new(),
         }
     }
@@ -136,20 +134,16 @@ impl Proposals {
 
     pub(super) fn deadline(&self) -> Option<Time> {
         let queued = self.queue.front().map(|(_, _, expires)| *expires);
-        let flying = self.flights.front().map(|flight| flight.expires.min(self.retry_at));
+        let flying = self.flights.front().map(|flight| flight.expires.min(self.flights.timer.at));
         [self.can_launch().then_some(Time::ZERO), queued, flying].into_iter().flatten().min()
     }
 
     pub(super) fn wake(&mut self, now: Time) -> Vec<Proposal> {
         self.expire(now);
-        let first = if now >= self.retry_at { 0 } else { self.flights.len() };
-        if first == 0 {
-            self.retry_at = now + self.retry_after;
-        }
         while self.can_launch() {
             self.launch(now);
         }
-        let due = self.flights.iter_mut().enumerate().skip(first);
+        let due = self.flights.take_due(now);
         due.map(|(position, flight)| flight.propose(position == 0)).collect()
     }
 
@@ -172,25 +166,23 @@ impl Proposals {
         let batch =
             Batch { proposer: self.proposer, number: self.next_number, oldest: false, items };
         self.next_number += 1;
-        self.flights.push_back(Flight { batch, waiters, expires: now + self.timeout, attempts: 0 });
+        self.flights.push(Flight { batch, waiters, expires: now + self.timeout, attempts: 0 });
     }
 
     /// Fails batches from the front of the queue for as long as `condition` holds.
-    fn abandon(&mut self, error: Error, condition: impl Fn(&mut Flight) -> bool) {
-        while let Some(flight) = self.flights.pop_front_if(&condition) {
+    fn abandon(&mut self, error: Error, condition: impl Fn(&Flight) -> bool) {
+        while let Some(flight) = self.flights.abandon_if(&condition) {
             flight.waiters.into_iter().for_each(|waiter| self.fail(waiter, error));
         }
     }
 
     pub(super) fn applied(&mut self, now: Time, applied: Applied) {
         let Applied { proposer, number, outcomes } = applied;
-        let is_it = |Flight { batch, .. }: &mut Flight| {
-            (batch.proposer, batch.number) == (proposer, number)
-        };
-        if let Some(flight) = self.flights.pop_front_if(is_it) {
+        let is_it =
+            |Flight { batch, .. }: &Flight| (batch.proposer, batch.number) == (proposer, number);
+        if let Some(flight) = self.flights.complete(now, is_it) {
             let pairs = flight.waiters.into_iter().zip(outcomes);
             self.replies.extend(pairs.filter_map(|(waiter, outcome)| waiter.reply(Ok(outcome))));
-            self.retry_at = now + self.retry_after;
         }
     }
 
@@ -205,11 +197,11 @@ impl Proposals {
         if reason == Refusal::NoRoom {
             self.abandon(Error::NoSpace, |flight| flight.id() == id && flight.attempts == 1);
         }
-        self.retry_at = self.retry_at.min(now + self.retry_after / 10);
+        self.flights.timer.retry_by(now + self.retry_after / 10);
     }
 
     pub(super) fn leader_changed(&mut self, has_leader: bool) {
         self.has_leader = has_leader;
-        self.retry_at = Time::ZERO;
+        self.flights.timer.at = Time::ZERO;
     }
 }

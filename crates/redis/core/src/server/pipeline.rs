@@ -1,10 +1,9 @@
 //! Collects the writes from all connections into numbered batches, and retries each batch until it
 //! is applied.
 
-use std::collections::VecDeque;
 use std::time::Duration;
 
-use quorate_contracts::{NodeId, Proposal, RequestId, ServiceOutput, Time};
+use quorate_contracts::{NodeId, Proposal, ProposalQueue, RequestId, ServiceOutput, Time};
 use quorate_keyspace::{Args, Command, Protocol, Route};
 
 use super::blocking::RetryRound;
@@ -66,10 +65,8 @@ pub(super) struct Pipeline {
     /// The number of batches applied, across all sessions.
     applied: u64,
     open: OpenBatch,
-    sealed: VecDeque<SealedBatch>,
+    sealed: ProposalQueue<SealedBatch>,
     sealed_bytes: usize,
-    repeat_at: Time,
-    repeat_after: Duration,
 }
 
 impl OpenBatch {
@@ -111,10 +108,8 @@ impl Pipeline {
             session: None,
             applied: 0,
             open: OpenBatch::default(),
-            sealed: VecDeque::new(),
+            sealed: ProposalQueue::new(REPEAT_AFTER, REPEAT_AFTER_MAX),
             sealed_bytes: 0,
-            repeat_at: Time::ZERO,
-            repeat_after: REPEAT_AFTER,
         }
     }
 
@@ -196,7 +191,7 @@ impl Pipeline {
             let proposal = Proposal::encode(self.node, id, |out| entry.encode(out));
             self.sealed_bytes += proposal.len();
             let pending = self.open.pending.drain(..).collect();
-            self.sealed.push_back(SealedBatch { proposal, pending, proposed_at: None });
+            self.sealed.push(SealedBatch { proposal, pending, proposed_at: None });
         }
         self.open.clear();
     }
@@ -212,7 +207,7 @@ impl Pipeline {
         if self.is_seal_due() {
             return Some(Time::ZERO);
         }
-        self.sealed.back().map(|last| last.proposed_at.map_or(Time::ZERO, |_| self.repeat_at))
+        self.sealed.deadline()
     }
 
     /// Proposes new batches, and proposes all unanswered batches again if the retry timer has
@@ -221,34 +216,27 @@ impl Pipeline {
         if self.is_seal_due() {
             self.seal();
         }
-        let Some(oldest) = self.sealed.front() else { return };
-        let sends_all = oldest.proposed_at.is_none() || self.repeat_at <= now;
-        if sends_all {
-            self.repeat_at = now + self.repeat_after;
-            self.repeat_after = (2 * self.repeat_after).min(REPEAT_AFTER_MAX);
-        }
-        for batch in self.sealed.iter_mut().filter(|it| sends_all || it.proposed_at.is_none()) {
+        for (_, batch) in self.sealed.take_due(now) {
             batch.proposed_at.get_or_insert(now);
             out.push(ServiceOutput::Propose(batch.proposal.clone()));
         }
     }
 
     pub(super) fn repeat_soon(&mut self, now: Time) {
-        self.repeat_at = self.repeat_at.min(now + REPEAT_SOON);
+        self.sealed.timer.retry_by(now + REPEAT_SOON);
     }
 
     /// Schedules an immediate retry after the chain is reconfigured. The retry interval is short,
     /// because the head drops proposals until it has learned of the change.
     pub(super) fn repeat_now(&mut self) {
-        (self.repeat_at, self.repeat_after) = (Time::ZERO, REPEAT_SOON);
+        (self.sealed.timer.at, self.sealed.timer.delay) = (Time::ZERO, REPEAT_SOON);
     }
 
     /// Removes the batch that was applied, unless it belongs to an earlier session.
     pub(super) fn complete(&mut self, now: Time, id: RequestId) -> Option<SealedBatch> {
-        let batch = self.sealed.pop_front_if(|batch| batch.proposal.id() == id)?;
+        let batch = self.sealed.complete(now, |batch| batch.proposal.id() == id)?;
         self.applied += 1;
         self.sealed_bytes -= batch.proposal.len();
-        (self.repeat_at, self.repeat_after) = (now + REPEAT_AFTER, REPEAT_AFTER);
         Some(batch)
     }
 }
