@@ -8,9 +8,9 @@
 
 use std::borrow::Cow;
 use std::fmt;
-use std::fmt::Write as _;
 
 use bytes::{Buf, Bytes, BytesMut};
+use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};
 use prost::Message;
 
 use crate::command::Tag;
@@ -169,34 +169,13 @@ impl Unframer {
 
 /// Percent-encodes a status message, escaping `%` and all bytes that are not printable ASCII.
 pub fn escape(text: &str) -> String {
-    text.bytes().fold(String::with_capacity(text.len()), |mut escaped, byte| {
-        if (b' '..=b'~').contains(&byte) && byte != b'%' {
-            escaped.push(char::from(byte));
-        } else {
-            let _ = write!(escaped, "%{byte:02X}");
-        }
-        escaped
-    })
+    const ESCAPED: &AsciiSet = &CONTROLS.add(b'%');
+    utf8_percent_encode(text, ESCAPED).to_string()
 }
 
 /// Percent-decodes a status message, leaving invalid escapes unchanged.
 pub fn unescape(text: &str) -> String {
-    let mut bytes = Vec::with_capacity(text.len());
-    let mut rest = text.as_bytes();
-    while let Some((first, after)) = rest.split_first() {
-        let escaped = after.get(..2).and_then(|digits| std::str::from_utf8(digits).ok());
-        match escaped.and_then(|digits| u8::from_str_radix(digits, 16).ok()) {
-            Some(byte) if *first == b'%' => {
-                bytes.push(byte);
-                rest = &after[2..];
-            }
-            _ => {
-                bytes.push(*first);
-                rest = after;
-            }
-        }
-    }
-    String::from_utf8_lossy(&bytes).into_owned()
+    percent_decode_str(text).decode_utf8_lossy().into_owned()
 }
 
 /// Parses a client id from metadata.
@@ -277,6 +256,7 @@ mod tests {
         for text in ["plain", "100 % of \u{fc}ber\n", "", "%41"] {
             assert_eq!(unescape(&escape(text)), text);
         }
+        assert_eq!(escape("a+b ~%\x7f\n\u{fc}"), "a+b ~%25%7F%0A%C3%BC");
         assert_eq!(unescape("5 %zz %"), "5 %zz %");
     }
 

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use std::ops::RangeInclusive;
 
 use crate::response::Response;
-use crate::url::{decode_path, decode_value, encode};
+use crate::url::{COMPONENT, decode_path, decode_value, encode};
 
 pub(crate) const PREFIX: &str = "/webhdfs/v1";
 
@@ -60,9 +60,9 @@ impl<'a> Request<'a> {
         url.push('?');
         for (name, value) in &self.parameters {
             if !["data", "noredirect"].iter().any(|step| step.eq_ignore_ascii_case(name)) {
-                encode(name, b"", url);
+                encode(name, COMPONENT, url);
                 url.push('=');
-                encode(value, b"", url);
+                encode(value, COMPONENT, url);
                 url.push('&');
             }
         }

@@ -2,24 +2,18 @@
 //! space only in the query string.
 
 use std::borrow::Cow;
-use std::fmt::Write;
+
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
+
+/// The characters to escape in a name or a value: all but the unreserved ones.
+pub(crate) const COMPONENT: &AsciiSet =
+    &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+pub(crate) const PATH: &AsciiSet = &COMPONENT.remove(b'/');
+pub(crate) const HOST: &AsciiSet = &COMPONENT.remove(b':').remove(b'[').remove(b']');
 
 /// Decodes each `%XX` once. A stray `%` is kept, and invalid UTF-8 becomes U+FFFD, as in HDFS.
 pub(crate) fn decode_path(text: &str) -> Cow<'_, str> {
-    let Some((plain, rest)) = text.split_once('%') else { return text.into() };
-    let mut bytes = plain.as_bytes().to_vec();
-    for part in rest.split('%').map(str::as_bytes) {
-        let (byte, plain) = hex_prefix(part).unwrap_or((b'%', part));
-        bytes.push(byte);
-        bytes.extend_from_slice(plain);
-    }
-    String::from_utf8_lossy(&bytes).into_owned().into()
-}
-
-fn hex_prefix(bytes: &[u8]) -> Option<(u8, &[u8])> {
-    let (digits, rest) = bytes.split_first_chunk()?;
-    let [high, low] = digits.map(|digit| char::from(digit).to_digit(16));
-    Some(((high? << 4 | low?) as u8, rest))
+    percent_decode_str(text).decode_utf8_lossy()
 }
 
 pub(crate) fn decode_value(text: &str) -> Cow<'_, str> {
@@ -29,13 +23,18 @@ pub(crate) fn decode_value(text: &str) -> Cow<'_, str> {
     decode_path(text)
 }
 
-/// Appends text, escaping everything but unreserved characters and those in `keep`.
-pub(crate) fn encode(text: &str, keep: &[u8], out: &mut String) {
-    for byte in text.bytes() {
-        if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) || keep.contains(&byte) {
-            out.push(byte.into());
-        } else {
-            _ = write!(out, "%{byte:02X}");
-        }
+/// Appends text, escaping the characters in `escaped` and all that are not ASCII.
+pub(crate) fn encode(text: &str, escaped: &'static AsciiSet, out: &mut String) {
+    out.extend(utf8_percent_encode(text, escaped));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stray_percent_signs_stay_and_plus_is_a_space_only_in_values() {
+        assert_eq!(decode_path("a+%2b%%41%2541%+5%ff%4"), "a++%A%41%+5\u{fffd}%4");
+        assert_eq!(decode_value("a+%2B%"), "a +%");
     }
 }

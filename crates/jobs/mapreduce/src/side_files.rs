@@ -85,7 +85,7 @@ fn unpack(path: &Path) -> io::Result<()> {
     archive.read_exact_at(&mut magic, 0)?;
     fs::remove_file(path)?;
     let tar: Reader = match &magic {
-        [b'P', b'K', 3 | 5] => return crate::zip::unpack(&archive, path),
+        [b'P', b'K', 3 | 5] => return crate::zip::unpack(archive, path),
         [0x1f, 0x8b, _] => Compression::Gzip.reader(Box::new(archive)),
         b"BZh" => Compression::Bzip2.reader(Box::new(archive)),
         _ => Box::new(archive),

@@ -19,7 +19,6 @@ mod environment;
 mod failure_detection;
 mod group;
 mod invariants;
-mod json;
 mod keepalives;
 mod machine;
 mod members;

@@ -6,8 +6,8 @@ use std::fmt;
 
 use quorate_contracts::{EntryId, LogIndex, NodeId, Term, Time, WriteMark};
 use quorate_raft::RoleName;
-
-use crate::json::Object;
+use serde::Serializer;
+use serde_json::{Value, json};
 
 /// A hash of everything that happened, in order.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -215,77 +215,69 @@ impl TraceEvent {
     /// Formats the event as a JSON object for one line of a trace file. `docs/testing/trace.md` lists the
     /// fields of each kind of event.
     pub fn to_json(&self) -> String {
-        let mut line = Object::default();
-        line.number("t", self.at.as_nanos());
-        match &self.what {
-            TraceEventKind::State(state) => state.to_json(&mut line),
-            TraceEventKind::Wrote { node, mark, truncated, entries } => {
-                line.word("e", "wrote").number("n", node.0).number("mark", mark.0);
-                if let Some(index) = truncated {
-                    line.number("truncated", index.0);
-                }
-                line.entries("entries", entries);
+        let (event, fields) = self.what.to_fields();
+        let node = self.what.node().map(|node| node.0);
+        let common = [("t", json!(self.at.as_nanos())), ("e", json!(event)), ("n", json!(node))];
+        let present = common.into_iter().chain(fields).filter(|(_, value)| !value.is_null());
+        let mut line = Vec::new();
+        serde_json::Serializer::new(&mut line).collect_map(present).expect("the keys are strings");
+        String::from_utf8(line).expect("JSON is UTF-8")
+    }
+}
+
+/// The fields of a JSON object, in order. Those that are null are left out.
+type Fields = Vec<(&'static str, Value)>;
+
+impl TraceEventKind {
+    /// Returns the event's name in a trace file, and its fields other than the time and the server.
+    fn to_fields(&self) -> (&'static str, Fields) {
+        match self {
+            Self::State(state) => ("state", state.to_fields()),
+            Self::Wrote { mark, truncated, entries, .. } => {
+                let truncated = ("truncated", json!(truncated.map(|index| index.0)));
+                let entries = ("entries", entries.iter().map(entry_to_json).collect());
+                ("wrote", vec![("mark", json!(mark.0)), truncated, entries])
             }
-            TraceEventKind::Durable { node, mark } => {
-                line.word("e", "durable").number("n", node.0).number("mark", mark.0);
+            Self::Durable { mark, .. } => ("durable", vec![("mark", json!(mark.0))]),
+            Self::Sent { message, to, about, arrives, .. } => {
+                let (to, id) = (("to", json!(to.0)), ("id", json!(message)));
+                let arrives = ("arrives", arrives.iter().map(|at| at.as_nanos()).collect());
+                ("sent", vec![to, id, ("about", json!(about)), arrives])
             }
-            TraceEventKind::Sent { message, from, to, about, arrives } => {
-                line.word("e", "sent").number("n", from.0).number("to", to.0);
-                line.number("id", *message).text("about", about);
-                line.numbers("arrives", arrives.iter().map(|at| at.as_nanos()));
-            }
-            TraceEventKind::Arrived { message, to } => {
-                line.word("e", "arrived").number("n", to.0).number("id", *message);
-            }
-            TraceEventKind::Crashed { node, noticed } => {
-                line.word("e", "crashed").number("n", node.0).bool("noticed", *noticed);
-            }
-            TraceEventKind::Restarted { node } => {
-                line.word("e", "restarted").number("n", node.0);
-            }
-            TraceEventKind::Stopped { node, until } => {
-                line.word("e", "stopped").number("n", node.0).number("until", until.as_nanos());
-            }
-            TraceEventKind::Link { from, to, cut } => {
-                line.word("e", if *cut { "cut" } else { "joined" });
-                line.number("n", from.0).number("to", to.0);
-            }
-            TraceEventKind::Healed => {
-                line.word("e", "healed");
-            }
-            TraceEventKind::Note { node, text } => {
-                line.word("e", "said");
-                if let Some(node) = node {
-                    line.number("n", node.0);
-                }
-                line.text("text", text);
-            }
-            TraceEventKind::Violated { text } => {
-                line.word("e", "violated").text("text", text);
-            }
-            TraceEventKind::Undecided { text } => {
-                line.word("e", "undecided").text("text", text);
-            }
+            Self::Arrived { message, .. } => ("arrived", vec![("id", json!(message))]),
+            Self::Crashed { noticed, .. } => ("crashed", vec![("noticed", json!(noticed))]),
+            Self::Restarted { .. } => ("restarted", vec![]),
+            Self::Stopped { until, .. } => ("stopped", vec![("until", json!(until.as_nanos()))]),
+            Self::Link { to, cut: true, .. } => ("cut", vec![("to", json!(to.0))]),
+            Self::Link { to, cut: false, .. } => ("joined", vec![("to", json!(to.0))]),
+            Self::Healed => ("healed", vec![]),
+            Self::Note { text, .. } => ("said", vec![("text", json!(text))]),
+            Self::Violated { text } => ("violated", vec![("text", json!(text))]),
+            Self::Undecided { text } => ("undecided", vec![("text", json!(text))]),
         }
-        line.finish()
     }
 }
 
 impl NodeState {
-    fn to_json(self, line: &mut Object) {
-        line.word("e", "state").number("n", self.node.0);
-        line.text("role", &self.role.to_string()).number("term", self.term.0);
-        if let Some(vote) = self.voted_for {
-            line.number("vote", vote.0);
-        }
-        if let Some(leader) = self.leader {
-            line.number("leader", leader.0);
-        }
-        line.entry("base", self.base).entry("last", self.last).number("commit", self.commit.0);
-        line.number("applied", self.applied.0).number("durable", self.durable.0);
-        // Write the digest as a string, because JavaScript numbers cannot hold 64 bits exactly.
-        line.text("digest", &format!("{:016x}", self.digest));
+    fn to_fields(self) -> Fields {
+        vec![
+            ("role", json!(self.role.to_string())),
+            ("term", json!(self.term.0)),
+            ("vote", json!(self.voted_for.map(|node| node.0))),
+            ("leader", json!(self.leader.map(|node| node.0))),
+            ("base", entry_to_json(&self.base)),
+            ("last", entry_to_json(&self.last)),
+            ("commit", json!(self.commit.0)),
+            ("applied", json!(self.applied.0)),
+            ("durable", json!(self.durable.0)),
+            // The digest is a string, because JavaScript numbers cannot hold 64 bits exactly.
+            ("digest", json!(format!("{:016x}", self.digest))),
+        ]
     }
+}
+
+fn entry_to_json(id: &EntryId) -> Value {
+    json!([id.index.0, id.term.0])
 }
 
 /// Formats the state as in `leader term 3, last 17@3, commit 16, applied 16`.
@@ -371,10 +363,7 @@ mod tests {
             r#"{"t":12418000000,"e":"wrote","n":2,"mark":9,"truncated":17,"entries":[[17,3],[18,3]]}"#
         );
         let said = TraceEventKind::Note { node: None, text: "a \"quote\"\n".into() };
-        assert_eq!(
-            event(said).to_json(),
-            r#"{"t":12418000000,"e":"said","text":"a \"quote\"\u000a"}"#
-        );
+        assert_eq!(event(said).to_json(), r#"{"t":12418000000,"e":"said","text":"a \"quote\"\n"}"#);
     }
 
     #[test]

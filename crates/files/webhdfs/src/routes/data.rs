@@ -10,7 +10,7 @@ use crate::json::{json, reply};
 use crate::operation::{EditReply, Operation, QueryReply};
 use crate::request::{PREFIX, Result, invalid};
 use crate::response::Response;
-use crate::url::encode;
+use crate::url::{COMPONENT, HOST, PATH, encode};
 
 /// The accepted create flags. Only `OVERWRITE` and `APPEND` are interpreted. The others are hints
 /// about syncing and placement.
@@ -110,13 +110,13 @@ impl Call<'_> {
 
     fn url(&self, scheme: &str, prefix: &str) -> String {
         let mut url = String::with_capacity(192) + scheme;
-        encode(self.context.host, b":[]", &mut url);
+        encode(self.context.host, HOST, &mut url);
         url.push_str(prefix);
         // Escape the slashes if the path has dot segments. Otherwise clients would normalize the
         // URL and access a different file.
         let has_dots = self.path.split('/').any(|name| matches!(name, "." | ".."));
         url.push('/');
-        encode(&self.path[1..], if has_dots { b"" } else { b"/" }, &mut url);
+        encode(&self.path[1..], if has_dots { COMPONENT } else { PATH }, &mut url);
         url
     }
 }

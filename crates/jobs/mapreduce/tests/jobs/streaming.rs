@@ -120,6 +120,8 @@ fn a_zip_with_corruption_or_path_traversal_is_refused() {
     for (good, bad, cause) in [
         ("two", "owt", "checksum"),
         ("stored", "../red", "outside"),
+        ("stored", "/tored", "outside"),
+        ("PK\x01", "...", "damaged"),
         ("PK\x05", "...", "truncated"),
     ] {
         let (folder, mut zip) = (Folder::with_input(""), ZIP.to_vec());

@@ -10,7 +10,7 @@
 //! it. Any other invalid record is treated as corruption. A missing log file is detected by the gap
 //! that it leaves in the zxids.
 
-use super::adler::adler;
+use super::adler;
 use super::{BadFile, ImportedTree};
 use crate::command::{SessionId, Zxid};
 use crate::wire::{BadPacket, JuteReader};

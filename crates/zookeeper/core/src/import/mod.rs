@@ -6,7 +6,6 @@
 //! | `snapshot` | a snapshot file (`snapshot.ZXID`) |
 //! | `log` | a transaction log (`log.ZXID`): its records, and where it ends |
 //! | `replay` | replay of a single transaction |
-//! | `adler` | the checksum used by snapshots and logs |
 //! | `choose` | selection of the files to import |
 //! | `compare` | comparison of two trees |
 //!
@@ -20,7 +19,6 @@
 //! The caller handles files, directories and compression. Copying from a live server over the
 //! client protocol is implemented outside this module, but produces the same [`ImportedTree`].
 
-mod adler;
 mod choose;
 mod compare;
 mod log;
@@ -194,6 +192,11 @@ pub struct Summary {
     pub sessions: u64,
     /// The highest zxid.
     pub last_zxid: Zxid,
+}
+
+/// The Adler-32 checksum of snapshots and logs. ZooKeeper stores it as a 64-bit integer.
+fn adler(bytes: &[u8]) -> i64 {
+    adler2::adler32_slice(bytes).into()
 }
 
 #[cfg(test)]

@@ -15,7 +15,7 @@
 
 use std::collections::BTreeMap;
 
-use super::adler::adler;
+use super::adler;
 use super::{BadFile, ImportedTree, ImportedZnode, Owner};
 use crate::command::{AclList, SessionId, Stat, Zxid};
 use crate::tree::{anyone, perms};

@@ -3,7 +3,7 @@
 
 use quorate_contracts::{LogIndex, StateMachine};
 
-use super::adler::adler;
+use super::adler;
 use super::*;
 use crate::command::{AclEntry, Identity};
 use crate::tree::{StartPosition, Tree, anyone, perms};
@@ -406,4 +406,10 @@ fn differences_are_reported_by_path() {
         told(&other, &source),
         ["/a: data differ (4 bytes, 3 bytes)", "/b: is not in the source"]
     );
+}
+
+#[test]
+fn the_checksum_is_adler_32_without_a_sign() {
+    assert_eq!(adler(b"Wikipedia"), 0x11e6_0398);
+    assert_eq!(adler(&[0xff; 16]), 0x8788_0ff1);
 }
