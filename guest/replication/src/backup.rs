@@ -8,7 +8,7 @@ use quorate_machine::{Origin, Pause, Turn};
 
 use crate::context::{Context, Effect};
 use crate::links::LinkId;
-use crate::message::{Ack, Body, Entry, Frame, Transfer};
+use crate::message::{Ack, Body, Digest, Entry, Frame, Transfer};
 use crate::streams::Streams;
 
 pub(crate) struct Backup {
@@ -130,7 +130,7 @@ impl Backup {
         self.ack.lag_us.get_or_insert(0);
         pause.outputs.drain(..).for_each(|output| _ = cx.streams.absorb(output));
         let Some((_, entry)) = self.log.pop_front() else { return Ok(false) };
-        let differs = |(part, digest)| cx.streams.digest(pause, part) != digest;
+        let differs = |Digest { part, hash }| cx.streams.digest(pause, part) != hash;
         if entry.digest.is_some_and(differs) || entry.call != pause.call {
             let turns = cx.streams.turns;
             return Err(format!(

@@ -156,12 +156,20 @@ pub(crate) fn take_batch<T>(items: &mut Vec<T>, size: fn(&T) -> usize) -> Option
 pub(crate) struct Entry {
     pub(crate) call: u64,
     pub(crate) time_ns: u64,
-    /// Which part of the state was hashed before the turn, and the hash.
-    pub(crate) digest: Option<(u64, u64)>,
+    pub(crate) digest: Option<Digest>,
     pub(crate) inputs: Vec<Input>,
 }
 
 wire_format!(Leb128: struct Entry { call, time_ns, digest, inputs });
+
+/// The hash of one part of the state before a turn.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Digest {
+    pub(crate) part: u64,
+    pub(crate) hash: u64,
+}
+
+wire_format!(Leb128: struct Digest { part, hash });
 
 impl Entry {
     pub(crate) fn size(&self) -> u64 {
@@ -239,7 +247,8 @@ mod tests {
     fn messages_keep_their_encoding() {
         let epoch = Epoch(3);
         let inputs = vec![Input::Stream(4, Signal::Data(5, "data".into()))];
-        let entry = Entry { call: 1, time_ns: 1 << 40, digest: Some((6, 7)), inputs };
+        let entry =
+            Entry { call: 1, time_ns: 1 << 40, digest: Some(Digest { part: 6, hash: 7 }), inputs };
         let transfer = Transfer {
             epoch,
             run: Epoch(2),

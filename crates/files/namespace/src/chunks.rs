@@ -1,13 +1,22 @@
 //! The chunk table, and its index of the extents that use each chunk.
 
-use crate::codec::encoded;
+use quorate_contracts::wire_format;
+
+use crate::codec::{Ordered, encoded};
 use crate::error::{Result, ensure};
 use crate::extent::{Chunk, ChunkId, Extent};
 use crate::schema;
 use crate::state::Namespace;
 
-/// The key of an extent: the content id and the file offset at which the extent ends.
-pub(crate) type Place = (u64, u64);
+/// The key of an extent.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Place {
+    pub(crate) content: u64,
+    /// The file offset at which the extent ends.
+    pub(crate) end: u64,
+}
+
+wire_format!(Ordered: struct Place { content, end });
 
 impl Namespace {
     /// Looks up a chunk. A chunk exists as long as it is open or has live bytes.
@@ -73,7 +82,12 @@ impl Namespace {
         Ok(())
     }
 
-    pub(crate) fn add_use(&mut self, (content, end): Place, extent: Extent, replication: u16) {
+    pub(crate) fn add_use(
+        &mut self,
+        Place { content, end }: Place,
+        extent: Extent,
+        replication: u16,
+    ) {
         let key = schema::uses(extent.chunk).number(extent.offset.into());
         self.store.put(&key.number(content).number(end), &extent.length);
         self.update_chunk(extent.chunk, |chunk| {
@@ -83,7 +97,7 @@ impl Namespace {
         });
     }
 
-    pub(crate) fn remove_use(&mut self, (content, end): Place, extent: Extent) {
+    pub(crate) fn remove_use(&mut self, Place { content, end }: Place, extent: Extent) {
         let key = schema::uses(extent.chunk).number(extent.offset.into());
         let indexed = self.store.take(&key.number(content).number(end));
         assert!(

@@ -72,19 +72,19 @@ impl Namespace {
         let end = file.length + u64::from(extent.length);
         // Add the new extent before removing the old one. Otherwise a sealed chunk could be freed
         // in between.
-        self.put_extent((file.content, end), merged, file.replication);
+        self.put_extent(Place { content: file.content, end }, merged, file.replication);
         if let Some(last) = last {
-            self.remove_extent((file.content, file.length), last);
+            self.remove_extent(Place { content: file.content, end: file.length }, last);
         }
     }
 
     fn put_extent(&mut self, place: Place, extent: Extent, replication: u16) {
-        self.store.put(&schema::extents(place.0).number(place.1), &extent);
+        self.store.put(&schema::extents(place.content).number(place.end), &extent);
         self.add_use(place, extent, replication);
     }
 
     pub(crate) fn remove_extent(&mut self, place: Place, extent: Extent) {
-        self.store.remove(&schema::extents(place.0).number(place.1));
+        self.store.remove(&schema::extents(place.content).number(place.end));
         self.remove_use(place, extent);
     }
 

@@ -2,6 +2,7 @@
 //! task onto a stack. Each step frees one row, so no command blocks for long. Trees are traversed
 //! depth first, so the stack stays small.
 
+use crate::chunks::Place;
 use crate::inode::{Inode, Kind};
 use crate::schema::{self, Expunge, Garbage};
 use crate::state::Namespace;
@@ -78,7 +79,7 @@ impl Namespace {
             "Shared content: content {content} must be unused to be freed, and has {shares:?} shares"
         );
         let row = self.store.first(schema::extents(content))?;
-        self.remove_extent((content, row.key()), row.value());
+        self.remove_extent(Place { content, end: row.key() }, row.value());
         self.discard(&Garbage::Extents(content));
         Some(())
     }

@@ -71,7 +71,7 @@ fn an_extent_in_a_missing_chunk_panics() {
 #[should_panic(expected = "Live chunks: the index must list")]
 fn releasing_an_extent_twice_panics() {
     let mut names = Namespace::example();
-    let place = (names.file("/d/a").content, 10);
+    let place = crate::chunks::Place { content: names.file("/d/a").content, end: 10 };
     (0..2).for_each(|_| names.remove_use(place, Extent { chunk: CHUNK, offset: 0, length: 10 }));
 }
 

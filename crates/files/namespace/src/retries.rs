@@ -2,7 +2,7 @@
 
 use crate::command::{CallId, Edit, Outcome};
 use crate::error::{ErrorKind, error};
-use crate::schema;
+use crate::schema::{self, LatestRequest};
 use crate::state::Namespace;
 
 /// The maximum number of clients to remember. The least recently active client is evicted first.
@@ -24,7 +24,7 @@ impl Namespace {
     }
 
     pub(crate) fn earlier_outcome(&self, CallId { client, sequence }: CallId) -> Option<Outcome> {
-        let (latest, _) = self.store.get(&schema::clients().number(client))?;
+        let latest = self.store.get(&schema::clients().number(client))?.sequence;
         if sequence == latest {
             return self.store.get(&schema::outcome(client));
         }
@@ -43,7 +43,7 @@ impl Namespace {
         self.forget(client);
         self.counters.request += 1;
         let serial = self.counters.request;
-        self.store.put(&schema::clients().number(client), &(sequence, serial));
+        self.store.put(&schema::clients().number(client), &LatestRequest { sequence, serial });
         self.store.put(&schema::clients_by_age().number(serial), &client);
         self.store.put(&schema::outcome(client), &outcome);
         if self.store.count(&schema::clients()) > CLIENTS_MAX
@@ -54,7 +54,9 @@ impl Namespace {
     }
 
     fn forget(&mut self, client: u64) {
-        if let Some((_, serial)) = self.store.take(&schema::clients().number(client)) {
+        if let Some(LatestRequest { serial, .. }) =
+            self.store.take(&schema::clients().number(client))
+        {
             self.store.remove(&schema::clients_by_age().number(serial));
             self.store.remove(&schema::outcome(client));
         }

@@ -51,8 +51,8 @@ pub(crate) fn shares(content: u64) -> Key<u64> {
     Key::table(5).number(content)
 }
 
-/// The sequence number and position of each writer's latest record, keyed by writer.
-pub(crate) fn writers(file: u64) -> Key<(u64, u64)> {
+/// Each writer's latest record, keyed by writer.
+pub(crate) fn writers(file: u64) -> Key<LatestRecord> {
     Key::table(6).number(file)
 }
 
@@ -88,8 +88,8 @@ pub(crate) fn garbage() -> Key<Garbage> {
     Key::table(12)
 }
 
-/// The sequence number and serial number of each client's latest request, keyed by client.
-pub(crate) fn clients() -> Key<(u64, u64)> {
+/// Each client's latest request, keyed by client.
+pub(crate) fn clients() -> Key<LatestRequest> {
     Key::table(13)
 }
 
@@ -149,3 +149,20 @@ pub(crate) struct Counters {
     pub(crate) request: u64,
 }
 wire_format!(Ordered: struct Counters { id, chunk, epoch, request });
+
+pub(crate) struct LatestRecord {
+    pub(crate) sequence: u64,
+    /// The record's position in the file.
+    pub(crate) offset: u64,
+}
+
+wire_format!(Ordered: struct LatestRecord { sequence, offset });
+
+pub(crate) struct LatestRequest {
+    /// The number that the client gave the request.
+    pub(crate) sequence: u64,
+    /// The request's position among the requests of all clients.
+    pub(crate) serial: u64,
+}
+
+wire_format!(Ordered: struct LatestRequest { sequence, serial });

@@ -104,19 +104,24 @@ impl Keyspace {
     pub fn evict(&mut self, now_ms: i64, events: &mut Vec<Event>) {
         while self.is_out_of_memory() {
             let mut context = Context::new(self, Caller::internal(0, now_ms), events);
-            let Some((db, position)) = context.view().choose_victim() else { return };
+            let Some(Candidate { db, position }) = context.view().choose_victim() else { return };
             context.in_database(db, |context| context.evict(position));
         }
     }
 }
 
+/// A key's database, and its position in that database.
+struct Candidate {
+    db: usize,
+    position: usize,
+}
+
 impl View<'_> {
-    /// The database and position of the next key to evict.
-    fn choose_victim(self) -> Option<(usize, usize)> {
+    /// The next key to evict.
+    fn choose_victim(self) -> Option<Candidate> {
         let (policy, now_ms) = (&self.keyspace.settings.policy, self.caller.now_ms);
-        let usage =
-            |&(db, position): &(usize, usize)| self.keyspace.databases[db].at(position).usage;
-        let recency = |key: &(usize, usize)| Reverse(usage(key).idle_seconds(now_ms));
+        let usage = |key: &Candidate| self.keyspace.databases[key.db].at(key.position).usage;
+        let recency = |key: &Candidate| Reverse(usage(key).idle_seconds(now_ms));
         let mut samples =
             (0..policy.samples).map_while(|_| self.random_candidate(policy.volatile_only));
         match policy.order {
@@ -126,17 +131,20 @@ impl View<'_> {
             Order::Lfu => {
                 samples.min_by_key(|key| (usage(key).frequency(now_ms, policy), recency(key)))
             }
-            Order::Ttl => self.keyspace.first_to_expire().map(|(_, db, position)| (db, position)),
+            Order::Ttl => {
+                self.keyspace.first_to_expire().map(|(_, db, position)| Candidate { db, position })
+            }
         }
     }
 
     /// Picks a key uniformly at random from all databases.
-    fn random_candidate(self, volatile_only: bool) -> Option<(usize, usize)> {
+    fn random_candidate(self, volatile_only: bool) -> Option<Candidate> {
         let size = if volatile_only { Database::volatile_len } else { Database::len };
         let mut pick = self.random_below(self.keyspace.databases.iter().map(size).sum());
         for (db, database) in self.keyspace.databases.iter().enumerate() {
             if pick < size(database) {
-                return Some((db, if volatile_only { database.volatile(pick)?.1 } else { pick }));
+                let position = if volatile_only { database.volatile(pick)?.1 } else { pick };
+                return Some(Candidate { db, position });
             }
             pick -= size(database);
         }

@@ -45,13 +45,22 @@ pub(crate) struct Snapshots {
     free_at: Time,
 }
 
+/// The location of a chunk of a snapshot.
+#[derive(Clone, Copy, Debug)]
+struct Piece {
+    /// The offset in the content.
+    start: u64,
+    /// The offset in the file.
+    at: u64,
+    length: u32,
+}
+
 /// A snapshot file and its chunk index.
 #[derive(Clone, Debug)]
 struct File {
     meta: SnapshotMeta,
     name: String,
-    /// The content offset, file offset and size of each chunk.
-    pieces: Vec<(u64, u64, u32)>,
+    pieces: Vec<Piece>,
     /// The size of the content in bytes.
     bytes: u64,
     /// The file offset of the next chunk.
@@ -220,7 +229,7 @@ fn scan<D: Disk>(
         if read_piece(&whole.into()).is_none() {
             return Err(damaged(at, "a piece fails its checksum"));
         }
-        pieces.push((content, at, length));
+        pieces.push(Piece { start: content, at, length });
         content += u64::from(length);
         at += PIECE_HEADER_BYTES + u64::from(length);
     }
@@ -344,7 +353,7 @@ impl<D: Disk> Storage<D> {
             return out.push(StorageEvent::Snapshot { group, news });
         }
         let (at, length) = (file.end, bytes.len());
-        file.pieces.push((offset, at, length as u32));
+        file.pieces.push(Piece { start: offset, at, length: length as u32 });
         file.bytes += length as u64;
         file.end += PIECE_HEADER_BYTES + length as u64;
         let (name, end) = (file.name.clone(), file.bytes);
@@ -373,8 +382,8 @@ impl<D: Disk> Storage<D> {
     ) {
         let Some(file) = self.snapshots.finished.get(&group) else { return };
         let meta = file.meta.clone();
-        let at = file.pieces.partition_point(|(start, _, _)| *start <= offset).saturating_sub(1);
-        let Some((start, at, length)) = file.pieces.get(at).copied() else {
+        let at = file.pieces.partition_point(|piece| piece.start <= offset).saturating_sub(1);
+        let Some(Piece { start, at, length }) = file.pieces.get(at).copied() else {
             let bytes = Bytes::new();
             let news = SnapshotInput::Piece { meta, offset: 0, bytes, last: true, to };
             return out.push(StorageEvent::Snapshot { group, news });
@@ -395,7 +404,7 @@ impl<D: Disk> Storage<D> {
         let Some(file) = self.snapshots.finished.get(&group) else { return };
         let name = file.name.clone();
         match file.pieces.get(piece) {
-            Some((_, at, length)) => {
+            Some(Piece { at, length, .. }) => {
                 let read = read_of_piece(&name, *at, *length);
                 self.then(read, Pending::Checked { group, name, piece });
             }
@@ -405,7 +414,7 @@ impl<D: Disk> Storage<D> {
 
     fn load_snapshot(&mut self, group: GroupId, out: &mut Vec<StorageEvent>) {
         let Some(file) = self.snapshots.finished.get(&group) else { return };
-        let start = file.pieces.first().map_or(file.end, |(_, at, _)| *at);
+        let start = file.pieces.first().map_or(file.end, |piece| piece.at);
         match self.disk.open_at(&file.name, start) {
             Ok(input) => {
                 let reader = Box::new(Content { input, piece: Bytes::new(), ended: false });

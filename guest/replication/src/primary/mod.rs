@@ -14,7 +14,7 @@ use quorate_views::{Epoch, Member};
 
 use crate::context::{Context, Effect, Poll};
 use crate::links::LinkId;
-use crate::message::{Body, Entry, Frame, Up};
+use crate::message::{Body, Digest, Entry, Frame, Up};
 use gate::Gate;
 use partner::Partner;
 use sessions::Sessions;
@@ -162,11 +162,11 @@ impl Primary {
         }
     }
 
-    fn digest(&mut self, cx: &Context, pause: &mut Pause<'_>) -> Option<(u64, u64)> {
+    fn digest(&mut self, cx: &Context, pause: &mut Pause<'_>) -> Option<Digest> {
         let (due, part) = self.digest;
         (self.partner.is_some() && cx.now >= due).then(|| {
             self.digest = (cx.now + DIGEST_INTERVAL, part + 1);
-            (part, cx.streams.digest(pause, part))
+            Digest { part, hash: cx.streams.digest(pause, part) }
         })
     }
 

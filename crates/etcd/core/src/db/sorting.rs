@@ -9,6 +9,7 @@
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::io::{self, Read, Seek, SeekFrom, Write};
+use std::ops::Range;
 
 use crate::Revision;
 use crate::store::Position;
@@ -33,8 +34,8 @@ pub(super) struct Sorter<S> {
     run_bytes: usize,
     items: Vec<Item>,
     bytes: usize,
-    /// The start and end offsets of each run.
-    runs: Vec<(u64, u64)>,
+    /// The offsets of each run.
+    runs: Vec<Range<u64>>,
     written: u64,
 }
 
@@ -60,7 +61,7 @@ impl<S: Read + Write + Seek> Sorter<S> {
         }
         out.flush()?;
         drop(out);
-        self.runs.push((begin, self.written));
+        self.runs.push(begin..self.written);
         self.bytes = 0;
         Ok(())
     }
@@ -75,7 +76,7 @@ impl<S: Read + Write + Seek> Sorter<S> {
             return self.items.into_iter().try_for_each(visit);
         }
         self.spill()?;
-        let mut runs: Vec<Run> = self.runs.iter().map(|(at, end)| Run::new(*at, *end)).collect();
+        let mut runs: Vec<Run> = self.runs.iter().map(|run| Run::new(run.start, run.end)).collect();
         let mut heads = BinaryHeap::new();
         for (number, run) in runs.iter_mut().enumerate() {
             heads.extend(run.next(&mut self.scratch)?.map(|item| Reverse((item, number))));

@@ -55,7 +55,8 @@ impl Namespace {
         trail.check_growth(file, extents, &[])?;
         self.check_open(extents)?;
         if let Some(CallId { client, sequence }) = record {
-            self.store.put(&schema::writers(id).number(client), &(sequence, file.length));
+            let latest = schema::LatestRecord { sequence, offset: file.length };
+            self.store.put(&schema::writers(id).number(client), &latest);
         }
         let longer = self.extend_content(file, extents);
         self.set_content(edit, trail, longer);
@@ -63,8 +64,9 @@ impl Namespace {
     }
 
     pub(crate) fn earlier_record(&self, file_id: u64, record: CallId) -> Option<Done> {
-        let (latest, offset) = self.store.get(&schema::writers(file_id).number(record.client))?;
-        (record.sequence <= latest).then_some(Done::Appended { offset, duplicate: true })
+        let latest = self.store.get(&schema::writers(file_id).number(record.client))?;
+        let done = Done::Appended { offset: latest.offset, duplicate: true };
+        (record.sequence <= latest.sequence).then_some(done)
     }
 
     pub(super) fn truncate(

@@ -34,9 +34,9 @@ pub(super) struct Writer {
     totals: Totals,
     jobs: VecDeque<Rc<Job>>,
     has_begun: bool,
-    /// The kind and number of the next task to write, or `None` if the current job itself has not
+    /// The next task to write, or `None` if the current job itself has not
     /// been written yet.
-    next: Option<(usize, usize)>,
+    next: Option<Position>,
 }
 
 impl Writer {
@@ -63,19 +63,24 @@ impl Writer {
     }
 }
 
+/// Identifies a task within its job.
+#[derive(Clone, Copy, PartialEq, Debug)]
+struct Position {
+    kind: usize,
+    number: usize,
+}
+
 /// Writes one part of a job, and returns the position of the next part.
-fn write_part(
-    job: &Job,
-    part: Option<(usize, usize)>,
-    out: &mut Vec<u8>,
-) -> Option<(usize, usize)> {
-    let Some((kind, number)) = part else {
+fn write_part(job: &Job, part: Option<Position>, out: &mut Vec<u8>) -> Option<Position> {
+    let Some(Position { kind, number }) = part else {
         write_item(JOB, &to_json(job), out);
-        return Some((0, 0));
+        return Some(Position { kind: 0, number: 0 });
     };
-    let Some(task) = job.phases.get(kind)?.tasks.get(number) else { return Some((kind + 1, 0)) };
+    let Some(task) = job.phases.get(kind)?.tasks.get(number) else {
+        return Some(Position { kind: kind + 1, number: 0 });
+    };
     write_item(kind as u8, &to_json(task), out);
-    Some((kind, number + 1))
+    Some(Position { kind, number: number + 1 })
 }
 
 fn write_item(tag: u8, json: &[u8], out: &mut Vec<u8>) {

@@ -9,7 +9,7 @@ use super::local::Handled;
 use super::pipeline::Pending;
 use crate::entry::Operation;
 use crate::request::REQUEST_BYTES_MAX;
-use crate::store::Ending;
+use crate::store::{Ending, Gap};
 
 /// An upper bound on the encoding overhead of one argument in the log.
 const ARG_OVERHEAD_BYTES: usize = 12;
@@ -120,7 +120,7 @@ impl Turn<'_> {
         let mut sent = 0;
         if let Ending::Transaction { db, gaps } = ending {
             self.connection.db = db;
-            for (position, offset) in gaps {
+            for Gap { position, offset } in gaps {
                 self.connection.reply.bytes.extend_from_slice(&reply[sent..offset]);
                 sent = offset;
                 let (command, args) = &commands[position];

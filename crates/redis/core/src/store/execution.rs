@@ -34,12 +34,19 @@ pub(crate) enum Ending {
     /// A blocking command found no data and has to wait.
     Blocked(Box<Block>),
     /// A transaction ran and left database `db` selected. Its connection-level commands have not
-    /// run yet. For each of them, `gaps` holds its position in the transaction, and the offset in
-    /// the reply where its result belongs.
+    /// run yet. `gaps` lists them.
     Transaction {
         db: usize,
-        gaps: Vec<(usize, usize)>,
+        gaps: Vec<Gap>,
     },
+}
+
+/// A command of a transaction that the connection must run itself.
+pub(crate) struct Gap {
+    /// The command's position in the transaction.
+    pub(crate) position: usize,
+    /// The offset in the reply where its result belongs.
+    pub(crate) offset: usize,
 }
 
 /// The context in which a command runs.
@@ -206,7 +213,7 @@ impl<'a> Execution<'a> {
         self.reply.array(commands.len());
         for (position, (command, args)) in commands.iter().enumerate() {
             if matches!(command.route, Route::Connection) && command.name != "select" {
-                gaps.push((position, self.reply.bytes.len() - start));
+                gaps.push(Gap { position, offset: self.reply.bytes.len() - start });
             } else {
                 self.run_command(command, args, Mode::InTransaction);
             }

@@ -21,7 +21,7 @@ use quorate_keyspace::{Event, Keyspace};
 use crate::entry::{Addresses, Entry, SessionId};
 use crate::tags::Tags;
 use execution::Execution;
-pub(crate) use execution::{Ending, Results};
+pub(crate) use execution::{Ending, Gap, Results};
 
 const SNAPSHOT_VERSION: u32 = 1;
 /// The maximum number of expired keys deleted by one log entry. The limit keeps expiry from

@@ -108,8 +108,8 @@ impl Server {
             }
             "voting_view" => json!({ "current_config": self.voters_told(tree) }),
             "watch_summary" => {
-                let (connections, paths) = self.watches.summary();
-                let total = self.watches.len();
+                let connections = self.watches.connection_count();
+                let (paths, total) = (self.watches.path_count(), self.watches.len());
                 json!({ "num_connections": connections, "num_paths": paths, "num_total_watches": total })
             }
             "watches" => json!({ "session_id_to_watched_paths": self.paths_by_session() }),

@@ -81,8 +81,8 @@ impl Server {
             b"conf" => self.conf(tree),
             b"cons" => format!("{}\n", self.clients(false)),
             b"wchs" => {
-                let (connections, paths) = self.watches.summary();
-                let total = self.watches.len();
+                let connections = self.watches.connection_count();
+                let (paths, total) = (self.watches.path_count(), self.watches.len());
                 format!("{connections} connections watching {paths} paths\nTotal watches:{total}\n")
             }
             b"wchc" => self.watches_by_session() + "\n",

@@ -62,9 +62,14 @@ impl Watches {
         self.count
     }
 
-    /// Returns two counts: the connections that have watches, and the paths that are watched.
-    pub(super) fn summary(&self) -> (usize, usize) {
-        (self.by_connection.len(), self.by_path.len())
+    /// The number of connections that have watches.
+    pub(super) fn connection_count(&self) -> usize {
+        self.by_connection.len()
+    }
+
+    /// The number of watched paths.
+    pub(super) fn path_count(&self) -> usize {
+        self.by_path.len()
     }
 
     /// The watches on exactly this path.
