@@ -12,7 +12,8 @@ use quorate_zk::wire::{
 };
 
 use crate::ClientError;
-use crate::tls::{Tls, Wire, through};
+use crate::Wire;
+use crate::tls::{Tls, through};
 
 /// A watch notification.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -1,10 +1,10 @@
 //! TLS for connections to servers. The caller supplies trust roots and a client certificate in a rustls configuration.
 
-use std::fmt;
-use std::io::{self, Read, Write};
+use std::io;
 use std::net::TcpStream;
 use std::sync::Arc;
 
+use quorate_http1::Wire;
 use rustls::pki_types::ServerName;
 use rustls::{AlertDescription, ClientConfig, ClientConnection, Error, StreamOwned};
 use tokio_rustls::TlsConnector;
@@ -67,10 +67,6 @@ pub fn is_distrust(error: &io::Error) -> bool {
         _ => false,
     }
 }
-
-/// A blocking connection, with or without TLS.
-pub trait Wire: Read + Write + fmt::Debug + Send {}
-impl<T: Read + Write + fmt::Debug + Send> Wire for T {}
 
 /// Wraps a blocking connection to `HOST:PORT` in TLS, if configured. The handshake runs on first use.
 pub fn through(tls: Option<&Tls>, address: &str, stream: TcpStream) -> io::Result<Box<dyn Wire>> {

@@ -1,17 +1,13 @@
 //! Fetches one URL, with address checks, a size limit and a timeout.
 
-use std::future::poll_fn;
-use std::io;
-use std::pin::Pin;
+use std::io::{self, Read};
+use std::net::{Shutdown, TcpStream};
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
-use hyper::body::{Body, Incoming};
-use hyper::client::conn::http1;
-use hyper::header::{ACCEPT_ENCODING, CONTENT_TYPE, HOST, LOCATION, RETRY_AFTER, USER_AGENT};
-use hyper::{Request, StatusCode};
-use hyper_util::rt::TokioIo;
-use quorate_client::{Stream, Tls};
+use http::StatusCode;
+use quorate_client::{Tls, through};
+use quorate_http1::{Connection, Head};
 use rustls::{ClientConfig, RootCertStore};
 use tokio::time::timeout;
 use url::{Position, Url};
@@ -51,35 +47,37 @@ impl Response {
 /// Sends a GET request. Fails with `PermissionDenied` if the address is private and the scope does
 /// not allow it.
 pub(crate) async fn fetch(scope: &Scope, url: &Url, bytes_max: usize) -> io::Result<Response> {
-    let request = Request::get(&url[Position::BeforePath..Position::AfterQuery])
-        .header(HOST, &url[Position::BeforeHost..Position::AfterPort])
-        .header(USER_AGENT, format!("{AGENT}/{}", env!("CARGO_PKG_VERSION")))
-        .header(ACCEPT_ENCODING, "identity")
-        .body(String::new())
-        .map_err(io::Error::other)?;
-    let stream = connect(scope, url).await?;
-    let exchange = async {
-        let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
-        tokio::spawn(connection);
-        read(url, sender.send_request(request).await?, bytes_max).await
-    };
-    timeout(REQUEST_TIMEOUT, exchange).await?.map_err(io::Error::other)
+    let socket = connect(scope, url).await?;
+    let _cancel = ShutDownOnDrop(socket.try_clone()?);
+    let url = url.clone();
+    let exchange = tokio::task::spawn_blocking(move || get(socket, &url, bytes_max));
+    timeout(REQUEST_TIMEOUT, exchange).await??.map_err(io::Error::other)
+}
+
+/// Ends the blocking exchange on a socket when its caller stops waiting.
+struct ShutDownOnDrop(TcpStream);
+
+impl Drop for ShutDownOnDrop {
+    fn drop(&mut self) {
+        let _ = self.0.shutdown(Shutdown::Both);
+    }
+}
+
+fn host_of(url: &Url) -> &str {
+    url.host_str().unwrap_or_default().trim_matches(['[', ']'])
 }
 
 /// Resolves the URL's host, checks the address and connects to that exact address. A second DNS
 /// lookup could return a different, unchecked address.
-async fn connect(scope: &Scope, url: &Url) -> io::Result<Stream> {
-    let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
-    let tls = (url.scheme() == "https")
-        .then(|| Tls { config: SYSTEM_TRUST.clone(), name: host.to_owned().try_into().ok() });
+async fn connect(scope: &Scope, url: &Url) -> io::Result<TcpStream> {
+    let host = host_of(url);
     let addresses =
         tokio::net::lookup_host((host, url.port_or_known_default().unwrap_or(80))).await?;
     let refusal = format!("{host} has a private address; --host allows it");
     let mut error = io::Error::new(io::ErrorKind::PermissionDenied, refusal);
     for address in addresses.filter(|address| scope.allows(url, address.ip())) {
-        error = match timeout(CONNECT_TIMEOUT, Stream::dial(address.to_string(), tls.clone())).await
-        {
-            Ok(Ok(stream)) => return Ok(stream),
+        error = match timeout(CONNECT_TIMEOUT, tokio::net::TcpStream::connect(address)).await {
+            Ok(Ok(socket)) => return socket.into_std(),
             Ok(Err(error)) => error,
             Err(elapsed) => elapsed.into(),
         };
@@ -87,25 +85,31 @@ async fn connect(scope: &Scope, url: &Url) -> io::Result<Stream> {
     Err(error)
 }
 
-async fn read(
-    url: &Url,
-    response: hyper::Response<Incoming>,
-    bytes_max: usize,
-) -> hyper::Result<Response> {
-    let (head, mut incoming) = response.into_parts();
-    let header = |name| head.headers.get(name).map(|it| String::from_utf8_lossy(it.as_bytes()));
-    let mut body = Vec::new();
-    while body.len() <= bytes_max
-        && let Some(frame) = poll_fn(|context| Pin::new(&mut incoming).poll_frame(context)).await
-    {
-        body.extend_from_slice(&frame?.into_data().unwrap_or_default());
-    }
-    let location = header(LOCATION).filter(|_| head.status.is_redirection());
-    let content_type = header(CONTENT_TYPE).unwrap_or("text/html".into()).to_ascii_lowercase();
+fn get(socket: TcpStream, url: &Url, bytes_max: usize) -> io::Result<Response> {
+    socket.set_nonblocking(false)?;
+    socket.set_nodelay(true)?;
+    let tls = (url.scheme() == "https").then(|| Tls {
+        config: SYSTEM_TRUST.clone(),
+        name: host_of(url).to_owned().try_into().ok(),
+    });
+    let address = socket.peer_addr()?.to_string();
+    let mut connection = Connection::new(through(tls.as_ref(), &address, socket)?)?;
+    let target = &url[Position::BeforePath..Position::AfterQuery];
+    let head =
+        Head::new(format_args!("GET {target}"), &url[Position::BeforeHost..Position::AfterPort])
+            .with("User-Agent", &format!("{AGENT}/{}", env!("CARGO_PKG_VERSION")))
+            .with("Accept-Encoding", "identity");
+    let sent = connection.send(&head.encode());
+    let (mut response, mut body) = (connection.receive(sent)?, Vec::new());
+    response.by_ref().take((bytes_max as u64).saturating_add(1)).read_to_end(&mut body)?;
+    let status = StatusCode::from_u16(response.status).map_err(io::Error::other)?;
+    let header = |name| response.header(name);
+    let location = header("location").filter(|_| status.is_redirection());
+    let content_type = header("content-type").unwrap_or("text/html").to_ascii_lowercase();
     Ok(Response {
-        status: head.status,
-        redirect: location.and_then(|location| url.join(&location).ok()).map(canonical),
-        retry_after: header(RETRY_AFTER).and_then(|it| it.parse().ok()).map(Duration::from_secs),
+        status,
+        redirect: location.and_then(|location| url.join(location).ok()).map(canonical),
+        retry_after: header("retry-after").and_then(|it| it.parse().ok()).map(Duration::from_secs),
         body: decode(&content_type, &body[..body.len().min(bytes_max)]),
         is_cut: body.len() > bytes_max,
         content_type,

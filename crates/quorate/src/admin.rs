@@ -16,13 +16,13 @@ pub(crate) mod token;
 
 use std::env;
 use std::ffi::OsStr;
-use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::io::{self, ErrorKind};
 use std::path::PathBuf;
 use std::sync::{Once, OnceLock};
 use std::time::Duration;
 
-use quorate_client::{Tls, Wire, is_distrust, through};
+use quorate_client::{Tls, is_distrust, through};
+use quorate_http1::{Connection, Head, Response, connect};
 use quorate_server::dialler;
 use rustls::pki_types::ServerName;
 
@@ -121,53 +121,12 @@ pub(crate) fn speaks_tls() -> bool {
     env::var_os(CA).is_some()
 }
 
-/// The response to an admin request.
-pub(crate) struct Answer {
-    status: String,
-    length: Option<u64>,
-    body: BufReader<Box<dyn Wire>>,
-}
-
-impl Answer {
-    /// Whether the request succeeded.
-    pub(crate) fn is_good(&self) -> bool {
-        self.status.starts_with('2')
-    }
-
-    /// The HTTP status code, or 0 if there is none.
-    pub(crate) fn code(&self) -> u16 {
-        self.status.get(..3).and_then(|code| code.parse().ok()).unwrap_or(0)
-    }
-
-    /// Whether the node denied access.
-    pub(crate) fn is_refusal(&self) -> bool {
-        self.status.starts_with("401") || self.status.starts_with("403")
-    }
-
-    /// The body's length in bytes, if the node sent it.
-    pub(crate) fn length(&self) -> Option<u64> {
-        self.length
-    }
-
-    /// The body as a stream.
-    pub(crate) fn body(self) -> impl Read {
-        self.body.take(self.length.unwrap_or(u64::MAX))
-    }
-
-    /// Reads the whole body.
-    pub(crate) fn text(self) -> io::Result<String> {
-        let mut text = String::new();
-        self.body().read_to_string(&mut text)?;
-        Ok(text)
-    }
-}
-
 /// Sends a request without a body, such as `GET /status`.
 pub(crate) fn request(
     admin: impl Into<Address>,
     request: &str,
     timeout: Duration,
-) -> io::Result<Answer> {
+) -> io::Result<Response> {
     send(admin.into(), request, &[], timeout)
 }
 
@@ -178,20 +137,15 @@ pub(crate) fn send(
     request: &str,
     body: &[u8],
     timeout: Duration,
-) -> io::Result<Answer> {
+) -> io::Result<Response> {
     let connect_options =
         ConnectOptions::of_environment().inspect_err(|error| tell_once(&error.to_string()))?;
     let Address { socket, written: admin } = admin;
     let attempt = |name: &str| {
-        let stream = TcpStream::connect_timeout(&socket, timeout.min(Duration::from_secs(5)))?;
-        stream.set_read_timeout(Some(timeout))?;
-        stream.set_write_timeout(Some(timeout))?;
-        connect_options.ask(
-            socket,
-            request,
-            body,
-            through(connect_options.tls.as_ref(), name, stream)?,
-        )
+        let stream = connect(socket, timeout.min(Duration::from_secs(5)), timeout)?;
+        let head = Head::new(request, socket).with_token(connect_options.token.as_deref());
+        Connection::new(through(connect_options.tls.as_ref(), name, stream)?)?
+            .exchange(head.with("Connection", "close"), body)
     };
     // The certificate may name either the host or its IP address, so try both.
     let answer = match attempt(&admin) {
@@ -201,7 +155,7 @@ pub(crate) fn send(
         answer => answer,
     };
     match &answer {
-        Ok(answer) if answer.status.starts_with("401") => tell_once(&format!(
+        Ok(answer) if answer.status == 401 => tell_once(&format!(
             "{admin} requires authentication: set {TOKEN_FILE} to a file with a token; `quorate token` makes one"
         )),
         Err(error) if error.kind() == ErrorKind::InvalidData && connect_options.tls.is_some() => {
@@ -223,49 +177,6 @@ pub(crate) fn is_closed(error: &io::Error) -> bool {
         error.kind(),
         PermissionDenied | InvalidData | ConnectionReset | UnexpectedEof | BrokenPipe
     )
-}
-
-impl ConnectOptions {
-    fn ask(
-        &self,
-        admin: SocketAddr,
-        request: &str,
-        body: &[u8],
-        mut stream: Box<dyn Wire>,
-    ) -> io::Result<Answer> {
-        let token = self.token.as_ref();
-        let token =
-            token.map_or(String::new(), |token| format!("Authorization: Bearer {token}\r\n"));
-        write!(
-            stream,
-            "{request} HTTP/1.1\r\nHost: {admin}\r\nContent-Length: {}\r\n{token}Connection: close\r\n\r\n",
-            body.len()
-        )?;
-        // Read the response even if the write fails, because a node can reject a request without
-        // reading its body.
-        let sent = stream.write_all(body).and_then(|()| stream.flush());
-        read_head(BufReader::new(stream)).map_err(|error| sent.err().unwrap_or(error))
-    }
-}
-
-fn read_head(mut body: BufReader<Box<dyn Wire>>) -> io::Result<Answer> {
-    let mut line = Vec::new();
-    body.by_ref().take(1024).read_until(b'\n', &mut line)?;
-    let first = String::from_utf8_lossy(&line).trim().to_owned();
-    let Some(status) = first.strip_prefix("HTTP/1.1 ").map(str::to_owned) else {
-        let kind = if line.is_empty() { ErrorKind::UnexpectedEof } else { ErrorKind::InvalidData };
-        return Err(kind.into());
-    };
-    let mut length = None;
-    loop {
-        let mut line = String::new();
-        if body.read_line(&mut line)? == 0 || line.trim().is_empty() {
-            return Ok(Answer { status, length, body });
-        }
-        if let Some(("content-length", text)) = line.to_ascii_lowercase().trim().split_once(": ") {
-            length = text.parse().ok();
-        }
-    }
 }
 
 fn tell_once(text: &str) {

@@ -104,16 +104,12 @@ pub(crate) fn create_private(path: &Path) -> io::Result<File> {
 /// Downloads a backup and syncs it to disk. Only the owner can read the file, because access
 /// control lists do not protect the data in a backup.
 fn fetch(admin: Address, path: &Path) -> io::Result<()> {
-    let answer = admin::request(admin, "GET /backup", TIMEOUT)?;
-    if !answer.is_good() {
+    let mut answer = admin::request(admin, "GET /backup", TIMEOUT)?;
+    if !answer.is_success() {
         return Err(io::Error::other(reason(&answer.text()?)));
     }
-    let length = answer.length();
     let mut file = create_private(path)?;
-    let copied = io::copy(&mut answer.body(), &mut file)?;
-    if length.is_some_and(|length| length != copied) {
-        return Err(io::ErrorKind::UnexpectedEof.into());
-    }
+    io::copy(&mut answer, &mut file)?;
     file.sync_all()
 }
 

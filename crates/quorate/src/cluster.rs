@@ -199,7 +199,7 @@ pub(crate) fn ask_status_within(
     timeout: Duration,
 ) -> std::io::Result<NodeStatus> {
     let answer = admin::request(admin, "GET /status", timeout)?;
-    if answer.is_refusal() {
+    if matches!(answer.status, 401 | 403) {
         return Err(ErrorKind::PermissionDenied.into());
     }
     serde_json::from_str(&answer.text()?).map_err(std::io::Error::other)
@@ -218,7 +218,7 @@ pub(crate) fn ask_admin(
     timeout: Duration,
 ) -> std::io::Result<(bool, String)> {
     let answer = admin::request(admin, request, timeout)?;
-    Ok((answer.is_good(), answer.text()?))
+    Ok((answer.is_success(), answer.text()?))
 }
 
 /// Whether a process is running.

@@ -21,7 +21,6 @@
 
 mod error;
 mod glob;
-mod http;
 mod namespace;
 mod operations;
 mod path;

@@ -4,11 +4,12 @@
 use std::io::{self, ErrorKind, Read};
 use std::ops::Range;
 
+use quorate_http1::{Framing, Response};
+
 use super::error::{Error, Result};
-use super::http::{Response, malformed};
 use super::replies::Status;
 use super::request::Request;
-use super::transport::{Files, RETRY_PAUSE};
+use super::transport::{Files, RETRY_PAUSE, malformed};
 
 /// The number of bytes to request when a reader first goes past the end of its split. The size
 /// doubles with each further request.
@@ -109,9 +110,11 @@ impl Reader {
             Err(Error::Refused { message, .. }) if message.starts_with("Offset=") => return Ok(0),
             response => response?,
         };
-        let length = response.length.filter(|&length| length <= wanted);
-        let length = length.ok_or_else(|| Error::Unreachable(malformed()))?;
-        self.file_id = self.file_id.or(response.file_id);
+        let length = match response.framing {
+            Framing::Length(length) if length <= wanted => length,
+            _ => return Err(Error::Unreachable(malformed())),
+        };
+        self.file_id = self.file_id.or_else(|| response.header("x-file-id")?.parse().ok());
         self.response = Some(response);
         Ok(length)
     }

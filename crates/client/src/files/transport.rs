@@ -7,21 +7,20 @@ use std::os::unix::fs::MetadataExt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use quorate_http1::{Connection, Framing, Head, Response, connect, is_malformed};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use super::error::{Error, Result};
-use super::http::{Connection, Response, malformed};
 use super::request::{Request, RequestId, percent_encoded};
-use crate::tls::{Tls, is_distrust};
+use crate::tls::{Tls, is_distrust, through};
 
 const IDLE_CONNECTIONS_MAX: usize = 64;
 /// How long a connection may sit idle and still be reused. Servers eventually close idle
 /// connections, and a change sent on a closed connection would have an unknown outcome.
 const IDLE_TIME_MAX: Duration = Duration::from_secs(5);
 const REPLY_BYTES_MAX: u64 = 64 << 20;
-/// A body up to this size is sent in the same write as the request headers.
-const INLINE_BYTES_MAX: usize = 32 << 10;
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long to wait before retrying once every server has failed.
 pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
@@ -185,6 +184,7 @@ impl Files {
             pool.idle.clear();
         }
         let address = &self.servers()[server];
+        let error = if is_malformed(&error) { malformed() } else { error };
         match error.kind() {
             _ if is_distrust(&error) => error,
             ErrorKind::WouldBlock => {
@@ -196,31 +196,18 @@ impl Files {
 
     pub(super) fn exchange(
         &self,
-        mut connection: Connection,
+        connection: Connection,
         request: &Request,
         body: &[u8],
     ) -> io::Result<Response> {
-        let mut head = self.head(&connection, request, Some(body.len() as u64));
-        let (inline, rest) = body.split_at(body.len().min(INLINE_BYTES_MAX));
-        head.extend_from_slice(inline);
-        let sent = connection.send(&head).and_then(|()| connection.send(rest));
-        connection.receive(sent)
+        let head = self.head(&connection, request);
+        connection.exchange(head, body)
     }
 
-    /// Encodes the request line and headers. If the body's length is unknown, the request uses
-    /// chunked encoding.
-    pub(super) fn head(&self, to: &Connection, request: &Request, length: Option<u64>) -> Vec<u8> {
-        let Request { method, target, .. } = request;
-        let (host, user) = (&self.servers()[to.server], percent_encoded(self.user()));
-        let mut head = format!("{method} {target}&user.name={user} HTTP/1.1\r\nHost: {host}\r\n");
-        if let Some(token) = &self.options().token {
-            head += &format!("Authorization: Bearer {token}\r\n");
-        }
-        match length {
-            Some(length) => head += &format!("Content-Length: {length}\r\n\r\n"),
-            None => head += "Transfer-Encoding: chunked\r\n\r\n",
-        }
-        head.into_bytes()
+    pub(super) fn head(&self, to: &Connection, request: &Request) -> Head {
+        let (Request { method, target, .. }, user) = (request, percent_encoded(self.user()));
+        Head::new(format_args!("{method} {target}&user.name={user}"), &self.servers()[to.server])
+            .with_token(self.options().token.as_deref())
     }
 
     /// Reads a response whose body is JSON or empty.
@@ -231,9 +218,12 @@ impl Files {
     /// Returns the response if it is successful, and converts it to an error otherwise.
     pub(super) fn successful(&self, response: io::Result<Response>) -> Attempt<Response> {
         let Ok(response) = response else { return Ok(response) };
+        if response.framing == Framing::Close {
+            return Ok(Err(malformed()));
+        }
         self.pool().has_had_reply = true;
         let status = response.status;
-        if status / 100 == 2 {
+        if response.is_success() {
             return Ok(Ok(response));
         }
         let reply = match self.read_json(response) {
@@ -257,8 +247,14 @@ impl Files {
         }
     }
 
+    /// Connects to a server. A read or write fails if it makes no progress for `timeout`.
     pub(super) fn dial(&self, server: usize, timeout: Duration) -> io::Result<Connection> {
-        Connection::dial(server, &self.servers()[server], self.options().tls.as_ref(), timeout)
+        let address = &self.servers()[server];
+        let socket = connect(address, timeout.min(CONNECT_TIMEOUT), timeout)?;
+        let mut connection =
+            Connection::new(through(self.options().tls.as_ref(), address, socket)?)?;
+        connection.server = server;
+        Ok(connection)
     }
 
     fn read_json(&self, mut response: Response) -> io::Result<Value> {
@@ -295,6 +291,10 @@ impl Files {
     fn pool(&self) -> MutexGuard<'_, Pool> {
         self.0.pool.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+pub(super) fn malformed() -> io::Error {
+    io::Error::new(ErrorKind::InvalidData, "the reply is not from a WebHDFS port of Quorate")
 }
 
 /// Decodes the part of a reply that the JSON pointer selects.

@@ -3,8 +3,9 @@
 
 use std::io::{self, Read, Seek, SeekFrom, Write};
 
+use quorate_http1::Connection;
+
 use super::error::{Error, Result};
-use super::http::Connection;
 use super::request::{Request, RequestId};
 use super::transport::{Files, decode};
 
@@ -123,7 +124,7 @@ impl Files {
             let request = request.with_id(id);
             self.retry(&request, |mut connection| {
                 source.seek(SeekFrom::Start(start))?;
-                let head = self.head(&connection, &request, Some(length));
+                let head = self.head(&connection, &request).encode_with_body(Some(length));
                 let (mut sent, mut left) = (connection.send(&head), length);
                 while sent.is_ok() && left > 0 {
                     let piece = &mut buffer[..left.min(PIECE_BYTES) as usize];
@@ -204,7 +205,7 @@ impl Writer {
             let server = probed.server;
             Ok(files.reply(files.exchange(probed, &probe, &[]))?.and_then(|_| {
                 let mut connection = files.dial(server, files.options().timeout)?;
-                connection.send(&files.head(&connection, &self.request, None))?;
+                connection.send(&files.head(&connection, &self.request).encode_with_body(None))?;
                 Ok(connection)
             }))
         })

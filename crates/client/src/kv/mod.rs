@@ -13,13 +13,19 @@
 //!
 //! | file | what it does |
 //! | --- | --- |
-//! | `channel` | a gRPC channel to one server |
+//! | `connection` | one gRPC connection |
+//! | `multiplexer` | the task that shares a connection among calls |
+//! | `channel` | calls to one server, with reconnection |
 //! | `shell` | the Clerk's network driver |
 //! | `streams` | watches and keep-alives |
 
 mod channel;
+mod connection;
+mod multiplexer;
 mod shell;
 mod streams;
+#[cfg(test)]
+mod tests;
 
 use std::fmt;
 use std::io;
@@ -38,6 +44,7 @@ use crate::tls::Tls;
 use shell::{Asked, Servers};
 
 pub use channel::{CallError, Channel, Metadata, Reply};
+pub use connection::{Connection, StreamEvent};
 pub use quorate_etcd::messages::etcdserverpb as pb;
 pub use quorate_etcd::messages::{mvccpb, v3electionpb, v3lockpb};
 pub use quorate_etcd::{Code, Refusal, prefix_end};

@@ -8,7 +8,7 @@ use rustc_hash::FxHashMap;
 
 use crate::StreamId;
 use crate::block_cache::{BlockCache, Role};
-use crate::fields::{FieldList, Fields, LIST_BYTES_MAX};
+use crate::fields::{Fields, LIST_BYTES_MAX};
 use crate::frame::{
     ErrorCode, FrameHead, HEAD_BYTES, PAYLOAD_BYTES_MAX, PREFACE, WINDOW_BYTES, WINDOW_BYTES_MAX,
     flag, kind, put, setting,
@@ -116,11 +116,11 @@ struct Unpacked {
 /// One end of a connection.
 pub struct Connection {
     pub(crate) is_client: bool,
-    limits: Limits,
+    pub(crate) limits: Limits,
     /// The bytes of the client's connection preface that have not arrived yet.
     preface: &'static [u8],
     /// Whether the peer's settings have arrived.
-    is_settled: bool,
+    pub(crate) is_settled: bool,
     /// A partially received frame.
     held: Vec<u8>,
     block: Option<Block>,
@@ -741,22 +741,6 @@ impl Connection {
                 self.forget(stream, ErrorCode::NO_ERROR);
             }
         }
-    }
-
-    /// Opens a stream. Returns `None` if the peer does not currently accept new streams.
-    pub fn open<'a>(&mut self, fields: impl Into<FieldList<'a>>, end: bool) -> Option<StreamId> {
-        let full =
-            self.streams.len() >= self.peer.streams as usize || self.next_ours.0 > (1 << 31) - 1;
-        if full || self.is_leaving || self.over.is_some() || !self.is_client {
-            return None;
-        }
-        let stream = self.next_ours;
-        self.next_ours.0 += 2;
-        let window = self.limits.stream_window_bytes;
-        self.streams
-            .insert(stream, Stream::new(PeerState::Awaited, window, i64::from(self.peer.window)));
-        self.send_head(stream, fields, end);
-        Some(stream)
     }
 }
 

@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 use crate::fields::{Field, FieldList};
 use crate::frame::{ErrorCode, FrameHead, HEAD_BYTES, flag, kind, put};
-use crate::stream::{End, Stream};
+use crate::stream::{End, PeerState, Stream};
 use crate::{Connection, Event, StreamId};
 
 /// Data stays in its stream's queue while the pending output exceeds this size.
@@ -54,6 +54,37 @@ impl Connection {
     /// Whether a stream is open or half-closed.
     pub fn is_open(&self, stream: StreamId) -> bool {
         self.streams.contains_key(&stream)
+    }
+
+    /// Whether a new stream would be accepted. Until the peer's settings arrive, this assumes the
+    /// lowest limit that section 6.5.2 recommends.
+    pub fn can_open(&self) -> bool {
+        self.has_free_stream() && (self.is_settled || self.streams.len() < 100)
+    }
+
+    /// Whether a GOAWAY has ruled out new streams.
+    pub fn is_leaving(&self) -> bool {
+        self.is_leaving
+    }
+
+    /// Opens a stream. Returns `None` if the peer does not currently accept new streams.
+    pub fn open<'a>(&mut self, fields: impl Into<FieldList<'a>>, end: bool) -> Option<StreamId> {
+        if !self.has_free_stream() {
+            return None;
+        }
+        let stream = self.next_ours;
+        self.next_ours.0 += 2;
+        let window = self.limits.stream_window_bytes;
+        self.streams
+            .insert(stream, Stream::new(PeerState::Awaited, window, i64::from(self.peer.window)));
+        self.send_head(stream, fields, end);
+        Some(stream)
+    }
+
+    fn has_free_stream(&self) -> bool {
+        let full =
+            self.streams.len() >= self.peer.streams as usize || self.next_ours.0 > (1 << 31) - 1;
+        !full && !self.is_leaving && self.is_over().is_none() && self.is_client
     }
 
     /// Sends response or request headers.

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use clap::{Args, Subcommand};
 use serde_json::json;
 
-use super::channel::Channel;
+use super::channel::connect;
 use super::load::resident_bytes;
 use super::{block_on, kv, zk};
 use crate::failure::{Done, Failure, tell};
@@ -76,7 +76,7 @@ impl Count {
     async fn keys(&self, servers: &Endpoints) -> std::io::Result<()> {
         let mut channels = Vec::new();
         for number in 0..CONNECTIONS {
-            channels.push(Channel::connect(servers, number).await?);
+            channels.push(connect(servers, number).await?);
         }
         kv::fill(&mut channels, self.count, self.size).await
     }

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use clap::Args;
+use quorate_client::kv::{Connection, StreamEvent};
 use quorate_contracts::Random;
 use quorate_etcd::messages::etcdserverpb as pb;
 use quorate_http2::StreamId;
@@ -18,7 +19,7 @@ use rustc_hash::FxHashMap;
 use serde_json::json;
 
 use super::block_on;
-use super::channel::{Channel, StreamEvent};
+use super::channel::{connect, failed};
 use super::load::{self, KEYS_MAX, Load, Measured, Pace, at};
 use crate::failure::{Done, Failure, say};
 use crate::servers::{Endpoints, Servers};
@@ -68,7 +69,7 @@ impl Kv {
     async fn drive(&self, servers: &Endpoints) -> io::Result<Measured> {
         let mut channels = Vec::new();
         for number in 0..self.load.clients {
-            channels.push(Channel::connect(servers, number).await?);
+            channels.push(connect(servers, number).await?);
         }
         fill(&mut channels, self.keys, self.size).await?;
         let clients = channels.into_iter().enumerate().map(|(number, channel)| {
@@ -93,7 +94,7 @@ impl Kv {
 }
 
 /// Creates the first `keys` keys.
-pub(super) async fn fill(channels: &mut [Channel], keys: u64, size: usize) -> io::Result<()> {
+pub(super) async fn fill(channels: &mut [Connection], keys: u64, size: usize) -> io::Result<()> {
     let (each, value) = (channels.len().min(FILLERS), Bytes::from(vec![b'x'; size]));
     let fillers = channels.iter_mut().take(each).enumerate().map(|(first, channel)| {
         let mut numbers = (first as u64..keys).step_by(each);
@@ -112,7 +113,7 @@ pub(super) async fn fill(channels: &mut [Channel], keys: u64, size: usize) -> io
                     return Ok(());
                 }
                 if let StreamEvent::End(_, outcome) = channel.next().await? {
-                    outcome.map_err(io::Error::other)?;
+                    outcome.map_err(failed)?;
                     in_flight -= 1;
                 }
             }
@@ -164,7 +165,7 @@ struct Work {
 
 impl Work {
     /// Begins the next call.
-    fn begin(&mut self, channel: &mut Channel) -> Option<StreamId> {
+    fn begin(&mut self, channel: &mut Connection) -> Option<StreamId> {
         let number = self.random.below(self.keys);
         if self.random.chance_ppm(self.reads_ppm) {
             let (key, serializable) = (key(number), self.serializable);
@@ -178,7 +179,7 @@ impl Work {
 
 /// One benchmark client.
 struct Client {
-    channel: Channel,
+    channel: Connection,
     work: Work,
     in_flight: usize,
     /// Calls in flight, with their start times.
@@ -186,7 +187,7 @@ struct Client {
 }
 
 impl Client {
-    fn new(channel: Channel, work: Work, in_flight: usize) -> Self {
+    fn new(channel: Connection, work: Work, in_flight: usize) -> Self {
         Self { channel, work, in_flight, sent: FxHashMap::default() }
     }
 
@@ -227,12 +228,12 @@ impl Client {
                 && let Some(due) = self.sent.remove(&stream)
             {
                 measured.borrow_mut().answered(due, outcome.is_ok());
-                if let Err(error) = outcome {
+                if let Err(error) = outcome.map_err(failed) {
                     say(&format!("a call failed: {error}"));
                     good = false;
                 }
             }
-            came = self.channel.at_hand()?;
+            came = self.channel.try_next()?;
         }
         Ok(good)
     }

@@ -10,10 +10,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use prost::Message;
+use quorate_client::kv::Connection;
 use quorate_etcd::messages::etcdserverpb as pb;
 use tokio::time::timeout;
 
-use super::channel::Channel;
+use super::channel::{call, connect};
 use crate::servers::Endpoints;
 
 /// The call timeout. It is shorter than the time an election takes, so the writer quickly switches
@@ -29,7 +30,7 @@ pub(super) struct KvWriter {
     /// How many times the writer has switched servers. The current server is derived from this
     /// count.
     at: usize,
-    channel: Option<Channel>,
+    channel: Option<Connection>,
     prefix: String,
 }
 
@@ -96,11 +97,11 @@ impl KvWriter {
             let mut channel = match self.channel.take() {
                 Some(channel) => channel,
                 None => {
-                    let connect = Channel::connect(&self.servers, self.at);
+                    let connect = connect(&self.servers, self.at);
                     timeout(CONNECT_MAX, connect).await.map_err(late).flatten()?
                 }
             };
-            let answer = channel.call(method, request);
+            let answer = call(&mut channel, method, request);
             let answer = timeout(time_limit, answer).await.map_err(late).flatten()?;
             Ok((answer, channel))
         };

@@ -12,12 +12,13 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use clap::Args;
 use prost::Message;
+use quorate_client::kv::{Connection, StreamEvent};
 use quorate_etcd::messages::etcdserverpb as pb;
 use quorate_etcd::messages::etcdserverpb::watch_request::RequestUnion;
 use serde_json::json;
 
 use super::block_on;
-use super::channel::{Channel, StreamEvent};
+use super::channel::{call, connect, failed};
 use super::load::{Load, Measured, Period, account};
 use crate::failure::{Done, Failure, say};
 use crate::servers::{Endpoints, Servers};
@@ -81,13 +82,13 @@ impl Watch {
     async fn drive(&self, servers: &Endpoints, load: &Load) -> io::Result<(Measured, u64)> {
         let mut channels = Vec::new();
         for number in 0..self.connections as usize {
-            channels.push(Channel::connect(servers, number).await?);
+            channels.push(connect(servers, number).await?);
         }
         let (count, each) = (channels.len(), self.watchers / channels.len());
         for (number, channel) in channels.iter_mut().enumerate() {
             watch(channel, each + usize::from(number < self.watchers % count)).await?;
         }
-        let mut writer = Channel::connect(servers, 0).await?;
+        let mut writer = connect(servers, 0).await?;
         let (period, start) = (load.period(), Instant::now());
         let measured = Rc::new(RefCell::new(Measured::new(period)?));
         let heard = Rc::new(RefCell::new(0));
@@ -113,7 +114,7 @@ impl Watch {
 }
 
 /// Opens watches on a channel, and waits until all are created.
-async fn watch(channel: &mut Channel, watches: usize) -> io::Result<()> {
+async fn watch(channel: &mut Connection, watches: usize) -> io::Result<()> {
     let create = pb::WatchCreateRequest { key: KEY.into(), ..Default::default() };
     let create = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
     for _ in 0..watches {
@@ -123,7 +124,7 @@ async fn watch(channel: &mut Channel, watches: usize) -> io::Result<()> {
     }
     for _ in 0..watches {
         if let StreamEvent::End(_, outcome) = channel.next().await? {
-            let why = outcome.err().unwrap_or_default();
+            let why = outcome.err().map_or_else(String::new, |error| failed(error).to_string());
             return Err(io::Error::other(format!("a watch was refused: {why}")));
         }
     }
@@ -132,7 +133,7 @@ async fn watch(channel: &mut Channel, watches: usize) -> io::Result<()> {
 
 /// Writes the key repeatedly until the measurement period ends. Returns the number of writes.
 async fn write(
-    channel: &mut Channel,
+    channel: &mut Connection,
     load: &Load,
     period: Period,
     start: Instant,
@@ -142,14 +143,14 @@ async fn write(
         let now = u64::try_from(start.elapsed().as_nanos()).unwrap_or(u64::MAX);
         let value = Bytes::copy_from_slice(&now.to_be_bytes());
         let put = pb::PutRequest { key: KEY.into(), value, ..Default::default() };
-        channel.call("/etcdserverpb.KV/Put", &put).await?;
+        call(channel, "/etcdserverpb.KV/Put", &put).await?;
         written += 1;
     }
     Ok(written)
 }
 
 async fn listen(
-    mut channel: Channel,
+    mut channel: Connection,
     start: Instant,
     heard: Rc<RefCell<u64>>,
     measured: Rc<RefCell<Measured>>,

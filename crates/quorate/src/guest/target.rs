@@ -104,8 +104,8 @@ impl Target {
         body: &[u8],
     ) -> Result<Value, (Kind, String)> {
         let request = format!("{method} /guests/{}{path}", self.name);
-        let text =
-            admin::send(node.clone(), &request, body, CALL_TIMEOUT).and_then(admin::Answer::text);
+        let text = admin::send(node.clone(), &request, body, CALL_TIMEOUT)
+            .and_then(|answer| answer.text());
         let answer = text.and_then(|text| Ok(serde_json::from_str::<Value>(&text)?));
         let answer = answer.map_err(|error| (Kind::Unknown, format!("{node}: {error}")))?;
         let Some(error) = answer["error"].as_str() else { return Ok(answer) };

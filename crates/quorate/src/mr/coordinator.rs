@@ -163,12 +163,10 @@ impl Coordinator {
 }
 
 fn exchange(node: &Address, request: &str, body: &[u8]) -> io::Result<(u16, String)> {
-    let answer = admin::send(node.clone(), request, body, REQUEST_TIMEOUT)?;
-    let (code, length, mut reply) = (answer.code(), answer.length(), Vec::new());
-    if (answer.body().read_to_end(&mut reply)? as u64) < length.unwrap_or(0) {
-        return Err(ErrorKind::UnexpectedEof.into());
-    }
-    Ok((code, String::from_utf8_lossy(&reply).into_owned()))
+    let (mut answer, mut reply) =
+        (admin::send(node.clone(), request, body, REQUEST_TIMEOUT)?, Vec::new());
+    answer.read_to_end(&mut reply)?;
+    Ok((answer.status, String::from_utf8_lossy(&reply).into_owned()))
 }
 
 /// Whether the request may have reached the server. The request was definitely not delivered if

@@ -5,19 +5,17 @@
 //! The exporter supports neither TLS nor authentication. If you need them, forward the spans
 //! through a local collector.
 
-use std::future::Future;
+use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::time::{Duration, Instant};
 
-use axum::body::Body;
-use hyper::{Request, Uri, header};
-use hyper_util::rt::TokioIo;
+use hyper::{StatusCode, Uri};
 use prost::Message;
 use quorate_contracts::{EntryId, NodeId};
+use quorate_http1::{Connection, Head, connect};
 use serde::{Deserialize, Serialize};
-use tokio::net::TcpStream;
 
 use super::UnixNanos;
 use super::otlp::{
@@ -30,7 +28,7 @@ const QUEUE_MAX: usize = 32_768;
 /// The maximum number of spans per request.
 const BATCH_MAX: usize = 4_096;
 const INTERVAL: Duration = Duration::from_secs(1);
-/// The timeout for a request to the collector.
+/// How long a request to the collector may make no progress.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// One stage of a write.
@@ -70,15 +68,15 @@ pub(crate) struct Exporter {
 
 impl Exporter {
     /// Starts an exporter that sends spans to this collector until the last tracer is dropped.
-    pub(crate) fn start(node: NodeId, collector: Uri) -> std::io::Result<Self> {
+    pub(crate) fn start(node: NodeId, collector: Uri) -> io::Result<Self> {
         let (queue, spans) = sync_channel(QUEUE_MAX);
         let counters = Arc::new(Counters::default());
         let counted = counters.clone();
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let send = move |batch: &[Span]| {
-            let body = encode(node, batch);
-            let sending = async { tokio::time::timeout(TIMEOUT, post(&collector, body)).await };
-            runtime.block_on(sending).unwrap_or_else(|_| Err("no answer".to_string()))
+            post(&collector, &encode(node, batch)).map_err(|error| match error.kind() {
+                io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut => "no answer".to_string(),
+                _ => format!("{collector}: {error}"),
+            })
         };
         let run = move || pass_on(&spans, &counted, send);
         std::thread::Builder::new().name("traces".to_string()).spawn(run)?;
@@ -186,35 +184,16 @@ pub(crate) fn collector(address: &str) -> Result<Uri, String> {
 
 /// Posts a batch to the collector. Each batch uses a new connection, which is cheap because there
 /// is only about one request per second.
-async fn post(collector: &Uri, body: Vec<u8>) -> Result<(), String> {
-    let in_words = |error: &dyn std::fmt::Display| format!("{collector}: {error}");
+fn post(collector: &Uri, body: &[u8]) -> io::Result<()> {
     let authority = collector.authority().map_or("", |authority| authority.as_str());
     let host = collector.host().unwrap_or_default().trim_matches(['[', ']']);
-    let address = (host, collector.port_u16().unwrap_or(4318));
-    let stream = TcpStream::connect(address).await.map_err(|error| in_words(&error))?;
-    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream))
-        .await
-        .map_err(|error| in_words(&error))?;
-    let request = Request::post(collector.path())
-        .header(header::HOST, authority)
-        .header(header::CONTENT_TYPE, "application/x-protobuf")
-        .header(header::CONNECTION, "close")
-        .body(Body::from(body))
-        .map_err(|error| in_words(&error))?;
-    let answer = sender.send_request(request);
-    let status = beside(connection, answer).await.map_err(|error| in_words(&error))?.status();
-    if status.is_success() { Ok(()) } else { Err(in_words(&status)) }
-}
-
-/// Awaits `wanted` while also polling `driver`.
-async fn beside<T>(driver: impl Future, wanted: impl Future<Output = T>) -> T {
-    let (driver, wanted) = (std::pin::pin!(driver), std::pin::pin!(wanted));
-    let mut wanted = wanted;
-    tokio::select! {
-        biased;
-        done = &mut wanted => done,
-        _ = driver => wanted.await,
-    }
+    let socket = connect((host, collector.port_u16().unwrap_or(4318)), TIMEOUT, TIMEOUT)?;
+    let head = Head::new(format_args!("POST {}", collector.path()), authority)
+        .with("Content-Type", "application/x-protobuf")
+        .with("Connection", "close");
+    let response = Connection::new(Box::new(socket))?.exchange(head, body)?;
+    let status = StatusCode::from_u16(response.status).map_err(io::Error::other)?;
+    if status.is_success() { Ok(()) } else { Err(io::Error::other(status.to_string())) }
 }
 
 #[cfg(test)]
