@@ -4,9 +4,9 @@
 use std::collections::BTreeSet;
 
 use clap::{Arg, Command, CommandFactory};
+use quorate_cli::failure::Kind;
 
 use crate::Arguments;
-use crate::failure::Kind;
 
 #[path = "../tests/released/list.rs"]
 mod list;

@@ -1,51 +1,25 @@
-//! The `quorate` binary: parses arguments, calls the libraries, prints messages and sets the exit code.
-#![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "this is the real world")]
+//! The `quorate` binary: parses arguments, runs a command from `commands/` and sets the exit code.
 
-mod admin;
-mod backup;
-mod bench;
-mod certs;
-mod check;
-mod cluster;
 #[cfg(test)]
 mod compatibility_tests;
-mod crawl;
 #[cfg(test)]
 mod docs_tests;
-mod doctor;
-mod export;
-mod failure;
-mod fs;
-mod guest;
-mod hadoop;
-mod import;
-mod kv;
-mod log;
-mod member;
-mod mr;
-mod node;
-mod player;
-mod playground;
-mod recover;
-mod resp;
-mod serve;
-mod servers;
 mod shell;
-mod sim;
-mod status;
-mod terminal;
-mod top;
-mod up;
-mod verify;
-mod view;
-mod zk;
-mod zk_lock;
 
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
-
-use failure::{Done, Failure, Kind};
+use quorate_cli::failure::{self, Done, Failure, Kind};
+use quorate_cli::{admin, terminal};
+use quorate_cli_bench as bench;
+use quorate_cli_certs as certs;
+use quorate_cli_data as data;
+use quorate_cli_files as files;
+use quorate_cli_kv as kv;
+use quorate_cli_node as node;
+use quorate_cli_sim as sim;
+use quorate_cli_status as status;
+use quorate_cli_verify as verify;
 
 /// Replicated coordination, key-value storage, files and MapReduce for ZooKeeper, etcd, Redis and
 /// Hadoop clients.
@@ -82,63 +56,63 @@ const ADDRESSES: &str = "Addresses are HOST:PORT, with a host name or an IP addr
 #[derive(Subcommand)]
 enum Verb {
     /// Run a local cluster until interrupted
-    Up(up::Up),
+    Up(node::Up),
     /// Run a production node
-    Serve(serve::Serve),
+    Serve(node::Serve),
     /// Initialize a node's data directory
-    Format(serve::Format),
+    Format(node::Format),
     /// Inspect and verify a node's log files (read-only)
     #[command(subcommand)]
-    Log(log::Log),
+    Log(node::Log),
     /// Restart a node or transfer leadership in a local cluster
     #[command(subcommand)]
     Node(node::Node),
     /// List, add and remove members of a running cluster
-    Member(member::Member),
+    Member(kv::Member),
     /// Show the state of each node
     Status(status::Status),
     /// Show which nodes serve each replication chain
     #[command(subcommand)]
-    View(view::View),
+    View(status::View),
     /// Monitor request rates, latencies and the busiest clients on each node
-    Top(top::Top),
+    Top(status::Top),
     /// Check a node's configuration and host for problems and suggest fixes
-    Doctor(doctor::Doctor),
+    Doctor(node::Doctor),
     /// Read and write znodes on any ZooKeeper-compatible server
-    Zk(zk::Zk),
+    Zk(kv::Zk),
     /// Read and write keys with exactly-once semantics
     Kv(kv::Kv),
     /// Store, read and manage files
-    Fs(fs::Fs),
+    Fs(files::Fs),
     /// Run and inspect MapReduce jobs
-    Mr(mr::Mr),
+    Mr(files::Mr),
     /// Run a single task attempt (used internally by workers)
     #[command(hide = true)]
     MrTask,
     /// Run `hadoop` and `hdfs` commands without Java
     #[command(visible_alias = "hdfs")]
-    Hadoop(hadoop::Hadoop),
+    Hadoop(files::Hadoop),
     /// Crawl a website and store its pages in the cluster's file system
-    Crawl(crawl::Crawl),
+    Crawl(files::Crawl),
     /// Run WebAssembly servers that survive machine failures
     #[command(subcommand)]
-    Guest(guest::Guest),
+    Guest(status::Guest),
     /// Generate CA, node and client certificates
     Certs(certs::Certs),
     /// Generate an access token for the admin port or WebHDFS
-    Token(admin::token::Token),
+    Token(certs::Token),
     /// Back up a running cluster's ZooKeeper, etcd and Redis data (excludes files, jobs and guests)
-    Backup(backup::Backup),
+    Backup(data::Backup),
     /// Create a cluster from a backup
-    Restore(backup::Restore),
+    Restore(data::Restore),
     /// Recover a cluster from one surviving member after permanent loss of quorum
-    Recover(recover::Recover),
+    Recover(node::Recover),
     /// Create a cluster from ZooKeeper, etcd or Redis data
     #[command(subcommand)]
-    Import(import::Import),
+    Import(data::Import),
     /// Export a cluster's data in another system's format
     #[command(subcommand)]
-    Export(export::Export),
+    Export(data::Export),
     /// Benchmark a running cluster
     #[command(subcommand)]
     Bench(bench::Bench),
@@ -146,9 +120,9 @@ enum Verb {
     #[command(subcommand)]
     Sim(sim::Sim),
     /// Generate an HTML page that replays a simulation trace
-    Trace(player::Trace),
+    Trace(sim::Trace),
     /// Check a recorded history for linearizability (see also `verify`)
-    Check(check::Check),
+    Check(verify::Check),
     /// Run a consistency test against a live cluster (see also `check`)
     Verify(verify::Verify),
     /// Generate a shell completion script
@@ -158,7 +132,7 @@ enum Verb {
 }
 
 fn main() -> ExitCode {
-    let arguments = match Arguments::try_parse_from(hadoop::command_line()) {
+    let arguments = match Arguments::try_parse_from(files::command_line()) {
         Ok(arguments) => arguments,
         Err(error) => {
             let _ = error.print();
@@ -190,7 +164,7 @@ fn main() -> ExitCode {
         Verb::Kv(kv) => kv.run(),
         Verb::Fs(fs) => fs.run(),
         Verb::Mr(mr) => mr.run(),
-        Verb::MrTask => mr::task::run(),
+        Verb::MrTask => files::run_task(quorate_server::enter_task()),
         Verb::Hadoop(hadoop) => return hadoop.run(),
         Verb::Crawl(crawl) => crawl.run(),
         Verb::Backup(backup) => backup.run(),
@@ -199,7 +173,7 @@ fn main() -> ExitCode {
         Verb::Import(import) => import.run(),
         Verb::Export(export) => export.run(),
         Verb::Bench(bench) => bench.run(),
-        Verb::Sim(sim) => sim.run(),
+        Verb::Sim(sim) => sim.run(option_env!("QUORATE_COMMIT")),
         Verb::Trace(trace) => trace.run(),
         Verb::Check(check) => check.run(),
         Verb::Verify(verify) => verify.run(),

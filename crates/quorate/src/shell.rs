@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, Command, CommandFactory};
 use clap_complete::Shell;
+use quorate_cli::failure::{Done, Failure, Kind, tell};
 
 use crate::Arguments;
-use crate::failure::{Done, Failure, Kind, tell};
 
 /// Generate a shell completion script
 #[derive(Args)]

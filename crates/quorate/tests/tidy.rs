@@ -18,7 +18,12 @@ use source::Source;
 use workspace::Workspace;
 
 /// The crates that may use sockets, files, clocks, threads and system randomness.
-const WORLDS: [&str; 6] = ["bulk", "server", "client", "mapreduce", "crawler", "quorate"];
+const WORLDS: [&str; 7] = ["bulk", "http1", "server", "client", "mapreduce", "crawler", "quorate"];
+
+/// Whether a crate is the binary or one of its libraries of commands. These may do I/O and print.
+fn is_command_line(name: &str) -> bool {
+    name == "quorate" || name == "cli" || name.starts_with("cli-")
+}
 
 /// Dependencies that provide I/O or randomness.
 const IMPURE_DEPENDENCIES: [&str; 5] = ["tokio", "getrandom", "rand", "rustix", "libc"];
@@ -145,11 +150,24 @@ fn a_service_is_named_only_in_its_folder_and_the_service_list() {
     report(&services::complaints(&Workspace::load()));
 }
 
+/// An edit in one service must not rebuild the commands that do not show its configuration or status.
+#[test]
+fn only_three_libraries_of_commands_depend_on_services() {
+    let workspace = Workspace::load();
+    let is_service = |name: &String| name == "server" || name.ends_with("-service");
+    let users = workspace
+        .crates
+        .iter()
+        .filter(|(name, krate)| is_command_line(name) && krate.uses.iter().any(is_service));
+    let users: Vec<_> = users.map(|(name, _)| name.as_str()).collect();
+    assert_eq!(users, ["cli-data", "cli-node", "cli-status", "quorate"]);
+}
+
 #[test]
 fn libraries_do_not_print() {
     let workspace = Workspace::load();
     let mut complaints = Vec::new();
-    for (_, krate) in workspace.crates.iter().filter(|(name, _)| *name != "quorate") {
+    for (_, krate) in workspace.crates.iter().filter(|(name, _)| !is_command_line(name)) {
         for file in krate.files("src").iter().map(|path| Source::read(path)) {
             for word in ["println!", "eprintln!", "print!", "eprint!", "dbg!"] {
                 complaints.extend(file.lines_with_word(word).map(|at| {

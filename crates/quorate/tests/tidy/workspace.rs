@@ -54,7 +54,9 @@ impl Workspace {
 
     /// The crates that must not use sockets, files, clocks, threads or system randomness.
     pub(crate) fn pure(&self) -> impl Iterator<Item = (&String, &Krate)> {
-        self.crates.iter().filter(|(name, _)| !super::WORLDS.contains(&name.as_str()))
+        self.crates.iter().filter(|(name, _)| {
+            !super::WORLDS.contains(&name.as_str()) && !super::is_command_line(name)
+        })
     }
 
     /// The external crates' lines in `[workspace.dependencies]`, with line numbers.

@@ -2,7 +2,6 @@
 //!
 //! It needs no runtime, so it works on any thread. Large reads and writes go straight between the
 //! socket and the caller's buffer. Callers add TLS, pooling, retries and redirects as they need.
-#![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "a client has sockets")]
 
 #[cfg(test)]
 mod tests;

@@ -1,0 +1,107 @@
+//! `quorate bench create`: creates many small entries and measures the time and memory per entry.
+
+use std::time::{Duration, Instant};
+
+use clap::{Args, Subcommand};
+use quorate_cli::failure::{Done, Failure, tell};
+use quorate_cli::process::resident_bytes;
+use quorate_cli::servers::{Endpoints, Servers};
+use serde_json::json;
+
+use super::channel::connect;
+use super::{block_on, kv, zk};
+
+/// The number of connections used to create keys.
+const CONNECTIONS: usize = 6;
+/// How long to wait before measuring memory, so that the servers can free their request buffers.
+const SETTLE: Duration = Duration::from_secs(3);
+
+/// Create znodes or keys in bulk and report throughput and memory per item
+#[derive(Subcommand)]
+pub(crate) enum Create {
+    /// Create znodes on any ZooKeeper-compatible server
+    Zk(Count),
+    /// Create keys on any etcd-compatible server
+    Kv(Count),
+}
+
+/// What to create, and how many
+#[derive(Args)]
+#[command(after_help = "Examples:
+  quorate bench create zk --count 1000000
+  quorate bench create kv --count 100000 --size 1024 --pids 4711,4712,4713 --json
+  quorate bench create zk --servers zk1.example:2281 --tls      see `quorate --help` for certificates")]
+pub(crate) struct Count {
+    #[command(flatten)]
+    servers: Servers,
+
+    /// Number of znodes or keys
+    #[arg(long, value_name = "N", default_value_t = 1_000_000, value_parser = clap::value_parser!(u64).range(1..))]
+    count: u64,
+
+    /// Value size in bytes
+    #[arg(long, value_name = "B", default_value_t = 100)]
+    size: usize,
+
+    /// Comma-separated server PIDs, for reporting memory usage before and after the run
+    #[arg(long, value_delimiter = ',', value_name = "PID")]
+    pids: Vec<u32>,
+
+    /// Print JSON
+    #[arg(long)]
+    json: bool,
+}
+
+impl Create {
+    pub(super) fn run(&self) -> Result<Done, Failure> {
+        let (Self::Zk(count) | Self::Kv(count)) = self;
+        let before = count.resident();
+        let began = Instant::now();
+        match self {
+            Self::Zk(_) => {
+                block_on(zk::fill(&count.servers.zookeeper()?, count.count, count.size))?;
+            }
+            Self::Kv(_) => block_on(count.keys(&count.servers.etcd()?))?,
+        }
+        let took = began.elapsed();
+        if !count.pids.is_empty() {
+            std::thread::sleep(SETTLE);
+        }
+        count.report(took, before, count.resident());
+        Ok(Done::Yes)
+    }
+}
+
+impl Count {
+    async fn keys(&self, servers: &Endpoints) -> std::io::Result<()> {
+        let mut channels = Vec::new();
+        for number in 0..CONNECTIONS {
+            channels.push(connect(servers, number).await?);
+        }
+        kv::fill(&mut channels, self.count, self.size).await
+    }
+
+    /// Returns the highest resident memory usage among the servers, in bytes.
+    fn resident(&self) -> u64 {
+        self.pids.iter().map(|pid| resident_bytes(*pid)).max().unwrap_or_default()
+    }
+
+    fn report(&self, took: Duration, before: u64, after: u64) {
+        let per_second = self.count as f64 / took.as_secs_f64();
+        let each = after.saturating_sub(before) / self.count;
+        if self.json {
+            let line = json!({
+                "count": self.count, "size": self.size, "seconds": took.as_secs_f64(), "per_second": per_second,
+                "resident_before": before, "resident_after": after, "bytes_each": each,
+            });
+            return tell(&line.to_string());
+        }
+        tell(&format!("{} in {:.1} s: {per_second:.0} a second", self.count, took.as_secs_f64()));
+        if !self.pids.is_empty() {
+            let (before, after) = (before >> 20, after >> 20);
+            tell(&format!(
+                "the largest server grew from {before} to {after} MiB: {each} B for each"
+            ));
+        }
+    }
+}

@@ -1,0 +1,240 @@
+//! `quorate bench kv`: a load generator for any server that speaks etcd's API.
+//!
+//! The benchmark runs on one thread. Each client is a task with its own connection.
+
+use std::cell::RefCell;
+use std::future::Future;
+use std::io;
+use std::rc::Rc;
+use std::task::Poll;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use clap::Args;
+use quorate_cli::failure::{Done, Failure, say};
+use quorate_cli::servers::{Endpoints, Servers};
+use quorate_client::kv::{Connection, StreamEvent};
+use quorate_contracts::Random;
+use quorate_etcd::messages::etcdserverpb as pb;
+use quorate_http2::StreamId;
+use rustc_hash::FxHashMap;
+use serde_json::json;
+
+use super::block_on;
+use super::channel::{connect, failed};
+use super::load::{self, KEYS_MAX, Load, Measured, Pace, at};
+
+/// The number of concurrent puts per connection while the keys are being created.
+const FILL_IN_FLIGHT: usize = 64;
+/// The number of connections that create the keys.
+const FILLERS: usize = 16;
+/// The pause after a failed call.
+const PAUSE: Duration = Duration::from_millis(100);
+
+/// Measure reads and writes of keys
+#[derive(Args)]
+#[command(after_help = "Examples:
+  quorate bench kv --clients 100
+  quorate bench kv --clients 1000 --reads 100 --serializable --json
+  quorate bench kv --servers 127.0.0.1:2379 --clients 10 --rate 2000     send at a fixed rate
+  quorate bench kv --servers zk1.example:2379 --tls                      see `quorate --help` for certificates")]
+pub(crate) struct Kv {
+    #[command(flatten)]
+    servers: Servers,
+
+    #[command(flatten)]
+    load: Load,
+
+    /// Value size in bytes
+    #[arg(long, value_name = "B", default_value_t = 256)]
+    size: usize,
+
+    /// Number of distinct keys
+    #[arg(long, value_name = "K", default_value_t = 1000, value_parser = clap::value_parser!(u64).range(1..=KEYS_MAX))]
+    keys: u64,
+
+    /// Use serializable reads, which are served locally and may be stale
+    #[arg(long)]
+    serializable: bool,
+}
+
+impl Kv {
+    pub(super) fn run(&self) -> Result<Done, Failure> {
+        let measured = block_on(self.drive(&self.servers.etcd()?))?;
+        let more =
+            json!({ "size": self.size, "keys": self.keys, "serializable": self.serializable });
+        Ok(self.load.report(more, &measured))
+    }
+
+    async fn drive(&self, servers: &Endpoints) -> io::Result<Measured> {
+        let mut channels = Vec::new();
+        for number in 0..self.load.clients {
+            channels.push(connect(servers, number).await?);
+        }
+        fill(&mut channels, self.keys, self.size).await?;
+        let clients = channels.into_iter().enumerate().map(|(number, channel)| {
+            Client::new(channel, self.work(number as u64), self.load.in_flight_max())
+        });
+        self.load.measure(clients, Client::run).await
+    }
+
+    fn work(&self, seed: u64) -> Work {
+        Work {
+            random: Random::new(seed),
+            reads_ppm: self.load.reads * 10_000,
+            keys: self.keys,
+            value: self.value(),
+            serializable: self.serializable,
+        }
+    }
+
+    fn value(&self) -> Bytes {
+        vec![b'x'; self.size].into()
+    }
+}
+
+/// Creates the first `keys` keys.
+pub(super) async fn fill(channels: &mut [Connection], keys: u64, size: usize) -> io::Result<()> {
+    let (each, value) = (channels.len().min(FILLERS), Bytes::from(vec![b'x'; size]));
+    let fillers = channels.iter_mut().take(each).enumerate().map(|(first, channel)| {
+        let mut numbers = (first as u64..keys).step_by(each);
+        let value = value.clone();
+        async move {
+            let mut in_flight = 0;
+            loop {
+                while in_flight < FILL_IN_FLIGHT
+                    && let Some(number) = numbers.next()
+                {
+                    let begun = channel.begin(PUT, &put(number, value.clone()), true);
+                    begun.ok_or_else(|| io::Error::other("the server accepts no calls"))?;
+                    in_flight += 1;
+                }
+                if in_flight == 0 {
+                    return Ok(());
+                }
+                if let StreamEvent::End(_, outcome) = channel.next().await? {
+                    outcome.map_err(failed)?;
+                    in_flight -= 1;
+                }
+            }
+        }
+    });
+    futures_of(fillers.collect()).await
+}
+
+/// Runs the futures concurrently until all of them finish or one fails.
+async fn futures_of(fillers: Vec<impl Future<Output = io::Result<()>>>) -> io::Result<()> {
+    let mut fillers: Vec<_> = fillers.into_iter().map(Box::pin).collect();
+    std::future::poll_fn(|context| {
+        let mut error = None;
+        fillers.retain_mut(|filler| match filler.as_mut().poll(context) {
+            Poll::Pending => true,
+            Poll::Ready(done) => {
+                error = error.take().or(done.err());
+                false
+            }
+        });
+        match error {
+            Some(error) => Poll::Ready(Err(error)),
+            None if fillers.is_empty() => Poll::Ready(Ok(())),
+            None => Poll::Pending,
+        }
+    })
+    .await
+}
+
+const PUT: &str = "/etcdserverpb.KV/Put";
+const RANGE: &str = "/etcdserverpb.KV/Range";
+
+fn key(number: u64) -> Bytes {
+    Bytes::copy_from_slice(&load::key(number))
+}
+
+fn put(number: u64, value: Bytes) -> pb::PutRequest {
+    pb::PutRequest { key: key(number), value, ..Default::default() }
+}
+
+/// Generates a client's requests.
+struct Work {
+    random: Random,
+    reads_ppm: u32,
+    keys: u64,
+    value: Bytes,
+    serializable: bool,
+}
+
+impl Work {
+    /// Begins the next call.
+    fn begin(&mut self, channel: &mut Connection) -> Option<StreamId> {
+        let number = self.random.below(self.keys);
+        if self.random.chance_ppm(self.reads_ppm) {
+            let (key, serializable) = (key(number), self.serializable);
+            let range = pb::RangeRequest { key, serializable, ..Default::default() };
+            channel.begin(RANGE, &range, true)
+        } else {
+            channel.begin(PUT, &put(number, self.value.clone()), true)
+        }
+    }
+}
+
+/// One benchmark client.
+struct Client {
+    channel: Connection,
+    work: Work,
+    in_flight: usize,
+    /// Calls in flight, with their start times.
+    sent: FxHashMap<StreamId, Instant>,
+}
+
+impl Client {
+    fn new(channel: Connection, work: Work, in_flight: usize) -> Self {
+        Self { channel, work, in_flight, sent: FxHashMap::default() }
+    }
+
+    async fn run(mut self, mut pace: Pace, measured: Rc<RefCell<Measured>>) -> io::Result<()> {
+        loop {
+            while self.sent.len() < self.in_flight
+                && let Some(due) = pace.take(Instant::now())
+            {
+                match self.work.begin(&mut self.channel) {
+                    Some(stream) => drop(self.sent.insert(stream, due)),
+                    None => {
+                        say("a call failed: the server's limit of concurrent calls is reached");
+                        measured.borrow_mut().answered(due, false);
+                    }
+                }
+            }
+            let has_room = self.sent.len() < self.in_flight;
+            let next = if has_room { pace.next() } else { None };
+            if self.sent.is_empty() && next.is_none() {
+                return Ok(());
+            }
+            let came = tokio::select! {
+                came = self.channel.next() => came?,
+                () = at(next) => continue,
+            };
+            if !self.take(came, &measured)? {
+                tokio::time::sleep(PAUSE).await;
+            }
+        }
+    }
+
+    /// Handles `came` and any other events that have already arrived, before the client sends more
+    /// requests. Returns whether all completed calls succeeded.
+    fn take(&mut self, came: StreamEvent, measured: &RefCell<Measured>) -> io::Result<bool> {
+        let (mut came, mut good) = (Some(came), true);
+        while let Some(one) = came {
+            if let StreamEvent::End(stream, outcome) = one
+                && let Some(due) = self.sent.remove(&stream)
+            {
+                measured.borrow_mut().answered(due, outcome.is_ok());
+                if let Err(error) = outcome.map_err(failed) {
+                    say(&format!("a call failed: {error}"));
+                    good = false;
+                }
+            }
+            came = self.channel.try_next()?;
+        }
+        Ok(good)
+    }
+}

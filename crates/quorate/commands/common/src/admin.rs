@@ -1,0 +1,181 @@
+//! Requests to the nodes' admin ports. TLS settings and credentials are read from environment
+//! variables, so that all commands share them. The client commands also use these variables when
+//! `--tls` is given:
+//!
+//! | variable | what it names |
+//! | --- | --- |
+//! | `QUORATE_ADMIN_CA` | the authority of the nodes' certificates (PEM); turns on TLS |
+//! | `QUORATE_ADMIN_CERTIFICATE`, `QUORATE_ADMIN_KEY` | a client certificate and its key (PEM) |
+//! | `QUORATE_ADMIN_NAME` | the host name in the nodes' certificates, if it differs from the address |
+//! | `QUORATE_ADMIN_TOKEN_FILE` | a file containing an access token (see `quorate token`) |
+//!
+//! The token is read from a file because command-line arguments are visible to other users.
+
+mod address;
+
+use std::env;
+use std::ffi::OsStr;
+use std::io::{self, ErrorKind};
+use std::path::PathBuf;
+use std::sync::{Once, OnceLock};
+use std::time::Duration;
+
+use quorate_client::{Tls, is_distrust, through};
+use quorate_http1::{Connection, Head, Response, connect};
+use quorate_runtime::tls::dialler;
+use rustls::pki_types::ServerName;
+
+use crate::failure::{Failure, Kind, say};
+
+pub(crate) use address::local_addresses;
+pub use address::{Address, INSTALLED_CONFIG};
+
+const CA: &str = "QUORATE_ADMIN_CA";
+const CERTIFICATE: &str = "QUORATE_ADMIN_CERTIFICATE";
+const KEY: &str = "QUORATE_ADMIN_KEY";
+const NAME: &str = "QUORATE_ADMIN_NAME";
+const TOKEN_FILE: &str = "QUORATE_ADMIN_TOKEN_FILE";
+
+/// The `--help` section about the environment variables.
+pub const HELP: &str = "Environment variables for TLS and authentication on the admin port:
+  QUORATE_ADMIN_CA            CA certificate used to verify the nodes (enables TLS)
+  QUORATE_ADMIN_TOKEN_FILE    file containing an access token (see `quorate token`)
+  QUORATE_ADMIN_CERTIFICATE   client certificate, with its key in QUORATE_ADMIN_KEY
+  QUORATE_ADMIN_NAME          host name to expect in the nodes' certificates, if it differs from their addresses
+`quorate zk`, `kv`, `fs`, `member`, `import`, `bench` and `verify` use the same variables with --tls.";
+
+/// TLS settings and credentials for admin requests.
+struct ConnectOptions {
+    tls: Option<Tls>,
+    token: Option<String>,
+}
+
+impl ConnectOptions {
+    /// Returns the settings, which are read from the environment on the first call.
+    fn of_environment() -> io::Result<&'static Self> {
+        static CONNECT_OPTIONS: OnceLock<Result<ConnectOptions, String>> = OnceLock::new();
+        CONNECT_OPTIONS
+            .get_or_init(Self::read)
+            .as_ref()
+            .map_err(|error| io::Error::other(error.clone()))
+    }
+
+    fn read() -> Result<Self, String> {
+        let path =
+            |name| env::var_os(name).filter(|text| text != OsStr::new("")).map(PathBuf::from);
+        let own = match (path(CERTIFICATE), path(KEY)) {
+            (Some(certificate), Some(key)) => Some((certificate, key)),
+            (None, None) => None,
+            _ => return Err(format!("{CERTIFICATE} and {KEY} must be set together")),
+        };
+        let own = own.as_ref().map(|(certificate, key)| (certificate.as_path(), key.as_path()));
+        let config = path(CA).map(|ca| dialler(&ca, own).map_err(|error| format!("{CA}: {error}")));
+        let name = env::var(NAME).ok().filter(|name| !name.is_empty());
+        let name =
+            name.map(|name| ServerName::try_from(name).map_err(|error| format!("{NAME}: {error}")));
+        let name = name.transpose()?;
+        let tls = config.transpose()?.map(|config| Tls { config, name });
+        let token = path(TOKEN_FILE).map(|path| {
+            let text = std::fs::read_to_string(&path);
+            let text =
+                text.map_err(|error| format!("{TOKEN_FILE}: {}: {error}", path.display()))?;
+            let token = text.trim().to_owned();
+            let fits = !token.is_empty() && token.bytes().all(|byte| byte.is_ascii_graphic());
+            if fits {
+                Ok(token)
+            } else {
+                Err(format!("{TOKEN_FILE}: {} does not contain a token", path.display()))
+            }
+        });
+        Ok(Self { tls, token: token.transpose()? })
+    }
+}
+
+/// Reads the TLS settings for client ports from the environment. Returns `None` if `wanted` is
+/// false.
+pub fn tls(wanted: bool) -> Result<Option<Tls>, Failure> {
+    if !wanted {
+        return Ok(None);
+    }
+    let failed = |cause: String| {
+        let help = format!(
+            "set {CA} to the certificate of the authority that signed the servers' certificates; see `quorate --help`"
+        );
+        Failure::new(Kind::Usage, "use TLS", cause, help)
+    };
+    let connect_options =
+        ConnectOptions::of_environment().map_err(|error| failed(error.to_string()))?;
+    connect_options
+        .tls
+        .clone()
+        .map(Some)
+        .ok_or_else(|| failed("no authority is set for the servers' certificates".to_string()))
+}
+
+/// Whether a token or a client certificate is configured.
+pub fn can_prove_itself() -> bool {
+    env::var_os(TOKEN_FILE).is_some() || env::var_os(CERTIFICATE).is_some()
+}
+
+/// Whether admin requests use TLS.
+pub fn speaks_tls() -> bool {
+    env::var_os(CA).is_some()
+}
+
+/// Sends a request without a body, such as `GET /status`.
+pub fn request(
+    admin: impl Into<Address>,
+    request: &str,
+    timeout: Duration,
+) -> io::Result<Response> {
+    send(admin.into(), request, &[], timeout)
+}
+
+/// Sends a request. TLS and authentication errors are printed once in addition to being returned,
+/// because most callers discard the error and try the next node.
+pub fn send(admin: Address, request: &str, body: &[u8], timeout: Duration) -> io::Result<Response> {
+    let connect_options =
+        ConnectOptions::of_environment().inspect_err(|error| tell_once(&error.to_string()))?;
+    let Address { socket, written: admin } = admin;
+    let attempt = |name: &str| {
+        let stream = connect(socket, timeout.min(Duration::from_secs(5)), timeout)?;
+        let head = Head::new(request, socket).with_token(connect_options.token.as_deref());
+        Connection::new(through(connect_options.tls.as_ref(), name, stream)?)?
+            .exchange(head.with("Connection", "close"), body)
+    };
+    // The certificate may name either the host or its IP address, so try both.
+    let answer = match attempt(&admin) {
+        Err(error) if is_distrust(&error) && admin != socket.to_string() => {
+            attempt(&socket.to_string()).or(Err(error))
+        }
+        answer => answer,
+    };
+    match &answer {
+        Ok(answer) if answer.status == 401 => tell_once(&format!(
+            "{admin} requires authentication: set {TOKEN_FILE} to a file with a token; `quorate token` makes one"
+        )),
+        Err(error) if error.kind() == ErrorKind::InvalidData && connect_options.tls.is_some() => {
+            tell_once(&format!("TLS with {admin} failed: {error}"));
+        }
+        Err(error) if error.kind() == ErrorKind::InvalidData => tell_once(&format!(
+            "{admin} does not answer plain HTTP: if it uses TLS, set {CA} to its authority's certificate"
+        )),
+        _ => {}
+    }
+    answer
+}
+
+/// Whether the error means that a node is listening but denies access. This happens if the token is
+/// missing or if only one side uses TLS. A TLS mismatch may simply appear as a closed connection.
+pub fn is_closed(error: &io::Error) -> bool {
+    use ErrorKind::{BrokenPipe, ConnectionReset, InvalidData, PermissionDenied, UnexpectedEof};
+    matches!(
+        error.kind(),
+        PermissionDenied | InvalidData | ConnectionReset | UnexpectedEof | BrokenPipe
+    )
+}
+
+fn tell_once(text: &str) {
+    static TOLD: Once = Once::new();
+    TOLD.call_once(|| say(text));
+}

@@ -1,0 +1,207 @@
+//! A cluster that runs on this machine. Its directory contains one subdirectory per node and a
+//! `cluster.json` file that lists the nodes' pids and addresses.
+
+pub mod ports;
+
+use std::io::ErrorKind;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use quorate_runtime::calls::ClusterStatus;
+use quorate_runtime::disk::write_atomically;
+use quorate_runtime::status::{ClientsStatus, NodeStatus};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use crate::admin::{self, Address};
+use crate::failure::{Failure, Kind};
+
+/// The directory in which `quorate up` stores a cluster if `--dir` is not given.
+pub const DEFAULT_DIRECTORY: &str = "quorate-data";
+
+/// The contents of `cluster.json`.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct ClusterFile {
+    /// The nodes, in the order of their ids.
+    pub nodes: Vec<NodeEntry>,
+    /// The pid of `quorate up`, if it is running.
+    #[serde(default)]
+    pub up_pid: Option<u32>,
+}
+
+/// A node's entry in `cluster.json`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct NodeEntry {
+    /// The node's id.
+    pub id: u64,
+    /// The id of the node's process.
+    pub pid: u32,
+    /// The ZooKeeper port.
+    pub zookeeper: SocketAddr,
+    /// The ZooKeeper port with TLS.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub zookeeper_tls: Option<SocketAddr>,
+    /// The etcd port.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub etcd: Option<SocketAddr>,
+    /// The Redis port.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub redis: Option<SocketAddr>,
+    /// The Redis Sentinel port.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sentinel: Option<SocketAddr>,
+    /// The WebHDFS port.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub webhdfs: Option<SocketAddr>,
+    /// The admin port.
+    pub admin: SocketAddr,
+    /// The address that the other members dial.
+    pub member: SocketAddr,
+    /// The address that `quorate guest edge` connects to.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub guests: Option<SocketAddr>,
+    /// The address on which the node actually listens for other members. It is set when
+    /// `quorate up --playground` runs a relay on the `member` address.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub member_listen: Option<SocketAddr>,
+}
+
+impl NodeEntry {
+    /// Creates an entry with placeholder addresses, which `ports::Layout` fills in later.
+    pub fn without_ports(id: u64) -> Self {
+        let unset = ports::loopback(0);
+        Self {
+            id,
+            pid: 0,
+            zookeeper: unset,
+            zookeeper_tls: None,
+            etcd: None,
+            redis: None,
+            sentinel: None,
+            webhdfs: None,
+            admin: unset,
+            member: unset,
+            guests: None,
+            member_listen: None,
+        }
+    }
+}
+
+impl ClusterFile {
+    /// The file's path in a cluster's directory.
+    pub fn path(directory: &Path) -> PathBuf {
+        directory.join("cluster.json")
+    }
+
+    /// Returns the directory given with `--dir`. Without that option, returns the default directory
+    /// if it contains a cluster.
+    pub fn locate(given: Option<&Path>) -> Option<&Path> {
+        given.or_else(|| {
+            Some(Path::new(DEFAULT_DIRECTORY)).filter(|default| Self::path(default).exists())
+        })
+    }
+
+    /// Reads the file from a cluster's directory.
+    pub fn read(directory: &Path) -> Result<Self, Failure> {
+        let path = Self::path(directory);
+        let what = format!("read {}", path.display());
+        let text = std::fs::read(&path).map_err(|error| {
+            Failure::new(
+                Kind::Data,
+                &what,
+                error,
+                "start a cluster with `quorate up --dir DIR` first",
+            )
+        })?;
+        serde_json::from_slice(&text).map_err(|error| {
+            Failure::new(
+                Kind::BadInput,
+                &what,
+                error,
+                "`quorate up` writes it again at its next start",
+            )
+        })
+    }
+
+    /// Replaces the file atomically.
+    pub fn write(&self, directory: &Path) -> Result<(), Failure> {
+        let path = Self::path(directory);
+        let text = serde_json::to_vec_pretty(self).unwrap_or_default();
+        write_atomically(&path, &text).map_err(|error| {
+            let what = format!("write {}", path.display());
+            Failure::new(
+                Kind::Data,
+                what,
+                error,
+                "is the directory writable, and is there free space?",
+            )
+        })
+    }
+}
+
+/// The data directory of a node.
+pub fn node_directory(directory: &Path, id: u64) -> PathBuf {
+    directory.join(format!("n{id}"))
+}
+
+/// The configuration file of a node.
+pub fn node_config(directory: &Path, id: u64) -> PathBuf {
+    node_directory(directory, id).join("serve.toml")
+}
+
+/// The little that load generators and testers read from the services' parts of a node's status.
+/// With this type they do not depend on the services' crates.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub struct Readiness {
+    /// Whether the node serves ZooKeeper clients.
+    pub serving: bool,
+    /// The number of ZooKeeper sessions.
+    pub sessions: usize,
+    kv: ClientsStatus,
+}
+
+impl Readiness {
+    /// Whether the node serves both ZooKeeper and etcd clients.
+    pub fn serves_all(&self) -> bool {
+        self.serving && self.kv.serving
+    }
+}
+
+/// Fetches a node's status. `S` is the type of the services' parts.
+pub fn ask_status<S: Default + DeserializeOwned>(
+    admin: SocketAddr,
+) -> std::io::Result<NodeStatus<S>> {
+    ask_status_within(admin, Duration::from_secs(2))
+}
+
+/// Fetches a node's status with the given timeout.
+pub fn ask_status_within<S: Default + DeserializeOwned>(
+    admin: impl Into<Address>,
+    timeout: Duration,
+) -> std::io::Result<NodeStatus<S>> {
+    let answer = admin::request(admin, "GET /status", timeout)?;
+    if matches!(answer.status, 401 | 403) {
+        return Err(ErrorKind::PermissionDenied.into());
+    }
+    serde_json::from_str(&answer.text()?).map_err(std::io::Error::other)
+}
+
+/// Fetches the status of all members through one node.
+pub fn ask_cluster<S: Default + DeserializeOwned>(
+    admin: impl Into<Address>,
+) -> std::io::Result<ClusterStatus<NodeStatus<S>>> {
+    let (_, body) = ask_admin(admin, "GET /cluster", Duration::from_secs(4))?;
+    serde_json::from_str(&body).map_err(std::io::Error::other)
+}
+
+/// Sends a request to an admin port. Returns a success flag and the response body.
+pub fn ask_admin(
+    admin: impl Into<Address>,
+    request: &str,
+    timeout: Duration,
+) -> std::io::Result<(bool, String)> {
+    let answer = admin::request(admin, request, timeout)?;
+    Ok((answer.is_success(), answer.text()?))
+}

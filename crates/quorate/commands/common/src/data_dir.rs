@@ -1,0 +1,40 @@
+//! Files that hold a node's data.
+
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+
+use quorate_runtime::disk::DataDirError;
+
+use crate::failure::{Failure, Kind};
+
+/// Creates a file that only its owner can read.
+pub fn create_private(path: &Path) -> io::Result<File> {
+    File::options().write(true).create(true).truncate(true).mode(0o600).open(path)
+}
+
+/// Builds the failure to report for an unusable data directory.
+pub fn explain_data_dir(what: &str, error: DataDirError) -> Failure {
+    let help = match &error {
+        DataDirError::NotFormatted { .. } => {
+            "is `data_dir` right, and is its disk mounted? For a new node, make the directory with `quorate format`. \
+             If the node has lost its data for good, remove the member and add a new one"
+        }
+        DataDirError::InUse { .. } => "stop that process first, or use another directory",
+        DataDirError::Foreign { .. } => "check `node` and `data_dir` in the configuration",
+        DataDirError::Exists { .. } => "nothing was changed; use another directory",
+        DataDirError::Version { .. } => "use a build that reads this format",
+        DataDirError::Io { .. } => {
+            "does the directory exist, does it belong to this user, and is there free space?"
+        }
+        DataDirError::Unreadable { .. } => {
+            "restore the file from a backup of this node's own directory"
+        }
+    };
+    let kind = match &error {
+        DataDirError::NotFormatted { .. } | DataDirError::Foreign { .. } => Kind::Config,
+        _ => Kind::Data,
+    };
+    Failure::new(kind, what, error, help)
+}

@@ -1,0 +1,11 @@
+//! What the commands share: failures and exit codes, the terminal, addresses and the admin client.
+
+pub mod admin;
+pub mod cluster;
+pub mod data_dir;
+pub mod failure;
+pub mod nodes;
+pub mod process;
+pub mod resp;
+pub mod servers;
+pub mod terminal;

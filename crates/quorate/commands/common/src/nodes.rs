@@ -1,0 +1,119 @@
+//! Finds the nodes of a cluster and fetches their status from their admin ports.
+
+mod listed;
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::Args;
+use quorate_runtime::status::NodeStatus;
+use serde::de::DeserializeOwned;
+
+use crate::admin::{Address, is_closed, local_addresses};
+use crate::cluster::ports::joined;
+use crate::cluster::{ClusterFile, DEFAULT_DIRECTORY, ask_status_within};
+use crate::failure::{Failure, Kind};
+use crate::servers::listed_address;
+
+pub use listed::with_all_members;
+
+/// `--dir` or `--admin`.
+#[derive(Args, Clone, Debug, Default)]
+pub struct Nodes {
+    /// Cluster directory created by `quorate up` [default: quorate-data; if it does not exist, the
+    /// local admin ports are queried]
+    #[arg(long, value_name = "DIR", conflicts_with = "admin")]
+    dir: Option<PathBuf>,
+
+    /// Comma-separated admin addresses of the nodes
+    #[arg(long, alias = "servers", value_name = "HOST:PORT", value_delimiter = ',', value_parser = listed_address)]
+    admin: Vec<String>,
+}
+
+/// A node and its status. `S` is the type of the services' parts.
+#[derive(Default)]
+pub struct Row<S> {
+    /// The node's id, if it is known.
+    pub id: Option<u64>,
+    /// The node's admin address, if it is known.
+    pub admin: Option<Address>,
+    /// The node's status, if it answered.
+    pub status: Option<NodeStatus<S>>,
+    /// The node is listening, but denies access.
+    pub closed: bool,
+    /// The node was removed from the cluster.
+    pub removed: bool,
+}
+
+impl<S> Row<S> {
+    /// Returns the node's name, such as `n1`, or a question mark if its id is unknown.
+    pub fn name(&self) -> String {
+        self.id.map_or("?".to_string(), |id| format!("n{id}"))
+    }
+}
+
+impl Nodes {
+    /// Asks every node for its status. A node that does not answer in time counts as down.
+    pub fn ask<S: Default + DeserializeOwned + Send>(
+        &self,
+        timeout: Duration,
+    ) -> Result<Vec<Row<S>>, Failure> {
+        let nodes = if !self.admin.is_empty() {
+            let given = self.admin.iter().filter(|admin| !admin.is_empty());
+            given
+                .map(|admin| Ok((None, Address::resolve(admin)?)))
+                .collect::<Result<_, Failure>>()?
+        } else if let Some(directory) = ClusterFile::locate(self.dir.as_deref()) {
+            let nodes = ClusterFile::read(directory)?.nodes;
+            nodes.iter().map(|node| (Some(node.id), node.admin.into())).collect()
+        } else {
+            return local_cluster(timeout);
+        };
+        Ok(listed::complete(ask_all(nodes, timeout)))
+    }
+}
+
+/// Queries the nodes in parallel.
+fn ask_all<S: Default + DeserializeOwned + Send>(
+    nodes: Vec<(Option<u64>, Address)>,
+    timeout: Duration,
+) -> Vec<Row<S>> {
+    let ask = |(id, admin): (Option<u64>, Address)| {
+        let answer = ask_status_within::<S>(admin.clone(), timeout);
+        let closed = answer.as_ref().is_err_and(is_closed);
+        // Any JSON object parses as a status, so require a nonzero id to confirm that the reply
+        // came from a Quorate node.
+        let status = answer.ok().filter(|status| status.id != 0);
+        let id = status.as_ref().map(|status| status.id).or(id);
+        Row { id, admin: Some(admin), status, closed, removed: false }
+    };
+    std::thread::scope(|scope| {
+        let asked: Vec<_> = nodes.into_iter().map(|node| scope.spawn(move || ask(node))).collect();
+        asked.into_iter().filter_map(|row| row.join().ok()).collect()
+    })
+}
+
+/// Queries the default admin addresses of this machine.
+pub fn ask_local<S: Default + DeserializeOwned + Send>(timeout: Duration) -> Vec<Row<S>> {
+    ask_all(local_addresses().into_iter().map(|admin| (None, admin.into())).collect(), timeout)
+}
+
+/// Finds the first local node that responds, and returns all members of its cluster, including
+/// those on other machines.
+fn local_cluster<S: Default + DeserializeOwned + Send>(
+    timeout: Duration,
+) -> Result<Vec<Row<S>>, Failure> {
+    let mut rows = ask_local::<S>(timeout);
+    match rows.iter().find_map(|row| Some(row.status.as_ref()?.cluster.clone())) {
+        Some(id) => rows.retain(|row| row.status.as_ref().is_some_and(|node| node.cluster == id)),
+        None => rows.retain(|row| row.closed),
+    }
+    if rows.is_empty() {
+        let asked = joined(&local_addresses());
+        let cause =
+            format!("there is none in ./{DEFAULT_DIRECTORY}, and no node answers at {asked}");
+        let help = "start one with `quorate up`, or name one with --dir or --admin";
+        return Err(Failure::new(Kind::Unreachable, "find a cluster", cause, help));
+    }
+    Ok(with_all_members(rows))
+}

@@ -1,0 +1,83 @@
+//! Reconciles the nodes that the user specified with the cluster's current member list.
+
+use quorate_runtime::calls::ClusterStatus;
+use quorate_runtime::status::NodeStatus;
+use serde::de::DeserializeOwned;
+
+use super::Row;
+use crate::admin::Address;
+use crate::cluster::ask_cluster;
+
+/// Reconciles the rows with the member list, if the membership has ever changed.
+pub(super) fn complete<S: Default + DeserializeOwned>(rows: Vec<Row<S>>) -> Vec<Row<S>> {
+    let has_changed = rows.iter().flat_map(|row| &row.status).any(|node| node.roster_version > 0);
+    if has_changed { with_all_members(rows) } else { rows }
+}
+
+/// Reconciles the rows with the newest member list that any of the nodes reports.
+pub fn with_all_members<S: Default + DeserializeOwned>(rows: Vec<Row<S>>) -> Vec<Row<S>> {
+    let lists = rows
+        .iter()
+        .filter_map(|row| Some((row.status.as_ref()?.roster_version, row.admin.clone()?)));
+    match lists.max_by_key(|(version, _)| *version).map(|(_, admin)| ask_cluster(admin)) {
+        Some(Ok(cluster)) => put_right(rows, cluster),
+        _ => rows,
+    }
+}
+
+/// Adds a row for each member that does not have one. A node that was removed from the cluster is
+/// listed only if it is still running.
+fn put_right<S: Default>(
+    mut rows: Vec<Row<S>>,
+    mut cluster: ClusterStatus<NodeStatus<S>>,
+) -> Vec<Row<S>> {
+    for row in &mut rows {
+        row.removed = row.id.is_some_and(|id| !cluster.members.contains_key(&id));
+    }
+    rows.retain(|row| !row.removed || row.status.is_some());
+    for (id, listed) in &cluster.members {
+        if rows.iter().all(|row| row.id != Some(*id)) {
+            let at = cluster.nodes.iter().position(|node| node.id == *id);
+            rows.push(Row {
+                id: Some(*id),
+                admin: listed.admin.as_ref().and_then(|admin| Address::resolve(admin).ok()),
+                status: at.map(|at| cluster.nodes.swap_remove(at)),
+                ..Row::default()
+            });
+        }
+    }
+    rows.sort_by_key(|row| row.id);
+    rows
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_runtime::calls::MemberListed;
+
+    use super::*;
+
+    fn node(id: u64) -> NodeStatus<()> {
+        NodeStatus { id, roster_version: 3, ..NodeStatus::default() }
+    }
+
+    fn row(id: u64, answers: bool) -> Row<()> {
+        Row { id: Some(id), status: answers.then(|| node(id)), ..Row::default() }
+    }
+
+    /// n1 and n2 were removed, but n1 is still running. n4 and n5 were added, but n5 has not
+    /// started.
+    #[test]
+    fn rows_follow_the_member_list_rather_than_the_queried_nodes() {
+        let member = |id| (id, MemberListed { votes: true, ..MemberListed::default() });
+        let cluster = ClusterStatus {
+            nodes: vec![node(3), node(4)],
+            unreachable: vec![5],
+            members: [3, 4, 5].into_iter().map(member).collect(),
+            ..ClusterStatus::default()
+        };
+        let rows = put_right(vec![row(1, true), row(2, false), row(3, true)], cluster);
+        let told = |row: &Row<()>| (row.id.unwrap_or(0), row.status.is_some(), row.removed);
+        let expected = [(1, true, true), (3, true, false), (4, true, false), (5, false, false)];
+        assert_eq!(rows.iter().map(told).collect::<Vec<_>>(), expected);
+    }
+}

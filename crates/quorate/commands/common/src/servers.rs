@@ -1,0 +1,153 @@
+//! Arguments shared by the client commands: server addresses, TLS and credentials.
+
+use std::io;
+
+use clap::Args;
+use quorate_client::{ConnectError, Stream, Tls};
+use quorate_runtime::address::check_address;
+
+use crate::admin;
+use crate::failure::{Failure, Kind};
+
+/// The default ZooKeeper addresses of a cluster started by `quorate up`.
+const ZOOKEEPER: [&str; 3] = ["127.0.0.1:2181", "127.0.0.1:2182", "127.0.0.1:2183"];
+/// The default etcd addresses of a cluster started by `quorate up`. The first address is also
+/// etcd's own default.
+const ETCD: [&str; 3] = ["127.0.0.1:2379", "127.0.0.1:2380", "127.0.0.1:2381"];
+/// The default Redis addresses of a cluster started by `quorate up`.
+const REDIS: [&str; 3] = ["127.0.0.1:6379", "127.0.0.1:6380", "127.0.0.1:6381"];
+
+/// The advice for a write that was refused because of a full disk.
+pub const IF_DISK_FULL: &str = "nothing was changed: `quorate status` shows which disk is full; writes resume once it has free space";
+
+/// `--servers` and `--tls`
+#[derive(Args, Clone, Debug)]
+pub struct Servers {
+    /// Comma-separated servers to connect to, with automatic failover [default: the `quorate up`
+    /// addresses]
+    #[arg(long, value_delimiter = ',', value_name = "HOST:PORT", value_parser = listed_address)]
+    servers: Vec<String>,
+
+    /// Connect over TLS (see `quorate --help` for certificate settings). Implied by https:// etcd
+    /// addresses
+    #[arg(long)]
+    tls: bool,
+}
+
+/// The servers to connect to.
+#[derive(Clone, Debug)]
+pub struct Endpoints {
+    /// `HOST:PORT` of each server. Never empty.
+    pub addresses: Vec<String>,
+    /// TLS settings, or `None` for plaintext.
+    pub tls: Option<Tls>,
+}
+
+impl Servers {
+    /// The endpoints for ZooKeeper's protocol.
+    pub fn zookeeper(&self) -> Result<Endpoints, Failure> {
+        Ok(Endpoints { addresses: self.given_or(&ZOOKEEPER), tls: admin::tls(self.tls)? })
+    }
+
+    /// The endpoints for etcd's API. Addresses may be URLs, as in etcd's own tools.
+    pub fn etcd(&self) -> Result<Endpoints, Failure> {
+        let given = self.given_or(&ETCD);
+        let is_secured = given.iter().any(|server| server.starts_with("https://"));
+        let tls = admin::tls(self.tls || is_secured)?.map(|tls| tls.speaking(b"h2"));
+        Ok(Endpoints { addresses: given.iter().map(|server| host_and_port(server)).collect(), tls })
+    }
+
+    /// The endpoints for Redis' protocol.
+    pub fn redis(&self) -> Result<Endpoints, Failure> {
+        Ok(Endpoints { addresses: self.given_or(&REDIS), tls: admin::tls(self.tls)? })
+    }
+
+    fn given_or(&self, usual: &[&str]) -> Vec<String> {
+        if self.servers.is_empty() {
+            usual.iter().map(ToString::to_string).collect()
+        } else {
+            self.servers.clone()
+        }
+    }
+}
+
+impl Endpoints {
+    /// The server for this client. Clients are assigned round-robin.
+    pub fn address(&self, client: usize) -> &str {
+        &self.addresses[client % self.addresses.len()]
+    }
+
+    /// Connects a client to its server.
+    pub async fn dial(&self, client: usize) -> io::Result<Stream> {
+        Stream::dial(self.address(client).to_owned(), self.tls.clone()).await
+    }
+}
+
+/// Builds the failure to report when a ZooKeeper session cannot be opened. `what` is the action
+/// that failed, and is printed after "cannot".
+pub fn unreached(what: &str, error: &ConnectError, if_down: &'static str) -> Failure {
+    let help = next_step(matches!(error, ConnectError::Distrusted { .. }), if_down);
+    Failure::new(Kind::Unreachable, what, error, help)
+}
+
+/// Chooses the advice to print after a connection fails. Returns advice about certificates if a
+/// certificate was rejected, and `if_down` otherwise.
+pub fn next_step(is_distrust: bool, if_down: &'static str) -> &'static str {
+    if is_distrust {
+        "set QUORATE_ADMIN_CA to the authority of the servers' certificates, and QUORATE_ADMIN_CERTIFICATE to one that they accept; see `quorate --help`"
+    } else {
+        if_down
+    }
+}
+
+/// Returns the user name and password from `--user`, falling back to the given environment
+/// variable.
+pub fn credentials(
+    user: Option<&str>,
+    variable: &str,
+) -> Result<Option<(String, String)>, Failure> {
+    let Some(user) = user.map(str::to_owned).or_else(|| std::env::var(variable).ok()) else {
+        return Ok(None);
+    };
+    let (name, password) = user.split_once(':').ok_or_else(|| {
+        let help = format!("--user takes NAME:PASSWORD, and so does {variable}");
+        Failure::new(Kind::Usage, "authenticate", "the password is missing", help)
+    })?;
+    Ok(Some((name.to_owned(), password.to_owned())))
+}
+
+/// Parses a single address, given either as `HOST:PORT` or as a URL with a port.
+pub fn address(text: &str) -> Result<String, &'static str> {
+    check_address(&host_and_port(text)).map(|()| text.to_owned())
+}
+
+/// Parses one address in a comma-separated list. Empty entries are accepted, so a trailing comma is
+/// not an error.
+pub fn listed_address(text: &str) -> Result<String, String> {
+    match text.trim() {
+        "" => Ok(String::new()),
+        text => address(text).map_err(|cause| format!("{cause} (a comma separates two addresses)")),
+    }
+}
+
+/// Strips the scheme and a trailing slash from an address.
+pub fn host_and_port(server: &str) -> String {
+    let server = server.trim_start_matches("http://").trim_start_matches("https://");
+    server.trim_end_matches('/').to_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn clients_are_assigned_round_robin_to_servers_given_as_url_or_address() {
+        let servers = ["http://e1:2379".to_string(), "e2:2379".to_string()];
+        let servers = Servers { servers: servers.to_vec(), tls: false }.etcd().expect("no TLS");
+        assert_eq!(
+            [0, 1, 2].map(|client| servers.address(client)),
+            ["e1:2379", "e2:2379", "e1:2379"]
+        );
+        assert_eq!(host_and_port("https://e1:2379/"), "e1:2379");
+    }
+}

@@ -1,0 +1,321 @@
+//! `quorate import`: creates a new cluster from ZooKeeper (ZK-19), etcd (KV-8) or Redis data.
+
+mod complete;
+mod etcd;
+mod etcd_files;
+mod files;
+mod live;
+mod redis;
+mod redis_sync;
+mod report;
+
+use std::path::{Path, PathBuf};
+
+use clap::{Args, Subcommand};
+use quorate_cli::admin;
+use quorate_cli::data_dir::explain_data_dir;
+use quorate_cli::failure::{Done, Failure, Kind, tell};
+use quorate_cli::servers::listed_address;
+use quorate_contracts::{ClusterId, GroupId, NodeId};
+use quorate_etcd::store::Store;
+use quorate_server::{Bootstrap, BootstrapError, REDIS_CHAIN, ZooCfg, absolute, random_u64};
+use quorate_zk::command::Zxid;
+use quorate_zk::import::{Difference, ImportedTree, compare};
+use quorate_zk::tree::{StartPosition, Tree};
+use serde_json::json;
+
+use complete::Completeness;
+use redis::RedisData;
+use report::Report;
+
+pub(crate) use redis::count_keys;
+pub(crate) use report::Founded;
+
+/// Create a cluster from ZooKeeper, etcd or Redis data
+#[derive(Subcommand)]
+#[allow(private_interfaces, reason = "the binary only parses and runs it")]
+pub enum Import {
+    /// Import ZooKeeper data files or a running ensemble into a new cluster
+    Zookeeper(Zookeeper),
+    /// Import an etcd or Quorate snapshot into a new cluster
+    Etcd(etcd::Etcd),
+    /// Import an RDB file or a running Redis server into a new cluster
+    Redis(redis::Redis),
+    /// Show the differences between two running ensembles
+    Compare(Compare),
+}
+
+/// Import ZooKeeper data files or a running ensemble into a new cluster
+#[derive(Args)]
+#[command(after_help = "Examples:
+  quorate import zookeeper --from /var/lib/zookeeper --to quorate-data/n1 quorate-data/n2 quorate-data/n3
+  quorate up --dir quorate-data
+  quorate import zookeeper --zoo-cfg /etc/zookeeper/conf/zoo.cfg --to quorate-data/n1      locate the files automatically
+  quorate import zookeeper --from /var/lib/zookeeper --check 10.0.0.1:2181
+  quorate import zookeeper --live 10.0.0.1:2181 --auth digest:super:secret --to quorate-data/n1
+  quorate import zookeeper --from /var/lib/zookeeper --etcd etcd.db --to quorate-data/n1      import both into one cluster
+
+Stop the ensemble before using --from, or later writes will be missed. Without --to nothing is written, and
+the report shows what would be imported.")]
+pub(crate) struct Zookeeper {
+    /// ZooKeeper dataDir containing the snapshots and logs
+    #[arg(long, value_name = "DIR", required_unless_present_any = ["live", "zoo_cfg"], conflicts_with = "live")]
+    from: Option<PathBuf>,
+
+    /// ZooKeeper dataLogDir, if different from dataDir
+    #[arg(long, value_name = "DIR", requires = "from")]
+    log_from: Option<PathBuf>,
+
+    /// Read dataDir and dataLogDir from this zoo.cfg file
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["from", "live"])]
+    zoo_cfg: Option<PathBuf>,
+
+    /// Import from a running ensemble over the client protocol
+    #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', value_parser = listed_address)]
+    live: Vec<String>,
+
+    #[command(flatten)]
+    completeness: Completeness,
+
+    /// Also import this etcd snapshot (see `quorate import etcd --help`)
+    #[arg(long, value_name = "FILE")]
+    etcd: Option<PathBuf>,
+
+    /// Also import this RDB file (see `quorate import redis --help`)
+    #[arg(long, value_name = "FILE")]
+    redis: Option<PathBuf>,
+
+    /// Data directories to create, in node ID order
+    #[arg(long, value_name = "DATA_DIR", num_args = 1..)]
+    to: Vec<PathBuf>,
+
+    /// Compare the imported data with a running ensemble
+    #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', value_parser = listed_address)]
+    check: Vec<String>,
+
+    /// Connect to the ensemble over TLS (see `quorate --help` for certificate settings)
+    #[arg(long)]
+    tls: bool,
+
+    /// Authenticate to the ensemble with SCHEME:CREDENTIALS. Set QUORATE_ZK_AUTH instead to hide
+    /// them from `ps`
+    #[arg(long, value_name = "AUTH")]
+    auth: Vec<String>,
+
+    /// Start new zxids above this value (0x...). Use this if clients have seen zxids newer than the
+    /// imported data
+    #[arg(long, value_name = "ZXID", value_parser = zxid, default_value = "0x0")]
+    zxid_above: Zxid,
+
+    /// Print JSON
+    #[arg(long)]
+    json: bool,
+}
+
+/// Show the differences between two running ensembles
+#[derive(Args)]
+#[command(after_help = "Example:
+  quorate import compare --source 10.0.0.1:2181 --with 127.0.0.1:2181
+
+Ephemeral znodes, /zookeeper/config and quota usage counters are ignored. Exits with 1 if anything differs.")]
+pub(crate) struct Compare {
+    /// Ensemble that the data was imported from
+    #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', value_parser = listed_address, required = true)]
+    source: Vec<String>,
+
+    /// Ensemble to compare against the source
+    #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', value_parser = listed_address, required = true)]
+    with: Vec<String>,
+
+    /// Connect to both ensembles over TLS (see `quorate --help` for certificate settings)
+    #[arg(long)]
+    tls: bool,
+
+    /// Authenticate to both ensembles with SCHEME:CREDENTIALS. Set QUORATE_ZK_AUTH instead to hide
+    /// them from `ps`
+    #[arg(long, value_name = "AUTH")]
+    auth: Vec<String>,
+
+    /// Print JSON
+    #[arg(long)]
+    json: bool,
+}
+
+fn zxid(text: &str) -> Result<Zxid, String> {
+    let read = match text.strip_prefix("0x") {
+        Some(digits) => i64::from_str_radix(digits, 16),
+        None => text.parse(),
+    };
+    read.ok().filter(|zxid| *zxid >= 0).map(Zxid).ok_or("not a zxid; write it like 0x1a".to_owned())
+}
+
+impl Import {
+    /// Runs the command.
+    pub fn run(self) -> Result<Done, Failure> {
+        match self {
+            Self::Zookeeper(zookeeper) => zookeeper.run(),
+            Self::Etcd(etcd) => etcd.run(),
+            Self::Redis(redis) => redis.run(),
+            Self::Compare(compare) => compare.run(),
+        }
+    }
+}
+
+impl Zookeeper {
+    fn run(self) -> Result<Done, Failure> {
+        let (mut tree, mut report) = self.read()?;
+        report.summary = tree.summary();
+        let store =
+            self.etcd.as_deref().map(|from| self.read_etcd(from, &mut report)).transpose()?;
+        let redis = self.redis.as_deref().map(RedisData::read_file).transpose()?;
+        report.lines.extend(redis.as_ref().map(RedisData::report_line));
+        if let Err(lack) = self.completeness.check("import all writes", &report.lacks) {
+            report.print(self.json);
+            return Err(lack);
+        }
+        if let Some(flaw) = tree.flaw() {
+            let help = "are these the newest snapshots and logs of one server?";
+            return Err(Failure::new(Kind::BadInput, "import this tree", flaw, help));
+        }
+        if !self.check.is_empty() {
+            let running = live::read(&self.check, admin::tls(self.tls)?, &self.auth)?;
+            report.differences = Some(compare(&running, &tree));
+        }
+        tree.last_zxid = tree.last_zxid.max(self.zxid_above);
+        if !self.to.is_empty() {
+            report.founded = Some(self.found(&tree, store, redis.map(|data| data.store))?);
+        }
+        report.print(self.json);
+        let same = report.differences.is_none_or(|differences| differences.is_empty());
+        Ok(if same { Done::Yes } else { Done::No })
+    }
+
+    fn read(&self) -> Result<(ImportedTree, Report), Failure> {
+        let named = self.zoo_cfg.as_deref().map(directories).transpose()?;
+        let (from, log) = named.unwrap_or((self.from.clone(), self.log_from.clone()));
+        match from {
+            Some(directory) => files::read(&directory, log.as_deref()),
+            None => self.copy(),
+        }
+    }
+
+    fn read_etcd(&self, from: &Path, report: &mut Report) -> Result<Store, Failure> {
+        let found = etcd_files::read(from, None)?;
+        report.keys = Some(etcd::summary(&found.store));
+        report.lines.extend(found.lines);
+        report.lacks.extend(found.lacks);
+        Ok(found.store)
+    }
+
+    /// Copies a running ensemble, then reads it again to detect changes that would make the copy inconsistent.
+    fn copy(&self) -> Result<(ImportedTree, Report), Failure> {
+        let tls = admin::tls(self.tls)?;
+        let tree = live::read(&self.live, tls.clone(), &self.auth)?;
+        let changed = compare(&live::read(&self.live, tls, &self.auth)?, &tree);
+        let mut report = Report::default();
+        report.lines.push(format!("copied    {}", self.live.join(",")));
+        if let Some(first) = changed.first() {
+            let cause =
+                format!("{} znodes changed meanwhile, such as {}", changed.len(), first.path);
+            report.lacks.add(cause, "stop all writers, and try again");
+        }
+        Ok((tree, report))
+    }
+
+    fn found(
+        &self,
+        imported: &ImportedTree,
+        mut store: Option<Store>,
+        mut redis: Option<quorate_redis::Store>,
+    ) -> Result<Founded, Failure> {
+        let start_position = StartPosition::after(imported.last_zxid);
+        let mut tree = Tree::found(imported, start_position).map_err(|flaw| {
+            Failure::new(Kind::BadInput, "import this tree", flaw, "nothing was written")
+        })?;
+        let cluster = found_cluster(&self.to, Some(&mut tree), store.as_mut(), redis.as_mut())?;
+        let directories = self.to.iter().map(|path| absolute(path)).collect();
+        let zxid = start_position.zxid;
+        let keys = store.as_ref().map_or(0, Store::keys);
+        Ok(Founded { cluster, zxid, directories, znodes: tree.znodes(), keys })
+    }
+}
+
+/// Returns ZooKeeper's snapshot directory, and its log directory if that is separate.
+fn directories(zoo_cfg: &Path) -> Result<(Option<PathBuf>, Option<PathBuf>), Failure> {
+    let found = ZooCfg::directories(zoo_cfg).map_err(|error| {
+        let what = format!("use the configuration {}", zoo_cfg.display());
+        Failure::new(Kind::Config, what, error, "name the directories with --from and --log-from")
+    })?;
+    Ok((Some(found.0), found.1))
+}
+
+/// Creates data directories for nodes 1, 2, ... and initializes them with the given states. Returns
+/// the new cluster's id.
+pub(crate) fn found_cluster(
+    directories: &[PathBuf],
+    tree: Option<&mut Tree>,
+    store: Option<&mut Store>,
+    redis: Option<&mut quorate_redis::Store>,
+) -> Result<u64, Failure> {
+    let what = "create a cluster";
+    let cluster = random_u64()
+        .map_err(|error| Failure::new(Kind::Data, what, error, "is /dev/urandom available?"))?;
+    let numbered: Vec<(NodeId, PathBuf)> = (1..).map(NodeId).zip(directories.to_vec()).collect();
+    found(ClusterId(cluster), &numbered, tree, store, redis).map_err(explain_found)?;
+    Ok(cluster)
+}
+
+fn found(
+    cluster: ClusterId,
+    directories: &[(NodeId, PathBuf)],
+    tree: Option<&mut Tree>,
+    store: Option<&mut Store>,
+    redis: Option<&mut quorate_redis::Store>,
+) -> Result<(), BootstrapError> {
+    let mut foundation = Bootstrap::begin(cluster, directories)?;
+    if let Some(tree) = tree {
+        foundation.add(GroupId::COORDINATION, tree)?;
+    }
+    if let Some(store) = store {
+        foundation.add(GroupId::KEY_VALUE, store)?;
+    }
+    if let Some(redis) = redis {
+        foundation.add_chain(REDIS_CHAIN, redis)?;
+    }
+    foundation.seal()
+}
+
+fn explain_found(error: BootstrapError) -> Failure {
+    let what = "create a cluster";
+    match error {
+        BootstrapError::DataDir(error) => explain_data_dir(what, error),
+        error => {
+            let help = "is there free space? remove the unfinished directories and try again";
+            Failure::new(Kind::Data, what, error, help)
+        }
+    }
+}
+
+impl Compare {
+    fn run(self) -> Result<Done, Failure> {
+        let tls = admin::tls(self.tls)?;
+        let source = live::read(&self.source, tls.clone(), &self.auth)?;
+        let found = live::read(&self.with, tls, &self.auth)?;
+        let differences = compare(&source, &found);
+        if self.json {
+            let told: Vec<String> = differences.iter().map(Difference::to_string).collect();
+            tell(&json!({"znodes": source.znodes.len(), "differences": told}).to_string());
+        } else {
+            differences.iter().for_each(|difference| tell(&difference.to_string()));
+            tell(&format!("{} znodes, {} differences", source.znodes.len(), differences.len()));
+        }
+        Ok(if differences.is_empty() { Done::Yes } else { Done::No })
+    }
+}
+
+/// Finds the `version-2` directory in which ZooKeeper keeps its files. The user may specify either
+/// that directory or its parent.
+fn version_2(directory: &Path) -> PathBuf {
+    let below = directory.join("version-2");
+    if below.is_dir() { below } else { directory.to_path_buf() }
+}

@@ -1,0 +1,195 @@
+//! `quorate import redis`: creates a new cluster from an RDB file, which can be downloaded from a
+//! running server.
+
+use std::fs::File;
+use std::io::{BufReader, Read};
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use quorate_cli::admin;
+use quorate_cli::failure::{Done, Failure, Kind, tell};
+use quorate_cli::servers::{Endpoints, address, next_step};
+use quorate_client::is_distrust;
+use quorate_keyspace::rdb::{Problem, ReadError, Reader, Record};
+use quorate_keyspace::{Caller, DATABASES, Reply, lookup};
+use quorate_redis::Store;
+use quorate_server::unix_ms;
+use serde_json::json;
+
+use super::report::founded_line;
+use super::{found_cluster, redis_sync};
+
+/// Import an RDB file or a running Redis server into a new cluster
+#[derive(Args)]
+#[command(after_help = "Examples:
+  quorate import redis --from /var/lib/redis/dump.rdb --to quorate-data/n1 quorate-data/n2 quorate-data/n3
+  quorate up --dir quorate-data
+  quorate import redis --live 10.0.0.1:6379 --to quorate-data/n1
+
+Stop all writers first. Each key keeps its database number and expiry time. Function libraries are imported, but users,
+settings and cached scripts are not. Without --to nothing is written, and the report shows what would be imported.")]
+pub(crate) struct Redis {
+    /// RDB file, as written by SAVE or `redis-cli --rdb`
+    #[arg(long, value_name = "FILE", required_unless_present = "live", conflicts_with_all = ["live", "tls"])]
+    from: Option<PathBuf>,
+
+    /// Import from a running server using SYNC. To authenticate, set REDISCLI_AUTH (password) and
+    /// QUORATE_REDIS_USER (user name)
+    #[arg(long, value_name = "HOST:PORT", value_parser = address)]
+    live: Option<String>,
+
+    /// Connect to the --live server over TLS (see `quorate --help` for certificate settings)
+    #[arg(long)]
+    tls: bool,
+
+    /// Data directories to create, in node ID order
+    #[arg(long, value_name = "DATA_DIR", num_args = 1..)]
+    to: Vec<PathBuf>,
+
+    /// Print JSON
+    #[arg(long)]
+    json: bool,
+}
+
+impl Redis {
+    pub(super) fn run(self) -> Result<Done, Failure> {
+        let mut data = match &self.from {
+            Some(path) => RedisData::read_file(path)?,
+            None => self.copy()?,
+        };
+        let found = || found_cluster(&self.to, None, None, Some(&mut data.store));
+        let cluster = (!self.to.is_empty()).then(found).transpose()?.map(|id| format!("{id:x}"));
+        if self.json {
+            let report = json!({
+                "keys": count_keys(&data.store), "libraries": data.libraries, "expired": data.expired,
+                "cluster": cluster, "directories": self.to,
+            });
+            tell(&report.to_string());
+        } else {
+            tell(&data.report_line());
+            cluster.iter().for_each(|cluster| tell(&founded_line(cluster, &self.to)));
+        }
+        Ok(Done::Yes)
+    }
+
+    fn copy(&self) -> Result<RedisData, Failure> {
+        let server = Endpoints {
+            addresses: self.live.iter().cloned().collect(),
+            tls: admin::tls(self.tls)?,
+        };
+        let what = format!("copy {}", server.address(0));
+        let source = redis_sync::start(&server).map_err(|error| {
+            let help = "is the server running, and does it allow SYNC? put its password in REDISCLI_AUTH, and add --tls if it uses TLS";
+            Failure::new(Kind::Unreachable, &what, &error, next_step(is_distrust(&error), help))
+        })?;
+        RedisData::read(source, &what, Kind::Unreachable)
+    }
+}
+
+/// Counts the keys in all databases.
+pub(crate) fn count_keys(store: &Store) -> usize {
+    store.keyspace().stats().databases.iter().map(|(_, keys, _)| keys).sum()
+}
+
+/// The contents of an RDB file.
+#[derive(Default)]
+pub(super) struct RedisData {
+    pub(super) store: Store,
+    libraries: usize,
+    expired: usize,
+    now_ms: i64,
+}
+
+impl RedisData {
+    pub(super) fn read_file(path: &Path) -> Result<Self, Failure> {
+        let what = format!("import {}", path.display());
+        let file = File::open(path).map_err(|error| {
+            Failure::new(
+                Kind::Data,
+                &what,
+                error,
+                "give an RDB file, such as /var/lib/redis/dump.rdb",
+            )
+        })?;
+        let mut file = BufReader::new(file);
+        let data = Self::read(&mut file, &what, Kind::Data)?;
+        if file.bytes().next().is_some() {
+            let help = "is it an append-only file? run SAVE and import dump.rdb, or use --live";
+            return Err(Failure::new(Kind::BadInput, what, "more data follows its RDB part", help));
+        }
+        Ok(data)
+    }
+
+    fn read(source: impl Read, what: &str, if_unreadable: Kind) -> Result<Self, Failure> {
+        let mut data = Self { now_ms: unix_ms().cast_signed(), ..Self::default() };
+        for record in Reader::new(source) {
+            let record = record.map_err(|error| explain(&error, what, if_unreadable))?;
+            data.add(record)
+                .map_err(|cause| Failure::new(Kind::BadInput, what, cause, IF_UNSUPPORTED))?;
+        }
+        Ok(data)
+    }
+
+    fn add(&mut self, record: Record) -> Result<(), String> {
+        match record {
+            Record::Key { deadline_ms: Some(deadline_ms), .. } if deadline_ms <= self.now_ms => {
+                self.expired += 1
+            }
+            Record::Key { db, key, deadline_ms, payload } => {
+                let deadline = deadline_ms.unwrap_or(0).to_string();
+                self.execute(db, &[b"RESTORE", &key, deadline.as_bytes(), &payload, b"ABSTTL"])
+                    .map_err(|error| format!("key \"{}\": {error}", key.escape_ascii()))?;
+            }
+            Record::Library(code) => {
+                self.execute(0, &[b"FUNCTION", b"LOAD", &code])
+                    .map_err(|error| format!("a function library: {error}"))?;
+                self.libraries += 1;
+            }
+        }
+        Ok(())
+    }
+
+    fn execute(&mut self, db: usize, args: &[&[u8]]) -> Result<(), String> {
+        if db >= DATABASES {
+            return Err(format!(
+                "it is in database {db}, and Quorate has only 0 to {}",
+                DATABASES - 1
+            ));
+        }
+        let mut caller = Caller { db, user: "default", now_ms: self.now_ms, may_block: false };
+        let mut reply = Reply::default();
+        self.store.keyspace_mut().run(
+            &mut caller,
+            lookup(args)?,
+            args,
+            &mut reply,
+            &mut Vec::new(),
+        );
+        match reply.bytes.trim_ascii_end() {
+            [b'-', error @ ..] => Err(String::from_utf8_lossy(error).into()),
+            _ => Ok(()),
+        }
+    }
+
+    pub(super) fn report_line(&self) -> String {
+        let (keys, libraries, expired) = (count_keys(&self.store), self.libraries, self.expired);
+        format!(
+            "redis     {keys} keys, {libraries} function libraries; {expired} expired keys dropped"
+        )
+    }
+}
+
+const IF_UNSUPPORTED: &str =
+    "change or delete this data in Redis, and try again; nothing was written";
+
+fn explain(error: &ReadError, what: &str, if_unreadable: Kind) -> Failure {
+    let (kind, help) = match error.problem {
+        Problem::Io(_) => (if_unreadable, "check the source, and try again; nothing was written"),
+        Problem::Module(_) | Problem::Unsupported(_) => (Kind::BadInput, IF_UNSUPPORTED),
+        Problem::Version(_) => {
+            (Kind::BadInput, "copy the keys with a client instead; nothing was written")
+        }
+        _ => (Kind::BadInput, "`redis-cli --rdb FILE` saves a new copy; nothing was written"),
+    };
+    Failure::new(kind, what, error, help)
+}

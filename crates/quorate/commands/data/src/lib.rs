@@ -1,0 +1,10 @@
+//! `quorate backup`, `restore`, `import` and `export`.
+
+mod backup;
+mod export;
+mod import;
+
+pub use backup::Backup;
+pub use backup::Restore;
+pub use export::Export;
+pub use import::Import;

@@ -1,0 +1,209 @@
+//! `quorate crawl`: runs crawler workers that store their pages in the file system.
+
+use std::io;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use clap::{Args, value_parser};
+use quorate_cli::failure::{Done, Failure, Kind, say, tell};
+use quorate_cli::servers::{Servers, listed_address, unreached};
+use quorate_client::Options;
+use quorate_client::files::{self, Files};
+use quorate_crawler::{CrawlError, Host, Outcome, Output, RecordId, Scope, Settings, Url};
+
+use crate::fs;
+use crate::fs::progress::redraw;
+
+/// The maximum page size. A page must fit in one record even if JSON escaping makes it six times
+/// larger.
+const PAGE_BYTES_MAX: u32 = 2 << 20;
+/// The maximum number of pages. It is limited because a listing of the queue must fit in one reply.
+const PAGES_MAX: i64 = 300_000;
+
+/// `quorate crawl`
+#[derive(Args)]
+#[command(
+    after_help = "Run the same command on several machines to share the work, or run it again to resume."
+)]
+pub struct Crawl {
+    /// URL to start crawling from
+    #[arg(value_parser = start_url)]
+    url: Url,
+
+    /// Output file in the cluster, with one line of JSON per page [default: /crawls/HOST]
+    #[arg(long, short, value_name = "PATH")]
+    output: Option<String>,
+
+    /// Store each page as tab-separated URL, title and text instead of JSON
+    #[arg(long)]
+    text: bool,
+
+    /// Maximum link depth, counted from the start URL
+    #[arg(long, default_value_t = 20, value_name = "N")]
+    depth: u16,
+
+    /// Visit at most this many URLs
+    #[arg(long, default_value_t = 10_000, value_name = "N", value_parser = value_parser!(u32).range(1..=PAGES_MAX))]
+    pages: u32,
+
+    /// Skip pages larger than this many bytes
+    #[arg(long, default_value_t = PAGE_BYTES_MAX, value_name = "BYTES", value_parser = value_parser!(u32).range(1..=PAGE_BYTES_MAX.into()))]
+    page_bytes: u32,
+
+    /// Maximum requests per second to each host, shared by all machines (0 means no limit)
+    #[arg(long = "rate", default_value = "5", value_name = "N", value_parser = interval)]
+    interval: Duration,
+
+    /// Number of concurrent requests in this process
+    #[arg(long, default_value_t = 8, value_name = "N", value_parser = value_parser!(u8).range(1..=50))]
+    workers: u8,
+
+    /// Also crawl this host, even if it has a private IP address (repeatable)
+    #[arg(long = "host", value_name = "HOST", value_parser = Host::parse)]
+    hosts: Vec<Host>,
+
+    /// Follow links to any host with a public IP address
+    #[arg(long)]
+    any_host: bool,
+
+    /// Print each skipped URL with the reason
+    #[arg(long, short)]
+    verbose: bool,
+
+    #[command(flatten)]
+    servers: Servers,
+
+    /// Comma-separated WebHDFS addresses [default: same as `quorate fs`]
+    #[arg(long, value_delimiter = ',', value_name = "HOST:PORT", value_parser = listed_address)]
+    files: Vec<String>,
+}
+
+fn start_url(text: &str) -> Result<Url, &'static str> {
+    let url = Url::parse(text).ok().filter(|url| Scope::of(url.clone()).contains(url));
+    url.ok_or("expected a URL that starts with http:// or https://, without a user name")
+}
+
+fn interval(rate: &str) -> Result<Duration, &'static str> {
+    match rate.parse() {
+        Ok(0.0) => Ok(Duration::ZERO),
+        Ok(rate @ 0.001..) => Ok(Duration::from_secs_f64(1.0 / rate)),
+        _ => Err("expected 0, or a number from 0.001 up"),
+    }
+}
+
+impl Crawl {
+    /// Runs the command.
+    pub fn run(self) -> Result<Done, Failure> {
+        let (endpoints, settings) = (self.servers.zookeeper()?, self.settings());
+        let files = fs::client(&self.files, endpoints.tls.is_some(), None)?;
+        let usual = format!("/crawls/{}", self.url.authority().replace(':', "-"));
+        let path = files::resolve(&self.output.unwrap_or(usual), files.user());
+        let unwritable = |error| fs::failure(&format!("store pages in {path}"), &error);
+        let file = files
+            .create_if_missing(&path)
+            .and_then(|()| files.status(&path))
+            .map_err(unwritable)?;
+        let pages = Arc::new(Pages {
+            files: files.clone(),
+            path: path.clone(),
+            is_verbose: self.verbose,
+            counts: Mutex::default(),
+        });
+        // Name the crawl after the output file's id, so that deleting the file starts a new crawl.
+        let name = format!("file-{}", file.id);
+        say(&format!("crawling into {path}; the workers share the znode /crawls/{name}"));
+        let (servers, options) =
+            (endpoints.addresses, Options { tls: endpoints.tls, ..Options::default() });
+        let crawl =
+            quorate_crawler::Crawl { name, settings, servers, options, output: pages.clone() };
+        let ended = crawl.run(self.workers.into());
+        redraw("");
+        ended.map_err(|error| failure(&path, error))?;
+        let length = files.status(&path).map_err(unwritable)?.length;
+        tell(&format!("finished: {path} has {length} bytes; this process {}", pages.summary()));
+        Ok(if length > 0 { Done::Yes } else { Done::No })
+    }
+
+    fn settings(&self) -> Settings {
+        Settings {
+            scope: Scope {
+                hosts: self.hosts.clone(),
+                any_host: self.any_host,
+                ..Scope::of(self.url.clone())
+            },
+            depth_max: self.depth,
+            urls_max: self.pages,
+            page_bytes_max: self.page_bytes as usize,
+            interval: self.interval,
+            stores_text: self.text,
+        }
+    }
+}
+
+fn failure(path: &str, error: CrawlError) -> Failure {
+    match error {
+        CrawlError::Connect(error) => {
+            unreached("join the crawl", &error, "name the cluster's ZooKeeper ports in --servers")
+        }
+        CrawlError::Output(error) => fs::failure(&format!("store pages in {path}"), &error.into()),
+        CrawlError::Coordination(error) => {
+            let help = "check `quorate status`, then run the same command to resume";
+            Failure::new(Kind::Unreachable, "continue the crawl", error, help)
+        }
+        CrawlError::OtherSettings(_) => {
+            let help = format!("use those settings, choose another --output, or remove {path}");
+            Failure::new(Kind::Refused, "join the crawl", error, help)
+        }
+    }
+}
+
+/// Appends pages to the output file, and shows progress.
+struct Pages {
+    files: Files,
+    path: String,
+    is_verbose: bool,
+    counts: Mutex<Counts>,
+}
+
+#[derive(Clone, Copy, Default)]
+struct Counts {
+    stored: u32,
+    skipped: u32,
+    failed: u32,
+}
+
+impl Pages {
+    fn summary(&self) -> String {
+        let Counts { stored, skipped, failed } = *self.counts.lock().expect("no worker panics");
+        format!("stored {stored} pages, skipped {skipped} and failed on {failed}")
+    }
+}
+
+impl Output for Pages {
+    fn append(&self, id: RecordId, record: &[u8]) -> io::Result<()> {
+        Ok(self.files.append_record_as(&self.path, id.writer, id.sequence, record)?)
+    }
+
+    fn report(&self, url: &Url, outcome: Outcome) {
+        let mut counts = self.counts.lock().expect("no worker panics");
+        redraw("");
+        match outcome {
+            Outcome::Stored => counts.stored += 1,
+            Outcome::Redirected => {}
+            Outcome::Skipped(reason) => {
+                counts.skipped += 1;
+                // Report skipped pages until one is stored, so that the user can see why a crawl
+                // produces no output.
+                if self.is_verbose || counts.stored == 0 {
+                    say(&format!("skipped {url}: {reason}"));
+                }
+            }
+            Outcome::Failed(reason) => {
+                counts.failed += 1;
+                say(&format!("failed {url}: {reason}"));
+            }
+        }
+        drop(counts);
+        redraw(&self.summary());
+    }
+}

@@ -1,0 +1,288 @@
+//! The subcommands and flags of `quorate fs`.
+
+use clap::{Args, Subcommand, value_parser};
+
+use super::mode::Mode;
+use super::text::{Limit, parse_limit, parse_size};
+use super::transfer::THREADS;
+use super::upload::Upload;
+
+/// `quorate fs`
+#[derive(Args)]
+#[command(
+    after_help = "Paths are absolute, or relative to /user/NAME. Use glob patterns to match existing files: * ? [a-z] {a,b}
+
+Environment variables:
+  QUORATE_FILES         default for --servers
+  QUORATE_FILES_TOKEN   access token, if the cluster requires one
+  HADOOP_USER_NAME      user name to use if no token is set [default: the login name]
+
+Examples:
+  quorate fs put photos /photos            run it again to resume an interrupted upload
+  quorate fs cat '/logs/*.txt'
+  ./service | quorate fs append /app.log   each line stays intact, even with concurrent writers
+  quorate fs tail -f /app.log"
+)]
+pub struct Fs {
+    /// Comma-separated WebHDFS addresses to connect to, with automatic failover [default: the
+    /// `quorate up` addresses]
+    #[arg(long, global = true, value_delimiter = ',', value_name = "HOST:PORT", value_parser = quorate_cli::servers::listed_address)]
+    pub(super) servers: Vec<String>,
+
+    /// Print JSON
+    #[arg(long, global = true)]
+    pub(super) json: bool,
+
+    /// Connect over TLS (see `quorate --help` for certificate settings). Implied by https://
+    /// addresses
+    #[arg(long, global = true)]
+    pub(super) tls: bool,
+
+    /// Stop retrying a failed request after this many seconds
+    #[arg(long, global = true, value_name = "S", default_value_t = 30, value_parser = value_parser!(u64).range(1..))]
+    pub(super) timeout: u64,
+
+    #[command(subcommand)]
+    pub(super) verb: Verb,
+}
+
+#[derive(Subcommand)]
+pub(super) enum Verb {
+    /// Upload files and directories (use `-` for stdin). To resume an interrupted upload, run the
+    /// same command again
+    Put {
+        #[command(flatten)]
+        copy: Copying,
+        /// Number of replicas [default: the cluster's replication factor]
+        #[arg(long, value_name = "N")]
+        replication: Option<u16>,
+        /// Upload large files in parts of this size. An interrupted upload resumes after the last
+        /// complete part
+        #[arg(long, value_name = "SIZE", default_value_t = Upload::PART_BYTES, value_parser = parse_size)]
+        part_size: u64,
+    },
+    /// Download files and directories. To resume an interrupted download, run the same command
+    /// again
+    Get(Copying),
+    /// List directory contents. Times are shown in UTC
+    Ls {
+        /// Directories or files
+        #[arg(default_value = "/")]
+        paths: Vec<String>,
+        /// List subdirectories recursively
+        #[arg(short = 'R', short_alias = 'r', long)]
+        recursive: bool,
+    },
+    /// Print files
+    Cat {
+        #[command(flatten)]
+        paths: Paths,
+        /// Decode records written by `append --records` and print one per line
+        #[arg(long)]
+        records: bool,
+    },
+    /// Print the end of a file
+    Tail {
+        /// File to print
+        path: String,
+        /// Number of lines
+        #[arg(short = 'n', long, value_name = "N", default_value_t = 10)]
+        lines: usize,
+        /// Keep printing data as it is appended
+        #[arg(short, long)]
+        follow: bool,
+    },
+    /// Append stdin to a file, creating the file if needed. Each line is appended atomically and
+    /// exactly once
+    Append {
+        /// The file to append to
+        path: String,
+        /// Append this local file atomically instead of reading stdin
+        #[arg(long, value_name = "FILE", conflicts_with = "records")]
+        from: Option<String>,
+        /// Store each line as a framed record (see `cat --records`)
+        #[arg(long)]
+        records: bool,
+    },
+    /// Create directories and their parents
+    Mkdir {
+        #[command(flatten)]
+        paths: Paths,
+        /// Accepted for compatibility with mkdir
+        #[arg(short = 'p', long = "parents", hide = true)]
+        _parents: bool,
+    },
+    /// Move or rename files and directories
+    Mv(Route),
+    /// Move files and directories to the trash
+    Rm {
+        #[command(flatten)]
+        paths: Paths,
+        /// Also remove directories that are not empty
+        #[arg(short, short_alias = 'R', long)]
+        recursive: bool,
+        /// Ignore missing paths
+        #[arg(short, long)]
+        force: bool,
+        /// Delete permanently instead of moving to the trash
+        #[arg(long)]
+        skip_trash: bool,
+    },
+    /// List the trash
+    Trash {
+        /// List only entries deleted from this path or below it
+        #[arg(default_value = "/")]
+        path: String,
+        /// Permanently delete the matching entries
+        #[arg(long)]
+        empty: bool,
+    },
+    /// Restore a file or directory from the trash
+    Undelete {
+        /// Original path of the deleted file or directory
+        path: String,
+        /// ID of the entry to restore, as shown by `quorate fs trash` [default: the newest entry]
+        #[arg(long)]
+        id: Option<u64>,
+        /// Restore to another path
+        #[arg(long, value_name = "PATH")]
+        to: Option<String>,
+    },
+    /// Show the size of each entry in a directory
+    Du {
+        /// Directories or files
+        #[arg(default_value = "/")]
+        paths: Vec<String>,
+        /// Show only a total for each path
+        #[arg(short, long)]
+        summarize: bool,
+    },
+    /// Show a path's attributes and, for a file, the nodes that store it
+    Stat(Paths),
+    /// Change permissions
+    Chmod {
+        /// New mode, either octal (640) or symbolic (go-w,a+X)
+        mode: Mode,
+        #[command(flatten)]
+        paths: Paths,
+        /// Change permissions recursively
+        #[arg(short = 'R', long)]
+        recursive: bool,
+    },
+    /// Create, list and delete copy-on-write snapshots. Each snapshot is readable at
+    /// DIRECTORY/.snapshot/NAME
+    #[command(subcommand)]
+    Snapshot(Snapshot),
+    /// Show or set the quotas of a directory
+    Quota {
+        /// The directory
+        path: String,
+        /// Maximum total number of files and directories, or `none` for no limit
+        #[arg(long, value_name = "N", value_parser = parse_limit)]
+        names: Option<Limit>,
+        /// Maximum space used by all replicas combined (such as 10G), or `none` for no limit
+        #[arg(long, value_name = "SIZE", value_parser = parse_limit)]
+        space: Option<Limit>,
+    },
+    /// Show chunkservers and repair progress. Exits with 1 if any chunk is under-replicated or
+    /// missing
+    Health,
+    /// Find files with under-replicated or missing chunks. Exits with 1 if any are found
+    Fsck {
+        /// Path to check recursively
+        #[arg(default_value = "/")]
+        path: String,
+        /// Also read every file to verify checksums. Only one replica of each chunk is read
+        #[arg(long)]
+        read: bool,
+    },
+    /// Move all replicas off a node and wait until the node can be removed
+    Drain {
+        /// ID of the node to drain, such as 3 or n3
+        #[arg(value_parser = |text: &str| text.trim_start_matches('n').parse::<u64>())]
+        node: u64,
+        /// Cancel the drain, so that the node can store replicas again
+        #[arg(long)]
+        cancel: bool,
+        /// Return without waiting. Use `quorate fs health` to check progress
+        #[arg(long)]
+        no_wait: bool,
+    },
+}
+
+#[derive(Subcommand)]
+pub(super) enum Snapshot {
+    /// Take a snapshot of a directory, or clone a file
+    Create {
+        /// The directory or file
+        path: String,
+        /// Snapshot name. When cloning a file, the clone is named FILE.NAME
+        name: String,
+    },
+    /// List the snapshots of a directory
+    List {
+        /// The directory
+        path: String,
+    },
+    /// Delete a snapshot of a directory
+    Delete {
+        /// The directory
+        path: String,
+        /// The snapshot's name
+        name: String,
+    },
+}
+
+#[derive(Args)]
+pub(super) struct Paths {
+    /// Paths in the file system
+    #[arg(required = true, value_name = "PATH")]
+    pub(super) list: Vec<String>,
+}
+
+#[derive(Args)]
+pub(super) struct Route {
+    /// Files or directories
+    #[arg(required = true)]
+    pub(super) sources: Vec<String>,
+    /// Destination path, or a directory to put the sources in
+    pub(super) destination: String,
+    /// Overwrite existing files
+    #[arg(short, long)]
+    pub(super) force: bool,
+}
+
+#[derive(Args)]
+pub(super) struct Copying {
+    #[command(flatten)]
+    pub(super) route: Route,
+    /// Skip files that already exist at the destination
+    #[arg(long, conflicts_with = "force")]
+    pub(super) skip_existing: bool,
+    /// Number of files to transfer at once
+    #[arg(long, value_name = "N", default_value_t = THREADS, value_parser = value_parser!(u8).range(1..))]
+    pub(super) parallel: u8,
+}
+
+impl Verb {
+    /// The words that follow "cannot" in an error message.
+    pub(super) fn action(&self) -> &'static str {
+        match self {
+            Self::Put { .. } => "upload",
+            Self::Get(_) => "download",
+            Self::Ls { .. } | Self::Du { .. } | Self::Stat(_) => "list files",
+            Self::Cat { .. } | Self::Tail { .. } => "read the file",
+            Self::Append { .. } => "append",
+            Self::Mkdir { .. } => "create the directory",
+            Self::Mv(_) => "move",
+            Self::Rm { .. } => "remove",
+            Self::Trash { .. } => "access the trash",
+            Self::Undelete { .. } => "restore from the trash",
+            Self::Chmod { .. } => "change permissions",
+            Self::Snapshot(_) => "manage snapshots",
+            Self::Quota { .. } => "manage quotas",
+            Self::Health | Self::Fsck { .. } => "check the file system",
+            Self::Drain { .. } => "drain the node",
+        }
+    }
+}

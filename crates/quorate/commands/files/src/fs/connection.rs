@@ -1,0 +1,95 @@
+//! Connection setup and error reporting for the file system commands.
+
+use std::time::Duration;
+
+use quorate_cli::admin;
+use quorate_cli::cluster::ClusterFile;
+use quorate_cli::failure::{Failure, Kind};
+use quorate_cli::servers::{host_and_port, listed_address, next_step};
+use quorate_client::files::{Error, Files, Options};
+use quorate_client::is_distrust;
+
+const SERVERS: &str = "QUORATE_FILES";
+const TOKEN: &str = "QUORATE_FILES_TOKEN";
+/// The default WebHDFS addresses of a cluster started by `quorate up`.
+const USUAL: &str = "127.0.0.1:9870,127.0.0.1:9871,127.0.0.1:9872";
+
+/// Returns a client for these nodes. If the list is empty, the nodes are taken from the
+/// environment.
+pub(crate) fn client(
+    servers: &[String],
+    tls: bool,
+    timeout_s: Option<u64>,
+) -> Result<Files, Failure> {
+    let mut servers = if servers.is_empty() { default_servers()? } else { servers.to_vec() };
+    servers.retain(|server| !server.is_empty());
+    let tls = admin::tls(tls || servers.iter().any(|server| server.starts_with("https://")))?;
+    let usual = Options::default();
+    let timeout = timeout_s.map_or(usual.timeout, Duration::from_secs);
+    let servers: Vec<String> = servers.iter().map(|server| host_and_port(server)).collect();
+    let mut options = Options { tls, timeout, token: variable(TOKEN), ..usual };
+    // An error can be ignored here, because the command's main request will report the same
+    // problem.
+    if (options.token.is_some() || options.tls.is_some())
+        && let Ok(user) = Files::new(&servers, options.clone()).authenticated_user()
+    {
+        options.user = user;
+    }
+    Ok(Files::new(&servers, options))
+}
+
+fn default_servers() -> Result<Vec<String>, Failure> {
+    let list = variable(SERVERS).or_else(local_cluster).unwrap_or_else(|| USUAL.to_owned());
+    list.split(',').map(listed_address).collect::<Result<_, _>>().map_err(|cause| {
+        let help = format!("set {SERVERS} to the WebHDFS ports, such as {USUAL}");
+        Failure::new(Kind::Usage, format!("use {SERVERS}={list}"), cause, help)
+    })
+}
+
+/// Returns the addresses of the `quorate up` cluster in the current directory. They differ from the
+/// defaults if the default ports were already in use.
+fn local_cluster() -> Option<String> {
+    let nodes = ClusterFile::read(ClusterFile::locate(None)?).ok()?.nodes;
+    let ports = nodes.iter().map(|node| Some(node.webhdfs?.to_string()));
+    Some(ports.collect::<Option<Vec<_>>>()?.join(","))
+}
+
+fn variable(name: &str) -> Option<String> {
+    Some(std::env::var(name).ok()?.trim().to_owned()).filter(|value| !value.is_empty())
+}
+
+/// Converts a file system error to a failure with an exit code and advice for the user. `what` is
+/// the action that failed, and is printed after "cannot".
+pub(crate) fn failure(what: &str, error: &Error) -> Failure {
+    let if_down = "start a cluster with `quorate up`, or name its WebHDFS ports in --servers or QUORATE_FILES";
+    let (kind, help) = match error {
+        Error::Refused { exception, .. } => (Kind::Refused, after_refusal(exception)),
+        Error::Unreachable(cause) => (Kind::Unreachable, next_step(is_distrust(cause), if_down)),
+        Error::Unknown(_) => {
+            (Kind::Unknown, "when `quorate status` shows a leader, check with `quorate fs stat`")
+        }
+        Error::Local(_) => (Kind::Data, "check the local path, its permissions and the free space"),
+    };
+    Failure::new(kind, what, error, help)
+}
+
+fn after_refusal(exception: &str) -> &'static str {
+    match exception {
+        "FileNotFoundException" => {
+            "`quorate fs ls` lists files, and `quorate fs trash` lists deleted ones"
+        }
+        "FileAlreadyExistsException" => {
+            "choose another name; put, get and mv overwrite files with --force"
+        }
+        "PathIsNotEmptyDirectoryException" => {
+            "`quorate fs rm -r` removes a directory with its contents"
+        }
+        "AccessControlException" => "`quorate fs ls` shows owners and permissions",
+        "SecurityException" => "set QUORATE_FILES_TOKEN to a token that the cluster accepts",
+        "NSQuotaExceededException" | "DSQuotaExceededException" => {
+            "remove files, or raise the limit with `quorate fs quota`"
+        }
+        "IOException" => "`quorate fs health` shows the chunkservers and their disks",
+        _ => "`quorate fs help` describes each command",
+    }
+}

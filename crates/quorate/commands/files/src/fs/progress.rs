@@ -1,0 +1,105 @@
+//! Processes files in parallel, and shows a progress bar if stderr is a terminal.
+
+use std::io::{IsTerminal, Write, stderr};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU64, AtomicUsize};
+use std::sync::mpsc::{RecvTimeoutError, channel};
+use std::time::{Duration, Instant};
+
+use quorate_cli::terminal::{bytes, duration};
+use quorate_client::files::{Result, Status};
+
+const REDRAW: Duration = Duration::from_millis(100);
+const BAR_WIDTH: usize = 16;
+
+/// How much of the work is done.
+#[derive(Default)]
+pub(crate) struct Progress {
+    pub(super) files: AtomicU64,
+    /// The number of bytes transferred in this run.
+    pub(super) moved: AtomicU64,
+    /// The number of bytes skipped because they were already at the destination.
+    pub(super) skipped: AtomicU64,
+}
+
+impl Progress {
+    /// Calls `work` with the index of each file, using several threads. After the first error, no
+    /// more files are started.
+    pub(super) fn run(
+        files: &[&Status],
+        threads: u8,
+        work: &(dyn Fn(usize, &Self) -> Result<()> + Sync),
+    ) -> Result<Self> {
+        let (progress, next, started) = (Self::default(), AtomicUsize::new(0), Instant::now());
+        let total = (files.len(), files.iter().map(|file| file.length).sum());
+        let worker = || {
+            while let Some(index) = Some(next.fetch_add(1, Relaxed)).filter(|&at| at < files.len())
+            {
+                work(index, &progress).inspect_err(|_| next.store(files.len(), Relaxed))?;
+                progress.files.fetch_add(1, Relaxed);
+            }
+            Ok(())
+        };
+        let mut outcome = Ok(());
+        std::thread::scope(|scope| {
+            let (sender, results) = channel();
+            for sender in vec![sender; files.len().min(threads.into())] {
+                scope.spawn(move || sender.send(worker()));
+            }
+            loop {
+                match results.recv_timeout(REDRAW) {
+                    Ok(result) if outcome.is_ok() => outcome = result,
+                    Ok(_) => {}
+                    Err(RecvTimeoutError::Timeout) => {
+                        redraw(&progress.line(total, started.elapsed()))
+                    }
+                    Err(RecvTimeoutError::Disconnected) => return redraw(""),
+                }
+            }
+        });
+        outcome.map(|()| progress)
+    }
+
+    pub(super) fn advance(&self, count: usize) {
+        self.moved.fetch_add(count as u64, Relaxed);
+    }
+
+    pub(super) fn skip(&self, count: u64) {
+        self.skipped.fetch_add(count, Relaxed);
+    }
+
+    fn line(&self, (files, total): (usize, u64), elapsed: Duration) -> String {
+        let moved = self.moved.load(Relaxed);
+        let done = (moved + self.skipped.load(Relaxed)).min(total);
+        let rate = (moved as f64 / elapsed.as_secs_f64()) as u64;
+        let bar = "#".repeat((done * BAR_WIDTH as u64 / total.max(1)) as usize);
+        let left = (total - done).checked_div(rate).map_or("?".to_owned(), |s| duration(s * 1_000));
+        let [done, total, rate] = [done, total, rate].map(bytes);
+        let finished = self.files.load(Relaxed);
+        format!(
+            "[{bar:BAR_WIDTH$}] {done} of {total}, {finished}/{files} files, {rate}/s, {left} left"
+        )
+    }
+}
+
+/// Replaces the current line of a terminal. Line wrapping is disabled during the write, so that a
+/// narrow window does not scroll.
+pub(crate) fn redraw(line: &str) {
+    if stderr().is_terminal() {
+        let _ = stderr().write_all(format!("\r\x1b[K\x1b[?7l{line}\x1b[?7h").as_bytes());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn resumed_bytes_fill_the_bar_but_not_the_rate() {
+        let progress = Progress::default();
+        progress.skip(40 << 20);
+        progress.advance(10 << 20);
+        let line = progress.line((3, 100 << 20), Duration::from_secs(2));
+        assert_eq!(line, "[########        ] 50 M of 100 M, 0/3 files, 5.0 M/s, 10 s left");
+    }
+}

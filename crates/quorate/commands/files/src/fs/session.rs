@@ -1,0 +1,147 @@
+//! Code shared by the file commands: path arguments, output, and errors that are found before a
+//! request is sent.
+
+use std::io;
+
+use quorate_cli::failure::tell;
+use quorate_client::files::{Delete, Error, Files, Result, Status, join, resolve};
+use serde_json::Value;
+
+/// The state of one invocation of a file command.
+pub(crate) struct Session {
+    pub(crate) files: Files,
+    pub(crate) json: bool,
+}
+
+impl Session {
+    /// Converts an argument to an absolute path. An empty argument is rejected rather than treated
+    /// as the home directory, because it probably comes from an unset shell variable.
+    pub(crate) fn path(&self, argument: &str) -> Result<String> {
+        if argument.is_empty() {
+            return Err(invalid(argument, "The path is empty"));
+        }
+        if argument
+            .split_once(":/")
+            .is_some_and(|(scheme, _)| !scheme.contains('/') && !scheme.ends_with("hdfs"))
+        {
+            return Err(invalid(argument, "Only hdfs:// and webhdfs:// are supported here"));
+        }
+        Ok(resolve(argument, self.files.user()))
+    }
+
+    /// Returns the files that an argument refers to. The argument is treated as a glob pattern only
+    /// if no file has exactly that name.
+    pub(crate) fn matches(&self, argument: &str) -> Result<Vec<Status>> {
+        let path = self.path(argument)?;
+        match self.files.status(&path) {
+            Ok(found) => Ok(vec![found]),
+            Err(Error::Refused { .. }) if path.contains(['*', '?', '[', '{', '\\']) => {
+                self.files.glob(&path)
+            }
+            Err(error) if error.is_not_found() => Ok(Vec::new()),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Resolves the arguments to files. Each argument must match at least one file.
+    pub(crate) fn existing(&self, arguments: &[String]) -> Result<Vec<Status>> {
+        let mut all = Vec::new();
+        for argument in arguments {
+            let found = self.matches(argument)?;
+            if found.is_empty() {
+                return Err(missing(argument));
+            }
+            all.extend(found);
+        }
+        Ok(all)
+    }
+
+    /// Visits `top` and, if `recursive` is set, everything below it.
+    pub(crate) fn visit(
+        &self,
+        top: Status,
+        recursive: bool,
+        act: &mut dyn FnMut(Status) -> Result<()>,
+    ) -> Result<()> {
+        if recursive { self.files.walk(top).try_for_each(|entry| act(entry?)) } else { act(top) }
+    }
+
+    /// Returns the entries of `top` if it is a directory, or `top` itself if it is a file.
+    pub(crate) fn contents(&self, top: Status, recursive: bool) -> Result<Vec<Status>> {
+        match (top.is_directory, recursive) {
+            (false, _) => Ok(vec![top]),
+            (true, false) => self.files.list(&top.path),
+            (true, true) => self.files.walk(top).skip(1).collect(),
+        }
+    }
+
+    pub(crate) fn remove(&self, path: &str, how: Delete) -> Result<()> {
+        if path == "/" {
+            return Err(invalid(path, "The root cannot be removed"));
+        }
+        self.files.delete(path, how).map(drop)
+    }
+
+    /// Takes a snapshot of a directory, and returns the snapshot's path. If snapshots are not yet
+    /// enabled for the directory, this enables them first.
+    pub(crate) fn snapshot(&self, path: &str, name: Option<&str>) -> Result<String> {
+        match self.files.create_snapshot(path, name) {
+            Err(error) if error.exception() == Some("SnapshotException") => {
+                self.files.allow_snapshots(path)?;
+                self.files.create_snapshot(path, name)
+            }
+            created => created,
+        }
+    }
+
+    /// Pairs each source with its new path, as `mv` and `cp` do.
+    pub(crate) fn targets(&self, sources: &[String], to: &str) -> Result<Vec<(Status, String)>> {
+        let (sources, path) = (self.existing(sources)?, self.path(to)?);
+        let is_inside = self.files.find(&path)?.is_some_and(|found| found.is_directory);
+        if !is_inside && (sources.len() > 1 || to.ends_with('/')) {
+            return Err(invalid(to, "Is not a directory"));
+        }
+        let pair = |source: Status| {
+            let target = join(&path, if is_inside { source.name() } else { "" });
+            (source, target)
+        };
+        Ok(sources.into_iter().map(pair).collect())
+    }
+
+    /// Prints a result as JSON or as text. Empty text is not printed.
+    pub(super) fn print(&self, json: &Value, text: &str) {
+        if self.json {
+            tell(&json.to_string());
+        } else if !text.is_empty() {
+            tell(text);
+        }
+    }
+}
+
+pub(crate) fn missing(path: &str) -> Error {
+    refusal("FileNotFoundException", path, "No such file or directory")
+}
+
+pub(crate) fn exists(path: &str) -> Error {
+    refusal("FileAlreadyExistsException", path, "File exists")
+}
+
+pub(crate) fn invalid(path: &str, reason: &str) -> Error {
+    refusal("IllegalArgumentException", path, reason)
+}
+
+/// Builds an error that uses Hadoop's exact wording and quoting, because scripts parse these
+/// messages.
+fn refusal(exception: &str, path: &str, reason: &str) -> Error {
+    Error::Refused { exception: exception.to_owned(), message: format!("`{path}': {reason}") }
+}
+
+/// Returns a function that adds a local path to an I/O error.
+pub(crate) fn at(path: &str) -> impl Fn(io::Error) -> Error {
+    move |error| match Error::from(error) {
+        Error::Local(error) => {
+            Error::Local(io::Error::new(error.kind(), format!("`{path}': {error}")))
+        }
+        remote => remote,
+    }
+}

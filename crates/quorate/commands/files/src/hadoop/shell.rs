@@ -1,0 +1,126 @@
+//! `hadoop fs`: the table of commands, and their arguments.
+
+use std::collections::BTreeSet;
+
+use quorate_cli::failure::{say, tell};
+use quorate_client::files::Result;
+
+use super::call::{Call, Words};
+use super::{changing, listing, transfer};
+use crate::fs::session::Session;
+
+/// Hadoop's exit code for an invalid command line.
+const BAD_USAGE: u8 = 255;
+
+type Command = (&'static str, &'static str, fn(&Call) -> Result<()>);
+
+const PUT: &str = "[-f] [-d] [-t=threads] <localsrc>... [<dst>]";
+const GET: &str = "[-f] [-ignoreCrc] [-t=threads] <src>... [<localdst>]";
+
+/// The supported commands. The parser derives each command's flags and number of operands from its
+/// usage string.
+const COMMANDS: &[Command] = &[
+    ("appendToFile", "<localsrc>... <dst>", transfer::append),
+    ("cat", "[-ignoreCrc] <src>...", transfer::cat),
+    ("checksum", "<src>...", listing::checksum),
+    ("chgrp", "[-R] <group> <path>...", changing::chown),
+    ("chmod", "[-R] <mode> <path>...", changing::chmod),
+    ("chown", "[-R] <owner:group> <path>...", changing::chown),
+    ("concat", "<target> <src>...", changing::concat),
+    ("copyFromLocal", PUT, transfer::put),
+    ("copyToLocal", GET, transfer::get),
+    ("count", "[-q] [-h] [-v] <path>...", listing::count),
+    ("cp", "[-f] [-d] <src>... <dst>", transfer::cp),
+    ("createSnapshot", "<snapshotDir> [<snapshotName>]", changing::create_snapshot),
+    ("deleteSnapshot", "<snapshotDir> <snapshotName>", changing::delete_snapshot),
+    ("df", "[-h] [<path>...]", listing::df),
+    ("du", "[-s] [-h] [<path>...]", listing::du),
+    ("dus", "[-h] [<path>...]", listing::du),
+    ("expunge", "[-immediate]", changing::expunge),
+    ("get", GET, transfer::get),
+    ("getmerge", "[-nl] [-skip-empty-file] <src>... <localdst>", transfer::merge),
+    ("head", "<file>", transfer::head),
+    ("ls", "[-C] [-d] [-h] [-R] [-t] [-S] [-r] [<path>...]", listing::ls),
+    ("lsr", "[<path>...]", listing::ls),
+    ("mkdir", "[-p] <path>...", changing::mkdir),
+    ("moveFromLocal", PUT, transfer::move_from_local),
+    ("mv", "<src>... <dst>", changing::mv),
+    ("put", PUT, transfer::put),
+    ("renameSnapshot", "<snapshotDir> <oldName> <newName>", changing::rename_snapshot),
+    ("rm", "[-f] [-r] [-R] [-skipTrash] <src>...", changing::rm),
+    ("rmdir", "[--ignore-fail-on-non-empty] <dir>...", changing::rmdir),
+    ("rmr", "[-f] [-skipTrash] <src>...", changing::rm),
+    ("setrep", "[-R] [-w] <rep> <path>...", changing::setrep),
+    ("stat", "[<format>] <path>...", listing::stat),
+    ("tail", "[-f] <file>", transfer::tail),
+    ("test", "[-d] [-e] [-f] [-s] [-z] <path>", listing::test),
+    ("text", "[-ignoreCrc] <src>...", transfer::cat),
+    ("touch", "<path>...", changing::touch),
+    ("touchz", "<path>...", changing::touch),
+    ("truncate", "[-w] <length> <path>...", changing::truncate),
+];
+
+pub(super) fn run(arguments: &[String]) -> u8 {
+    let mut words = Words::default();
+    let Some((first, rest)) = words.take_generic(arguments).split_first() else {
+        say(&usage(&[]));
+        return BAD_USAGE;
+    };
+    if ["-help", "--help", "-usage"].contains(&first.as_str()) {
+        tell(&usage(rest));
+        return 0;
+    }
+    let command = COMMANDS.iter().find(|(name, ..)| first.strip_prefix('-') == Some(name));
+    let Some(&(name, form, run)) = command else {
+        say(&format!("{first}: Unknown command\n{}", usage(&[])));
+        return BAD_USAGE;
+    };
+    let servers = match words.parse(form, rest).and_then(|()| named_servers(&words)) {
+        Ok(servers) => servers,
+        Err(cause) => {
+            say(&format!("{first}: {cause}\n{}", usage(&[name.to_owned()])));
+            return BAD_USAGE;
+        }
+    };
+    match crate::fs::client(&servers, false, None) {
+        Ok(files) => Call::new(name, words, Session { files, json: false }).run(run),
+        Err(failure) => {
+            say(&format!("{name}: {failure}"));
+            1
+        }
+    }
+}
+
+/// Returns the node address from a `webhdfs://HOST:PORT` URI in the arguments, if there is one.
+/// Other URIs refer to the default cluster.
+fn named_servers(words: &Words) -> std::result::Result<Vec<String>, String> {
+    let server = |uri: &str| {
+        let (scheme, rest) = uri.split_once("://")?;
+        let address = rest.split('/').next().filter(|address| address.contains(':'))?;
+        match scheme {
+            "webhdfs" => Some(address.to_owned()),
+            "swebhdfs" => Some(format!("https://{address}")),
+            _ => None,
+        }
+    };
+    let default = words.value("fs.defaultFS");
+    if let Some(other) = default.filter(|uri| !uri.contains("hdfs:")) {
+        return Err(format!("No FileSystem for {other}"));
+    }
+    let uris = words.operands.iter().map(String::as_str).chain(default);
+    let servers: BTreeSet<String> = uris.filter_map(server).collect();
+    if servers.len() > 1 {
+        return Err("All URIs must name the same node".to_owned());
+    }
+    Ok(servers.into_iter().collect())
+}
+
+fn usage(names: &[String]) -> String {
+    let mut text = "Usage: hadoop fs [-D key=value] [-fs URI] COMMAND".to_owned();
+    for (name, form, _) in COMMANDS {
+        if names.is_empty() || names.iter().any(|wanted| wanted.trim_start_matches('-') == *name) {
+            text += &format!("\n\t-{name} {}", form.replace('=', " "));
+        }
+    }
+    text
+}

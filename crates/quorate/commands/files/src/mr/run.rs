@@ -1,0 +1,62 @@
+//! `quorate mr run`: starts a job, and shows its progress on stderr.
+
+use quorate_cli::failure::{Done, Failure, say, tell};
+use quorate_cli::terminal::shows_colours;
+use quorate_jobs::api::JobStatus;
+use quorate_mapreduce::local;
+use quorate_mapreduce::plan::{self, Request};
+use serde_json::json;
+
+use super::arguments::Run;
+use super::coordinator::Coordinator;
+use super::storage::{Places, Plain};
+use super::submission::{Prepared, failure};
+use super::{inspect, interrupt, text};
+
+/// The interval between progress lines when the output is not a terminal.
+const LOG_PERIOD_MS: u64 = 10_000;
+
+pub(super) fn in_cluster(run: &Run, admin: &[String], json: bool) -> Result<Done, Failure> {
+    let (places, request) = resolve(run, Plain::ByPrefix)?;
+    let coordinator = Coordinator::find(admin)?;
+    let prepared = Prepared::new(&places, request, run.detach).map_err(failure)?;
+    let status = prepared.submit(&coordinator)?;
+    if run.detach {
+        tell(&if json { json!(status).to_string() } else { status.id.to_string() });
+        return Ok(Done::Yes);
+    }
+    inspect::result(&prepared.deliver(watch(&coordinator, status)?)?, json)
+}
+
+pub(super) fn locally(run: &Run, json: bool) -> Result<Done, Failure> {
+    let (places, request) = resolve(run, Plain::Local)?;
+    interrupt::catch();
+    let threads = run.threads.or(std::thread::available_parallelism().ok()).map_or(1, usize::from);
+    let spec = plan::prepare(request, places.0.user(), places.host()).map_err(failure)?;
+    inspect::result(&local::run(&spec, places.host(), threads).map_err(failure)?, json)
+}
+
+fn resolve(run: &Run, plain: Plain) -> Result<(Places, Request), Failure> {
+    let places = Places(crate::fs::client(&run.servers, run.tls, None)?);
+    let mut request = run.request().map_err(failure)?;
+    places.resolve(&mut request, plain, Plain::Local).map_err(failure)?;
+    Ok((places, request))
+}
+
+/// Shows a job's progress until it ends.
+pub(super) fn watch(coordinator: &Coordinator, status: JobStatus) -> Result<JobStatus, Failure> {
+    /// Moves the cursor up to the progress line and clears it.
+    const ERASE: &str = "\x1b[F\x1b[K";
+    let (is_live, mut erase, mut next_ms) = (shows_colours(&std::io::stderr()), "", 0);
+    coordinator.follow(status, &mut |status| {
+        if is_live {
+            // Disable line wrapping, so that the progress line occupies a single row even in a
+            // narrow terminal.
+            say(&format!("{erase}\x1b[?7l{}\x1b[?7h", text::progress(status)));
+            erase = ERASE;
+        } else if status.elapsed_ms >= next_ms {
+            say(&text::progress(status));
+            next_ms = status.elapsed_ms + LOG_PERIOD_MS;
+        }
+    })
+}

@@ -1,0 +1,53 @@
+//! `quorate mr-task`: the child process that a worker starts to run one task attempt.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::time::Duration;
+
+use quorate_cli::failure::{Done, Failure, Kind, tell};
+use quorate_cli::servers::host_and_port;
+use quorate_client::files::{Files, Options};
+use quorate_jobs::task::{Report, TaskOrder};
+use quorate_mapreduce::task::{self, Progress};
+use serde_json::json;
+
+use super::storage::Places;
+
+const REPORT_PERIOD: Duration = Duration::from_millis(100);
+
+/// Runs the task that a worker has ordered. This process must already be inside its sandbox.
+pub fn run_task(order: io::Result<TaskOrder>) -> Result<Done, Failure> {
+    let order = order.map_err(|error| {
+        Failure::new(
+            Kind::Config,
+            "start the task",
+            error,
+            "a worker runs this command; see docs/using/jobs.md",
+        )
+    })?;
+    let options = Options {
+        user: order.assignment.user.clone(),
+        token: Some(order.token.clone()),
+        ..Options::default()
+    };
+    let places = Places(Files::new(&[host_and_port(&order.file_system)], options));
+    let progress = &Arc::<Progress>::default();
+    let last = std::thread::scope(|scope| {
+        let (_running, ended) = mpsc::channel::<()>();
+        scope.spawn(move || {
+            while ended.recv_timeout(REPORT_PERIOD) == Err(RecvTimeoutError::Timeout) {
+                if let Some(share) = progress.poll() {
+                    send(&Report::Progress(share));
+                }
+            }
+        });
+        task::run(&order, places.host(), progress.clone())
+    });
+    send(&last);
+    Ok(Done::Yes)
+}
+
+fn send(report: &Report) {
+    tell(&json!(report).to_string());
+}

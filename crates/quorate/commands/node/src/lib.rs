@@ -1,0 +1,18 @@
+//! `quorate serve`, `up` and the other commands that run, check or repair nodes.
+
+mod doctor;
+mod local_config;
+mod log;
+mod node;
+mod playground;
+mod recover;
+mod serve;
+mod up;
+
+pub use doctor::Doctor;
+pub use log::Log;
+pub use node::Node;
+pub use recover::Recover;
+pub use serve::Format;
+pub use serve::Serve;
+pub use up::Up;

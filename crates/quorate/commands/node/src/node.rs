@@ -1,0 +1,138 @@
+//! `quorate node`: manages individual nodes of a local cluster.
+
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use clap::{Args, Subcommand};
+use quorate_cli::cluster::{ClusterFile, DEFAULT_DIRECTORY, ask_admin, ask_status};
+use quorate_cli::failure::{Done, Failure, Kind, tell};
+use quorate_cli::process::is_alive;
+use quorate_server::ServicesStatus;
+
+use crate::up::{NotStarted, did_not_start, start};
+
+/// Manage individual nodes of a cluster created by `quorate up`
+#[derive(Subcommand)]
+#[allow(private_interfaces, reason = "the binary only parses and runs it")]
+pub enum Node {
+    /// Restart a stopped node in the background and wait until it is ready
+    Start(Start),
+    /// Transfer leadership of all Raft groups to a node, for example before stopping the current
+    /// leader
+    Lead(Lead),
+}
+
+/// Transfer leadership of all Raft groups to a node, for example before stopping the current leader
+#[derive(Args)]
+#[command(after_help = "Example:\n  quorate node lead --dir quorate-data --id 2")]
+pub(crate) struct Lead {
+    /// Cluster directory
+    #[arg(long, value_name = "DIR", default_value = DEFAULT_DIRECTORY)]
+    dir: PathBuf,
+
+    /// Node ID
+    #[arg(long, value_name = "ID")]
+    id: u64,
+}
+
+/// Restart a stopped node in the background and wait until it is ready
+#[derive(Args)]
+#[command(after_help = "Example:\n  quorate node start --dir quorate-data --id 2")]
+pub(crate) struct Start {
+    /// Cluster directory
+    #[arg(long, value_name = "DIR", default_value = DEFAULT_DIRECTORY)]
+    dir: PathBuf,
+
+    /// Node ID
+    #[arg(long, value_name = "ID")]
+    id: u64,
+}
+
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+impl Node {
+    /// Runs the command.
+    pub fn run(self) -> Result<Done, Failure> {
+        match self {
+            Self::Start(start) => start.run(),
+            Self::Lead(lead) => lead.run(),
+        }
+    }
+}
+
+impl Lead {
+    /// Sends the request to the first node that responds, which forwards it to the leader.
+    fn run(self) -> Result<Done, Failure> {
+        let what = format!("make node {} the leader", self.id);
+        let request = format!("POST /lead/{}", self.id);
+        let cluster = ClusterFile::read(&self.dir)?;
+        let asked = cluster
+            .nodes
+            .iter()
+            .find_map(|node| ask_admin(node.admin, &request, Duration::from_secs(6)).ok());
+        match asked {
+            Some((true, body)) => {
+                tell(&text_of(&body, "done"));
+                Ok(Done::Yes)
+            }
+            Some((false, body)) => {
+                let help = "`quorate status` shows who leads";
+                Err(Failure::new(Kind::Refused, what, text_of(&body, "error"), help))
+            }
+            None => {
+                let help = "is the cluster running? start it with `quorate up`";
+                Err(Failure::new(Kind::Unreachable, what, "no node answers", help))
+            }
+        }
+    }
+}
+
+/// Extracts a string field from a JSON body. Returns the whole body if the field is missing.
+fn text_of(body: &str, key: &str) -> String {
+    let json: Option<serde_json::Value> = serde_json::from_str(body).ok();
+    let text = json.as_ref().and_then(|json| json[key].as_str());
+    text.unwrap_or(body).to_string()
+}
+
+impl Start {
+    fn run(self) -> Result<Done, Failure> {
+        let what = format!("start node {}", self.id);
+        let directory = self.dir.canonicalize().map_err(|error| {
+            Failure::new(Kind::Data, &what, error, "give the cluster's directory with --dir")
+        })?;
+        let mut cluster = ClusterFile::read(&directory)?;
+        let up = cluster.up_pid.filter(|pid| is_alive(*pid));
+        let Some(entry) = cluster.nodes.iter_mut().find(|node| node.id == self.id) else {
+            let cause = format!("the cluster in {} has no such node", directory.display());
+            return Err(Failure::new(Kind::Usage, &what, cause, "`quorate status` lists them"));
+        };
+        if is_alive(entry.pid)
+            && ask_status::<ServicesStatus>(entry.admin).is_ok_and(|status| status.pid == entry.pid)
+        {
+            let cause = format!("it is already running, as process {}", entry.pid);
+            return Err(Failure::new(Kind::Data, &what, cause, "nothing needs to be done"));
+        }
+        let mut child = start(&directory, self.id, Some(up.unwrap_or(0)))?;
+        let pid = child.id();
+        let end = Instant::now() + TIMEOUT;
+        while !ask_status::<ServicesStatus>(entry.admin)
+            .is_ok_and(|status| status.serves_all() && status.pid == pid)
+        {
+            if let Ok(Some(status)) = child.try_wait() {
+                return Err(did_not_start(&directory, self.id, NotStarted::Ended(status)));
+            }
+            if Instant::now() > end {
+                return Err(did_not_start(&directory, self.id, NotStarted::Late));
+            }
+            std::thread::sleep(Duration::from_millis(20));
+        }
+        entry.pid = pid;
+        tell(&format!("node {} serves {}, as process {pid}", self.id, entry.zookeeper));
+        // Reread the file and update only this node's entry, because another node may have been
+        // started in the meantime.
+        let mut newest = ClusterFile::read(&directory)?;
+        newest.nodes.iter_mut().filter(|node| node.id == self.id).for_each(|node| node.pid = pid);
+        newest.write(&directory)?;
+        Ok(Done::Yes)
+    }
+}

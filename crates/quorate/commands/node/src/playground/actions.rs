@@ -1,0 +1,213 @@
+//! The actions that the playground can perform on nodes. A node's process state is read from the
+//! kernel, so it is accurate even if another program has signalled the node.
+
+use std::path::{Path, PathBuf};
+
+use quorate_cli::cluster::{ClusterFile, NodeEntry, node_directory};
+use quorate_cli::process::is_alive;
+use rustix::process::{Pid, Signal, kill_process};
+use serde::{Deserialize, Serialize};
+
+/// An action on a node.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Deserialize)]
+#[serde(rename_all = "lowercase", deny_unknown_fields)]
+#[serde(expecting = "struct Act")]
+pub(crate) struct NodeAction {
+    /// The node's id.
+    pub(crate) node: u64,
+    /// The action.
+    #[serde(rename = "do")]
+    pub(crate) what: What,
+}
+
+/// The kinds of action.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum What {
+    /// Graceful shutdown: SIGTERM.
+    Stop,
+    /// Crash: SIGKILL.
+    Kill,
+    /// Suspends the process with SIGSTOP.
+    Pause,
+    /// Resumes the process with SIGCONT.
+    Resume,
+    /// Restart.
+    Start,
+    /// Delays each sync of the log by this many milliseconds. A value of 0 removes the delay.
+    Slow(u32),
+}
+
+/// The maximum injected disk delay. With a longer delay, the nodes would appear to make no
+/// progress.
+const DELAY_MAX_MS: u32 = 10_000;
+
+/// The state of a node's process.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum State {
+    Runs,
+    Paused,
+    Stopped,
+}
+
+impl State {
+    pub(super) fn of(pid: u32) -> Self {
+        if !is_alive(pid) {
+            return Self::Stopped;
+        }
+        let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
+        // Search from the end, because the state comes after the process name, which may contain
+        // any character.
+        match stat.rsplit_once(") ") {
+            Some((_, rest)) if rest.starts_with('T') => Self::Paused,
+            _ => Self::Runs,
+        }
+    }
+}
+
+/// The nodes of the cluster in a directory.
+pub(crate) struct Nodes<'a> {
+    pub(crate) directory: &'a Path,
+}
+
+impl Nodes<'_> {
+    /// Performs an action and returns a description of it. Restarts are delegated to the `start`
+    /// callback, so that the node runs as a child process of `quorate up`.
+    pub(crate) fn act(
+        &self,
+        act: NodeAction,
+        start: impl FnOnce(u64) -> Result<u32, String>,
+    ) -> Result<String, String> {
+        let node = self.node(act.node)?;
+        let state = State::of(node.pid);
+        allowed(act, state)?;
+        let id = node.id;
+        Ok(match act.what {
+            What::Stop => {
+                // Send SIGCONT as well, because a paused process cannot handle SIGTERM.
+                send(&node, Signal::TERM).and(send(&node, Signal::CONT))?;
+                format!("stopping n{id}")
+            }
+            What::Kill => send(&node, Signal::KILL).map(|()| format!("killed n{id} (-9)"))?,
+            What::Pause => send(&node, Signal::STOP).map(|()| format!("n{id} is paused"))?,
+            What::Resume => send(&node, Signal::CONT).map(|()| format!("n{id} has resumed"))?,
+            What::Start => start(id).map(|pid| format!("started n{id}, as process {pid}"))?,
+            What::Slow(ms) => {
+                self.delay(id, ms)?;
+                match ms {
+                    0 => format!("the disk of n{id} is fast again"),
+                    _ => format!("each fdatasync of n{id} takes {ms} ms longer"),
+                }
+            }
+        })
+    }
+
+    fn node(&self, id: u64) -> Result<NodeEntry, String> {
+        let unreadable = |_| "cluster.json cannot be read".to_owned();
+        let nodes = ClusterFile::read(self.directory).map_err(unreadable)?.nodes;
+        nodes.into_iter().find(|node| node.id == id).ok_or_else(|| format!("there is no n{id}"))
+    }
+
+    fn delay(&self, id: u64, ms: u32) -> Result<(), String> {
+        std::fs::write(delay_file(self.directory, id), ms.to_string())
+            .map_err(|error| format!("the disk of n{id} cannot be slowed: {error}"))
+    }
+}
+
+/// Checks that the action is possible in this state.
+fn allowed(act: NodeAction, state: State) -> Result<(), String> {
+    let id = act.node;
+    match (act.what, state) {
+        (What::Slow(ms), _) if ms > DELAY_MAX_MS => {
+            Err(format!("a disk can be slowed by {DELAY_MAX_MS} ms at most"))
+        }
+        (What::Slow(_), _) | (What::Start, State::Stopped) => Ok(()),
+        (What::Start, _) => Err(format!("n{id} runs")),
+        (_, State::Stopped) => Err(format!("n{id} is not running")),
+        (What::Pause, State::Paused) => Err(format!("n{id} is already paused")),
+        (What::Resume, State::Runs) => Err(format!("n{id} is not paused")),
+        _ => Ok(()),
+    }
+}
+
+/// Returns the path of the file that sets a node's disk delay. The node ignores this file unless it
+/// existed when the node started.
+pub(crate) fn delay_file(directory: &Path, id: u64) -> PathBuf {
+    node_directory(directory, id).join("disk-delay-ms")
+}
+
+/// Returns a node's injected disk delay, in milliseconds.
+pub(super) fn delay_ms(directory: &Path, id: u64) -> u32 {
+    let text = std::fs::read_to_string(delay_file(directory, id)).unwrap_or_default();
+    text.trim().parse().unwrap_or(0)
+}
+
+fn send(node: &NodeEntry, signal: Signal) -> Result<(), String> {
+    let pid = i32::try_from(node.pid).ok().and_then(Pid::from_raw);
+    let pid = pid.ok_or_else(|| format!("n{} has no process", node.id))?;
+    kill_process(pid, signal).map_err(|error| format!("n{}: {error}", node.id))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn invalid_actions_are_refused_with_a_reason() {
+        let told =
+            |what, state| allowed(NodeAction { node: 2, what }, state).err().unwrap_or_default();
+        for (what, state, expected) in [
+            (What::Kill, State::Runs, ""),
+            (What::Kill, State::Paused, ""),
+            (What::Kill, State::Stopped, "n2 is not running"),
+            (What::Stop, State::Stopped, "n2 is not running"),
+            (What::Pause, State::Runs, ""),
+            (What::Pause, State::Paused, "n2 is already paused"),
+            (What::Resume, State::Paused, ""),
+            (What::Resume, State::Runs, "n2 is not paused"),
+            (What::Start, State::Stopped, ""),
+            (What::Start, State::Paused, "n2 runs"),
+            (What::Slow(100), State::Stopped, ""),
+            (What::Slow(1 << 20), State::Runs, "a disk can be slowed by 10000 ms at most"),
+        ] {
+            assert_eq!(told(what, state), expected, "{what:?} of one that is {state:?}");
+        }
+    }
+
+    #[test]
+    fn actions_are_parsed_from_the_json_that_the_page_sends() {
+        let read = |text: &str| serde_json::from_str::<NodeAction>(text).ok();
+        assert_eq!(
+            read(r#"{"node":1,"do":"kill"}"#),
+            Some(NodeAction { node: 1, what: What::Kill })
+        );
+        let slow = NodeAction { node: 3, what: What::Slow(200) };
+        assert_eq!(read(r#"{"node":3,"do":{"slow":200}}"#), Some(slow));
+        for wrong in [r#"{"node":1}"#, r#"{"node":1,"do":"melt"}"#, r#"{"node":-1,"do":"kill"}"#] {
+            assert_eq!(read(wrong), None, "{wrong}");
+        }
+    }
+
+    /// Pauses, resumes and kills a child process, and checks its state each time.
+    #[test]
+    fn process_state_follows_stop_continue_and_kill_signals() {
+        let mut child = std::process::Command::new("sleep").arg("60").spawn().unwrap();
+        let node = NodeEntry { pid: child.id(), ..NodeEntry::without_ports(1) };
+        let becomes = |state| {
+            let end = std::time::Instant::now() + std::time::Duration::from_secs(20);
+            while State::of(node.pid) != state {
+                assert!(std::time::Instant::now() < end, "it did not become {state:?}");
+                std::thread::sleep(std::time::Duration::from_millis(2));
+            }
+        };
+        becomes(State::Runs);
+        send(&node, Signal::STOP).unwrap();
+        becomes(State::Paused);
+        send(&node, Signal::CONT).unwrap();
+        becomes(State::Runs);
+        child.kill().unwrap();
+        child.wait().unwrap();
+        becomes(State::Stopped);
+    }
+}

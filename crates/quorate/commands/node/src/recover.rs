@@ -1,0 +1,203 @@
+//! `quorate recover`: rebuilds a cluster from one member's data after the majority is permanently lost.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use quorate_cli::data_dir::explain_data_dir;
+use quorate_cli::failure::{Done, Failure, Kind, tell};
+use quorate_contracts::GroupId;
+use quorate_server::{LogEnd, RecoverError, Recovery, ServeConfig, Survivor};
+use serde_json::{Value, json};
+
+use crate::serve::read_config;
+
+/// Recover a cluster from one surviving member after permanent loss of quorum. Writes may be lost
+#[derive(Args)]
+#[command(after_help = "Examples:
+  quorate recover --config /etc/quorate/serve.toml                   preview the recovery (dry run)
+  quorate recover --config /etc/quorate/serve.toml --give-up 2,3     perform the recovery
+
+Stop the node first. If several members survive, do a dry run on each, and recover the one with the most recent log
+(highest term, then highest index). Then add the others back as new members.
+Before you recover, check whether a backup has newer data than the surviving member.")]
+pub struct Recover {
+    /// Configuration file of the surviving member
+    #[arg(long, value_name = "FILE")]
+    config: PathBuf,
+
+    /// Permanently remove these members (list all but the survivor). Any data stored only on them
+    /// is lost
+    #[arg(long, value_name = "ID,ID", value_delimiter = ',')]
+    give_up: Option<Vec<u64>>,
+
+    /// Print JSON
+    #[arg(long)]
+    json: bool,
+}
+
+impl Recover {
+    /// Runs the command.
+    pub fn run(self) -> Result<Done, Failure> {
+        let config = read_config(&self.config)?;
+        config.check().map_err(|error| {
+            let what = format!("recover node {}", config.node);
+            Failure::new(Kind::Config, what, error, "docs/running/configuration.md lists the keys")
+        })?;
+        let explained = |error| explain(&config, error);
+        let survivor = Survivor::open(&config, quorate_server::CATALOG).map_err(explained)?;
+        let mut plan = Plan::new(&self.config, &config, &survivor);
+        let Some(given_up) = &self.give_up else {
+            self.tell(&plan.json(), || plan.in_words());
+            return Ok(Done::No);
+        };
+        plan.done = Some(survivor.recover(given_up).map_err(explained)?);
+        self.tell(&plan.json(), || plan.in_words());
+        Ok(Done::Yes)
+    }
+
+    fn tell(&self, value: &Value, words: impl FnOnce() -> String) {
+        if self.json { tell(&value.to_string()) } else { tell(&words()) }
+    }
+}
+
+/// The planned or completed recovery.
+struct Plan {
+    config: PathBuf,
+    node: u64,
+    data_dir: PathBuf,
+    cluster: u64,
+    others: Vec<(u64, String)>,
+    log_ends: Vec<LogEnd>,
+    done: Option<Recovery>,
+}
+
+impl Plan {
+    fn new(file: &std::path::Path, config: &ServeConfig, survivor: &Survivor) -> Self {
+        let others = survivor.members().iter().filter(|(id, _)| id.0 != config.node);
+        Self {
+            config: file.to_path_buf(),
+            node: config.node,
+            data_dir: config.data_dir.clone(),
+            cluster: survivor.cluster().0,
+            others: others.map(|(id, member)| (id.0, member.address.clone())).collect(),
+            log_ends: survivor.log_ends(),
+            done: None,
+        }
+    }
+
+    fn other_ids(&self) -> String {
+        let ids: Vec<String> = self.others.iter().map(|(id, _)| id.to_string()).collect();
+        ids.join(",")
+    }
+
+    fn in_words(&self) -> String {
+        let others: Vec<String> =
+            self.others.iter().map(|(id, at)| format!("{id} ({at})")).collect();
+        let mut text = format!(
+            "node {} of cluster {:x}, in {}\n\nWhat it has:\n",
+            self.node,
+            self.cluster,
+            self.data_dir.display()
+        );
+        for LogEnd { group, term, last } in &self.log_ends {
+            let name = name_of(*group);
+            text += &format!(
+                "  {name:<14} up to entry {} of term {}; has seen term {term}\n",
+                last.index, last.term
+            );
+        }
+        match &self.done {
+            None => text + &self.warning(&others.join(", ")),
+            Some(recovery) => text + &self.next_steps(&others.join(", "), recovery),
+        }
+    }
+
+    fn warning(&self, others: &str) -> String {
+        format!(
+            "\nIf you continue:
+  - members {others} are given up FOR GOOD. Writes that they acknowledged after these entries ARE LOST; nobody can
+    tell how many there are. Writes that were never acknowledged may take effect.
+  - node {node} becomes the only member of a cluster with ANOTHER id, which refuses the old members.
+  - revisions of lost keys are used again for other keys: restart clients that cache keys by revision.
+  - the file system keeps its names, but only the chunks that are stored here; docs/running/backup.md says how to add others.
+  - the old files stay beside the new ones; this needs free space for a second copy.
+
+Do this only if the other disks are lost for good. If the members can be started, start them instead. If a backup is
+newer, restore it.
+Nothing was changed. To do it:
+  quorate recover --config {config} --give-up {ids}",
+            node = self.node,
+            config = self.config.display(),
+            ids = self.other_ids(),
+        )
+    }
+
+    fn next_steps(&self, others: &str, recovery: &Recovery) -> String {
+        let files: Vec<String> =
+            recovery.old_files.iter().map(|file| file.display().to_string()).collect();
+        format!(
+            "\nDone: node {node} is the only member of cluster {cluster:x}; members {others} are given up.
+
+What to do next:
+  quorate serve --config {config}
+  quorate member add HOST:PORT          for each new member; prints the next steps there. Move a lost member's
+                                        directory away, and make a new one with `quorate format --cluster {cluster:x}`
+  rm -r {files}    the old files, once everything works",
+            node = self.node,
+            cluster = recovery.cluster.0,
+            config = self.config.display(),
+            files = files.join(" "),
+        )
+    }
+
+    fn json(&self) -> Value {
+        let group = |standing: &LogEnd| {
+            json!({
+                "group": standing.group.0,
+                "name": name_of(standing.group),
+                "term": standing.term.0,
+                "last": standing.last.to_string(),
+            })
+        };
+        let others: Vec<Value> =
+            self.others.iter().map(|(id, at)| json!({"id": id, "member": at})).collect();
+        json!({
+            "node": self.node,
+            "cluster": format!("{:x}", self.cluster),
+            "groups": self.log_ends.iter().map(group).collect::<Vec<_>>(),
+            "others": others,
+            "done": self.done.is_some(),
+            "new_cluster": self.done.as_ref().map(|done| format!("{:x}", done.cluster.0)),
+            "old_files": self.done.as_ref().map(|done| done.old_files.clone()),
+        })
+    }
+}
+
+fn name_of(group: GroupId) -> String {
+    match group {
+        GroupId::SYSTEM => "system".to_owned(),
+        GroupId::COORDINATION => "coordination".to_owned(),
+        GroupId::KEY_VALUE => "key/value".to_owned(),
+        other => other.to_string(),
+    }
+}
+
+fn explain(config: &ServeConfig, error: RecoverError) -> Failure {
+    let what = format!("recover node {}", config.node);
+    let (kind, help) = match error {
+        RecoverError::DataDir(error) => return explain_data_dir(&what, error),
+        RecoverError::OtherMembers { .. } => (
+            Kind::Usage,
+            "--give-up must name exactly the other members; they are then removed permanently",
+        ),
+        RecoverError::Answers { .. } => (
+            Kind::Refused,
+            "a cluster whose members run needs no recovery: see `quorate status`; to recover it anyway, stop it first",
+        ),
+        RecoverError::Offline(_) | RecoverError::Io { .. } => (
+            Kind::Data,
+            "the directory was not changed; is there free space for a second copy? `quorate log verify` shows damage",
+        ),
+    };
+    Failure::new(kind, what, error, help)
+}

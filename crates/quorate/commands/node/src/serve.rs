@@ -1,0 +1,209 @@
+//! `quorate serve` and `quorate format`: run and initialize a production node.
+
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use quorate_cli::data_dir::explain_data_dir;
+use quorate_cli::failure::{Done, Failure, Kind, tell};
+use quorate_contracts::{ClusterId, NodeId};
+use quorate_server::{
+    ConfigError, DataDir, ServeConfig, ServeError, Stop, ZooCfg, absolute, raise_open_files,
+    random_u64,
+};
+use tokio::signal::unix::{SignalKind, signal};
+
+/// Run one node. On SIGTERM, the node transfers leadership and then stops. On SIGINT, it stops
+/// immediately
+#[derive(Args)]
+#[command(after_help = "Examples:
+  quorate serve --config /etc/quorate/serve.toml
+  quorate serve --zoo-cfg /etc/zookeeper/conf/zoo.cfg    use an existing ZooKeeper configuration
+
+Members on different hosts should authenticate each other. Generate a secret, copy it to every node, and set its path in
+`member_secret_file`:
+  (umask 077; head -c 32 /dev/urandom | base64 > member.secret)")]
+pub struct Serve {
+    /// Configuration file (TOML; docs/running/configuration.md lists the keys)
+    #[arg(long, value_name = "FILE", required_unless_present = "zoo_cfg")]
+    config: Option<PathBuf>,
+
+    /// Read the configuration from a ZooKeeper zoo.cfg file. Ignored settings are logged
+    #[arg(long, value_name = "FILE", conflicts_with = "config")]
+    zoo_cfg: Option<PathBuf>,
+
+    /// Wait to be added to an existing cluster (same as `join = true` in the configuration)
+    #[arg(long)]
+    join: bool,
+
+    /// Exit when the given process exits (used by `quorate up`)
+    #[arg(long, value_name = "PID", hide = true)]
+    die_with: Option<u32>,
+
+    /// Delay each log sync by the number of milliseconds in this file (used by
+    /// `quorate up --playground`)
+    #[arg(long, value_name = "FILE", hide = true)]
+    disk_delay_file: Option<PathBuf>,
+}
+
+/// Initialize a node's data directory
+#[derive(Args)]
+#[command(
+    after_help = "Example:\n  quorate format --dir /var/lib/quorate --cluster 5f3a09c1 --node 2\n\nFormatting the first node prints a new cluster ID. Pass it as --cluster when formatting the other nodes."
+)]
+pub struct Format {
+    /// Data directory to initialize
+    #[arg(long, value_name = "DIR", required_unless_present = "zoo_cfg")]
+    dir: Option<PathBuf>,
+
+    /// Cluster ID in hexadecimal [default: generate and print a new ID]
+    #[arg(long, value_name = "HEX")]
+    cluster: Option<String>,
+
+    /// Node ID
+    #[arg(long, value_name = "ID", required_unless_present = "zoo_cfg")]
+    node: Option<u64>,
+
+    /// Read the data directory and node ID from a ZooKeeper configuration (dataDir, myid)
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["dir", "node"])]
+    zoo_cfg: Option<PathBuf>,
+}
+
+impl Serve {
+    /// Runs the command.
+    pub fn run(self) -> Result<Done, Failure> {
+        let mut config = match (&self.config, &self.zoo_cfg) {
+            (_, Some(path)) => read_zoo_cfg(path)?,
+            (path, None) => read_config(path.as_deref().unwrap_or(Path::new("")))?,
+        };
+        config.join |= self.join;
+        config.disk_delay_file.clone_from(&self.disk_delay_file);
+        raise_open_files();
+        let parent = self.die_with;
+        if let Some(parent) = parent {
+            end_with(parent);
+        }
+        let span = tracing::info_span!("node", n = config.node);
+        let _entered = span.enter();
+        quorate_server::serve(&config, stop(parent)).map_err(|error| explain(&config, error))?;
+        Ok(Done::Yes)
+    }
+}
+
+impl Format {
+    /// Runs the command.
+    pub fn run(self) -> Result<Done, Failure> {
+        let (dir, node) = match &self.zoo_cfg {
+            Some(path) => {
+                let config = read_zoo_cfg(path)?;
+                (config.own.data_dir, config.own.node)
+            }
+            None => (self.dir.clone().unwrap_or_default(), self.node.unwrap_or_default()),
+        };
+        let dir = absolute(&dir);
+        let what = format!("make {} a data directory", dir.display());
+        let cluster = self.cluster(&what)?;
+        DataDir::format(&dir, ClusterId(cluster), NodeId(node))
+            .map_err(|error| explain_data_dir(&what, error))?;
+        tell(&format!("{} is node {node} of cluster {cluster:x}", dir.display()));
+        Ok(Done::Yes)
+    }
+
+    fn cluster(&self, what: &str) -> Result<u64, Failure> {
+        match &self.cluster {
+            Some(text) => u64::from_str_radix(text, 16).map_err(|error| {
+                let help = "--cluster takes up to 16 hexadecimal digits";
+                Failure::new(Kind::Usage, what, error, help)
+            }),
+            None => random_u64().map_err(|error| {
+                Failure::new(Kind::Data, what, error, "is /dev/urandom available?")
+            }),
+        }
+    }
+}
+
+/// Reads a `zoo.cfg` file, and warns about settings that behave differently in Quorate.
+pub(crate) fn read_zoo_cfg(path: &Path) -> Result<ServeConfig, Failure> {
+    let ZooCfg { config, warnings } = ZooCfg::read(path).map_err(|error| {
+        let what = format!("use the configuration {}", path.display());
+        let help = "docs/running/configuration.md, \"A zoo.cfg\", lists the keys";
+        Failure::new(Kind::Config, what, error, help)
+    })?;
+    warnings.iter().for_each(|warning| tracing::warn!("{}: {warning}", path.display()));
+    Ok(config)
+}
+
+pub(crate) fn read_config(path: &Path) -> Result<ServeConfig, Failure> {
+    ServeConfig::read(path).map_err(|error| {
+        let what = format!("use the configuration {}", path.display());
+        Failure::new(Kind::Config, what, error, "docs/running/configuration.md lists the keys")
+    })
+}
+
+/// Asks the kernel to kill this process when its parent dies, even if the parent is killed with
+/// SIGKILL. This does nothing if `parent` is not the direct parent, as is the case after
+/// `quorate node start`. `stop` then detects the exit by polling.
+fn end_with(parent: u32) {
+    if rustix::process::getppid()
+        .is_none_or(|pid| pid.as_raw_nonzero().get().unsigned_abs() != parent)
+    {
+        return;
+    }
+    let signal = rustix::process::Signal::KILL;
+    if let Err(error) = rustix::process::set_parent_process_death_signal(Some(signal)) {
+        tracing::warn!(%error, "cannot set the parent-death signal");
+    }
+}
+
+/// Returns on SIGTERM or SIGINT, or when `parent` has exited.
+async fn stop(parent: Option<u32>) -> Stop {
+    let (Ok(mut terminate), Ok(mut interrupt)) =
+        (signal(SignalKind::terminate()), signal(SignalKind::interrupt()))
+    else {
+        return std::future::pending().await;
+    };
+    let orphaned = async {
+        let Some(parent) = parent else { return std::future::pending().await };
+        while quorate_cli::process::is_alive(parent) {
+            tokio::time::sleep(std::time::Duration::from_millis(500)).await;
+        }
+    };
+    let stop = tokio::select! {
+        _ = terminate.recv() => Stop::InOrder,
+        _ = interrupt.recv() => Stop::AtOnce,
+        () = orphaned => Stop::AtOnce,
+    };
+    tracing::info!(?stop, "stopping");
+    stop
+}
+
+fn explain(config: &ServeConfig, error: ServeError) -> Failure {
+    let what = format!("run node {}", config.node);
+    match error {
+        ServeError::Config(error @ ConfigError::Unreadable { .. }) => {
+            let help =
+                "the configuration refers to it: does it exist, and can the node's user read it?";
+            Failure::new(Kind::Config, what, error, help)
+        }
+        ServeError::Config(error) => {
+            Failure::new(Kind::Config, what, error, "docs/running/configuration.md lists the keys")
+        }
+        ServeError::DataDir(error) => explain_data_dir(&what, error),
+        ServeError::Open { .. } => {
+            let help = "nothing was changed; `quorate log verify` shows all damage; see \
+                        docs/running/disks.md, \"A damaged segment\"";
+            Failure::new(Kind::Data, what, error, help)
+        }
+        ServeError::Listen { .. } => {
+            let help = "is the port in use? stop the process that uses it, or choose another port in the configuration";
+            Failure::new(Kind::Unreachable, what, error, help)
+        }
+        ServeError::DiskFailed(reason) => {
+            let help = "the node stopped because its disk failed: check the disk, then start the \
+                        node again";
+            Failure::new(Kind::Data, what, reason, help)
+        }
+        ServeError::Io(error) => {
+            Failure::new(Kind::Data, what, error, "check the disk and the limits")
+        }
+    }
+}

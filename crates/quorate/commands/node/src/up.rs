@@ -1,0 +1,564 @@
+//! `quorate up`: runs a cluster on this machine, with one child process per node.
+
+mod announce;
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{self, Write};
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, ExitStatus, Stdio};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use NotStarted::{Ended, Late};
+use clap::Args;
+use quorate_cli::admin;
+use quorate_cli::cluster::ports::{Layout, Shape};
+use quorate_cli::cluster::{
+    ClusterFile, DEFAULT_DIRECTORY, ask_status, node_config, node_directory,
+};
+use quorate_cli::data_dir::{create_private, explain_data_dir};
+use quorate_cli::failure::{Done, Failure, Kind, say, tell};
+use quorate_cli::process::{interrupt, is_alive, send};
+use quorate_contracts::{ClusterId, NodeId};
+use quorate_server::{
+    DashboardEdits, DataDir, LockError, NodeStatus, ServeConfig, ServicesStatus, absolute,
+    lock_file, random_u64,
+};
+use rustix::process::Signal;
+use signal_hook::consts::{SIGINT, SIGTERM};
+
+use crate::local_config::local_config;
+use crate::playground::{ActionRequest, Nodes, Playground, delay_file};
+use crate::serve::read_config;
+
+/// Start a cluster on this machine and keep it running until Ctrl-C
+#[derive(Args)]
+#[command(after_help = "Examples:
+  quorate up
+  quorate up --dir /tmp/demo --nodes 5 --port-offset 1000
+  quorate up --edit                          allow editing znodes and keys in the dashboard
+  quorate up --dir /tmp/play --playground    kill nodes and cut network links from a web page")]
+pub struct Up {
+    /// Cluster directory. If it already contains a cluster, that cluster restarts with its data
+    #[arg(long, value_name = "DIR", default_value = DEFAULT_DIRECTORY)]
+    dir: PathBuf,
+
+    /// Number of nodes: 1, 3 or 5
+    #[arg(long, value_name = "N", default_value_t = 3, value_parser = nodes)]
+    nodes: u16,
+
+    /// Add this offset to every port number. Without this option, a free port is chosen whenever a
+    /// default port is in use. With this option, startup fails if any of these ports is in use:
+    /// ZooKeeper, etcd, member or admin
+    #[arg(long, value_name = "K")]
+    port_offset: Option<u16>,
+
+    /// Configuration file to apply to every node (same TOML format as `serve --config`)
+    #[arg(long, value_name = "FILE")]
+    config: Option<PathBuf>,
+
+    /// Also serve the fault-injection playground, where you can stop nodes, cut links and slow down
+    /// disks during a consistency test
+    #[arg(long)]
+    playground: bool,
+
+    /// Allow anyone with access to the dashboard to edit znodes and keys
+    #[arg(long)]
+    edit: bool,
+}
+
+fn nodes(text: &str) -> Result<u16, String> {
+    match text {
+        "1" | "3" | "5" => Ok(text.parse().unwrap_or(3)),
+        _ => Err("a cluster has 1, 3 or 5 nodes".to_string()),
+    }
+}
+
+/// How long nodes may take to start serving.
+const TIMEOUT: Duration = Duration::from_secs(60);
+/// How long to wait for every group to have a leader. After that, it is enough that clients are
+/// served, and `quorate status` names the groups without a leader.
+const ELECTIONS_TIMEOUT: Duration = Duration::from_secs(10);
+const POLL: Duration = Duration::from_millis(20);
+
+impl Up {
+    /// Runs the command.
+    pub fn run(self) -> Result<Done, Failure> {
+        let directory = self.make_directory()?;
+        let _lock = lock(&directory)?;
+        let mut base = match &self.config {
+            Some(path) => read_config(path)?,
+            None => ServeConfig::default(),
+        };
+        if self.edit {
+            base.dashboard_edits = DashboardEdits::Everybody;
+        }
+        require_admin_credentials(&base)?;
+        let layout = self.choose_ports(&directory, &base)?;
+        let mut cluster = self.prepare(&directory, &base, &layout)?;
+        if let Some(address) = layout.conflict {
+            let help = "choose another --port-offset, or leave it out to get free ports";
+            return Err(Failure::new(
+                Kind::Unreachable,
+                format!("listen on {address}"),
+                "the port is in use",
+                help,
+            ));
+        }
+        layout.moves.iter().for_each(|moved| say(moved));
+        let mut playground = self.open_playground(&directory, &cluster, &layout)?;
+        let stop = Stop::heed()?;
+        let mut children = Children::default();
+        for entry in &mut cluster.nodes {
+            let child = start(&directory, entry.id, None)?;
+            entry.pid = child.id();
+            children.0.push((entry.id, child));
+        }
+        cluster.up_pid = Some(std::process::id());
+        cluster.write(&directory)?;
+        if children.wait_until_serving(&directory, &cluster, &stop)? {
+            tell(&announce::text(&directory, &cluster, &layout));
+            if let Some(playground) = &playground {
+                playground.begin()?;
+                tell(&format!("Playground: {}", playground.url));
+            }
+            watch_over(&directory, &mut children, &mut playground, &stop)?;
+        }
+        stop_all(&directory, children)?;
+        Ok(Done::Yes)
+    }
+
+    fn make_directory(&self) -> Result<PathBuf, Failure> {
+        let failed = |error: io::Error| {
+            let what = format!("use the directory {}", self.dir.display());
+            Failure::new(Kind::Data, what, error, "choose a writable directory with --dir")
+        };
+        let directory = absolute(&self.dir);
+        if let Some(node) = directory.ancestors().find(|path| DataDir::is_formatted(path)) {
+            let what = format!("start a cluster in {}", directory.display());
+            let cause = format!("{} is the data directory of a node", node.display());
+            let help =
+                "`quorate serve` runs one node; give `up` the directory above it, or a new one";
+            return Err(Failure::new(Kind::Usage, what, cause, help));
+        }
+        std::fs::create_dir_all(&directory).map_err(failed)?;
+        directory.canonicalize().map_err(failed)
+    }
+
+    /// Starts the playground's web server and relays, which must be running before the nodes start.
+    /// If the playground is disabled, removes any disk delays left over from an earlier run.
+    fn open_playground(
+        &self,
+        directory: &Path,
+        cluster: &ClusterFile,
+        layout: &Layout,
+    ) -> Result<Option<Playground>, Failure> {
+        for node in &cluster.nodes {
+            let file = delay_file(directory, node.id);
+            let done = match self.playground {
+                true => std::fs::write(&file, "0"),
+                false => match std::fs::remove_file(&file) {
+                    Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+                    _ => Ok(()),
+                },
+            };
+            done.map_err(|error| {
+                let what = format!("change {}", file.display());
+                Failure::new(Kind::Data, what, error, "is the directory writable?")
+            })?;
+        }
+        layout
+            .playground()
+            .map(|page| Playground::open(directory, &cluster.nodes, page))
+            .transpose()
+    }
+
+    fn choose_ports(&self, directory: &Path, base: &ServeConfig) -> Result<Layout, Failure> {
+        let shape = Shape {
+            nodes: self.nodes,
+            offset: self.port_offset,
+            zookeeper_tls: base.services.zookeeper.tls.is_some(),
+            playground: self.playground,
+            member_port: stored_member_port(directory),
+        };
+        Layout::choose(&shape).ok_or_else(|| {
+            let what = format!("make a cluster in {}", directory.display());
+            let cause =
+                format!("--port-offset {} leads beyond port 65535", self.port_offset.unwrap_or(0));
+            Failure::new(Kind::Usage, what, cause, "choose a smaller offset")
+        })
+    }
+
+    /// Creates the data directories for a new cluster, and writes every node's configuration.
+    fn prepare(
+        &self,
+        directory: &Path,
+        base: &ServeConfig,
+        layout: &Layout,
+    ) -> Result<ClusterFile, Failure> {
+        let what = format!("make a cluster in {}", directory.display());
+        if self.playground && (base.member_tls.is_some() || base.services.etcd.tls.is_some()) {
+            let cause = "it does not work with `member_tls` or `etcd_tls`";
+            let help = "leave out `member_tls` and `etcd_tls`, or --playground";
+            return Err(Failure::new(Kind::Usage, "open the playground", cause, help));
+        }
+        let entries = layout.entries();
+        let there =
+            (1..=9).filter(|id| DataDir::is_formatted(&node_directory(directory, *id))).count();
+        if there != 0 && there != usize::from(self.nodes) {
+            let cause = format!("it holds a cluster of {there} nodes, not {}", self.nodes);
+            let help = format!(
+                "start it with --nodes {there}, or make a new one with another --dir; \
+                 `quorate member add` and `remove` change the members of a running cluster"
+            );
+            return Err(Failure::new(Kind::Usage, &what, cause, help));
+        }
+        let id = random_u64().map_err(|error| {
+            Failure::new(Kind::Data, &what, error, "is /dev/urandom available?")
+        })?;
+        for entry in &entries {
+            let node = node_directory(directory, entry.id);
+            // Opening the directory fails if the node is already running outside `quorate up`. This
+            // prevents overwriting the configuration of a running node.
+            let usable = match there {
+                0 => DataDir::format(&node, ClusterId(id), NodeId(entry.id)),
+                _ => DataDir::open(&node, NodeId(entry.id)).map(drop),
+            };
+            usable.map_err(|error| explain_data_dir(&what, error))?;
+            let config = local_config(base, directory, entry, &entries);
+            config.check().map_err(|error| {
+                let help = "docs/running/configuration.md lists the keys";
+                Failure::new(Kind::Config, &what, error, help)
+            })?;
+            let text = toml::to_string(&config).unwrap_or_default();
+            write_private(&node_config(directory, entry.id), &text).map_err(|error| {
+                Failure::new(Kind::Data, &what, error, "is the directory writable?")
+            })?;
+        }
+        Ok(ClusterFile { nodes: entries, up_pid: None })
+    }
+}
+
+/// Returns the first node's member port if the nodes have stored a member list, which they do after
+/// a membership change. Nodes connect to the addresses in that list, so the member ports must not
+/// change.
+fn stored_member_port(directory: &Path) -> Option<u16> {
+    let nodes = ClusterFile::read(directory).ok()?.nodes;
+    let is_stored =
+        nodes.iter().any(|node| node_directory(directory, node.id).join("members.json").exists());
+    nodes.first().filter(|_| is_stored).map(|node| node.member.port())
+}
+
+/// Writes a file that only its owner can read, because the settings from `--config` may contain
+/// passwords.
+fn write_private(path: &Path, text: &str) -> io::Result<()> {
+    create_private(path)?.write_all(text.as_bytes())
+}
+
+/// Locks the directory, so that only one `quorate up` process can use it at a time.
+fn lock(directory: &Path) -> Result<File, Failure> {
+    let what = format!("start a cluster in {}", directory.display());
+    lock_file(&directory.join("up.lock")).map_err(|error| match error {
+        LockError::Held(pid) => {
+            let cause = format!("`quorate up` is already running there, as process {pid}");
+            Failure::new(Kind::Data, what, cause, "stop it first, or use another --dir")
+        }
+        LockError::Io(error) => {
+            Failure::new(Kind::Data, what, error, "choose a writable directory with --dir")
+        }
+    })
+}
+
+/// Starts a node's process, which logs to a file in its data directory. The node exits when the
+/// process with pid `lives_for` exits. `None` stands for the current process, and `Some(0)` lets
+/// the node run independently.
+pub(crate) fn start(directory: &Path, id: u64, lives_for: Option<u32>) -> Result<Child, Failure> {
+    let what = format!("start node {id}");
+    let failed = |error: io::Error| {
+        Failure::new(
+            Kind::Data,
+            &what,
+            error,
+            "is the directory writable, and is there enough memory?",
+        )
+    };
+    let log = File::options()
+        .create(true)
+        .append(true)
+        .open(node_directory(directory, id).join("node.log"))
+        .map_err(failed)?;
+    let parent = lives_for.unwrap_or_else(std::process::id);
+    let mut command = Command::new(std::env::current_exe().map_err(failed)?);
+    command
+        .arg("serve")
+        .arg("--config")
+        .arg(node_config(directory, id))
+        // Use a separate process group, so that Ctrl-C reaches only `quorate up`, which then stops
+        // the nodes itself.
+        .process_group(0)
+        .stdin(Stdio::null())
+        .stdout(log.try_clone().map_err(failed)?)
+        .stderr(log);
+    // A node started without `quorate up` must outlive the shell that started it, so omit
+    // `--die-with` in that case.
+    match lives_for {
+        Some(0) => {}
+        _ => {
+            command.arg("--die-with").arg(parent.to_string());
+        }
+    }
+    let delay = delay_file(directory, id);
+    if delay.exists() {
+        command.arg("--disk-delay-file").arg(delay);
+    }
+    command.spawn().map_err(failed)
+}
+
+/// A flag that is set when the process receives Ctrl-C or SIGTERM.
+struct Stop(Arc<AtomicBool>);
+
+impl Stop {
+    /// Installs signal handlers that set the flag instead of terminating the process.
+    fn heed() -> Result<Self, Failure> {
+        let stop = Arc::new(AtomicBool::new(false));
+        for signal in [SIGINT, SIGTERM] {
+            signal_hook::flag::register(signal, stop.clone()).map_err(|error| {
+                Failure::new(Kind::Data, "listen for Ctrl-C", error, "is there enough memory?")
+            })?;
+        }
+        Ok(Self(stop))
+    }
+
+    fn is_wanted(&self) -> bool {
+        self.0.load(Ordering::Relaxed)
+    }
+}
+
+/// Whether to announce a node, `waited` after its start.
+fn is_ready(status: &NodeStatus, waited: Duration) -> bool {
+    status.serves_all() && (status.leaderless().next().is_none() || waited > ELECTIONS_TIMEOUT)
+}
+
+/// The nodes that `up` started.
+#[derive(Default)]
+struct Children(Vec<(u64, Child)>);
+
+impl Children {
+    /// Waits until all nodes are serving requests. Returns false if a signal arrives first.
+    fn wait_until_serving(
+        &mut self,
+        directory: &Path,
+        cluster: &ClusterFile,
+        stop: &Stop,
+    ) -> Result<bool, Failure> {
+        let began = Instant::now();
+        for entry in &cluster.nodes {
+            // Check the pid, because a node from another cluster may be listening on this port.
+            while !ask_status::<ServicesStatus>(entry.admin)
+                .is_ok_and(|status| is_ready(&status, began.elapsed()) && status.pid == entry.pid)
+            {
+                if stop.is_wanted() {
+                    return Ok(false);
+                }
+                if let Some((id, status)) = self.ended() {
+                    return Err(did_not_start(directory, id, Ended(status)));
+                }
+                if began.elapsed() > TIMEOUT {
+                    return Err(did_not_start(directory, entry.id, Late));
+                }
+                std::thread::sleep(POLL);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Restarts a node and returns its pid.
+    fn start(&mut self, directory: &Path, id: u64) -> Result<u32, String> {
+        let in_words = |failure: Failure| failure.cause().to_owned();
+        let child = start(directory, id, None).map_err(in_words)?;
+        let pid = child.id();
+        self.0.push((id, child));
+        let mut cluster = ClusterFile::read(directory).map_err(in_words)?;
+        cluster.nodes.iter_mut().filter(|node| node.id == id).for_each(|node| node.pid = pid);
+        cluster.write(directory).map_err(in_words)?;
+        Ok(pid)
+    }
+
+    /// Removes and returns a node that has exited.
+    fn ended(&mut self) -> Option<(u64, ExitStatus)> {
+        let found = self.0.iter_mut().enumerate().find_map(|(at, (id, child))| {
+            child.try_wait().ok().flatten().map(|status| (at, *id, status))
+        });
+        let (at, id, status) = found?;
+        self.0.remove(at);
+        Some((id, status))
+    }
+}
+
+/// Stops the nodes on every exit path of `quorate up`. A node that does not stop in time is killed.
+impl Drop for Children {
+    fn drop(&mut self) {
+        for (_, child) in &self.0 {
+            interrupt(child.id());
+            // Resume the node in case it is paused, so that it can handle the stop signal.
+            send(child.id(), Signal::CONT);
+        }
+        let end = Instant::now() + Duration::from_secs(5);
+        for (_, child) in &mut self.0 {
+            while child.try_wait().is_ok_and(|status| status.is_none()) {
+                if Instant::now() > end {
+                    let _ = child.kill();
+                }
+                std::thread::sleep(POLL);
+            }
+        }
+    }
+}
+
+/// Nodes that were restarted by `quorate node start`. They are not child processes of `quorate up`,
+/// but are monitored in the same way.
+#[derive(Default)]
+struct Adopted(BTreeMap<u64, u32>);
+
+impl Adopted {
+    fn look(&mut self, directory: &Path, children: &Children) {
+        let Ok(cluster) = ClusterFile::read(directory) else { return };
+        for node in &cluster.nodes {
+            let own = children.0.iter().any(|(_, child)| child.id() == node.pid);
+            if !own && is_alive(node.pid) && self.0.insert(node.id, node.pid) != Some(node.pid) {
+                say(&format!("node {} is back, as process {}", node.id, node.pid));
+            }
+        }
+        self.0.retain(|id, pid| {
+            let alive = is_alive(*pid);
+            if !alive {
+                say(&format!("node {id} ended"));
+            }
+            alive
+        });
+    }
+}
+
+/// The reason why a node failed to start.
+pub(crate) enum NotStarted {
+    /// The node's process exited.
+    Ended(ExitStatus),
+    /// The node did not start serving in time.
+    Late,
+}
+
+/// Builds a failure message from the last lines of the node's log. If the node exited with a data
+/// or configuration error, the failure uses the same exit code.
+pub(crate) fn did_not_start(directory: &Path, id: u64, why: NotStarted) -> Failure {
+    let (kind, cause) = match why {
+        Ended(status) => {
+            let kind = match status.code() {
+                Some(74) => Kind::Data,
+                Some(78) => Kind::Config,
+                _ => Kind::Unreachable,
+            };
+            (kind, format!("it ended with {status}"))
+        }
+        Late => (Kind::Unreachable, "it does not serve after 60 s".to_string()),
+    };
+    let log = node_directory(directory, id).join("node.log");
+    let text = std::fs::read_to_string(&log).unwrap_or_default();
+    let last: Vec<&str> = text.lines().rev().take(4).collect();
+    let last: Vec<&str> = last.into_iter().rev().collect();
+    let cause = format!("{cause}; its log ends with:\n    {}", last.join("\n    "));
+    let help = format!("the whole log is {}", log.display());
+    Failure::new(kind, format!("start node {id}"), cause, help)
+}
+
+/// Checks that `up` has the credentials to poll the nodes' admin ports.
+fn require_admin_credentials(base: &ServeConfig) -> Result<(), Failure> {
+    let guarded = base.admin_access.as_ref().is_some_and(|access| !access.anyone_may_look);
+    let missing = match () {
+        () if base.admin_tls.is_some() && !admin::speaks_tls() => "QUORATE_ADMIN_CA is not set",
+        () if guarded && !admin::can_prove_itself() => "QUORATE_ADMIN_TOKEN_FILE is not set",
+        () => return Ok(()),
+    };
+    let help = "see `quorate --help` for TLS and tokens";
+    Err(Failure::new(Kind::Usage, "read the nodes' status", missing, help))
+}
+
+/// Waits for the next action requested from the playground. Never returns if there is no
+/// playground.
+async fn next(playground: &mut Option<Playground>) -> Option<ActionRequest> {
+    match playground {
+        Some(playground) => playground.order().await,
+        None => std::future::pending().await,
+    }
+}
+
+/// Monitors the nodes and reports any that exit, until a shutdown is requested.
+fn watch_over(
+    directory: &Path,
+    children: &mut Children,
+    playground: &mut Option<Playground>,
+    stop: &Stop,
+) -> Result<(), Failure> {
+    let runtime =
+        tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(|error| {
+            Failure::new(Kind::Data, "monitor the nodes", error, "check the limit of open files")
+        })?;
+    runtime.block_on(async {
+        let mut tick = tokio::time::interval(Duration::from_millis(100));
+        let mut adopted = Adopted::default();
+        while !stop.is_wanted() {
+            tokio::select! {
+                Some(order) = next(playground) => {
+                    let nodes = Nodes { directory };
+                    let done = nodes.act(order.act, |id| children.start(directory, id));
+                    let _ = order.answer.send(done);
+                }
+                _ = tick.tick() => {
+                    while let Some((id, status)) = children.ended() {
+                        say(&format!("node {id} ended with {status}; start it again with\n  \
+                            quorate node start --dir {} --id {id}", announce::quoted(directory)));
+                    }
+                    adopted.look(directory, children);
+                }
+            }
+        }
+    });
+    Ok(())
+}
+
+/// Stops all nodes, including those that `quorate node start` restarted.
+fn stop_all(directory: &Path, children: Children) -> Result<(), Failure> {
+    say("stopping");
+    let own: Vec<u32> = children.0.iter().map(|(_, child)| child.id()).collect();
+    drop(children);
+    let cluster = ClusterFile::read(directory)?;
+    let adopted = cluster.nodes.iter().map(|node| node.pid).filter(|pid| !own.contains(pid));
+    for pid in adopted.filter(|pid| is_alive(*pid)) {
+        interrupt(pid);
+    }
+    ClusterFile { up_pid: None, ..cluster }.write(directory)
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_server::GroupStatus;
+
+    use super::*;
+
+    /// Otherwise `quorate status` would fail right after `quorate up` has announced the cluster.
+    #[test]
+    fn a_node_is_announced_once_every_group_has_a_leader() {
+        let node = |leader| {
+            let groups = vec![GroupStatus { leader, ..Default::default() }];
+            let mut status = NodeStatus { groups, ..Default::default() };
+            status.services.zookeeper.clients.serving = true;
+            status.services.etcd.clients.serving = true;
+            status
+        };
+        assert!(is_ready(&node(Some(1)), Duration::ZERO));
+        assert!(!is_ready(&node(None), Duration::ZERO));
+        assert!(is_ready(&node(None), TIMEOUT));
+    }
+}

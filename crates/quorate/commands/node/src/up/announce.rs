@@ -1,0 +1,60 @@
+//! Prints the cluster's addresses and example commands once `quorate up` is ready.
+
+use std::path::Path;
+
+use quorate_cli::admin;
+use quorate_cli::cluster::ClusterFile;
+use quorate_cli::cluster::ports::{Layout, joined};
+
+pub(super) fn text(directory: &Path, cluster: &ClusterFile, layout: &Layout) -> String {
+    let nodes = &cluster.nodes;
+    let mut text =
+        format!("{} nodes serve, with their data in {}\n", nodes.len(), directory.display());
+    let scheme = if admin::speaks_tls() { "https" } else { "http" };
+    for (index, node) in nodes.iter().enumerate() {
+        text += &format!("  n{}  pid {:<8} ", node.id, node.pid);
+        for (port, addresses) in layout.client_ports() {
+            text += &format!("{} {}   ", port.name.to_lowercase(), addresses[index]);
+        }
+        text += &format!("dashboard {scheme}://{}/\n", node.admin);
+    }
+    for (port, addresses) in layout.client_ports() {
+        text += &format!("\nConnect any {} client to {}", port.name, joined(&addresses));
+    }
+    let commands = commands(directory, cluster, layout).join("\n  ");
+    format!(
+        "{text}\nTry this in another terminal:\n  {commands}\nCtrl-C stops the cluster; its data stays."
+    )
+}
+
+fn commands(directory: &Path, cluster: &ClusterFile, layout: &Layout) -> Vec<String> {
+    let (directory, first) = (quoted(directory), &cluster.nodes[0]);
+    let mut commands = Vec::from_iter(path_command());
+    commands.push(format!("quorate status --dir {directory}"));
+    commands.extend(layout.client_ports().filter_map(|(port, all)| Some(port.example?(&all))));
+    commands.push(format!("kill -9 {}   # crash node {}", first.pid, first.id));
+    commands.push(format!("quorate node start --dir {directory} --id {}", first.id));
+    commands
+}
+
+/// Returns a shell command that makes `quorate` refer to this binary, or `None` if it already does.
+fn path_command() -> Option<String> {
+    let own = std::env::current_exe().ok()?;
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    let found =
+        std::env::split_paths(&path).find_map(|folder| folder.join("quorate").canonicalize().ok());
+    if found.as_ref() == Some(&own) {
+        None
+    } else if own.ends_with("quorate") {
+        Some(format!("export PATH={}:\"$PATH\"", quoted(own.parent()?)))
+    } else {
+        Some(format!("quorate() {{ {} \"$@\"; }}", quoted(&own)))
+    }
+}
+
+/// Quotes a path for the shell, if necessary.
+pub(super) fn quoted(path: &Path) -> String {
+    let text = path.display().to_string();
+    let is_plain = text.chars().all(|letter| letter.is_alphanumeric() || "/._-".contains(letter));
+    if is_plain { text } else { format!("'{}'", text.replace('\'', r"'\''")) }
+}

@@ -1,0 +1,66 @@
+//! `quorate trace`: turns the trace of a simulated run into an HTML player.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use quorate_cli::failure::{Done, Failure, Kind, tell};
+
+/// Generate an HTML page that replays a simulation trace
+#[derive(Args)]
+#[command(after_help = "Examples:
+  quorate sim raft --seed 5 --trace storm.jsonl
+  quorate trace storm.jsonl --html storm.html")]
+pub struct Trace {
+    /// File written by `quorate sim ... --trace FILE`
+    file: PathBuf,
+
+    /// Output HTML file
+    #[arg(long, value_name = "OUT")]
+    html: PathBuf,
+}
+
+impl Trace {
+    /// Runs the command.
+    pub fn run(self) -> Result<Done, Failure> {
+        let what = format!("read {}", self.file.display());
+        let help = "`quorate sim raft --seed 5 --trace FILE` writes such a file";
+        let trace = fs::read_to_string(&self.file)
+            .map_err(|error| Failure::new(Kind::Data, &what, error, help))?;
+        if !is_trace(&trace) {
+            let cause = "its first line is not an event of a run (docs/testing/trace.md)";
+            return Err(Failure::new(Kind::BadInput, what, cause, help));
+        }
+        let name = self.file.file_stem().unwrap_or_default().to_string_lossy().into_owned();
+        write_page(&self.html, &name, &trace)?;
+        tell(&format!("{}: open it in a browser", self.html.display()));
+        Ok(Done::Yes)
+    }
+}
+
+/// Writes a page that plays the trace.
+pub(crate) fn write_page(page: &Path, title: &str, trace: &str) -> Result<(), Failure> {
+    fs::write(page, quorate_admin::player_page(title, trace)).map_err(|error| {
+        let what = format!("write the page to {}", page.display());
+        Failure::new(Kind::Data, what, error, "choose a file in a writable directory")
+    })
+}
+
+fn is_trace(text: &str) -> bool {
+    let first = text.lines().next().unwrap_or_default();
+    serde_json::from_str::<serde_json::Value>(first)
+        .is_ok_and(|event| event["t"].is_u64() && event["e"].is_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn traces_are_distinguished_from_other_files() {
+        assert!(is_trace("{\"t\":0,\"e\":\"healed\"}\n"));
+        for other in ["", "hello\n", "{}\n", "{\"t\":\"0\",\"e\":\"healed\"}\n"] {
+            assert!(!is_trace(other), "{other}");
+        }
+    }
+}

@@ -1,0 +1,253 @@
+//! `quorate sim`: runs scenarios in the simulator.
+
+mod campaign;
+mod catalogue;
+mod files;
+
+use std::num::NonZeroUsize;
+use std::path::{Path, PathBuf};
+
+use clap::{Args, Subcommand};
+use quorate_cli::failure::{Done, Failure, tell};
+use quorate_scenarios::{
+    CHECKER_STEPS, CoveragePoint, RunOptions, all_services, chain, jobs, kv, labs, lessons, raft,
+    roster, views, zk,
+};
+
+use campaign::{Campaign, Scenario, Seeds, Total};
+use catalogue::Catalogue;
+use files::TraceFiles;
+
+/// Run a scenario in the simulator. Exits with 1 if a guarantee is violated, and with 2 if a run
+/// is undecided
+///
+/// The first failing seed is rerun to save its trace, an HTML replay and the client history under
+/// target/sim. The report shows the exact directory.
+///
+/// A run is undecided if the checker reaches its limit on the client history. Repeat it with a
+/// higher --checker-steps.
+#[derive(Subcommand)]
+#[allow(private_interfaces, reason = "the binary only parses and runs it")]
+pub enum Sim {
+    /// Test Raft under crashes, partitions, message loss, slow disks and clock faults
+    Raft(Members),
+    /// Test membership changes across multiple Raft groups under faults
+    Roster(Storm),
+    /// Test a rolling upgrade that adds a Raft group
+    Upgrade(Storm),
+    /// Test ZooKeeper's consistency guarantees under faults
+    Zk(Recorded),
+    /// Test that ZooKeeper's "ready" znode pattern gives readers a consistent configuration under
+    /// faults
+    ReadyFile(Recorded),
+    /// Test the key-value service under faults for linearizability, exactly-once writes and
+    /// gap-free watches
+    Kv(Recorded),
+    /// Test the chain configuration service under faults, checking that no node acts on an expired
+    /// view
+    Views(Storm),
+    /// Test the file system under faults for consistency, durable replicas and eventual repair
+    Files(Storm),
+    /// Test chain replication under faults for linearizability, exactly-once writes and eventual
+    /// repair
+    Chain(Recorded),
+    /// Test chain replication together with the Raft group that grants its leases, on the same
+    /// hosts
+    ChainViews(Recorded),
+    /// Test Redis under faults with pipelines, transactions, retries, blocking pops and Pub/Sub
+    Redis(Recorded),
+    /// Test the membership, coordination and key-value services on a shared log under faults
+    Together(Storm),
+    /// Test that MapReduce jobs produce correct output and counters under faults
+    Jobs(Storm),
+    /// Run the tests from MIT 6.824 lab 1 (MapReduce) and the experiments from the MapReduce paper
+    JobsLab(Catalogue),
+    /// Run the public tests from the MIT 6.824 Raft labs (2A to 2D) with their original limits
+    Lab(Catalogue),
+    /// Run the public tests from the MIT 6.824 key-value labs (3A and 3B)
+    KvLab(Catalogue),
+    /// Run regression tests for bugs reported in other Raft implementations
+    Lesson(Catalogue),
+}
+
+/// Seeds to run
+#[derive(Args)]
+pub(crate) struct SeedArgs {
+    /// Starting seed. Runs with the same seed are identical
+    #[arg(long, value_name = "S", default_value_t = 1)]
+    seed: u64,
+
+    /// Number of consecutive seeds to run
+    #[arg(long, value_name = "N", default_value_t = 1)]
+    seeds: u64,
+
+    /// Number of parallel runs [default: one per core]
+    #[arg(long, value_name = "N")]
+    threads: Option<usize>,
+
+    /// Maximum number of search steps for checking a client history. A run that needs more is
+    /// undecided
+    #[arg(
+        long,
+        value_name = "N",
+        default_value_t = CHECKER_STEPS,
+        value_parser = clap::value_parser!(u64).range(1..)
+    )]
+    checker_steps: u64,
+
+    /// Print JSON; the last line is the summary
+    #[arg(long)]
+    json: bool,
+}
+
+impl SeedArgs {
+    fn seeds(&self) -> Seeds {
+        let cores = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
+        Seeds { first: self.seed, count: self.seeds, threads: self.threads.unwrap_or(cores) }
+    }
+}
+
+/// Options for a run that injects faults and then lets the cluster recover
+#[derive(Args)]
+#[command(after_help = "Examples:
+  quorate sim raft --seed 7
+  quorate sim raft --seed 7 --html storm.html      generate an HTML replay
+  quorate sim raft --seed 7 --trace storm.jsonl
+  quorate sim zk --seeds 100
+  quorate sim zk --seed 7 --history seen.jsonl && quorate check seen.jsonl --html seen.html
+  quorate sim raft --nodes 5 --seeds 1000
+  quorate sim raft --seed 1 --seeds 1000 --situations --json")]
+pub(crate) struct Storm {
+    #[command(flatten)]
+    seeds: SeedArgs,
+
+    #[command(flatten)]
+    files: TraceFiles,
+
+    /// Maximum number of extra runs for shrinking the first failure (0 disables shrinking)
+    #[arg(long, value_name = "N", default_value_t = 400)]
+    shrink: u32,
+
+    /// Show hit counts for all coverage points instead of listing only the missed ones
+    #[arg(long)]
+    situations: bool,
+}
+
+impl Sim {
+    /// Runs the command. Failure reports name `commit` as the source of this build.
+    pub fn run(self, commit: Option<&'static str>) -> Result<Done, Failure> {
+        campaign::COMMIT.get_or_init(|| commit);
+        match self {
+            Self::Raft(Members { recorded, nodes }) => {
+                recorded.run(raft::NAME, &|seed, options| raft::run_over(nodes, seed, options))
+            }
+            Self::Roster(storm) => storm.run(roster::NAME, None, &roster::run),
+            Self::Upgrade(storm) => storm.run(roster::UPGRADE, None, &roster::run_upgrade),
+            Self::Zk(recorded) => recorded.run(zk::NAME, &zk::run),
+            Self::ReadyFile(recorded) => recorded.run(zk::READY_FILE, &zk::run_ready_file),
+            Self::Kv(recorded) => recorded.run(kv::NAME, &kv::run),
+            Self::Files(storm) => {
+                storm.run(quorate_scenarios::files::NAME, None, &quorate_scenarios::files::run)
+            }
+            Self::Views(storm) => storm.run(views::NAME, None, &views::run),
+            Self::Chain(recorded) => recorded.run(chain::NAME, &chain::run),
+            Self::ChainViews(recorded) => {
+                recorded.run(chain::on_views::NAME, &chain::on_views::run)
+            }
+            Self::Redis(recorded) => recorded.run(chain::redis::NAME, &chain::redis::run),
+            Self::Together(storm) => storm.run(all_services::NAME, None, &all_services::run),
+            Self::Jobs(storm) => storm.run(jobs::NAME, None, &jobs::run),
+            Self::JobsLab(tests) => tests.run(jobs::labs::NAME, jobs::labs::CATALOGUE),
+            Self::KvLab(tests) => tests.run(kv::labs::NAME, kv::labs::CATALOGUE),
+            Self::Lab(tests) => tests.run(labs::NAME, labs::CATALOGUE),
+            Self::Lesson(tests) => tests.run(lessons::NAME, lessons::CATALOGUE),
+        }
+    }
+}
+
+/// A run that records the clients' history
+#[derive(Args)]
+pub(crate) struct Recorded {
+    #[command(flatten)]
+    storm: Storm,
+
+    /// Save the client history for `quorate check` (see docs/testing/histories.md). Uses the first failing
+    /// seed, or the first seed if all pass
+    #[arg(long, value_name = "FILE")]
+    history: Option<PathBuf>,
+}
+
+/// A run with a given number of servers
+#[derive(Args)]
+pub(crate) struct Members {
+    #[command(flatten)]
+    recorded: Recorded,
+
+    /// Number of servers [default: 3 to 7, depending on the seed]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=9))]
+    nodes: Option<u64>,
+}
+
+impl Recorded {
+    fn run(&self, name: &str, scenario: &Scenario<'_>) -> Result<Done, Failure> {
+        self.storm.run(name, self.history.as_deref(), scenario)
+    }
+}
+
+impl Storm {
+    fn run(
+        &self,
+        name: &str,
+        history: Option<&Path>,
+        scenario: &Scenario<'_>,
+    ) -> Result<Done, Failure> {
+        let (first, folder) = (self.seeds.seed, files::FOLDER.into());
+        let (trace, shrink_runs) = (self.files.are_wanted(), self.shrink);
+        let checker_steps = self.seeds.checker_steps;
+        let options = RunOptions { trace, history: history.is_some(), shrink_runs, checker_steps };
+        let campaign =
+            Campaign { seeds: self.seeds.seeds(), options, json: self.seeds.json, folder };
+        let total = campaign.run(scenario);
+        let title = format!("{name}, seed {}", total.failed.unwrap_or(first));
+        self.files.write(&title, &total.trace)?;
+        if let Some(file) = history {
+            files::write_history(file, total.history.as_deref().unwrap_or_default())?;
+        }
+        if self.seeds.json {
+            tell(&total.to_json(name, first).to_string());
+        } else {
+            self.tell(&total);
+        }
+        Ok(total.done())
+    }
+
+    fn tell(&self, total: &Total) {
+        tell(&format!(
+            "{} seeds from {}: {}\n{} events in {:.1} s ({:.0} a second and core), {:.0} s of virtual time\n\
+             {} elections, {} entries committed; trace {}",
+            total.seeds,
+            self.seeds.seed,
+            total.verdict(),
+            total.events,
+            total.seconds,
+            total.events_per_cpu_second(),
+            total.virtual_ms as f64 / 1e3,
+            total.elections,
+            total.committed,
+            total.hash,
+        ));
+        total.print_first_undecided();
+        if self.situations {
+            for situation in CoveragePoint::ALL {
+                let count = total.situations.count(*situation);
+                tell(&format!("{count:>12}  {}", situation.name()));
+            }
+        } else if total.situations != Default::default() {
+            // These coverage counters are specific to Raft, so list the unreached cases only if the
+            // run reached at least one.
+            for situation in total.situations.never() {
+                tell(&format!("never reached: {}", situation.name()));
+            }
+        }
+    }
+}

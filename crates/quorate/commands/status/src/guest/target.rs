@@ -1,0 +1,143 @@
+//! Sends requests about a guest to whichever node responds.
+
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use quorate_cli::admin::{self, Address};
+use quorate_cli::failure::{Failure, Kind};
+use quorate_cli::nodes::Nodes;
+use quorate_server::ServicesStatus;
+use serde_json::Value;
+
+use crate::Row;
+use crate::status::guests::{Survey, survey};
+
+pub(super) const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
+/// The request timeout. It allows time for an election, or for a new cluster to start the Raft
+/// group that manages guests.
+const CALL_TIMEOUT: Duration = Duration::from_secs(15);
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+
+/// An HTTP method, and a path relative to the guest's URL.
+type Request<'a> = (&'a str, &'a str);
+
+#[derive(Args)]
+pub(crate) struct Target {
+    /// Name of the guest
+    #[arg(value_parser = name)]
+    pub(super) name: String,
+
+    #[command(flatten)]
+    nodes: Nodes,
+}
+
+pub(super) fn name(text: &str) -> Result<String, &'static str> {
+    quorate_guests::check_name(text).map(|()| text.into())
+}
+
+pub(super) fn no_node(what: &str) -> Failure {
+    Failure::new(
+        Kind::Unreachable,
+        what,
+        "no node answers",
+        "start the cluster, or name it with --dir or --admin",
+    )
+}
+
+/// Describes where a guest runs.
+pub(super) fn placement(guest: &Survey<'_>) -> String {
+    let (name, primary) = (&guest.record.name, guest.record.primary.unwrap_or_default());
+    let backup = guest
+        .record
+        .backup
+        .map_or("without a backup".into(), |it| format!("with its backup on n{it}"));
+    format!(
+        "{name} runs on n{primary}, {backup}; clients connect to {}",
+        guest.addresses().join(" or ")
+    )
+}
+
+impl Target {
+    pub(super) fn failure(&self, kind: Kind, verb: &str, cause: &str) -> Failure {
+        let help = match kind {
+            Kind::Unreachable => "a majority of the nodes must be up; see `quorate status`",
+            Kind::Config => "see docs/using/guests.md",
+            _ => "`quorate guest list` shows all guests, and `quorate guest stop` removes one",
+        };
+        Failure::new(kind, format!("{verb} the guest {}", self.name), cause, help)
+    }
+
+    /// Retries a request until a node gives a definite answer. Returns that node and its answer.
+    pub(super) fn call(
+        &self,
+        verb: &str,
+        request: Request<'_>,
+        body: &[u8],
+    ) -> Result<(Address, Value), Failure> {
+        let rows = self.nodes.ask::<ServicesStatus>(STATUS_TIMEOUT)?;
+        let is_host = |row: &Row| row.status.as_ref().map(|it| it.services.guests.listen.is_some());
+        let has_hosts = rows.iter().any(|row| is_host(row) == Some(true));
+        let rows = rows.into_iter().filter(|row| is_host(row) == Some(has_hosts));
+        let nodes: Vec<Address> = rows.filter_map(|row| row.admin).collect();
+        let (began, mut may_have_happened) = (Instant::now(), false);
+        for node in nodes.iter().cycle() {
+            let (kind, cause) = match self.ask(node, request, body) {
+                Ok(answer) => return Ok((node.clone(), answer)),
+                Err(error) => error,
+            };
+            may_have_happened |= kind == Kind::Unknown && request.0 != "GET";
+            if !matches!(kind, Kind::Unknown | Kind::Unreachable) || began.elapsed() > CALL_TIMEOUT
+            {
+                return Err(self.failure(
+                    if may_have_happened { Kind::Unknown } else { kind },
+                    verb,
+                    &cause,
+                ));
+            }
+            std::thread::sleep(RETRY_INTERVAL);
+        }
+        Err(no_node(&format!("{verb} the guest {}", self.name)))
+    }
+
+    pub(super) fn ask(
+        &self,
+        node: &Address,
+        (method, path): Request<'_>,
+        body: &[u8],
+    ) -> Result<Value, (Kind, String)> {
+        let request = format!("{method} /guests/{}{path}", self.name);
+        let text = admin::send(node.clone(), &request, body, CALL_TIMEOUT)
+            .and_then(|answer| answer.text());
+        let answer = text.and_then(|text| Ok(serde_json::from_str::<Value>(&text)?));
+        let answer = answer.map_err(|error| (Kind::Unknown, format!("{node}: {error}")))?;
+        let Some(error) = answer["error"].as_str() else { return Ok(answer) };
+        let kind = match answer["code"].as_u64() {
+            Some(501) => Kind::Config,
+            Some(503) => Kind::Unreachable,
+            Some(504) => Kind::Unknown,
+            _ => Kind::Refused,
+        };
+        Err((kind, error.into()))
+    }
+
+    /// Polls the guest's status until `judge` returns a result. The second argument to `judge` is
+    /// true if the cluster has only one member.
+    pub(super) fn wait<T>(
+        &self,
+        timeout: Duration,
+        mut judge: impl FnMut(&Survey<'_>, bool) -> Option<T>,
+    ) -> Result<Option<T>, Failure> {
+        let began = Instant::now();
+        while began.elapsed() < timeout {
+            let rows = self.nodes.ask::<ServicesStatus>(STATUS_TIMEOUT)?;
+            let mut groups = rows.iter().flat_map(|row| &row.status).flat_map(|node| &node.groups);
+            let is_alone = groups.all(|group| group.voters.len() + group.learners.len() == 1);
+            if let Some(verdict) = survey(&rows).get(&*self.name).and_then(|it| judge(it, is_alone))
+            {
+                return Ok(Some(verdict));
+            }
+            std::thread::sleep(RETRY_INTERVAL);
+        }
+        Ok(None)
+    }
+}

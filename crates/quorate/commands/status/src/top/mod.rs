@@ -1,0 +1,87 @@
+//! `quorate top`: a live view of each node and its busiest clients. The command polls the admin
+//! ports for counters. The `figures` module turns two samples into rates, and `view` draws them.
+
+mod rates;
+mod view;
+
+use std::time::Duration;
+
+use clap::Args;
+use quorate_cli::cluster::ask_admin;
+use quorate_cli::failure::{Done, Failure};
+use quorate_cli::nodes::Nodes;
+use quorate_cli::terminal::{Pace, View as _, watch};
+use quorate_server::ServicesStatus;
+
+use crate::Row;
+use rates::{ClientCounts, Clients, Sample};
+use view::Samples;
+
+/// Monitor request rates, latencies and the busiest clients on each node
+#[derive(Args)]
+#[command(after_help = "Examples:
+  quorate top                       press q to quit; other keys change the sort order
+  quorate top --admin 10.0.0.1:8080,10.0.0.2:8080,10.0.0.3:8080
+  quorate top --rounds 5 | cat      print five updates in sequence
+  quorate top --rounds 1 --json
+
+The requests/s column counts completed ZooKeeper and etcd requests. p50 and p99 are their latency percentiles.")]
+pub struct Top {
+    #[command(flatten)]
+    nodes: Nodes,
+
+    /// Print each update as a line of JSON
+    #[arg(long)]
+    json: bool,
+
+    #[command(flatten)]
+    pace: Pace,
+}
+
+/// The timeout of a status request.
+const TIMEOUT: Duration = Duration::from_secs(1);
+/// The delay between the first two samples. It is short because rates cannot be computed from a
+/// single sample.
+const FIRST: Duration = Duration::from_millis(300);
+
+impl Top {
+    /// Runs the command.
+    pub fn run(self) -> Result<Done, Failure> {
+        let mut view = Samples::new(self.json);
+        view.take(look(&self.nodes));
+        if let Some(failure) = view.failure() {
+            return Err(failure.clone());
+        }
+        std::thread::sleep(FIRST);
+        watch(view, self.pace, move || look(&self.nodes))?;
+        Ok(Done::Yes)
+    }
+}
+
+/// Samples every node's status and client counters.
+fn look(nodes: &Nodes) -> Result<Vec<Sample>, Failure> {
+    let rows = nodes.ask::<ServicesStatus>(TIMEOUT)?;
+    Ok(std::thread::scope(|scope| {
+        let asked: Vec<_> = rows.into_iter().map(|row| scope.spawn(|| with_clients(row))).collect();
+        asked.into_iter().filter_map(|look| look.join().ok()).collect()
+    }))
+}
+
+fn with_clients(row: Row) -> Sample {
+    let asked = row.admin.clone().filter(|_| row.status.is_some());
+    let answer = asked.and_then(|at| ask_admin(at, "GET /dashboard/clients", TIMEOUT).ok());
+    let clients: Option<Clients> =
+        answer.filter(|(good, _)| *good).and_then(|(_, body)| serde_json::from_str(&body).ok());
+    let Clients { clients, clients_total } = clients.unwrap_or_default();
+    let clients = clients.into_iter().map(|client| (client.address(), client)).collect();
+    Sample { node: row.name(), status: row.status, closed: row.closed, clients, clients_total }
+}
+
+impl ClientCounts {
+    fn address(&self) -> String {
+        match self.peer.contains(':') {
+            true => format!("[{}]:{}", self.peer, self.port),
+            false => format!("{}:{}", self.peer, self.port),
+        }
+    }
+}

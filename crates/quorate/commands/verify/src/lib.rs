@@ -1,0 +1,12 @@
+//! `quorate check` and `verify`: consistency tests of histories and of live clusters.
+
+mod check;
+mod verify;
+
+pub use check::Check;
+pub use verify::Verify;
+// The playground runs the same workload.
+pub use check::breach_lines;
+pub use verify::grpc::{Answer, KvClient, Unanswered};
+pub use verify::keys::{ended, told};
+pub use verify::record::{By, End, tell};

@@ -1,0 +1,272 @@
+//! A small gRPC client for etcd's key/value API, used by the workloads that test consistency.
+//!
+//! The client makes one call at a time. Its errors indicate whether the call may have taken effect.
+
+use std::fmt;
+use std::time::Duration;
+
+use prost::Message;
+use quorate_client::Tls;
+use quorate_client::kv::{CallError, Channel, Metadata};
+use quorate_etcd::Code;
+use quorate_etcd::messages::etcdserverpb as pb;
+use quorate_etcd::messages::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
+use quorate_etcd::messages::etcdserverpb::{request_op, response_op};
+use tokio::time::timeout;
+
+/// The default call timeout.
+const CALL_MAX: Duration = Duration::from_secs(5);
+
+/// The reason why a call did not return a result.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Unanswered {
+    /// The call had no effect.
+    Refused(String),
+    /// The call may have taken effect.
+    Unknown(String),
+}
+
+impl fmt::Display for Unanswered {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Refused(why) => write!(f, "refused: {why}"),
+            Self::Unknown(why) => write!(f, "unknown: {why}"),
+        }
+    }
+}
+
+/// A result and its revision.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Answer<T> {
+    /// The result.
+    pub result: T,
+    /// The store's revision when it answered.
+    pub revision: u64,
+}
+
+impl<T> Answer<T> {
+    fn new(header: Option<pb::ResponseHeader>, result: T) -> Self {
+        let revision = header.map_or(0, |header| header.revision);
+        Self { result, revision: u64::try_from(revision).unwrap_or_default() }
+    }
+}
+
+type Answered<T> = Result<Answer<T>, Unanswered>;
+
+/// A client that keeps using one server until that server stops responding.
+pub struct KvClient {
+    servers: Vec<Channel>,
+    at: usize,
+    time_limit: Duration,
+}
+
+impl KvClient {
+    /// Creates a client that first connects to the server at index `first`.
+    pub fn new(servers: &[String], first: usize) -> Self {
+        let servers: Vec<Channel> = servers.iter().map(|server| Channel::new(server)).collect();
+        Self { at: first % servers.len().max(1), servers, time_limit: CALL_MAX }
+    }
+
+    /// Enables TLS if `tls` is set.
+    pub(crate) fn through(self, tls: Option<&Tls>) -> Self {
+        let through = |server: Channel| server.through(tls.cloned());
+        Self { servers: self.servers.into_iter().map(through).collect(), ..self }
+    }
+
+    /// Sets the call timeout.
+    pub fn within(self, time_limit: Duration) -> Self {
+        Self { time_limit, ..self }
+    }
+
+    /// The current server.
+    pub(crate) fn server(&self) -> &str {
+        self.servers[self.at].address()
+    }
+
+    /// Writes a key.
+    pub async fn put(&mut self, key: &str, value: i64) -> Answered<()> {
+        let answer: pb::PutResponse = self.call("Put", &put(key, value)).await?;
+        Ok(Answer::new(answer.header, ()))
+    }
+
+    /// Reads a key. A serializable read is served from the server's local state and may be stale.
+    pub async fn get(&mut self, key: &str, serializable: bool) -> Answered<Option<i64>> {
+        let request = pb::RangeRequest { serializable, ..range(key) };
+        let answer: pb::RangeResponse = self.call("Range", &request).await?;
+        Ok(Answer::new(answer.header, value_in(&answer)))
+    }
+
+    /// Compare-and-swap. Returns whether it succeeded.
+    pub async fn swap(&mut self, key: &str, from: Option<i64>, to: i64) -> Answered<bool> {
+        let (target, expected) = match from {
+            Some(from) => (CompareTarget::Value, TargetUnion::Value(from.to_string().into())),
+            None => (CompareTarget::Create, TargetUnion::CreateRevision(0)),
+        };
+        let compare = pb::Compare {
+            result: CompareResult::Equal.into(),
+            target: target.into(),
+            key: key.to_owned().into(),
+            target_union: Some(expected),
+            ..Default::default()
+        };
+        let request = pb::TxnRequest {
+            compare: vec![compare],
+            success: vec![operation(request_op::Request::RequestPut(put(key, to)))],
+            failure: Vec::new(),
+        };
+        let answer: pb::TxnResponse = self.call("Txn", &request).await?;
+        Ok(Answer::new(answer.header, answer.succeeded))
+    }
+
+    /// Performs the reads and then the writes in a single transaction. Returns the values that were
+    /// read.
+    pub(crate) async fn transact(
+        &mut self,
+        reads: &[String],
+        writes: &[(String, i64)],
+    ) -> Answered<Vec<Option<i64>>> {
+        let reading = reads.iter().map(|key| request_op::Request::RequestRange(range(key)));
+        let writing =
+            writes.iter().map(|(key, value)| request_op::Request::RequestPut(put(key, *value)));
+        let success = reading.chain(writing).map(operation).collect();
+        let request = pb::TxnRequest { success, ..Default::default() };
+        let answer: pb::TxnResponse = self.call("Txn", &request).await?;
+        let seen = answer.responses.iter().filter_map(|one| match &one.response {
+            Some(response_op::Response::ResponseRange(range)) => Some(value_in(range)),
+            _ => None,
+        });
+        Ok(Answer::new(answer.header, seen.collect()))
+    }
+
+    /// Deletes all keys with this prefix.
+    pub async fn delete_all(&mut self, prefix: &str) -> Answered<()> {
+        self.delete(prefix, quorate_etcd::prefix_end(prefix.as_bytes())).await
+    }
+
+    /// Deletes the keys in `from..to`.
+    pub async fn delete_range(&mut self, from: &str, to: &str) -> Answered<()> {
+        self.delete(from, to.as_bytes().to_vec()).await
+    }
+
+    async fn delete(&mut self, key: &str, end: Vec<u8>) -> Answered<()> {
+        let (key, range_end) = (key.to_owned().into(), end.into());
+        let request = pb::DeleteRangeRequest { key, range_end, ..Default::default() };
+        let answer: pb::DeleteRangeResponse = self.call("DeleteRange", &request).await?;
+        Ok(Answer::new(answer.header, ()))
+    }
+
+    /// Discards the history before a revision.
+    pub async fn compact(&mut self, revision: u64) -> Answered<()> {
+        let revision = i64::try_from(revision).unwrap_or(i64::MAX);
+        let request = pb::CompactionRequest { revision, ..Default::default() };
+        let answer: pb::CompactionResponse = self.call("Compact", &request).await?;
+        Ok(Answer::new(answer.header, ()))
+    }
+
+    /// Makes a call. The call is retried on another server only if it was never sent.
+    async fn call<A: Message + Default>(
+        &mut self,
+        method: &str,
+        request: &impl Message,
+    ) -> Result<A, Unanswered> {
+        let (method, message) = (format!("/etcdserverpb.KV/{method}"), request.encode_to_vec());
+        let (metadata, mut why) = (Metadata::new(), "there is no server".to_owned());
+        for _ in 0..self.servers.len() {
+            let call = self.servers[self.at].unary(&method, &metadata, &message);
+            let Ok(answer) = timeout(self.time_limit, call).await else {
+                self.move_on();
+                let why = format!("no answer within {:?}", self.time_limit);
+                return Err(Unanswered::Unknown(why));
+            };
+            match answer {
+                Ok(reply) => return understood(&reply.message),
+                Err(CallError::NotSent(cause)) => why = cause,
+                Err(error) => {
+                    self.move_on();
+                    return Err(failed(&error));
+                }
+            }
+            self.move_on();
+        }
+        Err(Unanswered::Refused(why))
+    }
+
+    fn move_on(&mut self) {
+        self.at = (self.at + 1) % self.servers.len().max(1);
+    }
+}
+
+fn understood<A: Message + Default>(message: &[u8]) -> Result<A, Unanswered> {
+    A::decode(message).map_err(|error| Unanswered::Unknown(error.to_string()))
+}
+
+/// The gRPC codes which mean that a request was invalid or forbidden and therefore had no effect.
+/// After any other code, the request may already have been proposed to Raft.
+const REFUSALS: [Code; 7] = [
+    Code::InvalidArgument,
+    Code::NotFound,
+    Code::PermissionDenied,
+    Code::ResourceExhausted,
+    Code::FailedPrecondition,
+    Code::OutOfRange,
+    Code::Unauthenticated,
+];
+
+/// Classifies an error as either a definite refusal or an unknown outcome.
+fn failed(error: &CallError) -> Unanswered {
+    match error {
+        CallError::Refused(status) if REFUSALS.contains(&status.code) => {
+            Unanswered::Refused(error.to_string())
+        }
+        CallError::NotSent(cause) => Unanswered::Refused(cause.clone()),
+        CallError::Refused(_) | CallError::Lost(_) => Unanswered::Unknown(error.to_string()),
+    }
+}
+
+fn operation(request: request_op::Request) -> pb::RequestOp {
+    pb::RequestOp { request: Some(request) }
+}
+
+fn put(key: &str, value: i64) -> pb::PutRequest {
+    let (key, value) = (key.to_owned().into(), value.to_string().into());
+    pb::PutRequest { key, value, ..Default::default() }
+}
+
+fn range(key: &str) -> pb::RangeRequest {
+    pb::RangeRequest { key: key.to_owned().into(), ..Default::default() }
+}
+
+/// Returns the numeric value from the response to a single-key read, or `None` if the key does not
+/// exist.
+fn value_in(range: &pb::RangeResponse) -> Option<i64> {
+    std::str::from_utf8(&range.kvs.first()?.value).ok()?.parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_etcd::grpc::Status;
+    use quorate_etcd::messages::mvccpb::KeyValue;
+
+    use super::*;
+
+    #[test]
+    fn a_range_response_yields_its_revision_and_value() {
+        let kv = KeyValue { key: "x".into(), value: "12".into(), ..Default::default() };
+        let header = Some(pb::ResponseHeader { revision: 7, ..Default::default() });
+        let sent = pb::RangeResponse { header, kvs: vec![kv], ..Default::default() };
+        let got: pb::RangeResponse = understood(&sent.encode_to_vec()).expect("it is good");
+        assert_eq!((Answer::new(got.header, ()).revision, value_in(&got)), (7, Some(12)));
+        assert_eq!(value_in(&pb::RangeResponse::default()), None, "no key, no value");
+    }
+
+    /// If a request may have been proposed to Raft, its outcome is unknown. A request that was
+    /// invalid or never sent counts as refused.
+    #[test]
+    fn refusals_and_unknown_outcomes_are_told_apart() {
+        let told = |code| failed(&CallError::Refused(Status::new(code, "why".to_owned())));
+        assert!(matches!(told(Code::InvalidArgument), Unanswered::Refused(_)));
+        assert!(matches!(told(Code::Unavailable), Unanswered::Unknown(_)));
+        assert!(matches!(failed(&CallError::Lost(String::new())), Unanswered::Unknown(_)));
+        assert!(matches!(failed(&CallError::NotSent(String::new())), Unanswered::Refused(_)));
+    }
+}
