@@ -4,6 +4,8 @@
 
 #[path = "tidy/architecture.rs"]
 mod architecture;
+#[path = "tidy/modules.rs"]
+mod modules;
 #[path = "tidy/promises.rs"]
 mod promises;
 #[path = "tidy/services.rs"]
@@ -13,12 +15,16 @@ mod source;
 #[path = "tidy/workspace.rs"]
 mod workspace;
 
-use architecture::Architecture;
+use architecture::{Architecture, entry_of};
 use source::Source;
 use workspace::Workspace;
 
-/// The crates that may use sockets, files, clocks, threads and system randomness.
-const WORLDS: [&str; 7] = ["bulk", "http1", "server", "client", "mapreduce", "crawler", "quorate"];
+/// Whether a crate may use sockets, files, clocks, threads and system randomness.
+fn does_io(name: &str) -> bool {
+    const OTHERS: [&str; 8] =
+        ["runtime", "admin", "bulk", "http1", "server", "client", "mapreduce", "crawler"];
+    name.ends_with("-service") || is_command_line(name) || OTHERS.contains(&name)
+}
 
 /// Whether a crate is the binary or one of its libraries of commands. These may do I/O and print.
 fn is_command_line(name: &str) -> bool {
@@ -61,45 +67,23 @@ fn report(complaints: &[String]) {
 }
 
 #[test]
-fn every_crate_is_in_the_table_with_exactly_what_it_uses() {
+fn every_crate_has_a_row_with_its_folder_and_its_scope() {
     let (workspace, page) = (Workspace::load(), Architecture::load());
     let mut complaints = Vec::new();
     for (name, krate) in &workspace.crates {
-        match page.table.get(name) {
-            None => complaints.push(format!(
-                "ARCHITECTURE.md: no row for crate `{name}` in the table: add one, with what it uses: {}",
-                list(&krate.uses)
-            )),
-            Some(uses) if *uses != krate.uses => complaints.push(format!(
-                "ARCHITECTURE.md: the table says that `{name}` uses {}, its Cargo.toml says {}: correct the row, \
-                 or drop the dependency if it was not meant",
-                list(uses),
-                list(&krate.uses)
-            )),
-            Some(_) => {}
+        let listed = page.folders.get(entry_of(name));
+        if !listed.is_some_and(|folder| krate.folder().starts_with(folder)) {
+            complaints.push(format!(
+                "ARCHITECTURE.md: write a row | `{name}` | `{}` | what it is | what one would look for there in vain |",
+                krate.folder().display()
+            ));
         }
     }
-    let gone = page.table.keys().filter(|name| !workspace.crates.contains_key(*name));
+    let is_crate = |entry: &str| workspace.crates.keys().any(|name| entry_of(name) == entry);
+    let gone = page.folders.keys().filter(|entry| !is_crate(entry));
     complaints.extend(
         gone.map(|name| format!("ARCHITECTURE.md: there is no crate `{name}`: remove its row")),
     );
-    report(&complaints);
-}
-
-#[test]
-fn every_crate_has_a_paragraph_that_says_what_is_out_of_scope() {
-    let (workspace, page) = (Workspace::load(), Architecture::load());
-    let mut complaints = Vec::new();
-    for name in workspace.crates.keys() {
-        match page.paragraphs.get(name) {
-            None => complaints.push(format!("ARCHITECTURE.md: write a paragraph under `### {name}`")),
-            Some(text) if !text.contains("Out of scope:") => complaints.push(format!(
-                "ARCHITECTURE.md, `### {name}`: end with a sentence that begins with `Out of scope:` and tells what one would \
-                 look for here in vain"
-            )),
-            Some(_) => {}
-        }
-    }
     report(&complaints);
 }
 
@@ -113,7 +97,7 @@ fn dependencies_follow_the_layers_of_the_architecture_diagram() {
         }
         for used in krate.uses.iter().filter(|used| !page.may_use(name, used)) {
             complaints.push(format!(
-                "crates/{name} uses `{used}`, which is neither in a row below it nor at the end of an arrow in \
+                "`{name}` uses `{used}`, which is neither in a row below it nor at the end of an arrow in \
                  ARCHITECTURE.md's picture: move the shared words to `contracts`, or draw the arrow and say why"
             ));
         }
@@ -128,9 +112,7 @@ fn pure_crates_use_no_impure_apis_or_dependencies() {
     for (name, krate) in workspace.pure() {
         for used in IMPURE_DEPENDENCIES.iter().filter(|used| krate.external.contains(**used)) {
             complaints.push(format!(
-                "crates/{name}/Cargo.toml: `{used}` touches the world; only {} may: put the pure part here and the \
-                 rest into the driver",
-                WORLDS.join(", ")
+                "`{name}` is pure, and `{used}` does I/O: keep the pure part here, and move the rest to the service"
             ));
         }
         for file in krate.files("src").iter().map(|path| Source::read(path)) {
@@ -146,8 +128,34 @@ fn pure_crates_use_no_impure_apis_or_dependencies() {
 }
 
 #[test]
-fn a_service_is_named_only_in_its_folder_and_the_service_list() {
-    report(&services::complaints(&Workspace::load()));
+fn the_runtime_names_no_service() {
+    report(&services::named_in_the_runtime(&Workspace::load()));
+}
+
+#[test]
+fn the_modules_of_the_runtime_form_no_cycle() {
+    let cycle = modules::cycle(&Workspace::load().crates["runtime"]);
+    assert_eq!(cycle, None, "move what they share into a lower module; `lib.rs` shows the order");
+}
+
+#[test]
+fn no_service_depends_on_the_io_of_another() {
+    report(&services::coupled(&Workspace::load()));
+}
+
+#[test]
+fn no_two_public_traits_share_a_name() {
+    let (mut seen, mut complaints) = (std::collections::BTreeMap::new(), Vec::new());
+    for path in Workspace::load().crates.values().flat_map(|krate| krate.files("src")) {
+        let file = Source::read(&path);
+        for line in file.text.lines().filter_map(|line| line.strip_prefix("pub trait ")) {
+            let name: String = line.chars().take_while(|it| it.is_alphanumeric()).collect();
+            if let Some(other) = seen.insert(name.clone(), file.to_string()) {
+                complaints.push(format!("{file}: {other} has a trait `{name}` too: rename one"));
+            }
+        }
+    }
+    report(&complaints);
 }
 
 /// An edit in one service must not rebuild the commands that do not show its configuration or status.
@@ -215,7 +223,7 @@ fn functions_of_the_core_are_short() {
         let median = lines.get(lines.len() / 2).copied().unwrap_or_default();
         if median >= MEDIAN_FUNCTION_LINES {
             complaints.push(format!(
-                "crates/{name}: the median of its {} functions has {median} lines: let those that do two things call two \
+                "`{name}`: the median of its {} functions has {median} lines: let those that do two things call two \
                  others; fewer than {MEDIAN_FUNCTION_LINES} are wanted",
                 lines.len()
             ));
@@ -262,9 +270,4 @@ fn every_dependency_has_a_reason() {
         })
         .collect();
     report(&complaints);
-}
-
-fn list<'a>(names: impl IntoIterator<Item = &'a String>) -> String {
-    let names: Vec<_> = names.into_iter().map(|name| format!("`{name}`")).collect();
-    if names.is_empty() { "nothing of ours".to_owned() } else { names.join(", ") }
 }

@@ -1,12 +1,9 @@
-//! Parses ARCHITECTURE.md: the diagram's rows and arrows, the crate table, and each crate's
-//! section.
+//! Parses ARCHITECTURE.md: the diagram of the crates, and their tables.
 //!
 //! ```text
-//!  worlds    server    client    scenarios -> sim       rows from top to bottom; arrows hold within a row
+//!  runtime    admin -> runtime    client                  rows from top to bottom; arrows hold within a row
 //!
-//!  | `raft` | `contracts` | what one finds there |        the table: name, what it uses (`-` for nothing), what it is
-//!
-//!  ### raft                                             a paragraph for each crate
+//!  | `raft` | `replication/raft` | what it is | out of scope |
 //! ```
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,10 +12,8 @@ use super::Workspace;
 
 pub(crate) struct Architecture {
     rows: Vec<Row>,
-    /// Each crate's dependencies, according to the table.
-    pub(crate) table: BTreeMap<String, BTreeSet<String>>,
-    /// The text under each `### name`.
-    pub(crate) paragraphs: BTreeMap<String, String>,
+    /// Each crate's folder under `crates/`, according to the tables.
+    pub(crate) folders: BTreeMap<String, String>,
 }
 
 #[derive(Default)]
@@ -31,18 +26,19 @@ impl Architecture {
     pub(crate) fn load() -> Self {
         let path = Workspace::root().join("ARCHITECTURE.md");
         let text = std::fs::read_to_string(&path).expect("the project has an ARCHITECTURE.md");
-        Self { rows: picture(&text), table: table(&text), paragraphs: paragraphs(&text) }
+        Self { rows: picture(&text), folders: folders(&text) }
     }
 
     pub(crate) fn row_of(&self, name: &str) -> Option<usize> {
-        self.rows.iter().position(|row| row.names.contains(name))
+        self.rows.iter().position(|row| row.names.contains(entry_of(name)))
     }
 
     /// Whether the diagram allows the crate `name` to depend on `used`.
     pub(crate) fn may_use(&self, name: &str, used: &str) -> bool {
         match (self.row_of(name), self.row_of(used)) {
             (Some(from), Some(to)) if from == to => {
-                self.rows[from].arrows.contains(&(name.to_owned(), used.to_owned()))
+                entry_of(name) == COMMANDS
+                    || self.rows[from].arrows.contains(&(name.to_owned(), used.to_owned()))
             }
             (Some(from), Some(to)) => from < to,
             _ => false,
@@ -50,11 +46,19 @@ impl Architecture {
     }
 }
 
-/// Parses the diagram, which is the first `text` code block. Each line has a row's title, followed
+const COMMANDS: &str = "cli-*";
+
+/// The name under which the page lists a crate. The libraries of commands share one entry.
+pub(crate) fn entry_of(name: &str) -> &str {
+    if name.starts_with("cli-") { COMMANDS } else { name }
+}
+
+/// Parses the diagram, which is the code block under "The crates". Each line has a row's title, followed
 /// by its crates.
 fn picture(text: &str) -> Vec<Row> {
     let lines = text
         .lines()
+        .skip_while(|line| *line != "## The crates")
         .skip_while(|line| *line != "```text")
         .skip(1)
         .take_while(|line| *line != "```");
@@ -75,33 +79,17 @@ fn row(line: &str) -> Row {
     row
 }
 
-/// Parses the crate table. Its rows have three cells, the first of which is a name in backticks.
-fn table(text: &str) -> BTreeMap<String, BTreeSet<String>> {
+/// Parses the tables of crates. Their rows have four cells, and begin with a name and a folder in
+/// backticks.
+fn folders(text: &str) -> BTreeMap<String, String> {
     let rows = text.lines().filter(|line| line.starts_with("| `"));
     rows.filter_map(|line| {
         let cells: Vec<_> = line.trim_matches('|').split('|').map(str::trim).collect();
-        let [name, uses, _] = cells[..] else { return None };
-        Some((name.trim_matches('`').to_owned(), quoted(uses)))
+        let [name, folder, what, out_of_scope] = cells[..] else { return None };
+        let is_complete = !what.is_empty() && !out_of_scope.is_empty();
+        is_complete.then(|| (name.trim_matches('`').into(), folder.trim_matches('`').into()))
     })
     .collect()
-}
-
-/// The words between backticks.
-fn quoted(cell: &str) -> BTreeSet<String> {
-    cell.split('`').skip(1).step_by(2).map(str::to_owned).collect()
-}
-
-fn paragraphs(text: &str) -> BTreeMap<String, String> {
-    let sections = text.split("\n### ").skip(1);
-    sections
-        .filter_map(|section| section.split_once('\n'))
-        .map(|(title, body)| {
-            (
-                title.trim_matches('`').to_owned(),
-                body.split("\n## ").next().unwrap_or(body).to_owned(),
-            )
-        })
-        .collect()
 }
 
 #[test]

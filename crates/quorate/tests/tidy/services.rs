@@ -1,47 +1,46 @@
-//! Checks that each service in `server` is referenced only from its own folder and from the few
-//! files that wire the services together.
+//! Checks that the runtime knows no service, and that services do not depend on each other's I/O.
 
-use std::path::{Path, PathBuf};
+use std::collections::BTreeSet;
 
 use super::{Source, Workspace};
 
-/// The files under `src` that may refer to any service, each with the reason.
-const MEETINGS: [(&str, &str); 3] = [
-    ("services/mod.rs", "has the list"),
-    ("lib.rs", "says what the binary may use of each"),
-    (
-        "config/members.rs",
-        "has the ports of the first two, which stood there before services had tables",
-    ),
+/// The folders under `crates/` that the runtime may depend on.
+const BELOW_SERVICES: [&str; 2] = ["replication", "runtime"];
+
+/// Parts of identifiers and strings that refer to a service, in lower case.
+const SERVICE_WORDS: [&str; 10] = [
+    "zookeeper",
+    "znode",
+    "coordination",
+    "etcd",
+    "key_value",
+    "redis",
+    "webhdfs",
+    "chunkserver",
+    "mapreduce",
+    "guest",
 ];
 
-/// Other names for a service in code, besides its folder's name.
-const OTHER_NAMES: [(&str, &[&str]); 2] = [
-    ("zookeeper", &["quorate_zk", "COORDINATION", "zookeeper", "ZooKeeper"]),
-    ("etcd", &["KEY_VALUE", "etcd", "Etcd", "kv"]),
-];
-
-/// Reports each line that refers to a service from a file that is not allowed to. Tests are exempt.
-pub(crate) fn complaints(workspace: &Workspace) -> Vec<String> {
-    let root = workspace.crates["server"].path("src");
-    let services: Vec<String> = folders(&root.join("services"));
-    let files = workspace.crates["server"].files("src");
-    let files =
-        files.iter().filter(|file| !MEETINGS.iter().any(|(path, _)| **file == root.join(path)));
+/// Reports where a crate in `crates/runtime` refers to a service. Comments and tests are exempt.
+pub(crate) fn named_in_the_runtime(workspace: &Workspace) -> Vec<String> {
     let mut complaints = Vec::new();
-    for file in files {
-        for service in
-            services.iter().filter(|name| !file.starts_with(root.join("services").join(name)))
-        {
-            let source = Source::read(file).without_tests();
-            let in_other_service =
-                services.iter().any(|name| file.starts_with(root.join("services").join(name)));
-            for word in names(service, in_other_service) {
-                complaints.extend(source.lines_with_word(&word).map(|at| {
-                    format!(
-                        "{at}: `{word}` outside of services/{service}: give the trait `Service` or `Running` a method with a \
-                         default, and answer it there; ARCHITECTURE.md, \"Adding a service\", shows how"
-                    )
+    for (name, krate) in
+        workspace.crates.iter().filter(|(_, it)| it.folder().starts_with("runtime"))
+    {
+        let is_below = |used: &&String| {
+            BELOW_SERVICES.iter().any(|folder| workspace.crates[*used].folder().starts_with(folder))
+        };
+        complaints.extend(
+            krate
+                .uses
+                .iter()
+                .filter(|used| !is_below(used))
+                .map(|used| format!("`{name}` depends on `{used}`, which belongs to a service")),
+        );
+        for file in krate.files("src").iter().map(|path| Source::read(path).without_tests()) {
+            for (line, code) in (1..).zip(file.code().map(str::to_lowercase)) {
+                complaints.extend(SERVICE_WORDS.iter().filter(|word| code.contains(*word)).map(|word| {
+                    format!("{file}:{line}: `{word}` in the runtime: let the service answer through its `Descriptor`, `NodeService` or `Running`")
                 }));
             }
         }
@@ -49,22 +48,28 @@ pub(crate) fn complaints(workspace: &Workspace) -> Vec<String> {
     complaints
 }
 
-/// Returns the identifiers that count as references to a service. Inside another service,
-/// `OTHER_NAMES` are allowed, but the service's module, field and crate are not.
-fn names(service: &str, in_other_service: bool) -> Vec<String> {
-    let mut names = vec![
-        format!("services::{service}"),
-        format!("services.{service}"),
-        format!("quorate_{service}"),
-    ];
-    let others = OTHER_NAMES.iter().filter(|(name, _)| *name == service && !in_other_service);
-    names.extend(others.flat_map(|(_, names)| *names).map(|name| name.to_string()));
-    names
+/// Reports each service that depends, also indirectly, on a crate of I/O in another service's folder.
+pub(crate) fn coupled(workspace: &Workspace) -> Vec<String> {
+    let services: Vec<_> =
+        workspace.crates.iter().filter(|(name, _)| name.ends_with("-service")).collect();
+    assert!(services.len() > 1, "the names of the services' crates end with `-service`");
+    let mut complaints = Vec::new();
+    for (name, _) in &services {
+        for used in all_used_by(workspace, name).into_iter().filter(|used| super::does_io(used)) {
+            let system = workspace.crates[used].folder().parent();
+            if services.iter().any(|(other, it)| other != name && it.folder().parent() == system) {
+                complaints.push(format!("`{name}` depends on `{used}`: declare a narrow trait in a pure crate, and pass it through `StartContext::exports`"));
+            }
+        }
+    }
+    complaints
 }
 
-fn folders(of: &Path) -> Vec<String> {
-    let entries = std::fs::read_dir(of).unwrap_or_else(|e| panic!("{}: {e}", of.display()));
-    let paths = entries.filter_map(Result::ok).map(|entry| entry.path());
-    let folders = paths.filter(|path: &PathBuf| path.is_dir());
-    folders.filter_map(|path| Some(path.file_name()?.to_str()?.to_owned())).collect()
+fn all_used_by<'a>(workspace: &'a Workspace, name: &'a str) -> BTreeSet<&'a str> {
+    let (mut found, mut unvisited) = (BTreeSet::new(), vec![name]);
+    while let Some(name) = unvisited.pop() {
+        let used = workspace.crates[name].uses.iter().map(String::as_str);
+        unvisited.extend(used.filter(|used| found.insert(*used)));
+    }
+    found
 }

@@ -37,6 +37,11 @@ impl Source {
         starts.filter_map(|(at, line)| lines_of_function(line, &lines[at..])).collect()
     }
 
+    /// The code, line by line, without comments.
+    pub(crate) fn code(&self) -> impl Iterator<Item = &str> {
+        self.text.lines().map(code_of)
+    }
+
     /// The occurrences of a word in code, as `file:line`.
     pub(crate) fn lines_with_word<'a>(
         &'a self,

@@ -54,9 +54,7 @@ impl Workspace {
 
     /// The crates that must not use sockets, files, clocks, threads or system randomness.
     pub(crate) fn pure(&self) -> impl Iterator<Item = (&String, &Krate)> {
-        self.crates.iter().filter(|(name, _)| {
-            !super::WORLDS.contains(&name.as_str()) && !super::is_command_line(name)
-        })
+        self.crates.iter().filter(|(name, _)| !super::does_io(name))
     }
 
     /// The external crates' lines in `[workspace.dependencies]`, with line numbers.
@@ -90,6 +88,13 @@ impl Krate {
             uses: ours.into_iter().map(short).collect(),
             external: external.into_iter().map(str::to_owned).collect(),
         }
+    }
+
+    /// The crate's folder, relative to `crates/`.
+    pub(crate) fn folder(&self) -> &Path {
+        let crates =
+            Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("this crate is in `crates`");
+        self.folder.strip_prefix(crates).expect("every crate is in `crates`")
     }
 
     /// A path in the crate.

@@ -68,7 +68,7 @@ pub trait Running {
     }
 
     /// Applies an edit from the dashboard, or returns `None` if `thing` belongs to another service.
-    /// An edit's `act` consists of a verb and an object type, as in `set_znode`.
+    /// An edit's `act` consists of a verb and an object type, as in `set_key`.
     fn edit(
         &self,
         _thing: &str,

@@ -51,8 +51,8 @@ impl<T> Reloadable<T> {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct CertificateStatus {
-    /// The label of the configuration table that refers to the certificate, such as `member_tls`,
-    /// `client_tls`, `etcd_tls`, `admin_tls` or `metrics_tls`.
+    /// The label of the configuration table that refers to the certificate, such as `member_tls`
+    /// or `admin_tls`.
     pub table: String,
     /// The time at which the current certificate expires, in Unix seconds.
     pub until_unix_s: u64,
