@@ -1,4 +1,4 @@
-//! Combines a replica and its node's lease holder into a single process for the driver to run.
+//! Combines a replica and its lease holder into a single process for the driver to run.
 //!
 //! The first node to propose a view creates the chain. The others join at the tail.
 
@@ -6,17 +6,16 @@ use std::time::Duration;
 
 use quorate_contracts::{Input, NodeId, Output, Process, Record, Service, Time, When};
 use quorate_views::{
-    Change, Epoch, Holder, LeaseTerms, Member, Message as ViewsMessage, ViewUpdate,
+    Change, Epoch, Holder, LeaseTerms, Member, Nonce, Role, ViewServerRequest, ViewUpdate,
 };
-use quorate_views::{Nonce, Role};
 
 use crate::{ChainReply, ChainRequest, LeasedView, Message, Replica};
 
 /// The retry interval for a proposal to create the chain.
 const FOUND_AGAIN: Duration = Duration::from_millis(300);
 
-/// A replica that holds its node's lease.
-pub struct LeasedReplica<S: Service> {
+/// A replica and its lease.
+pub(crate) struct LeasedReplica<S: Service> {
     name: String,
     replica: Replica<S>,
     holder: Holder,
@@ -26,7 +25,7 @@ pub struct LeasedReplica<S: Service> {
 
 /// A request to a leased replica.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum LeasedRequest<R> {
+pub(crate) enum LeasedRequest<R> {
     /// A client request.
     Client(R),
     /// An update from the configuration service.
@@ -37,17 +36,17 @@ pub enum LeasedRequest<R> {
 
 /// An output of a leased replica.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum LeasedReply<R> {
+pub(crate) enum LeasedReply<R> {
     /// A reply to a client of the service.
     Client(R),
-    /// A message to the configuration service.
-    Views(ViewsMessage),
+    /// A request to the configuration service.
+    Views(ViewServerRequest),
 }
 
 impl<S: Service> LeasedReplica<S> {
     /// Wraps a replica of the named chain. `first` is the first lease nonce, and its upper 32 bits
     /// are random.
-    pub fn new(
+    pub(crate) fn new(
         name: impl Into<String>,
         replica: Replica<S>,
         terms: LeaseTerms,
@@ -58,7 +57,7 @@ impl<S: Service> LeasedReplica<S> {
     }
 
     /// The replica.
-    pub fn replica(&self) -> &Replica<S> {
+    pub(crate) fn replica(&self) -> &Replica<S> {
         &self.replica
     }
 
@@ -82,7 +81,7 @@ impl<S: Service> LeasedReplica<S> {
 
     fn change(&self, from: Epoch, members: Vec<Member>) -> Output<Self> {
         let change = Change { name: self.name.clone(), from, members };
-        reply(LeasedReply::Views(ViewsMessage::Change(change)))
+        reply(LeasedReply::Views(ViewServerRequest::Change(change)))
     }
 
     fn remove(&self, node: NodeId, out: &mut Vec<Output<Self>>) {
@@ -145,7 +144,7 @@ impl<S: Service> Process for LeasedReplica<S> {
                 if self.replica.deadline().is_some_and(|(at, _)| at <= now) {
                     self.drive(now, Input::Wake, out);
                 }
-                let ask = self.holder.wake(now).map(ViewsMessage::Ask);
+                let ask = self.holder.wake(now).map(ViewServerRequest::Ask);
                 out.extend(ask.map(|ask| reply(LeasedReply::Views(ask))));
                 return;
             }

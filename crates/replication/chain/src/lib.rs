@@ -24,7 +24,8 @@
 //! | `copying` | a newcomer copies the state, then joins at the tail | 2004, section 3.2 |
 //! | `snapshots` | takes, sends and loads snapshots | |
 //! | `log` | entries after the newest snapshot | |
-//! | `leased` | combines a replica with its node's lease holder | |
+//! | `leased_replica` | combines a replica with its lease holder | |
+//! | `driver` | runs a replica on its log: recovery, durability, backups, graceful shutdown | |
 //!
 //! The 2004 paper states two invariants. A replica's log is a prefix of its predecessor's (*Update
 //! Propagation*). A replica keeps every entry that its successor may lack (*Inprocess Requests*).
@@ -47,6 +48,7 @@
 
 mod config;
 mod dirty;
+mod driver;
 mod leased_replica;
 mod link;
 mod log;
@@ -62,7 +64,7 @@ mod state_transfer;
 mod view_change;
 
 pub use config::Config;
-pub use leased_replica::{LeasedReplica, LeasedReply, LeasedRequest};
+pub use driver::{ChainEnvironment, Driver, DriverConfig, Durability, End, LogDirectory, Notice};
 pub use message::{Body, Message};
 pub use replica::Replica;
 pub use request::{ChainReply, ChainRequest, LeasedView, Status};

@@ -1,7 +1,8 @@
-//! The lease holder, which runs on each node. A single lease covers all views that the node serves.
+//! The lease holder of one replica. The replicas of a node share its lease through a
+//! [`SharedLease`](crate::SharedLease).
 //!
-//! The node must deliver each update to all its systems before the holder renews the lease. This is
-//! required because an [`Ask`] tells the leader that those systems have adopted the updated views.
+//! The replica must adopt each update before the holder renews the lease. This is required because
+//! an [`Ask`] tells the leader that the replica has adopted the updated views.
 //! Run the holder on the thread that serves requests, so that the lease is not renewed if that
 //! thread stalls.
 

@@ -35,7 +35,8 @@
 //! | `change` | the state machine: compare-and-set on views |
 //! | `lease` | how long a lease lasts on either side |
 //! | `message` | requests and updates |
-//! | `holder` | the node's side: renews the lease and stores the current views |
+//! | `holder` | a replica's side: renews the lease and stores the current views |
+//! | `shared_lease` | the node's side: speaks for all its replicas, and removes one that stalls |
 //! | `view_server` | the service in front of the state machine: grants leases, settles views |
 //!
 //! Clocks must keep running while a machine is suspended (`CLOCK_BOOTTIME`), and their drift must
@@ -48,6 +49,7 @@ mod change;
 mod holder;
 mod lease;
 mod message;
+mod shared_lease;
 mod view;
 mod view_server;
 
@@ -55,5 +57,6 @@ pub use change::{Change, NotChanged, Views};
 pub use holder::Holder;
 pub use lease::LeaseTerms;
 pub use message::{Ask, Message, Nonce, ViewUpdate};
+pub use shared_lease::SharedLease;
 pub use view::{Epoch, Member, Role, View};
 pub use view_server::{ViewServer, ViewServerRequest};

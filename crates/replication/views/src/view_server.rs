@@ -31,9 +31,9 @@ pub struct ViewServer {
     terms: LeaseTerms,
     leader: Option<NodeId>,
     next: RequestId,
-    /// This node's newest request for a lease. When the leader changes, the request is resent
-    /// immediately, so that the lease can be renewed before it expires.
-    last_ask: Option<Ask>,
+    /// The newest lease request of each holder on this node, by the upper half of its nonces. When
+    /// the leader changes, they are resent immediately, so that the leases can be renewed in time.
+    last_asks: BTreeMap<u64, Ask>,
     /// The leader's state, or `None` if this node is not the leader.
     leader_state: Option<LeaderState>,
 }
@@ -71,7 +71,14 @@ impl ViewServer {
     /// Creates a view server. `first` is the first request id to use, and its upper 32 bits must be
     /// random.
     pub fn new(node: NodeId, terms: LeaseTerms, first: RequestId) -> Self {
-        Self { node, terms, leader: None, next: first, last_ask: None, leader_state: None }
+        Self {
+            node,
+            terms,
+            leader: None,
+            next: first,
+            last_asks: BTreeMap::new(),
+            leader_state: None,
+        }
     }
 
     fn next_id(&mut self) -> RequestId {
@@ -235,7 +242,7 @@ impl Service for ViewServer {
     fn step(&mut self, now: Time, input: ServiceInput<'_, Self>, views: &Views, out: &mut Outputs) {
         match input {
             ServiceInput::Requested(ViewServerRequest::Ask(ask)) => {
-                self.last_ask = Some(ask);
+                self.last_asks.insert(ask.nonce.0 >> 32, ask);
                 self.ask(self.node, Message::Ask(ask), out);
             }
             ServiceInput::Requested(ViewServerRequest::Change(change)) => {
@@ -248,7 +255,7 @@ impl Service for ViewServer {
             ServiceInput::ReadReady { id } => self.grant(now, id, views, out),
             ServiceInput::Leader { leader, .. } => {
                 self.lead(now, leader);
-                if let Some(ask) = self.last_ask.take_if(|_| leader.is_some()) {
+                while let Some((_, ask)) = leader.and_then(|_| self.last_asks.pop_first()) {
                     self.ask(self.node, Message::Ask(ask), out);
                 }
             }

@@ -73,6 +73,8 @@ fn run(scenario: &str, seed: u64, nodes: Option<u64>) -> Result<Summary, Box<Rep
         chain::NAME => chain::run(seed, &options),
         chain::redis::NAME => chain::redis::run(seed, &options),
         chain::on_views::NAME => chain::on_views::run(seed, &options),
+        chain::durability::NAME => chain::durability::run(seed, &options),
+        chain::shared_lease::NAME => chain::shared_lease::run(seed, &options),
         files::NAME => files::run(seed, &options),
         kv::NAME => kv::run(seed, &options),
         jobs::NAME => jobs::run(seed, &options),

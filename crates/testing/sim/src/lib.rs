@@ -39,7 +39,7 @@ pub use disk::{DiskFaults, Lane, SECTOR_BYTES, SimDisk};
 pub use disk_store::DiskOptions;
 pub use group::{Groups, Handle};
 pub use network::{LinkProfile, MessageFault, MessageFaultKind, Network, NetworkOptions};
-pub use peers::{DiskContent, Peers};
+pub use peers::Peers;
 pub use safety::{Safety, Violation};
 pub use store::{MemoryStore, StoreOptions};
 pub use trace::{NodeRole, NodeState, TraceEvent, TraceEventKind, TraceHash};

@@ -1,8 +1,9 @@
 //! A simulator for protocols other than Raft, with one process per server. It runs in virtual time
-//! and models clock drift, clock jumps, message loss and process pauses. Disks can be slow, fill up
-//! or lose unsynced writes. For Raft groups, use [`Cluster`](crate::Cluster).
+//! and models clock drift, clock jumps, message loss and process pauses. A crash loses
+//! unsynced records. For Raft groups, use [`Cluster`](crate::Cluster).
 //!
-//! Reading entries back from the log is not supported.
+//! Snapshots and reading entries back are not supported. A process that needs files brings its own
+//! [`SimDisk`](crate::SimDisk).
 
 mod disk;
 mod tracer;
@@ -11,28 +12,24 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use quorate_contracts::{
-    DiskSpace, Incarnation, Input, LogIndex, NodeId, Process, Random, SnapshotOutput, Time, When,
-    WriteMark,
+    Input, LogIndex, NodeId, Process, Random, SnapshotOutput, Time, When, WriteMark,
 };
 use quorate_node::{GatedProcess, OutputSink};
 
 use self::disk::Disk;
-pub use self::disk::DiskContent;
 use self::tracer::Tracer;
 use crate::queue::Queue;
 use crate::servers::Servers;
 use crate::{Clock, Network, NetworkOptions, NodeState, TraceEvent, TraceEventKind};
 
-/// Builds a server's process from its disk content.
-type Make<P> = Box<dyn Fn(NodeId, &DiskContent<<P as Process>::Record>) -> P>;
+/// Builds a server's process from the records on its disk.
+type Make<P> = Box<dyn Fn(NodeId, &[<P as Process>::Record]) -> P>;
 
 /// An event scheduled on a server. It is dropped if the server restarts in the meantime.
 enum Event<P: Process> {
     Deliver { from: NodeId, number: u64, message: P::Message },
     Request { request: P::Request },
-    Room(DiskSpace),
     Written { generation: u64 },
-    Files { generation: u64, work: SnapshotOutput },
     Wake { generation: u64 },
 }
 
@@ -54,7 +51,6 @@ pub struct Peers<P: Process> {
     make: Make<P>,
     world: World<P>,
     steps: u64,
-    syncs: u64,
 }
 
 /// The environment shared by the processes.
@@ -65,7 +61,6 @@ struct World<P: Process> {
     network: Network,
     disks: Random,
     persisted: Vec<(WriteMark, P::Record)>,
-    files: Vec<SnapshotOutput>,
     replies: Vec<(NodeId, P::Reply)>,
     sent: u64,
     tracer: Option<Tracer<P>>,
@@ -105,8 +100,8 @@ where
         unreachable!("such a process needs a log that can be read back");
     }
 
-    fn snapshot(&mut self, work: SnapshotOutput) {
-        self.files.push(work);
+    fn snapshot(&mut self, _: SnapshotOutput) {
+        unreachable!("such a process needs snapshot files");
     }
 }
 
@@ -121,21 +116,11 @@ where
         network: NetworkOptions,
         make: impl Fn(NodeId, &[P::Record]) -> P + 'static,
     ) -> Self {
-        Self::with_files(seed, count, network, move |node, disk| make(node, &disk.records))
-    }
-
-    /// Like `new`, for processes that also use snapshot files.
-    pub fn with_files(
-        seed: u64,
-        count: u64,
-        network: NetworkOptions,
-        make: impl Fn(NodeId, &DiskContent<P::Record>) -> P + 'static,
-    ) -> Self {
         let random = Random::new(seed);
         let peer = |_| Peer {
             process: None,
             generation: 0,
-            disk: Disk::new(Incarnation::FOUNDER),
+            disk: Disk::new(),
             clock: Clock::default(),
             paused: None,
             wake_at: None,
@@ -147,13 +132,12 @@ where
             network: Network::new(network, count, &random.derive("network")),
             disks: random.derive("disks"),
             persisted: Vec::new(),
-            files: Vec::new(),
             replies: Vec::new(),
             sent: 0,
             tracer: None,
         };
         let peers = Servers::new(count, peer);
-        let mut peers = Self { peers, make: Box::new(make), world, steps: 0, syncs: 0 };
+        let mut peers = Self { peers, make: Box::new(make), world, steps: 0 };
         (1..=count).map(NodeId).for_each(|id| peers.restart(id));
         peers
     }
@@ -188,11 +172,6 @@ where
         self.world.sent
     }
 
-    /// The number of completed record writes. Snapshot file operations are not counted.
-    pub fn syncs(&self) -> u64 {
-        self.syncs
-    }
-
     /// The links between the servers.
     pub fn network(&mut self) -> &mut Network {
         &mut self.world.network
@@ -205,7 +184,7 @@ where
 
     /// The durable records on a server's disk.
     pub fn records(&self, id: NodeId) -> &[P::Record] {
-        self.peers.get(id).map_or(&[], |peer| &peer.disk.content.records)
+        self.peers.get(id).map_or(&[], |peer| &peer.disk.records)
     }
 
     /// Returns the replies sent since the last call, each paired with the server that sent it.
@@ -231,19 +210,9 @@ where
         let Some(peer) = self.peers.get_mut(id).filter(|peer| peer.process.is_none()) else {
             return;
         };
-        let process = (self.make)(id, &peer.disk.content);
-        peer.process = Some(GatedProcess::new(process, peer.disk.content.mark));
-        if peer.disk.is_full {
-            self.step(id, Input::Room(DiskSpace::Reserve));
-        }
+        let process = (self.make)(id, &peer.disk.records);
+        peer.process = Some(GatedProcess::new(process, peer.disk.mark));
         self.settle(id);
-    }
-
-    /// Crashes a server and replaces its disk with an empty one.
-    pub fn replace_disk(&mut self, id: NodeId) {
-        self.crash(id);
-        let Some(peer) = self.peers.get_mut(id) else { return };
-        peer.disk = Disk::new(Incarnation(peer.disk.content.incarnation.0 + 1));
     }
 
     /// Pauses a server. Its messages are queued and its clock keeps running.
@@ -273,18 +242,6 @@ where
         self.settle(id);
     }
 
-    /// Adds latency to each of a server's writes.
-    pub fn slow_disk(&mut self, id: NodeId, by: Duration) {
-        self.peers.get_mut(id).into_iter().for_each(|peer| peer.disk.slower_by = by);
-    }
-
-    /// Sets whether a server's disk is full. While the disk is full, records stay queued and
-    /// snapshots are cancelled.
-    pub fn fill_disk(&mut self, id: NodeId, is_full: bool) {
-        self.peers.get_mut(id).into_iter().for_each(|peer| peer.disk.is_full = is_full);
-        self.happen(id, Event::Room(if is_full { DiskSpace::Reserve } else { DiskSpace::Enough }));
-    }
-
     /// Advances the simulation by `duration`.
     pub fn run_for(&mut self, duration: Duration) {
         let until = self.world.now + duration;
@@ -310,14 +267,9 @@ where
                 self.step(id, Input::Received { from, message });
             }
             Event::Request { request } => self.step(id, Input::Requested(request)),
-            Event::Room(room) => self.step(id, Input::Room(room)),
             Event::Written { generation } if generation == current => self.written(id),
-            Event::Files { generation, work } if generation == current => {
-                let news = peer.disk.work(work);
-                news.into_iter().for_each(|news| self.step(id, Input::Snapshot(news)));
-            }
             Event::Wake { generation } if generation == current => self.wake(id),
-            Event::Written { .. } | Event::Files { .. } | Event::Wake { .. } => {}
+            Event::Written { .. } | Event::Wake { .. } => {}
         }
     }
 
@@ -345,14 +297,14 @@ where
         let Some(peer) = self.peers.get_mut(id) else { return };
         let mark = peer.disk.written();
         let Some(process) = &mut peer.process else { return };
-        (self.world.at, self.steps, self.syncs) = (id, self.steps + 1, self.syncs + 1);
+        (self.world.at, self.steps) = (id, self.steps + 1);
         process.persisted(peer.clock.local(self.world.now), mark, &mut self.world);
         self.settle(id);
     }
 
     /// At the end of a step, starts the next disk write and schedules the next wake-up.
     fn settle(&mut self, id: NodeId) {
-        let World { now, queue, disks, persisted, files, tracer, .. } = &mut self.world;
+        let World { now, queue, disks, persisted, tracer, .. } = &mut self.world;
         let Some(peer) = self.peers.get_mut(id) else { return };
         let (now, generation) = (*now, peer.generation);
         if let (Some(tracer), Some(gated)) = (tracer, &peer.process) {
@@ -361,10 +313,6 @@ where
         peer.disk.queue(persisted.drain(..));
         if let Some(took) = peer.disk.begin_write(disks) {
             queue.push(now + took, (id, Event::Written { generation }));
-        }
-        for work in files.drain(..) {
-            let at = peer.disk.begin_file_work(now, disks);
-            queue.push(at, (id, Event::Files { generation, work }));
         }
         let Some(at) = peer.due().map(|at| at.max(now)) else { return };
         if peer.wake_at.is_none_or(|scheduled| at < scheduled) {

@@ -89,6 +89,10 @@ impl Workload for Clients {
         RegisterService::new(config.node, generation)
     }
 
+    fn is_busy(service: &RegisterService) -> bool {
+        service.has_writes_in_flight()
+    }
+
     fn act(&mut self, now: Time) -> Vec<(NodeId, (Ticket, Ask))> {
         (0..self.clients.len()).filter_map(|client| self.act_one(now, client)).collect()
     }

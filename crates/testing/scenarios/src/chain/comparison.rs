@@ -11,9 +11,9 @@ use quorate_sim::{StoreOptions, TraceEvent, TraceEventKind, World, WorldOptions}
 
 use super::exactly_once::{CallResult, ClientId, ExactlyOnce};
 use super::fault_profile::Weather;
+use super::node::Command;
 use super::register::{Answer, Ask, Key, Op, RegisterService, Reply, Ticket};
 use super::run::Run;
-use super::server::Request;
 use super::traces::merge;
 
 const TICK: Duration = Duration::from_micros(100);
@@ -161,7 +161,7 @@ impl Carrier for OnChain {
     }
 
     fn request(&mut self, node: NodeId, question: (Ticket, Ask)) {
-        self.0.peers.request(node, Request::Client(question));
+        self.0.command(node, Command::Client(question));
     }
 
     fn pass(&mut self) -> Vec<Reply> {
@@ -174,7 +174,7 @@ impl Carrier for OnChain {
     }
 
     fn syncs(&self) -> u64 {
-        self.0.peers.syncs()
+        self.0.setting.members().map(|id| self.0.volume(id).syncs).sum()
     }
 
     fn kill(&mut self, node: NodeId, _: bool) {

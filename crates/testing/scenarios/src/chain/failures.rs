@@ -3,109 +3,31 @@
 
 mod joins;
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorate_contracts::{NodeId, Time};
 
-use super::exactly_once::{CallResult, ClientId};
 use super::fault_profile::Weather;
-use super::register::{Answer, Ask, Key, Op, Ticket};
+use super::fixture::{Fixture, LEASE, TICK};
+use super::node::Command;
+use super::register::{Ask, Key, Op, Ticket};
 use super::run::Run;
-use super::server::{Request, VIEW_SERVER};
+use super::server::{MAIN, VIEW_SERVER};
 
-const TICK: Duration = Duration::from_millis(1);
-const LEASE: Duration = Duration::from_millis(1_000);
 /// The time allowed for recovery in addition to one lease period.
 const MORE: Duration = Duration::from_millis(500);
 /// A key that is never written.
 const QUIET: Key = 9;
 
-/// A test fixture with a three-node chain and a client.
-struct Fixture {
-    run: Run,
-    client: ClientId,
-    number: u64,
-    ticket: Ticket,
-    answers: BTreeMap<Ticket, (Time, Answer)>,
-}
-
 impl Fixture {
     fn new(seed: u64) -> Self {
-        let run = Run::new(seed, Weather::quiet(3, LEASE));
-        let client = ClientId(Default::default());
-        let mut fixture = Self { run, client, number: 0, ticket: 0, answers: BTreeMap::new() };
+        Self::start(seed, Weather::quiet(3, LEASE))
+    }
+
+    fn start(seed: u64, profile: Weather) -> Self {
+        let mut fixture = Self::on(Run::new(seed, profile));
+        fixture.open();
         fixture
-            .until("the chain is whole", Duration::from_secs(10), |fixture| fixture.run.is_whole());
-        let open = fixture.ask(NodeId(2), Ask::Open);
-        fixture
-            .until("a client id is opened", LEASE, |fixture| fixture.answers.contains_key(&open));
-        let Answer::Told(CallResult::Opened(client)) = fixture.answers[&open].1 else {
-            panic!("no id")
-        };
-        fixture.client = client;
-        fixture
-    }
-
-    /// Returns the head, the middle node and the tail, in that order.
-    fn line(&self) -> Vec<NodeId> {
-        let views = self.run.setting.members().filter_map(|id| self.run.view(id));
-        let newest = views.max_by_key(|view| view.epoch).expect("some node is up");
-        newest.serving().map(|member| member.node).collect()
-    }
-
-    fn now(&self) -> Time {
-        self.run.peers.now()
-    }
-
-    fn pass(&mut self, duration: Duration) {
-        let end = self.now() + duration;
-        while self.now() < end {
-            self.run.step(TICK).unwrap_or_else(|failure| panic!("{failure:?}"));
-            let now = self.now();
-            let replies = std::mem::take(&mut self.run.replies);
-            self.answers
-                .extend(replies.into_iter().map(|(ticket, _, answer)| (ticket, (now, answer))));
-        }
-    }
-
-    fn until(&mut self, what: &str, limit: Duration, done: impl Fn(&Self) -> bool) -> Duration {
-        let began = self.now();
-        while !done(self) {
-            assert!(self.now().since(began) < limit, "{what}: not within {limit:?}");
-            self.pass(TICK);
-        }
-        self.now().since(began)
-    }
-
-    fn ask(&mut self, node: NodeId, ask: Ask) -> Ticket {
-        self.ticket += 1;
-        self.run.peers.request(node, Request::Client((self.ticket, ask)));
-        self.ticket
-    }
-
-    fn write(&mut self, node: NodeId) -> Ticket {
-        self.number += 1;
-        let (client, number) = (self.client, self.number);
-        self.ask(node, Ask::Do { client, number, key: 1, op: Op::Append(number) })
-    }
-
-    fn read(&mut self, node: NodeId, key: Key) -> Ticket {
-        self.ask(node, Ask::Read { key, staleness_max: Duration::ZERO })
-    }
-
-    fn is_answered(&self, ticket: Ticket) -> bool {
-        self.answers.get(&ticket).is_some_and(|(_, answer)| *answer != Answer::Refused)
-    }
-
-    /// Reads the list that the client appends to.
-    fn list(&mut self, node: NodeId) -> Vec<u64> {
-        let read = self.read(node, 1);
-        self.until("the list is read", LEASE, |fixture| fixture.is_answered(read));
-        match &self.answers[&read].1 {
-            Answer::Read(values) => values.clone(),
-            other => panic!("{other:?}"),
-        }
     }
 
     /// Injects a failure under load and returns two durations. The first is how long writes were
@@ -228,7 +150,7 @@ fn a_replica_with_a_slow_disk_leaves() {
     for place in 0..3 {
         let mut fixture = Fixture::new(5);
         let victim = fixture.line()[place];
-        let slow = |run: &mut Run, node| run.peers.slow_disk(node, Duration::from_secs(20));
+        let slow = |run: &mut Run, node| run.volume(node).slower_by = Duration::from_secs(20);
         let (writes, _) = fixture.outage(slow, victim);
         assert!(writes <= LEASE + MORE, "place {place}: {writes:?}");
         let left = fixture.line();
@@ -241,7 +163,7 @@ fn a_replica_with_a_slow_disk_leaves() {
 fn a_replica_with_a_slow_disk_stays_if_all_other_replicas_are_down() {
     let mut fixture = Fixture::new(12);
     let line = fixture.line();
-    fixture.run.peers.slow_disk(line[0], Duration::from_secs(3));
+    fixture.run.volume(line[0]).slower_by = Duration::from_secs(3);
     fixture.write(line[0]);
     line[1..].iter().for_each(|node| fixture.run.crash(*node));
     fixture.pass(2 * LEASE);
@@ -306,8 +228,8 @@ fn a_thousand_writes_are_a_thousand_updates_in_flight() {
 #[test]
 fn the_head_decides_what_depends_on_time() {
     let mut fixture = Fixture::new(11);
-    let (line, client) = (fixture.line(), fixture.client);
-    let stamp = fixture.ask(line[2], Ask::Do { client, number: 1, key: 1, op: Op::Stamp(0) });
+    let (line, client) = (fixture.line(), fixture.clients[MAIN]);
+    let stamp = fixture.ask(MAIN, line[2], Ask::Do { client, number: 1, key: 1, op: Op::Stamp(0) });
     fixture.until("the stamp", LEASE, |fixture| fixture.is_answered(stamp));
     let seen: Vec<_> = line.iter().map(|node| fixture.list(*node)).collect();
     assert!(seen[0][0] > 0 && seen.iter().all(|values| *values == seen[0]), "{seen:?}");
@@ -320,8 +242,32 @@ fn an_orderly_removal_stops_writes_for_milliseconds() {
     for place in 0..3 {
         let mut fixture = Fixture::new(10);
         let victim = fixture.line()[place];
-        let remove = |run: &mut Run, node| run.peers.request(node, Request::Remove(node));
+        let remove = |run: &mut Run, node| run.command(node, Command::Remove(node));
         let (writes, _) = fixture.outage(remove, victim);
         assert!(writes < Duration::from_millis(300), "place {place}: {writes:?}");
+    }
+}
+
+/// A replica with a damaged log copies the state from the others, unless the chain accepts writes
+/// that only one replica has.
+#[test]
+fn a_damaged_log_is_set_aside_only_if_other_replicas_have_its_writes() {
+    for writes_min in [1, 2] {
+        let mut profile = Weather::quiet(3, LEASE);
+        profile.writes_min = writes_min;
+        let mut fixture = Fixture::start(13, profile);
+        let victim = fixture.line()[0];
+        fixture.pass(LEASE);
+        fixture.outage(Run::crash, victim);
+        let disk = fixture.run.volume(victim).disk.clone();
+        let (file, batches) = disk.batches().remove(0);
+        assert!(disk.rot(&file, batches[0] + 8, 0));
+        fixture.run.restart(victim);
+        let error = fixture.run.node(victim).and_then(|node| node.error(MAIN));
+        assert_eq!(error.is_some(), writes_min == 1, "{error:?}");
+        if writes_min == 2 {
+            fixture.until("it serves", 2 * LEASE, |fixture| fixture.run.is_whole());
+            assert_eq!(fixture.list(victim), [1]);
+        }
     }
 }

@@ -4,7 +4,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use quorate_chain::Config;
+use quorate_chain::{Config, Durability};
 use quorate_contracts::{Incarnation, NodeId, Random};
 use quorate_sim::{LinkProfile, NetworkOptions};
 use quorate_views::LeaseTerms;
@@ -15,6 +15,9 @@ use super::server::{Setting, ViewStore};
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Weather {
     pub(super) nodes: u64,
+    /// The number of chains on each node.
+    pub(super) chains: usize,
+    pub(super) durability: Durability,
     pub(super) view_store: ViewStore,
     pub(super) clients: usize,
     loss_ppm: u32,
@@ -38,10 +41,16 @@ pub(super) struct Weather {
     pub(super) disk_loss_ppm: u32,
     /// The probability that an operator removes a node from the chain.
     pub(super) remove_ppm: u32,
+    /// The probability that a node shuts down gracefully.
+    pub(super) stop_ppm: u32,
+    /// The probability that an operator takes a backup.
+    pub(super) backup_ppm: u32,
+    /// The probability that a sync fails, for each sync.
+    pub(super) sync_failure_ppm: u32,
     /// The minimum number of serving replicas needed to accept a write.
     pub(super) writes_min: usize,
     lease_ms: u64,
-    snapshot_log_bytes: usize,
+    pub(super) snapshot_log_bytes: usize,
     piece_bytes: usize,
     append_bytes: usize,
 }
@@ -57,6 +66,8 @@ impl Weather {
         let (slow_disk_ppm, full_disk_ppm, remove_ppm) = (some(10_000), some(10_000), some(20_000));
         Self {
             nodes: [3, 3, 3, 2, 4, 5][random.below(6) as usize],
+            chains: 1,
+            durability: Durability::Always,
             view_store: ViewStore::SingleServer,
             clients: random.between(3, 9) as usize,
             loss_ppm,
@@ -76,6 +87,9 @@ impl Weather {
             full_disk_ppm,
             disk_loss_ppm: some_of(&mut random.derive("disk losses"), 100_000),
             remove_ppm,
+            stop_ppm: some_of(&mut random.derive("stops"), 3_000),
+            backup_ppm: some_of(&mut random.derive("backups"), 5_000),
+            sync_failure_ppm: some_of(&mut random.derive("sync failures"), 1_000),
             writes_min: 1,
             lease_ms: random.between(150, 1_000),
             snapshot_log_bytes: if random.chance_ppm(600_000) {
@@ -92,6 +106,8 @@ impl Weather {
     pub(super) fn quiet(nodes: u64, lease: Duration) -> Self {
         Self {
             nodes,
+            chains: 1,
+            durability: Durability::Always,
             view_store: ViewStore::SingleServer,
             clients: 0,
             loss_ppm: 0,
@@ -111,6 +127,9 @@ impl Weather {
             full_disk_ppm: 0,
             disk_loss_ppm: 0,
             remove_ppm: 0,
+            stop_ppm: 0,
+            backup_ppm: 0,
+            sync_failure_ppm: 0,
             writes_min: 1,
             lease_ms: lease.as_millis() as u64,
             snapshot_log_bytes: 1 << 20,
@@ -132,7 +151,13 @@ impl Weather {
         let length = Duration::from_millis(self.lease_ms);
         // Add a margin, because the exact drift is never known.
         let terms = LeaseTerms { length, drift_ppm: self.drift_ppm + 100 };
-        Setting { terms, config, nodes: self.nodes, view_store: self.view_store }
+        Setting {
+            terms,
+            config,
+            durability: self.durability,
+            nodes: self.nodes,
+            view_store: self.view_store,
+        }
     }
 
     pub(super) fn network(&self) -> NetworkOptions {

@@ -10,7 +10,9 @@
 //! | --- | --- |
 //! | `register` | the state machine, and the service in front of it |
 //! | `once` | exactly-once calls for the registers |
-//! | `server` | the chain nodes, and the server that stores the views |
+//! | `server` | the servers, and the one that stores the views |
+//! | `node` | a node with its replicas and their shared lease |
+//! | `machine` | the production driver's environment: a simulated disk |
 //! | `views_group` | the production `views` Raft group, which can replace that server |
 //! | [`on_views`] | the scenario that runs on that group |
 //! | `workload` | the interface that a service implements to run in this scenario |
@@ -20,19 +22,27 @@
 //! | `run` | fault phase, recovery phase and checks |
 //! | `compared` | measurements of the same registers on Raft and on a chain |
 //! | `traces` | messages and roles for the simulation player |
+//! | `fixture` | a chain and a client for scripted runs |
+//! | [`durability`] | the scenario for durability modes, graceful shutdowns and backups |
+//! | [`shared_lease`] | the scenario for two chains on the same nodes |
 //! | `failures` | tests of single failures |
 
 mod clients;
 mod comparison;
+pub mod durability;
 mod exactly_once;
 #[cfg(test)]
 mod failures;
 mod fault_profile;
+mod fixture;
+mod machine;
+mod node;
 pub mod on_views;
 pub mod redis;
 mod register;
 mod run;
 mod server;
+pub mod shared_lease;
 mod traces;
 mod views_group;
 mod workload;
@@ -43,6 +53,7 @@ use quorate_checker::models::Kv;
 use crate::{Failure, Report, RunOptions, Summary, guarded};
 pub use comparison::{Comparison, compare, trace_chain, trace_raft};
 use fault_profile::Weather;
+use fixture::Fixture;
 use run::Run;
 use workload::Workload;
 
@@ -77,6 +88,29 @@ fn run_in<W: Workload>(
     match guarded(|| run.run(options.checker_steps)) {
         Ok(()) => Ok(summary(seed, &run, options)),
         Err(failure) => Err(Box::new(report(name, seed, &run, options, failure))),
+    }
+}
+
+/// Runs a script on a healthy chain. The script reports a violation by panicking.
+fn run_script(
+    name: &str,
+    seed: u64,
+    profile: Weather,
+    options: &RunOptions,
+    script: impl FnOnce(&mut Fixture),
+) -> Result<Summary, Box<Report>> {
+    let mut fixture = Fixture::on(Run::new(seed, profile));
+    if options.trace {
+        fixture.run.start_trace();
+    }
+    let outcome = guarded(|| {
+        fixture.open();
+        script(&mut fixture);
+        Ok(())
+    });
+    match outcome {
+        Ok(()) => Ok(Summary { committed: fixture.number, ..summary(seed, &fixture.run, options) }),
+        Err(failure) => Err(Box::new(report(name, seed, &fixture.run, options, failure))),
     }
 }
 

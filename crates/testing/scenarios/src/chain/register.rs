@@ -44,6 +44,10 @@ pub(super) struct Registers {
 }
 
 impl Registers {
+    pub(super) fn values(&self, key: Key) -> Vec<u64> {
+        self.keys.get(&key).cloned().unwrap_or_default()
+    }
+
     fn change(&mut self, key: Key, op: Op) -> WriteResult {
         let values = self.keys.entry(key).or_default();
         match op {
@@ -225,6 +229,10 @@ impl RegisterService {
         Self { node, next, proposed: BTreeMap::new(), reads: BTreeMap::new() }
     }
 
+    pub(super) fn has_writes_in_flight(&self) -> bool {
+        !self.proposed.is_empty()
+    }
+
     fn ask(&mut self, now: Time, (ticket, ask): (Ticket, Ask), out: &mut Outputs) {
         let id = self.next;
         self.next = id.next();
@@ -320,7 +328,7 @@ impl Service for RegisterService {
             }
             ServiceInput::ReadReady { id } => {
                 let (ticket, key, _) = self.reads.remove(&id).expect("it was asked for");
-                let values = machine.inner().keys.get(&key).cloned().unwrap_or_default();
+                let values = machine.inner().values(key);
                 out.push(ServiceOutput::Reply((ticket, at, Answer::Read(values))));
             }
             ServiceInput::ReadRefused { id, .. } => {

@@ -2,22 +2,26 @@
 
 mod faults;
 
-use std::cell::Cell;
-use std::collections::BTreeMap;
+use std::cell::{Cell, RefMut};
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::time::Duration;
 
-use quorate_chain::Status;
+use quorate_chain::{Durability, Replica, Status};
 use quorate_checker::models::Kv;
-use quorate_contracts::{EntryId, LogIndex, NodeId, Random, StateMachine, Time};
-use quorate_sim::{Clock, Peers, TraceEvent, TraceEventKind, TraceHash};
+use quorate_contracts::{EntryId, LogIndex, NodeId, Progress, Random, Service, StateMachine, Time};
+use quorate_sim::{Clock, DiskFaults, Peers, TraceEvent, TraceEventKind, TraceHash};
+use quorate_storage::SnapshotContent;
 use quorate_views::{Epoch, Member, Role, View};
 
 use super::clients::Clients;
 use super::fault_profile::Weather;
-use super::server::{Reply, Request, Server, Setting, ViewStore};
+use super::machine::{Backup, SharedVolume, Volume};
+use super::node::{Command, Node};
+use super::server::{Host, MAIN, Reply, Request, Server, Setting, ViewStore};
 use super::traces;
 use super::views_group::{CHANNEL_DELAY_MAX, ViewsGroup};
-use super::workload::{ReplyOf, Workload};
+use super::workload::{ReplyOf, RequestOf, Workload};
 use crate::{Failure, check_history};
 
 const TICK: Duration = Duration::from_millis(5);
@@ -28,6 +32,8 @@ const CALM_MAX: Duration = Duration::from_secs(30);
 /// Marks an election in the trace if the chain was reconfiguring at the time.
 pub(super) const DURING_VIEW_CHANGE: &str = ", during a view change";
 
+type StateOf<W> = <<W as Workload>::Service as Service>::Machine;
+
 pub(super) struct Run<W: Workload = Clients> {
     pub(super) profile: Weather,
     pub(super) setting: Setting,
@@ -36,7 +42,15 @@ pub(super) struct Run<W: Workload = Clients> {
     pub(super) group: Option<ViewsGroup>,
     pub(super) clients: W,
     pub(super) replies: Vec<ReplyOf<W>>,
+    /// The state that the newest backup restores.
+    pub(super) backup: Option<StateOf<W>>,
+    /// Each node's directories, one for each chain.
+    volumes: BTreeMap<NodeId, Vec<SharedVolume>>,
+    /// The nodes that are shutting down gracefully.
+    stopping: BTreeSet<NodeId>,
     random: Random,
+    /// Decides about shutdowns, backups and the kinds of crashes.
+    operator: Random,
     /// The entry applied at each log index, as observed on any replica.
     applied: BTreeMap<LogIndex, EntryId>,
     /// The newest epoch that each node has adopted. It is kept across restarts.
@@ -54,10 +68,18 @@ impl<W: Workload> Run<W> {
     pub(super) fn new(seed: u64, profile: Weather) -> Self {
         let random = Random::new(seed);
         let (setting, starts) = (profile.setting(), Cell::new(0));
-        let peers = Peers::with_files(seed, setting.server_count(), profile.network(), {
-            move |id, disk| {
-                starts.set(starts.get() + 1);
-                setting.start(id, starts.get(), disk)
+        let mut disks = random.derive("volumes");
+        let mut volume = |_| Volume::new(Random::new(disks.next_u64()));
+        let volumes: BTreeMap<_, Vec<_>> = setting
+            .members()
+            .map(|id| (id, (0..profile.chains).map(&mut volume).collect()))
+            .collect();
+        let shared = volumes.clone();
+        let peers = Peers::new(seed, setting.server_count(), profile.network(), move |id, log| {
+            starts.set(starts.get() + 1);
+            match shared.get(&id) {
+                Some(volumes) => Server::Node(Box::new(Node::start(setting, id, volumes))),
+                None => Server::Keeper(Box::new(Host::start(&setting, starts.get(), log))),
             }
         });
         let clients = W::new(random.derive("clients"), &profile);
@@ -69,7 +91,11 @@ impl<W: Workload> Run<W> {
             group: has_group.then(|| ViewsGroup::new(seed, &profile)),
             clients,
             replies: Vec::new(),
+            backup: None,
+            volumes,
+            stopping: BTreeSet::new(),
             random: random.derive("faults"),
+            operator: random.derive("operator"),
             applied: BTreeMap::new(),
             adopted: BTreeMap::new(),
             hash: TraceHash::default(),
@@ -82,7 +108,12 @@ impl<W: Workload> Run<W> {
             let clock = Clock::draw(&mut run.random, u64::from(profile.drift_ppm));
             run.peers.set_clock(id, clock);
         }
-        setting.members().for_each(|id| run.announce_start(id));
+        let faults =
+            DiskFaults { sync_failure_ppm: profile.sync_failure_ppm, ..Default::default() };
+        for id in setting.members() {
+            run.volume(id).disk.set_faults(faults);
+            run.announce_start(id);
+        }
         run
     }
 
@@ -119,13 +150,38 @@ impl<W: Workload> Run<W> {
     /// Advances by one tick and checks the results.
     pub(super) fn tick(&mut self) -> Result<(), Failure> {
         for (node, request) in self.clients.act(self.peers.now()) {
-            self.peers.request(node, Request::Client(request));
+            self.command(node, Command::Client(request));
         }
         self.step(TICK)?;
         for reply in std::mem::take(&mut self.replies) {
             self.clients.receive(self.peers.now(), reply)?;
         }
+        self.setting.members().try_for_each(|id| self.exit_if_ended(id))
+    }
+
+    /// Takes a node down if its replica has ended. Only a failed sync may end it with an error.
+    fn exit_if_ended(&mut self, id: NodeId) -> Result<(), Failure> {
+        let Some(node) = self.node(id).filter(|node| node.replica(MAIN).is_none()) else {
+            return Ok(());
+        };
+        if let Some(error) = node.error(MAIN).map(io::Error::to_string) {
+            if self.profile.sync_failure_ppm == 0 || !error.starts_with("the disk failed") {
+                return Err(Failure::safety("the log survives", error));
+            }
+            self.say(id, error);
+        }
+        self.crash(id);
         Ok(())
+    }
+
+    /// Passes an input to a node's replica of the main chain.
+    pub(super) fn command(&mut self, node: NodeId, command: Command<RequestOf<W>>) {
+        self.peers.request(node, Request::Replica(MAIN, command));
+    }
+
+    /// A node's directory for the main chain.
+    pub(super) fn volume(&self, node: NodeId) -> RefMut<'_, Volume> {
+        self.volumes[&node][MAIN].borrow_mut()
     }
 
     /// Runs the servers for `duration` and collects their replies.
@@ -160,6 +216,7 @@ impl<W: Workload> Run<W> {
         for (node, reply) in self.peers.take_replies() {
             match (reply, &mut self.group) {
                 (Reply::Client(reply), _) => self.replies.push(reply),
+                (Reply::Backup(backup), _) => self.restore(node, backup)?,
                 (Reply::Views(request), Some(group)) => _ = group.world.request(node, request)?,
                 (Reply::Views(_), None) => unreachable!("{node} has no local keeper"),
             }
@@ -167,18 +224,42 @@ impl<W: Workload> Run<W> {
         Ok(())
     }
 
-    pub(super) fn status(&self, id: NodeId) -> Option<Status> {
+    /// Checks that a backup can be restored, and covers all entries that the replica had applied.
+    fn restore(&mut self, node: NodeId, Backup { through, file }: Backup) -> Result<(), Failure> {
+        let failure = |what| Failure::safety("a backup is complete", format!("at {node}: {what}"));
+        let opened = file.and_then(|file| SnapshotContent::open(io::Cursor::new(file)));
+        let (_, meta, mut content) = opened.map_err(|error| failure(error.to_string()))?;
+        if meta.last.index < through {
+            return Err(failure(format!("it ends with {}, before {through}", meta.last)));
+        }
+        let state = self.backup.insert(Default::default());
+        loop {
+            match state.restore_slice(&mut content, usize::MAX) {
+                Ok(Progress::More) => {}
+                Ok(Progress::Done) => return Ok(()),
+                Err(error) => return Err(failure(error.to_string())),
+            }
+        }
+    }
+
+    pub(super) fn node(&self, id: NodeId) -> Option<&Node<W>> {
         match self.peers.process(id)? {
-            Server::Node(node) => Some(node.replica().status()),
+            Server::Node(node) => Some(node),
             Server::Keeper(_) => None,
         }
     }
 
+    /// A node's replica of the main chain, if it is running.
+    pub(super) fn replica(&self, id: NodeId) -> Option<&Replica<W::Service>> {
+        self.node(id)?.replica(MAIN)
+    }
+
+    pub(super) fn status(&self, id: NodeId) -> Option<Status> {
+        self.replica(id).map(Replica::status)
+    }
+
     pub(super) fn view(&self, id: NodeId) -> Option<&View> {
-        match self.peers.process(id)? {
-            Server::Node(node) => Some(node.replica().view()),
-            Server::Keeper(_) => None,
-        }
+        self.replica(id).map(Replica::view)
     }
 
     /// CR-2: each replica's log is a prefix of its predecessor's, and all replicas apply the same entries.
@@ -195,7 +276,8 @@ impl<W: Workload> Run<W> {
             }
             let applied = status.applied;
             let known = *self.applied.entry(applied.index).or_insert(applied);
-            if known != applied {
+            // In the other modes, a chain can lose entries and reuse their indexes.
+            if known != applied && self.profile.durability == Durability::Always {
                 let what = format!("{id} applied {applied}, another one {known}");
                 return Err(Failure::safety("one history", what));
             }
@@ -222,14 +304,14 @@ impl<W: Workload> Run<W> {
     }
 
     fn compare_with_successor(&self, id: NodeId, status: &Status) -> Result<(), Failure> {
-        let Some(Server::Node(node)) = self.peers.process(id) else { return Ok(()) };
+        let Some(replica) = self.replica(id) else { return Ok(()) };
         let Some(after) = status.successor else { return Ok(()) };
         let Some(below) = self.status(after).filter(|below| below.epoch == status.epoch) else {
             return Ok(());
         };
         // A replica that has just restarted is exempt from this check.
         let is_prefix = below.last.index <= status.last.index
-            && node.replica().entry_at(below.last.index).is_none_or(|entry| entry == below.last);
+            && replica.entry_at(below.last.index).is_none_or(|entry| entry == below.last);
         if status.serving && below.serving && !is_prefix {
             let what = format!("{after} has {}, {id} has {}", below.last, status.last);
             return Err(Failure::safety("Update Propagation", what));
@@ -277,17 +359,19 @@ impl<W: Workload> Run<W> {
         for id in self.setting.servers() {
             self.peers.resume(id);
             self.restart(id);
-            self.peers.slow_disk(id, Duration::ZERO);
-            if !self.setting.is_view_server(id) {
-                self.peers.fill_disk(id, false);
-            }
+        }
+        for id in self.setting.members() {
+            let mut volume = self.volume(id);
+            volume.slower_by = Duration::ZERO;
+            volume.disk.set_faults(DiskFaults::default());
         }
         let (end, writes) = (self.peers.now() + CALM_MAX, self.clients.writes());
-        while !self.is_whole() || self.clients.writes() < writes + 20 {
+        while !self.stopping.is_empty() || !self.is_whole() || self.clients.writes() < writes + 20 {
             if self.peers.now() >= end {
                 return Err(Failure::liveness("the chain heals", self.describe()));
             }
             self.tick()?;
+            self.setting.members().for_each(|id| self.restart(id));
         }
         self.clients.stop();
         while !self.clients.are_idle() || !self.is_level() {
@@ -311,10 +395,7 @@ impl<W: Workload> Run<W> {
     }
 
     fn are_equal(&self) -> Result<(), Failure> {
-        let digest = |id| match self.peers.process(id) {
-            Some(Server::Node(node)) => Some(node.replica().machine().digest()),
-            _ => None,
-        };
+        let digest = |id| self.replica(id).map(|replica| replica.machine().digest());
         let digests: Vec<_> = self.setting.members().map(digest).collect();
         if digests.iter().all(|digest| *digest == digests[0]) {
             return Ok(());

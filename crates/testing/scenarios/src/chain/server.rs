@@ -9,21 +9,23 @@
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 
-use quorate_chain::{Config, LeasedReplica, LeasedReply, LeasedRequest, Replica};
+use bytes::Bytes;
+use quorate_chain::{Config, DriverConfig, Durability};
 use quorate_contracts::{
-    EntryId, Input, LogIndex, NodeId, Output, Process, Proposal, Random, Record, Recovered,
-    RequestId, Service, ServiceInput, ServiceOutput, StateMachine, Term, Time, When, WriteMark,
+    EntryId, GroupId, Input, LogIndex, NodeId, Output, Process, Proposal, Random, RequestId,
+    Service, ServiceInput, ServiceOutput, StateMachine, Term, Time, When, WriteMark,
 };
-use quorate_sim::DiskContent;
-use quorate_views::{
-    LeaseTerms, Message as ViewsMessage, Nonce, View, ViewServer, ViewServerRequest, ViewUpdate,
-    Views,
-};
+use quorate_sim::DiskOptions;
+use quorate_views::{LeaseTerms, View, ViewServer, ViewServerRequest, ViewUpdate, Views};
 
+use super::machine::Backup;
+use super::node::{Command, Node};
 use super::workload::{ReplyOf, RequestOf, Workload};
 
 pub(super) const VIEW_SERVER: NodeId = NodeId(1);
-pub(super) const CHAIN: &str = "chain";
+/// The names of the chains. Most runs have only the first, whose number is [`MAIN`].
+pub(super) const CHAINS: [&str; 2] = ["chain", "neighbour"];
+pub(super) const MAIN: usize = 0;
 
 /// Where the views are stored.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -38,16 +40,16 @@ pub(super) enum ViewStore {
 #[derive(Clone)]
 pub(super) enum Message {
     Views(quorate_views::Message),
-    Chain(quorate_chain::Message<Infallible>),
+    /// A message of the chain with this number.
+    Chain(usize, quorate_chain::Message<Infallible>),
 }
 
 /// A request to a server.
 pub(super) enum Request<R> {
-    Client(R),
+    /// An input for the replica of the chain with this number.
+    Replica(usize, Command<R>),
     /// The time of day, in milliseconds.
     WallClock(i64),
-    /// An operator wants this node to leave the chain.
-    Remove(NodeId),
     /// An update from this host's member of the `views` group.
     News(ViewUpdate),
 }
@@ -55,15 +57,9 @@ pub(super) enum Request<R> {
 /// A reply from a server.
 pub(super) enum Reply<R> {
     Client(R),
+    Backup(Backup),
     /// A request to this host's member of the `views` group.
     Views(ViewServerRequest),
-}
-
-/// A durable record.
-#[derive(Clone)]
-pub(super) enum DurableRecord {
-    Proposal(bytes::Bytes),
-    Log(Record),
 }
 
 pub(super) enum Server<W: Workload> {
@@ -82,21 +78,15 @@ pub(super) struct Host {
     started: bool,
 }
 
-/// A node of the chain.
-pub(super) struct Node<W: Workload> {
-    leased: LeasedReplica<W::Service>,
-    view_store: ViewStore,
-    out: Vec<Output<LeasedReplica<W::Service>>>,
-}
-
-type Outputs<W> = Vec<Output<Server<W>>>;
+pub(super) type Outputs<W> = Vec<Output<Server<W>>>;
 
 /// Configuration that stays fixed across restarts.
 #[derive(Clone, Copy)]
 pub(super) struct Setting {
     pub(super) terms: LeaseTerms,
-    /// The template for a node's configuration. `node` and `generation` are set at startup.
+    /// The template for a node's configuration. `node` and `incarnation` are set at startup.
     pub(super) config: Config,
+    pub(super) durability: Durability,
     pub(super) nodes: u64,
     pub(super) view_store: ViewStore,
 }
@@ -126,55 +116,29 @@ impl Setting {
         self.view_store == ViewStore::SingleServer && id == VIEW_SERVER
     }
 
-    /// Builds a server from its disk content. `generation` keeps its ids unique across restarts.
-    pub(super) fn start<W: Workload>(
-        &self,
-        id: NodeId,
-        generation: u64,
-        disk: &DiskContent<DurableRecord>,
-    ) -> Server<W> {
-        if self.is_view_server(id) {
-            return Server::Keeper(Box::new(Host::start(self, generation, disk)));
+    pub(super) fn driver(&self, node: NodeId, chain: usize) -> DriverConfig {
+        DriverConfig {
+            name: CHAINS[chain],
+            group: GroupId(100 + chain as u64),
+            replica: Config { node, ..self.config },
+            durability: self.durability,
+            storage: DiskOptions::default().storage,
+            terms: self.terms,
         }
-        let config = Config { node: id, incarnation: disk.incarnation, ..self.config };
-        let replica = Replica::new(
-            config,
-            recovered(disk),
-            Default::default(),
-            W::service(&config, generation),
-        );
-        let leased = LeasedReplica::new(CHAIN, replica, self.terms, Nonce(generation << 32));
-        Server::Node(Box::new(Node { leased, view_store: self.view_store, out: Vec::new() }))
     }
-}
-
-/// Recovers the log and the snapshot from a disk.
-fn recovered(disk: &DiskContent<DurableRecord>) -> Recovered {
-    let (mut base, mut tail) = (EntryId::ZERO, Vec::new());
-    for kept in &disk.records {
-        let DurableRecord::Log(record) = kept else { continue };
-        base = record.base.unwrap_or(base);
-        let cut = record.truncate_from.unwrap_or(LogIndex(u64::MAX));
-        tail.extend(record.entries.iter().cloned());
-        tail.retain(|entry: &quorate_contracts::Entry| {
-            entry.id.index > base.index && entry.id.index < cut
-        });
-    }
-    let snapshot = disk.snapshot.as_ref().map(|(meta, bytes)| (meta.clone(), bytes.len() as u64));
-    let last = tail.last().map_or(base, |entry| entry.id);
-    Recovered { mark: disk.mark, snapshot, base, last, tail, ..Recovered::default() }
 }
 
 impl<W: Workload> Process for Server<W> {
     type Message = Message;
     type Request = Request<RequestOf<W>>;
     type Reply = Reply<ReplyOf<W>>;
-    type Record = DurableRecord;
+    /// A proposal in the view server's log.
+    type Record = Bytes;
 
     fn deadline(&self) -> Option<(Time, &'static str)> {
         match self {
             Self::Keeper(host) => host.deadline(),
-            Self::Node(node) => node.leased.deadline(),
+            Self::Node(node) => node.deadline(),
         }
     }
 
@@ -187,18 +151,18 @@ impl<W: Workload> Process for Server<W> {
 }
 
 impl Host {
-    fn start(setting: &Setting, generation: u64, disk: &DiskContent<DurableRecord>) -> Self {
+    /// Recovers the view server from its log. `generation` keeps its ids unique across restarts.
+    pub(super) fn start(setting: &Setting, generation: u64, log: &[Bytes]) -> Self {
         let view_server = ViewServer::new(VIEW_SERVER, setting.terms, RequestId(generation << 32));
         let mut host = Self {
             view_server,
             views: Views::default(),
-            mark: disk.mark,
+            mark: WriteMark(log.len() as u64),
             writing: BTreeMap::new(),
             applied: LogIndex::ZERO,
             started: false,
         };
-        for kept in &disk.records {
-            let DurableRecord::Proposal(data) = kept else { continue };
+        for data in log {
             let proposal = Proposal::from_data(data.clone()).expect("it was one");
             host.applied = host.applied.next();
             _ = host.views.apply(host.applied, proposal.command(), &mut Vec::new());
@@ -248,7 +212,7 @@ impl Host {
             match output {
                 ServiceOutput::Propose(proposal) => {
                     self.mark = self.mark.next();
-                    let record = DurableRecord::Proposal(proposal.clone().into_data());
+                    let record = proposal.clone().into_data();
                     out.push(Output::Persist { mark: self.mark, record });
                     self.writing.insert(self.mark, proposal);
                 }
@@ -268,64 +232,6 @@ impl Host {
 impl Host {
     /// The chain's committed view, which the nodes may not know yet.
     pub(super) fn view(&self) -> Option<&View> {
-        self.views.all().get(CHAIN)
-    }
-}
-
-impl<W: Workload> Node<W> {
-    pub(super) fn replica(&self) -> &Replica<W::Service> {
-        self.leased.replica()
-    }
-
-    fn step(&mut self, now: Time, input: Input<Server<W>>, out: &mut Outputs<W>) {
-        let input = match input {
-            Input::Wake => Input::Wake,
-            Input::Received { message: Message::Views(ViewsMessage::News(news)), .. }
-            | Input::Requested(Request::News(news)) => Input::Requested(LeasedRequest::News(news)),
-            Input::Received { from, message: Message::Chain(message) } => {
-                Input::Received { from, message }
-            }
-            Input::Requested(Request::WallClock(unix_ms)) => Input::WallClock { unix_ms },
-            Input::Requested(Request::Client(request)) => {
-                Input::Requested(LeasedRequest::Client(request))
-            }
-            Input::Requested(Request::Remove(node)) => {
-                Input::Requested(LeasedRequest::Remove(node))
-            }
-            Input::Persisted { mark } => Input::Persisted { mark },
-            Input::Snapshot(news) => Input::Snapshot(news),
-            Input::Room(room) => Input::Room(room),
-            _ => return,
-        };
-        self.leased.step(now, input, &mut self.out);
-        out.extend(self.out.drain(..).map(|output| match output {
-            Output::Persist { mark, record } => {
-                Output::Persist { mark, record: DurableRecord::Log(record) }
-            }
-            Output::Send { when, to, message } => {
-                Output::Send { when, to, message: Message::Chain(message) }
-            }
-            Output::ReadLog { from, to, bytes_max } => Output::ReadLog { from, to, bytes_max },
-            Output::Snapshot(work) => Output::Snapshot(work),
-            Output::Reply { when, reply: LeasedReply::Client(reply) } => {
-                Output::Reply { when, reply: Reply::Client(reply) }
-            }
-            Output::Reply { when, reply: LeasedReply::Views(message) } => match self.view_store {
-                ViewStore::SingleServer => {
-                    Output::Send { when, to: VIEW_SERVER, message: Message::Views(message) }
-                }
-                ViewStore::RaftGroup => {
-                    Output::Reply { when, reply: Reply::Views(view_server_request(message)) }
-                }
-            },
-        }));
-    }
-}
-
-fn view_server_request(message: ViewsMessage) -> ViewServerRequest {
-    match message {
-        ViewsMessage::Ask(ask) => ViewServerRequest::Ask(ask),
-        ViewsMessage::Change(change) => ViewServerRequest::Change(change),
-        ViewsMessage::News(_) => unreachable!("only a keeper sends updates"),
+        self.views.all().get(CHAINS[MAIN])
     }
 }

@@ -5,7 +5,7 @@ use quorate_contracts::{EntryId, LogIndex, NodeId, StateMachine, Term};
 use quorate_sim::{NodeRole, NodeState, TraceEvent};
 use quorate_views::Message as ViewsMessage;
 
-use super::server::{Message, Server};
+use super::server::{MAIN, Message, Server};
 use super::workload::Workload;
 
 pub(super) fn merge(first: &[TraceEvent], second: &[TraceEvent]) -> Vec<TraceEvent> {
@@ -20,7 +20,7 @@ pub(super) fn describe(message: &Message) -> String {
         Message::Views(ViewsMessage::Change(change)) => format!("ChangeView from {}", change.from),
         Message::Views(ViewsMessage::News(news)) if news.granted.is_some() => "Lease".into(),
         Message::Views(ViewsMessage::News(_)) => "View".into(),
-        Message::Chain(message) => match &message.body {
+        Message::Chain(_, message) => match &message.body {
             Body::Append { prev, entries, synced, .. } => {
                 format!("Append after {prev} +{} synced {synced}", entries.len())
             }
@@ -51,7 +51,10 @@ pub(super) fn state<W: Workload>(node: NodeId, server: &Server<W>) -> NodeState 
             state.term = host.view().map_or(Term(0), |view| view.epoch.as_term())
         }
         Server::Node(node) => {
-            let (replica, status) = (node.replica(), node.replica().status());
+            let Some(replica) = node.replica(MAIN) else {
+                return NodeState { role: NodeRole::Other("Stopped"), ..state };
+            };
+            let status = replica.status();
             (state.role, state.term) = (NodeRole::Other(role(&status)), status.epoch.as_term());
             state.leader = replica.view().serving().next().map(|head| head.node);
             (state.base, state.last) = (status.snapshot.unwrap_or_default(), status.last);

@@ -21,7 +21,7 @@ use quorate_sim::{StoreOptions, World, WorldOptions};
 use quorate_views::{Epoch, Role, View, ViewServer, Views};
 
 use super::fault_profile::Weather;
-use super::server::CHAIN;
+use super::server::{CHAINS, MAIN};
 
 /// The maximum delay of the channels between a replica and its local view server.
 pub(super) const CHANNEL_DELAY_MAX: Duration = Duration::from_millis(1);
@@ -139,7 +139,7 @@ impl ViewsGroup {
     }
 
     fn view_at(&self, node: NodeId) -> Option<&View> {
-        self.world.replica(node)?.machine().all().get(CHAIN)
+        self.world.replica(node)?.machine().all().get(CHAINS[MAIN])
     }
 }
 

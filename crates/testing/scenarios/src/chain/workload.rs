@@ -25,6 +25,9 @@ pub(super) trait Workload: 'static {
     /// Builds a node's service. `generation` has a different value each time the node starts.
     fn service(config: &Config, generation: u64) -> Self::Service;
 
+    /// Whether the service has writes that a graceful shutdown waits for.
+    fn is_busy(service: &Self::Service) -> bool;
+
     /// Returns the requests to send and their destinations.
     fn act(&mut self, now: Time) -> Vec<(NodeId, RequestOf<Self>)>;
 

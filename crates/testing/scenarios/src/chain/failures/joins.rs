@@ -6,7 +6,6 @@ use quorate_contracts::{Incarnation, Input, LogIndex, Output, Process};
 use quorate_views::{Epoch, Member, Role, View};
 
 use super::super::register::RegisterService;
-use super::super::server::Server;
 use super::*;
 
 impl Fixture {
@@ -30,7 +29,7 @@ fn a_joining_replica_is_not_removed_during_a_slow_state_transfer() {
     let newcomer = fixture.lose_tail();
     fixture.start_joining(newcomer);
     let epoch = fixture.run.epochs;
-    fixture.run.peers.slow_disk(newcomer, LEASE);
+    fixture.run.volume(newcomer).slower_by = LEASE;
     fixture.until("it serves", 10 * LEASE, |fixture| fixture.line().contains(&newcomer));
     assert_eq!(fixture.run.epochs, epoch.next());
 }
@@ -40,7 +39,7 @@ fn a_joining_replica_with_a_full_disk_does_not_block_the_next_join() {
     let mut fixture = Fixture::new(1);
     let (full, next) = (fixture.lose_tail(), fixture.lose_tail());
     fixture.start_joining(full);
-    fixture.run.peers.fill_disk(full, true);
+    fixture.run.volume(full).fill(true);
     fixture.run.restart(next);
     fixture.until("the next one serves", 5 * LEASE, |fixture| fixture.line().contains(&next));
 }
@@ -51,11 +50,9 @@ fn a_joining_replica_receives_entries_evicted_from_memory() {
     let (newcomer, tail) = (fixture.lose_tail(), fixture.line()[1]);
     (0..6_000).for_each(|_| _ = fixture.write(tail));
     fixture.until("the writes", LEASE, |fixture| fixture.is_answered(fixture.ticket));
-    let Some(Server::Node(node)) = fixture.run.peers.process(tail) else {
-        panic!("the tail is down")
-    };
-    let next = node.replica().status().snapshot.unwrap_or_default().index.next();
-    assert_eq!(node.replica().entry_at(next), None);
+    let replica = fixture.run.replica(tail).expect("the tail is up");
+    let next = replica.status().snapshot.unwrap_or_default().index.next();
+    assert_eq!(replica.entry_at(next), None);
     fixture.run.restart(newcomer);
     fixture.until("it serves", LEASE, |fixture| fixture.run.is_whole());
     assert_eq!(fixture.list(newcomer), (1..=6_001).collect::<Vec<_>>());

@@ -169,6 +169,10 @@ impl Workload for Clients {
         )
     }
 
+    fn is_busy(server: &Server) -> bool {
+        server.has_writes_in_flight()
+    }
+
     fn act(&mut self, now: Time) -> Vec<(NodeId, Vec<Request>)> {
         for client in 0..self.clients.len() {
             self.clients[client].1 = self.act_one(now, client);

@@ -10,7 +10,8 @@ use quorate_views::{Member, View};
 
 use super::Run;
 use crate::Failure;
-use crate::chain::server::{Request, Server, VIEW_SERVER};
+use crate::chain::node::Command;
+use crate::chain::server::{Server, VIEW_SERVER};
 use crate::chain::views_group::LeaderFault;
 use crate::chain::workload::Workload;
 
@@ -64,7 +65,7 @@ impl<W: Workload> Run<W> {
         }
         if remove && (profile.disk_loss_ppm == 0 || self.others_serve(node)) {
             self.say(other, format!("is told to take {node} out of the chain"));
-            self.peers.request(other, Request::Remove(node));
+            self.command(other, Command::Remove(node));
         }
         if jump {
             let by = Duration::from_millis(self.random.between(1, 3_000));
@@ -73,6 +74,22 @@ impl<W: Workload> Run<W> {
         self.damage_disk(node);
         self.lose_disk(node);
         self.cut_off(server);
+        self.operate(node);
+    }
+
+    /// Occasionally shuts a node down gracefully, or takes a backup.
+    fn operate(&mut self, node: NodeId) {
+        if self.operator.chance_ppm(self.profile.stop_ppm)
+            && self.replica(node).is_some()
+            && (self.profile.disk_loss_ppm == 0 || self.others_serve(node))
+        {
+            self.say(node, "is told to stop".to_owned());
+            self.stopping.insert(node);
+            self.command(node, Command::Stop);
+        }
+        if self.operator.chance_ppm(self.profile.backup_ppm) {
+            self.command(node, Command::BackUp);
+        }
     }
 
     /// Occasionally replaces the leader of the `views` group right after it has changed the view.
@@ -87,11 +104,18 @@ impl<W: Workload> Run<W> {
         Ok(())
     }
 
+    /// Crashes a server. Usually it loses power, and sometimes only its process dies.
     pub(in crate::chain) fn crash(&mut self, node: NodeId) {
         if self.peers.process(node).is_some() {
             self.down_since.insert(node, self.peers.now());
             self.tell(TraceEventKind::Crashed { node, noticed: false });
             self.peers.crash(node);
+            self.stopping.remove(&node);
+            let loses_power = self.operator.chance_ppm(750_000);
+            for volume in self.volumes.get(&node).into_iter().flatten() {
+                let disk = &volume.borrow().disk;
+                if loses_power { disk.crash() } else { disk.kill() }
+            }
             self.group.iter_mut().for_each(|group| group.crash(node));
             self.clients.set_running(node, false);
         }
@@ -110,12 +134,12 @@ impl<W: Workload> Run<W> {
     fn damage_disk(&mut self, node: NodeId) {
         if self.random.chance_ppm(self.profile.slow_disk_ppm) {
             let by = Duration::from_millis(self.random.below(1_500));
-            self.peers.slow_disk(node, by);
+            self.volume(node).slower_by = by;
             self.group.iter_mut().for_each(|group| group.slow_disk(node, by));
         }
         if self.random.chance_ppm(self.profile.full_disk_ppm) {
             let is_full = self.random.chance_ppm(400_000);
-            self.peers.fill_disk(node, is_full);
+            self.volume(node).fill(is_full);
         }
     }
 
@@ -128,7 +152,7 @@ impl<W: Workload> Run<W> {
         let may_lose = down.is_some_and(|down| down > ARRIVED) && self.others_serve(node);
         if self.random.chance_ppm(self.profile.disk_loss_ppm) && may_lose {
             self.say(node, "loses its disk".to_owned());
-            self.peers.replace_disk(node);
+            self.volume(node).wipe();
         }
     }
 

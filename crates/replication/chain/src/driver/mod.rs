@@ -1,0 +1,323 @@
+//! Runs a replica on its log. The server and the simulator both run this code, and each provides a
+//! [`ChainEnvironment`]: the disk, the connections and the clients.
+//!
+//! The caller must read the clock for a round after that round's client requests have arrived, and
+//! the clock must keep running while the machine is suspended. Then, if a round finds the lease
+//! valid, the lease was valid at some point during each read that the round serves.
+
+mod durability;
+mod environment;
+
+use std::io;
+use std::time::Duration;
+
+use quorate_contracts::{
+    GroupId, Input, LogIndex, NodeId, Process, Record, Service, SnapshotInput, SnapshotOutput,
+    Time, When, WriteMark,
+};
+use quorate_node::{GatedProcess, OutputSink};
+use quorate_storage::{StorageEvent, StorageOptions, finished_name};
+use quorate_views::{LeaseTerms, ViewUpdate};
+
+use crate::leased_replica::{LeasedReplica, LeasedReply, LeasedRequest};
+use crate::{Config, Message, Replica};
+pub use durability::Durability;
+use durability::LogStore;
+pub use environment::{ChainEnvironment, LogDirectory, Notice};
+
+/// How often the driver passes the wall-clock time to the replica and publishes its status.
+const REPORT_EVERY: Duration = Duration::from_millis(250);
+/// How long a graceful shutdown waits for pending requests and for the replica's removal.
+const STOP_TIMEOUT: Duration = Duration::from_secs(1);
+/// The retry interval for the proposal to leave the chain.
+const LEAVE_AGAIN: Duration = Duration::from_millis(50);
+/// The maximum number of wake-ups in one round. The limit prevents timers from starving the
+/// sockets.
+const WAKES_MAX: usize = 4;
+
+/// The settings of a [`Driver`].
+#[derive(Clone, Copy, Debug)]
+pub struct DriverConfig {
+    /// The name of the chain's view.
+    pub name: &'static str,
+    /// The chain's id in its log and snapshots.
+    pub group: GroupId,
+    /// The replica's settings. The driver takes the incarnation from the directory.
+    pub replica: Config,
+    /// When a write counts as durable.
+    pub durability: Durability,
+    /// The layout of the log.
+    pub storage: StorageOptions,
+    /// The terms of the node's lease.
+    pub terms: LeaseTerms,
+}
+
+/// The reason why a replica has ended.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum End {
+    /// The graceful shutdown is complete.
+    Stopped,
+    /// The replica has writes that the chain has lost. Call [`Driver::start_over`].
+    Ahead,
+}
+
+/// A replica, its log and its lease.
+pub struct Driver<E: ChainEnvironment> {
+    config: DriverConfig,
+    process: GatedProcess<LeasedReplica<E::Service>>,
+    sink: Sink<E>,
+    now: Time,
+    report_at: Time,
+    /// Pending backups, each with the log index that its snapshot must cover.
+    backups: Vec<(LogIndex, E::Backup)>,
+    stopping: Option<Stopping>,
+}
+
+/// A graceful shutdown.
+#[derive(Clone, Copy)]
+struct Stopping {
+    deadline: Time,
+    /// The time of the next attempt to leave the chain.
+    leave_at: Time,
+}
+
+/// The destinations of the replica's outputs.
+struct Sink<E: ChainEnvironment> {
+    log: LogStore<E::Disk>,
+    env: E,
+}
+
+impl<E: ChainEnvironment> Driver<E> {
+    /// Recovers a replica from its directory.
+    pub fn start(config: DriverConfig, mut env: E) -> io::Result<Self> {
+        let (log, incarnation, recovered) = LogStore::open(&config, &mut env)?;
+        let mut settings = Config { incarnation, ..config.replica };
+        if config.durability == Durability::Memory {
+            settings.snapshot_log_bytes = usize::MAX;
+        }
+        let (durable, (service, nonce)) = (recovered.mark, env.start_service()?);
+        let replica = Replica::new(settings, recovered, Default::default(), service);
+        let leased = LeasedReplica::new(config.name, replica, config.terms, nonce);
+        Ok(Self {
+            config,
+            process: GatedProcess::new(leased, durable),
+            sink: Sink { log, env },
+            now: Time::ZERO,
+            report_at: Time::ZERO,
+            backups: Vec::new(),
+            stopping: None,
+        })
+    }
+
+    /// Moves the replica's files aside, and starts an empty replica in its place.
+    pub fn start_over(self) -> io::Result<Self> {
+        let Self { config, process, sink: Sink { log, mut env }, .. } = self;
+        // Close the files before they move, and free the old state before the new one is built.
+        drop((process, log));
+        env.set_aside("it has writes that the chain lost when all its replicas stopped")?;
+        Self::start(config, env)
+    }
+
+    /// The replica.
+    pub fn replica(&self) -> &Replica<E::Service> {
+        self.process.process().replica()
+    }
+
+    /// The environment.
+    pub fn env(&self) -> &E {
+        &self.sink.env
+    }
+
+    /// Mutable access to the environment.
+    pub fn env_mut(&mut self) -> &mut E {
+        &mut self.sink.env
+    }
+
+    /// When to run the next round, even if no input arrives.
+    pub fn deadline(&self) -> Time {
+        let own = self.process.process().deadline().map(|(at, _)| at);
+        own.into_iter().chain(self.sink.log.deadline()).fold(self.report_at, Time::min)
+    }
+
+    /// Adopts an update from the configuration service. A round must follow.
+    pub fn update(&mut self, now: Time, update: ViewUpdate) {
+        self.now = now;
+        let known = self.replica().view().epoch;
+        self.step(Input::Requested(LeasedRequest::News(update)));
+        if self.replica().view().epoch != known {
+            self.sink.env.notice(Notice::ViewChanged(self.replica().view()));
+            self.report_at = Time::ZERO;
+        }
+    }
+
+    /// Proposes to remove a member from the chain. A round must follow.
+    pub fn remove(&mut self, now: Time, node: NodeId) {
+        self.now = now;
+        self.step(Input::Requested(LeasedRequest::Remove(node)));
+    }
+
+    /// Requests a snapshot file with all entries applied so far. `backup` is passed to
+    /// [`ChainEnvironment::finish_backup`], or dropped if the snapshot is abandoned. A round must
+    /// follow.
+    pub fn back_up(&mut self, now: Time, backup: E::Backup) {
+        self.now = now;
+        let through = self.replica().status().applied.index;
+        self.backups.push((through, backup));
+        self.finish_backups();
+        if !self.backups.is_empty() {
+            self.step(Input::CompactionRequest { through });
+        }
+    }
+
+    /// Begins a graceful shutdown. The replica answers pending requests, leaves the chain if enough
+    /// replicas remain, and writes out its log. A round must follow.
+    pub fn stop(&mut self, now: Time) {
+        self.stopping = Some(Stopping { deadline: now + STOP_TIMEOUT, leave_at: now });
+    }
+
+    /// Handles finished disk operations, `messages`, client requests and timers, in that order, and
+    /// sends the results. After an error, the driver must be dropped.
+    pub fn round(
+        &mut self,
+        now: Time,
+        messages: impl IntoIterator<Item = (NodeId, Message<<E::Service as Service>::Message>)>,
+    ) -> io::Result<Option<End>> {
+        self.now = now;
+        if self.report_at <= now {
+            self.report();
+        }
+        self.poll_log()?;
+        for (from, message) in messages {
+            self.step(Input::Received { from, message });
+        }
+        for request in self.sink.env.take_requests() {
+            self.step(Input::Requested(LeasedRequest::Client(request)));
+        }
+        self.leave();
+        for _ in 0..WAKES_MAX {
+            if self.process.process().deadline().is_none_or(|(at, _)| at > now) {
+                break;
+            }
+            self.step(Input::Wake);
+        }
+        self.poll_log()?;
+        self.sink.env.flush_messages();
+        self.sink.env.flush_replies();
+        Ok(self.end())
+    }
+
+    fn step(&mut self, input: Input<LeasedReplica<E::Service>>) {
+        self.flush_before_applying();
+        self.process.step(self.now, input, &mut self.sink);
+    }
+
+    /// Lets the neighbours work while this replica applies entries.
+    fn flush_before_applying(&mut self) {
+        if self.replica().has_entries_to_apply() {
+            self.sink.env.flush_messages();
+        }
+    }
+
+    fn report(&mut self) {
+        self.report_at = self.now + REPORT_EVERY;
+        self.step(Input::WallClock { unix_ms: self.sink.env.unix_ms(self.now) });
+        self.sink.env.report(self.now, self.replica());
+    }
+
+    fn poll_log(&mut self) -> io::Result<()> {
+        loop {
+            let events = self.sink.log.poll(self.now, self.sink.env.take_completions());
+            if events.is_empty() {
+                return Ok(());
+            }
+            events.into_iter().try_for_each(|event| self.handle_storage_event(event))?;
+        }
+    }
+
+    fn handle_storage_event(&mut self, event: StorageEvent) -> io::Result<()> {
+        match event {
+            StorageEvent::Persisted { mark, .. } => {
+                self.flush_before_applying();
+                self.process.persisted(self.now, mark, &mut self.sink);
+            }
+            StorageEvent::Snapshot { news, .. } => {
+                if let SnapshotInput::Cancelled { reason } = &news {
+                    self.sink.env.notice(Notice::SnapshotAbandoned(reason));
+                    self.backups.clear();
+                }
+                self.step(Input::Snapshot(news));
+                self.finish_backups();
+            }
+            StorageEvent::Room { room, lack } => {
+                lack.inspect(|lack| self.sink.env.notice(Notice::DiskFull(lack)));
+                self.step(Input::Room(room));
+            }
+            StorageEvent::Failed { reason } => return Err(io::Error::other(reason)),
+            // These events can be ignored, because the replica does not share its log and never
+            // reads it back.
+            StorageEvent::CompactionRequest { .. } | StorageEvent::Read { .. } => {}
+        }
+        Ok(())
+    }
+
+    fn finish_backups(&mut self) {
+        let Some(newest) = self.replica().status().snapshot else { return };
+        for (_, backup) in self.backups.extract_if(.., |(through, _)| *through <= newest.index) {
+            self.sink.env.finish_backup(backup, &finished_name(self.config.group, newest));
+        }
+    }
+
+    /// Whether this replica can leave the chain. Leaving saves the other replicas from waiting for
+    /// its lease to expire. At least two replicas must remain, so that restarting the chain does
+    /// not depend on a single disk.
+    fn can_leave(&self) -> bool {
+        self.replica().status().serving && self.replica().view().serving().count() > 2
+    }
+
+    fn leave(&mut self) {
+        let Some(stopping) = self.stopping else { return };
+        self.sink.log.hurry();
+        if stopping.leave_at <= self.now
+            && self.can_leave()
+            && !E::is_busy(self.replica().service())
+        {
+            self.stopping = Some(Stopping { leave_at: self.now + LEAVE_AGAIN, ..stopping });
+            self.remove(self.now, self.config.replica.node);
+        }
+    }
+
+    /// A replica that is stopping does not start over, because the new replica would keep running.
+    fn end(&self) -> Option<End> {
+        let Some(Stopping { deadline, .. }) = self.stopping else {
+            return self.replica().status().ahead.then_some(End::Ahead);
+        };
+        let has_left = !self.can_leave() && self.replica().view().is_settled();
+        let is_done = (has_left && !E::is_busy(self.replica().service())) || deadline <= self.now;
+        (is_done && self.sink.log.is_written()).then_some(End::Stopped)
+    }
+}
+
+impl<S: Service, E: ChainEnvironment<Service = S>> OutputSink<LeasedReplica<S>> for Sink<E> {
+    fn persist(&mut self, _: &LeasedReplica<S>, mark: WriteMark, record: Record) {
+        self.log.persist(mark, record);
+    }
+
+    fn send(&mut self, _: When, to: NodeId, message: Message<S::Message>) {
+        self.env.send(to, message);
+    }
+
+    fn reply(&mut self, _: When, reply: LeasedReply<S::Reply>) {
+        match reply {
+            LeasedReply::Client(reply) => self.env.reply(reply),
+            LeasedReply::Views(request) => self.env.ask_views(request),
+        }
+    }
+
+    fn read_log(&mut self, _: LogIndex, _: LogIndex, _: usize) {
+        unreachable!("a chain never reads its log back");
+    }
+
+    fn snapshot(&mut self, work: SnapshotOutput) {
+        self.log.snapshot(work);
+    }
+}

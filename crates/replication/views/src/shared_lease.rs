@@ -1,0 +1,206 @@
+//! Lets many replicas share their node's lease, each with its own liveness.
+//!
+//! The leader knows only nodes. It takes an [`Ask`](crate::Ask) as the word of the whole node, and a
+//! node is silent only if none of its replicas asks. Each replica therefore has its own
+//! [`Holder`](crate::Holder), and all their requests pass through one [`SharedLease`], which runs
+//! where no replica can stall it. Every update goes to every replica.
+//!
+//! - The node acknowledges a change only after each replica has adopted it, has ended, or has let
+//!   its lease expire.
+//! - If a replica stalls or ends while others keep the node's lease alive, the node removes it from
+//!   its view, because the other members would never find it silent.
+//!
+//! With a single replica, all requests pass unchanged and none are added.
+
+use std::collections::BTreeMap;
+
+use quorate_contracts::{LogIndex, NodeId, Time};
+
+use crate::{Change, LeaseTerms, Member, Role, View, ViewServerRequest, ViewUpdate};
+
+/// The part of a node that stands between its replicas and its view server.
+#[derive(Debug)]
+pub struct SharedLease {
+    node: NodeId,
+    terms: LeaseTerms,
+    /// The replicas that have asked for a lease or have ended, by the name of their view.
+    replicas: BTreeMap<String, Liveness>,
+    views: BTreeMap<String, View>,
+    as_of: LogIndex,
+    /// The members that are not silent, and since when.
+    present_since: BTreeMap<NodeId, Time>,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Liveness {
+    /// The latest update that the replica has adopted.
+    seen: LogIndex,
+    /// The time by which any lease that the replica has asked for has expired.
+    until: Time,
+    has_ended: bool,
+}
+
+impl Liveness {
+    fn may_hold_lease(&self, now: Time) -> bool {
+        !self.has_ended && now < self.until
+    }
+}
+
+impl SharedLease {
+    /// Creates the lease of a node that has no replicas yet.
+    pub fn new(node: NodeId, terms: LeaseTerms) -> Self {
+        Self {
+            node,
+            terms,
+            replicas: BTreeMap::new(),
+            views: BTreeMap::new(),
+            as_of: LogIndex::ZERO,
+            present_since: BTreeMap::new(),
+        }
+    }
+
+    /// Takes a request from the replica of the view `name`, and returns the request for the view
+    /// server. A node must run at most one replica of a view at a time.
+    pub fn forward(
+        &mut self,
+        now: Time,
+        name: &str,
+        mut request: ViewServerRequest,
+    ) -> ViewServerRequest {
+        if let ViewServerRequest::Ask(ask) = &mut request {
+            let until = now + self.terms.wait();
+            self.replicas.insert(name.into(), Liveness { seen: ask.seen, until, has_ended: false });
+            // A replica without a lease can be left out, because its next lease comes with views
+            // that are at least as new as those acknowledged here.
+            let holders = self.replicas.values().filter(|replica| replica.may_hold_lease(now));
+            ask.seen = holders.map(|replica| replica.seen).fold(ask.seen, LogIndex::min);
+        }
+        request
+    }
+
+    /// Records that a replica serves no more reads, because its thread or process has exited.
+    /// Returns requests for the view server.
+    pub fn ended(&mut self, now: Time, name: &str) -> Vec<ViewServerRequest> {
+        self.replicas.entry(name.into()).or_default().has_ended = true;
+        self.removals(now)
+    }
+
+    /// Takes note of an update, which the caller passes on to all replicas. Returns requests for the
+    /// view server.
+    pub fn receive(&mut self, now: Time, update: &ViewUpdate) -> Vec<ViewServerRequest> {
+        if update.as_of < self.as_of {
+            return Vec::new();
+        }
+        (self.as_of, self.views) = (update.as_of, update.views.clone());
+        let members = self.views.values().flat_map(|view| &view.members).map(|it| it.node);
+        let since = |node| (node, self.present_since.get(&node).copied().unwrap_or(now));
+        self.present_since = members.filter(|it| !update.silent.contains(it)).map(since).collect();
+        self.removals(now)
+    }
+
+    fn removals(&self, now: Time) -> Vec<ViewServerRequest> {
+        if !self.replicas.values().any(|replica| replica.may_hold_lease(now)) {
+            return Vec::new();
+        }
+        let gone = self.replicas.iter().filter(|(_, replica)| !replica.may_hold_lease(now));
+        let changes = gone.filter_map(|(name, replica)| self.removal(now, name, replica));
+        changes.map(ViewServerRequest::Change).collect()
+    }
+
+    /// Removes a replica if another member can carry on. Before the replica's lease would have
+    /// expired, two must remain, so that stopping all nodes does not leave the data on one disk.
+    fn removal(&self, now: Time, name: &str, replica: &Liveness) -> Option<Change> {
+        let view = self.views.get(name)?;
+        let mut members = view.members.clone();
+        members.retain(|member| member.node != self.node);
+        let remaining = members.iter().filter(|member| self.can_carry_on(now, member)).count();
+        let needed = if now < replica.until { 2 } else { 1 };
+        let is_due = members.len() < view.members.len() && remaining >= needed;
+        is_due.then(|| Change { name: name.into(), from: view.epoch, members })
+    }
+
+    /// Whether a member is serving, and its node has held a lease for long enough to remove that
+    /// member if it had stalled, ended or lost its data.
+    fn can_carry_on(&self, now: Time, member: &Member) -> bool {
+        let since = self.present_since.get(&member.node);
+        member.role == Role::Serving && since.is_some_and(|at| *at + 2 * self.terms.wait() <= now)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_contracts::Incarnation;
+
+    use super::*;
+    use crate::{Ask, Epoch, Nonce};
+
+    /// Returns the index that the node acknowledges when a replica asks.
+    fn ask(lease: &mut SharedLease, at_ms: u64, name: &str, seen: u64) -> u64 {
+        let ask = ViewServerRequest::Ask(Ask { nonce: Nonce(1), seen: LogIndex(seen) });
+        match lease.forward(Time::from_millis(at_ms), name, ask) {
+            ViewServerRequest::Ask(ask) => ask.seen.0,
+            other => panic!("{other:?}"),
+        }
+    }
+
+    /// An update in which n1 to n3 serve the view `a`.
+    fn update(silent: &[u64]) -> ViewUpdate {
+        let member =
+            |node| Member { node: NodeId(node), incarnation: Incarnation(1), role: Role::Serving };
+        let view =
+            View { epoch: Epoch(1), members: [1, 2, 3].map(member).into(), ..View::default() };
+        let silent = silent.iter().copied().map(NodeId).collect();
+        ViewUpdate { views: [("a".into(), view)].into(), silent, ..ViewUpdate::default() }
+    }
+
+    /// Node n1, where the replica `a` last asked at 5 s.
+    fn node() -> SharedLease {
+        let mut lease = SharedLease::new(NodeId(1), LeaseTerms::default());
+        lease.receive(Time::ZERO, &update(&[]));
+        ask(&mut lease, 5_000, "a", 3);
+        lease
+    }
+
+    /// Whether the node removes `a` when `b` renews its lease.
+    fn removes(lease: &mut SharedLease, at_ms: u64, silent: &[u64]) -> bool {
+        ask(lease, at_ms, "b", 3);
+        !lease.receive(Time::from_millis(at_ms), &update(silent)).is_empty()
+    }
+
+    #[test]
+    fn a_change_is_acknowledged_once_each_replica_has_seen_it_has_ended_or_has_no_lease() {
+        let (mut seeing, mut ending, mut stalling) = (node(), node(), node());
+        assert_eq!(ask(&mut seeing, 5_100, "b", 7), 3);
+        assert_eq!(ask(&mut seeing, 5_100, "a", 8), 7);
+        ending.ended(Time::from_millis(5_100), "a");
+        assert_eq!(ask(&mut ending, 5_100, "b", 7), 7);
+        assert_eq!(ask(&mut stalling, 6_000, "b", 7), 3);
+        assert_eq!(ask(&mut stalling, 6_010, "b", 7), 7);
+    }
+
+    #[test]
+    fn a_single_replica_is_left_to_the_other_members() {
+        let mut lease = node();
+        assert_eq!(lease.receive(Time::from_millis(9_000), &update(&[])), []);
+        assert_eq!(lease.ended(Time::from_millis(9_000), "a"), []);
+    }
+
+    #[test]
+    fn a_stalled_replica_is_removed_only_if_another_member_has_long_been_present() {
+        let mut lease = node();
+        assert!(!removes(&mut lease, 5_900, &[]));
+        assert!(removes(&mut lease, 6_100, &[2]));
+        assert!(!removes(&mut lease, 6_400, &[2, 3]));
+        assert!(!removes(&mut lease, 6_700, &[3]));
+        assert!(removes(&mut lease, 8_800, &[3]));
+    }
+
+    #[test]
+    fn an_ended_replica_is_removed_at_once_if_two_members_remain() {
+        let mut lease = node();
+        ask(&mut lease, 5_000, "b", 3);
+        assert_eq!(lease.ended(Time::from_millis(5_100), "a").len(), 1);
+        assert!(!removes(&mut lease, 5_200, &[3]));
+        assert!(removes(&mut lease, 6_100, &[3]));
+    }
+}

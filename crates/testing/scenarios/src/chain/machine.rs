@@ -1,0 +1,195 @@
+//! Runs the production chain driver on a simulated disk.
+
+use std::cell::RefCell;
+use std::convert::Infallible;
+use std::io;
+use std::rc::Rc;
+use std::time::Duration;
+
+use quorate_chain::{ChainEnvironment, LogDirectory, Message};
+use quorate_contracts::{ClusterId, Incarnation, LogIndex, NodeId, Random, Time};
+use quorate_sim::{DiskFaults, Lane, SimDisk};
+use quorate_storage::{Completion, Disk, Identity, Operation};
+use quorate_views::{Nonce, ViewServerRequest};
+
+use super::workload::{ReplyOf, RequestOf, Workload};
+
+/// The maximum latency of an operation that syncs, and of one that does not.
+const SYNC_MAX: Duration = Duration::from_millis(4);
+const CACHED_MAX: Duration = Duration::from_micros(100);
+const LANES: [Lane; 2] = [Lane::Log, Lane::Aside];
+
+/// A replica's directory, which outlives the replica.
+pub(super) struct Volume {
+    pub(super) disk: SimDisk,
+    pub(super) incarnation: Incarnation,
+    /// Extra latency for each sync.
+    pub(super) slower_by: Duration,
+    /// The number of syncs of the log.
+    pub(super) syncs: u64,
+    /// The number of replicas that have started here.
+    starts: u64,
+    random: Random,
+}
+
+pub(super) type SharedVolume = Rc<RefCell<Volume>>;
+
+impl Volume {
+    pub(super) fn new(random: Random) -> SharedVolume {
+        Rc::new(RefCell::new(Self {
+            disk: SimDisk::new(DiskFaults::default(), random.derive("disk")),
+            incarnation: Incarnation::FOUNDER,
+            slower_by: Duration::ZERO,
+            syncs: 0,
+            starts: 0,
+            random,
+        }))
+    }
+
+    /// Replaces the directory with an empty one.
+    pub(super) fn wipe(&mut self) {
+        self.disk = SimDisk::new(DiskFaults::default(), Random::new(self.random.next_u64()));
+        self.incarnation.0 += 1;
+    }
+
+    /// On a full disk, no file can grow.
+    pub(super) fn fill(&self, is_full: bool) {
+        self.disk.set_capacity(if is_full { 0 } else { u64::MAX });
+    }
+
+    fn draw_latency(&mut self, operation: &Operation) -> Duration {
+        let syncs = matches!(operation, Operation::Write { sync: true, .. });
+        let (max, more) =
+            if syncs { (SYNC_MAX, self.slower_by) } else { (CACHED_MAX, Duration::ZERO) };
+        self.syncs += u64::from(operation.is_log_append());
+        Duration::from_nanos(self.random.between(1, max.as_nanos() as u64)) + more
+    }
+}
+
+/// A finished backup.
+pub(super) struct Backup {
+    /// The last entry that the replica had applied when the backup was requested.
+    pub(super) through: LogIndex,
+    pub(super) file: io::Result<Vec<u8>>,
+}
+
+/// An output of a driver.
+pub(super) enum Effect<R> {
+    Send(NodeId, Message<Infallible>),
+    Reply(R),
+    Views(ViewServerRequest),
+    Backup(Backup),
+}
+
+/// The environment of one driver.
+pub(super) struct Machine<W: Workload> {
+    config: quorate_chain::Config,
+    /// Keeps nonces apart from those of the node's other replicas.
+    chain: u64,
+    volume: SharedVolume,
+    /// When the operation in progress on each lane finishes.
+    busy_until: [Option<Time>; 2],
+    completions: Vec<Completion>,
+    /// The time of day minus the local time, in milliseconds.
+    pub(super) wall_offset_ms: i64,
+    pub(super) requests: Vec<RequestOf<W>>,
+    pub(super) effects: Vec<Effect<ReplyOf<W>>>,
+}
+
+impl<W: Workload> Machine<W> {
+    pub(super) fn new(config: quorate_chain::Config, chain: usize, volume: SharedVolume) -> Self {
+        Self {
+            config,
+            chain: chain as u64,
+            volume,
+            busy_until: [None; 2],
+            completions: Vec::new(),
+            wall_offset_ms: 0,
+            requests: Vec::new(),
+            effects: Vec::new(),
+        }
+    }
+
+    /// When the next disk operation finishes.
+    pub(super) fn deadline(&self) -> Option<Time> {
+        self.busy_until.into_iter().flatten().min()
+    }
+
+    /// Runs the disk operations whose latency has passed.
+    pub(super) fn finish_operations(&mut self, now: Time) {
+        for (lane, until) in LANES.into_iter().zip(&mut self.busy_until) {
+            if until.take_if(|until| *until <= now).is_some() {
+                self.completions.extend(self.volume.borrow().disk.execute(lane));
+            }
+        }
+    }
+
+    /// Starts the next disk operation on each idle lane.
+    pub(super) fn start_operations(&mut self, now: Time) {
+        let mut volume = self.volume.borrow_mut();
+        for (lane, until) in LANES.into_iter().zip(&mut self.busy_until) {
+            if until.is_none() {
+                *until = volume.disk.next(lane).map(|next| now + volume.draw_latency(&next));
+            }
+        }
+    }
+}
+
+impl<W: Workload> ChainEnvironment for Machine<W> {
+    type Service = W::Service;
+    type Disk = SimDisk;
+    type Requests = Vec<RequestOf<W>>;
+    type Backup = LogIndex;
+
+    fn open_directory(&mut self) -> io::Result<LogDirectory<SimDisk>> {
+        (self.busy_until, self.completions) = Default::default();
+        let (volume, node) = (self.volume.borrow(), self.config.node);
+        let identity = Identity { cluster: ClusterId(1), node, incarnation: volume.incarnation };
+        Ok(LogDirectory { disk: volume.disk.clone(), identity, path: node.to_string() })
+    }
+
+    fn set_aside(&mut self, _: &str) -> io::Result<()> {
+        self.volume.borrow_mut().wipe();
+        Ok(())
+    }
+
+    fn take_completions(&mut self) -> Vec<Completion> {
+        std::mem::take(&mut self.completions)
+    }
+
+    fn start_service(&mut self) -> io::Result<(W::Service, Nonce)> {
+        let mut volume = self.volume.borrow_mut();
+        volume.starts += 1;
+        let generation = volume.starts << 16 | self.config.node.0 << 8 | self.chain;
+        Ok((W::service(&self.config, generation), Nonce(generation << 32)))
+    }
+
+    fn is_busy(service: &W::Service) -> bool {
+        W::is_busy(service)
+    }
+
+    fn take_requests(&mut self) -> Self::Requests {
+        std::mem::take(&mut self.requests)
+    }
+
+    fn reply(&mut self, reply: ReplyOf<W>) {
+        self.effects.push(Effect::Reply(reply));
+    }
+
+    fn send(&mut self, to: NodeId, message: Message<Infallible>) {
+        self.effects.push(Effect::Send(to, message));
+    }
+
+    fn ask_views(&mut self, request: ViewServerRequest) {
+        self.effects.push(Effect::Views(request));
+    }
+
+    fn finish_backup(&mut self, through: LogIndex, file: &str) {
+        let file = self.volume.borrow().disk.read_at(file, 0, usize::MAX);
+        self.effects.push(Effect::Backup(Backup { through, file }));
+    }
+
+    fn unix_ms(&self, now: Time) -> i64 {
+        self.wall_offset_ms + (now.as_nanos() / 1_000_000).cast_signed()
+    }
+}

@@ -1,0 +1,216 @@
+//! A node with one replica of each chain. As in the server, the replicas share the node's lease, and
+//! each can stall or end alone.
+
+use std::convert::Infallible;
+use std::io;
+
+use quorate_chain::{Driver, End, Replica};
+use quorate_contracts::{Input, NodeId, Output, Time, When};
+use quorate_views::{Message as ViewsMessage, SharedLease, ViewServerRequest, ViewUpdate};
+
+use super::machine::{Effect, Machine, SharedVolume};
+use super::server::{
+    CHAINS, Message, Outputs, Reply, Request, Server, Setting, VIEW_SERVER, ViewStore,
+};
+use super::workload::{RequestOf, Workload};
+
+/// An input for one replica.
+pub(super) enum Command<R> {
+    Client(R),
+    /// An operator wants this node to leave the chain.
+    Remove(NodeId),
+    BackUp,
+    /// Shuts the replica down gracefully.
+    Stop,
+    /// Ends the replica at once, while its node keeps running.
+    Kill,
+    /// Starts the replica again after it has ended.
+    Start,
+    /// Sets what the replica is kept from.
+    Hold(Hold),
+}
+
+/// What a replica is kept from. Its inputs wait in the meantime.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Hold {
+    Nothing,
+    /// The replica runs, but updates from the configuration service do not reach it.
+    Updates,
+    /// The replica does not run.
+    Everything,
+}
+
+pub(super) struct Node<W: Workload> {
+    id: NodeId,
+    setting: Setting,
+    lease: SharedLease,
+    slots: Vec<Slot<W>>,
+}
+
+/// A replica and its pending inputs.
+struct Slot<W: Workload> {
+    volume: SharedVolume,
+    /// The driver, or the error that ended it, if any.
+    driver: Result<Driver<Machine<W>>, Option<io::Error>>,
+    hold: Hold,
+    updates: Vec<ViewUpdate>,
+    messages: Vec<(NodeId, quorate_chain::Message<Infallible>)>,
+    /// Whether an input is waiting for a round.
+    is_woken: bool,
+}
+
+impl<W: Workload> Slot<W> {
+    fn start(setting: &Setting, id: NodeId, chain: usize, volume: SharedVolume) -> Self {
+        let config = setting.driver(id, chain);
+        let machine = Machine::new(config.replica, chain, volume.clone());
+        let driver = Driver::start(config, machine).map_err(Some);
+        let (updates, messages) = Default::default();
+        Self { volume, driver, hold: Hold::Nothing, updates, messages, is_woken: true }
+    }
+
+    fn deadline(&self) -> Option<Time> {
+        let driver = self.driver.as_ref().ok().filter(|_| self.hold != Hold::Everything)?;
+        let input = self.is_woken.then_some(Time::ZERO);
+        Some(input.into_iter().chain(driver.env().deadline()).fold(driver.deadline(), Time::min))
+    }
+}
+
+impl<W: Workload> Node<W> {
+    pub(super) fn start(setting: Setting, id: NodeId, volumes: &[SharedVolume]) -> Self {
+        let start = |(chain, volume)| Slot::start(&setting, id, chain, volume);
+        let slots = volumes.iter().cloned().enumerate().map(start).collect();
+        Self { id, setting, lease: SharedLease::new(id, setting.terms), slots }
+    }
+
+    /// A chain's replica, unless it has ended.
+    pub(super) fn replica(&self, chain: usize) -> Option<&Replica<W::Service>> {
+        self.slots[chain].driver.as_ref().ok().map(Driver::replica)
+    }
+
+    /// The error that ended a chain's replica, or kept it from starting.
+    pub(super) fn error(&self, chain: usize) -> Option<&io::Error> {
+        self.slots[chain].driver.as_ref().err()?.as_ref()
+    }
+
+    pub(super) fn deadline(&self) -> Option<(Time, &'static str)> {
+        self.slots.iter().filter_map(Slot::deadline).min().map(|at| (at, "a replica has work"))
+    }
+
+    pub(super) fn step(&mut self, now: Time, input: Input<Server<W>>, out: &mut Outputs<W>) {
+        match input {
+            Input::Received { message: Message::Views(ViewsMessage::News(update)), .. }
+            | Input::Requested(Request::News(update)) => self.receive_update(now, &update, out),
+            Input::Received { from, message: Message::Chain(chain, message) } => {
+                let slot = &mut self.slots[chain];
+                slot.messages.push((from, message));
+                slot.is_woken = true;
+            }
+            // Commands wait for the next wake-up, so that those of one tick share a round.
+            Input::Requested(Request::Replica(chain, command)) => {
+                return self.command(now, chain, command, out);
+            }
+            Input::Requested(Request::WallClock(unix_ms)) => {
+                let offset_ms = unix_ms - (now.as_nanos() / 1_000_000).cast_signed();
+                let drivers = self.slots.iter_mut().flat_map(|slot| &mut slot.driver);
+                return drivers.for_each(|driver| driver.env_mut().wall_offset_ms = offset_ms);
+            }
+            _ => {}
+        }
+        for chain in 0..self.slots.len() {
+            if self.slots[chain].deadline().is_some_and(|at| at <= now) {
+                self.round(now, chain, out);
+            }
+        }
+    }
+
+    fn receive_update(&mut self, now: Time, update: &ViewUpdate, out: &mut Outputs<W>) {
+        self.lease.receive(now, update).into_iter().for_each(|it| self.ask_views(it, out));
+        for slot in &mut self.slots {
+            slot.updates.push(update.clone());
+            slot.is_woken = true;
+        }
+    }
+
+    fn command(
+        &mut self,
+        now: Time,
+        chain: usize,
+        command: Command<RequestOf<W>>,
+        out: &mut Outputs<W>,
+    ) {
+        let slot = &mut self.slots[chain];
+        slot.is_woken = true;
+        match (command, &mut slot.driver) {
+            (Command::Start, Err(_)) => {
+                *slot = Slot::start(&self.setting, self.id, chain, slot.volume.clone());
+            }
+            (Command::Start, Ok(_)) | (_, Err(_)) => {}
+            (Command::Client(request), Ok(driver)) => driver.env_mut().requests.push(request),
+            (Command::Remove(node), Ok(driver)) => driver.remove(now, node),
+            (Command::BackUp, Ok(driver)) => {
+                driver.back_up(now, driver.replica().status().applied.index);
+            }
+            (Command::Stop, Ok(driver)) => driver.stop(now),
+            (Command::Kill, Ok(_)) => self.end(now, chain, None, out),
+            (Command::Hold(hold), Ok(_)) => slot.hold = hold,
+        }
+    }
+
+    fn round(&mut self, now: Time, chain: usize, out: &mut Outputs<W>) {
+        let slot = &mut self.slots[chain];
+        let Ok(driver) = &mut slot.driver else { return };
+        slot.is_woken = false;
+        driver.env_mut().finish_operations(now);
+        if slot.hold == Hold::Nothing {
+            slot.updates.drain(..).for_each(|update| driver.update(now, update));
+        }
+        let end = driver.round(now, slot.messages.drain(..));
+        driver.env_mut().start_operations(now);
+        for effect in std::mem::take(&mut driver.env_mut().effects) {
+            match effect {
+                Effect::Send(to, message) => out.push(send(to, Message::Chain(chain, message))),
+                Effect::Reply(it) => out.push(reply(Reply::Client(it))),
+                Effect::Backup(backup) => out.push(reply(Reply::Backup(backup))),
+                Effect::Views(request) => {
+                    let request = self.lease.forward(now, CHAINS[chain], request);
+                    self.ask_views(request, out);
+                }
+            }
+        }
+        match end {
+            Ok(None) => {}
+            Ok(Some(End::Ahead)) => {
+                let driver = &mut self.slots[chain].driver;
+                *driver = std::mem::replace(driver, Err(None))
+                    .and_then(|it| it.start_over().map_err(Some));
+            }
+            Ok(Some(End::Stopped)) => self.end(now, chain, None, out),
+            Err(error) => self.end(now, chain, Some(error), out),
+        }
+    }
+
+    fn end(&mut self, now: Time, chain: usize, error: Option<io::Error>, out: &mut Outputs<W>) {
+        self.slots[chain].driver = Err(error);
+        self.slots[chain].volume.borrow().disk.kill();
+        self.lease.ended(now, CHAINS[chain]).into_iter().for_each(|it| self.ask_views(it, out));
+    }
+
+    fn ask_views(&self, request: ViewServerRequest, out: &mut Outputs<W>) {
+        let message = match request {
+            _ if self.setting.view_store == ViewStore::RaftGroup => {
+                return out.push(reply(Reply::Views(request)));
+            }
+            ViewServerRequest::Ask(ask) => ViewsMessage::Ask(ask),
+            ViewServerRequest::Change(change) => ViewsMessage::Change(change),
+        };
+        out.push(send(VIEW_SERVER, Message::Views(message)));
+    }
+}
+
+fn send<W: Workload>(to: NodeId, message: Message) -> Output<Server<W>> {
+    Output::Send { when: When::Now, to, message }
+}
+
+fn reply<W: Workload>(reply: Reply<super::workload::ReplyOf<W>>) -> Output<Server<W>> {
+    Output::Reply { when: When::Now, reply }
+}
