@@ -122,7 +122,7 @@ impl<S: Service> Replica<S> {
             SnapshotInput::Finished { meta, .. } => self.finished(now, meta.last, out),
             SnapshotInput::Cancelled { .. } => {
                 self.files.taking = None;
-                self.copy_failed();
+                self.copy_failed(now);
             }
             SnapshotInput::Piece { meta, offset, bytes, last, to } => {
                 self.files.reading = false;

@@ -117,9 +117,12 @@ impl<S: Service> Replica<S> {
         }
     }
 
-    /// Restarts a cancelled transfer, for example after the disk filled up.
-    pub(crate) fn copy_failed(&mut self) {
-        self.copying().into_iter().for_each(|copying| *copying = Copying::default());
+    /// Gives up a transfer that does not fit on the disk, and joins again later. The log may still
+    /// have preallocated space, so a retry could keep other replicas from joining forever.
+    pub(crate) fn copy_failed(&mut self, now: Time) {
+        if self.copying().is_some() {
+            self.replica_state = ReplicaState::Outside { join_at: now + self.config.rejoin };
+        }
     }
 
     /// Sends a piece of the newest snapshot to the newcomer. If that snapshot is too old, schedules

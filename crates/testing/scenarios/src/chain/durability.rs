@@ -46,7 +46,7 @@ pub fn run(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
 struct Script<'a> {
     fixture: &'a mut Fixture,
     random: Random,
-    /// The numbers that the list must contain, and when each was acknowledged.
+    /// The numbers that the list must contain, and when each was sent.
     acknowledged: Vec<(u64, Time)>,
 }
 
@@ -93,12 +93,11 @@ impl Script<'_> {
     fn write_for(&mut self, node: NodeId, duration: Duration) -> Duration {
         let (end, mut longest) = (self.fixture.now() + duration, Duration::ZERO);
         while self.fixture.now() < end {
-            let write = self.fixture.write(node);
+            let (write, sent_at) = (self.fixture.write(node), self.fixture.now());
             let is_over = |it: &Fixture| it.is_answered(write) || it.now() >= end;
             longest = longest.max(self.fixture.until("a write", Duration::MAX, is_over));
-            if let Some((at, Answer::Told(CallResult::Done(_)))) = self.fixture.answers.get(&write)
-            {
-                self.acknowledged.push((self.fixture.number, *at));
+            if let Some((_, Answer::Told(CallResult::Done(_)))) = self.fixture.answers.get(&write) {
+                self.acknowledged.push((self.fixture.number, sent_at));
             }
             self.fixture.pass(REST);
         }
