@@ -54,6 +54,10 @@ pub enum Sim {
     /// Test chain replication together with the Raft group that grants its leases, on the same
     /// hosts
     ChainViews(Recorded),
+    /// Test what a chain promises in each durability mode, after graceful shutdowns and in backups
+    ChainDurability(Storm),
+    /// Test two chains that share their nodes' leases, while one replica stalls or ends
+    ChainSharedLease(Storm),
     /// Test Redis under faults with pipelines, transactions, retries, blocking pops and Pub/Sub
     Redis(Recorded),
     /// Test the membership, coordination and key-value services on a shared log under faults
@@ -153,6 +157,12 @@ impl Sim {
             Self::Chain(recorded) => recorded.run(chain::NAME, &chain::run),
             Self::ChainViews(recorded) => {
                 recorded.run(chain::on_views::NAME, &chain::on_views::run)
+            }
+            Self::ChainDurability(storm) => {
+                storm.run(chain::durability::NAME, None, &chain::durability::run)
+            }
+            Self::ChainSharedLease(storm) => {
+                storm.run(chain::shared_lease::NAME, None, &chain::shared_lease::run)
             }
             Self::Redis(recorded) => recorded.run(chain::redis::NAME, &chain::redis::run),
             Self::Together(storm) => storm.run(all_services::NAME, None, &all_services::run),

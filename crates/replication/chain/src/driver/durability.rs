@@ -57,7 +57,7 @@ impl<D: Disk> LogStore<D> {
         let (storage, mut groups) = match Storage::open(disk, identity, options) {
             Ok(opened) => opened,
             Err(error) if is_damage(&error) && config.replica.writes_min > 1 => {
-                env.set_aside(&error.to_string())?;
+                env.quarantine(&error.to_string())?;
                 return Self::open(config, env);
             }
             Err(error) => return Err(io::Error::other(format!("{path}: {error}"))),
@@ -104,7 +104,7 @@ impl<D: Disk> LogStore<D> {
     }
 
     /// Schedules the buffered records to be written without further delay.
-    pub(super) fn hurry(&mut self) {
+    pub(super) fn write_now(&mut self) {
         self.write_at = self.write_at.and(Some(Time::ZERO));
     }
 

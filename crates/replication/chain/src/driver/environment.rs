@@ -23,7 +23,7 @@ pub trait ChainEnvironment {
     fn open_directory(&mut self) -> io::Result<LogDirectory<Self::Disk>>;
 
     /// Moves the directory aside. Its disk has been dropped.
-    fn set_aside(&mut self, reason: &str) -> io::Result<()>;
+    fn quarantine(&mut self, reason: &str) -> io::Result<()>;
 
     /// Takes the finished operations of the disk that was opened last.
     fn take_completions(&mut self) -> Vec<Completion>;

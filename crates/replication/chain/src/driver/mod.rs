@@ -114,7 +114,7 @@ impl<E: ChainEnvironment> Driver<E> {
         let Self { config, process, sink: Sink { log, mut env }, .. } = self;
         // Close the files before they move, and free the old state before the new one is built.
         drop((process, log));
-        env.set_aside("it has writes that the chain lost when all its replicas stopped")?;
+        env.quarantine("it has writes that the chain lost when all its replicas stopped")?;
         Self::start(config, env)
     }
 
@@ -276,7 +276,7 @@ impl<E: ChainEnvironment> Driver<E> {
 
     fn leave(&mut self) {
         let Some(stopping) = self.stopping else { return };
-        self.sink.log.hurry();
+        self.sink.log.write_now();
         if stopping.leave_at <= self.now
             && self.can_leave()
             && !E::is_busy(self.replica().service())

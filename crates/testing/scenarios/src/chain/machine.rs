@@ -148,7 +148,7 @@ impl<W: Workload> ChainEnvironment for Machine<W> {
         Ok(LogDirectory { disk: volume.disk.clone(), identity, path: node.to_string() })
     }
 
-    fn set_aside(&mut self, _: &str) -> io::Result<()> {
+    fn quarantine(&mut self, _: &str) -> io::Result<()> {
         self.volume.borrow_mut().wipe();
         Ok(())
     }
