@@ -176,7 +176,7 @@ fn start(
         threads,
         membership: &membership,
         disk: storage.disk().gauge(),
-        views: ViewService::new(&inbox),
+        views: ViewService::new(NodeId(config.node), &inbox),
         exports: Default::default(),
         lanes: Lanes::default(),
         connector: connector.clone(),

@@ -5,14 +5,15 @@ use std::cell::RefCell;
 use std::io;
 use std::rc::Rc;
 
-use quorate_contracts::{GroupId, NodeId};
+use quorate_contracts::{GroupId, NodeId, Time};
 use quorate_node::ClientAdapter;
 use quorate_raft::{Replica, Timing};
-use quorate_views::{LeaseTerms, ViewServer, ViewServerRequest, ViewUpdate, Views};
+use quorate_views::{LeaseTerms, SharedLease, ViewServer, ViewServerRequest, ViewUpdate, Views};
 use tokio::sync::mpsc;
 
 use crate::event_loop::RequestQueue;
 use crate::groups::{GroupBuilder, Inbox, Inspect, first_request};
+use crate::os::since_boot;
 use crate::status::{GroupStatus, NodeStatus, ViewStatus};
 
 pub(crate) const GROUP: GroupId = GroupId(3);
@@ -27,12 +28,14 @@ type Listener = Box<dyn Fn(ViewUpdate)>;
 #[derive(Clone)]
 pub(crate) struct ViewService {
     queue: RequestQueue<ViewServerRequest>,
-    holder: Rc<RefCell<Option<Listener>>>,
+    lease: Rc<RefCell<SharedLease>>,
+    replicas: Rc<RefCell<Vec<Listener>>>,
 }
 
 impl ViewService {
-    pub(crate) fn new(inbox: &Inbox) -> Self {
-        Self { queue: inbox.requests(GROUP), holder: Rc::default() }
+    pub(crate) fn new(node: NodeId, inbox: &Inbox) -> Self {
+        let lease = Rc::new(RefCell::new(SharedLease::new(node, LeaseTerms::default())));
+        Self { queue: inbox.requests(GROUP), lease, replicas: Rc::default() }
     }
 
     pub(crate) fn host(self, node: NodeId, groups: &mut GroupBuilder<'_>) -> io::Result<()> {
@@ -40,24 +43,28 @@ impl ViewService {
         groups.host_timed((GROUP, None), (Views::default(), keeper), self, shorten_election_timeout)
     }
 
-    /// Registers the component that holds this node's lease. The component may run on another
-    /// thread. Only one can be registered, because a lease renewal acknowledges views on behalf of
-    /// the whole node.
+    /// Connects the replica of the view `name` to the node's lease. The replica may run on another
+    /// thread. It counts as ended once the sender is dropped, so it must serve no reads after that.
     pub(crate) fn connect(
         &self,
-        hear: impl Fn(ViewUpdate) + 'static,
+        name: &'static str,
+        listener: impl Fn(ViewUpdate) + 'static,
     ) -> mpsc::Sender<ViewServerRequest> {
-        let earlier = self.holder.replace(Some(Box::new(hear)));
-        assert!(earlier.is_none(), "a node has one lease holder");
+        self.replicas.borrow_mut().push(Box::new(listener));
         let (sender, mut requests) = mpsc::channel(REQUESTS_MAX);
-        let queue = self.queue.clone();
+        let Self { queue, lease, .. } = self.clone();
         tokio::task::spawn_local(async move {
             while let Some(request) = requests.recv().await {
-                queue.push(request);
+                queue.push(lease.borrow_mut().forward(now(), name, request));
             }
+            lease.borrow_mut().ended(now(), name).into_iter().for_each(|it| queue.push(it));
         });
         sender
     }
+}
+
+fn now() -> Time {
+    Time::ZERO + since_boot()
 }
 
 /// Shortens the group's election timeout. An unresponsive leader must be replaced before the leases
@@ -74,10 +81,10 @@ impl ClientAdapter<ViewServer> for ViewService {
         requests.extend(self.queue.take());
     }
 
-    fn reply(&mut self, news: ViewUpdate) {
-        if let Some(hear) = &*self.holder.borrow() {
-            hear(news);
-        }
+    fn reply(&mut self, update: ViewUpdate) {
+        let removals = self.lease.borrow_mut().receive(now(), &update);
+        removals.into_iter().for_each(|removal| self.queue.push(removal));
+        self.replicas.borrow().iter().for_each(|listener| listener(update.clone()));
     }
 }
 

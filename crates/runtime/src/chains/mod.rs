@@ -10,13 +10,11 @@
 //! | file | what it does |
 //! | --- | --- |
 //! | `mod` | the control thread's side |
-//! | `driver` | the loop of the replica's thread |
-//! | `log` | the replica's log and snapshots, and when a write counts as durable |
+//! | `driver` | the replica's thread: sockets, files and a clock for `quorate_chain::Driver` |
 //! | `directory` | the replica's directory, and the handling of damaged files |
 
 mod directory;
 mod driver;
-mod log;
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -41,7 +39,7 @@ use crate::status::NodeStatus;
 use driver::Setup;
 
 pub use directory::Directory;
-pub use log::Durability;
+pub use quorate_chain::Durability;
 
 /// A chain's identifiers, which must not change between versions.
 #[derive(Clone, Copy, Debug)]
@@ -133,7 +131,7 @@ impl Chain {
             replicas_min,
             config: node.config.clone(),
             connector,
-            views: node.views.connect(move |news| for_news.order(Command::News(news))),
+            views: node.views.connect(name.name, move |news| for_news.order(Command::News(news))),
             waker: chain.waker.clone(),
         };
         let thread = spawn_thread(name.name, async move || {

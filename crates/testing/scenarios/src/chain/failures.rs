@@ -257,17 +257,20 @@ fn a_damaged_log_is_set_aside_only_if_other_replicas_have_its_writes() {
         profile.writes_min = writes_min;
         let mut fixture = Fixture::start(13, profile);
         let victim = fixture.line()[0];
-        fixture.pass(LEASE);
+        for _ in 0..5 {
+            fixture.write(victim);
+            fixture.pass(20 * TICK);
+        }
         fixture.outage(Run::crash, victim);
         let disk = fixture.run.volume(victim).disk.clone();
         let (file, batches) = disk.batches().remove(0);
-        assert!(disk.rot(&file, batches[0] + 8, 0));
+        assert!(disk.rot(&file, batches[batches.len() - 3] + 8, 0));
         fixture.run.restart(victim);
         let error = fixture.run.node(victim).and_then(|node| node.error(MAIN));
         assert_eq!(error.is_some(), writes_min == 1, "{error:?}");
         if writes_min == 2 {
             fixture.until("it serves", 2 * LEASE, |fixture| fixture.run.is_whole());
-            assert_eq!(fixture.list(victim), [1]);
+            assert_eq!(fixture.list(victim), [1, 2, 3, 4, 5, 6]);
         }
     }
 }
