@@ -41,6 +41,8 @@ pub(super) struct Weather {
     pub(super) disk_loss_ppm: u32,
     /// The probability that an operator removes a node from the chain.
     pub(super) remove_ppm: u32,
+    /// The probability that a node is removed and cannot learn of it.
+    pub(super) strand_ppm: u32,
     /// The probability that a node shuts down gracefully.
     pub(super) stop_ppm: u32,
     /// The probability that an operator takes a backup.
@@ -87,6 +89,7 @@ impl Weather {
             full_disk_ppm,
             disk_loss_ppm: some_of(&mut random.derive("disk losses"), 100_000),
             remove_ppm,
+            strand_ppm: some_of(&mut random.derive("stranded"), 3_000),
             stop_ppm: some_of(&mut random.derive("stops"), 3_000),
             backup_ppm: some_of(&mut random.derive("backups"), 5_000),
             sync_failure_ppm: some_of(&mut random.derive("sync failures"), 1_000),
@@ -127,6 +130,7 @@ impl Weather {
             full_disk_ppm: 0,
             disk_loss_ppm: 0,
             remove_ppm: 0,
+            strand_ppm: 0,
             stop_ppm: 0,
             backup_ppm: 0,
             sync_failure_ppm: 0,

@@ -49,7 +49,7 @@ pub(super) struct Run<W: Workload = Clients> {
     /// The nodes that are shutting down gracefully.
     stopping: BTreeSet<NodeId>,
     random: Random,
-    /// Decides about shutdowns, backups and the kinds of crashes.
+    /// Decides about stranded nodes, shutdowns, backups and the kinds of crashes.
     operator: Random,
     /// The entry applied at each log index, as observed on any replica.
     applied: BTreeMap<LogIndex, EntryId>,
@@ -58,6 +58,8 @@ pub(super) struct Run<W: Workload = Clients> {
     hash: TraceHash,
     pub(super) epochs: Epoch,
     down_since: BTreeMap<NodeId, Time>,
+    /// When the node that cannot learn of its removal is reached again.
+    stranded_until: Option<Time>,
     /// Whether any link is cut.
     is_cut: bool,
     /// A trace of the injected faults and resulting views.
@@ -101,6 +103,7 @@ impl<W: Workload> Run<W> {
             hash: TraceHash::default(),
             epochs: Epoch(0),
             down_since: BTreeMap::new(),
+            stranded_until: None,
             is_cut: false,
             story: Vec::new(),
         };
@@ -353,7 +356,7 @@ impl<W: Workload> Run<W> {
     /// Stops the faults and waits until every node is serving and every client has received its
     /// reply.
     fn calm(&mut self) -> Result<(), Failure> {
-        self.heal();
+        self.end_stranding();
         self.peers.network().options = Default::default();
         self.group.iter_mut().for_each(|group| group.world.stop_faults());
         for id in self.setting.servers() {

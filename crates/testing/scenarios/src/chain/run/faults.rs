@@ -10,7 +10,7 @@ use quorate_views::{Member, View};
 
 use super::Run;
 use crate::Failure;
-use crate::chain::node::Command;
+use crate::chain::node::{Command, Hold};
 use crate::chain::server::{Server, VIEW_SERVER};
 use crate::chain::views_group::LeaderFault;
 use crate::chain::workload::Workload;
@@ -60,7 +60,7 @@ impl<W: Workload> Run<W> {
         if one_way && server != other {
             self.cut_one_way(server, other);
         }
-        if heal && std::mem::take(&mut self.is_cut) {
+        if heal && self.stranded_until.is_none() && std::mem::take(&mut self.is_cut) {
             self.heal();
         }
         if remove && (profile.disk_loss_ppm == 0 || self.others_serve(node)) {
@@ -75,6 +75,33 @@ impl<W: Workload> Run<W> {
         self.lose_disk(node);
         self.cut_off(server);
         self.operate(node);
+        self.strand(node, other);
+    }
+
+    /// Occasionally removes a node that cannot learn of it for longer than a lease. Either the node
+    /// is isolated, or its requests arrive but its updates are delayed.
+    fn strand(&mut self, node: NodeId, other: NodeId) {
+        let now = self.peers.now();
+        if self.stranded_until.is_some_and(|until| until <= now) {
+            self.end_stranding();
+        }
+        if self.operator.chance_ppm(self.profile.strand_ppm) && self.others_serve(node) {
+            self.stranded_until = Some(now + self.setting.terms.length * 3 / 2);
+            if self.operator.chance_ppm(300_000) {
+                self.say(node, "gets no updates".to_owned());
+                self.command(node, Command::Hold(Hold::Updates));
+            } else {
+                self.partition(|id| id == node);
+            }
+            self.say(other, format!("is told to take {node} out of the chain"));
+            self.command(other, Command::Remove(node));
+        }
+    }
+
+    pub(super) fn end_stranding(&mut self) {
+        self.stranded_until = None;
+        self.heal();
+        self.setting.members().for_each(|id| self.command(id, Command::Hold(Hold::Nothing)));
     }
 
     /// Occasionally shuts a node down gracefully, or takes a backup.
