@@ -3,7 +3,7 @@
 //!
 //! A [`Master`] runs on each member of a Raft group and operates on the replicated [`State`]. A
 //! [`DataNode`] runs on every node. It acts as the chunkserver, and handles uploads and downloads
-//! for the node's clients.
+//! for the node's clients. A [`DataDriver`] connects it to the network, the disks and the master.
 //!
 //! Safety rests on four rules, none of which needs a clock:
 //!
@@ -22,6 +22,7 @@
 
 mod config;
 mod disk;
+mod driver;
 mod error;
 mod health;
 mod heartbeat;
@@ -34,6 +35,7 @@ mod state;
 
 pub use config::{BLOCK_BYTES, CHUNK_BYTES_MAX, Config, PIECE_BYTES_MAX, RECORD_BYTES_MAX};
 pub use disk::{DiskDone, DiskJob, HEADER_BYTES, Volume, file_name};
+pub use driver::{DataDriver, DataIo};
 pub use error::Error;
 pub use health::{Census, Counters, DiskHealth, Health, Liveness, Replicas, ServerHealth};
 pub use link::{FromMaster, ToMaster};

@@ -5,14 +5,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_contracts::NodeId;
 use quorate_files::{
-    BLOCK_BYTES, Config, Counters, Error, HEADER_BYTES, Health, Request, file_name,
+    BLOCK_BYTES, Config, Counters, Error, HEADER_BYTES, Health, Liveness, Request, file_name,
 };
 use quorate_namespace::{CallId, Change, ChunkId, Done};
 use quorate_raft::Members;
 use quorate_sim::WorldOptions;
 
 use super::audit;
-use super::deployment::{Deployment, quick_config};
+use super::deployment::{Deployment, address, quick_config};
 use super::faults::reboot;
 use super::host::Host;
 use super::model::noise;
@@ -96,8 +96,8 @@ impl Case {
         self.site
             .hosts
             .values()
-            .flat_map(|host| &host.data)
-            .map(|data| counter(data.counters()))
+            .flat_map(|host| &host.driver)
+            .map(|driver| counter(driver.counters()))
             .sum()
     }
 
@@ -223,7 +223,7 @@ fn heartbeats_keep_the_lease_of_a_slow_upload() {
     let mut case = Case::new(3);
     let mut upload = [case.begin(1, "/a", create(true), noise(100_000))];
     case.wait(10_000);
-    case.site.news.push((upload[0].id, super::deployment::Response::More));
+    case.site.news.push((upload[0].id, super::io::Response::More));
     assert_eq!(case.drive(&mut upload, 1_000), [DONE]);
 }
 
@@ -308,7 +308,7 @@ fn a_drained_server_empties_and_rebalancing_fills_it_again() {
     let mut case = Case::new(4);
     case.put("/a", 4_000_000);
     for (draining, expected) in [(true, 0..1), (false, 12..17)] {
-        case.site.request(N1, Request::Drain(0, NodeId(4), draining));
+        case.site.request(N1, 0, |ticket| Request::Drain(ticket, NodeId(4), draining));
         case.settle();
         assert!(expected.contains(&case.health().servers[3].chunks), "{:?}", case.health());
     }
@@ -326,6 +326,58 @@ fn removed_members_do_not_count_towards_the_replicas_of_a_write() {
         case.site.world.crash(node, true);
     }
     assert_eq!(case.write(leader.0, "/a", create(true), 100), DONE);
+}
+
+/// A node that keeps running after its removal must not count as a live chunkserver.
+#[test]
+fn a_removed_member_is_not_heard_until_it_is_added_again() {
+    let mut case = Case::new(3);
+    for (last, liveness) in [(2, Liveness::Dead), (3, Liveness::Live)] {
+        let members = (1..=last).map(NodeId).map(|node| (node, address(node))).collect();
+        case.site.drive(N1, |driver, _| driver.set_members(members));
+        case.wait(5_000);
+        assert_eq!(case.health().servers[2].liveness, liveness);
+    }
+}
+
+#[test]
+fn a_node_dials_the_new_address_of_a_member() {
+    let mut case = Case::new(2);
+    for (dialled, liveness) in [("elsewhere".into(), Liveness::Dead), (address(N1), Liveness::Live)]
+    {
+        let members = [(N1, dialled), (NodeId(2), address(NodeId(2)))].into();
+        case.site.drive(NodeId(2), |driver, _| driver.set_members(members));
+        case.wait(5_000);
+        assert_eq!(case.health().servers[1].liveness, liveness);
+    }
+}
+
+/// The upload ends sooner than `slow_after`, so no timeout has found the congested replica.
+#[test]
+fn a_write_avoids_a_congested_connection_without_a_timeout() {
+    let mut case = Case::new(4);
+    let to_second = case.site.connections(NodeId(2)).into_iter().filter(|it| it.to == NodeId(2));
+    to_second.for_each(|connection| connection.is_congested.set(true));
+    let mut upload = [case.begin(1, "/a", create(true), noise(100))];
+    assert_eq!(case.drive(&mut upload, 400), [DONE]);
+    assert_eq!(case.total(|it| it.replaced_chains), 1);
+}
+
+#[test]
+fn a_disk_runs_four_writes_at_a_time_and_reads_pass_them() {
+    let mut case = Case::new(1);
+    case.put("/a", 100);
+    case.site.host(N1).disks_stalled_until = case.site.world.now() + Duration::from_millis(400);
+    let begin = |number| case.begin(1, &format!("/{number}"), create(true), noise(10_000));
+    let mut operations: Vec<Operation> = (0..10).map(begin).collect();
+    operations.push(Operation::new(100, N1));
+    operations[10].read(&mut case.site, "/a");
+    assert_eq!(case.drive(&mut operations, 300), []);
+    let jobs = &case.site.host(N1).jobs;
+    let reads = jobs.values().filter(|job| job.is_read()).count();
+    assert!(reads > 0 && jobs.len() - reads == 4, "{reads} of {} jobs are reads", jobs.len());
+    let endings = case.drive(&mut operations, 1_000);
+    assert_eq!(endings.iter().filter(|ending| **ending == DONE).count(), 10);
 }
 
 #[test]

@@ -5,7 +5,8 @@ use quorate_contracts::{NodeId, Random, Time};
 use quorate_files::Error;
 use quorate_namespace::{CallId, Change, Done};
 
-use super::deployment::{Deployment, Response};
+use super::deployment::Deployment;
+use super::io::Response;
 use super::model::{BODY_BYTES_MAX, File, Model};
 use super::operation::{Ending, Operation, create};
 use crate::Failure;

@@ -2,34 +2,33 @@
 //! crash, pause or partition affects both of them.
 
 use std::collections::BTreeMap;
+use std::rc::Rc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use quorate_contracts::{NodeId, Random, RequestId, Time};
 use quorate_files::{
-    Config, DataNode, Error, Health, Input, Master, Message, Output, Reply, Request, State,
+    Config, DataDriver, DataNode, Health, Input, Master, Message, Request, State, Ticket,
 };
-use quorate_namespace::{Answer, Namespace, Outcome};
+use quorate_namespace::Namespace;
 use quorate_sim::{World, WorldOptions};
 
 use super::host::Host;
+use super::io::{Connection, Effect, Reader, Response, SimIo};
 use crate::Failure;
 
-/// A response or progress notification for a client's operation.
-#[derive(Debug)]
-pub(super) enum Response {
-    More,
-    Written(Outcome),
-    Answered(Result<Answer, quorate_namespace::Error>),
-    Data(Bytes),
-    Failed(Error),
-}
+/// How long a driver may take to start a round. Inputs that arrive meanwhile share the round.
+const ROUND_DELAY_MICROS_MAX: u64 = 200;
 
 enum Event {
-    Data(Input),
+    Accept(Rc<Connection>),
+    Arrive(Rc<Connection>, Message),
+    /// A late or duplicate message, which arrives even if its connection has ended.
+    Stray(NodeId, Message),
+    ReaderClosed(Rc<Connection>),
+    WriterClosed(Rc<Connection>),
     Master(Request),
     Disk(u64),
-    Timer,
+    Round,
 }
 
 pub(super) struct Deployment {
@@ -38,7 +37,7 @@ pub(super) struct Deployment {
     /// The probability that a data message is lost. The same probability applies to duplication,
     /// long delays and bit flips.
     pub(super) message_fault_ppm: u32,
-    /// Pending notifications for clients, each with its ticket or transfer id.
+    /// Pending notifications for clients, each with its operation's id.
     pub(super) news: Vec<(u64, Response)>,
     /// The nodes that have crashed since this list was last cleared.
     pub(super) crashed: Vec<NodeId>,
@@ -46,8 +45,12 @@ pub(super) struct Deployment {
     /// Scheduled events, each with its target node and that node's process generation.
     events: BTreeMap<(Time, u64), (NodeId, u64, Event)>,
     serial: u64,
-    /// The latest scheduled arrival time on each link, used to keep messages in order.
-    arrivals: BTreeMap<(NodeId, NodeId), Time>,
+    /// The connections of which at least one end is open.
+    connections: Vec<Rc<Connection>>,
+}
+
+pub(super) fn address(node: NodeId) -> String {
+    format!("host{}", node.0)
 }
 
 /// Returns a configuration with small sizes and short timers, so that even a short run involves
@@ -89,7 +92,7 @@ impl Deployment {
             random: Random::new(seed).derive("data path"),
             events: BTreeMap::new(),
             serial: 0,
-            arrivals: BTreeMap::new(),
+            connections: Vec::new(),
         }
     }
 
@@ -110,12 +113,46 @@ impl Deployment {
         Some(replica.service().health(self.world.clock(node), replica.machine()))
     }
 
-    pub(super) fn input(&mut self, node: NodeId, input: Input) {
-        self.schedule(self.world.now(), node, Event::Data(input));
+    /// Calls a node's driver, unless the node is down. Then executes what the driver has asked for,
+    /// and schedules its next round.
+    pub(super) fn drive<T>(
+        &mut self,
+        node: NodeId,
+        call: impl FnOnce(&mut DataDriver<SimIo>, &mut SimIo) -> T,
+    ) -> Option<T> {
+        let mut io = SimIo { node, effects: Vec::new() };
+        let soon = self.world.now()
+            + Duration::from_micros(self.random.between(1, ROUND_DELAY_MICROS_MAX));
+        let host = self.host(node);
+        let driver = host.driver.as_mut()?;
+        let result = call(driver, &mut io);
+        let due = driver.deadline().map(|due| due.max(soon));
+        if let Some(due) = due.filter(|due| host.round_at.is_none_or(|set| *due < set)) {
+            host.round_at = Some(due);
+            self.schedule(due, node, Event::Round);
+        }
+        io.effects.into_iter().for_each(|effect| self.perform(node, effect));
+        Some(result)
     }
 
-    pub(super) fn request(&mut self, node: NodeId, request: Request) {
-        self.schedule(self.world.now(), node, Event::Master(request));
+    /// Sends a request to a node's master on behalf of an operation.
+    pub(super) fn request(&mut self, node: NodeId, id: u64, make: impl FnOnce(Ticket) -> Request) {
+        self.drive(node, |driver, _| driver.request(id, make));
+    }
+
+    /// Returns the connections from and to a node.
+    pub(super) fn connections(&self, node: NodeId) -> Vec<Rc<Connection>> {
+        self.connections.iter().filter(|it| it.from == node || it.to == node).cloned().collect()
+    }
+
+    /// Tells the writer that its connection has failed, and possibly the reader too.
+    pub(super) fn reset(&mut self, connection: Rc<Connection>, tells_reader: bool) {
+        let at = self.after(3);
+        if tells_reader {
+            let at = at.max(connection.last_arrival.get());
+            self.schedule(at, connection.to, Event::ReaderClosed(connection.clone()));
+        }
+        self.schedule(at, connection.from, Event::WriterClosed(connection));
     }
 
     fn schedule(&mut self, at: Time, node: NodeId, event: Event) {
@@ -145,19 +182,13 @@ impl Deployment {
     /// starts the data node on the same machine.
     pub(super) fn follow_masters(&mut self) {
         for (node, reply) in self.world.take_replies() {
-            match reply {
-                Reply::Data(notice) => self.input(node, Input::Master(notice)),
-                Reply::Changed(id, outcome) => self.news.push((id, Response::Written(outcome))),
-                Reply::Answered(id, answer) => self.news.push((id, Response::Answered(answer))),
-                Reply::Failed(id, error) => self.news.push((id, Response::Failed(error))),
-                Reply::Located(..) | Reply::Health(..) | Reply::Draining(..) => {}
-            }
+            self.drive(node, |driver, io| driver.master_replied(reply, io));
         }
         let generation = |node| self.world.is_up(node).then(|| self.world.generation(node));
         let changed = self
             .hosts
             .iter()
-            .filter(|(id, it)| it.data.as_ref().map(|_| it.generation) != generation(**id));
+            .filter(|(id, it)| it.driver.as_ref().map(|_| it.generation) != generation(**id));
         for node in changed.map(|(node, _)| *node).collect::<Vec<_>>() {
             self.reboot(node);
         }
@@ -165,19 +196,21 @@ impl Deployment {
 
     fn reboot(&mut self, node: NodeId) {
         let mut random = Random::new(self.random.next_u64());
-        if self.host(node).data.is_some() {
+        if self.host(node).driver.is_some() {
+            let connections = self.connections(node);
             self.host(node).crash(&mut random);
             self.crashed.push(node);
-            for other in self.world.ids().into_iter().filter(|_| random.chance_ppm(500_000)) {
-                self.input(other, Input::Lost(node));
+            for connection in connections.into_iter().filter(|_| random.chance_ppm(500_000)) {
+                self.reset(connection, true);
             }
         }
         if self.world.is_up(node) {
             let (generation, host) = (self.world.generation(node), self.host(node));
             let data =
                 DataNode::new(node, host.config.clone(), host.volumes.len(), random.next_u64());
-            (host.generation, host.data) = (generation, Some(data));
-            self.input(node, Input::Masters(self.world.ids()));
+            (host.generation, host.driver) = (generation, Some(DataDriver::new(data)));
+            let members = self.hosts.keys().map(|member| (*member, address(*member))).collect();
+            self.drive(node, |driver, _| driver.set_members(members));
         }
     }
 
@@ -185,57 +218,60 @@ impl Deployment {
         let (now, host) = (self.world.now(), self.host(node));
         let resumes = host.paused_until;
         match event {
-            _ if host.data.is_none() || host.generation != generation => {}
+            _ if host.driver.is_none() || host.generation != generation => {}
             _ if now < resumes => self.schedule(resumes, node, event),
             Event::Master(request) => {
                 assert!(self.world.request(node, request)?, "{node} is awake")
             }
-            Event::Data(input) => self.step(node, input),
-            Event::Timer if host.wake_at.is_none_or(|at| at > now) => {}
-            Event::Timer => {
-                host.wake_at = None;
-                self.step(node, Input::Wake);
+            Event::Accept(it) => {
+                self.drive(node, |driver, _| driver.accept(it.from, || Reader::new(it)));
             }
+            Event::Arrive(it, _) if !it.has_reader.get() => self.reset(it, false),
+            Event::Arrive(it, message) => self.input(node, Input::Received(it.from, message)),
+            Event::Stray(from, message) => self.input(node, Input::Received(from, message)),
+            Event::ReaderClosed(it) if it.has_reader.get() => {
+                self.drive(node, |driver, _| driver.reader_closed(it.from));
+            }
+            Event::WriterClosed(it) if it.has_writer.get() => {
+                self.drive(node, |driver, _| driver.writer_closed(it.to));
+            }
+            Event::Round if host.round_at.is_some_and(|at| at <= now) => {
+                host.round_at = None;
+                self.drive(node, |driver, io| driver.round(now, io));
+            }
+            Event::ReaderClosed(_) | Event::WriterClosed(_) | Event::Round => {}
             Event::Disk(id) => {
                 let job = host.jobs.remove(&id).expect("a job completes once");
                 let volume = &mut host.volumes[job.disk()];
                 let done = job.run(volume);
-                self.step(node, Input::Disk(done));
+                self.input(node, Input::Disk(done));
             }
         }
         Ok(())
     }
 
-    fn step(&mut self, node: NodeId, input: Input) {
-        let (now, host, mut out) = (self.world.now(), self.host(node), Vec::new());
-        let Some(data) = &mut host.data else { return };
-        data.step(now, input, &mut out);
-        let due = data.deadline().map(|due| due.max(now));
-        if let Some(due) = due.filter(|due| host.wake_at.is_none_or(|set| *due < set)) {
-            host.wake_at = Some(due);
-            self.schedule(due, node, Event::Timer);
-        }
-        out.into_iter().for_each(|output| self.perform(node, output));
+    pub(super) fn input(&mut self, node: NodeId, input: Input) {
+        self.drive(node, |driver, _| driver.input(input));
     }
 
-    fn perform(&mut self, node: NodeId, output: Output) {
-        match output {
-            Output::Send(to, message) => self.send(node, to, &message),
-            Output::Master(call) => self.request(node, Request::Data(call)),
-            Output::Disk(job) => {
+    fn perform(&mut self, node: NodeId, effect: Effect) {
+        match effect {
+            Effect::Connect { connection, address, delay } => {
+                self.connect(connection, &address, delay)
+            }
+            Effect::Write(connection, message) => self.send(connection, &message),
+            Effect::Master(batch) => {
+                let now = self.world.now();
+                batch.into_iter().for_each(|it| self.schedule(now, node, Event::Master(it)));
+            }
+            Effect::Disk(job) => {
                 let end = self.after(if job.is_read() { 2 } else { 30 });
                 let (id, stalled) = (self.serial, self.host(node).disks_stalled_until);
                 self.host(node).jobs.insert(id, job);
                 self.schedule(end.max(stalled), node, Event::Disk(id));
             }
-            Output::More(id) => self.news.push((id.0, Response::More)),
-            Output::Written(id, result) => {
-                self.news.push((id.0, result.map_or_else(Response::Failed, Response::Written)))
-            }
-            Output::Data(id, result) => {
-                self.news.push((id.0, result.map_or_else(Response::Failed, Response::Data)))
-            }
-            Output::Warning(text) => self.world.say(Some(node), || text),
+            Effect::Respond(id, response) => self.news.push((id, response)),
+            Effect::Warn(text) => self.world.say(Some(node), || text),
         }
     }
 
@@ -243,11 +279,31 @@ impl Deployment {
         self.world.now() + Duration::from_micros(self.random.between(50, ms_max * 1_000))
     }
 
-    fn send(&mut self, from: NodeId, to: NodeId, message: &Message) {
+    fn is_cut(&mut self, from: NodeId, to: NodeId) -> bool {
+        let is_isolated = self.hosts[&from].is_isolated || self.hosts[&to].is_isolated;
+        is_isolated || self.world.network().is_cut(from, to)
+    }
+
+    /// Opens a connection. If the other node cannot be reached, the attempt fails within a second.
+    fn connect(&mut self, connection: Rc<Connection>, dialled: &str, delay: Duration) {
+        let Connection { from, to, .. } = *connection;
+        self.connections.retain(|it| it.has_writer.get() || it.has_reader.get());
+        self.connections.push(connection.clone());
+        let fails = self.is_cut(from, to) || !self.world.is_up(to) || dialled != address(to);
+        let at = self.after(if fails { 1_000 } else { 3 }) + delay;
+        connection.last_arrival.set(at);
+        if fails {
+            self.schedule(at, from, Event::WriterClosed(connection));
+        } else {
+            self.schedule(at, to, Event::Accept(connection));
+        }
+    }
+
+    fn send(&mut self, connection: Rc<Connection>, message: &Message) {
+        let Connection { from, to, .. } = *connection;
         let [is_lost, is_late, is_doubled, is_garbled] =
             [(); 4].map(|()| self.random.chance_ppm(self.message_fault_ppm));
-        let is_isolated = self.hosts[&from].is_isolated || self.hosts[&to].is_isolated;
-        if is_lost || is_isolated || self.world.network().is_cut(from, to) {
+        if is_lost || self.is_cut(from, to) {
             return;
         }
         let (header, mut payload) = message.encode();
@@ -257,12 +313,12 @@ impl Deployment {
         let Ok(message) = Message::decode(&header, payload) else { return };
         if is_late || is_doubled {
             let at = self.after(3_000);
-            self.schedule(at, to, Event::Data(Input::Received(from, message.clone())));
+            self.schedule(at, to, Event::Stray(from, message.clone()));
         }
         if !is_late {
-            let at = self.after(3).max(self.arrivals.get(&(from, to)).copied().unwrap_or_default());
-            self.arrivals.insert((from, to), at);
-            self.schedule(at, to, Event::Data(Input::Received(from, message)));
+            let at = self.after(3).max(connection.last_arrival.get());
+            connection.last_arrival.set(at);
+            self.schedule(at, to, Event::Arrive(connection, message));
         }
     }
 }

@@ -21,10 +21,12 @@ enum Fault {
     Reboot,
     Blackout,
     Drain,
+    Reset,
+    Congest,
 }
 
 /// The fault types, each with its maximum probability per tick in parts per million.
-const FAULTS: [(Fault, u64); 9] = [
+const FAULTS: [(Fault, u64); 11] = [
     (Fault::Rot, 100_000),
     (Fault::Wipe, 4_000),
     (Fault::Fill, 8_000),
@@ -34,6 +36,8 @@ const FAULTS: [(Fault, u64); 9] = [
     (Fault::Reboot, 20_000),
     (Fault::Blackout, 4_000),
     (Fault::Drain, 2_000),
+    (Fault::Reset, 40_000),
+    (Fault::Congest, 20_000),
 ];
 
 pub(super) struct Faults {
@@ -88,7 +92,17 @@ impl Faults {
             Fault::Drain => self
                 .leaver
                 .into_iter()
-                .for_each(|it| site.request(node, Request::Drain(0, it, true))),
+                .for_each(|it| site.request(node, 0, |ticket| Request::Drain(ticket, it, true))),
+            Fault::Reset | Fault::Congest => self.disturb_connection(site, node, fault),
+        }
+    }
+
+    fn disturb_connection(&mut self, site: &mut Deployment, node: NodeId, fault: Fault) {
+        let connections = site.connections(node);
+        match connections.get(self.random.below(connections.len() as u64 + 1) as usize) {
+            Some(it) if matches!(fault, Fault::Congest) => it.is_congested.set(true),
+            Some(it) => site.reset(it.clone(), self.random.chance_ppm(500_000)),
+            None => {}
         }
     }
 
@@ -130,6 +144,7 @@ pub(super) fn reboot(site: &mut Deployment, node: NodeId) {
 }
 
 fn repair(site: &mut Deployment, node: NodeId) {
+    site.connections(node).iter().for_each(|connection| connection.is_congested.set(false));
     let host = site.host(node);
     host.is_isolated = false;
     host.volumes.iter_mut().for_each(|volume| (volume.is_full, volume.fuse) = (false, None));

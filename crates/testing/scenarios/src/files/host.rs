@@ -3,22 +3,25 @@
 use std::collections::BTreeMap;
 
 use quorate_contracts::{NodeId, Random, Time};
-use quorate_files::{Config, DataNode, DiskJob, HEADER_BYTES, Input, Output, Transfer, file_name};
+use quorate_files::{
+    Config, DataDriver, DataNode, DiskJob, HEADER_BYTES, Input, Output, Transfer, file_name,
+};
 use quorate_namespace::{ChunkId, Extent};
 
+use super::io::SimIo;
 use super::volume::SimVolume;
 
 #[derive(Default)]
 pub(super) struct Host {
     pub(super) config: Config,
-    pub(super) data: Option<DataNode>,
-    /// The generation of the process that `data` belongs to.
+    pub(super) driver: Option<DataDriver<SimIo>>,
+    /// The generation of the process that `driver` belongs to.
     pub(super) generation: u64,
     pub(super) volumes: Vec<SimVolume>,
-    /// The submitted disk jobs. A job takes effect when it completes, but it may be partly applied
+    /// The running disk jobs. A job takes effect when it completes, but it may be partly applied
     /// if the machine crashes first.
     pub(super) jobs: BTreeMap<u64, DiskJob>,
-    pub(super) wake_at: Option<Time>,
+    pub(super) round_at: Option<Time>,
     pub(super) paused_until: Time,
     pub(super) disks_stalled_until: Time,
     /// Whether the data node is cut off from all other nodes. The master on this machine stays
@@ -37,7 +40,7 @@ impl Host {
 
     /// Stops each running job at a random point. Most crashes also lose the page cache.
     pub(super) fn crash(&mut self, random: &mut Random) {
-        (self.data, self.wake_at) = (None, None);
+        (self.driver, self.round_at) = (None, None);
         for job in std::mem::take(&mut self.jobs).into_values() {
             let volume = &mut self.volumes[job.disk()];
             let fuse = volume.fuse;

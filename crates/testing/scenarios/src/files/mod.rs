@@ -1,10 +1,10 @@
 //! Tests the file system under all fault types. In addition to the Raft faults, the simulator
 //! injects torn writes and bit rot into the chunk disks. These disks can also fill up, fail or be
-//! wiped.
+//! wiped, and data connections can be reset or congested.
 //!
 //! | file | what is in it |
 //! | --- | --- |
-//! | `deployment`, `host`, `volume` | masters and data nodes, with their network and disks |
+//! | `deployment`, `host`, `io`, `volume` | masters and data drivers, with their network and disks |
 //! | `clients`, `operation` | the workload |
 //! | `model` | what reads may return |
 //! | `audit` | what the disks must hold |
@@ -18,6 +18,7 @@ mod clients;
 mod deployment;
 mod faults;
 mod host;
+mod io;
 mod model;
 mod operation;
 mod run;

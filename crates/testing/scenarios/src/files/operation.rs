@@ -5,7 +5,8 @@ use quorate_contracts::NodeId;
 use quorate_files::{Error, Input, Request, Transfer};
 use quorate_namespace::{Answer, Ask, Caller, Change, CreateOptions, Edit, Outcome, Query};
 
-use super::deployment::{Deployment, Response};
+use super::deployment::Deployment;
+use super::io::Response;
 
 const PART_BYTES: usize = 70_000;
 
@@ -28,50 +29,75 @@ pub(super) struct Operation {
     /// The write's namespace edit, if it has not been committed yet.
     pub(super) edit: Option<Box<Edit>>,
     pub(super) unsent: Bytes,
+    /// The transfer, with the generation of the process that it belongs to.
+    transfer: Option<(Transfer, u64)>,
     received: Vec<u8>,
     length: u64,
 }
 
 impl Operation {
     pub(super) fn new(id: u64, node: NodeId) -> Self {
-        Self { id, node, edit: None, unsent: Bytes::new(), received: Vec::new(), length: 0 }
+        let (edit, unsent, transfer, received) = Default::default();
+        Self { id, node, edit, unsent, transfer, received, length: 0 }
     }
 
     pub(super) fn read(&self, site: &mut Deployment, path: &str) {
         let ask = Ask::Read { offset: 0, length: u32::MAX.into(), file_id: None };
         let query = Query { caller: Caller::superuser("u"), path: path.to_owned(), ask };
-        site.request(self.node, Request::Query(self.id, query));
+        site.request(self.node, self.id, |ticket| Request::Query(ticket, query));
     }
 
     pub(super) fn write(&mut self, site: &mut Deployment, path: &str, change: Change, body: Bytes) {
         let (caller, path) = (Caller::superuser("u"), path.to_owned());
         self.edit = Some(Box::new(Edit { id: None, unix_ms: 0, caller, path, change }));
         self.unsent = body;
+        self.begin_transfer(site);
         self.send(site);
     }
 
+    fn begin_transfer(&mut self, site: &mut Deployment) {
+        let transfer = site.drive(self.node, |driver, _| driver.begin_transfer(self.id));
+        self.transfer = transfer.zip(Some(site.host(self.node).generation));
+    }
+
+    /// Returns the transfer, unless its node has restarted.
+    fn transfer(&self, site: &Deployment) -> Option<Transfer> {
+        let (id, generation) = self.transfer?;
+        (site.hosts[&self.node].generation == generation).then_some(id)
+    }
+
+    fn input(&self, site: &mut Deployment, input: impl FnOnce(Transfer) -> Input) {
+        if let Some(id) = self.transfer(site) {
+            site.input(self.node, input(id));
+        }
+    }
+
     fn send(&mut self, site: &mut Deployment) {
-        let (id, replication) = (Transfer(self.id), 3);
-        let bytes = self.unsent.split_to(self.unsent.len().min(PART_BYTES));
-        let input = match self.edit.take_if(|_| self.unsent.is_empty()) {
+        let (bytes, replication) = (self.unsent.split_to(self.unsent.len().min(PART_BYTES)), 3);
+        let edit = self.edit.take_if(|_| self.unsent.is_empty());
+        self.input(site, |id| match edit {
             Some(edit) => Input::Commit { id, replication, bytes, edit },
             None => Input::Write { id, replication, bytes },
-        };
-        site.input(self.node, input);
+        });
     }
 
     pub(super) fn receive(&mut self, site: &mut Deployment, news: Response) -> Option<Ending> {
-        let id = Transfer(self.id);
+        let ending = self.advance(site, news)?;
+        if let Some(id) = self.transfer(site) {
+            site.drive(self.node, |driver, _| driver.end_transfer(id));
+        }
+        Some(ending)
+    }
+
+    fn advance(&mut self, site: &mut Deployment, news: Response) -> Option<Ending> {
         match news {
             Response::More => self.send(site),
             Response::Written(outcome) => return Some(Ending::Written(outcome)),
-            Response::Failed(error) => {
-                site.input(self.node, Input::Abort(id));
-                return Some(Ending::Failed(error));
-            }
+            Response::Failed(error) => return Some(Ending::Failed(error)),
             Response::Answered(Ok(Answer::Slice(slice))) if slice.length > 0 => {
                 self.length = slice.length;
-                site.input(self.node, Input::Read(id, slice.extents));
+                self.begin_transfer(site);
+                self.input(site, |id| Input::Read(id, slice.extents));
             }
             Response::Answered(_) => return Some(Ending::Read(Vec::new())),
             Response::Data(bytes) => {
@@ -79,7 +105,7 @@ impl Operation {
                 if self.received.len() as u64 >= self.length {
                     return Some(Ending::Read(std::mem::take(&mut self.received)));
                 }
-                site.input(self.node, Input::Next(id));
+                self.input(site, Input::Next);
             }
         }
         None
