@@ -87,7 +87,14 @@ impl Faults {
                 host.disks_stalled_until = now + Duration::from_millis(self.random.below(3_000))
             }
             Fault::Isolate => host.is_isolated = true,
-            Fault::Reboot => reboot(site, node),
+            Fault::Reboot => {
+                // Prefer a node that is in the middle of a write.
+                let mut hosts = site.hosts.range(node..).chain(&site.hosts);
+                let writer = hosts.find(|(_, host)| host.jobs.values().any(|job| !job.is_read()));
+                let victim = writer.map_or(node, |(writer, _)| *writer);
+                site.world.say(Some(victim), || "data path: reboots".to_owned());
+                reboot(site, victim);
+            }
             Fault::Blackout => site.world.ids().into_iter().for_each(|node| reboot(site, node)),
             Fault::Drain => self
                 .leaver
