@@ -34,7 +34,7 @@ mod piece;
 mod state;
 
 pub use config::{BLOCK_BYTES, CHUNK_BYTES_MAX, Config, PIECE_BYTES_MAX, RECORD_BYTES_MAX};
-pub use disk::{DiskDone, DiskJob, HEADER_BYTES, Volume, file_name};
+pub use disk::{DiskDone, DiskJob, HEADER_BYTES, Space, Volume, file_name};
 pub use driver::{DataDriver, DataIo};
 pub use error::Error;
 pub use health::{Census, Counters, DiskHealth, Health, Liveness, Replicas, ServerHealth};

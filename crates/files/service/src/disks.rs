@@ -15,16 +15,12 @@ use quorate_files::{DiskJob, Input};
 use quorate_runtime::config::ConfigError;
 use quorate_runtime::disk::{DataDir, write_atomically};
 use serde::{Deserialize, Serialize};
-use tokio::sync::Semaphore;
 use tokio::task::{spawn_blocking, spawn_local};
 
 use super::config::{Config, home};
 use super::hub::Hub;
 use super::volume::ChunkFiles;
 
-/// The maximum number of reader threads per disk. Writers have a separate limit of the same size,
-/// so reads never have to queue behind syncs.
-const THREADS_MAX: usize = 4;
 const STAMP_FILE: &str = "identity.json";
 const FORMAT: u32 = 1;
 
@@ -38,8 +34,6 @@ struct Disk {
     stamp: Stamp,
     /// The handle that holds the directory's lock, or `None` until the directory has been claimed.
     lock: Mutex<Option<File>>,
-    readers: Semaphore,
-    writers: Semaphore,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -60,9 +54,8 @@ impl Disks {
             if let Ok(found) = Stamp::read(&path) {
                 stamp.admit(found, &path).map_err(ConfigError::Invalid)?;
             }
-            let [readers, writers] = [THREADS_MAX; 2].map(Semaphore::new);
             let (home, lock) = (home.clone(), Mutex::default());
-            Ok(Arc::new(Disk { path, home, stamp, lock, readers, writers }))
+            Ok(Arc::new(Disk { path, home, stamp, lock }))
         });
         disks.collect::<Result<_, _>>().map(Self)
     }
@@ -75,15 +68,12 @@ impl Disks {
         self.0.first().is_some_and(|disk| disk.home.exists())
     }
 
-    pub(super) fn submit(&self, job: DiskJob, hub: Rc<Hub>) {
-        let disk = self.0[job.disk()].clone();
+    pub(super) fn start(&self, job: DiskJob, hub: Rc<Hub>) {
+        let (disk, buffers) = (self.0[job.disk()].clone(), hub.buffers.clone());
         spawn_local(async move {
-            let _thread = if job.is_read() { &disk.readers } else { &disk.writers }.acquire().await;
-            let (disk, buffers) = (disk.clone(), hub.buffers.clone());
             let work = move || job.run(&mut ChunkFiles::new(disk.claim(), &buffers));
-            hub.input(Input::Disk(
-                spawn_blocking(work).await.expect("disk jobs return their errors"),
-            ));
+            let done = spawn_blocking(work).await.expect("disk jobs return their errors");
+            hub.wake().input(Input::Disk(done));
         });
     }
 }

@@ -22,8 +22,11 @@ const PART_BYTES_MAX: usize = 4 << 20;
 const READ_BYTES: usize = 32 << 10;
 const SLICES_MAX: usize = 64;
 
-/// A header and a payload.
-pub(super) type Frame = (Bytes, Bytes);
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) struct Frame {
+    pub(super) header: Bytes,
+    pub(super) payload: Bytes,
+}
 
 /// Frames that are waiting to be written to the socket.
 #[derive(Default)]
@@ -37,7 +40,7 @@ impl SendQueue {
         self.bytes
     }
 
-    pub(super) fn push(&mut self, (header, payload): Frame) {
+    pub(super) fn push(&mut self, Frame { header, payload }: Frame) {
         let lengths = [&header, &payload].map(|part| (part.len() as u32).to_be_bytes());
         let checksum = crc32c_append(crc32c(lengths.as_flattened()), &header);
         let head = [lengths.as_flattened(), &checksum.to_be_bytes(), &header].concat();
@@ -91,7 +94,7 @@ impl FrameReader {
         if crc32c_append(crc32c(&prefix[..8]), &header) != checksum {
             return Err(io::Error::new(ErrorKind::InvalidData, "a frame fails its checksum"));
         }
-        Ok((header, self.take(payload_bytes as usize).await?))
+        Ok(Frame { header, payload: self.take(payload_bytes as usize).await? })
     }
 
     async fn take(&mut self, length: usize) -> io::Result<Bytes> {
@@ -161,7 +164,8 @@ mod tests {
             let length = random.between(0, 1 << 20) >> random.between(0, 20);
             source.slice(source.len() - length as usize..)
         };
-        let frames: Vec<Frame> = (0..200).map(|_| (part(), part())).collect();
+        let frames: Vec<Frame> =
+            (0..200).map(|_| Frame { header: part(), payload: part() }).collect();
         let mut queue = SendQueue::default();
         frames.iter().for_each(|frame| queue.push(frame.clone()));
         assert!(transmit(queue) == (frames, ErrorKind::UnexpectedEof));
@@ -171,7 +175,7 @@ mod tests {
     fn a_flipped_bit_before_the_payload_ends_the_connection() {
         for bit in 0..8 * (PREFIX_BYTES + "header".len()) {
             let mut queue = SendQueue::default();
-            queue.push(("header".into(), "payload".into()));
+            queue.push(Frame { header: "header".into(), payload: "payload".into() });
             let mut head = queue.parts[0].to_vec();
             head[bit / 8] ^= 1 << (bit % 8);
             queue.parts[0] = head.into();

@@ -1,22 +1,24 @@
-//! The input queues of the data thread's event loop. They are filled by the control thread and by
-//! the data thread's own tasks.
-//!
-//! The queues do not need size limits, because each connection has at most one request in flight
-//! and the protocol has its own flow control.
+//! How the control thread and the data thread's tasks reach the data driver. Gateways such as
+//! WebHDFS make typed calls to the master, and run uploads and downloads.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{RefCell, RefMut};
 use std::collections::BTreeMap;
+use std::ops::ControlFlow;
 use std::rc::Rc;
 use std::sync::{Arc, Mutex, MutexGuard};
 
+use bytes::Bytes;
 use quorate_contracts::NodeId;
-use quorate_files::{Error, Input, Output, Reply, Request, Ticket, Transfer};
+use quorate_files::{
+    DataDriver, DataNode, Error, Health, Input, Output, Replicas, Reply, Request, Ticket, Transfer,
+};
+use quorate_namespace::{Answer, ChunkId, Edit, Extent, Outcome, Query};
 use quorate_runtime::net::Detached;
 use quorate_runtime::sync::lock;
-use rustc_hash::FxHashMap;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 
 use super::buffers::Buffers;
+use super::driver::Io;
 use super::status::Activity;
 
 /// A message from the control thread to the data thread.
@@ -66,101 +68,156 @@ impl Shared {
 pub(super) struct Hub {
     pub(super) shared: Arc<Shared>,
     pub(super) buffers: Buffers,
-    /// The address of each member.
-    pub(super) members: RefCell<BTreeMap<NodeId, String>>,
-    pub(super) inputs: RefCell<Vec<Input>>,
-    /// The next batch of requests for the master.
-    pub(super) requests: RefCell<Vec<Request>>,
-    to_master: ToMaster,
-    tickets: RefCell<FxHashMap<Ticket, oneshot::Sender<Reply>>>,
-    transfers: RefCell<FxHashMap<Transfer, mpsc::UnboundedSender<Box<Output>>>>,
-    last_id: Cell<u64>,
+    pub(super) driver: RefCell<DataDriver<Io>>,
+    pub(super) to_master: ToMaster,
 }
 
 impl Hub {
-    pub(super) fn new(shared: Arc<Shared>, to_master: ToMaster) -> Rc<Self> {
-        let (buffers, members, inputs, requests, tickets, transfers, last_id) = Default::default();
-        Rc::new(Self {
-            shared,
-            buffers,
-            members,
-            inputs,
-            requests,
-            to_master,
-            tickets,
-            transfers,
-            last_id,
-        })
+    pub(super) fn new(node: DataNode, shared: Arc<Shared>, to_master: ToMaster) -> Rc<Self> {
+        let driver = RefCell::new(DataDriver::new(node));
+        Rc::new(Self { shared, buffers: Buffers::default(), driver, to_master })
     }
 
-    pub(super) fn input(&self, input: Input) {
-        self.inputs.borrow_mut().push(input);
+    /// Borrows the driver to give it work, and schedules a round.
+    pub(super) fn wake(&self) -> RefMut<'_, DataDriver<Io>> {
         self.shared.waker.notify_one();
+        self.driver.borrow_mut()
     }
 
-    /// Sends a request to this node's master and waits for the reply.
-    pub(super) async fn ask(&self, request: impl FnOnce(Ticket) -> Request) -> Reply {
-        let (ticket, (sender, reply)) = (self.next_id(), oneshot::channel());
-        self.tickets.borrow_mut().insert(ticket, sender);
-        self.requests.borrow_mut().push(request(ticket));
-        self.shared.waker.notify_one();
-        reply.await.unwrap_or(Reply::Failed(ticket, Error::Unknown))
+    /// Applies an edit once, retrying across elections.
+    pub(super) fn change(&self, edit: Edit) -> impl Call<Outcome> {
+        let unpack = |reply| if let Reply::Changed(_, it) = reply { Some(it) } else { None };
+        self.call(|ticket| Request::Change(ticket, edit.into()), unpack)
     }
 
-    /// Sends the batch of requests. Even an empty batch wakes the control thread.
-    pub(super) fn flush(&self) {
-        _ = self.to_master.send(self.requests.take());
+    /// Reads the namespace linearizably.
+    pub(super) fn query(
+        &self,
+        query: Query,
+    ) -> impl Call<Result<Answer, quorate_namespace::Error>> {
+        let unpack = |reply| if let Reply::Answered(_, it) = reply { Some(it) } else { None };
+        self.call(|ticket| Request::Query(ticket, query), unpack)
     }
 
-    pub(super) fn answer(&self, ticket: Ticket, reply: Reply) {
-        if let Some(asker) = self.tickets.borrow_mut().remove(&ticket) {
-            _ = asker.send(reply);
+    /// Lists the known replicas of each chunk.
+    pub(super) fn locate(&self, chunks: Vec<ChunkId>) -> impl Call<Vec<Replicas>> {
+        let unpack = |reply| if let Reply::Located(_, it) = reply { Some(it) } else { None };
+        self.call(|ticket| Request::Locate(ticket, chunks), unpack)
+    }
+
+    pub(super) fn health(&self) -> impl Call<Health> {
+        let unpack = |reply| if let Reply::Health(_, it) = reply { Some(it) } else { None };
+        self.call(Request::Health, unpack)
+    }
+
+    /// Starts or stops moving all chunks off a node. Returns whether it is a known chunkserver.
+    pub(super) fn drain(&self, node: NodeId, draining: bool) -> impl Call<bool> {
+        let unpack = |reply| if let Reply::Draining(_, it) = reply { Some(it) } else { None };
+        self.call(move |ticket| Request::Drain(ticket, node, draining), unpack)
+    }
+
+    /// Sends the request at once, so that the future does not have to hold it.
+    fn call<T>(
+        &self,
+        request: impl FnOnce(Ticket) -> Request,
+        unpack: fn(Reply) -> Option<T>,
+    ) -> impl Call<T> {
+        let (caller, reply) = oneshot::channel();
+        self.wake().request(caller, request);
+        async move {
+            match reply.await.map_err(|_| Error::Unknown)? {
+                Reply::Failed(_, error) => Err(error),
+                reply => Ok(unpack(reply).expect("a reply has the kind of its request")),
+            }
         }
     }
 
-    pub(super) fn begin_transfer(self: &Rc<Self>) -> Transferring {
-        let (id, (sender, outputs)) = (Transfer(self.next_id()), mpsc::unbounded_channel());
-        self.transfers.borrow_mut().insert(id, sender);
-        Transferring { id, outputs, hub: self.clone() }
+    pub(super) fn upload(self: &Rc<Self>, replication: u16) -> Upload {
+        Upload { transfer: Transferring::new(self), replication }
     }
 
-    pub(super) fn transfer_count(&self) -> usize {
-        self.transfers.borrow().len()
+    pub(super) fn download(self: &Rc<Self>, extents: Vec<Extent>) -> Download {
+        Download { transfer: Transferring::new(self), bytes_left: Extent::total(&extents), extents }
     }
+}
 
-    pub(super) fn deliver(&self, id: Transfer, output: Output) {
-        if let Some(transfer) = self.transfers.borrow().get(&id) {
-            _ = transfer.send(Box::new(output));
+/// A pending call to the master.
+pub(super) trait Call<T>: Future<Output = Result<T, Error>> {}
+
+impl<T, F: Future<Output = Result<T, Error>>> Call<T> for F {}
+
+/// An upload, which has no effect unless it is committed.
+pub(super) struct Upload {
+    transfer: Transferring,
+    replication: u16,
+}
+
+impl Upload {
+    /// Writes bytes and waits until there is room for more. Breaks if the upload has ended early.
+    pub(super) async fn write(&mut self, bytes: Bytes) -> ControlFlow<Result<Outcome, Error>> {
+        let replication = self.replication;
+        match self.transfer.step(|id| Input::Write { id, replication, bytes }).await {
+            Output::Written(_, result) => ControlFlow::Break(result),
+            _ => ControlFlow::Continue(()),
         }
     }
 
-    fn next_id(&self) -> u64 {
-        self.last_id.set(self.last_id.get() + 1);
-        self.last_id.get()
+    /// Writes the last bytes, and applies the edit once all bytes are durable.
+    pub(super) async fn commit(mut self, bytes: Bytes, edit: Box<Edit>) -> Result<Outcome, Error> {
+        let replication = self.replication;
+        match self.transfer.step(|id| Input::Commit { id, replication, bytes, edit }).await {
+            Output::Written(_, result) => result,
+            other => unreachable!("a commit ends its upload: {other:?}"),
+        }
+    }
+}
+
+/// Reads a list of extents.
+pub(super) struct Download {
+    transfer: Transferring,
+    /// The list is emptied by the first read.
+    extents: Vec<Extent>,
+    pub(super) bytes_left: u64,
+}
+
+impl Download {
+    /// Returns the next verified bytes. There must be bytes left.
+    pub(super) async fn next(&mut self) -> Result<Bytes, Error> {
+        let extents = std::mem::take(&mut self.extents);
+        let read = |id| if extents.is_empty() { Input::Next(id) } else { Input::Read(id, extents) };
+        let Output::Data(_, bytes) = self.transfer.step(read).await else {
+            unreachable!("a download gets only data")
+        };
+        bytes.inspect(|bytes| self.bytes_left -= bytes.len() as u64)
     }
 }
 
 /// An upload or a download. Dropping it aborts the rest of the transfer.
-pub(super) struct Transferring {
+struct Transferring {
     id: Transfer,
     outputs: mpsc::UnboundedReceiver<Box<Output>>,
     hub: Rc<Hub>,
 }
 
 impl Transferring {
+    fn new(hub: &Rc<Hub>) -> Self {
+        let (client, outputs) = mpsc::unbounded_channel();
+        let id = hub.driver.borrow_mut().begin_transfer(client);
+        Self { id, outputs, hub: hub.clone() }
+    }
+
     /// Submits an input and waits for the result. If the transfer has already failed, returns that
     /// failure instead.
-    pub(super) async fn step(&mut self, input: impl FnOnce(Transfer) -> Input) -> Output {
+    async fn step(&mut self, input: impl FnOnce(Transfer) -> Input) -> Output {
         if self.outputs.is_empty() {
-            self.hub.input(input(self.id));
+            self.hub.wake().input(input(self.id));
         }
-        *self.outputs.recv().await.expect("the hub keeps the sender")
+        *self.outputs.recv().await.expect("the driver keeps the sender")
     }
 }
 
 impl Drop for Transferring {
     fn drop(&mut self) {
-        self.hub.transfers.borrow_mut().remove(&self.id);
-        self.hub.input(Input::Abort(self.id));
+        self.hub.wake().end_transfer(self.id);
     }
 }

@@ -7,7 +7,7 @@
 //! | `config` | `[files]` in the configuration |
 //! | `service`, `front` | open the port, host the master, and connect it to the data thread |
 //! | `thread` | starts the data thread |
-//! | `driver`, `hub` | the event loop that drives `quorate_files::DataNode`, and its queues |
+//! | `driver`, `hub` | the I/O around `quorate_files::DataDriver`, and typed calls to it |
 //! | `links`, `frames` | connections to the other members |
 //! | `disks`, `volume`, `buffers` | chunk directories, chunk files and the buffer pool |
 //! | `http/` | WebHDFS |

@@ -3,7 +3,9 @@
 
 use std::io;
 use std::sync::Arc;
+use std::time::Instant;
 
+use quorate_contracts::Time;
 use quorate_files::DataNode;
 use quorate_runtime::event_loop::{EventLoop, spawn_thread};
 use quorate_runtime::members::Connector;
@@ -13,10 +15,9 @@ use tokio::task::spawn_local;
 
 use super::config::Config;
 use super::disks::Disks;
-use super::driver::Driver;
+use super::driver::Io;
 use super::http::{Access, Api, accept, serve_services};
 use super::hub::{Commands, Hub, Shared, ToMaster};
-use super::links::Links;
 use crate::file_system::FileOrder;
 
 /// The startup parameters of the data thread.
@@ -51,14 +52,15 @@ fn report(error: io::Error) {
 
 async fn run(setup: Setup, first_call: Option<FileOrder>) -> io::Result<()> {
     let Setup { config, disks, connector, .. } = setup;
-    let hub = Hub::new(setup.shared, setup.to_master);
+    let node = DataNode::new(connector.identity().node, config.core(), disks.count(), setup.seed);
+    let hub = Hub::new(node, setup.shared, setup.to_master);
     let api = Api::new(hub.clone(), setup.access, &config);
     if let Some(port) = setup.port {
         spawn_local(accept(api.clone(), port, false));
     }
     spawn_local(serve_services(api, first_call, setup.calls));
-    let node = DataNode::new(connector.identity().node, config.core(), disks.count(), setup.seed);
-    let links = Links::new(hub.clone(), connector);
     let mut event_loop = EventLoop::new(hub.shared.waker.clone());
-    match event_loop.run(&mut Driver::new(node, hub, links, disks, setup.orders)).await {}
+    let (commands, started) = (setup.orders, Instant::now());
+    let mut io = Io { hub, connector, disks, commands, started, shrink_at: Time::ZERO };
+    match event_loop.run(&mut io).await {}
 }

@@ -7,7 +7,7 @@ use std::path::Path;
 
 use bytes::Bytes;
 use quorate_bulk::{free_deleted, start_write_back};
-use quorate_files::Volume;
+use quorate_files::{Space, Volume};
 
 use super::buffers::Buffers;
 
@@ -72,9 +72,12 @@ impl Volume for ChunkFiles<'_> {
         Ok(files)
     }
 
-    fn space(&mut self) -> io::Result<(u64, u64)> {
+    fn space(&mut self) -> io::Result<Space> {
         let space = rustix::fs::statvfs(self.directory()?)?;
-        Ok((space.f_blocks * space.f_frsize, space.f_bavail * space.f_frsize))
+        Ok(Space {
+            capacity: space.f_blocks * space.f_frsize,
+            free: space.f_bavail * space.f_frsize,
+        })
     }
 
     fn create(&mut self, name: &str) -> io::Result<()> {

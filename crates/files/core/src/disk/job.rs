@@ -8,7 +8,7 @@ use quorate_contracts::NodeId;
 use quorate_namespace::{ChunkId, Extent};
 
 use super::layout::{self, HEADER_BYTES, Header, STAGED_SUFFIX, Verified, file_name};
-use super::volume::Volume;
+use super::volume::{Space, Volume};
 use crate::config::CHUNK_BYTES_MAX;
 use crate::piece::Piece;
 
@@ -126,7 +126,7 @@ impl Work {
 }
 
 fn measure(volume: &mut dyn Volume, listing: Listing) -> io::Result<Done> {
-    volume.space().map(|(capacity, free)| Done::Measured { capacity, free, listing })
+    volume.space().map(|Space { capacity, free }| Done::Measured { capacity, free, listing })
 }
 
 fn scan(volume: &mut dyn Volume) -> io::Result<Done> {

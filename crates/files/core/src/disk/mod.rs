@@ -8,4 +8,4 @@ pub use job::{DiskDone, DiskJob};
 pub(crate) use job::{Done, Purpose, Work};
 pub use layout::{HEADER_BYTES, file_name};
 pub(crate) use layout::{Verified, staged_name};
-pub use volume::Volume;
+pub use volume::{Space, Volume};

@@ -5,6 +5,15 @@ use std::io;
 
 use bytes::Bytes;
 
+/// The space on a file system, in bytes.
+#[derive(Clone, Copy, Debug)]
+pub struct Space {
+    /// The total size.
+    pub capacity: u64,
+    /// What is still available.
+    pub free: u64,
+}
+
 /// A flat directory with blocking operations. Several threads may use one directory at a time.
 ///
 /// `StorageFull` and `QuotaExceeded` mark the disk as full. Other write errors take it out of
@@ -12,8 +21,8 @@ use bytes::Bytes;
 pub trait Volume {
     /// The name and size of every file.
     fn list(&mut self) -> io::Result<Vec<(String, u64)>>;
-    /// Returns the file system's total and available space in bytes.
-    fn space(&mut self) -> io::Result<(u64, u64)>;
+    /// Measures the file system that holds the directory.
+    fn space(&mut self) -> io::Result<Space>;
     /// Creates an empty file, replacing any existing file with that name.
     fn create(&mut self, name: &str) -> io::Result<()>;
     /// Writes consecutive buffers to an existing file.

@@ -2,8 +2,8 @@
 
 use std::rc::Rc;
 
-use quorate_files::{Error, Health, Replicas, Reply, Request};
-use quorate_namespace::{Answer, ChunkId, Edit, Outcome, Query};
+use quorate_files::{Error, Health};
+use quorate_namespace::{Answer, Edit, Outcome, Query};
 use quorate_runtime::net::Limit;
 use quorate_webhdfs::{Response, Settings};
 use tokio::sync::Semaphore;
@@ -41,10 +41,7 @@ impl Api {
         &self,
         query: Query,
     ) -> Handled<Result<Answer, quorate_namespace::Error>> {
-        match self.hub.ask(|ticket| Request::Query(ticket, query)).await {
-            Reply::Answered(_, answer) => Ok(answer),
-            other => Err(failure(other)),
-        }
+        self.hub.query(query).await.map_err(explain)
     }
 
     /// Runs the query in `next`, if there is one, and replaces it with the query for the following
@@ -57,33 +54,12 @@ impl Api {
     }
 
     pub(super) async fn edit(&self, edit: Edit) -> Handled<Outcome> {
-        match self.hub.ask(|ticket| Request::Change(ticket, edit.into())).await {
-            Reply::Changed(_, outcome) => Ok(outcome),
-            other => Err(failure(other)),
-        }
-    }
-
-    pub(super) async fn locate(&self, chunks: Vec<ChunkId>) -> Handled<Vec<Replicas>> {
-        match self.hub.ask(|ticket| Request::Locate(ticket, chunks)).await {
-            Reply::Located(_, replicas) => Ok(replicas),
-            other => Err(failure(other)),
-        }
+        self.hub.change(edit).await.map_err(explain)
     }
 
     pub(super) async fn health(&self) -> Handled<Health> {
-        match self.hub.ask(Request::Health).await {
-            Reply::Health(_, health) => Ok(health),
-            other => Err(failure(other)),
-        }
+        self.hub.health().await.map_err(explain)
     }
-}
-
-/// Converts an unexpected reply from the master into an error response.
-pub(super) fn failure(reply: Reply) -> Response {
-    let Reply::Failed(_, error) = reply else {
-        unreachable!("a reply of the wrong kind: {reply:?}")
-    };
-    explain(error)
 }
 
 /// Converts an error into a response. Status 503 makes clients retry, possibly on another node,

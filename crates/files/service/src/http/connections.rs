@@ -124,7 +124,7 @@ impl Drop for Connection {
         hub.shared.activity().connections -= 1;
         if *hub.shared.closing.borrow() {
             // Wake the control thread, which waits for the last connection to close.
-            hub.flush();
+            _ = hub.to_master.send(Vec::new());
         }
     }
 }

@@ -6,13 +6,13 @@ use std::rc::Rc;
 use bytes::Bytes;
 use futures_util::stream::{StreamExt, try_unfold};
 use hyper::header::{self, HeaderValue};
-use quorate_files::{Error, Input, Output};
-use quorate_namespace::{Ask, ChunkId, Extent, Query, Slice};
+use quorate_files::Error;
+use quorate_namespace::{Ask, ChunkId, Query, Slice};
 use quorate_webhdfs::{Checksum, Listing, Response, opened};
 
 use super::api::{Api, Handled, explain};
 use super::content::{Content, Reply, whole};
-use crate::hub::Transferring;
+use crate::hub::Download;
 
 /// Reads a range of a file, one page of extents at a time.
 struct Reader {
@@ -20,35 +20,13 @@ struct Reader {
     query: Query,
     file_id: u64,
     unread: Range<u64>,
-    page: Page,
-}
-
-struct Page {
-    /// The extents to read. The list is emptied when the transfer begins.
-    extents: Vec<Extent>,
-    transfer: Transferring,
-    bytes_left: u64,
-}
-
-impl Page {
-    fn new(api: &Api, extents: Vec<Extent>) -> Self {
-        Self { bytes_left: Extent::total(&extents), transfer: api.hub.begin_transfer(), extents }
-    }
-
-    async fn next(&mut self) -> Result<Bytes, Error> {
-        let extents = std::mem::take(&mut self.extents);
-        let ask = |id| if extents.is_empty() { Input::Next(id) } else { Input::Read(id, extents) };
-        let Output::Data(_, bytes) = self.transfer.step(ask).await else {
-            unreachable!("a download gets only data")
-        };
-        bytes.inspect(|bytes| self.bytes_left -= bytes.len() as u64)
-    }
+    page: Download,
 }
 
 impl Reader {
     async fn open(api: &Rc<Api>, query: Query) -> Handled<(Self, Slice)> {
         let mut slice = opened(&query, api.query(query.clone()).await?)?;
-        let page = Page::new(api, std::mem::take(&mut slice.extents));
+        let page = api.hub.download(std::mem::take(&mut slice.extents));
         let unread = slice.offset..slice.offset + slice.length;
         Ok((Self { api: api.clone(), query, file_id: slice.file_id, unread, page }, slice))
     }
@@ -79,7 +57,7 @@ impl Reader {
         self.query.ask = Ask::Read { offset, length, file_id: Some(self.file_id) };
         let slice = opened(&self.query, self.api.query(self.query.clone()).await?)?;
         let first = slice.extents.first().map(|extent| extent.chunk);
-        self.page = Page::new(&self.api, slice.extents);
+        self.page = self.api.hub.download(slice.extents);
         first.ok_or_else(|| Response::refused("the file was truncated while it was being read"))
     }
 }

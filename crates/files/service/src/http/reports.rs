@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_contracts::NodeId;
-use quorate_files::{DiskHealth, Liveness, Replicas, Reply, Request, ServerHealth};
+use quorate_files::{DiskHealth, Liveness, Replicas, ServerHealth};
 use quorate_namespace::{Answer, Ask, ChunkId, Query};
 use quorate_webhdfs::{Location, LocationsReply, Response};
 use serde_json::{Value, json};
 
-use super::api::{Api, Handled, failure};
+use super::api::{Api, Handled, explain};
 
 const PROBLEMS_MAX: usize = 1_000;
 /// The maximum number of chunks to locate per request. The limit keeps the control thread from
@@ -47,34 +47,36 @@ fn describe(server: &ServerHealth) -> Value {
     let disks = server.disks.iter().map(|DiskHealth { capacity, free, used, full, failed }| {
         json!({"capacity": capacity, "free": free, "used": used, "full": full, "failed": failed})
     });
-    let (used, free) = space(&server.disks);
+    let Usage { used, free } = usage(&server.disks);
     json!({
         "node": server.node.0, "rack": server.rack, "state": state, "chunks": server.chunks, "used": used, "free": free,
         "failedDisks": server.disks.iter().filter(|disk| disk.failed).count(), "disks": disks.collect::<Value>(),
     })
 }
 
-/// Returns the used space and the free space on all working disks, in bytes.
-fn space<'a>(disks: impl IntoIterator<Item = &'a DiskHealth>) -> (u64, u64) {
+/// Space on disks, in bytes.
+struct Usage {
+    used: u64,
+    free: u64,
+}
+
+/// Adds up the space on all working disks.
+fn usage<'a>(disks: impl IntoIterator<Item = &'a DiskHealth, IntoIter: Clone>) -> Usage {
     let working = disks.into_iter().filter(|disk| !disk.failed);
-    working.fold((0, 0), |(used, free), disk| (used + disk.used, free + disk.free))
+    Usage { used: working.clone().map(|it| it.used).sum(), free: working.map(|it| it.free).sum() }
 }
 
 pub(super) async fn capacity(api: &Api) -> Handled<Response> {
     let servers = api.health().await?.servers;
     let alive = servers.iter().filter(|server| server.liveness != Liveness::Dead);
-    let (used, free) = space(alive.flat_map(|server| &server.disks));
+    let Usage { used, free } = usage(alive.flat_map(|server| &server.disks));
     Ok(Response::capacity(used, free))
 }
 
 pub(super) async fn drain(api: &Api, node: NodeId, cancel: bool) -> Handled<Response> {
-    match api.hub.ask(|ticket| Request::Drain(ticket, node, !cancel)).await {
-        Reply::Draining(_, true) => Ok(Response::empty()),
-        Reply::Draining(_, false) => Err(Response::bad_request(&format!(
-            "{node} is not a chunkserver; `quorate fs health` lists them"
-        ))),
-        other => Err(failure(other)),
-    }
+    let is_known = api.hub.drain(node, !cancel).await.map_err(explain)?;
+    let unknown = || format!("{node} is not a chunkserver; `quorate fs health` lists them");
+    if is_known { Ok(Response::empty()) } else { Err(Response::bad_request(&unknown())) }
 }
 
 pub(super) async fn fsck(api: &Api, query: Query) -> Handled<Response> {
@@ -115,9 +117,9 @@ pub(super) async fn locations(api: &Api, query: Query, form: LocationsReply) -> 
     }
     let located = locate(api, slice.extents.iter().map(|extent| extent.chunk).collect()).await?;
     let servers = api.health().await?.servers;
-    let members = api.hub.members.borrow();
+    let driver = api.hub.driver.borrow();
     let location = |node: &NodeId| {
-        let (host, port) = members.get(node)?.rsplit_once(':')?;
+        let (host, port) = driver.address(*node)?.rsplit_once(':')?;
         let rack = servers.iter().find(|server| server.node == *node)?.rack.clone();
         Some(Location { node: *node, host: host.into(), port: port.parse().ok()?, rack })
     };
@@ -127,7 +129,9 @@ pub(super) async fn locations(api: &Api, query: Query, form: LocationsReply) -> 
 async fn locate(api: &Api, chunks: BTreeSet<ChunkId>) -> Handled<BTreeMap<ChunkId, Replicas>> {
     let mut located = BTreeMap::new();
     for batch in Vec::from_iter(chunks).chunks(LOCATED_MAX) {
-        located.extend(batch.iter().copied().zip(api.locate(batch.to_vec()).await?));
+        located.extend(
+            batch.iter().copied().zip(api.hub.locate(batch.to_vec()).await.map_err(explain)?),
+        );
     }
     Ok(located)
 }

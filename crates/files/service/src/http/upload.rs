@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::{Buf, Bytes};
 use http_body::Body;
 use hyper::body::Incoming;
-use quorate_files::{Error, Input, Output, PIECE_BYTES_MAX, RECORD_BYTES_MAX};
+use quorate_files::{Error, PIECE_BYTES_MAX, RECORD_BYTES_MAX};
 use quorate_namespace::{Answer, Change, Edit, Outcome, Query};
 use quorate_runtime::os::unix_ms;
 use quorate_webhdfs::Response;
@@ -17,7 +17,7 @@ use tokio::sync::SemaphorePermit;
 use tokio::time::timeout;
 
 use super::api::{Api, Handled, explain};
-use crate::hub::Transferring;
+use crate::hub::Upload;
 
 /// How long a client may pause while sending a request body.
 const PAUSE_MAX: Duration = Duration::from_secs(600);
@@ -105,15 +105,13 @@ pub(super) async fn stream(api: &Api, edit: Edit, body: &mut Source) -> Handled<
     let is_whole = matches!(edit.change, Change::Append { .. })
         && body.length().is_some_and(|length| length <= RECORD_BYTES_MAX.into());
     let step_bytes = if is_whole { RECORD_BYTES_MAX } else { PIECE_BYTES_MAX };
-    let mut transfer = api.hub.begin_transfer();
+    let mut upload = api.hub.upload(replication);
     loop {
         let (bytes, _memory) = body.take(api, step_bytes).await?;
         if !body.wait_for_bytes().await? {
-            return commit(transfer, replication, bytes, edit).await;
+            return commit(upload, bytes, edit).await;
         }
-        if let Output::Written(_, ended) =
-            transfer.step(|id| Input::Write { id, replication, bytes }).await
-        {
+        if let ControlFlow::Break(ended) = upload.write(bytes).await {
             return ended.map_err(explain);
         }
     }
@@ -133,7 +131,7 @@ pub(super) async fn record(api: &Api, edit: Edit, body: &mut Source) -> Handled<
     if bytes.is_empty() || body.wait_for_bytes().await? {
         return Err(wrong_size());
     }
-    commit(api.hub.begin_transfer(), replication, bytes, edit).await
+    commit(api.hub.upload(replication), bytes, edit).await
 }
 
 /// Returns the number of replicas to write. If the request can be decided without reading the body,
@@ -152,15 +150,7 @@ async fn admit(api: &Api, edit: &Edit, body: &Source) -> Handled<ControlFlow<Out
     Ok(ControlFlow::Continue(replication))
 }
 
-async fn commit(
-    mut transfer: Transferring,
-    replication: u16,
-    bytes: Bytes,
-    edit: Edit,
-) -> Handled<Outcome> {
+async fn commit(upload: Upload, bytes: Bytes, edit: Edit) -> Handled<Outcome> {
     let edit = Box::new(Edit { unix_ms: unix_ms().cast_signed(), ..edit });
-    match transfer.step(|id| Input::Commit { id, replication, bytes, edit }).await {
-        Output::Written(_, outcome) => outcome.map_err(explain),
-        other => unreachable!("an output of the wrong kind: {other:?}"),
-    }
+    upload.commit(bytes, edit).await.map_err(explain)
 }

@@ -6,7 +6,7 @@ use std::io::{self, ErrorKind};
 
 use bytes::Bytes;
 use quorate_contracts::Random;
-use quorate_files::Volume;
+use quorate_files::{Space, Volume};
 
 const SECTOR_BYTES: usize = 512;
 const CAPACITY: u64 = 1 << 30;
@@ -94,8 +94,8 @@ impl Volume for SimVolume {
         Ok(self.names.iter().map(|(name, at)| (name.clone(), size(*at))).collect())
     }
 
-    fn space(&mut self) -> io::Result<(u64, u64)> {
-        Ok((CAPACITY, if self.is_full { 0 } else { CAPACITY }))
+    fn space(&mut self) -> io::Result<Space> {
+        Ok(Space { capacity: CAPACITY, free: if self.is_full { 0 } else { CAPACITY } })
     }
 
     fn create(&mut self, name: &str) -> io::Result<()> {
