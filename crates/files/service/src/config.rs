@@ -95,7 +95,7 @@ impl Config {
     /// The directories in which the node stores chunks.
     pub fn chunk_directories(&self, data_dir: &Path) -> Vec<PathBuf> {
         match self.directories[..] {
-            [] if self.is_on() && self.chunkserver => vec![home(data_dir).join("chunks")],
+            [] if self.is_on() && self.chunkserver => vec![service_dir(data_dir).join("chunks")],
             _ => self.directories.clone(),
         }
     }
@@ -152,7 +152,7 @@ impl Config {
 }
 
 /// The service's subdirectory of the node's data directory.
-pub(super) fn home(data_dir: &Path) -> PathBuf {
+pub(super) fn service_dir(data_dir: &Path) -> PathBuf {
     data_dir.join("files")
 }
 

@@ -17,8 +17,8 @@ use quorate_runtime::disk::{DataDir, write_atomically};
 use serde::{Deserialize, Serialize};
 use tokio::task::{spawn_blocking, spawn_local};
 
-use super::config::{Config, home};
-use super::hub::Hub;
+use super::config::{Config, service_dir};
+use super::data_path::DataPath;
 use super::volume::ChunkFiles;
 
 const STAMP_FILE: &str = "identity.json";
@@ -30,7 +30,7 @@ struct Disk {
     path: PathBuf,
     /// The service's directory. It keeps its original stamp even after `quorate recover` gives the
     /// cluster a new id.
-    home: PathBuf,
+    service_dir: PathBuf,
     stamp: Stamp,
     /// The handle that holds the directory's lock, or `None` until the directory has been claimed.
     lock: Mutex<Option<File>>,
@@ -46,16 +46,16 @@ impl Disks {
     /// Checks the configured disks without writing to them. A broken disk is tolerated, but a disk
     /// that belongs to another cluster prevents the node from starting.
     pub(super) fn new(config: &Config, data_dir: &DataDir) -> Result<Self, ConfigError> {
-        let home = home(data_dir.path());
-        let earlier = Stamp::read(&home).ok().filter(|_| data_dir.was_recovered());
+        let service_dir = service_dir(data_dir.path());
+        let earlier = Stamp::read(&service_dir).ok().filter(|_| data_dir.was_recovered());
         let cluster = earlier.map_or(data_dir.identity().cluster.0, |stamp| stamp.cluster);
         let stamp = Stamp { format: FORMAT, cluster };
         let disks = config.chunk_directories(data_dir.path()).into_iter().map(|path| {
             if let Ok(found) = Stamp::read(&path) {
-                stamp.admit(found, &path).map_err(ConfigError::Invalid)?;
+                stamp.check(found, &path).map_err(ConfigError::Invalid)?;
             }
-            let (home, lock) = (home.clone(), Mutex::default());
-            Ok(Arc::new(Disk { path, home, stamp, lock }))
+            let (service_dir, lock) = (service_dir.clone(), Mutex::default());
+            Ok(Arc::new(Disk { path, service_dir, stamp, lock }))
         });
         disks.collect::<Result<_, _>>().map(Self)
     }
@@ -65,15 +65,15 @@ impl Disks {
     }
 
     pub(super) fn were_used(&self) -> bool {
-        self.0.first().is_some_and(|disk| disk.home.exists())
+        self.0.first().is_some_and(|disk| disk.service_dir.exists())
     }
 
-    pub(super) fn start(&self, job: DiskJob, hub: Rc<Hub>) {
-        let (disk, buffers) = (self.0[job.disk()].clone(), hub.buffers.clone());
+    pub(super) fn start(&self, job: DiskJob, data_path: Rc<DataPath>) {
+        let (disk, buffers) = (self.0[job.disk()].clone(), data_path.buffers.clone());
         spawn_local(async move {
             let work = move || job.run(&mut ChunkFiles::new(disk.claim(), &buffers));
             let done = spawn_blocking(work).await.expect("disk jobs return their errors");
-            hub.wake().input(Input::Disk(done));
+            data_path.wake().input(Input::Disk(done));
         });
     }
 }
@@ -94,21 +94,21 @@ impl Disk {
                 Err(error) if error.kind() == ErrorKind::NotFound => {
                     self.stamp.write(&self.path)?
                 }
-                found => self.stamp.admit(found?, &self.path).map_err(io::Error::other)?,
+                found => self.stamp.check(found?, &self.path).map_err(io::Error::other)?,
             }
-            self.stamp_home()?;
+            self.stamp_service_dir()?;
             *lock = Some(directory);
         }
         Ok(&self.path)
     }
 
-    fn stamp_home(&self) -> io::Result<()> {
+    fn stamp_service_dir(&self) -> io::Result<()> {
         static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
-        let _turn = ONE_AT_A_TIME.lock();
-        if Stamp::read(&self.home).ok() == Some(self.stamp) {
+        let _guard = ONE_AT_A_TIME.lock();
+        if Stamp::read(&self.service_dir).ok() == Some(self.stamp) {
             return Ok(());
         }
-        create_durably(&self.home).and_then(|_| self.stamp.write(&self.home))
+        create_durably(&self.service_dir).and_then(|_| self.stamp.write(&self.service_dir))
     }
 }
 
@@ -133,7 +133,7 @@ impl Stamp {
         write_atomically(&directory.join(STAMP_FILE), &serde_json::to_vec(&self)?)
     }
 
-    fn admit(self, found: Self, directory: &Path) -> Result<(), String> {
+    fn check(self, found: Self, directory: &Path) -> Result<(), String> {
         let (Self { format, cluster }, directory) = (found, directory.display());
         if format != self.format {
             Err(format!(

@@ -10,11 +10,11 @@ use quorate_webhdfs::{FileAccess, Grant};
 use tokio::sync::{mpsc, oneshot};
 
 /// The capacity of the request queue. Callers wait while it is full.
-const ORDERS_MAX: usize = 256;
+const COMMANDS_MAX: usize = 256;
 
 /// A handle to this node's file service. It can be used from any thread.
 #[derive(Clone)]
-pub(crate) struct FileSystem(mpsc::Sender<FileOrder>);
+pub(crate) struct FileSystem(mpsc::Sender<FileCommand>);
 
 /// A WebHDFS reply. A 2xx status means success, 4xx means that the request was refused, and 5xx
 /// means that the outcome is unknown.
@@ -24,7 +24,7 @@ pub(crate) struct FileReply {
 }
 
 /// A request to the file service. An empty `user` means the superuser.
-pub(crate) enum FileOrder {
+pub(crate) enum FileCommand {
     Call { user: String, request: Box<Request<Bytes>>, answer: Answer<FileReply> },
     Grant { user: String, answer: Answer<Grant> },
 }
@@ -32,9 +32,9 @@ pub(crate) enum FileOrder {
 type Answer<T> = oneshot::Sender<io::Result<T>>;
 
 impl FileSystem {
-    pub(super) fn new() -> (Self, mpsc::Receiver<FileOrder>) {
-        let (sender, orders) = mpsc::channel(ORDERS_MAX);
-        (Self(sender), orders)
+    pub(super) fn new() -> (Self, mpsc::Receiver<FileCommand>) {
+        let (sender, commands) = mpsc::channel(COMMANDS_MAX);
+        (Self(sender), commands)
     }
 
     /// Makes a request as `user`, or as the superuser if `user` is empty. `target` is the encoded
@@ -49,13 +49,13 @@ impl FileSystem {
     ) -> io::Result<FileReply> {
         let request = Request::builder().method(method).uri(target).body(body);
         let request = Box::new(request.map_err(io::Error::other)?);
-        self.order(|answer| FileOrder::Call { user: user.into(), request, answer }).await
+        self.send(|answer| FileCommand::Call { user: user.into(), request, answer }).await
     }
 
-    async fn order<T>(&self, order: impl FnOnce(Answer<T>) -> FileOrder) -> io::Result<T> {
+    async fn send<T>(&self, command: impl FnOnce(Answer<T>) -> FileCommand) -> io::Result<T> {
         let (answer, answered) = oneshot::channel();
         // If the service has stopped, the request is dropped, which closes its reply channel.
-        _ = self.0.send(order(answer)).await;
+        _ = self.0.send(command(answer)).await;
         answered.await.map_err(|_| io::Error::other("the file service has stopped on this node"))?
     }
 }
@@ -63,6 +63,6 @@ impl FileSystem {
 impl FileAccess for FileSystem {
     fn grant(&self, user: &str) -> Pin<Box<dyn Future<Output = io::Result<Grant>> + '_>> {
         let user = user.into();
-        Box::pin(self.order(|answer| FileOrder::Grant { user, answer }))
+        Box::pin(self.send(|answer| FileCommand::Grant { user, answer }))
     }
 }

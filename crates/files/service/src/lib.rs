@@ -5,24 +5,24 @@
 //! | file | what it does |
 //! | --- | --- |
 //! | `config` | `[files]` in the configuration |
-//! | `service`, `front` | open the port, host the master, and connect it to the data thread |
+//! | `service`, `adapter` | open the port, host the master, and connect it to the data thread |
 //! | `thread` | starts the data thread |
-//! | `driver`, `hub` | the I/O around `quorate_files::DataDriver`, and typed calls to it |
+//! | `io`, `data_path` | the I/O around `quorate_files::DataDriver`, and typed calls to it |
 //! | `links`, `frames` | connections to the other members |
 //! | `disks`, `volume`, `buffers` | chunk directories, chunk files and the buffer pool |
 //! | `http/` | WebHDFS |
 //! | `status`, `dashboard/` | status, metrics and the dashboard's page |
 
+mod adapter;
 mod buffers;
 mod config;
 mod dashboard;
+mod data_path;
 mod disks;
-mod driver;
 mod file_system;
 mod frames;
-mod front;
 mod http;
-mod hub;
+mod io;
 mod links;
 mod service;
 mod status;

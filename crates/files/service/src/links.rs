@@ -14,8 +14,8 @@ use quorate_runtime::net::{Channel, Detached};
 use tokio::sync::Notify;
 use tokio::task::{JoinHandle, spawn_local};
 
+use super::data_path::DataPath;
 use super::frames::{Frame, FrameReader, SendQueue};
-use super::hub::Hub;
 
 /// If sent data stays unacknowledged for this long, the node reconnects. Without this timeout,
 /// TCP's retransmission backoff could stall the connection for minutes.
@@ -31,24 +31,28 @@ impl Drop for Task {
 }
 
 /// Starts to read a member's connection.
-pub(super) fn read(hub: Rc<Hub>, member: NodeId, channel: Detached) -> Task {
+pub(super) fn read(data_path: Rc<DataPath>, member: NodeId, channel: Detached) -> Task {
     Task(spawn_local(async move {
-        let Err(error) = receive(&hub, member, channel).await;
+        let Err(error) = receive(&data_path, member, channel).await;
         if error.kind() == ErrorKind::InvalidData {
             tracing::warn!(%member, %error, "closed a member's connection for files");
         }
-        hub.wake().reader_closed(member);
+        data_path.wake().reader_closed(member);
     }))
 }
 
-async fn receive(hub: &Hub, member: NodeId, channel: Detached) -> io::Result<Infallible> {
-    let mut frames = FrameReader::new(channel.attach()?, hub.buffers.clone());
+async fn receive(
+    data_path: &DataPath,
+    member: NodeId,
+    channel: Detached,
+) -> io::Result<Infallible> {
+    let mut frames = FrameReader::new(channel.attach()?, data_path.buffers.clone());
     loop {
         let Frame { header, payload } = frames.next().await?;
         let is_bulk = payload.len() >= 256 << 10;
         let message = Message::decode(&header, payload);
         let message = message.map_err(|reason| io::Error::new(ErrorKind::InvalidData, reason.0))?;
-        hub.wake().input(Input::Received(member, message));
+        data_path.wake().input(Input::Received(member, message));
         if is_bulk {
             // Yield so that the payload is verified and forwarded while it is still in the CPU
             // cache.
@@ -72,7 +76,7 @@ struct Link {
 
 impl Writer {
     pub(super) fn connect(
-        hub: Rc<Hub>,
+        data_path: Rc<DataPath>,
         connector: Connector,
         to: NodeId,
         address: String,
@@ -93,7 +97,7 @@ impl Writer {
                     _ = sending.write(&channel) => {}
                 }
             }
-            hub.wake().writer_closed(to);
+            data_path.wake().writer_closed(to);
         });
         Self { link, _task: Task(task) }
     }

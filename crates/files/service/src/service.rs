@@ -25,10 +25,10 @@ use quorate_runtime::tls::ClientTls;
 use quorate_webhdfs::FileAccess;
 use tokio::sync::mpsc;
 
+use super::adapter::{GROUP, MasterAdapter, removal_guard};
+use super::data_path::{Command, Shared};
 use super::disks::Disks;
-use super::front::{GROUP, MasterFront, removal_guard};
 use super::http::Access;
-use super::hub::{Command, Shared};
 use super::thread::{Setup, start_on_first_use};
 use crate::file_system::FileSystem;
 use crate::{Config, Status};
@@ -84,22 +84,22 @@ fn start(
     config: &Config,
     port: Option<Port>,
 ) -> Result<Box<dyn Running>, ServeError> {
-    let (shared, orders) = Shared::new();
+    let (shared, commands) = Shared::new();
     let (file_system, calls) = FileSystem::new();
     let (to_master, requests) = mpsc::unbounded_channel();
     if config.is_on() {
         node.exports.insert::<Arc<dyn FileAccess>>(Arc::new(file_system.clone()));
     }
 
-    let mut front = MasterFront::start(node, config, shared.clone(), requests, file_system);
-    front.members(node.roster);
+    let mut adapter = MasterAdapter::start(node, config, shared.clone(), requests, file_system);
+    adapter.members(node.roster);
     let master = Master::new(node.node(), config.core(), first_request()?);
-    node.groups.host((GROUP, Some("files")), (Default::default(), master), front)?;
+    node.groups.host((GROUP, Some("files")), (Default::default(), master), adapter)?;
     node.membership.add_guard(removal_guard(node.inbox.clone()));
 
     let for_lane = shared.clone();
     let connector = node.open_lane(LANE, move |member, channel| {
-        for_lane.order(Command::Connection(member, Box::new(channel)));
+        for_lane.send(Command::Connection(member, Box::new(channel)));
         for_lane.needed.notify_one();
     });
     tokio::task::spawn_local(start_on_first_use(Setup {
@@ -110,16 +110,16 @@ fn start(
         seed: random_u64()?,
         shared: shared.clone(),
         port,
-        orders,
+        commands,
         calls,
         to_master,
     }));
-    Ok(Box::new(Open(shared)))
+    Ok(Box::new(RunningFiles(shared)))
 }
 
-struct Open(Arc<Shared>);
+struct RunningFiles(Arc<Shared>);
 
-impl Running for Open {
+impl Running for RunningFiles {
     fn close(&self) {
         self.0.closing.send_replace(true);
     }

@@ -14,11 +14,11 @@ use tokio::sync::mpsc;
 use tokio::task::spawn_local;
 
 use super::config::Config;
+use super::data_path::{Commands, DataPath, Shared, ToMaster};
 use super::disks::Disks;
-use super::driver::Io;
 use super::http::{Access, Api, accept, serve_services};
-use super::hub::{Commands, Hub, Shared, ToMaster};
-use crate::file_system::FileOrder;
+use super::io::Io;
+use crate::file_system::FileCommand;
 
 /// The startup parameters of the data thread.
 pub(super) struct Setup {
@@ -29,8 +29,8 @@ pub(super) struct Setup {
     pub(super) seed: u64,
     pub(super) shared: Arc<Shared>,
     pub(super) port: Option<Port>,
-    pub(super) orders: Commands,
-    pub(super) calls: mpsc::Receiver<FileOrder>,
+    pub(super) commands: Commands,
+    pub(super) calls: mpsc::Receiver<FileCommand>,
     pub(super) to_master: ToMaster,
 }
 
@@ -50,17 +50,17 @@ fn report(error: io::Error) {
     tracing::error!(%error, "the file service has stopped on this node; fix the cause and restart the node");
 }
 
-async fn run(setup: Setup, first_call: Option<FileOrder>) -> io::Result<()> {
+async fn run(setup: Setup, first_call: Option<FileCommand>) -> io::Result<()> {
     let Setup { config, disks, connector, .. } = setup;
     let node = DataNode::new(connector.identity().node, config.core(), disks.count(), setup.seed);
-    let hub = Hub::new(node, setup.shared, setup.to_master);
-    let api = Api::new(hub.clone(), setup.access, &config);
+    let data_path = DataPath::new(node, setup.shared, setup.to_master);
+    let api = Api::new(data_path.clone(), setup.access, &config);
     if let Some(port) = setup.port {
         spawn_local(accept(api.clone(), port, false));
     }
     spawn_local(serve_services(api, first_call, setup.calls));
-    let mut event_loop = EventLoop::new(hub.shared.waker.clone());
-    let (commands, started) = (setup.orders, Instant::now());
-    let mut io = Io { hub, connector, disks, commands, started, shrink_at: Time::ZERO };
+    let mut event_loop = EventLoop::new(data_path.shared.waker.clone());
+    let (commands, started) = (setup.commands, Instant::now());
+    let mut io = Io { data_path, connector, disks, commands, started, shrink_at: Time::ZERO };
     match event_loop.run(&mut io).await {}
 }

@@ -11,7 +11,7 @@ use quorate_runtime::config::Caller;
 use quorate_runtime::query::Query;
 use tokio::sync::mpsc;
 
-use super::front::{GROUP, Visit};
+use super::adapter::{GROUP, HandleRequest};
 
 /// The health request, which is the only request that does not reveal file names or contents.
 const HEALTH: &str = "/webhdfs/v1/?op=GETHEALTH";
@@ -34,16 +34,16 @@ async fn read(
             r#"{"error":"files are shown only on loopback, or to an admin of `admin_access`"}"#;
         return Ok((StatusCode::FORBIDDEN, text).into_response());
     };
-    let (visitor, mut admitted) = mpsc::channel(1);
-    let refusal = dashboard.show_data((GROUP, "file"), Query::own(Visit(visitor))).await?;
-    let Ok(files) = admitted.try_recv() else { return Ok(refusal) };
+    let (sender, mut receiver) = mpsc::channel(1);
+    let refusal = dashboard.show_data((GROUP, "file"), Query::own(HandleRequest(sender))).await?;
+    let Ok(files) = receiver.try_recv() else { return Ok(refusal) };
     let reply = files.call("", "GET", target, Bytes::new()).await.map_err(|_| Unavailable)?;
     // These headers prevent the browser from running a stored HTML file under the dashboard's
     // origin.
-    let inert = [
+    let no_sniffing = [
         (header::CONTENT_TYPE, "application/octet-stream"),
         (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
     ];
-    Ok((StatusCode::from_u16(reply.status).map_err(|_| Unavailable)?, inert, reply.body)
+    Ok((StatusCode::from_u16(reply.status).map_err(|_| Unavailable)?, no_sniffing, reply.body)
         .into_response())
 }

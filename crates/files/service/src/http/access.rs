@@ -35,7 +35,7 @@ pub(super) struct Peer {
     pub(super) is_loopback: bool,
     pub(super) needs_grant: bool,
     /// The common name in the client's certificate.
-    pub(super) certified: Option<String>,
+    pub(super) certificate_name: Option<String>,
 }
 
 impl Access {
@@ -108,7 +108,7 @@ impl Access {
             return Ok(Some(self.trusted(user)));
         }
         let Some((tokens, token)) = self.tokens.as_ref().zip(token) else {
-            return Ok(peer.certified.as_ref().map(|name| self.caller(name)));
+            return Ok(peer.certificate_name.as_ref().map(|name| self.caller(name)));
         };
         let owner = tokens.owner(&token).ok_or(INVALID)?;
         if owner.role == Role::Viewer && method != Method::GET {
@@ -154,9 +154,9 @@ mod tests {
     #[test]
     fn a_claimed_name_counts_only_without_authentication() {
         let (remote, local) = (Peer::default(), Peer { is_loopback: true, ..Peer::default() });
-        let [ann, root] =
-            ["ann", "root"].map(|name| Peer { certified: Some(name.into()), ..Peer::default() });
-        let task = Peer { is_loopback: true, needs_grant: true, certified: None };
+        let [ann, root] = ["ann", "root"]
+            .map(|name| Peer { certificate_name: Some(name.into()), ..Peer::default() });
+        let task = Peer { is_loopback: true, needs_grant: true, certificate_name: None };
         let mixed = format!("allow_anonymous = true\n{CERTIFICATES}");
         for (config, peer, query, expected) in [
             ("", &local, "user.name=ann", "superuser ann"),

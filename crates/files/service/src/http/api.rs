@@ -11,16 +11,16 @@ use tokio::sync::Semaphore;
 use super::access::Access;
 use super::connections::TOO_MANY;
 use crate::config::Config;
-use crate::hub::Hub;
+use crate::data_path::DataPath;
 
 /// The memory budget for request bodies that are still being received.
 const RECEIVING_BYTES_MAX: usize = 512 << 20;
 
 /// A handler's result. The error value is the HTTP response to send.
-pub(super) type Handled<T> = Result<T, Response>;
+pub(super) type HandlerResult<T> = Result<T, Response>;
 
 pub(crate) struct Api {
-    pub(super) hub: Rc<Hub>,
+    pub(super) data_path: Rc<DataPath>,
     pub(super) access: Access,
     pub(super) settings: Settings,
     /// The connection limit, which the ports share.
@@ -30,41 +30,44 @@ pub(crate) struct Api {
 }
 
 impl Api {
-    pub(crate) fn new(hub: Rc<Hub>, access: Access, config: &Config) -> Rc<Self> {
+    pub(crate) fn new(data_path: Rc<DataPath>, access: Access, config: &Config) -> Rc<Self> {
         let (settings, limit) =
             (config.settings(), Limit::refusing(config.connections_max, TOO_MANY));
         let receiving = Semaphore::new(RECEIVING_BYTES_MAX);
-        Rc::new(Self { hub, access, settings, limit, receiving })
+        Rc::new(Self { data_path, access, settings, limit, receiving })
     }
 
     pub(super) async fn query(
         &self,
         query: Query,
-    ) -> Handled<Result<Answer, quorate_namespace::Error>> {
-        self.hub.query(query).await.map_err(explain)
+    ) -> HandlerResult<Result<Answer, quorate_namespace::Error>> {
+        self.data_path.query(query).await.map_err(error_response)
     }
 
     /// Runs the query in `next`, if there is one, and replaces it with the query for the following
     /// page.
-    pub(super) async fn next_page(&self, next: &mut Option<Query>) -> Handled<Option<Answer>> {
+    pub(super) async fn next_page(
+        &self,
+        next: &mut Option<Query>,
+    ) -> HandlerResult<Option<Answer>> {
         let Some(query) = next.take() else { return Ok(None) };
         let answer = self.query(query.clone()).await??;
         *next = query.next_page(&answer);
         Ok(Some(answer))
     }
 
-    pub(super) async fn edit(&self, edit: Edit) -> Handled<Outcome> {
-        self.hub.change(edit).await.map_err(explain)
+    pub(super) async fn edit(&self, edit: Edit) -> HandlerResult<Outcome> {
+        self.data_path.change(edit).await.map_err(error_response)
     }
 
-    pub(super) async fn health(&self) -> Handled<Health> {
-        self.hub.health().await.map_err(explain)
+    pub(super) async fn health(&self) -> HandlerResult<Health> {
+        self.data_path.health().await.map_err(error_response)
     }
 }
 
 /// Converts an error into a response. Status 503 makes clients retry, possibly on another node,
 /// whereas status 403 makes them give up.
-pub(super) fn explain(error: Error) -> Response {
+pub(super) fn error_response(error: Error) -> Response {
     match error {
         Error::Unknown | Error::NoLeader | Error::Busy | Error::Interrupted => {
             Response::unavailable(&error.to_string())

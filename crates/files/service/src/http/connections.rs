@@ -18,9 +18,9 @@ use tokio::task::spawn_local;
 
 use super::access::Peer;
 use super::api::Api;
-use super::content::{Reply, whole};
-use super::routing::carry_out;
-use super::upload::Source;
+use super::content::{Reply, buffered};
+use super::routing::execute;
+use super::upload::RequestBody;
 
 /// How long a client may stay idle or leave a reply unread.
 const IDLE_MAX: Duration = Duration::from_secs(600);
@@ -41,7 +41,7 @@ const HTTP: HttpOptions = HttpOptions {
 /// node's child processes.
 pub(crate) async fn accept(api: Rc<Api>, mut port: Port, needs_grant: bool) {
     (port.options.limit, port.options.user_timeout) = (Some(api.limit.clone()), Some(IDLE_MAX));
-    let mut closing = api.hub.shared.closing.subscribe();
+    let mut closing = api.data_path.shared.closing.subscribe();
     tokio::select! {
         () = port.accept(|new| drop(spawn_local(Connection::new(&api, needs_grant).serve(new)))) => {}
         _ = closing.wait_for(|is_closing| *is_closing) => {}
@@ -59,7 +59,7 @@ struct Connection {
 
 impl Connection {
     fn new(api: &Rc<Api>, needs_grant: bool) -> Self {
-        api.hub.shared.activity().connections += 1;
+        api.data_path.shared.activity().connections += 1;
         let peer = Peer { needs_grant, ..Peer::default() };
         Self { api: api.clone(), has_tls: false, peer, address: String::new() }
     }
@@ -69,10 +69,10 @@ impl Connection {
         let Some((stream, _slot)) = accepted.into_stream().await else { return };
         let Ok(address) = stream.socket().local_addr() else { return };
         (self.address, self.has_tls) = (address.to_string(), matches!(stream, Stream::Tls(_)));
-        self.peer.certified = stream.peer_certificate().and_then(common_name);
-        let connection = http::serve(stream, HTTP, service_fn(|request| self.answer(request)));
+        self.peer.certificate_name = stream.peer_certificate().and_then(common_name);
+        let connection = http::serve(stream, HTTP, service_fn(|request| self.respond(request)));
         let mut connection = std::pin::pin!(connection);
-        let mut closing = self.api.hub.shared.closing.subscribe();
+        let mut closing = self.api.data_path.shared.closing.subscribe();
         tokio::select! {
             biased;
             _ = connection.as_mut() => return,
@@ -82,12 +82,12 @@ impl Connection {
         _ = connection.await;
     }
 
-    async fn answer(&self, request: hyper::Request<Incoming>) -> Result<Reply, Infallible> {
+    async fn respond(&self, request: hyper::Request<Incoming>) -> Result<Reply, Infallible> {
         let (head, body) = request.into_parts();
-        let mut body = Source { ready: Bytes::new(), rest: Some(body) };
+        let mut body = RequestBody { ready: Bytes::new(), rest: Some(body) };
         let user_agent = head.headers.get(header::USER_AGENT).map_or(&[][..], |it| it.as_bytes());
-        let reply = carry_out(&self.api, self.interpret(&head), &mut body, user_agent).await;
-        let mut reply = reply.unwrap_or_else(|refusal| whole(refusal, user_agent));
+        let reply = execute(&self.api, self.parse(&head), &mut body, user_agent).await;
+        let mut reply = reply.unwrap_or_else(|refusal| buffered(refusal, user_agent));
         if body.length() != Some(0) {
             if head.headers.contains_key(header::EXPECT) {
                 // Close the connection. The client may or may not still send the body, so the
@@ -101,7 +101,7 @@ impl Connection {
         Ok(reply)
     }
 
-    fn interpret(&self, head: &Parts) -> Operation {
+    fn parse(&self, head: &Parts) -> Operation {
         let target = head.uri.path_and_query().map_or("", |target| target.as_str());
         let request = Request::parse(head.method.as_str(), target);
         let host = head.headers.get(header::HOST).and_then(|host| host.to_str().ok());
@@ -120,11 +120,11 @@ impl Connection {
 
 impl Drop for Connection {
     fn drop(&mut self) {
-        let hub = &self.api.hub;
-        hub.shared.activity().connections -= 1;
-        if *hub.shared.closing.borrow() {
+        let data_path = &self.api.data_path;
+        data_path.shared.activity().connections -= 1;
+        if *data_path.shared.closing.borrow() {
             // Wake the control thread, which waits for the last connection to close.
-            _ = hub.to_master.send(Vec::new());
+            _ = data_path.to_master.send(Vec::new());
         }
     }
 }

@@ -11,7 +11,7 @@ use hyper::StatusCode;
 use hyper::header::{self, HeaderValue};
 use quorate_webhdfs::Response;
 
-use super::api::Handled;
+use super::api::HandlerResult;
 
 pub(super) type Reply = hyper::Response<Content>;
 
@@ -20,10 +20,10 @@ pub(super) type Reply = hyper::Response<Content>;
 pub(super) struct Content {
     pub(super) first: Bytes,
     /// The rest of the body. An error in this stream closes the connection.
-    pub(super) rest: Option<LocalBoxStream<'static, Handled<Bytes>>>,
+    pub(super) rest: Option<LocalBoxStream<'static, HandlerResult<Bytes>>>,
 }
 
-pub(super) fn whole(response: Response, user_agent: &[u8]) -> Reply {
+pub(super) fn buffered(response: Response, user_agent: &[u8]) -> Reply {
     let content_type = response.content_type(user_agent).map(HeaderValue::from_static);
     let location = response.location.and_then(|location| HeaderValue::try_from(location).ok());
     let retry = (response.status == 503).then(|| HeaderValue::from_static("1"));

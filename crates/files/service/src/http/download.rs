@@ -10,9 +10,9 @@ use quorate_files::Error;
 use quorate_namespace::{Ask, ChunkId, Query, Slice};
 use quorate_webhdfs::{Checksum, Listing, Response, opened};
 
-use super::api::{Api, Handled, explain};
-use super::content::{Content, Reply, whole};
-use crate::hub::Download;
+use super::api::{Api, HandlerResult, error_response};
+use super::content::{Content, Reply, buffered};
+use crate::data_path::Download;
 
 /// Reads a range of a file, one page of extents at a time.
 struct Reader {
@@ -24,14 +24,14 @@ struct Reader {
 }
 
 impl Reader {
-    async fn open(api: &Rc<Api>, query: Query) -> Handled<(Self, Slice)> {
+    async fn open(api: &Rc<Api>, query: Query) -> HandlerResult<(Self, Slice)> {
         let mut slice = opened(&query, api.query(query.clone()).await?)?;
-        let page = api.hub.download(std::mem::take(&mut slice.extents));
+        let page = api.data_path.download(std::mem::take(&mut slice.extents));
         let unread = slice.offset..slice.offset + slice.length;
         Ok((Self { api: api.clone(), query, file_id: slice.file_id, unread, page }, slice))
     }
 
-    async fn next(&mut self) -> Handled<Option<Bytes>> {
+    async fn next(&mut self) -> HandlerResult<Option<Bytes>> {
         while !self.unread.is_empty() {
             if self.page.bytes_left == 0 {
                 self.look_up().await?;
@@ -44,7 +44,7 @@ impl Reader {
                 // Look up the location again and retry, because compaction may have moved the data
                 // to another chunk.
                 Err(Error::Unreadable(chunk)) if self.look_up().await? != chunk => {}
-                Err(error) => return Err(explain(error)),
+                Err(error) => return Err(error_response(error)),
             }
         }
         Ok(None)
@@ -52,17 +52,17 @@ impl Reader {
 
     /// Looks up a page of extents starting at the first unread byte, and returns the chunk that
     /// holds that byte.
-    async fn look_up(&mut self) -> Handled<ChunkId> {
+    async fn look_up(&mut self) -> HandlerResult<ChunkId> {
         let (offset, length) = (self.unread.start, self.unread.end - self.unread.start);
         self.query.ask = Ask::Read { offset, length, file_id: Some(self.file_id) };
         let slice = opened(&self.query, self.api.query(self.query.clone()).await?)?;
         let first = slice.extents.first().map(|extent| extent.chunk);
-        self.page = self.api.hub.download(slice.extents);
+        self.page = self.api.data_path.download(slice.extents);
         first.ok_or_else(|| Response::refused("the file was truncated while it was being read"))
     }
 }
 
-pub(super) async fn open(api: &Rc<Api>, query: Query) -> Handled<Reply> {
+pub(super) async fn open(api: &Rc<Api>, query: Query) -> HandlerResult<Reply> {
     let (mut reader, slice) = Reader::open(api, query).await?;
     let first = reader.next().await?.unwrap_or_default();
     let rest = ((first.len() as u64) < slice.length).then(|| {
@@ -78,7 +78,7 @@ pub(super) async fn open(api: &Rc<Api>, query: Query) -> Handled<Reply> {
     Ok(reply)
 }
 
-pub(super) async fn checksum(api: &Rc<Api>, query: Query) -> Handled<Response> {
+pub(super) async fn checksum(api: &Rc<Api>, query: Query) -> HandlerResult<Response> {
     let (mut reader, slice) = Reader::open(api, query).await?;
     let mut checksum = Checksum::new(slice.block_size);
     while let Some(bytes) = reader.next().await? {
@@ -95,15 +95,15 @@ struct Lister {
 }
 
 impl Lister {
-    async fn next(&mut self) -> Handled<Option<Vec<u8>>> {
+    async fn next(&mut self) -> HandlerResult<Option<Vec<u8>>> {
         Ok(self.api.next_page(&mut self.next_page).await?.map(|answer| self.listing.page(&answer)))
     }
 }
 
-pub(super) async fn list(api: &Rc<Api>, query: Query, user_agent: &[u8]) -> Handled<Reply> {
+pub(super) async fn list(api: &Rc<Api>, query: Query, user_agent: &[u8]) -> HandlerResult<Reply> {
     let mut lister =
         Lister { api: api.clone(), listing: Listing::default(), next_page: Some(query) };
-    let mut reply = whole(Response::json(lister.next().await?.unwrap_or_default()), user_agent);
+    let mut reply = buffered(Response::json(lister.next().await?.unwrap_or_default()), user_agent);
     if lister.next_page.is_some() {
         let pages = try_unfold(lister, async |mut lister| {
             Ok(lister.next().await?.map(|page| (page.into(), lister)))

@@ -16,26 +16,26 @@ use tokio::task::spawn_local;
 
 use super::api::Api;
 use super::connections::accept;
-use super::content::whole;
-use super::routing::carry_out;
-use super::upload::Source;
-use crate::file_system::{FileOrder, FileReply};
+use super::content::buffered;
+use super::routing::execute;
+use super::upload::RequestBody;
+use crate::file_system::{FileCommand, FileReply};
 
 const REPLY_BYTES_MAX: usize = 64 << 20;
 
 pub(crate) async fn serve_services(
     api: Rc<Api>,
-    mut first: Option<FileOrder>,
-    mut orders: mpsc::Receiver<FileOrder>,
+    mut first: Option<FileCommand>,
+    mut commands: mpsc::Receiver<FileCommand>,
 ) {
     let mut private_port = None;
-    while let Some(order) = if first.is_some() { first.take() } else { orders.recv().await } {
+    while let Some(command) = if first.is_some() { first.take() } else { commands.recv().await } {
         let api = api.clone();
-        match order {
-            FileOrder::Call { user, request, answer } => {
+        match command {
+            FileCommand::Call { user, request, answer } => {
                 spawn_local(async move { _ = answer.send(call(&api, &user, *request).await) });
             }
-            FileOrder::Grant { user, answer } => {
+            FileCommand::Grant { user, answer } => {
                 _ = answer.send(grant(api, user, &mut private_port).await)
             }
         }
@@ -51,9 +51,9 @@ async fn call(api: &Rc<Api>, user: &str, request: hyper::Request<Bytes>) -> io::
         host: "localhost",
         settings: &api.settings,
     });
-    let mut source = Source { ready: request.into_body(), rest: None };
-    let reply = carry_out(api, operation, &mut source, b"").await;
-    let (head, mut content) = reply.unwrap_or_else(|refusal| whole(refusal, b"")).into_parts();
+    let mut source = RequestBody { ready: request.into_body(), rest: None };
+    let reply = execute(api, operation, &mut source, b"").await;
+    let (head, mut content) = reply.unwrap_or_else(|refusal| buffered(refusal, b"")).into_parts();
     let mut body = Vec::new();
     while let Some(frame) = poll_fn(|context| Pin::new(&mut content).poll_frame(context)).await {
         body.extend_from_slice(&frame?.into_data().unwrap_or_default());

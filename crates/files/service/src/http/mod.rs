@@ -5,7 +5,7 @@
 //! | --- | --- |
 //! | `connections`, `local` | requests from the network, and from the node's other services |
 //! | `access` | authentication |
-//! | `routing` | carries out an operation |
+//! | `routing` | executes an operation |
 //! | `api` | calls to the master |
 //! | `upload`, `download`, `content` | streams of bytes |
 //! | `reports` | health, `fsck` and the locations of chunks |

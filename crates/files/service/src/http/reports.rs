@@ -8,14 +8,14 @@ use quorate_namespace::{Answer, Ask, ChunkId, Query};
 use quorate_webhdfs::{Location, LocationsReply, Response};
 use serde_json::{Value, json};
 
-use super::api::{Api, Handled, explain};
+use super::api::{Api, HandlerResult, error_response};
 
 const PROBLEMS_MAX: usize = 1_000;
 /// The maximum number of chunks to locate per request. The limit keeps the control thread from
 /// being blocked for long.
 const LOCATED_MAX: usize = 4_096;
 
-pub(super) async fn health(api: &Api) -> Handled<Response> {
+pub(super) async fn health(api: &Api) -> HandlerResult<Response> {
     let root = Query { caller: api.access.trusted(""), path: "/".into(), ask: Ask::Status };
     let Answer::Status(root) = api.query(root).await?? else {
         unreachable!("the query asks for a status")
@@ -23,7 +23,7 @@ pub(super) async fn health(api: &Api) -> Handled<Response> {
     let (usage, health) = (root.usage(), api.health().await?);
     let (census, estimate) = (health.census, health.repair_estimate);
     let seconds_left = estimate.map(|estimate| estimate.as_secs_f64().max(0.001));
-    let leader = api.hub.shared.activity().leader;
+    let leader = api.data_path.shared.activity().leader;
     Ok(as_json(&json!({"Health": {
         "leader": leader.map(|leader| leader.0), "loading": health.loading,
         "files": usage.files, "directories": usage.directories, "bytes": usage.length,
@@ -66,20 +66,20 @@ fn usage<'a>(disks: impl IntoIterator<Item = &'a DiskHealth, IntoIter: Clone>) -
     Usage { used: working.clone().map(|it| it.used).sum(), free: working.map(|it| it.free).sum() }
 }
 
-pub(super) async fn capacity(api: &Api) -> Handled<Response> {
+pub(super) async fn capacity(api: &Api) -> HandlerResult<Response> {
     let servers = api.health().await?.servers;
     let alive = servers.iter().filter(|server| server.liveness != Liveness::Dead);
     let Usage { used, free } = usage(alive.flat_map(|server| &server.disks));
     Ok(Response::capacity(used, free))
 }
 
-pub(super) async fn drain(api: &Api, node: NodeId, cancel: bool) -> Handled<Response> {
-    let is_known = api.hub.drain(node, !cancel).await.map_err(explain)?;
+pub(super) async fn drain(api: &Api, node: NodeId, cancel: bool) -> HandlerResult<Response> {
+    let is_known = api.data_path.drain(node, !cancel).await.map_err(error_response)?;
     let unknown = || format!("{node} is not a chunkserver; `quorate fs health` lists them");
     if is_known { Ok(Response::empty()) } else { Err(Response::bad_request(&unknown())) }
 }
 
-pub(super) async fn fsck(api: &Api, query: Query) -> Handled<Response> {
+pub(super) async fn fsck(api: &Api, query: Query) -> HandlerResult<Response> {
     let (mut next, mut seen, mut problems) = (Some(query), BTreeSet::new(), Vec::new());
     let [mut count, mut bytes, mut under_replicated, mut missing] = [0_u64; 4];
     while let Some(Answer::Walked { files, .. }) = api.next_page(&mut next).await? {
@@ -107,7 +107,11 @@ pub(super) async fn fsck(api: &Api, query: Query) -> Handled<Response> {
     }})))
 }
 
-pub(super) async fn locations(api: &Api, query: Query, form: LocationsReply) -> Handled<Response> {
+pub(super) async fn locations(
+    api: &Api,
+    query: Query,
+    form: LocationsReply,
+) -> HandlerResult<Response> {
     let mut next = Some(query);
     let Some(Answer::Slice(mut slice)) = api.next_page(&mut next).await? else {
         unreachable!("the query asks for a slice")
@@ -117,7 +121,7 @@ pub(super) async fn locations(api: &Api, query: Query, form: LocationsReply) -> 
     }
     let located = locate(api, slice.extents.iter().map(|extent| extent.chunk).collect()).await?;
     let servers = api.health().await?.servers;
-    let driver = api.hub.driver.borrow();
+    let driver = api.data_path.driver.borrow();
     let location = |node: &NodeId| {
         let (host, port) = driver.address(*node)?.rsplit_once(':')?;
         let rack = servers.iter().find(|server| server.node == *node)?.rack.clone();
@@ -126,11 +130,17 @@ pub(super) async fn locations(api: &Api, query: Query, form: LocationsReply) -> 
     Ok(form.reply(&slice, &|chunk| located[&chunk].intact.iter().filter_map(location).collect()))
 }
 
-async fn locate(api: &Api, chunks: BTreeSet<ChunkId>) -> Handled<BTreeMap<ChunkId, Replicas>> {
+async fn locate(
+    api: &Api,
+    chunks: BTreeSet<ChunkId>,
+) -> HandlerResult<BTreeMap<ChunkId, Replicas>> {
     let mut located = BTreeMap::new();
     for batch in Vec::from_iter(chunks).chunks(LOCATED_MAX) {
         located.extend(
-            batch.iter().copied().zip(api.hub.locate(batch.to_vec()).await.map_err(explain)?),
+            batch
+                .iter()
+                .copied()
+                .zip(api.data_path.locate(batch.to_vec()).await.map_err(error_response)?),
         );
     }
     Ok(located)

@@ -4,20 +4,20 @@ use std::rc::Rc;
 
 use quorate_webhdfs::Operation;
 
-use super::api::{Api, Handled};
-use super::content::{Reply, whole};
-use super::upload::{self, Source};
+use super::api::{Api, HandlerResult};
+use super::content::{Reply, buffered};
+use super::upload::{self, RequestBody};
 use super::{download, reports};
 
 /// Executes a WebHDFS operation. Rare and long-running operations are boxed, so that the future for
 /// a metadata request stays small.
-pub(super) async fn carry_out(
+pub(super) async fn execute(
     api: &Rc<Api>,
     operation: Operation,
-    body: &mut Source,
+    body: &mut RequestBody,
     user_agent: &[u8],
-) -> Handled<Reply> {
-    api.hub.shared.activity().requests += 1;
+) -> HandlerResult<Reply> {
+    api.data_path.shared.activity().requests += 1;
     let response = match operation {
         Operation::Respond(response) => response,
         Operation::Query(query, form) => form.reply(api.query(query).await?),
@@ -37,5 +37,5 @@ pub(super) async fn carry_out(
         Operation::Fsck(query) => Box::pin(reports::fsck(api, query)).await?,
         Operation::Drain { node, cancel } => reports::drain(api, node, cancel).await?,
     };
-    Ok(whole(response, user_agent))
+    Ok(buffered(response, user_agent))
 }

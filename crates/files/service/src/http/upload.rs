@@ -16,8 +16,8 @@ use quorate_webhdfs::Response;
 use tokio::sync::SemaphorePermit;
 use tokio::time::timeout;
 
-use super::api::{Api, Handled, explain};
-use crate::hub::Upload;
+use super::api::{Api, HandlerResult, error_response};
+use crate::data_path::Upload;
 
 /// How long a client may pause while sending a request body.
 const PAUSE_MAX: Duration = Duration::from_secs(600);
@@ -25,15 +25,15 @@ const PAUSE_MAX: Duration = Duration::from_secs(600);
 const QUEUE_TIME_MAX: Duration = Duration::from_secs(10);
 /// Files up to this size are written without checking with the master first. For such small files,
 /// the check costs more than a wasted write.
-const UNASKED_BYTES_MAX: u64 = 64 << 10;
+const UNCHECKED_BYTES_MAX: u64 = 64 << 10;
 
 /// The unread part of a request's body.
-pub(super) struct Source {
+pub(super) struct RequestBody {
     pub(super) ready: Bytes,
     pub(super) rest: Option<Incoming>,
 }
 
-impl Source {
+impl RequestBody {
     /// Returns the number of bytes remaining, or `None` if the body uses chunked encoding.
     pub(super) fn length(&self) -> Option<u64> {
         let rest = self.rest.as_ref().map_or(Some(0), |rest| rest.size_hint().exact());
@@ -41,7 +41,7 @@ impl Source {
     }
 
     /// Waits until more data is available. Returns false at the end of the body.
-    async fn wait_for_bytes(&mut self) -> Handled<bool> {
+    async fn wait_for_bytes(&mut self) -> HandlerResult<bool> {
         while self.ready.is_empty() {
             let Some(rest) = self.rest.as_mut().filter(|rest| !rest.is_end_stream()) else {
                 return Ok(false);
@@ -64,14 +64,18 @@ impl Source {
 
     /// Reads the next `most` bytes, or fewer if the body ends first. Also returns the permit that
     /// reserves memory for those bytes.
-    async fn take<'a>(&mut self, api: &'a Api, most: u32) -> Handled<(Bytes, SemaphorePermit<'a>)> {
-        let wanted = self.length().unwrap_or(u64::MAX).min(most.into()) as usize;
+    async fn take<'a>(
+        &mut self,
+        api: &'a Api,
+        limit: u32,
+    ) -> HandlerResult<(Bytes, SemaphorePermit<'a>)> {
+        let wanted = self.length().unwrap_or(u64::MAX).min(limit.into()) as usize;
         let Ok(Ok(permit)) =
             timeout(QUEUE_TIME_MAX, api.receiving.acquire_many(wanted as u32)).await
         else {
-            return Err(explain(Error::Busy));
+            return Err(error_response(Error::Busy));
         };
-        let (mut buffer, mut filled) = (api.hub.buffers.take(wanted), 0);
+        let (mut buffer, mut filled) = (api.data_path.buffers.take(wanted), 0);
         while filled < wanted && self.wait_for_bytes().await? {
             let count = self.ready.len().min(wanted - filled);
             self.ready.copy_to_slice(&mut buffer.as_mut()[filled..][..count]);
@@ -93,7 +97,11 @@ impl Source {
     }
 }
 
-pub(super) async fn stream(api: &Api, edit: Edit, body: &mut Source) -> Handled<Outcome> {
+pub(super) async fn stream(
+    api: &Api,
+    edit: Edit,
+    body: &mut RequestBody,
+) -> HandlerResult<Outcome> {
     if body.length() == Some(0) {
         return api.edit(edit).await;
     }
@@ -105,19 +113,23 @@ pub(super) async fn stream(api: &Api, edit: Edit, body: &mut Source) -> Handled<
     let is_whole = matches!(edit.change, Change::Append { .. })
         && body.length().is_some_and(|length| length <= RECORD_BYTES_MAX.into());
     let step_bytes = if is_whole { RECORD_BYTES_MAX } else { PIECE_BYTES_MAX };
-    let mut upload = api.hub.upload(replication);
+    let mut upload = api.data_path.upload(replication);
     loop {
         let (bytes, _memory) = body.take(api, step_bytes).await?;
         if !body.wait_for_bytes().await? {
             return commit(upload, bytes, edit).await;
         }
         if let ControlFlow::Break(ended) = upload.write(bytes).await {
-            return ended.map_err(explain);
+            return ended.map_err(error_response);
         }
     }
 }
 
-pub(super) async fn record(api: &Api, edit: Edit, body: &mut Source) -> Handled<Outcome> {
+pub(super) async fn record(
+    api: &Api,
+    edit: Edit,
+    body: &mut RequestBody,
+) -> HandlerResult<Outcome> {
     let wrong_size =
         || Response::bad_request(&format!("a record must have 1 to {RECORD_BYTES_MAX} bytes"));
     if body.length() > Some(RECORD_BYTES_MAX.into()) {
@@ -131,13 +143,17 @@ pub(super) async fn record(api: &Api, edit: Edit, body: &mut Source) -> Handled<
     if bytes.is_empty() || body.wait_for_bytes().await? {
         return Err(wrong_size());
     }
-    commit(api.hub.upload(replication), bytes, edit).await
+    commit(api.data_path.upload(replication), bytes, edit).await
 }
 
 /// Returns the number of replicas to write. If the request can be decided without reading the body,
 /// returns its outcome instead.
-async fn admit(api: &Api, edit: &Edit, body: &Source) -> Handled<ControlFlow<Outcome, u16>> {
-    let is_small = body.length().is_some_and(|length| length <= UNASKED_BYTES_MAX);
+async fn admit(
+    api: &Api,
+    edit: &Edit,
+    body: &RequestBody,
+) -> HandlerResult<ControlFlow<Outcome, u16>> {
+    let is_small = body.length().is_some_and(|length| length <= UNCHECKED_BYTES_MAX);
     let replication = match &edit.change {
         Change::Create { options, .. } if is_small => options.replication,
         _ => match api.query(Query::admit(edit)).await? {
@@ -150,7 +166,7 @@ async fn admit(api: &Api, edit: &Edit, body: &Source) -> Handled<ControlFlow<Out
     Ok(ControlFlow::Continue(replication))
 }
 
-async fn commit(upload: Upload, bytes: Bytes, edit: Edit) -> Handled<Outcome> {
+async fn commit(upload: Upload, bytes: Bytes, edit: Edit) -> HandlerResult<Outcome> {
     let edit = Box::new(Edit { unix_ms: unix_ms().cast_signed(), ..edit });
-    upload.commit(bytes, edit).await.map_err(explain)
+    upload.commit(bytes, edit).await.map_err(error_response)
 }

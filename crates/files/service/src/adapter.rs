@@ -19,17 +19,17 @@ use quorate_runtime::service::StartContext;
 use quorate_runtime::status::{GroupStatus, NodeStatus};
 use tokio::sync::mpsc;
 
-use super::hub::{Command, Shared};
+use super::data_path::{Command, Shared};
 use super::status::{State, Status};
 use crate::file_system::FileSystem;
 
 pub(super) const GROUP: GroupId = GroupId(5);
 
 /// The dashboard's request for a handle to the file system.
-pub(super) struct Visit(pub(super) mpsc::Sender<FileSystem>);
+pub(super) struct HandleRequest(pub(super) mpsc::Sender<FileSystem>);
 
 /// Asks the master whether removing these members would lose data.
-struct Removal(Vec<NodeId>);
+struct RemovalCheck(Vec<NodeId>);
 
 const UNDRAINED: &str =
     "the member holds the only replica of some chunks; run `quorate fs drain ID` first";
@@ -37,13 +37,13 @@ const UNDRAINED: &str =
 /// Refuses to remove a running member that holds the only replica of a chunk.
 pub(super) fn removal_guard(inbox: Inbox) -> RemovalGuard {
     Box::new(move |removed| {
-        let (pending, answer) = PendingQuery::at(Query::own(Removal(removed)));
+        let (pending, answer) = PendingQuery::at(Query::own(RemovalCheck(removed)));
         inbox.push(Incoming::Query(GROUP, pending));
         Box::pin(async { answer.await.is_ok_and(|loses| loses == true).then_some(UNDRAINED) })
     })
 }
 
-pub(super) struct MasterFront {
+pub(super) struct MasterAdapter {
     queue: RequestQueue<Vec<Request>>,
     replies: Vec<Reply>,
     shared: Arc<Shared>,
@@ -54,7 +54,7 @@ pub(super) struct MasterFront {
     now: Cell<Time>,
 }
 
-impl MasterFront {
+impl MasterAdapter {
     pub(super) fn start(
         node: &StartContext<'_>,
         config: &crate::Config,
@@ -63,10 +63,10 @@ impl MasterFront {
         file_system: FileSystem,
     ) -> Self {
         let queue = node.inbox.requests(GROUP);
-        let entrance = queue.clone();
+        let producer = queue.clone();
         tokio::task::spawn_local(async move {
             while let Some(batch) = requests.recv().await {
-                entrance.push(batch);
+                producer.push(batch);
             }
         });
         let address = config.listen.zip(node.config.own_address());
@@ -83,7 +83,7 @@ impl MasterFront {
     }
 }
 
-impl ClientAdapter<Master> for MasterFront {
+impl ClientAdapter<Master> for MasterAdapter {
     fn requests(&mut self, requests: &mut Vec<Request>) {
         requests.extend(self.queue.take().into_iter().flatten());
     }
@@ -94,7 +94,7 @@ impl ClientAdapter<Master> for MasterFront {
 
     fn flush(&mut self) {
         if !self.replies.is_empty() {
-            self.shared.order(Command::Replies(std::mem::take(&mut self.replies)));
+            self.shared.send(Command::Replies(std::mem::take(&mut self.replies)));
         }
     }
 
@@ -109,7 +109,7 @@ impl ClientAdapter<Master> for MasterFront {
 
     fn members(&mut self, roster: &Roster) {
         let addresses = roster.members.iter().map(|(id, member)| (*id, member.address.clone()));
-        self.shared.order(Command::Members(addresses.collect()));
+        self.shared.send(Command::Members(addresses.collect()));
     }
 
     fn is_busy(&self, _: &Replica<Master>) -> bool {
@@ -117,7 +117,7 @@ impl ClientAdapter<Master> for MasterFront {
     }
 }
 
-impl Inspect<Master> for MasterFront {
+impl Inspect<Master> for MasterAdapter {
     fn report(&self, replica: &Replica<Master>, node: &mut NodeStatus) {
         let machine = replica.machine();
         let state = match () {
@@ -137,13 +137,13 @@ impl Inspect<Master> for MasterFront {
 
     fn look(&mut self, replica: &Replica<Master>, pending: PendingQuery) {
         let Query::Own(own) = &pending.look else { return };
-        if let Some(Removal(removed)) = own.downcast_ref() {
+        if let Some(RemovalCheck(removed)) = own.downcast_ref() {
             let loses = replica.service().would_lose_data(replica.machine(), removed);
             pending.answer(Some(loses.into()));
-        } else if let Some(Visit(visitor)) = own.downcast_ref()
+        } else if let Some(HandleRequest(sender)) = own.downcast_ref()
             && replica.machine().is_used()
         {
-            _ = visitor.try_send(self.file_system.clone());
+            _ = sender.try_send(self.file_system.clone());
         }
     }
 }

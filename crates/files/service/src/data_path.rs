@@ -18,7 +18,7 @@ use quorate_runtime::sync::lock;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 
 use super::buffers::Buffers;
-use super::driver::Io;
+use super::io::Io;
 use super::status::Activity;
 
 /// A message from the control thread to the data thread.
@@ -33,7 +33,7 @@ pub(super) type ToMaster = mpsc::UnboundedSender<Vec<Request>>;
 
 /// The state shared by the control thread and the data thread.
 pub(super) struct Shared {
-    orders: mpsc::UnboundedSender<Command>,
+    commands: mpsc::UnboundedSender<Command>,
     activity: Mutex<Activity>,
     /// Wakes the data thread's event loop.
     pub(super) waker: Arc<Notify>,
@@ -45,18 +45,18 @@ pub(super) struct Shared {
 
 impl Shared {
     pub(super) fn new() -> (Arc<Self>, Commands) {
-        let (orders, receiver) = mpsc::unbounded_channel();
+        let (commands, receiver) = mpsc::unbounded_channel();
         let (activity, waker, needed, closing) = Default::default();
-        (Arc::new(Self { orders, activity, waker, needed, closing }), receiver)
+        (Arc::new(Self { commands, activity, waker, needed, closing }), receiver)
     }
 
-    pub(super) fn order(&self, order: Command) {
-        _ = self.orders.send(order);
+    pub(super) fn send(&self, command: Command) {
+        _ = self.commands.send(command);
         self.waker.notify_one();
     }
 
     pub(super) fn has_failed(&self) -> bool {
-        self.orders.is_closed()
+        self.commands.is_closed()
     }
 
     pub(super) fn activity(&self) -> MutexGuard<'_, Activity> {
@@ -65,14 +65,14 @@ impl Shared {
 }
 
 /// The state shared by the data thread's tasks.
-pub(super) struct Hub {
+pub(super) struct DataPath {
     pub(super) shared: Arc<Shared>,
     pub(super) buffers: Buffers,
     pub(super) driver: RefCell<DataDriver<Io>>,
     pub(super) to_master: ToMaster,
 }
 
-impl Hub {
+impl DataPath {
     pub(super) fn new(node: DataNode, shared: Arc<Shared>, to_master: ToMaster) -> Rc<Self> {
         let driver = RefCell::new(DataDriver::new(node));
         Rc::new(Self { shared, buffers: Buffers::default(), driver, to_master })
@@ -133,11 +133,15 @@ impl Hub {
     }
 
     pub(super) fn upload(self: &Rc<Self>, replication: u16) -> Upload {
-        Upload { transfer: Transferring::new(self), replication }
+        Upload { transfer: TransferHandle::new(self), replication }
     }
 
     pub(super) fn download(self: &Rc<Self>, extents: Vec<Extent>) -> Download {
-        Download { transfer: Transferring::new(self), bytes_left: Extent::total(&extents), extents }
+        Download {
+            transfer: TransferHandle::new(self),
+            bytes_left: Extent::total(&extents),
+            extents,
+        }
     }
 }
 
@@ -148,7 +152,7 @@ impl<T, F: Future<Output = Result<T, Error>>> Call<T> for F {}
 
 /// An upload, which has no effect unless it is committed.
 pub(super) struct Upload {
-    transfer: Transferring,
+    transfer: TransferHandle,
     replication: u16,
 }
 
@@ -174,7 +178,7 @@ impl Upload {
 
 /// Reads a list of extents.
 pub(super) struct Download {
-    transfer: Transferring,
+    transfer: TransferHandle,
     /// The list is emptied by the first read.
     extents: Vec<Extent>,
     pub(super) bytes_left: u64,
@@ -193,31 +197,31 @@ impl Download {
 }
 
 /// An upload or a download. Dropping it aborts the rest of the transfer.
-struct Transferring {
+struct TransferHandle {
     id: Transfer,
     outputs: mpsc::UnboundedReceiver<Box<Output>>,
-    hub: Rc<Hub>,
+    data_path: Rc<DataPath>,
 }
 
-impl Transferring {
-    fn new(hub: &Rc<Hub>) -> Self {
+impl TransferHandle {
+    fn new(data_path: &Rc<DataPath>) -> Self {
         let (client, outputs) = mpsc::unbounded_channel();
-        let id = hub.driver.borrow_mut().begin_transfer(client);
-        Self { id, outputs, hub: hub.clone() }
+        let id = data_path.driver.borrow_mut().begin_transfer(client);
+        Self { id, outputs, data_path: data_path.clone() }
     }
 
     /// Submits an input and waits for the result. If the transfer has already failed, returns that
     /// failure instead.
     async fn step(&mut self, input: impl FnOnce(Transfer) -> Input) -> Output {
         if self.outputs.is_empty() {
-            self.hub.wake().input(input(self.id));
+            self.data_path.wake().input(input(self.id));
         }
         *self.outputs.recv().await.expect("the driver keeps the sender")
     }
 }
 
-impl Drop for Transferring {
+impl Drop for TransferHandle {
     fn drop(&mut self) {
-        self.hub.wake().end_transfer(self.id);
+        self.data_path.wake().end_transfer(self.id);
     }
 }

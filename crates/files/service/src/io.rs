@@ -11,15 +11,15 @@ use quorate_runtime::event_loop::{Driver, Next};
 use quorate_runtime::members::Connector;
 use tokio::sync::{mpsc, oneshot};
 
+use super::data_path::{Command, Commands, DataPath};
 use super::disks::Disks;
-use super::hub::{Command, Commands, Hub};
 use super::links::{self, Task, Writer};
 
 const BUSY_TRANSFERS: usize = 8;
 const SHRINK_EVERY: Duration = Duration::from_secs(1);
 
 pub(super) struct Io {
-    pub(super) hub: Rc<Hub>,
+    pub(super) data_path: Rc<DataPath>,
     pub(super) connector: Connector,
     pub(super) disks: Disks,
     pub(super) commands: Commands,
@@ -32,17 +32,17 @@ impl Driver for Io {
     type End = Infallible;
 
     fn deadline(&mut self) -> Instant {
-        let due = self.hub.driver.borrow().deadline().unwrap_or(self.shrink_at);
+        let due = self.data_path.driver.borrow().deadline().unwrap_or(self.shrink_at);
         self.started + due.since(Time::ZERO)
     }
 
     fn is_busy(&mut self) -> bool {
-        self.hub.driver.borrow().transfer_count() >= BUSY_TRANSFERS
+        self.data_path.driver.borrow().transfer_count() >= BUSY_TRANSFERS
     }
 
     fn round(&mut self) -> Next<Infallible> {
-        let (hub, now) = (self.hub.clone(), Time::ZERO + self.started.elapsed());
-        let mut driver = hub.driver.borrow_mut();
+        let (data_path, now) = (self.data_path.clone(), Time::ZERO + self.started.elapsed());
+        let mut driver = data_path.driver.borrow_mut();
         while let Ok(command) = self.commands.try_recv() {
             match command {
                 Command::Replies(all) => {
@@ -50,15 +50,15 @@ impl Driver for Io {
                 }
                 Command::Members(members) => driver.set_members(members),
                 Command::Connection(member, channel) => {
-                    driver.accept(member, || links::read(hub.clone(), member, *channel))
+                    driver.accept(member, || links::read(data_path.clone(), member, *channel))
                 }
             }
         }
         driver.round(now, self);
-        hub.shared.activity().counters = driver.counters();
+        data_path.shared.activity().counters = driver.counters();
         if self.shrink_at <= now {
             self.shrink_at = now + SHRINK_EVERY;
-            hub.buffers.shrink();
+            data_path.buffers.shrink();
         }
         Next::Wait
     }
@@ -71,7 +71,13 @@ impl DataIo for Io {
     type Client = mpsc::UnboundedSender<Box<Output>>;
 
     fn connect(&mut self, to: NodeId, address: &str, delay: Duration) -> Writer {
-        Writer::connect(self.hub.clone(), self.connector.clone(), to, address.to_owned(), delay)
+        Writer::connect(
+            self.data_path.clone(),
+            self.connector.clone(),
+            to,
+            address.to_owned(),
+            delay,
+        )
     }
 
     fn backlog(&self, writer: &Writer) -> usize {
@@ -83,11 +89,11 @@ impl DataIo for Io {
     }
 
     fn start_job(&mut self, job: DiskJob) {
-        self.disks.start(job, self.hub.clone());
+        self.disks.start(job, self.data_path.clone());
     }
 
     fn send_to_master(&mut self, batch: Vec<Request>) {
-        _ = self.hub.to_master.send(batch);
+        _ = self.data_path.to_master.send(batch);
     }
 
     fn reply(&mut self, caller: Self::Caller, reply: Reply) {
