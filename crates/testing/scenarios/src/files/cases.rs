@@ -127,9 +127,8 @@ impl Case {
 /// GFS-2, GFS-6, GFS-9, GFS-11: runs a sample of seeds. Use `quorate sim` to run thousands.
 #[test]
 fn files_stay_consistent_and_durable_under_random_faults() {
-    // Seed 27 makes a master place a chunk while it is restarting. Seeds 58 and 1183 leave a stray
-    // copy of a chunk on a failing disk.
-    for seed in [1, 2, 3, 27, 58, 1183] {
+    // Seed 33 makes a master place a chunk while it is restarting.
+    for seed in [1, 2, 3, 4, 12, 33] {
         super::run(seed, &RunOptions::default()).unwrap_or_else(|report| panic!("\n{report}"));
     }
 }
@@ -392,6 +391,24 @@ fn full_and_failed_disks_refuse_a_write_and_keep_the_old_content() {
         }
         assert_eq!(case.write(1, "/a", create(true), 500_000), Ending::Failed(error));
         assert!(case.has("/a", 10_000));
+    }
+}
+
+/// GFS-6: the disk fails at each step of a copy in turn, including the sync after the rename.
+#[test]
+fn a_copy_to_a_failing_disk_leaves_no_file_behind() {
+    for fuse in 0..8 {
+        let mut case = Case::new(4);
+        case.put("/a", 10_000);
+        let holders = audit::holders(&case.site, audit::committed(&case.site)[0]);
+        let spare = (1..=4).map(NodeId).find(|node| !holders.contains(node)).unwrap();
+        case.site.host(spare).volumes[0].fuse = Some(fuse);
+        case.site.request(N1, 0, |ticket| Request::Drain(ticket, holders[1], true));
+        case.wait(5_000);
+        case.put("/a", 0);
+        case.wait(5_000);
+        case.site.host(spare).volumes[0].fuse = None;
+        case.settle();
     }
 }
 
