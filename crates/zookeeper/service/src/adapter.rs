@@ -73,16 +73,12 @@ impl ZooKeeperAdapter {
     /// Updates the connection tables, and returns the request that must be passed to the service.
     fn admit(&mut self, message: GroupMessage) -> Option<ClientRequest> {
         match message {
-            GroupMessage::Connected { connection, client } => {
-                self.sockets.insert(connection, client);
-                None
+            GroupMessage::Request(ClientRequest::Closed { connection }) => {
+                self.listeners.remove(&connection);
+                self.sockets.admit(message)
             }
-            GroupMessage::Request(request) => {
-                if let ClientRequest::Closed { connection } = &request {
-                    self.sockets.close(*connection);
-                    self.listeners.remove(connection);
-                }
-                Some(request)
+            GroupMessage::Connected { .. } | GroupMessage::Request(_) => {
+                self.sockets.admit(message)
             }
             GroupMessage::Barrier { answer } => {
                 Some(ClientRequest::Barrier { connection: self.open_admin_connection(answer) })

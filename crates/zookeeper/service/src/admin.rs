@@ -42,7 +42,7 @@ async fn give_command(
     State(admin): State<AdminHandle>,
     Path(name): Path<String>,
 ) -> Result<Response, Unavailable> {
-    let text = if commands::is_last_snapshot(&name) {
+    let text = if commands::LAST_SNAPSHOT.contains(&&*name) {
         commands::last_snapshot(&admin.status().await?, admin.log()).to_string()
     } else {
         let command = Query::own(Command(name));

@@ -42,7 +42,7 @@ pub(super) type Answer = Box<dyn FnOnce(String)>;
 /// The handle through which the server controls one client connection.
 #[derive(Debug)]
 pub(crate) struct Client {
-    outbox: Rc<Outbox>,
+    pub(super) outbox: Rc<Outbox>,
     switch: Rc<ReadSwitch>,
 }
 
@@ -54,27 +54,9 @@ struct ReadSwitch {
 }
 
 impl Client {
-    pub(crate) fn push(&self, bytes: &[u8]) {
-        self.outbox.push(bytes);
-    }
-
-    pub(crate) fn flush(&self) {
-        self.outbox.flush();
-    }
-
     pub(crate) fn pause(&self, paused: bool) {
         self.switch.closed.set(paused);
         self.switch.changed.notify_one();
-    }
-
-    /// Runs `call` once all output queued so far is sent.
-    pub(crate) fn on_sent(&self, call: impl FnOnce() + 'static) {
-        self.outbox.on_sent(call);
-    }
-
-    /// Whether output is waiting to be sent.
-    pub(crate) fn has_pending_output(&self) -> bool {
-        self.outbox.backlog() > 0
     }
 
     /// Closes the connection once pending output is sent, or after `LINGER`.
@@ -142,7 +124,8 @@ struct NewConnection {
 
 impl NewConnection {
     async fn serve(&self, channel: Channel, peer: SocketAddr) {
-        let Ok(secret) = secret() else { return };
+        let mut secret = [0; 16];
+        let Ok(()) = getrandom::fill(&mut secret) else { return };
         let certificate = channel.peer_certificate().and_then(|shown| subject(&shown));
         let connection = self.connection;
         let channel = Rc::new(channel);
@@ -153,9 +136,9 @@ impl NewConnection {
         let (peer, port) = (peer.ip(), peer.port());
         let opened = ClientRequest::Opened { connection, peer, port, secret, certificate };
         self.queue.push(GroupMessage::Request(opened));
-        let reader = Reader { channel: &channel, connection, switch: &switch, queue: &self.queue };
+
         let end = tokio::select! {
-            end = reader.read(self.limits.packet_bytes_max) => end,
+            end = self.read(&channel, &switch) => end,
             () = outbox.ended() => End::Broken,
         };
         if end == End::HalfClosed {
@@ -166,55 +149,28 @@ impl NewConnection {
         }
         self.queue.push(GroupMessage::Request(ClientRequest::Closed { connection }));
     }
-}
 
-/// Returns 16 random bytes from the operating system.
-fn secret() -> Result<[u8; 16], getrandom::Error> {
-    let mut secret = [0; 16];
-    getrandom::fill(&mut secret)?;
-    Ok(secret)
-}
-
-/// The reason that reading stopped.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum End {
-    /// The socket reached EOF. The client may still be reading, because a half-close looks the same
-    /// as a full close to the receiver.
-    HalfClosed,
-    /// The connection failed, or the client sent a malformed packet.
-    Broken,
-}
-
-/// The read side of a connection.
-struct Reader<'a> {
-    channel: &'a Channel,
-    connection: ConnectionId,
-    switch: &'a ReadSwitch,
-    queue: &'a RequestQueue<GroupMessage>,
-}
-
-impl Reader<'_> {
     /// Reads packets until EOF, an error or a malformed packet.
-    async fn read(&self, packet_bytes_max: usize) -> End {
-        let mut framer = Framer::new(packet_bytes_max);
+    async fn read(&self, channel: &Channel, switch: &ReadSwitch) -> End {
+        let mut framer = Framer::new(self.limits.packet_bytes_max);
         let mut buffer = BytesMut::new();
         // Check for buffered data, because the first request may have arrived together with the end
         // of the TLS handshake.
-        let mut more = self.channel.may_hold_more();
+        let mut more = channel.may_hold_more();
         loop {
             // Apply backpressure by not reading while the service has paused this client.
-            while self.switch.closed.get() {
-                self.switch.changed.notified().await;
+            while switch.closed.get() {
+                switch.changed.notified().await;
             }
             if more {
                 tokio::task::coop::consume_budget().await;
-            } else if self.channel.readable().await.is_err() {
+            } else if channel.readable().await.is_err() {
                 return End::Broken;
             }
             buffer.reserve(READ_BYTES);
-            match self.channel.try_read(&mut buffer) {
+            match channel.try_read(&mut buffer) {
                 Ok(0) => return End::HalfClosed,
-                Ok(_) => more = self.channel.may_hold_more(),
+                Ok(_) => more = channel.may_hold_more(),
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {
                     more = false;
                     // Free the buffer when it is empty, so that idle connections do not hold on to
@@ -253,4 +209,14 @@ impl Reader<'_> {
             self.queue.push(GroupMessage::Request(request));
         }
     }
+}
+
+/// The reason that reading stopped.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum End {
+    /// The socket reached EOF. The client may still be reading, because a half-close looks the same
+    /// as a full close to the receiver.
+    HalfClosed,
+    /// The connection failed, or the client sent a malformed packet.
+    Broken,
 }

@@ -14,13 +14,8 @@ use serde_json::{Value, json};
 
 use crate::Status;
 
-/// The name and alias of the command that describes the newest snapshot.
-const LAST_SNAPSHOT: [&str; 2] = ["last_snapshot", "lsnp"];
-
-/// Whether this is `last_snapshot`, which the node answers itself.
-pub(super) fn is_last_snapshot(name: &str) -> bool {
-    LAST_SNAPSHOT.contains(&name)
-}
+/// The name and alias of the command that describes the newest snapshot. The node answers it itself.
+pub(super) const LAST_SNAPSHOT: [&str; 2] = ["last_snapshot", "lsnp"];
 
 /// A page that links to all commands.
 pub(super) fn index() -> axum::response::Html<String> {

@@ -2,12 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::path::Path;
 use std::time::Duration;
 
 use quorate_contracts::NodeId;
 use quorate_runtime::catalog::Catalog;
-use quorate_runtime::config::units::{self, KIB, Setting, bytes, ms};
+use quorate_runtime::config::units::{KIB, Setting, bytes, ms};
 use quorate_runtime::config::{ConfigError, NodeConfig};
 use quorate_runtime::error::ServeError;
 use quorate_runtime::groups::first_request;
@@ -18,7 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use super::adapter::ensemble;
 use super::conf::conf;
-use crate::{PORT, TLS_PORT};
+use crate::PORT;
 
 /// Settings, limits and credentials of the ZooKeeper service.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -110,25 +109,7 @@ impl Default for Config {
 }
 
 impl Config {
-    /// Validates the values.
-    pub(super) fn check(&self, node: &NodeConfig) -> Result<(), ConfigError> {
-        units::check(self.sizes())?;
-        let own = node.own_address();
-        let listens = own.is_some_and(|own| own.port(TLS_PORT).is_some());
-        let serves = own.is_some_and(|own| own.port(PORT).or(own.port(TLS_PORT)).is_some());
-        let wrong = if self.tls.is_some() != listens {
-            "set both `[zookeeper.tls]` and this member's `zookeeper_tls`, or neither"
-        } else if !serves {
-            "this member's entry in `members` needs `zookeeper`, `zookeeper_tls` or both"
-        } else if self.session_timeout_min_ms > self.session_timeout_max_ms {
-            "`session_timeout_min_ms` is above `session_timeout_max_ms`"
-        } else {
-            return self.open_words().map(drop);
-        };
-        Err(ConfigError::Invalid(wrong.to_owned()))
-    }
-
-    fn sizes(&self) -> [Setting; 5] {
+    pub(super) fn sizes(&self) -> [Setting; 5] {
         let (packet, listing) = (self.packet_bytes_max as u64, self.listing_bytes_max as u64);
         let backlog = self.client_backlog_bytes_max as u64;
         [
@@ -138,11 +119,6 @@ impl Config {
             bytes("listing_bytes_max", listing, KIB).or_zero(),
             bytes("client_backlog_bytes_max", backlog, 4 * KIB),
         ]
-    }
-
-    /// Resolves relative paths against the directory of the configuration file.
-    pub(super) fn resolve(&mut self, directory: &Path) {
-        self.tls.iter_mut().for_each(|tls| tls.resolve(directory));
     }
 
     /// The allowed four-letter words.

@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::BytesMut;
 use quorate_runtime::event_loop::RequestQueue;
 use quorate_runtime::threads::Remote;
-use quorate_zk::server::{ClientReply, ClientRequest, ConnectionId};
+use quorate_zk::server::{ClientReply, ConnectionId};
 
 use super::clients::GroupMessage;
 use super::sockets::Sockets;
@@ -36,7 +36,7 @@ impl Relay {
         let shared = sockets.clone();
         let requests = RequestQueue::with_handler(move |batch: VecDeque<GroupMessage>| {
             let mut sockets = shared.borrow_mut();
-            send(batch.into_iter().filter_map(|message| admit(&mut sockets, message)).collect());
+            send(batch.into_iter().filter_map(|message| sockets.admit(message)).collect());
         });
         let (shared, queue) = (sockets.clone(), requests.clone());
         let replies = RequestQueue::with_handler(move |batch| {
@@ -55,22 +55,6 @@ impl Relay {
         while self.sockets.borrow().has_pending_output() {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
-    }
-}
-
-fn admit(sockets: &mut Sockets, message: GroupMessage) -> Option<ClientRequest> {
-    match message {
-        GroupMessage::Connected { connection, client } => {
-            sockets.insert(connection, client);
-            None
-        }
-        GroupMessage::Request(request) => {
-            if let ClientRequest::Closed { connection } = request {
-                sockets.close(connection);
-            }
-            Some(request)
-        }
-        _ => unreachable!("the admin port runs on the control thread"),
     }
 }
 

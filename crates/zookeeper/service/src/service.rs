@@ -9,7 +9,7 @@ use futures_util::future::join_all;
 use quorate_admin::Web;
 use quorate_contracts::GroupId;
 use quorate_runtime::catalog::{Descriptor, MemberKey, ServiceGroup};
-use quorate_runtime::config::{ConfigError, MemberAddress, NodeConfig};
+use quorate_runtime::config::{ConfigError, MemberAddress, NodeConfig, units};
 use quorate_runtime::edits::{Author, EditResult};
 use quorate_runtime::error::ServeError;
 use quorate_runtime::event_loop::RequestQueue;
@@ -106,12 +106,25 @@ impl NodeService for Config {
         Ok(Some(Box::new(move |node| start(node, &config, ports))))
     }
 
-    fn check(&self, config: &NodeConfig) -> Result<(), ConfigError> {
-        Self::check(self, config)
+    fn check(&self, node: &NodeConfig) -> Result<(), ConfigError> {
+        units::check(self.sizes())?;
+        let own = node.own_address();
+        let listens = own.is_some_and(|own| own.port(TLS_PORT).is_some());
+        let serves = own.is_some_and(|own| own.port(PORT).or(own.port(TLS_PORT)).is_some());
+        let wrong = if self.tls.is_some() != listens {
+            "set both `[zookeeper.tls]` and this member's `zookeeper_tls`, or neither"
+        } else if !serves {
+            "this member's entry in `members` needs `zookeeper`, `zookeeper_tls` or both"
+        } else if self.session_timeout_min_ms > self.session_timeout_max_ms {
+            "`session_timeout_min_ms` is above `session_timeout_max_ms`"
+        } else {
+            return self.open_words().map(drop);
+        };
+        Err(ConfigError::Invalid(wrong.to_owned()))
     }
 
     fn resolve(&mut self, directory: &Path) {
-        Self::resolve(self, directory);
+        self.tls.iter_mut().for_each(|tls| tls.resolve(directory));
     }
 
     fn tls(&self) -> Option<(&'static str, &ClientTls)> {

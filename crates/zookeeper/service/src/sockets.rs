@@ -19,11 +19,25 @@ pub(super) struct Sockets {
 }
 
 impl Sockets {
-    pub(super) fn insert(&mut self, connection: ConnectionId, client: Client) {
-        self.clients.insert(connection, client);
+    /// Keeps track of the connections that open and close, and returns the request, if any, that must
+    /// be passed to the service.
+    pub(super) fn admit(&mut self, message: GroupMessage) -> Option<ClientRequest> {
+        match message {
+            GroupMessage::Connected { connection, client } => {
+                self.clients.insert(connection, client);
+                None
+            }
+            GroupMessage::Request(request) => {
+                if let ClientRequest::Closed { connection } = request {
+                    self.close(connection);
+                }
+                Some(request)
+            }
+            _ => unreachable!("the adapter handles the messages of the admin port"),
+        }
     }
 
-    pub(super) fn close(&mut self, connection: ConnectionId) {
+    fn close(&mut self, connection: ConnectionId) {
         if let Some(client) = self.clients.remove(&connection) {
             client.end();
         }
@@ -40,12 +54,12 @@ impl Sockets {
         let Some(client) = self.clients.get(&connection) else { return };
         match reply {
             ClientReply::Write { bytes, .. } => {
-                client.push(&bytes);
+                client.outbox.push(&bytes);
                 self.written.insert(connection);
             }
             ClientReply::TellWhenOut { .. } => {
                 let queue = queue.clone();
-                client.on_sent(move || {
+                client.outbox.on_sent(move || {
                     queue.push(GroupMessage::Request(ClientRequest::Out { connection }))
                 });
             }
@@ -59,7 +73,7 @@ impl Sockets {
     pub(super) fn flush(&mut self) {
         for connection in std::mem::take(&mut self.written) {
             if let Some(client) = self.clients.get(&connection) {
-                client.flush();
+                client.outbox.flush();
             }
         }
     }
@@ -70,6 +84,6 @@ impl Sockets {
     }
 
     pub(super) fn has_pending_output(&self) -> bool {
-        self.clients.values().any(Client::has_pending_output)
+        self.clients.values().any(|client| client.outbox.backlog() > 0)
     }
 }

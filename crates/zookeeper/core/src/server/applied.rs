@@ -4,12 +4,11 @@
 //! to the write, and then by the replies to the reads that were queued behind the write. Those
 //! reads see exactly the state after the write.
 
-use bytes::Bytes;
 use quorate_contracts::{RequestId, ServiceOutput, Time};
 
 use super::connection::{Connection, PendingWrite};
 use super::statistics::LastRequest;
-use super::{ConnectionId, Outputs, PROBE_AGAIN, Server};
+use super::{ConnectionId, PROBE_AGAIN, Server, Step};
 use crate::command::{ErrorCode, Event, OpReply, Outcome, Zxid};
 use crate::tree::{Tree, permits, perms};
 use crate::wire::{
@@ -18,27 +17,27 @@ use crate::wire::{
 
 impl Server {
     /// Fires watches and handles sessions that moved or ended.
-    pub(super) fn tell_events(&mut self, events: &[Event], tree: &Tree, out: &mut Outputs) {
+    pub(super) fn tell_events(&mut self, events: &[Event], step: &mut Step) {
         for event in events {
             match event {
                 Event::SessionEnded { session, expired } => {
                     self.untrack_session(*session);
                     let here = self.sessions.get(session).copied();
                     if let (Some(connection), true) = (here, *expired) {
-                        self.close(connection, out);
+                        self.close(connection, step);
                     }
                 }
                 // As in ZooKeeper, the session's old connection stays open until its next write fails with
                 // `SessionMoved`.
                 Event::SessionAttached { session, .. } => {
-                    self.track_session(*session, tree);
+                    self.track_session(*session, step.tree);
                 }
-                event => self.notify(event, tree.last_zxid(), out),
+                event => self.notify(event, step.tree.last_zxid(), step),
             }
         }
     }
 
-    fn notify(&mut self, event: &Event, zxid: Zxid, out: &mut Outputs) {
+    fn notify(&mut self, event: &Event, zxid: Zxid, step: &mut Step) {
         let (kind, path, acl) = match event {
             Event::Created { path, acl } => (1, path, acl),
             Event::Deleted { path, acl } => (2, path, acl),
@@ -52,7 +51,7 @@ impl Server {
                 .get(&connection)
                 .is_some_and(|known| permits(acl, &known.identities, perms::READ));
             if may_read {
-                self.write(connection, notification(kind, path, zxid), out);
+                self.write(connection, notification(kind, path, zxid), step);
             }
         }
     }
@@ -60,35 +59,33 @@ impl Server {
     /// Answers the request that was waiting for an applied entry, if any.
     pub(super) fn handle_applied(
         &mut self,
-        now: Time,
         id: Option<RequestId>,
         outcome: Outcome,
-        tree: &Tree,
-        out: &mut Outputs,
+        step: &mut Step,
     ) {
         if let Outcome::SessionCreated { session } = outcome {
-            self.track_session(session, tree);
+            self.track_session(session, step.tree);
         }
         let Some(id) = id else { return };
         if let Outcome::SessionCreated { session } = outcome {
-            self.end_orphan(id, session, out);
+            self.end_orphan(id, session, step);
         }
         let Some(connection) = self.pending.get(&id).copied() else { return };
         match outcome {
             Outcome::SessionCreated { .. } | Outcome::Attached { .. } | Outcome::AttachRefused => {
                 self.pending.remove(&id);
-                self.finish_handshake(connection, &outcome, out);
-                self.hear_early(now, connection, tree, out);
+                self.finish_handshake(connection, &outcome, step);
+                self.hear_early(connection, step);
             }
             Outcome::Done(result) => {
                 self.pending.remove(&id);
-                self.answer_write(now, connection, id, &result, tree, out);
+                self.answer_write(connection, id, &result, step);
             }
-            Outcome::Moved => self.dismiss(connection, id, ErrorCode::SessionMoved, tree, out),
+            Outcome::Moved => self.dismiss(connection, id, ErrorCode::SessionMoved, step),
             Outcome::SessionExpired => {
-                self.dismiss(connection, id, ErrorCode::SessionExpired, tree, out);
+                self.dismiss(connection, id, ErrorCode::SessionExpired, step);
             }
-            Outcome::Gap => self.fill_gap(now, connection, out),
+            Outcome::Gap => self.fill_gap(connection, step),
             // Ignore a duplicate, because the client gets its reply when the original is applied.
             Outcome::Duplicate | Outcome::Expired(_) | Outcome::Reaped(_) | Outcome::Published => {}
         }
@@ -97,21 +94,21 @@ impl Server {
     /// Handles a lost write by proposing all pending writes again, in order. None of the writes
     /// after the lost one took effect. Proposals that were already in flight may report the same
     /// gap, so further reports are ignored for a short time.
-    fn fill_gap(&mut self, now: Time, connection: ConnectionId, out: &mut Outputs) {
+    fn fill_gap(&mut self, connection: ConnectionId, step: &mut Step) {
         if let Some(known) = self.connections.get_mut(&connection)
             && !known.is_probing()
-            && !known.was_repeated(now, PROBE_AGAIN)
+            && !known.was_repeated(step.now, PROBE_AGAIN)
         {
-            out.extend(known.propose_again(now).cloned().map(ServiceOutput::Propose));
+            step.out.extend(known.propose_again(step.now).cloned().map(ServiceOutput::Propose));
         }
     }
 
     /// Proposes the writes that were held back. This happens once a refused proposal has been
     /// retried successfully, or once the reads that blocked them have been answered.
-    fn release_held(&mut self, now: Time, connection: ConnectionId, out: &mut Outputs) {
+    fn release_held(&mut self, connection: ConnectionId, step: &mut Step) {
         let Some(known) = self.connections.get_mut(&connection) else { return };
         if known.resume() {
-            out.extend(known.propose_again(now).cloned().map(ServiceOutput::Propose));
+            step.out.extend(known.propose_again(step.now).cloned().map(ServiceOutput::Propose));
         }
     }
 
@@ -150,47 +147,35 @@ impl Server {
     /// reads that were queued behind it.
     fn answer_write(
         &mut self,
-        now: Time,
         connection: ConnectionId,
         id: RequestId,
         result: &Result<OpReply, ErrorCode>,
-        tree: &Tree,
-        out: &mut Outputs,
+        step: &mut Step,
     ) {
         let Some(write) = self.take_write(connection, id) else { return };
         let error = result.as_ref().map_or_else(|error| *error as i32, |_| 0);
-        let header = ReplyHeader { xid: write.header.xid, zxid: tree.last_zxid(), error };
+        let header = ReplyHeader { xid: write.header.xid, zxid: step.tree.last_zxid(), error };
         let reply = packet(header, |body| match result {
             Ok(OpReply::Multi(result)) => multi_reply(result, &write.opcodes, body),
             Ok(reply) => single_reply(reply, write.header.opcode, body),
             Err(_) => {}
         });
-        self.account(now, connection, write.header, write.arrived, tree);
-        self.write(connection, reply, out);
+        self.account(step.now, connection, write.header, write.arrived, step.tree);
+        self.write(connection, reply, step);
         if write.header.opcode == opcode::CLOSE_SESSION {
-            return self.close(connection, out);
+            return self.close(connection, step);
         }
         self.with(connection, Connection::stop_probing_if_idle);
-        self.answer_waiting_reads(now, connection, tree, out);
-        self.resume_reading(connection, out);
+        self.answer_waiting_reads(connection, step);
+        self.resume_reading(connection, step);
     }
 
     /// Answers the reads at the front of the queue.
-    pub(super) fn answer_waiting_reads(
-        &mut self,
-        now: Time,
-        connection: ConnectionId,
-        tree: &Tree,
-        out: &mut Outputs,
-    ) {
-        while let Some((packet, arrived)) = self.take_read(connection) {
-            self.answer_read(now, connection, &packet, arrived, tree, out);
+    pub(super) fn answer_waiting_reads(&mut self, connection: ConnectionId, step: &mut Step) {
+        while let Some((packet, arrived)) = self.take_waiting(connection, Connection::take_read) {
+            self.answer_read(connection, &packet, arrived, step);
         }
-        self.release_held(now, connection, out);
-    }
-
-    fn take_read(&mut self, connection: ConnectionId) -> Option<(Bytes, Time)> {
-        self.take_waiting(connection, Connection::take_read)
+        self.release_held(connection, step);
     }
 
     /// Fails a write and closes the connection, because the session has moved or expired.
@@ -199,14 +184,13 @@ impl Server {
         connection: ConnectionId,
         id: RequestId,
         error: ErrorCode,
-        tree: &Tree,
-        out: &mut Outputs,
+        step: &mut Step,
     ) {
         let write = self.take_write(connection, id);
         if let Some(PendingWrite { header, .. }) = write.as_deref() {
-            self.reply_error(connection, *header, error, tree, out);
+            self.reply_error(connection, *header, error, step);
         }
         self.pending.remove(&id);
-        self.close(connection, out);
+        self.close(connection, step);
     }
 }

@@ -15,12 +15,11 @@
 
 use std::time::Duration;
 
-use quorate_contracts::{DiskSpace, RequestId, Time};
+use quorate_contracts::{DiskSpace, RequestId};
 
 use super::connection::{Connection, Stage};
-use super::{ConnectionId, HostFacts, Outputs, Server};
+use super::{ConnectionId, HostFacts, Server, Step};
 use crate::command::{Body, Command, ErrorCode, Op};
-use crate::tree::Tree;
 
 /// How long to wait for free disk space before giving up on a write with an unknown outcome.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -45,35 +44,30 @@ impl Server {
     }
 
     /// Stores the host information that the driver sends every second.
-    pub(super) fn set_host_facts(&mut self, facts: HostFacts, out: &mut Outputs) {
+    pub(super) fn set_host_facts(&mut self, facts: HostFacts, step: &mut Step) {
         let was_on_reserve = self.is_on_reserve();
         self.host = facts;
         if self.is_on_reserve() && !was_on_reserve {
-            let is_joining = |known: &Connection| matches!(known.stage, Stage::Joining { .. });
-            let joining = self.connections.iter().filter(|(_, known)| is_joining(known));
-            let joining: Vec<ConnectionId> = joining.map(|(connection, _)| *connection).collect();
-            joining.into_iter().for_each(|connection| self.close(connection, out));
+            self.close_where(|known| matches!(known.stage, Stage::Joining { .. }), step);
         }
     }
 
     /// Handles a proposal that was refused locally for lack of disk space.
     pub(super) fn handle_no_room(
         &mut self,
-        now: Time,
         connection: ConnectionId,
         id: RequestId,
-        tree: &Tree,
-        out: &mut Outputs,
+        step: &mut Step,
     ) {
         if let Some(write) = self.take_waiting(connection, |known| known.take_back(id)) {
             self.pending.remove(&id);
-            self.account(now, connection, write.header, write.arrived, tree);
-            self.reply_error(connection, write.header, ErrorCode::Throttled, tree, out);
-            return self.close_if_answered(connection, out);
+            self.account(step.now, connection, write.header, write.arrived, step.tree);
+            self.reply_error(connection, write.header, ErrorCode::Throttled, step);
+            return self.close_if_answered(connection, step);
         }
         let since = self.connections.get(&connection).and_then(|known| known.waits_since());
-        if since.is_some_and(|since| since + TIMEOUT <= now) {
-            return self.close(connection, out);
+        if since.is_some_and(|since| since + TIMEOUT <= step.now) {
+            return self.close(connection, step);
         }
         self.with(connection, Connection::start_probing);
     }

@@ -3,12 +3,11 @@
 
 use std::time::Duration;
 
-use quorate_contracts::{RequestId, ServiceOutput, Time};
+use quorate_contracts::{RequestId, ServiceOutput};
 
 use super::connection::{Connection, Stage};
-use super::{ConnectionId, Outputs, Server};
+use super::{ConnectionId, Server, Step};
 use crate::command::{Attachment, Body, Outcome, SessionId};
-use crate::tree::Tree;
 use crate::wire::{ConnectRequest, ConnectResponse};
 
 /// How long a client may wait for this server to catch up with the state that the client has
@@ -18,70 +17,56 @@ const AHEAD_MAX: Duration = Duration::from_millis(1_000);
 impl Server {
     /// Handles a connect request. A client is never served a state older than one it has already
     /// seen (ZK-7).
-    pub(super) fn connect(
-        &mut self,
-        now: Time,
-        connection: ConnectionId,
-        packet: &[u8],
-        tree: &Tree,
-        out: &mut Outputs,
-    ) {
+    pub(super) fn connect(&mut self, connection: ConnectionId, packet: &[u8], step: &mut Step) {
         match ConnectRequest::decode(packet) {
-            Ok(request) if request.last_zxid_seen > tree.last_zxid().0 => {
+            Ok(request) if request.last_zxid_seen > step.tree.last_zxid().0 => {
                 self.ahead.insert((request.last_zxid_seen, connection));
-                let stage = Stage::Ahead { request, until: now + AHEAD_MAX };
+                let stage = Stage::Ahead { request, until: step.now + AHEAD_MAX };
                 self.with(connection, |c| c.stage = stage);
             }
-            Ok(request) => self.join(now, connection, request, tree, out),
-            Err(_) => self.close(connection, out),
+            Ok(request) => self.join(connection, request, step),
+            Err(_) => self.close(connection, step),
         }
     }
 
     /// Admits each waiting client once this server has caught up with the last zxid that the client
     /// saw.
-    pub(super) fn admit_late_comers(&mut self, now: Time, tree: &Tree, out: &mut Outputs) {
-        let zxid = tree.last_zxid().0;
+    pub(super) fn admit_late_comers(&mut self, step: &mut Step) {
+        let zxid = step.tree.last_zxid().0;
         while let Some((_, connection)) =
             self.ahead.first().copied().filter(|(seen, _)| *seen <= zxid)
         {
             self.ahead.pop_first();
             let stage = self.connections.get(&connection).map(|known| known.stage.clone());
             if let Some(Stage::Ahead { request, .. }) = stage {
-                self.join(now, connection, request, tree, out);
-                self.hear_early(now, connection, tree, out);
+                self.join(connection, request, step);
+                self.hear_early(connection, step);
             }
         }
     }
 
     /// Closes the connections of clients that have waited too long for this server to catch up, so
     /// that they can try another server.
-    pub(super) fn give_up_on_late_comers(&mut self, now: Time, out: &mut Outputs) {
+    pub(super) fn give_up_on_late_comers(&mut self, step: &mut Step) {
         let is_late = |connection: &ConnectionId| {
             let stage = self.connections.get(connection).map(|known| &known.stage);
-            matches!(stage, Some(Stage::Ahead { until, .. }) if *until <= now)
+            matches!(stage, Some(Stage::Ahead { until, .. }) if *until <= step.now)
         };
         let late: Vec<ConnectionId> =
             self.ahead.iter().map(|(_, connection)| *connection).filter(is_late).collect();
-        late.into_iter().for_each(|connection| self.close(connection, out));
+        late.into_iter().for_each(|connection| self.close(connection, step));
     }
 
-    fn join(
-        &mut self,
-        now: Time,
-        connection: ConnectionId,
-        request: ConnectRequest,
-        tree: &Tree,
-        out: &mut Outputs,
-    ) {
+    fn join(&mut self, connection: ConnectionId, request: ConnectRequest, step: &mut Step) {
         let Some(secret) = self.connections.get(&connection).map(|c| c.secret) else { return };
         let timeout_ms = u32::try_from(request.timeout_ms)
             .unwrap_or(0)
             .clamp(self.config.session_timeout_min_ms, self.config.session_timeout_max_ms);
-        if self.is_read_only(now) {
-            return self.join_read_only(connection, &request, timeout_ms, tree, out);
+        if self.is_read_only(step.now) {
+            return self.join_read_only(connection, &request, timeout_ms, step);
         }
         if self.is_on_reserve() {
-            return self.close(connection, out);
+            return self.close(connection, step);
         }
         let (server, session) = (self.config.node, SessionId(request.session));
         let proposal = if request.session == 0 {
@@ -94,11 +79,11 @@ impl Server {
         } else if let Ok(password) = request.password[..].try_into() {
             self.new_proposal(|nonce| Body::Attach { session, server, nonce, password, timeout_ms })
         } else {
-            return self.refuse(connection, &request, out);
+            return self.refuse(connection, &request, step);
         };
         self.pending.insert(proposal.id(), connection);
-        out.push(ServiceOutput::Propose(proposal.clone()));
-        let stage = Stage::Joining { request, proposal, proposed: now, timeout_ms };
+        step.out.push(ServiceOutput::Propose(proposal.clone()));
+        let stage = Stage::Joining { request, proposal, proposed: step.now, timeout_ms };
         self.with(connection, |c| c.stage = stage);
     }
 
@@ -107,7 +92,7 @@ impl Server {
         &mut self,
         connection: ConnectionId,
         outcome: &Outcome,
-        out: &mut Outputs,
+        step: &mut Step,
     ) {
         let Some(joining) = self.connections.get(&connection) else { return };
         let Stage::Joining { request, timeout_ms, .. } = joining.stage.clone() else { return };
@@ -117,10 +102,10 @@ impl Server {
                 let password = request.password[..].try_into().unwrap_or_default();
                 (SessionId(request.session), *attachment, password)
             }
-            _ => return self.refuse(connection, &request, out),
+            _ => return self.refuse(connection, &request, step),
         };
         if let Some(older) = self.sessions.insert(session, connection) {
-            self.close(older, out);
+            self.close(older, step);
             self.sessions.insert(session, connection);
         }
         self.liveness.touch(session);
@@ -137,12 +122,12 @@ impl Server {
             password,
             read_only: request.read_only.map(|_| false),
         };
-        self.write(connection, response.encode(), out);
+        self.write(connection, response.encode(), step);
     }
 
     /// Expires a newly created session if its client disconnected before receiving the session
     /// password.
-    pub(super) fn end_orphan(&mut self, id: RequestId, session: SessionId, out: &mut Outputs) {
+    pub(super) fn end_orphan(&mut self, id: RequestId, session: SessionId, step: &mut Step) {
         let first = self.config.first_request.0;
         // Skip sessions that were proposed before this server restarted, because their clients may
         // have received the response.
@@ -151,16 +136,16 @@ impl Server {
         if of_this_incarnation && !self.pending.contains_key(&id) {
             let proposal =
                 self.new_proposal(|_| Body::Expire { session, attachment: Attachment(1) });
-            out.push(ServiceOutput::Propose(proposal));
+            step.out.push(ServiceOutput::Propose(proposal));
         }
     }
 
     /// Sends the response that clients interpret as session expiry, and closes the connection.
-    fn refuse(&mut self, connection: ConnectionId, request: &ConnectRequest, out: &mut Outputs) {
+    fn refuse(&mut self, connection: ConnectionId, request: &ConnectRequest, step: &mut Step) {
         let read_only = request.read_only.map(|_| false);
         let response = ConnectResponse { read_only, ..ConnectResponse::default() };
-        self.write(connection, response.encode(), out);
-        self.close(connection, out);
+        self.write(connection, response.encode(), step);
+        self.close(connection, step);
     }
 
     pub(super) fn with(&mut self, connection: ConnectionId, change: impl FnOnce(&mut Connection)) {

@@ -11,7 +11,7 @@ use std::time::Duration;
 use quorate_contracts::{NodeId, ServiceOutput, Time};
 
 use super::connection::Connection;
-use super::{ConnectionId, Outputs, Server, ServerMessage};
+use super::{Server, ServerMessage, Step};
 use crate::command::{Body, SessionId};
 use crate::tree::Tree;
 
@@ -126,24 +126,18 @@ impl Liveness {
 }
 
 impl Server {
-    pub(super) fn set_leader(
-        &mut self,
-        now: Time,
-        leader: Option<NodeId>,
-        tree: &Tree,
-        out: &mut Outputs,
-    ) {
+    pub(super) fn set_leader(&mut self, leader: Option<NodeId>, step: &mut Step) {
         self.leader = leader;
-        self.leads_since = self.leads().then(|| self.leads_since.unwrap_or(now));
-        self.quorum.set_leader_known(now, leader.is_some());
-        self.watch_over_sessions(tree);
-        self.reap_at = now + self.config.reap_interval;
+        self.leads_since = self.leads().then(|| self.leads_since.unwrap_or(step.now));
+        self.quorum.set_leader_known(step.now, leader.is_some());
+        self.watch_over_sessions(step.tree);
+        self.reap_at = step.now + self.config.reap_interval;
         if leader.is_none() {
             return;
         }
-        self.close_read_only(out);
-        self.report_touched(out);
-        self.propose_all_again(now, out);
+        self.close_read_only(step);
+        self.report_touched(step);
+        self.propose_all_again(step);
     }
 
     /// Restarts the timeout of every session if this server is the leader. Other servers do not
@@ -155,7 +149,7 @@ impl Server {
         }
     }
 
-    /// Starts the leader's timer for a session that was created or attached on any server.
+    /// Restarts the leader's timer for a session that was created, attached or active on any server.
     pub(super) fn track_session(&mut self, session: SessionId, tree: &Tree) {
         if let (true, Some(known)) = (self.leads(), tree.session(session)) {
             self.liveness.grant(session, known.timeout_ms);
@@ -168,72 +162,53 @@ impl Server {
 
     /// Reports active sessions to the leader. The report is sent even if it is empty, because this
     /// server disconnects its clients if it stops receiving acknowledgements.
-    pub(super) fn report_touched(&mut self, out: &mut Outputs) {
+    pub(super) fn report_touched(&mut self, step: &mut Step) {
         // Treat paused clients as active, because the server is not reading their pings.
         let paused = self.connections.values().filter(|c| c.is_unheard());
         let paused = paused.filter_map(Connection::session);
         self.liveness.touched.extend(paused);
         if let Some(to) = self.leader {
             let sessions = std::mem::take(&mut self.liveness.touched).into_iter().collect();
-            out.push(ServiceOutput::Tell { to, message: ServerMessage::Touched { sessions } });
+            step.out.push(ServiceOutput::Tell { to, message: ServerMessage::Touched { sessions } });
         }
     }
 
-    pub(super) fn handle_message(
-        &mut self,
-        now: Time,
-        from: NodeId,
-        message: ServerMessage,
-        tree: &Tree,
-        out: &mut Outputs,
-    ) {
+    pub(super) fn handle_message(&mut self, from: NodeId, message: ServerMessage, step: &mut Step) {
         match message {
             ServerMessage::Touched { sessions } if self.leads() => {
-                for id in sessions {
-                    if let Some(session) = tree.session(id) {
-                        self.liveness.grant(id, session.timeout_ms);
-                    }
-                }
+                sessions.into_iter().for_each(|id| self.track_session(id, step.tree));
                 let message = ServerMessage::Acknowledged;
-                out.push(ServiceOutput::Tell { to: from, message });
+                step.out.push(ServiceOutput::Tell { to: from, message });
             }
             ServerMessage::Touched { .. } => {}
-            ServerMessage::Acknowledged => self.liveness.acknowledged = now,
+            ServerMessage::Acknowledged => self.liveness.acknowledged = step.now,
         }
     }
 
     /// Disconnects clients once the leader has been unreachable for half their session timeout.
-    pub(super) fn close_unsustained(&mut self, now: Time, out: &mut Outputs) {
-        let silence = now.since(self.liveness.acknowledged);
-        let unsustained: Vec<ConnectionId> = self
-            .connections
-            .iter()
-            .filter(|(_, c)| c.session().is_some())
-            .filter(|(_, c)| silence > Duration::from_millis(u64::from(c.timeout_ms) / 2))
-            .map(|(id, _)| *id)
-            .collect();
-        unsustained.into_iter().for_each(|connection| self.close(connection, out));
+    pub(super) fn close_unsustained(&mut self, step: &mut Step) {
+        let silence = step.now.since(self.liveness.acknowledged);
+        let patience = |c: &Connection| Duration::from_millis(u64::from(c.timeout_ms) / 2);
+        self.close_where(|c| c.session().is_some() && silence > patience(c), step);
     }
 
     /// Closes idle connections that would not be closed by session expiry. Such a connection either
     /// has not completed the handshake or belongs to a session that has moved or ended.
-    pub(super) fn close_silent(&mut self, out: &mut Outputs) {
+    pub(super) fn close_silent(&mut self, step: &mut Step) {
         let steady = self.liveness.steady;
         let is_silent = |c: &Connection| {
             let is_excused = c.is_unheard() && c.has_come_in();
             !is_excused && steady > c.silent_at()
         };
-        let silent = self.connections.iter().filter(|(_, c)| is_silent(c)).map(|(id, _)| *id);
-        let silent: Vec<ConnectionId> = silent.collect();
-        silent.into_iter().for_each(|connection| self.close(connection, out));
+        self.close_where(is_silent, step);
     }
 
-    pub(super) fn expire_silent(&mut self, tree: &Tree, out: &mut Outputs) {
+    pub(super) fn expire_silent(&mut self, step: &mut Step) {
         for id in self.liveness.take_expired() {
-            if let Some(session) = tree.session(id) {
+            if let Some(session) = step.tree.session(id) {
                 let attachment = session.attachment;
                 let proposal = self.new_proposal(|_| Body::Expire { session: id, attachment });
-                out.push(ServiceOutput::Propose(proposal));
+                step.out.push(ServiceOutput::Propose(proposal));
             }
         }
     }
@@ -282,7 +257,7 @@ mod tests {
             let session = created(&mut server, &mut tree, term);
             assert_eq!(known(&server), expected, "term {term}");
             let ended = Event::SessionEnded { session, expired: true };
-            server.tell_events(&[ended], &tree, &mut out);
+            server.tell_events(&[ended], &mut Step { now: Time::ZERO, tree: &tree, out: &mut out });
             let left = expected.0.min(1);
             assert_eq!(known(&server), (left, left), "term {term}");
         }

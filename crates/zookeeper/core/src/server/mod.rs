@@ -297,7 +297,21 @@ impl ServerConfig {
     }
 }
 
+/// The context of one call to [`Service::step`].
+struct Step<'a> {
+    now: Time,
+    tree: &'a Tree,
+    out: &'a mut Outputs,
+}
+
 type Outputs = Vec<ServiceOutput<Server>>;
+
+impl Step<'_> {
+    /// Sends an instruction to the driver.
+    fn reply(&mut self, reply: ClientReply) {
+        self.out.push(ServiceOutput::Reply(reply));
+    }
+}
 
 /// One server's instance of the ZooKeeper service.
 #[derive(Debug)]
@@ -432,7 +446,7 @@ impl Server {
     }
 
     /// Sends a packet. A client that stops reading is disconnected when its backlog exceeds the limit.
-    fn write(&mut self, connection: ConnectionId, bytes: Bytes, out: &mut Outputs) {
+    fn write(&mut self, connection: ConnectionId, bytes: Bytes, step: &mut Step) {
         let Some(known) = self.connections.get_mut(&connection) else { return };
         self.statistics.sent += 1;
         known.statistics.sent += 1;
@@ -440,47 +454,41 @@ impl Server {
         // Check the limit before adding this reply, so that a single oversized reply can still be
         // sent.
         if known.unread_bytes > self.config.unread_bytes_max {
-            return self.close(connection, out);
+            return self.close(connection, step);
         }
         known.unread_bytes += bytes.len();
         let unread = known.unread_bytes;
-        out.push(ServiceOutput::Reply(ClientReply::Write { connection, bytes }));
+        step.reply(ClientReply::Write { connection, bytes });
         if unread > self.config.unread_bytes_quiet && known.asked_about.is_none() {
             known.asked_about = Some(unread);
-            out.push(ServiceOutput::Reply(ClientReply::TellWhenOut { connection }));
+            step.reply(ClientReply::TellWhenOut { connection });
         }
     }
 
     /// Resumes sending replies after a slow client has read its backlog.
-    fn handle_drained(
-        &mut self,
-        now: Time,
-        connection: ConnectionId,
-        tree: &Tree,
-        out: &mut Outputs,
-    ) {
+    fn handle_drained(&mut self, connection: ConnectionId, step: &mut Step) {
         let Some(known) = self.connections.get_mut(&connection) else { return };
         known.unread_bytes -= known.asked_about.take().unwrap_or(0);
         known.heard = self.liveness.steady();
         if let Some(session) = known.session() {
             self.liveness.touch(session);
         }
-        self.answer_waiting_reads(now, connection, tree, out);
-        self.resume_reading(connection, out);
+        self.answer_waiting_reads(connection, step);
+        self.resume_reading(connection, step);
     }
 
     /// Closes a connection after sending pending data.
-    fn close(&mut self, connection: ConnectionId, out: &mut Outputs) {
+    fn close(&mut self, connection: ConnectionId, step: &mut Step) {
         if self.connections.contains_key(&connection) {
             self.forget(connection);
-            out.push(ServiceOutput::Reply(ClientReply::Close { connection }));
+            step.reply(ClientReply::Close { connection });
         }
     }
 
     /// Closes a half-closed connection once all its requests are answered.
-    fn close_if_answered(&mut self, connection: ConnectionId, out: &mut Outputs) {
+    fn close_if_answered(&mut self, connection: ConnectionId, step: &mut Step) {
         if self.connections.get(&connection).is_some_and(Connection::is_over) {
-            self.close(connection, out);
+            self.close(connection, step);
         }
     }
 
@@ -512,92 +520,90 @@ impl Server {
         }
     }
 
-    fn close_all(&mut self, out: &mut Outputs) {
-        let all: Vec<ConnectionId> = self.connections.keys().copied().collect();
-        all.into_iter().for_each(|connection| self.close(connection, out));
+    /// Closes all connections that match a condition.
+    fn close_where(&mut self, matches: impl Fn(&Connection) -> bool, step: &mut Step) {
+        let matching = self.connections.iter().filter(|(_, known)| matches(known));
+        let matching: Vec<ConnectionId> = matching.map(|(connection, _)| *connection).collect();
+        matching.into_iter().for_each(|connection| self.close(connection, step));
     }
 
     /// Resends all pending proposals to a new leader, in order. Writes that were already applied
     /// are recognized by their sequence numbers and ignored.
-    fn propose_all_again(&mut self, now: Time, out: &mut Outputs) {
+    fn propose_all_again(&mut self, step: &mut Step) {
         for connection in self.connections.values_mut() {
             connection.forget_retries();
-            out.extend(connection.propose_again(now).cloned().map(ServiceOutput::Propose));
+            step.out
+                .extend(connection.propose_again(step.now).cloned().map(ServiceOutput::Propose));
         }
     }
 
     /// Retries proposals that have timed out. After a refusal, a connection retries only its oldest
     /// proposal until that one succeeds.
-    fn propose_overdue_again(&mut self, now: Time, out: &mut Outputs) {
+    fn propose_overdue_again(&mut self, step: &mut Step) {
         for connection in self.connections.values_mut() {
             let timeout = if connection.is_probing() { PROBE_AGAIN } else { PROPOSE_AGAIN };
-            if !connection.is_overdue(now, timeout) {
+            if !connection.is_overdue(step.now, timeout) {
                 continue;
             }
             connection.wait_longer();
             if connection.is_probing() {
-                out.extend(connection.probe(now).cloned().map(ServiceOutput::Propose));
+                step.out.extend(connection.probe(step.now).cloned().map(ServiceOutput::Propose));
             } else {
-                out.extend(connection.propose_again(now).cloned().map(ServiceOutput::Propose));
+                step.out.extend(
+                    connection.propose_again(step.now).cloned().map(ServiceOutput::Propose),
+                );
             }
         }
     }
 
     /// Handles a refused proposal. Later proposals are held back to avoid a gap in the sequence
     /// numbers (ZK-6).
-    fn handle_refusal(
-        &mut self,
-        now: Time,
-        id: RequestId,
-        reason: Refusal,
-        tree: &Tree,
-        out: &mut Outputs,
-    ) {
+    fn handle_refusal(&mut self, id: RequestId, reason: Refusal, step: &mut Step) {
         let Some(connection) = self.pending.get(&id).copied() else { return };
         if reason == Refusal::NoRoom {
-            return self.handle_no_room(now, connection, id, tree, out);
+            return self.handle_no_room(connection, id, step);
         }
         self.with(connection, Connection::start_probing);
     }
 
     /// Proposes the deletion of a batch of expired containers and TTL znodes. If more remain, they
     /// are handled on the next tick.
-    fn reap(&mut self, now: Time, tree: &Tree, out: &mut Outputs) {
-        if now < self.reap_at {
+    fn reap(&mut self, step: &mut Step) {
+        if step.now < self.reap_at {
             return;
         }
-        let reapable = tree.reapable(self.unix_ms, REAP_MAX);
+        let reapable = step.tree.reapable(self.unix_ms, REAP_MAX);
         self.reap_at =
-            now + if reapable.len() < REAP_MAX { self.config.reap_interval } else { TICK };
+            step.now + if reapable.len() < REAP_MAX { self.config.reap_interval } else { TICK };
         for (path, czxid) in reapable {
             let proposal = self.new_proposal(|_| Body::Reap { path, czxid });
-            out.push(ServiceOutput::Propose(proposal));
+            step.out.push(ServiceOutput::Propose(proposal));
         }
     }
 
-    fn publish(&mut self, now: Time, tree: &Tree, out: &mut Outputs) {
-        let published = tree.znode(CONFIG).and_then(|znode| znode.data()).unwrap_or_default();
+    fn publish(&mut self, step: &mut Step) {
+        let published = step.tree.znode(CONFIG).and_then(|znode| znode.data()).unwrap_or_default();
         let wanted = self.config.ensemble.as_bytes();
         let is_news =
             published != wanted && config_version(Some(published)) <= config_version(Some(wanted));
-        if now >= self.publish_at && is_news {
-            self.publish_at = now + PROPOSE_AGAIN;
+        if step.now >= self.publish_at && is_news {
+            self.publish_at = step.now + PROPOSE_AGAIN;
             let config = self.config.ensemble.clone();
             let proposal = self.new_proposal(|_| Body::Publish { config: &config });
-            out.push(ServiceOutput::Propose(proposal));
+            step.out.push(ServiceOutput::Propose(proposal));
         }
     }
 
     /// Retries each failed barrier if a connection is still waiting for it.
-    fn ask_barriers_again(&mut self, out: &mut Outputs) {
+    fn ask_barriers_again(&mut self, step: &mut Step) {
         let refused = std::mem::take(&mut self.refused_barriers).into_iter();
         let wanted = refused.filter(|id| self.barriers.contains_key(id));
-        out.extend(wanted.map(|id| ServiceOutput::ReadBarrier { id }));
+        step.out.extend(wanted.map(|id| ServiceOutput::ReadBarrier { id }));
     }
 
     /// Updates this server's role in the ensemble. If the server is not a member, it disconnects
     /// all clients.
-    fn set_members(&mut self, voters: &[NodeId], learners: &[NodeId], out: &mut Outputs) {
+    fn set_members(&mut self, voters: &[NodeId], learners: &[NodeId], step: &mut Step) {
         (self.voters, self.observers) = (voters.len(), learners.len());
         let node = self.config.node;
         self.part = if voters.contains(&node) {
@@ -608,24 +614,24 @@ impl Server {
             Part::Stranger
         };
         if self.part == Part::Stranger {
-            self.close_all(out);
+            self.close_where(|_| true, step);
         }
     }
 
-    fn tick(&mut self, now: Time, tree: &Tree, out: &mut Outputs) {
-        self.tick_at = now + TICK;
-        self.give_up_on_late_comers(now, out);
-        self.report_touched(out);
-        self.close_unsustained(now, out);
-        self.close_silent(out);
+    fn tick(&mut self, step: &mut Step) {
+        self.tick_at = step.now + TICK;
+        self.give_up_on_late_comers(step);
+        self.report_touched(step);
+        self.close_unsustained(step);
+        self.close_silent(step);
         if self.leads() {
-            self.expire_silent(tree, out);
-            self.reap(now, tree, out);
-            self.publish(now, tree, out);
+            self.expire_silent(step);
+            self.reap(step);
+            self.publish(step);
         }
         if self.leader.is_some() {
-            self.propose_overdue_again(now, out);
-            self.ask_barriers_again(out);
+            self.propose_overdue_again(step);
+            self.ask_barriers_again(step);
         }
     }
 }
@@ -661,48 +667,41 @@ impl Service for Server {
             self.time_of_day = TimeOfDay::set(now, unix_ms);
         }
         self.unix_ms = self.time_of_day.unix_ms(now);
+        let step = &mut Step { now, tree, out };
         match input {
-            ServiceInput::Wake if self.tick_at <= now => self.tick(now, tree, out),
+            ServiceInput::Wake if self.tick_at <= now => self.tick(step),
             ServiceInput::Wake | ServiceInput::WallClock { .. } => {}
-            ServiceInput::Requested(request) => self.handle_request(now, request, tree, out),
+            ServiceInput::Requested(request) => self.handle_request(request, step),
             ServiceInput::Applied { id, outcome, events, .. } => {
-                self.tell_events(events, tree, out);
-                self.handle_applied(now, id, outcome, tree, out);
-                self.admit_late_comers(now, tree, out);
-                self.answer_reconfigured(now, tree, out);
+                self.tell_events(events, step);
+                self.handle_applied(id, outcome, step);
+                self.admit_late_comers(step);
+                self.answer_reconfigured(step);
             }
             ServiceInput::Restored => {
-                self.close_all(out);
+                self.close_where(|_| true, step);
                 self.watch_over_sessions(tree);
             }
-            ServiceInput::Refused { id, reason } => self.handle_refusal(now, id, reason, tree, out),
-            ServiceInput::ReadReady { id } => self.handle_read_ready(now, id, tree, out),
+            ServiceInput::Refused { id, reason } => self.handle_refusal(id, reason, step),
+            ServiceInput::ReadReady { id } => self.handle_read_ready(id, step),
             ServiceInput::ReadRefused { id, .. } => self.refused_barriers.push(id),
             ServiceInput::Members { voters, learners, .. } => {
-                self.set_members(&voters, &learners, out);
+                self.set_members(&voters, &learners, step);
             }
-            ServiceInput::Leader { leader, .. } => self.set_leader(now, leader, tree, out),
-            ServiceInput::Received { from, message } => {
-                self.handle_message(now, from, message, tree, out)
-            }
+            ServiceInput::Leader { leader, .. } => self.set_leader(leader, step),
+            ServiceInput::Received { from, message } => self.handle_message(from, message, step),
         }
     }
 }
 
 impl Server {
-    fn handle_request(
-        &mut self,
-        now: Time,
-        request: ClientRequest,
-        tree: &Tree,
-        out: &mut Outputs,
-    ) {
+    fn handle_request(&mut self, request: ClientRequest, step: &mut Step) {
         match request {
             ClientRequest::Opened { connection, peer, port, secret, certificate } => {
                 let like = self.per_address.entry(peer).or_default();
                 let limit = self.config.connections_per_address_max;
                 if limit > 0 && *like >= limit || self.part == Part::Stranger {
-                    out.push(ServiceOutput::Reply(ClientReply::Close { connection }));
+                    step.reply(ClientReply::Close { connection });
                     return;
                 }
                 *like += 1;
@@ -716,44 +715,44 @@ impl Server {
                 self.connections.insert(connection, opened);
             }
             ClientRequest::Packet { connection, packet } => {
-                self.handle_packet(now, connection, packet, tree, out);
+                self.handle_packet(connection, packet, step);
             }
             ClientRequest::FourLetterWord { connection, word, by_administrator } => {
                 self.statistics.received += 1;
                 self.with(connection, |c| c.statistics.received += 1);
                 let answer = if by_administrator {
-                    self.answer_word(now, word, Precision::Microseconds, tree)
+                    self.answer_word(step.now, word, Precision::Microseconds, step.tree)
                 } else {
-                    self.answer_client(now, word, tree)
+                    self.answer_client(step.now, word, step.tree)
                 };
                 let bytes = answer.into();
                 self.statistics.sent += 1;
-                out.push(ServiceOutput::Reply(ClientReply::Write { connection, bytes }));
-                self.close(connection, out);
+                step.reply(ClientReply::Write { connection, bytes });
+                self.close(connection, step);
             }
             ClientRequest::Barrier { connection } => {
-                self.start_barrier(connection, out);
+                self.start_barrier(connection, step);
             }
             ClientRequest::AdminCommand { connection, name } => {
-                let bytes = self.answer_admin(now, &name, tree).into();
-                out.push(ServiceOutput::Reply(ClientReply::Write { connection, bytes }));
+                let bytes = self.answer_admin(step.now, &name, step.tree).into();
+                step.reply(ClientReply::Write { connection, bytes });
             }
             ClientRequest::HalfClosed { connection } => {
                 self.with(connection, |c| c.half_closed = true);
-                self.close_if_answered(connection, out);
+                self.close_if_answered(connection, step);
             }
             ClientRequest::Closed { connection } => self.forget(connection),
-            ClientRequest::Out { connection } => self.handle_drained(now, connection, tree, out),
-            ClientRequest::HostFacts(facts) => self.set_host_facts(*facts, out),
+            ClientRequest::Out { connection } => self.handle_drained(connection, step),
+            ClientRequest::HostFacts(facts) => self.set_host_facts(*facts, step),
             ClientRequest::Serving => self.quorum.start_serving(),
             ClientRequest::Ensemble { config } => {
-                (self.config.ensemble, self.publish_at) = (config, now);
+                (self.config.ensemble, self.publish_at) = (config, step.now);
                 if self.leads() {
-                    self.publish(now, tree, out);
+                    self.publish(step);
                 }
             }
             ClientRequest::Reconfigured { id, outcome } => {
-                self.handle_reconfigured(now, id, outcome, tree, out);
+                self.handle_reconfigured(id, outcome, step);
             }
         }
     }

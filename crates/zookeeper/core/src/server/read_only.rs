@@ -8,9 +8,8 @@ use bytes::Bytes;
 use quorate_contracts::Time;
 
 use super::connection::Stage;
-use super::{ConnectionId, Outputs, Server};
+use super::{ConnectionId, Server, Step};
 use crate::command::{ErrorCode, SessionId};
-use crate::tree::Tree;
 use crate::wire::{ConnectRequest, ConnectResponse, Request, opcode};
 
 /// How long the server can be without a leader before it assumes that the quorum is lost. This is
@@ -60,16 +59,15 @@ impl Server {
         connection: ConnectionId,
         request: &ConnectRequest,
         timeout_ms: u32,
-        tree: &Tree,
-        out: &mut Outputs,
+        step: &mut Step,
     ) {
-        let known = tree.session(SessionId(request.session));
+        let known = step.tree.session(SessionId(request.session));
         let stranger = request.session != 0
             && known.is_none_or(|known| known.password[..] != request.password[..]);
         // The client must try another server if it did not ask for read-only mode or if its session
         // cannot be verified.
         if request.read_only != Some(true) || stranger {
-            return self.close(connection, out);
+            return self.close(connection, step);
         }
         let session = match request.session {
             0 => (self.config.node.0 as i64 & 0x7f) << 56 | 1 << 55 | connection.0 as i64,
@@ -83,42 +81,35 @@ impl Server {
             password,
             read_only: Some(true),
         };
-        self.write(connection, response.encode(), out);
+        self.write(connection, response.encode(), step);
     }
 
     pub(super) fn request_read_only(
         &mut self,
-        now: Time,
         connection: ConnectionId,
         packet: &Bytes,
-        tree: &Tree,
-        out: &mut Outputs,
+        step: &mut Step,
     ) {
         let Ok((header, request)) = Request::decode(packet) else {
-            return self.close(connection, out);
+            return self.close(connection, step);
         };
         match request {
             Request::Ping | Request::Auth { .. } | Request::Sasl { .. } => {
-                self.answer_at_once(connection, header, &request, tree, out);
+                self.answer_at_once(connection, header, &request, step);
             }
             Request::Write(_) if header.opcode == opcode::CLOSE_SESSION => {
-                self.reply_done(connection, header, tree, out);
-                self.close(connection, out);
+                self.reply_done(connection, header, step);
+                self.close(connection, step);
             }
             Request::Write(_) | Request::Multi(_) | Request::Reconfig(_) => {
-                self.reply_error(connection, header, ErrorCode::NotReadOnly, tree, out);
+                self.reply_error(connection, header, ErrorCode::NotReadOnly, step);
             }
-            _ => self.answer_read(now, connection, packet, now, tree, out),
+            _ => self.answer_read(connection, packet, step.now, step),
         }
     }
 
     /// Disconnects read-only clients once there is a leader, so that they reconnect with full access.
-    pub(super) fn close_read_only(&mut self, out: &mut Outputs) {
-        let is_one = |connection: &ConnectionId| {
-            let known = self.connections.get(connection);
-            known.is_some_and(|known| matches!(known.stage, Stage::ReadOnly))
-        };
-        let those: Vec<ConnectionId> = self.connections.keys().copied().filter(is_one).collect();
-        those.into_iter().for_each(|connection| self.close(connection, out));
+    pub(super) fn close_read_only(&mut self, step: &mut Step) {
+        self.close_where(|known| matches!(known.stage, Stage::ReadOnly), step);
     }
 }

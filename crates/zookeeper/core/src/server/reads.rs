@@ -4,16 +4,13 @@ use bytes::Bytes;
 use quorate_contracts::Time;
 
 use super::watches::Table;
-use super::{ConnectionId, Outputs, Server};
+use super::{ConnectionId, Server, Step};
 use crate::command::{ErrorCode, Identity, Stat, Zxid};
 use crate::tree::{Tree, Znode};
 use crate::wire::{
     JuteWriter, ReplyHeader, Request, RequestHeader, SetWatches, multi_end, multi_error,
     multi_header, notification, opcode, packet,
 };
-
-/// Either an error code or a function that writes the reply body.
-type Answer = Result<Box<dyn FnOnce(&mut JuteWriter)>, ErrorCode>;
 
 fn write_data(znode: &Znode<'_>, out: &mut JuteWriter) {
     out.buffer(znode.data());
@@ -45,77 +42,62 @@ enum Shown {
     Absent,
 }
 
-fn body(write: impl FnOnce(&mut JuteWriter) + 'static) -> Answer {
-    Ok(Box::new(write))
-}
-
-/// Lists the client's authenticated identities.
-fn who_am_i(identities: &[Identity]) -> Answer {
-    let identities = identities.to_vec();
-    body(move |out| {
-        out.count(identities.len());
-        for Identity { scheme, id } in &identities {
-            out.str(scheme);
-            out.str(user_of(scheme, id));
-        }
-    })
+fn write_strings(strings: &[&str], out: &mut JuteWriter) {
+    out.count(strings.len());
+    strings.iter().for_each(|string| out.str(string));
 }
 
 impl Server {
     pub(super) fn answer_read(
         &mut self,
-        now: Time,
         connection: ConnectionId,
         packet_bytes: &[u8],
         arrived: Time,
-        tree: &Tree,
-        out: &mut Outputs,
+        step: &mut Step,
     ) {
         let Ok((header, request)) = Request::decode(packet_bytes) else {
-            return self.close(connection, out);
+            return self.close(connection, step);
         };
         if let Request::Reconfig(wanted) = &request {
-            return self.reconfigure(connection, (header, arrived), wanted, tree, out);
+            return self.reconfigure(connection, (header, arrived), wanted, step);
         }
-        self.account(now, connection, header, arrived, tree);
+        self.account(step.now, connection, header, arrived, step.tree);
         // Fast path: the results of the most common reads are encoded directly into the reply
         // packet.
         match request {
             Request::GetData { path, watch } => {
-                return self.get_data(connection, header, path, watch, tree, out);
+                return self.get_data(connection, header, path, watch, step);
             }
             Request::Exists { path, watch } => {
-                return self.exists(connection, header, path, watch, tree, out);
+                return self.exists(connection, header, path, watch, step);
             }
             Request::GetChildren { path, watch, stat } => {
-                return self.get_children(connection, header, (path, watch, stat), tree, out);
+                return self.get_children(connection, header, (path, watch, stat), step);
             }
             Request::MultiRead(ref reads) => {
-                return self.multi_read(connection, header, reads, tree, out);
+                return self.multi_read(connection, header, reads, step);
             }
             Request::Unknown => {
-                self.reply_error(connection, header, ErrorCode::Unimplemented, tree, out);
-                return self.close(connection, out);
+                self.reply_error(connection, header, ErrorCode::Unimplemented, step);
+                return self.close(connection, step);
             }
             // Disconnect if the watches cannot be restored. Otherwise, the client would silently
             // miss events.
             Request::SetWatches(ref watches)
-                if self.set_watches(connection, watches, tree, out).is_err() =>
+                if self.set_watches(connection, watches, step).is_err() =>
             {
-                return self.close(connection, out);
+                return self.close(connection, step);
             }
             _ => {}
         }
-        let identities = self.identities(connection).to_vec();
-        match self.answer_other(connection, &request, &identities, tree) {
-            Ok(write) => {
-                let reply = packet(ReplyHeader::ok(header.xid, tree.last_zxid()), write);
-                if self.is_too_long(reply.len()) {
-                    return self.reply_error(connection, header, ErrorCode::Marshalling, tree, out);
-                }
-                self.write(connection, reply, out);
+        let mut reply = JuteWriter::with_capacity(112);
+        ReplyHeader::ok(header.xid, step.tree.last_zxid()).encode(&mut reply);
+        match self.answer_other(connection, &request, step.tree, &mut reply) {
+            Ok(()) if self.is_too_long(reply.len()) => {
+                self.reply_error(connection, header, ErrorCode::Marshalling, step);
             }
-            Err(error) => self.reply_error(connection, header, error, tree, out),
+            Ok(()) => self.write(connection, reply.finish(), step),
+            Err(error) => self.reply_error(connection, header, error, step),
         }
     }
 
@@ -125,18 +107,17 @@ impl Server {
         header: RequestHeader,
         path: &str,
         watch: bool,
-        tree: &Tree,
-        out: &mut Outputs,
+        step: &mut Step,
     ) {
-        let found = tree.readable(path, self.identities(connection));
+        let found = step.tree.readable(path, self.identities(connection));
         let watched = found.is_ok() && watch;
         match self.watch(connection, watched, Table::Data, path).and(found) {
             Ok(znode) => {
-                let header = ReplyHeader::ok(header.xid, tree.last_zxid());
-                let reply = packet(header, |out| write_data(&znode, out));
-                self.write(connection, reply, out);
+                let header = ReplyHeader::ok(header.xid, step.tree.last_zxid());
+                let reply = packet(header, |body| write_data(&znode, body));
+                self.write(connection, reply, step);
             }
-            Err(error) => self.reply_error(connection, header, error, tree, out),
+            Err(error) => self.reply_error(connection, header, error, step),
         }
     }
 
@@ -147,22 +128,21 @@ impl Server {
         header: RequestHeader,
         path: &str,
         watch: bool,
-        tree: &Tree,
-        out: &mut Outputs,
+        step: &mut Step,
     ) {
         let found = if path.contains('\0') {
             Err(ErrorCode::BadArguments)
         } else {
-            tree.readable(path, self.identities(connection))
+            step.tree.readable(path, self.identities(connection))
         };
         let watched = watch && matches!(found, Ok(_) | Err(ErrorCode::NoNode));
         match self.watch(connection, watched, Table::Data, path).and(found) {
             Ok(znode) => {
-                let header = ReplyHeader::ok(header.xid, tree.last_zxid());
-                let reply = packet(header, |out| out.stat(&znode.stat()));
-                self.write(connection, reply, out);
+                let header = ReplyHeader::ok(header.xid, step.tree.last_zxid());
+                let reply = packet(header, |body| body.stat(&znode.stat()));
+                self.write(connection, reply, step);
             }
-            Err(error) => self.reply_error(connection, header, error, tree, out),
+            Err(error) => self.reply_error(connection, header, error, step),
         }
     }
 
@@ -171,23 +151,22 @@ impl Server {
         connection: ConnectionId,
         header: RequestHeader,
         (path, watch, stat): (&str, bool, bool),
-        tree: &Tree,
-        out: &mut Outputs,
+        step: &mut Step,
     ) {
-        let ok = ReplyHeader::ok(header.xid, tree.last_zxid());
-        let listing = tree.readable(path, self.identities(connection)).and_then(|znode| {
-            let reply = packet(ok, |out| {
-                write_children(&znode, out);
+        let ok = ReplyHeader::ok(header.xid, step.tree.last_zxid());
+        let listing = step.tree.readable(path, self.identities(connection)).and_then(|znode| {
+            let reply = packet(ok, |body| {
+                write_children(&znode, body);
                 if stat {
-                    out.stat(&znode.stat());
+                    body.stat(&znode.stat());
                 }
             });
             if self.is_too_long(reply.len()) { Err(ErrorCode::Marshalling) } else { Ok(reply) }
         });
         let watched = listing.is_ok() && watch;
         match self.watch(connection, watched, Table::Child, path).and(listing) {
-            Ok(reply) => self.write(connection, reply, out),
-            Err(error) => self.reply_error(connection, header, error, tree, out),
+            Ok(reply) => self.write(connection, reply, step),
+            Err(error) => self.reply_error(connection, header, error, step),
         }
     }
 
@@ -198,23 +177,18 @@ impl Server {
     }
 
     /// Returns one page of child names. The client passes the last name to request the next page.
-    fn piece_of_listing(&self, znode: Znode<'_>, after: &str) -> Answer {
+    fn piece_of_listing<'t>(&self, znode: Znode<'t>, after: &str) -> Option<Vec<&'t str>> {
         // Leave room for the header and for the count that precedes the names.
         let mut bytes = 64;
         let fits = |name: &&str| {
             bytes += 4 + name.len();
             !self.is_too_long(bytes)
         };
-        let names: Vec<String> = if after.is_empty() {
-            znode.children().take_while(fits).map(str::to_string).collect()
+        if after.is_empty() {
+            Some(znode.children().take_while(fits).collect())
         } else {
-            let older = znode.children_after(after).ok_or(ErrorCode::NoNode)?;
-            older.take_while(fits).map(str::to_string).collect()
-        };
-        body(move |out| {
-            out.count(names.len());
-            names.iter().for_each(|name| out.str(name));
-        })
+            Some(znode.children_after(after)?.take_while(fits).collect())
+        }
     }
 
     /// Runs several reads against the same state. Each read has its own result or error.
@@ -223,14 +197,13 @@ impl Server {
         connection: ConnectionId,
         header: RequestHeader,
         reads: &[(i32, &str)],
-        tree: &Tree,
-        out: &mut Outputs,
+        step: &mut Step,
     ) {
         let identities = self.identities(connection);
         let mut reply = JuteWriter::with_capacity(112);
-        ReplyHeader::ok(header.xid, tree.last_zxid()).encode(&mut reply);
+        ReplyHeader::ok(header.xid, step.tree.last_zxid()).encode(&mut reply);
         for (opcode, path) in reads {
-            match tree.readable(path, identities) {
+            match step.tree.readable(path, identities) {
                 Ok(znode) if *opcode == opcode::GET_DATA => {
                     multi_header(&mut reply, *opcode, 0);
                     write_data(&znode, &mut reply);
@@ -242,39 +215,47 @@ impl Server {
                 Err(error) => multi_error(error as i32, &mut reply),
             }
             if reply.len() > self.config.unread_bytes_max || self.is_too_long(reply.len()) {
-                return self.reply_error(connection, header, ErrorCode::Marshalling, tree, out);
+                return self.reply_error(connection, header, ErrorCode::Marshalling, step);
             }
         }
         multi_end(&mut reply);
-        self.write(connection, reply.finish(), out);
+        self.write(connection, reply.finish(), step);
     }
 
-    /// Builds the reply body for the less common requests.
+    /// Writes the reply body for the less common requests.
     fn answer_other(
         &mut self,
         connection: ConnectionId,
         request: &Request<'_>,
-        identities: &[Identity],
         tree: &Tree,
-    ) -> Answer {
+        reply: &mut JuteWriter,
+    ) -> Result<(), ErrorCode> {
+        let identities = self.identities(connection);
         match request {
             Request::GetAcl { path } => {
                 let znode = tree.znode(path).ok_or(ErrorCode::NoNode)?;
-                let (acl, stat) = (znode.acl_for(identities)?, znode.stat());
-                body(move |out| {
-                    out.acl(&acl);
-                    out.stat(&stat);
-                })
+                reply.acl(&znode.acl_for(identities)?);
+                reply.stat(&znode.stat());
             }
             Request::ListAfter { path, name } => {
-                self.piece_of_listing(tree.readable(path, identities)?, name)
+                let names = self.piece_of_listing(tree.readable(path, identities)?, name);
+                write_strings(&names.ok_or(ErrorCode::NoNode)?, reply);
             }
-            Request::GetEphemerals { prefix } => self.own_ephemerals(connection, prefix, tree),
+            Request::GetEphemerals { prefix } => {
+                let session = self.connections.get(&connection).and_then(|c| c.session());
+                let paths = session.map_or(Vec::new(), |id| tree.ephemerals_of(id, prefix));
+                write_strings(&paths, reply);
+            }
             Request::GetAllChildrenNumber { path } => {
-                let count = tree.readable(path, identities)?.descendants();
-                body(move |out| out.count(count))
+                reply.count(tree.readable(path, identities)?.descendants());
             }
-            Request::WhoAmI => who_am_i(identities),
+            Request::WhoAmI => {
+                reply.count(identities.len());
+                for Identity { scheme, id } in identities {
+                    reply.str(scheme);
+                    reply.str(user_of(scheme, id));
+                }
+            }
             Request::AddWatch { path, mode } => {
                 let table = match mode {
                     0 => Table::Persistent,
@@ -282,36 +263,28 @@ impl Server {
                     _ => return Err(ErrorCode::Marshalling),
                 };
                 self.watch(connection, true, table, path)?;
-                body(|out| out.int(0))
+                reply.int(0);
             }
             Request::CheckWatches { kind, .. } | Request::RemoveWatches { kind, .. }
                 if !(1..=5).contains(kind) =>
             {
-                Err(ErrorCode::Marshalling)
+                return Err(ErrorCode::Marshalling);
             }
             Request::CheckWatches { path, kind } => {
-                let there = self.watches.has(connection, path, *kind);
-                if there { body(|_| {}) } else { Err(ErrorCode::NoWatcher) }
+                self.watches
+                    .has(connection, path, *kind)
+                    .then_some(())
+                    .ok_or(ErrorCode::NoWatcher)?;
             }
             Request::RemoveWatches { path, kind } => {
                 let removed = self.watches.remove(connection, path, *kind);
-                if removed { body(|_| {}) } else { Err(ErrorCode::NoWatcher) }
+                removed.then_some(()).ok_or(ErrorCode::NoWatcher)?;
             }
-            Request::SetWatches(_) => body(|_| {}),
-            Request::BadMulti | Request::Malformed => Err(ErrorCode::Marshalling),
-            _ => Err(ErrorCode::BadArguments),
+            Request::SetWatches(_) => {}
+            Request::BadMulti | Request::Malformed => return Err(ErrorCode::Marshalling),
+            _ => return Err(ErrorCode::BadArguments),
         }
-    }
-
-    /// Lists the session's ephemeral znodes whose paths start with `prefix`.
-    fn own_ephemerals(&self, connection: ConnectionId, prefix: &str, tree: &Tree) -> Answer {
-        let session = self.connections.get(&connection).and_then(|c| c.session());
-        let paths = session.map_or(Vec::new(), |id| tree.ephemerals_of(id, prefix));
-        let paths: Vec<String> = paths.into_iter().map(str::to_string).collect();
-        body(move |out| {
-            out.count(paths.len());
-            paths.iter().for_each(|path| out.str(path));
-        })
+        Ok(())
     }
 
     /// Restores a reconnecting client's watches. A watch fires immediately if its znode has changed
@@ -320,38 +293,37 @@ impl Server {
         &mut self,
         connection: ConnectionId,
         watches: &SetWatches<'_>,
-        tree: &Tree,
-        out: &mut Outputs,
+        step: &mut Step,
     ) -> Result<(), ErrorCode> {
         let since = watches.relative_zxid;
         // If the client is not allowed to read a znode, treat the znode as unchanged. The watch is
         // still set, but the client learns nothing about the znode.
         let identities = self.identities(connection).to_vec();
-        let shown = |path: &str| match tree.readable(path, &identities) {
+        let shown = |path: &str| match step.tree.readable(path, &identities) {
             Ok(znode) => Shown::Now(znode.stat()),
             Err(ErrorCode::NoAuth) => Shown::Hidden,
             Err(_) => Shown::Absent,
         };
         for path in &watches.data {
             match shown(path) {
-                Shown::Absent => self.write(connection, missed(2, path), out),
+                Shown::Absent => self.write(connection, missed(2, path), step),
                 Shown::Now(stat) if stat.mzxid.0 > since => {
-                    self.write(connection, missed(3, path), out);
+                    self.write(connection, missed(3, path), step);
                 }
                 _ => self.watch(connection, true, Table::Data, path)?,
             }
         }
         for path in &watches.exist {
             match shown(path) {
-                Shown::Now(_) => self.write(connection, missed(1, path), out),
+                Shown::Now(_) => self.write(connection, missed(1, path), step),
                 _ => self.watch(connection, true, Table::Data, path)?,
             }
         }
         for path in &watches.child {
             match shown(path) {
-                Shown::Absent => self.write(connection, missed(2, path), out),
+                Shown::Absent => self.write(connection, missed(2, path), step),
                 Shown::Now(stat) if stat.pzxid.0 > since => {
-                    self.write(connection, missed(4, path), out);
+                    self.write(connection, missed(4, path), step);
                 }
                 _ => self.watch(connection, true, Table::Child, path)?,
             }

@@ -2,9 +2,9 @@
 //! only validates the request and passes it to the driver. The service replies once
 //! `/zookeeper/config` contains the new configuration.
 
-use quorate_contracts::{RequestId, ServiceOutput, Time};
+use quorate_contracts::{RequestId, Time};
 
-use super::{ClientReply, ConnectionId, Outputs, Server};
+use super::{ClientReply, ConnectionId, Server, Step};
 use crate::command::{ErrorCode, Identity};
 use crate::ensemble::{EnsembleEdit, Reconfiguration, ServerLine, config_version};
 use crate::tree::{CONFIG, Tree, permits, perms};
@@ -64,8 +64,7 @@ impl Server {
         connection: ConnectionId,
         (header, arrived): (RequestHeader, Time),
         wanted: &Reconfig<'_>,
-        tree: &Tree,
-        out: &mut Outputs,
+        step: &mut Step,
     ) {
         let judged = if !self.config.reconfig_enabled {
             Err(ErrorCode::ReconfigDisabled)
@@ -73,17 +72,17 @@ impl Server {
             // A standalone ZooKeeper returns the same error.
             Err(ErrorCode::Unimplemented)
         } else {
-            judge(wanted, self.identities(connection), tree)
+            judge(wanted, self.identities(connection), step.tree)
         };
         match judged {
-            Err(error) => self.reply_error(connection, header, error, tree, out),
+            Err(error) => self.reply_error(connection, header, error, step),
             Ok(wanted) => {
                 let id = self.next_request;
                 self.next_request = id.next();
                 self.reconfiguring.insert(id, connection);
                 let reconfiguring = Reconfiguring { id, header, arrived, version: None };
                 self.with(connection, |c| c.begin_reconfiguring(reconfiguring));
-                out.push(ServiceOutput::Reply(ClientReply::Reconfigure { id, wanted }));
+                step.reply(ClientReply::Reconfigure { id, wanted });
             }
         }
     }
@@ -91,11 +90,9 @@ impl Server {
     /// Handles the driver's result for a reconfig.
     pub(super) fn handle_reconfigured(
         &mut self,
-        now: Time,
         id: RequestId,
         outcome: Result<i64, ErrorCode>,
-        tree: &Tree,
-        out: &mut Outputs,
+        step: &mut Step,
     ) {
         match outcome {
             Ok(version) => {
@@ -104,48 +101,41 @@ impl Server {
                 if let Some(pending) = known.and_then(|known| known.reconfiguring.as_mut()) {
                     pending.version = Some(version);
                 }
-                self.answer_reconfigured(now, tree, out);
+                self.answer_reconfigured(step);
             }
-            Err(error) => self.end_reconfiguring(now, id, error as i32, tree, out),
+            Err(error) => self.end_reconfiguring(id, error as i32, step),
         }
     }
 
     /// Replies to each reconfig request once its new configuration has been published.
-    pub(super) fn answer_reconfigured(&mut self, now: Time, tree: &Tree, out: &mut Outputs) {
+    pub(super) fn answer_reconfigured(&mut self, step: &mut Step) {
         if self.reconfiguring.is_empty() {
             return;
         }
-        let published = config_version(tree.znode(CONFIG).and_then(|znode| znode.data()));
+        let published = config_version(step.tree.znode(CONFIG).and_then(|znode| znode.data()));
         let is_done = |connection: &ConnectionId| {
             let pending = self.connections.get(connection).and_then(|c| c.reconfiguring);
             pending.and_then(|pending| pending.version).is_some_and(|made| made <= published)
         };
         let done = self.reconfiguring.iter().filter(|(_, connection)| is_done(connection));
         let done: Vec<RequestId> = done.map(|(id, _)| *id).collect();
-        done.into_iter().for_each(|id| self.end_reconfiguring(now, id, 0, tree, out));
+        done.into_iter().for_each(|id| self.end_reconfiguring(id, 0, step));
     }
 
-    fn end_reconfiguring(
-        &mut self,
-        now: Time,
-        id: RequestId,
-        error: i32,
-        tree: &Tree,
-        out: &mut Outputs,
-    ) {
+    fn end_reconfiguring(&mut self, id: RequestId, error: i32, step: &mut Step) {
         let Some(connection) = self.reconfiguring.remove(&id) else { return };
         let Some(known) = self.connections.get_mut(&connection) else { return };
         let Some(pending) = known.reconfiguring.take_if(|pending| pending.id == id) else { return };
-        let header = ReplyHeader { xid: pending.header.xid, zxid: tree.last_zxid(), error };
+        let header = ReplyHeader { xid: pending.header.xid, zxid: step.tree.last_zxid(), error };
         let reply = packet(header, |body| {
-            if let Some(config) = tree.znode(CONFIG) {
+            if let Some(config) = step.tree.znode(CONFIG) {
                 body.buffer(config.data());
                 body.stat(&config.stat());
             }
         });
-        self.account(now, connection, pending.header, pending.arrived, tree);
-        self.write(connection, reply, out);
-        self.answer_waiting_reads(now, connection, tree, out);
-        self.resume_reading(connection, out);
+        self.account(step.now, connection, pending.header, pending.arrived, step.tree);
+        self.write(connection, reply, step);
+        self.answer_waiting_reads(connection, step);
+        self.resume_reading(connection, step);
     }
 }

@@ -3,14 +3,13 @@
 
 use base64::Engine;
 use bytes::Bytes;
-use quorate_contracts::{RequestId, ServiceOutput, Time};
+use quorate_contracts::{RequestId, ServiceOutput};
 use sha1::{Digest, Sha1};
 
 use super::connection::{Connection, Gate, PendingWrite, Stage, Waiting};
 use super::sasl::Exchange;
-use super::{ClientReply, ConnectionId, Outputs, Server};
+use super::{ClientReply, ConnectionId, Server, Step};
 use crate::command::{Body, ErrorCode, Identity, Op, Zxid};
-use crate::tree::Tree;
 use crate::wire::{ReplyHeader, Request, RequestHeader, packet};
 
 /// The limit on the total size of a client's identities. A limit is needed because they are
@@ -20,101 +19,79 @@ const IDENTITY_BYTES_MAX: usize = 16 << 10;
 impl Server {
     pub(super) fn handle_packet(
         &mut self,
-        now: Time,
         connection: ConnectionId,
         packet: Bytes,
-        tree: &Tree,
-        out: &mut Outputs,
+        step: &mut Step,
     ) {
         self.statistics.received += 1;
         let Some(known) = self.connections.get_mut(&connection) else { return };
         known.statistics.received += 1;
         known.heard = self.liveness.steady();
-        self.receive(now, connection, packet, tree, out);
+        self.receive(connection, packet, step);
     }
 
     /// Dispatches a packet according to how far the connection's handshake has progressed.
-    fn receive(
-        &mut self,
-        now: Time,
-        connection: ConnectionId,
-        packet: Bytes,
-        tree: &Tree,
-        out: &mut Outputs,
-    ) {
+    fn receive(&mut self, connection: ConnectionId, packet: Bytes, step: &mut Step) {
         let Some(known) = self.connections.get(&connection) else { return };
         match known.stage {
-            Stage::Fresh => self.connect(now, connection, &packet, tree, out),
+            Stage::Fresh => self.connect(connection, &packet, step),
             Stage::Ahead { .. } | Stage::Joining { .. } => {
-                self.keep_early(connection, &packet, out);
+                self.keep_early(connection, &packet, step);
             }
             Stage::Attached { session, .. } => {
                 self.liveness.touch(session);
-                self.handle_session_packet(now, connection, packet, tree, out);
+                self.handle_session_packet(connection, packet, step);
             }
-            Stage::ReadOnly => self.request_read_only(now, connection, &packet, tree, out),
+            Stage::ReadOnly => self.request_read_only(connection, &packet, step),
         }
     }
 
     /// Buffers a packet that arrives during the handshake and pauses the connection until the
     /// session exists. This is needed for the Java Netty client, which is used for TLS. That client
     /// sends credentials, watches and requests right after its connect request.
-    fn keep_early(&mut self, connection: ConnectionId, packet: &[u8], out: &mut Outputs) {
+    fn keep_early(&mut self, connection: ConnectionId, packet: &[u8], step: &mut Step) {
         let Some(known) = self.connections.get_mut(&connection) else { return };
         // Copy the packet so that it does not pin the larger receive buffer.
         known.early.push(Bytes::copy_from_slice(packet));
         if !std::mem::replace(&mut known.paused, true) {
-            out.push(ServiceOutput::Reply(ClientReply::Pause { connection }));
+            step.reply(ClientReply::Pause { connection });
         }
     }
 
     /// Processes the buffered packets once the handshake is complete.
-    pub(super) fn hear_early(
-        &mut self,
-        now: Time,
-        connection: ConnectionId,
-        tree: &Tree,
-        out: &mut Outputs,
-    ) {
+    pub(super) fn hear_early(&mut self, connection: ConnectionId, step: &mut Step) {
         let Some(known) = self.connections.get_mut(&connection) else { return };
         if matches!(known.stage, Stage::Ahead { .. } | Stage::Joining { .. }) {
             return;
         }
         for packet in std::mem::take(&mut known.early) {
-            self.receive(now, connection, packet, tree, out);
+            self.receive(connection, packet, step);
         }
-        self.resume_reading(connection, out);
+        self.resume_reading(connection, step);
     }
 
-    fn handle_session_packet(
-        &mut self,
-        now: Time,
-        connection: ConnectionId,
-        packet: Bytes,
-        tree: &Tree,
-        out: &mut Outputs,
-    ) {
+    fn handle_session_packet(&mut self, connection: ConnectionId, packet: Bytes, step: &mut Step) {
         let Ok((header, request)) = Request::decode(&packet) else {
-            return self.close(connection, out);
+            return self.close(connection, step);
         };
         match request {
             Request::Ping | Request::Auth { .. } | Request::Sasl { .. } => {
-                self.answer_at_once(connection, header, &request, tree, out);
+                self.answer_at_once(connection, header, &request, step);
             }
-            Request::Write(op) => self.propose(now, connection, header, op, Vec::new(), out),
+            Request::Write(op) => self.propose(connection, header, op, Vec::new(), step),
             Request::Multi(ops) => {
                 let (opcodes, ops) = ops.into_iter().unzip();
-                self.propose(now, connection, header, Op::Multi(ops), opcodes, out);
+                self.propose(connection, header, Op::Multi(ops), opcodes, step);
             }
             Request::Reconfig(_) => {
-                self.read_in_turn(now, connection, (packet, Gate::Turn), tree, out);
+                self.read_in_turn(connection, (packet, Gate::Turn), step);
             }
             _ => {
-                let gate = self.start_gate(connection, out);
-                self.read_in_turn(now, connection, (packet, gate), tree, out);
+                let gate = self.start_gate(connection, step);
+                self.read_in_turn(connection, (packet, gate), step);
             }
         }
-        self.apply_backpressure(connection, out);
+        self.apply_backpressure(connection, step);
     }
 
     /// Answers pings and authentication requests. They bypass the queue, because they do not access
@@ -124,84 +101,70 @@ impl Server {
         connection: ConnectionId,
         header: RequestHeader,
         request: &Request<'_>,
-        tree: &Tree,
-        out: &mut Outputs,
+        step: &mut Step,
     ) {
         match request {
             Request::Auth { scheme, data } => {
-                self.authenticate(connection, header, scheme, data, tree, out);
+                self.authenticate(connection, header, scheme, data, step);
             }
-            Request::Sasl { token } => self.handle_sasl(connection, header, token, tree, out),
-            _ => self.reply_done(connection, header, tree, out),
+            Request::Sasl { token } => self.handle_sasl(connection, header, token, step),
+            _ => self.reply_done(connection, header, step),
         }
     }
 
     /// Starts a new barrier for a read if the connection requires linearizable reads (ZK-8).
-    fn start_gate(&mut self, connection: ConnectionId, out: &mut Outputs) -> Gate {
+    fn start_gate(&mut self, connection: ConnectionId, step: &mut Step) -> Gate {
         if !self.connections.get(&connection).is_some_and(|known| known.linearizable) {
             return Gate::Open;
         }
-        Gate::Barrier(self.start_barrier(connection, out))
+        Gate::Barrier(self.start_barrier(connection, step))
     }
 
-    pub(super) fn start_barrier(
-        &mut self,
-        connection: ConnectionId,
-        out: &mut Outputs,
-    ) -> RequestId {
+    pub(super) fn start_barrier(&mut self, connection: ConnectionId, step: &mut Step) -> RequestId {
         let id = self.next_request;
         self.next_request = id.next();
         self.barriers.insert(id, connection);
-        out.push(ServiceOutput::ReadBarrier { id });
+        step.out.push(ServiceOutput::ReadBarrier { id });
         id
     }
 
     /// Answers the reads that were waiting only for this barrier.
-    pub(super) fn handle_read_ready(
-        &mut self,
-        now: Time,
-        id: RequestId,
-        tree: &Tree,
-        out: &mut Outputs,
-    ) {
+    pub(super) fn handle_read_ready(&mut self, id: RequestId, step: &mut Step) {
         let Some(connection) = self.barriers.remove(&id) else { return };
         if !self.connections.contains_key(&connection) {
             let bytes = Bytes::from_static(b"up to date");
-            return out.push(ServiceOutput::Reply(ClientReply::Write { connection, bytes }));
+            return step.reply(ClientReply::Write { connection, bytes });
         }
         self.with(connection, |c| c.pass_barrier(id));
-        self.answer_waiting_reads(now, connection, tree, out);
-        self.resume_reading(connection, out);
+        self.answer_waiting_reads(connection, step);
+        self.resume_reading(connection, step);
     }
 
     /// Answers a read immediately if possible. Otherwise, queues the read until its barrier and all
     /// earlier writes on the connection have completed.
     fn read_in_turn(
         &mut self,
-        now: Time,
         connection: ConnectionId,
         (packet, gate): (Bytes, Gate),
-        tree: &Tree,
-        out: &mut Outputs,
+        step: &mut Step,
     ) {
         let Some(known) = self.connections.get_mut(&connection) else { return };
         if known.admit_read() && !matches!(gate, Gate::Barrier(_)) {
-            return self.answer_read(now, connection, &packet, now, tree, out);
+            return self.answer_read(connection, &packet, step.now, step);
         }
         // Copy the packet so that it does not pin the larger receive buffer.
         let packet = Bytes::copy_from_slice(&packet);
-        self.wait(connection, Waiting::Read { packet, arrived: now, gate });
+        self.wait(connection, Waiting::Read { packet, arrived: step.now, gate });
     }
 
     /// Assigns a sequence number to a write and proposes it without waiting for earlier writes.
     fn propose(
         &mut self,
-        now: Time,
         connection: ConnectionId,
         header: RequestHeader,
         op: Op<'_>,
         opcodes: Vec<i32>,
-        out: &mut Outputs,
+        step: &mut Step,
     ) {
         let Some(known) = self.connections.get_mut(&connection) else { return };
         let Stage::Attached { session, attachment } = known.stage else { return };
@@ -212,10 +175,16 @@ impl Server {
             self.new_proposal(|_| Body::Write { session, attachment, sequence, identities, op });
         self.pending.insert(proposal.id(), connection);
         if self.connections.get_mut(&connection).is_some_and(Connection::admit_write) {
-            out.push(ServiceOutput::Propose(proposal.clone()));
+            step.out.push(ServiceOutput::Propose(proposal.clone()));
         }
-        let write =
-            PendingWrite { header, opcodes, proposal, proposed: now, again: false, arrived: now };
+        let write = PendingWrite {
+            header,
+            opcodes,
+            proposal,
+            proposed: step.now,
+            again: false,
+            arrived: step.now,
+        };
         self.wait(connection, Waiting::Write(Box::new(write)));
     }
 
@@ -228,7 +197,7 @@ impl Server {
     }
 
     /// Backpressure: pauses a connection that has too many queued requests (ZK-20).
-    fn apply_backpressure(&mut self, connection: ConnectionId, out: &mut Outputs) {
+    fn apply_backpressure(&mut self, connection: ConnectionId, step: &mut Step) {
         let config = &self.config;
         if let Some(known) = self.connections.get_mut(&connection)
             && !known.paused
@@ -237,14 +206,14 @@ impl Server {
                 || known.waiting() > 0 && self.waiting_bytes >= config.bytes_in_flight_total_max)
         {
             known.paused = true;
-            out.push(ServiceOutput::Reply(ClientReply::Pause { connection }));
+            step.reply(ClientReply::Pause { connection });
         }
     }
 
     /// Resumes reading from a paused connection once its queue has drained. A half-closed
     /// connection is closed instead if all its requests have been answered.
-    pub(super) fn resume_reading(&mut self, connection: ConnectionId, out: &mut Outputs) {
-        self.close_if_answered(connection, out);
+    pub(super) fn resume_reading(&mut self, connection: ConnectionId, step: &mut Step) {
+        self.close_if_answered(connection, step);
         let config = &self.config;
         if let Some(known) = self.connections.get_mut(&connection)
             && known.paused
@@ -254,7 +223,7 @@ impl Server {
         {
             known.paused = false;
             known.heard = self.liveness.steady();
-            out.push(ServiceOutput::Reply(ClientReply::Resume { connection }));
+            step.reply(ClientReply::Resume { connection });
         }
     }
 
@@ -266,8 +235,7 @@ impl Server {
         header: RequestHeader,
         scheme: &str,
         data: &[u8],
-        tree: &Tree,
-        out: &mut Outputs,
+        step: &mut Step,
     ) {
         let proven = match scheme {
             "digest" => std::str::from_utf8(data).ok().map(digest_identity).map(Some),
@@ -280,14 +248,14 @@ impl Server {
         let held: usize = self.identities(connection).iter().map(|known| known.id.len()).sum();
         let Some(identity) = proven.filter(|_| held + data.len() <= IDENTITY_BYTES_MAX) else {
             self.statistics.auth_failed += 1;
-            self.reply_error(connection, header, ErrorCode::AuthFailed, tree, out);
-            return self.close(connection, out);
+            self.reply_error(connection, header, ErrorCode::AuthFailed, step);
+            return self.close(connection, step);
         };
         let is_super = identity.is_some()
             && identity.as_ref().map(|known| &known.id) == self.config.super_digest.as_ref();
         self.add_identity(connection, identity, is_super);
         // As in ZooKeeper, the reply to an auth request has zxid 0.
-        self.write(connection, packet(ReplyHeader::ok(header.xid, Zxid(0)), |_| {}), out);
+        self.write(connection, packet(ReplyHeader::ok(header.xid, Zxid(0)), |_| {}), step);
     }
 
     /// Sets the connection's read consistency. Returns false for an unknown mode.
@@ -324,8 +292,7 @@ impl Server {
         connection: ConnectionId,
         header: RequestHeader,
         token: &[u8],
-        tree: &Tree,
-        out: &mut Outputs,
+        step: &mut Step,
     ) {
         let answer = if token.is_empty() {
             self.start_sasl(connection)
@@ -334,11 +301,11 @@ impl Server {
         };
         let Some(answer) = answer else {
             self.statistics.auth_failed += 1;
-            self.reply_error(connection, header, ErrorCode::AuthFailed, tree, out);
-            return self.close(connection, out);
+            self.reply_error(connection, header, ErrorCode::AuthFailed, step);
+            return self.close(connection, step);
         };
-        let header = ReplyHeader::ok(header.xid, tree.last_zxid());
-        self.write(connection, packet(header, |body| body.buffer(Some(&answer))), out);
+        let header = ReplyHeader::ok(header.xid, step.tree.last_zxid());
+        self.write(connection, packet(header, |body| body.buffer(Some(&answer))), step);
     }
 
     fn start_sasl(&mut self, connection: ConnectionId) -> Option<Vec<u8>> {
@@ -363,11 +330,10 @@ impl Server {
         &mut self,
         connection: ConnectionId,
         header: RequestHeader,
-        tree: &Tree,
-        out: &mut Outputs,
+        step: &mut Step,
     ) {
-        let header = ReplyHeader::ok(header.xid, tree.last_zxid());
-        self.write(connection, packet(header, |_| {}), out);
+        let header = ReplyHeader::ok(header.xid, step.tree.last_zxid());
+        self.write(connection, packet(header, |_| {}), step);
     }
 
     /// Sends an error reply.
@@ -376,12 +342,11 @@ impl Server {
         connection: ConnectionId,
         header: RequestHeader,
         error: ErrorCode,
-        tree: &Tree,
-        out: &mut Outputs,
+        step: &mut Step,
     ) {
         let error = error as i32;
-        let header = ReplyHeader { xid: header.xid, zxid: tree.last_zxid(), error };
-        self.write(connection, packet(header, |_| {}), out);
+        let header = ReplyHeader { xid: header.xid, zxid: step.tree.last_zxid(), error };
+        self.write(connection, packet(header, |_| {}), step);
     }
 }
 

@@ -3,9 +3,9 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
+use super::Server;
 use super::statistics::operation_name;
 use super::watches::Table;
-use super::{ConnectionId, Server};
 use crate::command::SessionId;
 
 /// A client that is connected to this server.
@@ -47,7 +47,22 @@ pub struct WatchView {
 impl Server {
     /// This server's clients, in the order in which they connected.
     pub fn clients_view(&self) -> impl Iterator<Item = ClientView> {
-        self.connections.keys().filter_map(|connection| self.client_view(*connection))
+        self.connections.iter().map(|(connection, known)| ClientView {
+            peer: known.peer,
+            port: known.port,
+            session: known.session(),
+            timeout_ms: known.timeout_ms,
+            idle: self.liveness.steady().since(known.heard),
+            outstanding: known.waiting(),
+            received: known.statistics.received,
+            sent: known.statistics.sent,
+            watches: self.watches.count_of(*connection),
+            last_operation: known
+                .statistics
+                .last
+                .map_or("NA", |last| operation_name(last.header.opcode)),
+            mean_latency_ms: known.statistics.latencies.mean_ms(),
+        })
     }
 
     /// This server's watches on exactly this path.
@@ -55,24 +70,6 @@ impl Server {
         self.watches.at(path).map(|(table, connection)| WatchView {
             kind: kind(table),
             session: self.connections.get(&connection).and_then(|known| known.session()),
-        })
-    }
-
-    fn client_view(&self, connection: ConnectionId) -> Option<ClientView> {
-        let known = self.connections.get(&connection)?;
-        let counted = &known.statistics;
-        Some(ClientView {
-            peer: known.peer,
-            port: known.port,
-            session: known.session(),
-            timeout_ms: known.timeout_ms,
-            idle: self.liveness.steady().since(known.heard),
-            outstanding: known.waiting(),
-            received: counted.received,
-            sent: counted.sent,
-            watches: self.watches.count_of(connection),
-            last_operation: counted.last.map_or("NA", |last| operation_name(last.header.opcode)),
-            mean_latency_ms: counted.latencies.mean_ms(),
         })
     }
 }
