@@ -24,11 +24,12 @@ pub(crate) fn last_optional<'a>(args: Args<'a>, at: usize) -> Result<Option<&'a 
     if args.len() <= at + 1 {
         return Ok(args.get(at).copied());
     }
-    let (command, name) = (shown(args[0]).to_uppercase(), shown(args[1]));
-    Err(format!(
-        "ERR unknown subcommand or wrong number of arguments for '{name}'. Try {command} HELP."
-    )
-    .into())
+    Err(bad_subcommand(&shown(args[0]).to_uppercase(), args[1]))
+}
+
+pub(crate) fn bad_subcommand(command: &str, subcommand: &[u8]) -> Error {
+    let subcommand = shown(subcommand);
+    format!("ERR unknown subcommand or wrong number of arguments for '{subcommand}'. Try {command} HELP.").into()
 }
 
 pub(crate) fn integer(arg: &[u8]) -> Result<i64> {
@@ -157,5 +158,14 @@ impl<'a> Options<'a> {
     /// Fails if any arguments have not been consumed.
     pub(crate) fn finish(self) -> Result {
         if self.rest.is_empty() { Ok(()) } else { Err(Error::SYNTAX) }
+    }
+
+    /// Reads the `LIMIT` that may end SINTERCARD and ZINTERCARD.
+    pub(crate) fn finish_with_limit(mut self) -> Result<usize> {
+        let mut limit = 0;
+        while self.accept("limit") {
+            limit = at_least(self.value()?, 0, "ERR LIMIT can't be negative")?;
+        }
+        self.finish().map(|()| or_unlimited(limit))
     }
 }

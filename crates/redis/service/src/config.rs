@@ -2,7 +2,7 @@
 //! included, because they are part of the replicated state.
 
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use quorate_runtime::chains::Durability;
 use quorate_runtime::config::ConfigError;
@@ -35,22 +35,6 @@ pub struct Config {
 }
 
 impl Config {
-    pub(super) fn check(&self) -> Result<(), ConfigError> {
-        let mistake = match self {
-            Self { min_replicas: Some(0), .. } => "`min_replicas` of `[redis]` must be at least 1",
-            Self { listen: None, sentinel_listen: Some(_), .. } => {
-                "`sentinel_listen` of `[redis]` needs `listen`"
-            }
-            _ => return Ok(()),
-        };
-        Err(ConfigError::Invalid(mistake.into()))
-    }
-
-    pub(super) fn resolve(&mut self, directory: &Path) {
-        self.tls.iter_mut().for_each(|tls| tls.resolve(directory));
-        self.password_file.iter_mut().for_each(|file| *file = directory.join(&file));
-    }
-
     /// Reads the password, stripping any byte order mark or line ending that an editor added.
     pub(super) fn read_password(&self) -> Result<Option<Vec<u8>>, ConfigError> {
         let Some(path) = &self.password_file else { return Ok(None) };

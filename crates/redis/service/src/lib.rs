@@ -16,6 +16,5 @@ mod sockets;
 mod status;
 
 pub use config::Config;
-pub use service::CHAIN;
-pub use service::{DESCRIPTOR, WEB};
+pub use service::{CHAIN, DESCRIPTOR, WEB};
 pub use status::{State, Status};

@@ -81,11 +81,19 @@ impl NodeService for Config {
     }
 
     fn check(&self, _: &NodeConfig) -> Result<(), ConfigError> {
-        Self::check(self)
+        let mistake = match self {
+            Self { min_replicas: Some(0), .. } => "`min_replicas` of `[redis]` must be at least 1",
+            Self { listen: None, sentinel_listen: Some(_), .. } => {
+                "`sentinel_listen` of `[redis]` needs `listen`"
+            }
+            _ => return Ok(()),
+        };
+        Err(ConfigError::Invalid(mistake.into()))
     }
 
     fn resolve(&mut self, directory: &Path) {
-        Self::resolve(self, directory);
+        self.tls.iter_mut().for_each(|tls| tls.resolve(directory));
+        self.password_file.iter_mut().for_each(|file| *file = directory.join(&file));
     }
 
     fn tls(&self) -> Option<(&'static str, &ClientTls)> {

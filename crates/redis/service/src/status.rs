@@ -180,29 +180,16 @@ impl Details {
             }
             rows.iter().for_each(|(of, value)| metrics.labelled(name, (label, of), value));
         };
-        let (keys, expiring) = self
-            .databases
-            .iter()
-            .map(|(db, keys, expiring)| {
-                ((format!("db{db}"), *keys as f64), (format!("db{db}"), *expiring as f64))
-            })
-            .unzip();
-        family("redis_db_keys", "Keys by database.", ("gauge", "db"), keys);
-        family("redis_db_keys_expiring", "Keys with a deadline.", ("gauge", "db"), expiring);
-        let (calls, seconds) = self
-            .calls
-            .iter()
-            .map(|(name, calls, us)| {
-                ((name.to_string(), *calls as f64), (name.to_string(), *us as f64 / 1e6))
-            })
-            .unzip();
-        family("redis_commands_total", "Calls by command.", ("counter", "cmd"), calls);
-        family(
-            "redis_commands_duration_seconds_total",
-            "Time by command.",
-            ("counter", "cmd"),
-            seconds,
-        );
+        let databases = || self.databases.iter();
+        let keys = databases().map(|(db, keys, _)| (format!("db{db}"), *keys as f64));
+        family("redis_db_keys", "Keys by database.", ("gauge", "db"), keys.collect());
+        let keys = databases().map(|(db, _, expiring)| (format!("db{db}"), *expiring as f64));
+        family("redis_db_keys_expiring", "Keys with a deadline.", ("gauge", "db"), keys.collect());
+        let calls = self.calls.iter().map(|(name, calls, _)| (name.to_string(), *calls as f64));
+        family("redis_commands_total", "Calls by command.", ("counter", "cmd"), calls.collect());
+        let seconds = self.calls.iter().map(|(name, _, us)| (name.to_string(), *us as f64 / 1e6));
+        let name = "redis_commands_duration_seconds_total";
+        family(name, "Time by command.", ("counter", "cmd"), seconds.collect());
     }
 }
 

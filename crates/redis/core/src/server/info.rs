@@ -63,8 +63,7 @@ impl Turn<'_> {
         if self.connection.peer.port == Port::Sentinel {
             reply.array(2);
             reply.bulk(b"sentinel");
-            reply.array(1);
-            return reply.bulk(MASTER_NAME.as_bytes());
+            return reply.bulks([MASTER_NAME]);
         }
         let others = self.server.replicas_except(self.server.config.node, self.store);
         reply.array(3);
@@ -73,8 +72,7 @@ impl Turn<'_> {
         reply.array(others.len());
         for (_, addresses) in others {
             let (host, port) = host_and_port(&addresses.client);
-            reply.array(3);
-            [host, port, "0"].iter().for_each(|text| reply.bulk(text.as_bytes()));
+            reply.bulks([host, port, "0"]);
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_keyspace::{Args, Command, DATABASES, Protocol};
+use quorate_keyspace::{Args, Command, DATABASES, Protocol, Subscription};
 use subtle::ConstantTimeEq;
 
 use super::Port;
@@ -10,7 +10,6 @@ use super::clients::label;
 use super::connection::{Access, DEFAULT_USER};
 use super::executor::{Stop, Turn, USERS};
 use super::info::REDIS_VERSION;
-use super::pubsub::Kind;
 use crate::request::integer;
 
 pub(super) const SYNTAX: &str = "ERR syntax error";
@@ -85,12 +84,12 @@ impl Turn<'_> {
                 self.end_transaction();
                 self.ok()?;
             }
-            "subscribe" => self.subscribe(Kind::Channel, args),
-            "psubscribe" => self.subscribe(Kind::Pattern, args),
-            "ssubscribe" => self.subscribe(Kind::Shard, args),
-            "unsubscribe" => self.unsubscribe(Kind::Channel, args),
-            "punsubscribe" => self.unsubscribe(Kind::Pattern, args),
-            "sunsubscribe" => self.unsubscribe(Kind::Shard, args),
+            "subscribe" => self.subscribe(Subscription::Channel, args),
+            "psubscribe" => self.subscribe(Subscription::Pattern, args),
+            "ssubscribe" => self.subscribe(Subscription::Shard, args),
+            "unsubscribe" => self.unsubscribe(Subscription::Channel, args),
+            "punsubscribe" => self.unsubscribe(Subscription::Pattern, args),
+            "sunsubscribe" => self.unsubscribe(Subscription::Shard, args),
             _ => match name.split_once('|') {
                 Some(("client", verb)) => self.client(verb, &args[1..])?,
                 Some(("slowlog", verb)) => self.slow_log(verb, &args[1..])?,
@@ -164,9 +163,7 @@ impl Turn<'_> {
         match args {
             [_, _, ..] => return Err("ERR wrong number of arguments for 'ping' command".into()),
             _ if is_subscribed && reply.protocol == Protocol::Resp2 => {
-                reply.array(2);
-                reply.bulk(b"pong");
-                reply.bulk(args.first().copied().unwrap_or_default());
+                reply.bulks([b"pong", args.first().copied().unwrap_or_default()]);
             }
             [] => reply.status("PONG"),
             [message] => reply.bulk(message),
@@ -177,10 +174,8 @@ impl Turn<'_> {
     fn time(&mut self) {
         let now_us =
             self.server.epoch_ms * 1_000 + (self.server.now.as_nanos() / 1_000).cast_signed();
-        self.connection.reply.array(2);
-        for part in [now_us / 1_000_000, now_us % 1_000_000] {
-            self.connection.reply.bulk(part.to_string().as_bytes());
-        }
+        let parts = [now_us / 1_000_000, now_us % 1_000_000];
+        self.connection.reply.bulks(parts.map(|part| part.to_string()));
     }
 
     fn select(&mut self, db: &[u8]) -> Handled {
@@ -279,16 +274,14 @@ impl Turn<'_> {
     fn describe_server(&mut self) {
         let (mode, id) = (self.mode(), self.connection.id.0.cast_signed());
         let reply = &mut self.connection.reply;
+        let version = if reply.is_resp3() { 3 } else { 2 };
         reply.map(7);
-        for word in ["server", "redis", "version", REDIS_VERSION, "proto"] {
-            reply.bulk(word.as_bytes());
-        }
-        reply.integer(if reply.protocol == Protocol::Resp3 { 3 } else { 2 });
-        reply.bulk(b"id");
-        reply.integer(id);
-        for word in ["mode", mode, "role", "master", "modules"] {
-            reply.bulk(word.as_bytes());
-        }
-        reply.array(0);
+        reply.field("server").bulk(b"redis");
+        reply.field("version").bulk(REDIS_VERSION.as_bytes());
+        reply.field("proto").integer(version);
+        reply.field("id").integer(id);
+        reply.field("mode").bulk(mode.as_bytes());
+        reply.field("role").bulk(b"master");
+        reply.field("modules").array(0);
     }
 }

@@ -4,30 +4,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_keyspace::{Args, glob_matches, lookup};
+use quorate_keyspace::{Args, Subscription, glob_matches, lookup};
 
 use super::connection::{Connection, own};
 use super::executor::Turn;
 use super::pipeline::Pending;
 use super::{ConnectionId, Port, Server};
 use crate::Store;
-use crate::entry::Operation;
+use crate::entry::{Operation, SUBSCRIPTIONS};
 
-/// A kind of subscription, numbered as in `SUBSCRIPTIONS`.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Kind {
-    Channel,
-    Pattern,
-    Shard,
-}
-
-impl Kind {
-    pub(super) const ALL: [Self; 3] = [Self::Channel, Self::Pattern, Self::Shard];
-
-    /// Adds this kind's prefix to a word, as in `subscribe`, `psubscribe` and `ssubscribe`.
-    fn word(self, word: &str) -> String {
-        [["", "p", "s"][self as usize], word].concat()
-    }
+/// Adds the prefix that a word has for this kind of subscription, as in `psubscribe`.
+fn prefixed(kind: Subscription, word: &str) -> String {
+    [["", "p", "s"][kind as usize], word].concat()
 }
 
 /// This node's subscribers, by kind and name.
@@ -42,16 +30,12 @@ impl Server {
         store: &Store,
     ) {
         let (channel, _) = message;
-        self.send_message(
-            port,
-            (if sharded { Kind::Shard } else { Kind::Channel }, channel),
-            message,
-            store,
-        );
-        let patterns = self.subscribers[Kind::Pattern as usize].keys();
+        let kind = if sharded { Subscription::Shard } else { Subscription::Channel };
+        self.send_message(port, (kind, channel), message, store);
+        let patterns = self.subscribers[Subscription::Pattern as usize].keys();
         let matching = patterns.filter(|pattern| !sharded && glob_matches(pattern, channel));
         for pattern in matching.cloned().collect::<Vec<_>>() {
-            self.send_message(port, (Kind::Pattern, &pattern), message, store);
+            self.send_message(port, (Subscription::Pattern, &pattern), message, store);
         }
     }
 
@@ -60,16 +44,16 @@ impl Server {
     fn send_message(
         &mut self,
         port: Port,
-        (kind, name): (Kind, &[u8]),
+        (kind, name): (Subscription, &[u8]),
         (channel, payload): (&[u8], &[u8]),
         store: &Store,
     ) {
         let Some(ids) = self.subscribers[kind as usize].get(name) else { return };
-        let (word, subscribe) = (kind.word("message"), kind.word("subscribe"));
+        let (word, subscribe) = (prefixed(kind, "message"), prefixed(kind, "subscribe"));
         let subscribe = [subscribe.as_bytes(), name];
         let command = lookup(&subscribe).expect("subscriptions take one name");
         let parts: Args<'_> = match kind {
-            Kind::Pattern => &[word.as_bytes(), name, channel, payload],
+            Subscription::Pattern => &[word.as_bytes(), name, channel, payload],
             _ => &[word.as_bytes(), channel, payload],
         };
         let send = |connection: &mut Connection| {
@@ -87,7 +71,7 @@ impl Server {
 }
 
 impl Turn<'_> {
-    pub(super) fn subscribe(&mut self, kind: Kind, names: Args<'_>) {
+    pub(super) fn subscribe(&mut self, kind: Subscription, names: Args<'_>) {
         for name in names {
             if self.connection.subscriptions[kind as usize].insert(name.to_vec()) {
                 let subscribers = self.server.subscribers[kind as usize].entry(name.to_vec());
@@ -99,7 +83,7 @@ impl Turn<'_> {
     }
 
     /// Unsubscribes from `names`. If `names` is empty, removes all subscriptions of this kind.
-    pub(super) fn unsubscribe(&mut self, kind: Kind, names: Args<'_>) {
+    pub(super) fn unsubscribe(&mut self, kind: Subscription, names: Args<'_>) {
         let all = &self.connection.subscriptions[kind as usize];
         let names = if names.is_empty() { all.iter().cloned().collect() } else { own(names) };
         if names.is_empty() {
@@ -114,14 +98,14 @@ impl Turn<'_> {
     }
 
     pub(super) fn drop_subscriptions(&mut self) {
-        for kind in Kind::ALL {
+        for kind in SUBSCRIPTIONS {
             for name in std::mem::take(&mut self.connection.subscriptions[kind as usize]) {
                 self.forget_subscriber(kind, &name, Pending::Nothing);
             }
         }
     }
 
-    fn forget_subscriber(&mut self, kind: Kind, name: &[u8], pending: Pending) {
+    fn forget_subscriber(&mut self, kind: Subscription, name: &[u8], pending: Pending) {
         let subscribers = &mut self.server.subscribers[kind as usize];
         if let Some(ids) = subscribers.get_mut(name) {
             ids.remove(&self.connection.id);
@@ -132,7 +116,13 @@ impl Turn<'_> {
         self.replicate(Operation::Unsubscribe, kind, name, pending);
     }
 
-    fn replicate(&mut self, operation: Operation, kind: Kind, name: &[u8], pending: Pending) {
+    fn replicate(
+        &mut self,
+        operation: Operation,
+        kind: Subscription,
+        name: &[u8],
+        pending: Pending,
+    ) {
         if self.connection.peer.port == Port::Data {
             let batch = self.server.pipeline.add(self.connection, pending);
             // Mark an object as dirty, so that `PUBSUB` waits for this batch. Any object will do.
@@ -141,16 +131,16 @@ impl Turn<'_> {
         }
     }
 
-    fn confirm(&mut self, kind: Kind, word: &str, name: Option<&[u8]>) {
+    fn confirm(&mut self, kind: Subscription, word: &str, name: Option<&[u8]>) {
         let Connection { reply, subscriptions: [channels, patterns, shards], .. } = self.connection;
-        let count =
-            if kind == Kind::Shard { shards.len() } else { channels.len() + patterns.len() };
+        let count = if kind == Subscription::Shard {
+            shards.len()
+        } else {
+            channels.len() + patterns.len()
+        };
         reply.push(3);
-        reply.bulk(kind.word(word).as_bytes());
-        match name {
-            Some(name) => reply.bulk(name),
-            None => reply.null(),
-        }
+        reply.bulk(prefixed(kind, word).as_bytes());
+        reply.bulk_or_null(name);
         reply.integer(count as i64);
     }
 }

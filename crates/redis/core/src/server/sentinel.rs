@@ -106,8 +106,7 @@ impl Turn<'_> {
             }
             (b"get-master-addr-by-name", [_]) => {
                 let (host, port) = host_and_port(&address);
-                reply.array(2);
-                [host, port].iter().for_each(|text| reply.bulk(text.as_bytes()));
+                reply.bulks([host, port]);
             }
             (b"master", [_]) => describe(reply, "master", (master, &address), &counts),
             (b"masters", []) => {
@@ -150,8 +149,5 @@ fn describe(reply: &mut Reply, role: &str, (node, address): (NodeId, &str), more
         ("role-reported", role),
     ];
     reply.map(fields.len() + more.len());
-    for (field, value) in fields.iter().chain(more) {
-        reply.bulk(field.as_bytes());
-        reply.bulk(value.as_bytes());
-    }
+    fields.iter().chain(more).for_each(|(name, value)| reply.field(name).bulk(value.as_bytes()));
 }

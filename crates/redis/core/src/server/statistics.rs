@@ -223,8 +223,7 @@ impl Turn<'_> {
                 for entry in slow.iter().take(count) {
                     reply.array(6);
                     entry.numbers.iter().for_each(|number| reply.integer(*number));
-                    reply.array(entry.args.len());
-                    entry.args.iter().for_each(|arg| reply.bulk(arg));
+                    reply.bulks(&entry.args);
                     entry.client.iter().for_each(|text| reply.bulk(text.as_bytes()));
                 }
             }

@@ -1,12 +1,12 @@
 //! An ACL user's passwords and selectors. A command is allowed only if one selector permits the
 //! command together with all its keys and channels.
 
+use quorate_contracts::hex;
 use sha2::{Digest, Sha256};
 
 use super::{Applied, Denial, Selector};
 use crate::args::{Keyword, shown};
 use crate::error::Result;
-use crate::number::hex;
 use crate::{Args, Command};
 
 #[derive(Clone, Default)]

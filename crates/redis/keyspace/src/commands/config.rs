@@ -25,8 +25,7 @@ fn get(view: View, args: Args, reply: &mut Reply) -> Result {
     let names: Vec<_> = Parameter::names().filter(is_wanted).collect();
     reply.map(names.len());
     for name in names {
-        reply.bulk(name.as_bytes());
-        reply.bulk_or_null(view.keyspace.settings.get(name).map(str::as_bytes));
+        reply.field(name).bulk_or_null(view.keyspace.settings.get(name).map(str::as_bytes));
     }
     Ok(())
 }

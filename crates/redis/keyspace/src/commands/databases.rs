@@ -3,7 +3,8 @@
 use std::ops::Range;
 
 use super::scan::{self, Scan};
-use crate::args::{integer, is};
+use super::scripting::is_flush_mode;
+use crate::args::integer;
 use crate::command::category::DANGEROUS;
 use crate::command::flag::FAST;
 use crate::command::{Command, Route, read, write};
@@ -78,10 +79,8 @@ fn flushall(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
 /// With both SYNC and ASYNC, the keys disappear immediately and their memory is freed
 /// incrementally.
 fn flush(context: &mut Context, dbs: Range<usize>, args: Args, reply: &mut Reply) -> Result {
-    match args {
-        [_] => {}
-        [_, mode] if is(mode, "sync") || is(mode, "async") => {}
-        _ => return Err(Error::SYNTAX),
+    if args.len() > 2 || !is_flush_mode(args.get(1).copied()) {
+        return Err(Error::SYNTAX);
     }
     for database in &mut context.keyspace.databases[dbs.clone()] {
         context.keyspace.counters.changes.update(|count| count + database.len() as u64);

@@ -102,8 +102,7 @@ fn fixed_keys(command: &Command) -> [i64; 3] {
 
 fn describe_keys(keys: Keys, access: Access, reply: &mut Reply) {
     reply.map(3);
-    reply.bulk(b"flags");
-    describe_access(access, reply);
+    describe_access(access, reply.field("flags"));
     reply.bulk(b"begin_search");
     match keys {
         Keys::Fixed { first: at, .. } | Keys::Counted(at) => {
@@ -130,12 +129,9 @@ fn describe_keys(keys: Keys, access: Access, reply: &mut Reply) {
 
 fn search_step(kind: &str, fields: &[(&str, isize)], reply: &mut Reply) {
     reply.map(2);
-    ["type", kind, "spec"].iter().for_each(|word| reply.bulk(word.as_bytes()));
-    reply.map(fields.len());
-    for (name, value) in fields {
-        reply.bulk(name.as_bytes());
-        reply.integer(*value as i64);
-    }
+    reply.field("type").bulk(kind.as_bytes());
+    reply.field("spec").map(fields.len());
+    fields.iter().for_each(|(name, value)| reply.field(name).integer(*value as i64));
 }
 
 fn describe_access(access: Access, reply: &mut Reply) {

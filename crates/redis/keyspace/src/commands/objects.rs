@@ -96,10 +96,7 @@ fn stats(view: View, _: Args, reply: &mut Reply) -> Result {
         ("dataset.bytes", bytes),
     ];
     reply.map(figures.len());
-    for (name, figure) in figures {
-        reply.bulk(name.as_bytes());
-        reply.count(figure);
-    }
+    figures.into_iter().for_each(|(name, figure)| reply.field(name).count(figure));
     Ok(())
 }
 

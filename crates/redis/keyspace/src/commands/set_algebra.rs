@@ -3,10 +3,10 @@
 use std::borrow::Cow;
 
 use super::sets::list_members;
-use crate::args::{Keyword, Options, at_least, or_unlimited};
+use crate::args::{Keyword, Options, at_least};
 use crate::command::Access::{Overwrite, Read};
 use crate::command::flag::DENY_OOM;
-use crate::command::{Command, Keys, read, write};
+use crate::command::{Command, Keys, WriteHandler, read, write};
 use crate::context::Context;
 use crate::error::Result;
 use crate::notify::Class;
@@ -15,14 +15,20 @@ use crate::view::View;
 use crate::{Args, Reply};
 
 pub(super) const COMMANDS: &[Command] = &[
-    read("sunion", -2, sunion).keys(1, -1, Read),
-    read("sinter", -2, sinter).keys(1, -1, Read),
-    read("sdiff", -2, sdiff).keys(1, -1, Read),
+    read("sunion", -2, |v, a, r| list(union, v, a, r)).keys(1, -1, Read),
+    read("sinter", -2, |v, a, r| list(intersection, v, a, r)).keys(1, -1, Read),
+    read("sdiff", -2, |v, a, r| list(difference, v, a, r)).keys(1, -1, Read),
     read("sintercard", -3, sintercard).keys_at(Keys::Counted(1), Read),
-    write("sunionstore", -3, sunionstore).key(1, Overwrite).keys(2, -1, Read).flags(DENY_OOM),
-    write("sinterstore", -3, sinterstore).key(1, Overwrite).keys(2, -1, Read).flags(DENY_OOM),
-    write("sdiffstore", -3, sdiffstore).key(1, Overwrite).keys(2, -1, Read).flags(DENY_OOM),
+    storing("sunionstore", |c, a, r| store(union, c, a, r)),
+    storing("sinterstore", |c, a, r| store(intersection, c, a, r)),
+    storing("sdiffstore", |c, a, r| store(difference, c, a, r)),
 ];
+
+type Operation = fn(View, Args) -> Result<Set>;
+
+const fn storing(name: &'static str, handler: WriteHandler) -> Command {
+    write(name, -3, handler).key(1, Overwrite).keys(2, -1, Read).flags(DENY_OOM)
+}
 
 fn operands<'a>(view: View<'a>, keys: Args) -> Result<Vec<Cow<'a, Set>>> {
     keys.iter().map(|key| view.get_or_empty(key)).collect()
@@ -56,44 +62,24 @@ fn difference(view: View, keys: Args) -> Result<Set> {
     ))
 }
 
-fn sunion(view: View, args: Args, reply: &mut Reply) -> Result {
-    union(view, &args[1..]).map(|set| list_members(&set, reply))
-}
-
-fn sinter(view: View, args: Args, reply: &mut Reply) -> Result {
-    intersection(view, &args[1..]).map(|set| list_members(&set, reply))
-}
-
-fn sdiff(view: View, args: Args, reply: &mut Reply) -> Result {
-    difference(view, &args[1..]).map(|set| list_members(&set, reply))
-}
-
 fn sintercard(view: View, args: Args, reply: &mut Reply) -> Result {
     let count = at_least(args[1], 1, "ERR numkeys should be greater than 0")?;
-    let (mut options, mut limit) = (Options::new(&args[2..]), 0);
+    let mut options = Options::new(&args[2..]);
     let keys =
         options.values(count).or(Err("ERR Number of keys can't be greater than number of args"))?;
-    while options.accept("limit") {
-        limit = at_least(options.value()?, 0, "ERR LIMIT can't be negative")?;
-    }
-    options.finish()?;
-    reply.count(common_members(&mut operands(view, keys)?).take(or_unlimited(limit)).count());
+    let limit = options.finish_with_limit()?;
+    reply.count(common_members(&mut operands(view, keys)?).take(limit).count());
     Ok(())
 }
 
-fn sunionstore(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
-    union(context.view(), &args[2..]).map(|set| store(context, args, set, reply))
+fn list(operation: Operation, view: View, args: Args, reply: &mut Reply) -> Result {
+    operation(view, &args[1..]).map(|set| list_members(&set, reply))
 }
 
-fn sinterstore(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
-    intersection(context.view(), &args[2..]).map(|set| store(context, args, set, reply))
-}
-
-fn sdiffstore(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
-    difference(context.view(), &args[2..]).map(|set| store(context, args, set, reply))
-}
-
-fn store(context: &mut Context, args: Args, set: Set, reply: &mut Reply) {
+/// Stores the result in the destination key. The event is named after the command.
+fn store(operation: Operation, context: &mut Context, args: Args, reply: &mut Reply) -> Result {
+    let set = operation(context.view(), &args[2..])?;
     reply.count(set.len());
     context.store(args[1], set, Class::Set, Keyword::new(args[0]).as_str());
+    Ok(())
 }

@@ -36,11 +36,11 @@ pub(super) const COMMANDS: &[Command] = &[
     read("zcount", 4, |v, a, r| ranges::count(By::Score, v, a, r)).key(1, Read).flags(FAST),
     read("zlexcount", 4, |v, a, r| ranges::count(By::Lex, v, a, r)).key(1, Read).flags(FAST),
     read("zrange", -4, ranges::zrange).key(1, Read),
-    read("zrevrange", -4, ranges::zrevrange).key(1, Read),
-    read("zrangebyscore", -4, ranges::zrangebyscore::<false>).key(1, Read),
-    read("zrevrangebyscore", -4, ranges::zrangebyscore::<true>).key(1, Read),
-    read("zrangebylex", -4, ranges::zrangebylex::<false>).key(1, Read),
-    read("zrevrangebylex", -4, ranges::zrangebylex::<true>).key(1, Read),
+    read("zrevrange", -4, |v, a, r| ranges::range::<true>(By::Rank, v, a, r)).key(1, Read),
+    read("zrangebyscore", -4, |v, a, r| ranges::range::<false>(By::Score, v, a, r)).key(1, Read),
+    read("zrevrangebyscore", -4, |v, a, r| ranges::range::<true>(By::Score, v, a, r)).key(1, Read),
+    read("zrangebylex", -4, |v, a, r| ranges::range::<false>(By::Lex, v, a, r)).key(1, Read),
+    read("zrevrangebylex", -4, |v, a, r| ranges::range::<true>(By::Lex, v, a, r)).key(1, Read),
     write("zrangestore", -5, ranges::zrangestore).key(1, Overwrite).key(2, Read).flags(DENY_OOM),
     write("zrem", -3, removals::zrem).key(1, Delete).flags(FAST),
     write("zremrangebyrank", 4, |c, a, r| removals::zremrange(By::Rank, c, a, r)).key(1, Delete),
@@ -119,8 +119,8 @@ fn zrandmember(view: View, args: Args, reply: &mut Reply) -> Result {
         );
         return Ok(());
     }
-    let (sample, empty) = (Sample::parse(&args[2..], "withscores")?, SortedSet::default());
-    let set = view.get(args[1])?.unwrap_or(&empty);
+    let sample = Sample::parse(&args[2..], "withscores")?;
+    let set = view.get_or_empty::<SortedSet>(args[1])?;
     let layout = if sample.with_values { Layout::Flat } else { Layout::Members };
     sample.answer(view, set.len(), reply, |rank, reply| layout.reply_member(set.at(rank), reply))
 }

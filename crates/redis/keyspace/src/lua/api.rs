@@ -3,12 +3,13 @@
 use std::ops::Range;
 
 use mlua::{Result, Value};
+use quorate_contracts::hex;
 use sha1::{Digest, Sha1};
 
 use super::convert::{from_reply, tagged};
 use super::failure::error_reply;
 use super::native::{Call, Library, as_integer, as_number};
-use crate::number::{format_double, hex};
+use crate::number::format_double;
 use crate::{Args, Protocol, Reply};
 
 /// The base cost of a command. Its arguments and its reply are charged separately.

@@ -39,7 +39,7 @@ impl Libraries {
     }
 
     pub(crate) fn insert(&mut self, library: Library) -> Result {
-        if self.contains(&library.name) {
+        if self.0.contains_key(&library.name) {
             return Err(format!("ERR Library {} already exists", library.name).into());
         }
         if let Some((_, taken)) =
@@ -49,10 +49,6 @@ impl Libraries {
         }
         self.0.insert(library.name.clone(), Arc::new(library));
         Ok(())
-    }
-
-    pub(crate) fn contains(&self, name: &str) -> bool {
-        self.0.contains_key(name)
     }
 
     /// Removes a library, and returns whether it existed.

@@ -6,7 +6,7 @@ use std::borrow::Cow;
 use hashbrown::{HashMap, HashSet};
 
 use super::{Layout, store};
-use crate::args::{Keyword, Options, at_least};
+use crate::args::{Keyword, Options};
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::number::parse_double;
@@ -84,14 +84,10 @@ impl Operation {
 }
 
 pub(super) fn zintercard(view: View, args: Args, reply: &mut Reply) -> Result {
-    let (mut options, mut limit) = (Options::new(&args[1..]), 0);
+    let mut options = Options::new(&args[1..]);
     let inputs = parse_inputs(view, args[0], &mut options)?;
-    while options.accept("limit") {
-        limit = at_least(options.value()?, 0, "ERR LIMIT can't be negative")?;
-    }
-    options.finish()?;
-    reply
-        .count(intersection(inputs, sum).take(if limit == 0 { usize::MAX } else { limit }).count());
+    let limit = options.finish_with_limit()?;
+    reply.count(intersection(inputs, sum).take(limit).count());
     Ok(())
 }
 

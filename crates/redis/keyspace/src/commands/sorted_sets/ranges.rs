@@ -22,24 +22,14 @@ pub(super) fn zrange(view: View, args: Args, reply: &mut Reply) -> Result {
     Query::parse(&args[1..], None, false)?.reply(view, reply)
 }
 
-pub(super) fn zrevrange(view: View, args: Args, reply: &mut Reply) -> Result {
-    Query::parse(&args[1..], Some(By::Rank), true)?.reply(view, reply)
-}
-
-pub(super) fn zrangebyscore<const REVERSE: bool>(
+/// The older range commands, whose names determine the kind of interval and the direction.
+pub(super) fn range<const REVERSE: bool>(
+    by: By,
     view: View,
     args: Args,
     reply: &mut Reply,
 ) -> Result {
-    Query::parse(&args[1..], Some(By::Score), REVERSE)?.reply(view, reply)
-}
-
-pub(super) fn zrangebylex<const REVERSE: bool>(
-    view: View,
-    args: Args,
-    reply: &mut Reply,
-) -> Result {
-    Query::parse(&args[1..], Some(By::Lex), REVERSE)?.reply(view, reply)
+    Query::parse(&args[1..], Some(by), REVERSE)?.reply(view, reply)
 }
 
 pub(super) fn zrangestore(context: &mut Context, args: Args, reply: &mut Reply) -> Result {

@@ -3,7 +3,7 @@
 //! As in Redis, a change to a group does not abort transactions that watch the stream.
 
 use super::{parse_bound, parse_id, parse_ids};
-use crate::args::{Options, shown};
+use crate::args::{Options, bad_subcommand, shown};
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::notify::Class;
@@ -142,9 +142,4 @@ fn parse_options(args: Args, allows_mkstream: bool) -> Result<(bool, Option<i64>
         -1 => Ok((may_create, None)),
         count => Ok((may_create, Some(count))),
     }
-}
-
-pub(super) fn bad_subcommand(command: &str, subcommand: &[u8]) -> Error {
-    let subcommand = shown(subcommand);
-    format!("ERR unknown subcommand or wrong number of arguments for '{subcommand}'. Try {command} HELP.").into()
 }

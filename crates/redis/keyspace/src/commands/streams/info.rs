@@ -1,8 +1,8 @@
 //! XPENDING and XINFO: reports on a stream and its consumer groups.
 
-use super::groups::{bad_subcommand, find_group, no_group, no_key_or_group};
+use super::groups::{find_group, no_group, no_key_or_group};
 use super::{count_or_all, elapsed_ms, parse_first, parse_last, reply_each, reply_entry};
-use crate::args::{Options, integer, is};
+use crate::args::{Options, bad_subcommand, integer, is};
 use crate::error::{Error, Result};
 use crate::types::stream::{Consumer, Delivery, Entries, Group, Stream, StreamId};
 use crate::view::View;
@@ -101,9 +101,9 @@ pub(super) fn groups(view: View, args: Args, reply: &mut Reply) -> Result {
     let stream = view.get::<Stream>(args[2])?.ok_or(Error::NO_SUCH_KEY)?;
     reply_each(stream.groups(), reply, |(name, group), reply| {
         reply.map(6);
-        field(reply, "name").bulk(name);
-        field(reply, "consumers").count(group.consumers().len());
-        field(reply, "pending").count(group.pending().len());
+        reply.field("name").bulk(name);
+        reply.field("consumers").count(group.consumers().len());
+        reply.field("pending").count(group.pending().len());
         position_fields(&stream.entries, group, reply);
     });
     Ok(())
@@ -115,10 +115,10 @@ pub(super) fn consumers(view: View, args: Args, reply: &mut Reply) -> Result {
     let since = |ms| elapsed_ms(ms, view.caller.now_ms);
     reply_each(group.consumers(), reply, |(name, consumer), reply| {
         reply.map(4);
-        field(reply, "name").bulk(name);
-        field(reply, "pending").count(consumer.pending.len());
-        field(reply, "idle").integer(since(consumer.seen_ms));
-        field(reply, "inactive").integer(consumer.active_ms.map_or(-1, since));
+        reply.field("name").bulk(name);
+        reply.field("pending").count(consumer.pending.len());
+        reply.field("idle").integer(since(consumer.seen_ms));
+        reply.field("inactive").integer(consumer.active_ms.map_or(-1, since));
     });
     Ok(())
 }
@@ -127,13 +127,13 @@ fn reply_summary(stream: &Stream, reply: &mut Reply) {
     let entries = &stream.entries;
     reply.map(10);
     counter_fields(entries, reply);
-    field(reply, "groups").count(stream.groups().len());
+    reply.field("groups").count(stream.groups().len());
     for (name, entry) in
         [("first-entry", entries.iter().next()), ("last-entry", entries.iter().next_back())]
     {
         match entry {
-            Some(entry) => reply_entry(entry, field(reply, name)),
-            None => field(reply, name).null(),
+            Some(entry) => reply_entry(entry, reply.field(name)),
+            None => reply.field(name).null(),
         }
     }
 }
@@ -141,20 +141,17 @@ fn reply_summary(stream: &Stream, reply: &mut Reply) {
 fn reply_full(stream: &Stream, count: usize, reply: &mut Reply) {
     reply.map(9);
     counter_fields(&stream.entries, reply);
-    reply_each(stream.entries.iter().take(count), field(reply, "entries"), reply_entry);
-    reply_each(stream.groups(), field(reply, "groups"), |(name, group), reply| {
+    reply_each(stream.entries.iter().take(count), reply.field("entries"), reply_entry);
+    reply_each(stream.groups(), reply.field("groups"), |(name, group), reply| {
         reply.map(7);
-        field(reply, "name").bulk(name);
+        reply.field("name").bulk(name);
         position_fields(&stream.entries, group, reply);
-        field(reply, "pel-count").count(group.pending().len());
-        reply_each(
-            group.pending().iter().take(count),
-            field(reply, "pending"),
-            |(&id, delivery), reply| {
-                reply_delivery(id, delivery, delivery.at_ms, reply);
-            },
-        );
-        reply_each(group.consumers(), field(reply, "consumers"), |(name, consumer), reply| {
+        reply.field("pel-count").count(group.pending().len());
+        let pending = group.pending().iter().take(count);
+        reply_each(pending, reply.field("pending"), |(&id, delivery), reply| {
+            reply_delivery(id, delivery, delivery.at_ms, reply);
+        });
+        reply_each(group.consumers(), reply.field("consumers"), |(name, consumer), reply| {
             reply_full_consumer(group, name, consumer, count, reply);
         });
     });
@@ -168,12 +165,12 @@ fn reply_full_consumer(
     reply: &mut Reply,
 ) {
     reply.map(5);
-    field(reply, "name").bulk(name);
-    field(reply, "seen-time").integer(consumer.seen_ms);
-    field(reply, "active-time").integer(consumer.active_ms.unwrap_or(-1));
-    field(reply, "pel-count").count(consumer.pending.len());
+    reply.field("name").bulk(name);
+    reply.field("seen-time").integer(consumer.seen_ms);
+    reply.field("active-time").integer(consumer.active_ms.unwrap_or(-1));
+    reply.field("pel-count").count(consumer.pending.len());
     let pending = group.pending_of(name, StreamId::MIN).take(count);
-    reply_each(pending, field(reply, "pending"), |(id, delivery), reply| {
+    reply_each(pending, reply.field("pending"), |(id, delivery), reply| {
         reply.array(3);
         reply.bulk(&id.text());
         reply.integer(delivery.at_ms);
@@ -192,28 +189,22 @@ fn reply_delivery(id: StreamId, delivery: &Delivery, time_ms: i64, reply: &mut R
 /// Writes the seven map fields that describe the stream's counters. The node index is flat, so it
 /// is reported as a radix tree in which every node is a child of the root.
 fn counter_fields(entries: &Entries, reply: &mut Reply) {
-    field(reply, "length").count(entries.len());
-    field(reply, "radix-tree-keys").count(entries.node_count());
-    field(reply, "radix-tree-nodes").count(entries.node_count() + 1);
-    field(reply, "last-generated-id").bulk(&entries.last_id.text());
-    field(reply, "max-deleted-entry-id").bulk(&entries.max_deleted_id.text());
-    field(reply, "entries-added").integer(entries.added);
-    field(reply, "recorded-first-entry-id").bulk(&entries.first_id().text());
+    reply.field("length").count(entries.len());
+    reply.field("radix-tree-keys").count(entries.node_count());
+    reply.field("radix-tree-nodes").count(entries.node_count() + 1);
+    reply.field("last-generated-id").bulk(&entries.last_id.text());
+    reply.field("max-deleted-entry-id").bulk(&entries.max_deleted_id.text());
+    reply.field("entries-added").integer(entries.added);
+    reply.field("recorded-first-entry-id").bulk(&entries.first_id().text());
 }
 
 /// Writes the three map fields that describe the group's position in the stream.
 fn position_fields(entries: &Entries, group: &Group, reply: &mut Reply) {
-    field(reply, "last-delivered-id").bulk(&group.last_delivered_id.text());
+    reply.field("last-delivered-id").bulk(&group.last_delivered_id.text());
     for (name, value) in [("entries-read", group.entries_read), ("lag", group.lag(entries))] {
         match value {
-            Some(value) => field(reply, name).integer(value),
-            None => field(reply, name).null(),
+            Some(value) => reply.field(name).integer(value),
+            None => reply.field(name).null(),
         }
     }
-}
-
-/// Writes a map key. The caller must write the value next.
-fn field<'a>(reply: &'a mut Reply, name: &str) -> &'a mut Reply {
-    reply.bulk(name.as_bytes());
-    reply
 }

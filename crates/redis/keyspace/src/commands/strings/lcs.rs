@@ -58,8 +58,7 @@ impl Request {
             runs.iter().rev().flat_map(|run| &a[run.starts[0]..][..run.length]).copied().collect();
         if self.indexes {
             reply.map(2);
-            reply.bulk(b"matches");
-            self.list_runs(runs, reply);
+            self.list_runs(runs, reply.field("matches"));
             reply.bulk(b"len");
         }
         if self.indexes || self.only_length {
