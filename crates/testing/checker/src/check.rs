@@ -82,7 +82,7 @@ fn decide<M: Model>(model: &M, parts: &mut [Work<'_, M>], limits: &Limits<'_>) {
                 return;
             }
             let others: usize =
-                (0..parts.len()).filter(|j| *j != i).map(|j| parts[j].bytes()).sum();
+                (0..parts.len()).filter(|j| *j != i).map(|j| parts[j].decider.bytes()).sum();
             let bytes_max = limits.bytes_max.saturating_sub(others);
             parts[i].run(model, budget, &Limits { bytes_max, ..*limits });
         }
@@ -109,10 +109,6 @@ impl<'h, M: Model> Work<'h, M> {
         let problem = Problem::of(history, operations.iter().copied());
         let decider = Decider::new(model, &problem);
         Self { key, operations, problem, decider, found: None }
-    }
-
-    fn bytes(&self) -> usize {
-        self.decider.bytes()
     }
 
     fn run(&mut self, model: &M, budget: u64, limits: &Limits<'_>) {

@@ -63,7 +63,7 @@ fn refused<M: Model>(
     end: Moment,
 ) -> Vec<(crate::OpId, String)> {
     let prefix = problem.before(end);
-    let Some(states) = states_along(model, &prefix, order) else { return Vec::new() };
+    let Some(state) = states_along(model, &prefix, order) else { return Vec::new() };
     let mut placed = vec![false; problem.calls.len()];
     order.iter().for_each(|place| placed[place.index()] = true);
     let left = problem.places().filter(|place| !placed[place.index()]);
@@ -71,9 +71,9 @@ fn refused<M: Model>(
         left.filter(|place| problem.call(*place).call < end && !problem.call(*place).is_open());
     next.filter_map(|place| {
         let call = problem.call(place);
-        let step = model.step(&states.last, call.input, call.output);
+        let step = model.step(&state, call.input, call.output);
         (step == Step::Impossible)
-            .then(|| (call.id, model.refusal(&states.last, call.input, call.output)))
+            .then(|| (call.id, model.refusal(&state, call.input, call.output)))
     })
     .take(REFUSED_MAX)
     .collect()

@@ -1,6 +1,7 @@
 //! Verifies an order by running it through the model. The code is deliberately simple, because its
 //! purpose is to catch bugs in the engines.
 
+use super::problem::Call;
 use super::{Place, Problem};
 use crate::history::Moment;
 use crate::model::{Model, Step};
@@ -14,7 +15,7 @@ pub(crate) fn proves<M: Model>(model: &M, problem: &Problem<'_, M>, order: &[Pla
     all_new
         && complete
         && respects_time(problem, order)
-        && states_along(model, problem, order).is_some_and(|states| states.count_is(order.len()))
+        && states_along(model, problem, order).is_some()
 }
 
 /// Whether the order respects real time: if A returned before B was called, A must come before B.
@@ -27,53 +28,35 @@ fn respects_time<M: Model>(problem: &Problem<'_, M>, order: &[Place]) -> bool {
     })
 }
 
-/// Returns the state after each operation in `order`, or `None` if the model rejects the order.
+/// Returns the state after all operations in `order`, or `None` if the model rejects the order.
 pub(crate) fn states_along<M: Model>(
     model: &M,
     problem: &Problem<'_, M>,
     order: &[Place],
-) -> Option<States<M::State>> {
-    let mut states = States { last: model.initial(), count: 0 };
+) -> Option<M::State> {
+    let mut state = model.initial();
     for place in order {
-        states.advance(model, problem, *place)?;
+        advance(model, &mut state, problem.call(*place))?;
     }
-    Some(states)
+    Some(state)
 }
 
 /// Returns the state after each operation when they run in the order in which `problem` lists them.
 pub(crate) fn states_after_each<M: Model>(model: &M, problem: &Problem<'_, M>) -> Vec<M::State> {
-    let mut states = States { last: model.initial(), count: 0 };
+    let mut state = model.initial();
     let each = problem.places().map_while(|place| {
-        states.advance(model, problem, place)?;
-        Some(states.last.clone())
+        advance(model, &mut state, problem.call(place))?;
+        Some(state.clone())
     });
     each.collect()
 }
 
-/// The progress of a replay.
-pub(crate) struct States<S> {
-    pub(crate) last: S,
-    count: usize,
-}
-
-impl<S> States<S> {
-    fn count_is(&self, count: usize) -> bool {
-        self.count == count
+/// Applies one operation to a state, or returns `None` if the model rejects it.
+fn advance<M: Model>(model: &M, state: &mut M::State, call: &Call<'_, M>) -> Option<()> {
+    match model.step(state, call.input, call.output) {
+        Step::Impossible => return None,
+        Step::Stays => {}
+        Step::Moves(next) => *state = next,
     }
-
-    fn advance<M: Model<State = S>>(
-        &mut self,
-        model: &M,
-        problem: &Problem<'_, M>,
-        place: Place,
-    ) -> Option<()> {
-        let call = problem.call(place);
-        match model.step(&self.last, call.input, call.output) {
-            Step::Impossible => return None,
-            Step::Stays => {}
-            Step::Moves(next) => self.last = next,
-        }
-        self.count += 1;
-        Some(())
-    }
+    Some(())
 }

@@ -81,25 +81,14 @@ impl<'a> Reader<'a> {
         Ok(Some(form))
     }
 
-    /// Consumes a vector's opening bracket, so that its elements can be read one by one. Returns
-    /// false if no vector starts here.
-    pub(super) fn enter_vector(&mut self) -> bool {
+    /// Consumes this bracket if it comes next.
+    pub(super) fn accept(&mut self, bracket: char) -> bool {
         self.skip();
-        let vector = self.rest.starts_with('[');
-        if vector {
+        let is_next = self.rest.starts_with(bracket);
+        if is_next {
             self.advance(1);
         }
-        vector
-    }
-
-    /// Consumes the vector's closing bracket, and returns whether there was one.
-    pub(super) fn leave_vector(&mut self) -> bool {
-        self.skip();
-        let ends = self.rest.starts_with(']');
-        if ends {
-            self.advance(1);
-        }
-        ends
+        is_next
     }
 
     /// The text that has not been read yet.

@@ -16,8 +16,8 @@ use crate::value::Value;
 pub(super) fn read(text: &str) -> Result<(History<Said, Value>, Vec<u32>), ReadError> {
     let mut events = Events::default();
     let mut reader = Reader::new(text, 1);
-    let in_vector = reader.enter_vector();
-    while !(in_vector && reader.leave_vector()) {
+    let in_vector = reader.accept('[');
+    while !(in_vector && reader.accept(']')) {
         let line = line_of_next(&reader);
         let Some(form) = reader.form()? else { break };
         add(&mut events, line, &form)?;
@@ -121,7 +121,7 @@ impl Keys {
             Some([_, value]) => value.clone(),
             _ => value,
         };
-        let split = history.translate(|_, _, said, outcome| {
+        let Ok(split) = history.translate(|_, _, said, outcome| {
             let key = said.value.as_list().map(|pair| pair[0].as_key());
             let said = Said { key, value: second(said.value), ..said };
             let outcome = match outcome {
@@ -130,9 +130,6 @@ impl Keys {
             };
             Ok::<_, std::convert::Infallible>((said, outcome))
         });
-        match split {
-            Ok(history) => history,
-            Err(never) => match never {},
-        }
+        split
     }
 }

@@ -38,9 +38,9 @@ pub(super) fn broken<M: Model>(model: &M, history: &HistoryOf<M>) -> Vec<Broken>
     back.chain(shows).collect()
 }
 
-struct Describer<'h, M: Model> {
-    model: &'h M,
-    history: &'h HistoryOf<M>,
+pub(super) struct Describer<'h, M: Model> {
+    pub(super) model: &'h M,
+    pub(super) history: &'h HistoryOf<M>,
 }
 
 impl<'h, M: Model> Describer<'h, M> {
@@ -128,16 +128,16 @@ impl<'h, M: Model> Describer<'h, M> {
         operation.position.filter(|_| operation.outcome.output().is_some())
     }
 
-    fn operation(&self, id: OpId) -> &'h Operation<M::Input, M::Output> {
+    pub(super) fn operation(&self, id: OpId) -> &'h Operation<M::Input, M::Output> {
         self.history.operation(id)
     }
 
-    fn access(&self, id: OpId) -> Access<'h> {
+    pub(super) fn access(&self, id: OpId) -> Access<'h> {
         let operation = self.operation(id);
         self.model.access(&operation.input, operation.outcome.output())
     }
 
-    fn tell(&self, id: OpId) -> String {
+    pub(super) fn tell(&self, id: OpId) -> String {
         let server = self
             .operation(id)
             .server

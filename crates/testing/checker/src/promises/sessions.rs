@@ -8,9 +8,10 @@
 use std::collections::BTreeMap;
 
 use super::graph::Graph;
+use super::positions::Describer;
 use super::{Broken, Kept, Promise, positions};
 use crate::check::{HistoryOf, split};
-use crate::history::{ClientId, OpId, Operation, Outcome};
+use crate::history::{ClientId, OpId, Outcome};
 use crate::messages::tell;
 use crate::model::{Access, Model};
 use crate::value::Value;
@@ -52,8 +53,7 @@ enum Why {
 
 /// The history of one key.
 struct Key<'h, M: Model> {
-    model: &'h M,
-    history: &'h HistoryOf<M>,
+    told: Describer<'h, M>,
     /// The operation that wrote each value, or `None` for the initial value.
     writers: Vec<Option<OpId>>,
     events: Vec<Event>,
@@ -75,8 +75,7 @@ impl<'h, M: Model> Key<'h, M> {
         let initial =
             model.initial_value().ok_or("this model has no values that are read and written")?;
         let mut key = Self {
-            model,
-            history,
+            told: Describer { model, history },
             writers: vec![None],
             events: Vec::new(),
             swaps: Vec::new(),
@@ -85,7 +84,7 @@ impl<'h, M: Model> Key<'h, M> {
         let mut values: BTreeMap<&Value, u32> = BTreeMap::from([(&initial, 0)]);
         let happened = ids.iter().filter(|id| history.operation(**id).outcome != Outcome::Refused);
         for id in happened.clone() {
-            let (Access::Writes(value) | Access::Swaps(_, value)) = key.access(*id) else {
+            let (Access::Writes(value) | Access::Swaps(_, value)) = key.told.access(*id) else {
                 continue;
             };
             if values.insert(value, key.new_value(*id)).is_some() {
@@ -96,7 +95,7 @@ impl<'h, M: Model> Key<'h, M> {
         }
         for id in happened {
             let number = |value: &Value| values.get(value).copied();
-            let (saw, wrote) = match key.access(*id) {
+            let (saw, wrote) = match key.told.access(*id) {
                 Access::Reads(value) => (number(value), None),
                 Access::Writes(value) => (None, number(value)),
                 Access::Swaps(from, to) if history.operation(*id).outcome.output().is_some() => {
@@ -114,7 +113,7 @@ impl<'h, M: Model> Key<'h, M> {
                     ));
                 }
             };
-            match (saw, key.access(*id)) {
+            match (saw, key.told.access(*id)) {
                 (None, Access::Reads(_)) => key.phantoms.push(*id),
                 (None, Access::Swaps(..)) if history.operation(*id).outcome.output().is_some() => {
                     key.phantoms.push(*id);
@@ -126,14 +125,9 @@ impl<'h, M: Model> Key<'h, M> {
         Ok(key)
     }
 
-    fn access(&self, id: OpId) -> Access<'h> {
-        let operation = self.history.operation(id);
-        self.model.access(&operation.input, operation.outcome.output())
-    }
-
     fn observes(&self, id: OpId) -> bool {
-        let operation = self.history.operation(id);
-        self.model.observes(&operation.input, operation.outcome.output())
+        let operation = self.told.operation(id);
+        self.told.model.observes(&operation.input, operation.outcome.output())
     }
 
     fn new_value(&mut self, writer: OpId) -> u32 {
@@ -166,7 +160,7 @@ impl<'h, M: Model> Key<'h, M> {
             (0..).zip(&self.writers).filter_map(|(value, writer)| Some((value, (*writer)?)));
         let spans: Vec<_> = writes
             .map(|(value, writer)| {
-                let operation = self.history.operation(writer);
+                let operation = self.told.operation(writer);
                 (value, operation.call, operation.ret)
             })
             .collect();
@@ -178,20 +172,27 @@ impl<'h, M: Model> Key<'h, M> {
 
     fn out_of_the_air(&self) -> Option<Broken> {
         let id = *self.phantoms.first()?;
-        let why = format!("nobody ever wrote what {} saw.", self.tell(id));
+        let why = format!("nobody ever wrote what {} saw.", self.told.tell(id));
         Some(Broken { kind: "out of the air", key: None, operations: vec![id], why })
     }
 
     fn seen_before_written(&self) -> Option<Broken> {
         let early = self.events.iter().find_map(|event| {
             let writer = self.writers[event.saw? as usize]?;
-            self.operation(event.id).precedes(self.operation(writer)).then_some((event.id, writer))
+            self.told
+                .operation(event.id)
+                .precedes(self.told.operation(writer))
+                .then_some((event.id, writer))
         });
         early.map(|(read, write)| Broken {
             kind: "seen before it was written",
             key: None,
             operations: vec![read, write],
-            why: format!("{} was answered before {} began.", self.tell(read), self.tell(write)),
+            why: format!(
+                "{} was answered before {} began.",
+                self.told.tell(read),
+                self.told.tell(write)
+            ),
         })
     }
 
@@ -200,7 +201,7 @@ impl<'h, M: Model> Key<'h, M> {
     fn client_order(&self, promise: Promise) -> Vec<(u32, u32, OpId, OpId)> {
         let mut clients: BTreeMap<ClientId, Vec<Event>> = BTreeMap::new();
         for event in &self.events {
-            clients.entry(self.operation(event.id).client).or_default().push(*event);
+            clients.entry(self.told.operation(event.id).client).or_default().push(*event);
         }
         let mut found = Vec::new();
         for events in clients.values() {
@@ -245,7 +246,7 @@ impl<'h, M: Model> Key<'h, M> {
                 Why::RealTime => format!("{one} was done before {other} began"),
                 Why::Swap => format!("{other} found {one}"),
                 Why::Client(first, second) => {
-                    format!("{}, then {}", self.tell(*first), self.tell(*second))
+                    format!("{}, then {}", self.told.tell(*first), self.told.tell(*second))
                 }
             });
         }
@@ -254,18 +255,7 @@ impl<'h, M: Model> Key<'h, M> {
 
     fn value(&self, value: u32) -> String {
         self.writers[value as usize]
-            .map_or("the initial value".to_owned(), |writer| self.tell(writer))
-    }
-
-    fn operation(&self, id: OpId) -> &Operation<M::Input, M::Output> {
-        self.history.operation(id)
-    }
-
-    fn tell(&self, id: OpId) -> String {
-        let operation = self.operation(id);
-        let server =
-            operation.server.as_ref().map_or(String::new(), |server| format!(" at {server}"));
-        format!("{}{server}", tell(self.model, self.history, id))
+            .map_or("the initial value".to_owned(), |writer| self.told.tell(writer))
     }
 }
 
@@ -286,10 +276,11 @@ impl Known {
         promise: Promise,
     ) -> Vec<(u32, OpId)> {
         let (is_read, waited) = (event.saw.is_some(), |known: &(u32, OpId)| {
-            key.operation(known.1).precedes(key.operation(event.id))
+            key.told.operation(known.1).precedes(key.told.operation(event.id))
         });
         let moved = |known: &(u32, OpId)| {
-            let [before, now] = [known.1, event.id].map(|id| key.operation(id).server.as_deref());
+            let [before, now] =
+                [known.1, event.id].map(|id| key.told.operation(id).server.as_deref());
             before.is_some() && now.is_some() && before != now
         };
         let (saw, wrote) = (self.saw.into_iter(), self.wrote.into_iter());
@@ -301,7 +292,7 @@ impl Known {
             }
             Promise::Fifo => saw
                 .chain(wrote)
-                .filter(|known| key.operation(known.1).outcome.output().is_some())
+                .filter(|known| key.told.operation(known.1).outcome.output().is_some())
                 .collect(),
             _ => Vec::new(),
         }
