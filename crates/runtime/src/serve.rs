@@ -193,7 +193,7 @@ fn start(
     let peers = Peers::new(
         opened.own.clone(),
         catalog,
-        membership.queue(),
+        membership.queue.clone(),
         data_dir.clone(),
         known.clone(),
     );

@@ -62,10 +62,7 @@ impl ServeConfig {
 
     /// The certificates in this configuration.
     pub fn certificates(&self) -> Vec<CertificateUse> {
-        let clients = self.client_tls().map(|(table, tls)| {
-            let (certificate, key, ca) = (tls.certificate.clone(), tls.key.clone(), tls.ca.clone());
-            CertificateUse { table, certificate, key, ca, dialled_as: None }
-        });
+        let clients = self.client_tls().map(|(table, tls)| tls.used_by(table));
         self.member_certificate().into_iter().chain(clients).collect()
     }
 

@@ -15,8 +15,8 @@ use quorate_contracts::{GroupId, Malformed, NodeId, Time, WireFormat, WireReader
 use quorate_node::Event;
 use quorate_raft::TransferOutcome;
 use quorate_rpc::{
-    Answer, CallAction, CallId, Callee, Caller, CallerId, Failure, Incarnation, Message, Outcome,
-    Repeat, Ticket,
+    CallAction, CallId, Callee, Caller, CallerId, Failure, Incarnation, Message, Outcome, Repeat,
+    Ticket,
 };
 use serde::Serialize;
 use tokio::sync::oneshot;
@@ -250,10 +250,6 @@ impl Calls {
         self.caller.wake(now, &mut self.out, &mut self.done);
     }
 
-    fn answered(&mut self, now: Time, from: NodeId, answer: Answer) {
-        self.caller.received(now, from, answer, &mut self.out, &mut self.done);
-    }
-
     fn settle(&mut self, shared: &Shared) {
         for (to, message) in self.out.drain(..) {
             let left = shared.members.push(to, CALLS, &message);
@@ -302,7 +298,9 @@ impl quorate_node::Hosted<Shared> for Calls {
     ) -> Result<(), Malformed> {
         match Message::from_bytes(body)? {
             Message::Call(call) => self.called(from, call),
-            Message::Answer(answer) => self.answered(now, from, answer),
+            Message::Answer(answer) => {
+                self.caller.received(now, from, answer, &mut self.out, &mut self.done)
+            }
         }
         self.settle(shared);
         Ok(())

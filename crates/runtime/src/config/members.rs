@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
 
-use super::{ConfigError, is_false};
+use super::ConfigError;
 use crate::address::check_address;
 
 /// The addresses on which a member listens.
@@ -27,7 +27,7 @@ pub struct MemberAddress {
     pub admin: SocketAddr,
     /// Whether the member is an observer, which replicates all data and serves clients but does not
     /// vote.
-    #[serde(default, skip_serializing_if = "is_false")]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub observer: bool,
 }
 

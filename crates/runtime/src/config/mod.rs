@@ -52,7 +52,7 @@ pub struct NodeConfig {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tracing: Option<TracingConfig>,
     /// Whether this node is joining a running cluster and should wait to be added.
-    #[serde(skip_serializing_if = "is_false")]
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub join: bool,
     /// The interval between a leader's heartbeats.
     pub heartbeat_ms: u64,
@@ -140,10 +140,6 @@ pub struct TracingConfig {
 
 fn every_write() -> f64 {
     1.0
-}
-
-fn is_false(value: &bool) -> bool {
-    !value
 }
 
 fn is_zero(count: &u64) -> bool {
@@ -297,13 +293,8 @@ impl NodeConfig {
             let host = own.member.rsplit_once(':').map_or("", |(host, _)| host);
             host.trim_start_matches('[').trim_end_matches(']').to_string()
         });
-        self.member_tls.as_ref().map(|tls| CertificateUse {
-            table: "member_tls",
-            certificate: tls.certificate.clone(),
-            key: tls.key.clone(),
-            ca: Some(tls.ca.clone()),
-            dialled_as: host,
-        })
+        let used = self.member_tls.as_ref()?.as_server().used_by("member_tls");
+        Some(CertificateUse { dialled_as: host, ..used })
     }
 
     /// Reads the members' shared secret, if one is configured.
@@ -354,8 +345,7 @@ impl NodeConfig {
 
 /// The absolute path of a file's directory.
 pub fn directory_of(file: &Path) -> PathBuf {
-    let file = std::path::absolute(file).unwrap_or_else(|_| file.to_path_buf());
-    file.parent().unwrap_or(Path::new("")).to_path_buf()
+    crate::disk::absolute(file).parent().unwrap_or(Path::new("")).to_path_buf()
 }
 
 #[cfg(test)]

@@ -12,12 +12,12 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::sync::{Arc, Mutex};
-use std::time::SystemTime;
 
 use quorate_contracts::hex;
 use serde::{Deserialize, Serialize};
 
 use crate::config::ConfigError;
+use crate::os::{Stamp, stamp};
 use crate::sync::lock;
 
 /// A role on the admin port. Each role has all the permissions of the roles listed before it.
@@ -144,8 +144,6 @@ pub struct Tokens {
     read: Mutex<(Option<Stamp>, Arc<[Token]>)>,
 }
 
-type Stamp = (SystemTime, u64);
-
 impl Tokens {
     /// Reads the token file.
     pub fn open(path: &Path) -> Result<Self, ConfigError> {
@@ -189,11 +187,6 @@ impl Tokens {
         });
         found.map(|token| Caller { role: token.role, name: token.name.clone() })
     }
-}
-
-fn stamp(path: &Path) -> Option<Stamp> {
-    let file = fs::metadata(path).ok()?;
-    Some((file.modified().ok()?, file.len()))
 }
 
 /// An authenticated user.

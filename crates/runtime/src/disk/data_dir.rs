@@ -113,10 +113,7 @@ struct MemberFile {
 
 impl From<&Roster> for RosterFile {
     fn from(roster: &Roster) -> Self {
-        let file = |member: Member| {
-            let Member { votes, address, published } = member;
-            MemberFile { votes, address, published }
-        };
+        let file = |Member { votes, address, published }| MemberFile { votes, address, published };
         let members = roster.members.iter().map(|(id, member)| (id.0, file(member.clone())));
         Self { version: roster.version.0, members: members.collect() }
     }
@@ -124,10 +121,8 @@ impl From<&Roster> for RosterFile {
 
 impl From<RosterFile> for Roster {
     fn from(file: RosterFile) -> Self {
-        let member = |file: MemberFile| {
-            let MemberFile { votes, address, published } = file;
-            Member { votes, address, published }
-        };
+        let member =
+            |MemberFile { votes, address, published }| Member { votes, address, published };
         let members = file.members.into_iter().map(|(id, file)| (NodeId(id), member(file)));
         Self { version: RosterVersion(file.version), members: members.collect() }
     }
@@ -348,8 +343,7 @@ impl DataDir {
     /// This incarnation's files, which a recovery leaves in place for inspection.
     pub fn files(&self) -> Vec<PathBuf> {
         let names = ["log", "peers.json", "members.json"].map(|name| self.home.join(name));
-        let of_its_own = self.home != self.path;
-        let files = if of_its_own { vec![self.home.clone()] } else { names.to_vec() };
+        let files = if self.was_recovered() { vec![self.home.clone()] } else { names.to_vec() };
         files.into_iter().filter(|file| file.exists()).collect()
     }
 

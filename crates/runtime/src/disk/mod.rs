@@ -88,10 +88,6 @@ impl DiskGauge {
             bytes: sum.bytes + file.len(),
         })
     }
-
-    fn synced(&self, took: Duration) {
-        lock(&self.syncs).add(took);
-    }
 }
 
 impl RealDisk {
@@ -240,7 +236,8 @@ impl Worker {
                     let began = Instant::now();
                     file.sync_data()?;
                     self.delay();
-                    self.gauge.synced(began.elapsed());
+                    let took = began.elapsed();
+                    lock(&self.gauge.syncs).add(took);
                 }
             }
             Operation::Read { name, offset, length } => {

@@ -16,7 +16,7 @@ use crate::groups::leader_history::LeaderHistory;
 use crate::members;
 use crate::query::PendingQuery;
 use crate::status::NodeStatus;
-use crate::traces::{Tracer, UnixNanos};
+use crate::traces::{Tracer, UnixNanos, stamp};
 
 /// The resources shared by all groups of a node.
 pub(crate) struct Shared {
@@ -74,7 +74,7 @@ impl Environment for Shared {
 #[derive(Clone, Copy, Default)]
 pub(crate) struct OutputCounts {
     /// The number of replies to this node's clients.
-    replies: usize,
+    pub(crate) replies: usize,
     /// The number of heartbeats. A heartbeat only announces the leader and its commit index.
     heartbeats: usize,
     /// The number of other messages sent to members.
@@ -94,10 +94,6 @@ pub(crate) enum SendOrder {
 }
 
 impl OutputCounts {
-    pub(crate) fn replies(self) -> usize {
-        self.replies
-    }
-
     pub(crate) fn send_order(self) -> SendOrder {
         match self {
             Self { replies: 1, heartbeats: 1.., messages: 0 } => SendOrder::AnswerFirst,
@@ -144,6 +140,7 @@ const STRANDED: &str = "part of this node's log is damaged or lost, and no leade
 
 /// Observes a group on behalf of operators. It records the leader history, tracks pending backups
 /// and leadership transfers, and traces writes.
+#[derive(Default)]
 pub(crate) struct GroupMonitor {
     id: GroupId,
     backups: Backups,
@@ -163,16 +160,7 @@ pub(crate) struct GroupMonitor {
 
 impl GroupMonitor {
     pub(crate) fn new(id: GroupId, tracer: Option<Tracer>) -> Self {
-        Self {
-            id,
-            backups: Backups::default(),
-            stranded: false,
-            transfer: None,
-            leaders: LeaderHistory::default(),
-            was_leader: false,
-            awaited: None,
-            tracer: tracer.map(|tracer| Box::new((tracer, 0))),
-        }
+        Self { id, tracer: tracer.map(|tracer| Box::new((tracer, 0))), ..Self::default() }
     }
 
     /// Records the outcome of a membership change. Returns whether it should be logged.
@@ -230,7 +218,7 @@ impl<S: Service> Probe<S, Shared> for GroupMonitor {
 
     fn stepping(&mut self) {
         if let Some(tracer) = &mut self.tracer {
-            tracer.1 = tracer.0.now();
+            tracer.1 = stamp();
         }
     }
 

@@ -102,7 +102,7 @@ impl Driver for Host {
         self.shared.storage.flush(self.now, &mut self.shared.storage_events);
         self.deliver_storage_events();
         let outputs = std::mem::take(&mut self.shared.outputs);
-        self.answers = self.answers - self.answers / ROUNDS + outputs.replies();
+        self.answers = self.answers - self.answers / ROUNDS + outputs.replies;
         let send_order = outputs.send_order();
         if send_order == SendOrder::MembersFirst {
             self.shared.members.flush();

@@ -147,10 +147,7 @@ pub(super) async fn send_hello(
     channel.read_exact(&mut theirs).await?;
     channel.read_exact(&mut proof).await?;
     if !secret.is_proven(&proof, Prover::Dialled, &hello, (&nonce, &theirs)) {
-        return Err(io::Error::new(
-            io::ErrorKind::InvalidData,
-            "its `member_secret_file` is a different one",
-        ));
+        return Err(io::Error::new(io::ErrorKind::InvalidData, Refused::WrongSecret.to_string()));
     }
     channel.write_all(&secret.prove(Prover::Dials, &hello, &nonce, &theirs)).await
 }

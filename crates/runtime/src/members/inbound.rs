@@ -43,7 +43,7 @@ pub(crate) enum MemberEvent {
 pub(crate) type MemberEvents = Queue<MemberEvent>;
 
 /// The event loop's handle to an incoming connection.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Inbound {
     member: NodeId,
     refused: Cell<Option<Malformed>>,
@@ -56,13 +56,7 @@ pub(crate) struct Inbound {
 
 impl Inbound {
     fn new(member: NodeId) -> Self {
-        Self {
-            member,
-            refused: Cell::new(None),
-            over: Notify::new(),
-            heard: Cell::new(false),
-            detector: RefCell::default(),
-        }
+        Self { member, ..Self::default() }
     }
 
     fn record_arrival(&self) {

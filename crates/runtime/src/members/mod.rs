@@ -93,6 +93,8 @@ impl MemberAuth {
     }
 }
 
+impl MemberAuth {}
+
 /// This node's current view of the members.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct KnownMembers {
@@ -134,7 +136,7 @@ pub(crate) struct Members {
 type Connections = Rc<RefCell<BTreeMap<NodeId, Rc<Outbound>>>>;
 
 /// The outgoing connection to one member.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Outbound {
     address: String,
     outbox: RefCell<Option<Rc<Outbox>>>,
@@ -179,13 +181,7 @@ impl Members {
     }
 
     fn outbound(&self, to: NodeId, address: String) -> Rc<Outbound> {
-        let outbound = Rc::new(Outbound {
-            address: address.clone(),
-            outbox: RefCell::default(),
-            used: Cell::default(),
-            closed: Notify::new(),
-            rejection: LastRejection::default(),
-        });
+        let outbound = Rc::new(Outbound { address: address.clone(), ..Outbound::default() });
         let dialler = Dialler { connector: self.connector.clone(), to, address };
         let (random, dialled) = (Random::new(self.seed ^ to.0), outbound.clone());
         tokio::task::spawn_local(async move {

@@ -63,7 +63,7 @@ pub type RemovalGuard = Box<dyn Fn(Vec<NodeId>) -> LocalFuture<'static, Option<&
 /// The handle used to request membership changes.
 #[derive(Clone)]
 pub struct MembershipHandle {
-    queue: RequestQueue<MembershipRequest>,
+    pub(crate) queue: RequestQueue<MembershipRequest>,
     inbox: Inbox,
     /// The services that publish addresses in the member list.
     pub catalog: Catalog,
@@ -81,10 +81,6 @@ impl MembershipHandle {
     /// Lets the handle ask the other members for this node's address.
     pub(crate) fn with_own_address(self, own: OwnAddress) -> Self {
         Self { own: Some(own), ..self }
-    }
-
-    pub(crate) fn queue(&self) -> RequestQueue<MembershipRequest> {
-        self.queue.clone()
     }
 
     /// Lets a service refuse the removal of members.
@@ -184,7 +180,7 @@ pub struct Registry {
 
 impl Registry {
     pub(crate) fn new(membership: &MembershipHandle) -> Self {
-        let (queue, inbox) = (membership.queue(), membership.inbox.clone());
+        let (queue, inbox) = (membership.queue.clone(), membership.inbox.clone());
         Self { queue, inbox, asked: BTreeMap::new(), next: 0 }
     }
 

@@ -5,11 +5,21 @@ pub mod open_files;
 mod service_manager;
 
 use std::io;
+use std::path::Path;
+use std::time::SystemTime;
 
 pub use clock::unix_ms;
 pub(crate) use clock::{since_1970, since_boot};
 pub use open_files::raise_open_files;
 pub(crate) use service_manager::notify_service_manager;
+
+/// A file's modification time and size, which reveal that it has changed.
+pub(crate) type Stamp = (SystemTime, u64);
+
+pub(crate) fn stamp(path: &Path) -> Option<Stamp> {
+    let file = std::fs::metadata(path).ok()?;
+    Some((file.modified().ok()?, file.len()))
+}
 
 /// Returns 64 random bits from the operating system.
 pub fn random_u64() -> io::Result<u64> {

@@ -8,42 +8,6 @@ use crate::status::{DiskState, GroupStatus, NodeStatus};
 use crate::tls::CertificateStatus;
 use crate::traces::SpanCounts;
 
-/// Adds the metrics that are not specific to a service.
-fn add(metrics: &mut Metrics, status: &NodeStatus<impl ServiceStatuses>) {
-    let serves = u8::from(status.serves_all());
-    metrics.gauge(
-        "quorate_serving",
-        "1 once the node accepts the clients of every service",
-        serves,
-    );
-    metrics.gauge("process_resident_memory_bytes", "resident memory", status.resident_bytes);
-    metrics.counter("quorate_log_fdatasyncs_total", "fdatasyncs of the log", status.fdatasyncs);
-    metrics.counter("quorate_log_entries_total", "entries written to the log", status.log_entries);
-    metrics.counter("quorate_log_bytes_total", "bytes written to the log", status.log_bytes);
-    let full = status.room != DiskState::Enough;
-    metrics.gauge(
-        "quorate_disk_full",
-        "1 while writes are refused because the disk is full",
-        u8::from(full),
-    );
-    if let Some(free) = status.disk_free_bytes {
-        metrics.gauge("quorate_disk_free_bytes", "free space of the log's disk", free);
-    }
-    let room = status.log_room_bytes;
-    metrics.gauge("quorate_log_room_bytes", "space reserved for the log and not yet used", room);
-    let packets = status.member_packets_sent;
-    metrics.counter("quorate_member_packets_sent_total", "packets written to members", packets);
-    if let Some(SpanCounts { sent, dropped }) = status.spans {
-        metrics.counter("quorate_trace_spans_total", "spans that a collector accepted", sent);
-        let help = "spans dropped because the queue was full or the collector was down";
-        metrics.counter("quorate_trace_spans_dropped_total", help, dropped);
-    }
-    clients(metrics, status);
-    durations(metrics, status);
-    certificates(metrics, &status.certificates);
-    groups(metrics, &status.groups);
-}
-
 fn clients(metrics: &mut Metrics, status: &NodeStatus<impl ServiceStatuses>) {
     let name = "quorate_clients";
     metrics.head(name, "clients connected to this node", "gauge");
@@ -132,7 +96,35 @@ impl fmt::Display for Metrics {
 impl Metrics {
     /// Writes the metrics that are not specific to a service.
     pub fn add_node(&mut self, status: &NodeStatus<impl ServiceStatuses>) {
-        add(self, status);
+        let serves = u8::from(status.serves_all());
+        let help = "1 once the node accepts the clients of every service";
+        self.gauge("quorate_serving", help, serves);
+        self.gauge("process_resident_memory_bytes", "resident memory", status.resident_bytes);
+        self.counter("quorate_log_fdatasyncs_total", "fdatasyncs of the log", status.fdatasyncs);
+        self.counter("quorate_log_entries_total", "entries written to the log", status.log_entries);
+        self.counter("quorate_log_bytes_total", "bytes written to the log", status.log_bytes);
+        let full = u8::from(status.room != DiskState::Enough);
+        self.gauge(
+            "quorate_disk_full",
+            "1 while writes are refused because the disk is full",
+            full,
+        );
+        if let Some(free) = status.disk_free_bytes {
+            self.gauge("quorate_disk_free_bytes", "free space of the log's disk", free);
+        }
+        let room = status.log_room_bytes;
+        self.gauge("quorate_log_room_bytes", "space reserved for the log and not yet used", room);
+        let packets = status.member_packets_sent;
+        self.counter("quorate_member_packets_sent_total", "packets written to members", packets);
+        if let Some(SpanCounts { sent, dropped }) = status.spans {
+            self.counter("quorate_trace_spans_total", "spans that a collector accepted", sent);
+            let help = "spans dropped because the queue was full or the collector was down";
+            self.counter("quorate_trace_spans_dropped_total", help, dropped);
+        }
+        clients(self, status);
+        durations(self, status);
+        certificates(self, &status.certificates);
+        groups(self, &status.groups);
     }
 
     /// Writes a gauge.
@@ -186,7 +178,7 @@ mod tests {
 
     fn text(status: &NodeStatus<impl ServiceStatuses>) -> String {
         let mut metrics = Metrics::default();
-        add(&mut metrics, status);
+        metrics.add_node(status);
         metrics.text
     }
 

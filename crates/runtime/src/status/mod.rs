@@ -267,7 +267,8 @@ impl GroupStatus {
 
     /// Adds details of the group's log.
     pub(crate) fn add_log(&mut self, id: GroupId, now: Time, raft: &Raft, status: &Status) {
-        let ids = |nodes: &std::collections::BTreeSet<_>| nodes.iter().map(id_of).collect();
+        let ids =
+            |nodes: &std::collections::BTreeSet<NodeId>| nodes.iter().map(|id| id.0).collect();
         let starts = raft.term_starts();
         let skipped = starts.len().saturating_sub(TERMS_MAX);
         self.id = id.0;
@@ -280,10 +281,6 @@ impl GroupStatus {
         let followers = raft.followers();
         self.followers = followers.iter().map(|view| FollowerStatus::new(now, view)).collect();
     }
-}
-
-fn id_of(node: &NodeId) -> u64 {
-    node.0
 }
 
 /// The latest version of a view that one node has applied.

@@ -9,7 +9,9 @@ use rustls::client::danger::ServerCertVerifier;
 use rustls::pki_types::{ServerName, UnixTime};
 use x509_parser::prelude::{FromDer, X509Certificate};
 
-use super::{TlsError, certificates, certified, identity, provider, roots, unusable, verifier};
+use super::{
+    TlsError, bad_authority, certificates, certified, identity, provider, roots, unusable, verifier,
+};
 
 /// A certificate and the place where the configuration uses it.
 #[derive(Clone, Debug)]
@@ -67,22 +69,17 @@ impl CertificateUse {
         let Some(host) = &self.dialled_as else { return Ok(()) };
         let wrong = |error| unusable(&self.certificate, error);
         clients.verify_client_cert(own, between, now).map_err(wrong)?;
-        let name = ServerName::try_from(host.clone()).map_err(|error| TlsError::Authority {
-            path: self.certificate.clone(),
-            error: format!("{host}: {error}"),
-        })?;
-        let servers =
-            WebPkiServerVerifier::builder_with_provider(roots(ca)?, provider()).build().map_err(
-                |error| TlsError::Authority { path: ca.clone(), error: error.to_string() },
-            )?;
+        let name = ServerName::try_from(host.clone())
+            .map_err(|error| bad_authority(&self.certificate, format!("{host}: {error}")))?;
+        let servers = WebPkiServerVerifier::builder_with_provider(roots(ca)?, provider());
+        let servers = servers.build().map_err(|error| bad_authority(ca, error))?;
         servers.verify_server_cert(own, between, &name, &[], now).map_err(wrong).map(|_| ())
     }
 }
 
 fn span(path: &Path, certificate: &[u8]) -> Result<Validity, TlsError> {
-    let (_, parsed) = X509Certificate::from_der(certificate).map_err(|error| {
-        TlsError::Authority { path: path.to_path_buf(), error: error.to_string() }
-    })?;
+    let (_, parsed) =
+        X509Certificate::from_der(certificate).map_err(|error| bad_authority(path, error))?;
     let time = |seconds: i64| {
         SystemTime::UNIX_EPOCH + Duration::from_secs(u64::try_from(seconds).unwrap_or(0))
     };

@@ -91,6 +91,12 @@ pub enum TlsError {
 }
 
 impl ClientTls {
+    /// Describes the certificate as that of a table of the configuration.
+    pub fn used_by(&self, table: &'static str) -> CertificateUse {
+        let Self { certificate, key, ca, .. } = self.clone();
+        CertificateUse { table, certificate, key, ca, dialled_as: None }
+    }
+
     /// Checks that the files can be loaded and that the key matches the certificate.
     pub fn check(&self) -> Result<(), TlsError> {
         self.acceptor().map(drop)
@@ -133,14 +139,14 @@ impl MemberTls {
 
     /// The server configuration, which requires a client certificate.
     pub fn acceptor(&self) -> Result<Arc<ServerConfig>, TlsError> {
-        let tls = ClientTls {
-            certificate: self.certificate.clone(),
-            key: self.key.clone(),
-            ca: Some(self.ca.clone()),
-            crl: None,
-            client_certificate: ClientCertificate::Need,
-        };
-        tls.acceptor()
+        self.as_server().acceptor()
+    }
+
+    /// The settings of the members' port, on which every peer must present a certificate.
+    pub(crate) fn as_server(&self) -> ClientTls {
+        let Self { certificate, key, ca } = self.clone();
+        let client_certificate = ClientCertificate::Need;
+        ClientTls { certificate, key, ca: Some(ca), crl: None, client_certificate }
     }
 
     /// The client configuration.
@@ -174,6 +180,10 @@ fn provider() -> Arc<rustls::crypto::CryptoProvider> {
 
 fn unusable(path: &Path, error: rustls::Error) -> TlsError {
     TlsError::Unusable { path: path.to_path_buf(), error }
+}
+
+fn bad_authority(path: &Path, error: impl ToString) -> TlsError {
+    TlsError::Authority { path: path.to_path_buf(), error: error.to_string() }
 }
 
 type Identity = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
@@ -227,10 +237,7 @@ fn verifier(
         .only_check_end_entity_revocation()
         .allow_unknown_revocation_status();
     let builder = if optional { builder.allow_unauthenticated() } else { builder };
-    let otherwise = builder.build().map_err(|error| TlsError::Authority {
-        path: ca.to_path_buf(),
-        error: error.to_string(),
-    })?;
+    let otherwise = builder.build().map_err(|error| bad_authority(ca, error))?;
     let (authorities, algorithms) =
         (certificates(ca)?, provider().signature_verification_algorithms);
     Ok(Arc::new(Lenient { authorities, taken_back, algorithms, otherwise }))

@@ -5,7 +5,6 @@
 //! certificate and key, and reports the problem in its log, status and metrics.
 
 use std::fmt::Display;
-use std::fs;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::{Duration, SystemTime};
@@ -16,6 +15,7 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use super::inspect::CertificateUse;
 use super::{ClientTls, MemberTls, TlsError};
+use crate::os::{Stamp, stamp};
 use crate::sync::lock;
 
 /// The polling interval.
@@ -82,15 +82,10 @@ struct Source {
     seen: Stamps,
 }
 
-type Stamps = Vec<Option<(SystemTime, u64)>>;
+type Stamps = Vec<Option<Stamp>>;
 
-/// Each file's modification time and size.
 fn stamps(files: &[PathBuf]) -> Stamps {
-    let stamp = |file: &PathBuf| {
-        let found = fs::metadata(file).ok()?;
-        Some((found.modified().ok()?, found.len()))
-    };
-    files.iter().map(stamp).collect()
+    files.iter().map(|file| stamp(file)).collect()
 }
 
 /// Watches a node's certificate files.
@@ -118,16 +113,8 @@ impl CertificateLoader {
             }
         };
         let server = Reloadable::new(read()?);
-        let used = CertificateUse {
-            table,
-            certificate: tls.certificate.clone(),
-            key: tls.key.clone(),
-            ca: tls.ca.clone(),
-            dialled_as: None,
-        };
-        let further = tls.ca.iter().chain(&tls.crl).cloned().collect();
         let renewed = server.clone();
-        self.add(used, further, Box::new(move || read().map(|new| renewed.set(new))));
+        self.add(table, tls, Box::new(move || read().map(|new| renewed.set(new))));
         Ok(server)
     }
 
@@ -138,22 +125,15 @@ impl CertificateLoader {
         tls: &MemberTls,
     ) -> Result<(Reloadable<ServerConfig>, Reloadable<ClientConfig>), TlsError> {
         let (server, client) = (Reloadable::new(tls.acceptor()?), Reloadable::new(tls.dialler()?));
-        let used = CertificateUse {
-            table: "member_tls",
-            certificate: tls.certificate.clone(),
-            key: tls.key.clone(),
-            ca: Some(tls.ca.clone()),
-            dialled_as: None,
-        };
-        let (renewed, tls) = ((server.clone(), client.clone()), tls.clone());
-        let further = vec![tls.ca.clone()];
+        let (renewed, as_server, tls) =
+            ((server.clone(), client.clone()), tls.as_server(), tls.clone());
         let renew = move || {
             let new = (tls.acceptor()?, tls.dialler()?);
             renewed.0.set(new.0);
             renewed.1.set(new.1);
             Ok(())
         };
-        self.add(used, further, Box::new(renew));
+        self.add("member_tls", &as_server, Box::new(renew));
         Ok((server, client))
     }
 
@@ -178,20 +158,21 @@ impl CertificateLoader {
 
     fn add(
         &mut self,
-        used: CertificateUse,
-        further: Vec<PathBuf>,
+        table: &'static str,
+        tls: &ClientTls,
         renew: Box<dyn Fn() -> Result<(), TlsError>>,
     ) {
-        let own = [used.certificate.clone(), used.key.clone()];
-        let files: Vec<PathBuf> = own.into_iter().chain(further).collect();
+        let used = tls.used_by(table);
+        let files = [&tls.certificate, &tls.key].into_iter().chain(&tls.ca).chain(&tls.crl);
+        let files: Vec<PathBuf> = files.cloned().collect();
         let status = CertificateStatus {
-            table: used.table.to_owned(),
+            table: table.to_owned(),
             until_unix_s: until(&used),
             ..CertificateStatus::default()
         };
-        let mut statuses = self.certificates.lock();
+        let mut statuses = lock(&self.certificates.statuses);
         statuses.push(status);
-        let (table, certificate) = (used.table, Some((used, statuses.len() - 1)));
+        let certificate = Some((used, statuses.len() - 1));
         let renew = Box::new(move || renew().map_err(|error| error.to_string()));
         let taken = stamps(&files);
         let seen = taken.clone();
@@ -249,7 +230,7 @@ impl Source {
             }
         }
         let Some((used, at)) = &self.certificate else { return };
-        let status = &mut certificates.lock()[*at];
+        let status = &mut lock(&certificates.statuses)[*at];
         if renewed.is_ok() {
             status.until_unix_s = until(used);
             status.renewed += 1;
@@ -259,13 +240,9 @@ impl Source {
 }
 
 impl Certificates {
-    fn lock(&self) -> std::sync::MutexGuard<'_, Vec<CertificateStatus>> {
-        lock(&self.statuses)
-    }
-
     /// The status of each certificate.
     pub(crate) fn status(&self) -> Vec<CertificateStatus> {
-        self.lock().clone()
+        lock(&self.statuses).clone()
     }
 }
 
@@ -280,6 +257,7 @@ fn until(used: &CertificateUse) -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
     use std::path::Path;
 
     use super::super::ClientCertificate;

@@ -55,8 +55,7 @@ fn attribute(attribute: &AttributeTypeAndValue<'_>) -> Option<String> {
         // Java decodes every string type as UTF-8.
         Some(name) => Some(format!("{name}={}", escape(&String::from_utf8_lossy(value.data)))),
         None => {
-            let bytes = value.to_der_vec().ok()?;
-            let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+            let hex = quorate_contracts::hex(&value.to_der_vec().ok()?);
             Some(format!("{}=#{hex}", short_name(&number).unwrap_or(&number)))
         }
     }

@@ -41,7 +41,7 @@ const FOLLOWED_MAX: usize = 16_384;
 /// Nanoseconds since the Unix epoch.
 pub(crate) type UnixNanos = u64;
 
-fn stamp() -> UnixNanos {
+pub(crate) fn stamp() -> UnixNanos {
     u64::try_from(since_1970().as_nanos()).unwrap_or(u64::MAX)
 }
 
@@ -113,11 +113,6 @@ impl Tracer {
     /// This node's span counters.
     pub(crate) fn counts(&self) -> SpanCounts {
         self.exporter.counts()
-    }
-
-    /// The current time, to be passed to [`reached`](Self::reached).
-    pub(crate) fn now(&self) -> UnixNanos {
-        stamp()
     }
 
     /// Records that client requests were received.
@@ -294,7 +289,7 @@ mod tests {
         let record = Record { entries: vec![entry.clone()], ..Record::default() };
         tracer.logged(WriteMark(entry.id.index.0), &record);
         tracer.durable(WriteMark(entry.id.index.0));
-        tracer.reached(tracer.now(), entry.id.index, entry.id.index);
+        tracer.reached(stamp(), entry.id.index, entry.id.index);
         tracer.answered();
     }
 

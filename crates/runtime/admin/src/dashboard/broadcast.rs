@@ -62,18 +62,13 @@ impl Broadcaster {
                 self.opened.notified().await;
             }
             let next = tokio::time::Instant::now() + INTERVAL;
-            let seen = self.with_state(|cluster| cluster.seen());
+            let seen = lock(&self.cluster).seen();
             if let Ok(gathered) = admin.gather(ClusterQuery::News(seen)).await {
-                let event =
-                    event(&self.with_state(|cluster| cluster.take(clock.now_ms(), gathered)));
+                let event = event(&lock(&self.cluster).take(clock.now_ms(), gathered));
                 self.latest.send_modify(|step| *step = Patch { number: step.number + 1, event });
             }
             tokio::time::sleep_until(next).await;
         }
-    }
-
-    fn with_state<T>(&self, act: impl FnOnce(&mut ClusterState) -> T) -> T {
-        act(&mut lock(&self.cluster))
     }
 
     /// Opens a stream for a new page. Returns `None` if too many pages are open.
@@ -106,11 +101,7 @@ impl Broadcaster {
             known = Some(step.number);
             // The board is consistent with this patch, because there is no await point between
             // their updates.
-            piece = if follows {
-                step.event
-            } else {
-                self.with_state(|cluster| event(&cluster.whole()))
-            };
+            piece = if follows { step.event } else { event(&lock(&self.cluster).whole()) };
         }
     }
 }
