@@ -3,7 +3,7 @@
 //! The golden test is in `tests/suite/store/errors.rs`. The discriminants must never change, because
 //! snapshots store them in cached replies.
 
-use std::fmt;
+use thiserror::Error;
 
 /// A gRPC status code.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -69,10 +69,10 @@ impl Code {
 macro_rules! refusals {
     ($($number:literal $name:ident $code:ident $text:literal;)*) => {
         /// The reason why a request failed. The `Display` output is etcd's error message.
-        #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+        #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Error)]
         #[repr(u8)]
         pub enum Refusal {
-            $(#[doc = $text] $name = $number,)*
+            $(#[doc = $text] #[error($text)] $name = $number,)*
         }
 
         impl Refusal {
@@ -171,11 +171,3 @@ refusals! {
     107 CallsNotCounted Unimplemented "the server does not count its clients' calls, as Quorate's do, so that a write could take effect twice";
     108 NoRoom Unavailable "quorate: the disks are full; whether an earlier try was done is not known";
 }
-
-impl fmt::Display for Refusal {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.text())
-    }
-}
-
-impl std::error::Error for Refusal {}

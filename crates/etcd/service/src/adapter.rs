@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::future::ready;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use quorate_contracts::{GroupId, Histogram, StateMachine};
 use quorate_etcd::Refusal;
@@ -124,10 +124,6 @@ impl EtcdAdapter {
             control.inbox.push(Incoming::Query(GroupId::KEY_VALUE, pending));
         });
     }
-
-    fn respond(&mut self, stream: StreamId, stream_response: StreamResponse) {
-        self.stream_response.push((stream, stream_response));
-    }
 }
 
 impl ClientAdapter<Server> for EtcdAdapter {
@@ -147,13 +143,13 @@ impl ClientAdapter<Server> for EtcdAdapter {
                 }
             }
             ClientReply::Watch { stream, response, bytes } => {
-                self.respond(stream, StreamResponse::Watch(response, bytes));
+                self.stream_response.push((stream, StreamResponse::Watch(response, bytes)));
             }
             ClientReply::KeepAlive { stream, response } => {
-                self.respond(stream, StreamResponse::KeepAlive(response));
+                self.stream_response.push((stream, StreamResponse::KeepAlive(response)));
             }
             ClientReply::End { stream, refusal } => {
-                self.respond(stream, StreamResponse::End(refusal))
+                self.stream_response.push((stream, StreamResponse::End(refusal)))
             }
             ClientReply::CheckPassword { call, password, hash, caller } => {
                 let signer = self.signed.as_ref().map(Signed::signer);
@@ -177,10 +173,6 @@ impl ClientAdapter<Server> for EtcdAdapter {
     fn open(&mut self) {
         self.is_open = true;
         self.serving.notify_one();
-    }
-
-    fn facts(&self, _: &Replica<Server>, _: Duration) -> Option<ClientRequest> {
-        None
     }
 
     fn drain(&mut self) {

@@ -73,11 +73,8 @@ pub(super) struct Control {
 
 impl Api {
     /// Creates the state of one thread.
-    pub(super) fn new(
-        group_handle: GroupHandle,
-        info: NodeInfo,
-        Shared { room, large, snapshots, connections }: Shared,
-    ) -> Rc<Self> {
+    pub(super) fn new(group_handle: GroupHandle, info: NodeInfo, shared: Shared) -> Rc<Self> {
+        let Shared { room, large, snapshots, connections } = shared;
         let (counts, http2_connections) = Default::default();
         let connected = Rc::new(Connections::new(connections));
         Rc::new(Self {
@@ -101,16 +98,6 @@ impl Api {
         F: Future<Output: Send> + 'static,
     {
         self.info.control.ask(task).await.map_err(|_| Refusal::Stopped)
-    }
-
-    /// Starts a graceful shutdown by telling clients to send new calls to other nodes.
-    pub(crate) fn send_goaway(&self) {
-        self.http2_connections.send_goaway();
-    }
-
-    /// Waits until the remaining replies are sent.
-    pub(crate) async fn flush(&self) {
-        self.http2_connections.flush().await;
     }
 }
 

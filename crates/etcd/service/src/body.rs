@@ -175,10 +175,18 @@ impl http_body::Body for Body {
 
 /// A plain-text response.
 pub(super) fn plain(code: StatusCode, text: impl Into<Bytes>) -> Response<Body> {
-    let mut response = Response::new(Body::text(text));
+    response(code, "text/plain; charset=utf-8", Body::text(text))
+}
+
+/// A JSON response.
+pub(super) fn json(code: StatusCode, body: Body) -> Response<Body> {
+    response(code, "application/json", body)
+}
+
+fn response(code: StatusCode, content_type: &'static str, body: Body) -> Response<Body> {
+    let mut response = Response::new(body);
     *response.status_mut() = code;
-    let kind = HeaderValue::from_static("text/plain; charset=utf-8");
-    response.headers_mut().insert(CONTENT_TYPE, kind);
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
     response
 }
 

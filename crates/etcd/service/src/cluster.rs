@@ -260,8 +260,8 @@ impl Api {
         context: &Context,
         request: pb::MemberPromoteRequest,
     ) -> Result<pb::MemberPromoteResponse, Status> {
-        let roster =
-            self.change_members(context, &MemberChange::Promote(NodeId(request.id))).await?;
+        let requested = MemberChange::Promote(NodeId(request.id));
+        let roster = self.change_members(context, &requested).await?;
         let members = self.info.schemes.members(&roster);
         Ok(pb::MemberPromoteResponse { header: self.cluster_header().await?, members })
     }

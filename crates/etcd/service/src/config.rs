@@ -1,17 +1,9 @@
 //! The `[etcd]` table of the configuration.
 
-use std::path::Path;
-
-use quorate_runtime::config::ConfigError;
-use quorate_runtime::config::units::{self, KIB, bytes, ms};
 use quorate_runtime::tls::ClientTls;
 use serde::{Deserialize, Serialize};
 
 use super::jwt::EtcdJwt;
-
-/// The upper bound for the `request_bytes_max` setting. It is needed because each request becomes a
-/// single log entry, which cannot be split for replication.
-const REQUEST_BYTES_MAX: usize = 16 << 20;
 
 /// Settings and limits of the etcd service.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -72,27 +64,6 @@ impl Default for Config {
 }
 
 impl Config {
-    /// Validates the values.
-    pub(super) fn check(&self) -> Result<(), ConfigError> {
-        if self.request_bytes_max <= REQUEST_BYTES_MAX {
-            return units::check([
-                ms("progress_notify_ms", self.progress_notify_ms, 10),
-                ms("client_idle_ms", self.client_idle_ms, 1_000),
-                ms("history_ms", self.history_ms, 1_000).or_zero(),
-                bytes("request_bytes_max", self.request_bytes_max as u64, KIB),
-                bytes("quota_bytes", self.quota_bytes, 4 * KIB),
-            ]);
-        }
-        let what = format!("`request_bytes_max` in `[etcd]` must not exceed {REQUEST_BYTES_MAX}");
-        Err(ConfigError::Invalid(what))
-    }
-
-    /// Resolves relative paths against the directory of the configuration file.
-    pub(super) fn resolve(&mut self, directory: &Path) {
-        self.tls.iter_mut().for_each(|tls| tls.resolve(directory));
-        self.jwt.iter_mut().for_each(|jwt| jwt.resolve(directory));
-    }
-
     /// Whether TLS is mandatory.
     pub fn needs_tls(&self) -> bool {
         self.tls.is_some() && !self.also_plain

@@ -94,11 +94,9 @@ impl Counters {
             sum.sent.update(|bytes| bytes + sent);
             for (total, method) in sum.methods.values().zip(methods) {
                 total.started.update(|calls| calls + method.started.get());
-                method
-                    .handled
-                    .take()
-                    .into_iter()
-                    .for_each(|(code, calls)| total.count_outcome(code, calls));
+                for (code, calls) in method.handled.take() {
+                    total.count_outcome(code, calls);
+                }
             }
         }
         sum

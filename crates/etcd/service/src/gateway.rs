@@ -8,7 +8,6 @@
 use std::rc::Rc;
 
 use bytes::Bytes;
-use hyper::header::{CONTENT_TYPE, HeaderValue};
 use hyper::{HeaderMap, Request, Response, StatusCode};
 use prost_reflect::{MessageDescriptor, MethodDescriptor};
 use quorate_etcd::Code;
@@ -17,7 +16,7 @@ use quorate_etcd::server::Context;
 use serde_json::json;
 
 use super::api::Api;
-use super::body::{Body, Encoding, Written, lines};
+use super::body::{self, Body, Encoding, Written, lines};
 use super::grpc::context;
 use super::json::{describe, parse, write};
 use super::methods::{Kind, ROUTES};
@@ -73,7 +72,7 @@ pub(super) async fn answer(
 pub(super) fn refused(status: &Status) -> Response<Body> {
     let code = status.code as u8;
     let text = json!({ "error": status.message, "code": code, "message": status.message });
-    reply(http_code(status.code), Body::text(text.to_string()))
+    body::json(http_code(status.code), Body::text(text.to_string()))
 }
 
 async fn call(
@@ -90,7 +89,7 @@ async fn call(
     let text = upload.whole(text_bytes_max(&api)).await?;
     let done = api.unary(method, &context, parse(&text, &described.input())?).await?;
     let text = write(&described.output(), done.message())?;
-    Ok(reply(StatusCode::OK, Body::text(in_place(text.into(), done.place))))
+    Ok(body::json(StatusCode::OK, Body::text(in_place(text.into(), done.place))))
 }
 
 /// Answers a streaming call. The response headers are delayed until the first message is ready, so
@@ -107,7 +106,7 @@ async fn stream(
     let requests = Requests::Json(requests);
     tokio::task::spawn_local(streams::serve(api, kind, context, requests, out));
     let written = Written::begin(messages, Box::new(JsonLines(described.output()))).await?;
-    Ok(reply(StatusCode::OK, Body::Stream(written)))
+    Ok(body::json(StatusCode::OK, Body::Stream(written)))
 }
 
 /// The size limit of a JSON request. It leaves room for the overhead of base64 encoding and field
@@ -122,14 +121,6 @@ fn metadata(headers: &HeaderMap) -> impl Iterator<Item = (&[u8], &[u8])> {
         let name = name.as_str();
         (name.strip_prefix(METADATA_PREFIX).unwrap_or(name).as_bytes(), value.as_bytes())
     })
-}
-
-fn reply(code: StatusCode, body: Body) -> Response<Body> {
-    let mut response = Response::new(body);
-    *response.status_mut() = code;
-    let kind = HeaderValue::from_static("application/json");
-    response.headers_mut().insert(CONTENT_TYPE, kind);
-    response
 }
 
 /// Encodes a stream as JSON lines.

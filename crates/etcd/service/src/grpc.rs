@@ -8,7 +8,7 @@ use quorate_etcd::Refusal;
 use quorate_etcd::grpc::{
     CLIENT_ID_KEY, OPEN_CLIENT, SEQUENCE_KEY, Status, parse_client_id, parse_tag,
 };
-use quorate_etcd::server::{Context, Token};
+use quorate_etcd::server::{Context, Request, Token};
 use quorate_http2::Fields;
 
 use super::api::Api;
@@ -61,10 +61,11 @@ pub(super) async fn answer(
     out.reply(api.unary(method, &context, message).await).await;
 }
 
+/// Registers a client id for exactly-once calls (KV-4).
 async fn open_client(api: &Api, fields: &Fields, context: Context) -> Result<Reply, Status> {
     let id = fields.text(CLIENT_ID_KEY).ok_or(Refusal::BadTag)?;
     let id = parse_client_id(id)?;
-    api.open_client(&Context { tag: None, ..context }, id).await
+    api.call(&Context { tag: None, ..context }, 0, Request::OpenClient(id)).await
 }
 
 /// Reads credentials and call options from the metadata in a single pass.

@@ -58,19 +58,152 @@ impl Drop for QueueEntry {
     }
 }
 
-/// Joins the queue and waits to reach the front. If the lease already has an entry in the queue,
-/// that entry keeps its position.
-pub(super) async fn take(
-    group_handle: &GroupHandle,
-    context: &Context,
-    name: &Bytes,
-    lease: i64,
-    value: &Bytes,
-) -> Result<(QueueEntry, pb::ResponseHeader), Status> {
-    let lease = if lease == 0 { grant(group_handle, context).await? } else { lease };
-    let place = get_in_line(group_handle, context, name, lease, value).await?;
-    let header = wait_for_turn(group_handle, context, &place, &prefix(name)).await?;
-    Ok((place.keep(), header))
+/// The wait queues, accessed with one client's credentials.
+pub(super) struct Queues<'a> {
+    pub(super) group_handle: &'a GroupHandle,
+    pub(super) context: &'a Context,
+}
+
+impl Queues<'_> {
+    /// Joins the queue and waits to reach the front. If the lease already has an entry in the queue,
+    /// that entry keeps its position.
+    pub(super) async fn take(
+        &self,
+        name: &Bytes,
+        lease: i64,
+        value: &Bytes,
+    ) -> Result<(QueueEntry, pb::ResponseHeader), Status> {
+        let lease = if lease == 0 { self.grant().await? } else { lease };
+        let place = self.get_in_line(name, lease, value).await?;
+        let header = self.wait_for_turn(&place, &prefix(name)).await?;
+        Ok((place.keep(), header))
+    }
+
+    /// The first key in the queue, or `None` if the queue is empty.
+    pub(super) async fn first(
+        &self,
+        name: &[u8],
+    ) -> Result<(Option<KeyValue>, pb::ResponseHeader), Status> {
+        let order = SortOrder::Ascend;
+        let (kvs, header) = self.range(by_age(&prefix(name), order, 0)).await?;
+        Ok((kvs.into_iter().next(), header))
+    }
+
+    /// Runs `op` if the key still has this create revision. Returns whether it ran.
+    pub(super) async fn run_if_created_at(
+        &self,
+        key: &Bytes,
+        created: i64,
+        op: Op,
+    ) -> Result<(bool, pb::ResponseHeader), Status> {
+        let reply = self.txn(if_created(key, created, op)).await?;
+        Ok((reply.succeeded, reply.header.unwrap_or_default()))
+    }
+
+    async fn grant(&self) -> Result<i64, Status> {
+        let request = pb::LeaseGrantRequest { ttl: LEASE_TTL, id: 0 };
+        match *self.group_handle.call(self.context, Request::LeaseGrant(request)).await? {
+            Response::LeaseGrant(reply) => Ok(reply.id),
+            _ => Err(no_such_reply()),
+        }
+    }
+
+    async fn get_in_line(
+        &self,
+        name: &Bytes,
+        lease: i64,
+        value: &Bytes,
+    ) -> Result<QueueEntry, Status> {
+        let key = Bytes::from([&prefix(name)[..], format!("{lease:x}").as_bytes()].concat());
+        let put =
+            pb::PutRequest { key: key.clone(), value: value.clone(), lease, ..Default::default() };
+        let get = pb::RangeRequest { key: key.clone(), ..Default::default() };
+        let mut request = if_created(&key, 0, Op::RequestPut(put.clone()));
+        // If the key already exists, write it again to change its revision. This prevents the delayed
+        // cleanup of an earlier call from deleting it.
+        let again = [Op::RequestRange(get), Op::RequestPut(put)];
+        request.failure.extend(again.map(|op| pb::RequestOp { request: Some(op) }));
+        let reply = self.txn(request).await?;
+        let header = reply.header.unwrap_or_default();
+        let found = reply.responses.into_iter().find_map(|op| match op.response {
+            Some(OpReply::ResponseRange(range)) => range.kvs.into_iter().next(),
+            _ => None,
+        });
+        let written = header.revision;
+        let created = found.map_or(written, |kv: KeyValue| kv.create_revision);
+        let giving_up = Some((self.group_handle.clone(), self.context.clone()));
+        Ok(QueueEntry { key, lease, created, written, giving_up })
+    }
+
+    /// Waits until all older keys under the prefix have been deleted. Only the immediate predecessor is
+    /// watched at any time.
+    async fn wait_for_turn(
+        &self,
+        place: &QueueEntry,
+        prefix: &[u8],
+    ) -> Result<pb::ResponseHeader, Status> {
+        loop {
+            let older = by_age(prefix, SortOrder::Descend, place.created - 1);
+            let (before, seen) = self.range(older).await?;
+            let Some(before) = before.into_iter().next() else { break };
+            self.wait_until_gone(before.key, seen.revision + 1).await?;
+        }
+        let own = pb::RangeRequest { key: place.key.clone(), ..Default::default() };
+        let (own, seen) = self.range(own).await?;
+        match own.first() {
+            Some(own) if own.create_revision == place.created => Ok(seen),
+            // The lease expired during the wait.
+            _ => Err(Status::new(Code::Unknown, "mutex: session is expired")),
+        }
+    }
+
+    async fn wait_until_gone(&self, key: Bytes, from: i64) -> Result<(), Status> {
+        let mut watch = self.watch(key, Bytes::new(), from, true);
+        while let Some(events) = next_events(&mut watch).await? {
+            if events.iter().any(|event| event.r#type() == EventType::Delete) {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Watches a range, starting at a revision.
+    pub(super) fn watch(
+        &self,
+        key: Bytes,
+        range_end: Bytes,
+        start_revision: i64,
+        only_deletes: bool,
+    ) -> Stream {
+        let stream = self.group_handle.open_watch(self.context);
+        let filters = if only_deletes { vec![FilterType::Noput.into()] } else { Vec::new() };
+        let create = pb::WatchCreateRequest {
+            key,
+            range_end,
+            start_revision,
+            filters,
+            ..Default::default()
+        };
+        stream.watch(pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) });
+        stream
+    }
+
+    async fn txn(&self, request: pb::TxnRequest) -> Result<pb::TxnResponse, Status> {
+        match *self.group_handle.call(self.context, Request::Txn(request)).await? {
+            Response::Txn(reply) => Ok(reply),
+            _ => Err(no_such_reply()),
+        }
+    }
+
+    async fn range(
+        &self,
+        request: pb::RangeRequest,
+    ) -> Result<(Vec<KeyValue>, pb::ResponseHeader), Status> {
+        match *self.group_handle.call(self.context, Request::Range(request)).await? {
+            Response::Range(reply) => Ok((reply.kvs, reply.header.unwrap_or_default())),
+            _ => Err(no_such_reply()),
+        }
+    }
 }
 
 /// The prefix of a queue's keys.
@@ -78,123 +211,9 @@ pub(super) fn prefix(name: &[u8]) -> Vec<u8> {
     [name, b"/"].concat()
 }
 
-/// The first key in the queue, or `None` if the queue is empty.
-pub(super) async fn first(
-    group_handle: &GroupHandle,
-    context: &Context,
-    name: &[u8],
-) -> Result<(Option<KeyValue>, pb::ResponseHeader), Status> {
-    let order = SortOrder::Ascend;
-    let (kvs, header) = range(group_handle, context, by_age(&prefix(name), order, 0)).await?;
-    Ok((kvs.into_iter().next(), header))
-}
-
-/// Runs `op` if the key still has this create revision. Returns whether it ran.
-pub(super) async fn run_if_created_at(
-    group_handle: &GroupHandle,
-    context: &Context,
-    key: &Bytes,
-    created: i64,
-    op: Op,
-) -> Result<(bool, pb::ResponseHeader), Status> {
-    let reply = txn(group_handle, context, if_created(key, created, op)).await?;
-    Ok((reply.succeeded, reply.header.unwrap_or_default()))
-}
-
 /// A request to delete one key.
 pub(super) fn delete(key: &Bytes) -> pb::DeleteRangeRequest {
     pb::DeleteRangeRequest { key: key.clone(), ..Default::default() }
-}
-
-async fn grant(group_handle: &GroupHandle, context: &Context) -> Result<i64, Status> {
-    let request = pb::LeaseGrantRequest { ttl: LEASE_TTL, id: 0 };
-    match *group_handle.call(context, Request::LeaseGrant(request)).await? {
-        Response::LeaseGrant(reply) => Ok(reply.id),
-        _ => Err(no_such_reply()),
-    }
-}
-
-async fn get_in_line(
-    group_handle: &GroupHandle,
-    context: &Context,
-    name: &Bytes,
-    lease: i64,
-    value: &Bytes,
-) -> Result<QueueEntry, Status> {
-    let key = Bytes::from([&prefix(name)[..], format!("{lease:x}").as_bytes()].concat());
-    let put =
-        pb::PutRequest { key: key.clone(), value: value.clone(), lease, ..Default::default() };
-    let get = pb::RangeRequest { key: key.clone(), ..Default::default() };
-    let mut request = if_created(&key, 0, Op::RequestPut(put.clone()));
-    // If the key already exists, write it again to change its revision. This prevents the delayed
-    // cleanup of an earlier call from deleting it.
-    let again = [Op::RequestRange(get), Op::RequestPut(put)];
-    request.failure.extend(again.map(|op| pb::RequestOp { request: Some(op) }));
-    let reply = txn(group_handle, context, request).await?;
-    let header = reply.header.unwrap_or_default();
-    let found = reply.responses.into_iter().find_map(|op| match op.response {
-        Some(OpReply::ResponseRange(range)) => range.kvs.into_iter().next(),
-        _ => None,
-    });
-    let written = header.revision;
-    let created = found.map_or(written, |kv: KeyValue| kv.create_revision);
-    let giving_up = Some((group_handle.clone(), context.clone()));
-    Ok(QueueEntry { key, lease, created, written, giving_up })
-}
-
-/// Waits until all older keys under the prefix have been deleted. Only the immediate predecessor is
-/// watched at any time.
-async fn wait_for_turn(
-    group_handle: &GroupHandle,
-    context: &Context,
-    place: &QueueEntry,
-    prefix: &[u8],
-) -> Result<pb::ResponseHeader, Status> {
-    loop {
-        let older = by_age(prefix, SortOrder::Descend, place.created - 1);
-        let (before, seen) = range(group_handle, context, older).await?;
-        let Some(before) = before.into_iter().next() else { break };
-        wait_until_gone(group_handle, context, before.key, seen.revision + 1).await?;
-    }
-    let own = pb::RangeRequest { key: place.key.clone(), ..Default::default() };
-    let (own, seen) = range(group_handle, context, own).await?;
-    match own.first() {
-        Some(own) if own.create_revision == place.created => Ok(seen),
-        // The lease expired during the wait.
-        _ => Err(Status::new(Code::Unknown, "mutex: session is expired")),
-    }
-}
-
-async fn wait_until_gone(
-    group_handle: &GroupHandle,
-    context: &Context,
-    key: Bytes,
-    from: i64,
-) -> Result<(), Status> {
-    let mut watch = watch(group_handle, context, key, Bytes::new(), from, true);
-    while let Some(events) = next_events(&mut watch).await? {
-        if events.iter().any(|event| event.r#type() == EventType::Delete) {
-            break;
-        }
-    }
-    Ok(())
-}
-
-/// Watches a range, starting at a revision.
-pub(super) fn watch(
-    group_handle: &GroupHandle,
-    context: &Context,
-    key: Bytes,
-    range_end: Bytes,
-    start_revision: i64,
-    only_deletes: bool,
-) -> Stream {
-    let stream = group_handle.open_watch(context);
-    let filters = if only_deletes { vec![FilterType::Noput.into()] } else { Vec::new() };
-    let create =
-        pb::WatchCreateRequest { key, range_end, start_revision, filters, ..Default::default() };
-    stream.watch(pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) });
-    stream
 }
 
 /// Waits for the next events. Returns `None` if they have been compacted, in which case the caller
@@ -231,7 +250,7 @@ fn if_created(key: &Bytes, created: i64, op: Op) -> pb::TxnRequest {
 }
 
 /// A transaction that runs `op` if the key has the given create or mod revision.
-fn if_equal(key: &Bytes, revision: TargetUnion, op: Op) -> pb::TxnRequest {
+pub(super) fn if_equal(key: &Bytes, revision: TargetUnion, op: Op) -> pb::TxnRequest {
     let is_created = matches!(revision, TargetUnion::CreateRevision(_));
     let target = if is_created { CompareTarget::Create } else { CompareTarget::Mod };
     let compare = pb::Compare {
@@ -243,28 +262,6 @@ fn if_equal(key: &Bytes, revision: TargetUnion, op: Op) -> pb::TxnRequest {
     };
     let success = vec![pb::RequestOp { request: Some(op) }];
     pb::TxnRequest { compare: vec![compare], success, failure: Vec::new() }
-}
-
-async fn txn(
-    group_handle: &GroupHandle,
-    context: &Context,
-    request: pb::TxnRequest,
-) -> Result<pb::TxnResponse, Status> {
-    match *group_handle.call(context, Request::Txn(request)).await? {
-        Response::Txn(reply) => Ok(reply),
-        _ => Err(no_such_reply()),
-    }
-}
-
-async fn range(
-    group_handle: &GroupHandle,
-    context: &Context,
-    request: pb::RangeRequest,
-) -> Result<(Vec<KeyValue>, pb::ResponseHeader), Status> {
-    match *group_handle.call(context, Request::Range(request)).await? {
-        Response::Range(reply) => Ok((reply.kvs, reply.header.unwrap_or_default())),
-        _ => Err(no_such_reply()),
-    }
 }
 
 fn no_such_reply() -> Status {

@@ -1,8 +1,6 @@
 //! etcd's server-side locks and elections, built on `lock_queue`. A lock is only safe with a fencing token, so the holder
 //! should compare its key's create revision in each transaction.
 
-use std::rc::Rc;
-
 use bytes::Bytes;
 use prost::Message;
 use quorate_etcd::grpc::{Status, decode};
@@ -14,8 +12,9 @@ use quorate_etcd::{Code, prefix_end};
 
 use super::api::Api;
 use super::body::Sender;
-use super::lock_queue;
+use super::lock_queue::{self, Queues};
 use super::methods::unknown;
+use super::upload::Requests;
 
 /// Answers a Lock or Election call. The call may block indefinitely.
 pub(super) async fn answer(
@@ -27,43 +26,36 @@ pub(super) async fn answer(
     // Drop the sequence number, because it identifies a single write and these calls perform
     // several writes.
     let context = &Context { tag: None, ..context.clone() };
+    let queues = &Queues { group_handle: &api.group_handle, context };
     Ok(match method {
-        "/v3lockpb.Lock/Lock" => take_lock(api, context, decode(message)?).await?.encode_to_vec(),
-        "/v3lockpb.Lock/Unlock" => unlock(api, context, decode(message)?).await?.encode_to_vec(),
+        "/v3lockpb.Lock/Lock" => take_lock(queues, decode(message)?).await?.encode_to_vec(),
+        "/v3lockpb.Lock/Unlock" => unlock(queues, decode(message)?).await?.encode_to_vec(),
         "/v3electionpb.Election/Campaign" => {
-            campaign(api, context, decode(message)?).await?.encode_to_vec()
+            campaign(queues, decode(message)?).await?.encode_to_vec()
         }
         "/v3electionpb.Election/Proclaim" => {
-            proclaim(api, context, decode(message)?).await?.encode_to_vec()
+            proclaim(queues, decode(message)?).await?.encode_to_vec()
         }
-        "/v3electionpb.Election/Leader" => {
-            leader(api, context, decode(message)?).await?.encode_to_vec()
-        }
-        "/v3electionpb.Election/Resign" => {
-            resign(api, context, decode(message)?).await?.encode_to_vec()
-        }
+        "/v3electionpb.Election/Leader" => leader(queues, decode(message)?).await?.encode_to_vec(),
+        "/v3electionpb.Election/Resign" => resign(queues, decode(message)?).await?.encode_to_vec(),
         _ => return Err(unknown(method)),
     })
 }
 
 async fn take_lock(
-    api: &Api,
-    context: &Context,
+    queues: &Queues<'_>,
     request: lock::LockRequest,
 ) -> Result<lock::LockResponse, Status> {
-    let taken =
-        lock_queue::take(&api.group_handle, context, &request.name, request.lease, &Bytes::new())
-            .await?;
+    let taken = queues.take(&request.name, request.lease, &Bytes::new()).await?;
     Ok(lock::LockResponse { header: Some(taken.1), key: taken.0.key.clone() })
 }
 
 async fn unlock(
-    api: &Api,
-    context: &Context,
+    queues: &Queues<'_>,
     request: lock::UnlockRequest,
 ) -> Result<lock::UnlockResponse, Status> {
     let delete = Request::DeleteRange(lock_queue::delete(&request.key));
-    let header = match *api.group_handle.call(context, delete).await? {
+    let header = match *queues.group_handle.call(queues.context, delete).await? {
         Response::DeleteRange(reply) => reply.header,
         _ => None,
     };
@@ -71,29 +63,25 @@ async fn unlock(
 }
 
 async fn campaign(
-    api: &Api,
-    context: &Context,
+    queues: &Queues<'_>,
     request: election::CampaignRequest,
 ) -> Result<election::CampaignResponse, Status> {
     let election::CampaignRequest { name, lease, value } = request;
-    let (place, header) =
-        lock_queue::take(&api.group_handle, context, &name, lease, &value).await?;
+    let (place, header) = queues.take(&name, lease, &value).await?;
     let (key, rev, lease) = (place.key.clone(), place.created, place.lease);
     let leader = election::LeaderKey { name, key, rev, lease };
     Ok(election::CampaignResponse { header: Some(header), leader: Some(leader) })
 }
 
 async fn proclaim(
-    api: &Api,
-    context: &Context,
+    queues: &Queues<'_>,
     request: election::ProclaimRequest,
 ) -> Result<election::ProclaimResponse, Status> {
     let election::LeaderKey { key, rev, lease, .. } = named(request.leader)?;
     let put =
         pb::PutRequest { key: key.clone(), value: request.value, lease, ..Default::default() };
     let put = Op::RequestPut(put);
-    let (done, header) =
-        lock_queue::run_if_created_at(&api.group_handle, context, &key, rev, put).await?;
+    let (done, header) = queues.run_if_created_at(&key, rev, put).await?;
     if !done {
         return Err(Status::new(Code::Unknown, "election: not leader"));
     }
@@ -101,24 +89,21 @@ async fn proclaim(
 }
 
 async fn leader(
-    api: &Api,
-    context: &Context,
+    queues: &Queues<'_>,
     request: election::LeaderRequest,
 ) -> Result<election::LeaderResponse, Status> {
-    let (first, header) = lock_queue::first(&api.group_handle, context, &request.name).await?;
+    let (first, header) = queues.first(&request.name).await?;
     let first = first.ok_or_else(|| Status::new(Code::Unknown, "election: no leader"))?;
     Ok(election::LeaderResponse { header: Some(header), kv: Some(first) })
 }
 
 async fn resign(
-    api: &Api,
-    context: &Context,
+    queues: &Queues<'_>,
     request: election::ResignRequest,
 ) -> Result<election::ResignResponse, Status> {
     let election::LeaderKey { key, rev, .. } = named(request.leader)?;
     let delete = Op::RequestDeleteRange(lock_queue::delete(&key));
-    let (_, header) =
-        lock_queue::run_if_created_at(&api.group_handle, context, &key, rev, delete).await?;
+    let (_, header) = queues.run_if_created_at(&key, rev, delete).await?;
     Ok(election::ResignResponse { header: Some(header) })
 }
 
@@ -128,31 +113,24 @@ fn named(leader: Option<election::LeaderKey>) -> Result<election::LeaderKey, Sta
 
 /// Streams each new leader and each value that the leader sets with `Proclaim`.
 pub(super) async fn observe(
-    api: Rc<Api>,
-    context: Context,
-    request: election::LeaderRequest,
-    out: Sender,
-) {
-    let observing = observe_until(&api, &context, &request.name, &out);
-    let status = tokio::select! {
-        ended = observing => ended.err(),
-        () = out.closed() => return,
-    };
-    if let Some(status) = status {
-        let _ = out.send(Err(status)).await; // the client may have gone
+    api: &Api,
+    context: &Context,
+    requests: &mut Requests,
+    out: &Sender,
+) -> Result<(), Status> {
+    let election::LeaderRequest { name } = decode(requests.only().await?)?;
+    let queues = Queues { group_handle: &api.group_handle, context };
+    tokio::select! {
+        ended = observe_until(&queues, &name, out) => ended,
+        () = out.closed() => Ok(()),
     }
 }
 
-async fn observe_until(
-    api: &Api,
-    context: &Context,
-    name: &Bytes,
-    out: &Sender,
-) -> Result<(), Status> {
+async fn observe_until(queues: &Queues<'_>, name: &Bytes, out: &Sender) -> Result<(), Status> {
     let prefix = Bytes::from(lock_queue::prefix(name));
     let mut last_sent: Option<KeyValue> = None;
     loop {
-        let (first, header) = lock_queue::first(&api.group_handle, context, name).await?;
+        let (first, header) = queues.first(name).await?;
         if first.is_some() && first != last_sent {
             let response = election::LeaderResponse { header: Some(header), kv: first.clone() };
             if out.send(Ok(response.encode_to_vec().into())).await.is_err() {
@@ -162,8 +140,7 @@ async fn observe_until(
         }
         let end = Bytes::from(prefix_end(&prefix));
         let from = header.revision + 1;
-        let mut watch =
-            lock_queue::watch(&api.group_handle, context, prefix.clone(), end, from, false);
+        let mut watch = queues.watch(prefix.clone(), end, from, false);
         // Wait for any event under the prefix, since each one may change the leader or its value.
         while lock_queue::next_events(&mut watch).await?.is_some_and(|events| events.is_empty()) {}
     }

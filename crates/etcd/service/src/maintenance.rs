@@ -37,16 +37,17 @@ impl Api {
         self.group_handle.call(context, Request::Known).await?;
         let (status, group) = self.node_status().await?;
         // Report at least 1, because the JSON encoding omits zeros and clients expect a size.
-        let bytes = status.services.get::<crate::Status>().bytes.max(1) as i64;
+        let kv = status.services.get::<crate::Status>();
+        let bytes = kv.bytes.max(1) as i64;
         Ok(pb::StatusResponse {
-            header: self.info.header(group.term, status.services.get::<crate::Status>().revision),
+            header: self.info.header(group.term, kv.revision),
             version: ETCD_VERSION.to_string(),
             db_size: bytes,
             leader: group.leader.unwrap_or(0),
             raft_index: group.commit,
             raft_term: group.term,
             raft_applied_index: group.applied,
-            errors: errors(group.leader.is_some(), &status.services.get::<crate::Status>().alarms),
+            errors: errors(group.leader.is_some(), &kv.alarms),
             db_size_in_use: bytes,
             is_learner: group.role == "learner",
             storage_version: ETCD_MINOR.to_string(),

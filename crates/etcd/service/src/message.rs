@@ -68,7 +68,9 @@ impl Listener {
             (Self::DirectReply(watcher), StreamResponse::Watch(response, bytes)) => {
                 watcher.send(packed.frame(response), bytes)
             }
-            (Self::DirectReply(watcher), StreamResponse::End(refusal)) => watcher.end(refusal),
+            (Self::DirectReply(watcher), StreamResponse::End(refusal)) => {
+                watcher.fail(&refusal.into())
+            }
             (Self::DirectReply(_), StreamResponse::KeepAlive(_)) => {}
             (Self::Relay(thread, stream), next) => {
                 thread.push(Relayed::StreamResponse(*stream, next))

@@ -2,13 +2,13 @@
 
 use std::rc::Rc;
 
-use hyper::header::{ALLOW, CONTENT_TYPE, HeaderValue, LOCATION};
+use hyper::header::{ALLOW, HeaderValue, LOCATION};
 use hyper::{Method, Request, Response, StatusCode};
 use quorate_etcd::Code;
 use quorate_etcd::grpc::{Status, unescape};
 
 use super::api::Api;
-use super::body::{Body, plain};
+use super::body::{Body, json, plain};
 use super::upload::Upload;
 use super::{ETCD_MINOR, ETCD_VERSION, gateway, metrics, probes, websocket};
 
@@ -99,18 +99,11 @@ fn not_allowed() -> Response<Body> {
     response
 }
 
-fn json(code: StatusCode, text: String) -> Response<Body> {
-    let mut response = plain(code, text);
-    let kind = HeaderValue::from_static("application/json");
-    response.headers_mut().insert(CONTENT_TYPE, kind);
-    response
-}
-
 fn version() -> Response<Body> {
     let text = serde_json::json!({
         "etcdserver": ETCD_VERSION, "etcdcluster": ETCD_MINOR, "storage": ETCD_MINOR,
     });
-    json(StatusCode::OK, text.to_string())
+    json(StatusCode::OK, Body::text(text.to_string()))
 }
 
 #[cfg(test)]

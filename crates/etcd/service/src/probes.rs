@@ -87,12 +87,8 @@ impl Check {
             Self::DataCorruption => {
                 let (status, _) = api.node_status().await.ok()?;
                 let corrupt = pb::AlarmType::Corrupt as i32;
-                let raised = status
-                    .services
-                    .get::<Status>()
-                    .alarms
-                    .iter()
-                    .any(|(_, alarm)| *alarm == corrupt);
+                let kv = status.services.get::<Status>();
+                let raised = kv.alarms.iter().any(|(_, alarm)| *alarm == corrupt);
                 raised.then(|| "alarm activated: CORRUPT".to_string())
             }
             Self::SerializableRead => read_error(api, true).await,

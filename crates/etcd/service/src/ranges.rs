@@ -15,13 +15,14 @@ use quorate_etcd::grpc::{Status, decode};
 use quorate_etcd::messages::etcdserverpb as pb;
 use quorate_etcd::messages::etcdserverpb::range_request::{SortOrder, SortTarget};
 use quorate_etcd::server::{Context, Request, Response};
-use quorate_etcd::store::{is_in_order, rest_of};
+use quorate_etcd::store::{has_filters, is_in_order, rest_of};
 use quorate_etcd::{Code, Refusal, check};
 
 use super::api::Api;
 use super::body::Sender;
 use super::outgoing::{Outgoing, Reply};
 use super::reply_limit::ReplyPermit;
+use super::upload::Requests;
 
 /// The chunk size. A reply smaller than this is not split.
 pub(super) const PIECE_BYTES: usize = 1 << 20;
@@ -41,6 +42,7 @@ enum RangeReply {
 }
 
 /// The unread part of a range.
+#[derive(Clone)]
 struct Rest {
     request: pb::RangeRequest,
     next: Bytes,
@@ -81,19 +83,13 @@ pub(super) async fn answer(api: &Api, context: &Context, message: Bytes, out: Ou
 
 /// Answers `KV/RangeStream`. All messages are read at the same revision. The last message carries
 /// the header and the key count.
-pub(super) async fn stream(api: &Api, context: &Context, message: Bytes, out: &Sender) {
-    if let Err(status) = streamed(api, context, message, out).await {
-        let _ = out.send(Err(status)).await; // the client may have gone
-    }
-}
-
-async fn streamed(
+pub(super) async fn stream(
     api: &Api,
     context: &Context,
-    message: Bytes,
+    requests: &mut Requests,
     out: &Sender,
 ) -> Result<(), Status> {
-    let request: pb::RangeRequest = decode(message)?;
+    let request: pb::RangeRequest = decode(requests.only().await?)?;
     check::range(&request)?;
     refuse_orders(&request)?;
     if !is_in_order(&request) {
@@ -127,14 +123,10 @@ async fn streamed(
 
 /// Rejects the sort orders and filters that etcd does not support in `RangeStream`.
 fn refuse_orders(request: &pb::RangeRequest) -> Result<(), Status> {
-    let is_filtered = request.min_mod_revision != 0
-        || request.max_mod_revision != 0
-        || request.min_create_revision != 0
-        || request.max_create_revision != 0;
     let order = (request.sort_target(), request.sort_order());
     let is_ordered = !matches!(order, (_, SortOrder::None) | (SortTarget::Key, SortOrder::Ascend));
     let refused = |text: &'static str| Err(Status::new(Code::Unimplemented, text));
-    match (is_ordered, is_filtered) {
+    match (is_ordered, has_filters(request)) {
         (true, _) => refused("RangeStream does not support custom sort orders"),
         (_, true) => refused("RangeStream does not support revision filters"),
         _ => Ok(()),
@@ -222,8 +214,7 @@ fn head(bytes: u64, first: &[u8]) -> Result<Bytes, Status> {
 }
 
 async fn measure(api: &Api, context: &Context, rest: &Rest) -> Result<u64, Status> {
-    let (Rest { request, next, limit }, mut bytes) = (rest, 0);
-    let mut rest = Rest { request: request.clone(), next: next.clone(), limit: *limit };
+    let (mut rest, mut bytes) = (rest.clone(), 0);
     loop {
         let request = Request::RangeBytes(rest.request(), KEYS_PER_STEP);
         let Response::RangeBytes(more, keys, next) =

@@ -59,12 +59,7 @@ impl Relay {
             self.entrance.request_sender(|entrance, group_message| entrance.admit(group_message));
         RequestQueue::with_handler(move |batch: VecDeque<GroupMessage>| {
             let mut destinations = destinations.borrow_mut();
-            send(
-                batch
-                    .into_iter()
-                    .map(|group_message| destinations.register(group_message))
-                    .collect(),
-            );
+            send(batch.into_iter().map(|message| destinations.register(message)).collect());
         })
     }
 }

@@ -11,6 +11,7 @@ use quorate_etcd::server::{Context, Request, Server, ServerConfig};
 use quorate_etcd::store::Store;
 use quorate_runtime::address::reachable;
 use quorate_runtime::catalog::{Descriptor, MemberKey, ServiceGroup};
+use quorate_runtime::config::units::{self, KIB, bytes, ms};
 use quorate_runtime::config::{ConfigError, MemberAddress, NodeConfig};
 use quorate_runtime::edits::{Author, EditResult};
 use quorate_runtime::error::ServeError;
@@ -67,6 +68,10 @@ fn published(member: &MemberAddress) -> Option<String> {
 
 const GROUPS: [ServiceGroup; 1] = [ServiceGroup { id: GroupId::KEY_VALUE, recovery_index_gap: 0 }];
 
+/// The upper bound for the `request_bytes_max` setting. It is needed because each request becomes a
+/// single log entry, which cannot be split for replication.
+const REQUEST_BYTES_MAX: usize = 16 << 20;
+
 impl NodeService for Config {
     fn open(&self, node: &mut OpenContext<'_>) -> Result<Option<Start>, ServeError> {
         let config = self.clone();
@@ -83,11 +88,22 @@ impl NodeService for Config {
     }
 
     fn check(&self, _: &NodeConfig) -> Result<(), ConfigError> {
-        Self::check(self)
+        if self.request_bytes_max <= REQUEST_BYTES_MAX {
+            return units::check([
+                ms("progress_notify_ms", self.progress_notify_ms, 10),
+                ms("client_idle_ms", self.client_idle_ms, 1_000),
+                ms("history_ms", self.history_ms, 1_000).or_zero(),
+                bytes("request_bytes_max", self.request_bytes_max as u64, KIB),
+                bytes("quota_bytes", self.quota_bytes, 4 * KIB),
+            ]);
+        }
+        let what = format!("`request_bytes_max` in `[etcd]` must not exceed {REQUEST_BYTES_MAX}");
+        Err(ConfigError::Invalid(what))
     }
 
     fn resolve(&mut self, directory: &Path) {
-        Self::resolve(self, directory);
+        self.tls.iter_mut().for_each(|tls| tls.resolve(directory));
+        self.jwt.iter_mut().for_each(|jwt| jwt.resolve(directory));
     }
 
     fn tls(&self) -> Option<(&'static str, &ClientTls)> {
@@ -171,7 +187,7 @@ impl Running for RunningEtcd {
 
     fn quiesce(&self) -> LocalFuture<'_, ()> {
         Box::pin(ask_all(&self.apis, |api| async move {
-            api.send_goaway();
+            api.http2_connections.send_goaway();
             tokio::task::yield_now().await;
         }))
     }
@@ -180,7 +196,7 @@ impl Running for RunningEtcd {
         Box::pin(ask_all(&self.apis, |api| async move {
             // Yield so that the last replies reach their connections before the flush.
             tokio::task::yield_now().await;
-            api.flush().await;
+            api.http2_connections.flush().await;
         }))
     }
 

@@ -10,7 +10,6 @@
 use std::fs::File;
 use std::io::{self, BufReader, BufWriter, Read, Seek};
 use std::path::Path;
-use std::rc::Rc;
 
 use bytes::Bytes;
 use prost::Message;
@@ -30,18 +29,19 @@ use tokio::sync::oneshot;
 use super::ETCD_VERSION;
 use super::api::Api;
 use super::body::Sender;
+use super::upload::Requests;
 
 const PIECE_BYTES: u64 = 64 << 10;
 const BUFFER_BYTES: usize = 256 << 10;
 
 /// Takes a snapshot and sends it.
-pub(super) async fn send(api: Rc<Api>, context: Context, out: Sender) {
-    if let Err(status) = send_until(&api, &context, &out).await {
-        let _ = out.send(Err(status)).await; // the client may have gone
-    }
-}
-
-async fn send_until(api: &Api, context: &Context, out: &Sender) -> Result<(), Status> {
+pub(super) async fn send(
+    api: &Api,
+    context: &Context,
+    requests: &mut Requests,
+    out: &Sender,
+) -> Result<(), Status> {
+    requests.only().await?;
     api.check_admin(context).await?;
     let _place = api.snapshots.acquire().await;
     let (taken, last) = take(api).await?;

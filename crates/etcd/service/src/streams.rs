@@ -32,45 +32,37 @@ pub(super) async fn serve(
     mut requests: Requests,
     out: Sender,
 ) {
-    match kind {
-        Kind::Range => match requests.only().await {
-            Ok(request) => ranges::stream(&api, &context, request, &out).await,
-            Err(status) => end(&out, status).await,
-        },
-        Kind::Watch => match out {
-            Sender::Grpc(out) => watch_direct(&api, &context, requests, out).await,
-            lines => watch(api.group_handle.open_watch(&context), requests, lines).await,
-        },
+    let served = match kind {
+        Kind::Watch => {
+            return match out {
+                Sender::Grpc(out) => watch_direct(&api, &context, requests, out).await,
+                lines => watch(api.group_handle.open_watch(&context), requests, lines).await,
+            };
+        }
         Kind::KeepAlive => {
             out.begin();
-            keep_alive(api.group_handle.open_keep_alive(), &context, requests, out).await;
+            return keep_alive(api.group_handle.open_keep_alive(), &context, requests, out).await;
         }
-        Kind::Snapshot => match requests.only().await {
-            Ok(_) => snapshots::send(api, context, out).await,
-            Err(status) => end(&out, status).await,
-        },
-        Kind::Observe => match requests.only().await.and_then(decode) {
-            Ok(request) => locks::observe(api, context, request, out).await,
-            Err(status) => end(&out, status).await,
-        },
-        Kind::Health => match health(&api, &mut requests).await {
-            Ok(health) => {
-                let _ = out.send(Ok(health.into())).await; // the client may have gone
-                // There is nothing more to send, because the status never changes while the node is
-                // running.
-                out.closed().await;
-            }
-            Err(status) => end(&out, status).await,
-        },
+        Kind::Range => ranges::stream(&api, &context, &mut requests, &out).await,
+        Kind::Snapshot => snapshots::send(&api, &context, &mut requests, &out).await,
+        Kind::Observe => locks::observe(&api, &context, &mut requests, &out).await,
+        Kind::Health => health(&api, &mut requests, &out).await,
+    };
+    if let Err(status) = served {
+        end(&out, status).await;
     }
 }
 
 /// Builds the `Health/Watch` response. Unlike `Health/Check`, this method reports an unknown
 /// service in a normal response instead of failing.
-async fn health(api: &Api, requests: &mut Requests) -> Result<Vec<u8>, Status> {
+async fn health(api: &Api, requests: &mut Requests, out: &Sender) -> Result<(), Status> {
     let HealthCheckRequest { service } = decode(requests.only().await?)?;
     let unknown = |_| HealthCheckResponse { status: ServingStatus::ServiceUnknown.into() };
-    Ok(api.health(&service).unwrap_or_else(unknown).encode_to_vec())
+    let health = api.health(&service).unwrap_or_else(unknown).encode_to_vec();
+    let _ = out.send(Ok(health.into())).await; // the client may have gone
+    // There is nothing more to send, because the status never changes while the node is running.
+    out.closed().await;
+    Ok(())
 }
 
 /// Forwards gRPC watch requests. The group's front end writes the responses directly to the

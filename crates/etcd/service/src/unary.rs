@@ -2,7 +2,6 @@
 
 use bytes::Bytes;
 use prost::Message;
-use quorate_etcd::ClientId;
 use quorate_etcd::grpc::{Status, decode};
 use quorate_etcd::messages::health;
 use quorate_etcd::methods::decode_request;
@@ -34,15 +33,6 @@ impl Api {
                 Box::pin(self.call_member_api(method, context, message)).await
             }
         }
-    }
-
-    /// Registers a client id for exactly-once calls (KV-4).
-    pub(super) async fn open_client(
-        &self,
-        context: &Context,
-        id: ClientId,
-    ) -> Result<Reply, Status> {
-        self.call(context, 0, Request::OpenClient(id)).await
     }
 
     /// Runs a call on the store. The call acquires its large-reply permit first and only then

@@ -3,7 +3,7 @@
 use std::cell::Cell;
 
 use bytes::Bytes;
-use quorate_etcd::Refusal;
+
 use quorate_etcd::grpc::Status;
 
 use super::outgoing::Outgoing;
@@ -35,11 +35,6 @@ impl Watcher {
         if self.out.put(framed) {
             self.record_sent();
         }
-    }
-
-    /// Ends the stream with an error from the service.
-    pub(super) fn end(&self, refusal: Refusal) {
-        self.fail(&refusal.into());
     }
 
     pub(super) fn fail(&self, status: &Status) {

@@ -2,12 +2,10 @@
 
 use std::path::{Path, PathBuf};
 
-use quorate_runtime::config::{ConfigError, NodeConfig, units};
+use quorate_runtime::config::NodeConfig;
 use quorate_runtime::disk::absolute;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-
-const SLOTS_MAX: u32 = 1_024;
 
 /// This node's settings for running jobs.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -44,27 +42,6 @@ impl Default for Config {
             writable: Vec::new(),
             allow_unconfined: false,
         }
-    }
-}
-
-impl Config {
-    pub(super) fn check(&self) -> Result<(), ConfigError> {
-        let bounded = [
-            ("slots", self.slots.unwrap_or(0), SLOTS_MAX),
-            ("task_nice", self.task_nice.into(), 19),
-        ];
-        if let Some((key, _, max)) = bounded.into_iter().find(|(_, value, max)| value > max) {
-            return Err(ConfigError::Invalid(format!("`{key}` of `[jobs]` must be at most {max}")));
-        }
-        units::check([
-            units::bytes("task_memory_bytes", self.task_memory_bytes, 16 << 20),
-            units::bytes("task_disk_bytes", self.task_disk_bytes, 1 << 20),
-            units::ms("worker_timeout_ms", self.worker_timeout_ms, 1_000),
-        ])
-    }
-
-    pub(super) fn resolve(&mut self, directory: &Path) {
-        self.hidden.iter_mut().chain(&mut self.writable).for_each(|it| *it = directory.join(&it));
     }
 }
 

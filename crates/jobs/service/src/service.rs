@@ -7,7 +7,7 @@ use std::time::Duration;
 use quorate_admin::{Page, Web};
 use quorate_jobs::{Jobs, Server};
 use quorate_runtime::catalog::Descriptor;
-use quorate_runtime::config::{ConfigError, NodeConfig};
+use quorate_runtime::config::{ConfigError, NodeConfig, units};
 use quorate_runtime::error::ServeError;
 use quorate_runtime::os::random_u64;
 use quorate_runtime::service::{
@@ -19,6 +19,8 @@ use super::adapter::{GROUP, JobsAdapter};
 use super::routes;
 use super::worker::{Command, LANE, WorkerThread};
 use crate::{Config, Status};
+
+const SLOTS_MAX: u32 = 1_024;
 
 /// The fixed facts about the service.
 pub const DESCRIPTOR: Descriptor = Descriptor::new::<Status>("jobs");
@@ -43,11 +45,22 @@ impl NodeService for Config {
     }
 
     fn check(&self, _: &NodeConfig) -> Result<(), ConfigError> {
-        Self::check(self)
+        let bounded = [
+            ("slots", self.slots.unwrap_or(0), SLOTS_MAX),
+            ("task_nice", self.task_nice.into(), 19),
+        ];
+        if let Some((key, _, max)) = bounded.into_iter().find(|(_, value, max)| value > max) {
+            return Err(ConfigError::Invalid(format!("`{key}` of `[jobs]` must be at most {max}")));
+        }
+        units::check([
+            units::bytes("task_memory_bytes", self.task_memory_bytes, 16 << 20),
+            units::bytes("task_disk_bytes", self.task_disk_bytes, 1 << 20),
+            units::ms("worker_timeout_ms", self.worker_timeout_ms, 1_000),
+        ])
     }
 
     fn resolve(&mut self, directory: &Path) {
-        Self::resolve(self, directory);
+        self.hidden.iter_mut().chain(&mut self.writable).for_each(|it| *it = directory.join(&it));
     }
 }
 

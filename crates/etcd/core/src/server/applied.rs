@@ -1,43 +1,40 @@
 //! Converts command outcomes to replies.
 
-use quorate_contracts::{RequestId, Time};
+use quorate_contracts::RequestId;
 
 use super::barrier::{Waiting, Work};
 use super::call::{CallId, Response};
-use super::requests::{Pending, answer};
-use super::{Outputs, Server};
+use super::requests::Pending;
+use super::{Server, Step};
 use crate::command::{Event, Outcome, Reply};
 use crate::messages::etcdserverpb as pb;
-use crate::store::Store;
 use crate::{Refusal, Revision};
 
 impl Server {
     pub(super) fn applied(
         &mut self,
-        now: Time,
         id: Option<RequestId>,
         outcome: Outcome,
         events: &[Event],
-        store: &Store,
-        out: &mut Outputs,
+        step: &mut Step<'_>,
     ) {
         for event in events {
             match event {
-                Event::TokenIssued { token, user } => self.passwords.issued(now, token, user),
+                Event::TokenIssued { token, user } => self.passwords.issued(step.now, token, user),
                 Event::TokensVoid { of } => self.passwords.void(of.as_ref()),
-                event => self.keep_time(event, store),
+                event => self.keep_time(event, step.store),
             }
         }
         if events.contains(&Event::Written) {
-            self.tell_written(now, store, out);
+            self.tell_written(step);
         }
         let Some(id) = id else { return };
         if let Some(pending) = self.pending.remove(&id) {
-            let auth_revision = store.auth().revision();
+            let auth_revision = step.store.auth().revision();
             if let Some(again) = self.passwords.take_overtaken(pending.call, auth_revision) {
-                return self.authenticate(now, pending.call, &again, store, out);
+                return self.authenticate(pending.call, &again, step);
             }
-            self.tell_outcome(&pending, outcome, store, out);
+            self.tell_outcome(&pending, outcome, step);
         }
     }
 
@@ -46,47 +43,40 @@ impl Server {
         &mut self,
         pending: &Pending,
         outcome: Outcome,
-        store: &Store,
-        out: &mut Outputs,
+        step: &mut Step<'_>,
     ) {
         match self.response(pending.call, outcome) {
-            Ok(response) if pending.physical && store.mvcc().has_garbage() => {
+            Ok(response) if pending.physical && step.store.mvcc().has_garbage() => {
                 self.compacting.push((pending.call, response));
             }
-            result => answer(pending.call, result, out),
+            result => step.answer(pending.call, result),
         }
     }
 
     /// Replies to physical compaction requests once all garbage has been collected. Clients expect
     /// these requests to take a long time.
-    pub(super) fn answer_compacted(&mut self, store: &Store, out: &mut Outputs) {
-        if !store.mvcc().has_garbage() {
+    pub(super) fn answer_compacted(&mut self, step: &mut Step<'_>) {
+        if !step.store.mvcc().has_garbage() {
             for (call, response) in self.compacting.drain(..) {
-                answer(call, Ok(response), out);
+                step.answer(call, Ok(response));
             }
         }
     }
 
     /// Runs the work that was waiting for a read barrier to complete.
-    pub(super) fn barrier_passed(
-        &mut self,
-        now: Time,
-        id: RequestId,
-        store: &Store,
-        out: &mut Outputs,
-    ) {
+    pub(super) fn barrier_passed(&mut self, id: RequestId, step: &mut Step<'_>) {
         for waiting in self.barriers.passed(id) {
-            self.work(now, waiting, store, out);
+            self.work(waiting, step);
         }
     }
 
-    fn work(&mut self, now: Time, waiting: Waiting, store: &Store, out: &mut Outputs) {
+    fn work(&mut self, waiting: Waiting, step: &mut Step<'_>) {
         match waiting.work {
             Work::Read { call, caller, request } => {
-                self.answer_read(now, call, caller.as_ref(), *request, store, out);
+                self.answer_read(call, caller.as_ref(), *request, step);
             }
             Work::Lease { from, ticket, lease, renew } => {
-                self.answer_about_lease(from, ticket, lease, renew, store, out);
+                self.answer_about_lease(from, ticket, lease, renew, step);
             }
         }
     }

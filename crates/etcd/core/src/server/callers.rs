@@ -36,9 +36,7 @@ impl Server {
             }
         }
     }
-}
 
-impl Server {
     /// Returns the user name of a token or certificate so that it can be displayed. This does not
     /// extend the token's lifetime.
     pub fn user_of(&self, context: &Context) -> Option<String> {

@@ -9,11 +9,10 @@ use std::time::Duration;
 
 use quorate_contracts::Time;
 
-use super::{Outputs, Server};
+use super::{Server, Step};
 use crate::Revision;
 use crate::command::Body;
 use crate::messages::etcdserverpb::CompactionRequest;
-use crate::store::Store;
 
 /// The number of samples per retention period.
 const NOTES: u32 = 10;
@@ -37,16 +36,17 @@ impl Past {
 
 impl Server {
     /// Compacts history older than the retention period. The revision that was current at the cutoff stays readable.
-    pub(super) fn forget_history(&mut self, store: &Store, out: &mut Outputs) {
+    pub(super) fn forget_history(&mut self, step: &mut Step<'_>) {
         let keep = Duration::from_millis(self.config.history_ms);
         if keep.is_zero() {
             return;
         }
         let now = self.clock.steady();
-        let old = self.clock.past.note(now, store.revision(), keep);
-        if let Some(Revision(revision)) = old.filter(|revision| *revision > store.compacted()) {
+        let old = self.clock.past.note(now, step.store.revision(), keep);
+        if let Some(Revision(revision)) = old.filter(|revision| *revision > step.store.compacted())
+        {
             let request = CompactionRequest { revision, physical: false };
-            self.propose_as_root(Body::Compact(request), store, out);
+            self.propose_as_root(Body::Compact(request), step);
         }
     }
 }

@@ -7,13 +7,11 @@
 
 use std::time::Duration;
 
-use quorate_contracts::{ServiceOutput, Time};
+use quorate_contracts::Time;
 
-use super::call::{CallId, ClientReply, Context, Request, StreamId};
-use super::requests::answer;
-use super::{Outputs, Server};
+use super::call::{CallId, ClientReply, Context, Request};
+use super::{Server, Step};
 use crate::Refusal;
-use crate::store::Store;
 
 /// How long clients wait for a leader. This is three times etcd's election timeout.
 const TIMEOUT: Duration = Duration::from_secs(3);
@@ -39,47 +37,41 @@ impl Server {
     /// Defers a call until there is a leader.
     pub(super) fn wait_for_leader(
         &mut self,
-        now: Time,
         call: CallId,
         context: &Context,
         request: Request,
-        out: &mut Outputs,
+        step: &mut Step<'_>,
     ) {
-        if self.is_cut_off(now) {
-            return answer(call, Err(Refusal::NoLeader), out);
+        if self.is_cut_off(step.now) {
+            return step.answer(call, Err(Refusal::NoLeader));
         }
         self.leaderless.calls.push((call, context.clone(), request));
     }
 
     /// Handles a leader change, resuming deferred calls if there is a new leader.
-    pub(super) fn resume_calls(&mut self, now: Time, store: &Store, out: &mut Outputs) {
-        self.note_leader(now);
+    pub(super) fn resume_calls(&mut self, step: &mut Step<'_>) {
+        self.note_leader(step.now);
         if self.leader.is_some() {
             for (call, context, request) in std::mem::take(&mut self.leaderless.calls) {
-                self.call(now, call, &context, request, store, out);
+                self.call(call, &context, request, step);
             }
         }
     }
 
     /// Rejects the calls and streams that require a leader if the server has had no leader for too
     /// long.
-    pub(super) fn end_leaderless(&mut self, now: Time, out: &mut Outputs) {
-        self.note_leader(now);
-        if !self.is_cut_off(now) {
+    pub(super) fn end_leaderless(&mut self, step: &mut Step<'_>) {
+        self.note_leader(step.now);
+        if !self.is_cut_off(step.now) {
             return;
         }
         for (call, ..) in self.leaderless.calls.drain(..) {
-            answer(call, Err(Refusal::NoLeader), out);
+            step.answer(call, Err(Refusal::NoLeader));
         }
         for stream in self.watch_registry.requiring_leader() {
             self.watch_registry.close(stream);
-            end_without_leader(stream, out);
+            step.reply(ClientReply::End { stream, refusal: Refusal::NoLeader });
         }
-        self.end_leaderless_keep_alives(out);
+        self.end_leaderless_keep_alives(step);
     }
-}
-
-/// Ends the stream of a client that requires a leader.
-pub(super) fn end_without_leader(stream: StreamId, out: &mut Outputs) {
-    out.push(ServiceOutput::Reply(ClientReply::End { stream, refusal: Refusal::NoLeader }));
 }

@@ -11,10 +11,8 @@ use quorate_contracts::{NodeId, ServiceOutput, Time};
 
 use super::barrier::{Waiting, Work};
 use super::call::{CallId, ClientReply, Context, Response, StreamId};
-use super::leaderless::end_without_leader;
-use super::{Outputs, Server, ServerMessage};
+use super::{Outputs, Server, ServerMessage, Step};
 use crate::messages::etcdserverpb as pb;
-use crate::store::Store;
 use crate::{LeaseId, Refusal};
 
 /// The retry interval for queries to the leader.
@@ -47,43 +45,39 @@ pub(super) struct Asked {
 impl Server {
     pub(super) fn keep_alive(
         &mut self,
-        now: Time,
         stream: StreamId,
         context: &Context,
         lease: LeaseId,
-        store: &Store,
-        out: &mut Outputs,
+        step: &mut Step<'_>,
     ) {
-        let permitted = self.caller(now, context, store).and_then(|caller| {
-            store.auth().check_known(caller.as_ref())?;
-            store.may_write_leased(caller.as_ref(), lease)
+        let permitted = self.caller(step.now, context, step.store).and_then(|caller| {
+            step.store.auth().check_known(caller.as_ref())?;
+            step.store.may_write_leased(caller.as_ref(), lease)
         });
         if let Err(refusal) = permitted {
-            return out.push(ServiceOutput::Reply(ClientReply::End { stream, refusal }));
+            return step.reply(ClientReply::End { stream, refusal });
         }
-        let header = self.header(store.revision());
+        let header = self.header(step.store.revision());
         let requires_leader = context.requires_leader;
-        self.ask(now, Who::KeepAlive { stream, header, requires_leader }, lease, out);
+        self.ask(Who::KeepAlive { stream, header, requires_leader }, lease, step);
     }
 
     pub(super) fn time_to_live(
         &mut self,
-        now: Time,
         call: CallId,
         request: &pb::LeaseTimeToLiveRequest,
-        out: &mut Outputs,
+        step: &mut Step<'_>,
     ) {
-        self.ask(now, Who::TimeToLive { call, keys: request.keys }, LeaseId(request.id), out);
+        self.ask(Who::TimeToLive { call, keys: request.keys }, LeaseId(request.id), step);
     }
 
-    fn ask(&mut self, now: Time, who: Who, lease: LeaseId, out: &mut Outputs) {
+    fn ask(&mut self, who: Who, lease: LeaseId, step: &mut Step<'_>) {
         let ticket = self.asked.next_ticket;
         self.asked.next_ticket += 1;
         let renew = matches!(who, Who::KeepAlive { .. });
-        let asking =
-            Asking { who, lease, until: self.request_deadline(now), ask_again_at: now + ASK_AGAIN };
-        self.asked.by_ticket.insert(ticket, asking);
-        self.send_ask(ticket, lease, renew, out);
+        let (until, ask_again_at) = (self.request_deadline(step.now), step.now + ASK_AGAIN);
+        self.asked.by_ticket.insert(ticket, Asking { who, lease, until, ask_again_at });
+        self.send_ask(ticket, lease, renew, step.out);
     }
 
     fn send_ask(&self, ticket: u64, lease: LeaseId, renew: bool, out: &mut Outputs) {
@@ -94,17 +88,15 @@ impl Server {
     }
 
     /// Retries unanswered queries and fails those that have timed out.
-    pub(super) fn ask_again(&mut self, now: Time, out: &mut Outputs) {
-        let overdue = self.asked.by_ticket.extract_if(.., |_, asking| asking.until <= now);
-        for (_, asking) in overdue {
-            out.push(ServiceOutput::Reply(match asking.who {
+    pub(super) fn ask_again(&mut self, step: &mut Step<'_>) {
+        let now = step.now;
+        for (_, asking) in self.asked.by_ticket.extract_if(.., |_, asking| asking.until <= now) {
+            match asking.who {
                 Who::KeepAlive { stream, .. } => {
-                    ClientReply::End { stream, refusal: Refusal::Timeout }
+                    step.reply(ClientReply::End { stream, refusal: Refusal::Timeout })
                 }
-                Who::TimeToLive { call, .. } => {
-                    ClientReply::Answer { call, result: Err(Refusal::Timeout) }
-                }
-            }));
+                Who::TimeToLive { call, .. } => step.answer(call, Err(Refusal::Timeout)),
+            }
         }
         let mut again = Vec::new();
         for (ticket, asking) in
@@ -115,14 +107,14 @@ impl Server {
         }
         again
             .into_iter()
-            .for_each(|(ticket, lease, renew)| self.send_ask(ticket, lease, renew, out));
+            .for_each(|(ticket, lease, renew)| self.send_ask(ticket, lease, renew, step.out));
     }
 
     /// Ends keep-alive streams that require a leader, so that their clients can fail over before their leases expire.
-    pub(super) fn end_leaderless_keep_alives(&mut self, out: &mut Outputs) {
+    pub(super) fn end_leaderless_keep_alives(&mut self, step: &mut Step<'_>) {
         self.asked.by_ticket.retain(|_, asking| match asking.who {
             Who::KeepAlive { stream, requires_leader: true, .. } => {
-                end_without_leader(stream, out);
+                step.reply(ClientReply::End { stream, refusal: Refusal::NoLeader });
                 false
             }
             _ => true,
@@ -135,24 +127,17 @@ impl Server {
         self.asked.by_ticket.retain(|_, asking| !is_gone(asking));
     }
 
-    pub(super) fn told(
-        &mut self,
-        now: Time,
-        from: NodeId,
-        message: ServerMessage,
-        store: &Store,
-        out: &mut Outputs,
-    ) {
+    pub(super) fn told(&mut self, from: NodeId, message: ServerMessage, step: &mut Step<'_>) {
         match message {
             ServerMessage::Ask { ticket, lease, renew } if self.leads() => {
                 let work = Work::Lease { from, ticket, lease, renew };
-                self.barriers.wait(Waiting { until: self.request_deadline(now), work });
+                self.barriers.wait(Waiting { until: self.request_deadline(step.now), work });
             }
             // Ignore the query, because this server is not the leader. The sender will retry with
             // the next leader.
             ServerMessage::Ask { .. } => {}
             ServerMessage::Answer { ticket, ttl, granted } => {
-                self.lease_answered(ticket, ttl, granted, store, out)
+                self.lease_answered(ticket, ttl, granted, step)
             }
         }
     }
@@ -164,13 +149,12 @@ impl Server {
         ticket: u64,
         lease: LeaseId,
         renew: bool,
-        store: &Store,
-        out: &mut Outputs,
+        step: &mut Step<'_>,
     ) {
         if !self.leads() || !self.clock.reigns() {
             return;
         }
-        let granted = store.lease(lease).map_or(0, |lease| lease.ttl);
+        let granted = step.store.lease(lease).map_or(0, |lease| lease.ttl);
         let ttl = match (granted, renew) {
             (0, _) => -1,
             (_, true) if self.clock.renew(lease, granted) => granted,
@@ -178,45 +162,32 @@ impl Server {
             (_, false) => self.clock.remaining(lease).unwrap_or(-1),
         };
         let message = ServerMessage::Answer { ticket, ttl, granted };
-        out.push(ServiceOutput::Tell { to, message });
+        step.out.push(ServiceOutput::Tell { to, message });
     }
 
-    fn lease_answered(
-        &mut self,
-        ticket: u64,
-        ttl: i64,
-        granted: i64,
-        store: &Store,
-        out: &mut Outputs,
-    ) {
+    fn lease_answered(&mut self, ticket: u64, ttl: i64, granted: i64, step: &mut Step<'_>) {
         let Some(Asking { who, lease: LeaseId(id), .. }) = self.asked.by_ticket.remove(&ticket)
         else {
             return;
         };
-        let reply = match who {
+        match who {
             Who::KeepAlive { stream, header, .. } => {
                 let response =
                     pb::LeaseKeepAliveResponse { header: Some(header), id, ttl: ttl.max(0) };
-                ClientReply::KeepAlive { stream, response }
+                step.reply(ClientReply::KeepAlive { stream, response });
             }
             Who::TimeToLive { call, keys } => {
-                let attached = store
-                    .lease(LeaseId(id))
-                    .into_iter()
-                    .flat_map(|lease| lease.keys.iter().cloned());
+                let lease = step.store.lease(LeaseId(id));
+                let attached = lease.into_iter().flat_map(|lease| lease.keys.iter().cloned());
                 let response = pb::LeaseTimeToLiveResponse {
-                    header: Some(self.header(store.revision())),
+                    header: Some(self.header(step.store.revision())),
                     id,
                     ttl,
                     granted_ttl: granted,
                     keys: attached.filter(|_| keys).collect(),
                 };
-                ClientReply::Answer {
-                    call,
-                    result: Ok(Box::new(Response::LeaseTimeToLive(response))),
-                }
+                step.answer(call, Ok(Response::LeaseTimeToLive(response)));
             }
-        };
-        out.push(ServiceOutput::Reply(reply));
+        }
     }
 }

@@ -59,6 +59,24 @@ const TICK: Duration = Duration::from_millis(250);
 
 type Outputs = Vec<ServiceOutput<Server>>;
 
+/// What the server works with while it handles one input.
+struct Step<'a> {
+    now: Time,
+    store: &'a Store,
+    out: &'a mut Outputs,
+}
+
+impl Step<'_> {
+    fn reply(&mut self, reply: ClientReply) {
+        self.out.push(ServiceOutput::Reply(reply));
+    }
+
+    /// Sends the result of a call to its client.
+    fn answer(&mut self, call: CallId, result: Result<Response, Refusal>) {
+        self.reply(ClientReply::Answer { call, result: result.map(Box::new) });
+    }
+}
+
 /// One server's instance of the etcd service.
 #[derive(Debug)]
 pub struct Server {
@@ -144,35 +162,28 @@ impl Server {
         (id, Proposal::encode(self.config.node, id, |out| command.encode(out)))
     }
 
-    fn tick(&mut self, now: Time, store: &Store, out: &mut Outputs) {
-        self.tick_at = now + TICK;
-        self.say_time(store, out);
-        self.give_up_overdue(now, out);
-        self.propose_refused(out);
+    fn tick(&mut self, step: &mut Step<'_>) {
+        self.tick_at = step.now + TICK;
+        self.say_time(step);
+        self.give_up_overdue(step);
+        self.propose_refused(step.out);
         self.barriers.try_again();
-        self.ask_again(now, out);
-        for call in self.passwords.forget_overdue(now) {
-            requests::answer(call, Err(Refusal::Timeout), out);
+        self.ask_again(step);
+        for call in self.passwords.forget_overdue(step.now) {
+            step.answer(call, Err(Refusal::Timeout));
         }
-        self.tell_progress(now, store, out);
-        self.answer_compacted(store, out);
-        self.end_leaderless(now, out);
+        self.tell_progress(step);
+        self.answer_compacted(step);
+        self.end_leaderless(step);
     }
 
-    fn leader_changed(
-        &mut self,
-        now: Time,
-        leader: Option<NodeId>,
-        term: Term,
-        store: &Store,
-        out: &mut Outputs,
-    ) {
+    fn leader_changed(&mut self, leader: Option<NodeId>, term: Term, step: &mut Step<'_>) {
         (self.leader, self.term) = (leader, term);
         self.clock.stop();
-        self.propose_again(out);
+        self.propose_again(step.out);
         self.barriers.try_again();
-        self.say_time(store, out);
-        self.resume_calls(now, store, out);
+        self.say_time(step);
+        self.resume_calls(step);
     }
 
     /// Requests a barrier if any work is waiting for one.
@@ -201,66 +212,61 @@ impl Service for Server {
 
     fn step(&mut self, now: Time, input: ServiceInput<'_, Self>, store: &Store, out: &mut Outputs) {
         self.clock.advance(now);
+        let step = &mut Step { now, store, out };
         match input {
             ServiceInput::Wake => {
                 if self.tick_at <= now {
-                    self.tick(now, store, out);
+                    self.tick(step);
                 }
-                self.catch_up_watches(now, store, out);
+                self.catch_up_watches(step);
             }
             // Ignore these inputs. Commands do not use wall-clock time, and membership requests are
             // answered by the driver.
             ServiceInput::WallClock { .. } | ServiceInput::Members { .. } => {}
-            ServiceInput::Requested(request) => self.requested(now, request, store, out),
+            ServiceInput::Requested(request) => self.requested(request, step),
             ServiceInput::Applied { id, outcome, events, .. } => {
-                self.applied(now, id, outcome, events, store, out)
+                self.applied(id, outcome, events, step)
             }
             ServiceInput::Restored => {
                 self.clock.stop();
-                self.propose_again(out);
+                self.propose_again(step.out);
                 self.tell_restored(store);
                 // Revoke all tokens, because the log entries that the snapshot replaced may have
                 // revoked some of them.
                 self.passwords.void(None);
             }
-            ServiceInput::ReadReady { id } => self.barrier_passed(now, id, store, out),
+            ServiceInput::ReadReady { id } => self.barrier_passed(id, step),
             ServiceInput::ReadRefused { id, .. } => self.barriers.refused(id),
-            ServiceInput::Refused { id, reason } => self.refused(id, reason, store, out),
-            ServiceInput::Leader { leader, term } => {
-                self.leader_changed(now, leader, term, store, out)
-            }
-            ServiceInput::Received { from, message } => self.told(now, from, message, store, out),
+            ServiceInput::Refused { id, reason } => self.refused(id, reason, step),
+            ServiceInput::Leader { leader, term } => self.leader_changed(leader, term, step),
+            ServiceInput::Received { from, message } => self.told(from, message, step),
         }
-        self.send_barrier(out);
+        self.send_barrier(step.out);
     }
 }
 
 impl Server {
-    fn requested(&mut self, now: Time, request: ClientRequest, store: &Store, out: &mut Outputs) {
+    fn requested(&mut self, request: ClientRequest, step: &mut Step<'_>) {
         match request {
             ClientRequest::Call { call, context, request } => {
-                self.call(now, call, &context, *request, store, out)
+                self.call(call, &context, *request, step)
             }
             ClientRequest::WatchOpened { stream, context } => {
-                self.watch_opened(now, stream, context, out)
+                self.watch_opened(stream, context, step)
             }
-            ClientRequest::Watch { stream, request } => {
-                self.watch_asked(now, stream, request, store, out)
-            }
+            ClientRequest::Watch { stream, request } => self.watch_asked(stream, request, step),
             ClientRequest::WatchSent { stream, bytes } => self.watch_registry.sent(stream, bytes),
             ClientRequest::KeepAlive { stream, context, request } => {
-                self.keep_alive(now, stream, &context, LeaseId(request.id), store, out);
+                self.keep_alive(stream, &context, LeaseId(request.id), step);
             }
             ClientRequest::StreamClosed { stream } => {
                 self.watch_registry.close(stream);
                 self.forget_keep_alives(stream);
             }
             ClientRequest::PasswordChecked { call, token } => {
-                self.password_checked(now, call, token, store, out);
+                self.password_checked(call, token, step);
             }
-            ClientRequest::PasswordHashed { call, hash } => {
-                self.password_hashed(now, call, hash, store, out)
-            }
+            ClientRequest::PasswordHashed { call, hash } => self.password_hashed(call, hash, step),
         }
     }
 }

@@ -7,14 +7,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_contracts::{ServiceOutput, Time, hex};
+use quorate_contracts::{Time, hex};
 
 use super::call::{CallId, ClientReply, Context, NewToken, Response};
 use super::callers::administrator;
-use super::requests::answer;
-use super::{Outputs, Server};
+use super::{Server, Step};
 use crate::command::{AuthChange, Body, Caller, Command};
-use crate::store::Store;
 use crate::{Refusal, messages::etcdserverpb as pb};
 
 /// How long a token stays valid after its last use.
@@ -113,65 +111,54 @@ impl Server {
     /// Starts authenticating a user once the request's read barrier has completed.
     pub(super) fn authenticate(
         &mut self,
-        now: Time,
         call: CallId,
         request: &pb::AuthenticateRequest,
-        store: &Store,
-        out: &mut Outputs,
+        step: &mut Step<'_>,
     ) {
-        match store.auth().password_hash(&request.name) {
-            Err(refusal) => answer(call, Err(refusal), out),
+        match step.store.auth().password_hash(&request.name) {
+            Err(refusal) => step.answer(call, Err(refusal)),
             Ok(hash) => {
-                let auth_revision = store.auth().revision();
-                let (request, until) = (request.clone(), self.request_deadline(now));
+                let auth_revision = step.store.auth().revision();
+                let (request, until) = (request.clone(), self.request_deadline(step.now));
                 let caller = Caller { user: request.name.clone(), auth_revision };
                 let (password, hash) = (request.password.clone(), hash.to_string());
                 let asked = Authenticating { request, auth_revision, until };
                 self.passwords.checking.insert(call, asked);
                 let reply = ClientReply::CheckPassword { call, password, hash, caller };
-                out.push(ServiceOutput::Reply(reply));
+                step.reply(reply);
             }
         }
     }
 
     pub(super) fn password_checked(
         &mut self,
-        now: Time,
         call: CallId,
         token: Result<NewToken, Refusal>,
-        store: &Store,
-        out: &mut Outputs,
+        step: &mut Step<'_>,
     ) {
         let Some(asked) = self.passwords.checking.remove(&call) else { return };
-        if asked.auth_revision != store.auth().revision() {
-            return self.authenticate(now, call, &asked.request, store, out);
+        if asked.auth_revision != step.store.auth().revision() {
+            return self.authenticate(call, &asked.request, step);
         }
         let secret = match token {
             Ok(NewToken::Secret(secret)) => secret,
             Ok(NewToken::Signed(token)) => {
-                let header = Some(self.header(store.revision()));
+                let header = Some(self.header(step.store.revision()));
                 let reply = Response::Authenticate(pb::AuthenticateResponse { header, token });
-                return answer(call, Ok(reply), out);
+                return step.answer(call, Ok(reply));
             }
-            Err(refusal) => return answer(call, Err(refusal), out),
+            Err(refusal) => return step.answer(call, Err(refusal)),
         };
         let token = hex(&secret);
         let user = asked.request.name.clone();
         self.passwords.issuing.insert(call, (asked, token.clone()));
         let command = Command::of_server(Body::IssueToken { user, token });
-        if let Err(refusal) = self.propose_call(now, call, command, store, out) {
-            answer(call, Err(refusal), out);
+        if let Err(refusal) = self.propose_call(call, command, step) {
+            step.answer(call, Err(refusal));
         }
     }
 
-    pub(super) fn password_hashed(
-        &mut self,
-        now: Time,
-        call: CallId,
-        hash: String,
-        store: &Store,
-        out: &mut Outputs,
-    ) {
+    pub(super) fn password_hashed(&mut self, call: CallId, hash: String, step: &mut Step<'_>) {
         let Some(Hashing { context, mut change, .. }) = self.passwords.hashing.remove(&call) else {
             return;
         };
@@ -186,13 +173,13 @@ impl Server {
             }
             _ => {}
         }
-        let proposed = self.caller(now, &context, store).and_then(|caller| {
+        let proposed = self.caller(step.now, &context, step.store).and_then(|caller| {
             let caller = administrator(caller);
             let command = Command { tag: context.tag, caller, body: Body::Auth(change) };
-            self.propose_call(now, call, command, store, out)
+            self.propose_call(call, command, step)
         });
         if let Err(refusal) = proposed {
-            answer(call, Err(refusal), out);
+            step.answer(call, Err(refusal));
         }
     }
 }

@@ -1,10 +1,7 @@
 //! Serves reads from the local state.
 
-use quorate_contracts::Time;
-
 use super::call::{CallId, Request, Response};
-use super::requests::answer;
-use super::{Outputs, Server};
+use super::{Server, Step};
 use crate::command::Caller;
 use crate::messages::etcdserverpb as pb;
 use crate::store::Store;
@@ -13,23 +10,21 @@ use crate::{LeaseId, Refusal, Revision};
 impl Server {
     pub(super) fn answer_read(
         &mut self,
-        now: Time,
         call: CallId,
         caller: Option<&Caller>,
         request: Request,
-        store: &Store,
-        out: &mut Outputs,
+        step: &mut Step<'_>,
     ) {
         match request {
-            Request::Authenticate(request) => self.authenticate(now, call, &request, store, out),
+            Request::Authenticate(request) => self.authenticate(call, &request, step),
             // The barrier has completed, so the keys can be read as soon as the leader reports the TTL.
             Request::LeaseTimeToLive(request) => {
-                match store.may_read_leased(caller, LeaseId(request.id)) {
-                    Ok(()) => self.time_to_live(now, call, &request, out),
-                    Err(refusal) => answer(call, Err(refusal), out),
+                match step.store.may_read_leased(caller, LeaseId(request.id)) {
+                    Ok(()) => self.time_to_live(call, &request, step),
+                    Err(refusal) => step.answer(call, Err(refusal)),
                 }
             }
-            request => answer(call, self.read(caller, &request, store), out),
+            request => step.answer(call, self.read(caller, &request, step.store)),
         }
     }
 

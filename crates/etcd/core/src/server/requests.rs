@@ -15,7 +15,7 @@ use quorate_contracts::{Proposal, Refusal as NotTaken, RequestId, ServiceOutput,
 use super::barrier::{Waiting, Work};
 use super::call::{CallId, ClientReply, Context, Request, Response};
 use super::callers::admit;
-use super::{Outputs, Server};
+use super::{Outputs, Server, Step};
 use crate::Refusal;
 use crate::check;
 use crate::command::{AuthChange, Body, Command, Outcome};
@@ -57,58 +57,50 @@ impl Pending {
 impl Server {
     pub(super) fn call(
         &mut self,
-        now: Time,
         call: CallId,
         context: &Context,
         request: Request,
-        store: &Store,
-        out: &mut Outputs,
+        step: &mut Step<'_>,
     ) {
         if context.requires_leader && self.leader.is_none() {
-            return self.wait_for_leader(now, call, context, request, out);
+            return self.wait_for_leader(call, context, request, step);
         }
-        if let Err(refusal) = self.try_call(now, call, context, request, store, out) {
-            answer(call, Err(refusal), out);
+        if let Err(refusal) = self.try_call(call, context, request, step) {
+            step.answer(call, Err(refusal));
         }
     }
 
     fn try_call(
         &mut self,
-        now: Time,
         call: CallId,
         context: &Context,
         request: Request,
-        store: &Store,
-        out: &mut Outputs,
+        step: &mut Step<'_>,
     ) -> Result<(), Refusal> {
         check_request(&request)?;
-        let caller = admit(self.caller(now, context, store)?, &request, store)?;
+        let caller = admit(self.caller(step.now, context, step.store)?, &request, step.store)?;
         if is_answered_locally(&request) {
-            self.answer_read(now, call, caller.as_ref(), request, store, out);
+            self.answer_read(call, caller.as_ref(), request, step);
             return Ok(());
         }
         let body = match request {
             Request::Known => {
-                let header = self.header(store.revision());
-                answer(call, Ok(Response::Done(header)), out);
+                let header = self.header(step.store.revision());
+                step.answer(call, Ok(Response::Done(header)));
                 return Ok(());
             }
             Request::Txn(txn) if !is_read_only(&txn) => Body::Txn(txn),
             Request::Put(put) => Body::Put(put),
             Request::DeleteRange(request) => Body::DeleteRange(request),
             Request::Compact(request) => Body::Compact(request),
-            Request::LeaseGrant(request) => Body::LeaseGrant(self.with_id(request, store)),
+            Request::LeaseGrant(request) => Body::LeaseGrant(self.with_id(request, step.store)),
             Request::LeaseRevoke(request) => Body::LeaseRevoke(request),
             Request::Alarm(request) if check::changes_alarms(&request) => Body::Alarm(request),
             Request::AuthChange(change) => match password_to_hash(&change) {
                 Some(password) => {
-                    self.passwords.hashing(
-                        call,
-                        context.clone(),
-                        change,
-                        self.request_deadline(now),
-                    );
-                    out.push(ServiceOutput::Reply(ClientReply::HashPassword { call, password }));
+                    let until = self.request_deadline(step.now);
+                    self.passwords.hashing(call, context.clone(), change, until);
+                    step.reply(ClientReply::HashPassword { call, password });
                     return Ok(());
                 }
                 None => Body::Auth(without_password(change)),
@@ -117,30 +109,28 @@ impl Server {
             // Skip the barrier only if the request does not ask for the lease's keys. The keys come
             // from local state, so reading them requires a barrier.
             Request::LeaseTimeToLive(request) if !request.keys => {
-                self.time_to_live(now, call, &request, out);
+                self.time_to_live(call, &request, step);
                 return Ok(());
             }
             read => {
                 let work = Work::Read { call, caller, request: Box::new(read) };
-                self.barriers.wait(Waiting { until: self.request_deadline(now), work });
+                self.barriers.wait(Waiting { until: self.request_deadline(step.now), work });
                 return Ok(());
             }
         };
-        self.propose_call(now, call, Command { tag: context.tag, caller, body }, store, out)
+        self.propose_call(call, Command { tag: context.tag, caller, body }, step)
     }
 
     pub(super) fn propose_call(
         &mut self,
-        now: Time,
         call: CallId,
         command: Command,
-        store: &Store,
-        out: &mut Outputs,
+        step: &mut Step<'_>,
     ) -> Result<(), Refusal> {
         let tagged = command.tag.is_some();
-        self.check_size(&command.body, tagged, store, out)?;
+        self.check_size(&command.body, tagged, step)?;
         let (id, proposal) = self.proposal(&command);
-        let until = self.request_deadline(now);
+        let until = self.request_deadline(step.now);
         let pending = Pending {
             call,
             until,
@@ -151,7 +141,7 @@ impl Server {
             physical: matches!(&command.body, Body::Compact(request) if request.physical),
         };
         self.pending.insert(id, pending);
-        out.push(ServiceOutput::Propose(proposal));
+        step.out.push(ServiceOutput::Propose(proposal));
         Ok(())
     }
 
@@ -160,8 +150,7 @@ impl Server {
         &mut self,
         body: &Body,
         tagged: bool,
-        store: &Store,
-        out: &mut Outputs,
+        step: &mut Step<'_>,
     ) -> Result<(), Refusal> {
         let bytes = match body {
             Body::Put(put) => put.encoded_len(),
@@ -173,13 +162,15 @@ impl Server {
         if bytes > self.config.request_bytes_max {
             return Err(Refusal::RequestTooLarge);
         }
-        if needs_space(body) && store.bytes() + bytes as u64 + PUT_COST > self.config.quota_bytes {
+        if needs_space(body)
+            && step.store.bytes() + bytes as u64 + PUT_COST > self.config.quota_bytes
+        {
             let alarm = pb::AlarmRequest {
                 action: pb::alarm_request::AlarmAction::Activate.into(),
                 member_id: self.config.node.0,
                 alarm: pb::AlarmType::Nospace.into(),
             };
-            self.propose_as_root(Body::Alarm(alarm), store, out);
+            self.propose_as_root(Body::Alarm(alarm), step);
             // A call with a sequence number is still proposed, because an earlier attempt may have
             // succeeded. The alarm will be applied before the call.
             if !tagged {
@@ -207,17 +198,11 @@ impl Server {
     }
 
     /// Handles a proposal that was refused before it reached a log.
-    pub(super) fn refused(
-        &mut self,
-        id: RequestId,
-        reason: NotTaken,
-        store: &Store,
-        out: &mut Outputs,
-    ) {
+    pub(super) fn refused(&mut self, id: RequestId, reason: NotTaken, step: &mut Step<'_>) {
         let Some(pending) = self.pending.get_mut(&id) else { return };
-        if let Some(outcome) = pending.done_before(store) {
+        if let Some(outcome) = pending.done_before(step.store) {
             if let Some(pending) = self.pending.remove(&id) {
-                self.tell_outcome(&pending, outcome, store, out);
+                self.tell_outcome(&pending, outcome, step);
             }
             return;
         }
@@ -234,18 +219,18 @@ impl Server {
             }
             // Do not report a definite failure, because an earlier attempt by the client may have
             // taken effect or may take effect later.
-            NotTaken::Busy if tagged => self.give_up(id, Refusal::Timeout, out),
-            NotTaken::NoRoom if tagged => self.give_up(id, Refusal::NoRoom, out),
-            NotTaken::Busy => self.give_up(id, Refusal::TooManyRequests, out),
-            NotTaken::NoRoom => self.give_up(id, Refusal::NoSpace, out),
-            NotTaken::TooLarge => self.give_up(id, Refusal::RequestTooLarge, out),
+            NotTaken::Busy if tagged => self.give_up(id, Refusal::Timeout, step),
+            NotTaken::NoRoom if tagged => self.give_up(id, Refusal::NoRoom, step),
+            NotTaken::Busy => self.give_up(id, Refusal::TooManyRequests, step),
+            NotTaken::NoRoom => self.give_up(id, Refusal::NoSpace, step),
+            NotTaken::TooLarge => self.give_up(id, Refusal::RequestTooLarge, step),
         }
     }
 
-    fn give_up(&mut self, id: RequestId, refusal: Refusal, out: &mut Outputs) {
+    fn give_up(&mut self, id: RequestId, refusal: Refusal, step: &mut Step<'_>) {
         if let Some(pending) = self.pending.remove(&id) {
             self.proposals_failed += 1;
-            answer(pending.call, Err(refusal), out);
+            step.answer(pending.call, Err(refusal));
         }
     }
 
@@ -271,28 +256,20 @@ impl Server {
     }
 
     /// Fails calls that have timed out. If a call may have reached a log, its outcome is unknown.
-    pub(super) fn give_up_overdue(&mut self, now: Time, out: &mut Outputs) {
-        let overdue: Vec<RequestId> = self
-            .pending
-            .iter()
-            .filter(|(_, pending)| pending.until <= now)
-            .map(|(id, _)| *id)
-            .collect();
-        for id in overdue {
-            let failed = self.pending.get(&id).is_some_and(|pending| pending.leader_failed);
-            let refusal = if failed { Refusal::TimeoutLeaderFailed } else { Refusal::Timeout };
-            self.give_up(id, refusal, out);
+    pub(super) fn give_up_overdue(&mut self, step: &mut Step<'_>) {
+        let now = step.now;
+        for (_, pending) in self.pending.extract_if(.., |_, pending| pending.until <= now) {
+            let refusal =
+                if pending.leader_failed { Refusal::TimeoutLeaderFailed } else { Refusal::Timeout };
+            self.proposals_failed += 1;
+            step.answer(pending.call, Err(refusal));
         }
         for waiting in self.barriers.overdue(now) {
             if let Work::Read { call, .. } = waiting.work {
-                answer(call, Err(Refusal::Timeout), out);
+                step.answer(call, Err(Refusal::Timeout));
             }
         }
     }
-}
-
-pub(super) fn answer(call: CallId, result: Result<Response, Refusal>, out: &mut Outputs) {
-    out.push(ServiceOutput::Reply(ClientReply::Answer { call, result: result.map(Box::new) }));
 }
 
 /// Whether a read skips the barrier and is served from the local state, which may be stale.

@@ -11,7 +11,7 @@ use quorate_contracts::{ServiceOutput, Term, Time};
 
 use super::callers::ANY_AUTH_REVISION;
 use super::history::Past;
-use super::{Outputs, Server};
+use super::{Outputs, Server, Step};
 use crate::command::{Body, Caller, Command, Event};
 use crate::store::{ROOT, Store};
 use crate::{ClientId, LeaseId};
@@ -173,26 +173,26 @@ impl Server {
 
     /// If this server is the leader, proposes an expiry command for each lease or client that has
     /// timed out. A new leader first proposes the command that makes it responsible for expiry.
-    pub(super) fn say_time(&mut self, store: &Store, out: &mut Outputs) {
+    pub(super) fn say_time(&mut self, step: &mut Step<'_>) {
         if !self.leads() {
             return;
         }
-        let Some(reign) = self.clock.reign.filter(|_| store.reign() == self.term) else {
-            self.propose_own(Body::Reign(self.term), out);
+        let Some(reign) = self.clock.reign.filter(|_| step.store.reign() == self.term) else {
+            self.propose_own(Body::Reign(self.term), step.out);
             return;
         };
         for lease in self.clock.leases.expired(self.clock.steady) {
-            self.propose_own(Body::ExpireLease { lease, reign }, out);
+            self.propose_own(Body::ExpireLease { lease, reign }, step.out);
         }
         for client in self.clock.clients.expired(self.clock.steady) {
-            if let Some(last_used) = store.clients().last_used(client) {
-                self.propose_own(Body::ExpireClient { client, last_used, reign }, out);
+            if let Some(last_used) = step.store.clients().last_used(client) {
+                self.propose_own(Body::ExpireClient { client, last_used, reign }, step.out);
             }
         }
-        if store.mvcc().has_garbage() {
-            self.propose_own(Body::CollectGarbage, out);
+        if step.store.mvcc().has_garbage() {
+            self.propose_own(Body::CollectGarbage, step.out);
         }
-        self.forget_history(store, out);
+        self.forget_history(step);
     }
 
     pub(super) fn propose_own(&mut self, body: Body, out: &mut Outputs) {
@@ -202,10 +202,10 @@ impl Server {
 
     /// Proposes an internal command as the root user, so that it is permitted when authentication
     /// is enabled.
-    pub(super) fn propose_as_root(&mut self, body: Body, store: &Store, out: &mut Outputs) {
+    pub(super) fn propose_as_root(&mut self, body: Body, step: &mut Step<'_>) {
         let root = Caller { user: ROOT.to_string(), auth_revision: ANY_AUTH_REVISION };
-        let caller = store.auth().is_enabled().then_some(root);
+        let caller = step.store.auth().is_enabled().then_some(root);
         let (_, proposal) = self.proposal(&Command { caller, ..Command::of_server(body) });
-        out.push(ServiceOutput::Propose(proposal));
+        step.out.push(ServiceOutput::Propose(proposal));
     }
 }

@@ -49,7 +49,7 @@ pub use clients::WINDOW;
 pub use lease::{LEASE_TTL_MAX, LEASE_TTL_MIN};
 pub(crate) use mvcc::Mvcc;
 use range::{Measured, Piece, measure, piece, range, readable_revision};
-pub use range::{is_in_order, rest_of};
+pub use range::{has_filters, is_in_order, rest_of};
 pub(crate) use snapshot::VersionReader;
 use txn::read_only;
 pub(crate) use txn::{is_read_only, is_serializable};

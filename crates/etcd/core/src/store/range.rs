@@ -198,7 +198,8 @@ fn needs_all(request: &RangeRequest) -> bool {
     request.sort_target() != SortTarget::Key || has_filters(request)
 }
 
-fn has_filters(request: &RangeRequest) -> bool {
+/// Whether a range request filters keys by their revisions.
+pub fn has_filters(request: &RangeRequest) -> bool {
     [
         request.min_mod_revision,
         request.max_mod_revision,

@@ -5,6 +5,7 @@
 //! effect.
 
 use std::ops::ControlFlow;
+use std::slice::Iter;
 
 use bytes::Bytes;
 
@@ -56,8 +57,8 @@ impl<'a> Transaction<'a> {
     pub(super) fn txn(&mut self, txn: &pb::TxnRequest) -> Result<pb::TxnResponse, Refusal> {
         let mut path = Path::new();
         choose(self.mvcc, txn, &mut path);
-        self.check(txn, &mut path.iter().copied())?;
-        Ok(self.perform(txn, &mut path.iter().copied()))
+        self.check(txn, &mut path.iter())?;
+        Ok(self.perform(txn, &mut path.iter()))
     }
 
     pub(super) fn put(&mut self, put: &pb::PutRequest) -> Result<pb::PutResponse, Refusal> {
@@ -95,11 +96,7 @@ impl<'a> Transaction<'a> {
         Position { revision: self.revision, sub: self.written - 1 }
     }
 
-    fn check(
-        &self,
-        txn: &pb::TxnRequest,
-        path: &mut impl Iterator<Item = bool>,
-    ) -> Result<(), Refusal> {
+    fn check(&self, txn: &pb::TxnRequest, path: &mut Iter<'_, bool>) -> Result<(), Refusal> {
         let (_, branch) = branch(txn, path);
         for op in branch {
             match &op.request {
@@ -125,11 +122,7 @@ impl<'a> Transaction<'a> {
         Ok(())
     }
 
-    fn perform(
-        &mut self,
-        txn: &pb::TxnRequest,
-        path: &mut impl Iterator<Item = bool>,
-    ) -> pb::TxnResponse {
+    fn perform(&mut self, txn: &pb::TxnRequest, path: &mut Iter<'_, bool>) -> pb::TxnResponse {
         let (succeeded, branch) = branch(txn, path);
         let responses = branch
             .iter()
@@ -138,11 +131,7 @@ impl<'a> Transaction<'a> {
         pb::TxnResponse { header: self.header(), succeeded, responses }
     }
 
-    fn perform_op(
-        &mut self,
-        op: &pb::RequestOp,
-        path: &mut impl Iterator<Item = bool>,
-    ) -> Option<Response> {
+    fn perform_op(&mut self, op: &pb::RequestOp, path: &mut Iter<'_, bool>) -> Option<Response> {
         Some(match op.request.as_ref()? {
             Request::RequestRange(request) => {
                 Response::ResponseRange(range(self.mvcc, request, self.seen()))
@@ -153,18 +142,9 @@ impl<'a> Transaction<'a> {
             }
             Request::RequestTxn(nested) => {
                 // Use a trait object so that the iterator type does not grow with each recursion.
-                let path: &mut dyn Iterator<Item = bool> = path;
-                Response::ResponseTxn(self.perform_nested(nested, path))
+                Response::ResponseTxn(self.perform(nested, path))
             }
         })
-    }
-
-    fn perform_nested(
-        &mut self,
-        txn: &pb::TxnRequest,
-        mut path: &mut dyn Iterator<Item = bool>,
-    ) -> pb::TxnResponse {
-        self.perform(txn, &mut path)
     }
 
     fn perform_put(&mut self, put: &pb::PutRequest) -> pb::PutResponse {
@@ -187,13 +167,13 @@ impl<'a> Transaction<'a> {
 pub(crate) fn read_only(mvcc: &Mvcc, txn: &pb::TxnRequest) -> Result<pb::TxnResponse, Refusal> {
     let mut path = Path::new();
     choose(mvcc, txn, &mut path);
-    read_chosen(mvcc, txn, &mut path.into_iter())
+    read_chosen(mvcc, txn, &mut path.iter())
 }
 
 fn read_chosen(
     mvcc: &Mvcc,
     txn: &pb::TxnRequest,
-    path: &mut std::vec::IntoIter<bool>,
+    path: &mut Iter<'_, bool>,
 ) -> Result<pb::TxnResponse, Refusal> {
     let (succeeded, branch) = branch(txn, path);
     let responses = branch.iter().map(|op| read_op(mvcc, op, path)).collect::<Result<_, _>>()?;
@@ -204,7 +184,7 @@ fn read_chosen(
 fn read_op(
     mvcc: &Mvcc,
     op: &pb::RequestOp,
-    path: &mut std::vec::IntoIter<bool>,
+    path: &mut Iter<'_, bool>,
 ) -> Result<pb::ResponseOp, Refusal> {
     let response = match &op.request {
         Some(Request::RequestRange(request)) => {
@@ -250,11 +230,8 @@ fn choose(mvcc: &Mvcc, txn: &pb::TxnRequest, path: &mut Path) {
     }
 }
 
-fn branch<'t>(
-    txn: &'t pb::TxnRequest,
-    path: &mut impl Iterator<Item = bool>,
-) -> (bool, &'t [pb::RequestOp]) {
-    let succeeded = path.next().expect("every comparison was decided");
+fn branch<'t>(txn: &'t pb::TxnRequest, path: &mut Iter<'_, bool>) -> (bool, &'t [pb::RequestOp]) {
+    let succeeded = *path.next().expect("every comparison was decided");
     (succeeded, if succeeded { &txn.success } else { &txn.failure })
 }
 

@@ -1,7 +1,7 @@
 //! Key edits from the dashboard. Each edit is one transaction.
 
 use quorate_etcd::messages::etcdserverpb as pb;
-use quorate_etcd::messages::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
+use quorate_etcd::messages::etcdserverpb::compare::TargetUnion;
 use quorate_etcd::messages::etcdserverpb::request_op::Request as KeyOp;
 use quorate_etcd::server::{Context, Request, Response};
 use quorate_etcd::{Code, Refusal};
@@ -11,6 +11,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::super::group_handle::GroupHandle;
+use crate::lock_queue::if_equal;
 
 /// An edit to a key. Each edit specifies the revision that the key is expected to have.
 #[derive(Clone, PartialEq, Eq, Debug, Deserialize)]
@@ -66,15 +67,7 @@ async fn transact(
     revision: u32,
     act: KeyOp,
 ) -> EditResult {
-    let unchanged = pb::Compare {
-        result: CompareResult::Equal.into(),
-        target: CompareTarget::Mod.into(),
-        key: key.into(),
-        target_union: Some(TargetUnion::ModRevision(i64::from(revision))),
-        ..Default::default()
-    };
-    let success = vec![pb::RequestOp { request: Some(act) }];
-    let txn = pb::TxnRequest { compare: vec![unchanged], success, failure: Vec::new() };
+    let txn = if_equal(&key.into(), TargetUnion::ModRevision(revision.into()), act);
     match group_handle.call(&Context::default(), Request::Txn(txn)).await {
         Ok(reply) => match *reply {
             Response::Txn(reply) if reply.succeeded => {

@@ -1,14 +1,13 @@
 //! Replays the store's history to lagging watches, one slice at a time.
 
 use prost::Message;
-use quorate_contracts::Time;
 
 use super::deliver::SharedEvents;
 use super::{Watch, WatchRef};
 use crate::messages::etcdserverpb as pb;
 use crate::messages::mvccpb::Event;
-use crate::server::{Outputs, Server};
-use crate::store::{Mvcc, Store};
+use crate::server::{Server, Step};
+use crate::store::Mvcc;
 use crate::{Revision, server::call::StreamId};
 
 /// The maximum number of versions scanned per step, across all watches.
@@ -27,12 +26,7 @@ struct Slice {
 
 impl Server {
     /// Advances lagging watches, serving streams in round-robin order.
-    pub(in crate::server) fn catch_up_watches(
-        &mut self,
-        now: Time,
-        store: &Store,
-        out: &mut Outputs,
-    ) {
+    pub(in crate::server) fn catch_up_watches(&mut self, step: &mut Step<'_>) {
         let mut budget = VERSIONS_PER_STEP;
         while budget > 0 {
             let Some(stream) = self.watch_registry.next_ready() else { return };
@@ -43,31 +37,24 @@ impl Server {
                 self.watch_registry.mark_ready(stream);
                 continue;
             };
-            let looked_at = self.help(now, (stream, watch), budget, store, out);
+            let looked_at = self.help((stream, watch), budget, step);
             budget = budget.saturating_sub(looked_at.max(1));
             self.watch_registry.mark_ready(stream);
         }
     }
 
     /// Sends one slice of history to a lagging watch and returns the number of versions scanned.
-    fn help(
-        &mut self,
-        now: Time,
-        to: WatchRef,
-        budget: usize,
-        store: &Store,
-        out: &mut Outputs,
-    ) -> usize {
+    fn help(&mut self, to: WatchRef, budget: usize, step: &mut Step<'_>) -> usize {
         let Some(watch) =
             self.watch_registry.streams.get(&to.0).and_then(|stream| stream.watches.get(&to.1))
         else {
             return 0;
         };
-        if watch.next < store.compacted() {
-            self.end_compacted(to, store, out);
+        if watch.next < step.store.compacted() {
+            self.end_compacted(to, step);
             return 0;
         }
-        let slice = slice(watch, store.mvcc(), budget);
+        let slice = slice(watch, step.store.mvcc(), budget);
         // Everything before `next` has been delivered, so the client can resume from there.
         let header = self.header(Revision(slice.next.0 - 1));
         let piece_bytes = self.config.request_bytes_max;
@@ -75,24 +62,24 @@ impl Server {
         let Some(stream) = self.watch_registry.streams.get_mut(&to.0) else { return 0 };
         if let Some(watch) = stream.watches.get_mut(&to.1) {
             watch.next = slice.next;
-            watch.told_at = now;
+            watch.told_at = step.now;
         }
         if slice.next > delivered {
             stream.lagging.remove(&to.1);
         }
         if !slice.events.is_empty() {
-            stream.send_events(to, header, slice.events, piece_bytes, out);
+            stream.send_events(to, header, slice.events, piece_bytes, step.out);
         }
-        self.answer_progress(to.0, out);
+        self.answer_progress(to.0, step.out);
         slice.looked_at
     }
 
     /// Cancels a watch because the next revision that it needs has been compacted. The response
     /// includes the compaction revision.
-    fn end_compacted(&mut self, to: WatchRef, store: &Store, out: &mut Outputs) {
+    fn end_compacted(&mut self, to: WatchRef, step: &mut Step<'_>) {
         self.watch_registry.remove(to);
         let header = Some(self.header(Revision(0)));
-        let compact_revision = store.compacted().0;
+        let compact_revision = step.store.compacted().0;
         if let Some(stream) = self.watch_registry.streams.get_mut(&to.0) {
             let response = pb::WatchResponse {
                 header,
@@ -101,9 +88,9 @@ impl Server {
                 compact_revision,
                 ..Default::default()
             };
-            stream.send(to.0, response, out);
+            stream.send(to.0, response, step.out);
         }
-        self.answer_progress(to.0, out);
+        self.answer_progress(to.0, step.out);
     }
 }
 

@@ -3,35 +3,35 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_contracts::Time;
-
 use super::{WatchRef, WatchRegistry};
 use crate::messages::etcdserverpb as pb;
 use crate::messages::mvccpb::Event;
-use crate::server::{Outputs, Server};
+use crate::server::{Server, Step};
 use crate::store::{Mvcc, Store, VersionId};
 use crate::{KeyRange, Revision};
 
 impl Server {
     /// Delivers the events of newly written revisions.
-    pub(in crate::server) fn tell_written(&mut self, now: Time, store: &Store, out: &mut Outputs) {
+    pub(in crate::server) fn tell_written(&mut self, step: &mut Step<'_>) {
         let first = self.watch_registry.delivered.next();
-        self.watch_registry.delivered = store.revision();
+        self.watch_registry.delivered = step.store.revision();
         if self.watch_registry.by_key.is_empty() && self.watch_registry.by_range.is_empty() {
             return;
         }
-        let wanted = self.watch_registry.wanted(first, store.mvcc());
-        let header = self.header(store.revision());
+        let wanted = self.watch_registry.wanted(first, step.store.mvcc());
+        let header = self.header(step.store.revision());
         for (to, events) in wanted {
-            self.watch_registry.deliver(
-                now,
-                to,
-                first,
-                header,
-                events,
-                self.config.request_bytes_max,
-                out,
-            );
+            let Some(stream) = self.watch_registry.streams.get_mut(&to.0) else { continue };
+            let has_room = stream.has_room();
+            let Some(watch) = stream.watches.get_mut(&to.1) else { continue };
+            if has_room {
+                watch.told_at = step.now;
+                stream.send_events(to, header, events, self.config.request_bytes_max, step.out);
+            } else {
+                // The stream's buffer is full, so the watch must catch up later.
+                watch.next = watch.next.max(first);
+                stream.lagging.insert(to.1);
+            }
         }
     }
 
@@ -56,8 +56,8 @@ impl Server {
     }
 
     /// Sends progress notifications to idle watches that requested them.
-    pub(in crate::server) fn tell_progress(&mut self, now: Time, store: &Store, out: &mut Outputs) {
-        let newest = store.revision();
+    pub(in crate::server) fn tell_progress(&mut self, step: &mut Step<'_>) {
+        let newest = step.store.revision();
         let header = Some(self.header(newest));
         let quiet = Duration::from_millis(self.config.progress_notify_ms);
         for (to, stream) in
@@ -66,13 +66,14 @@ impl Server {
             let mut due = Vec::new();
             for (id, watch) in &mut stream.watches {
                 let up_to_date = !stream.lagging.contains(id) && watch.has_begun(newest);
-                if watch.progress_notify && up_to_date && now.since(watch.told_at) >= quiet {
-                    watch.told_at = now;
+                if watch.progress_notify && up_to_date && step.now.since(watch.told_at) >= quiet {
+                    watch.told_at = step.now;
                     due.push(*id);
                 }
             }
             for watch_id in due {
-                stream.send(*to, pb::WatchResponse { header, watch_id, ..Default::default() }, out);
+                let response = pb::WatchResponse { header, watch_id, ..Default::default() };
+                stream.send(*to, response, step.out);
             }
         }
     }
@@ -106,31 +107,6 @@ impl WatchRegistry {
             self.by_range.iter().filter(|((start, end), _)| KeyRange::of(start, end).contains(key));
         let of_key = self.by_key.get(key).into_iter().flatten();
         of_ranges.flat_map(|(_, watches)| watches).chain(of_key).copied()
-    }
-
-    /// Sends new events to a watch. If the stream's buffer is full, marks the watch as lagging
-    /// instead.
-    #[expect(clippy::too_many_arguments, reason = "each is one fact of one response")]
-    fn deliver(
-        &mut self,
-        now: Time,
-        to: WatchRef,
-        first: Revision,
-        header: pb::ResponseHeader,
-        events: Vec<Event>,
-        piece_bytes: usize,
-        out: &mut Outputs,
-    ) {
-        let Some(stream) = self.streams.get_mut(&to.0) else { return };
-        let has_room = stream.has_room();
-        let Some(watch) = stream.watches.get_mut(&to.1) else { return };
-        if has_room {
-            watch.told_at = now;
-            stream.send_events(to, header, events, piece_bytes, out);
-        } else {
-            watch.next = watch.next.max(first);
-            stream.lagging.insert(to.1);
-        }
     }
 }
 

@@ -122,11 +122,7 @@ impl WatchRegistry {
     }
 
     fn mark_ready(&mut self, id: StreamId) {
-        let is_ready = self
-            .streams
-            .get(&id)
-            .is_some_and(|stream| stream.has_room() && !stream.lagging.is_empty());
-        if is_ready {
+        if self.streams.get(&id).is_some_and(|it| it.has_room() && !it.lagging.is_empty()) {
             self.ready.insert(id);
         } else {
             self.ready.remove(&id);

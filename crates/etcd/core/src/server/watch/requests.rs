@@ -1,16 +1,13 @@
 //! Handles requests to create and cancel watches.
 
 use bytes::Bytes;
-use quorate_contracts::Time;
 
 use super::{Stream, Watch};
 use crate::messages::etcdserverpb as pb;
 use crate::messages::etcdserverpb::watch_create_request::FilterType;
 use crate::messages::etcdserverpb::watch_request::RequestUnion;
 use crate::server::call::{Context, StreamId};
-use crate::server::leaderless::end_without_leader;
-use crate::server::{Outputs, Server};
-use crate::store::Store;
+use crate::server::{ClientReply, Outputs, Server, Step};
 use crate::{KeyRange, RangeEnd, Refusal, Revision};
 
 /// The placeholder id for responses that do not belong to any watch.
@@ -21,55 +18,41 @@ const EMPTY_RANGE: &str = "mvcc: watcher range is empty";
 impl Server {
     pub(in crate::server) fn watch_opened(
         &mut self,
-        now: Time,
         stream: StreamId,
         context: Context,
-        out: &mut Outputs,
+        step: &mut Step<'_>,
     ) {
-        if context.requires_leader && self.is_cut_off(now) {
-            return end_without_leader(stream, out);
+        if context.requires_leader && self.is_cut_off(step.now) {
+            return step.reply(ClientReply::End { stream, refusal: Refusal::NoLeader });
         }
         self.watch_registry.streams.insert(stream, Stream { context, ..Stream::default() });
     }
 
     pub(in crate::server) fn watch_asked(
         &mut self,
-        now: Time,
         stream: StreamId,
         request: pb::WatchRequest,
-        store: &Store,
-        out: &mut Outputs,
+        step: &mut Step<'_>,
     ) {
         // Skip the revisions that were written while there were no watches.
-        if self.watch_registry.delivered < store.revision() && self.watch_registry.len() == 0 {
-            self.watch_registry.delivered = store.revision();
+        if self.watch_registry.delivered < step.store.revision() && self.watch_registry.len() == 0 {
+            self.watch_registry.delivered = step.store.revision();
         }
         match request.request_union {
-            Some(RequestUnion::CreateRequest(create)) => {
-                self.create(now, stream, create, store, out)
-            }
-            Some(RequestUnion::CancelRequest(cancel)) => {
-                self.cancel(stream, cancel.watch_id, store, out)
-            }
+            Some(RequestUnion::CreateRequest(create)) => self.create(stream, create, step),
+            Some(RequestUnion::CancelRequest(cancel)) => self.cancel(stream, cancel.watch_id, step),
             Some(RequestUnion::ProgressRequest(_)) => {
                 if let Some(stream) = self.watch_registry.streams.get_mut(&stream) {
                     stream.progress_wanted = true;
                 }
-                self.answer_progress(stream, out);
+                self.answer_progress(stream, step.out);
             }
             None => {}
         }
     }
 
-    fn create(
-        &mut self,
-        now: Time,
-        to: StreamId,
-        create: pb::WatchCreateRequest,
-        store: &Store,
-        out: &mut Outputs,
-    ) {
-        let response = match self.set(now, to, create, store) {
+    fn create(&mut self, to: StreamId, create: pb::WatchCreateRequest, step: &mut Step<'_>) {
+        let response = match self.set(to, create, step) {
             Ok(watch_id) => pb::WatchResponse { watch_id, created: true, ..Default::default() },
             Err(cancel_reason) => pb::WatchResponse {
                 watch_id: NO_WATCH,
@@ -79,9 +62,9 @@ impl Server {
                 ..Default::default()
             },
         };
-        let header = Some(self.header(store.revision()));
+        let header = Some(self.header(step.store.revision()));
         if let Some(stream) = self.watch_registry.streams.get_mut(&to) {
-            stream.send(to, pb::WatchResponse { header, ..response }, out);
+            stream.send(to, pb::WatchResponse { header, ..response }, step.out);
         }
         self.watch_registry.mark_ready(to);
     }
@@ -89,19 +72,15 @@ impl Server {
     /// Creates a watch and returns its id or an error message.
     fn set(
         &mut self,
-        now: Time,
         to: StreamId,
         create: pb::WatchCreateRequest,
-        store: &Store,
+        step: &Step<'_>,
     ) -> Result<i64, String> {
         let key = if create.key.is_empty() { Bytes::from_static(&[0]) } else { create.key.clone() };
-        self.check_watch(now, to, &create, &key, store)?;
+        self.check_watch(to, &create, &key, step)?;
         let delivered = self.watch_registry.delivered;
-        let stream = self
-            .watch_registry
-            .streams
-            .get_mut(&to)
-            .ok_or_else(|| Refusal::WatchCanceled.to_string())?;
+        let stream = self.watch_registry.streams.get_mut(&to);
+        let stream = stream.ok_or_else(|| Refusal::WatchCanceled.to_string())?;
         let id = if create.watch_id != 0 { create.watch_id } else { stream.free_id() };
         if stream.watches.contains_key(&id) {
             return Err(DUPLICATE_ID.to_string());
@@ -121,7 +100,7 @@ impl Server {
             prev_kv: create.prev_kv,
             fragment: create.fragment,
             progress_notify: create.progress_notify,
-            told_at: now,
+            told_at: step.now,
         };
         self.watch_registry.list((to, id), watch);
         Ok(id)
@@ -129,30 +108,25 @@ impl Server {
 
     fn check_watch(
         &mut self,
-        now: Time,
         to: StreamId,
         create: &pb::WatchCreateRequest,
         key: &[u8],
-        store: &Store,
+        step: &Step<'_>,
     ) -> Result<(), String> {
         // As in etcd, the start revision is checked before the caller's permissions.
         if create.start_revision < 0 {
             return Err(Refusal::Compacted.to_string());
         }
-        let context = self
-            .watch_registry
-            .streams
-            .get(&to)
-            .map(|stream| stream.context.clone())
-            .unwrap_or_default();
+        let stream = self.watch_registry.streams.get(&to);
+        let context = stream.map(|stream| stream.context.clone()).unwrap_or_default();
         let range = KeyRange::of(key, &create.range_end);
         let request = pb::RangeRequest {
             key: Bytes::copy_from_slice(key),
             range_end: create.range_end.clone(),
             ..Default::default()
         };
-        self.caller(now, &context, store)
-            .and_then(|caller| store.may_range(caller.as_ref(), &request))
+        self.caller(step.now, &context, step.store)
+            .and_then(|caller| step.store.may_range(caller.as_ref(), &request))
             .map_err(status_text)?;
         match range.end {
             RangeEnd::Before(end) if end <= range.start => Err(EMPTY_RANGE.to_string()),
@@ -160,17 +134,17 @@ impl Server {
         }
     }
 
-    fn cancel(&mut self, to: StreamId, watch_id: i64, store: &Store, out: &mut Outputs) {
+    fn cancel(&mut self, to: StreamId, watch_id: i64, step: &mut Step<'_>) {
         if !self.watch_registry.remove((to, watch_id)) {
             return;
         }
-        let header = Some(self.header(store.revision()));
+        let header = Some(self.header(step.store.revision()));
         if let Some(stream) = self.watch_registry.streams.get_mut(&to) {
             let response =
                 pb::WatchResponse { header, watch_id, canceled: true, ..Default::default() };
-            stream.send(to, response, out);
+            stream.send(to, response, step.out);
         }
-        self.answer_progress(to, out);
+        self.answer_progress(to, step.out);
     }
 
     /// Answers a progress request once no watch on the stream is lagging. As in etcd, no answer is
