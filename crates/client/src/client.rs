@@ -74,7 +74,7 @@ impl Client {
     ) -> Result<Self, ConnectError> {
         let servers = addresses(servers)?;
         let (state_sender, state) = watch::channel(State::Connecting);
-        let session = Session::new(session_options(servers.len(), &options)?);
+        let session = Session::new(session_options(servers.len(), &options));
         let (commands, requests) = mpsc::channel(QUEUE_MAX);
         let task = Task::new(
             session,
@@ -83,7 +83,7 @@ impl Client {
             options.packet_bytes_max,
             state_sender,
         );
-        let (notifications, distrust) = (task.notifications(), task.distrust());
+        let (notifications, distrust) = (task.notifications.clone(), task.distrust.clone());
         tokio::spawn(task.run(requests));
         let mut client = Self {
             commands,
@@ -163,9 +163,8 @@ impl Client {
     /// Like [`get_data`](Self::get_data), but sets a watch that fires when the data is set or the znode is deleted.
     pub fn get_data_and_watch(&self, path: &str) -> Pending<(Bytes, Stat, Watch)> {
         let (id, sender, watch) = self.new_watch();
-        self.ask_watching(Call::get_data(path, Some(id)), (id, sender), |body| {
-            reply::data(body).map(|(data, stat)| (data, stat, watch))
-        })
+        let decode = record(|body| reply::data(body).map(|(data, stat)| (data, stat, watch)));
+        self.send(Call::get_data(path, Some(id)), Some((id, sender)), decode)
     }
 
     /// Sets a znode's data if its version matches. Version -1 matches any version.
@@ -183,9 +182,8 @@ impl Client {
     /// deleted.
     pub fn children_and_watch(&self, path: &str) -> Pending<(Vec<String>, Stat, Watch)> {
         let (id, sender, watch) = self.new_watch();
-        self.ask_watching(Call::children(path, Some(id)), (id, sender), |body| {
-            reply::children(body).map(|(names, stat)| (names, stat, watch))
-        })
+        let decode = record(|body| reply::children(body).map(|(names, stat)| (names, stat, watch)));
+        self.send(Call::children(path, Some(id)), Some((id, sender)), decode)
     }
 
     /// Returns a znode's access control list and Stat.
@@ -265,15 +263,6 @@ impl Client {
         decode: impl FnOnce(&Bytes) -> Result<T, BadPacket> + Send + 'static,
     ) -> Pending<T> {
         self.send(call, None, record(decode))
-    }
-
-    fn ask_watching<T>(
-        &self,
-        call: Call,
-        fired: (WatchId, oneshot::Sender<Event>),
-        decode: impl FnOnce(&Bytes) -> Result<T, BadPacket> + Send + 'static,
-    ) -> Pending<T> {
-        self.send(call, Some(fired), record(decode))
     }
 
     fn send<T>(
@@ -374,8 +363,8 @@ fn is_address(server: &str) -> bool {
         .is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok())
 }
 
-fn session_options(servers: usize, options: &Options) -> Result<SessionOptions, ConnectError> {
-    Ok(SessionOptions {
+fn session_options(servers: usize, options: &Options) -> SessionOptions {
+    SessionOptions {
         servers,
         timeout: options.session_timeout,
         connect_timeout: options.connect_timeout,
@@ -383,5 +372,5 @@ fn session_options(servers: usize, options: &Options) -> Result<SessionOptions, 
         packet_bytes_max: options.packet_bytes_max,
         // Randomize the order to spread clients across the servers.
         seed: std::hash::BuildHasher::hash_one(&std::hash::RandomState::new(), servers),
-    })
+    }
 }

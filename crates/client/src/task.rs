@@ -50,9 +50,9 @@ pub(crate) struct Task {
     state: watch::Sender<State>,
     outputs: Vec<Output>,
     /// The number of watches that have fired.
-    notifications: Arc<AtomicU64>,
+    pub(crate) notifications: Arc<AtomicU64>,
     /// The first certificate error.
-    distrust: Arc<OnceLock<String>>,
+    pub(crate) distrust: Arc<OnceLock<String>>,
     /// Whether all client handles have been dropped.
     abandoned: bool,
 }
@@ -97,16 +97,6 @@ impl Task {
             distrust: Arc::default(),
             abandoned: false,
         }
-    }
-
-    /// The shared counter of fired watches.
-    pub(crate) fn notifications(&self) -> Arc<AtomicU64> {
-        self.notifications.clone()
-    }
-
-    /// The shared slot for the first certificate error.
-    pub(crate) fn distrust(&self) -> Arc<OnceLock<String>> {
-        self.distrust.clone()
     }
 
     /// Runs until the session has ended and all handles are dropped.
@@ -159,20 +149,16 @@ impl Task {
 
     fn take(&mut self, command: Command) {
         match command {
-            Command::Call(call, answer, watch) => self.call(call, answer, watch),
+            Command::Call(call, answer, watch) => {
+                let id = self.next_call(answer);
+                self.watches.extend(watch);
+                self.step(Input::Call(id, call));
+            }
             Command::Close(answer) => {
                 let id = self.next_call(answer);
                 self.step(Input::Close(id));
             }
         }
-    }
-
-    fn call(&mut self, call: Call, answer: Answer, watch: Option<Fired>) {
-        let id = self.next_call(answer);
-        if let Some((watch, fired)) = watch {
-            self.watches.insert(watch, fired);
-        }
-        self.step(Input::Call(id, call));
     }
 
     fn next_call(&mut self, answer: Answer) -> CallId {

@@ -1,10 +1,9 @@
 //! Barriers (ZK-16). A simple barrier blocks clients until a znode is deleted. A double barrier
 //! makes a fixed number of clients enter and leave together.
 
-use quorate_zk::command::{CreateMode, ErrorCode};
+use quorate_zk::command::CreateMode;
 
-use super::{Place, caught_up, drawn, known, made, removed, unless, woken};
-use crate::call::Acl;
+use super::{Place, caught_up, children, created, drawn, known, made, removed, until_gone, woken};
 use crate::client::Client;
 use crate::failure::Failure;
 
@@ -103,12 +102,10 @@ impl DoubleBarrier {
             there = self.client.exists_and_watch(&ready).await;
         }
         let (mut stat, mut watch) = there?;
-        let create = || self.client.create(&own, b"", CreateMode::Ephemeral, Acl::open());
-        // Ignore `NodeExists`. The name is unique, so the znode must have been created by an
-        // earlier attempt whose reply was lost.
-        unless(ErrorCode::NodeExists, known(create).await.map(drop))?;
+        // The name is unique, so if the znode exists, an earlier attempt created it.
+        created(&self.client, &own, CreateMode::Ephemeral).await?;
         self.place = Some(Place::new(&self.client, own));
-        let names = self.names().await?;
+        let names = children(&self.client, &self.root).await?;
         if names.iter().filter(|name| name.starts_with(MEMBER)).count() >= self.size {
             return made(&self.client, &ready).await;
         }
@@ -122,7 +119,7 @@ impl DoubleBarrier {
     /// Leaves the barrier and waits for all clients to leave.
     pub async fn leave(&mut self) -> Result<(), Failure> {
         loop {
-            let names = self.names().await?;
+            let names = children(&self.client, &self.root).await?;
             let awaited = match leaving(&names, &self.own) {
                 Leaving::Done => return Ok(()),
                 Leaving::Own => {
@@ -137,10 +134,7 @@ impl DoubleBarrier {
                 }
                 Leaving::After(name) => name,
             };
-            let path = self.path(&awaited);
-            if let (Some(_), watch) = known(|| self.client.exists_and_watch(&path)).await? {
-                woken(watch).await?;
-            }
+            until_gone(&self.client, &self.path(&awaited)).await?;
         }
     }
 
@@ -149,10 +143,6 @@ impl DoubleBarrier {
             Some(place) => place.leave().await,
             None => Ok(()),
         }
-    }
-
-    async fn names(&self) -> Result<Vec<String>, Failure> {
-        known(|| self.client.children(&self.root)).await.map(|(names, _)| names)
     }
 
     fn path(&self, name: &str) -> String {

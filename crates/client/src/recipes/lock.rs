@@ -3,8 +3,8 @@
 use quorate_zk::command::{CreateMode, ErrorCode, Zxid};
 use tokio::sync::oneshot;
 
-use super::lock_queue::{LockMode, Mark, Turn, in_line, turn};
-use super::{Held, PAUSE, Place, caught_up, drawn, known, made, woken};
+use super::lock_queue::{Mark, Turn, in_line, turn};
+use super::{Held, PAUSE, Place, caught_up, children, drawn, known, made, until_gone};
 use crate::call::Acl;
 use crate::client::Client;
 use crate::failure::{Failure, Refusal};
@@ -41,9 +41,13 @@ impl Lock {
 
     /// Acquires the lock in exclusive or shared mode.
     pub async fn acquire_as(&self, sharing: Sharing) -> Result<Held, Failure> {
-        let (place, token) = self.stand_in_line(sharing, b"").await?;
+        self.acquire_with(sharing, b"").await
+    }
+
+    async fn acquire_with(&self, sharing: Sharing, data: &[u8]) -> Result<Held, Failure> {
+        let (place, token) = self.stand_in_line(sharing, data).await?;
         while let Turn::After(predecessor) = self.turn_of(&place).await? {
-            self.until_gone(&predecessor).await?;
+            until_gone(&self.client, &format!("{}/{predecessor}", self.root)).await?;
         }
         Ok(Held { place, token })
     }
@@ -60,7 +64,7 @@ impl Lock {
     /// The number of holders and waiters.
     pub async fn contenders(&self) -> Result<usize, Failure> {
         caught_up(&self.client, &self.root).await?;
-        match self.names().await {
+        match children(&self.client, &self.root).await {
             Err(failure) if failure.is(ErrorCode::NoNode) => Ok(0),
             names => Ok(in_line(&names?).len()),
         }
@@ -77,8 +81,7 @@ impl Lock {
     }
 
     async fn make_place(&self, sharing: Sharing, data: &[u8]) -> Result<(Place, Zxid), Failure> {
-        let lock_mode = if sharing == Sharing::Alone { LockMode::Write } else { LockMode::Read };
-        let mark = Mark::new(lock_mode, drawn());
+        let mark = Mark::new(sharing, drawn());
         let prefix = format!("{}/{mark}", self.root);
         loop {
             let mode = CreateMode::EphemeralSequential;
@@ -103,30 +106,18 @@ impl Lock {
     /// By then, requests from the old connection can no longer take effect.
     async fn find(&self, mark: &Mark) -> Result<Option<(Place, Zxid)>, Failure> {
         caught_up(&self.client, &self.root).await?;
-        let names = self.names().await?;
+        let names = children(&self.client, &self.root).await?;
         let Some(name) = mark.find(&names) else { return Ok(None) };
         let place = Place::new(&self.client, format!("{}/{name}", self.root));
         let stat = known(|| self.client.exists(&place.path)).await?;
         Ok(stat.map(|stat| (place, stat.czxid)))
     }
 
-    async fn names(&self) -> Result<Vec<String>, Failure> {
-        known(|| self.client.children(&self.root)).await.map(|(names, _)| names)
-    }
-
     async fn turn_of(&self, place: &Place) -> Result<Turn, Failure> {
         let own = place.path.rsplit('/').next().unwrap_or_default();
-        match turn(&self.names().await?, own) {
+        match turn(&children(&self.client, &self.root).await?, own) {
             Turn::Gone => Err(Failure::Refused(Refusal::SessionExpired)),
             turn => Ok(turn),
-        }
-    }
-
-    async fn until_gone(&self, name: &str) -> Result<(), Failure> {
-        let path = format!("{}/{name}", self.root);
-        match known(|| self.client.exists_and_watch(&path)).await? {
-            (Some(_), watch) => woken(watch).await,
-            (None, _) => Ok(()),
         }
     }
 }
@@ -146,18 +137,14 @@ impl Election {
 
     /// Joins the election as `name` and waits to become the leader.
     pub async fn lead(&self, name: &[u8]) -> Result<Held, Failure> {
-        let (place, token) = self.lock.stand_in_line(Sharing::Alone, name).await?;
-        while let Turn::After(predecessor) = self.lock.turn_of(&place).await? {
-            self.lock.until_gone(&predecessor).await?;
-        }
-        Ok(Held { place, token })
+        self.lock.acquire_with(Sharing::Alone, name).await
     }
 
     /// Returns the current leader's name and fencing token, if there is a leader.
     pub async fn leader(&self) -> Result<Option<(Vec<u8>, Zxid)>, Failure> {
         caught_up(&self.lock.client, &self.lock.root).await?;
         loop {
-            let names = match self.lock.names().await {
+            let names = match children(&self.lock.client, &self.lock.root).await {
                 Err(failure) if failure.is(ErrorCode::NoNode) => return Ok(None),
                 names => names?,
             };

@@ -10,14 +10,7 @@
 
 use std::fmt;
 
-/// The requested lock mode.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum LockMode {
-    /// Access shared with other readers.
-    Read,
-    /// Exclusive access.
-    Write,
-}
+use super::Sharing;
 
 /// What a contender does next.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -36,10 +29,10 @@ pub(super) enum Turn {
 pub(super) struct Mark(String);
 
 impl Mark {
-    pub(super) fn new(lock_mode: LockMode, drawn: u64) -> Self {
-        let word = match lock_mode {
-            LockMode::Read => READ,
-            LockMode::Write => WRITE,
+    pub(super) fn new(sharing: Sharing, drawn: u64) -> Self {
+        let word = match sharing {
+            Sharing::Shared => READ,
+            Sharing::Alone => WRITE,
         };
         Self(format!("{word}{drawn:016x}-"))
     }
@@ -148,10 +141,10 @@ mod tests {
 
     #[test]
     fn a_mark_finds_its_own_znode_only() {
-        let mark = Mark::new(LockMode::Write, 0xab);
+        let mark = Mark::new(Sharing::Alone, 0xab);
         let own = format!("{mark}0000000003");
         let names = vec!["write-00000000000000ac-0000000001".to_owned(), own.clone()];
         assert_eq!(mark.find(&names), Some(own.as_str()));
-        assert_eq!(Mark::new(LockMode::Read, 0xab).find(&names), None);
+        assert_eq!(Mark::new(Sharing::Shared, 0xab).find(&names), None);
     }
 }

@@ -145,10 +145,28 @@ async fn removed(client: &Client, path: &str) -> Result<(), Failure> {
 /// Creates a persistent znode and its ancestors if they do not already exist.
 async fn made(client: &Client, path: &str) -> Result<(), Failure> {
     for (end, _) in path.match_indices('/').skip(1).chain([(path.len(), "")]) {
-        let create = || client.create(&path[..end], b"", CreateMode::Persistent, Acl::open());
-        unless(ErrorCode::NodeExists, known(create).await.map(drop))?;
+        created(client, &path[..end], CreateMode::Persistent).await?;
     }
     Ok(())
+}
+
+/// Creates an empty znode, unless it exists.
+async fn created(client: &Client, path: &str, mode: CreateMode) -> Result<(), Failure> {
+    let create = || client.create(path, b"", mode, Acl::open());
+    unless(ErrorCode::NodeExists, known(create).await.map(drop))
+}
+
+/// The names of a znode's children.
+async fn children(client: &Client, path: &str) -> Result<Vec<String>, Failure> {
+    known(|| client.children(path)).await.map(|(names, _)| names)
+}
+
+/// Waits until a znode changes or is deleted. Returns at once if it does not exist.
+async fn until_gone(client: &Client, path: &str) -> Result<(), Failure> {
+    match known(|| client.exists_and_watch(path)).await? {
+        (Some(_), watch) => woken(watch).await,
+        (None, _) => Ok(()),
+    }
 }
 
 /// Treats the given error code as success.

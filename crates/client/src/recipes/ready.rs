@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use quorate_zk::command::{CreateMode, ErrorCode};
 
-use super::{caught_up, known, made, removed, unless, woken};
+use super::{caught_up, created, known, made, removed, unless, woken};
 use crate::call::Acl;
 use crate::client::{Client, Watch};
 use crate::failure::Failure;
@@ -71,9 +71,7 @@ impl ReadyConfig {
         for delete in deletes {
             unless(ErrorCode::NoNode, delete.await)?;
         }
-        let create =
-            || self.client.create(&self.path(READY), b"", CreateMode::Persistent, Acl::open());
-        unless(ErrorCode::NodeExists, known(create).await.map(drop))
+        created(&self.client, &self.path(READY), CreateMode::Persistent).await
     }
 
     /// Waits until a version is available and reads it. The result is at least as recent as any

@@ -7,7 +7,7 @@
 
 use quorate_zk::command::{CreateMode, ErrorCode};
 
-use super::{Held, PAUSE, Place, drawn, known, woken};
+use super::{Held, PAUSE, Place, drawn, known, until_gone};
 use crate::call::Acl;
 use crate::client::Client;
 use crate::failure::Failure;
@@ -63,9 +63,7 @@ impl SimpleLock {
             if let Choice::Won(held) = self.choose(b"").await? {
                 return Ok(held);
             }
-            if let (Some(_), watch) = known(|| self.client.exists_and_watch(&self.path)).await? {
-                woken(watch).await?;
-            }
+            until_gone(&self.client, &self.path).await?;
         }
     }
 

@@ -1,10 +1,10 @@
 //! Exactly-once transactions. Each transaction also updates an ephemeral witness znode. If the
 //! reply is lost, the witness's version shows whether the transaction was applied.
 
-use quorate_zk::command::{CreateMode, ErrorCode};
+use quorate_zk::command::CreateMode;
 
-use super::{PAUSE, Place, caught_up, drawn, known, made};
-use crate::call::{Acl, Multi};
+use super::{Place, caught_up, created, drawn, known, made};
+use crate::call::Multi;
 use crate::client::Client;
 use crate::failure::Failure;
 use crate::reply::MultiRefused;
@@ -24,16 +24,8 @@ impl Witness {
     pub(super) async fn new(client: &Client, root: &str) -> Result<Self, Failure> {
         made(client, root).await?;
         let path = format!("{root}/{NAME}{:016x}", drawn());
-        loop {
-            match client.create(&path, b"", CreateMode::Ephemeral, Acl::open()).await {
-                Ok(_) => break,
-                // No other client uses this name, so an earlier attempt must have created the
-                // znode.
-                Err(failure) if failure.is(ErrorCode::NodeExists) => break,
-                Err(Failure::Unknown(_)) => tokio::time::sleep(PAUSE).await,
-                Err(failure) => return Err(failure),
-            }
-        }
+        // No other client uses this name, so if the znode exists, an earlier attempt created it.
+        created(client, &path, CreateMode::Ephemeral).await?;
         Ok(Self { place: Place::new(client, path), version: 0 })
     }
 
