@@ -187,9 +187,9 @@ impl Namespace {
         let trail = self.trail(caller, path)?;
         let (file, record) = match change {
             Change::Create { options, extents } => {
-                (trail.check_create(caller, *options, Extent::total(extents))?, None)
+                (trail.check_create(*options, Extent::total(extents))?, None)
             }
-            Change::Append { record, .. } => (trail.check_append(caller)?, *record),
+            Change::Append { record, .. } => (trail.check_append()?, *record),
             _ => return Err(error!(InvalidArgument, "This change has no bytes to upload")),
         };
         let earlier = record.and_then(|record| self.earlier_record(trail.target()?.id, record));

@@ -58,6 +58,8 @@ pub(crate) fn check_name(name: &str, parent: &str, path: &str) -> Result<()> {
 /// A path together with the inodes of its existing components. Writing through one trail
 /// invalidates all others.
 pub(crate) struct ResolvedPath<'a> {
+    /// The user for whom the path was resolved, and whose permissions are checked.
+    pub(crate) caller: &'a Caller,
     pub(crate) steps: Vec<Step<'a>>,
     /// The existing inodes along the path, starting with the root.
     pub(crate) inodes: Vec<Inode>,
@@ -82,8 +84,8 @@ impl<'a> ResolvedPath<'a> {
 
     /// Returns the target, after checking that it is a file and that the caller has the `wanted`
     /// permissions.
-    pub(crate) fn file(&self, caller: &Caller, wanted: u8) -> Result<File> {
-        open_file(self.existing()?, caller, wanted, self.path())
+    pub(crate) fn file(&self, wanted: u8) -> Result<File> {
+        open_file(self.existing()?, self.caller, wanted, self.path())
     }
 
     /// Returns the depth of the entry that a write would change. This entry is the target, or else
@@ -107,15 +109,16 @@ impl<'a> ResolvedPath<'a> {
     }
 
     /// Checks that the caller may create, replace or remove the entry.
-    pub(crate) fn check_entry(&self, caller: &Caller) -> Result<()> {
+    pub(crate) fn check_entry(&self) -> Result<()> {
         for pair in self.steps[self.inodes.len() - 1..].windows(2) {
             check_name(pair[1].name, pair[0].path, self.path())?;
         }
         let (parent, path) = self.parent()?;
         ensure!(parent.is_directory(), NotDirectory, "{path} (is not a directory)");
-        caller.check(parent, WRITE, path)?;
-        self.target()
-            .map_or(Ok(()), |target| caller.check_sticky((parent, path), (target, self.path())))
+        self.caller.check(parent, WRITE, path)?;
+        self.target().map_or(Ok(()), |target| {
+            self.caller.check_sticky((parent, path), (target, self.path()))
+        })
     }
 
     pub(crate) fn check_parent_exists(&self) -> Result<()> {
@@ -161,11 +164,11 @@ pub(crate) fn open_file(inode: &Inode, caller: &Caller, wanted: u8, path: &str) 
 impl Namespace {
     /// Resolves a path in the current tree. The caller must have permission to traverse every
     /// directory in the path.
-    pub(crate) fn trail<'a>(&self, caller: &Caller, path: &'a str) -> Result<ResolvedPath<'a>> {
+    pub(crate) fn trail<'a>(&self, caller: &'a Caller, path: &'a str) -> Result<ResolvedPath<'a>> {
         let steps = steps(path)?;
         let frozen = steps.iter().rev().skip(1).any(|step| step.name == SNAPSHOTS);
         ensure!(!frozen, ReadOnly, "Modification on a read-only snapshot is disallowed");
-        let trail = self.follow(steps);
+        let trail = self.follow(caller, steps);
         for (inode, step) in trail.inodes[..trail.level()].iter().zip(&trail.steps) {
             caller.check(inode, if inode.is_directory() { EXECUTE } else { 0 }, step.path)?;
         }
@@ -173,14 +176,14 @@ impl Namespace {
     }
 
     /// Resolves a path without any checks. This is also used to refresh a trail after a write.
-    pub(crate) fn follow<'a>(&self, steps: Vec<Step<'a>>) -> ResolvedPath<'a> {
+    pub(crate) fn follow<'a>(&self, caller: &'a Caller, steps: Vec<Step<'a>>) -> ResolvedPath<'a> {
         let mut inodes = Vec::with_capacity(steps.len());
         inodes.extend(steps.iter().scan(ABOVE_ROOT, |parent, step| {
             let (inode, _) = self.child(*parent, CURRENT, step.name)?;
             *parent = inode.id;
             Some(inode)
         }));
-        ResolvedPath { inodes, steps }
+        ResolvedPath { caller, inodes, steps }
     }
 
     /// Sets the entry at the trail's level, updates its ancestors, and returns the previous inode.

@@ -2,7 +2,7 @@
 
 use crate::access::WRITE;
 use crate::acl::AclChange;
-use crate::command::{Caller, DONE, Done, Outcome};
+use crate::command::{DONE, Done, Outcome};
 use crate::error::{Result, ensure, error};
 use crate::inode::{Directory, File, Inode, Kind};
 use crate::resolve::{NAME_BYTES_MAX, ResolvedPath};
@@ -29,12 +29,12 @@ pub(super) fn check_principal(name: &str) -> Result<()> {
 
 impl ResolvedPath<'_> {
     /// Returns the target, after checking that the caller owns it.
-    pub(super) fn owned(&self, caller: &Caller) -> Result<&Inode> {
+    pub(super) fn owned(&self) -> Result<&Inode> {
         let path = self.path();
         let inode = self
             .target()
             .ok_or_else(|| error!(NotFound, "Directory/File does not exist {path}"))?;
-        caller.check_owner(inode, path).map(|()| inode)
+        self.caller.check_owner(inode, path).map(|()| inode)
     }
 
     pub(super) fn directory(&self) -> Result<Directory> {
@@ -46,12 +46,11 @@ impl ResolvedPath<'_> {
 impl Namespace {
     pub(super) fn set_owner(
         &mut self,
-        caller: &Caller,
         trail: ResolvedPath<'_>,
         owner: Option<&str>,
         group: Option<&str>,
     ) -> Outcome {
-        let (inode, user) = (trail.owned(caller)?, &caller.user);
+        let (inode, caller, user) = (trail.owned()?, trail.caller, &trail.caller.user);
         let (owner, group) = (owner.unwrap_or(&inode.owner), group.unwrap_or(&inode.group));
         check_principal(owner).and(check_principal(group))?;
         ensure!(caller.acts_for(owner), Denied, "Non-super user cannot change owner: user={user}");
@@ -62,24 +61,14 @@ impl Namespace {
         DONE
     }
 
-    pub(super) fn set_permission(
-        &mut self,
-        caller: &Caller,
-        trail: ResolvedPath<'_>,
-        bits: u16,
-    ) -> Outcome {
-        trail.owned(caller)?;
+    pub(super) fn set_permission(&mut self, trail: ResolvedPath<'_>, bits: u16) -> Outcome {
+        trail.owned()?;
         self.update(trail, |inode| inode.permission = bits & 0o1777);
         DONE
     }
 
-    pub(super) fn set_acl(
-        &mut self,
-        caller: &Caller,
-        trail: ResolvedPath<'_>,
-        change: &AclChange,
-    ) -> Outcome {
-        let (inode, path) = (trail.owned(caller)?, trail.path());
+    pub(super) fn set_acl(&mut self, trail: ResolvedPath<'_>, change: &AclChange) -> Outcome {
+        let (inode, path) = (trail.owned()?, trail.path());
         change.entries().iter().try_for_each(|entry| check_principal(&entry.name))?;
         let (permission, acl) = change.apply(inode.permission, &inode.acl)?;
         let fits = inode.is_directory() || acl.iter().all(|entry| !entry.default);
@@ -90,14 +79,13 @@ impl Namespace {
 
     pub(super) fn set_times(
         &mut self,
-        caller: &Caller,
         trail: ResolvedPath<'_>,
         modified_ms: Option<i64>,
         accessed_ms: Option<i64>,
     ) -> Outcome {
         let path = trail.path();
         ensure!(trail.target().is_some(), NotFound, "File/Directory {path} does not exist.");
-        caller.check(trail.existing()?, WRITE, path)?;
+        trail.caller.check(trail.existing()?, WRITE, path)?;
         self.update(trail, |inode| {
             inode.modified_ms = modified_ms.unwrap_or(inode.modified_ms);
             inode.accessed_ms = accessed_ms.unwrap_or(inode.accessed_ms);
@@ -105,17 +93,12 @@ impl Namespace {
         DONE
     }
 
-    pub(super) fn set_replication(
-        &mut self,
-        caller: &Caller,
-        trail: ResolvedPath<'_>,
-        replication: u16,
-    ) -> Outcome {
+    pub(super) fn set_replication(&mut self, trail: ResolvedPath<'_>, replication: u16) -> Outcome {
         check_replication(replication, trail.path())?;
         if trail.existing()?.is_directory() {
             return Ok(Done::Bool(false));
         }
-        let file = File { replication, ..trail.file(caller, WRITE)? };
+        let file = File { replication, ..trail.file(WRITE)? };
         trail.check_quota(Kind::File(file).usage(), &[])?;
         let extents = self.all_extents(&[file])?;
         self.update(trail, |inode| inode.kind = Kind::File(file));
@@ -125,12 +108,11 @@ impl Namespace {
 
     pub(super) fn set_quota(
         &mut self,
-        caller: &Caller,
         trail: ResolvedPath<'_>,
         names: Option<Option<u64>>,
         space: Option<Option<u64>>,
     ) -> Outcome {
-        caller.check_superuser(if space.is_some() { "setSpaceQuota" } else { "setQuota" })?;
+        trail.caller.check_superuser(if space.is_some() { "setSpaceQuota" } else { "setQuota" })?;
         let old = trail.directory()?;
         let (name_quota, space_quota) =
             (names.unwrap_or(old.name_quota), space.unwrap_or(old.space_quota));

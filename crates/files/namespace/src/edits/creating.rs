@@ -3,7 +3,7 @@
 use super::attributes::check_replication;
 use crate::access::{READ, WRITE};
 use crate::acl;
-use crate::command::{Caller, CreateOptions, DONE, Edit, Mode, Outcome};
+use crate::command::{CreateOptions, DONE, Edit, Mode, Outcome};
 use crate::error::{Result, ensure};
 use crate::extent::Extent;
 use crate::inode::{Directory, File, Inode, Kind, Usage};
@@ -16,21 +16,16 @@ const BLOCK_BYTES_MIN: u64 = 1 << 20;
 
 impl ResolvedPath<'_> {
     /// Returns the attributes of the new file, which has no content yet.
-    pub(crate) fn check_create(
-        &self,
-        caller: &Caller,
-        options: CreateOptions,
-        length: u64,
-    ) -> Result<File> {
+    pub(crate) fn check_create(&self, options: CreateOptions, length: u64) -> Result<File> {
         let (path, CreateOptions { replication, block_size, .. }) = (self.path(), options);
         check_replication(replication, path)?;
         check_block_size(block_size)?;
         let is_directory = self.target().is_some_and(Inode::is_directory);
         ensure!(!is_directory, Exists, "{path} already exists as a directory");
-        self.check_entry(caller)?;
+        self.check_entry()?;
         if let Some(old) = self.target() {
             ensure!(options.overwrite, Exists, "{path} already exists");
-            caller.check(old, WRITE, path)?;
+            self.caller.check(old, WRITE, path)?;
         }
         if !options.parents {
             self.check_parent_exists()?;
@@ -62,23 +57,21 @@ impl Namespace {
         options: CreateOptions,
         extents: &[Extent],
     ) -> Outcome {
-        let file = trail.check_create(&edit.caller, options, Extent::total(extents))?;
+        let file = trail.check_create(options, Extent::total(extents))?;
         self.check_open(extents)?;
         let file = self.new_content(file, extents);
         self.add_new(edit, trail, options.mode, Kind::File(file))
     }
 
     pub(super) fn clone_file(&mut self, edit: &Edit, destination: &str) -> Outcome {
-        let (source, _) = self.find(&Query {
-            caller: edit.caller.clone(),
-            path: edit.path.clone(),
-            ask: Ask::Status,
-        })?;
+        let query =
+            Query { caller: edit.caller.clone(), path: edit.path.clone(), ask: Ask::Status };
+        let (source, _) = self.find(&query)?;
         let file = open_file(&source, &edit.caller, READ, &edit.path)?;
         let (File { replication, block_size, .. }, mode) = (file, source.permission.into());
         let options = CreateOptions { mode, replication, block_size, ..CreateOptions::default() };
         let trail = self.trail(&edit.caller, destination)?;
-        trail.check_create(&edit.caller, options, file.length)?;
+        trail.check_create(options, file.length)?;
         let file = self.new_content(file, &self.all_extents(&[file])?);
         self.add_new(edit, trail, mode, Kind::File(file))
     }
@@ -93,7 +86,7 @@ impl Namespace {
             ensure!(inode.is_directory(), Exists, "Path is not a directory: {}", trail.path());
             return DONE;
         }
-        trail.check_entry(&edit.caller)?;
+        trail.check_entry()?;
         trail.check_quota(Kind::empty_directory().usage(), &[])?;
         self.add_new(edit, trail, mode, Kind::empty_directory())
     }

@@ -17,7 +17,7 @@ use crate::state::Namespace;
 const SOURCE_NAMES_MAX: usize = 50_000;
 
 impl ResolvedPath<'_> {
-    pub(crate) fn check_append(&self, caller: &Caller) -> Result<File> {
+    pub(crate) fn check_append(&self) -> Result<File> {
         let path = self.path();
         ensure!(self.target().is_some(), NotFound, "File {path} not found.");
         let is_file = !self.existing()?.is_directory();
@@ -26,7 +26,7 @@ impl ResolvedPath<'_> {
             Exists,
             "Cannot append to directory {path}; already exists as a directory."
         );
-        self.file(caller, WRITE)
+        self.file(WRITE)
     }
 
     fn check_growth(
@@ -48,7 +48,7 @@ impl Namespace {
         record: Option<CallId>,
         extents: &[Extent],
     ) -> Outcome {
-        let (file, id) = (trail.check_append(&edit.caller)?, trail.existing()?.id);
+        let (file, id) = (trail.check_append()?, trail.existing()?.id);
         if let Some(done) = record.and_then(|record| self.earlier_record(id, record)) {
             return Ok(done);
         }
@@ -75,7 +75,7 @@ impl Namespace {
         trail: ResolvedPath<'_>,
         length: u64,
     ) -> Outcome {
-        let file = trail.file(&edit.caller, WRITE)?;
+        let file = trail.file(WRITE)?;
         ensure!(
             length <= file.length,
             InvalidArgument,
@@ -96,21 +96,21 @@ impl Namespace {
         trail: ResolvedPath<'_>,
         paths: &[String],
     ) -> Outcome {
-        let file = trail.file(&edit.caller, WRITE)?;
+        let file = trail.file(WRITE)?;
         let (sources, files) = self.concat_sources(&edit.caller, trail.path(), paths)?;
         let extents = self.all_extents(&files)?;
         trail.check_growth(file, &extents, &sources)?;
         let longer = self.extend_content(file, &extents);
         self.set_content(edit, trail, longer);
         for source in sources {
-            self.overwrite(self.follow(source.steps), None, edit.unix_ms);
+            self.overwrite(self.follow(source.caller, source.steps), None, edit.unix_ms);
         }
         DONE
     }
 
     fn concat_sources<'a>(
         &self,
-        caller: &Caller,
+        caller: &'a Caller,
         target: &str,
         paths: &'a [String],
     ) -> Result<(Vec<ResolvedPath<'a>>, Vec<File>)> {
@@ -123,8 +123,8 @@ impl Namespace {
         let mut seen = BTreeSet::new();
         let sources = paths.iter().map(|path| {
             let source = self.trail(caller, path)?;
-            let (file, path) = (source.file(caller, READ)?, source.path());
-            source.check_entry(caller)?;
+            let (file, path) = (source.file(READ)?, source.path());
+            source.check_entry()?;
             ensure!(
                 path != target,
                 InvalidArgument,

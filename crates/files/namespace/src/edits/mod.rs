@@ -31,24 +31,20 @@ impl Namespace {
             Change::Concat { sources } => self.concat(edit, trail?, sources),
             Change::Truncate { length } => self.truncate(edit, trail?, *length),
             Change::Clone { destination } => self.clone_file(edit, destination),
-            Change::SetReplication { replication } => {
-                self.set_replication(caller, trail?, *replication)
-            }
+            Change::SetReplication { replication } => self.set_replication(trail?, *replication),
             Change::SetOwner { owner, group } => {
-                self.set_owner(caller, trail?, owner.as_deref(), group.as_deref())
+                self.set_owner(trail?, owner.as_deref(), group.as_deref())
             }
-            Change::SetPermission { permission } => {
-                self.set_permission(caller, trail?, *permission)
-            }
+            Change::SetPermission { permission } => self.set_permission(trail?, *permission),
             Change::SetTimes { modified_ms, accessed_ms } => {
-                self.set_times(caller, trail?, *modified_ms, *accessed_ms)
+                self.set_times(trail?, *modified_ms, *accessed_ms)
             }
-            Change::SetAcl(change) => self.set_acl(caller, trail?, change),
-            Change::SetQuota { names, space } => self.set_quota(caller, trail?, *names, *space),
-            Change::AllowSnapshots { allowed } => self.allow_snapshots(caller, trail?, *allowed),
+            Change::SetAcl(change) => self.set_acl(trail?, change),
+            Change::SetQuota { names, space } => self.set_quota(trail?, *names, *space),
+            Change::AllowSnapshots { allowed } => self.allow_snapshots(trail?, *allowed),
             Change::CreateSnapshot { name } => self.create_snapshot(edit, trail?, name),
-            Change::RenameSnapshot { old, new } => self.rename_snapshot(caller, &trail?, old, new),
-            Change::DeleteSnapshot { name } => self.delete_snapshot(caller, trail?, name),
+            Change::RenameSnapshot { old, new } => self.rename_snapshot(&trail?, old, new),
+            Change::DeleteSnapshot { name } => self.delete_snapshot(trail?, name),
         }
     }
 }

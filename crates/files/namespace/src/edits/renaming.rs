@@ -54,12 +54,12 @@ impl Namespace {
         overwrite: bool,
     ) -> Outcome {
         let usage = source(&from)?.usage();
-        from.check_entry(&edit.caller)?;
-        to.check_entry(&edit.caller)?;
+        from.check_entry()?;
+        to.check_entry()?;
         check_destination(&from, &to, overwrite)?;
         to.check_quota(usage, std::slice::from_ref(&from))?;
         let inode = self.write(from, None, edit.unix_ms);
-        self.overwrite(self.follow(to.steps), inode, edit.unix_ms);
+        self.overwrite(self.follow(to.caller, to.steps), inode, edit.unix_ms);
         DONE
     }
 }

@@ -1,7 +1,7 @@
 //! Named, read-only snapshots of a directory (GFS paper, 3.4). `versions.rs` implements the
 //! copy-on-write. Chunks are append-only, so no data is ever copied.
 
-use crate::command::{Caller, DONE, Done, Edit, Outcome};
+use crate::command::{DONE, Done, Edit, Outcome};
 use crate::error::{Result, ensure, error};
 use crate::inode::{Directory, Inode, Kind, Usage};
 use crate::resolve::{ResolvedPath, check_name};
@@ -23,8 +23,8 @@ impl ResolvedPath<'_> {
 
     /// Returns the directory's id and attributes, after checking that the caller may manage its
     /// snapshots.
-    fn snapshottable(&self, caller: &Caller) -> Result<(u64, Directory)> {
-        let (id, directory, path) = (self.owned(caller)?.id, self.directory()?, self.path());
+    fn snapshottable(&self) -> Result<(u64, Directory)> {
+        let (id, directory, path) = (self.owned()?.id, self.directory()?, self.path());
         ensure!(
             directory.snapshottable,
             Snapshot,
@@ -35,13 +35,8 @@ impl ResolvedPath<'_> {
 }
 
 impl Namespace {
-    pub(super) fn allow_snapshots(
-        &mut self,
-        caller: &Caller,
-        trail: ResolvedPath<'_>,
-        allowed: bool,
-    ) -> Outcome {
-        caller.check_superuser(if allowed { "allowSnapshot" } else { "disallowSnapshot" })?;
+    pub(super) fn allow_snapshots(&mut self, trail: ResolvedPath<'_>, allowed: bool) -> Outcome {
+        trail.caller.check_superuser(if allowed { "allowSnapshot" } else { "disallowSnapshot" })?;
         let (directory, path) = (trail.directory()?, trail.path());
         let unused = self.store.first(schema::snapshots(trail.existing()?.id)).is_none();
         ensure!(
@@ -59,7 +54,7 @@ impl Namespace {
         trail: ResolvedPath<'_>,
         name: &str,
     ) -> Outcome {
-        let (id, mut directory) = trail.snapshottable(&edit.caller)?;
+        let (id, mut directory) = trail.snapshottable()?;
         self.check_snapshot_name(id, name, trail.path())?;
         let room = self.usage().snapshots < SNAPSHOTS_MAX;
         ensure!(room, Snapshot, "Failed to add snapshot: there are already {SNAPSHOTS_MAX}.");
@@ -74,12 +69,11 @@ impl Namespace {
 
     pub(super) fn rename_snapshot(
         &mut self,
-        caller: &Caller,
         trail: &ResolvedPath<'_>,
         old: &str,
         new: &str,
     ) -> Outcome {
-        let ((id, _), path) = (trail.snapshottable(caller)?, trail.path());
+        let ((id, _), path) = (trail.snapshottable()?, trail.path());
         let key = schema::snapshots(id).name(old);
         let missing = || error!(Snapshot, "The snapshot {old} does not exist for directory {path}");
         let snapshot = self.store.get(&key).ok_or_else(missing)?;
@@ -91,13 +85,8 @@ impl Namespace {
         DONE
     }
 
-    pub(super) fn delete_snapshot(
-        &mut self,
-        caller: &Caller,
-        trail: ResolvedPath<'_>,
-        name: &str,
-    ) -> Outcome {
-        let ((id, mut directory), path) = (trail.snapshottable(caller)?, trail.path());
+    pub(super) fn delete_snapshot(&mut self, trail: ResolvedPath<'_>, name: &str) -> Outcome {
+        let ((id, mut directory), path) = (trail.snapshottable()?, trail.path());
         let (_, epoch) = self.store.take(&schema::snapshots(id).name(name)).ok_or_else(|| {
             error!(
                 Snapshot,

@@ -39,7 +39,7 @@ impl Namespace {
         let Some(inode) = trail.target().filter(|_| path != "/") else {
             return Ok(Done::Bool(false));
         };
-        trail.check_entry(caller)?;
+        trail.check_entry()?;
         trail.check_no_snapshots()?;
         if inode.has_children() && !caller.superuser {
             self.check_subtree(caller, inode, path)?;
@@ -96,7 +96,7 @@ impl Namespace {
             entry.ok_or_else(|| error!(NotFound, "{} does not exist in the trash", edit.path))?;
         let trail = self.trail(&edit.caller, destination.unwrap_or(&entry.path))?;
         ensure!(trail.target().is_none(), Exists, "{} already exists", trail.path());
-        trail.check_entry(&edit.caller)?;
+        trail.check_entry()?;
         trail.check_quota(entry.inode.usage(), &[])?;
         self.take_from_trash(entry.id);
         // The original parent directories may have been private, so recreate them as private.
