@@ -491,9 +491,3 @@ fn written(bytes: &[u8]) -> Option<u64> {
     let last = bytes.chunks(BLOCK).rposition(|block| *block != [0; BLOCK][..block.len()]);
     last.map(|block| ((block + 1) * BLOCK) as u64)
 }
-
-impl From<io::Error> for OpenError {
-    fn from(error: io::Error) -> Self {
-        Self::Io(error)
-    }
-}

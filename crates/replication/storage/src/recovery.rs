@@ -24,7 +24,7 @@ use crate::{Disk, FileInfo, Identity, Storage, StorageOptions, segment};
 pub enum OpenError {
     /// The files cannot be read.
     #[error("cannot read the data directory: {0}")]
-    Io(#[source] io::Error),
+    Io(#[from] io::Error),
     /// The newest segment is missing.
     #[error("segment {file} is missing, though it was written")]
     MissingSegment {

@@ -333,11 +333,6 @@ impl<D: Disk> Storage<D> {
         &self.disk
     }
 
-    /// Mutable access to the underlying disk.
-    pub fn disk_mut(&mut self) -> &mut D {
-        &mut self.disk
-    }
-
     /// The damage found at startup. Each group's `Recovered` value describes how the damage affects
     /// that group.
     pub fn damage(&self) -> &[Damage] {
