@@ -55,15 +55,10 @@ impl GuestsAdapter {
         }
         for (name, record) in self.records.iter().filter(|_| self.is_open) {
             let guest = guests.entry(name.clone()).or_insert_with(|| {
-                let guest = Guest::new(
-                    name.clone(),
-                    self.local_guests.directory_of(name, &record.spec),
-                    record.clone(),
-                );
-                self.supervisors.insert(
-                    name.clone(),
-                    spawn_local(supervise(self.local_guests.clone(), guest.clone())),
-                );
+                let directory = self.local_guests.directory_of(name, &record.spec);
+                let guest = Guest::new(name.clone(), directory, record.clone());
+                let supervisor = spawn_local(supervise(self.local_guests.clone(), guest.clone()));
+                self.supervisors.insert(name.clone(), supervisor);
                 guest
             });
             if guest.record.send_replace(record.clone()) != *record {

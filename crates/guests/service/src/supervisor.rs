@@ -92,14 +92,10 @@ impl Supervisor<'_> {
     }
 
     fn address(&self) -> io::Result<String> {
-        let port =
-            self.guest.record.borrow().spec.port.checked_add(self.local_guests.config.port_offset);
-        let address = self
-            .local_guests
-            .config
-            .listen
-            .zip(port)
-            .map(|(at, port)| SocketAddr::new(at.ip(), port).to_string());
+        let config = &self.local_guests.config;
+        let port = self.guest.record.borrow().spec.port.checked_add(config.port_offset);
+        let address =
+            config.listen.zip(port).map(|(at, port)| SocketAddr::new(at.ip(), port).to_string());
         address.ok_or(io::Error::other("the port plus `port_offset` exceeds 65535"))
     }
 
@@ -141,24 +137,16 @@ impl Supervisor<'_> {
         let Self { local_guests, guest, .. } = *self;
         match report {
             Report::Dial(node) => {
-                _ = spawn_local(links::dial(
-                    local_guests.clone(),
-                    guest.name.clone(),
-                    process.clone(),
-                    node,
-                ))
+                let name = guest.name.clone();
+                spawn_local(links::dial(local_guests.clone(), name, process.clone(), node));
             }
             Report::Propose(action) => _ = local_guests.propose(&guest.name, action),
             Report::Figures(stats) => _ = guest.stats.replace(stats),
             Report::Printed(bytes) => guest.print(&bytes),
             Report::Problem(problem) => guest.complain(problem),
             Report::Listening => {
-                let member = local_guests
-                    .members
-                    .borrow()
-                    .get(&local_guests.node())
-                    .cloned()
-                    .unwrap_or_default();
+                let members = local_guests.members.borrow();
+                let member = members.get(&local_guests.node()).cloned().unwrap_or_default();
                 guest.address.replace(self.address().ok().map(|it| reachable(&it, &member)));
             }
         }

@@ -110,12 +110,8 @@ impl Client {
         if let Ok(answer) = answered.await {
             return Ok(answer);
         }
-        if self
-            .node
-            .status()
-            .await
-            .is_ok_and(|status| status.services.get::<crate::Status>().slots.is_none())
-        {
+        let status = self.node.status().await;
+        if status.is_ok_and(|status| status.services.get::<crate::Status>().slots.is_none()) {
             let cause = "jobs are off on this node; set `slots` in `[jobs]`, or ask another node";
             return Err(Error(StatusCode::NOT_FOUND, cause.into()));
         }

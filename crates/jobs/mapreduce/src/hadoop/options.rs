@@ -34,12 +34,8 @@ impl<'a> Options<'a> {
                 "verbose" => {}
                 name if name.len() > 1 && name.starts_with('D') => options.set("D", &name[1..])?,
                 name => {
-                    options.set(
-                        name,
-                        words
-                            .next()
-                            .ok_or_else(|| Error::Invalid(format!("{word} needs a value")))?,
-                    )?;
+                    let missing = || Error::Invalid(format!("{word} needs a value"));
+                    options.set(name, words.next().ok_or_else(missing)?)?;
                     let takes_several = matches!(name, "input" | "file");
                     while let Some(value) =
                         words.next_if(|word| takes_several && !word.starts_with('-'))

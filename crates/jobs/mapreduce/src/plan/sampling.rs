@@ -33,20 +33,13 @@ pub(super) fn boundaries(
 ) -> Result<Vec<Vec<u8>>> {
     let windows = windows(files, (8 * u64::from(spec.reduces)).clamp(32, 2048));
     let scratch = Scratch::new(spec)?;
-    side_files::fetch_all(&Context::new(
-        job,
-        &scratch.order(Kind::Map, 0, 0)?,
-        host,
-        Arc::default(),
-    ))?;
+    let first = scratch.order(Kind::Map, 0, 0)?;
+    side_files::fetch_all(&Context::new(job, &first, host, Arc::default()))?;
     let samples = parallel::map(parallel::REQUESTS, windows.len(), |at| {
         let mut order = scratch.order(Kind::Map, at as u32, 0)?;
         order.assignment.input = windows[at].to_string();
-        match sample(
-            &Context::new(job, &order, host, Arc::default()),
-            &windows[at],
-            KEYS_MAX / windows.len(),
-        ) {
+        let context = Context::new(job, &order, host, Arc::default());
+        match sample(&context, &windows[at], KEYS_MAX / windows.len()) {
             Err(Error::Code { .. }) if spec.policy.map.skips_max > 0 => Ok(Vec::new()),
             keys => keys,
         }
@@ -87,18 +80,13 @@ fn sample(context: &Context<'_>, window: &Split, limit: usize) -> Result<Vec<Vec
     let mut input =
         Selection::new(input::open(context, window)?, &context.order.assignment, 0..limit as u64);
     let (mut keys, mut stored) = (Vec::new(), Vec::new());
-    steps::run(
-        context,
-        &context.job.mapper,
-        Role::Mapper,
-        &mut input,
-        &mut |key: &[u8], _: &[u8]| {
-            if keys.len() < limit {
-                sort::sort_key(context.job, key, &mut stored);
-                keys.push(stored[..stored.len().min(KEY_BYTES_MAX)].to_vec());
-            }
-            Ok(())
-        },
-    )?;
+    let mut keep = |key: &[u8], _: &[u8]| {
+        if keys.len() < limit {
+            sort::sort_key(context.job, key, &mut stored);
+            keys.push(stored[..stored.len().min(KEY_BYTES_MAX)].to_vec());
+        }
+        Ok(())
+    };
+    steps::run(context, &context.job.mapper, Role::Mapper, &mut input, &mut keep)?;
     Ok(keys)
 }

@@ -59,14 +59,8 @@ pub(super) fn files(storage: &dyn Storage, inputs: &[String]) -> Result<Vec<Entr
         pending.reverse();
         while let Some(entry) = pending.pop() {
             if entry.is_folder {
-                pending.extend(
-                    storage
-                        .list(&entry.path)
-                        .doing("list", &entry.path)?
-                        .into_iter()
-                        .filter(is_visible)
-                        .rev(),
-                );
+                let children = storage.list(&entry.path).doing("list", &entry.path)?;
+                pending.extend(children.into_iter().filter(is_visible).rev());
             } else {
                 files.push(entry);
                 check_count(files.len() as u64)?;

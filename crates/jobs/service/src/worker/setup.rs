@@ -38,25 +38,20 @@ impl Setup {
         config: Config,
         session: u64,
     ) -> Result<Self, ServeError> {
-        let roster = node.roster.clone();
+        let writable = config.writable.iter().cloned().chain(TEMPORARY.map(Into::into)).collect();
         Ok(Self {
             node: node.config.node,
             folders: Folders::open(node.data_dir.path(), session)?,
             sandbox: Sandbox {
                 hidden: private_paths(&config, node.config, node.settings),
                 readable: Vec::new(),
-                writable: config
-                    .writable
-                    .iter()
-                    .cloned()
-                    .chain(TEMPORARY.map(Into::into))
-                    .collect(),
+                writable,
                 allow_unconfined: config.allow_unconfined,
             },
             config,
             free_bytes_min: node.config.disk_free_bytes_min.saturating_add(256 << 20),
             file_system: node.exports.get().cloned(),
-            roster: watch::Sender::new(roster),
+            roster: watch::Sender::new(node.roster.clone()),
             connector: node.connector(LANE),
         })
     }
