@@ -9,21 +9,18 @@ mod zoo_cfg;
 use quorate_runtime::serve::Setup;
 
 pub use config::ServeConfig;
-pub use quorate_admin::{player_page, serve_router};
-pub use quorate_etcd_service::{Config as EtcdConfig, EtcdJwt, PORT as ETCD_PORT, hash_password};
+pub use quorate_admin::serve_router;
+pub use quorate_etcd_service::{EtcdJwt, PORT as ETCD_PORT, hash_password};
 pub use quorate_files_service::{State as FilesState, Status as FilesStatus};
 pub use quorate_guests_service::{Config as GuestsConfig, GuestStatus};
 pub use quorate_jobs_service::enter_task;
 pub use quorate_redis_service::{CHAIN as REDIS_CHAIN, State as RedisState, Status as RedisStatus};
-pub use quorate_runtime::address::check_address;
 pub use quorate_runtime::calls::MemberListed;
 pub use quorate_runtime::chains::Directory as ChainDirectory;
 pub use quorate_runtime::config::{
-    AdminAccess, ConfigError, DashboardEdits, MemberAddress, Role, TracingConfig, token_line,
+    AdminAccess, ConfigError, DashboardEdits, MemberAddress, TracingConfig,
 };
-pub use quorate_runtime::disk::{
-    DataDir, DataDirError, LockError, RealDisk, absolute, lock_file, write_atomically,
-};
+pub use quorate_runtime::disk::{DataDir, DataDirError, LockError, RealDisk, absolute, lock_file};
 pub use quorate_runtime::error::ServeError;
 pub use quorate_runtime::net::Port;
 pub use quorate_runtime::net::http::cross_site_error;
@@ -33,7 +30,7 @@ pub use quorate_runtime::offline::{
 pub use quorate_runtime::os::{raise_open_files, random_u64, unix_ms};
 pub use quorate_runtime::serve::Stop;
 pub use quorate_runtime::status::{DiskState, GroupStatus, Stats, ViewStatus, seconds_between};
-pub use quorate_runtime::tls::{CertificateUse, ClientCertificate, ClientTls, MemberTls, dialler};
+pub use quorate_runtime::tls::{CertificateUse, ClientCertificate, ClientTls, MemberTls};
 pub use quorate_storage::SnapshotContent;
 pub use quorate_zookeeper_service::{PORT as ZOOKEEPER_PORT, TLS_PORT as ZOOKEEPER_TLS_PORT};
 pub use services::{CATALOG, ServicesConfig, ServicesStatus, WEB};

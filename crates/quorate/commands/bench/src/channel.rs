@@ -12,6 +12,15 @@ pub(super) async fn connect(servers: &Endpoints, client: usize) -> io::Result<Co
     Connection::connect(servers.address(client), servers.tls.clone()).await
 }
 
+/// Opens `count` connections, spread across the servers.
+pub(super) async fn connect_all(servers: &Endpoints, count: usize) -> io::Result<Vec<Connection>> {
+    let mut connections = Vec::new();
+    for client in 0..count {
+        connections.push(connect(servers, client).await?);
+    }
+    Ok(connections)
+}
+
 /// Makes a unary call. No other call may use the connection until this one completes.
 pub(super) async fn call(
     connection: &mut Connection,

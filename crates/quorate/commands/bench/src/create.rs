@@ -8,7 +8,7 @@ use quorate_cli::process::resident_bytes;
 use quorate_cli::servers::{Endpoints, Servers};
 use serde_json::json;
 
-use super::channel::connect;
+use super::channel::connect_all;
 use super::{block_on, kv, zk};
 
 /// The number of connections used to create keys.
@@ -74,11 +74,7 @@ impl Create {
 
 impl Count {
     async fn keys(&self, servers: &Endpoints) -> std::io::Result<()> {
-        let mut channels = Vec::new();
-        for number in 0..CONNECTIONS {
-            channels.push(connect(servers, number).await?);
-        }
-        kv::fill(&mut channels, self.count, self.size).await
+        kv::fill(&mut connect_all(servers, CONNECTIONS).await?, self.count, self.size).await
     }
 
     /// Returns the highest resident memory usage among the servers, in bytes.

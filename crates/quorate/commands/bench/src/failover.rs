@@ -50,10 +50,7 @@ struct Observations {
 
 impl Failover {
     pub(crate) fn run(&self) -> Result<Done, Failure> {
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_all()
-            .build()
-            .map_err(|error| failed(&error))?;
+        let runtime = quorate_cli::process::runtime().map_err(|error| failed(&error))?;
         let (seen, lost) = if self.kv {
             runtime
                 .block_on(self.measure_kv(self.servers.etcd()?))

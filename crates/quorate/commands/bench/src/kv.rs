@@ -3,14 +3,13 @@
 //! The benchmark runs on one thread. Each client is a task with its own connection.
 
 use std::cell::RefCell;
-use std::future::Future;
 use std::io;
 use std::rc::Rc;
-use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use clap::Args;
+use futures_util::future::try_join_all;
 use quorate_cli::failure::{Done, Failure, say};
 use quorate_cli::servers::{Endpoints, Servers};
 use quorate_client::kv::{Connection, StreamEvent};
@@ -21,7 +20,7 @@ use rustc_hash::FxHashMap;
 use serde_json::json;
 
 use super::block_on;
-use super::channel::{connect, failed};
+use super::channel::{connect_all, failed};
 use super::load::{self, KEYS_MAX, Load, Measured, Pace, at};
 
 /// The number of concurrent puts per connection while the keys are being created.
@@ -67,13 +66,13 @@ impl Kv {
     }
 
     async fn drive(&self, servers: &Endpoints) -> io::Result<Measured> {
-        let mut channels = Vec::new();
-        for number in 0..self.load.clients {
-            channels.push(connect(servers, number).await?);
-        }
+        let mut channels = connect_all(servers, self.load.clients).await?;
         fill(&mut channels, self.keys, self.size).await?;
-        let clients = channels.into_iter().enumerate().map(|(number, channel)| {
-            Client::new(channel, self.work(number as u64), self.load.in_flight_max())
+        let clients = channels.into_iter().enumerate().map(|(number, channel)| Client {
+            channel,
+            work: self.work(number as u64),
+            in_flight: self.load.in_flight_max(),
+            sent: FxHashMap::default(),
         });
         self.load.measure(clients, Client::run).await
     }
@@ -83,13 +82,9 @@ impl Kv {
             random: Random::new(seed),
             reads_ppm: self.load.reads * 10_000,
             keys: self.keys,
-            value: self.value(),
+            value: vec![b'x'; self.size].into(),
             serializable: self.serializable,
         }
-    }
-
-    fn value(&self) -> Bytes {
-        vec![b'x'; self.size].into()
     }
 }
 
@@ -119,28 +114,7 @@ pub(super) async fn fill(channels: &mut [Connection], keys: u64, size: usize) ->
             }
         }
     });
-    futures_of(fillers.collect()).await
-}
-
-/// Runs the futures concurrently until all of them finish or one fails.
-async fn futures_of(fillers: Vec<impl Future<Output = io::Result<()>>>) -> io::Result<()> {
-    let mut fillers: Vec<_> = fillers.into_iter().map(Box::pin).collect();
-    std::future::poll_fn(|context| {
-        let mut error = None;
-        fillers.retain_mut(|filler| match filler.as_mut().poll(context) {
-            Poll::Pending => true,
-            Poll::Ready(done) => {
-                error = error.take().or(done.err());
-                false
-            }
-        });
-        match error {
-            Some(error) => Poll::Ready(Err(error)),
-            None if fillers.is_empty() => Poll::Ready(Ok(())),
-            None => Poll::Pending,
-        }
-    })
-    .await
+    try_join_all(fillers).await.map(drop)
 }
 
 const PUT: &str = "/etcdserverpb.KV/Put";
@@ -187,10 +161,6 @@ struct Client {
 }
 
 impl Client {
-    fn new(channel: Connection, work: Work, in_flight: usize) -> Self {
-        Self { channel, work, in_flight, sent: FxHashMap::default() }
-    }
-
     async fn run(mut self, mut pace: Pace, measured: Rc<RefCell<Measured>>) -> io::Result<()> {
         loop {
             while self.sent.len() < self.in_flight

@@ -92,28 +92,16 @@ impl KvWriter {
         request: &impl Message,
         time_limit: Duration,
     ) -> io::Result<Bytes> {
-        let late = |_| io::Error::from(io::ErrorKind::TimedOut);
         let attempt = async {
             let mut channel = match self.channel.take() {
                 Some(channel) => channel,
-                None => {
-                    let connect = connect(&self.servers, self.at);
-                    timeout(CONNECT_MAX, connect).await.map_err(late).flatten()?
-                }
+                None => timeout(CONNECT_MAX, connect(&self.servers, self.at)).await??,
             };
             let answer = call(&mut channel, method, request);
-            let answer = timeout(time_limit, answer).await.map_err(late).flatten()?;
-            Ok((answer, channel))
+            let answer = timeout(time_limit, answer).await??;
+            self.channel = Some(channel);
+            Ok(answer)
         };
-        match attempt.await {
-            Ok((answer, channel)) => {
-                self.channel = Some(channel);
-                Ok(answer)
-            }
-            Err(error) => {
-                self.at += 1;
-                Err(error)
-            }
-        }
+        attempt.await.inspect_err(|_| self.at += 1)
     }
 }

@@ -12,6 +12,7 @@ mod redis;
 mod sessions;
 mod watch;
 mod zk;
+mod zk_connection;
 
 use std::future::Future;
 use std::io;

@@ -41,7 +41,7 @@ pub(super) struct Load {
 
     /// Number of concurrent requests per client
     #[arg(long, value_name = "M", default_value_t = 1)]
-    in_flight: usize,
+    pub(super) in_flight: usize,
 
     /// Percentage of reads
     #[arg(long, value_name = "PERCENT", default_value_t = 0, value_parser = clap::value_parser!(u32).range(0..=100))]
@@ -70,18 +70,6 @@ pub(super) struct Load {
 }
 
 impl Load {
-    /// A load with a fixed request rate.
-    pub(super) fn paced(
-        clients: usize,
-        rate: u64,
-        seconds: u64,
-        pids: Vec<u32>,
-        json: bool,
-    ) -> Self {
-        let rate = Some(rate);
-        Self { clients, in_flight: 1, reads: 0, rate, seconds, warmup: 1, pids, json }
-    }
-
     /// How many requests a client may have in flight. In an open loop, clients keep sending without
     /// waiting for replies.
     pub(super) fn in_flight_max(&self) -> usize {
@@ -125,7 +113,7 @@ impl Load {
         for task in tasks {
             if let Err(error) = task.await.map_err(io::Error::other)? {
                 say(&format!("a client ended early: {error}"));
-                measured.borrow_mut().failed();
+                measured.borrow_mut().errors += 1;
             }
         }
         Rc::into_inner(measured)
@@ -266,7 +254,7 @@ pub(super) struct Measured {
     latencies_us: Histogram<u64>,
     /// The number of successful replies received during the measurement period.
     answers: u64,
-    errors: u64,
+    pub(super) errors: u64,
     period: Period,
     generator_cpu: f64,
     servers_cpu: f64,
@@ -304,15 +292,6 @@ impl Measured {
             let us = u64::try_from(now.duration_since(due).as_micros()).unwrap_or(u64::MAX);
             self.latencies_us.saturating_record_n(us.max(1), size);
         }
-    }
-
-    /// Records a client that stopped with an error.
-    fn failed(&mut self) {
-        self.errors += 1;
-    }
-
-    pub(super) fn errors(&self) -> u64 {
-        self.errors
     }
 
     fn per_second(&self) -> f64 {

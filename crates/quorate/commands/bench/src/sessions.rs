@@ -7,18 +7,15 @@ use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use bytes::{Bytes, BytesMut};
 use clap::Args;
 use quorate_cli::cluster::{ClusterFile, NodeEntry, Readiness, ask_status};
 use quorate_cli::failure::{Done, Failure, Kind, say, tell};
-use quorate_client::{Stream, Tls};
+use quorate_cli::servers::Endpoints;
 use quorate_contracts::Random;
-use quorate_zk::wire::framing::{Frame, Framer};
-use quorate_zk::wire::{
-    ConnectRequest, ConnectResponse, JuteReader, JuteWriter, ReplyHeader, opcode, xid,
-};
+use quorate_zk::wire::{ConnectRequest, JuteReader, ReplyHeader, opcode, xid};
 use serde_json::json;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+use super::zk_connection::Connection;
 
 /// Open idle sessions, kill the leader, and report the reconnect time and any expired sessions
 #[derive(Args)]
@@ -71,9 +68,6 @@ const AT_ONCE: usize = 200;
 /// State shared by all sessions.
 #[derive(Default)]
 struct Census {
-    servers: Vec<String>,
-    tls: Option<Tls>,
-    timeout_ms: u32,
     /// Sessions that are currently connected.
     served: usize,
     expired: usize,
@@ -91,7 +85,9 @@ struct Session {
     id: i64,
     password: Vec<u8>,
     last_zxid: i64,
+    servers: Rc<Endpoints>,
     server: usize,
+    timeout_ms: u32,
     random: Random,
     census: Shared,
 }
@@ -133,14 +129,22 @@ impl Sessions {
     }
 
     async fn measure(&self, nodes: &[NodeEntry]) -> Result<Storm, Failure> {
-        let (servers, tls) = (self.servers(nodes)?, quorate_cli::admin::tls(self.tls)?);
-        let census = Census { servers, tls, timeout_ms: self.timeout_ms, ..Census::default() };
-        let census = Rc::new(RefCell::new(census));
+        let (addresses, tls) = (self.servers(nodes)?, quorate_cli::admin::tls(self.tls)?);
+        let (servers, census) = (Rc::new(Endpoints { addresses, tls }), Shared::default());
         let leader = leader(nodes)?;
         let first = nodes.iter().position(|node| node.id == leader.id).filter(|_| self.at_leader);
         let began = Instant::now();
         for number in 0..self.sessions {
-            let session = Session::new(number, first.unwrap_or(number), census.clone());
+            let session = Session {
+                id: 0,
+                password: vec![0; 16],
+                last_zxid: 0,
+                servers: servers.clone(),
+                server: first.unwrap_or(number),
+                timeout_ms: self.timeout_ms,
+                random: Random::new(number as u64),
+                census: census.clone(),
+            };
             tokio::task::spawn_local(session.live());
             if number.is_multiple_of(AT_ONCE) {
                 self.wait(&census, "open all sessions", number.saturating_sub(AT_ONCE)).await?;
@@ -231,15 +235,10 @@ impl Sessions {
 }
 
 impl Session {
-    fn new(number: usize, server: usize, census: Shared) -> Self {
-        let random = Random::new(number as u64);
-        Self { id: 0, password: vec![0; 16], last_zxid: 0, server, random, census }
-    }
-
     async fn live(mut self) {
         let mut lost: Option<Instant> = None;
         loop {
-            if let Ok((stream, framer, buffer)) = self.join().await {
+            if let Ok(connection) = self.join().await {
                 if self.id == 0 {
                     self.census.borrow_mut().expired += 1;
                     return;
@@ -249,7 +248,7 @@ impl Session {
                     census.served += 1;
                     census.gaps.extend(lost.map(|lost| lost.elapsed()));
                 }
-                let closed = self.be_idle(stream, framer, buffer).await;
+                let closed = self.be_idle(connection).await;
                 let mut census = self.census.borrow_mut();
                 census.served -= 1;
                 if closed {
@@ -266,50 +265,31 @@ impl Session {
 
     /// Connects to the next server and attaches the session. If the session has expired, its id is
     /// set to 0.
-    async fn join(&mut self) -> io::Result<(Stream, Framer, BytesMut)> {
-        let (server, tls, timeout_ms) = {
-            let census = self.census.borrow();
-            (
-                census.servers[self.server % census.servers.len()].clone(),
-                census.tls.clone(),
-                census.timeout_ms,
-            )
+    async fn join(&mut self) -> io::Result<Connection> {
+        let request = ConnectRequest {
+            last_zxid_seen: self.last_zxid,
+            timeout_ms: self.timeout_ms as i32,
+            session: self.id,
+            password: self.password.clone(),
+            read_only: Some(false),
         };
-        let timeout = Duration::from_millis(timeout_ms.into()) / 3;
+        let timeout = Duration::from_millis(self.timeout_ms.into()) / 3;
         let joined = tokio::time::timeout(timeout, async {
-            let mut stream = Stream::dial(server, tls).await?;
-            let request = ConnectRequest {
-                last_zxid_seen: self.last_zxid,
-                timeout_ms: timeout_ms as i32,
-                session: self.id,
-                password: self.password.clone(),
-                read_only: Some(false),
-            };
-            stream.write_all(&request.encode()).await?;
-            let (mut framer, mut buffer) = (Framer::new(1 << 20), BytesMut::new());
-            let packet = next_packet(&mut stream, &mut framer, &mut buffer).await?;
-            let response = ConnectResponse::decode(&packet).map_err(io::Error::other)?;
-            Ok::<_, io::Error>((response, (stream, framer, buffer)))
+            // Reserve no read buffer, because there are thousands of idle sessions.
+            let mut connection = Connection::new(self.servers.dial(self.server).await?, 0);
+            let response = connection.greet(&request).await?;
+            (self.id, self.password) = (response.session, response.password.to_vec());
+            Ok(connection)
         });
-        let (response, parts) =
-            joined.await.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
-        (self.id, self.password) = (response.session, response.password.to_vec());
-        Ok(parts)
+        joined.await?
     }
 
     /// Pings until the connection is lost or the run ends. Returns whether the run has ended.
-    async fn be_idle(
-        &mut self,
-        mut stream: Stream,
-        mut framer: Framer,
-        mut buffer: BytesMut,
-    ) -> bool {
-        let third = Duration::from_millis(u64::from(self.census.borrow().timeout_ms) / 3);
+    async fn be_idle(&mut self, mut connection: Connection) -> bool {
+        let third = Duration::from_millis(u64::from(self.timeout_ms) / 3);
         loop {
             let wait = third.min(Duration::from_millis(1_000 + self.random.below(1_000)));
-            let heard =
-                tokio::time::timeout(wait, next_packet(&mut stream, &mut framer, &mut buffer));
-            match heard.await {
+            match tokio::time::timeout(wait, connection.packet()).await {
                 Ok(Ok(packet)) => {
                     if let Ok(header) = ReplyHeader::decode(&mut JuteReader::new(&packet)) {
                         self.last_zxid = self.last_zxid.max(header.zxid.0);
@@ -322,34 +302,14 @@ impl Session {
             let closing = self.census.borrow().closing;
             let (xid, opcode) =
                 if closing { (1, opcode::CLOSE_SESSION) } else { (xid::PING, opcode::PING) };
-            let mut ask = JuteWriter::with_capacity(16);
-            ask.int(xid);
-            ask.int(opcode);
-            if stream.write_all(&ask.finish()).await.is_err() {
+            if connection.send_header(xid, opcode).await.is_err() {
                 return false;
             }
             if closing {
                 // Wait until the server replies or closes the connection.
-                let _ = next_packet(&mut stream, &mut framer, &mut buffer).await;
+                let _ = connection.packet().await;
                 return true;
             }
-        }
-    }
-}
-
-async fn next_packet(
-    stream: &mut Stream,
-    framer: &mut Framer,
-    buffer: &mut BytesMut,
-) -> io::Result<Bytes> {
-    loop {
-        match framer.next(buffer).map_err(io::Error::other)? {
-            Some(Frame::Packet(packet)) => return Ok(packet),
-            Some(Frame::FourLetterWord(_)) => return Err(io::ErrorKind::InvalidData.into()),
-            None if stream.read_buf(buffer).await? == 0 => {
-                return Err(io::ErrorKind::UnexpectedEof.into());
-            }
-            None => {}
         }
     }
 }

@@ -20,7 +20,7 @@ use quorate_etcd::messages::etcdserverpb::watch_request::RequestUnion;
 use serde_json::json;
 
 use super::block_on;
-use super::channel::{call, connect, failed};
+use super::channel::{call, connect, connect_all, failed};
 use super::load::{Load, Measured, Period, account};
 
 /// How long to wait for events after the last write.
@@ -64,7 +64,16 @@ pub(crate) struct Watch {
 
 impl Watch {
     pub(super) fn run(&self) -> Result<Done, Failure> {
-        let load = self.load();
+        let load = Load {
+            clients: self.watchers,
+            in_flight: 1,
+            reads: 0,
+            rate: Some(self.writes),
+            seconds: self.seconds,
+            warmup: 1,
+            pids: self.pids.clone(),
+            json: self.json,
+        };
         let (measured, missed) = block_on(self.drive(&self.servers.etcd()?, &load))?;
         if missed != 0 {
             say(&format!("{missed} events did not arrive within {TIMEOUT:?}"));
@@ -75,15 +84,8 @@ impl Watch {
         Ok(if missed == 0 { done } else { Done::No })
     }
 
-    fn load(&self) -> Load {
-        Load::paced(self.watchers, self.writes, self.seconds, self.pids.clone(), self.json)
-    }
-
     async fn drive(&self, servers: &Endpoints, load: &Load) -> io::Result<(Measured, u64)> {
-        let mut channels = Vec::new();
-        for number in 0..self.connections as usize {
-            channels.push(connect(servers, number).await?);
-        }
+        let mut channels = connect_all(servers, self.connections as usize).await?;
         let (count, each) = (channels.len(), self.watchers / channels.len());
         for (number, channel) in channels.iter_mut().enumerate() {
             watch(channel, each + usize::from(number < self.watchers % count)).await?;

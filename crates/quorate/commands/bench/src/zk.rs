@@ -8,22 +8,18 @@ use std::io;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use bytes::BytesMut;
 use clap::Args;
 use quorate_cli::failure::{Done, Failure};
 use quorate_cli::servers::{Endpoints, Servers};
-use quorate_client::{Acl, Stream};
+use quorate_client::Acl;
 use quorate_contracts::Random;
 use quorate_zk::command::{CreateMode, Op};
-use quorate_zk::wire::framing::{Frame, Framer};
-use quorate_zk::wire::{
-    ConnectRequest, ConnectResponse, JuteReader, JuteWriter, ReplyHeader, opcode,
-};
+use quorate_zk::wire::{ConnectRequest, JuteReader, JuteWriter, ReplyHeader, opcode};
 use serde_json::json;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::block_on;
 use super::load::{Load, Measured, Pace, Period, at};
+use super::zk_connection::Connection;
 
 /// Measure reads and writes of znodes
 #[derive(Args)]
@@ -67,18 +63,11 @@ impl Zk {
 
     async fn measure(&self, servers: &Endpoints) -> io::Result<Measured> {
         fill(servers, self.keys, self.size).await?;
-        self.drive(servers).await
-    }
-
-    fn work(&self, seed: u64) -> Work {
-        let random = Random::new(seed);
-        Work::Mixed { random, reads_ppm: self.load.reads * 10_000, keys: self.keys.max(1) }
-    }
-
-    async fn drive(&self, servers: &Endpoints) -> io::Result<Measured> {
+        let (reads_ppm, keys) = (self.load.reads * 10_000, self.keys.max(1));
         let mut clients = Vec::new();
         for number in 0..self.load.clients {
-            let (work, in_flight) = (self.work(number as u64), self.load.in_flight_max());
+            let work = Work::Mixed { random: Random::new(number as u64), reads_ppm, keys };
+            let in_flight = self.load.in_flight_max();
             clients.push(Client::connect(servers, number, work, in_flight, self.size).await?);
         }
         self.load.measure(clients, Client::run).await
@@ -105,7 +94,7 @@ pub(super) async fn fill(servers: &Endpoints, keys: u64, size: usize) -> io::Res
     for task in tasks {
         task.await.map_err(io::Error::other)??;
     }
-    match measured.borrow().errors() {
+    match measured.borrow().errors {
         0 => Ok(()),
         errors => Err(io::Error::other(format!("{errors} znodes were not created"))),
     }
@@ -165,13 +154,11 @@ fn create(path: &str, data: &[u8], packet: &mut JuteWriter) {
 
 /// One benchmark client.
 struct Client {
-    stream: Stream,
+    connection: Connection,
     work: Work,
     in_flight: usize,
     data: Vec<u8>,
     next_xid: i32,
-    input: BytesMut,
-    framer: Framer,
 }
 
 impl Client {
@@ -183,21 +170,13 @@ impl Client {
         in_flight: usize,
         size: usize,
     ) -> io::Result<Self> {
-        let mut client = Self {
-            stream: servers.dial(number).await?,
-            work,
-            in_flight: in_flight.max(1),
-            data: vec![b'x'; size],
-            next_xid: 1,
-            input: BytesMut::new(),
-            framer: Framer::new(1 << 20),
-        };
+        let mut connection = Connection::new(servers.dial(number).await?, READ_BYTES);
         let hello =
             ConnectRequest { timeout_ms: 30_000, password: vec![0; 16], ..Default::default() };
-        client.send(&hello.encode()).await?;
-        let answer = client.packet().await?;
-        let answer = ConnectResponse::decode(&answer).map_err(io::Error::other)?;
-        if answer.session == 0 { Err(io::Error::other("no session")) } else { Ok(client) }
+        if connection.greet(&hello).await?.session == 0 {
+            return Err(io::Error::other("no session"));
+        }
+        Ok(Self { connection, work, in_flight, data: vec![b'x'; size], next_xid: 1 })
     }
 
     async fn run(mut self, mut pace: Pace, measured: Rc<RefCell<Measured>>) -> io::Result<()> {
@@ -213,15 +192,16 @@ impl Client {
                 sent.push_back(due);
             }
             if !out.is_empty() {
-                self.send(&out).await?;
+                self.connection.send(&out).await?;
             }
             let has_room = sent.len() < self.in_flight;
             let next = if has_room { pace.next() } else { None };
             if sent.is_empty() && next.is_none() {
-                return self.close().await;
+                self.connection.send_header(self.next_xid, opcode::CLOSE_SESSION).await?;
+                return self.connection.packet().await.map(drop);
             }
             let packet = tokio::select! {
-                packet = self.packet() => packet?,
+                packet = self.connection.packet() => packet?,
                 () = at(next) => continue,
             };
             // Handle all received replies before sending more.
@@ -233,7 +213,7 @@ impl Client {
                     let ok = [0, NODE_EXISTS].contains(&header.error);
                     measured.borrow_mut().answered(due, ok);
                 }
-                packet = self.packet_at_hand()?;
+                packet = self.connection.packet_at_hand()?;
             }
         }
     }
@@ -244,38 +224,5 @@ impl Client {
         self.next_xid = self.next_xid.checked_add(1).unwrap_or(1);
         self.work.request(&self.data, &mut packet);
         out.extend_from_slice(&packet.finish());
-    }
-
-    async fn send(&mut self, bytes: &[u8]) -> io::Result<()> {
-        self.stream.write_all(bytes).await?;
-        self.stream.flush().await
-    }
-
-    /// Reads the next packet. Cancel-safe.
-    async fn packet(&mut self) -> io::Result<bytes::Bytes> {
-        loop {
-            if let Some(packet) = self.packet_at_hand()? {
-                return Ok(packet);
-            }
-            self.input.reserve(READ_BYTES);
-            if self.stream.read_buf(&mut self.input).await? == 0 {
-                return Err(io::ErrorKind::UnexpectedEof.into());
-            }
-        }
-    }
-
-    fn packet_at_hand(&mut self) -> io::Result<Option<bytes::Bytes>> {
-        match self.framer.next(&mut self.input).map_err(io::Error::other)? {
-            Some(Frame::Packet(packet)) => Ok(Some(packet)),
-            _ => Ok(None),
-        }
-    }
-
-    async fn close(mut self) -> io::Result<()> {
-        let mut packet = JuteWriter::with_capacity(8);
-        packet.int(self.next_xid);
-        packet.int(opcode::CLOSE_SESSION);
-        self.send(&packet.finish()).await?;
-        self.packet().await.map(drop)
     }
 }

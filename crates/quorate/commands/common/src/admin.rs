@@ -179,3 +179,10 @@ fn tell_once(text: &str) {
     static TOLD: Once = Once::new();
     TOLD.call_once(|| say(text));
 }
+
+/// Extracts a string field from a JSON body. Returns the whole body if the field is missing.
+pub fn text_of(body: &str, key: &str) -> String {
+    let json: Option<serde_json::Value> = serde_json::from_str(body).ok();
+    let text = json.as_ref().and_then(|json| json[key].as_str());
+    text.unwrap_or(body).to_string()
+}

@@ -15,6 +15,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::admin::{self, Address};
+use crate::data_dir::unwritable;
 use crate::failure::{Failure, Kind};
 
 /// The directory in which `quorate up` stores a cluster if `--dir` is not given.
@@ -128,15 +129,7 @@ impl ClusterFile {
     pub fn write(&self, directory: &Path) -> Result<(), Failure> {
         let path = Self::path(directory);
         let text = serde_json::to_vec_pretty(self).unwrap_or_default();
-        write_atomically(&path, &text).map_err(|error| {
-            let what = format!("write {}", path.display());
-            Failure::new(
-                Kind::Data,
-                what,
-                error,
-                "is the directory writable, and is there free space?",
-            )
-        })
+        write_atomically(&path, &text).map_err(|error| unwritable(&path, error))
     }
 }
 

@@ -6,6 +6,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 use quorate_runtime::disk::DataDirError;
+use quorate_runtime::os::random_u64;
 
 use crate::failure::{Failure, Kind};
 
@@ -37,4 +38,16 @@ pub fn explain_data_dir(what: &str, error: DataDirError) -> Failure {
         _ => Kind::Data,
     };
     Failure::new(kind, what, error, help)
+}
+
+/// Generates a random id. `what` is the action that needs it.
+pub fn random_id(what: &str) -> Result<u64, Failure> {
+    random_u64()
+        .map_err(|error| Failure::new(Kind::Data, what, error, "is /dev/urandom available?"))
+}
+
+/// Builds the failure to report for a file that cannot be written.
+pub fn unwritable(path: &Path, error: io::Error) -> Failure {
+    let help = "is the directory writable, and is there free space?";
+    Failure::new(Kind::Data, format!("write {}", path.display()), error, help)
 }

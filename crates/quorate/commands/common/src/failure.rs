@@ -110,3 +110,8 @@ pub fn tell(text: &str) {
     use std::io::Write;
     let _ = writeln!(std::io::stdout(), "{text}");
 }
+
+/// Prints a result to stdout, as JSON or as text.
+pub fn print(as_json: bool, value: &serde_json::Value, text: &str) {
+    if as_json { tell(&value.to_string()) } else { tell(text) }
+}

@@ -1,19 +1,27 @@
-//! Signals to processes on this machine, and their resource usage.
+//! Signals to processes on this machine, their resource usage, and this process's async runtime.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use std::{fs, io};
 
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, kill_process, test_kill_process};
 
 /// Whether a process is running.
 pub fn is_alive(pid: u32) -> bool {
-    let Some(process) = i32::try_from(pid).ok().and_then(Pid::from_raw) else {
-        return false;
-    };
     // Check the process state too, because signalling a zombie succeeds even though it has exited.
-    let state = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
-    let is_zombie = state.rsplit_once(") ").is_some_and(|(_, rest)| rest.starts_with('Z'));
-    rustix::process::test_kill_process(process).is_ok() && !is_zombie
+    kernel_pid(pid).is_some_and(|pid| test_kill_process(pid).is_ok()) && state(pid) != Some('Z')
+}
+
+/// Returns the letter for a process's state (proc(5)). It follows the process name, which may
+/// contain any character.
+pub fn state(pid: u32) -> Option<char> {
+    fs::read_to_string(format!("/proc/{pid}/stat")).ok()?.rsplit_once(") ")?.1.chars().next()
+}
+
+/// Converts a pid for system calls. Returns `None` if no process can have it.
+pub fn kernel_pid(pid: u32) -> Option<Pid> {
+    i32::try_from(pid).ok().and_then(Pid::from_raw)
 }
 
 /// Sends SIGINT, which stops a node without transferring leadership. A transfer would be pointless,
@@ -24,7 +32,7 @@ pub fn interrupt(pid: u32) {
 
 /// Sends a signal, and ignores a process that has exited.
 pub fn send(pid: u32, signal: Signal) {
-    if let Some(pid) = i32::try_from(pid).ok().and_then(Pid::from_raw) {
+    if let Some(pid) = kernel_pid(pid) {
         let _ = kill_process(pid, signal);
     }
 }
@@ -51,6 +59,30 @@ pub fn resident_bytes(pid: u32) -> u64 {
     let statm = fs::read_to_string(format!("/proc/{pid}/statm")).unwrap_or_default();
     let pages = statm.split(' ').nth(1).and_then(|pages| pages.parse::<u64>().ok());
     pages.unwrap_or_default() * rustix::param::page_size() as u64
+}
+
+/// Builds a single-threaded async runtime.
+pub fn runtime() -> io::Result<tokio::runtime::Runtime> {
+    tokio::runtime::Builder::new_current_thread().enable_all().build()
+}
+
+/// A flag that is set when this process is told to stop.
+pub struct Stop(Arc<AtomicBool>);
+
+impl Stop {
+    /// Installs signal handlers that set the flag instead of terminating the process.
+    pub fn heed(signals: [i32; 2]) -> io::Result<Self> {
+        let stop = Arc::new(AtomicBool::new(false));
+        for signal in signals {
+            signal_hook::flag::register(signal, stop.clone())?;
+        }
+        Ok(Self(stop))
+    }
+
+    /// Whether one of the signals has arrived.
+    pub fn is_wanted(&self) -> bool {
+        self.0.load(Ordering::Relaxed)
+    }
 }
 
 #[cfg(test)]

@@ -13,11 +13,11 @@ use quorate_cli::data_dir::create_private;
 use quorate_cli::failure::{Done, Failure, Kind, say, tell};
 use quorate_contracts::{GroupId, StateMachine};
 use quorate_etcd::store::Store;
-use quorate_server::{REDIS_CHAIN, ServicesStatus, SnapshotContent, absolute};
+use quorate_server::{REDIS_CHAIN, ServicesStatus, SnapshotContent};
 use quorate_zk::tree::{StartPosition, Tree};
 use serde_json::json;
 
-use crate::import::{Founded, count_keys, found_cluster};
+use crate::import::{Founded, count_keys};
 
 /// Save a running cluster's ZooKeeper, etcd and Redis data to a file
 #[derive(Args)]
@@ -105,18 +105,11 @@ impl Backup {
 fn fetch(admin: Address, path: &Path) -> io::Result<()> {
     let mut answer = admin::request(admin, "GET /backup", TIMEOUT)?;
     if !answer.is_success() {
-        return Err(io::Error::other(reason(&answer.text()?)));
+        return Err(io::Error::other(admin::text_of(&answer.text()?, "error")));
     }
     let mut file = create_private(path)?;
     io::copy(&mut answer, &mut file)?;
     file.sync_all()
-}
-
-/// Extracts the error message from a node's response.
-fn reason(text: &str) -> String {
-    let told = serde_json::from_str::<serde_json::Value>(text).ok();
-    let error = told.as_ref().and_then(|told| told["error"].as_str());
-    error.unwrap_or(text).to_string()
 }
 
 /// The contents of a backup.
@@ -225,19 +218,8 @@ impl Restore {
         let start_position = StartPosition::after(backup.tree.last_zxid());
         backup.tree.begin_anew(start_position);
         backup.store.iter_mut().for_each(Store::begin_anew);
-        let cluster = found_cluster(
-            &self.to,
-            Some(&mut backup.tree),
-            backup.store.as_mut(),
-            backup.redis.as_mut(),
-        )?;
-        let founded = Founded {
-            cluster,
-            zxid: start_position.zxid,
-            directories: self.to.iter().map(|path| absolute(path)).collect(),
-            znodes: backup.tree.znodes(),
-            keys: backup.store.as_ref().map_or(0, Store::keys),
-        };
+        let Contents { tree, store, redis, .. } = backup;
+        let founded = Founded::create(&self.to, tree, start_position.zxid, store, redis)?;
         if self.json {
             let dropped = json!({"sessions": sessions, "ephemerals": ephemerals});
             let report = json!({

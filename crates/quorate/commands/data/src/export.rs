@@ -4,8 +4,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
-use quorate_cli::data_dir::create_private;
-use quorate_cli::failure::{Done, Failure, Kind, tell};
+use quorate_cli::data_dir::{create_private, unwritable};
+use quorate_cli::failure::{Done, Failure, Kind, print};
 use quorate_keyspace::rdb;
 use quorate_redis::Store;
 use serde_json::json;
@@ -62,19 +62,11 @@ impl Export {
         let store = backup.redis.unwrap_or_default();
         let bytes = write(&store, &aside, &to).map_err(|error| {
             _ = std::fs::remove_file(&aside);
-            Failure::new(
-                Kind::Data,
-                what,
-                error,
-                "is the directory writable, and is there free space?",
-            )
+            unwritable(&to, error)
         })?;
         let keys = count_keys(&store);
-        tell(&if json {
-            json!({"keys": keys, "bytes": bytes}).to_string()
-        } else {
-            format!("{}: {keys} keys, {bytes} bytes", to.display())
-        });
+        let text = format!("{}: {keys} keys, {bytes} bytes", to.display());
+        print(json, &json!({"keys": keys, "bytes": bytes}), &text);
         Ok(Done::Yes)
     }
 }

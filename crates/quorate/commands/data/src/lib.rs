@@ -4,7 +4,6 @@ mod backup;
 mod export;
 mod import;
 
-pub use backup::Backup;
-pub use backup::Restore;
+pub use backup::{Backup, Restore};
 pub use export::Export;
 pub use import::Import;

@@ -6,7 +6,7 @@ use std::io::BufRead;
 use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand};
-use quorate_cli::failure::{Done, Failure, Kind, say, tell};
+use quorate_cli::failure::{Done, Failure, Kind, print, say};
 use quorate_cli::servers::{IF_DISK_FULL, credentials, next_step};
 use quorate_client::{ClientError, Connection, CreateMode, ErrorCode, Stat, is_distrust};
 use serde_json::json;
@@ -253,12 +253,12 @@ impl Command {
                 let (data, stat) = connection.get(path, false)?;
                 let text =
                     String::from_utf8_lossy(data.as_deref().unwrap_or_default()).into_owned();
-                print(json, json!({"path": path, "data": text, "stat": stat_json(&stat)}), &text);
+                print(json, &json!({"path": path, "data": text, "stat": stat_json(&stat)}), &text);
             }
             Self::Set { path, data, version } => {
                 let stat = connection.set(path, data.as_bytes(), *version)?;
                 let text = format!("version {}", stat.version);
-                print(json, json!({"path": path, "stat": stat_json(&stat)}), &text);
+                print(json, &json!({"path": path, "stat": stat_json(&stat)}), &text);
             }
             Self::Create { path, data, ephemeral, sequential, container, acl } => {
                 let mode = match (ephemeral, sequential, container) {
@@ -270,36 +270,32 @@ impl Command {
                 };
                 let path =
                     connection.create_with_acl(path, data.as_bytes(), mode, acl.0.clone())?;
-                print(json, json!({"path": path}), &path);
+                print(json, &json!({"path": path}), &path);
             }
             Self::GetAcl { path } => {
                 let (entries, stat) = connection.acl(path)?;
                 let acl = Acl(entries);
                 let value = json!({"path": path, "acl": acl.json(), "stat": stat_json(&stat)});
-                print(json, value, &acl.to_string());
+                print(json, &value, &acl.to_string());
             }
             Self::SetAcl { path, acl, version } => {
                 let stat = connection.set_acl(path, acl.0.clone(), *version)?;
                 let text = format!("aversion {}", stat.aversion);
-                print(json, json!({"path": path, "stat": stat_json(&stat)}), &text);
+                print(json, &json!({"path": path, "stat": stat_json(&stat)}), &text);
             }
             Self::Ls { path, recursive } => list(connection, path, *recursive, json)?,
             Self::Stat { path } => {
                 let (_, stat) = connection.get(path, false)?;
-                print(json, stat_json(&stat), &stat_text(&stat));
+                print(json, &stat_json(&stat), &stat_text(&stat));
             }
             Self::Rm { path, recursive, version } => {
                 let removed = remove(connection, path, *recursive, *version)?;
-                print(json, json!({"removed": removed}), &format!("{removed} removed"));
+                print(json, &json!({"removed": removed}), &format!("{removed} removed"));
             }
             Self::Watch { path, events } => watch(connection, path, *events, json)?,
         }
         Ok(())
     }
-}
-
-fn print(as_json: bool, value: serde_json::Value, text: &str) {
-    if as_json { tell(&value.to_string()) } else { tell(text) }
 }
 
 fn child_path(parent: &str, name: &str) -> String {
@@ -312,7 +308,7 @@ fn list(c: &mut Connection, path: &str, recursive: bool, json: bool) -> Result<(
         let names = c.children(&parent, false)?;
         for name in &names {
             let full = child_path(&parent, name);
-            print(json, json!({"path": full}), if recursive { &full } else { name });
+            print(json, &json!({"path": full}), if recursive { &full } else { name });
         }
         if recursive {
             open.extend(names.iter().rev().map(|name| child_path(&parent, name)));
@@ -357,7 +353,7 @@ fn watch(
             4 => "children",
             _ => "something",
         };
-        print(json, json!({"event": kind, "path": event.path}), &format!("{kind} {}", event.path));
+        print(json, &json!({"event": kind, "path": event.path}), &format!("{kind} {}", event.path));
         left -= 1;
     }
     Ok(())

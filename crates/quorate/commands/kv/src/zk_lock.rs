@@ -100,10 +100,7 @@ fn with_client(
     Session { servers, tls, digest }: Session<'_>,
     work: impl AsyncFnOnce(&Client) -> Result<Done, Failure>,
 ) -> Result<Done, Failure> {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .map_err(|error| failed("start", &error))?;
+    let runtime = quorate_cli::process::runtime().map_err(|error| failed("start", &error))?;
     runtime.block_on(async {
         let client = Client::connect(servers, Options { tls, ..Options::default() })
             .await

@@ -13,6 +13,5 @@ pub use doctor::Doctor;
 pub use log::Log;
 pub use node::Node;
 pub use recover::Recover;
-pub use serve::Format;
-pub use serve::Serve;
+pub use serve::{Format, Serve};
 pub use up::Up;

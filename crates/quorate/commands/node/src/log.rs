@@ -16,28 +16,16 @@ use serde_json::{Value, json};
 #[allow(private_interfaces, reason = "the binary only parses and runs it")]
 pub enum Log {
     /// Show the segments, groups and snapshots in a data directory, and any corruption
-    Inspect(Inspect),
+    #[command(after_help = "Example:\n  quorate log inspect quorate-data/n1")]
+    Inspect(Target),
     /// Run an offline integrity check of a node's files. Exits with 74 if data is corrupt or
     /// missing
-    Verify(Verify),
+    #[command(after_help = "Example:\n  quorate log verify /var/lib/quorate && echo ok")]
+    Verify(Target),
 }
 
 #[derive(Args)]
-#[command(after_help = "Example:\n  quorate log inspect quorate-data/n1")]
-pub(crate) struct Inspect {
-    #[command(flatten)]
-    target: Target,
-}
-
-#[derive(Args)]
-#[command(after_help = "Example:\n  quorate log verify /var/lib/quorate && echo ok")]
-pub(crate) struct Verify {
-    #[command(flatten)]
-    target: Target,
-}
-
-#[derive(Args)]
-struct Target {
+pub(crate) struct Target {
     /// Node data directory
     #[arg(value_name = "DIR")]
     dir: PathBuf,
@@ -50,7 +38,7 @@ struct Target {
 impl Log {
     /// Runs the command.
     pub fn run(self) -> Result<Done, Failure> {
-        let (Self::Inspect(Inspect { target }) | Self::Verify(Verify { target })) = &self;
+        let (Self::Inspect(target) | Self::Verify(target)) = &self;
         let logs = read(&target.dir)?;
         if target.json {
             tell(&all_as_json(&logs).to_string());

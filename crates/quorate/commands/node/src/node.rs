@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
+use quorate_cli::admin::text_of;
 use quorate_cli::cluster::{ClusterFile, DEFAULT_DIRECTORY, ask_admin, ask_status};
 use quorate_cli::failure::{Done, Failure, Kind, tell};
 use quorate_cli::process::is_alive;
@@ -16,29 +17,16 @@ use crate::up::{NotStarted, did_not_start, start};
 #[allow(private_interfaces, reason = "the binary only parses and runs it")]
 pub enum Node {
     /// Restart a stopped node in the background and wait until it is ready
-    Start(Start),
+    #[command(after_help = "Example:\n  quorate node start --dir quorate-data --id 2")]
+    Start(Target),
     /// Transfer leadership of all Raft groups to a node, for example before stopping the current
     /// leader
-    Lead(Lead),
+    #[command(after_help = "Example:\n  quorate node lead --dir quorate-data --id 2")]
+    Lead(Target),
 }
 
-/// Transfer leadership of all Raft groups to a node, for example before stopping the current leader
 #[derive(Args)]
-#[command(after_help = "Example:\n  quorate node lead --dir quorate-data --id 2")]
-pub(crate) struct Lead {
-    /// Cluster directory
-    #[arg(long, value_name = "DIR", default_value = DEFAULT_DIRECTORY)]
-    dir: PathBuf,
-
-    /// Node ID
-    #[arg(long, value_name = "ID")]
-    id: u64,
-}
-
-/// Restart a stopped node in the background and wait until it is ready
-#[derive(Args)]
-#[command(after_help = "Example:\n  quorate node start --dir quorate-data --id 2")]
-pub(crate) struct Start {
+pub(crate) struct Target {
     /// Cluster directory
     #[arg(long, value_name = "DIR", default_value = DEFAULT_DIRECTORY)]
     dir: PathBuf,
@@ -54,15 +42,15 @@ impl Node {
     /// Runs the command.
     pub fn run(self) -> Result<Done, Failure> {
         match self {
-            Self::Start(start) => start.run(),
-            Self::Lead(lead) => lead.run(),
+            Self::Start(target) => target.start(),
+            Self::Lead(target) => target.lead(),
         }
     }
 }
 
-impl Lead {
+impl Target {
     /// Sends the request to the first node that responds, which forwards it to the leader.
-    fn run(self) -> Result<Done, Failure> {
+    fn lead(self) -> Result<Done, Failure> {
         let what = format!("make node {} the leader", self.id);
         let request = format!("POST /lead/{}", self.id);
         let cluster = ClusterFile::read(&self.dir)?;
@@ -85,17 +73,8 @@ impl Lead {
             }
         }
     }
-}
 
-/// Extracts a string field from a JSON body. Returns the whole body if the field is missing.
-fn text_of(body: &str, key: &str) -> String {
-    let json: Option<serde_json::Value> = serde_json::from_str(body).ok();
-    let text = json.as_ref().and_then(|json| json[key].as_str());
-    text.unwrap_or(body).to_string()
-}
-
-impl Start {
-    fn run(self) -> Result<Done, Failure> {
+    fn start(self) -> Result<Done, Failure> {
         let what = format!("start node {}", self.id);
         let directory = self.dir.canonicalize().map_err(|error| {
             Failure::new(Kind::Data, &what, error, "give the cluster's directory with --dir")

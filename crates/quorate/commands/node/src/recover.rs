@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use quorate_cli::data_dir::explain_data_dir;
-use quorate_cli::failure::{Done, Failure, Kind, tell};
+use quorate_cli::failure::{Done, Failure, Kind, print};
 use quorate_contracts::GroupId;
 use quorate_server::{LogEnd, RecoverError, Recovery, ServeConfig, Survivor};
 use serde_json::{Value, json};
@@ -46,17 +46,11 @@ impl Recover {
         let explained = |error| explain(&config, error);
         let survivor = Survivor::open(&config, quorate_server::CATALOG).map_err(explained)?;
         let mut plan = Plan::new(&self.config, &config, &survivor);
-        let Some(given_up) = &self.give_up else {
-            self.tell(&plan.json(), || plan.in_words());
-            return Ok(Done::No);
-        };
-        plan.done = Some(survivor.recover(given_up).map_err(explained)?);
-        self.tell(&plan.json(), || plan.in_words());
-        Ok(Done::Yes)
-    }
-
-    fn tell(&self, value: &Value, words: impl FnOnce() -> String) {
-        if self.json { tell(&value.to_string()) } else { tell(&words()) }
+        if let Some(given_up) = &self.give_up {
+            plan.done = Some(survivor.recover(given_up).map_err(explained)?);
+        }
+        print(self.json, &plan.json(), &plan.in_words());
+        Ok(if plan.done.is_some() { Done::Yes } else { Done::No })
     }
 }
 

@@ -3,12 +3,11 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use quorate_cli::data_dir::explain_data_dir;
+use quorate_cli::data_dir::{explain_data_dir, random_id};
 use quorate_cli::failure::{Done, Failure, Kind, tell};
 use quorate_contracts::{ClusterId, NodeId};
 use quorate_server::{
     ConfigError, DataDir, ServeConfig, ServeError, Stop, ZooCfg, absolute, raise_open_files,
-    random_u64,
 };
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -114,9 +113,7 @@ impl Format {
                 let help = "--cluster takes up to 16 hexadecimal digits";
                 Failure::new(Kind::Usage, what, error, help)
             }),
-            None => random_u64().map_err(|error| {
-                Failure::new(Kind::Data, what, error, "is /dev/urandom available?")
-            }),
+            None => random_id(what),
         }
     }
 }

@@ -8,8 +8,6 @@ use std::io::{self, Write};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use NotStarted::{Ended, Late};
@@ -19,13 +17,13 @@ use quorate_cli::cluster::ports::{Layout, Shape};
 use quorate_cli::cluster::{
     ClusterFile, DEFAULT_DIRECTORY, ask_status, node_config, node_directory,
 };
-use quorate_cli::data_dir::{create_private, explain_data_dir};
+use quorate_cli::data_dir::{create_private, explain_data_dir, random_id};
 use quorate_cli::failure::{Done, Failure, Kind, say, tell};
-use quorate_cli::process::{interrupt, is_alive, send};
+use quorate_cli::process::{Stop, interrupt, is_alive, send};
 use quorate_contracts::{ClusterId, NodeId};
 use quorate_server::{
     DashboardEdits, DataDir, LockError, NodeStatus, ServeConfig, ServicesStatus, absolute,
-    lock_file, random_u64,
+    lock_file,
 };
 use rustix::process::Signal;
 use signal_hook::consts::{SIGINT, SIGTERM};
@@ -110,7 +108,9 @@ impl Up {
         }
         layout.moves.iter().for_each(|moved| say(moved));
         let mut playground = self.open_playground(&directory, &cluster, &layout)?;
-        let stop = Stop::heed()?;
+        let stop = Stop::heed([SIGINT, SIGTERM]).map_err(|error| {
+            Failure::new(Kind::Data, "listen for Ctrl-C", error, "is there enough memory?")
+        })?;
         let mut children = Children::default();
         for entry in &mut cluster.nodes {
             let child = start(&directory, entry.id, None)?;
@@ -216,9 +216,7 @@ impl Up {
             );
             return Err(Failure::new(Kind::Usage, &what, cause, help));
         }
-        let id = random_u64().map_err(|error| {
-            Failure::new(Kind::Data, &what, error, "is /dev/urandom available?")
-        })?;
+        let id = random_id(&what)?;
         for entry in &entries {
             let node = node_directory(directory, entry.id);
             // Opening the directory fails if the node is already running outside `quorate up`. This
@@ -290,7 +288,6 @@ pub(crate) fn start(directory: &Path, id: u64, lives_for: Option<u32>) -> Result
         .append(true)
         .open(node_directory(directory, id).join("node.log"))
         .map_err(failed)?;
-    let parent = lives_for.unwrap_or_else(std::process::id);
     let mut command = Command::new(std::env::current_exe().map_err(failed)?);
     command
         .arg("serve")
@@ -304,37 +301,14 @@ pub(crate) fn start(directory: &Path, id: u64, lives_for: Option<u32>) -> Result
         .stderr(log);
     // A node started without `quorate up` must outlive the shell that started it, so omit
     // `--die-with` in that case.
-    match lives_for {
-        Some(0) => {}
-        _ => {
-            command.arg("--die-with").arg(parent.to_string());
-        }
+    if lives_for != Some(0) {
+        command.arg("--die-with").arg(lives_for.unwrap_or_else(std::process::id).to_string());
     }
     let delay = delay_file(directory, id);
     if delay.exists() {
         command.arg("--disk-delay-file").arg(delay);
     }
     command.spawn().map_err(failed)
-}
-
-/// A flag that is set when the process receives Ctrl-C or SIGTERM.
-struct Stop(Arc<AtomicBool>);
-
-impl Stop {
-    /// Installs signal handlers that set the flag instead of terminating the process.
-    fn heed() -> Result<Self, Failure> {
-        let stop = Arc::new(AtomicBool::new(false));
-        for signal in [SIGINT, SIGTERM] {
-            signal_hook::flag::register(signal, stop.clone()).map_err(|error| {
-                Failure::new(Kind::Data, "listen for Ctrl-C", error, "is there enough memory?")
-            })?;
-        }
-        Ok(Self(stop))
-    }
-
-    fn is_wanted(&self) -> bool {
-        self.0.load(Ordering::Relaxed)
-    }
 }
 
 /// Whether to announce a node, `waited` after its start.
@@ -501,10 +475,9 @@ fn watch_over(
     playground: &mut Option<Playground>,
     stop: &Stop,
 ) -> Result<(), Failure> {
-    let runtime =
-        tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(|error| {
-            Failure::new(Kind::Data, "monitor the nodes", error, "check the limit of open files")
-        })?;
+    let runtime = quorate_cli::process::runtime().map_err(|error| {
+        Failure::new(Kind::Data, "monitor the nodes", error, "check the limit of open files")
+    })?;
     runtime.block_on(async {
         let mut tick = tokio::time::interval(Duration::from_millis(100));
         let mut adopted = Adopted::default();

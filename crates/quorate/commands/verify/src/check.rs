@@ -253,11 +253,7 @@ impl Check {
         let report = Report { file: &self.file, name, model, history, verdict: &verdict, took };
         tell(&if self.json { report.json().to_string() } else { report.text() });
         self.draw(model, history, &verdict)?;
-        Ok(match verdict.answer {
-            Answer::Linearizable => Done::Yes,
-            Answer::NotLinearizable => Done::No,
-            Answer::Unknown => Done::Undecided,
-        })
+        Ok(done_of(&verdict))
     }
 
     fn with_limits<T>(&self, work: impl FnOnce(&Limits<'_>) -> T) -> T {
@@ -278,11 +274,7 @@ impl Check {
     ) -> Result<(), Failure> {
         let Some(path) = &self.html else { return Ok(()) };
         let title = self.file.file_name().map_or("history".into(), |name| name.to_string_lossy());
-        let page = Picture::of(&title, model, history, verdict).to_html();
-        std::fs::write(path, page).map_err(|error| {
-            let what = format!("write {}", path.display());
-            Failure::new(Kind::Data, what, error, "does the directory exist, and is it writable?")
-        })
+        write(path, &Picture::of(&title, model, history, verdict).to_html())
     }
 
     fn tell_kept(&self, promise: Promise, kept: &Kept) -> Done {
@@ -305,7 +297,22 @@ impl Check {
     }
 }
 
-fn strictest(done: &[Done]) -> Done {
+pub(crate) fn write(path: &Path, text: &str) -> Result<(), Failure> {
+    std::fs::write(path, text).map_err(|error| {
+        let what = format!("write {}", path.display());
+        Failure::new(Kind::Data, what, error, "does the directory exist, and is it writable?")
+    })
+}
+
+pub(crate) fn done_of(verdict: &Verdict) -> Done {
+    match verdict.answer {
+        Answer::Linearizable => Done::Yes,
+        Answer::NotLinearizable => Done::No,
+        Answer::Unknown => Done::Undecided,
+    }
+}
+
+pub(crate) fn strictest(done: &[Done]) -> Done {
     *[Done::No, Done::Undecided].iter().find(|answer| done.contains(answer)).unwrap_or(&Done::Yes)
 }
 

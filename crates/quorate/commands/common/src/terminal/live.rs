@@ -6,8 +6,6 @@
 //! answers.
 
 use std::io::{self, IsTerminal, Write};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, TryRecvError, sync_channel};
 use std::time::{Duration, Instant};
 
@@ -18,6 +16,7 @@ use crossterm::{cursor, execute, queue};
 
 use super::Tone;
 use crate::failure::{Failure, Kind};
+use crate::process::Stop;
 
 /// How often a view is drawn.
 #[derive(Args, Clone, Copy, Debug)]
@@ -109,7 +108,7 @@ fn below_each_other<V: View>(mut view: V, news: &Receiver<V::Update>) -> io::Res
 
 fn on_a_screen<V: View>(mut view: V, news: &Receiver<V::Update>) -> io::Result<()> {
     let screen = Screen::open()?;
-    while !screen.told_to_stop() {
+    while !screen.stop.is_wanted() {
         let mut changed = false;
         match news.try_recv() {
             Ok(news) => {
@@ -148,25 +147,18 @@ fn ends(key: KeyEvent) -> bool {
 
 /// A guard that keeps the terminal in raw mode and restores it when dropped.
 struct Screen {
-    stop: Arc<AtomicBool>,
+    stop: Stop,
 }
 
 impl Screen {
     fn open() -> io::Result<Self> {
-        let stop = Arc::new(AtomicBool::new(false));
-        for signal in [signal_hook::consts::SIGTERM, signal_hook::consts::SIGHUP] {
-            signal_hook::flag::register(signal, stop.clone())?;
-        }
+        let stop = Stop::heed([signal_hook::consts::SIGTERM, signal_hook::consts::SIGHUP])?;
         terminal::enable_raw_mode()?;
         // Create the guard now, so that the terminal is restored if a later step fails.
         let screen = Self { stop };
         let (alone, unwrapped) = (terminal::EnterAlternateScreen, terminal::DisableLineWrap);
         execute!(io::stdout(), alone, unwrapped, cursor::Hide)?;
         Ok(screen)
-    }
-
-    fn told_to_stop(&self) -> bool {
-        self.stop.load(Ordering::Relaxed)
     }
 
     /// Overwrites the screen without clearing it, to avoid flicker. The terminal truncates long lines.

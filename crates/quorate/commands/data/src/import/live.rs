@@ -23,8 +23,7 @@ pub(super) fn read(
 ) -> Result<ImportedTree, Failure> {
     let unnamed = std::env::var("QUORATE_ZK_AUTH").ok().filter(|_| auth.is_empty());
     let what = format!("read the tree of {}", servers.join(","));
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let runtime = runtime
+    let runtime = quorate_cli::process::runtime()
         .map_err(|error| Failure::new(Kind::Data, &what, error, "check the limit of open files"))?;
     runtime.block_on(async {
         let options = Options { tls, ..Options::default() };

@@ -13,12 +13,12 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use quorate_cli::admin;
-use quorate_cli::data_dir::explain_data_dir;
+use quorate_cli::data_dir::{explain_data_dir, random_id};
 use quorate_cli::failure::{Done, Failure, Kind, tell};
 use quorate_cli::servers::listed_address;
 use quorate_contracts::{ClusterId, GroupId, NodeId};
 use quorate_etcd::store::Store;
-use quorate_server::{Bootstrap, BootstrapError, REDIS_CHAIN, ZooCfg, absolute, random_u64};
+use quorate_server::{Bootstrap, BootstrapError, REDIS_CHAIN, ZooCfg, absolute};
 use quorate_zk::command::Zxid;
 use quorate_zk::import::{Difference, ImportedTree, compare};
 use quorate_zk::tree::{StartPosition, Tree};
@@ -225,18 +225,30 @@ impl Zookeeper {
     fn found(
         &self,
         imported: &ImportedTree,
-        mut store: Option<Store>,
-        mut redis: Option<quorate_redis::Store>,
+        store: Option<Store>,
+        redis: Option<quorate_redis::Store>,
     ) -> Result<Founded, Failure> {
         let start_position = StartPosition::after(imported.last_zxid);
-        let mut tree = Tree::found(imported, start_position).map_err(|flaw| {
+        let tree = Tree::found(imported, start_position).map_err(|flaw| {
             Failure::new(Kind::BadInput, "import this tree", flaw, "nothing was written")
         })?;
-        let cluster = found_cluster(&self.to, Some(&mut tree), store.as_mut(), redis.as_mut())?;
-        let directories = self.to.iter().map(|path| absolute(path)).collect();
-        let zxid = start_position.zxid;
+        Founded::create(&self.to, tree, start_position.zxid, store, redis)
+    }
+}
+
+impl Founded {
+    /// Creates a cluster whose tree starts at `zxid`.
+    pub(crate) fn create(
+        to: &[PathBuf],
+        mut tree: Tree,
+        zxid: Zxid,
+        mut store: Option<Store>,
+        mut redis: Option<quorate_redis::Store>,
+    ) -> Result<Self, Failure> {
+        let cluster = found_cluster(to, Some(&mut tree), store.as_mut(), redis.as_mut())?;
+        let directories = to.iter().map(|path| absolute(path)).collect();
         let keys = store.as_ref().map_or(0, Store::keys);
-        Ok(Founded { cluster, zxid, directories, znodes: tree.znodes(), keys })
+        Ok(Self { cluster, zxid, directories, znodes: tree.znodes(), keys })
     }
 }
 
@@ -251,38 +263,26 @@ fn directories(zoo_cfg: &Path) -> Result<(Option<PathBuf>, Option<PathBuf>), Fai
 
 /// Creates data directories for nodes 1, 2, ... and initializes them with the given states. Returns
 /// the new cluster's id.
-pub(crate) fn found_cluster(
+fn found_cluster(
     directories: &[PathBuf],
     tree: Option<&mut Tree>,
     store: Option<&mut Store>,
     redis: Option<&mut quorate_redis::Store>,
 ) -> Result<u64, Failure> {
-    let what = "create a cluster";
-    let cluster = random_u64()
-        .map_err(|error| Failure::new(Kind::Data, what, error, "is /dev/urandom available?"))?;
+    let cluster = random_id("create a cluster")?;
     let numbered: Vec<(NodeId, PathBuf)> = (1..).map(NodeId).zip(directories.to_vec()).collect();
-    found(ClusterId(cluster), &numbered, tree, store, redis).map_err(explain_found)?;
-    Ok(cluster)
-}
-
-fn found(
-    cluster: ClusterId,
-    directories: &[(NodeId, PathBuf)],
-    tree: Option<&mut Tree>,
-    store: Option<&mut Store>,
-    redis: Option<&mut quorate_redis::Store>,
-) -> Result<(), BootstrapError> {
-    let mut foundation = Bootstrap::begin(cluster, directories)?;
+    let mut foundation = Bootstrap::begin(ClusterId(cluster), &numbered).map_err(explain_found)?;
     if let Some(tree) = tree {
-        foundation.add(GroupId::COORDINATION, tree)?;
+        foundation.add(GroupId::COORDINATION, tree).map_err(explain_found)?;
     }
     if let Some(store) = store {
-        foundation.add(GroupId::KEY_VALUE, store)?;
+        foundation.add(GroupId::KEY_VALUE, store).map_err(explain_found)?;
     }
     if let Some(redis) = redis {
-        foundation.add_chain(REDIS_CHAIN, redis)?;
+        foundation.add_chain(REDIS_CHAIN, redis).map_err(explain_found)?;
     }
-    foundation.seal()
+    foundation.seal().map_err(explain_found)?;
+    Ok(cluster)
 }
 
 fn explain_found(error: BootstrapError) -> Failure {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use quorate_cli::resp::{Connection, encode};
 use quorate_cli::servers::Endpoints;
-use tokio::runtime::{Builder, Runtime};
+use tokio::runtime::Runtime;
 use tokio::time::timeout;
 
 /// The read timeout. Redis sends an empty line each second while it prepares the file.
@@ -14,7 +14,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 /// Starts the download and returns a reader positioned at the start of the RDB file. The length
 /// announced by the server is ignored, because the file has its own end marker.
 pub(super) fn start(server: &Endpoints) -> io::Result<impl Read> {
-    let runtime = Builder::new_current_thread().enable_all().build()?;
+    let runtime = quorate_cli::process::runtime()?;
     let connection = wait(&runtime, request(server))?;
     let mut source = BufReader::new(Download { connection, runtime });
     let mut line = String::new();

@@ -2,7 +2,7 @@
 
 use std::str::FromStr;
 
-use quorate_cli::failure::{Done, Failure, say, tell};
+use quorate_cli::failure::{Done, Failure, print, say, tell};
 use quorate_jobs::api::{JobState, JobStatus};
 use quorate_jobs::{AttemptId, JobId};
 use serde_json::json;
@@ -87,10 +87,6 @@ pub(super) fn logs(
 
 pub(super) fn kill(coordinator: &Coordinator, job: JobId, json: bool) -> Result<Done, Failure> {
     let status = coordinator.kill(job)?;
-    tell(&if json {
-        json!(status).to_string()
-    } else {
-        format!("Job {job} is stopped and leaves no output.")
-    });
+    print(json, &json!(status), &format!("Job {job} is stopped and leaves no output."));
     Ok(Done::Yes)
 }

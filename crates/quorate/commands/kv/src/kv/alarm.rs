@@ -2,12 +2,10 @@
 //! disarmed.
 
 use clap::Subcommand;
-use quorate_cli::failure::say;
+use quorate_cli::failure::{say, tell};
 use quorate_client::kv::pb::alarm_request::AlarmAction;
 use quorate_client::kv::{Kv as Client, KvError, pb};
 use serde_json::{Value, json};
-
-use super::text::print;
 
 #[derive(Subcommand)]
 pub(super) enum Alarm {
@@ -33,11 +31,11 @@ impl Alarm {
         };
         if json {
             let alarms: Vec<Value> = told.iter().map(value).collect();
-            print(true, &json!({ "alarms": alarms }), "");
+            tell(&json!({ "alarms": alarms }).to_string());
         } else if told.is_empty() {
             say("no alarm is raised");
         } else {
-            told.iter().for_each(|alarm| print(false, &Value::Null, &line(alarm)));
+            told.iter().for_each(|alarm| tell(&line(alarm)));
         }
         Ok(())
     }

@@ -265,7 +265,7 @@ impl Reach {
         &self,
         act: impl AsyncFnOnce(Client) -> Result<Done, Failure>,
     ) -> Result<Done, Failure> {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+        let runtime = quorate_cli::process::runtime();
         let failed = |error: std::io::Error| {
             Failure::new(Kind::Data, "start", error, "check the limit of open files")
         };

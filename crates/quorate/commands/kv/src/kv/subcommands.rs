@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_cli::failure::{Done, Failure, Kind};
+use quorate_cli::failure::{Done, Failure, Kind, print, tell};
 use quorate_client::kv::mvccpb::KeyValue;
 use quorate_client::kv::pb::response_op::Response;
 use quorate_client::kv::{DoneBefore, Kv as Client, KvError, Options, pb};
 use serde_json::{Value, json};
 
 use super::lock::{self, Wanted};
-use super::text::{event, key_value, print, shown};
+use super::text::{event, key_value, shown};
 use super::{Action, Get, Lease, explain, txn};
 
 impl Action {
@@ -136,12 +136,12 @@ fn tell_range(reply: &pb::RangeResponse, count_only: bool, json: bool) {
         let value = json!({
             "revision": revision(reply.header), "count": reply.count, "more": reply.more, "kvs": kvs,
         });
-        return print(true, &value, "");
+        return tell(&value.to_string());
     }
     if count_only {
-        print(false, &Value::Null, &reply.count.to_string());
+        tell(&reply.count.to_string());
     }
-    reply.kvs.iter().for_each(|kv| print(false, &Value::Null, &line(kv)));
+    reply.kvs.iter().for_each(|kv| tell(&line(kv)));
 }
 
 fn line(kv: &KeyValue) -> String {
@@ -165,10 +165,10 @@ fn tell_txn(reply: &pb::TxnResponse, json: bool) {
         let did: Vec<Value> = reply.responses.iter().map(did).collect();
         let revision = revision(reply.header);
         let value = json!({ "revision": revision, "succeeded": reply.succeeded, "responses": did });
-        return print(true, &value, "");
+        return tell(&value.to_string());
     }
     let outcome = if reply.succeeded { "the comparison holds" } else { "the comparison is false" };
-    print(false, &Value::Null, outcome);
+    tell(outcome);
     for response in &reply.responses {
         match &response.response {
             Some(Response::ResponseRange(range)) => tell_range(range, false, false),
@@ -300,11 +300,11 @@ async fn status((servers, options): (&[String], &Options), json: bool) -> Result
         };
         told.push(value);
         if !json {
-            print(false, &Value::Null, &text);
+            tell(&text);
         }
     }
     if json {
-        print(true, &json!({ "servers": told }), "");
+        tell(&json!({ "servers": told }).to_string());
     }
     Ok(if answered > servers.len() / 2 { Done::Yes } else { Done::No })
 }

@@ -1,6 +1,5 @@
 //! Formats keys, values and leases as text and JSON.
 
-use quorate_cli::failure::tell;
 use quorate_client::kv::mvccpb::event::EventType;
 use quorate_client::kv::mvccpb::{Event, KeyValue};
 use quorate_contracts::hex;
@@ -10,11 +9,6 @@ use serde_json::{Map, Value, json};
 pub(super) fn lease(text: &str) -> Result<i64, String> {
     let id = u64::from_str_radix(text, 16).map(u64::cast_signed);
     id.map_err(|_| "a lease's id is up to 16 hexadecimal digits".to_string())
-}
-
-/// Prints either the JSON or the text.
-pub(super) fn print(as_json: bool, value: &Value, text: &str) {
-    if as_json { tell(&value.to_string()) } else { tell(text) }
 }
 
 /// Formats bytes for a terminal.

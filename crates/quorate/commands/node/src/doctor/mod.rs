@@ -26,7 +26,7 @@ use clap::Args;
 use quorate_cli::admin::is_closed;
 use quorate_cli::cluster::ports::{Layout, Shape};
 use quorate_cli::cluster::{ClusterFile, DEFAULT_DIRECTORY, ask_status, node_config};
-use quorate_cli::failure::{Done, Failure, Kind, tell};
+use quorate_cli::failure::{Done, Failure, Kind, print};
 use quorate_cli::process::is_alive;
 use quorate_server::{ServeConfig, ServicesStatus};
 use serde::Serialize;
@@ -97,24 +97,19 @@ impl Findings {
     }
 
     fn ok(&mut self, what: impl Into<String>) {
-        self.all.push(Finding {
-            level: Level::Ok,
-            topic: self.topic,
-            what: what.into(),
-            remedy: None,
-        });
+        self.add(Level::Ok, what.into(), None);
     }
 
     fn warn(&mut self, what: impl Into<String>, remedy: impl Into<String>) {
-        self.wrong(Level::Warn, what.into(), remedy.into());
+        self.add(Level::Warn, what.into(), Some(remedy.into()));
     }
 
     fn bad(&mut self, what: impl Into<String>, remedy: impl Into<String>) {
-        self.wrong(Level::Bad, what.into(), remedy.into());
+        self.add(Level::Bad, what.into(), Some(remedy.into()));
     }
 
-    fn wrong(&mut self, level: Level, what: String, remedy: String) {
-        self.all.push(Finding { level, topic: self.topic, what, remedy: Some(remedy) });
+    fn add(&mut self, level: Level, what: String, remedy: Option<String>) {
+        self.all.push(Finding { level, topic: self.topic, what, remedy });
     }
 }
 
@@ -123,11 +118,8 @@ impl Doctor {
     pub fn run(self) -> Result<Done, Failure> {
         let findings: Vec<Finding> = self.configs()?.iter().flat_map(examine).collect();
         let healthy = findings.iter().all(|finding| finding.level != Level::Bad);
-        if self.json {
-            tell(&serde_json::json!({ "healthy": healthy, "findings": findings }).to_string());
-        } else {
-            tell(&in_words(&findings));
-        }
+        let value = serde_json::json!({ "healthy": healthy, "findings": findings });
+        print(self.json, &value, &in_words(&findings));
         Ok(if healthy { Done::Yes } else { Done::No })
     }
 

@@ -4,8 +4,8 @@
 use std::path::{Path, PathBuf};
 
 use quorate_cli::cluster::{ClusterFile, NodeEntry, node_directory};
-use quorate_cli::process::is_alive;
-use rustix::process::{Pid, Signal, kill_process};
+use quorate_cli::process::{self, is_alive, kernel_pid};
+use rustix::process::{Signal, kill_process};
 use serde::{Deserialize, Serialize};
 
 /// An action on a node.
@@ -53,14 +53,9 @@ pub(super) enum State {
 
 impl State {
     pub(super) fn of(pid: u32) -> Self {
-        if !is_alive(pid) {
-            return Self::Stopped;
-        }
-        let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
-        // Search from the end, because the state comes after the process name, which may contain
-        // any character.
-        match stat.rsplit_once(") ") {
-            Some((_, rest)) if rest.starts_with('T') => Self::Paused,
+        match process::state(pid) {
+            _ if !is_alive(pid) => Self::Stopped,
+            Some('T') => Self::Paused,
             _ => Self::Runs,
         }
     }
@@ -144,8 +139,7 @@ pub(super) fn delay_ms(directory: &Path, id: u64) -> u32 {
 }
 
 fn send(node: &NodeEntry, signal: Signal) -> Result<(), String> {
-    let pid = i32::try_from(node.pid).ok().and_then(Pid::from_raw);
-    let pid = pid.ok_or_else(|| format!("n{} has no process", node.id))?;
+    let pid = kernel_pid(node.pid).ok_or_else(|| format!("n{} has no process", node.id))?;
     kill_process(pid, signal).map_err(|error| format!("n{}: {error}", node.id))
 }
 

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use quorate_checker::models::register::{Input, Output};
 use quorate_checker::{ClientId, Nanos, Value};
-use quorate_cli_verify::{Answer, End, KvClient, Unanswered, ended, told};
+use quorate_cli_verify::{Answer, Client, End, KvClient, ended, told};
 use quorate_contracts::Random;
 use quorate_server::unix_ms;
 
@@ -61,7 +61,7 @@ pub(super) fn begin(
         start: Instant::now(),
         place: format!("{PLACE}{:016}/", unix_ms()).into(),
     };
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let runtime = quorate_cli::process::runtime()?;
     let thread = |name: &str| std::thread::Builder::new().name(name.to_owned());
     thread("judge").spawn(move || judge::run(&to_judge, &directory, &shared))?;
     thread("clients").spawn(move || runtime.block_on(load.run(cases)))?;
@@ -200,8 +200,7 @@ impl Worker {
     async fn swap(&mut self, number: Number, key: u64) -> bool {
         let (from, to) = (self.seen.1[key as usize], self.new_value());
         let open = self.invoke(number, key, Input::Cas(told(from), Value::Int(to)));
-        let answer: Result<Answer<bool>, Unanswered> =
-            self.client.swap(&self.path(number, key), from, to).await;
+        let answer = self.client.swap(&self.path(number, key), from, to).await;
         self.end(open, &ended(&answer, |swapped| Output::Swapped(*swapped)));
         match answer {
             Ok(Answer { result: true, .. }) => self.see(number, key, Some(to)),

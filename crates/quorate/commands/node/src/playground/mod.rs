@@ -35,8 +35,9 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use quorate_cli::cluster::NodeEntry;
+use quorate_cli::data_dir::random_id;
 use quorate_cli::failure::{Failure, Kind};
-use quorate_server::{random_u64, unix_ms};
+use quorate_server::unix_ms;
 use serde::Serialize;
 use tokio::sync::{mpsc, oneshot};
 
@@ -115,12 +116,12 @@ impl Playground {
             let help = "are its ports in use? choose others with --port-offset";
             Failure::new(Kind::Unreachable, what, error, help)
         };
+        let random = || random_id("generate the playground's key");
         let key = format!("{:016x}{:016x}", random()?, random()?);
         let shared = Shared::default();
         let directory: Arc<Path> = directory.into();
         let (sender, orders) = mpsc::channel(ORDERS_MAX);
-        let runtime =
-            tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(failed)?;
+        let runtime = quorate_cli::process::runtime().map_err(failed)?;
         let _entered = runtime.enter();
         let relays = relay::open(nodes, &shared.cuts).map_err(failed)?;
         let listener = bind(page).map_err(failed)?;
@@ -152,17 +153,6 @@ impl Playground {
     pub(crate) async fn order(&mut self) -> Option<ActionRequest> {
         self.orders.recv().await
     }
-}
-
-fn random() -> Result<u64, Failure> {
-    random_u64().map_err(|error| {
-        Failure::new(
-            Kind::Data,
-            "generate the playground's key",
-            error,
-            "is /dev/urandom available?",
-        )
-    })
 }
 
 /// Binds a listener. This is done before the server thread starts, so that a port conflict is

@@ -10,9 +10,9 @@ use std::time::{Duration, Instant};
 
 use quorate_cli::cluster::{ClusterFile, NodeEntry, Readiness, ask_status};
 use quorate_cli::failure::{Failure, Kind, say};
-use quorate_cli::process::is_alive;
+use quorate_cli::process::{is_alive, kernel_pid};
 use quorate_contracts::Random;
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Signal, kill_process};
 
 use super::record::Recorder;
 
@@ -69,42 +69,20 @@ impl Faults {
             let hurt = self.between(HURT_MS);
             made += 1;
             if self.random.below(2) == 0 {
-                self.kill(node, hurt, recorder, stopped)?;
+                send(node, Signal::KILL)?;
+                recorder.note(&format!("kill -9 n{}", node.id));
+                rest(stopped, hurt);
+                self.start(node)?;
+                recorder.note(&format!("n{} is back", node.id));
             } else {
-                self.pause(node, hurt, recorder, stopped)?;
+                send(node, Signal::STOP)?;
+                recorder.note(&format!("pause n{}", node.id));
+                rest(stopped, hurt);
+                send(node, Signal::CONT)?;
+                recorder.note(&format!("n{} resumes", node.id));
             }
         }
         Ok(made)
-    }
-
-    fn kill(
-        &self,
-        node: &NodeEntry,
-        hurt: Duration,
-        recorder: &Recorder,
-        stopped: &mpsc::Receiver<()>,
-    ) -> Result<(), Failure> {
-        send(node, Signal::KILL)?;
-        recorder.note(&format!("kill -9 n{}", node.id));
-        rest(stopped, hurt);
-        self.start(node)?;
-        recorder.note(&format!("n{} is back", node.id));
-        Ok(())
-    }
-
-    fn pause(
-        &self,
-        node: &NodeEntry,
-        hurt: Duration,
-        recorder: &Recorder,
-        stopped: &mpsc::Receiver<()>,
-    ) -> Result<(), Failure> {
-        send(node, Signal::STOP)?;
-        recorder.note(&format!("pause n{}", node.id));
-        rest(stopped, hurt);
-        send(node, Signal::CONT)?;
-        recorder.note(&format!("n{} resumes", node.id));
-        Ok(())
     }
 
     /// Restarts a node with `quorate node start`.
@@ -160,9 +138,6 @@ fn send(node: &NodeEntry, signal: Signal) -> Result<(), Failure> {
         let what = format!("send a signal to node {}", node.id);
         Failure::new(Kind::Data, what, cause, "is another test running on this cluster?")
     };
-    let pid = i32::try_from(node.pid)
-        .ok()
-        .and_then(Pid::from_raw)
-        .ok_or_else(|| failed(&"it has no process"))?;
+    let pid = kernel_pid(node.pid).ok_or_else(|| failed(&"it has no process"))?;
     kill_process(pid, signal).map_err(|error| failed(&error))
 }

@@ -6,13 +6,15 @@ use std::fmt;
 use std::time::Duration;
 
 use prost::Message;
-use quorate_client::Tls;
+use quorate_cli::servers::Endpoints;
 use quorate_client::kv::{CallError, Channel, Metadata};
 use quorate_etcd::Code;
 use quorate_etcd::messages::etcdserverpb as pb;
 use quorate_etcd::messages::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use quorate_etcd::messages::etcdserverpb::{request_op, response_op};
 use tokio::time::timeout;
+
+use super::keys::{Answered, Client};
 
 /// The default call timeout.
 const CALL_MAX: Duration = Duration::from_secs(5);
@@ -51,8 +53,6 @@ impl<T> Answer<T> {
     }
 }
 
-type Answered<T> = Result<Answer<T>, Unanswered>;
-
 /// A client that keeps using one server until that server stops responding.
 pub struct KvClient {
     servers: Vec<Channel>,
@@ -67,75 +67,9 @@ impl KvClient {
         Self { at: first % servers.len().max(1), servers, time_limit: CALL_MAX }
     }
 
-    /// Enables TLS if `tls` is set.
-    pub(crate) fn through(self, tls: Option<&Tls>) -> Self {
-        let through = |server: Channel| server.through(tls.cloned());
-        Self { servers: self.servers.into_iter().map(through).collect(), ..self }
-    }
-
     /// Sets the call timeout.
     pub fn within(self, time_limit: Duration) -> Self {
         Self { time_limit, ..self }
-    }
-
-    /// The current server.
-    pub(crate) fn server(&self) -> &str {
-        self.servers[self.at].address()
-    }
-
-    /// Writes a key.
-    pub async fn put(&mut self, key: &str, value: i64) -> Answered<()> {
-        let answer: pb::PutResponse = self.call("Put", &put(key, value)).await?;
-        Ok(Answer::new(answer.header, ()))
-    }
-
-    /// Reads a key. A serializable read is served from the server's local state and may be stale.
-    pub async fn get(&mut self, key: &str, serializable: bool) -> Answered<Option<i64>> {
-        let request = pb::RangeRequest { serializable, ..range(key) };
-        let answer: pb::RangeResponse = self.call("Range", &request).await?;
-        Ok(Answer::new(answer.header, value_in(&answer)))
-    }
-
-    /// Compare-and-swap. Returns whether it succeeded.
-    pub async fn swap(&mut self, key: &str, from: Option<i64>, to: i64) -> Answered<bool> {
-        let (target, expected) = match from {
-            Some(from) => (CompareTarget::Value, TargetUnion::Value(from.to_string().into())),
-            None => (CompareTarget::Create, TargetUnion::CreateRevision(0)),
-        };
-        let compare = pb::Compare {
-            result: CompareResult::Equal.into(),
-            target: target.into(),
-            key: key.to_owned().into(),
-            target_union: Some(expected),
-            ..Default::default()
-        };
-        let request = pb::TxnRequest {
-            compare: vec![compare],
-            success: vec![operation(request_op::Request::RequestPut(put(key, to)))],
-            failure: Vec::new(),
-        };
-        let answer: pb::TxnResponse = self.call("Txn", &request).await?;
-        Ok(Answer::new(answer.header, answer.succeeded))
-    }
-
-    /// Performs the reads and then the writes in a single transaction. Returns the values that were
-    /// read.
-    pub(crate) async fn transact(
-        &mut self,
-        reads: &[String],
-        writes: &[(String, i64)],
-    ) -> Answered<Vec<Option<i64>>> {
-        let reading = reads.iter().map(|key| request_op::Request::RequestRange(range(key)));
-        let writing =
-            writes.iter().map(|(key, value)| request_op::Request::RequestPut(put(key, *value)));
-        let success = reading.chain(writing).map(operation).collect();
-        let request = pb::TxnRequest { success, ..Default::default() };
-        let answer: pb::TxnResponse = self.call("Txn", &request).await?;
-        let seen = answer.responses.iter().filter_map(|one| match &one.response {
-            Some(response_op::Response::ResponseRange(range)) => Some(value_in(range)),
-            _ => None,
-        });
-        Ok(Answer::new(answer.header, seen.collect()))
     }
 
     /// Deletes all keys with this prefix.
@@ -193,6 +127,74 @@ impl KvClient {
 
     fn move_on(&mut self) {
         self.at = (self.at + 1) % self.servers.len().max(1);
+    }
+}
+
+impl Client for KvClient {
+    const HAS_REVISIONS: bool = true;
+
+    fn start_at(servers: &Endpoints, first: usize) -> Self {
+        let client = Self::new(&servers.addresses, first);
+        let through = |server: Channel| server.through(servers.tls.clone());
+        Self { servers: client.servers.into_iter().map(through).collect(), ..client }
+    }
+
+    fn server(&self) -> &str {
+        self.servers[self.at].address()
+    }
+
+    async fn put(&mut self, key: &str, value: i64) -> Answered<()> {
+        let answer: pb::PutResponse = self.call("Put", &put(key, value)).await?;
+        Ok(Answer::new(answer.header, ()))
+    }
+
+    async fn get(&mut self, key: &str, serializable: bool) -> Answered<Option<i64>> {
+        let request = pb::RangeRequest { serializable, ..range(key) };
+        let answer: pb::RangeResponse = self.call("Range", &request).await?;
+        Ok(Answer::new(answer.header, value_in(&answer)))
+    }
+
+    async fn swap(&mut self, key: &str, from: Option<i64>, to: i64) -> Answered<bool> {
+        let (target, expected) = match from {
+            Some(from) => (CompareTarget::Value, TargetUnion::Value(from.to_string().into())),
+            None => (CompareTarget::Create, TargetUnion::CreateRevision(0)),
+        };
+        let compare = pb::Compare {
+            result: CompareResult::Equal.into(),
+            target: target.into(),
+            key: key.to_owned().into(),
+            target_union: Some(expected),
+            ..Default::default()
+        };
+        let request = pb::TxnRequest {
+            compare: vec![compare],
+            success: vec![operation(request_op::Request::RequestPut(put(key, to)))],
+            failure: Vec::new(),
+        };
+        let answer: pb::TxnResponse = self.call("Txn", &request).await?;
+        Ok(Answer::new(answer.header, answer.succeeded))
+    }
+
+    async fn transact(
+        &mut self,
+        reads: &[String],
+        writes: &[(String, i64)],
+    ) -> Answered<Vec<Option<i64>>> {
+        let reading = reads.iter().map(|key| request_op::Request::RequestRange(range(key)));
+        let writing =
+            writes.iter().map(|(key, value)| request_op::Request::RequestPut(put(key, *value)));
+        let success = reading.chain(writing).map(operation).collect();
+        let request = pb::TxnRequest { success, ..Default::default() };
+        let answer: pb::TxnResponse = self.call("Txn", &request).await?;
+        let seen = answer.responses.iter().filter_map(|one| match &one.response {
+            Some(response_op::Response::ResponseRange(range)) => Some(value_in(range)),
+            _ => None,
+        });
+        Ok(Answer::new(answer.header, seen.collect()))
+    }
+
+    async fn clear(&mut self, place: &str, _keys: &[String]) -> Result<(), Unanswered> {
+        self.delete_all(place).await.map(drop)
     }
 }
 

@@ -1,19 +1,18 @@
 //! Checks the recorded histories and prints the verdict.
 
-use std::path::Path;
 use std::time::{Duration, Instant};
 
 use quorate_checker::formats::json_lines;
 use quorate_checker::models::Kv;
 use quorate_checker::picture::Picture;
 use quorate_checker::promises::{Kept, Promise, keeps, serializable};
-use quorate_checker::{Answer, HistoryOf, Limits, Model, Verdict, check};
-use quorate_cli::failure::{Done, Failure, Kind, tell};
+use quorate_checker::{HistoryOf, Limits, Model, Verdict, check};
+use quorate_cli::failure::{Done, Failure, tell};
 use serde_json::json;
 
 use super::record::{Recorded, Sequence};
 use super::{Api, Verify};
-use crate::check::breach_lines;
+use crate::check::{breach_lines, done_of, strictest, write};
 
 /// The result of one check.
 struct Finding {
@@ -28,14 +27,8 @@ pub(super) fn judge(verify: &Verify, recorded: &Recorded, took: Duration) -> Res
     let (registers, findings) = findings(verify.api, recorded, &limits);
     keep(verify, &recorded.strict, &registers)?;
     report(verify, recorded, &findings, took);
-    let is = |done| findings.iter().any(|finding| finding.answer == done);
-    Ok(if is(Done::No) {
-        Done::No
-    } else if is(Done::Undecided) {
-        Done::Undecided
-    } else {
-        Done::Yes
-    })
+    let answers: Vec<Done> = findings.iter().map(|finding| finding.answer).collect();
+    Ok(strictest(&answers))
 }
 
 /// Runs all checks. Returns the verdict for the register history, along with the result of each
@@ -93,19 +86,8 @@ fn keep(verify: &Verify, history: &HistoryOf<Kv>, verdict: &Verdict) -> Result<(
     Ok(())
 }
 
-fn write(path: &Path, text: &str) -> Result<(), Failure> {
-    std::fs::write(path, text).map_err(|error| {
-        let what = format!("write {}", path.display());
-        Failure::new(Kind::Data, what, error, "does the directory exist, and is it writable?")
-    })
-}
-
 fn finding<M: Model>(what: &str, model: &M, history: &HistoryOf<M>, verdict: &Verdict) -> Finding {
-    let answer = match verdict.answer {
-        Answer::Linearizable => Done::Yes,
-        Answer::NotLinearizable => Done::No,
-        Answer::Unknown => Done::Undecided,
-    };
+    let answer = done_of(verdict);
     Finding { what: what.to_owned(), answer, details: breach_lines(model, history, verdict) }
 }
 

@@ -25,18 +25,24 @@ const REFUSED_REST: Duration = Duration::from_millis(50);
 pub(super) type Answered<T> = Result<Answer<T>, Unanswered>;
 
 /// The operations that the workload needs from a protocol.
-pub(super) trait Client: 'static {
+#[allow(async_fn_in_trait, reason = "only callers that know the type need `Send` futures")]
+pub trait Client: 'static {
     /// Whether replies carry a revision. If so, the workload also issues serializable reads, which
     /// may be stale.
     const HAS_REVISIONS: bool;
 
     /// Creates a client that first connects to the server at index `first`.
     fn start_at(servers: &Endpoints, first: usize) -> Self;
+    /// The current server.
     fn server(&self) -> &str;
+    /// Reads a key. A serializable read is served from the server's local state and may be stale.
     async fn get(&mut self, key: &str, serializable: bool) -> Answered<Option<i64>>;
+    /// Writes a key.
     async fn put(&mut self, key: &str, value: i64) -> Answered<()>;
+    /// Compare-and-swap. Returns whether it succeeded.
     async fn swap(&mut self, key: &str, from: Option<i64>, to: i64) -> Answered<bool>;
-    /// Performs the reads and then the writes in a single transaction.
+    /// Performs the reads and then the writes in a single transaction. Returns the values that were
+    /// read.
     async fn transact(
         &mut self,
         reads: &[String],
@@ -60,11 +66,11 @@ struct Worker<C> {
     seen: Vec<Option<i64>>,
 }
 
-/// Runs the workload, and returns the prefix of its keys.
+/// Runs the workload.
 pub(super) async fn work<C: Client>(
     workload: &Workload,
     recorder: &Recorder,
-) -> Result<Arc<str>, Failure> {
+) -> Result<(), Failure> {
     let mut setup = Worker::<C>::new(workload, recorder, 0);
     setup.clear().await.map_err(|error| unreachable(&error))?;
     let end = Instant::now() + workload.duration;
@@ -75,7 +81,7 @@ pub(super) async fn work<C: Client>(
     for task in tasks {
         task.await.map_err(|error| unreachable(&error))?;
     }
-    Ok(setup.place)
+    Ok(())
 }
 
 /// Reads the final values, after all faults have ended.
@@ -239,6 +245,7 @@ pub fn told(found: Option<i64>) -> Value {
     found.map_or(Value::Nil, Value::Int)
 }
 
-fn name(key: u64) -> String {
+/// The name of a key in the history.
+pub(super) fn name(key: u64) -> String {
     format!("r{key}")
 }

@@ -1,6 +1,5 @@
 //! `quorate verify`: runs a workload against a cluster, optionally with faults, and checks the history.
 
-mod etcd;
 mod faults;
 pub(crate) mod grpc;
 mod judge;
@@ -14,7 +13,7 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use clap::{Args, ValueEnum};
-use quorate_cli::failure::{Done, Failure, Kind, say};
+use quorate_cli::failure::{Done, Failure, say};
 use quorate_cli::servers::Servers;
 
 use faults::Faults;
@@ -134,12 +133,7 @@ impl Verify {
         let began = Instant::now();
         let recorded = workload.run(faults)?;
         if recorded.acknowledged() == 0 {
-            return Err(Failure::new(
-                Kind::Unreachable,
-                "verify the cluster",
-                "no operation was answered",
-                "are the servers running? choose them with --servers",
-            ));
+            return Err(workload::unreachable(&"no operation was answered"));
         }
         judge::judge(self, &recorded, began.elapsed())
     }

@@ -66,32 +66,21 @@ impl Recorded {
 
     /// Returns the number of operations that received a reply.
     pub(crate) fn acknowledged(&self) -> usize {
-        self.count(Ended::Returned)
+        returned(&self.all) + returned(&self.sequence) + returned(&self.transactions)
     }
 
     /// Returns the number of operations with an unknown outcome.
     pub(crate) fn unknown(&self) -> usize {
-        self.count(Ended::Unknown)
-    }
-
-    fn count(&self, ended: Ended) -> usize {
-        count(&self.all, ended) + count(&self.sequence, ended) + count(&self.transactions, ended)
+        unknown(&self.all) + unknown(&self.sequence) + unknown(&self.transactions)
     }
 }
 
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Ended {
-    Returned,
-    Unknown,
+fn returned<I, O>(history: &History<I, O>) -> usize {
+    history.operations().iter().filter(|op| matches!(op.outcome, Outcome::Returned(_))).count()
 }
 
-fn count<I, O>(history: &History<I, O>, ended: Ended) -> usize {
-    let is = |outcome: &Outcome<O>| match outcome {
-        Outcome::Returned(_) => ended == Ended::Returned,
-        Outcome::Unknown => ended == Ended::Unknown,
-        Outcome::Refused => false,
-    };
-    history.operations().iter().filter(|operation| is(&operation.outcome)).count()
+fn unknown<I, O>(history: &History<I, O>) -> usize {
+    history.operations().iter().filter(|op| matches!(op.outcome, Outcome::Unknown)).count()
 }
 
 /// A history recorder shared by all clients. It reads the clock while holding its lock, so events

@@ -1,6 +1,5 @@
 //! The protocol-independent part of a run: clients, faults and final reads.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_cli::failure::{Failure, Kind};
@@ -9,8 +8,8 @@ use quorate_client::ConnectError;
 use quorate_contracts::Random;
 use tokio::runtime::LocalOptions;
 
-use super::etcd::EtcdClient;
 use super::faults::Faults;
+use super::grpc::KvClient;
 use super::record::{Recorded, Recorder};
 use super::redis::RedisClient;
 use super::{Api, keys, zookeeper};
@@ -40,25 +39,25 @@ impl Workload {
         let done = runtime.block_on(self.work(&recorder));
         // Restore all paused or killed nodes, even if the workload failed.
         let made = faults.map(|faults| faults.finish()).transpose();
-        let place = done?;
+        done?;
         let made = made?.unwrap_or(0);
-        runtime.block_on(self.look_at_the_end(&place, &recorder))?;
+        runtime.block_on(self.look_at_the_end(&recorder))?;
         recorder.with(|recorded| recorded.faults = made);
         Ok(recorder.take())
     }
 
-    async fn work(&self, recorder: &Recorder) -> Result<Arc<str>, Failure> {
+    async fn work(&self, recorder: &Recorder) -> Result<(), Failure> {
         match self.api {
             Api::Zookeeper => zookeeper::work(self, recorder).await,
-            Api::Etcd => keys::work::<EtcdClient>(self, recorder).await,
+            Api::Etcd => keys::work::<KvClient>(self, recorder).await,
             Api::Redis => keys::work::<RedisClient>(self, recorder).await,
         }
     }
 
-    async fn look_at_the_end(&self, place: &str, recorder: &Recorder) -> Result<(), Failure> {
+    async fn look_at_the_end(&self, recorder: &Recorder) -> Result<(), Failure> {
         match self.api {
-            Api::Zookeeper => zookeeper::look_at_the_end(self, place, recorder).await,
-            Api::Etcd => keys::look_at_the_end::<EtcdClient>(self, recorder).await,
+            Api::Zookeeper => zookeeper::look_at_the_end(self, recorder).await,
+            Api::Etcd => keys::look_at_the_end::<KvClient>(self, recorder).await,
             Api::Redis => keys::look_at_the_end::<RedisClient>(self, recorder).await,
         }
     }

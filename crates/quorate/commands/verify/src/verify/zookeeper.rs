@@ -12,6 +12,7 @@ use quorate_cli::servers::Endpoints;
 use quorate_client::{Acl, Client, CreateMode, ErrorCode, Failure as Refused, Options, Stat};
 use quorate_contracts::Random;
 
+use super::keys::name;
 use super::record::{End, Recorder};
 use super::workload::{REST_MAX_US, Workload, unreachable, unreached};
 
@@ -35,8 +36,8 @@ struct Worker {
     seen: Vec<Option<(i64, i32)>>,
 }
 
-/// Runs the workload, and returns its root znode.
-pub(super) async fn work(workload: &Workload, recorder: &Recorder) -> Result<Arc<str>, Failure> {
+/// Runs the workload.
+pub(super) async fn work(workload: &Workload, recorder: &Recorder) -> Result<(), Failure> {
     let setup = connect(workload, 0).await?;
     let root: Arc<str> = workload.place("/").into();
     set_up(&setup, &root, workload.keys).await.map_err(|error| unreachable(&error))?;
@@ -60,15 +61,15 @@ pub(super) async fn work(workload: &Workload, recorder: &Recorder) -> Result<Arc
         task.await.map_err(|error| unreachable(&error))?;
     }
     let _ = setup.close().await;
-    Ok(root)
+    Ok(())
 }
 
 /// After all faults have ended, looks for lost znodes and reads the final values.
 pub(super) async fn look_at_the_end(
     workload: &Workload,
-    root: &str,
     recorder: &Recorder,
 ) -> Result<(), Failure> {
+    let root = &workload.place("/");
     let client = connect(workload, 0).await?;
     let id = ClientId(workload.clients + 1);
     for key in 0..workload.keys {
@@ -287,10 +288,6 @@ fn gone(deleted: Result<(), Refused>) -> Result<(), Refused> {
         Err(error) if error.is(ErrorCode::NoNode) => Ok(()),
         deleted => deleted,
     }
-}
-
-fn name(key: u64) -> String {
-    format!("r{key}")
 }
 
 fn path(root: &str, key: u64) -> String {
