@@ -78,11 +78,11 @@ fn the_summary_names_every_page() {
 fn every_raft_message_is_documented() {
     let code = std::fs::read_to_string(root().join("crates/replication/raft/src/wire.rs")).unwrap();
     let page = std::fs::read_to_string(root().join("docs/internals/wire.md")).unwrap();
-    let tags = code.split_once("mod tag {").unwrap().1.split_once('}').unwrap().0;
-    let tags = tags.lines().filter_map(|line| line.trim().strip_prefix("pub(super) const "));
+    let tags = code.split_once("wire_format!(enum Body {").unwrap().1.split_once("});").unwrap().0;
+    let page = page.replace('_', "");
     let mut found = 0;
-    for tag in tags {
-        let (name, number) = tag.trim_end_matches(';').split_once(": u8 = ").unwrap();
+    for (number, rest) in tags.lines().filter_map(|line| line.trim().split_once(" => ")) {
+        let name = rest.split([' ', ',']).next().unwrap().to_uppercase();
         assert!(
             page.contains(&format!("\n| {number} | {name} |")),
             "{name} is not in docs/internals/wire.md"

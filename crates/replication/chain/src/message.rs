@@ -116,7 +116,7 @@ impl<M: WireFormat> WireFormat for Message<M> {
 
     fn decode(input: &mut WireReader<'_>) -> Result<Self, Malformed> {
         match (input.get()?, input.get()?) {
-            (_, Body::Append { prev, entries, .. }) if !is_contiguous(prev, &entries) => {
+            (_, Body::Append { prev, entries, .. }) if !Entry::are_contiguous(prev, &entries) => {
                 Err(Malformed("entries of a chain have gaps"))
             }
             (epoch, body) => Ok(Self { epoch, body }),
@@ -140,11 +140,6 @@ wire_format!(enum Body<M> {
     13 => Service(message),
     14 => Behind,
 });
-
-fn is_contiguous(prev: EntryId, entries: &[Entry]) -> bool {
-    let mut before = prev.index;
-    entries.iter().all(|entry| std::mem::replace(&mut before, entry.id.index).next() == before)
-}
 
 #[cfg(test)]
 mod tests {

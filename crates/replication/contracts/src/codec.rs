@@ -12,7 +12,7 @@ use bytes::Bytes;
 
 use crate::{
     Entry, EntryId, EntryKind, GroupId, Incarnation, LogIndex, Malformed, NodeId, Refusal,
-    RequestId, Term, WireReader, WireWriter,
+    RequestId, SnapshotMeta, Term, WireReader, WireWriter,
 };
 
 /// A value with a binary format in the encoding `E`. Most types implement it for one encoding, with
@@ -200,6 +200,7 @@ wire_format!(struct RequestId { 0 });
 wire_format!(struct LogIndex { 0 });
 wire_format!(struct Term { 0 });
 wire_format!(struct EntryId { index, term });
+wire_format!(struct SnapshotMeta { last, membership });
 wire_format!(enum Refusal {
     1 => NoLeader, 2 => Busy, 3 => TooLarge, 4 => Transferring, 5 => NoRoom, 6 => TooFewReplicas,
 });
@@ -219,6 +220,15 @@ impl WireFormat for Entry {
             checksum: input.u32()?,
             data: input.shared()?,
         })
+    }
+
+    /// Allocates once. Messages carry many entries, and each takes at least 25 bytes of the input.
+    fn decode_items(count: usize, input: &mut WireReader<'_>) -> Result<Vec<Self>, Malformed> {
+        let mut entries = Vec::with_capacity(count.min(input.remaining() / 25));
+        for _ in 0..count {
+            entries.push(Self::decode(input)?);
+        }
+        Ok(entries)
     }
 }
 

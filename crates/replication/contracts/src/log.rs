@@ -118,6 +118,11 @@ pub struct Entry {
 }
 
 impl Entry {
+    /// Whether the entries follow `prev` without a gap.
+    pub fn are_contiguous(prev: EntryId, entries: &[Self]) -> bool {
+        (1..).zip(entries).all(|(step, it)| it.id.index.0 == prev.index.0.wrapping_add(step))
+    }
+
     /// Creates an entry and computes its checksum.
     pub fn new(id: EntryId, kind: EntryKind, data: Bytes) -> Self {
         let checksum = crc32c::crc32c(&data);

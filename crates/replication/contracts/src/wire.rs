@@ -118,6 +118,10 @@ impl<'a> WireReader<'a> {
     pub fn get<T: WireFormat>(&mut self) -> Result<T, Malformed> {
         T::decode(self)
     }
+    /// Reads the next byte if it is `byte`, and returns whether it was.
+    pub fn skip_if(&mut self, byte: u8) -> bool {
+        self.input.first() == Some(&byte) && self.take(1).is_ok()
+    }
     /// Reads a byte.
     #[inline]
     pub fn u8(&mut self) -> Result<u8, Malformed> {
@@ -171,6 +175,10 @@ impl<'a> WireReader<'a> {
     /// Consumes the remaining input.
     pub fn rest(&mut self) -> &'a [u8] {
         std::mem::take(&mut self.input)
+    }
+    /// The number of unread bytes.
+    pub(crate) fn remaining(&self) -> usize {
+        self.input.len()
     }
     /// Whether all input has been consumed.
     pub fn is_empty(&self) -> bool {

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_contracts::{GroupId, Malformed, NodeId, Time, WireFormat, WireReader, WireWriter};
+use quorate_contracts::{GroupId, Malformed, NodeId, Time, WireFormat, wire_format};
 use quorate_node::Event;
 use quorate_raft::TransferOutcome;
 use quorate_rpc::{
@@ -67,46 +67,16 @@ pub(crate) enum CallInput {
     Finished { ticket: Ticket, outcome: Outcome },
 }
 
-impl WireFormat for MemberRequest {
-    fn encode(&self, out: &mut WireWriter) {
-        match self {
-            Self::Status => out.u8(1),
-            Self::Lead { group, to } => {
-                out.u8(2);
-                out.u64(group.0);
-                out.u64(to.0);
-            }
-            Self::News(seen) => {
-                out.u8(3);
-                out.u64(seen.incarnation);
-                out.u64(seen.through_ms);
-            }
-            Self::Clients => out.u8(4),
-            Self::Ping => out.u8(5),
-            Self::Watches(watched) => {
-                out.u8(6);
-                watched.encode(out);
-            }
-            Self::AddressOf(member) => {
-                out.u8(7);
-                out.u64(member.0);
-            }
-        }
-    }
-
-    fn decode(input: &mut WireReader<'_>) -> Result<Self, Malformed> {
-        match input.u8()? {
-            1 => Ok(Self::Status),
-            2 => Ok(Self::Lead { group: GroupId(input.u64()?), to: NodeId(input.u64()?) }),
-            3 => Ok(Self::News(Cursor { incarnation: input.u64()?, through_ms: input.u64()? })),
-            4 => Ok(Self::Clients),
-            5 => Ok(Self::Ping),
-            6 => Ok(Self::Watches(Watched::decode(input)?)),
-            7 => Ok(Self::AddressOf(NodeId(input.u64()?))),
-            _ => Err(Malformed("an unknown request between members")),
-        }
-    }
-}
+wire_format!(enum MemberRequest {
+    1 => Status,
+    2 => Lead { group, to },
+    3 => News(cursor),
+    4 => Clients,
+    5 => Ping,
+    6 => Watches(watched),
+    7 => AddressOf(member),
+});
+wire_format!(struct Cursor { incarnation, through_ms });
 
 impl MemberRequest {
     /// Returns the retry policy. Only idempotent requests are retried. A leadership transfer is not
@@ -323,7 +293,7 @@ mod tests {
             assert_eq!(MemberRequest::from_bytes(&ask.to_bytes()), Ok(ask));
         }
         let unknown = MemberRequest::from_bytes(&Bytes::from_static(&[0xff, 1, 2]));
-        assert_eq!(unknown, Err(Malformed("an unknown request between members")));
+        assert_eq!(unknown, Err(Malformed("unknown MemberRequest")));
     }
 
     /// RPC-6: a call that hangs is cancelled when its caller times out. A call that finishes in
