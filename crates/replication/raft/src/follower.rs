@@ -297,7 +297,7 @@ impl Raft {
     /// Handles a request from the storage layer to release the entries up to `through`. Entries
     /// already covered by a snapshot are compacted immediately.
     pub(crate) fn handle_compaction_request(&mut self, through: LogIndex, out: &mut Outputs) {
-        self.handle_compaction_request = self.handle_compaction_request.max(through);
+        self.compaction_requested = self.compaction_requested.max(through);
         if let Some(last) = self.snapshot.as_ref().map(|meta| meta.last) {
             self.compact(last, out);
         }
@@ -307,7 +307,7 @@ impl Raft {
     /// the snapshot, unless storage has asked to release them.
     fn compact(&mut self, last: EntryId, out: &mut Outputs) {
         let trailing = LogIndex(last.index.0.saturating_sub(self.config.limits.trailing_entries));
-        let index = trailing.max(self.handle_compaction_request.min(last.index));
+        let index = trailing.max(self.compaction_requested.min(last.index));
         let Some(term) = self.log.term_at(index).filter(|_| index > self.log.base().index) else {
             return;
         };

@@ -94,7 +94,7 @@ pub struct Raft {
     /// The storage layer has asked this group to release the entries up to this index, because they
     /// prevent old segments from being freed. They are removed as soon as a snapshot covers them,
     /// even if they would normally be kept as trailing entries.
-    pub(crate) handle_compaction_request: LogIndex,
+    pub(crate) compaction_requested: LogIndex,
     /// Whether this follower is hibernating. If so, its election timer is stopped until the leader
     /// resumes heartbeats or disconnects.
     pub(crate) sleeping: bool,
@@ -254,7 +254,7 @@ impl Raft {
             snapshot,
             incoming: None,
             snapshot_file_busy: false,
-            handle_compaction_request: LogIndex::ZERO,
+            compaction_requested: LogIndex::ZERO,
             sleeping: false,
             announced: BTreeMap::new(),
             room: DiskSpace::Enough,

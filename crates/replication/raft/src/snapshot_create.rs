@@ -105,7 +105,7 @@ impl<S: Service> Replica<S> {
     /// Whether a new snapshot is needed to release the entries that the storage layer wants to
     /// free.
     fn holds_back(&self) -> bool {
-        let through = self.raft.handle_compaction_request;
+        let through = self.raft.compaction_requested;
         self.snapshot_progress.stage == Stage::Idle
             && self.applied.index >= through
             && self.raft.snapshot_index().unwrap_or_default() < through
@@ -149,7 +149,7 @@ impl<S: Service> Replica<S> {
             // freed by then.
             (SnapshotInput::Cancelled { .. }, _) => {
                 self.snapshot_progress.stage = Stage::Idle;
-                self.raft.handle_compaction_request = LogIndex::ZERO;
+                self.raft.compaction_requested = LogIndex::ZERO;
             }
             (SnapshotInput::Finished { bytes, .. }, stage) => {
                 self.snapshot_progress.last_bytes = *bytes;
