@@ -173,6 +173,7 @@ fn http_code(code: Code) -> StatusCode {
 
 #[cfg(test)]
 mod tests {
+    use hyper::header::HeaderValue;
     use quorate_etcd::Refusal;
     use quorate_etcd::server::Token;
 
