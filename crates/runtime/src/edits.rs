@@ -46,6 +46,9 @@ pub enum EditError {
 /// The result of an edit. On success, it holds the new revision if the service uses revisions.
 pub type EditResult = Result<Option<i64>, EditError>;
 
+/// An edit that is being applied.
+pub type PendingEdit = crate::threads::LocalFuture<'static, EditResult>;
+
 /// The timeout for an edit.
 const TIMEOUT: Duration = Duration::from_secs(8);
 
@@ -54,9 +57,9 @@ pub fn read_edit<E: DeserializeOwned>(edit: &Value) -> Result<E, EditError> {
     E::deserialize(edit).map_err(|error| EditError::Malformed(error.to_string()))
 }
 
-/// Waits for an edit, with a timeout.
-pub async fn in_time(made: impl Future<Output = EditResult>) -> EditResult {
-    tokio::time::timeout(TIMEOUT, made).await.unwrap_or(Err(EditError::Unknown))
+/// Limits the time that an edit may take.
+pub fn in_time(made: impl Future<Output = EditResult> + 'static) -> PendingEdit {
+    Box::pin(async { tokio::time::timeout(TIMEOUT, made).await.unwrap_or(Err(EditError::Unknown)) })
 }
 
 /// Decodes an edit's data from base64.

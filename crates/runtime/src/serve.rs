@@ -198,15 +198,15 @@ fn start(
         known.clone(),
     );
     peers.begin(&roster, &members);
-    let acceptor = Acceptor::new(
-        data_dir.clone(),
-        known,
-        opened.auth,
-        events.clone(),
+    let acceptor = Acceptor {
+        data_dir: data_dir.clone(),
+        members: known,
+        auth: opened.auth,
+        events: events.clone(),
         lanes,
         silence,
         traffic,
-    );
+    };
     tokio::task::spawn_local(acceptor.accept(opened.member_port));
     (opened.admin)(NodeHandle { reporter, services: services.clone(), log: data_dir.log() });
 
@@ -248,9 +248,8 @@ fn is_adaptive(config: &NodeConfig) -> bool {
 
 /// Shuts down gracefully: stops accepting clients, transfers leadership and answers pending requests.
 async fn shut_down(services: &Services, host: &mut Host, mut event_loop: EventLoop) {
-    services.close();
     let drained = async {
-        services.quiesce().await;
+        services.close().await;
         host.shut_down(&mut event_loop).await;
     };
     if tokio::time::timeout(SHUTDOWN_TIMEOUT, drained).await.is_err() {

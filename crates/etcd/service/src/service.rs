@@ -13,7 +13,7 @@ use quorate_runtime::address::reachable;
 use quorate_runtime::catalog::{Descriptor, MemberKey, ServiceGroup};
 use quorate_runtime::config::units::{self, KIB, bytes, ms};
 use quorate_runtime::config::{ConfigError, MemberAddress, NodeConfig};
-use quorate_runtime::edits::{Author, EditResult};
+use quorate_runtime::edits::{Author, PendingEdit};
 use quorate_runtime::error::ServeError;
 use quorate_runtime::event_loop::RequestQueue;
 use quorate_runtime::groups::first_request;
@@ -22,7 +22,6 @@ use quorate_runtime::os::random_u64;
 use quorate_runtime::service::{
     LocalFuture, NodeService, OpenContext, Running, Start, StartContext,
 };
-use quorate_runtime::status::{Metrics, NodeStatus};
 use quorate_runtime::threads::{ConnectionThread, Remote, ask_all};
 use quorate_runtime::tls::{ClientCertificate, ClientTls};
 use serde_json::Value;
@@ -206,21 +205,7 @@ impl Running for RunningEtcd {
         Box::pin(async { self.group_handle.call(&Context::default(), read).await.is_ok() })
     }
 
-    fn add_metrics<'a>(
-        &'a self,
-        status: &'a NodeStatus,
-        metrics: &'a mut Metrics,
-    ) -> LocalFuture<'a, ()> {
-        status.services.get::<Status>().add_metrics(metrics);
-        Box::pin(async {})
-    }
-
-    fn edit(
-        &self,
-        thing: &str,
-        edit: &Value,
-        author: &Author,
-    ) -> Option<LocalFuture<'static, EditResult>> {
+    fn edit(&self, thing: &str, edit: &Value, author: &Author) -> Option<PendingEdit> {
         (thing == "key").then(|| dashboard::edit(&self.group_handle, edit, author))
     }
 }

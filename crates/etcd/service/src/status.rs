@@ -34,10 +34,22 @@ pub struct Status {
     pub digest: String,
 }
 
-impl Status {
+impl ServiceStatus for Status {
+    fn to_json(&self) -> serde_json::Value {
+        serde_json::json!({ "kv": self })
+    }
+
+    fn clients(&self) -> Option<(&'static str, &ClientsStatus)> {
+        Some((crate::DESCRIPTOR.name, &self.clients))
+    }
+
+    fn add_stats(&self, stats: &mut Stats) {
+        (stats.keys, stats.leases) = (self.keys, self.leases as u64);
+    }
+
     /// Adds metrics for the store's size, quota and alarms. An alarm stays active until it is
     /// disarmed.
-    pub fn add_metrics(&self, metrics: &mut Metrics) {
+    fn add_metrics(&self, metrics: &mut Metrics) {
         metrics.gauge(
             "quorate_kv_bytes",
             "size of all keys and values, including old revisions",
@@ -54,20 +66,6 @@ impl Status {
             let is_raised = self.alarms.iter().any(|(_, kind)| *kind == alarm as i32);
             metrics.labelled(name, ("alarm", alarm.as_str_name()), u8::from(is_raised));
         }
-    }
-}
-
-impl ServiceStatus for Status {
-    fn to_json(&self) -> serde_json::Value {
-        serde_json::json!({ "kv": self })
-    }
-
-    fn clients(&self) -> Option<(&'static str, &ClientsStatus)> {
-        Some((crate::DESCRIPTOR.name, &self.clients))
-    }
-
-    fn add_stats(&self, stats: &mut Stats) {
-        (stats.keys, stats.leases) = (self.keys, self.leases as u64);
     }
 }
 

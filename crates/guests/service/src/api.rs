@@ -10,10 +10,10 @@
 use axum::Router;
 use axum::extract::{ConnectInfo, Request, State};
 use axum::http::StatusCode;
-use axum::response::{IntoResponse, Response};
+use axum::response::Response;
 use axum::routing::any;
 use bytes::Bytes;
-use quorate_admin::{AdminHandle, Peer, json_type};
+use quorate_admin::{AdminHandle, Peer, json_response};
 use quorate_contracts::{NodeId, WireFormat, WireReader};
 use quorate_guests::{Action, CONTROL_BYTES_MAX, MODULE_BYTES_MAX, Spec, check_name};
 use quorate_runtime::query::Query;
@@ -55,7 +55,7 @@ async fn handle(node: AdminHandle, request: Request, is_guarded: bool) -> Respon
         Err(refusal) => refusal,
     };
     let code = answer["code"].as_u64().and_then(|code| StatusCode::from_u16(code as u16).ok());
-    (code.unwrap_or(StatusCode::OK), json_type(), answer.to_string()).into_response()
+    json_response(code.unwrap_or(StatusCode::OK), answer)
 }
 
 async fn parse(request: Request, is_guarded: bool) -> Result<(String, Call), Value> {

@@ -11,10 +11,7 @@ use quorate_runtime::error::ServeError;
 use quorate_runtime::groups::first_request;
 use quorate_runtime::members::Lane;
 use quorate_runtime::net::Port;
-use quorate_runtime::service::{
-    LocalFuture, NodeService, OpenContext, Running, Start, StartContext,
-};
-use quorate_runtime::status::{Metrics, NodeStatus};
+use quorate_runtime::service::{NodeService, OpenContext, Running, Start, StartContext};
 use quorate_runtime::views::shorten_election_timeout;
 use tokio::task::{JoinHandle, spawn_local};
 
@@ -87,13 +84,5 @@ struct RunningGuests(Option<JoinHandle<()>>);
 impl Running for RunningGuests {
     fn close(&self) {
         self.0.iter().for_each(JoinHandle::abort);
-    }
-
-    fn add_metrics<'a>(
-        &'a self,
-        node: &'a NodeStatus,
-        out: &'a mut Metrics,
-    ) -> LocalFuture<'a, ()> {
-        Box::pin(async { node.services.get::<Status>().add_metrics(out) })
     }
 }

@@ -74,17 +74,15 @@ const METRICS: [Metric; 9] = [
     ("quorate_guest_pause_seconds", "Pause of the last capture.", |it| it.pause_us as f64 / 1e6),
 ];
 
-impl Status {
-    pub(super) fn add_metrics(&self, metrics: &mut Metrics) {
+impl ServiceStatus for Status {
+    fn to_json(&self) -> serde_json::Value {
+        serde_json::json!({ "guests": self })
+    }
+
+    fn add_metrics(&self, metrics: &mut Metrics) {
         for (name, help, value) in METRICS.iter().filter(|_| !self.all.is_empty()) {
             metrics.head(name, help, if name.ends_with("_total") { "counter" } else { "gauge" });
             self.all.iter().for_each(|it| metrics.labelled(name, ("guest", &it.name), value(it)));
         }
-    }
-}
-
-impl ServiceStatus for Status {
-    fn to_json(&self) -> serde_json::Value {
-        serde_json::json!({ "guests": self })
     }
 }

@@ -14,7 +14,7 @@ use axum::http::request::Parts;
 use axum::http::{Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
-use quorate_admin::{AdminHandle, Peer, json_type};
+use quorate_admin::{AdminHandle, Peer, error_response, json_response};
 use quorate_jobs::api::JobStatus;
 use quorate_jobs::limits::SPEC_BYTES_MAX;
 use quorate_jobs::{Answer, AttemptId, Call, JobId, Rejection};
@@ -49,7 +49,7 @@ struct Error(StatusCode, String);
 
 impl IntoResponse for Error {
     fn into_response(self) -> Response {
-        (self.0, json_type(), serde_json::json!({ "error": self.1 }).to_string()).into_response()
+        error_response(self.0, &self.1)
     }
 }
 
@@ -128,11 +128,11 @@ impl Client {
             redact(&mut answer);
         }
         let json = match answer {
-            Answer::Job(job) => serde_json::to_vec(&job),
-            Answer::Jobs(jobs) => serde_json::to_vec(&jobs),
-            Answer::Attempts(attempts) => serde_json::to_vec(&attempts),
+            Answer::Job(job) => serde_json::to_string(&job),
+            Answer::Jobs(jobs) => serde_json::to_string(&jobs),
+            Answer::Attempts(attempts) => serde_json::to_string(&attempts),
         };
-        Ok((json_type(), json.unwrap_or_default()).into_response())
+        Ok(json_response(StatusCode::OK, json.unwrap_or_default()))
     }
 }
 

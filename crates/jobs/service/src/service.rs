@@ -10,10 +10,7 @@ use quorate_runtime::catalog::Descriptor;
 use quorate_runtime::config::{ConfigError, NodeConfig, units};
 use quorate_runtime::error::ServeError;
 use quorate_runtime::os::random_u64;
-use quorate_runtime::service::{
-    LocalFuture, NodeService, OpenContext, Running, Start, StartContext,
-};
-use quorate_runtime::status::{Metrics, NodeStatus};
+use quorate_runtime::service::{NodeService, OpenContext, Running, Start, StartContext};
 
 use super::adapter::{GROUP, JobsAdapter};
 use super::routes;
@@ -83,12 +80,4 @@ fn start(node: &mut StartContext<'_>, config: &Config) -> Result<Box<dyn Running
 
 struct RunningJobs;
 
-impl Running for RunningJobs {
-    fn add_metrics<'a>(
-        &'a self,
-        node: &'a NodeStatus,
-        out: &'a mut Metrics,
-    ) -> LocalFuture<'a, ()> {
-        Box::pin(async { node.services.get::<Status>().add_metrics(out) })
-    }
-}
+impl Running for RunningJobs {}

@@ -19,8 +19,12 @@ pub struct Status {
     pub failed: u64,
 }
 
-impl Status {
-    pub(super) fn add_metrics(&self, metrics: &mut Metrics) {
+impl ServiceStatus for Status {
+    fn to_json(&self) -> serde_json::Value {
+        serde_json::json!({ "jobs": self })
+    }
+
+    fn add_metrics(&self, metrics: &mut Metrics) {
         let Some(slots) = self.slots else { return };
         metrics.gauge("quorate_jobs_slots", "Task slots of this node.", slots);
         metrics.gauge("quorate_jobs_busy_slots", "Slots with a task process.", self.busy_slots);
@@ -35,11 +39,5 @@ impl Status {
             "Jobs of the cluster that failed.",
             self.failed,
         );
-    }
-}
-
-impl ServiceStatus for Status {
-    fn to_json(&self) -> serde_json::Value {
-        serde_json::json!({ "jobs": self })
     }
 }

@@ -20,7 +20,7 @@ use quorate_runtime::net::{Port, PortOptions};
 use quorate_runtime::service::{
     LocalFuture, NodeService, OpenContext, Running, Start, StartContext,
 };
-use quorate_runtime::status::{Metrics, NodeStatus};
+use quorate_runtime::status::NodeStatus;
 use quorate_runtime::tls::{ClientCertificate, ClientTls};
 
 use super::adapter::RedisAdapter;
@@ -154,14 +154,5 @@ struct RunningRedis(Chain);
 impl Running for RunningRedis {
     fn back_up<'a>(&'a self, status: &'a NodeStatus) -> LocalFuture<'a, io::Result<Option<File>>> {
         Box::pin(self.0.back_up(status))
-    }
-
-    fn add_metrics<'a>(
-        &'a self,
-        status: &'a NodeStatus,
-        metrics: &'a mut Metrics,
-    ) -> LocalFuture<'a, ()> {
-        status.services.get::<Status>().add_metrics(metrics);
-        Box::pin(async {})
     }
 }

@@ -137,8 +137,36 @@ impl Published {
     }
 }
 
-impl Status {
-    pub(super) fn add_metrics(&self, metrics: &mut Metrics) {
+impl Details {
+    fn add_labelled_metrics(&self, metrics: &mut Metrics) {
+        let mut family = |name, help, (kind, label), rows: Vec<(String, f64)>| {
+            if !rows.is_empty() {
+                metrics.head(name, help, kind);
+            }
+            rows.iter().for_each(|(of, value)| metrics.labelled(name, (label, of), value));
+        };
+        let databases = || self.databases.iter();
+        let keys = databases().map(|(db, keys, _)| (format!("db{db}"), *keys as f64));
+        family("redis_db_keys", "Keys by database.", ("gauge", "db"), keys.collect());
+        let keys = databases().map(|(db, _, expiring)| (format!("db{db}"), *expiring as f64));
+        family("redis_db_keys_expiring", "Keys with a deadline.", ("gauge", "db"), keys.collect());
+        let calls = self.calls.iter().map(|(name, calls, _)| (name.to_string(), *calls as f64));
+        family("redis_commands_total", "Calls by command.", ("counter", "cmd"), calls.collect());
+        let seconds = self.calls.iter().map(|(name, _, us)| (name.to_string(), *us as f64 / 1e6));
+        let name = "redis_commands_duration_seconds_total";
+        family(name, "Time by command.", ("counter", "cmd"), seconds.collect());
+    }
+}
+
+impl ServiceStatus for Status {
+    fn to_json(&self) -> serde_json::Value {
+        serde_json::json!({ "redis": self })
+    }
+
+    fn add_metrics(&self, metrics: &mut Metrics) {
+        if self.state == State::Off {
+            return;
+        }
         let (details, counters) = (&self.details, self.details.counters);
         let is_up = matches!(self.state, State::Serving | State::Unused);
         for (name, help, value) in [
@@ -169,32 +197,5 @@ impl Status {
             metrics.counter(name, help, value);
         }
         details.add_labelled_metrics(metrics);
-    }
-}
-
-impl Details {
-    fn add_labelled_metrics(&self, metrics: &mut Metrics) {
-        let mut family = |name, help, (kind, label), rows: Vec<(String, f64)>| {
-            if !rows.is_empty() {
-                metrics.head(name, help, kind);
-            }
-            rows.iter().for_each(|(of, value)| metrics.labelled(name, (label, of), value));
-        };
-        let databases = || self.databases.iter();
-        let keys = databases().map(|(db, keys, _)| (format!("db{db}"), *keys as f64));
-        family("redis_db_keys", "Keys by database.", ("gauge", "db"), keys.collect());
-        let keys = databases().map(|(db, _, expiring)| (format!("db{db}"), *expiring as f64));
-        family("redis_db_keys_expiring", "Keys with a deadline.", ("gauge", "db"), keys.collect());
-        let calls = self.calls.iter().map(|(name, calls, _)| (name.to_string(), *calls as f64));
-        family("redis_commands_total", "Calls by command.", ("counter", "cmd"), calls.collect());
-        let seconds = self.calls.iter().map(|(name, _, us)| (name.to_string(), *us as f64 / 1e6));
-        let name = "redis_commands_duration_seconds_total";
-        family(name, "Time by command.", ("counter", "cmd"), seconds.collect());
-    }
-}
-
-impl ServiceStatus for Status {
-    fn to_json(&self) -> serde_json::Value {
-        serde_json::json!({ "redis": self })
     }
 }

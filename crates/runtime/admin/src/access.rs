@@ -9,7 +9,7 @@ use axum::response::{IntoResponse, Response};
 use quorate_runtime::config::{AdminAccess, Caller, ConfigError, Role, Tokens};
 use quorate_runtime::net::http::token_of;
 
-use crate::{Peer, Web, json_type};
+use crate::{Peer, Web, error_response};
 
 /// The name of an anonymous user.
 const ANYBODY: &str = "anybody";
@@ -95,15 +95,14 @@ pub(crate) async fn authorize(
 /// Builds a response that denies access. If `challenge` is true, the response makes the browser
 /// prompt for credentials. Users who have already authenticated are not prompted again.
 fn refuse(text: &str, challenge: bool) -> Response {
-    let body = serde_json::json!({ "error": text }).to_string();
     if !challenge {
-        return (StatusCode::FORBIDDEN, json_type(), body).into_response();
+        return error_response(StatusCode::FORBIDDEN, text);
     }
     let question = [(
         header::WWW_AUTHENTICATE,
         "Basic realm=\"Quorate: your token is the password\", charset=\"UTF-8\"",
     )];
-    (StatusCode::UNAUTHORIZED, question, json_type(), body).into_response()
+    (question, error_response(StatusCode::UNAUTHORIZED, text)).into_response()
 }
 
 #[cfg(test)]

@@ -22,7 +22,7 @@ use quorate_contracts::GroupId;
 use quorate_storage::finished_name;
 use tokio::sync::mpsc;
 
-use super::{AdminHandle, Unavailable, json_type};
+use super::{AdminHandle, Unavailable, error_response};
 
 /// How long to wait for a snapshot. The timeout is long because snapshot writes are throttled to
 /// leave disk bandwidth for the log.
@@ -45,8 +45,7 @@ pub(super) async fn give(State(admin): State<AdminHandle>) -> Result<Response, U
     let mut files = match client.await? {
         Ok(files) => files,
         Err(error) => {
-            let text = serde_json::json!({"error": error.to_string()}).to_string();
-            return Ok((StatusCode::SERVICE_UNAVAILABLE, json_type(), text).into_response());
+            return Ok(error_response(StatusCode::SERVICE_UNAVAILABLE, &error.to_string()));
         }
     };
     for snapshot in taken {
@@ -75,8 +74,8 @@ impl AdminHandle {
 /// Refuses a backup request. This handler is used when the admin port listens on a non-loopback
 /// address without authentication.
 pub async fn refuse() -> Response {
-    let text = "{\"error\":\"a backup bypasses all access control lists, so it is sent only on loopback, or to an admin of `admin_access`\"}";
-    (StatusCode::FORBIDDEN, json_type(), text).into_response()
+    let cause = "a backup bypasses all access control lists, so it is sent only on loopback, or to an admin of `admin_access`";
+    error_response(StatusCode::FORBIDDEN, cause)
 }
 
 /// A response body that streams files. The files are read on a separate thread.

@@ -11,7 +11,7 @@ use axum::response::{IntoResponse, Response};
 use quorate_runtime::serve::NodeHandle;
 use tokio::time::timeout;
 
-use super::{AdminHandle, Unavailable, json_type};
+use super::{AdminHandle, Unavailable, error_response};
 
 /// The timeout, which is long enough for a leader to be elected and for this node to catch up.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -22,8 +22,8 @@ pub struct NotCaughtUp;
 
 impl IntoResponse for NotCaughtUp {
     fn into_response(self) -> Response {
-        let text = "{\"error\":\"this node may lack acknowledged writes: no majority of the members answers it, or it is still catching up. Ask another node, or try again later\"}";
-        (StatusCode::SERVICE_UNAVAILABLE, json_type(), text).into_response()
+        let cause = "this node may lack acknowledged writes: no majority of the members answers it, or it is still catching up. Ask another node, or try again later";
+        error_response(StatusCode::SERVICE_UNAVAILABLE, cause)
     }
 }
 

@@ -135,8 +135,8 @@ pub struct Unavailable;
 
 impl IntoResponse for Unavailable {
     fn into_response(self) -> Response {
-        let text = "{\"error\":\"the node is stopping, or too busy to answer\"}";
-        (StatusCode::SERVICE_UNAVAILABLE, json_type(), text).into_response()
+        let cause = "the node is stopping, or too busy to answer";
+        error_response(StatusCode::SERVICE_UNAVAILABLE, cause)
     }
 }
 
@@ -191,8 +191,8 @@ fn router(
         .route("/health", get(give_health))
         .route("/metrics", get(give_metrics))
         .fallback(async || {
-            let text = "{\"error\":\"there are / (the dashboard), /status, /cluster, /health, /metrics, /backup, /commands and POST /lead/ID\"}";
-            (StatusCode::NOT_FOUND, json_type(), text)
+            let cause = "there are / (the dashboard), /status, /cluster, /health, /metrics, /backup, /commands and POST /lead/ID";
+error_response(StatusCode::NOT_FOUND, cause)
         })
         .with_state(admin)
         .merge(dashboard)
@@ -202,12 +202,12 @@ fn router(
 
 async fn give_status(State(admin): State<AdminHandle>) -> Result<Response, Unavailable> {
     let status = admin.status().await?;
-    Ok((json_type(), serde_json::to_string(&status).unwrap_or_default()).into_response())
+    Ok(json_response(StatusCode::OK, serde_json::to_string(&status).unwrap_or_default()))
 }
 
 async fn give_cluster(State(admin): State<AdminHandle>) -> Result<Response, Unavailable> {
     let cluster = admin.ask(TIMEOUT, async |node| node.reporter.client().cluster().await).await?;
-    Ok((json_type(), serde_json::to_string(&cluster).unwrap_or_default()).into_response())
+    Ok(json_response(StatusCode::OK, serde_json::to_string(&cluster).unwrap_or_default()))
 }
 
 async fn give_lead(
@@ -216,17 +216,16 @@ async fn give_lead(
 ) -> Result<Response, Unavailable> {
     let done =
         admin.ask(TIMEOUT, async move |node| node.reporter.client().lead(NodeId(id)).await).await?;
-    let (code, text) = match done {
-        Ok(text) => (StatusCode::OK, serde_json::json!({ "done": text })),
-        Err(error) => (StatusCode::CONFLICT, serde_json::json!({ "error": error })),
-    };
-    Ok((code, json_type(), text.to_string()).into_response())
+    Ok(match done {
+        Ok(text) => json_response(StatusCode::OK, serde_json::json!({ "done": text })),
+        Err(cause) => error_response(StatusCode::CONFLICT, &cause),
+    })
 }
 
 async fn give_health(State(admin): State<AdminHandle>) -> Response {
     match admin.status().await {
-        Ok(status) if status.serves_all() => (json_type(), "{\"healthy\":true}").into_response(),
-        _ => (StatusCode::SERVICE_UNAVAILABLE, json_type(), "{\"healthy\":false}").into_response(),
+        Ok(status) if status.serves_all() => json_response(StatusCode::OK, "{\"healthy\":true}"),
+        _ => json_response(StatusCode::SERVICE_UNAVAILABLE, "{\"healthy\":false}"),
     }
 }
 
@@ -236,9 +235,16 @@ async fn give_metrics(State(admin): State<AdminHandle>) -> Result<Response, Unav
     Ok(([(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], text).into_response())
 }
 
-/// The header of a JSON response.
-pub fn json_type() -> [(header::HeaderName, &'static str); 1] {
-    [(header::CONTENT_TYPE, "application/json")]
+/// A response whose body is the JSON `text`.
+pub fn json_response(status: StatusCode, text: impl ToString) -> Response {
+    let headers =
+        [(header::CONTENT_TYPE, "application/json"), (header::X_CONTENT_TYPE_OPTIONS, "nosniff")];
+    (status, headers, text.to_string()).into_response()
+}
+
+/// A response that gives the cause of an error.
+pub fn error_response(status: StatusCode, cause: &str) -> Response {
+    json_response(status, serde_json::json!({ "error": cause }))
 }
 
 /// Middleware that blocks cross-site requests. It refuses a request if the Host header is unknown
@@ -250,9 +256,6 @@ async fn refuse_other_sites(
 ) -> Response {
     match cross_site_error(request.headers(), &names) {
         None => next.run(request).await,
-        Some(cause) => {
-            let text = serde_json::json!({ "error": cause }).to_string();
-            (StatusCode::FORBIDDEN, json_type(), text).into_response()
-        }
+        Some(cause) => error_response(StatusCode::FORBIDDEN, cause),
     }
 }

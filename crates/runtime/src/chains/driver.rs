@@ -46,30 +46,30 @@ type Commands = mpsc::UnboundedReceiver<Command>;
 /// Waits until the chain is first used, then runs its replica until the node stops.
 pub(super) async fn run<F: ChainAdapter>(
     setup: &Setup,
-    mut orders: Commands,
-    front: F,
+    mut commands: Commands,
+    adapter: F,
 ) -> io::Result<()> {
     let mut early = Vec::new();
-    let is_use = |order: &Command| !matches!(order, Command::Members(_));
-    while !setup.directory.exists() && !front.has_clients() && !early.iter().any(is_use) {
-        match orders.try_recv() {
+    let is_use = |command: &Command| !matches!(command, Command::Members(_));
+    while !setup.directory.exists() && !adapter.has_clients() && !early.iter().any(is_use) {
+        match commands.try_recv() {
             Ok(Command::Stop) => return Ok(()),
-            Ok(order) => early.push(order),
+            Ok(command) => early.push(command),
             Err(_) => setup.waker.notified().await,
         }
     }
     let members =
         Members::new(setup.connector.clone(), SILENCE, false, random_u64()?, Traffic::default());
     let completions = Mailbox::new(setup.waker.clone());
-    let env = Environment { setup, members, front, completions, replies: 0 };
+    let env = Environment { setup, members, adapter, completions, replies: 0 };
     let mut thread = Thread {
         driver: Driver::start(driver_config(setup), env)?,
         inbox: MemberEvents::new(setup.waker.clone()),
-        orders,
+        commands,
         started: since_boot(),
         now: Time::ZERO,
     };
-    early.into_iter().for_each(|order| thread.handle_command(order));
+    early.into_iter().for_each(|command| thread.handle_command(command));
     while EventLoop::new(setup.waker.clone()).run(&mut thread).await? == End::Ahead {
         thread.driver = thread.driver.start_over()?;
     }
@@ -100,7 +100,7 @@ fn driver_config(setup: &Setup) -> DriverConfig {
 struct Thread<'a, F: ChainAdapter> {
     driver: Driver<Environment<'a, F>>,
     inbox: MemberEvents,
-    orders: Commands,
+    commands: Commands,
     started: Duration,
     /// The time of the last round.
     now: Time,
@@ -111,19 +111,19 @@ impl<F: ChainAdapter> Thread<'_, F> {
         Time::ZERO + (since_boot() - self.started)
     }
 
-    fn handle_command(&mut self, order: Command) {
+    fn handle_command(&mut self, command: Command) {
         let now = self.read_clock();
-        match order {
-            Command::News(news) => self.driver.update(now, news),
+        match command {
+            Command::News(update) => self.driver.update(now, update),
             Command::Members(addresses) => self.driver.env().members.dial(addresses),
             Command::Connection(member, channel) => {
                 let inbox = self.inbox.clone();
                 tokio::task::spawn_local(listen_on_lane(*channel, member, inbox, SILENCE));
             }
-            Command::CatchUp(answer) => self.driver.env_mut().front.catch_up(answer),
+            Command::CatchUp(answer) => self.driver.env_mut().adapter.catch_up(answer),
             Command::Snapshot(answer) => self.driver.back_up(now, answer),
             Command::Stop => {
-                self.driver.env_mut().front.drain();
+                self.driver.env_mut().adapter.drain();
                 self.driver.stop(now);
             }
         }
@@ -142,8 +142,8 @@ impl<F: ChainAdapter> event_loop::Driver for Thread<'_, F> {
     }
 
     fn round(&mut self) -> Next<Self::End> {
-        while let Ok(order) = self.orders.try_recv() {
-            self.handle_command(order);
+        while let Ok(command) = self.commands.try_recv() {
+            self.handle_command(command);
         }
         // Client requests arrive on this thread, so none can arrive after the clock has been read.
         self.now = self.read_clock();
@@ -159,7 +159,7 @@ impl<F: ChainAdapter> event_loop::Driver for Thread<'_, F> {
 struct Environment<'a, F> {
     setup: &'a Setup,
     members: Members,
-    front: F,
+    adapter: F,
     completions: Mailbox<Completion>,
     /// The number of replies sent to clients in this round.
     replies: usize,
@@ -189,7 +189,7 @@ impl<F: ChainAdapter> ChainEnvironment for Environment<'_, F> {
     }
 
     fn start_service(&mut self) -> io::Result<(F::Service, Nonce)> {
-        Ok((self.front.start_service(random_u64()?), Nonce(random_u64()? << 32)))
+        Ok((self.adapter.start_service(random_u64()?), Nonce(random_u64()? << 32)))
     }
 
     fn is_busy(service: &F::Service) -> bool {
@@ -197,16 +197,16 @@ impl<F: ChainAdapter> ChainEnvironment for Environment<'_, F> {
     }
 
     fn take_requests(&mut self) -> Self::Requests {
-        self.front.take_request()
+        self.adapter.take_request()
     }
 
     fn reply(&mut self, reply: <F::Service as Service>::Reply) {
         self.replies += 1;
-        self.front.reply(reply);
+        self.adapter.reply(reply);
     }
 
     fn flush_replies(&mut self) {
-        self.front.flush();
+        self.adapter.flush();
     }
 
     fn send(&mut self, to: NodeId, message: Message<<F::Service as Service>::Message>) {
@@ -230,7 +230,7 @@ impl<F: ChainAdapter> ChainEnvironment for Environment<'_, F> {
     }
 
     fn report(&self, now: Time, replica: &Replica<F::Service>) {
-        self.front.report(now, replica);
+        self.adapter.report(now, replica);
     }
 
     fn notice(&self, notice: Notice<'_>) {

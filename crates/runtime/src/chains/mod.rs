@@ -102,27 +102,27 @@ enum Command {
 pub struct Chain {
     name: ChainName,
     directory: Directory,
-    orders: mpsc::UnboundedSender<Command>,
+    commands: mpsc::UnboundedSender<Command>,
     waker: Arc<Notify>,
 }
 
 impl Chain {
-    /// Starts the replica's thread. The `front` closure is called on that thread, with the notifier
+    /// Starts the replica's thread. The `adapter` closure is called on that thread, with the notifier
     /// that wakes the event loop. The `report` closure is called on the control thread, with a flag
     /// that says whether the replica's thread has exited.
     pub fn start<F: ChainAdapter>(
         node: &mut StartContext<'_>,
         name: ChainName,
         (durability, replicas_min): (Durability, usize),
-        front: impl FnOnce(Arc<Notify>) -> io::Result<F> + Send + 'static,
+        adapter: impl FnOnce(Arc<Notify>) -> io::Result<F> + Send + 'static,
         report: impl Fn(bool, &mut NodeStatus) + 'static,
     ) -> io::Result<Self> {
-        let (sender, orders) = mpsc::unbounded_channel();
+        let (sender, commands) = mpsc::unbounded_channel();
         let directory = Directory::new(node.data_dir.path(), name);
-        let chain = Self { name, directory, orders: sender, waker: Arc::default() };
-        let (for_news, for_connections) = (chain.clone(), chain.clone());
+        let chain = Self { name, directory, commands: sender, waker: Arc::default() };
+        let (for_updates, for_connections) = (chain.clone(), chain.clone());
         let connector = node.open_lane(name.lane, move |member, channel| {
-            for_connections.order(Command::Connection(member, Box::new(channel)));
+            for_connections.send(Command::Connection(member, Box::new(channel)));
         });
         let setup = Setup {
             name,
@@ -131,11 +131,13 @@ impl Chain {
             replicas_min,
             config: node.config.clone(),
             connector,
-            views: node.views.connect(name.name, move |news| for_news.order(Command::News(news))),
+            views: node
+                .views
+                .connect(name.name, move |update| for_updates.send(Command::News(update))),
             waker: chain.waker.clone(),
         };
         let thread = spawn_thread(name.name, async move || {
-            let run = async { driver::run(&setup, orders, front(setup.waker.clone())?).await };
+            let run = async { driver::run(&setup, commands, adapter(setup.waker.clone())?).await };
             if let Err(error) = run.await {
                 tracing::error!(service = name.name, %error, "the service has stopped on this node; fix the cause and restart the node");
             }
@@ -151,10 +153,10 @@ impl Chain {
         Ok(chain)
     }
 
-    fn order(&self, order: Command) {
+    fn send(&self, command: Command) {
         // If the thread has exited, the message is dropped. Any caller that is waiting for a reply
         // then finds its channel closed.
-        _ = self.orders.send(order);
+        _ = self.commands.send(command);
         self.waker.notify_one();
     }
 
@@ -166,14 +168,14 @@ impl Chain {
             return Ok(None);
         }
         let (answer, has_caught_up) = oneshot::channel();
-        self.order(Command::CatchUp(answer));
+        self.send(Command::CatchUp(answer));
         if has_caught_up.await != Ok(true) {
             return Err(io::Error::other(format!(
                 "this node is not serving {name}, so it may lack acknowledged writes"
             )));
         }
         let (answer, file) = oneshot::channel();
-        self.order(Command::Snapshot(answer));
+        self.send(Command::Snapshot(answer));
         file.await
             .map_err(|_| io::Error::other(format!("the snapshot of {name} was abandoned")))?
             .map(Some)
@@ -209,10 +211,10 @@ impl quorate_node::Hosted<Shared> for Supervisor {
         match event {
             Event::Second { .. } if self.members != shared.members.addresses() => {
                 self.members = shared.members.addresses();
-                self.chain.order(Command::Members(self.members.clone()));
+                self.chain.send(Command::Members(self.members.clone()));
             }
             Event::HandOver => {
-                self.chain.order(Command::Stop);
+                self.chain.send(Command::Stop);
                 self.poll_at = Some(now + POLL);
             }
             Event::Wake => self.poll_at = (!self.thread.is_finished()).then_some(now + POLL),

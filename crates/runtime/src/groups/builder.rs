@@ -60,9 +60,9 @@ impl<'c> GroupBuilder<'c> {
         &mut self,
         group: (GroupId, Option<&'static str>),
         parts: (S::Machine, S),
-        front: impl Inspect<S> + 'static,
+        adapter: impl Inspect<S> + 'static,
     ) -> io::Result<()> {
-        self.host_timed(group, parts, front, |_| {})
+        self.host_timed(group, parts, adapter, |_| {})
     }
 
     /// Like [`Self::host`], but lets the caller override the configured timeouts.
@@ -70,7 +70,7 @@ impl<'c> GroupBuilder<'c> {
         &mut self,
         (id, name): (GroupId, Option<&'static str>),
         (machine, service): (S::Machine, S),
-        front: F,
+        adapter: F,
         adjust: fn(&mut Timing),
     ) -> io::Result<()>
     where
@@ -84,7 +84,7 @@ impl<'c> GroupBuilder<'c> {
         let replica = Replica::new(raft, recovered, machine, service, random_u64()?);
         let tracer = name.and_then(|name| self.tracer(name));
         let monitor = GroupMonitor::new(id, tracer);
-        self.hosted.push(Box::new(Group::new(id, replica, durable, front, monitor)));
+        self.hosted.push(Box::new(Group::new(id, replica, durable, adapter, monitor)));
         Ok(())
     }
 

@@ -88,41 +88,31 @@ impl Inbound {
     }
 }
 
+type Refusals = Rc<RefCell<LogRateLimit<Discriminant<Refused>>>>;
+
 /// Accepts connections from other members.
 pub(crate) struct Acceptor {
-    data_dir: Rc<DataDir>,
-    members: KnownMembers,
-    auth: MemberAuth,
-    events: MemberEvents,
-    lanes: Lanes,
+    pub(crate) data_dir: Rc<DataDir>,
+    pub(crate) members: KnownMembers,
+    pub(crate) auth: MemberAuth,
+    pub(crate) events: MemberEvents,
+    pub(crate) lanes: Lanes,
     /// A member is considered unreachable if it sends nothing for this long.
-    silence: Duration,
-    traffic: Traffic,
-    refusals: RefCell<LogRateLimit<Discriminant<Refused>>>,
+    pub(crate) silence: Duration,
+    pub(crate) traffic: Traffic,
 }
 
 impl Acceptor {
-    pub(crate) fn new(
-        data_dir: Rc<DataDir>,
-        members: KnownMembers,
-        auth: MemberAuth,
-        events: MemberEvents,
-        lanes: Lanes,
-        silence: Duration,
-        traffic: Traffic,
-    ) -> Self {
-        let refusals = RefCell::default();
-        Self { data_dir, members, auth, events, lanes, silence, traffic, refusals }
-    }
-
     pub(crate) async fn accept(self, mut port: Port) {
         port.options.limit = Some(Limit::waiting(HANDSHAKES_MAX));
-        let acceptor = Rc::new(self);
-        port.accept(|accepted| drop(tokio::task::spawn_local(acceptor.clone().serve(accepted))))
-            .await;
+        let (acceptor, refusals) = (Rc::new(self), Refusals::default());
+        port.accept(|accepted| {
+            drop(tokio::task::spawn_local(acceptor.clone().serve(accepted, refusals.clone())))
+        })
+        .await;
     }
 
-    async fn serve(self: Rc<Self>, accepted: Accepted) {
+    async fn serve(self: Rc<Self>, accepted: Accepted, refusals: Refusals) {
         let peer = accepted.peer.ip();
         let Ok((stream, slot)) = accepted.into_socket() else { return };
         let handshake = self.handshake(stream).await;
@@ -134,16 +124,16 @@ impl Acceptor {
             Ok((channel, (member, lane))) => return self.lanes.hand_over(lane, member, channel),
             Err(reason) => Err(reason),
         };
-        ended.unwrap_or_else(|reason| self.log_refusal(peer, &reason));
+        ended.unwrap_or_else(|reason| Self::log_refusal(&refusals, peer, &reason));
     }
 
-    fn log_refusal(&self, peer: IpAddr, reason: &Refused) {
+    fn log_refusal(refusals: &Refusals, peer: IpAddr, reason: &Refused) {
         // Log this only at debug level, because it is normal for a node to keep connecting before
         // it is added or after it is removed.
         if let Refused::NotAMember(_) = reason {
             return tracing::debug!(%peer, %reason, "a member's connection is closed");
         }
-        match self.refusals.borrow_mut().admit(Instant::now(), peer, discriminant(reason)) {
+        match refusals.borrow_mut().admit(Instant::now(), peer, discriminant(reason)) {
             Some(0) => tracing::warn!(%peer, %reason, "a member's connection is closed"),
             Some(more) => {
                 tracing::warn!(%peer, %reason, more, "closed a member's connection again");

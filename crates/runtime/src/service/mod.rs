@@ -28,14 +28,10 @@ impl Services {
         opened.into_iter().map(|start| start(node)).collect::<Result<_, _>>().map(Self)
     }
 
-    /// Stops accepting clients.
-    pub(crate) fn close(&self) {
+    /// Stops accepting clients, and waits until all requests accepted by other threads have reached
+    /// the control thread.
+    pub(crate) async fn close(&self) {
         self.0.iter().for_each(|service| service.close());
-    }
-
-    /// Waits until all requests accepted by other threads have reached the control thread. Call
-    /// this after `close`.
-    pub(crate) async fn quiesce(&self) {
         for service in &*self.0 {
             service.quiesce().await;
         }

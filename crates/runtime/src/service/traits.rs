@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use super::{LocalFuture, OpenContext, Start};
 use crate::config::{ConfigError, NodeConfig};
-use crate::edits::{Author, EditResult};
+use crate::edits::{Author, PendingEdit};
 use crate::error::ServeError;
 use crate::status::{Metrics, NodeStatus};
 use crate::tls::ClientTls;
@@ -62,19 +62,14 @@ pub trait Running {
         Box::pin(async { Ok(None) })
     }
 
-    /// Adds the service's metrics to the node's metrics.
+    /// Adds the metrics that do not follow from the service's status alone.
     fn add_metrics<'a>(&'a self, _: &'a NodeStatus, _: &'a mut Metrics) -> LocalFuture<'a, ()> {
         Box::pin(async {})
     }
 
     /// Applies an edit from the dashboard, or returns `None` if `thing` belongs to another service.
     /// An edit's `act` consists of a verb and an object type, as in `set_key`.
-    fn edit(
-        &self,
-        _thing: &str,
-        _edit: &Value,
-        _author: &Author,
-    ) -> Option<LocalFuture<'static, EditResult>> {
+    fn edit(&self, _thing: &str, _: &Value, _: &Author) -> Option<PendingEdit> {
         None
     }
 }

@@ -1,5 +1,4 @@
-//! Prometheus metrics for the node, Raft and the log. Each service adds its own metrics in
-//! `Running::add_metrics`.
+//! Prometheus metrics for the node, Raft and the log. Each service adds its own metrics.
 
 use std::fmt::{self, Display, Write};
 
@@ -94,8 +93,9 @@ impl fmt::Display for Metrics {
 }
 
 impl Metrics {
-    /// Writes the metrics that are not specific to a service.
+    /// Writes the metrics that follow from the status of a node and its services.
     pub fn add_node(&mut self, status: &NodeStatus<impl ServiceStatuses>) {
+        status.services.all().iter().for_each(|service| service.add_metrics(self));
         let serves = u8::from(status.serves_all());
         let help = "1 once the node accepts the clients of every service";
         self.gauge("quorate_serving", help, serves);

@@ -5,7 +5,7 @@ use std::any::Any;
 use serde::{Serialize, Serializer};
 use serde_json::Value;
 
-use super::{ClientsStatus, Stats};
+use super::{ClientsStatus, Metrics, Stats};
 
 /// One service's part of a node's status.
 pub trait ServiceStatus: Any + Send + Sync {
@@ -19,6 +19,9 @@ pub trait ServiceStatus: Any + Send + Sync {
 
     /// Adds the service's counts to the overview.
     fn add_stats(&self, _: &mut Stats) {}
+
+    /// Adds the metrics that follow from the status.
+    fn add_metrics(&self, _: &mut Metrics) {}
 }
 
 /// A collection of the parts of all services.

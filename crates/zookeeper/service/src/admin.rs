@@ -3,9 +3,10 @@
 
 use axum::Router;
 use axum::extract::{Path, State};
+use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
-use quorate_admin::{AdminHandle, Unavailable, json_type, refuse_backup};
+use quorate_admin::{AdminHandle, Unavailable, json_response, refuse_backup};
 use quorate_contracts::GroupId;
 use quorate_runtime::query::Query;
 use serde_json::json;
@@ -49,7 +50,7 @@ async fn give_command(
         let text = admin.look(GroupId::COORDINATION, command).await?.ok_or(Unavailable)?;
         text.as_str().unwrap_or_default().to_owned()
     };
-    Ok((json_type(), text).into_response())
+    Ok(json_response(StatusCode::OK, text))
 }
 
 /// Implements the AdminServer's `snapshot` command, without the option to stream the snapshot.
@@ -62,5 +63,5 @@ async fn take_snapshot(State(admin): State<AdminHandle>) -> Result<Response, Una
     let zxid = admin.status().await?.services.get::<Status>().snapshot_zxid.clone();
     let text =
         json!({ "command": "snapshot", "error": null, "last_zxid": zxid, "snapshot_size": bytes });
-    Ok((json_type(), text.to_string()).into_response())
+    Ok(json_response(StatusCode::OK, text))
 }

@@ -10,7 +10,7 @@ use quorate_admin::Web;
 use quorate_contracts::GroupId;
 use quorate_runtime::catalog::{Descriptor, MemberKey, ServiceGroup};
 use quorate_runtime::config::{ConfigError, MemberAddress, NodeConfig, units};
-use quorate_runtime::edits::{Author, EditResult};
+use quorate_runtime::edits::{Author, PendingEdit};
 use quorate_runtime::error::ServeError;
 use quorate_runtime::event_loop::RequestQueue;
 use quorate_runtime::net::{Limit, Port, PortOptions};
@@ -244,12 +244,7 @@ impl Running for RunningZooKeeper {
         })
     }
 
-    fn edit(
-        &self,
-        thing: &str,
-        edit: &Value,
-        author: &Author,
-    ) -> Option<LocalFuture<'static, EditResult>> {
+    fn edit(&self, thing: &str, edit: &Value, author: &Author) -> Option<PendingEdit> {
         (thing == "znode").then(|| self.dashboard_client.edit(edit, author))
     }
 }

@@ -5,8 +5,9 @@ use quorate_etcd::messages::etcdserverpb::compare::TargetUnion;
 use quorate_etcd::messages::etcdserverpb::request_op::Request as KeyOp;
 use quorate_etcd::server::{Context, Request, Response};
 use quorate_etcd::{Code, Refusal};
-use quorate_runtime::edits::{Author, EditError, EditResult, base64, in_time, read_edit};
-use quorate_runtime::service::LocalFuture;
+use quorate_runtime::edits::{
+    Author, EditError, EditResult, PendingEdit, base64, in_time, read_edit,
+};
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -30,13 +31,9 @@ enum Edit {
 }
 
 /// Applies an edit and returns the new revision.
-pub(crate) fn edit(
-    group_handle: &GroupHandle,
-    edit: &Value,
-    author: &Author,
-) -> LocalFuture<'static, EditResult> {
+pub(crate) fn edit(group_handle: &GroupHandle, edit: &Value, author: &Author) -> PendingEdit {
     let (group_handle, edit, author) = (group_handle.clone(), read_edit(edit), author.clone());
-    Box::pin(in_time(async move { make(&group_handle, edit?, &author).await }))
+    in_time(async move { make(&group_handle, edit?, &author).await })
 }
 
 async fn make(group_handle: &GroupHandle, edit: Edit, author: &Author) -> EditResult {

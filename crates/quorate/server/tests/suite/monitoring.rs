@@ -71,7 +71,6 @@ fn rules_and_dashboard_name_metrics_that_exist() {
         ..NodeStatus::default()
     };
     let mut metrics = Metrics::default();
-    status.services.etcd.add_metrics(&mut metrics);
     FilesStatus { state: FilesState::Failed, ..FilesStatus::default() }
         .add_metrics(&Default::default(), &mut metrics);
     metrics.add_node(&status);

@@ -28,7 +28,7 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::extract::{ConnectInfo, Extension, Path, State};
-use axum::http::{HeaderMap, StatusCode, header};
+use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Redirect, Response};
 use axum::routing::{get, post};
 use bytes::Bytes;
@@ -39,7 +39,7 @@ use quorate_runtime::edits::{Author, EditError};
 use quorate_runtime::query::{Query, Watched, is_of_one_node};
 use serde_json::{Value, json};
 
-use crate::{AdminHandle, Peer, TIMEOUT, Unavailable, Web};
+use crate::{AdminHandle, Peer, TIMEOUT, Unavailable, Web, error_response, json_response};
 use broadcast::Broadcaster;
 
 pub use assets::{Page, give as dashboard_file};
@@ -104,7 +104,7 @@ async fn give_stream(State(dashboard): State<Dashboard>) -> Response {
 
 /// Responds with this node's clients and the cluster's sessions.
 async fn give_clients(State(dashboard): State<Dashboard>) -> Result<Response, Unavailable> {
-    Ok((json_type(), dashboard.own_clients().await?.to_string()).into_response())
+    Ok(json_response(StatusCode::OK, dashboard.own_clients().await?))
 }
 
 /// Responds with the cluster's sessions and the clients of every node. The sessions are the same on
@@ -116,7 +116,7 @@ async fn give_all_clients(State(dashboard): State<Dashboard>) -> Result<Response
         body.retain(|key, _| !is_of_one_node(key));
         body.insert("nodes".to_string(), json!(gathered.answers));
     }
-    Ok((json_type(), body.to_string()).into_response())
+    Ok(json_response(StatusCode::OK, body))
 }
 
 /// Responds with the current user and their permissions.
@@ -130,7 +130,7 @@ async fn give_rights(
         "edits": on && is_admin, "sign_in": on && !is_admin,
         "is_known": !dashboard.guarded || is_admin,
     });
-    (json_type(), rights.to_string()).into_response()
+    json_response(StatusCode::OK, rights)
 }
 
 /// A header that protects edits against cross-site requests. A script on another site can send it
@@ -144,19 +144,16 @@ async fn make_edit(
     headers: HeaderMap,
     body: Bytes,
 ) -> Response {
-    let refuse = |status: StatusCode, error: &str| {
-        (status, json_type(), json!({ "error": error }).to_string()).into_response()
-    };
     if !dashboard.may_edit() {
         let why = "editing is disabled: `dashboard_edits` is off";
-        return refuse(StatusCode::FORBIDDEN, why);
+        return error_response(StatusCode::FORBIDDEN, why);
     }
     if !headers.contains_key(EDIT_HEADER) {
-        return refuse(StatusCode::FORBIDDEN, "an edit needs the header x-quorate-edit");
+        return error_response(StatusCode::FORBIDDEN, "an edit needs the header x-quorate-edit");
     }
     let edit: Value = match serde_json::from_slice(&body) {
         Ok(edit) => edit,
-        Err(error) => return refuse(StatusCode::BAD_REQUEST, &error.to_string()),
+        Err(error) => return error_response(StatusCode::BAD_REQUEST, &error.to_string()),
     };
     let author = Author { name: caller.name, address: peer.address };
     // Use status 200 even if a well-formed edit fails, because browsers log error statuses as page
@@ -165,7 +162,7 @@ async fn make_edit(
         .admin
         .ask(EDIT_TIMEOUT, async move |node| node.services.edit(&edit, &author).await);
     let body = match edited.await.unwrap_or(Err(EditError::Unknown)) {
-        Err(EditError::Malformed(why)) => return refuse(StatusCode::BAD_REQUEST, &why),
+        Err(EditError::Malformed(why)) => return error_response(StatusCode::BAD_REQUEST, &why),
         Ok(revision) => json!({ "done": true, "revision": revision }),
         Err(EditError::Moved) => {
             let why = "it was changed, created or deleted meanwhile; nothing was done";
@@ -176,7 +173,7 @@ async fn make_edit(
             json!({ "error": "the outcome is unknown: check before you try again" })
         }
     };
-    (json_type(), body.to_string()).into_response()
+    json_response(StatusCode::OK, body)
 }
 
 impl Dashboard {
@@ -202,11 +199,8 @@ impl Dashboard {
             return Ok(not_shown());
         }
         Ok(match self.admin.look(group, look).await? {
-            Some(json) => (json_type(), json.to_string()).into_response(),
-            None => {
-                let error = json!({ "error": format!("there is no such {thing}") });
-                (StatusCode::NOT_FOUND, json_type(), error.to_string()).into_response()
-            }
+            Some(json) => json_response(StatusCode::OK, json),
+            None => error_response(StatusCode::NOT_FOUND, &format!("there is no such {thing}")),
         })
     }
 
@@ -217,7 +211,7 @@ impl Dashboard {
             return Ok(not_shown());
         }
         let gathered = self.admin.gather(ClusterQuery::Watches(watched)).await?;
-        Ok((json_type(), json!({ "nodes": gathered.answers }).to_string()).into_response())
+        Ok(json_response(StatusCode::OK, json!({ "nodes": gathered.answers })))
     }
 
     /// This node's clients across all services.
@@ -235,10 +229,6 @@ impl AdminHandle {
 }
 
 fn not_shown() -> Response {
-    let text = "{\"error\":\"the services' data is hidden: `dashboard_data` is off\"}";
-    (StatusCode::FORBIDDEN, json_type(), text).into_response()
-}
-
-fn json_type() -> [(header::HeaderName, &'static str); 2] {
-    [(header::CONTENT_TYPE, "application/json"), (header::X_CONTENT_TYPE_OPTIONS, "nosniff")]
+    let cause = "the services' data is hidden: `dashboard_data` is off";
+    error_response(StatusCode::FORBIDDEN, cause)
 }

@@ -4,9 +4,10 @@ use std::cell::Cell;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use quorate_runtime::edits::{Author, EditError, EditResult, base64, in_time, read_edit};
+use quorate_runtime::edits::{
+    Author, EditError, EditResult, PendingEdit, base64, in_time, read_edit,
+};
 use quorate_runtime::event_loop::RequestQueue;
-use quorate_runtime::service::LocalFuture;
 use quorate_zk::command::{AclEntry, CreateMode, ErrorCode, Op};
 use quorate_zk::server::{ClientRequest, ConnectionId};
 use quorate_zk::tree::{anyone, perms};
@@ -61,9 +62,9 @@ impl DashboardClient {
     }
 
     /// Applies an edit.
-    pub(crate) fn edit(&self, edit: &Value, author: &Author) -> LocalFuture<'static, EditResult> {
+    pub(crate) fn edit(&self, edit: &Value, author: &Author) -> PendingEdit {
         let (dashboard_client, edit, author) = (self.clone(), read_edit(edit), author.clone());
-        Box::pin(in_time(async move { dashboard_client.make(edit?, &author).await }))
+        in_time(async move { dashboard_client.make(edit?, &author).await })
     }
 
     async fn make(&self, edit: Edit, author: &Author) -> EditResult {
