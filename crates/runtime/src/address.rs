@@ -26,6 +26,11 @@ pub fn reachable(listens: &str, member: &str) -> String {
     }
 }
 
+/// The host of a `host:port`, without the brackets of an IPv6 address.
+pub fn host_of(address: &str) -> &str {
+    address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']'])
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

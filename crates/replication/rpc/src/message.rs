@@ -1,7 +1,7 @@
 //! The messages between callers and callees.
 
 use bytes::Bytes;
-use quorate_contracts::{Malformed, WireFormat, WireReader, WireWriter};
+use quorate_contracts::{Malformed, WireFormat, WireReader, WireWriter, wire_format};
 
 use crate::BODY_BYTES_MAX;
 
@@ -88,17 +88,17 @@ mod tag {
     pub(super) const REFUSED: u8 = 5;
 }
 
+wire_format!(struct CallerId { 0 });
+wire_format!(struct Incarnation { 0 });
+wire_format!(struct Sequence { 0 });
+wire_format!(struct Call { caller, incarnation, sequence, unacknowledged, timeout_ms, body });
+
 impl WireFormat for Message {
     fn encode(&self, out: &mut WireWriter) {
         match self {
             Self::Call(call) => {
                 out.u8(tag::CALL);
-                out.u64(call.caller.0);
-                out.u64(call.incarnation.0);
-                out.u64(call.sequence.0);
-                out.u64(call.unacknowledged.0);
-                out.u32(call.timeout_ms);
-                out.bytes(&call.body);
+                out.put(call);
             }
             Self::Answer(answer) => {
                 let head = |out: &mut WireWriter, tag| {
@@ -127,20 +127,13 @@ impl WireFormat for Message {
 
     fn decode(input: &mut WireReader<'_>) -> Result<Self, Malformed> {
         let tag = input.u8()?;
-        let caller = CallerId(input.u64()?);
         if tag == tag::CALL {
-            return Ok(Self::Call(Call {
-                caller,
-                incarnation: Incarnation(input.u64()?),
-                sequence: Sequence(input.u64()?),
-                unacknowledged: Sequence(input.u64()?),
-                timeout_ms: input.u32()?,
-                body: body(input)?,
-            }));
+            let call: Call = input.get()?;
+            return Ok(Self::Call(Call { body: limited(call.body)?, ..call }));
         }
-        let sequence = Sequence(input.u64()?);
+        let (caller, sequence) = input.get()?;
         let verdict = match tag {
-            tag::DONE => Verdict::Run(Outcome::Done(body(input)?)),
+            tag::DONE => Verdict::Run(Outcome::Done(limited(input.get()?)?)),
             tag::FAILED => Verdict::Run(Outcome::Failed(input.str()?.to_string())),
             tag::OTHER_INCARNATION => Verdict::OtherIncarnation(Incarnation(input.u64()?)),
             tag::REFUSED => Verdict::Refused,
@@ -150,8 +143,7 @@ impl WireFormat for Message {
     }
 }
 
-fn body(input: &mut WireReader<'_>) -> Result<Bytes, Malformed> {
-    let body = input.shared()?;
+fn limited(body: Bytes) -> Result<Bytes, Malformed> {
     if body.len() > BODY_BYTES_MAX {
         Err(Malformed("a call's body is too large"))
     } else {

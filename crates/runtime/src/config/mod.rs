@@ -289,10 +289,7 @@ impl NodeConfig {
 
     /// The certificate that this node presents to other members.
     pub fn member_certificate(&self) -> Option<CertificateUse> {
-        let host = self.own_address().map(|own| {
-            let host = own.member.rsplit_once(':').map_or("", |(host, _)| host);
-            host.trim_start_matches('[').trim_end_matches(']').to_string()
-        });
+        let host = self.own_address().map(|own| crate::address::host_of(&own.member).to_owned());
         let used = self.member_tls.as_ref()?.as_server().used_by("member_tls");
         Some(CertificateUse { dialled_as: host, ..used })
     }

@@ -94,9 +94,7 @@ pub fn token_line(role: Role, name: &str, token: &str) -> String {
 }
 
 fn sha256(bytes: &[u8]) -> [u8; 32] {
-    let mut digest = [0; 32];
-    digest.copy_from_slice(ring::digest::digest(&ring::digest::SHA256, bytes).as_ref());
-    digest
+    ring::digest::digest(&ring::digest::SHA256, bytes).as_ref().try_into().expect("it has 32 bytes")
 }
 
 fn read(path: &Path) -> Result<Vec<Token>, ConfigError> {

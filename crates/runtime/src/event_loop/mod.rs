@@ -4,22 +4,25 @@
 //! Socket tasks and other threads put input into queues and wake the loop. A *round* handles all
 //! queued input together, so that one sync and one packet serve many requests.
 
-mod alarm;
 mod pace;
 mod queues;
 
 use std::io;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::thread::JoinHandle;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use tokio::runtime::{Builder, LocalOptions, LocalRuntime};
 use tokio::sync::Notify;
+use tokio::time::{Sleep, sleep_until};
 
-use alarm::Alarm;
 use pace::Pace;
 
 pub use queues::{KEPT, Mailbox, Queue, RequestQueue};
+
+/// How late the timer may fire. Tokio's timers have a resolution of one millisecond anyway.
+const TIMER_SLACK: Duration = Duration::from_micros(500);
 
 /// Connects pure protocol code to the queues, sockets and disks of one thread.
 pub trait Driver {
@@ -54,21 +57,26 @@ pub enum Next<End> {
     End(End),
 }
 
-/// Runs a driver's rounds, and sleeps between them.
+/// Runs a driver's rounds, and sleeps between them with as few system calls as possible.
+///
+/// The loop must run as a spawned task. A task is queued behind the socket tasks that the same
+/// `epoll_wait` woke, so its round sees all their input.
 pub struct EventLoop {
-    alarm: Alarm,
+    waker: Arc<Notify>,
+    timer: Pin<Box<Sleep>>,
     pace: Pace,
 }
 
 impl EventLoop {
     /// Creates a loop that `waker` wakes.
     pub fn new(waker: Arc<Notify>) -> Self {
-        Self { alarm: Alarm::new(waker), pace: Pace::new(Instant::now()) }
+        let now = Instant::now();
+        Self { waker, timer: Box::pin(sleep_until(now.into())), pace: Pace::new(now) }
     }
 
     /// Makes the next round start without a wait.
     pub fn wake(&self) {
-        self.alarm.wake();
+        self.waker.notify_one();
     }
 
     /// Runs rounds until one ends the loop. The caller may drop the future and call this again.
@@ -83,7 +91,7 @@ impl EventLoop {
     /// Waits until a round is due, and runs it.
     pub async fn run_once<D: Driver>(&mut self, driver: &mut D) -> Option<D::End> {
         let is_busy = driver.is_busy();
-        self.alarm.wait(driver.deadline().into(), is_busy).await;
+        self.wait(driver.deadline(), is_busy).await;
         if driver.has_background_work() && !is_busy {
             self.pace.pause();
             // Read the messages that arrived during the pause.
@@ -98,6 +106,46 @@ impl EventLoop {
             Next::End(end) => return Some(end),
         }
         None
+    }
+
+    /// Waits until the next round is due. That round must drain every queue that notifies the waker.
+    ///
+    /// If `is_busy`, threads that are waiting for the CPU run first, so that more requests and
+    /// messages share the round. The thread yields only once, because each yield could give a full
+    /// time slice to a CPU-bound thread.
+    async fn wait(&mut self, due: Instant, is_busy: bool) {
+        let has_slept = Instant::now() < due && !self.take_wake();
+        if has_slept {
+            self.sleep(due).await;
+        }
+        if is_busy {
+            std::thread::yield_now();
+        }
+        // Read the sockets, unless that has just happened. In particular, a timer must not fire
+        // while the message that would cancel it is waiting in a socket.
+        if !has_slept || is_busy || due <= Instant::now() {
+            tokio::task::yield_now().await;
+        }
+        self.take_wake();
+    }
+
+    /// Returns whether the waker was notified since the last call.
+    fn take_wake(&self) -> bool {
+        pin!(self.waker.notified()).enable()
+    }
+
+    async fn sleep(&mut self, due: Instant) {
+        let due = tokio::time::Instant::from_std(due);
+        // Resetting the timer costs system calls, so reset it only if it has fired or would fire
+        // too late.
+        if self.timer.is_elapsed() || due + TIMER_SLACK < self.timer.deadline() {
+            self.timer.as_mut().reset(due);
+        }
+        tokio::select! {
+            biased;
+            () = self.waker.notified() => {}
+            () = self.timer.as_mut() => {}
+        }
     }
 }
 
@@ -124,4 +172,27 @@ pub fn spawn_thread<F: Future<Output = ()> + 'static>(
         _ = runtime.block_on(async { tokio::task::spawn_local(main()).await });
     })?;
     started.recv().map_err(io::Error::other)?.map(|()| thread)
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+
+    use super::*;
+
+    #[test]
+    fn pending_notifications_coalesce_and_a_later_one_wakes_again() {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
+        runtime.block_on(async {
+            let (waker, never) =
+                (Arc::new(Notify::new()), Instant::now() + Duration::from_secs(600));
+            let mut event_loop = EventLoop::new(waker.clone());
+            let wake_twice = async { (0..2).for_each(|_| waker.notify_one()) };
+            tokio::join!(biased; event_loop.wait(never, false), wake_twice);
+            assert!(!event_loop.take_wake());
+            assert!(event_loop.wait(never, false).now_or_never().is_none());
+            waker.notify_one();
+            event_loop.wait(never, false).await;
+        });
+    }
 }

@@ -133,12 +133,10 @@ impl Acceptor {
         if let Refused::NotAMember(_) = reason {
             return tracing::debug!(%peer, %reason, "a member's connection is closed");
         }
-        match refusals.borrow_mut().admit(Instant::now(), peer, discriminant(reason)) {
-            Some(0) => tracing::warn!(%peer, %reason, "a member's connection is closed"),
-            Some(more) => {
-                tracing::warn!(%peer, %reason, more, "closed a member's connection again");
-            }
-            None => {}
+        if let Some(more) = refusals.borrow_mut().admit(Instant::now(), peer, discriminant(reason))
+        {
+            let more = std::num::NonZero::new(more);
+            tracing::warn!(%peer, %reason, more, "a member's connection is closed");
         }
     }
 

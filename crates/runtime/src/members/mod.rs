@@ -391,8 +391,7 @@ impl Connector {
             let channel = match &auth.tls {
                 None => Channel::plain(stream),
                 Some((_, config)) => {
-                    let host = address.rsplit_once(':').map_or("", |(host, _)| host);
-                    let name = host.trim_start_matches('[').trim_end_matches(']').to_string();
+                    let name = crate::address::host_of(address).to_owned();
                     let name = ServerName::try_from(name).map_err(io::Error::other)?;
                     Channel::connect(stream, config.current(), name).await?
                 }

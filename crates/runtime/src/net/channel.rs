@@ -2,7 +2,7 @@
 //! [`Channel::writable`].
 //!
 //! When TLS is enabled, the channel passes data between the socket and the rustls state machine.
-//! TLS control messages (handshake, key updates) are sent with the next write or read.
+//! TLS control messages (key updates) are sent with the next write or read.
 
 use std::cell::RefCell;
 use std::io::{self, ErrorKind, IoSlice, Read, Write};
@@ -10,9 +10,10 @@ use std::sync::Arc;
 
 use bytes::BytesMut;
 use rustls::pki_types::{CertificateDer, ServerName};
-use rustls::{ClientConfig, ClientConnection, Connection, ServerConfig, ServerConnection};
+use rustls::{ClientConfig, Connection, ServerConfig};
 use tokio::io::Interest;
 use tokio::net::TcpStream;
+use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use super::Stream;
 
@@ -69,8 +70,7 @@ impl Channel {
 
     /// Runs the server's side of the TLS handshake.
     pub async fn accept(stream: TcpStream, config: Arc<ServerConfig>) -> io::Result<Self> {
-        let tls = ServerConnection::new(config).map_err(io::Error::other)?;
-        Self::shake_hands(stream, tls.into()).await
+        Ok(Stream::Tls(Box::new(TlsAcceptor::from(config).accept(stream).await?)).into())
     }
 
     /// Runs the client's side of the TLS handshake.
@@ -79,36 +79,13 @@ impl Channel {
         config: Arc<ClientConfig>,
         name: ServerName<'static>,
     ) -> io::Result<Self> {
-        let tls = ClientConnection::new(config, name).map_err(io::Error::other)?;
-        Self::shake_hands(stream, tls.into()).await
+        let (stream, tls) = TlsConnector::from(config).connect(name, stream).await?.into_inner();
+        Ok(Self::with_tls(stream, tls.into()))
     }
 
     fn with_tls(stream: TcpStream, mut tls: Connection) -> Self {
         tls.set_buffer_limit(Some(TLS_BUFFER_BYTES));
         Self { stream, tls: Some(RefCell::new(tls)) }
-    }
-
-    async fn shake_hands(stream: TcpStream, tls: Connection) -> io::Result<Self> {
-        let channel = Self::with_tls(stream, tls);
-        loop {
-            while !channel.try_flush()? {
-                channel.stream.writable().await?;
-            }
-            if !channel.tls.as_ref().is_some_and(|tls| tls.borrow().is_handshaking()) {
-                return Ok(channel);
-            }
-            channel.stream.readable().await?;
-            match channel.take_ciphertext() {
-                Ok(0) => return Err(ErrorKind::UnexpectedEof.into()),
-                Ok(_) => {}
-                Err(error) if error.kind() == ErrorKind::WouldBlock => {}
-                Err(error) => {
-                    // Try to send the TLS alert.
-                    let _ = channel.try_flush();
-                    return Err(error);
-                }
-            }
-        }
     }
 
     /// Whether data may be buffered even though the socket is not readable.

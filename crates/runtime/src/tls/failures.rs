@@ -4,6 +4,7 @@
 use std::io::{self, ErrorKind};
 use std::mem::{Discriminant, discriminant};
 use std::net::SocketAddr;
+use std::num::NonZero;
 use std::sync::Mutex;
 use std::time::Instant;
 
@@ -29,22 +30,15 @@ impl HandshakeFailures {
 
     /// Logs a failure, unless it was logged recently.
     pub(crate) fn log(&self, peer: SocketAddr, reason: &io::Error) {
-        match self.admit(Instant::now(), peer, reason) {
-            Some(0) => {
-                tracing::info!(%peer, %reason, "TLS handshake failed on the port for {}", self.who)
-            }
-            Some(more) => {
-                tracing::info!(%peer, %reason, more, "TLS handshake failed on the port for {}, as before", self.who);
-            }
-            None => {}
-        }
+        let Some(suppressed) = self.admit(Instant::now(), peer, reason) else { return };
+        let more = NonZero::new(suppressed);
+        tracing::info!(%peer, %reason, more, "TLS handshake failed on the port for {}", self.who);
     }
 
     fn admit(&self, now: Instant, peer: SocketAddr, reason: &io::Error) -> Option<u64> {
         let inner = reason.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
         let kind = (reason.kind(), inner.map(discriminant));
-        let mut limit = lock(&self.limit);
-        limit.admit(now, peer.ip(), kind)
+        lock(&self.limit).admit(now, peer.ip(), kind)
     }
 }
 
