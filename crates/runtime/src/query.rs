@@ -32,15 +32,15 @@ impl Query {
 /// A pending query. If it is dropped without an answer, the caller gets "not found".
 pub struct PendingQuery {
     /// What the caller asks for.
-    pub look: Query,
+    pub query: Query,
     shown: oneshot::Sender<Value>,
 }
 
 impl PendingQuery {
     /// Creates a query, and returns it together with the channel on which its answer will arrive.
-    pub fn at(look: Query) -> (Self, oneshot::Receiver<Value>) {
+    pub fn at(query: Query) -> (Self, oneshot::Receiver<Value>) {
         let (shown, answer) = oneshot::channel();
-        (Self { look, shown }, answer)
+        (Self { query, shown }, answer)
     }
 
     /// Sends the answer. `None` means "not found".

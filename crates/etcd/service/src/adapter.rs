@@ -120,7 +120,7 @@ impl EtcdAdapter {
             let threads: Vec<_> =
                 ask_all(&control.apis, |api| ready(api.connected.view(LISTED_MAX))).await;
             let clients: Vec<CallerView> = threads.into_iter().flatten().take(LISTED_MAX).collect();
-            pending.look = Query::own(clients);
+            pending.query = Query::own(clients);
             control.inbox.push(Incoming::Query(GroupId::KEY_VALUE, pending));
         });
     }
@@ -210,9 +210,9 @@ impl Inspect<Server> for EtcdAdapter {
         status.groups.push(GroupStatus::new("kv", &replica.status()));
     }
 
-    fn look(&mut self, replica: &Replica<Server>, mut pending: PendingQuery) {
+    fn query(&mut self, replica: &Replica<Server>, mut pending: PendingQuery) {
         let (store, service) = (replica.machine(), replica.service());
-        let collected = match &mut pending.look {
+        let collected = match &mut pending.query {
             Query::Clients => return self.collect_clients(pending),
             Query::Own(own) => own.downcast_mut::<Vec<CallerView>>(),
             Query::Watches(_) => None,
@@ -222,7 +222,7 @@ impl Inspect<Server> for EtcdAdapter {
                 clients.iter_mut().for_each(|client| self.recognize(&mut client.context));
                 Some(dashboard::clients(clients, self.connections(), service))
             }
-            None => dashboard::show(&pending.look, store, service),
+            None => dashboard::show(&pending.query, store, service),
         };
         pending.answer(shown);
     }

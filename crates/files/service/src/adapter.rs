@@ -135,8 +135,8 @@ impl Inspect<Master> for MasterAdapter {
         node.services.set(status);
     }
 
-    fn look(&mut self, replica: &Replica<Master>, pending: PendingQuery) {
-        let Query::Own(own) = &pending.look else { return };
+    fn query(&mut self, replica: &Replica<Master>, pending: PendingQuery) {
+        let Query::Own(own) = &pending.query else { return };
         if let Some(RemovalCheck(removed)) = own.downcast_ref() {
             let loses = replica.service().would_lose_data(replica.machine(), removed);
             pending.answer(Some(loses.into()));

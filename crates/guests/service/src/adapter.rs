@@ -113,8 +113,10 @@ impl Inspect<Registrar> for GuestsAdapter {
         }
     }
 
-    fn look(&mut self, _: &Replica<Registrar>, mut pending: PendingQuery) {
-        let Query::Own(call) = std::mem::replace(&mut pending.look, Query::Clients) else { return };
+    fn query(&mut self, _: &Replica<Registrar>, mut pending: PendingQuery) {
+        let Query::Own(call) = std::mem::replace(&mut pending.query, Query::Clients) else {
+            return;
+        };
         let Ok(call) = call.downcast::<(String, Call)>() else { return };
         if !self.is_open {
             return pending.answer(

@@ -45,7 +45,7 @@ pub(super) fn routes(is_guarded: bool) -> Router<AdminHandle> {
 
 async fn handle(node: AdminHandle, request: Request, is_guarded: bool) -> Response {
     let answer = match parse(request, is_guarded).await {
-        Ok(call) => match node.look(GROUP, Query::own(call)).await {
+        Ok(call) => match node.query(GROUP, Query::own(call)).await {
             Ok(Some(answer)) => answer,
             Ok(None) => {
                 refusal(501, "guests are off on this node; set `listen` in its `[guests]` table")

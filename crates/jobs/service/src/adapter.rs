@@ -78,8 +78,8 @@ impl Inspect<Server> for JobsAdapter {
         }
     }
 
-    fn look(&mut self, _: &Replica<Server>, pending: PendingQuery) {
-        let Query::Own(query) = pending.look else { return };
+    fn query(&mut self, _: &Replica<Server>, pending: PendingQuery) {
+        let Query::Own(query) = pending.query else { return };
         let Ok(query) = query.downcast::<JobsQuery>() else { return };
         match *query {
             _ if self.slots.is_none() => {}

@@ -106,7 +106,7 @@ impl Client {
         query: impl FnOnce(oneshot::Sender<T>) -> JobsQuery,
     ) -> Result<T, Error> {
         let (answer, answered) = oneshot::channel();
-        self.node.look(GROUP, Query::own(query(answer))).await.map_err(|_| Rejection::Unknown)?;
+        self.node.query(GROUP, Query::own(query(answer))).await.map_err(|_| Rejection::Unknown)?;
         if let Ok(answer) = answered.await {
             return Ok(answer);
         }

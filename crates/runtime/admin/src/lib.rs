@@ -147,7 +147,7 @@ impl AdminHandle {
     }
 
     /// Queries a group's state. Returns `None` if the requested item does not exist.
-    pub async fn look(
+    pub async fn query(
         &self,
         group: GroupId,
         query: Query,

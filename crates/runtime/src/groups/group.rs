@@ -108,7 +108,7 @@ pub(crate) trait Administered: quorate_node::Hosted<Shared> {
     fn report(&self, status: &mut NodeStatus);
 
     /// Answers a dashboard query about the group's state.
-    fn look(&mut self, _looking: PendingQuery) {}
+    fn query(&mut self, _looking: PendingQuery) {}
 
     /// Takes a snapshot. Once the snapshot is durable, the id of its last entry is sent to `taken`.
     fn take_snapshot(&mut self, _now: Time, _taken: oneshot::Sender<EntryId>, _: &mut Shared) {}
@@ -130,7 +130,7 @@ pub trait Inspect<S: Service>: ClientAdapter<S> {
     fn report(&self, replica: &Replica<S>, status: &mut NodeStatus);
 
     /// Answers a dashboard query. The default implementation answers "not found".
-    fn look(&mut self, _replica: &Replica<S>, _looking: PendingQuery) {}
+    fn query(&mut self, _replica: &Replica<S>, _looking: PendingQuery) {}
 }
 
 const STRANDED: &str = "part of this node's log is damaged or lost, and no leader can send it again, because no majority with \
@@ -305,9 +305,9 @@ impl<S: Service, F: Inspect<S>> Administered for Group<S, F, GroupMonitor> {
         }
     }
 
-    fn look(&mut self, pending: PendingQuery) {
+    fn query(&mut self, pending: PendingQuery) {
         let (front, replica) = self.front_mut();
-        front.look(replica, pending);
+        front.query(replica, pending);
     }
 
     fn take_snapshot(&mut self, now: Time, taken: oneshot::Sender<EntryId>, shared: &mut Shared) {

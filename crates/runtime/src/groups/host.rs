@@ -182,7 +182,7 @@ impl Host {
             Incoming::Requests(group) => self.step(group, Event::Requests),
             Incoming::Query(group, pending) => {
                 if let Some(group) = self.node.group_mut(group) {
-                    group.look(pending);
+                    group.query(pending);
                 }
             }
             Incoming::TakeSnapshot(group, taken) => {

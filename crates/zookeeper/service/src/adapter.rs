@@ -197,13 +197,13 @@ impl Inspect<Server> for ZooKeeperAdapter {
         status.groups.push(GroupStatus::new("coordination", &replica.status()));
     }
 
-    fn look(&mut self, replica: &Replica<Server>, pending: PendingQuery) {
-        if let Some(name) = admin::command_of(&pending.look) {
+    fn query(&mut self, replica: &Replica<Server>, pending: PendingQuery) {
+        if let Some(name) = admin::command_of(&pending.query) {
             let answer = Box::new(|text: String| pending.answer(Some(text.into())));
             self.queue.push(GroupMessage::Command { name, answer });
             return;
         }
-        let shown = dashboard::show(&pending.look, replica.machine(), replica.service());
+        let shown = dashboard::show(&pending.query, replica.machine(), replica.service());
         pending.answer(shown);
     }
 }

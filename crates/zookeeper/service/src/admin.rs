@@ -47,7 +47,7 @@ async fn give_command(
         commands::last_snapshot(&admin.status().await?, admin.log()).to_string()
     } else {
         let command = Query::own(Command(name));
-        let text = admin.look(GroupId::COORDINATION, command).await?.ok_or(Unavailable)?;
+        let text = admin.query(GroupId::COORDINATION, command).await?.ok_or(Unavailable)?;
         text.as_str().unwrap_or_default().to_owned()
     };
     Ok(json_response(StatusCode::OK, text))

@@ -193,12 +193,12 @@ impl Dashboard {
     pub async fn show_data(
         &self,
         (group, thing): (GroupId, &str),
-        look: Query,
+        query: Query,
     ) -> Result<Response, Unavailable> {
         if !self.data {
             return Ok(not_shown());
         }
-        Ok(match self.admin.look(group, look).await? {
+        Ok(match self.admin.query(group, query).await? {
             Some(json) => json_response(StatusCode::OK, json),
             None => error_response(StatusCode::NOT_FOUND, &format!("there is no such {thing}")),
         })
