@@ -80,7 +80,7 @@ struct Finding {
     level: Level,
     topic: &'static str,
     what: String,
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(rename = "mend", skip_serializing_if = "Option::is_none")]
     remedy: Option<String>,
 }
 
