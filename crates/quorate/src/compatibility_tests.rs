@@ -1,5 +1,5 @@
 //! Tests that the commands, flags, flag values and exit codes from earlier releases still exist.
-//! `tests/suite/up/compatibility_tests.rs` does the same for configuration keys and HTTP responses.
+//! `tests/suite/up/compatibility.rs` does the same for configuration keys and HTTP responses.
 
 use std::collections::BTreeSet;
 

@@ -113,15 +113,10 @@ impl WireFormat for Membership {
         // The version 1 encoding ends after the list of learners.
         out.u8(if self.incarnations.is_empty() { 1 } else { 2 });
         for set in [&self.voters, &self.outgoing, &self.learners] {
-            out.u32(set.len() as u32);
-            set.iter().for_each(|node| out.u64(node.0));
+            out.put(set);
         }
         if !self.incarnations.is_empty() {
-            out.u32(self.incarnations.len() as u32);
-            for (node, incarnation) in &self.incarnations {
-                out.u64(node.0);
-                out.u64(incarnation.0);
-            }
+            out.put(&self.incarnations);
         }
     }
 
