@@ -9,7 +9,7 @@
 //! | `serve`, `offline` | run a node; create and repair the data directory of a stopped node |
 //! | `chains` | hosts a chain replica on a thread of its own |
 //! | `service` | the interface between a node and its services |
-//! | `views`, `membership`, `calls` | leases; changes to the member list; calls between members |
+//! | `views`, `membership`, `level`, `calls` | leases; changes to the member list; rolling upgrades; calls between members |
 //! | `groups` | hosts all Raft groups on the control thread |
 //! | `catalog`, `status`, `query`, `edits` | what a node knows about its services, and reports to operators |
 //! | `members` | authenticated connections between members |
@@ -29,6 +29,7 @@ pub mod edits;
 pub mod error;
 pub mod event_loop;
 pub mod groups;
+pub mod level;
 mod log_rate_limit;
 pub mod members;
 pub mod membership;

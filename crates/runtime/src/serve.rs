@@ -1,6 +1,7 @@
 //! Runs a node. The node opens its data directory, listens on its ports and runs until it is told
 //! to stop.
 
+use crate::level::ClusterLevel;
 use std::io;
 use std::path::PathBuf;
 use std::rc::Rc;
@@ -161,6 +162,7 @@ fn start(
         calls: calls.clone(),
     };
     let reporter = Reporter::start(client.clone(), opened.certificates, incarnation);
+    let level = ClusterLevel::start(data_dir, client.clone())?;
     let membership = MembershipHandle::new(inbox.clone(), catalog)
         .with_own_address(OwnAddress::new(opened.own, client));
     let connector = Connector::new(data_dir, opened.auth.clone());
@@ -175,6 +177,7 @@ fn start(
         inbox: &inbox,
         threads,
         membership: &membership,
+        level,
         disk: storage.disk().gauge(),
         views: ViewService::new(NodeId(config.node), &inbox),
         exports: Default::default(),

@@ -25,5 +25,7 @@ mod store;
 mod tags;
 
 pub use entry::Addresses;
-pub use server::{Config, ConnectionId, Counters, Peer, Port, Request, Response, Server};
+pub use server::{
+    Config, ConnectionId, Counters, Limits, Peer, Port, Position, Request, Response, Server,
+};
 pub use store::{Applied, Store};

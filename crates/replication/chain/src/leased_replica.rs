@@ -26,8 +26,8 @@ pub(crate) struct LeasedReplica<S: Service> {
 /// A request to a leased replica.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum LeasedRequest<R> {
-    /// A client request.
-    Client(R),
+    /// A request to the replica itself.
+    Replica(ChainRequest<R>),
     /// An update from the configuration service.
     News(ViewUpdate),
     /// Removes a member from the chain. The member will rejoin if it has `Config::joins` set.
@@ -137,9 +137,7 @@ impl<S: Service> Process for LeasedReplica<S> {
         let input = match input {
             Input::Requested(LeasedRequest::News(news)) => return self.receive(now, news, out),
             Input::Requested(LeasedRequest::Remove(node)) => return self.remove(node, out),
-            Input::Requested(LeasedRequest::Client(request)) => {
-                Input::Requested(ChainRequest::Client(request))
-            }
+            Input::Requested(LeasedRequest::Replica(request)) => Input::Requested(request),
             Input::Wake => {
                 if self.replica.deadline().is_some_and(|(at, _)| at <= now) {
                     self.drive(now, Input::Wake, out);

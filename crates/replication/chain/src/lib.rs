@@ -15,6 +15,8 @@
 //! | --- | --- | --- |
 //! | `replica`, `request` | inputs, outputs and the main loop | |
 //! | `proposing` | forwards proposals to the head, which orders them | 2004, section 3 |
+//! | `executing` | executes proposals at the head before they are logged | 2004, section 3 |
+//! | `busy` | keeps a busy replica in the chain | |
 //! | `replication` | forwards, acknowledges and commits entries | 2004, section 3; CRAQ 2.1 |
 //! | `link` | tracks the successor's progress | 2004: `Sent` |
 //! | `reading` | clean and dirty reads, version queries, bounded staleness | CRAQ 2.3 and 2.4 |
@@ -46,9 +48,11 @@
 //!
 //! This crate does not handle sockets, files, the clock or the assignment of keys to chains.
 
+mod busy;
 mod config;
 mod dirty;
 mod driver;
+mod executing;
 mod leased_replica;
 mod link;
 mod log;

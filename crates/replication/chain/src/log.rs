@@ -85,6 +85,11 @@ impl Log {
         self.writing.front().map(|write| write.since)
     }
 
+    /// Counts the unsynced writes as having started now.
+    pub(crate) fn restart_timers(&mut self, now: Time) {
+        self.writing.iter_mut().for_each(|write| write.since = now);
+    }
+
     pub(crate) fn entry(&self, index: LogIndex) -> Option<&Entry> {
         self.entries.get(index.distance_from(self.base.index).checked_sub(1)? as usize)
     }

@@ -13,7 +13,7 @@ use crate::{Body, Replica};
 impl<S: Service> Replica<S> {
     pub(crate) fn propose(&mut self, now: Time, proposal: Proposal) {
         match self.refuses() {
-            None => self.batch.push(proposal),
+            None => self.enqueue(proposal),
             Some(reason) => self.serve(now, ServiceInput::Refused { id: proposal.id(), reason }),
         }
     }
@@ -44,7 +44,7 @@ impl<S: Service> Replica<S> {
         let proposals = proposals.into_iter().filter_map(Proposal::from_data);
         let is_head = self.is_serving() && self.place.predecessor.is_none();
         match self.refuses().or((!is_head).then_some(Refusal::NoLeader)) {
-            None => self.batch.extend(proposals),
+            None => proposals.for_each(|proposal| self.enqueue(proposal)),
             Some(reason) => {
                 let ids: Vec<RequestId> = proposals.map(|proposal| proposal.id()).collect();
                 self.send(from, Body::NotTaken { ids, reason }, out);
@@ -55,6 +55,9 @@ impl<S: Service> Replica<S> {
     /// Appends the batch to the log if this replica is the head. Otherwise, forwards the batch to
     /// the head.
     pub(crate) fn send_batch(&mut self, now: Time, out: &mut Vec<Output<Self>>) {
+        if self.executes_first() {
+            return self.execute_batch(now, out);
+        }
         let batch = std::mem::take(&mut self.batch);
         match self.place.head {
             _ if batch.is_empty() => {}
@@ -101,6 +104,7 @@ impl<S: Service> Replica<S> {
     /// Resets the counts of uncommitted writes after the log was replaced.
     pub(crate) fn forget_in_flight(&mut self) {
         (self.dirty, self.in_flight_bytes) = (Dirty::default(), 0);
+        self.executions.held.clear();
     }
 }
 

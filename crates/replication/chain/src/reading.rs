@@ -6,6 +6,10 @@
 //! member has it. Second, while this replica's lease is valid, nothing can commit in a view that
 //! excludes the replica. The local log therefore contains every committed write, and any write that
 //! has not been applied yet marks its object as dirty.
+//!
+//! A head that executes first cannot return to the committed version of a dirty object. Under its
+//! lease it has every committed write, so it lets the read see the newer version, and the service
+//! holds the reply until that version has committed.
 
 use std::time::Duration;
 
@@ -21,6 +25,8 @@ struct Waiting {
     id: RequestId,
     options: ReadOptions,
     since: Time,
+    /// When the read's timeout started.
+    waits_since: Time,
     /// The number of the version query that was sent for this read.
     asked: Option<u64>,
     /// The commit index that the tail reported. The read waits until this replica has applied that
@@ -40,7 +46,14 @@ pub(crate) struct Reads {
 
 impl Reads {
     pub(crate) fn add(&mut self, now: Time, id: RequestId, options: ReadOptions) {
-        self.waiting.push(Waiting { id, options, since: now, asked: None, at: None });
+        self.waiting.push(Waiting {
+            id,
+            options,
+            since: now,
+            waits_since: now,
+            asked: None,
+            at: None,
+        });
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -54,6 +67,10 @@ impl Reads {
         open.filter(covered).for_each(|read| read.at = Some(commit));
     }
 
+    pub(crate) fn restart_timers(&mut self, now: Time) {
+        self.waiting.iter_mut().for_each(|read| read.waits_since = now);
+    }
+
     pub(crate) fn ask_again(&mut self) {
         self.waiting.iter_mut().for_each(|read| read.asked = None);
     }
@@ -62,7 +79,7 @@ impl Reads {
     /// out.
     pub(crate) fn tick(&mut self, now: Time, timeout: Duration) -> Vec<RequestId> {
         self.ask_again();
-        let late = self.waiting.extract_if(.., |read| now.since(read.since) >= timeout);
+        let late = self.waiting.extract_if(.., |read| now.since(read.waits_since) >= timeout);
         late.map(|read| read.id).collect()
     }
 }
@@ -71,7 +88,7 @@ impl<S: Service> Replica<S> {
     /// Advances `fresh_at`. If the state had all committed writes after the last step, it remained
     /// up to date for as long as the lease was valid.
     pub(crate) fn advance_fresh_at(&mut self, now: Time) {
-        let is_complete = self.is_answering_tail() || self.dirty.is_clean(None);
+        let is_complete = self.has_applied_all_commits() || self.dirty.is_clean(None);
         if self.is_serving() && self.files.is_usable() && is_complete {
             self.reads.fresh_at =
                 self.reads.fresh_at.max(Some(now.min(self.leased_view.lease_until)));
@@ -83,6 +100,15 @@ impl<S: Service> Replica<S> {
         self.is_tail() && self.knows_commits
     }
 
+    fn has_applied_all_commits(&self) -> bool {
+        self.is_answering_tail() && self.applied.index >= self.commit
+    }
+
+    /// Whether the machine has an uncommitted change to the object that a read wants.
+    fn sees_uncommitted(&self, read: &Waiting) -> bool {
+        self.executed != self.applied && !self.dirty.is_clean(read.options.object)
+    }
+
     fn may_answer(&self, now: Time, read: &Waiting) -> bool {
         let ReadOptions { object, staleness_max } = read.options;
         let is_fresh_enough = match self.reads.fresh_at {
@@ -91,9 +117,12 @@ impl<S: Service> Replica<S> {
             fresh_at => fresh_at.is_some_and(|at| now.since(at) <= staleness_max),
         };
         let is_strong = self.is_serving() && self.has_lease(now);
+        if self.sees_uncommitted(read) {
+            return is_strong && self.executed.index == self.log.last().index;
+        }
         is_fresh_enough
             || read.at.is_some_and(|at| self.applied.index >= at)
-            || (is_strong && (self.is_answering_tail() || self.dirty.is_clean(object)))
+            || (is_strong && (self.has_applied_all_commits() || self.dirty.is_clean(object)))
     }
 
     /// Answers the reads that are ready, and sends the tail a version query for the remaining ones.
@@ -109,8 +138,11 @@ impl<S: Service> Replica<S> {
         for read in ready {
             // The tail replied after the read arrived, so the state includes every write that had
             // committed by the read's arrival time.
-            let known_at = read.at.map(|_| read.since);
+            let known_at = read.at.filter(|at| self.applied.index >= *at).map(|_| read.since);
             self.reads.fresh_at = self.reads.fresh_at.max(known_at);
+            if self.sees_uncommitted(&read) {
+                self.service.reads_uncommitted(read.id);
+            }
             self.serve(now, ServiceInput::ReadReady { id: read.id });
         }
     }

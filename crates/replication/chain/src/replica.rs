@@ -1,7 +1,7 @@
 //! A process that combines a chain replica with its state machine and service.
 //!
-//! Invariants: each entry is applied exactly once, in log order, and only after it has committed.
-//! The service is notified of each entry before the next one is applied.
+//! Invariants: each entry changes the machine exactly once, in log order. The service is notified of
+//! an entry only after it has committed. Only a head changes its machine earlier (`executing`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,6 +12,7 @@ use quorate_contracts::{
 use quorate_views::{Epoch, View};
 
 use crate::dirty::Dirty;
+use crate::executing::Executions;
 use crate::link::Link;
 use crate::log::Log;
 use crate::plan::Answer;
@@ -34,7 +35,15 @@ pub struct Replica<S: Service> {
     pub(crate) dirty: Dirty,
     /// The highest index known to be committed.
     pub(crate) commit: LogIndex,
+    /// The last entry of which the service has been notified.
     pub(crate) applied: EntryId,
+    /// The last entry in the machine's state. It is ahead of `applied` only on a head or a former
+    /// head.
+    pub(crate) executed: EntryId,
+    pub(crate) executions: Executions<S::Machine>,
+    /// The highest index that this replica may report as synced. See `busy`.
+    pub(crate) reported_max: LogIndex,
+    is_upgraded: bool,
     /// The predecessor's progress.
     pub(crate) predecessor: Predecessor,
     /// The successor's progress.
@@ -69,13 +78,14 @@ impl<S: Service> Process for Replica<S> {
     type Record = Record;
 
     fn deadline(&self) -> Option<(Time, &'static str)> {
-        if !self.batch.is_empty() || self.files.is_loading() || self.has_entries_to_apply() {
+        let batch = self.batch_deadline().map(|at| (at, "batched work"));
+        if self.files.is_loading() || self.has_entries_to_apply() {
             return Some((Time::ZERO, "batched work"));
         }
         let service = if self.files.is_usable() { self.service.deadline() } else { None };
         let tick = self.tick_at.map(|at| (at, "something is not answered"));
         let gap = self.predecessor.ask_at.map(|at| (at, "entries are missing"));
-        [service, tick, gap].into_iter().flatten().min()
+        [batch, service, tick, gap].into_iter().flatten().min()
     }
 
     fn step(&mut self, now: Time, input: Input<Self>, out: &mut Vec<Output<Self>>) {
@@ -92,6 +102,8 @@ impl<S: Service> Process for Replica<S> {
             Input::Requested(ChainRequest::Outlook(leased_view)) => {
                 self.look(now, leased_view, out)
             }
+            Input::Requested(ChainRequest::Busy(member)) => self.member_is_busy(now, member),
+            Input::Requested(ChainRequest::Upgrade) => self.is_upgraded = true,
             Input::Persisted { mark } => self.persisted(mark, out),
             Input::Snapshot(news) => self.snapshot_news(now, news, out),
             Input::Room(room) => self.room = room,
@@ -125,6 +137,10 @@ impl<S: Service> Replica<S> {
             dirty,
             commit: applied.index,
             applied,
+            executed: applied,
+            executions: Executions::default(),
+            reported_max: LogIndex(u64::MAX),
+            is_upgraded: false,
             predecessor: Predecessor::default(),
             successor: None,
             inherited: LogIndex::ZERO,
@@ -189,7 +205,14 @@ impl<S: Service> Replica<S> {
     /// Whether the next step begins by applying committed entries. The driver should send the
     /// pending messages first.
     pub fn has_entries_to_apply(&self) -> bool {
-        self.files.is_usable() && self.applied.index < self.commit
+        self.files.is_usable()
+            && self.applied.index < self.commit
+            && (self.executed != self.applied || !self.service.is_reading())
+    }
+
+    /// Whether every member of the cluster understands all messages of this build.
+    pub fn is_upgraded(&self) -> bool {
+        self.is_upgraded
     }
 
     pub(crate) fn epoch(&self) -> Epoch {
@@ -213,7 +236,7 @@ impl<S: Service> Replica<S> {
         self.load_more(now, out);
         if self.files.is_usable() && self.service.deadline().is_some_and(|(at, _)| at <= now) {
             self.serve(now, ServiceInput::Wake);
-            self.execute(now, out);
+            self.handle_outputs(now, out);
         }
         self.send_batch(now, out);
         if self.predecessor.ask_at.is_some_and(|at| at <= now) {
@@ -299,7 +322,8 @@ impl<S: Service> Replica<S> {
     /// that all replicas apply the entries in parallel.
     fn settle(&mut self, now: Time, known_commit: LogIndex, out: &mut Vec<Output<Self>>) {
         loop {
-            self.execute(now, out);
+            self.handle_outputs(now, out);
+            self.limit_backlog();
             let commit = self.commit;
             self.commit_at_tail(now);
             if self.commit > commit {
@@ -341,14 +365,17 @@ impl<S: Service> Replica<S> {
         changes::<S>(entry, |object| self.dirty.remove(object));
         self.in_flight_bytes -= entry.data.len();
         let proposal = proposal(entry);
-        let mut events = Vec::new();
-        let outcome = self.machine.apply(entry.id.index, proposal.command(), &mut events);
+        let (outcome, events) = self.executions.held.pop_front().unwrap_or_else(|| {
+            let mut events = Vec::new();
+            self.executed = entry.id;
+            (self.machine.apply(entry.id.index, proposal.command(), &mut events), events)
+        });
         let id = (proposal.origin() == self.config.node).then(|| proposal.id());
         self.serve(now, ServiceInput::Applied { at: entry.id, id, outcome, events: &events });
     }
 
     /// Handles the service's outputs until none remain.
-    fn execute(&mut self, now: Time, out: &mut Vec<Output<Self>>) {
+    fn handle_outputs(&mut self, now: Time, out: &mut Vec<Output<Self>>) {
         while !self.service_out.is_empty() {
             for output in std::mem::take(&mut self.service_out) {
                 match output {
@@ -391,6 +418,9 @@ impl<S: Service> Replica<S> {
         self.probe(now, out);
         self.poll_members(now, out);
         self.want_copy(out);
+        if self.service.is_reading() {
+            self.reads.restart_timers(now);
+        }
         for id in self.reads.tick(now, self.config.read_timeout) {
             self.serve(now, ServiceInput::ReadRefused { id, reason: Refusal::NoLeader });
         }

@@ -58,7 +58,7 @@ impl Predecessor {
 impl<S: Service> Replica<S> {
     /// The highest index that this replica and all its predecessors have synced.
     fn synced(&self) -> LogIndex {
-        self.predecessor.synced.min(self.log.durable())
+        self.predecessor.synced.min(self.log.durable()).min(self.reported_max)
     }
 
     /// Appends the predecessor's entries. Duplicates are dropped, and entries after a gap are

@@ -23,6 +23,10 @@ pub enum ChainRequest<R> {
     Client(R),
     /// A new view or lease. The node must pass this to the replica before it acknowledges the view.
     Outlook(LeasedView),
+    /// This member is working on a slow command, and answers nothing until it ends.
+    Busy(NodeId),
+    /// Every member of the cluster understands all messages of this build.
+    Upgrade,
 }
 
 /// An output of a replica.

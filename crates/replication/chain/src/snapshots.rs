@@ -68,9 +68,9 @@ impl<M> Files<M> {
 }
 
 impl<S: Service> Replica<S> {
-    /// Starts a snapshot if one is due. Automatic snapshots are suspended while a newcomer is
+    /// Whether a snapshot should begin. Automatic snapshots are suspended while a newcomer is
     /// joining, so that the log keeps the entries that the newcomer needs.
-    pub(crate) fn take_snapshot(&mut self, out: &mut Vec<Output<Self>>) {
+    pub(crate) fn is_snapshot_due(&self) -> bool {
         let joins = self.successor.as_ref().is_some_and(|link| link.joins);
         let estimate = self.machine.snapshot_bytes_estimate();
         let due =
@@ -79,7 +79,12 @@ impl<S: Service> Replica<S> {
         let is_free =
             self.files.is_usable() && self.files.taking.is_none() && self.accepts_entries();
         let is_covered = self.applied == self.files.newest.unwrap_or_default();
-        if !is_due || !is_free || (is_covered && !self.files.wanted) {
+        is_due && is_free && (!is_covered || self.files.wanted)
+    }
+
+    /// Starts a snapshot if one is due.
+    pub(crate) fn take_snapshot(&mut self, out: &mut Vec<Output<Self>>) {
+        if !self.is_state_committed() || !self.is_snapshot_due() {
             return;
         }
         self.files.wanted = false;

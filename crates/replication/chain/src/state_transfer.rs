@@ -104,6 +104,7 @@ impl<S: Service> Replica<S> {
         self.forget_in_flight();
         (self.applied, self.commit, self.replica_state) =
             (base, base.index, ReplicaState::Following);
+        self.executed = base;
         self.serve(now, ServiceInput::Restored);
         self.tell_head(now);
         self.acknowledge(true, out);

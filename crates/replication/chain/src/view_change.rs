@@ -124,6 +124,10 @@ impl<S: Service> Replica<S> {
         let known = self.epoch();
         assert!(leased_view.view.epoch >= known, "the view went back from {known}");
         let is_new = leased_view.view.epoch > known;
+        let head = leased_view.view.serving().next().map(|head| (head.node, head.incarnation));
+        if head != Some((self.config.node, self.config.incarnation)) {
+            self.end_execution(now, out);
+        }
         self.leased_view = leased_view;
         if is_new {
             self.adopt(now, out);

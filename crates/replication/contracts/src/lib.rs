@@ -41,8 +41,8 @@ pub use process::{Input, Output, Process, SnapshotInput, SnapshotOutput, When};
 pub use random::Random;
 pub use retry::{ProposalQueue, RetryTimer};
 pub use service::{
-    Object, PROPOSAL_HEADER_BYTES, Proposal, ReadOptions, Refusal, Service, ServiceInput,
-    ServiceOutput,
+    Execution, ExecutionTurn, Object, PROPOSAL_HEADER_BYTES, Proposal, ReadOptions, Refusal,
+    Service, ServiceInput, ServiceOutput,
 };
 pub use time::Time;
 pub use wire::{Malformed, WireReader, WireWriter};

@@ -60,6 +60,42 @@ pub trait Service: Sized {
         ReadOptions::default()
     }
 
+    /// Whether the head of a chain passes each proposal to [`execute`](Self::execute) before it is
+    /// logged, instead of [`before_append`](Self::before_append). Once true, it must stay true.
+    ///
+    /// The head's machine is then ahead of the commit point. The service gets one `Applied` for each
+    /// executed entry, in order, when that entry has committed. Until then it must show the entry's
+    /// changes to nobody.
+    fn executes_first(&self) -> bool {
+        false
+    }
+
+    /// Executes a proposal on the head, or continues to. `events` is kept between the calls for one
+    /// proposal. By default, the proposal is applied and logged as it is.
+    fn execute(
+        &mut self,
+        _now: Time,
+        turn: ExecutionTurn<'_>,
+        machine: &mut Self::Machine,
+        events: &mut Vec<<Self::Machine as StateMachine>::Event>,
+    ) -> Execution<<Self::Machine as StateMachine>::Outcome> {
+        let outcome = machine.apply(turn.at, turn.proposal.command(), events);
+        Execution::Done { entry: turn.proposal.clone(), outcome }
+    }
+
+    /// Whether a read is in progress that spans several steps. A chain replica does not change the
+    /// machine meanwhile, but continues to replicate.
+    fn is_reading(&self) -> bool {
+        false
+    }
+
+    /// Announces that the barrier's `ReadReady` follows, although the object that it reads has
+    /// changes that were executed and are not committed.
+    fn reads_uncommitted(&mut self, _barrier: RequestId) {}
+
+    /// Restarts the service's timeouts, because a replica of the chain is busy and not dead.
+    fn postpone_timeouts(&mut self, _now: Time) {}
+
     /// Returns the next time at which the service must be woken, along with the reason.
     fn deadline(&self) -> Option<(Time, &'static str)>;
 
@@ -71,6 +107,32 @@ pub trait Service: Sized {
         machine: &Self::Machine,
         out: &mut Vec<ServiceOutput<Self>>,
     );
+}
+
+/// A call of [`Service::execute`].
+#[derive(Clone, Copy, Debug)]
+pub struct ExecutionTurn<'a> {
+    /// The proposal.
+    pub proposal: &'a Proposal,
+    /// The index that its entry will have.
+    pub at: LogIndex,
+    /// Whether the execution must end in this call, because the replica stops being the head.
+    pub is_last: bool,
+}
+
+/// The result of [`Service::execute`].
+pub enum Execution<O> {
+    /// The machine has changed.
+    Done {
+        /// The entry to log. Applying it makes the same change, with the same outcome and events.
+        entry: Proposal,
+        /// The result, which the service gets once the entry has committed.
+        outcome: O,
+    },
+    /// The proposal had no effect, and is not logged.
+    Dropped,
+    /// The execution must be continued at this time. Nothing else changes the machine until it ends.
+    Paused(Time),
 }
 
 /// Identifies an independent part of the state, such as a key, by the hash of its name. If two hashes collide, a read

@@ -54,6 +54,7 @@ pub(crate) struct Host {
     second_at: Time,
     /// The moving average of replies per round, multiplied by [`ROUNDS`].
     answers: usize,
+    cluster_level: u32,
     failure: Option<String>,
 }
 
@@ -141,6 +142,7 @@ impl Host {
             now,
             second_at,
             answers: 0,
+            cluster_level: 0,
             failure: None,
         }
     }
@@ -204,6 +206,7 @@ impl Host {
             Incoming::Progress { version, stage, timeout, answer } => {
                 self.peers.wait(self.now, (version, stage), timeout, answer);
             }
+            Incoming::Level(level) => self.cluster_level = level,
             Incoming::Status(answer) => {
                 let _ = answer.send(self.status());
             }
@@ -281,6 +284,8 @@ impl Host {
             pid: std::process::id(),
             cluster: format!("{:x}", self.shared.members.cluster().0),
             version: env!("CARGO_PKG_VERSION").to_owned(),
+            build_level: crate::status::BUILD_LEVEL,
+            cluster_level: self.cluster_level,
             rejections: self.shared.members.rejections(),
             unix_ms: unix_ms(),
             uptime_ms: self.start.elapsed().as_millis() as u64,

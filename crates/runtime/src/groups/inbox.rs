@@ -37,6 +37,8 @@ pub enum Incoming {
         timeout: Duration,
         answer: oneshot::Sender<Progress>,
     },
+    /// The cluster has reached this level.
+    Level(u32),
     /// Report this node's status.
     Status(oneshot::Sender<NodeStatus>),
 }

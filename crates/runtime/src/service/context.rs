@@ -1,6 +1,7 @@
 //! A service starts in two steps, so that all ports can be opened before the log is read. A port
 //! conflict is therefore reported immediately, and clients that connect early simply wait.
 
+use crate::level::ClusterLevel;
 use quorate_contracts::NodeId;
 use quorate_roster::Roster;
 
@@ -52,6 +53,8 @@ pub struct StartContext<'a> {
     pub threads: &'a [ConnectionThread],
     /// Reads and changes the member list.
     pub membership: &'a MembershipHandle,
+    /// Tells which messages and log entries all members understand.
+    pub level: ClusterLevel,
     /// Statistics for the disk that holds the log.
     pub disk: DiskGauge,
     /// Provides views and leases to services that replicate without Raft.

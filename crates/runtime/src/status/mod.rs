@@ -17,6 +17,9 @@ pub use metrics::Metrics;
 pub use sections::{Sections, ServiceStatus, ServiceStatuses};
 pub use stats::{Stats, seconds_between};
 
+/// The newest kind of messages and log entries that this build understands. See `level`.
+pub const BUILD_LEVEL: u32 = 2;
+
 /// The status of a node. `S` holds the services' parts, which are opaque to the runtime.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, bound(deserialize = "S: Default + Deserialize<'de>"))]
@@ -29,6 +32,10 @@ pub struct NodeStatus<S = Sections> {
     pub cluster: String,
     /// The version of the binary. Older builds leave it empty.
     pub version: String,
+    /// The newest kind of messages and log entries that the node's build understands.
+    pub build_level: u32,
+    /// The level that all members have, as far as the node knows.
+    pub cluster_level: u32,
     /// The id of each member that rejects this node's connections, with the reason.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub rejections: Vec<(u64, String)>,

@@ -24,6 +24,8 @@ pub(super) struct Chain {
     pub(super) announced_head: Option<NodeId>,
     /// The serving replicas, sorted by id.
     pub(super) serving: Vec<NodeId>,
+    /// Whether the head has refused a write for lack of disk space, and has logged none since.
+    pub(super) is_head_full: bool,
     /// The session that this node is trying to open, and when to propose it again.
     opening: Option<(SessionId, Time)>,
     expire_at: Option<Time>,
@@ -53,6 +55,19 @@ impl Server {
     pub(super) fn accepts_writes(&self) -> bool {
         let has_replicas = self.chain.serving.len() >= self.config.replicas_min;
         self.is_serving() && has_replicas && self.pipeline.has_room()
+    }
+
+    /// Says why this node's clients cannot write, if they cannot.
+    pub fn writes_refused(&self, store: &Store) -> Option<&'static str> {
+        if !self.is_serving() {
+            Some("this node is not in the chain")
+        } else if self.chain.serving.len() < self.config.replicas_min {
+            Some("fewer than `min_replicas` replicas are serving")
+        } else if self.chain.is_head_full {
+            Some("the disk of the chain's head is full")
+        } else {
+            store.keyspace().is_out_of_memory().then_some("the data has reached `maxmemory`")
+        }
     }
 
     pub(super) fn change_head(&mut self, head: Option<NodeId>, store: &Store) {

@@ -1,6 +1,8 @@
 //! The requests and responses exchanged between the driver and the server.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_contracts::NodeId;
@@ -24,8 +26,58 @@ pub struct Config {
     pub is_durable: bool,
     /// The process id that `INFO` reports.
     pub process_id: u32,
-    /// A monotonic clock in microseconds. It is used only for the slow log and statistics.
+    /// A monotonic clock in microseconds, for statistics and for the slices of scripts.
     pub stopwatch_us: fn() -> u64,
+    /// How much this node's clients may take.
+    pub limits: Limits,
+    /// Is told which operation the head is executing. If the process dies meanwhile, its node
+    /// passes the position to all servers as [`Request::Fatal`].
+    pub executing: Arc<dyn Fn(Option<Position>) + Send + Sync>,
+    /// A script pauses after this many commands or thousands of instructions, even if its slice of
+    /// time has not ended.
+    pub script_slice: usize,
+    /// How long a script pauses between two slices. Only a simulated clock needs a pause.
+    pub script_pause: Duration,
+}
+
+/// The limits of one node. For writes, the head's limits apply on all replicas.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Limits {
+    /// The highest value of `maxmemory`.
+    pub memory_bytes: usize,
+    /// The size of one reply.
+    pub reply_bytes: usize,
+    /// The size of a script's heap, and of its recorded writes.
+    pub script_bytes: usize,
+    /// The unanswered input of all clients together, including queued transactions.
+    pub buffer_bytes: usize,
+    /// The highest value of `maxclients`.
+    pub clients: usize,
+}
+
+impl Default for Limits {
+    fn default() -> Self {
+        Self {
+            memory_bytes: usize::MAX,
+            reply_bytes: 512 << 20,
+            script_bytes: 256 << 20,
+            buffer_bytes: usize::MAX,
+            clients: usize::MAX,
+        }
+    }
+}
+
+/// Identifies an operation that a node has proposed.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Position {
+    /// The node that proposed it.
+    pub node: u64,
+    /// That node's session.
+    pub session: u64,
+    /// The number of the batch in the session.
+    pub batch: u64,
+    /// The offset of the operation in the batch.
+    pub operation: u64,
 }
 
 impl Config {
@@ -40,6 +92,10 @@ impl Config {
             is_durable: true,
             process_id: 0,
             stopwatch_us: || 0,
+            limits: Limits::default(),
+            executing: Arc::new(|_| {}),
+            script_slice: 4_096,
+            script_pause: Duration::ZERO,
         }
     }
 }
@@ -86,6 +142,10 @@ pub enum Request {
     CatchUp(u64),
     /// The node is shutting down, so the server must not start any more commands.
     Drain,
+    /// Every member of the cluster can apply entries that the head has executed.
+    Upgrade,
+    /// A head died while it executed this operation, so the next head must not execute it.
+    Fatal(Position),
 }
 
 /// An action that the driver must perform.

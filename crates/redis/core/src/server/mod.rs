@@ -43,7 +43,8 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use quorate_contracts::{
-    Object, Proposal, Random, ReadOptions, RequestId, Service, ServiceInput, ServiceOutput, Time,
+    Object, Proposal, Random, ReadOptions, Refusal, RequestId, Service, ServiceInput,
+    ServiceOutput, Time,
 };
 use rustc_hash::FxHashMap;
 
@@ -51,7 +52,7 @@ use crate::entry::{Entry, Stamp};
 use crate::{Applied, Store};
 use connection::{Connection, Wait};
 use executor::Turn;
-pub use interface::{Config, ConnectionId, Peer, Port, Request, Response};
+pub use interface::{Config, ConnectionId, Limits, Peer, Port, Position, Request, Response};
 pub use statistics::Counters;
 
 /// How long a write may wait for the chain. After this timeout, the server refuses the write or
@@ -177,6 +178,7 @@ impl Server {
                 self.start_barrier(Reader::Driver(number), ReadOptions::default(), out);
             }
             Request::Drain => self.is_draining = true,
+            Request::Upgrade | Request::Fatal(_) => {}
         }
     }
 
@@ -316,6 +318,7 @@ impl Service for Server {
                     Applied::Expiry => self.chain.allow_expiry(now),
                     Applied::Skipped => {}
                 }
+                self.chain.is_head_full = false;
                 self.react_to(events, store);
                 self.schedule_expiry(store);
             }
@@ -323,7 +326,10 @@ impl Service for Server {
             ServiceInput::ReadRefused { id, .. } => self.finish_barrier(id, false, out),
             // Retry instead of failing the write, because another copy of the refused proposal may
             // already be in the log.
-            ServiceInput::Refused { .. } => self.pipeline.repeat_soon(now),
+            ServiceInput::Refused { reason, .. } => {
+                self.chain.is_head_full = reason == Refusal::NoRoom;
+                self.pipeline.repeat_soon(now);
+            }
             ServiceInput::Leader { leader, .. } => self.change_head(leader, store),
             ServiceInput::Members { voters, .. } => self.change_members(voters, store, out),
             ServiceInput::Restored => {

@@ -20,13 +20,15 @@ use quorate_storage::{StorageEvent, StorageOptions, finished_name};
 use quorate_views::{LeaseTerms, ViewUpdate};
 
 use crate::leased_replica::{LeasedReplica, LeasedReply, LeasedRequest};
-use crate::{Config, Message, Replica};
+use crate::{ChainRequest, Config, Message, Replica};
 pub use durability::Durability;
 use durability::LogStore;
 pub use environment::{ChainEnvironment, LogDirectory, Notice};
 
 /// How often the driver passes the wall-clock time to the replica and publishes its status.
 const REPORT_EVERY: Duration = Duration::from_millis(250);
+/// If two rounds begin further apart than this, the replica was busy or did not run.
+const ROUND_GAP_MAX: Duration = Duration::from_millis(350);
 /// How long a graceful shutdown waits for pending requests and for the replica's removal.
 const STOP_TIMEOUT: Duration = Duration::from_secs(1);
 /// The retry interval for the proposal to leave the chain.
@@ -141,7 +143,7 @@ impl<E: ChainEnvironment> Driver<E> {
 
     /// Adopts an update from the configuration service. A round must follow.
     pub fn update(&mut self, now: Time, update: ViewUpdate) {
-        self.now = now;
+        self.set_time(now);
         let known = self.replica().view().epoch;
         self.step(Input::Requested(LeasedRequest::News(update)));
         if self.replica().view().epoch != known {
@@ -152,15 +154,26 @@ impl<E: ChainEnvironment> Driver<E> {
 
     /// Proposes to remove a member from the chain. A round must follow.
     pub fn remove(&mut self, now: Time, node: NodeId) {
-        self.now = now;
+        self.set_time(now);
         self.step(Input::Requested(LeasedRequest::Remove(node)));
+    }
+
+    /// Postpones the timeouts that a member's slow command would cause. A round must follow.
+    pub fn member_is_busy(&mut self, now: Time, member: NodeId) {
+        self.set_time(now);
+        self.step(Input::Requested(LeasedRequest::Replica(ChainRequest::Busy(member))));
+    }
+
+    /// Lets the replica send all messages of this build, because every member understands them.
+    pub fn upgrade(&mut self) {
+        self.step(Input::Requested(LeasedRequest::Replica(ChainRequest::Upgrade)));
     }
 
     /// Requests a snapshot file with all entries applied so far. `backup` is passed to
     /// [`ChainEnvironment::finish_backup`], or dropped if the snapshot is abandoned. A round must
     /// follow.
     pub fn back_up(&mut self, now: Time, backup: E::Backup) {
-        self.now = now;
+        self.set_time(now);
         let through = self.replica().status().applied.index;
         self.backups.push((through, backup));
         self.finish_backups();
@@ -182,7 +195,7 @@ impl<E: ChainEnvironment> Driver<E> {
         now: Time,
         messages: impl IntoIterator<Item = (NodeId, Message<<E::Service as Service>::Message>)>,
     ) -> io::Result<Option<End>> {
-        self.now = now;
+        self.set_time(now);
         if self.report_at <= now {
             self.report();
         }
@@ -191,7 +204,7 @@ impl<E: ChainEnvironment> Driver<E> {
             self.step(Input::Received { from, message });
         }
         for request in self.sink.env.take_requests() {
-            self.step(Input::Requested(LeasedRequest::Client(request)));
+            self.step(Input::Requested(LeasedRequest::Replica(ChainRequest::Client(request))));
         }
         self.leave();
         for _ in 0..WAKES_MAX {
@@ -204,6 +217,13 @@ impl<E: ChainEnvironment> Driver<E> {
         self.sink.env.flush_messages();
         self.sink.env.flush_replies();
         Ok(self.end())
+    }
+
+    /// The time in which this replica read no input says nothing about the others or its disk.
+    fn set_time(&mut self, now: Time) {
+        if now.since(std::mem::replace(&mut self.now, now)) > ROUND_GAP_MAX {
+            self.member_is_busy(now, self.config.replica.node);
+        }
     }
 
     fn step(&mut self, input: Input<LeasedReplica<E::Service>>) {

@@ -1,0 +1,32 @@
+//! Tells a busy replica from a dead one. One command can keep a replica from answering for seconds.
+//! Its node then reports that it is working, and every timeout that waits for it starts again.
+
+use quorate_contracts::{LogIndex, NodeId, Service, Time};
+
+use crate::Replica;
+
+impl<S: Service> Replica<S> {
+    /// Restarts the timeouts that a busy member would cause. The member may be this replica, whose
+    /// inputs have waited for it.
+    pub(crate) fn member_is_busy(&mut self, now: Time, member: NodeId) {
+        let is_own = member == self.config.node;
+        if is_own {
+            self.log.restart_timers(now);
+        } else if self.leased_view.view.members.iter().all(|it| it.node != member) {
+            return;
+        }
+        let links = self.successor.iter_mut().filter(|link| is_own || link.to == member);
+        links.for_each(|link| link.heard(now));
+        self.reads.restart_timers(now);
+        self.service.postpone_timeouts(now);
+    }
+
+    /// Stops reporting progress while a long read lets too many entries wait in memory. The chain
+    /// then commits nothing, and the head's own limit holds the writers back.
+    pub(crate) fn limit_backlog(&mut self) {
+        let is_full =
+            self.in_flight_bytes > self.config.in_flight_bytes_max && self.service.is_reading();
+        self.reported_max =
+            if is_full { self.reported_max.min(self.log.durable()) } else { LogIndex(u64::MAX) };
+    }
+}
