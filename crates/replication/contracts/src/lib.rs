@@ -36,7 +36,7 @@ pub use log::{
     DiskSpace, Entry, EntryId, EntryKind, HardState, LogIndex, Record, Recovered, SnapshotMeta,
     Term, WriteMark,
 };
-pub use machine::{BadSnapshot, NoState, Progress, StateMachine};
+pub use machine::{BadSnapshot, NoState, PendingDigest, Progress, StateMachine};
 pub use process::{Input, Output, Process, SnapshotInput, SnapshotOutput, When};
 pub use random::Random;
 pub use retry::{ProposalQueue, RetryTimer};

@@ -20,6 +20,10 @@ pub trait StateMachine: Default {
     /// A notification for watchers. Events are emitted in the order in which they occur.
     type Event;
 
+    /// The version of the digest. Replicas compare digests only if their versions are equal, so
+    /// this number must increase whenever a build computes another digest from the same log.
+    const DIGEST_VERSION: u32 = 1;
+
     /// Applies the command at log index `at`. The index increases with each call, but skips no-op
     /// and membership entries. `command` excludes the proposal's header.
     fn apply(
@@ -29,9 +33,17 @@ pub trait StateMachine: Default {
         events: &mut Vec<Self::Event>,
     ) -> Self::Outcome;
 
-    /// An incrementally maintained hash of the whole state. Equal states have equal digests on
-    /// every replica, regardless of the commands that produced them.
+    /// A hash of the whole state. Equal states have equal digests on every replica, regardless of
+    /// the commands that produced them.
     fn digest(&self) -> u64;
+
+    /// Starts to compute the digest of the current state. The state may change in the meantime, and
+    /// a snapshot may be in progress. A machine that does not maintain its digest incrementally
+    /// must override this method.
+    fn begin_digest(&self) -> PendingDigest {
+        let digest = self.digest();
+        Box::new(move || Some(digest))
+    }
 
     /// Starts a snapshot of the current state, discarding any unfinished one. While the snapshot is
     /// in progress, the state machine saves each item's old value before modifying it for the first
@@ -68,6 +80,10 @@ pub trait StateMachine: Default {
     /// The estimated size of a snapshot in bytes, used to decide when to take one.
     fn snapshot_bytes_estimate(&self) -> u64;
 }
+
+/// A digest that is being computed. Each call does a bounded amount of work, and the last call
+/// returns the digest.
+pub type PendingDigest = Box<dyn FnMut() -> Option<u64>>;
 
 /// A state machine that ignores all commands, for groups that store nothing.
 #[derive(Clone, Copy, Debug, Default)]

@@ -176,6 +176,9 @@ pub enum SnapshotOutput {
     },
     /// Open the newest finished file. The response is [`SnapshotInput::Loaded`].
     Load,
+    /// Stop using the newest finished file, and keep it under another name for inspection. There is
+    /// no response. No file may be finishing or loading.
+    SetAside,
 }
 
 /// The result of an operation on a group's snapshot files.

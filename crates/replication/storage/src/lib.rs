@@ -41,6 +41,6 @@ pub use inspect::{
 };
 pub use log_scan::Damage;
 pub use recovery::OpenError;
-pub use snapshot::finished_name;
+pub use snapshot::{diverged_name, finished_name};
 pub use space::SpaceReport;
 pub use storage::{Counters, Identity, Storage, StorageEvent, StorageOptions};

@@ -93,6 +93,8 @@ enum Pending {
     Piece { group: GroupId, meta: SnapshotMeta, part: Part, to: NodeId },
     /// Verify a chunk of a snapshot that is about to be loaded.
     Checked { group: GroupId, name: String, piece: usize },
+    /// The finished file has been set aside, so `next` may take its name.
+    SetAside { group: GroupId, next: Option<File> },
 }
 
 /// The part of a chunk to send to a member. The whole chunk is read to verify its checksum.
@@ -111,6 +113,12 @@ struct Part {
 /// `snapshot-1-4711-3.snap`.
 pub fn finished_name(group: GroupId, last: EntryId) -> String {
     format!("snapshot-{}-{}-{}.snap", group.0, last.index, last.term)
+}
+
+/// Returns the file name of the last snapshot that a group has set aside, as in
+/// `snapshot-1.diverged`.
+pub fn diverged_name(group: GroupId) -> String {
+    format!("snapshot-{}.diverged", group.0)
 }
 
 /// Parses the file name of a finished snapshot.
@@ -311,7 +319,14 @@ impl<D: Disk> Storage<D> {
                 self.read_snapshot(group, offset, bytes_max, to, out);
             }
             SnapshotOutput::Load => self.check_piece(group, 0, out),
+            SnapshotOutput::SetAside => self.set_aside(group),
         }
+    }
+
+    fn set_aside(&mut self, group: GroupId) {
+        let Some(File { name, .. }) = self.snapshots.finished.remove(&group) else { return };
+        let rename = Operation::Rename { from: name, to: diverged_name(group) };
+        self.then(rename, Pending::SetAside { group, next: None });
     }
 
     fn begin_snapshot(&mut self, group: GroupId, meta: SnapshotMeta) {
@@ -443,7 +458,9 @@ impl<D: Disk> Storage<D> {
             Some(Pending::Written { group, name, end, bytes }) => {
                 self.report_piece(group, &name, end, bytes, out);
             }
-            Some(Pending::Ended { group, file }) => self.name_snapshot(group, file),
+            Some(
+                Pending::Ended { group, file } | Pending::SetAside { group, next: Some(file) },
+            ) => self.name_snapshot(group, file),
             Some(Pending::Renamed { group, file }) => {
                 let news = SnapshotInput::Finished { meta: file.meta.clone(), bytes: file.bytes };
                 out.push(StorageEvent::Snapshot { group, news });
@@ -469,7 +486,7 @@ impl<D: Disk> Storage<D> {
                     self.fail(format!("{name}: piece {piece} fails its checksum"), out);
                 }
             }
-            Some(Pending::Begun { .. }) | None => {}
+            Some(Pending::Begun { .. } | Pending::SetAside { .. }) | None => {}
         }
     }
 
@@ -537,6 +554,14 @@ impl<D: Disk> Storage<D> {
     }
 
     fn name_snapshot(&mut self, group: GroupId, mut file: File) {
+        for pending in self.snapshots.pending.values_mut() {
+            if let Pending::SetAside { group: of, next } = pending
+                && *of == group
+            {
+                *next = Some(file);
+                return;
+            }
+        }
         let from = std::mem::replace(&mut file.name, finished_name(group, file.meta.last));
         let rename = Operation::Rename { from, to: file.name.clone() };
         self.then(rename, Pending::Renamed { group, file });

@@ -276,6 +276,8 @@ impl MemoryStore {
             SnapshotOutput::Read { offset, bytes_max, to } => {
                 self.read_piece(offset, bytes_max, to)
             }
+            // Only the real storage can recover from a missing snapshot, so this store keeps it.
+            SnapshotOutput::SetAside => None,
             SnapshotOutput::Load => self.snapshot.as_ref().map(|file| SnapshotInput::Loaded {
                 meta: file.meta.clone(),
                 reader: Box::new(Cursor::new(file.content.clone())),

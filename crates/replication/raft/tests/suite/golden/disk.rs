@@ -136,7 +136,7 @@ impl Disk {
                 let (bytes, last) = (content.slice(begin..end), end == content.len());
                 Some(SnapshotInput::Piece { meta, offset, bytes, last, to })
             }
-            SnapshotOutput::Load => None,
+            SnapshotOutput::Load | SnapshotOutput::SetAside => None,
         }
     }
 
