@@ -10,8 +10,9 @@ use quorate_contracts::{GroupId, NodeId};
 use quorate_roster::{Member, Roster, RosterVersion};
 
 use crate::address::{check_address, reachable};
+use crate::budget::Weights;
 use crate::config::MemberAddress;
-use crate::status::{Sections, ServiceStatus};
+use crate::status::{Sections, ServiceStatus, ServiceStatuses, WritesStatus};
 
 /// The key under which a member publishes its admin address.
 pub(crate) const ADMIN: &str = "admin";
@@ -22,6 +23,8 @@ pub struct Descriptor {
     pub name: &'static str,
     /// Returns the service's status on a node where it is off.
     pub status: fn() -> Box<dyn ServiceStatus>,
+    /// How much of the node's memory, descriptors and disk the service gets.
+    pub weights: Weights,
     /// Top-level aliases for keys in the service's table, as pairs of alias and key.
     pub aliases: &'static [(&'static str, &'static str)],
     /// Configuration keys whose values are secret and must not appear in messages.
@@ -48,6 +51,7 @@ impl Descriptor {
         Self {
             name,
             status: || Box::new(S::default()),
+            weights: Weights::DEFAULT,
             aliases: &[],
             secret_keys: &[],
             member_keys: &[],
@@ -95,6 +99,15 @@ impl Catalog {
     /// The status of services that are off.
     pub fn empty_status(self) -> Sections {
         Sections(self.services().map(|service| (service.status)()).collect())
+    }
+
+    /// Whether each service accepts writes.
+    pub(crate) fn writes(self, status: &Sections) -> Vec<WritesStatus> {
+        let of_service = |(service, status): (&Descriptor, &dyn ServiceStatus)| WritesStatus {
+            service: service.name.to_owned(),
+            refused: status.writes_refused().map(str::to_owned),
+        };
+        self.services().zip(status.all()).map(of_service).collect()
     }
 
     /// The member list that a configuration describes.

@@ -14,12 +14,14 @@
 //! | `catalog`, `status`, `query`, `edits` | what a node knows about its services, and reports to operators |
 //! | `members` | authenticated connections between members |
 //! | `net` | the accept loop, connections and the HTTP server |
+//! | `budget` | what the node has, the services' shares, and meters |
 //! | `error`, `config`, `traces` | a node's settings; OpenTelemetry traces of writes |
 //! | `threads`, `event_loop` | the event loop, and queues between tasks and threads |
 //! | `tls`, `disk` | certificates; the data directory, and file I/O on dedicated threads |
 //! | `os`, `address`, `sync`, `permits`, `log_rate_limit` | clocks, limits and small tools |
 
 pub mod address;
+pub mod budget;
 pub mod calls;
 pub mod catalog;
 pub mod chains;

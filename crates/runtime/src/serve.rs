@@ -14,6 +14,7 @@ use quorate_roster::{Registrar, Roster};
 use quorate_storage::{Completion, Damage, Storage, StorageOptions};
 use tokio::sync::{Notify, oneshot};
 
+use crate::budget::{Budgets, OwnPort, Plan};
 use crate::calls::{CALLS, Calls, MemberClient, Reporter};
 use crate::catalog::Catalog;
 use crate::config::{ConfigError, MemberAddress, NodeConfig};
@@ -28,8 +29,8 @@ use crate::members::{
     Acceptor, Connector, KnownMembers, Lanes, MemberAuth, Members, Secret, Traffic,
 };
 use crate::membership::{MembershipHandle, OwnAddress, Registry};
-use crate::net::Port;
-use crate::os::{notify_service_manager, random_u64};
+use crate::net::{Limit, Port};
+use crate::os::{fit_allocator_to_limits, notify_service_manager, random_u64};
 use crate::service::{NodeService, OpenContext, Services, Start, StartContext};
 use crate::threads::{ConnectionThread, LocalFuture};
 use crate::tls::{CertificateLoader, Certificates};
@@ -45,6 +46,8 @@ pub struct Setup<'a> {
     pub catalog: Catalog,
     /// The services, in the order in which they start.
     pub services: &'a [&'a dyn NodeService],
+    /// The services' shares of the node.
+    pub plan: Plan,
     /// Opens the admin port.
     pub open_admin: &'a dyn Fn(&mut OpenContext<'_>) -> Result<StartAdmin, ServeError>,
 }
@@ -78,6 +81,7 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(2_500);
 
 /// Runs a node until `stop` completes.
 pub fn serve(setup: &Setup<'_>, stop: LocalFuture<'_, Stop>) -> Result<(), ServeError> {
+    fit_allocator_to_limits();
     let mut data_dir = DataDir::open(&setup.config.data_dir, NodeId(setup.config.node))?;
     if setup.config.join {
         data_dir.joins()?;
@@ -114,6 +118,7 @@ struct Opened<'a> {
     admin: StartAdmin,
     services: Vec<Start>,
     certificates: Certificates,
+    budgets: Budgets,
 }
 
 fn open_ports<'a>(setup: &Setup<'a>) -> Result<Opened<'a>, ServeError> {
@@ -125,8 +130,11 @@ fn open_ports<'a>(setup: &Setup<'a>) -> Result<Opened<'a>, ServeError> {
     let secret = config.member_secret()?.map(|secret| Secret::new(&secret));
     let tls = config.member_tls.as_ref().map(|tls| loader.members(tls));
     let auth = MemberAuth { secret, tls: tls.transpose().map_err(ConfigError::from)? };
-    let member_port = Port::bind(own.member_listen.as_ref().unwrap_or(&own.member), "members")?;
-    let mut node = OpenContext { config, own, loader: &mut loader };
+    let mut member_port = Port::bind(own.member_listen.as_ref().unwrap_or(&own.member), "members")?;
+    setup.plan.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
+    let budgets = Budgets::new(setup.plan.clone());
+    member_port.options.limit = Some(Limit::evicting(budgets.own_port(OwnPort::Members)));
+    let mut node = OpenContext { config, own, budgets: &budgets, loader: &mut loader };
     let admin = (setup.open_admin)(&mut node)?;
     if auth.is_disabled() {
         let text = "the members' port is open beyond loopback, without `member_tls` or `member_secret_file`";
@@ -135,7 +143,7 @@ fn open_ports<'a>(setup: &Setup<'a>) -> Result<Opened<'a>, ServeError> {
     let services = setup.services.iter().filter_map(|service| service.open(&mut node).transpose());
     let (services, certificates) = (services.collect::<Result<_, _>>()?, loader.certificates());
     tokio::task::spawn_local(loader.watch());
-    Ok(Opened { own, member_port, auth, admin, services, certificates })
+    Ok(Opened { own, member_port, auth, admin, services, certificates, budgets })
 }
 
 /// Opens the log, starts the services and their groups, and accepts members and administrators.
@@ -174,6 +182,7 @@ fn start(
         data_dir,
         roster: &roster,
         groups: GroupBuilder::new(config, data_dir, recovered)?,
+        budgets: &opened.budgets,
         inbox: &inbox,
         threads,
         membership: &membership,
@@ -215,7 +224,8 @@ fn start(
 
     let node = Node::new(groups.into_hosted(), MembershipTracker::new(own, roster));
     let inputs = Inputs { inbox, events, completions };
-    Ok((Host::new(own, catalog, node, Shared::new(storage, members), peers, inputs), services))
+    let shared = Shared::new(storage, members);
+    Ok((Host::new(own, catalog, opened.budgets, node, shared, peers, inputs), services))
 }
 
 /// Starts the system group, which stores the member list. Also starts any idle groups that a

@@ -10,6 +10,7 @@ use quorate_contracts::GroupId;
 use quorate_etcd::server::{Context, Request, Server, ServerConfig};
 use quorate_etcd::store::Store;
 use quorate_runtime::address::reachable;
+use quorate_runtime::budget::Weights;
 use quorate_runtime::catalog::{Descriptor, MemberKey, ServiceGroup};
 use quorate_runtime::config::units::{self, KIB, bytes, ms};
 use quorate_runtime::config::{ConfigError, MemberAddress, NodeConfig};
@@ -40,6 +41,7 @@ use crate::{Config, Status};
 
 /// The fixed facts about the service.
 pub const DESCRIPTOR: Descriptor = Descriptor {
+    weights: Weights { memory: 16, more_memory: 17, descriptors: 22, disk: 10 },
     aliases: &config::ALIASES,
     member_keys: &[
         MemberKey { name: PORT, is_port: true },

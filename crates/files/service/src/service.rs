@@ -10,6 +10,7 @@ use std::sync::Arc;
 use quorate_admin::{Page, Web};
 use quorate_files::Master;
 use quorate_node::ClientAdapter;
+use quorate_runtime::budget::Weights;
 use quorate_runtime::catalog::Descriptor;
 use quorate_runtime::config::{ConfigError, NodeConfig};
 use quorate_runtime::error::ServeError;
@@ -39,6 +40,7 @@ const TLS_LABEL: &str = "files_tls";
 
 /// The fixed facts about the service.
 pub const DESCRIPTOR: Descriptor = Descriptor {
+    weights: Weights { memory: 14, more_memory: 12, descriptors: 16, disk: 45 },
     recovery_entry: |group, node| (group == GROUP).then(|| quorate_files::recovery_entry(node)),
     ..Descriptor::new::<Status>("files")
 };
@@ -55,6 +57,10 @@ pub const WEB: Web = Web {
 };
 
 impl NodeService for Config {
+    fn is_enabled(&self) -> bool {
+        self.is_on()
+    }
+
     fn open(&self, node: &mut OpenContext<'_>) -> Result<Option<Start>, ServeError> {
         let config = self.clone();
         let tls = config.tls.as_ref().map(|tls| node.loader.acceptor(TLS_LABEL, tls, |_| {}));

@@ -6,6 +6,7 @@ use std::rc::Rc;
 
 use quorate_admin::{Page, Web};
 use quorate_guests::{Peer, Registrar, Registry};
+use quorate_runtime::budget::Weights;
 use quorate_runtime::catalog::Descriptor;
 use quorate_runtime::error::ServeError;
 use quorate_runtime::groups::first_request;
@@ -24,7 +25,10 @@ const LANE: Lane = Lane(4);
 
 /// The fixed facts about the service. Backups omit it, because a guest keeps its state in process
 /// memory, like any other program.
-pub const DESCRIPTOR: Descriptor = Descriptor::new::<Status>("guests");
+pub const DESCRIPTOR: Descriptor = Descriptor {
+    weights: Weights { memory: 2, more_memory: 8, descriptors: 4, disk: 5 },
+    ..Descriptor::new::<Status>("guests")
+};
 
 /// What the service adds to the admin port.
 pub const WEB: Web = Web {
@@ -38,6 +42,10 @@ pub const WEB: Web = Web {
 };
 
 impl NodeService for Config {
+    fn is_enabled(&self) -> bool {
+        self.listen.is_some()
+    }
+
     fn open(&self, _: &mut OpenContext<'_>) -> Result<Option<Start>, ServeError> {
         let address = self.listen;
         let listener = address.map(|it| Port::bind(it, "the edges of guests")).transpose()?;

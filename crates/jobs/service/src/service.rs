@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use quorate_admin::{Page, Web};
 use quorate_jobs::{Jobs, Server};
+use quorate_runtime::budget::Weights;
 use quorate_runtime::catalog::Descriptor;
 use quorate_runtime::config::{ConfigError, NodeConfig, units};
 use quorate_runtime::error::ServeError;
@@ -20,7 +21,10 @@ use crate::{Config, Status};
 const SLOTS_MAX: u32 = 1_024;
 
 /// The fixed facts about the service.
-pub const DESCRIPTOR: Descriptor = Descriptor::new::<Status>("jobs");
+pub const DESCRIPTOR: Descriptor = Descriptor {
+    weights: Weights { memory: 5, more_memory: 20, descriptors: 4, disk: 15 },
+    ..Descriptor::new::<Status>("jobs")
+};
 
 /// What the service adds to the admin port.
 pub const WEB: Web = Web {
@@ -34,6 +38,10 @@ pub const WEB: Web = Web {
 };
 
 impl NodeService for Config {
+    fn is_enabled(&self) -> bool {
+        self.slots.is_some()
+    }
+
     /// The group runs even on nodes where the service is disabled, because every member must host
     /// it. The group hibernates while it is not in use.
     fn open(&self, _: &mut OpenContext<'_>) -> Result<Option<Start>, ServeError> {

@@ -4,12 +4,13 @@
 use std::ops::{Deref, DerefMut};
 use std::path::Path;
 
+use quorate_runtime::budget::{Claim, Plan, Resources};
 use quorate_runtime::config::{ConfigError, NodeConfig, directory_of};
 use quorate_runtime::tls::{CertificateUse, ClientTls};
 use serde::Serialize;
 
 use crate::config_file::parse;
-use crate::services::ServicesConfig;
+use crate::services::{CATALOG, ServicesConfig};
 
 /// The settings of a node and its services. It dereferences to the node's own settings.
 #[derive(Clone, Debug, Default, Serialize)]
@@ -57,7 +58,19 @@ impl ServeConfig {
     /// Checks that the settings are valid and consistent with each other.
     pub fn check(&self) -> Result<(), ConfigError> {
         self.own.check()?;
+        self.budget.check(&CATALOG.services().map(|service| service.name).collect::<Vec<_>>())?;
         self.services.all().into_iter().try_for_each(|service| service.check(self))
+    }
+
+    /// Divides what a process has among the services. By default, the process is this one.
+    pub fn plan(&self, pid: Option<u32>) -> Plan {
+        let found = Resources::read(pid, &self.data_dir, self.budget.nodes_per_host.unwrap_or(1));
+        let claims = CATALOG.services().zip(self.services.all()).map(|(service, config)| Claim {
+            service: service.name,
+            weights: service.weights,
+            is_on: config.is_enabled(),
+        });
+        Plan::new(&self.budget, found, &claims.collect::<Vec<_>>())
     }
 
     /// The certificates in this configuration.

@@ -15,10 +15,12 @@ pub use quorate_files_service::{State as FilesState, Status as FilesStatus};
 pub use quorate_guests_service::{Config as GuestsConfig, GuestStatus};
 pub use quorate_jobs_service::enter_task;
 pub use quorate_redis_service::{CHAIN as REDIS_CHAIN, State as RedisState, Status as RedisStatus};
+pub use quorate_runtime::budget::{MeterStatus, Plan, Unit as MeterUnit};
 pub use quorate_runtime::calls::MemberListed;
 pub use quorate_runtime::chains::Directory as ChainDirectory;
 pub use quorate_runtime::config::{
-    AdminAccess, ConfigError, DashboardEdits, MemberAddress, TracingConfig,
+    AdminAccess, BudgetConfig, ConfigError, DashboardEdits, MemberAddress, ShareConfig,
+    TracingConfig,
 };
 pub use quorate_runtime::disk::{DataDir, DataDirError, LockError, RealDisk, absolute, lock_file};
 pub use quorate_runtime::error::ServeError;
@@ -49,6 +51,7 @@ pub fn serve(config: &ServeConfig, stop: impl Future<Output = Stop>) -> Result<(
         settings: serde_json::to_value(config).unwrap_or_default(),
         catalog: CATALOG,
         services: &config.services.all(),
+        plan: config.plan(None),
         open_admin: &|node| quorate_admin::open(node, WEB),
     };
     quorate_runtime::serve::serve(&setup, Box::pin(stop))

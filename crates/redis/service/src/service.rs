@@ -11,6 +11,7 @@ use quorate_admin::{Page, Web};
 use quorate_contracts::{GroupId, NodeId};
 use quorate_redis::{Addresses, Config as ServerConfig, Port as PortKind};
 use quorate_runtime::address::reachable;
+use quorate_runtime::budget::Weights;
 use quorate_runtime::catalog::Descriptor;
 use quorate_runtime::chains::{Chain, ChainName, Durability};
 use quorate_runtime::config::{ConfigError, NodeConfig};
@@ -32,7 +33,10 @@ use crate::{Config, Status};
 pub const CHAIN: ChainName = ChainName { name: "redis", group: GroupId(4), lane: Lane(1) };
 
 /// The fixed facts about the service.
-pub const DESCRIPTOR: Descriptor = Descriptor::new::<Status>("redis");
+pub const DESCRIPTOR: Descriptor = Descriptor {
+    weights: Weights { memory: 34, more_memory: 26, descriptors: 24, disk: 20 },
+    ..Descriptor::new::<Status>("redis")
+};
 
 /// What the service adds to the admin port.
 pub const WEB: Web = Web::new(Page {
@@ -43,6 +47,10 @@ pub const WEB: Web = Web::new(Page {
 });
 
 impl NodeService for Config {
+    fn is_enabled(&self) -> bool {
+        self.listen.is_some()
+    }
+
     fn open(&self, node: &mut OpenContext<'_>) -> Result<Option<Start>, ServeError> {
         let config = self.clone();
         if config.listen.is_none() {

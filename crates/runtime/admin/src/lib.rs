@@ -33,11 +33,12 @@ use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use quorate_contracts::{GroupId, NodeId};
+use quorate_runtime::budget::OwnPort;
 use quorate_runtime::catalog::Catalog;
 use quorate_runtime::config::{ConfigError, NodeConfig};
 use quorate_runtime::error::ServeError;
 use quorate_runtime::net::http::cross_site_error;
-use quorate_runtime::net::{Port, PortOptions};
+use quorate_runtime::net::{Limit, Port, PortOptions};
 use quorate_runtime::query::Query;
 use quorate_runtime::serve::{NodeHandle, StartAdmin};
 use quorate_runtime::service::OpenContext;
@@ -107,7 +108,12 @@ pub fn open(
     // A backup bypasses all access control lists, so allow it only on loopback or with
     // authentication.
     let may_back_up = node.own.admin.ip().is_loopback() || access.is_guarded();
-    let with_tls = |tls| PortOptions { tls, ..PortOptions::default() };
+    let budgets = node.budgets.clone();
+    let options = move |port, tls| PortOptions {
+        tls,
+        limit: Some(Limit::evicting(budgets.own_port(port))),
+        ..PortOptions::default()
+    };
     Ok(Box::new(move |node| {
         let (catalog, log) = (node.reporter.client().catalog, node.log.clone());
         let admin = AdminHandle { node: Remote::new(Rc::new(node)), catalog, log };
@@ -115,10 +121,13 @@ pub fn open(
             // Any Host header is accepted, because scrapers may reach the node under any host name.
             let router =
                 Router::new().route("/metrics", get(give_metrics)).with_state(admin.clone());
-            tokio::task::spawn_local(serve_router(port.with(with_tls(metrics_tls)), router));
+            tokio::task::spawn_local(serve_router(
+                port.with(options(OwnPort::Metrics, metrics_tls)),
+                router,
+            ));
         }
         let router = router(admin, &config, web, access, may_back_up);
-        tokio::task::spawn_local(serve_router(port.with(with_tls(tls)), router));
+        tokio::task::spawn_local(serve_router(port.with(options(OwnPort::Admin, tls)), router));
     }))
 }
 

@@ -30,7 +30,7 @@ const STATS: usize = 15;
 const TRIPS_EVERY: Duration = Duration::from_millis(500);
 
 /// The status fields that the dashboard uses. No other fields are sent to the browser.
-const USED: [&str; 15] = [
+const USED: [&str; 17] = [
     "id",
     "version",
     "rejections",
@@ -44,6 +44,8 @@ const USED: [&str; 15] = [
     "room",
     "disk_free_bytes",
     "certificates",
+    "budgets",
+    "writes",
     "groups",
     "views",
 ];

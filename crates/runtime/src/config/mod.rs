@@ -1,5 +1,6 @@
 //! The settings of a node itself. A service's settings are opaque to the runtime.
 
+mod budget;
 mod members;
 mod tokens;
 pub mod units;
@@ -17,6 +18,7 @@ use crate::disk::DataDir;
 use crate::tls::{self, CertificateUse, ClientTls, MemberTls, TlsError};
 use crate::traces;
 
+pub use budget::{BudgetConfig, ShareConfig};
 pub use members::MemberAddress;
 pub use tokens::{AdminAccess, Caller, Role, Tokens, token_line};
 
@@ -86,6 +88,9 @@ pub struct NodeConfig {
     pub disk_free_bytes_min: u64,
     /// A snapshot is due once this many bytes have been written to the log.
     pub snapshot_log_bytes: u64,
+    /// Overrides what the node has, and the services' shares.
+    #[serde(skip_serializing_if = "BudgetConfig::is_empty")]
+    pub budget: BudgetConfig,
     /// Host names that the admin port accepts, besides IP addresses and `localhost`.
     pub admin_names: Vec<String>,
     /// TLS settings for the members' `admin` addresses.
@@ -169,6 +174,7 @@ impl Default for NodeConfig {
             log_reserve_bytes: 8 << 20,
             disk_free_bytes_min: 64 << 20,
             snapshot_log_bytes: 64 << 20,
+            budget: BudgetConfig::default(),
             admin_names: Vec::new(),
             admin_tls: None,
             admin_access: None,

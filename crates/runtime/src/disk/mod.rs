@@ -28,6 +28,7 @@ use zeroing::Zeroing;
 
 pub(crate) use data_dir::Generation;
 pub use data_dir::{DataDir, DataDirError, LockError, absolute, lock_file, write_atomically};
+pub use quorate_storage::is_shortage;
 
 /// A disk that is backed by a directory in the real file system.
 #[derive(Debug)]

@@ -17,6 +17,7 @@ use quorate_roster::Roster;
 use quorate_storage::{Completion, StorageEvent};
 
 use super::group::SendOrder;
+use crate::budget::Budgets;
 use crate::catalog::Catalog;
 use crate::event_loop::{Driver, EventLoop, Mailbox, Next};
 use crate::groups::{Administered, Inbox, Incoming, Peers, Shared};
@@ -49,6 +50,7 @@ pub(crate) struct Host {
     peers: Peers,
     inputs: Inputs,
     catalog: Catalog,
+    budgets: Budgets,
     start: Instant,
     now: Time,
     second_at: Time,
@@ -125,6 +127,7 @@ impl Host {
     pub(crate) fn new(
         id: NodeId,
         catalog: Catalog,
+        budgets: Budgets,
         node: Node<dyn Administered>,
         shared: Shared,
         peers: Peers,
@@ -138,6 +141,7 @@ impl Host {
             peers,
             inputs,
             catalog,
+            budgets,
             start,
             now,
             second_at,
@@ -306,10 +310,12 @@ impl Host {
             log_room_bytes: space.log_bytes,
             member_packets_sent: self.shared.members.packets_sent(),
             member_traffic: self.shared.members.traffic(),
+            budgets: self.budgets.status(),
             services: self.catalog.empty_status(),
             ..NodeStatus::default()
         };
         self.node.groups().for_each(|group| group.report(&mut status));
+        status.writes = self.catalog.writes(&status.services);
         status
     }
 }

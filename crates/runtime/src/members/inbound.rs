@@ -20,15 +20,13 @@ use super::{
 use crate::disk::DataDir;
 use crate::event_loop::Queue;
 use crate::log_rate_limit::LogRateLimit;
-use crate::net::{Accepted, Channel, Limit, Port};
+use crate::net::{Accepted, Channel, Port, Slot};
 
 const FRAME_HEADER_BYTES: usize = 16;
 /// The maximum size of a frame. It is large enough for any append message, even one that contains
 /// an entry of the maximum size.
 const FRAME_BYTES_MAX: usize = 64 << 20;
 const READ_BYTES: usize = 64 << 10;
-/// The maximum number of concurrent handshakes.
-const HANDSHAKES_MAX: usize = 64;
 
 /// What an incoming connection reports to an event loop.
 pub(crate) enum MemberEvent {
@@ -103,8 +101,7 @@ pub(crate) struct Acceptor {
 }
 
 impl Acceptor {
-    pub(crate) async fn accept(self, mut port: Port) {
-        port.options.limit = Some(Limit::waiting(HANDSHAKES_MAX));
+    pub(crate) async fn accept(self, port: Port) {
         let (acceptor, refusals) = (Rc::new(self), Refusals::default());
         port.accept(|accepted| {
             drop(tokio::task::spawn_local(acceptor.clone().serve(accepted, refusals.clone())))
@@ -113,9 +110,11 @@ impl Acceptor {
     }
 
     async fn serve(self: Rc<Self>, accepted: Accepted, refusals: Refusals) {
-        let peer = accepted.peer.ip();
+        let (peer, activity) = (accepted.peer.ip(), accepted.activity());
         let Ok((stream, slot)) = accepted.into_socket() else { return };
-        let handshake = self.handshake(stream).await;
+        let Some(handshake) = activity.unless_evicted(self.handshake(stream, &slot)).await else {
+            return;
+        };
         drop(slot);
         let ended = match handshake {
             Ok((channel, (member, Lane::CONTROL))) => {
@@ -141,8 +140,13 @@ impl Acceptor {
     }
 
     /// Runs the handshakes and identifies the member.
-    async fn handshake(&self, stream: TcpStream) -> Result<(Channel, (NodeId, Lane)), Refused> {
+    async fn handshake(
+        &self,
+        stream: TcpStream,
+        slot: &Slot,
+    ) -> Result<(Channel, (NodeId, Lane)), Refused> {
         let hello = async {
+            slot.wait_for_input(&stream).await.map_err(Refused::Silent)?;
             let channel = match &self.auth.tls {
                 None => Channel::plain(stream),
                 Some((tls, _)) => {

@@ -2,11 +2,13 @@
 
 pub(crate) mod channel;
 pub mod http;
+mod limit;
 mod outbox;
 mod port;
 mod stream;
 
 pub use channel::{Channel, Detached};
+pub use limit::{Activity, Busy, Limit, Slot};
 pub use outbox::Outbox;
-pub use port::{Accepted, Limit, Port, PortOptions, Slot};
+pub use port::{Accepted, Port, PortOptions};
 pub use stream::Stream;

@@ -5,15 +5,19 @@ use std::io::{self, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream, ToSocketAddrs};
 use std::os::fd::{AsFd, OwnedFd};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use rustix::net::sockopt;
 use rustls::ServerConfig;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
 
-use super::{Channel, Stream};
+use super::{Activity, Channel, Limit, Slot, Stream};
+use crate::budget::MeterStatus;
 use crate::error::ServeError;
+use crate::log_rate_limit::LogRateLimit;
 use crate::tls::{HandshakeFailures, Reloadable, handshakes};
 
 /// The listen backlog, capped by `net.core.somaxconn`. It is large because thousands of clients
@@ -24,6 +28,12 @@ const BACKLOG: i32 = 65_535;
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 /// The first byte of a TLS connection (RFC 8446, 5.1).
 const TLS_HANDSHAKE: u8 = 22;
+/// How long a refused client has to finish its handshake and to read the refusal.
+const REFUSAL_TIME: Duration = Duration::from_secs(1);
+
+/// Limits the refused clients that all ports still talk to. Their descriptors are part of the
+/// node's reserve.
+static REFUSALS: Semaphore = Semaphore::const_new(8);
 
 /// A bound listener. It can move to another thread before it accepts.
 pub struct Port {
@@ -65,41 +75,6 @@ impl PortOptions {
         }
         Ok(())
     }
-}
-
-/// A limit on concurrent connections. Clones share it, so it can cover several ports.
-#[derive(Clone)]
-pub struct Limit {
-    slots: Arc<Semaphore>,
-    refusal: Option<&'static [u8]>,
-}
-
-impl Limit {
-    /// At the limit, new clients wait in the listen backlog.
-    pub fn waiting(max: usize) -> Self {
-        Self { slots: Arc::new(Semaphore::new(max.min(Semaphore::MAX_PERMITS))), refusal: None }
-    }
-
-    /// At the limit, new clients are sent `refusal` and disconnected.
-    pub fn refusing(max: usize, refusal: &'static [u8]) -> Self {
-        Self { refusal: Some(refusal), ..Self::waiting(max) }
-    }
-
-    async fn admit(&self, mut socket: &TcpStream) -> Option<Slot> {
-        let slots = self.slots.clone();
-        let permit = match self.refusal {
-            None => slots.acquire_owned().await.ok(),
-            Some(refusal) => {
-                slots.try_acquire_owned().inspect_err(|_| _ = socket.write(refusal)).ok()
-            }
-        };
-        Some(Slot { _permit: Some(permit?) })
-    }
-}
-
-/// Counts a connection towards its port's limit until it is dropped.
-pub struct Slot {
-    _permit: Option<OwnedSemaphorePermit>,
 }
 
 impl Port {
@@ -155,6 +130,7 @@ impl Port {
             Ok(listener) => listener,
             Err(error) => return tracing::error!(%error, "cannot use the port for {who}"),
         };
+        let mut logged = LogRateLimit::default();
         loop {
             let accepted = listener.accept().await;
             let (socket, peer) = match accepted.and_then(|(it, peer)| Ok((it.into_std()?, peer))) {
@@ -165,14 +141,28 @@ impl Port {
                     continue;
                 }
             };
-            let slot = match &shared.0.limit {
-                Some(limit) => limit.admit(&socket).await,
-                None => Some(Slot { _permit: None }),
-            };
-            if let Some(slot) = slot {
-                serve(Accepted { socket, peer, slot, shared: shared.clone() });
+            let mut accepted =
+                Accepted { socket, peer, slot: Slot::default(), shared: shared.clone() };
+            if let Some(limit) = &shared.0.limit {
+                match limit.admit().await {
+                    Ok(slot) => accepted.slot = slot,
+                    Err(refusal) => {
+                        log_refusal(&mut logged, who, peer, limit);
+                        accepted.refuse(refusal);
+                        continue;
+                    }
+                }
             }
+            serve(accepted);
         }
+    }
+}
+
+fn log_refusal(logged: &mut LogRateLimit<()>, who: &str, peer: SocketAddr, limit: &Limit) {
+    if let Some(more) = logged.admit(Instant::now(), peer.ip(), ()) {
+        let MeterStatus { service, name, used, limit, .. } = limit.meter().status();
+        let more = std::num::NonZero::new(more);
+        tracing::warn!(%peer, service, budget = name, used, limit, more, "refused a connection: too many {who}; see `descriptors` in `[budget]`");
     }
 }
 
@@ -186,6 +176,33 @@ pub struct Accepted {
 }
 
 impl Accepted {
+    /// The connection's activity, for a port with [`Limit::evicting`].
+    pub fn activity(&self) -> Arc<Activity> {
+        self.slot.activity()
+    }
+
+    /// Sends a refusal and closes the connection. If many clients are being refused, one on a port
+    /// with TLS is only disconnected.
+    fn refuse(self, refusal: Bytes) {
+        if refusal.is_empty() {
+            return;
+        }
+        let Ok(permit) = REFUSALS.try_acquire() else {
+            if self.shared.0.tls.is_none() {
+                _ = (&self.socket).write(&refusal);
+            }
+            return;
+        };
+        tokio::spawn(timeout(REFUSAL_TIME, async move {
+            let (_permit, (mut stream, _)) = (permit, self.into_stream().await?);
+            stream.write_all(&refusal).await.ok()?;
+            stream.shutdown().await.ok()?;
+            // Closing with unread input would reset the connection, and might discard the refusal.
+            while stream.read(&mut [0; 1024]).await.ok()? > 0 {}
+            Some(())
+        }));
+    }
+
     /// Sets up the socket without TLS.
     pub fn into_socket(self) -> io::Result<(tokio::net::TcpStream, Slot)> {
         self.shared.0.apply(&self.socket)?;
@@ -197,6 +214,7 @@ impl Accepted {
     pub async fn into_stream(self) -> Option<(Stream, Slot)> {
         let (peer, shared) = (self.peer, self.shared.clone());
         let ((socket, slot), (options, failures)) = (self.into_socket().ok()?, &*shared);
+        slot.wait_for_input(&socket).await.ok()?;
         let Some(tls) = &options.tls else { return Some((Stream::Plain(socket), slot)) };
         // The box keeps the handshake's state out of the task of every plaintext connection.
         let stream = Box::pin(secure(socket, tls.current(), options.also_plain)).await;
@@ -232,6 +250,7 @@ mod tests {
     use tokio::sync::mpsc::unbounded_channel;
 
     use super::*;
+    use crate::budget::{Meter, Unit};
     use crate::os::raise_open_files;
 
     /// ZK-11: the listen backlog is large enough for all the clients that reconnect when a leader
@@ -276,13 +295,26 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_new_client_evicts_a_silent_one() {
+        let meter = Meter::unlisted("connections", Unit::Descriptors, 1);
+        let (second, first, mut accepted) = connect_twice(Limit::evicting(meter)).await;
+        assert!(first.activity().unless_evicted(std::future::pending::<()>()).await.is_none());
+        drop(first);
+        assert_eq!(accepted.recv().await.unwrap().peer, second.local_addr().unwrap());
+    }
+
+    #[tokio::test]
     async fn at_a_refusing_limit_a_client_is_told_why() {
-        let (mut second, _first, accepted) = connect_twice(Limit::refusing(1, b"full")).await;
+        let meter = Meter::unlisted("connections", Unit::Descriptors, 1);
+        let limit = Limit::metered(meter.clone(), "full".to_owned());
+        let (mut second, _first, accepted) = connect_twice(limit).await;
+        second.write_all(b"a request that is never read").unwrap();
         let read = tokio::task::spawn_blocking(move || {
             let mut text = String::new();
             second.read_to_string(&mut text).map(|_| text)
         });
         assert_eq!(read.await.unwrap().unwrap(), "full");
         assert!(accepted.is_empty());
+        assert_eq!((meter.used(), meter.status().refusals), (1, 1));
     }
 }

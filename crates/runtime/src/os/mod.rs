@@ -1,5 +1,6 @@
 //! What a node asks of the operating system, apart from sockets and files.
 
+mod allocator;
 mod clock;
 pub mod open_files;
 mod service_manager;
@@ -8,6 +9,7 @@ use std::io;
 use std::path::Path;
 use std::time::SystemTime;
 
+pub use allocator::{fit_allocator_to_limits, release_free_memory};
 pub use clock::unix_ms;
 pub(crate) use clock::{since_1970, since_boot};
 pub use open_files::raise_open_files;

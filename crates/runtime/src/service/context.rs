@@ -6,6 +6,7 @@ use quorate_contracts::NodeId;
 use quorate_roster::Roster;
 
 use super::Running;
+use crate::budget::Budgets;
 use crate::catalog::Catalog;
 use crate::config::{MemberAddress, NodeConfig};
 use crate::disk::{DataDir, DiskGauge};
@@ -28,6 +29,8 @@ pub struct OpenContext<'a> {
     pub config: &'a NodeConfig,
     /// This node's entry in the list of members.
     pub own: &'a MemberAddress,
+    /// The services' shares of the node, and their meters.
+    pub budgets: &'a Budgets,
     /// Reads certificates and keys, and reloads them when they change.
     pub loader: &'a mut CertificateLoader,
 }
@@ -46,6 +49,8 @@ pub struct StartContext<'a> {
     pub roster: &'a Roster,
     /// Hosts the service's groups.
     pub groups: GroupBuilder<'a>,
+    /// The services' shares of the node, and their meters.
+    pub budgets: &'a Budgets,
     /// The event loop's inbox.
     pub inbox: &'a Inbox,
     /// The threads that serve client connections. If the list is empty, the control thread serves

@@ -19,6 +19,11 @@ pub trait NodeService {
     /// Opens the service's ports. Returns the function that starts it, or `None` if it is disabled.
     fn open(&self, node: &mut OpenContext<'_>) -> Result<Option<Start>, ServeError>;
 
+    /// Whether the service is enabled on this node. If not, the others divide its share.
+    fn is_enabled(&self) -> bool {
+        true
+    }
+
     /// Validates the settings.
     fn check(&self, _: &NodeConfig) -> Result<(), ConfigError> {
         Ok(())

@@ -3,7 +3,8 @@
 use std::fmt::{self, Display, Write};
 
 use super::ServiceStatuses;
-use crate::status::{DiskState, GroupStatus, NodeStatus};
+use crate::budget::MeterStatus;
+use crate::status::{DiskState, GroupStatus, NodeStatus, WritesStatus};
 use crate::tls::CertificateStatus;
 use crate::traces::SpanCounts;
 
@@ -54,6 +55,32 @@ fn certificates(metrics: &mut Metrics, certificates: &[CertificateStatus]) {
         for certificate in certificates {
             metrics.labelled(name, ("table", &certificate.table), value(certificate));
         }
+    }
+}
+
+fn budgets(metrics: &mut Metrics, meters: &[MeterStatus]) {
+    type Value = fn(&MeterStatus) -> u64;
+    let families: [(&str, &str, &str, Value); 3] = [
+        ("quorate_budget_used", "how much of a budget is used", "gauge", |it| it.used),
+        ("quorate_budget_limit", "the limit of a budget", "gauge", |it| it.limit),
+        ("quorate_budget_refusals_total", "refusals that a budget caused", "counter", |it| {
+            it.refusals
+        }),
+    ];
+    for (name, help, kind, value) in families {
+        metrics.head(name, help, kind);
+        for meter in meters {
+            let labels = format!("service=\"{}\",budget=\"{}\"", meter.service, meter.name);
+            metrics.plain(&format!("{name}{{{labels}}}"), value(meter));
+        }
+    }
+}
+
+fn writes(metrics: &mut Metrics, services: &[WritesStatus]) {
+    let name = "quorate_writes_refused";
+    metrics.head(name, "1 while a service fails writes; `/status` has the cause", "gauge");
+    for WritesStatus { service, refused } in services {
+        metrics.labelled(name, ("service", service), u8::from(refused.is_some()));
     }
 }
 
@@ -124,6 +151,8 @@ impl Metrics {
         clients(self, status);
         durations(self, status);
         certificates(self, &status.certificates);
+        budgets(self, &status.budgets);
+        writes(self, &status.writes);
         groups(self, &status.groups);
     }
 

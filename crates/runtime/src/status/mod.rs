@@ -9,6 +9,7 @@ use quorate_raft::{FollowerView, Raft, RoleName, Status};
 use quorate_views::{Role, View};
 use serde::{Deserialize, Serialize};
 
+use crate::budget::MeterStatus;
 use crate::members::MemberTraffic;
 use crate::tls::CertificateStatus;
 use crate::traces::SpanCounts;
@@ -91,6 +92,10 @@ pub struct NodeStatus<S = Sections> {
     /// Counters of exported spans, if tracing is on.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub spans: Option<SpanCounts>,
+    /// Each limit, and how much of it is used.
+    pub budgets: Vec<MeterStatus>,
+    /// Whether each service accepts writes.
+    pub writes: Vec<WritesStatus>,
     /// The status of the node's services.
     #[serde(flatten)]
     pub services: S,
@@ -98,6 +103,17 @@ pub struct NodeStatus<S = Sections> {
     pub groups: Vec<GroupStatus>,
     /// The latest views that this node has applied.
     pub views: Vec<ViewStatus>,
+}
+
+/// Whether a service accepts writes on one node.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct WritesStatus {
+    /// The service.
+    pub service: String,
+    /// Why writes fail, if they do.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub refused: Option<String>,
 }
 
 /// The state of the log's disk space, as reported in `/status`.

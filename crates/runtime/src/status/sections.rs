@@ -17,6 +17,12 @@ pub trait ServiceStatus: Any + Send + Sync {
         None
     }
 
+    /// Why the service fails writes on this node, if it does. Operators see the service in red, with
+    /// this text, so it should name the limit and what to do.
+    fn writes_refused(&self) -> Option<&str> {
+        None
+    }
+
     /// Adds the service's counts to the overview.
     fn add_stats(&self, _: &mut Stats) {}
 

@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use quorate_admin::Web;
 use quorate_contracts::GroupId;
+use quorate_runtime::budget::Weights;
 use quorate_runtime::catalog::{Descriptor, MemberKey, ServiceGroup};
 use quorate_runtime::config::{ConfigError, MemberAddress, NodeConfig, units};
 use quorate_runtime::edits::{Author, PendingEdit};
@@ -36,6 +37,7 @@ use crate::{Config, Status};
 
 /// The fixed facts about the service.
 pub const DESCRIPTOR: Descriptor = Descriptor {
+    weights: Weights { memory: 14, more_memory: 17, descriptors: 30, disk: 5 },
     aliases: &config::ALIASES,
     secret_keys: &["sasl_passwords", "super_digest"],
     member_keys: &[

@@ -6,10 +6,11 @@ use quorate_cli::cluster::{NodeEntry, node_directory};
 use quorate_server::{ETCD_PORT, MemberAddress, ServeConfig, ZOOKEEPER_PORT, ZOOKEEPER_TLS_PORT};
 
 /// Configures a node to share this machine with the other nodes. Each node gets task slots for its
-/// share of the cores, and all data directories are hidden from tasks.
+/// share of the cores, and its share of the memory. All data directories are hidden from tasks.
 fn share_machine(config: &mut ServeConfig, directory: &Path, nodes: usize) {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let ServeConfig { own, services } = config;
+    own.budget.nodes_per_host.get_or_insert(nodes as u64);
     let jobs = &mut services.jobs;
     jobs.slots.get_or_insert(cores.div_ceil(nodes) as u32);
     for disk in services.files.directories.iter().map(PathBuf::as_path).chain([directory]) {

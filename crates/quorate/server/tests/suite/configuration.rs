@@ -5,8 +5,8 @@ use std::path::Path;
 
 use quorate_runtime::config::NodeConfig;
 use quorate_server::{
-    AdminAccess, CATALOG, ClientTls, EtcdJwt, MemberAddress, MemberTls, ServicesConfig,
-    TracingConfig,
+    AdminAccess, BudgetConfig, CATALOG, ClientTls, EtcdJwt, MemberAddress, MemberTls,
+    ServicesConfig, ShareConfig, TracingConfig,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -101,6 +101,8 @@ fn every_key_is_documented_with_its_default() {
         ("[[members]]".to_owned(), of_members),
         ("[member_tls]".to_owned(), taken::<MemberTls>(&format!("{files}ca = \"a\""))),
         ("[admin_access]".to_owned(), taken::<AdminAccess>("")),
+        ("[budget]".to_owned(), taken::<BudgetConfig>("")),
+        ("[budget.SERVICE]".to_owned(), taken::<ShareConfig>("")),
         ("[tracing]".to_owned(), taken::<TracingConfig>("otlp = \"http://a:1\"")),
         ("[etcd.jwt]".to_owned(), taken::<EtcdJwt>("algorithm = \"HS256\"")),
     ]);

@@ -1,0 +1,136 @@
+//! What the node has, and how much of it each service may use. `docs/running/budgets.md` describes
+//! the rules for operators.
+//!
+//! | file | what it does |
+//! | --- | --- |
+//! | `resources` | reads the limits of the host, the cgroup and the process |
+//! | `plan` | divides them into a reserve and the services' shares |
+//! | `meter` | counts what is used of a limit |
+
+mod meter;
+mod plan;
+mod resources;
+
+use std::sync::Arc;
+
+use crate::sync::{Mutex, lock};
+
+use meter::Pool;
+pub use meter::{Meter, MeterStatus, Taken, Unit};
+pub use plan::{Claim, Plan, Share, Weights};
+pub use resources::{MemorySource, Resources};
+
+/// The name under which the node's own meters appear, in place of a service's.
+pub const NODE: &str = "node";
+
+/// A port of the node itself.
+#[derive(Clone, Copy, Debug)]
+pub enum OwnPort {
+    /// The admin port.
+    Admin,
+    /// The metrics port.
+    Metrics,
+    /// The member port. Only connections that have not authenticated count.
+    Members,
+}
+
+/// The services' shares, and all meters. Clones share the meters.
+#[derive(Clone)]
+pub struct Budgets(Arc<Registry>);
+
+struct Registry {
+    plan: Plan,
+    pool: Arc<Pool>,
+    meters: Mutex<Vec<Meter>>,
+}
+
+impl Budgets {
+    /// Starts without any meter.
+    pub fn new(plan: Plan) -> Self {
+        let pool = Arc::new(Pool::new(plan.common_descriptors));
+        Self(Arc::new(Registry { plan, pool, meters: Mutex::default() }))
+    }
+
+    /// How the node's resources are divided.
+    pub fn plan(&self) -> &Plan {
+        &self.0.plan
+    }
+
+    /// What a service may use, including its child processes. A service that is off on this node
+    /// still gets a share, because it may hold a replica of its data.
+    pub fn share(&self, service: &str) -> Share {
+        self.0.plan.share(service)
+    }
+
+    /// Returns a meter that appears in the status, the metrics and the dashboard. Asking for the
+    /// same meter again returns it with the new limit.
+    pub fn meter(&self, service: &str, name: &'static str, unit: Unit, limit: u64) -> Meter {
+        let mut meters = lock(&self.0.meters);
+        if let Some(known) = meters.iter().find(|it| it.service() == service && it.name() == name) {
+            known.set_limit(limit);
+            return known.clone();
+        }
+        let own = self.0.plan.own_descriptors(service).filter(|_| unit == Unit::Descriptors);
+        let account = own.map(|own| self.0.pool.account(service, own));
+        let meter = Meter::with_account(service, name, unit, limit, account);
+        meters.push(meter.clone());
+        meter
+    }
+
+    /// The meter for a port's connections. Each port has its own part of the reserve.
+    pub fn own_port(&self, port: OwnPort) -> Meter {
+        let (name, eighths) = match port {
+            OwnPort::Admin => ("admin_connections", 4),
+            OwnPort::Metrics => ("metrics_connections", 1),
+            OwnPort::Members => ("member_handshakes", 2),
+        };
+        let limit = (self.0.plan.own_port_descriptors() / 8 * eighths).max(4);
+        self.meter(NODE, name, Unit::Descriptors, limit)
+    }
+
+    /// The current values of all meters, by service.
+    pub fn status(&self) -> Vec<MeterStatus> {
+        let mut all: Vec<_> = lock(&self.0.meters).iter().map(Meter::status).collect();
+        all.sort_by(|a, b| a.service.cmp(&b.service));
+        all
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::BudgetConfig;
+
+    fn budgets(descriptors: usize) -> Budgets {
+        let claim = |service| Claim { service, weights: Weights::DEFAULT, is_on: true };
+        let resources = Resources { descriptors, ..plan::tests::small_host() };
+        Budgets::new(Plan::new(&BudgetConfig::default(), resources, &[claim("a"), claim("b")]))
+    }
+
+    #[test]
+    fn a_meter_is_listed_once_and_keeps_its_counts() {
+        let budgets = budgets(1_024);
+        budgets.meter("a", "data", Unit::Bytes, 10).set(7);
+        budgets.meter("a", "data", Unit::Bytes, 20).count_refusal();
+        let [only] = &budgets.status()[..] else { panic!("not one meter") };
+        assert_eq!((only.used, only.limit, only.refusals), (7, 20, 1));
+    }
+
+    /// Fills a service's share of descriptors.
+    fn flood(budgets: &Budgets, service: &str) -> Vec<Taken> {
+        let limit = budgets.share(service).descriptors as u64;
+        let meter = budgets.meter(service, "connections", Unit::Descriptors, limit);
+        std::iter::from_fn(|| meter.try_take(1)).collect()
+    }
+
+    #[test]
+    fn one_service_may_use_most_of_many_descriptors_but_not_the_others_own() {
+        let budgets = budgets(20_000);
+        let (first, second) = (flood(&budgets, "a"), flood(&budgets, "b"));
+        assert!(first.len() > 15_000 && second.len() > 1_000, "{} {}", first.len(), second.len());
+        assert!(first.len() + second.len() + budgets.plan().reserve.descriptors <= 20_000);
+        let most = first.len();
+        drop((first, second));
+        assert_eq!(flood(&budgets, "b").len(), most);
+    }
+}
