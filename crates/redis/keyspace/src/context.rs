@@ -5,10 +5,13 @@
 //! clients if the key is new. Expired keys among the command's arguments are deleted before the
 //! handler runs.
 
+use std::ops::Range;
+
+use crate::bounds::KEY_BYTES;
 use crate::error::{Error, Result};
 use crate::notify::Class;
 use crate::settings::Limits;
-use crate::store::{Database, Entry};
+use crate::store::{Database, Entry, Loan};
 use crate::value::{Value, ValueRef, Variant};
 use crate::view::View;
 use crate::{Args, Block, Caller, Event, Keyspace, Reply};
@@ -24,6 +27,7 @@ pub(crate) struct Context<'a> {
 struct Open {
     position: usize,
     memory_before: usize,
+    journal_before: usize,
     is_new: bool,
 }
 
@@ -75,9 +79,44 @@ impl<'a> Context<'a> {
     /// Returns the string at `key` for in-place modification. A missing key is created, and is kept
     /// even if the string stays empty.
     pub(crate) fn string_mut(&mut self, key: &[u8]) -> Result<&mut Vec<u8>> {
+        self.open_string(key, 0, std::iter::once(0..usize::MAX))
+    }
+
+    /// Like [`string_mut`](Self::string_mut), but the caller may change only these `parts`. The
+    /// string is first padded with zeros to at least `length` bytes. Also returns its old length.
+    pub(crate) fn string_parts_mut(
+        &mut self,
+        key: &[u8],
+        length: usize,
+        parts: impl Iterator<Item = Range<usize>>,
+    ) -> Result<(&mut [u8], usize)> {
+        let bytes = self.open_string(key, length, parts)?;
+        let old_length = bytes.len();
+        if length > bytes.capacity() {
+            // Spare capacity is not counted as used memory, so there must be little of it.
+            bytes.reserve_exact((length - old_length).max(16 + old_length / 8));
+        }
+        bytes.resize(old_length.max(length), 0);
+        Ok((bytes, old_length))
+    }
+
+    fn open_string(
+        &mut self,
+        key: &[u8],
+        length: usize,
+        parts: impl Iterator<Item = Range<usize>>,
+    ) -> Result<&mut Vec<u8>> {
         let found = self.find_typed(key, |value| value.as_string().is_some())?;
+        let old =
+            found.and_then(|position| self.view().database().at(position).value().as_string());
+        // A smaller growth is covered by the check of the command's arguments.
+        if let growth @ KEY_BYTES.. = length.saturating_sub(old.map_or(0, <[u8]>::len)) {
+            self.keyspace.room().check(growth + KEY_BYTES + key.len())?;
+        }
         let position = found.unwrap_or_else(|| self.create(Entry::string(key, b"")));
-        match self.open(position, found.is_none()) {
+        self.open(position, found.is_none());
+        self.database().save_pages(position, parts);
+        match self.database().value_mut(position) {
             Value::String(bytes) => Ok(bytes),
             _ => Err(Error::WRONG_TYPE),
         }
@@ -121,6 +160,14 @@ impl<'a> Context<'a> {
         let entry = self.database().remove(position);
         self.wake_stream_readers(&entry);
         Some(entry)
+    }
+
+    /// Like [`remove`](Self::remove), for a value that moves to another key. After inserting the
+    /// value there, the caller must pass the loan to [`Database::continue_loan`].
+    pub(crate) fn take(&mut self, key: &[u8]) -> Option<(Entry, Option<Loan>)> {
+        let position = self.find(key)?;
+        let loan = self.database().take_loan(position);
+        Some((self.remove(key)?, loan))
     }
 
     pub(crate) fn set_deadline(&mut self, key: &[u8], deadline_ms: Option<i64>) {
@@ -179,8 +226,12 @@ impl<'a> Context<'a> {
     /// Finishes an in-place change. Returns `true` if the key was deleted because the handler
     /// emptied its collection.
     pub(crate) fn close(&mut self) -> bool {
-        let Some(Open { position, memory_before, is_new }) = self.open.take() else { return false };
+        let Some(Open { position, memory_before, journal_before, is_new }) = self.open.take()
+        else {
+            return false;
+        };
         self.database().account(position, memory_before);
+        self.database().count_value_journal(position, journal_before);
         if self.database().at(position).value().is_exhausted() {
             self.database().remove(position);
             return !is_new;
@@ -192,7 +243,7 @@ impl<'a> Context<'a> {
     }
 
     pub(crate) fn database(&mut self) -> &mut Database {
-        &mut self.keyspace.databases[self.caller.db]
+        self.keyspace.database_mut(self.caller.db)
     }
 
     pub(crate) fn find(&mut self, key: &[u8]) -> Option<usize> {
@@ -212,7 +263,8 @@ impl<'a> Context<'a> {
             self.touch_at(position);
         }
         let memory_before = self.database().at(position).memory();
-        self.open = Some(Open { position, memory_before, is_new });
+        let journal_before = self.database().record_value(position);
+        self.open = Some(Open { position, memory_before, journal_before, is_new });
         self.database().value_mut(position)
     }
 

@@ -72,7 +72,7 @@ impl Order {
 /// The settings `maxmemory*` and `lfu-*`.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Policy {
-    /// The memory limit, or zero if there is none.
+    /// The setting `maxmemory`. The limit that applies is [`Keyspace::memory_limit`].
     pub(crate) bytes_max: usize,
     pub(crate) order: Order,
     pub(crate) volatile_only: bool,
@@ -84,13 +84,12 @@ pub(crate) struct Policy {
 impl Keyspace {
     /// Whether a memory limit is set and the policy allows eviction.
     pub fn may_evict(&self) -> bool {
-        self.settings.policy.bytes_max > 0 && self.settings.policy.order != Order::Never
+        self.memory_limit().is_some() && self.settings.policy.order != Order::Never
     }
 
     /// Whether memory usage is over the limit.
     pub fn is_out_of_memory(&self) -> bool {
-        let limit = self.settings.policy.bytes_max as u64;
-        limit > 0 && self.used_memory() > limit
+        self.memory_limit().is_some_and(|limit| self.used_memory() > limit as u64)
     }
 
     /// Whether a local read of the key should be followed by a replicated TOUCH command. This

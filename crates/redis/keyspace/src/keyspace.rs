@@ -14,9 +14,10 @@ use crate::settings::Settings;
 use crate::snapshot::Snapshot;
 use crate::store::{Database, Garbage};
 use crate::subscriptions::Subscriptions;
+use crate::undo::Undo;
 use crate::view::View;
 use crate::watch::Watches;
-use crate::{Args, Command, Reply};
+use crate::{Args, Bounds, Command, Reply};
 
 /// The number of databases.
 pub const DATABASES: usize = 16;
@@ -143,6 +144,8 @@ pub struct Keyspace {
     pub(crate) random: RefCell<Random>,
     /// The expired keys that the running command has encountered, with their databases.
     pub(crate) overdue: RefCell<Vec<(usize, Vec<u8>)>>,
+    /// These are set for each log entry.
+    pub(crate) bounds: Bounds,
 
     // These fields are local to this replica.
     local_random: RefCell<Random>,
@@ -150,6 +153,7 @@ pub struct Keyspace {
     pub(crate) garbage: Garbage,
     pub(crate) snapshot: Option<Snapshot>,
     pub(crate) is_restoring: bool,
+    pub(crate) undo: Option<Undo>,
 }
 
 impl Default for Keyspace {
@@ -163,11 +167,13 @@ impl Default for Keyspace {
             scripts: Scripts::default(),
             random: Random::new(0).into(),
             overdue: RefCell::default(),
+            bounds: Bounds::default(),
             local_random: Random::new(1).into(),
             counters: Counters::default(),
             garbage: Garbage::default(),
             snapshot: None,
             is_restoring: false,
+            undo: None,
         }
     }
 }
@@ -184,17 +190,18 @@ impl Keyspace {
     ) -> Outcome {
         let Handler::Read(handler) = command.handler else { return Outcome::NeedsLog };
         let Counters { hits, misses, .. } = &self.counters;
-        let (start, hits_before, misses_before) = (reply.bytes.len(), hits.get(), misses.get());
+        let (hits_before, misses_before) = (hits.get(), misses.get());
+        let start = reply.begin_command(self.bounds.reply_bytes);
         let view = View { keyspace: self, caller, random: &self.local_random, counts: true };
         let result = handler(view, args, reply);
         let must_notify =
             misses.get() != misses_before && self.settings.notifications.includes(Class::Miss);
         if self.overdue.take().is_empty() && !must_notify {
-            return conclude(result, reply, start);
+            return self.conclude(command, result, reply, start);
         }
         hits.set(hits_before);
         misses.set(misses_before);
-        reply.bytes.truncate(start);
+        reply.discard_from(start);
         Outcome::NeedsLog
     }
 
@@ -216,7 +223,7 @@ impl Keyspace {
     }
 
     /// Like [`execute`](Self::execute), but ignores `maxmemory`, because a script or transaction
-    /// must not stop halfway.
+    /// must not stop halfway. Only the hard stop of the [`Bounds`] applies.
     pub fn run(
         &mut self,
         caller: &mut Caller,
@@ -226,11 +233,33 @@ impl Keyspace {
         events: &mut Vec<Event>,
     ) -> Outcome {
         self.garbage.free(1);
-        let start = reply.bytes.len();
+        let start = reply.begin_command(self.bounds.reply_bytes);
         let mut context = Context::new(self, *caller, events);
         let result = context.dispatch(command, args, reply);
         caller.db = context.caller.db;
-        conclude(result, reply, start)
+        self.conclude(command, result, reply, start)
+    }
+
+    /// Converts a handler's result to an outcome. If the handler failed, any output that it wrote
+    /// from `start` onwards is discarded.
+    fn conclude(
+        &self,
+        command: &Command,
+        result: Result,
+        reply: &mut Reply,
+        start: usize,
+    ) -> Outcome {
+        let Err(error) = result else {
+            let is_write = matches!(command.handler, Handler::Write(_));
+            reply.end_command(start, self.bounds.reply_bytes, is_write);
+            return Outcome::Done;
+        };
+        reply.discard_from(start);
+        match error {
+            Error::Message(text) => reply.error(&text),
+            Error::Blocked(block) => return Outcome::Blocked(*block),
+        }
+        Outcome::Done
     }
 
     /// Prefetches these keys into the CPU cache. This has no other effect.
@@ -324,6 +353,9 @@ impl Context<'_> {
         if self.view().database().has_expired_keys(self.caller.now_ms) {
             command.for_each_key(args, |key| self.delete_if_expired(key));
         }
+        if command.denies_oom() {
+            self.keyspace.check_room_for_arguments(command, args)?;
+        }
         let result = match command.handler {
             Handler::Write(handler) => handler(self, args, reply),
             Handler::Read(handler) => {
@@ -348,16 +380,4 @@ impl Context<'_> {
             None => self.notify(Class::Miss, "keymiss", key),
         }
     }
-}
-
-/// Converts a handler's result to an outcome. If the handler failed, any output that it wrote from
-/// `start` onwards is discarded.
-fn conclude(result: Result, reply: &mut Reply, start: usize) -> Outcome {
-    let Err(error) = result else { return Outcome::Done };
-    reply.bytes.truncate(start);
-    match error {
-        Error::Message(text) => reply.error(&text),
-        Error::Blocked(block) => return Outcome::Blocked(*block),
-    }
-    Outcome::Done
 }

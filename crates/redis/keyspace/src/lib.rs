@@ -16,6 +16,7 @@
 
 mod acl;
 mod args;
+mod bounds;
 mod command;
 mod commands;
 mod context;
@@ -36,16 +37,19 @@ mod store;
 mod subscriptions;
 mod table;
 mod types;
+mod undo;
 mod value;
 mod view;
 mod watch;
 
 pub use acl::{Denial, Users};
 pub use args::Args;
+pub use bounds::Bounds;
 pub use command::{Command, Route};
 pub use glob::glob_matches;
 pub use keyspace::{Block, Caller, DATABASES, Event, Keyspace, Outcome, Stats};
 pub use reply::{Protocol, Reply};
 pub use subscriptions::Subscription;
 pub use table::{commands, lookup};
+pub use undo::UndoMark;
 pub use watch::ClientId;

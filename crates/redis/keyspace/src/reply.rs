@@ -3,6 +3,9 @@
 
 use crate::number::format_double;
 
+/// A command may write this much whatever the limit, so that errors and counts always get through.
+const SMALL_REPLY_BYTES: usize = 1 << 10;
+
 /// The version of the protocol that a connection speaks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Protocol {
@@ -14,18 +17,92 @@ pub enum Protocol {
 }
 
 /// A buffer of encoded replies. Each new reply is appended to the end.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub struct Reply {
     /// The encoded bytes to send to the client.
     pub bytes: Vec<u8>,
     /// The protocol used to encode subsequent replies.
     pub protocol: Protocol,
+    /// The total size that a command may make `bytes` reach. A command whose reply would pass it
+    /// replies with an error instead, unless its reply is small. Writes from outside a command are
+    /// not limited.
+    pub limit: usize,
+    /// The size at which the running command's output is dropped, or zero once that has happened.
+    stop_at: usize,
+}
+
+impl Default for Reply {
+    fn default() -> Self {
+        Self::new(Protocol::default())
+    }
+}
+
+/// Enforcing the limit.
+impl Reply {
+    /// Starts a command's reply, which may take up to `bytes_max`. Returns its offset.
+    pub(crate) fn begin_command(&mut self, bytes_max: usize) -> usize {
+        let start = self.bytes.len();
+        self.stop_at =
+            self.limit.min(start.saturating_add(bytes_max)).max(start + SMALL_REPLY_BYTES);
+        start
+    }
+
+    /// Ends the reply that began at `start`. If it has overflowed, replaces it with an error.
+    pub(crate) fn end_command(&mut self, start: usize, bytes_max: usize, is_write: bool) {
+        let has_overflowed = self.has_overflowed();
+        self.stop_at = usize::MAX;
+        if has_overflowed {
+            self.discard_from(start);
+            let limit = self.limit.min(bytes_max);
+            let has_run = if is_write { "the command has run, but " } else { "" };
+            self.error(&format!(
+                "ERR {has_run}the reply would exceed {limit} bytes (max_reply_bytes in [redis])"
+            ));
+        }
+    }
+
+    /// Ends the reply that began at `start` by discarding it.
+    pub(crate) fn discard_from(&mut self, start: usize) {
+        self.stop_at = usize::MAX;
+        self.bytes.truncate(start);
+        self.bytes.shrink_to((4 * start).max(64 << 10));
+    }
+
+    /// Whether the running command's reply has passed its limit. Further output is dropped.
+    pub(crate) fn has_overflowed(&self) -> bool {
+        self.stop_at == 0 || self.bytes.len() > self.stop_at
+    }
+
+    /// Whether `bytes` more fit. If they do not, the reply has overflowed.
+    #[inline]
+    pub(crate) fn admit(&mut self, bytes: usize) -> bool {
+        let fits = self.bytes.len().saturating_add(bytes) <= self.stop_at;
+        if !fits {
+            self.stop_at = 0;
+        }
+        fits
+    }
+
+    /// Inserts a header at the offset `at`, for elements whose number was not known beforehand.
+    pub(crate) fn insert_header(&mut self, at: usize, write: impl FnOnce(&mut Self)) {
+        let end = self.bytes.len();
+        write(self);
+        let length = self.bytes.len() - end;
+        self.bytes[at..].rotate_right(length);
+    }
+
+    /// Grows the buffer as a vector would, but not past the limit.
+    #[cold]
+    fn grow(&mut self, bytes: usize) {
+        let length = self.bytes.len();
+        self.bytes.reserve_exact(length.min(self.stop_at - length).max(bytes));
+    }
 }
 
 impl Reply {
     /// An empty buffer.
     pub fn new(protocol: Protocol) -> Self {
-        Self { bytes: Vec::new(), protocol }
+        Self { bytes: Vec::new(), protocol, limit: usize::MAX, stop_at: usize::MAX }
     }
 
     /// Whether the client understands RESP3's types.
@@ -61,7 +138,12 @@ impl Reply {
 
     /// Writes a binary-safe string.
     pub fn bulk(&mut self, value: &[u8]) {
-        self.bytes.reserve(value.len() + 16);
+        if !self.admit(value.len()) {
+            return;
+        }
+        if self.bytes.capacity() - self.bytes.len() < value.len() + 16 {
+            self.grow(value.len() + 16);
+        }
         self.header(b'$', value.len());
         self.terminated(value);
     }
@@ -134,6 +216,9 @@ impl Reply {
         if !self.is_resp3() {
             return self.bulk(text.as_bytes());
         }
+        if !self.admit(text.len()) {
+            return;
+        }
         self.header(b'=', text.len() + 4);
         self.bytes.extend_from_slice(b"txt:");
         self.terminated(text.as_bytes());
@@ -148,11 +233,16 @@ impl Reply {
     }
 
     fn header(&mut self, kind: u8, number: impl itoa::Integer) {
-        self.bytes.push(kind);
-        self.terminated(itoa::Buffer::new().format(number).as_bytes());
+        if self.admit(1) {
+            self.bytes.push(kind);
+            self.terminated(itoa::Buffer::new().format(number).as_bytes());
+        }
     }
 
     fn line(&mut self, kind: u8, text: &str) {
+        if !self.admit(1 + text.len()) {
+            return;
+        }
         self.bytes.push(kind);
         self.bytes.extend(
             text.bytes().map(|byte| if matches!(byte, b'\r' | b'\n') { b' ' } else { byte }),
@@ -161,7 +251,9 @@ impl Reply {
     }
 
     fn terminated(&mut self, bytes: &[u8]) {
-        self.bytes.extend_from_slice(bytes);
-        self.bytes.extend_from_slice(b"\r\n");
+        if self.admit(bytes.len() + 2) {
+            self.bytes.extend_from_slice(bytes);
+            self.bytes.extend_from_slice(b"\r\n");
+        }
     }
 }

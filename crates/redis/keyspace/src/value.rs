@@ -4,9 +4,10 @@ use quorate_contracts::{Malformed, WireReader, WireWriter};
 
 use crate::parts::{Frame, Parts};
 use crate::types::{Hash, List, Set, SortedSet, Stream};
+use crate::undo::Undoable;
 
 /// Any value type other than a string.
-pub(crate) trait Collection: Clone + Default + Parts {
+pub(crate) trait Collection: Clone + Default + Parts + Undoable {
     /// The name that OBJECT ENCODING returns.
     fn encoding(&self) -> &'static str;
 
@@ -82,7 +83,43 @@ macro_rules! values {
             }
         }
 
+        /// See [`Undoable`]. The changes to a string are recorded by its database.
+        impl Value {
+            pub(crate) fn can_record(&self) -> bool {
+                match self {
+                    Self::String(_) => true,
+                    $(Self::$kind(value) => value.can_record(),)*
+                }
+            }
+
+            pub(crate) fn record(&mut self) {
+                self.undoable().into_iter().for_each(Undoable::record);
+            }
+
+            pub(crate) fn keep_changes(&mut self) {
+                self.undoable().into_iter().for_each(Undoable::keep_changes);
+            }
+
+            pub(crate) fn undo(&mut self) {
+                self.undoable().into_iter().for_each(Undoable::undo);
+            }
+
+            fn undoable(&mut self) -> Option<&mut dyn Undoable> {
+                match self {
+                    Self::String(_) => None,
+                    $(Self::$kind(value) => Some(&mut **value),)*
+                }
+            }
+        }
+
         impl ValueRef<'_> {
+            pub(crate) fn journal_bytes(self) -> usize {
+                match self {
+                    Self::String(_) => 0,
+                    $(Self::$kind(value) => value.journal_bytes(),)*
+                }
+            }
+
             pub(crate) fn type_name(self) -> &'static str {
                 match self {
                     Self::String(_) => "string",

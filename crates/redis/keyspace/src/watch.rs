@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_contracts::{Malformed, WireFormat, WireReader, WireWriter};
 
+use crate::bounds::listener_bytes;
 use crate::snapshot::decode_db;
 use crate::store::Database;
 use crate::{DATABASES, Keyspace};
@@ -26,18 +27,58 @@ pub(crate) struct Watches {
     /// The watches that have not been invalidated. Changing a key removes its watchers from this
     /// map.
     intact: [BTreeMap<Vec<u8>, Watchers>; DATABASES],
+    bytes: usize,
+    /// The watches that have been invalidated since [`Keyspace::begin_undo`].
+    journal: Option<Journal>,
+}
+
+type Journal = Vec<(usize, Vec<u8>, Watchers)>;
+
+/// Removes the watchers for which `is_invalid(existed)` holds.
+fn invalidate_some(
+    (db, key, watchers): (usize, &[u8], &mut Watchers),
+    journal: &mut Option<Journal>,
+    is_invalid: impl Fn(bool) -> bool,
+) {
+    let invalid: Watchers;
+    (invalid, *watchers) = std::mem::take(watchers).into_iter().partition(|it| is_invalid(it.1));
+    if let Some(journal) = journal.as_mut().filter(|_| !invalid.is_empty()) {
+        journal.push((db, key.to_vec(), invalid));
+    }
 }
 
 impl Watches {
     pub(crate) fn invalidate(&mut self, db: usize, key: &[u8]) {
-        self.intact[db].remove(key);
+        if let Some((key, watchers)) = self.intact[db].remove_entry(key)
+            && let Some(journal) = &mut self.journal
+        {
+            journal.push((db, key, watchers));
+        }
+    }
+
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    pub(crate) fn record(&mut self) {
+        self.journal = Some(Vec::new());
+    }
+
+    pub(crate) fn keep_changes(&mut self) {
+        self.journal = None;
+    }
+
+    pub(crate) fn undo(&mut self) {
+        for (db, key, watchers) in self.journal.take().unwrap_or_default() {
+            self.intact[db].entry(key).or_default().extend(watchers);
+        }
     }
 
     /// Invalidates the watches on an expired key. A watch stays valid if the key had already
     /// expired when the watch began.
     pub(crate) fn expire(&mut self, db: usize, key: &[u8]) {
         if let Some(watchers) = self.intact[db].get_mut(key) {
-            watchers.retain(|_, existed| !*existed);
+            invalidate_some((db, key, watchers), &mut self.journal, |existed| existed);
         }
     }
 
@@ -45,13 +86,15 @@ impl Watches {
     /// key exists in neither the old database nor the new one.
     pub(crate) fn replace_database(&mut self, db: usize, new: &Database, now_ms: i64) {
         for (key, watchers) in &mut self.intact[db] {
-            watchers.retain(|_, existed| !*existed && !new.holds_live(key, now_ms));
+            let exists = new.holds_live(key, now_ms);
+            invalidate_some((db, key, watchers), &mut self.journal, |existed| existed || exists);
         }
     }
 
     /// Adds a watch. `existed` is `None` if the watch has already been invalidated.
     fn add(&mut self, client: ClientId, db: usize, key: &[u8], existed: Option<bool>) {
         let is_new = self.by_client.entry(client).or_default().insert((db, key.to_vec()));
+        self.bytes += if is_new { listener_bytes(1, key.len()) } else { 0 };
         if let Some(existed) = existed.filter(|_| is_new) {
             self.intact[db].entry(key.to_vec()).or_default().insert(client, existed);
         }
@@ -83,6 +126,7 @@ impl Keyspace {
     pub fn unwatch(&mut self, client: ClientId, now_ms: i64) -> bool {
         let mut changed = false;
         for (db, key) in self.watches.by_client.remove(&client).unwrap_or_default() {
+            self.watches.bytes -= listener_bytes(1, key.len());
             let exists = self.databases[db].holds_live(&key, now_ms);
             changed |= self.watches.take_intact(client, db, &key) != Some(exists);
         }

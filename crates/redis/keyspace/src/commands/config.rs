@@ -25,7 +25,7 @@ fn get(view: View, args: Args, reply: &mut Reply) -> Result {
     let names: Vec<_> = Parameter::names().filter(is_wanted).collect();
     reply.map(names.len());
     for name in names {
-        reply.field(name).bulk_or_null(view.keyspace.settings.get(name).map(str::as_bytes));
+        reply.field(name).bulk_or_null(view.keyspace.setting(name).as_deref().map(str::as_bytes));
     }
     Ok(())
 }
@@ -33,6 +33,12 @@ fn get(view: View, args: Args, reply: &mut Reply) -> Result {
 /// Sets the parameters atomically. If any of them is invalid, none is changed.
 fn set(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
     let changes = parse_changes(&args[2..])?;
+    let ceiling = context.keyspace.bounds().memory_bytes;
+    if changes.get("maxmemory").and_then(|it| it.parse().ok()).is_some_and(|it: usize| it > ceiling)
+    {
+        let reason = format!("argument must not exceed {ceiling} (maxmemory in [redis])");
+        return Err(refused(b"maxmemory", &reason).into());
+    }
     // Use the raw argument, since a password need not be UTF-8.
     if let Some([_, password]) = args[2..].chunks(2).find(|pair| is(pair[0], "requirepass")) {
         context.keyspace.users.require_password(password)?;

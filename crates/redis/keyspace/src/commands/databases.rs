@@ -82,9 +82,10 @@ fn flush(context: &mut Context, dbs: Range<usize>, args: Args, reply: &mut Reply
     if args.len() > 2 || !is_flush_mode(args.get(1).copied()) {
         return Err(Error::SYNTAX);
     }
-    for database in &mut context.keyspace.databases[dbs.clone()] {
-        context.keyspace.counters.changes.update(|count| count + database.len() as u64);
-        context.keyspace.garbage.add(std::mem::take(database));
+    for db in dbs.clone() {
+        let keys = context.keyspace.databases[db].len() as u64;
+        context.keyspace.counters.changes.update(|count| count + keys);
+        context.keyspace.flush_database(db);
     }
     context.keyspace.reclaim();
     report_replaced(context, dbs);
@@ -97,7 +98,7 @@ fn swapdb(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
     parse_integer(args[2]).ok_or("ERR invalid second DB index")?;
     let (first, second) = (database_index(args[1])?, database_index(args[2])?);
     if first != second {
-        context.keyspace.databases.swap(first, second);
+        context.keyspace.swap_databases(first, second);
         context.keyspace.counters.changes.update(|count| count + 1);
         report_replaced(context, [first, second]);
     }

@@ -8,7 +8,7 @@ use crate::command::{Command, Route, read, write};
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::notify::Class;
-use crate::store::Entry;
+use crate::store::{Entry, Loan};
 use crate::view::View;
 use crate::{Args, Reply};
 
@@ -59,8 +59,10 @@ fn rename_key(context: &mut Context, from: &[u8], to: &[u8], replace: bool) -> R
     if from == to || (!replace && context.view().exists(to)) {
         return Ok(false);
     }
-    let entry = context.remove(from).ok_or(Error::NO_SUCH_KEY)?;
+    context.keyspace.room().check(to.len().saturating_sub(from.len()))?;
+    let (entry, loan) = context.take(from).ok_or(Error::NO_SUCH_KEY)?;
     context.insert(entry.renamed(to), deadline_ms);
+    context.database().continue_loan(to, loan);
     context.changed(Class::Generic, "rename_from", from);
     context.changed(Class::Generic, "rename_to", to);
     Ok(true)
@@ -72,7 +74,7 @@ fn move_key(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
         return Err(SAME_OBJECT);
     }
     let deadline_ms = context.view().deadline(key).flatten();
-    let entry = if exists_in(context, db, key) { None } else { context.remove(key) };
+    let entry = if exists_in(context, db, key) { None } else { context.take(key) };
     reply.integer(entry.is_some().into());
     if let Some(entry) = entry {
         context.changed(Class::Generic, "move_from", key);
@@ -88,11 +90,13 @@ fn copy(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
         return Err(SAME_OBJECT);
     }
     let is_free = !exists_in(context, db, to) || replace;
-    let entry = context.view().entry(from).filter(|_| is_free).cloned();
+    let entry = context.view().entry(from).filter(|_| is_free);
     reply.integer(entry.is_some().into());
     if let Some(entry) = entry {
+        context.keyspace.room().check(entry.memory() + to.len())?;
+        let entry = entry.copied(to);
         let deadline_ms = context.view().deadline(from).flatten();
-        insert_in(context, db, entry.renamed(to), deadline_ms, "copy_to");
+        insert_in(context, db, (entry, None), deadline_ms, "copy_to");
     }
     Ok(())
 }
@@ -119,13 +123,14 @@ fn exists_in(context: &mut Context, db: usize, key: &[u8]) -> bool {
 fn insert_in(
     context: &mut Context,
     db: usize,
-    entry: Entry,
+    (entry, loan): (Entry, Option<Loan>),
     deadline_ms: Option<i64>,
     event: &str,
 ) {
     let key = entry.key().to_vec();
     context.in_database(db, |context| {
         context.insert(entry, deadline_ms);
+        context.database().continue_loan(&key, loan);
         context.changed(Class::Generic, event, &key);
     });
 }

@@ -81,6 +81,9 @@ fn elapsed_ms(since_ms: i64, now_ms: i64) -> i64 {
 }
 
 fn reply_entry(entry: StreamEntry, reply: &mut Reply) {
+    if reply.has_overflowed() {
+        return;
+    }
     reply.array(2);
     reply.bulk(&entry.id.text());
     reply.bulks(entry.items());
@@ -95,4 +98,19 @@ fn reply_each<T>(
     let items = Vec::from_iter(items);
     reply.array(items.len());
     items.into_iter().for_each(|item| element(item, reply));
+}
+
+/// Like [`reply_each`], but stops once the reply has overflowed. `element` must have no other
+/// effect than to write.
+fn reply_while_room<T>(
+    mut items: impl Iterator<Item = T>,
+    reply: &mut Reply,
+    element: impl Fn(T, &mut Reply),
+) {
+    let (start, mut count) = (reply.bytes.len(), 0);
+    while let Some(item) = items.next().filter(|_| !reply.has_overflowed()) {
+        element(item, reply);
+        count += 1;
+    }
+    reply.insert_header(start, |reply| reply.array(count));
 }

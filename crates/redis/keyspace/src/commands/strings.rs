@@ -224,8 +224,7 @@ fn write_at(context: &mut Context, key: &[u8], offset: usize, part: &[u8]) -> Re
     if end > context.limits().string_bytes {
         return Err("ERR string exceeds maximum allowed size (proto-max-bulk-len)".into());
     }
-    let bytes = context.string_mut(key)?;
-    bytes.resize(bytes.len().max(end), 0);
+    let (bytes, _) = context.string_parts_mut(key, end, std::iter::once(offset..end))?;
     bytes[offset..end].copy_from_slice(part);
     Ok(bytes.len())
 }

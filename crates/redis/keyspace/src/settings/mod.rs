@@ -123,7 +123,10 @@ impl Settings {
 impl Keyspace {
     /// A parameter as CONFIG GET shows it. Sizes are in bytes.
     pub fn setting(&self, name: &str) -> Option<String> {
-        self.settings.get(name).map(str::to_owned)
+        match self.memory_limit() {
+            Some(limit) if name.eq_ignore_ascii_case("maxmemory") => Some(limit.to_string()),
+            _ => self.settings.get(name).map(str::to_owned),
+        }
     }
 
     /// A version number that increases with each CONFIG SET, so that callers can cache parameters.

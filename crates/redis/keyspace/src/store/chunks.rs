@@ -4,6 +4,8 @@
 use std::ops::{Index, IndexMut};
 use std::rc::Rc;
 
+use super::Images;
+
 const CHUNK: usize = 256;
 
 /// Invariant: every chunk except the last is full, and no chunk is empty.
@@ -40,8 +42,23 @@ impl<T: Clone> Chunks<T> {
     pub(crate) fn swap_remove(&mut self, position: usize) -> T {
         self.length -= 1;
         let last = Rc::make_mut(&mut self.chunks[self.length / CHUNK]).remove(self.length % CHUNK);
-        self.chunks.truncate(self.length.div_ceil(CHUNK));
+        if self.length.is_multiple_of(CHUNK) {
+            self.chunks.pop();
+            if self.chunks.len() < self.chunks.capacity() / 8 {
+                self.chunks.shrink_to(2 * self.chunks.len());
+            }
+        }
         if position == self.length { last } else { std::mem::replace(&mut self[position], last) }
+    }
+
+    /// Returns to the state in which `images` was created.
+    pub(crate) fn undo(&mut self, images: Images<T>) {
+        while self.length > images.length() {
+            self.swap_remove(self.length - 1);
+        }
+        for (position, item) in images.into_sorted() {
+            if position < self.length { self[position] = item } else { self.push(item) }
+        }
     }
 
     pub(crate) fn into_chunks(self) -> Vec<Rc<Vec<T>>> {

@@ -1,9 +1,13 @@
 //! A single database, which stores entries and their deadlines and tracks their memory usage.
 
+mod journal;
+
 use std::rc::Rc;
 
 use quorate_contracts::{Malformed, WireFormat, WireReader, WireWriter};
 
+use self::journal::Journal;
+pub(crate) use self::journal::Loan;
 use super::{Chunks, Entry, Table};
 use crate::eviction::Usage;
 use crate::value::Value;
@@ -25,6 +29,7 @@ pub(crate) struct Database {
     /// stores its deadline's heap slot.
     deadlines: Chunks<Deadline>,
     entry_bytes: usize,
+    journal: Option<Box<Journal>>,
 }
 
 impl Database {
@@ -63,6 +68,7 @@ impl Database {
 
     /// Adds a new key without a deadline, and returns its position.
     pub(crate) fn push(&mut self, mut entry: Entry) -> usize {
+        self.save_entry(self.len());
         entry.set_deadline_slot(None);
         self.entry_bytes += entry.memory();
         self.entries.push(entry)
@@ -71,15 +77,20 @@ impl Database {
     /// Replaces a key's value and returns the old one. The key keeps its deadline and access
     /// statistics.
     pub(crate) fn replace(&mut self, position: usize, mut entry: Entry) -> Entry {
-        self.entries.at_mut(position).swap_values(&mut entry);
+        self.entry_mut(position).swap_values(&mut entry);
+        self.save_removed(&entry);
         self.account(position, entry.memory());
         entry
     }
 
     pub(crate) fn remove(&mut self, position: usize) -> Entry {
         self.set_deadline(position, None);
+        self.save_entry(position);
+        self.save_entry(self.len() - 1);
         let entry = self.entries.swap_remove(position);
+        self.save_removed(&entry);
         if let Some(slot) = self.entries.items().get(position).and_then(Entry::deadline_slot) {
+            self.save_deadline(slot);
             self.deadlines[slot].position = position;
         }
         self.entry_bytes -= entry.memory();
@@ -87,7 +98,7 @@ impl Database {
     }
 
     /// Returns a value for modification. The caller must call [`account`](Self::account) after
-    /// changing it.
+    /// changing it, and [`record_value`](Self::record_value) before if there may be a journal.
     pub(crate) fn value_mut(&mut self, position: usize) -> &mut Value {
         self.entries.at_mut(position).value_mut()
     }
@@ -97,7 +108,14 @@ impl Database {
     }
 
     pub(crate) fn set_usage(&mut self, position: usize, usage: Usage) {
-        self.entries.at_mut(position).usage = usage;
+        if self.at(position).usage.0 != usage.0 {
+            self.entry_mut(position).usage = usage;
+        }
+    }
+
+    fn entry_mut(&mut self, position: usize) -> &mut Entry {
+        self.save_entry(position);
+        self.entries.at_mut(position)
     }
 }
 
@@ -146,7 +164,9 @@ impl Database {
                 self.sift(self.deadlines.len() - 1, deadline);
             }
             (Some(slot), None) => {
-                self.entries.at_mut(position).set_deadline_slot(None);
+                self.entry_mut(position).set_deadline_slot(None);
+                self.save_deadline(slot);
+                self.save_deadline(self.deadlines.len() - 1);
                 self.deadlines.swap_remove(slot);
                 if let Some(moved) = self.deadlines.get(slot) {
                     self.sift(slot, *moved);
@@ -178,8 +198,9 @@ impl Database {
     }
 
     fn place(&mut self, slot: usize, deadline: Deadline) {
+        self.save_deadline(slot);
         self.deadlines[slot] = deadline;
-        self.entries.at_mut(deadline.position).set_deadline_slot(Some(slot));
+        self.entry_mut(deadline.position).set_deadline_slot(Some(slot));
     }
 }
 
@@ -211,6 +232,9 @@ impl Garbage {
     /// Frees up to `chunks` chunks, and returns whether any garbage remains.
     pub(crate) fn free(&mut self, chunks: usize) -> bool {
         self.0.truncate(self.0.len().saturating_sub(chunks));
+        if self.0.is_empty() {
+            self.0.shrink_to_fit();
+        }
         !self.0.is_empty()
     }
 }

@@ -73,6 +73,25 @@ impl Entry {
         }
     }
 
+    /// Returns an entry with a copy of the value, but not of its journal.
+    pub(crate) fn copied(&self, key: &[u8]) -> Self {
+        let mut copy = self.clone().renamed(key);
+        if copy.can_record() {
+            copy.value_mut().keep_changes();
+        }
+        copy
+    }
+
+    /// Returns this entry with an empty string as its value.
+    pub(super) fn placeholder(&self) -> Self {
+        Self { data: Self::string(self.key(), b"").data, ..*self }
+    }
+
+    /// Whether changes to the value can be undone without a copy of all of it.
+    pub(super) fn can_record(&self) -> bool {
+        matches!(&self.data, Data::Shared(shared) if shared.1.can_record())
+    }
+
     pub(crate) fn key(&self) -> &[u8] {
         match &self.data {
             Data::Inline(bytes) => split(bytes).0,

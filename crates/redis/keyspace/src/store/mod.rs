@@ -7,9 +7,11 @@
 mod chunks;
 mod database;
 mod entry;
+mod images;
 mod table;
 
 pub(crate) use chunks::Chunks;
-pub(crate) use database::{Database, Deadline, Garbage};
+pub(crate) use database::{Database, Deadline, Garbage, Loan};
 pub(crate) use entry::Entry;
+pub(crate) use images::Images;
 pub(crate) use table::{Keyed, Table};

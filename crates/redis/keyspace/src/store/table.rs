@@ -5,7 +5,7 @@ use std::hint::black_box;
 
 use hashbrown::{DefaultHashBuilder, HashTable};
 
-use super::Chunks;
+use super::{Chunks, Images};
 
 /// A large index is split into shards, so that each resize rehashes only a small part of it.
 const SHARDS: usize = 1024;
@@ -84,8 +84,7 @@ impl<T: Keyed + Clone> Table<T> {
     pub(crate) fn push(&mut self, item: T) -> usize {
         let position = self.len();
         if position == UNSHARDED_MAX && self.shards.len() == 1 {
-            self.shards = vec![HashTable::new(); SHARDS].into();
-            (0..position).for_each(|position| self.index(position));
+            self.reindex(SHARDS);
         }
         self.items.push(item);
         self.index(position);
@@ -100,7 +99,31 @@ impl<T: Keyed + Clone> Table<T> {
         if let Some(at) = self.shards[shard].find_mut(hash, |at| *at as usize == last) {
             *at = position as u32;
         }
-        self.items.swap_remove(position)
+        let item = self.items.swap_remove(position);
+        if last == UNSHARDED_MAX / 8 && self.shards.len() > 1 {
+            self.reindex(1);
+        }
+        item
+    }
+
+    /// Returns to the state in which `images` was created.
+    pub(crate) fn undo(&mut self, images: Images<T>) {
+        while self.len() > images.length() {
+            self.swap_remove(self.len() - 1);
+        }
+        let mut changed = images.into_sorted();
+        let removed = changed.split_off(changed.partition_point(|(at, _)| *at < self.len()));
+        changed.iter().for_each(|(position, _)| self.unindex(*position));
+        for (position, item) in changed {
+            self.items[position] = item;
+            self.index(position);
+        }
+        removed.into_iter().for_each(|(_, item)| _ = self.push(item));
+    }
+
+    fn reindex(&mut self, shards: usize) {
+        self.shards = vec![HashTable::new(); shards].into();
+        (0..self.len()).for_each(|position| self.index(position));
     }
 
     /// The middle bits of the hash select the shard, because `HashTable` uses the high and low

@@ -9,7 +9,8 @@ use super::either;
 use super::packed::Packed;
 use crate::parts::{Frame, Parts};
 use crate::settings::Limits;
-use crate::store::{Keyed, Table};
+use crate::store::{Images, Keyed, Table};
+use crate::undo::Undoable;
 use crate::value::Collection;
 
 const PACKED_OVERHEAD: usize = 56;
@@ -26,7 +27,25 @@ enum Form {
     Table {
         pairs: Box<Table<Pair>>,
         memory: usize,
+        journal: Option<Box<Journal>>,
     },
+}
+
+#[derive(Clone)]
+struct Journal {
+    pairs: Images<Pair>,
+    /// The hash's original memory usage.
+    memory: usize,
+    saved_bytes: usize,
+}
+
+impl Journal {
+    fn save(&mut self, pairs: &Table<Pair>, position: usize) {
+        self.pairs.save(position, || {
+            self.saved_bytes += pairs.at(position).bytes.len();
+            pairs.at(position).clone()
+        });
+    }
 }
 
 #[derive(Clone)]
@@ -63,7 +82,7 @@ impl Default for Hash {
 
 impl Hash {
     fn table() -> Self {
-        Self(Form::Table { pairs: Box::default(), memory: TABLE_OVERHEAD })
+        Self(Form::Table { pairs: Box::default(), memory: TABLE_OVERHEAD, journal: None })
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -128,7 +147,13 @@ impl Hash {
     pub(super) fn remove_at(&mut self, position: usize) {
         match &mut self.0 {
             Form::Packed(packed) => packed.remove(2 * position..2 * position + 2),
-            Form::Table { pairs, memory } => *memory -= pairs.swap_remove(position).memory(),
+            Form::Table { pairs, memory, journal } => {
+                if let Some(journal) = journal {
+                    journal.save(pairs, position);
+                    journal.save(pairs, pairs.len() - 1);
+                }
+                *memory -= pairs.swap_remove(position).memory();
+            }
         }
     }
 
@@ -142,7 +167,7 @@ impl Hash {
     fn push(&mut self, field: &[u8], value: &[u8]) {
         match &mut self.0 {
             Form::Packed(packed) => [field, value].iter().for_each(|item| packed.push(item)),
-            Form::Table { pairs, memory } => {
+            Form::Table { pairs, memory, .. } => {
                 let position = pairs.push(Pair::new(field, value));
                 *memory += pairs.at(position).memory();
             }
@@ -155,7 +180,10 @@ impl Hash {
                 packed.remove(2 * position + 1..2 * position + 2);
                 packed.insert(2 * position + 1, value);
             }
-            Form::Table { pairs, memory } => {
+            Form::Table { pairs, memory, journal } => {
+                if let Some(journal) = journal {
+                    journal.save(pairs, position);
+                }
                 *memory -=
                     std::mem::replace(pairs.at_mut(position), Pair::new(field, value)).memory();
                 *memory += pairs.at(position).memory();
@@ -167,6 +195,39 @@ impl Hash {
 fn unpack(packed: &Packed) -> impl Iterator<Item = (&[u8], &[u8])> {
     let mut items = packed.iter();
     std::iter::from_fn(move || items.next().zip(items.next()))
+}
+
+impl Undoable for Hash {
+    fn can_record(&self) -> bool {
+        !self.is_compact()
+    }
+
+    fn record(&mut self) {
+        if let Form::Table { pairs, memory, journal } = &mut self.0 {
+            let pairs = Images::new(pairs.len());
+            *journal = Some(Box::new(Journal { pairs, memory: *memory, saved_bytes: 0 }));
+        }
+    }
+
+    fn keep_changes(&mut self) {
+        if let Form::Table { journal, .. } = &mut self.0 {
+            *journal = None;
+        }
+    }
+
+    fn undo(&mut self) {
+        if let Form::Table { pairs, memory, journal } = &mut self.0
+            && let Some(journal) = journal.take()
+        {
+            pairs.undo(journal.pairs);
+            *memory = journal.memory;
+        }
+    }
+
+    fn journal_bytes(&self) -> usize {
+        let Form::Table { journal: Some(journal), .. } = &self.0 else { return 0 };
+        journal.pairs.bytes() + journal.saved_bytes
+    }
 }
 
 impl Collection for Hash {

@@ -1,14 +1,14 @@
 //! The list type, stored as a deque of packed, copy-on-write nodes. Node boundaries are never
 //! visible to clients.
 
-use std::collections::VecDeque;
 use std::ops::Range;
-use std::rc::Rc;
 
 use quorate_contracts::{Malformed, WireReader, WireWriter};
 
+use super::nodes::{Nodes, Weighed};
 use super::packed::Packed;
 use crate::parts::{Frame, Parts};
+use crate::undo::Undoable;
 use crate::value::Collection;
 
 /// The maximum size of a node. A node that holds a single item may be larger.
@@ -24,7 +24,7 @@ pub(crate) enum End {
 #[derive(Clone, Default)]
 pub(crate) struct List {
     /// No node is empty.
-    nodes: VecDeque<Rc<Packed>>,
+    nodes: Nodes<Packed>,
     length: usize,
     bytes: usize,
 }
@@ -71,10 +71,15 @@ impl List {
     pub(crate) fn trim(&mut self, end: End, count: usize) {
         let kept = self.length.saturating_sub(count);
         while let excess @ 1.. = self.length - kept {
-            self.edit(self.nth_node(end, 0), |node| match end {
-                End::Left => node.remove(0..excess.min(node.len())),
-                End::Right => node.remove(node.len().saturating_sub(excess)..node.len()),
-            });
+            let at = self.nth_node(end, 0);
+            let (length, size) = (self.nodes[at].len(), self.nodes[at].size());
+            if length <= excess {
+                (self.length, self.bytes) = (self.length - length, self.bytes - size);
+                self.nodes.remove(at);
+            } else {
+                let items = if end == End::Left { 0..excess } else { length - excess..length };
+                self.edit(at, |node| node.remove(items));
+            }
         }
     }
 
@@ -123,19 +128,19 @@ impl List {
         if fits(node) {
             (node, offset)
         } else if offset > 0 {
-            let tail = Rc::make_mut(&mut self.nodes[node]).split_off(offset);
-            self.nodes.insert(node + 1, tail.into());
+            let tail = self.nodes.edit(node).split_off(offset);
+            self.nodes.insert(node + 1, tail);
             self.make_room(index, bytes)
         } else if node > 0 && fits(node - 1) {
             (node - 1, self.nodes[node - 1].len())
         } else {
-            self.nodes.insert(node, Rc::default());
+            self.nodes.insert(node, Packed::default());
             (node, 0)
         }
     }
 
     fn edit(&mut self, at: usize, change: impl FnOnce(&mut Packed)) {
-        let node = Rc::make_mut(&mut self.nodes[at]);
+        let node = self.nodes.edit(at);
         let (other_items, other_bytes) = (self.length - node.len(), self.bytes - node.size());
         change(node);
         (self.length, self.bytes) = (other_items + node.len(), other_bytes + node.size());
@@ -151,6 +156,32 @@ fn find(node: &Packed, end: End, item: &[u8]) -> Option<usize> {
         End::Right => {
             node.iter().rev().position(|other| other == item).map(|back| node.len() - 1 - back)
         }
+    }
+}
+
+impl Weighed for Packed {
+    fn bytes(&self) -> usize {
+        self.size()
+    }
+}
+
+impl Undoable for List {
+    fn record(&mut self) {
+        self.nodes.record();
+    }
+
+    fn keep_changes(&mut self) {
+        self.nodes.keep_changes();
+    }
+
+    fn undo(&mut self) {
+        self.nodes.undo();
+        self.length = self.nodes.iter().map(|node| node.len()).sum();
+        self.bytes = self.nodes.iter().map(|node| node.size()).sum();
+    }
+
+    fn journal_bytes(&self) -> usize {
+        self.nodes.journal_bytes()
     }
 }
 

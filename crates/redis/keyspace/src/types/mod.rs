@@ -2,6 +2,7 @@
 
 mod hash;
 mod list;
+mod nodes;
 mod packed;
 mod set;
 pub(crate) mod sorted_set;
@@ -19,4 +20,11 @@ fn either<T>(
     large: Option<impl Iterator<Item = T>>,
 ) -> impl Iterator<Item = T> {
     small.into_iter().flatten().chain(large.into_iter().flatten())
+}
+
+/// Releases a vector's spare capacity once it is less than a quarter full.
+fn shrink_if_sparse<T>(items: &mut Vec<T>) {
+    if items.len() < items.capacity() / 4 {
+        items.shrink_to_fit();
+    }
 }

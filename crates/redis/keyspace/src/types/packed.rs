@@ -6,6 +6,8 @@
 
 use std::ops::Range;
 
+use super::shrink_if_sparse;
+
 const LONG: u8 = u8::MAX;
 
 #[derive(Clone, Default)]
@@ -57,9 +59,7 @@ impl Packed {
     pub(super) fn remove(&mut self, range: Range<usize>) {
         self.bytes.drain(self.offset(range.start)..self.offset(range.end));
         self.length -= range.len();
-        if self.bytes.len() < self.bytes.capacity() / 4 {
-            self.bytes.shrink_to_fit();
-        }
+        shrink_if_sparse(&mut self.bytes);
     }
 
     pub(super) fn split_off(&mut self, index: usize) -> Self {

@@ -6,10 +6,11 @@ use std::ops::Range;
 
 use quorate_contracts::{Malformed, WireReader, WireWriter};
 
-use super::{Hash, either};
+use super::{Hash, either, shrink_if_sparse};
 use crate::number::parse_integer;
 use crate::parts::{Frame, Parts};
 use crate::settings::Limits;
+use crate::undo::Undoable;
 use crate::value::Collection;
 
 const INTEGERS_OVERHEAD: usize = 56;
@@ -105,7 +106,10 @@ impl Set {
 
     pub(crate) fn remove_at(&mut self, position: usize) {
         match self {
-            Self::Integers(numbers) => _ = numbers.remove(position),
+            Self::Integers(numbers) => {
+                numbers.remove(position);
+                shrink_if_sparse(numbers);
+            }
             Self::Strings(hash) => hash.remove_at(position),
         }
     }
@@ -115,6 +119,34 @@ impl Set {
             Self::Integers(numbers) => numbers.binary_search(&parse_integer(member)?).ok(),
             Self::Strings(hash) => hash.find(member),
         }
+    }
+}
+
+impl Undoable for Set {
+    fn can_record(&self) -> bool {
+        !self.is_compact()
+    }
+
+    fn record(&mut self) {
+        if let Self::Strings(hash) = self {
+            hash.record();
+        }
+    }
+
+    fn keep_changes(&mut self) {
+        if let Self::Strings(hash) = self {
+            hash.keep_changes();
+        }
+    }
+
+    fn undo(&mut self) {
+        if let Self::Strings(hash) = self {
+            hash.undo();
+        }
+    }
+
+    fn journal_bytes(&self) -> usize {
+        if let Self::Strings(hash) = self { hash.journal_bytes() } else { 0 }
     }
 }
 

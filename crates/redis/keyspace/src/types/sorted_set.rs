@@ -12,10 +12,11 @@ use std::ops::Range;
 use quorate_contracts::{Malformed, WireReader, WireWriter};
 
 use self::indexed::{Indexed, Link};
-use super::either;
 use super::packed::{Items, Packed};
+use super::{either, shrink_if_sparse};
 use crate::parts::{Frame, Parts};
 use crate::settings::Limits;
+use crate::undo::Undoable;
 use crate::value::Collection;
 
 const PACKED_OVERHEAD: usize = 96;
@@ -155,8 +156,9 @@ impl SortedSet {
             Form::Packed { members, scores } => {
                 members.remove(ranks.clone());
                 scores.drain(ranks);
+                shrink_if_sparse(scores);
             }
-            Form::Indexed(indexed) if ranks.len() == indexed.len() => {
+            Form::Indexed(indexed) if ranks.len() == indexed.len() && !indexed.is_recording() => {
                 **indexed = Indexed::default()
             }
             Form::Indexed(indexed) => ranks.rev().for_each(|rank| indexed.remove(rank)),
@@ -218,6 +220,34 @@ impl DoubleEndedIterator for Members<'_> {
 }
 
 impl ExactSizeIterator for Members<'_> {}
+
+impl Undoable for SortedSet {
+    fn can_record(&self) -> bool {
+        !self.is_compact()
+    }
+
+    fn record(&mut self) {
+        if let Form::Indexed(indexed) = &mut self.0 {
+            indexed.record();
+        }
+    }
+
+    fn keep_changes(&mut self) {
+        if let Form::Indexed(indexed) = &mut self.0 {
+            indexed.keep_changes();
+        }
+    }
+
+    fn undo(&mut self) {
+        if let Form::Indexed(indexed) = &mut self.0 {
+            indexed.undo();
+        }
+    }
+
+    fn journal_bytes(&self) -> usize {
+        if let Form::Indexed(indexed) = &self.0 { indexed.journal_bytes() } else { 0 }
+    }
+}
 
 impl Collection for SortedSet {
     fn encoding(&self) -> &'static str {

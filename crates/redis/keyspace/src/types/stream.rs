@@ -9,11 +9,13 @@ use std::collections::BTreeMap;
 
 use quorate_contracts::{Malformed, WireFormat, WireReader, WireWriter};
 
+use self::entries::Counters;
 pub(crate) use self::entries::{Entries, Threshold};
 pub(crate) use self::group::{Consumer, Delivery, Group};
 pub(crate) use self::id::StreamId;
 pub(crate) use self::node::StreamEntry;
 use crate::parts::{Frame, Parts};
+use crate::undo::Undoable;
 use crate::value::Collection;
 
 #[derive(Clone, Default)]
@@ -21,6 +23,40 @@ pub(crate) struct Stream {
     pub(crate) entries: Entries,
     groups: BTreeMap<Box<[u8]>, Group>,
     groups_memory: usize,
+    journal: Option<Box<Journal>>,
+}
+
+#[derive(Clone)]
+struct Journal {
+    counters: Counters,
+    groups_memory: usize,
+    /// What has happened to the group of each name.
+    groups: BTreeMap<Box<[u8]>, Fate>,
+    /// The memory of the removed groups and of the groups' journals.
+    groups_bytes: usize,
+}
+
+#[derive(Clone)]
+enum Fate {
+    /// There was no such group.
+    Added,
+    /// The group has a journal.
+    Changed,
+    /// The original group, which may have a journal. Another may have taken its name.
+    Removed(Group),
+}
+
+impl Journal {
+    fn save_removed(&mut self, name: &[u8], group: Group) {
+        match self.groups.get(name) {
+            Some(Fate::Added) => _ = self.groups.remove(name),
+            Some(Fate::Removed(_)) => {}
+            Some(Fate::Changed) | None => {
+                self.groups_bytes += group.memory();
+                self.groups.insert(name.into(), Fate::Removed(group));
+            }
+        }
+    }
 }
 
 impl Stream {
@@ -35,6 +71,9 @@ impl Stream {
         if is_new {
             self.groups_memory += name.len() + group.memory();
             self.groups.insert(name.into(), group);
+            if let Some(journal) = &mut self.journal {
+                journal.groups.entry(name.into()).or_insert(Fate::Added);
+            }
         }
         is_new
     }
@@ -43,6 +82,9 @@ impl Stream {
     pub(crate) fn remove_group(&mut self, name: &[u8]) -> bool {
         let Some(group) = self.groups.remove(name) else { return false };
         self.groups_memory -= name.len() + group.memory();
+        if let Some(journal) = &mut self.journal {
+            journal.save_removed(name, group);
+        }
         true
     }
 
@@ -53,10 +95,57 @@ impl Stream {
         change: impl FnOnce(&Entries, &mut Group) -> T,
     ) -> Option<T> {
         let group = self.groups.get_mut(name)?;
+        if let Some(journal) = &mut self.journal {
+            journal.groups_bytes -= group.journal_bytes();
+            if !journal.groups.contains_key(name) {
+                journal.groups.insert(name.into(), Fate::Changed);
+                group.record();
+            }
+        }
         self.groups_memory -= group.memory();
         let result = change(&self.entries, group);
         self.groups_memory += group.memory();
+        if let Some(journal) = &mut self.journal {
+            journal.groups_bytes += group.journal_bytes();
+        }
         Some(result)
+    }
+}
+
+impl Undoable for Stream {
+    fn record(&mut self) {
+        self.journal = Some(Box::new(Journal {
+            counters: self.entries.record(),
+            groups_memory: self.groups_memory,
+            groups: BTreeMap::new(),
+            groups_bytes: 0,
+        }));
+    }
+
+    fn keep_changes(&mut self) {
+        let Some(journal) = self.journal.take() else { return };
+        self.entries.keep_changes();
+        for name in journal.groups.keys() {
+            self.groups.get_mut(name).into_iter().for_each(Group::keep_changes);
+        }
+    }
+
+    fn undo(&mut self) {
+        let Some(journal) = self.journal.take() else { return };
+        self.entries.undo(journal.counters);
+        self.groups_memory = journal.groups_memory;
+        for (name, fate) in journal.groups {
+            match fate {
+                Fate::Added => _ = self.groups.remove(&name),
+                Fate::Changed => {}
+                Fate::Removed(group) => _ = self.groups.insert(name.clone(), group),
+            }
+            self.groups.get_mut(&name).into_iter().for_each(Group::undo);
+        }
+    }
+
+    fn journal_bytes(&self) -> usize {
+        self.entries.journal_bytes() + self.journal.as_ref().map_or(0, |it| it.groups_bytes)
     }
 }
 

@@ -62,9 +62,9 @@ fn update_fields(
     let Some(len) = written_len(steps) else {
         return read_fields(context.view(), key, steps, reply);
     };
-    let string = context.string_mut(key)?;
-    let mut changed = string.len() < len;
-    string.resize(string.len().max(len), 0);
+    let parts = steps.iter().map(|(field, _)| field.bytes());
+    let (string, old_len) = context.string_parts_mut(key, len, parts)?;
+    let mut changed = old_len < len;
     for &(field, action) in steps {
         let old = field.get(string);
         let new = match action {

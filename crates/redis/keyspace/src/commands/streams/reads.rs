@@ -3,7 +3,9 @@
 use std::ops::Range;
 
 use super::groups::{find_group, no_key_or_group, update_group};
-use super::{count_or_all, parse_first, parse_id, parse_last, reply_each, reply_entry};
+use super::{
+    count_or_all, parse_first, parse_id, parse_last, reply_each, reply_entry, reply_while_room,
+};
 use crate::args::{Keyword, Options};
 use crate::context::Context;
 use crate::error::{Error, Result};
@@ -39,8 +41,8 @@ pub(super) fn xrange<const REVERSE: bool>(view: View, args: Args, reply: &mut Re
     match view.get::<Stream>(args[1])?.map(|stream| stream.entries.range(first, last)) {
         None => reply.array(0),
         Some(_) if count == 0 => reply.null_array(),
-        Some(entries) if REVERSE => reply_each(entries.rev().take(count), reply, reply_entry),
-        Some(entries) => reply_each(entries.take(count), reply, reply_entry),
+        Some(entries) if REVERSE => reply_while_room(entries.rev().take(count), reply, reply_entry),
+        Some(entries) => reply_while_room(entries.take(count), reply, reply_entry),
     }
     Ok(())
 }
@@ -61,10 +63,10 @@ pub(super) fn xread(view: View, args: Args, reply: &mut Reply) -> Result {
             b">" => return Err(NEW_WITHOUT_GROUP),
             _ => parse_id(id)?,
         };
-        let new: Vec<_> =
-            entries.iter().flat_map(|entries| entries.after(after)).take(request.count).collect();
-        if !new.is_empty() {
-            reply_each(new, served.add(key), reply_entry);
+        let new = entries.iter().flat_map(|entries| entries.after(after)).take(request.count);
+        let mut new = new.peekable();
+        if new.peek().is_some() {
+            reply_while_room(new, served.add(key, reply), reply_entry);
         }
         positions.push(after);
     }
@@ -97,9 +99,9 @@ pub(super) fn xreadgroup(context: &mut Context, args: Args, reply: &mut Reply) -
                 position.is_none() && entries.after(group.last_delivered_id).next().is_some();
             group.record_consumer(consumer, now_ms, has_new.then_some(now_ms));
             if let Some(after) = position {
-                reader.read_pending(entries, group, after, served.add(key));
+                reader.read_pending(entries, group, after, served.add(key, reply));
             } else if has_new {
-                reader.read_new(entries, group, served.add(key));
+                reader.read_new(entries, group, served.add(key, reply));
             }
         })?;
     }
@@ -167,10 +169,9 @@ impl<'a> Request<'a> {
                 return Err(Error::Blocked(Box::new(Block { keys, timeout_ms, retry: retry() })));
             }
             0 => reply.null_array(),
-            streams if reply.is_resp3() => reply.map(streams),
-            streams => reply.array(streams),
+            streams if reply.is_resp3() => reply.insert_header(served.start, |it| it.map(streams)),
+            streams => reply.insert_header(served.start, |it| it.array(streams)),
         }
-        reply.bytes.extend(served.body.bytes);
         Ok(())
     }
 }
@@ -181,25 +182,25 @@ fn parse_timeout(arg: &[u8], now_ms: i64) -> Result<u64> {
     u64::try_from(ms).map_err(|_| "ERR timeout is negative".into())
 }
 
-/// The reply of XREAD and XREADGROUP without its header.
+/// The reply of XREAD and XREADGROUP, whose header is written last.
 struct Served {
     streams: usize,
-    body: Reply,
+    start: usize,
 }
 
 impl Served {
     fn new(reply: &Reply) -> Self {
-        Self { streams: 0, body: Reply::new(reply.protocol) }
+        Self { streams: 0, start: reply.bytes.len() }
     }
 
     /// Starts the reply section for one stream. The caller must write the stream's entries next.
-    fn add(&mut self, key: &[u8]) -> &mut Reply {
+    fn add<'r>(&mut self, key: &[u8], reply: &'r mut Reply) -> &'r mut Reply {
         self.streams += 1;
-        if !self.body.is_resp3() {
-            self.body.array(2);
+        if !reply.is_resp3() {
+            reply.array(2);
         }
-        self.body.bulk(key);
-        &mut self.body
+        reply.bulk(key);
+        reply
     }
 }
 

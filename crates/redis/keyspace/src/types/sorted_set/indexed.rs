@@ -5,7 +5,8 @@ use std::ops::Range;
 
 use super::Scored;
 use super::rank_tree::{Iter, RankTree};
-use crate::store::{Keyed, Table};
+use crate::store::{Images, Keyed, Table};
+use crate::undo::Undoable;
 
 const OVERHEAD: usize = 400;
 const MEMBER_OVERHEAD: usize = 72;
@@ -15,6 +16,16 @@ pub(super) struct Indexed {
     members: Table<Member>,
     order: RankTree<Link>,
     name_bytes: usize,
+    journal: Option<Box<Journal>>,
+}
+
+/// Only the table has before-images, because the tree can be derived from it.
+#[derive(Clone)]
+struct Journal {
+    members: Images<Member>,
+    /// The original value of `name_bytes`.
+    name_bytes: usize,
+    saved_bytes: usize,
 }
 
 #[derive(Clone)]
@@ -70,6 +81,7 @@ impl Indexed {
 
     pub(super) fn insert(&mut self, name: &[u8], score: f64) {
         let position = if let Some(position) = self.members.find(name) {
+            self.save(position);
             let old = std::mem::replace(&mut self.members.at_mut(position).score, score);
             self.order.remove(self.rank(name, old));
             position
@@ -88,6 +100,51 @@ impl Indexed {
             let (name, score) = self.at(last);
             self.order.replace(self.rank(name, score), Link { score, position });
         }
+        self.save(position);
+        self.save(last);
         self.name_bytes -= self.members.swap_remove(position).name.len();
+    }
+
+    pub(super) fn is_recording(&self) -> bool {
+        self.journal.is_some()
+    }
+
+    fn save(&mut self, position: usize) {
+        let Some(journal) = &mut self.journal else { return };
+        journal.members.save(position, || {
+            journal.saved_bytes += self.members.at(position).name.len();
+            self.members.at(position).clone()
+        });
+    }
+}
+
+impl Undoable for Indexed {
+    fn record(&mut self) {
+        let (members, name_bytes) = (Images::new(self.len()), self.name_bytes);
+        self.journal = Some(Box::new(Journal { members, name_bytes, saved_bytes: 0 }));
+    }
+
+    fn keep_changes(&mut self) {
+        self.journal = None;
+    }
+
+    fn undo(&mut self) {
+        let Some(journal) = self.journal.take() else { return };
+        let (saved, length) = (Vec::from_iter(journal.members.positions()), self.len());
+        let changed = saved.iter().copied().filter(|position| *position < length);
+        for position in changed.chain(journal.members.length()..length) {
+            let (name, score) = self.at(position);
+            self.order.remove(self.rank(name, score));
+        }
+        self.members.undo(journal.members);
+        for position in saved {
+            let (name, score) = self.at(position);
+            self.order.insert(self.rank(name, score), Link { score, position });
+        }
+        self.name_bytes = journal.name_bytes;
+    }
+
+    fn journal_bytes(&self) -> usize {
+        self.journal.as_ref().map_or(0, |journal| journal.members.bytes() + journal.saved_bytes)
     }
 }

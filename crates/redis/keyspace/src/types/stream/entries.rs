@@ -1,8 +1,6 @@
 //! The entries of a stream, and the counters that are kept even after entries are deleted.
 
-use std::collections::VecDeque;
 use std::ops::Range;
-use std::rc::Rc;
 
 use quorate_contracts::{Malformed, WireFormat, WireReader, WireWriter};
 
@@ -11,11 +9,12 @@ use super::{StreamEntry, StreamId};
 use crate::Args;
 use crate::parts::{Frame, Parts};
 use crate::settings::Limits;
+use crate::types::nodes::Nodes;
 
 #[derive(Clone, Default)]
 pub(crate) struct Entries {
-    /// The nodes in ID order. No node is empty. The nodes are shared with any snapshot in progress.
-    nodes: VecDeque<Rc<Node>>,
+    /// The nodes in ID order. No node is empty.
+    nodes: Nodes<Node>,
     len: usize,
     memory: usize,
     /// An upper bound on all stored IDs. The next entry must have a greater ID.
@@ -24,6 +23,16 @@ pub(crate) struct Entries {
     pub(crate) max_deleted_id: StreamId,
     /// The total number of entries ever added to the stream.
     pub(crate) added: i64,
+}
+
+/// The fields of [`Entries`] other than the nodes.
+#[derive(Clone, Copy)]
+pub(super) struct Counters {
+    len: usize,
+    memory: usize,
+    last_id: StreamId,
+    max_deleted_id: StreamId,
+    added: i64,
 }
 
 /// Determines which entries are kept when a stream is trimmed.
@@ -79,19 +88,14 @@ impl Entries {
     /// Appends an entry. `id` must be greater than `last_id`, and `items` must hold alternating
     /// field names and values.
     pub(crate) fn append(&mut self, id: StreamId, items: Args, limits: Limits) {
-        let node = match self.nodes.back_mut() {
-            Some(node) if node.has_room(items, limits) => {
-                self.memory -= node.memory();
-                node
-            }
-            full => {
-                if let Some(full) = full {
-                    Rc::make_mut(full).shrink_to_fit();
-                }
-                self.nodes.push_back_mut(Node::new(items.iter().copied().step_by(2)).into())
-            }
-        };
-        Rc::make_mut(node).push(id, items);
+        if let Some(node) = self.nodes.back().filter(|node| node.has_room(items, limits)) {
+            self.memory -= node.memory();
+        } else {
+            self.nodes.unshared_back().into_iter().for_each(Node::shrink_to_fit);
+            self.nodes.insert(self.nodes.len(), Node::new(items.iter().copied().step_by(2)));
+        }
+        let node = self.nodes.edit(self.nodes.len() - 1);
+        node.push(id, items);
         self.memory += node.memory();
         self.len += 1;
         self.last_id = id;
@@ -150,15 +154,40 @@ impl Entries {
     }
 
     fn remove(&mut self, at: usize, positions: Range<usize>) {
-        let node = &mut self.nodes[at];
+        let node = &self.nodes[at];
         self.len -= positions.len();
         self.memory -= node.memory();
         if positions.len() == node.len() {
             self.nodes.remove(at);
         } else {
-            Rc::make_mut(node).remove(positions);
+            let node = self.nodes.edit(at);
+            node.remove(positions);
             self.memory += node.memory();
         }
+    }
+}
+
+/// Undo. The stream's journal holds the counters.
+impl Entries {
+    pub(super) fn record(&mut self) -> Counters {
+        self.nodes.record();
+        let Self { len, memory, last_id, max_deleted_id, added, nodes: _ } = *self;
+        Counters { len, memory, last_id, max_deleted_id, added }
+    }
+
+    pub(super) fn keep_changes(&mut self) {
+        self.nodes.keep_changes();
+    }
+
+    pub(super) fn undo(&mut self, counters: Counters) {
+        self.nodes.undo();
+        let Counters { len, memory, last_id, max_deleted_id, added } = counters;
+        let nodes = std::mem::take(&mut self.nodes);
+        *self = Self { nodes, len, memory, last_id, max_deleted_id, added };
+    }
+
+    pub(super) fn journal_bytes(&self) -> usize {
+        self.nodes.journal_bytes()
     }
 }
 
@@ -186,7 +215,7 @@ impl Parts for Entries {
         let node = Node::decode(input)?;
         self.len += node.len();
         self.memory += node.memory();
-        self.nodes.push_back(node.into());
+        self.nodes.insert(self.nodes.len(), node);
         Ok(())
     }
 }

@@ -1,11 +1,13 @@
 //! A consumer group: its position in the stream, its consumers, and the entries that await an acknowledgement.
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use quorate_contracts::{Malformed, WireFormat, WireReader, WireWriter};
 
 use super::{Entries, StreamId};
+use crate::undo::Undoable;
 
 const GROUP_BYTES: usize = 160;
 const CONSUMER_BYTES: usize = 128;
@@ -21,6 +23,31 @@ pub(crate) struct Group {
     pending: BTreeMap<StreamId, Delivery>,
     consumers: BTreeMap<Rc<[u8]>, Consumer>,
     consumers_memory: usize,
+    journal: Option<Box<Journal>>,
+}
+
+/// The original state of what has changed. `None` stands for an item that did not exist. Such an
+/// image is dropped when its item is removed again.
+#[derive(Clone)]
+struct Journal {
+    position: (StreamId, Option<i64>),
+    pending: BTreeMap<StreamId, Option<Delivery>>,
+    /// Each consumer's `seen_ms` and `active_ms`.
+    consumers: BTreeMap<Rc<[u8]>, Option<(i64, Option<i64>)>>,
+}
+
+/// Records that the item at `key` was added. Its original may have been removed before.
+fn save_added<K: Ord, V>(images: &mut BTreeMap<K, Option<V>>, key: K) {
+    images.entry(key).or_insert(None);
+}
+
+/// Records that the item at `key` was removed.
+fn save_removed<K: Ord, V>(images: &mut BTreeMap<K, Option<V>>, key: K, item: V) {
+    match images.entry(key) {
+        Entry::Vacant(image) => _ = image.insert(Some(item)),
+        Entry::Occupied(image) if image.get().is_none() => _ = image.remove(),
+        Entry::Occupied(_) => {}
+    }
 }
 
 /// The most recent delivery of an unacknowledged entry.
@@ -99,10 +126,11 @@ impl Group {
     /// Removes a consumer. Returns the number of pending entries that it had, or `None` if it did
     /// not exist.
     pub(crate) fn remove_consumer(&mut self, name: &[u8]) -> Option<usize> {
-        let consumer = self.consumers.remove(name)?;
+        let (name, consumer) = self.consumers.remove_entry(name)?;
         self.consumers_memory -= CONSUMER_BYTES + name.len();
-        for id in &consumer.pending {
-            self.pending.remove(id);
+        consumer.pending.iter().for_each(|id| _ = self.remove_pending(*id));
+        if let Some(journal) = &mut self.journal {
+            save_removed(&mut journal.consumers, name, (consumer.seen_ms, consumer.active_ms));
         }
         Some(consumer.pending.len())
     }
@@ -113,14 +141,14 @@ impl Group {
         let (name, consumer) = self.consumer_or_new(consumer);
         consumer.pending.insert(id);
         self.pending.insert(id, Delivery { consumer: name, at_ms, count });
+        if let Some(journal) = &mut self.journal {
+            save_added(&mut journal.pending, id);
+        }
     }
 
     /// Acknowledges an entry, and returns whether it was pending.
     pub(crate) fn acknowledge(&mut self, id: StreamId) -> bool {
-        let consumer = self
-            .pending
-            .remove(&id)
-            .and_then(|delivery| self.consumers.get_mut(&delivery.consumer));
+        let consumer = self.remove_pending(id).and_then(|name| self.consumers.get_mut(&name));
         consumer.is_some_and(|consumer| consumer.pending.remove(&id))
     }
 
@@ -135,15 +163,66 @@ impl Group {
         self.entries_read.filter(|_| position >= entries.first_id().max(entries.max_deleted_id))
     }
 
+    /// Removes an entry from the group's list only, and returns the name of its consumer.
+    fn remove_pending(&mut self, id: StreamId) -> Option<Rc<[u8]>> {
+        let delivery = self.pending.remove(&id)?;
+        if let Some(journal) = &mut self.journal {
+            save_removed(&mut journal.pending, id, delivery.clone());
+        }
+        Some(delivery.consumer)
+    }
+
     fn consumer_or_new(&mut self, name: &[u8]) -> (Rc<[u8]>, &mut Consumer) {
-        let name = match self.consumers.get_key_value(name) {
-            Some((name, _)) => Rc::clone(name),
+        let (name, times) = match self.consumers.get_key_value(name) {
+            Some((name, old)) => (Rc::clone(name), Some((old.seen_ms, old.active_ms))),
             None => {
                 self.consumers_memory += CONSUMER_BYTES + name.len();
-                name.into()
+                (name.into(), None)
             }
         };
+        if let Some(journal) = &mut self.journal {
+            journal.consumers.entry(Rc::clone(&name)).or_insert(times);
+        }
         (Rc::clone(&name), self.consumers.entry(name).or_default())
+    }
+}
+
+impl Undoable for Group {
+    fn record(&mut self) {
+        let position = (self.last_delivered_id, self.entries_read);
+        let (pending, consumers) = Default::default();
+        self.journal = Some(Box::new(Journal { position, pending, consumers }));
+    }
+
+    fn keep_changes(&mut self) {
+        self.journal = None;
+    }
+
+    fn undo(&mut self) {
+        let Some(journal) = self.journal.take() else { return };
+        (self.last_delivered_id, self.entries_read) = journal.position;
+        for (id, delivery) in journal.pending {
+            match delivery {
+                Some(Delivery { consumer, at_ms, count }) => {
+                    self.deliver(id, &consumer, at_ms, count)
+                }
+                None => _ = self.acknowledge(id),
+            }
+        }
+        for (name, times) in journal.consumers {
+            if let Some(times) = times {
+                let (_, consumer) = self.consumer_or_new(&name);
+                (consumer.seen_ms, consumer.active_ms) = times;
+            } else {
+                self.remove_consumer(&name);
+            }
+        }
+    }
+
+    fn journal_bytes(&self) -> usize {
+        self.journal.as_ref().map_or(0, |journal| {
+            journal.pending.len() * DELIVERY_BYTES + journal.consumers.len() * CONSUMER_BYTES
+        })
     }
 }
 

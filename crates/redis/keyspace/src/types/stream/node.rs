@@ -8,7 +8,9 @@ use quorate_contracts::{Malformed, WireFormat, WireReader, WireWriter};
 use super::StreamId;
 use crate::Args;
 use crate::settings::Limits;
+use crate::types::nodes::Weighed;
 use crate::types::packed::Packed;
+use crate::types::shrink_if_sparse;
 
 /// A limit on node size that applies regardless of `stream-node-max-bytes`. It keeps deletions
 /// cheap and the offsets in [`Slot`] small.
@@ -117,10 +119,17 @@ impl Node {
             slot.offset -= (size_before - self.strings.size()) as u32;
         }
         self.slots.drain(positions);
+        shrink_if_sparse(&mut self.slots);
     }
 
     pub(super) fn shrink_to_fit(&mut self) {
         self.slots.shrink_to_fit();
+    }
+}
+
+impl Weighed for Node {
+    fn bytes(&self) -> usize {
+        self.memory()
     }
 }
 

@@ -6,6 +6,7 @@ mod generator;
 mod models;
 mod parsers;
 mod snapshots;
+mod undo;
 mod whole_table;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};

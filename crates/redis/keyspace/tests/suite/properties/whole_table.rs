@@ -17,7 +17,7 @@ use super::{below, for_seeds, pick};
 use crate::support::{Session, Words, join, quote};
 
 /// Calls `test` with a new session and a variation of each golden script.
-fn for_workloads(seeds: u64, mut test: impl FnMut(Session, &[Words], &mut Random)) {
+pub(super) fn for_workloads(seeds: u64, mut test: impl FnMut(Session, &[Words], &mut Random)) {
     let generator = Generator::new();
     for_seeds(seeds, |random| {
         for script in &generator.scripts {
@@ -46,7 +46,7 @@ fn configured(random: &mut Random) -> Session {
 }
 
 /// Runs a command with a random seed, clock step, blocking mode and protocol version.
-fn call(session: &mut Session, words: &Words, random: &mut Random) -> String {
+pub(super) fn call(session: &mut Session, words: &Words, random: &mut Random) -> String {
     session.keyspace.reseed(random.next_u64());
     session.caller.now_ms += pick(random, &[0, 0, 0, 1, -1, 50, 2000]);
     session.caller.may_block = random.below(2) == 0;
@@ -174,7 +174,11 @@ fn a_snapshot_taken_during_writes_replays_identically() {
 
 /// Simulates a log entry by running the command, followed by a random operation such as a watch or
 /// an eviction. Returns the reply, the events and the memory usage.
-fn apply(session: &mut Session, words: &Words, random: &mut Random) -> (String, Vec<Event>, u64) {
+pub(super) fn apply(
+    session: &mut Session,
+    words: &Words,
+    random: &mut Random,
+) -> (String, Vec<Event>, u64) {
     let mut reply = call(session, words, random);
     let Session { keyspace, caller, events, .. } = session;
     let (client, name) =
