@@ -75,7 +75,8 @@ impl<S: Service> Replica<S> {
         let estimate = self.machine.snapshot_bytes_estimate();
         let due =
             self.config.snapshot_log_bytes.max(usize::try_from(estimate).unwrap_or(usize::MAX));
-        let is_due = self.files.wanted || (!joins && self.log.bytes() >= due);
+        let is_due = self.files.wanted
+            || (!joins && (self.log.bytes() >= due || self.machine.wants_snapshot()));
         let is_free =
             self.files.is_usable() && self.files.taking.is_none() && self.accepts_entries();
         let is_covered = self.applied == self.files.newest.unwrap_or_default();

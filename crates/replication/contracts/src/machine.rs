@@ -45,6 +45,11 @@ pub trait StateMachine: Default {
         Box::new(move || Some(digest))
     }
 
+    /// Whether a chain replica should take a snapshot, however short its log is.
+    fn wants_snapshot(&self) -> bool {
+        false
+    }
+
     /// Starts a snapshot of the current state, discarding any unfinished one. While the snapshot is
     /// in progress, the state machine saves each item's old value before modifying it for the first
     /// time (copy-on-write).

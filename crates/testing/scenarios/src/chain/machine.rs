@@ -1,18 +1,17 @@
 //! Runs the production chain driver on a simulated disk.
 
 use std::cell::RefCell;
-use std::convert::Infallible;
 use std::io;
 use std::rc::Rc;
 use std::time::Duration;
 
-use quorate_chain::{ChainEnvironment, LogDirectory, Message};
+use quorate_chain::{ChainEnvironment, LogDirectory};
 use quorate_contracts::{ClusterId, Incarnation, LogIndex, NodeId, Random, Time};
 use quorate_sim::{DiskFaults, Lane, SimDisk};
 use quorate_storage::{Completion, Disk, Identity, Operation};
 use quorate_views::{Nonce, ViewServerRequest};
 
-use super::workload::{ReplyOf, RequestOf, Workload};
+use super::workload::{MessageOf, ReplyOf, RequestOf, Workload};
 
 /// The maximum latency of an operation that syncs, and of one that does not.
 const SYNC_MAX: Duration = Duration::from_millis(4);
@@ -74,9 +73,9 @@ pub(super) struct Backup {
 }
 
 /// An output of a driver.
-pub(super) enum Effect<R> {
-    Send(NodeId, Message<Infallible>),
-    Reply(R),
+pub(super) enum Effect<W: Workload> {
+    Send(NodeId, MessageOf<W>),
+    Reply(ReplyOf<W>),
     Views(ViewServerRequest),
     Backup(Backup),
 }
@@ -93,7 +92,7 @@ pub(super) struct Machine<W: Workload> {
     /// The time of day minus the local time, in milliseconds.
     pub(super) wall_offset_ms: i64,
     pub(super) requests: Vec<RequestOf<W>>,
-    pub(super) effects: Vec<Effect<ReplyOf<W>>>,
+    pub(super) effects: Vec<Effect<W>>,
 }
 
 impl<W: Workload> Machine<W> {
@@ -176,7 +175,7 @@ impl<W: Workload> ChainEnvironment for Machine<W> {
         self.effects.push(Effect::Reply(reply));
     }
 
-    fn send(&mut self, to: NodeId, message: Message<Infallible>) {
+    fn send(&mut self, to: NodeId, message: MessageOf<W>) {
         self.effects.push(Effect::Send(to, message));
     }
 

@@ -1,7 +1,6 @@
 //! A node with one replica of each chain. As in the server, the replicas share the node's lease, and
 //! each can stall or end alone.
 
-use std::convert::Infallible;
 use std::io;
 
 use quorate_chain::{Driver, End, Replica};
@@ -12,7 +11,7 @@ use super::machine::{Effect, Machine, SharedVolume};
 use super::server::{
     CHAINS, Message, Outputs, Reply, Request, Server, Setting, VIEW_SERVER, ViewStore,
 };
-use super::workload::{RequestOf, Workload};
+use super::workload::{MessageOf, RequestOf, Workload};
 
 /// An input for one replica.
 pub(super) enum Command<R> {
@@ -54,7 +53,7 @@ struct Slot<W: Workload> {
     driver: Result<Driver<Machine<W>>, Option<io::Error>>,
     hold: Hold,
     updates: Vec<ViewUpdate>,
-    messages: Vec<(NodeId, quorate_chain::Message<Infallible>)>,
+    messages: Vec<(NodeId, MessageOf<W>)>,
     /// Whether an input is waiting for a round.
     is_woken: bool,
 }
@@ -207,7 +206,7 @@ impl<W: Workload> Node<W> {
     }
 }
 
-fn send<W: Workload>(to: NodeId, message: Message) -> Output<Server<W>> {
+fn send<W: Workload>(to: NodeId, message: Message<MessageOf<W>>) -> Output<Server<W>> {
     Output::Send { when: When::Now, to, message }
 }
 

@@ -7,7 +7,6 @@
 //! leader that is unaware of any leases granted earlier.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 
 use bytes::Bytes;
 use quorate_chain::{Config, DriverConfig, Durability};
@@ -20,7 +19,7 @@ use quorate_views::{LeaseTerms, View, ViewServer, ViewServerRequest, ViewUpdate,
 
 use super::machine::Backup;
 use super::node::{Command, Node};
-use super::workload::{ReplyOf, RequestOf, Workload};
+use super::workload::{MessageOf, ReplyOf, RequestOf, Workload};
 
 pub(super) const VIEW_SERVER: NodeId = NodeId(1);
 /// The names of the chains. Most runs have only the first, whose number is [`MAIN`].
@@ -38,10 +37,10 @@ pub(super) enum ViewStore {
 
 /// A message between servers.
 #[derive(Clone)]
-pub(super) enum Message {
+pub(super) enum Message<M> {
     Views(quorate_views::Message),
     /// A message of the chain with this number.
-    Chain(usize, quorate_chain::Message<Infallible>),
+    Chain(usize, M),
 }
 
 /// A request to a server.
@@ -129,7 +128,7 @@ impl Setting {
 }
 
 impl<W: Workload> Process for Server<W> {
-    type Message = Message;
+    type Message = Message<MessageOf<W>>;
     type Request = Request<RequestOf<W>>;
     type Reply = Reply<ReplyOf<W>>;
     /// A proposal in the view server's log.

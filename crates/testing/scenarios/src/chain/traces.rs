@@ -14,7 +14,7 @@ pub(super) fn merge(first: &[TraceEvent], second: &[TraceEvent]) -> Vec<TraceEve
     events
 }
 
-pub(super) fn describe(message: &Message) -> String {
+pub(super) fn describe<M: std::fmt::Debug>(message: &Message<quorate_chain::Message<M>>) -> String {
     match message {
         Message::Views(ViewsMessage::Ask(_)) => "AskLease".into(),
         Message::Views(ViewsMessage::Change(change)) => format!("ChangeView from {}", change.from),

@@ -1,7 +1,5 @@
 //! The interface that a service implements to run in the chain scenario.
 
-use std::convert::Infallible;
-
 use quorate_chain::Config;
 use quorate_checker::HistoryOf;
 use quorate_checker::models::Kv;
@@ -11,11 +9,13 @@ use super::fault_profile::Weather;
 use crate::Failure;
 
 pub(super) type RequestOf<W> = <<W as Workload>::Service as Service>::Request;
+pub(super) type MessageOf<W> =
+    quorate_chain::Message<<<W as Workload>::Service as Service>::Message>;
 pub(super) type ReplyOf<W> = <<W as Workload>::Service as Service>::Reply;
 
 /// A service and its clients.
 pub(super) trait Workload: 'static {
-    type Service: Service<Message = Infallible>;
+    type Service: Service<Message: Clone + std::fmt::Debug>;
 
     /// The scenario's name.
     const NAME: &str;
