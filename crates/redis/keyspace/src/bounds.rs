@@ -17,6 +17,9 @@ use crate::{Args, Command, Keyspace};
 /// The most that a new key with an empty collection is charged, apart from its name.
 pub(crate) const KEY_BYTES: usize = 544;
 
+/// How the error begins for a command that would pass the hard stop.
+pub(crate) const HARD_STOP: &str = "OOM command not allowed when it would take used memory past";
+
 /// Limits on the commands of one log entry. Every replica must apply an entry with the same
 /// bounds. `usize::MAX` means no limit, and is the default.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -61,11 +64,7 @@ impl Room {
     #[cold]
     pub(crate) fn refusal(self) -> Error {
         let limit = self.hard_stop;
-        format!(
-            "OOM command not allowed when it would take used memory past {limit} bytes \
-             (1.25 times maxmemory in [redis])"
-        )
-        .into()
+        format!("{HARD_STOP} {limit} bytes (1.25 times maxmemory in [redis])").into()
     }
 }
 

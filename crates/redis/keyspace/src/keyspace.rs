@@ -205,6 +205,23 @@ impl Keyspace {
         Outcome::NeedsLog
     }
 
+    /// Like [`read`](Self::read), but treats expired keys as missing, and returns them with their
+    /// databases.
+    pub(crate) fn read_live_keys(
+        &self,
+        caller: &Caller,
+        command: &Command,
+        args: Args,
+        reply: &mut Reply,
+    ) -> Vec<(usize, Vec<u8>)> {
+        if let Handler::Read(handler) = command.handler {
+            let start = reply.begin_command(self.bounds.reply_bytes);
+            let view = View { keyspace: self, caller, random: &self.local_random, counts: true };
+            self.conclude(command, handler(view, args, reply), reply, start);
+        }
+        self.overdue.take()
+    }
+
     /// Runs a command from the log. `command` must be the result of [`lookup`](crate::lookup) for
     /// `args`.
     pub fn execute(

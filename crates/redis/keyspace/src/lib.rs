@@ -1,7 +1,8 @@
 //! A deterministic implementation of Redis' data types and commands that performs no I/O.
 //!
 //! Replication is command-based: every replica calls [`Keyspace::execute`] with the same arguments,
-//! time and seed. Three rules keep the replicas identical:
+//! time and seed. Scripts are the exception: one replica calls [`Keyspace::start_script`], and the
+//! others [`Keyspace::apply_effects`]. Three rules keep the replicas identical:
 //!
 //! - Snapshots include all state that clients can observe, such as iteration order, encodings and
 //!   access times.
@@ -49,6 +50,7 @@ pub use command::{Command, Route};
 pub use glob::glob_matches;
 pub use keyspace::{Block, Caller, DATABASES, Event, Keyspace, Outcome, Stats};
 pub use reply::{Protocol, Reply};
+pub use scripts::{RunningScript, ScriptEngine, ScriptLimits, ScriptOutput};
 pub use subscriptions::Subscription;
 pub use table::{commands, lookup};
 pub use undo::UndoMark;

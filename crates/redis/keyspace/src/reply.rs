@@ -29,6 +29,8 @@ pub struct Reply {
     pub limit: usize,
     /// The size at which the running command's output is dropped, or zero once that has happened.
     stop_at: usize,
+    /// Whether a command's reply has been replaced with an error because of a limit.
+    pub(crate) was_too_large: bool,
 }
 
 impl Default for Reply {
@@ -52,6 +54,7 @@ impl Reply {
         let has_overflowed = self.has_overflowed();
         self.stop_at = usize::MAX;
         if has_overflowed {
+            self.was_too_large = true;
             self.discard_from(start);
             let limit = self.limit.min(bytes_max);
             let has_run = if is_write { "the command has run, but " } else { "" };
@@ -102,7 +105,13 @@ impl Reply {
 impl Reply {
     /// An empty buffer.
     pub fn new(protocol: Protocol) -> Self {
-        Self { bytes: Vec::new(), protocol, limit: usize::MAX, stop_at: usize::MAX }
+        Self {
+            bytes: Vec::new(),
+            protocol,
+            limit: usize::MAX,
+            stop_at: usize::MAX,
+            was_too_large: false,
+        }
     }
 
     /// Whether the client understands RESP3's types.

@@ -25,7 +25,7 @@ pub(super) const COMMANDS: &[Command] = &[
     write("swapdb", 3, swapdb).route(Route::WriteAny).flags(FAST).categories(DANGEROUS),
 ];
 
-pub(super) fn database_index(arg: &[u8]) -> Result<usize> {
+pub(crate) fn database_index(arg: &[u8]) -> Result<usize> {
     let index = usize::try_from(integer(arg)?).ok().filter(|index| *index < DATABASES);
     index.ok_or(Error::new("ERR DB index is out of range"))
 }

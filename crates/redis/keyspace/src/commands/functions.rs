@@ -1,5 +1,7 @@
 //! FCALL and FUNCTION.
 
+use std::sync::Arc;
+
 use super::scripting::{invocation, is_flush_mode, kill};
 use crate::args::{Keyword, Options, is, last_optional, shown};
 use crate::command::Access::{Read, ReadUpdate};
@@ -7,9 +9,8 @@ use crate::command::flag::{DENY_OOM, NO_SCRIPT, READONLY, WRITE};
 use crate::command::{Command, control, inspect};
 use crate::context::Context;
 use crate::error::Result;
-use crate::number::parse_integer;
 use crate::rdb::payload;
-use crate::scripts::{Invocation, Libraries, Library};
+use crate::scripts::{Invocation, Libraries, Library, NO_FUNCTION};
 use crate::view::View;
 use crate::{Args, Reply, glob_matches};
 
@@ -27,13 +28,11 @@ pub(super) const COMMANDS: &[Command] = &[
 ];
 
 fn fcall(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
-    let name = args[1].to_ascii_lowercase();
-    let library =
-        context.keyspace.scripts.libraries.owner(&name).cloned().ok_or("ERR Function not found")?;
-    let function = &library.functions[&name];
-    let invocation =
-        Invocation::parse(args, parse_integer(args[2]).ok_or("ERR Bad number of keys provided")?)?;
-    invocation.run(context, &library.script, Some(&function.name), Some(function.flags), reply)
+    let found = context.keyspace.scripts.libraries.function(args[1]);
+    let (library, function) = found.ok_or(NO_FUNCTION)?;
+    let (script, name, flags) =
+        (Arc::clone(&library.script), function.name.clone(), function.flags);
+    Invocation::from_fcall(args)?.run(context, &script, Some(&name), Some(flags), reply)
 }
 
 fn load(context: &mut Context, args: Args, reply: &mut Reply) -> Result {

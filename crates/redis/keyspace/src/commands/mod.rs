@@ -28,6 +28,8 @@ mod sorted_sets;
 mod streams;
 mod strings;
 
+pub(crate) use databases::database_index;
+
 use crate::command::{Command, category};
 
 /// Each family's ACL category and rows. For a row such as `object|freq`, the table adds `object` and `object|help`.

@@ -1,12 +1,13 @@
-//! EVAL and SCRIPT.
+//! EVAL and SCRIPT. The handlers of EVAL replay old logs; [`crate::Keyspace::start_script`] runs a
+//! client's script.
 
-use crate::args::{integer, is};
+use crate::args::is;
 use crate::command::Access::{self, Read, ReadUpdate};
 use crate::command::flag::{NO_SCRIPT, READONLY};
 use crate::command::{Command, Keys, WriteHandler, control, inspect};
 use crate::context::Context;
 use crate::error::Result;
-use crate::scripts::Invocation;
+use crate::scripts::{Invocation, NOT_CACHED};
 use crate::view::View;
 use crate::{Args, Reply};
 
@@ -33,15 +34,15 @@ pub(super) const fn invocation(
 }
 
 fn eval(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
-    let invocation = Invocation::parse(args, integer(args[2])?)?;
+    let invocation = Invocation::from_eval(args)?;
     let script = context.keyspace.scripts.add(args[1])?;
     invocation.run(context, &script, None, script.flags()?, reply)
 }
 
 fn evalsha(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
-    let invocation = Invocation::parse(args, integer(args[2])?)?;
+    let invocation = Invocation::from_eval(args)?;
     let script = context.keyspace.scripts.get(args[1]).cloned();
-    let script = script.ok_or("NOSCRIPT No matching script. Please use EVAL.")?;
+    let script = script.ok_or(NOT_CACHED)?;
     invocation.run(context, &script, None, script.flags()?, reply)
 }
 
@@ -71,8 +72,7 @@ fn exists(view: View, args: Args, reply: &mut Reply) -> Result {
     Ok(())
 }
 
-/// A script cannot be killed, because no other command runs at the same time. The step budget stops
-/// runaway scripts instead.
+/// The connection layer answers this command while a script runs.
 pub(super) fn kill(_: View, _: Args, _: &mut Reply) -> Result {
     Err("NOTBUSY No scripts in execution right now.".into())
 }

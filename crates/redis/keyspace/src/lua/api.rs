@@ -10,7 +10,7 @@ use super::convert::{from_reply, tagged};
 use super::failure::error_reply;
 use super::native::{Call, Library, as_integer, as_number};
 use crate::number::format_double;
-use crate::{Args, Protocol, Reply};
+use crate::{Args, Protocol};
 
 /// The base cost of a command. Its arguments and its reply are charged separately.
 const STEPS_PER_COMMAND: usize = 50;
@@ -28,42 +28,48 @@ const CONSTANTS: [(&str, i32); 10] = [
     ("REDIS_VERSION_NUM", 0x07_02_00),
 ];
 
-/// The interface through which a script accesses the keyspace. `args` is never empty.
-pub(crate) trait Host {
-    /// Runs a command and appends exactly one reply.
-    fn call(&mut self, args: Args, reply: &mut Reply);
+type CallBody = fn(&Call, &mut dyn Commands) -> Result<Value>;
+
+/// The functions of the `redis` table that need the keyspace.
+pub(super) const CALLS: [(&str, CallBody); 3] =
+    [("call", call), ("pcall", pcall), ("acl_check_cmd", acl_check_cmd)];
+
+/// The interface through which a script accesses the keyspace. `words` is never empty.
+pub(super) trait Commands {
+    /// Runs a command and returns its reply.
+    fn call(&mut self, words: Words, protocol: Protocol) -> Result<&[u8]>;
+
+    /// Says that the last reply has been converted.
+    fn release(&mut self) {}
 
     /// Whether the script's user may run a command, or `None` if there is no such command.
-    fn may_call(&self, args: Args) -> Option<bool>;
+    fn may_call(&mut self, words: Words) -> Result<Option<bool>>;
 }
 
-/// Records the replies to a script's commands, so that the script can be rerun without executing
-/// those commands again.
-pub(super) struct Journal<'a> {
-    host: &'a mut dyn Host,
-    replies: Reply,
+/// Strings in one buffer, such as the arguments of a command.
+pub(crate) struct Words {
+    bytes: Vec<u8>,
     ranges: Vec<Range<usize>>,
-    next: usize,
 }
 
-impl<'a> Journal<'a> {
-    pub(super) fn new(host: &'a mut dyn Host) -> Self {
-        Self { host, replies: Reply::default(), ranges: Vec::new(), next: 0 }
+impl Words {
+    pub(crate) fn iter(&self) -> impl ExactSizeIterator<Item = &[u8]> {
+        self.ranges.iter().map(|range| &self.bytes[range.clone()])
     }
 
-    pub(super) fn rewind(&mut self) {
-        self.next = 0;
+    pub(crate) fn to_args(&self) -> Vec<&[u8]> {
+        self.iter().collect()
     }
+}
 
-    fn call(&mut self, args: Args, protocol: Protocol) -> &[u8] {
-        if self.next == self.ranges.len() {
-            let start = self.replies.bytes.len();
-            self.replies.protocol = protocol;
-            self.host.call(args, &mut self.replies);
-            self.ranges.push(start..self.replies.bytes.len());
-        }
-        self.next += 1;
-        &self.replies.bytes[self.ranges[self.next - 1].clone()]
+impl From<Args<'_>> for Words {
+    fn from(args: Args) -> Self {
+        let mut end = 0;
+        let ranges = args.iter().map(|arg| {
+            end += arg.len();
+            end - arg.len()..end
+        });
+        Self { bytes: args.concat(), ranges: ranges.collect() }
     }
 }
 
@@ -88,35 +94,35 @@ pub(super) fn install(library: &Library) -> Result<()> {
     library.define("debug", |_| Ok(()))
 }
 
-pub(super) fn call(call: &Call, journal: &mut Journal) -> Result<Value> {
-    match with_args(call, |args| journal.call(args, call.run.protocol.get()))?
-        .map_err(error_reply)?
-    {
+pub(super) fn call(call: &Call, commands: &mut dyn Commands) -> Result<Value> {
+    let words = words(call)?.map_err(error_reply)?;
+    let value = match commands.call(words, call.run.protocol.get())? {
         [b'-', text @ .., b'\r', b'\n'] => Err(error_reply(&String::from_utf8_lossy(text))),
         mut reply => from_reply(call, &mut reply),
-    }
+    };
+    commands.release();
+    value
 }
 
-pub(super) fn pcall(call: &Call, journal: &mut Journal) -> Result<Value> {
-    match with_args(call, |args| journal.call(args, call.run.protocol.get()))? {
-        Ok(mut reply) => from_reply(call, &mut reply),
+pub(super) fn pcall(call: &Call, commands: &mut dyn Commands) -> Result<Value> {
+    let value = match words(call)? {
+        Ok(words) => from_reply(call, &mut commands.call(words, call.run.protocol.get())?),
         Err(text) => tagged(call, "err", text),
-    }
+    };
+    commands.release();
+    value
 }
 
-pub(super) fn acl_check_cmd(call: &Call, journal: &mut Journal) -> Result<Value> {
-    let allowed = with_args(call, |args| journal.host.may_call(args))?.map_err(error_reply)?;
-    allowed
+pub(super) fn acl_check_cmd(call: &Call, commands: &mut dyn Commands) -> Result<Value> {
+    commands
+        .may_call(words(call)?.map_err(error_reply)?)?
         .map(Value::Boolean)
         .ok_or_else(|| error_reply("ERR Invalid command passed to redis.acl_check_cmd()"))
 }
 
-/// Converts the Lua arguments to a command and passes it to `run`. If they cannot be converted, the
-/// inner `Err` holds the error reply.
-fn with_args<T>(
-    call: &Call,
-    run: impl FnOnce(Args) -> T,
-) -> Result<std::result::Result<T, &'static str>> {
+/// Converts the Lua arguments to a command. If they cannot be converted, the inner `Err` holds the
+/// error reply.
+fn words(call: &Call) -> Result<std::result::Result<Words, &'static str>> {
     if call.values.is_empty() {
         return Ok(Err("ERR Please specify at least one argument for this redis lib call"));
     }
@@ -131,7 +137,7 @@ fn with_args<T>(
         }
         ranges.push(start..bytes.len());
     }
-    Ok(Ok(run(&ranges.into_iter().map(|range| &bytes[range]).collect::<Vec<_>>())))
+    Ok(Ok(Words { bytes, ranges }))
 }
 
 /// Formats a number as a command argument. Lua's own conversion is unsuitable because it keeps only
@@ -195,10 +201,12 @@ fn log(call: &Call) -> Result<()> {
         .integer(0)
         .map_err(|_| error_reply("ERR First argument must be a number (log level)."))?;
     call.run.spend(20 * STEPS_PER_COMMAND)?;
-    let mut words = Vec::new();
+    let (mut words, mut bytes) = (Vec::new(), 0);
     for value in call.values.iter().skip(1) {
         if let Some(word) = call.lua.coerce_string(value.clone())? {
             call.run.spend(word.as_bytes().len())?;
+            bytes += word.as_bytes().len();
+            call.run.check_buffer(bytes)?;
             words.push(word.to_string_lossy());
         }
     }

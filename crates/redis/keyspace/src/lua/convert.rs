@@ -6,12 +6,12 @@ use std::str::FromStr;
 use mlua::{Error, IntoLua, Result, Table, Value};
 
 use super::native::{Call, as_number};
-use super::order;
 use super::run::STEPS_PER_VALUE;
+use super::tables;
 use crate::{Protocol, Reply};
 
-/// Tables nested deeper than this are replaced by an error in the reply.
-const DEPTH_MAX: usize = 128;
+/// Tables nested deeper than this are replaced by an error in the legacy executor's reply.
+const LEGACY_DEPTH_MAX: usize = 128;
 
 /// The field names that mark a table as a reply type other than an array, in order of precedence.
 const TAGS: [&str; 7] = ["err", "ok", "double", "big_number", "verbatim_string", "map", "set"];
@@ -88,6 +88,7 @@ pub(super) fn to_reply(call: &Call, value: &Value, reply: &mut Reply, depth: usi
     match value {
         Value::String(text) => {
             call.run.spend_bytes(text.as_bytes().len())?;
+            call.run.check_reply(reply.bytes.len() + text.as_bytes().len())?;
             reply.bulk(&text.as_bytes());
         }
         Value::Integer(integer) => reply.integer(*integer),
@@ -96,11 +97,13 @@ pub(super) fn to_reply(call: &Call, value: &Value, reply: &mut Reply, depth: usi
             reply.boolean(*boolean)
         }
         Value::Boolean(true) => reply.integer(1),
-        Value::Table(_) if depth == DEPTH_MAX => reply.error("ERR reached lua stack limit"),
+        Value::Table(_) if depth == call.run.depth_max(LEGACY_DEPTH_MAX) => {
+            reply.error("ERR reached lua stack limit")
+        }
         Value::Table(table) => table_to_reply(call, table, reply, depth + 1)?,
         _ => reply.null(),
     }
-    Ok(())
+    call.run.check_reply(reply.bytes.len())
 }
 
 fn table_to_reply(call: &Call, table: &Table, reply: &mut Reply, depth: usize) -> Result<()> {
@@ -137,15 +140,15 @@ fn tagged_to_reply(
             return verbatim_to_reply(call, fields, reply);
         }
         ("map", Value::Table(map), _) => {
-            reply.map(order::shape(call, map)?.entries);
-            order::for_each(call, map, &mut |key, value| {
+            reply.map(tables::shape(call, map)?.entries);
+            tables::for_each(call, map, &mut |key, value| {
                 to_reply(call, &key, reply, depth)?;
                 to_reply(call, &value, reply, depth)
             })?;
         }
         ("set", Value::Table(set), _) => {
-            reply.set(order::shape(call, set)?.entries);
-            order::for_each(call, set, &mut |key, _| to_reply(call, &key, reply, depth))?;
+            reply.set(tables::shape(call, set)?.entries);
+            tables::for_each(call, set, &mut |key, _| to_reply(call, &key, reply, depth))?;
         }
         _ => return Ok(false),
     }

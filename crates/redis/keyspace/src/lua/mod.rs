@@ -1,66 +1,38 @@
-//! A Lua 5.1 sandbox in which a script produces the same result on every replica.
+//! Lua 5.1 for scripts and functions.
 //!
-//! Every replica runs every script, but their interpreters differ. For example, a replica restored
-//! from a snapshot starts with a new one. A script must therefore be unable to observe memory
-//! addresses, the clock, the garbage collector or any state left by earlier scripts:
+//! There are two executors. `sliced/` runs a script once, on one replica, and can pause and stop
+//! it. `legacy/` gives the same result on every replica. It replays the scripts in old logs, and
+//! checks what SCRIPT LOAD and FUNCTION LOAD are given. The other modules are the native libraries,
+//! which both use. **A change to what a library returns, allocates or spends changes how old logs
+//! replay**, unless it depends on `Run::slices`.
 //!
-//! | Source of difference | Remedy |
-//! | --- | --- |
-//! | globals and libraries | read-only proxies (`sandbox.lua`) |
-//! | a function library's variables | the library's body is rerun before each call |
-//! | `cjson` settings, `math.random` | reset and seeded for each run (`run.rs`) |
-//! | addresses in `tostring` | objects are numbered in each run |
-//! | iteration order | depends only on the set of keys (`order.rs`) |
-//! | garbage collection, weak tables | the collector runs at the same instructions everywhere (`limits.rs`) |
-//! | the platform's `libm` | the `libm` crate (`math.rs`) |
-//! | time limit | a step budget; `pcall` cannot catch the resulting error (`run.rs`) |
-//! | memory limit | enforced in a new interpreter (`Engine::attempt`) |
-//!
-//! Known limitations:
-//!
-//! - If a script exceeds a limit, its earlier writes are not rolled back. The same is true of any
-//!   other error.
-//! - Garbage counts towards the memory limit until it is collected.
-//! - Each call to `next(t)` scans the whole table, so using it to empty a large table exhausts the
-//!   budget. Iterating with `pairs` takes linear time.
-//! - A table that has tables, functions or coroutines as keys can be indexed but not iterated. If
-//!   such a table also has holes in its array part, `#` may return a different length on each
-//!   replica.
-//! - The `^` operator and the sign of a NaN are platform-dependent. The point at which a script
-//!   exceeds a limit depends on the build. Replicas on different platforms or versions may disagree
-//!   on such scripts.
-//! - Comparing, concatenating or converting long strings counts as one instruction, and a command
-//!   is charged only for its arguments and its reply. A loop that performs these operations can
-//!   take much longer than the budget suggests. A script can also be slow if it holds many similar
-//!   strings, because they collide in Lua 5.1's hash function.
-//! - The interpreter is written in C. Deny `@scripting` to users that you do not trust.
+//! The interpreter is written in C, and `build/patches.rs` lists our changes to it. Deny
+//! `@scripting` to users that you do not trust.
 
 mod api;
 mod bit;
 mod convert;
 mod failure;
-mod interpreter;
 mod json;
-mod limits;
+pub(crate) mod legacy;
 mod math;
 mod msgpack;
 mod native;
-mod order;
 mod pattern;
 mod run;
+pub(crate) mod sliced;
 mod strings;
 mod structs;
+mod tables;
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::rc::Rc;
 
-use api::Journal;
-pub(crate) use api::{Host, sha1_hex};
+use mlua::{Lua, Table};
+
+pub(crate) use api::{Words, sha1_hex};
 pub(crate) use failure::Failure;
-use interpreter::Interpreter;
-pub(crate) use limits::SCRIPT_BYTES_MAX;
-use limits::SHARED_BYTES_MAX;
-
-use crate::{Args, Reply};
+use native::Library;
+use run::Run;
 
 /// The text of a script or of a function library.
 #[derive(Clone, Copy)]
@@ -70,92 +42,26 @@ pub(crate) struct Source<'a> {
     pub code: &'a [u8],
 }
 
-/// One call of a script or function.
-pub(crate) struct Job<'a> {
-    pub source: Source<'a>,
-    /// The function to call, if the source is a library.
-    pub function: Option<&'a str>,
-    pub keys: Args<'a>,
-    pub arguments: Args<'a>,
-    pub seed: u64,
-    pub steps_max: i64,
-}
+type Install = fn(&Library) -> mlua::Result<()>;
 
-/// The arguments that a library passed to `redis.register_function`.
-pub(crate) struct Registration {
-    pub name: String,
-    pub description: Option<Vec<u8>>,
-    pub flags: Vec<String>,
-}
-
-/// Runs scripts. The engine holds only cached state, so replacing it with a new one never affects a
-/// result.
-#[derive(Default)]
-pub(crate) struct Engine {
-    shared: Option<Box<Interpreter>>,
-}
-
-impl Engine {
-    /// Checks that a script compiles.
-    pub(crate) fn compile(&mut self, source: Source) -> Result<(), Failure> {
-        self.attempt(|interpreter| interpreter.check(source))
+/// Adds the native libraries to Lua's globals. `support` fills the table `native` with the
+/// functions that the executor's own Lua code needs, which scripts cannot reach.
+fn install_libraries(lua: &Lua, run: &Rc<Run>, support: Install) -> mlua::Result<()> {
+    let libraries: [(&str, Install); 8] = [
+        ("bit", bit::install),
+        ("cjson", json::install),
+        ("cmsgpack", msgpack::install),
+        ("math", math::install),
+        ("native", support),
+        ("redis", api::install),
+        ("string", strings::install),
+        ("struct", structs::install),
+    ];
+    for (name, install) in libraries {
+        let table =
+            lua.globals().raw_get::<Option<Table>>(name)?.map_or_else(|| lua.create_table(), Ok)?;
+        lua.globals().raw_set(name, &table)?;
+        install(&Library { lua, run, table })?;
     }
-
-    /// Runs the body of a library and returns the functions that it registers.
-    pub(crate) fn register(&mut self, source: Source) -> Result<Vec<Registration>, Failure> {
-        self.attempt(|interpreter| interpreter.register(source))
-    }
-
-    /// Runs a job and appends its result to `reply`. After a failure `reply` is unchanged.
-    pub(crate) fn run(
-        &mut self,
-        job: &Job,
-        host: &mut dyn Host,
-        reply: &mut Reply,
-    ) -> Result<(), Failure> {
-        let start = reply.bytes.len();
-        let mut journal = Journal::new(host);
-        self.attempt(|interpreter| {
-            reply.bytes.truncate(start);
-            journal.rewind();
-            interpreter.run(job, &mut journal, reply)
-        })
-        .inspect_err(|_| reply.bytes.truncate(start))
-    }
-
-    /// The size of the interpreter's heap on this replica.
-    pub(crate) fn heap_bytes(&self) -> usize {
-        self.shared.as_ref().map_or(0, |shared| shared.heap_bytes())
-    }
-
-    /// Runs `work` in the shared interpreter, and retries in a new interpreter if the shared one
-    /// runs out of memory.
-    ///
-    /// The point at which the shared interpreter runs out of memory depends on earlier scripts, so
-    /// that failure must have no visible effect. A new interpreter fails at the same allocation on
-    /// every replica. Its limit is much higher, so it always gets further than the shared one.
-    fn attempt<T>(
-        &mut self,
-        mut work: impl FnMut(&Interpreter) -> Result<T, Failure>,
-    ) -> Result<T, Failure> {
-        // Treat a panic as an out-of-memory error, because mlua sometimes panics when it cannot
-        // grow a stack.
-        let mut work = |interpreter: &Interpreter| {
-            catch_unwind(AssertUnwindSafe(|| work(interpreter)))
-                .unwrap_or(Err(Failure::OutOfMemory))
-        };
-        let mut shared = match self.shared.take() {
-            Some(shared) => shared,
-            None => Box::new(Interpreter::new(true)?),
-        };
-        let result = work(&shared);
-        if matches!(result, Err(Failure::OutOfMemory)) {
-            drop(shared);
-            return work(&Interpreter::new(false)?);
-        }
-        if shared.collect_garbage().is_ok() && shared.heap_bytes() < SHARED_BYTES_MAX / 4 {
-            self.shared = Some(shared);
-        }
-        result
-    }
+    Ok(())
 }

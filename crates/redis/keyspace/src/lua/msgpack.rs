@@ -4,12 +4,12 @@
 use mlua::{Error, MultiValue, Result, Table, Value};
 
 use super::native::{Call, Library, as_integer, as_number, push_result};
-use super::order;
 use super::run::STEPS_PER_VALUE;
+use super::tables;
 
 /// Tables nested deeper than this are packed as nil, which also breaks cycles.
 const PACK_DEPTH_MAX: usize = 16;
-const UNPACK_DEPTH_MAX: usize = 256;
+const LEGACY_UNPACK_DEPTH_MAX: usize = 256;
 
 pub(super) fn install(library: &Library) -> Result<()> {
     library.define("pack", pack)?;
@@ -68,7 +68,7 @@ impl Packer<'_> {
             (Value::Table(table), _) if depth < PACK_DEPTH_MAX => self.table(table, depth + 1)?,
             _ => self.out.push(0xc0),
         }
-        Ok(())
+        self.call.run.check_buffer(self.out.len())
     }
 
     fn number(&mut self, number: f64) {
@@ -92,13 +92,13 @@ impl Packer<'_> {
     }
 
     fn table(&mut self, table: &Table, depth: usize) -> Result<()> {
-        let shape = order::shape(self.call, table)?;
+        let shape = tables::shape(self.call, table)?;
         if shape.last_index == Some(shape.entries) {
             self.count(0x90, 0xdc, shape.entries);
             return table.sequence_values().try_for_each(|element| self.value(&element?, depth));
         }
         self.count(0x80, 0xde, shape.entries);
-        order::for_each(self.call, table, &mut |key, value| {
+        tables::for_each(self.call, table, &mut |key, value| {
             self.value(&key, depth)?;
             self.value(&value, depth)
         })
@@ -133,7 +133,7 @@ struct Unpacker<'a> {
 impl<'a> Unpacker<'a> {
     fn value(&mut self, depth: usize) -> Result<Value> {
         self.call.run.spend(STEPS_PER_VALUE)?;
-        if depth > UNPACK_DEPTH_MAX {
+        if depth > self.call.run.depth_max(LEGACY_UNPACK_DEPTH_MAX) {
             return Err(Error::runtime("Too many nested tables in input."));
         }
         let tag = self.take(1)?[0];

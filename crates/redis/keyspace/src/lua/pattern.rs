@@ -12,8 +12,7 @@ use super::run::Run;
 
 const CAPTURES_MAX: usize = 32;
 
-/// The cost of compiling one byte of a pattern. This charge also limits how much memory a compiled
-/// pattern can use.
+/// The cost of compiling one byte of a pattern.
 const STEPS_PER_PATTERN_BYTE: usize = 8;
 
 pub(super) struct Pattern<'a> {
@@ -63,6 +62,7 @@ struct Choice {
 impl<'a> Pattern<'a> {
     pub(super) fn compile(mut text: &'a [u8], run: &'a Run) -> Result<Self> {
         run.spend(text.len() * STEPS_PER_PATTERN_BYTE)?;
+        run.check_buffer(text.len() * (size_of::<Item>() + size_of::<Choice>()))?;
         let anchored = skip(&mut text, b"^");
         let mut pattern = Self { anchored, captures: vec![], items: vec![], choices: vec![], run };
         let mut open = Vec::new();

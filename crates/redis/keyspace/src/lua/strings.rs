@@ -59,6 +59,7 @@ fn gsub(call: &Call) -> Result<(Value, i64)> {
         out.extend_from_slice(&text[copied..whole.start]);
         (copied, from, count) = (whole.end, whole.end.max(whole.start + 1), count + 1);
         expand(call, &template, &text, whole, &pattern.captures, &mut out)?;
+        call.run.check_buffer(out.len())?;
     }
     out.extend_from_slice(&text[copied..]);
     Ok((call.new_string(&out)?, count))

@@ -70,6 +70,7 @@ fn fields(call: &Call) -> Result<Vec<Field>> {
     let format = call.string(0)?;
     let mut format = &*format.as_bytes();
     call.run.spend(format.len() * STEPS_PER_VALUE)?;
+    call.run.check_buffer(format.len() * size_of::<Field>())?;
     let (mut fields, mut big_endian, mut alignment_max) = (Vec::new(), false, 1);
     while let Some(&letter) = format.split_off_first() {
         match letter {

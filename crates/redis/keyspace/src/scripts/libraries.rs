@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use super::{Flags, Script, failed, header};
 use crate::error::{Error, Result};
-use crate::lua::{Engine, Failure, Registration};
+use crate::lua::Failure;
+use crate::lua::legacy::{Engine, Registration};
 
 /// The loaded libraries. Cloning is cheap, so a command can stage its changes on a copy.
 #[derive(Clone, Default)]
@@ -13,7 +14,7 @@ pub(crate) struct Libraries(BTreeMap<String, Arc<Library>>);
 
 pub(crate) struct Library {
     pub(crate) name: String,
-    pub(crate) script: Script,
+    pub(crate) script: Arc<Script>,
     /// The functions, keyed by lower-case name.
     pub(crate) functions: BTreeMap<Vec<u8>, Function>,
 }
@@ -33,8 +34,14 @@ impl Libraries {
         self.iter().map(|library| library.functions.len()).sum()
     }
 
+    /// Finds a function and its library.
+    pub(crate) fn function(&self, name: &[u8]) -> Option<(&Arc<Library>, &Function)> {
+        let name = name.to_ascii_lowercase();
+        self.owner(&name).map(|library| (library, &library.functions[&name]))
+    }
+
     /// Finds the library that defines a function. The function name must be in lower case.
-    pub(crate) fn owner(&self, function: &[u8]) -> Option<&Arc<Library>> {
+    fn owner(&self, function: &[u8]) -> Option<&Arc<Library>> {
         self.iter().find(|library| library.functions.contains_key(function))
     }
 
@@ -60,7 +67,7 @@ impl Libraries {
 impl Library {
     /// Runs the library's body to find out which functions it registers.
     pub(crate) fn load(text: &[u8], engine: &mut Engine) -> Result<Self> {
-        let (name, script) = (header::library_name(text)?, Script::new(text));
+        let (name, script) = (header::library_name(text)?, Arc::new(Script::new(text)));
         check_name(&name)?;
         let registered =
             engine.register(script.source()).map_err(|failure| load_failed(failure, &name))?;
@@ -105,7 +112,7 @@ fn load_failed(failure: Failure, library: &str) -> Error {
         Failure::Syntax(message) => format!("ERR Error compiling function: {message}").into(),
         Failure::Raised { message, .. } => not_registered(&message),
         Failure::OutOfSteps => not_registered("ERR FUNCTION LOAD timeout"),
-        Failure::OutOfMemory => failed(failure, library),
+        _ => failed(failure, library),
     }
 }
 

@@ -1,23 +1,33 @@
 //! The replicated scripting state, which consists of the script cache and the function libraries.
-//! The code that runs scripts is in `lua/`.
+//! `engine.rs` starts a script, `running.rs` runs its commands, and `effects.rs` replicates their
+//! changes. The interpreters are in `lua/`.
 
+mod effects;
+mod engine;
 mod header;
-mod host;
 mod libraries;
+mod permissions;
+mod running;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
+pub use engine::{ScriptEngine, ScriptLimits};
 pub(crate) use header::Flags;
-pub(crate) use host::Invocation;
 pub(crate) use libraries::{Libraries, Library};
+pub(crate) use permissions::{Invocation, Permissions, may_call};
 use quorate_contracts::{Malformed, WireFormat, WireReader, WireWriter};
+pub use running::{RunningScript, ScriptOutput};
 
 use crate::error::{Error, Result};
-use crate::lua::{Engine, Failure, SCRIPT_BYTES_MAX, Source, sha1_hex};
+use crate::lua::legacy::{Engine, SCRIPT_BYTES_MAX};
+use crate::lua::{Failure, Source, sha1_hex};
 
 /// How many scripts EVAL keeps in the cache. As in Redis 7.4, scripts from SCRIPT LOAD are never evicted.
 const EVICTABLE_MAX: usize = 10_000;
+
+pub(crate) const NOT_CACHED: &str = "NOSCRIPT No matching script. Please use EVAL.";
+pub(crate) const NO_FUNCTION: &str = "ERR Function not found";
 
 #[derive(Default)]
 pub(crate) struct Scripts {
@@ -25,7 +35,7 @@ pub(crate) struct Scripts {
     /// The scripts that were cached only through EVAL, oldest first.
     evictable: VecDeque<String>,
     pub(crate) libraries: Libraries,
-    /// The Lua engine, which is local to this replica.
+    /// The legacy executor, which is local to this replica.
     pub(crate) engine: Engine,
 }
 
@@ -45,7 +55,7 @@ impl Script {
         header::script_flags(&self.text)
     }
 
-    fn source(&self) -> Source<'_> {
+    pub(crate) fn source(&self) -> Source<'_> {
         Source { sha: &self.sha, code: header::body(&self.text) }
     }
 }
@@ -61,11 +71,17 @@ impl Scripts {
         if !self.cache.contains_key(&script.sha) {
             script.flags()?;
             self.engine.compile(script.source()).map_err(|failure| failed(failure, &script.sha))?;
-            self.make_room();
-            self.evictable.push_back(script.sha.clone());
-            self.cache.insert(script.sha.clone(), Arc::clone(&script));
+            self.insert(Arc::clone(&script));
         }
         Ok(script)
+    }
+
+    fn insert(&mut self, script: Arc<Script>) {
+        if !self.cache.contains_key(&script.sha) {
+            self.make_room();
+            self.evictable.push_back(script.sha.clone());
+            self.cache.insert(script.sha.clone(), script);
+        }
     }
 
     pub(crate) fn pin(&mut self, script: &Script) {
@@ -117,8 +133,8 @@ impl WireFormat for Scripts {
     }
 }
 
-/// The error reply for the script or function `name`.
-fn failed(failure: Failure, name: &str) -> Error {
+/// The error reply for the script or function `name`, unless it was stopped and undone.
+pub(crate) fn failed(failure: Failure, name: &str) -> Error {
     let stopped = |limit: &str| {
         format!("ERR Script stopped: it {limit}. Its earlier writes remain. script: {name}")
     };
@@ -129,8 +145,6 @@ fn failed(failure: Failure, name: &str) -> Error {
         }
         Failure::Raised { message, position: None } => format!("{message} script: {name}"),
         Failure::OutOfSteps => stopped("took more steps than 'script-max-steps' allows"),
-        Failure::OutOfMemory => {
-            stopped(&format!("allocated more than {} MiB", SCRIPT_BYTES_MAX >> 20))
-        }
+        _ => stopped(&format!("allocated more than {} MiB", SCRIPT_BYTES_MAX >> 20)),
     })
 }

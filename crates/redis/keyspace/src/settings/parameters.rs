@@ -61,8 +61,11 @@ const PARAMETERS: &[Parameter] = &[
     row("stream-node-max-entries", "100", COUNT),
     row("stream-node-max-bytes", "4096", BYTES),
     row("requirepass", "", Kind::Text),
+    // Only the legacy executor has a step budget.
     row("script-max-steps", "50000000", Kind::Integer(10_000, INT_MAX)),
     // Parameters that the connection layer uses.
+    row("busy-reply-threshold", "5000", COUNT),
+    row("script-timeout", "60000", Kind::Integer(1, INT_MAX)),
     row("slowlog-log-slower-than", "10000", Kind::Integer(-1, i64::MAX)),
     row("slowlog-max-len", "128", COUNT),
     row("timeout", "0", SMALL_COUNT),
@@ -76,7 +79,6 @@ const PARAMETERS: &[Parameter] = &[
     row("activerehashing", "yes", SWITCH),
     row("aof-use-rdb-preamble", "yes", SWITCH),
     row("appendonly", "no", SWITCH),
-    row("busy-reply-threshold", "5000", COUNT),
     row("client-query-buffer-limit", "1073741824", Kind::Bytes(1 << 20)),
     row("hz", "10", SMALL_COUNT),
     row("latency-monitor-threshold", "0", COUNT),

@@ -1,39 +1,45 @@
-//! Tests scripts that hit their limits or run on replicas with different histories. Also compares
-//! our pattern matcher with Lua's own.
+//! Tests scripts that are paused, stopped or reach a limit, and compares our pattern matcher with
+//! Lua's own.
 
-use crate::support::{Session, quote, split};
 use quorate_contracts::Random;
+use quorate_keyspace::{Bounds, RunningScript, ScriptEngine, ScriptLimits};
+
+use crate::support::{Session, quote, read_reply, split};
+
+const SPIN: &str = "local function spin() while true do end end";
 
 fn eval(session: &mut Session, code: &str) -> String {
     session.call(&["EVAL".into(), code.into(), "0".into()])
 }
 
-/// Runs a script on a new interpreter and on a used one, and checks that the results agree. Returns
-/// the reply and the value of the key `n`.
-fn on_two_replicas(steps_max: u32, code: &str) -> (String, String) {
-    let warm_up =
-        "local function deep(n) return n > 0 and deep(n - 1) .. n or '' end return #deep(300)";
-    let [new, used] = [0, 3].map(|rounds| {
-        let mut session = Session::new();
-        (0..rounds).for_each(|_| assert_eq!(eval(&mut session, warm_up), "792"));
-        session.call(&split(&format!("CONFIG SET script-max-steps {steps_max}")));
-        let reply = eval(&mut session, code);
-        assert_eq!(eval(&mut session, "return redis.call('ping')"), "PONG", "after {code}");
-        (reply, session.call(&split("GET n")))
-    });
-    assert_eq!(new, used, "{code}");
-    new
+/// Starts a script and pauses it `pauses` times, before which it must not end.
+fn paused(session: &mut Session, code: &str, pauses: usize) -> RunningScript {
+    let mut script = session.start_script(&[b"EVAL", code.as_bytes(), b"0"]).unwrap();
+    let Session { engine, keyspace, events, .. } = session;
+    for _ in 0..pauses {
+        let output = script.resume(engine, keyspace, events, &mut || true);
+        assert_eq!(output.map(|output| read_reply(&mut &output.reply[..])), None, "{code}");
+    }
+    script
 }
 
 #[test]
-fn runaway_scripts_are_stopped_by_the_step_limit() {
+fn an_endless_script_can_be_paused_stopped_and_undone() {
+    let mut session = Session::new();
+    session.call(&split("CONFIG SET notify-keyspace-events KEA"));
+    let digest = session.keyspace.digest();
     for code in [
         "spin()",
         "while true do redis.pcall('incr', 'n') end",
         "while true do pcall(spin) end",
+        "while true do pcall(pcall, redis.call, 'ping') end",
         "while true do xpcall(spin, spin) end",
         "while true do xpcall(error, spin) end",
         "while true do coroutine.resume(coroutine.create(spin)) end",
+        "while true do pcall(coroutine.wrap(function() pcall(spin) end)) end",
+        "local function f(n) for i = 1, n > 0 and 9 or 0 do coroutine.wrap(f)(n - 1) end end f(50)",
+        "while true do collectgarbage() end",
+        "while true do loadstring(('a = 1 '):rep(500)) end",
         "table.sort({1, 2}, spin)",
         "string.gsub('a', '.', spin)",
         "load(spin)",
@@ -44,69 +50,232 @@ fn runaway_scripts_are_stopped_by_the_step_limit() {
         "local t = {} for i = 1, 9 do t[i] = t end cmsgpack.pack(t)",
         "cjson.encode_sparse_array(false, 0) cjson.encode({[2^40] = 1})",
     ] {
-        let (reply, _) = on_two_replicas(
-            100_000,
-            &format!("local function spin() while true do end end {code}"),
-        );
-        assert!(reply.contains("script-max-steps"), "{code}: {reply}");
+        let script = paused(&mut session, &format!("{SPIN} redis.call('incr', 'n') {code}"), 50);
+        let Session { engine, keyspace, events, .. } = &mut session;
+        assert!(!events.is_empty(), "{code}");
+        let output = script.stop(engine, Some((keyspace, events)), "ERR Killed.");
+        assert!(output.reply.starts_with(b"-ERR Killed. script: "), "{code}");
+        assert!(output.effects.is_empty() && events.is_empty(), "{code}");
+        assert_eq!(keyspace.digest(), digest, "{code}");
+    }
+    assert_eq!(eval(&mut session, "return redis.call('incr', 'n')"), "1");
+}
+
+/// Counts how often a script asks whether to pause during `work`.
+fn questions(prepare: &str, work: &str) -> usize {
+    let count = |work: &str| {
+        let (mut session, mut asked) = (Session::new(), 0);
+        let mut script = paused(&mut session, &format!("{prepare} {work}"), 0);
+        let Session { engine, keyspace, events, .. } = &mut session;
+        let mut should_pause = || {
+            asked += 1;
+            false
+        };
+        let output = script.resume(engine, keyspace, events, &mut should_pause).unwrap();
+        assert_eq!(output.reply, b"$-1\r\n", "{work}");
+        asked
+    };
+    count(work) - count("")
+}
+
+#[test]
+fn few_instructions_that_do_much_work_ask_whether_to_pause() {
+    let prepare = "local big, t, x = ('0'):rep(1000):rep(200), {} for i = 1, 3e4 do t[i] = -i end";
+    for work in [
+        "table.sort(t)",
+        "table.concat(t)",
+        "table.remove(t, 1)",
+        "table.foreachi(t, math.randomseed)",
+        "cjson.decode(cjson.encode(t))",
+        "for i = 1, 30 do x = big .. i end",
+        "for i = 1, 30 do x = big < big end",
+        "for i = 1, 30 do x = big + 1 end",
+        "for i = 1, 30 do x = tonumber(big) end",
+        "for i = 1, 30 do x = table.maxn(t) end",
+    ] {
+        assert!(questions(prepare, work) >= 20, "{work}");
     }
 }
 
 #[test]
-fn a_script_that_outgrows_the_shared_interpreter_writes_once() {
-    let code = "local big, sum = ('x'):rep(2^20), 0
-        for i = 1, 30 do sum = sum + redis.call('incr', 'n') pcall(function() return big .. i end) end
-        return sum";
-    assert_eq!(on_two_replicas(50_000_000, code), ("465".to_owned(), quote(b"30")));
+fn a_paused_script_does_not_disturb_another_and_can_be_dropped() {
+    let mut session = Session::new();
+    let endless = paused(&mut session, &format!("{SPIN} pcall(spin)"), 3);
+    assert_eq!(eval(&mut session, "return 1"), "1");
+    drop(endless);
+    drop(paused(&mut session, "return 2", 0));
+    assert_eq!(eval(&mut session, "return 3"), "3");
 }
 
 #[test]
-fn a_long_script_has_its_garbage_collected_at_the_same_point_on_all_replicas() {
-    let code = "local weak, big = setmetatable({{}}, {__mode = 'v'}), ('x'):rep(2^16)
-        while weak[1] do local garbage = big .. ('-'):rep(redis.call('incr', 'n')) end
-        return 1";
-    assert_eq!(on_two_replicas(50_000_000, code).0, "1");
+fn a_script_that_exceeds_a_limit_is_undone() {
+    let mut session = Session::new();
+    session.limits = ScriptLimits { heap_bytes: 4 << 20, effects_bytes: 50_000, reply_bytes: 9000 };
+    for command in ["SETRANGE big 7000 x", "SETRANGE huge 300000 x"] {
+        session.call(&split(command));
+    }
+    session.keyspace.set_bounds(Bounds { memory_bytes: 8 << 20, ..Bounds::default() });
+    let (digest, heap, output) = (session.keyspace.digest(), "memory exceeded 4194304", "50000");
+    for (code, limit) in [
+        ("local t = {} for i = 1, 1e9 do t[i] = big .. i end", heap),
+        ("big:rep(1000)", heap),
+        ("cjson.encode(many)", heap),
+        ("cmsgpack.pack(many)", heap),
+        ("redis.call('del', unpack(many))", heap),
+        ("redis.log(0, unpack(many))", heap),
+        ("big:gsub('.', big)", heap),
+        ("big:find(big:rep(30) .. '.')", heap),
+        ("struct.size(('b'):rep(2e5))", heap),
+        ("while true do redis.call('set', 'k', big) end", output),
+        ("return many", output),
+        ("redis.call('mget', 'big', 'big')", "reply would exceed 9000"),
+        ("redis.call('setrange', 'k', 2^25, 'x')", "1.25 times maxmemory"),
+        ("redis.call('del', 'huge') redis.call('setrange', 'k', 4e5, 'x')", "replaced exceeded"),
+    ] {
+        let reply = eval(
+            &mut session,
+            &format!(
+                "local big, many = ('x'):rep(7000), {{}} for i = 1, 1000 do many[i] = big end
+                redis.call('incr', 'n') return select(2, pcall(function() {code} end))"
+            ),
+        );
+        assert!(reply.contains("stopped and undone") && reply.contains(limit), "{code}: {reply}");
+        assert_eq!(session.keyspace.digest(), digest, "{code}");
+    }
+    assert_eq!(eval(&mut session, "return redis.call('flushall')"), "OK");
 }
 
 #[test]
-fn the_default_budget_covers_tables_with_a_hundred_thousand_entries() {
-    let code = "local array, map = {}, {} for i = 1, 1e5 do array[i], map[tostring(i)] = i, i end
-        local packed = cmsgpack.pack({array, map})
-        return #cmsgpack.unpack(packed)[1] + cmsgpack.unpack(packed)[2]['7']";
-    assert_eq!(eval(&mut Session::new(), code), "100007");
+fn garbage_and_replies_do_not_count_towards_the_memory_limit() {
+    let mut session = Session::new();
+    session.limits.heap_bytes = 4 << 20;
+    session.call(&split("SETRANGE big 100000 x"));
+    let code = "local kept = {} for i = 1, 25 do kept[i] = redis.call('get', 'big') .. i end
+        for i = 1, 300 do local garbage = redis.call('get', 'big') .. -i end return #kept";
+    assert_eq!(eval(&mut session, code), "25");
+    for number in 0..3000 {
+        assert_eq!(eval(&mut session, &format!("return #'{number:02000}'")), "2000");
+    }
 }
 
 #[test]
-fn the_memory_limit_stops_all_replicas_at_the_same_write() {
-    let code = "local big, kept = ('x'):rep(2^16), {}
-        while true do pcall(function() kept[#kept + 1] = big .. ('-'):rep(redis.call('incr', 'n')) end) end";
-    let (reply, _) = on_two_replicas(500_000_000, code);
-    assert!(reply.contains("allocated more than 256 MiB"), "{reply}");
+fn scripts_that_redis_runs_are_not_stopped() {
+    let mut session = Session::new();
+    session.call(&split("CONFIG SET script-max-steps 10000"));
+    for (code, expected) in [
+        ("local s = '' for i = 1, 2000 do s = s .. ('x'):rep(100) end return #s", "200000"),
+        (
+            "local t, n = {}, 0 for i = 1, 3000 do t['k' .. i] = i end
+            while next(t) do t[next(t)] = nil n = n + 1 end return n",
+            "3000",
+        ),
+        ("return #cjson.encode(cjson.decode(('['):rep(1000) .. (']'):rep(1000)))", "2000"),
+        (
+            "return #cjson.encode(cjson.decode(('{\"a\":'):rep(1000) .. 1 .. ('}'):rep(1000)))",
+            "6001",
+        ),
+        (
+            "local t = {} for i = 1, 7999 do t[i] = 'k' .. i end return #redis.call('mget', unpack(t))",
+            "7999",
+        ),
+        ("local n = 0 for _ in pairs({[{}] = 1, [type] = 2}) do n = n + 1 end return n", "2"),
+        ("return #('a'):rep(1e5):match(('a?'):rep(1e5))", "100000"),
+    ] {
+        assert_eq!(eval(&mut session, code), expected, "{code}");
+    }
 }
 
 #[test]
 fn deep_and_wide_values_do_not_overflow_a_stack() {
+    const DEEP: &str = "local function deep(n, f) if n == 0 then return f() end
+        return select(2, assert(pcall(deep, n - 1, f))) end";
     for (code, expected) in [
-        ("local function f() redis.call('incr', 'n') f() end f()", "stack overflow"),
+        ("local function f() redis.call('ping') f() end f()", "stack overflow"),
         ("local function f() table.sort({1, 2}, f) end f()", "stack overflow"),
-        ("local t = {} t.t = t return cjson.encode(t)", "excessive nesting (257)"),
-        ("return cjson.decode(('['):rep(5000))", "too many nested"),
+        ("local t = {} t.t = t deep(180, function() cjson.encode(t) end)", "nesting (1001)"),
+        ("deep(180, function() cjson.decode(('['):rep(5000)) end)", "too many nested"),
         ("return cmsgpack.unpack(('\\145'):rep(5000))", "Too many nested"),
         ("return cmsgpack.unpack(('\\160'):rep(9000))", "stack"),
         ("local t = {} t[1] = t return t", "reached lua stack limit"),
-        ("return #('a'):rep(1e5):match(('a?'):rep(1e5))", "100000"),
-        (
-            "local t = {} for i = 1, 7999 do t[i] = i end return redis.call('rpush', 'l', unpack(t))",
-            "7999",
-        ),
-        (
-            "local t = {} for i = 1, 7900 do t[i] = 'k' end return #redis.call('mget', unpack(t))",
-            "7900",
-        ),
+        ("return select(2, loadstring(('('):rep(5000)))", "too many syntax levels"),
+        ("return unpack({}, 1, 8000)", "too many results"),
+        ("return unpack({}, -2^31, 2^31 - 1)", "too many results"),
+        ("return select('#', unpack({}, 2^31 - 2, 2^31 - 1)) .. ' results'", "2 results"),
     ] {
-        let (reply, _) = on_two_replicas(50_000_000, code);
+        let reply = eval(&mut Session::new(), &format!("{DEEP} {code}"));
         assert!(reply.contains(expected), "{code}: {reply}");
     }
+}
+
+/// Keys that collide share a chain of nodes, which Lua fills in the order of their insertion.
+#[test]
+fn strings_that_differ_in_one_byte_have_different_hashes() {
+    let code = "local t, ascending, last = {}, 0, 0
+        for i = 1, 200 do t[('x'):rep(500) .. string.char(i) .. ('x'):rep(499)] = i end
+        for _, i in pairs(t) do
+            ascending, last = ascending + (math.abs(i - last) == 1 and 1 or 0), i
+        end
+        return ascending";
+    assert!(eval(&mut Session::new(), code).parse::<u32>().unwrap() < 50);
+}
+
+#[test]
+fn the_collector_may_run_while_a_chunk_is_parsed() {
+    let code = "local text = ('do local a = {1, \"b\"} end '):rep(300) .. 'error(\"end\")'
+        for i = 1, 100 do
+            local _, message = pcall(loadstring(text, '=chunk' .. i))
+            assert(message == 'chunk' .. i .. ':1: end', message)
+        end
+        return 1";
+    assert_eq!(eval(&mut Session::new(), code), "1");
+}
+
+#[test]
+fn the_clock_is_the_engines_stopwatch() {
+    let mut session = Session::new();
+    session.engine = ScriptEngine::new(|| 2_500_000);
+    assert_eq!(eval(&mut session, "return tostring(os.clock())"), quote(b"2.5"));
+}
+
+#[test]
+fn a_read_only_script_sees_no_expired_key_and_changes_nothing() {
+    let mut session = Session::new();
+    session.call(&split("SET k v PX 1"));
+    session.caller.now_ms += 2;
+    let digest = session.keyspace.digest();
+    let code = b"#!lua flags=no-writes\nreturn {redis.call('get', 'k'), redis.call('keys', '*')}";
+    let mut script = session.start_script(&[b"EVAL", code, b"0"]).unwrap();
+    assert_eq!(script.uncached_text(), Some(&code[..]));
+    let output = script.resume_read_only(&mut session.engine, &session.keyspace, &mut || false);
+    assert_eq!(read_reply(&mut &output.unwrap().reply[..]), "[(nil), []]");
+    assert_eq!(session.keyspace.digest(), digest);
+}
+
+#[test]
+fn only_changes_are_effects() {
+    let mut session = Session::new();
+    session.call(&split("SET k v"));
+    let code = "redis.call('get', 'k') redis.call('del', 'none') redis.call('lpop', 'none')
+        redis.call('select', 1) redis.pcall('set', 'k', 'v', 'xx')";
+    eval(&mut session, code);
+    assert!(!session.effects.is_empty(), "the text is cached");
+    eval(&mut session, code);
+    assert_eq!(session.effects, b"");
+}
+
+#[test]
+fn effects_of_version_1_apply_and_damaged_ones_are_refused() {
+    let effects = b"\x01\0\0\0\0\0\0\0\x07\0\0\0\x07default\
+        \x01\x00\0\0\0\x03\0\0\0\x03set\0\0\0\x01k\0\0\0\x01v\
+        \x02\x00\0\0\0\x01k\x03\x00\0\0\0\x01m\x04\x00\0\0\0\x01k\x05\0\0\0\x08return 1";
+    let mut session = Session::new();
+    let Session { keyspace, caller, events, .. } = &mut session;
+    keyspace.apply_effects(effects, caller.now_ms, events).unwrap();
+    for damaged in [&effects[..effects.len() - 1], &effects[1..], b"\x02"] {
+        assert!(keyspace.apply_effects(damaged, caller.now_ms, events).is_err());
+    }
+    assert_eq!(session.call(&split("GET k")), quote(b"v"));
+    assert_eq!(session.call(&split("EVALSHA e0e1f9fabfc9d4800c877a703b823ac0578ff8db 0")), "1");
 }
 
 #[test]
@@ -141,7 +310,9 @@ fn patterns_match_as_in_stock_lua() {
         note(text:gsub(pattern, '<%0%1%%>')) note(text:gsub(pattern, note)) note(text:gsub(pattern, {a = 1}, 2))
         for a, b in text:gmatch(pattern) do note(a, b) end
         return table.concat(out, ' ')";
-    let (mut session, stock) = (Session::new(), mlua::Lua::new());
+    let libraries = mlua::StdLib::STRING | mlua::StdLib::TABLE;
+    let (mut session, stock) =
+        (Session::new(), mlua::Lua::new_with(libraries, Default::default()).unwrap());
     for seed in 0..2000 {
         let random = &mut Random::new(seed);
         let args = [

@@ -1,5 +1,6 @@
 //! Tests of the keyspace through its public interface.
 
+mod legacy_lua;
 mod lua;
 mod properties;
 mod rdb;

@@ -10,6 +10,9 @@
 //! | `@ resp 3` | switches the protocol |
 //! | `@ events on` | shows events below the replies |
 //!
+//! The files `lua_*` run on both executors of scripts, `legacy_*` on the legacy one only, and all
+//! others on the current one only.
+//!
 //! - `UPDATE_GOLDENFILES=1` updates the expected replies.
 //! - `SCRIPT=lists` runs only the files with `lists` in their name.
 //! - `REDIS_SOCKET=path` also runs each command on a real Redis and compares the replies.
@@ -31,7 +34,13 @@ fn scripts_give_their_recorded_replies() {
         if !name.contains(&filter) {
             continue;
         }
-        let Run { transcript, mut differences, .. } = Run::of(&script);
+        let session = if name.starts_with("legacy_") { Session::legacy() } else { Session::new() };
+        let Run { transcript, mut differences, .. } = Run::of(&script, session);
+        if name.starts_with("lua_") {
+            let legacy = Run::of(&script, Session::legacy()).transcript;
+            let difference = first_difference(&transcript.join("\n"), &legacy);
+            differences.extend(difference.map(|text| text + " (legacy executor)"));
+        }
         if env::var_os("UPDATE_GOLDENFILES").is_some() {
             std::fs::write(&path, transcript.join("\n") + "\n").unwrap();
         } else {
@@ -58,8 +67,8 @@ struct Run {
 }
 
 impl Run {
-    fn of(script: &str) -> Self {
-        let (session, redis) = (Session::new(), Redis::connect());
+    fn of(script: &str, session: Session) -> Self {
+        let redis = Redis::connect();
         let mut run =
             Self { session, redis, shows_events: false, transcript: vec![], differences: vec![] };
         let is_input = |line: &&str| line.is_empty() || line.starts_with(['#', '>', '!', '@']);

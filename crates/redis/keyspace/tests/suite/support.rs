@@ -3,7 +3,10 @@
 use std::io::BufRead;
 use std::path::PathBuf;
 
-use quorate_keyspace::{Caller, Event, Keyspace, Outcome, Protocol, Reply, Route, lookup};
+use quorate_keyspace::{
+    Caller, Event, Keyspace, Outcome, Protocol, Reply, Route, RunningScript, ScriptEngine,
+    ScriptLimits, lookup,
+};
 
 pub(crate) type Words = Vec<Vec<u8>>;
 
@@ -14,6 +17,13 @@ pub(crate) struct Session {
     pub(crate) events: Vec<Event>,
     /// Whether reads go through the log too, as in a transaction.
     pub(crate) logs_reads: bool,
+    /// Whether scripts run as they do in old logs.
+    pub(crate) is_legacy: bool,
+    pub(crate) engine: ScriptEngine,
+    pub(crate) limits: ScriptLimits,
+    pub(crate) seed: u64,
+    /// The effects of the latest script.
+    pub(crate) effects: Vec<u8>,
 }
 
 impl Session {
@@ -24,7 +34,39 @@ impl Session {
             protocol: Protocol::Resp2,
             events: Vec::new(),
             logs_reads: false,
+            is_legacy: false,
+            engine: ScriptEngine::default(),
+            limits: ScriptLimits::default(),
+            seed: 0,
+            effects: Vec::new(),
         }
+    }
+
+    pub(crate) fn legacy() -> Self {
+        Self { is_legacy: true, ..Self::new() }
+    }
+
+    pub(crate) fn start_script(&mut self, args: &[&[u8]]) -> Result<RunningScript, String> {
+        let Self { keyspace, engine, caller, protocol, seed, limits, .. } = self;
+        keyspace.start_script(engine, caller, lookup(args)?, args, *protocol, *seed, *limits)
+    }
+
+    /// Runs a script to its end, and pauses it wherever that is possible.
+    fn run_script(&mut self, args: &[&[u8]]) -> Result<Vec<u8>, String> {
+        self.effects.clear();
+        let mut script = self.start_script(args)?;
+        let Self { keyspace, engine, events, .. } = self;
+        let is_read_only = keyspace.is_read_only_script(lookup(args)?, args);
+        let mut slices = std::iter::repeat_with(|| match is_read_only {
+            true => script.resume_read_only(engine, keyspace, &mut || true),
+            false => script.resume(engine, keyspace, events, &mut || true),
+        });
+        let output = slices.find_map(|output| output).unwrap();
+        if let Some(text) = script.uncached_text().filter(|_| is_read_only) {
+            keyspace.cache_script(text);
+        }
+        self.effects = output.effects;
+        Ok(output.reply)
     }
 
     /// Runs a command as a server does, and checks that it writes exactly one reply unless it blocks.
@@ -54,6 +96,13 @@ impl Session {
         let Ok(command) = lookup(args).map_err(|text| reply.error(&text)) else {
             return Outcome::Done;
         };
+        if command.runs_script() && !self.is_legacy {
+            match self.run_script(args) {
+                Ok(bytes) => reply.bytes.extend(bytes),
+                Err(text) => reply.error(&text),
+            }
+            return Outcome::Done;
+        }
         if matches!(command.route, Route::Read | Route::ReadAny) && !self.logs_reads {
             match self.keyspace.read(&self.caller, command, args, reply) {
                 Outcome::NeedsLog => {}

@@ -3,7 +3,7 @@
 
 use mlua::{Error, Result, Table, Value};
 
-use super::{DEPTH_MAX, Settings};
+use super::{Settings, depth_max};
 use crate::lua::native::Call;
 use crate::lua::run::STEPS_PER_VALUE;
 
@@ -88,7 +88,7 @@ impl Decoder<'_> {
     }
 
     fn new_table(&self, depth: usize) -> Result<Table> {
-        if depth > self.settings.decode_depth_max.min(DEPTH_MAX) {
+        if depth > self.settings.decode_depth_max.min(depth_max(self.call.run)) {
             return Err(Error::runtime(format!(
                 "Found too many nested data structures ({depth}) at character {}",
                 self.at

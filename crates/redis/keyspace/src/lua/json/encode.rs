@@ -2,10 +2,10 @@
 
 use mlua::{Error, Result, Table, Value};
 
-use super::{DEPTH_MAX, Settings};
+use super::{Settings, depth_max};
 use crate::lua::native::{Call, as_number, type_name};
-use crate::lua::order::{self, Shape};
 use crate::lua::run::STEPS_PER_VALUE;
+use crate::lua::tables::{self, Shape};
 use crate::number::format_general;
 
 pub(super) fn encode(call: &Call) -> Result<Value> {
@@ -39,10 +39,10 @@ impl Encoder<'_> {
     /// Returns the table's length as a JSON array, or 0 if the table must be encoded as an object.
     fn array_length(&self, table: &Table, depth: usize) -> Result<usize> {
         let Settings { sparse_ratio, sparse_safe, sparse_as_object, .. } = self.settings;
-        if depth > self.settings.encode_depth_max.min(DEPTH_MAX) {
+        if depth > self.settings.encode_depth_max.min(depth_max(self.call.run)) {
             return Err(Error::runtime(format!("Cannot serialise, excessive nesting ({depth})")));
         }
-        let Shape { entries, last_index } = order::shape(self.call, table)?;
+        let Shape { entries, last_index } = tables::shape(self.call, table)?;
         match last_index.unwrap_or(0) {
             length if sparse_ratio == 0 || length <= sparse_safe.max(entries * sparse_ratio) => {
                 Ok(length)
@@ -62,7 +62,7 @@ impl Encoder<'_> {
 
     fn object(&mut self, table: &Table, depth: usize) -> Result<()> {
         self.out.push(b'{');
-        order::for_each(self.call, table, &mut |key, value| {
+        tables::for_each(self.call, table, &mut |key, value| {
             self.key(&key)?;
             self.value(&value, depth)
         })?;
@@ -113,6 +113,7 @@ impl Encoder<'_> {
 
     fn put(&mut self, text: &str) -> Result<()> {
         self.out.extend_from_slice(text.as_bytes());
+        self.call.run.check_buffer(self.out.len())?;
         self.call.run.spend(text.len())
     }
 }

@@ -9,14 +9,13 @@ use std::ops::RangeInclusive;
 use mlua::{IntoLuaMulti, Result, Value};
 
 use super::native::{Call, Library};
+use super::run::Run;
 
-/// Limits the recursion depth regardless of the settings. CJSON's default of 1000 could overflow a
-/// thread's stack.
-const DEPTH_MAX: usize = 256;
+const LEGACY_DEPTH_MAX: usize = 256;
 
 const INTEGER_MAX: usize = i32::MAX as usize;
 
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Default)]
 pub(super) struct Settings {
     encode_depth_max: usize,
     decode_depth_max: usize,
@@ -34,11 +33,11 @@ pub(super) struct Settings {
     keep_buffer: bool,
 }
 
-impl Default for Settings {
-    fn default() -> Self {
+impl Settings {
+    pub(super) fn new(run: &Run) -> Self {
         Self {
-            encode_depth_max: DEPTH_MAX,
-            decode_depth_max: DEPTH_MAX,
+            encode_depth_max: depth_max(run),
+            decode_depth_max: depth_max(run),
             precision: 14,
             sparse_ratio: 2,
             sparse_safe: 10,
@@ -49,6 +48,11 @@ impl Default for Settings {
             keep_buffer: true,
         }
     }
+}
+
+/// Limits the recursion depth regardless of the settings.
+fn depth_max(run: &Run) -> usize {
+    run.depth_max(LEGACY_DEPTH_MAX)
 }
 
 pub(super) fn install(library: &Library) -> Result<()> {

@@ -1,6 +1,7 @@
 //! Seeded tests of the keyspace through its public interface. `SEEDS=1000` runs more seeds.
 
 mod clients;
+mod effects;
 mod eviction;
 mod generator;
 mod models;

@@ -6,14 +6,12 @@ use std::rc::Rc;
 use mlua::chunk::ChunkMode;
 use mlua::{Function, IntoLuaMulti, Lua, LuaOptions, LuaString, StdLib, Table, Value};
 
-use super::api::{self, Journal};
 use super::limits::{self, HOOK_INSTRUCTIONS, collect};
-use super::native::{Call, Library, RESULTS_MAX};
-use super::run::Run;
-use super::{
-    Failure, Job, Registration, Source, bit, convert, failure, json, math, msgpack, order, strings,
-    structs,
-};
+use super::{Job, Journal, Registration, order};
+use crate::lua::api::{self, Commands};
+use crate::lua::native::{Call, Library, RESULTS_MAX};
+use crate::lua::run::Run;
+use crate::lua::{Failure, Source, convert, failure, install_libraries, strings};
 use crate::{Args, Reply};
 
 /// The step budget for loading a library. It is not configurable, because a library that has been
@@ -22,19 +20,6 @@ const LOAD_STEPS_MAX: i64 = 5_000_000;
 
 const SANDBOX: &str =
     concat!(include_str!("sandbox.lua"), include_str!("stdlib.lua"), include_str!("entry.lua"));
-
-type Install = fn(&Library) -> mlua::Result<()>;
-
-const LIBRARIES: [(&str, Install); 8] = [
-    ("bit", bit::install),
-    ("cjson", json::install),
-    ("cmsgpack", msgpack::install),
-    ("math", math::install),
-    ("native", install_support),
-    ("redis", api::install),
-    ("string", strings::install),
-    ("struct", structs::install),
-];
 
 pub(super) struct Interpreter {
     run: Rc<Run>,
@@ -60,7 +45,7 @@ impl Interpreter {
     pub(super) fn new(is_shared: bool) -> mlua::Result<Self> {
         let lua = Lua::new_with(StdLib::TABLE | StdLib::STRING | StdLib::MATH, LuaOptions::new())?;
         let run = Rc::new(Run::new(is_shared));
-        install_libraries(&lua, &run)?;
+        install_libraries(&lua, &run, install_support)?;
         let (environment, run_entry, register_entry) =
             lua.load(SANDBOX).set_name("=sandbox").call(())?;
         let scripts = Chunks { name: "@user_script", by_sha: lua.create_table()? };
@@ -87,7 +72,7 @@ impl Interpreter {
     pub(super) fn register(&self, source: Source) -> Result<Vec<Registration>, Failure> {
         self.run.reset(0, LOAD_STEPS_MAX);
         let chunk = self.compile(&self.libraries, source)?;
-        let functions = self.judge(self.enter(&self.register_entry, chunk))?;
+        let functions = self.run.judge(self.enter(&self.register_entry, chunk))?;
         let functions: Table = self.lua.unpack(functions)?;
         functions.sequence_values().map(|function| Ok(registration(&function?)?)).collect()
     }
@@ -103,10 +88,10 @@ impl Interpreter {
         let chunk = self.compile(chunks, job.source)?;
         let (keys, arguments) = (self.array(job.keys)?, self.array(job.arguments)?);
         let journal = &RefCell::new(journal);
-        let result = self.judge(self.lua.scope(|scope| {
-            let bind = |name, body: fn(&Call, &mut Journal) -> mlua::Result<Value>| {
+        let result = self.run.judge(self.lua.scope(|scope| {
+            let bind = |name, body: fn(&Call, &mut dyn Commands) -> mlua::Result<Value>| {
                 scope.create_function(move |lua, values| {
-                    body(&Call::new(lua, &self.run, name, values)?, &mut journal.borrow_mut())
+                    body(&Call::new(lua, &self.run, name, values)?, &mut **journal.borrow_mut())
                 })
             };
             let (call, pcall) = (bind("call", api::call)?, bind("pcall", api::pcall)?);
@@ -114,7 +99,7 @@ impl Interpreter {
             self.enter(&self.run_entry, (chunk, job.function, keys, arguments, call, pcall, check))
         }))?;
         let call = Call::new(&self.lua, &self.run, "return", Default::default());
-        self.judge(call.and_then(|call| convert::to_reply(&call, &result, reply, 0)))
+        self.run.judge(call.and_then(|call| convert::to_reply(&call, &result, reply, 0)))
     }
 
     pub(super) fn heap_bytes(&self) -> usize {
@@ -156,37 +141,13 @@ impl Interpreter {
     fn enter(&self, entry: &Function, arguments: impl IntoLuaMulti) -> mlua::Result<Value> {
         let (ok, result): (bool, Value) =
             self.lua.create_thread(entry.clone())?.resume(arguments)?;
-        // The error handler returns nil, so any other value means that it did not run. Lua skips
-        // the handler when it runs out of memory or C stack.
-        if !ok && !result.is_nil() {
-            record_uncaught(&self.lua, &self.run, result.clone())?;
-        }
-        Ok(result)
+        failure::conclude(&self.lua, &self.run, ok, result)
     }
-
-    /// Determines the final result of a run. If the script exceeded a limit, that failure is
-    /// reported instead of any errors that it caused.
-    fn judge<T>(&self, result: mlua::Result<T>) -> Result<T, Failure> {
-        match result.map_err(Failure::from) {
-            Err(Failure::OutOfMemory) => Err(Failure::OutOfMemory),
-            result => self.run.exceeded().or(self.run.uncaught.take()).map_or(result, Err),
-        }
-    }
-}
-
-fn install_libraries(lua: &Lua, run: &Rc<Run>) -> mlua::Result<()> {
-    for (name, install) in LIBRARIES {
-        let table =
-            lua.globals().raw_get::<Option<Table>>(name)?.map_or_else(|| lua.create_table(), Ok)?;
-        lua.globals().raw_set(name, &table)?;
-        install(&Library { lua, run, table })?;
-    }
-    Ok(())
 }
 
 /// Installs the Rust functions that the sandbox's Lua code needs. Scripts cannot reach this table.
 fn install_support(library: &Library) -> mlua::Result<()> {
-    let Library { lua, table, .. } = library;
+    let table = &library.table;
     table.raw_set("HOOK_INSTRUCTIONS", HOOK_INSTRUCTIONS)?;
     table.raw_set("RESULTS_MAX", RESULTS_MAX)?;
     library.define("spend", |call| call.run.spend(call.number(0)? as usize))?;
@@ -198,23 +159,7 @@ fn install_support(library: &Library) -> mlua::Result<()> {
         Some(Value::Table(known)) => order::refresh(call, call.table(0)?, known),
         _ => order::keys(call, call.table(0)?),
     })?;
-    // These two functions run in error handlers, so they must work even when the budget is
-    // exhausted.
-    let run = Rc::clone(library.run);
-    let explain = move |lua: &Lua, caught| {
-        Ok((failure::explain(lua, &run, caught)?, run.exceeded().is_some()))
-    };
-    table.raw_set("explain", lua.create_function(explain)?)?;
-    let run = Rc::clone(library.run);
-    table.raw_set(
-        "record_uncaught",
-        lua.create_function(move |lua, caught| record_uncaught(lua, &run, caught))?,
-    )
-}
-
-fn record_uncaught(lua: &Lua, run: &Run, caught: Value) -> mlua::Result<()> {
-    run.uncaught.set(Some(failure::describe(lua, run, caught)?));
-    Ok(())
+    failure::install_handlers(library)
 }
 
 fn registration(function: &Table) -> mlua::Result<Registration> {

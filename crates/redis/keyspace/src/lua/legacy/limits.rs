@@ -11,13 +11,13 @@ use std::rc::Rc;
 
 use mlua::{HookTriggers, Lua, Result, VmState};
 
-use super::run::Run;
+use crate::lua::run::Run;
 
 /// Instructions are charged to the step budget in batches of this size.
 pub(super) const HOOK_INSTRUCTIONS: u32 = 1000;
 
 /// The heap limit of the interpreter that is reused across scripts.
-pub(super) const SHARED_BYTES_MAX: usize = 16 << 20;
+pub(in crate::lua) const SHARED_BYTES_MAX: usize = 16 << 20;
 
 /// The heap limit of a new interpreter, which is also the memory limit of a script.
 pub(crate) const SCRIPT_BYTES_MAX: usize = 256 << 20;
@@ -41,7 +41,8 @@ pub(super) fn enforce(lua: &Lua, run: Rc<Run>) -> Result<()> {
     })
 }
 
-/// Runs a full garbage collection cycle and leaves the collector stopped.
+/// Runs a full garbage collection cycle and leaves the collector stopped. It must not run while
+/// Lua parses, because this interpreter lacks the fix of CVE-2025-49844.
 pub(super) fn collect(lua: &Lua) -> Result<()> {
     lua.gc_collect()?;
     lua.gc_stop();

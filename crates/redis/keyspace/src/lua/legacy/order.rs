@@ -6,14 +6,14 @@
 
 use mlua::{Error, Result, Table, Value};
 
-use super::native::{Call, as_number};
-use super::run::STEPS_PER_VALUE;
+use crate::lua::native::{Call, as_number};
+use crate::lua::run::STEPS_PER_VALUE;
 
 /// The base cost of ordering a table. Each key is charged separately.
 const STEPS_PER_TABLE: usize = 200;
 
 /// Returns a table that has the keys of `table` in the canonical order.
-pub(super) fn keys(call: &Call, table: &Table) -> Result<Table> {
+pub(in crate::lua) fn keys(call: &Call, table: &Table) -> Result<Table> {
     call.run.spend(STEPS_PER_TABLE)?;
     let (mut numbers, mut strings, mut booleans) = (Vec::new(), Vec::new(), Vec::new());
     let mut unordered = false;
@@ -53,36 +53,4 @@ pub(super) fn refresh(call: &Call, table: &Table, known: &Table) -> Result<Table
         call.run.spend(STEPS_PER_VALUE)
     })?;
     if complete { Ok(known.clone()) } else { keys(call, table) }
-}
-
-/// Visits the entries of `table` in the canonical order.
-pub(super) fn for_each(
-    call: &Call,
-    table: &Table,
-    visit: &mut dyn FnMut(Value, Value) -> Result<()>,
-) -> Result<()> {
-    for entry in keys(call, table)?.pairs::<Value, bool>() {
-        let (key, _) = entry?;
-        let value = table.raw_get(&key)?;
-        visit(key, value)?;
-    }
-    Ok(())
-}
-
-/// The information that an encoder needs to choose between an array and a map.
-pub(super) struct Shape {
-    pub entries: usize,
-    /// The highest key, if all keys are positive integers.
-    pub last_index: Option<usize>,
-}
-
-pub(super) fn shape(call: &Call, table: &Table) -> Result<Shape> {
-    let mut shape = Shape { entries: 0, last_index: Some(0) };
-    table.for_each(|key: Value, _: Value| {
-        let index = key.as_usize().filter(|&index| index > 0);
-        shape.entries += 1;
-        shape.last_index = shape.last_index.zip(index).map(|(last, index)| last.max(index));
-        call.run.spend(STEPS_PER_VALUE)
-    })?;
-    Ok(shape)
 }

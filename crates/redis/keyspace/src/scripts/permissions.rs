@@ -1,28 +1,34 @@
-//! Runs a script against the keyspace, and decides which commands it may call.
+//! Decides whether a script may start, and which commands it may call.
 
-use super::{Flags, Script, failed};
+use super::Flags;
 use crate::acl::Denial;
-use crate::args::{Keyword, Options};
+use crate::args::{Keyword, Options, integer};
 use crate::command::flag::NO_SCRIPT;
-use crate::context::Context;
 use crate::error::{OUT_OF_MEMORY, Result};
-use crate::lua::{Host, Job};
+use crate::number::parse_integer;
 use crate::table::resolve;
-use crate::{Args, Caller, Command, Event, Keyspace, Reply};
+use crate::{Args, Command, Keyspace};
 
 /// Commands that lack the `write` flag but are still forbidden in read-only scripts.
 const HIDDEN_WRITES: [&str; 3] = ["publish", "spublish", "pfcount"];
 
 /// The parsed arguments of EVAL, FCALL or one of their variants.
 pub(crate) struct Invocation<'a> {
-    keys: Args<'a>,
-    arguments: Args<'a>,
+    pub(crate) keys: Args<'a>,
+    pub(crate) arguments: Args<'a>,
     read_only: bool,
 }
 
 impl<'a> Invocation<'a> {
-    /// `key_count` is the value of `args[2]`.
-    pub(crate) fn parse(args: Args<'a>, key_count: i64) -> Result<Self> {
+    pub(crate) fn from_eval(args: Args<'a>) -> Result<Self> {
+        Self::parse(args, integer(args[2])?)
+    }
+
+    pub(crate) fn from_fcall(args: Args<'a>) -> Result<Self> {
+        Self::parse(args, parse_integer(args[2]).ok_or("ERR Bad number of keys provided")?)
+    }
+
+    fn parse(args: Args<'a>, key_count: i64) -> Result<Self> {
         let count =
             usize::try_from(key_count).map_err(|_| "ERR Number of keys can't be negative")?;
         let (keys, arguments) = args[3..]
@@ -30,93 +36,62 @@ impl<'a> Invocation<'a> {
             .ok_or("ERR Number of keys can't be greater than number of args")?;
         Ok(Self { keys, arguments, read_only: Keyword::new(args[0]).as_str().ends_with("_ro") })
     }
+}
 
-    /// Runs a script, or one function of a library.
-    pub(crate) fn run(
-        &self,
-        context: &mut Context,
-        script: &Script,
-        function: Option<&str>,
-        flags: Option<Flags>,
-        reply: &mut Reply,
-    ) -> Result {
-        let mut host = self.admit(context, flags)?;
-        let seed = host.keyspace.random.get_mut().next_u64();
-        let steps_max = host.keyspace.settings.script_steps_max;
-        let job = Job {
-            source: script.source(),
-            function,
-            keys: self.keys,
-            arguments: self.arguments,
-            seed,
-            steps_max,
-        };
-        let mut engine = std::mem::take(&mut host.keyspace.scripts.engine);
-        let result = engine.run(&job, &mut host, reply);
-        host.keyspace.scripts.engine = engine;
-        result.map_err(|failure| failed(failure, function.unwrap_or(&script.sha)))
-    }
+pub(crate) struct Permissions {
+    pub(super) may_write: bool,
+    may_grow: bool,
+}
 
+impl Permissions {
     /// A script that declares flags is checked before it starts. A script without flags is checked
     /// at its first write.
-    fn admit<'c>(&self, context: &'c mut Context, flags: Option<Flags>) -> Result<Session<'c>> {
-        let out_of_memory = context.keyspace.is_out_of_memory();
+    pub(crate) fn admit(
+        keyspace: &Keyspace,
+        invocation: &Invocation,
+        flags: Option<Flags>,
+    ) -> Result<Self> {
+        let out_of_memory = keyspace.is_out_of_memory();
         match flags.filter(|flags| flags.may_write()) {
-            Some(_) if self.read_only => {
+            Some(_) if invocation.read_only => {
                 Err("ERR Can not execute a script with write flag using *_ro command.".into())
             }
             Some(flags) if out_of_memory && !flags.allows_oom() => Err(OUT_OF_MEMORY.into()),
-            _ => Ok(Session {
-                keyspace: context.keyspace,
-                caller: Caller { may_block: false, ..context.caller },
-                events: context.events,
-                may_write: !self.read_only && flags.is_none_or(Flags::may_write),
+            _ => Ok(Self {
+                may_write: !invocation.read_only && flags.is_none_or(Flags::may_write),
                 may_grow: !out_of_memory || flags.is_some(),
             }),
         }
     }
-}
 
-struct Session<'a> {
-    keyspace: &'a mut Keyspace,
-    /// A copy of the caller, so that SELECT inside a script does not change the client's database.
-    caller: Caller<'a>,
-    events: &'a mut Vec<Event>,
-    may_write: bool,
-    may_grow: bool,
-}
-
-impl Host for Session<'_> {
-    fn call(&mut self, args: Args, reply: &mut Reply) {
-        match self.permit(args) {
-            Ok(command) => {
-                // Ignore `maxmemory` after the first write, so that the script is not stopped
-                // halfway through its changes.
-                self.may_grow |= command.is_write();
-                self.keyspace.run(&mut self.caller, command, args, reply, self.events);
-            }
-            Err(refusal) => reply.error(&refusal),
-        }
-    }
-
-    fn may_call(&self, args: Args) -> Option<bool> {
-        Some(self.keyspace.users.denial(self.caller.user, resolve(args).ok()?, args).is_none())
-    }
-}
-
-impl Session<'_> {
-    fn permit(&self, args: Args) -> Result<&'static Command, String> {
+    /// Returns the command that the script is about to run, or the error reply.
+    pub(crate) fn permit(
+        &mut self,
+        keyspace: &Keyspace,
+        user: &str,
+        args: Args,
+    ) -> Result<&'static Command, String> {
         let command = callable(args)?;
         let writes = || command.is_write() || HIDDEN_WRITES.contains(&command.name);
-        match self.keyspace.users.denial(self.caller.user, command, args) {
+        match keyspace.users.denial(user, command, args) {
             Some(denial) => Err(format!("ERR The user executing the script {}", reason(denial))),
             None if !self.may_write && writes() => {
                 Err("ERR Write commands are not allowed from read-only scripts.".into())
             }
             None if !self.may_grow && command.denies_oom() => Err(OUT_OF_MEMORY.into()),
-            None => Ok(command),
+            None => {
+                // Ignore `maxmemory` after the first write, so that the script is not stopped
+                // halfway through its changes.
+                self.may_grow |= command.is_write();
+                Ok(command)
+            }
         }
     }
+}
+
+/// Whether the user may run a command, or `None` if there is no such command.
+pub(crate) fn may_call(keyspace: &Keyspace, user: &str, args: Args) -> Option<bool> {
+    Some(keyspace.users.denial(user, resolve(args).ok()?, args).is_none())
 }
 
 /// Looks up a command that scripts may call.
