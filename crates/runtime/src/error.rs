@@ -6,7 +6,7 @@ use quorate_storage::OpenError;
 use thiserror::Error;
 
 use crate::config::ConfigError;
-use crate::disk::DataDirError;
+use crate::disk::{DataDirError, is_shortage};
 
 /// An error that stopped a node or prevented it from starting.
 #[derive(Debug, Error)]
@@ -24,4 +24,17 @@ pub enum ServeError {
     DiskFailed(String),
     #[error("{0}")]
     Io(#[from] io::Error),
+}
+
+impl ServeError {
+    /// Whether the node could not start for lack of descriptors or memory.
+    pub fn is_shortage(&self) -> bool {
+        match self {
+            Self::DataDir(DataDirError::Io { error, .. })
+            | Self::Open { error: OpenError::Io(error), .. }
+            | Self::Listen { error, .. }
+            | Self::Io(error) => is_shortage(error),
+            _ => false,
+        }
+    }
 }

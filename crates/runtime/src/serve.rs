@@ -14,7 +14,7 @@ use quorate_roster::{Registrar, Roster};
 use quorate_storage::{Completion, Damage, Storage, StorageOptions};
 use tokio::sync::{Notify, oneshot};
 
-use crate::budget::{Budgets, OwnPort, Plan};
+use crate::budget::{Budgets, Buffers, OwnPort, Plan};
 use crate::calls::{CALLS, Calls, MemberClient, Reporter};
 use crate::catalog::Catalog;
 use crate::config::{ConfigError, MemberAddress, NodeConfig};
@@ -133,6 +133,7 @@ fn open_ports<'a>(setup: &Setup<'a>) -> Result<Opened<'a>, ServeError> {
     let mut member_port = Port::bind(own.member_listen.as_ref().unwrap_or(&own.member), "members")?;
     setup.plan.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
     let budgets = Budgets::new(setup.plan.clone());
+    tokio::task::spawn_local(budgets.clone().watch());
     member_port.options.limit = Some(Limit::evicting(budgets.own_port(OwnPort::Members)));
     let mut node = OpenContext { config, own, budgets: &budgets, loader: &mut loader };
     let admin = (setup.open_admin)(&mut node)?;
@@ -156,8 +157,8 @@ fn start(
 ) -> Result<(Host, Services), ServeError> {
     let roster = data_dir.roster()?.unwrap_or_else(|| catalog.roster(&config.members));
     let (inbox, events) = (Inbox::new(waker.clone()), Queue::new(waker.clone()));
-    let completions = Mailbox::new(waker.clone());
-    let (storage, recovered) = open_log(config, data_dir, &roster, completions.clone())?;
+    let (completions, buffers) = (Mailbox::new(waker.clone()), opened.budgets.buffers());
+    let (storage, recovered) = open_log(config, buffers, data_dir, &roster, completions.clone())?;
 
     let (own, known, incarnation) =
         (NodeId(config.node), KnownMembers::default(), random_u64()? | 1);
@@ -181,7 +182,7 @@ fn start(
         catalog,
         data_dir,
         roster: &roster,
-        groups: GroupBuilder::new(config, data_dir, recovered)?,
+        groups: GroupBuilder::new(config, buffers, data_dir, recovered)?,
         budgets: &opened.budgets,
         inbox: &inbox,
         threads,
@@ -201,7 +202,8 @@ fn start(
 
     let (silence, traffic) = (silence(config), Traffic::default());
     let members =
-        Members::new(connector, silence, is_adaptive(config), random_u64()?, traffic.clone());
+        Members::new(connector, silence, is_adaptive(config), random_u64()?, traffic.clone())
+            .within(buffers);
     let peers = Peers::new(
         opened.own.clone(),
         catalog,
@@ -308,6 +310,7 @@ async fn run_host(
 
 fn open_log(
     config: &NodeConfig,
+    buffers: Buffers,
     data_dir: &DataDir,
     roster: &Roster,
     completions: Mailbox<Completion>,
@@ -315,7 +318,8 @@ fn open_log(
     let delay = config.disk_delay_file.as_deref();
     let completed = move |completion| completions.push(completion);
     let disk = RealDisk::delayed(&data_dir.log(), delay, completed)?;
-    let options = StorageOptions { alone: roster.members.len() == 1, ..config.storage() };
+    let mut options = StorageOptions { alone: roster.members.len() == 1, ..config.storage() };
+    buffers.fit_storage(&mut options);
     let (storage, recovered) =
         Storage::open(disk, data_dir.identity(), options).map_err(|error| {
             let directory = data_dir.log().display().to_string();

@@ -27,6 +27,9 @@ pub trait Disk {
 
     /// Starts an operation. Operations on the same file run in the order in which they were
     /// submitted. Operations on different files may be reordered.
+    ///
+    /// An operation never completes with a [shortage](is_shortage). The disk repeats it instead, and
+    /// later operations on the file wait. A failed sync is not a shortage, whatever its cause.
     fn submit(&mut self, ticket: Ticket, operation: Operation);
 }
 

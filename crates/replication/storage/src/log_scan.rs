@@ -186,6 +186,9 @@ pub(crate) fn read_at<D: Disk>(
     length: usize,
 ) -> Result<Vec<u8>, OpenError> {
     disk.read_at(file, offset, length).map_err(|error| {
+        if crate::is_shortage(&error) {
+            return OpenError::Io(error);
+        }
         let what = format!("{file}, from byte {offset} on: {error}");
         OpenError::Io(io::Error::new(error.kind(), what))
     })

@@ -19,7 +19,7 @@ use quorate_contracts::{
     WireReader, WireWriter,
 };
 
-use crate::disk::is_full;
+use crate::disk::{is_full, is_shortage};
 use crate::log_scan::read_at;
 use crate::{Disk, FileInfo, Identity, OpenError, Operation, Storage, StorageEvent, Ticket};
 
@@ -28,6 +28,8 @@ pub(crate) const PIECE_HEADER_BYTES: u64 = 8;
 const END_BYTES: u64 = 16;
 /// An upper bound on the header size, including the membership.
 const HEADER_BYTES_MAX: usize = 1 << 16;
+/// How long to wait before opening a snapshot again after a shortage.
+const SHORTAGE_DELAY: Duration = Duration::from_millis(20);
 
 /// The snapshot files of a node.
 #[derive(Debug, Default)]
@@ -43,6 +45,8 @@ pub(crate) struct Snapshots {
     paced: VecDeque<(Time, StorageEvent)>,
     /// The earliest time to report the next completion.
     free_at: Time,
+    /// The verified files that could not be opened because of a shortage, and when to try again.
+    unopened: VecDeque<(Time, GroupId, String)>,
 }
 
 /// The location of a chunk of a snapshot.
@@ -141,9 +145,10 @@ impl Snapshots {
         self.finished.keys().copied()
     }
 
-    /// When the next delayed completion is due.
+    /// When the next delayed completion or retry is due.
     pub(crate) fn deadline(&self) -> Option<Time> {
-        self.paced.front().map(|(at, _)| *at)
+        let retry = self.unopened.front().map(|(at, ..)| *at);
+        self.paced.front().map(|(at, _)| *at).into_iter().chain(retry).min()
     }
 
     /// Finds and verifies each group's newest intact snapshot. Also returns any newer snapshots
@@ -359,6 +364,12 @@ impl<D: Disk> Storage<D> {
         bytes: &[u8],
         out: &mut Vec<StorageEvent>,
     ) {
+        if let Some(reason) = self.lack_for_snapshot(group, bytes.len() as u64) {
+            self.give_back_spares();
+            self.discard_unfinished(group);
+            return out
+                .push(StorageEvent::Snapshot { group, news: SnapshotInput::Cancelled { reason } });
+        }
         // Ignore the write if the snapshot was cancelled because the disk is full. The cancellation
         // has already been reported.
         let Some(file) = self.snapshots.unfinished.get_mut(&group) else { return };
@@ -375,6 +386,16 @@ impl<D: Disk> Storage<D> {
         let data = piece_frame(bytes);
         let write = Operation::Write { name: name.clone(), offset: at, data, sync: true };
         self.then(write, Pending::Written { group, name, end, bytes: length as u32 });
+    }
+
+    /// Says why the group's unfinished snapshot must not grow by this much, if it must not.
+    fn lack_for_snapshot(&self, group: GroupId, bytes: u64) -> Option<String> {
+        let least = self.options.free_bytes_of_others;
+        let applies = least > 0 && self.snapshots.unfinished.contains_key(&group);
+        let free = applies.then(|| self.disk.free_bytes().ok())??;
+        let text =
+            || format!("the disk is full: {free} bytes are free, and {least} must stay free");
+        (free < least.saturating_add(bytes)).then(text)
     }
 
     /// Writes the trailer. From this point on, the file is kept even if another snapshot is started
@@ -435,6 +456,10 @@ impl<D: Disk> Storage<D> {
                 let reader = Box::new(Content { input, piece: Bytes::new(), ended: false });
                 let news = SnapshotInput::Loaded { meta: file.meta.clone(), reader };
                 out.push(StorageEvent::Snapshot { group, news });
+            }
+            Err(error) if is_shortage(&error) => {
+                let retry = (self.now + SHORTAGE_DELAY, group, file.name.clone());
+                self.snapshots.unopened.push_back(retry);
             }
             Err(error) => {
                 let reason = format!("{}: {error}", file.name);
@@ -516,6 +541,13 @@ impl<D: Disk> Storage<D> {
     pub(crate) fn release_snapshot_news(&mut self, out: &mut Vec<StorageEvent>) {
         while self.snapshots.paced.front().is_some_and(|(at, _)| *at <= self.now) {
             out.extend(self.snapshots.paced.pop_front().map(|(_, event)| event));
+        }
+        let now = self.now;
+        while let Some((_, group, name)) = self.snapshots.unopened.pop_front_if(|it| it.0 <= now) {
+            match self.snapshots.finished.get(&group) {
+                Some(file) if file.name == name => self.load_snapshot(group, out),
+                _ => self.check_piece(group, 0, out),
+            }
         }
     }
 

@@ -204,7 +204,7 @@ impl<D: Disk> Storage<D> {
     /// Returns an error message if allocating a file of this size would leave less than
     /// `free_bytes_min` free. Space that the file already occupies counts as available.
     fn too_little_free(&self, name: &str, bytes: u64) -> Option<String> {
-        let least = self.options.free_bytes_min;
+        let least = self.options.free_bytes_min.saturating_add(self.options.free_bytes_of_others);
         let free = self.disk.free_bytes().ok().filter(|_| least > 0)?;
         if free >= bytes.saturating_add(least) {
             return None;

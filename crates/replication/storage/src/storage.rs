@@ -55,6 +55,9 @@ pub struct StorageOptions {
     /// The free space that must remain after allocating a segment. If less would remain, the disk
     /// is treated as full.
     pub free_bytes_min: u64,
+    /// The free space that belongs to another log on the same disk. Neither segments nor snapshots
+    /// take it, and `free_bytes_min` is counted on top of it.
+    pub free_bytes_of_others: u64,
     /// Whether this node is the cluster's only member. If so, a damaged log cannot be repaired, so
     /// opening it fails and leaves all files unchanged.
     pub alone: bool,
@@ -70,6 +73,7 @@ impl Default for StorageOptions {
             snapshot_bytes_per_second: 64 << 20,
             reserve_bytes: 8 << 20,
             free_bytes_min: 0,
+            free_bytes_of_others: 0,
             alone: false,
         }
     }

@@ -6,22 +6,33 @@
 //! | `resources` | reads the limits of the host, the cgroup and the process |
 //! | `plan` | divides them into a reserve and the services' shares |
 //! | `meter` | counts what is used of a limit |
+//! | `buffers` | fits the log's buffers into the reserve |
+//! | `trimming` | decides when to return freed memory |
 
+mod buffers;
 mod meter;
 mod plan;
 mod resources;
+mod trimming;
 
 use std::sync::Arc;
+use std::time::Duration;
 
+use crate::os::{open_files, release_free_memory, resident_bytes};
 use crate::sync::{Mutex, lock};
 
+pub(crate) use buffers::Buffers;
 use meter::Pool;
 pub use meter::{Meter, MeterStatus, Taken, Unit};
 pub use plan::{Claim, Plan, Share, Weights};
 pub use resources::{MemorySource, Resources};
+use trimming::Trimming;
 
 /// The name under which the node's own meters appear, in place of a service's.
 pub const NODE: &str = "node";
+
+/// How often the node measures its own use.
+const SAMPLE_EVERY: Duration = Duration::from_secs(2);
 
 /// A port of the node itself.
 #[derive(Clone, Copy, Debug)]
@@ -86,6 +97,28 @@ impl Budgets {
         };
         let limit = (self.0.plan.own_port_descriptors() / 8 * eighths).max(4);
         self.meter(NODE, name, Unit::Descriptors, limit)
+    }
+
+    /// The sizes of the log's buffers.
+    pub(crate) fn buffers(&self) -> Buffers {
+        Buffers(self.0.plan.reserve.memory_bytes)
+    }
+
+    /// Feeds the meters of the node's process, and returns memory to the system when data shrinks.
+    pub(crate) async fn watch(self) {
+        let Resources { memory_bytes, descriptors, .. } = self.0.plan.resources;
+        let memory = self.meter(NODE, "memory", Unit::Bytes, memory_bytes);
+        let files = self.meter(NODE, "descriptors", Unit::Descriptors, descriptors as u64);
+        let mut trimming = Trimming::default();
+        loop {
+            memory.set(resident_bytes());
+            files.set(open_files::count());
+            let held = self.status().into_iter().filter(|it| it.unit == Unit::Bytes);
+            if trimming.is_due(held.filter(|it| it.service != NODE).map(|it| it.used).sum()) {
+                tokio::task::spawn_blocking(release_free_memory);
+            }
+            tokio::time::sleep(SAMPLE_EVERY).await;
+        }
     }
 
     /// The current values of all meters, by service.

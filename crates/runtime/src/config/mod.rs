@@ -324,6 +324,13 @@ impl NodeConfig {
         }
     }
 
+    /// The free space that services must leave on the data directory's disk. With it, the consensus
+    /// log can still allocate two segments and its reserve.
+    pub fn disk_reserve_bytes(&self) -> u64 {
+        let parts = [self.segment_bytes, self.segment_bytes, self.log_reserve_bytes];
+        parts.into_iter().fold(self.disk_free_bytes_min, u64::saturating_add)
+    }
+
     /// Builds this node's Raft configuration. `incarnation` is the node's incarnation.
     pub fn raft(&self, incarnation: Incarnation) -> quorate_raft::Config {
         // A joining node starts with an empty membership and learns the real one from the other

@@ -17,6 +17,7 @@ use quorate_contracts::hex;
 use serde::{Deserialize, Serialize};
 
 use crate::config::ConfigError;
+use crate::disk::is_shortage;
 use crate::os::{Stamp, stamp};
 use crate::sync::lock;
 
@@ -165,6 +166,8 @@ impl Tokens {
                     );
                     known.1 = tokens.into();
                 }
+                // The next request tries again.
+                Err(ConfigError::Unreadable { error, .. }) if is_shortage(&error) => known.0 = None,
                 Err(error) => {
                     tracing::error!(%error, "cannot read the changed tokens; the old ones stay valid");
                 }

@@ -434,14 +434,13 @@ fn is_full(error: &io::Error) -> bool {
 /// Replaces a file atomically.
 pub fn write_atomically(path: &Path, text: &[u8]) -> io::Result<()> {
     let aside = path.with_extension(format!("{}.aside", std::process::id()));
+    // Open the directory first, so that a shortage of descriptors leaves the old file in place.
+    let directory = path.parent().map(File::open).transpose()?;
     let mut file = File::create(&aside)?;
     file.write_all(text)?;
     file.sync_all()?;
     fs::rename(&aside, path)?;
-    match path.parent() {
-        Some(directory) => File::open(directory)?.sync_all(),
-        None => Ok(()),
-    }
+    directory.map_or(Ok(()), |directory| directory.sync_all())
 }
 
 /// Makes a path absolute, so that messages do not depend on the working directory.

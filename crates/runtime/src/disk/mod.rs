@@ -39,6 +39,11 @@ pub struct RealDisk {
     gauge: DiskGauge,
 }
 
+/// How long a thread waits before it repeats an operation after a shortage.
+const SHORTAGE_DELAY: Duration = Duration::from_millis(10);
+/// The number of open files at which a thread closes those that it can open again.
+const OPEN_FILES_MAX: usize = 6;
+
 type Submitted = (Ticket, Operation);
 
 /// A worker thread, which runs until its queue is closed.
@@ -215,52 +220,76 @@ impl Worker {
                 let _ = aside.send((ticket, operation)); // cannot fail; see `submit`
                 continue;
             }
-            let result = self.execute(operation);
+            let result = self.execute_patiently(&operation);
             completed(Completion { ticket, result });
         }
     }
 
-    fn execute(&mut self, operation: Operation) -> io::Result<Bytes> {
-        let is_log_append = operation.is_log_append();
-        match operation {
-            Operation::Create { name, bytes } => {
-                self.open.remove(&name);
-                self.create(&name, bytes)?;
+    /// Repeats an operation for as long as descriptors or memory are short.
+    fn execute_patiently(&mut self, operation: &Operation) -> io::Result<Bytes> {
+        let mut is_first = true;
+        loop {
+            match self.execute(operation) {
+                Err(error) if is_shortage(&error) && is_first => {
+                    tracing::warn!(%error, file = operation.file(), "the log is short of descriptors or memory, and tries again; raise the node's limits");
+                    self.close_files();
+                }
+                Err(error) if is_shortage(&error) => thread::sleep(SHORTAGE_DELAY),
+                result => return result,
             }
-            Operation::Write { name, offset, data, sync } => {
-                self.file(&name)?.write_all_at(&data, offset)?;
-                let file = &self.open[&name];
+            is_first = false;
+        }
+    }
+
+    /// Closes all files but unfinished snapshots, which may have writes that are not synced.
+    fn close_files(&mut self) {
+        self.open.retain(|name, _| name.ends_with(".unfinished"));
+    }
+
+    /// Runs an operation. It can be repeated after a shortage.
+    fn execute(&mut self, operation: &Operation) -> io::Result<Bytes> {
+        let is_log_append = operation.is_log_append();
+        match *operation {
+            Operation::Create { ref name, bytes } => {
+                self.open.remove(name);
+                self.create(name, bytes)?;
+            }
+            Operation::Write { ref name, offset, ref data, sync } => {
+                self.file(name)?.write_all_at(data, offset)?;
+                let file = &self.open[name];
                 if is_log_append {
-                    self.zeroing.run_ahead(&name, file, offset..offset + data.len() as u64)?;
+                    self.zeroing.run_ahead(name, file, offset..offset + data.len() as u64)?;
                 }
                 if sync {
                     let began = Instant::now();
-                    file.sync_data()?;
+                    file.sync_data().map_err(never_repeated)?;
                     self.delay();
                     let took = began.elapsed();
                     lock(&self.gauge.syncs).add(took);
                 }
             }
-            Operation::Read { name, offset, length } => {
-                return read(self.file(&name)?, offset, length).map(Bytes::from);
+            Operation::Read { ref name, offset, length } => {
+                return read(self.file(name)?, offset, length).map(Bytes::from);
             }
-            Operation::Rename { from, to } => {
-                self.open.remove(&from);
-                self.open.remove(&to);
-                fs::rename(self.directory.join(&from), self.directory.join(&to))?;
-                File::open(&self.directory)?.sync_all()?;
+            Operation::Rename { ref from, ref to } => {
+                self.open.remove(from);
+                self.open.remove(to);
+                // Open the directory first, because the rename cannot be repeated.
+                let directory = File::open(&self.directory)?;
+                fs::rename(self.directory.join(from), self.directory.join(to))?;
+                directory.sync_all().map_err(never_repeated)?;
             }
-            Operation::Trim { name, bytes } => {
+            Operation::Trim { ref name, bytes } => {
                 // Ignore errors, because shrinking is optional and can fail on a full disk.
-                let _ = shrink(self.file(&name)?, bytes);
-                self.open.remove(&name);
+                let _ = shrink(self.file(name)?, bytes);
+                self.open.remove(name);
             }
-            Operation::Remove { name } => {
+            Operation::Remove { ref name } => {
                 // Remove the file even if it cannot be opened.
-                let file = self.file(&name).and_then(File::try_clone);
-                self.open.remove(&name);
-                fs::remove_file(self.directory.join(&name)).or_else(ignore_missing)?;
-                _ = file.map(free_deleted);
+                _ = self.file(name);
+                let file = self.open.remove(name);
+                fs::remove_file(self.directory.join(name)).or_else(ignore_missing)?;
+                file.into_iter().for_each(free_deleted);
             }
         }
         Ok(Bytes::new())
@@ -278,22 +307,35 @@ impl Worker {
     fn create(&self, name: &str, bytes: u64) -> io::Result<()> {
         let path = self.directory.join(name);
         let reserved = reserve(&path, bytes);
-        if reserved.is_err() {
-            fs::remove_file(&path).or_else(ignore_missing)?;
-        } else if bytes > 0 {
-            File::open(&self.directory)?.sync_all()?;
+        match &reserved {
+            // The file may have space that could not be allocated again.
+            Err(error) if is_shortage(error) => {}
+            Err(_) => fs::remove_file(&path).or_else(ignore_missing)?,
+            Ok(()) if bytes > 0 => {
+                File::open(&self.directory)?.sync_all().map_err(never_repeated)?
+            }
+            Ok(()) => {}
         }
         reserved
     }
 
     fn file(&mut self, name: &str) -> io::Result<&File> {
         if !self.open.contains_key(name) {
+            if self.open.len() >= OPEN_FILES_MAX {
+                self.close_files();
+            }
             let path = self.directory.join(name);
             let file = OpenOptions::new().read(true).write(true).open(path)?;
             self.open.insert(name.to_string(), file);
         }
         Ok(&self.open[name])
     }
+}
+
+/// Keeps the error of a sync from counting as a shortage. The kernel may have dropped the data, so
+/// a second sync could succeed without writing it.
+fn never_repeated(error: io::Error) -> io::Error {
+    if is_shortage(&error) { io::Error::other(error) } else { error }
 }
 
 /// Grows a file to the given size. Any space that the file already has is kept, because it might be
@@ -308,7 +350,7 @@ fn reserve(path: &Path, bytes: u64) -> io::Result<()> {
             result => result?,
         }
         file.set_len(bytes)?;
-        file.sync_all()?;
+        file.sync_all().map_err(never_repeated)?;
     }
     Ok(())
 }
@@ -350,8 +392,8 @@ mod tests {
             Worker { directory: directory.clone(), open, gauge, delay, aside, zeroing };
         for content in ["old", "new"] {
             fs::write(directory.join("a"), content).unwrap();
-            worker.execute(Operation::Rename { from: "a".into(), to: "b".into() }).unwrap();
-            let read = worker.execute(Operation::Read { name: "b".into(), offset: 0, length: 3 });
+            worker.execute(&Operation::Rename { from: "a".into(), to: "b".into() }).unwrap();
+            let read = worker.execute(&Operation::Read { name: "b".into(), offset: 0, length: 3 });
             assert_eq!(read.unwrap(), content);
         }
         fs::remove_dir_all(directory).unwrap();

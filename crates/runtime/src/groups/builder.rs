@@ -9,6 +9,7 @@ use quorate_node::Group;
 use quorate_raft::{Replica, Timing};
 
 use super::group::GroupMonitor;
+use crate::budget::Buffers;
 use crate::config::{ConfigError, NodeConfig};
 use crate::disk::DataDir;
 use crate::error::ServeError;
@@ -33,6 +34,7 @@ pub struct GroupBuilder<'c> {
 impl<'c> GroupBuilder<'c> {
     pub(crate) fn new(
         config: &'c NodeConfig,
+        buffers: Buffers,
         data_dir: &DataDir,
         recovered: AllRecovered,
     ) -> Result<Self, ServeError> {
@@ -43,8 +45,9 @@ impl<'c> GroupBuilder<'c> {
             }
             None => None,
         };
-        let (raft, cluster_id) =
+        let (mut raft, cluster_id) =
             (config.raft(data_dir.incarnation()), data_dir.identity().cluster.0);
+        buffers.fit_raft(&mut raft.limits);
         Ok(Self { config, raft, cluster_id, recovered, exporter, hosted: Vec::new() })
     }
 

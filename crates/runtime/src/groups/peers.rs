@@ -58,6 +58,8 @@ pub(crate) struct Peers {
     waiting: Vec<Waiting>,
     registry: RequestQueue<MembershipRequest>,
     data_dir: Rc<DataDir>,
+    /// Whether the newest member list has yet to be written to the data directory.
+    is_unsaved: bool,
     known: KnownMembers,
 }
 
@@ -70,7 +72,17 @@ impl Peers {
         known: KnownMembers,
     ) -> Self {
         let node = NodeId(own.id);
-        Self { node, own, catalog, quiet_s: 0, waiting: Vec::new(), registry, data_dir, known }
+        Self {
+            node,
+            own,
+            catalog,
+            quiet_s: 0,
+            waiting: Vec::new(),
+            registry,
+            data_dir,
+            is_unsaved: false,
+            known,
+        }
     }
 
     /// Dials the members of the initial list.
@@ -79,6 +91,14 @@ impl Peers {
         self.known.list(roster);
         self.known.allow(addresses.keys().copied());
         members.dial(addresses);
+    }
+
+    fn save(&mut self, roster: &Roster) {
+        let saved = self.data_dir.remember_roster(roster);
+        if let Some(error) = saved.as_ref().err().filter(|_| !self.is_unsaved) {
+            tracing::warn!(%error, "cannot write members.json; until that succeeds, a restart uses an older list of members");
+        }
+        self.is_unsaved = saved.is_err();
     }
 
     /// Stores a new member list and dials its members.
@@ -92,9 +112,7 @@ impl Peers {
         if taken == RosterComparison::Known {
             return;
         }
-        if let Err(error) = self.data_dir.remember_roster(roster) {
-            tracing::warn!(%error, "cannot write members.json: the next start will use an older list of members");
-        }
+        self.save(roster);
         self.known.list(roster);
         if taken == RosterComparison::Amended {
             return;
@@ -184,6 +202,9 @@ impl Peers {
     /// connecting to the others. This method is called once a second.
     pub(crate) fn second(&mut self, tracker: &MembershipTracker, members: &Members) {
         let (roster, convergence) = (tracker.roster(), tracker.convergence());
+        if self.is_unsaved {
+            self.save(roster);
+        }
         if convergence > Convergence::Unsettled {
             self.publish(roster);
         }

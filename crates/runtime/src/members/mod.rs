@@ -45,6 +45,7 @@ use rustls::{ClientConfig, ServerConfig};
 use tokio::net::TcpStream;
 use tokio::sync::Notify;
 
+use crate::budget::Buffers;
 use crate::disk::DataDir;
 use crate::net::{Channel, Outbox};
 use crate::tls::Reloadable;
@@ -128,6 +129,7 @@ impl KnownMembers {
 pub(crate) struct Members {
     connector: Connector,
     seed: u64,
+    backlog_bytes: usize,
     connections: Connections,
     packets_sent: Rc<Cell<u64>>,
     traffic: Traffic,
@@ -139,6 +141,7 @@ type Connections = Rc<RefCell<BTreeMap<NodeId, Rc<Outbound>>>>;
 #[derive(Debug, Default)]
 struct Outbound {
     address: String,
+    backlog_bytes: usize,
     outbox: RefCell<Option<Rc<Outbox>>>,
     /// Whether anything has been sent since the keepalive timer last fired.
     used: Cell<bool>,
@@ -161,7 +164,19 @@ impl Members {
         let every = silence / if is_adaptive { ADAPTIVE_KEEPALIVES } else { KEEPALIVES };
         let counts = (packets_sent.clone(), traffic.clone());
         tokio::task::spawn_local(send_keepalives(connections.clone(), every, is_adaptive, counts));
-        Self { connector, seed, connections, packets_sent, traffic }
+        Self {
+            connector,
+            seed,
+            backlog_bytes: BACKLOG_BYTES_MAX,
+            connections,
+            packets_sent,
+            traffic,
+        }
+    }
+
+    /// Shortens the send queues on a node with little memory.
+    pub(crate) fn within(self, buffers: Buffers) -> Self {
+        Self { backlog_bytes: buffers.backlog_bytes(BACKLOG_BYTES_MAX), ..self }
     }
 
     /// Sets the members that this node keeps connections to. The entry for this node itself is
@@ -181,7 +196,11 @@ impl Members {
     }
 
     fn outbound(&self, to: NodeId, address: String) -> Rc<Outbound> {
-        let outbound = Rc::new(Outbound { address: address.clone(), ..Outbound::default() });
+        let outbound = Rc::new(Outbound {
+            address: address.clone(),
+            backlog_bytes: self.backlog_bytes,
+            ..Outbound::default()
+        });
         let dialler = Dialler { connector: self.connector.clone(), to, address };
         let (random, dialled) = (Random::new(self.seed ^ to.0), outbound.clone());
         tokio::task::spawn_local(async move {
@@ -406,7 +425,7 @@ impl Connector {
 /// Sends messages on a connection until it closes. If the member rejected this node, returns the
 /// reason.
 async fn use_until_closed(channel: Rc<Channel>, outbound: &Outbound) -> Option<Rejection> {
-    let outbox = Outbox::start(channel.clone(), BACKLOG_BYTES_MAX);
+    let outbox = Outbox::start(channel.clone(), outbound.backlog_bytes);
     *outbound.outbox.borrow_mut() = Some(outbox.clone());
     // After the handshake, the peer writes to this connection only to reject it.
     let mut byte = [0];

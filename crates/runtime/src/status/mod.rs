@@ -170,6 +170,11 @@ impl<S: ServiceStatuses> NodeStatus<S> {
         self.services.all().into_iter().filter_map(ServiceStatus::clients)
     }
 
+    /// Each service that fails writes on this node, with the cause.
+    pub fn refused_writes(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.writes.iter().filter_map(|it| Some((it.service.as_str(), it.refused.as_deref()?)))
+    }
+
     /// The groups that have no known leader. Writes to these groups have to wait.
     pub fn leaderless(&self) -> impl Iterator<Item = &GroupStatus> {
         self.groups.iter().filter(|group| group.leader.is_none())

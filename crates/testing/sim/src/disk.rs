@@ -1,5 +1,5 @@
 //! An in-memory disk with realistic faults. It can lose or reorder unsynced sectors, tear writes,
-//! run out of space, lose directory entries and flip bits. A sync can also fail, in which case the
+//! run out of space or descriptors, lose directory entries and flip bits. A sync can also fail, in which case the
 //! error is reported only once.
 //!
 //! The disk has two operation queues, called lanes, which model the disk threads of `server`. Each
@@ -20,7 +20,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use quorate_contracts::Random;
-use quorate_storage::{Completion, Disk, FileInfo, Operation, Ticket};
+use quorate_storage::{Completion, Disk, FileInfo, Operation, Ticket, is_shortage};
 
 /// The disk's write unit.
 pub const SECTOR_BYTES: usize = 512;
@@ -39,6 +39,8 @@ pub struct DiskFaults {
     pub sync_failure_ppm: u32,
     /// The probability that a submitted read fails.
     pub read_failure_ppm: u32,
+    /// The probability that opening a file finds the node out of descriptors or memory.
+    pub shortage_ppm: u32,
     /// The maximum total size of all files.
     pub capacity_bytes: u64,
 }
@@ -49,6 +51,7 @@ impl Default for DiskFaults {
             torn_ppm: 200_000,
             sync_failure_ppm: 0,
             read_failure_ppm: 0,
+            shortage_ppm: 0,
             capacity_bytes: u64::MAX,
         }
     }
@@ -145,11 +148,16 @@ impl SimDisk {
         state.lanes.get(&lane)?.front().map(|(_, operation)| operation.clone())
     }
 
-    /// Runs a lane's next operation.
+    /// Runs a lane's next operation. After a shortage, the operation stays the next one, as it does
+    /// on a real disk's thread.
     pub fn execute(&self, lane: Lane) -> Option<Completion> {
         let state = &mut *self.0.borrow_mut();
+        let opened = state.open_file();
+        if opened.as_ref().is_err_and(is_shortage) {
+            return None;
+        }
         let (ticket, operation) = state.lanes.get_mut(&lane)?.pop_front()?;
-        Some(Completion { ticket, result: state.execute(&operation) })
+        Some(Completion { ticket, result: opened.and_then(|()| state.execute(&operation)) })
     }
 
     /// Simulates a process crash without power loss. The next operation in each lane may be partly
@@ -259,6 +267,7 @@ impl Disk for SimDisk {
     }
 
     fn open_at(&self, name: &str, offset: u64) -> io::Result<Box<dyn Read>> {
+        self.0.borrow_mut().open_file()?;
         Ok(Box::new(Cursor::new(self.read_at(name, offset, usize::MAX)?)))
     }
 
@@ -271,6 +280,15 @@ impl Disk for SimDisk {
 impl State {
     fn file(&mut self, name: &str) -> Option<&mut File> {
         self.files.get_mut(self.names.get(name)?)
+    }
+
+    /// Sometimes fails with ENOMEM, ENFILE or EMFILE.
+    fn open_file(&mut self) -> io::Result<()> {
+        let ppm = self.faults.shortage_ppm;
+        if ppm == 0 || !self.random.chance_ppm(ppm) {
+            return Ok(());
+        }
+        Err(io::Error::from_raw_os_error([12, 23, 24][self.random.below(3) as usize]))
     }
 
     fn execute(&mut self, operation: &Operation) -> io::Result<Bytes> {

@@ -184,6 +184,10 @@ fn explain(config: &ServeConfig, error: ServeError) -> Failure {
         ServeError::Config(error) => {
             Failure::new(Kind::Config, what, error, "docs/running/configuration.md lists the keys")
         }
+        error if error.is_shortage() => {
+            let help = "the disk is fine: raise the limits on open files or memory; `quorate doctor` shows them";
+            Failure::new(Kind::Config, what, error, help)
+        }
         ServeError::DataDir(error) => explain_data_dir(&what, error),
         ServeError::Open { .. } => {
             let help = "nothing was changed; `quorate log verify` shows all damage; see \

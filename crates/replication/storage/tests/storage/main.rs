@@ -6,5 +6,6 @@ mod log;
 mod restarts;
 mod retention;
 mod reuse;
+mod shortages;
 mod snapshots;
 mod support;

@@ -31,6 +31,7 @@ pub(crate) const LARGE: StorageOptions = StorageOptions {
     snapshot_bytes_per_second: u64::MAX,
     reserve_bytes: 0,
     free_bytes_min: 0,
+    free_bytes_of_others: 0,
     alone: false,
 };
 
@@ -42,13 +43,20 @@ pub(crate) struct TestDisk {
     pub(crate) files: Rc<RefCell<Files>>,
     /// The free space that the disk reports.
     pub(crate) free: Rc<Cell<u64>>,
+    /// The error number with which the next `open_at` fails.
+    pub(crate) open_error: Rc<Cell<Option<i32>>>,
     queue: Rc<RefCell<VecDeque<(Ticket, Operation)>>>,
 }
 
 impl TestDisk {
     pub(crate) fn with(files: Files) -> Self {
         let files = Rc::new(RefCell::new(files));
-        Self { files, free: Rc::new(Cell::new(u64::MAX)), queue: Rc::default() }
+        Self {
+            files,
+            free: Rc::new(Cell::new(u64::MAX)),
+            open_error: Rc::default(),
+            queue: Rc::default(),
+        }
     }
 
     /// The files that a restart would find.
@@ -120,6 +128,9 @@ impl Disk for TestDisk {
     }
 
     fn open_at(&self, name: &str, offset: u64) -> io::Result<Box<dyn Read>> {
+        if let Some(number) = self.open_error.take() {
+            return Err(io::Error::from_raw_os_error(number));
+        }
         let bytes = self.read_at(name, offset, usize::MAX)?;
         Ok(Box::new(Cursor::new(bytes)))
     }
