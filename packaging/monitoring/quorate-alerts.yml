@@ -123,3 +123,38 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has a full or failed disk for chunks"
           description: "Free some space, or replace the disk that the node's log names."
+      - alert: QuorateWritesRefused
+        expr: quorate_writes_refused == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "writes to {{ $labels.service }} fail on {{ $labels.instance }}"
+          description: "`quorate status` shows the cause. The other services are not affected."
+      - alert: QuorateBudgetFilling
+        expr: quorate_budget_used / quorate_budget_limit > 0.8 unless quorate_budget_used{service="redis",budget="data"}
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.service }} on {{ $labels.instance }} uses {{ $value | humanizePercentage }} of its budget for {{ $labels.budget }}"
+          description: "Requests are refused at 100%. `quorate status --budgets` shows all budgets, and docs/running/budgets.md the key that raises each."
+      - alert: QuorateBudgetRefuses
+        expr: rate(quorate_budget_refusals_total[5m]) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.service }} on {{ $labels.instance }} keeps refusing clients at its budget for {{ $labels.budget }}"
+          description: "Find the client that causes the load, or raise the limit (docs/running/budgets.md)."
+      - alert: QuorateRedisDown
+        expr: redis_up{job=~"quorate.*"} == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} does not serve Redis"
+          description: "The replica is joining, has no lease or keeps failing. `quorate status` and the node's log say which."
+      - alert: QuorateRedisFilling
+        expr: quorate_budget_used{service="redis",budget="data"} / quorate_budget_limit > 0.8 unless on (job) rate(redis_evicted_keys_total[1h]) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Redis on {{ $labels.instance }} uses {{ $value | humanizePercentage }} of maxmemory, and evicts no keys"
+          description: "Without an eviction policy, writes fail at 100%. Delete keys, set maxmemory-policy, or raise the limit."

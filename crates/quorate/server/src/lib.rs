@@ -31,7 +31,9 @@ pub use quorate_runtime::offline::{
 };
 pub use quorate_runtime::os::{raise_open_files, random_u64, unix_ms};
 pub use quorate_runtime::serve::Stop;
-pub use quorate_runtime::status::{DiskState, GroupStatus, Stats, ViewStatus, seconds_between};
+pub use quorate_runtime::status::{
+    DiskState, GroupStatus, Stats, ViewStatus, WritesStatus, seconds_between,
+};
 pub use quorate_runtime::tls::{CertificateUse, ClientCertificate, ClientTls, MemberTls};
 pub use quorate_storage::SnapshotContent;
 pub use quorate_zookeeper_service::{PORT as ZOOKEEPER_PORT, TLS_PORT as ZOOKEEPER_TLS_PORT};

@@ -1,5 +1,6 @@
 //! `quorate status`: shows the state of each node.
 
+mod budgets;
 mod chain;
 mod files;
 pub(crate) mod guests;
@@ -42,9 +43,13 @@ pub struct Status {
     #[arg(long)]
     json: bool,
 
-    /// Exit with 1 unless every node is up, all data is fully replicated, and there are no warnings
+    /// Exit with 1 unless every node is up, all data is fully replicated, no service fails writes, and there are no warnings
     #[arg(long, conflicts_with = "watch")]
     strict: bool,
+
+    /// Show every budget and its use, not only those near their limit
+    #[arg(long, conflicts_with_all = ["json", "watch"])]
+    budgets: bool,
 
     /// Refresh every second
     #[arg(long)]
@@ -68,7 +73,10 @@ impl Status {
             watch(view, self.pace, move || self.rows(LIVE_TIMEOUT))?;
             return Ok(Done::Yes);
         }
-        tell(&if self.json { as_json(&rows).to_string() } else { tables::text(&rows, colours()) });
+        tell(&match self.json {
+            true => as_json(&rows).to_string(),
+            false => tables::with_budgets(&rows, self.budgets, colours()),
+        });
         let passes = is_well(&rows) && (!self.strict || is_redundant(&rows));
         Ok(if passes { Done::Yes } else { Done::No })
     }
@@ -107,6 +115,7 @@ fn is_redundant(rows: &[Row]) -> bool {
     members.all(|id| nodes().any(|node| node.id == *id))
         && rows.iter().all(|row| row.removed || row.status.is_some())
         && tables::remarks(rows).is_empty()
+        && budgets::failing_writes(rows).is_empty()
         && chain::has_every_node(rows)
         && guests::survey(rows).values().all(is_safe)
 }

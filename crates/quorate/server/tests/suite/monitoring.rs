@@ -2,7 +2,7 @@
 
 use quorate_runtime::status::{GroupStatus, Metrics};
 use quorate_runtime::tls::CertificateStatus;
-use quorate_server::{FilesState, FilesStatus, NodeStatus};
+use quorate_server::{FilesState, FilesStatus, NodeStatus, RedisState};
 
 /// Identifiers in the alert rules and the dashboard that are not Quorate metrics. They are part
 /// of PromQL, except for `up`, which Prometheus generates.
@@ -20,6 +20,7 @@ const PROMQL: &[&str] = &[
     "group_right",
     "quorate",
     "time",
+    "unless",
 ];
 
 /// Extracts the metric names from an expression, skipping labels, ranges, functions and
@@ -64,12 +65,13 @@ fn rules_and_dashboard_name_metrics_that_exist() {
     assert_eq!(asked.len(), rules.matches("- alert: ").count());
     expressions(&serde_json::from_str(board).unwrap(), &mut asked);
     let group = GroupStatus { name: "kv".to_string(), ..GroupStatus::default() };
-    let status = NodeStatus {
+    let mut status = NodeStatus {
         groups: vec![group],
         disk_free_bytes: Some(1),
         certificates: vec![CertificateStatus::default()],
         ..NodeStatus::default()
     };
+    status.services.redis.state = RedisState::Serving;
     let mut metrics = Metrics::default();
     FilesStatus { state: FilesState::Failed, ..FilesStatus::default() }
         .add_metrics(&Default::default(), &mut metrics);

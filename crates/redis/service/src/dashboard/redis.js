@@ -36,8 +36,8 @@ export function summarize({ nodes, unreachable }) {
   if (!nodes.some(({ views }) => views?.some(({ name }) => name === "redis"))) return { state: "unused", text: "No client has connected yet." };
   const serving = replicas.filter(({ state }) => state === "serving");
   const text = `${serving.length} of ${replicas.length + unreachable.length} replicas serve.`;
-  if (serving.length && replicas.some(({ state }) => state === "joining")) return { state: "repairing", text };
   if (!serving.length || serving.length < serving[0].min_replicas) return { state: "failing", text, next: "Writes are refused. Start the other nodes." };
+  if (serving.length && replicas.some(({ state }) => state === "joining")) return { state: "repairing", text };
   if (serving.length < replicas.length + unreachable.length) return { state: "degraded", text };
   return { state: serving.some((it) => it.in_flight) ? "busy" : "healthy", text: `Keys: ${whole(serving[0].keys)}, in ${bytes(serving[0].memory_bytes)}.` };
 }

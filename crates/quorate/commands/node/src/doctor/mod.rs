@@ -6,12 +6,14 @@
 //! | `disk` | sync latency and free space of the log's disk |
 //! | `ports` | whether the node's ports are free, and whether the other members answer |
 //! | `limits` | the open-file limit and other kernel limits |
+//! | `budgets` | the node's memory, descriptors and disk, and the services' shares |
 //! | `certificates` | whether they parse, match their keys, are valid and are trusted |
 //! | `clocks` | the other members' clock skew and cluster id |
 //!
 //! The command creates one temporary file next to the log and removes it afterwards. To check the
 //! health of the cluster, use `quorate status`.
 
+mod budgets;
 mod certificates;
 mod clocks;
 mod configuration;
@@ -158,6 +160,7 @@ fn examine(config: &ServeConfig) -> Vec<Finding> {
         disk::examine,
         ports::examine,
         limits::examine,
+        budgets::examine,
         certificates::examine,
         clocks::examine,
     ];

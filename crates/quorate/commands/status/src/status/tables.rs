@@ -6,7 +6,7 @@ use quorate_cli::terminal::{Cell, Table, Tone, bytes, duration, left, right};
 use quorate_etcd::messages::etcdserverpb::AlarmType;
 use quorate_server::{DiskState, GroupStatus, NodeStatus, ServicesStatus};
 
-use super::{chain, files};
+use super::{budgets, chain, files};
 use crate::Row;
 
 /// A member is highlighted if it lags by more than this many entries. Even a busy cluster has fewer
@@ -15,6 +15,11 @@ const LAG_ODD: u64 = 10_000;
 
 /// Renders both tables and the warnings.
 pub(super) fn text(rows: &[Row], colours: bool) -> String {
+    with_budgets(rows, false, colours)
+}
+
+/// Like [`text`], but shows all budgets if `all` is set.
+pub(super) fn with_budgets(rows: &[Row], all: bool, colours: bool) -> String {
     let mut text = of_nodes(rows).text(colours);
     let groups = of_groups(rows).text(colours);
     if groups.contains('\n') {
@@ -24,10 +29,12 @@ pub(super) fn text(rows: &[Row], colours: bool) -> String {
         text += &format!("\n\n{summary}");
     }
     text.extend(super::guests::table(rows, colours).map(|guests| format!("\n\n{guests}")));
-    let remarks = remarks(rows);
-    if !remarks.is_empty() {
+    text.extend(budgets::table(rows, all, colours).map(|budgets| format!("\n\n{budgets}")));
+    let (failing, remarks) = (budgets::failing_writes(rows), remarks(rows));
+    if !failing.is_empty() || !remarks.is_empty() {
         text += "\n";
     }
+    text.extend(failing.iter().map(|line| format!("\n{}", Tone::Bad.paint(line, colours))));
     for remark in remarks {
         text += &format!("\n{}", Tone::Odd.paint(&remark, colours));
     }
@@ -87,6 +94,7 @@ fn state(row: &Row, status: &NodeStatus) -> Cell {
         status if !status.serves_all() => Cell::new("not serving", Tone::Bad),
         status if status.leaderless().next().is_some() => Cell::new("no leader", Tone::Bad),
         status if status.room != DiskState::Enough => Cell::new("disk full", Tone::Bad),
+        status if status.refused_writes().next().is_some() => Cell::new("writes fail", Tone::Bad),
         status if chain::trouble(status).is_some() => Cell::new("no Redis", Tone::Odd),
         _ => Cell::new("serves", Tone::Good),
     }

@@ -20,6 +20,7 @@ export function showCluster(cluster, history) {
   byId("picture").append(drawMembers(cluster, chosen));
   showMembers(cluster, history);
   showAddresses(membersOf(cluster, chosen));
+  showBudgets(cluster.nodes);
   showGroups(byId("groups"), cluster, names.filter((name) => name === chosen));
   showGroups(byId("other-groups"), cluster, names.filter((name) => name !== chosen));
 }
@@ -35,6 +36,25 @@ function showAddresses(members) {
   const rows = members.map(({ id, node, listed }) => ({ Member: `n${id}`, Version: node?.version, ...listed?.clients }));
   const titles = [...new Set(rows.flatMap(Object.keys))];
   updateTable("addresses", titles.map((title) => [title, (row) => row[title] || "–"]), rows);
+}
+
+/**
+ * Shows each budget on the node where it is fullest, with the refusals of all nodes.
+ * @param {{ id: number, budgets?: { service: string, name: string, unit: string, used: number, limit: number, refusals: number }[] }[]} nodes
+ */
+function showBudgets(nodes) {
+  const all = nodes.flatMap(({ id, budgets = [] }) => budgets.map((meter) => ({ ...meter, id, key: `${meter.service} ${meter.name}`, share: meter.used / (meter.limit || 1) })));
+  const rows = [...new Set(all.map(({ key }) => key))].map((wanted) => {
+    const meters = all.filter(({ key }) => key === wanted).sort((a, b) => b.share - a.share);
+    const { service, name, id, unit, used, limit, share } = meters[0];
+    const amount = unit === "bytes" ? bytes : whole;
+    return { service, name: name.replaceAll("_", " "), id, used: amount(used), limit: amount(limit), percent: Math.floor(100 * share), refusals: meters.reduce((sum, it) => sum + it.refusals, 0) };
+  });
+  const use = ({ percent }) => make("span", { class: percent >= 80 && "pill warn", text: `${percent}%` });
+  updateTable("budgets", [
+    ["Service", (row) => row.service], ["Budget", (row) => row.name], ["Fullest on", (row) => `n${row.id}`], ["Used", (row) => row.used, "right"],
+    ["Limit", (row) => row.limit, "right"], ["Use", use, "right"], ["Refusals", (row) => whole(row.refusals), "right"],
+  ], rows);
 }
 
 /**

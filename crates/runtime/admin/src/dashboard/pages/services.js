@@ -20,12 +20,26 @@ export function loadServices(links) {
     : [])));
 }
 
+/**
+ * The summary of a service whose writes fail on some node, which overrides the service's own.
+ * @param {string} title
+ * @param {{ nodes?: { id: number, writes?: { service: string, refused?: string }[] }[] }} cluster
+ * @returns {Summary | undefined}
+ */
+function failingWrites(title, { nodes = [] }) {
+  const refusals = nodes.flatMap(({ id, writes = [] }) => writes.flatMap(({ service, refused }) => (refused && service === title.toLowerCase() ? [{ id, refused }] : [])));
+  if (!refusals.length) return undefined;
+  const causes = [...new Set(refusals.map(({ refused }) => refused))].map((cause) => (
+    `Writes fail on ${refusals.filter(({ refused }) => refused === cause).map(({ id }) => `n${id}`).join(", ")}: ${cause}.`));
+  return { state: "failing", text: causes.join(" ") };
+}
+
 /** @param {Source[]} sources @param {object} cluster @returns {Service[]} */
 export function summarizeAll(sources, cluster) {
   const states = Object.keys(TONES);
   // Healthy services keep their positions, so that the cards do not jump as load comes and goes.
   const rank = (/** @type {Service} */ { state }) => Math.min(states.indexOf(state), states.indexOf("busy"));
-  return sources.map(({ summarize, ...source }) => ({ ...source, ...summarize(cluster) })).sort((a, b) => rank(a) - rank(b));
+  return sources.map(({ summarize, ...source }) => ({ ...source, ...(failingWrites(source.title, cluster) ?? summarize(cluster)) })).sort((a, b) => rank(a) - rank(b));
 }
 
 /**

@@ -1,0 +1,60 @@
+//! Reports what the node has, and each service's share. If the node is not running, the limits of
+//! the current process count.
+
+use quorate_cli::terminal::bytes;
+use quorate_server::{Plan, ServeConfig};
+
+use super::{Findings, running};
+
+/// The smallest node on which all services are tested together.
+const MEMORY_BYTES_FEW: u64 = 500_000_000;
+
+pub(super) fn examine(config: &ServeConfig) -> Findings {
+    describe(&config.plan(running(config)), config.budget.nodes_per_host.unwrap_or(1))
+}
+
+fn describe(plan: &Plan, nodes_per_host: u64) -> Findings {
+    let (mut found, has) = (Findings::about("budgets"), plan.resources);
+    let shared = match nodes_per_host {
+        1 => String::new(),
+        nodes => format!(" with {nodes} nodes on the host"),
+    };
+    let disk = has.disk_bytes.map_or(String::new(), |it| format!(", a disk of {}", bytes(it)));
+    let what = format!(
+        "the node has {} of memory (from {}{shared}), {} descriptors{disk}",
+        bytes(has.memory_bytes),
+        has.memory_source,
+        has.descriptors,
+    );
+    if has.memory_bytes < MEMORY_BYTES_FEW / 2 {
+        found.warn(what, format!("give it {} MB or more", MEMORY_BYTES_FEW / 1_000_000));
+    } else {
+        found.ok(what);
+    }
+    let shares = [("reserve", plan.reserve)].into_iter().chain(plan.shares());
+    let shares: Vec<_> = shares
+        .map(|(name, it)| format!("{name} {} and {}", bytes(it.memory_bytes), it.descriptors))
+        .collect();
+    found.ok(format!("memory and descriptors: {}", shares.join(", ")));
+    for warning in &plan.warnings {
+        found.warn(warning, "lower it; see docs/running/budgets.md");
+    }
+    found
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::Level;
+    use super::*;
+
+    #[test]
+    fn the_shares_are_listed_and_an_oversized_one_is_reported() {
+        let mut config = ServeConfig::default();
+        config.budget.memory_bytes = Some(512 << 20);
+        config.budget.shares.entry("etcd".into()).or_default().memory_bytes = Some(500 << 20);
+        let found = describe(&config.plan(None), 1).all;
+        assert!(found[0].what.contains("512 M of memory (from `memory_bytes`"), "{found:?}");
+        assert!(found[1].what.contains("etcd 500 M") && !found[1].what.contains("redis"));
+        assert_eq!(found.last().unwrap().level, Level::Warn);
+    }
+}

@@ -1,0 +1,107 @@
+//! The budgets in `quorate status`, and the services that fail writes.
+
+use std::collections::BTreeMap;
+
+use quorate_cli::terminal::{Cell, Table, Tone, bytes, left, right};
+use quorate_server::{MeterStatus, MeterUnit, NodeStatus};
+
+use crate::Row;
+
+fn members(rows: &[Row]) -> impl Iterator<Item = &NodeStatus> {
+    rows.iter().filter(|row| !row.removed).filter_map(|row| row.status.as_ref())
+}
+
+/// The table of all budgets, or of those near their limit. It is omitted if it is empty.
+pub(super) fn table(rows: &[Row], all: bool, colours: bool) -> Option<String> {
+    let mut meters: Vec<(&MeterStatus, u64)> = members(rows)
+        .flat_map(|node| node.budgets.iter().map(|meter| (meter, node.id)))
+        .filter(|(meter, _)| all || meter.is_near_limit())
+        .collect();
+    meters.sort_by_key(|(meter, node)| (&meter.service, &meter.name, *node));
+    let mut table = Table::new([
+        left("service"),
+        left("budget"),
+        left("node"),
+        right("used"),
+        right("limit"),
+        right("refusals"),
+    ]);
+    for (meter, node) in &meters {
+        let amount = |it| if meter.unit == MeterUnit::Bytes { bytes(it) } else { it.to_string() };
+        let tone = if meter.is_near_limit() { Tone::Odd } else { Tone::Plain };
+        table.row([
+            meter.service.as_str().into(),
+            meter.name.as_str().into(),
+            format!("n{node}").into(),
+            Cell::new(amount(meter.used), tone),
+            amount(meter.limit).into(),
+            meter.refusals.into(),
+        ]);
+    }
+    (!meters.is_empty()).then(|| table.text(colours))
+}
+
+/// One line for each service and cause of failing writes, with the nodes that report it.
+pub(super) fn failing_writes(rows: &[Row]) -> Vec<String> {
+    let mut causes: BTreeMap<_, Vec<String>> = BTreeMap::new();
+    for node in members(rows) {
+        for (service, cause) in node.refused_writes() {
+            causes.entry((service, cause)).or_default().push(format!("n{}", node.id));
+        }
+    }
+    let line = |((service, cause), nodes): ((&str, &str), Vec<String>)| {
+        format!("writes to {service} fail on {}: {cause}", nodes.join(", "))
+    };
+    causes.into_iter().map(line).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_server::{GroupStatus, WritesStatus};
+
+    use super::*;
+    use crate::status::{is_redundant, tables};
+
+    fn row(id: u64, refused: Option<&str>) -> Row {
+        let meter = |name: &str, used| MeterStatus {
+            service: "redis".into(),
+            name: name.into(),
+            unit: MeterUnit::Bytes,
+            used,
+            limit: 100 << 20,
+            refusals: 3,
+        };
+        let mut status = NodeStatus {
+            id,
+            budgets: vec![meter("data", 90 << 20), meter("output", 0)],
+            writes: vec![WritesStatus {
+                service: "redis".into(),
+                refused: refused.map(Into::into),
+            }],
+            groups: vec![GroupStatus { leader: Some(1), ..GroupStatus::default() }],
+            ..NodeStatus::default()
+        };
+        status.services.zookeeper.clients.serving = true;
+        status.services.etcd.clients.serving = true;
+        Row { status: Some(status), ..Row::default() }
+    }
+
+    #[test]
+    fn only_budgets_near_their_limit_are_shown_by_default() {
+        let shown = |all| table(&[row(1, None)], all, false).unwrap();
+        assert!(shown(false).contains("90 M") && !shown(false).contains("output"));
+        assert!(shown(true).contains("output"));
+        assert_eq!(table(&[Row::default()], true, false), None);
+    }
+
+    #[test]
+    fn failing_writes_are_red_and_fail_the_strict_status() {
+        let rows =
+            [row(1, Some("the disk is full")), row(2, None), row(3, Some("the disk is full"))];
+        let line = "writes to redis fail on n1, n3: the disk is full";
+        assert!(tables::text(&rows, true).contains(&Tone::Bad.paint(line, true)));
+        assert_eq!(tables::text(&rows, false).matches("writes fail").count(), 2);
+        assert!(!is_redundant(&rows));
+        assert!(is_redundant(&rows[1..2]));
+    }
+}
