@@ -2,18 +2,24 @@
 //! length.
 //!
 //! ```text
-//! entry      version 1 | time of day 8 | seed 8 | evicts 1 | kind 1 | body
+//! entry      version 1 | time of day 8 | seed 8 | evicts 1 | limits | kind 1 | body
+//! limits     only in version 2: size of a reply 8 | highest maxmemory 8
 //! open (1)   node 8 | session 8 | replaced session 8 | client address | sentinel address
 //! close (2)  node 8 | session 8
 //! expire (3)
 //! batch (4)  node 8 | session 8 | number 8 | touches any key 1 | key hashes, 4 each | operations
 //! operation  kind 1 | count 4 | strings
 //! ```
+//!
+//! The head has executed an entry of version 2 before logging it, and has replaced each script by
+//! its effects. Proposals have version 1. So have the entries of a cluster with an older member,
+//! whose scripts run on every replica.
 
 use quorate_contracts::{Malformed, NodeId, Object, WireReader, WireWriter};
-use quorate_keyspace::{Args, Protocol, Subscription};
+use quorate_keyspace::{Args, Bounds, Protocol, Subscription};
 
-const VERSION: u8 = 1;
+const PROPOSED: u8 = 1;
+const EXECUTED: u8 = 2;
 
 /// The values that the head chooses for an entry, so that all replicas compute the same result.
 #[derive(Clone, Copy, Default)]
@@ -22,6 +28,8 @@ pub(crate) struct Stamp {
     pub(crate) seed: u64,
     /// Whether applying the entry may evict keys other than those in its commands.
     pub(crate) evicts: bool,
+    /// The head's limits, if it has executed the entry.
+    pub(crate) bounds: Option<Bounds>,
 }
 
 /// Identifies the stream of batches from one node. A node opens a new session each time it joins
@@ -90,6 +98,11 @@ pub(crate) enum Operation {
     /// A `TOUCH` command that tells the eviction policy about a local read. It is exempt from
     /// permission checks.
     Touch,
+    /// The reply and the effects of a command that only the head has run. If the command was tagged,
+    /// the client's name and the sequence number follow.
+    Effects,
+    /// The text of a read-only script that ran on one node, for the script cache.
+    CacheScript,
 }
 
 /// The kinds of subscription, indexed by the number that represents them in the log.
@@ -111,20 +124,31 @@ pub(crate) fn key_hash(key: &[u8]) -> u32 {
 }
 
 impl Stamp {
+    /// The size of the stamp in a proposal.
     pub(crate) const BYTES: usize = 18;
 
     pub(crate) fn encode(self, out: &mut WireWriter) {
-        out.u8(VERSION);
+        out.u8(if self.bounds.is_some() { EXECUTED } else { PROPOSED });
         out.u64(self.now_ms.cast_unsigned());
         out.u64(self.seed);
         out.bool(self.evicts);
+        if let Some(bounds) = self.bounds {
+            out.u64(bounds.reply_bytes as u64);
+            out.u64(bounds.memory_bytes as u64);
+        }
     }
 
     fn decode(input: &mut WireReader<'_>) -> Result<Self, Malformed> {
-        if input.u8()? != VERSION {
+        let version @ (PROPOSED | EXECUTED) = input.u8()? else {
             return Err(Malformed("a newer build wrote this entry"));
-        }
-        Ok(Self { now_ms: input.u64()?.cast_signed(), seed: input.u64()?, evicts: input.bool()? })
+        };
+        let (now_ms, seed, evicts) = (input.u64()?.cast_signed(), input.u64()?, input.bool()?);
+        let mut size = || input.u64().map(|it| usize::try_from(it).unwrap_or(usize::MAX));
+        let bounds = match version {
+            EXECUTED => Some(Bounds { reply_bytes: size()?, memory_bytes: size()? }),
+            _ => None,
+        };
+        Ok(Self { now_ms, seed, evicts, bounds })
     }
 }
 
@@ -197,7 +221,7 @@ impl Batch<'_> {
 }
 
 impl Operation {
-    const ALL: [Self; 10] = [
+    const ALL: [Self; 12] = [
         Self::Origin,
         Self::Command,
         Self::Multi,
@@ -208,6 +232,8 @@ impl Operation {
         Self::Unsubscribe,
         Self::Tagged,
         Self::Touch,
+        Self::Effects,
+        Self::CacheScript,
     ];
 
     pub(crate) fn encode(self, strings: Args<'_>, out: &mut Vec<u8>) {

@@ -25,7 +25,7 @@ mod store;
 mod tags;
 
 pub use entry::Addresses;
-pub use server::{
+pub use server::{Announcement, Message, 
     Config, ConnectionId, Counters, Limits, Peer, Port, Position, Request, Response, Server,
 };
 pub use store::{Applied, Store};

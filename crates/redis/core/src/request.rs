@@ -55,6 +55,11 @@ impl Requests {
         self.buffer.len() - self.start
     }
 
+    /// The memory that the buffered requests take while the first one runs.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        self.buffer.len() + self.args.len() * (size_of::<Range<usize>>() + size_of::<&[u8]>())
+    }
+
     /// The stream offset at which the first request ends.
     pub(crate) fn end_of_first(&self) -> u64 {
         self.consumed + self.parsed as u64

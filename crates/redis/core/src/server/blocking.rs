@@ -19,6 +19,8 @@ use crate::Store;
 use crate::store::Ending;
 
 const WAVE_CLIENTS: usize = 8;
+/// The memory for waiting for one key, apart from three copies of its name.
+const WAITED_KEY_BYTES: usize = 400;
 /// Longer timeouts are treated as infinite.
 const TIMEOUT_MAX_MS: u64 = 1 << 40;
 
@@ -146,6 +148,7 @@ impl Server {
             .add(connection, Pending::Blocking(None))
             .push_command(command, &borrow(&args));
         connection.wait = Wait::Blocked;
+        connection.blocked_bytes = args.iter().map(|arg| 3 * arg.len() + WAITED_KEY_BYTES).sum();
         self.waiters.last_ticket += 1;
         let ticket = self.waiters.last_ticket;
         let waiter =
@@ -157,7 +160,9 @@ impl Server {
     pub(super) fn run_waves(&mut self, store: &Store) -> bool {
         let (mut seen, mut has_retried) = (BTreeSet::new(), false);
         for wave in &std::mem::take(&mut self.waiters.waves) {
-            if !seen.insert(wave) || (wave.from > 0 && !exists(store, &wave.key)) {
+            // A paused script may have deleted the key, and may still be undone.
+            let is_gone = || wave.from > 0 && !self.head.is_paused() && !exists(store, &wave.key);
+            if !seen.insert(wave) || is_gone() {
                 continue;
             }
             let (woken, mut next) = self.waiters.split(wave);

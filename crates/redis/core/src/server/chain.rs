@@ -84,6 +84,10 @@ impl Server {
         out: &mut Outputs,
     ) {
         self.chain.serving = serving;
+        if !self.is_serving() {
+            self.drop_held_replies(out);
+            self.abandon_reading();
+        }
         if !self.is_serving() || self.pipeline.session().is_none() {
             self.end_session();
         }

@@ -38,6 +38,12 @@ pub(super) enum Wait {
     Blocked,
     /// Waits for the client to read its replies.
     Writable,
+    /// Waits until the changes that the connection has read are committed.
+    Commit,
+    /// Waits for another connection's script.
+    Script,
+    /// Waits for the connection's own read-only script.
+    OwnScript,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -72,6 +78,19 @@ pub(super) struct Connection {
     pub(super) unconfirmed: usize,
     /// Read requests up to this offset in the input stream are covered by a completed read barrier.
     pub(super) fresh_until: u64,
+    /// How many entries this node had executed when that barrier found no uncommitted change.
+    pub(super) clean_at: Option<u64>,
+    /// No output is sent until this many executed entries have committed. See `uncommitted`.
+    pub(super) held_until: Option<u64>,
+    /// The connection was admitted while a script kept the passwords from being updated. It may
+    /// only kill the script, and is closed if a password turns out to have changed.
+    pub(super) is_provisional: bool,
+    /// The connection's part of the input of all clients. See `buffers`.
+    pub(super) counted_bytes: usize,
+    /// The memory for the arguments of the last blocking command.
+    pub(super) blocked_bytes: usize,
+    /// The part of `reply` that has been counted as output already.
+    pub(super) pushed_bytes: usize,
     /// The stream offset of the last `AUTH` or `HELLO` that started a barrier.
     pub(super) login_end: u64,
     /// Reads and writes up to these offsets in the input stream have timed out and will be refused.
@@ -111,6 +130,12 @@ impl Connection {
             in_flight: 0,
             unconfirmed: 0,
             fresh_until: 0,
+            clean_at: None,
+            held_until: None,
+            is_provisional: false,
+            counted_bytes: 0,
+            blocked_bytes: 0,
+            pushed_bytes: 0,
             login_end: 0,
             reads_refused_until: 0,
             writes_refused_until: 0,
@@ -152,6 +177,11 @@ impl Connection {
         self.in_flight > 0 || self.is_watching || self.is_listening()
     }
 
+    /// Whether the next reply waits for an entry to commit.
+    pub(super) fn awaits_commit(&self) -> bool {
+        self.in_flight > 0 || self.held_until.is_some()
+    }
+
     /// Whether the connection is waiting for an action by another client.
     pub(super) fn is_listening(&self) -> bool {
         self.is_subscribed() || self.wait == Wait::Blocked
@@ -163,7 +193,8 @@ impl Connection {
         }
     }
 
-    pub(super) fn finish_barrier(&mut self, until: u64, has_passed: bool) {
+    pub(super) fn finish_barrier(&mut self, until: u64, has_passed: bool, clean_at: Option<u64>) {
+        self.clean_at = clean_at.filter(|_| has_passed);
         *(if has_passed { &mut self.fresh_until } else { &mut self.reads_refused_until }) = until;
         self.resume(Wait::Barrier);
     }
@@ -175,6 +206,11 @@ impl Connection {
 
     pub(super) fn close(&mut self) {
         self.is_closing = true;
+    }
+
+    /// Closes the connection. The error is sent only if it cannot be taken for another reply.
+    pub(super) fn fail_or_close(&mut self, error: &str) {
+        if self.in_flight == 0 { self.fail(error) } else { self.close() }
     }
 
     /// Sends an error and closes the connection.

@@ -51,12 +51,23 @@ impl Turn<'_> {
     pub(super) fn route(&mut self, command: &'static Command, args: Args<'_>) -> Result<(), Stop> {
         self.connection.labels.last_command = Some(command.name);
         self.authorize(command, args)?;
+        self.require_not_busy(command)?;
         if self.queues(command) {
             return self.enqueue(command, args);
         }
         match command.route {
             Route::Connection => self.run_local(command, args)?,
+            Route::ReadAny if command.name.ends_with("|kill") => {
+                self.kill_scripts(command.name == "function|kill")?;
+            }
             Route::Read | Route::ReadAny if !self.follows_writes() => self.read(command, args)?,
+            Route::Read | Route::ReadAny if self.may_reply_much(command, args) => {
+                self.require_answered()?;
+                self.read(command, args)?;
+            }
+            Route::WriteAny if self.is_read_only_script(command, args) => {
+                self.run_read_only_script(command, args)?;
+            }
             _ => self.propose(command, args)?,
         }
         self.feed_monitors(command, args);
@@ -98,7 +109,24 @@ impl Turn<'_> {
         self.connection.in_flight > 0 || self.connection.reads_after_batch.is_some_and(is_open)
     }
 
+    /// Whether a read could make the replies of the open batch too large. A local read has no such
+    /// problem, because it waits until the client has taken the earlier replies.
+    fn may_reply_much(&mut self, command: &Command, args: Args<'_>) -> bool {
+        let (keyspace, db, mut bytes) = (self.store.keyspace(), self.connection.db, 0);
+        command.for_each_key(args, |key| bytes += keyspace.key_bytes(db, key));
+        !self.server.pipeline.expect_reply(bytes, self.server.config.limits.reply_bytes / 2)
+    }
+
+    fn is_read_only_script(&self, command: &Command, args: Args<'_>) -> bool {
+        self.server.is_upgraded
+            && command.runs_script()
+            && self.store.keyspace().is_read_only_script(command, args)
+    }
+
     fn read(&mut self, command: &'static Command, args: Args<'_>) -> Result<(), Stop> {
+        if self.server.head.is_paused() {
+            return Err(self.wait_for_script());
+        }
         self.require_fresh(|| only_key(command, args))?;
         let (timer, now_ms) = (self.start_timer(), self.server.unix_ms(self.server.now));
         let (keyspace, connection) = (self.store.keyspace(), &mut *self.connection);
@@ -176,6 +204,7 @@ impl Turn<'_> {
             return Err(format!("ERR '{}' cannot be sent with QUORATE ONCE", command.name).into());
         }
         self.authorize(command, args)?;
+        self.require_not_busy(command)?;
         self.require_writable()?;
         let batch = self.server.pipeline.add(self.connection, Pending::Reply(command));
         batch.touch_keys(command, args);

@@ -8,8 +8,6 @@ use super::{ConnectionId, Outputs, Reader, Response, Server};
 use crate::Store;
 use crate::request::{Limits, Requests};
 
-/// The server stops reading from a waiting connection once its buffered input exceeds this size.
-const INPUT_BYTES_MAX: usize = 1 << 20;
 /// After sending this many bytes, the server waits for the driver to confirm that the client is
 /// still reading.
 const OUTPUT_BYTES_MAX: usize = 1 << 20;
@@ -42,7 +40,7 @@ pub(super) struct Turn<'a> {
     pub(super) server: &'a mut Server,
     pub(super) connection: &'a mut Connection,
     pub(super) store: &'a Store,
-    out: &'a mut Outputs,
+    pub(super) out: &'a mut Outputs,
     /// The stream offsets of the end of the current request and the end of the received input.
     pub(super) request_end: u64,
     input_end: u64,
@@ -61,6 +59,7 @@ impl Turn<'_> {
         let mut turn =
             Turn { server, connection: &mut taken, store, out, request_end: 0, input_end: 0 };
         work(&mut turn);
+        turn.server.buffers.count_input(turn.connection);
         if turn.connection.is_closing {
             turn.send_replies();
             turn.reset();
@@ -76,6 +75,9 @@ impl Turn<'_> {
             let mut requests = std::mem::take(&mut turn.connection.requests);
             turn.run_commands(&mut requests);
             turn.connection.requests = requests;
+            if turn.connection.held_until.is_some() && turn.connection.wait == Wait::Nothing {
+                turn.connection.wait = Wait::Commit;
+            }
             turn.send_replies();
             turn.control_flow();
         });
@@ -89,10 +91,10 @@ impl Turn<'_> {
                 Ok(true) => requests.pop(),
                 Ok(false) => return,
                 Err(Stop::Wait(wait)) => self.connection.wait = wait,
-                Err(Stop::Error(_)) if self.connection.in_flight > 0 => {
-                    self.connection.wait = Wait::Results;
-                }
-                Err(Stop::Error(error)) => self.connection.fail(&error),
+                Err(Stop::Error(error)) => match self.require_answered() {
+                    Err(Stop::Wait(wait)) => self.connection.wait = wait,
+                    _ => self.connection.fail(&error),
+                },
             }
         }
     }
@@ -123,6 +125,8 @@ impl Turn<'_> {
             return Ok(false);
         }
         self.request_end = requests.end_of_first();
+        let reply = &mut self.connection.reply;
+        reply.limit = reply.bytes.len().saturating_add(self.server.config.limits.reply_bytes);
         requests.with_args(|args| self.dispatch(args)).map_err(Stop::Wait)?;
         Ok(true)
     }
@@ -131,7 +135,7 @@ impl Turn<'_> {
     /// only the first byte of input, so later reads need their own barrier.
     fn admit(&mut self) -> Result<(), Stop> {
         self.request_end = 1;
-        self.pass_barrier(1, ReadOptions { object: Some(USERS), ..ReadOptions::default() })?;
+        self.pass_barrier_for_users(1)?;
         self.connection.access = self.default_access();
         self.check_protected_mode()
     }
@@ -153,6 +157,7 @@ impl Turn<'_> {
         object: impl FnOnce() -> Option<Object>,
     ) -> Result<(), Stop> {
         if self.request_end <= self.connection.fresh_until {
+            self.hold_if_uncommitted();
             return Ok(());
         }
         let object = if self.request_end == self.input_end { object() } else { None };
@@ -167,11 +172,21 @@ impl Turn<'_> {
         if std::mem::replace(&mut self.connection.login_end, end) != end {
             self.connection.fresh_until = 0;
         }
-        self.pass_barrier(end, ReadOptions { object: Some(USERS), ..ReadOptions::default() })
+        self.pass_barrier_for_users(end)
+    }
+
+    /// A barrier might wait for the end of a read-only script, which the client may want to kill.
+    fn pass_barrier_for_users(&mut self, until: u64) -> Result<(), Stop> {
+        if self.server.is_stuck_reading() {
+            self.connection.is_provisional = true;
+            return Ok(());
+        }
+        self.pass_barrier(until, ReadOptions { object: Some(USERS), ..ReadOptions::default() })
     }
 
     fn pass_barrier(&mut self, until: u64, options: ReadOptions) -> Result<(), Stop> {
         if self.request_end <= self.connection.fresh_until {
+            self.hold_if_uncommitted();
             return Ok(());
         }
         if self.request_end <= self.connection.reads_refused_until {
@@ -186,6 +201,9 @@ impl Turn<'_> {
         if self.request_end <= self.connection.writes_refused_until {
             return Err("NOREPLICAS Not enough good replicas to write.".into());
         }
+        if self.server.scripts.blocks_writes() {
+            return Err(self.wait_for_script());
+        }
         if self.server.accepts_writes() {
             return Ok(());
         }
@@ -195,11 +213,20 @@ impl Turn<'_> {
 
     /// Succeeds if all earlier commands have been answered.
     pub(super) fn require_answered(&self) -> Result<(), Stop> {
-        if self.connection.in_flight == 0 { Ok(()) } else { Err(Stop::Wait(Wait::Results)) }
+        match *self.connection {
+            Connection { in_flight: 1.., .. } => Err(Stop::Wait(Wait::Results)),
+            Connection { held_until: Some(_), .. } => Err(Stop::Wait(Wait::Commit)),
+            _ => Ok(()),
+        }
     }
 
     fn send_replies(&mut self) {
-        if self.connection.unconfirmed == 0 && !self.connection.reply.bytes.is_empty() {
+        let counted = std::mem::replace(&mut self.connection.pushed_bytes, 0);
+        let is_held = self.connection.unconfirmed > 0 || self.connection.held_until.is_some();
+        self.server.buffers.count_output(self.connection.reply.bytes.len().saturating_sub(counted));
+        if is_held {
+            self.connection.pushed_bytes = self.connection.reply.bytes.len();
+        } else if !self.connection.reply.bytes.is_empty() {
             let bytes = std::mem::take(&mut self.connection.reply.bytes);
             self.connection.sent_bytes += bytes.len();
             self.server.statistics.counters.output_bytes += bytes.len() as u64;
@@ -220,7 +247,7 @@ impl Turn<'_> {
             }
         }
         let Connection { wait, in_flight, has_ended, .. } = *self.connection;
-        let throttles = wait != Wait::Nothing && self.connection.requests.len() > INPUT_BYTES_MAX;
+        let throttles = wait != Wait::Nothing && self.connection.requests.len() > self.server.input_bytes_max();
         if std::mem::replace(&mut self.connection.is_throttled, throttles) != throttles {
             self.respond(Response::Throttle(id, throttles));
         }

@@ -6,6 +6,7 @@
 //! - A connection's commands are executed and answered in the order in which they arrived.
 //! - Before a read is served from local state, a read barrier must complete. That barrier must have
 //!   started after the read arrived.
+//! - No client sees a change before its entry has committed, although the head executes it earlier.
 //! - Retryable errors (`NOREPLICAS`, `MASTERDOWN`) are sent only for commands that were never
 //!   proposed. If a command's outcome is unknown, the server closes the connection instead.
 //!
@@ -13,46 +14,54 @@
 //! | --- | --- |
 //! | `interface` | inputs and outputs |
 //! | `connection` | the state of one connection |
-//! | `turn` | runs a connection's commands until one must wait |
+//! | `executor` | runs a connection's commands until one must wait |
 //! | `dispatch` | validates a command and decides where it runs |
 //! | `pipeline` | collects writes into batches, and retries them until they are applied |
 //! | `results` | turns applied batches into replies |
 //! | `chain` | this node's session, and the head's duties |
+//! | `head`, `uncommitted` | executes batches before they are logged; holds replies that depend on them |
+//! | `scripts` | long scripts, `BUSY` and `SCRIPT KILL`; read-only scripts |
+//! | `buffers` | limits the input and output of all clients together |
 //! | `transaction`, `blocking`, `pubsub` | `MULTI` and `WATCH`; blocking commands; subscriptions |
 //! | `local`, `clients`, `info`, `statistics`, `sentinel` | commands that are not replicated |
 
 mod blocking;
+mod buffers;
 mod chain;
 mod clients;
 mod connection;
 mod dispatch;
 mod executor;
+mod head;
 mod info;
 mod interface;
 mod local;
 mod pipeline;
 mod pubsub;
 mod results;
+mod scripts;
 mod sentinel;
 mod settings;
 mod statistics;
 mod transaction;
+mod uncommitted;
 
 use std::collections::{BTreeSet, VecDeque};
-use std::convert::Infallible;
 use std::time::Duration;
 
 use quorate_contracts::{
-    Object, Proposal, Random, ReadOptions, Refusal, RequestId, Service, ServiceInput,
+    Execution, ExecutionTurn, Object, Proposal, Random, ReadOptions, Refusal, RequestId, Service, ServiceInput,
     ServiceOutput, Time,
 };
+use quorate_keyspace::Event;
 use rustc_hash::FxHashMap;
 
-use crate::entry::{Entry, Stamp};
+use crate::entry::Entry;
 use crate::{Applied, Store};
 use connection::{Connection, Wait};
 use executor::Turn;
 pub use interface::{Config, ConnectionId, Limits, Peer, Port, Position, Request, Response};
+pub use scripts::{Announcement, Message};
 pub use statistics::Counters;
 
 /// How long a write may wait for the chain. After this timeout, the server refuses the write or
@@ -79,13 +88,20 @@ pub struct Server {
     next_barrier: RequestId,
     pipeline: pipeline::Pipeline,
     chain: chain::Chain,
+    head: head::Head,
+    uncommitted: uncommitted::Uncommitted,
+    scripts: scripts::Scripts,
+    buffers: buffers::Buffers,
     waiters: blocking::Waiters,
     subscribers: pubsub::Subscribers,
     monitors: BTreeSet<ConnectionId>,
     statistics: statistics::Statistics,
     settings: settings::Settings,
     sweep_at: Time,
+    /// When a replica was last known to be busy. No write's timeout starts earlier.
+    waits_since: Time,
     is_draining: bool,
+    is_upgraded: bool,
 }
 
 /// A reader that is waiting for a read barrier.
@@ -106,8 +122,14 @@ impl Server {
         Self {
             pipeline: pipeline::Pipeline::new(config.node, RequestId(random.next_u64() << 32)),
             chain: chain::Chain::new(random.next_u64()),
+            scripts: scripts::Scripts::new(config.stopwatch_us),
             config,
             random,
+            head: Default::default(),
+            uncommitted: Default::default(),
+            buffers: Default::default(),
+            waits_since: Time::ZERO,
+            is_upgraded: false,
             now: Time::ZERO,
             epoch_ms: 0,
             connections: FxHashMap::default(),
@@ -178,14 +200,15 @@ impl Server {
                 self.start_barrier(Reader::Driver(number), ReadOptions::default(), out);
             }
             Request::Drain => self.is_draining = true,
-            Request::Upgrade | Request::Fatal(_) => {}
+            Request::Upgrade => self.is_upgraded = true,
+            Request::Fatal(position) => self.head.remember_fatal(position),
         }
     }
 
     fn accept(&mut self, id: ConnectionId, peer: Peer) {
         self.statistics.counters.connections_received += 1;
         self.connections.insert(id, Box::new(Connection::new(id, peer, self.now)));
-        if self.connections.len() > self.settings.clients_max {
+        if self.connections.len() > self.settings.clients_max.min(self.config.limits.clients) {
             self.statistics.counters.connections_rejected += 1;
             self.update(id, |connection| connection.fail("ERR max number of clients reached"));
         }
@@ -199,10 +222,13 @@ impl Server {
     }
 
     fn finish_barrier(&mut self, id: RequestId, has_passed: bool, out: &mut Outputs) {
+        let is_dirty = self.uncommitted.dirty_barrier.take() == Some(id);
         match self.barriers.remove(&id) {
             Some((Reader::Connection(id, until), _)) => {
-                self.update(id, |connection| connection.finish_barrier(until, has_passed));
+                let clean_at = (!is_dirty).then_some(self.uncommitted.executed);
+                self.update(id, |it| it.finish_barrier(until, has_passed, clean_at));
             }
+            Some((Reader::Driver(number), _)) if is_dirty => self.uncommitted.hold_driver(number),
             Some((Reader::Driver(number), _)) => {
                 out.push(ServiceOutput::Reply(Response::CaughtUp(number, has_passed)));
             }
@@ -218,6 +244,7 @@ impl Server {
         if self.sweep_at <= self.now {
             self.sweep(out);
         }
+        self.run_script_timers(store, out);
         self.run_chain_timers(store, out);
         self.pipeline.propose(self.now, out);
     }
@@ -230,8 +257,9 @@ impl Server {
         if self.connections.values().any(|it| it.is_listening()) {
             self.start_barrier(Reader::Listeners, ReadOptions::default(), out);
         }
-        let is_late = |it: &Connection| now.since(it.active_at) >= WRITE_TIMEOUT;
-        self.close_where(|it| (it.in_flight > 0 && is_late(it)) || it.is_idle_for(now, idle_max));
+        let waits_since = self.waits_since;
+        let is_late = |it: &Connection| now.since(it.active_at.max(waits_since)) >= WRITE_TIMEOUT;
+        self.close_where(|it| (it.awaits_commit() && is_late(it)) || it.is_idle_for(now, idle_max));
         for id in self.select(|it| it.wait == Wait::Pipeline && is_late(it)) {
             self.update(id, Connection::refuse_writes);
         }
@@ -243,15 +271,47 @@ impl Server {
                 self.update(id, |connection| connection.resume(Wait::Pipeline));
             }
         }
-        while let Some(id) = self.runnable.pop_front() {
+        while !self.is_round_full()
+            && let Some(id) = self.runnable.pop_front()
+        {
             Turn::run(self, id, store, out);
+            while let Some(id) = self.largest_over_limit() {
+                let error = self.input_refusal();
+                Turn::with(self, id, store, out, |turn| turn.connection.fail_or_close(&error));
+            }
+        }
+    }
+
+    fn finish_entry(
+        &mut self,
+        id: Option<RequestId>,
+        outcome: Applied,
+        store: &Store,
+        out: &mut Outputs,
+    ) {
+        self.chain.is_head_full = false;
+        self.release_replies(out);
+        match outcome {
+            Applied::Batch(mut results) => {
+                let deleted_users = std::mem::take(&mut results.deleted_users);
+                if results.changes_users {
+                    self.close_where(|it| it.is_provisional);
+                }
+                self.deliver(id, results, store, out);
+                for name in deleted_users {
+                    self.close_where(|it| it.user.as_bytes() == name);
+                }
+            }
+            Applied::Session => self.check_session(store),
+            Applied::Expiry => self.chain.allow_expiry(self.now),
+            Applied::Skipped => {}
         }
     }
 }
 
 impl Service for Server {
     type Machine = Store;
-    type Message = Infallible;
+    type Message = Message;
     /// All events from one iteration of the driver's loop.
     type Request = Vec<Request>;
     type Reply = Response;
@@ -272,13 +332,39 @@ impl Service for Server {
         _: Option<&[u8]>,
         store: &Store,
     ) -> Proposal {
-        let (origin, id) = (proposal.origin(), proposal.id());
-        let seed = self.chain.seed ^ id.0.wrapping_mul(0x9e37_79b9_7f4a_7c15);
-        let stamp = Stamp { now_ms: self.unix_ms(now), seed, evicts: store.keyspace().may_evict() };
-        Proposal::encode(origin, id, |out| {
-            stamp.encode(out);
-            out.raw(&proposal.command()[Stamp::BYTES..]);
-        })
+        head::stamped(&proposal, self.stamp(self.unix_ms(now), &proposal, store))
+    }
+
+    fn executes_first(&self) -> bool {
+        self.is_upgraded
+    }
+
+    fn execute(
+        &mut self,
+        now: Time,
+        turn: ExecutionTurn<'_>,
+        store: &mut Store,
+        events: &mut Vec<Event>,
+    ) -> Execution<Applied> {
+        self.now = now;
+        self.settings.refresh(store.keyspace());
+        let execution = self.execute_proposal(turn, store, events);
+        let execution = execution.unwrap_or_else(|error| panic!("entry {}: {error}", turn.at));
+        self.uncommitted.executed += u64::from(matches!(execution, Execution::Done { .. }));
+        execution
+    }
+
+    fn is_reading(&self) -> bool {
+        self.scripts.is_reading()
+    }
+
+    fn reads_uncommitted(&mut self, barrier: RequestId) {
+        self.uncommitted.dirty_barrier = Some(barrier);
+    }
+
+    fn postpone_timeouts(&mut self, now: Time) {
+        self.waits_since = now;
+        self.scripts.postpone_timeouts(now);
     }
 
     fn read_options(&self, barrier: RequestId) -> ReadOptions {
@@ -289,6 +375,8 @@ impl Service for Server {
         let deadlines = [
             (self.pipeline.deadline(), "writes must be proposed"),
             (self.chain.deadline(), "a session or an expiry must be proposed"),
+            (self.scripts.deadline(), "a long script needs attention"),
+            (self.next_round(), "connections are ready to run"),
             (self.waiters.deadline(), "a blocked client times out"),
             ((!self.connections.is_empty()).then_some(self.sweep_at), "connections are checked"),
         ];
@@ -297,6 +385,7 @@ impl Service for Server {
 
     fn step(&mut self, now: Time, input: ServiceInput<'_, Self>, store: &Store, out: &mut Outputs) {
         self.now = now;
+        self.buffers.begin_step(now);
         self.settings.refresh(store.keyspace());
         match input {
             ServiceInput::Wake => self.wake(store, out),
@@ -306,19 +395,7 @@ impl Service for Server {
             }
             ServiceInput::Requested(all) => all.into_iter().for_each(|it| self.handle(it, out)),
             ServiceInput::Applied { id, outcome, events, .. } => {
-                match outcome {
-                    Applied::Batch(mut results) => {
-                        let deleted_users = std::mem::take(&mut results.deleted_users);
-                        self.deliver(id, results, store, out);
-                        deleted_users
-                            .iter()
-                            .for_each(|name| self.close_where(|it| it.user.as_bytes() == name));
-                    }
-                    Applied::Session => self.check_session(store),
-                    Applied::Expiry => self.chain.allow_expiry(now),
-                    Applied::Skipped => {}
-                }
-                self.chain.is_head_full = false;
+                self.finish_entry(id, outcome, store, out);
                 self.react_to(events, store);
                 self.schedule_expiry(store);
             }
@@ -332,7 +409,13 @@ impl Service for Server {
             }
             ServiceInput::Leader { leader, .. } => self.change_head(leader, store),
             ServiceInput::Members { voters, .. } => self.change_members(voters, store, out),
+            ServiceInput::Received { from, message } => self.receive(from, message, out),
             ServiceInput::Restored => {
+                self.drop_held_replies(out);
+                self.uncommitted = Default::default();
+                self.connections.values_mut().for_each(|it| it.clean_at = None);
+                self.close_where(|it| it.is_provisional);
+                self.abandon_reading();
                 self.settings = Default::default();
                 self.settings.refresh(store.keyspace());
                 self.close_where(|it| !store.keyspace().users().exists(&it.user));

@@ -45,6 +45,8 @@ pub(super) struct OpenBatch {
     operations: Vec<u8>,
     key_hashes: Vec<u8>,
     touches_any: bool,
+    /// The size of the values that the batch's reads look at.
+    read_bytes: usize,
     /// The origin of the last operation, if it can be reused for the next operation.
     origin: Option<(ConnectionId, usize, Protocol)>,
     pending: Vec<(ConnectionId, Pending)>,
@@ -96,7 +98,7 @@ impl OpenBatch {
             buffer.shrink_to(2 * BATCH_BYTES);
         }
         self.pending.clear();
-        (self.touches_any, self.origin) = (false, None);
+        (self.touches_any, self.read_bytes, self.origin) = (false, 0, None);
     }
 }
 
@@ -142,6 +144,13 @@ impl Pipeline {
 
     pub(super) fn has_applied(&self, batch: u64) -> bool {
         batch < self.applied
+    }
+
+    /// Counts a read of values of this size, unless the open batch would then read more than `limit`.
+    pub(super) fn expect_reply(&mut self, bytes: usize, limit: usize) -> bool {
+        let fits = self.open.read_bytes + bytes <= limit;
+        self.open.read_bytes += if fits { bytes } else { 0 };
+        fits
     }
 
     /// Registers a new operation for a connection. The caller must then push the operation into the

@@ -65,7 +65,7 @@ impl Server {
             }
         };
         for id in ids.iter().copied().collect::<Vec<_>>() {
-            self.update(id, send);
+            self.push_message(id, send);
         }
     }
 }

@@ -5,12 +5,18 @@ use std::time::Duration;
 
 use quorate_keyspace::Keyspace;
 
+/// A time that no script reaches, and that a clock can still hold.
+const NEVER_MS: u64 = 1 << 40;
+
 #[derive(Default)]
 pub(super) struct Settings {
     version: Option<u64>,
     pub(super) bulk_bytes_max: usize,
     pub(super) clients_max: usize,
     pub(super) idle_max: Duration,
+    /// How long a script may run before other clients get `BUSY`, and before it is stopped.
+    pub(super) busy_after: Duration,
+    pub(super) script_timeout: Duration,
     pub(super) slow_us: u64,
     pub(super) slow_log_len: usize,
 }
@@ -25,11 +31,18 @@ impl Settings {
         let number =
             |name| keyspace.setting(name).and_then(|it| it.parse().ok()).unwrap_or(u64::MAX);
         let timeout = Some(number("timeout")).filter(|seconds| *seconds > 0);
+        // As in Redis, 0 turns a threshold off.
+        let milliseconds = |name| match number(name) {
+            ms @ 1..=NEVER_MS => Duration::from_millis(ms),
+            _ => Duration::from_millis(NEVER_MS),
+        };
         *self = Self {
             version,
             bulk_bytes_max: number("proto-max-bulk-len") as usize,
             clients_max: number("maxclients") as usize,
             idle_max: timeout.map_or(Duration::MAX, Duration::from_secs),
+            busy_after: milliseconds("busy-reply-threshold"),
+            script_timeout: milliseconds("script-timeout"),
             slow_us: number("slowlog-log-slower-than"),
             slow_log_len: number("slowlog-max-len") as usize,
         };

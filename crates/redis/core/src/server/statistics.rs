@@ -19,6 +19,8 @@ use crate::entry::{Entry, Operation, Origin};
 /// return arbitrary codes.
 const ERROR_CODES_MAX: usize = 128;
 const SLOW_ARGS_MAX: usize = 32;
+/// The memory that the slow log may take for one entry.
+const SLOW_ENTRY_BYTES: usize = 16 << 10;
 const SLOW_ARG_BYTES_MAX: usize = 128;
 /// The maximum number of operations from one batch that are added to the slow log. A sample is
 /// enough, because all commands in a batch have the same duration.
@@ -180,7 +182,8 @@ impl Server {
             [self.statistics.slow_count, self.unix_ms(self.now) / 1_000, took_us.cast_signed()];
         self.statistics.slow_count += 1;
         self.statistics.slow.push_front(Slow { numbers, args: kept, client });
-        self.statistics.slow.truncate(self.settings.slow_log_len);
+        let fitting = self.config.limits.buffer_bytes / SLOW_ENTRY_BYTES;
+        self.statistics.slow.truncate(self.settings.slow_log_len.min(fitting));
     }
 }
 
@@ -244,7 +247,7 @@ impl Turn<'_> {
             _ = write!(line, " \"{}\"", arg.escape_ascii().to_string().replace("\\'", "'"));
         }
         for id in self.server.monitors.clone() {
-            self.server.update(id, |monitor| monitor.reply.status(&line));
+            self.server.push_message(id, |monitor| monitor.reply.status(&line));
         }
     }
 }

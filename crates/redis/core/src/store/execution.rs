@@ -1,5 +1,10 @@
 //! Runs the operations of one batch. Every replica runs them, but only the node that proposed the
 //! batch uses the replies.
+//!
+//! A batch of version 2 stops at each script, and continues when it is given the script's reply. The
+//! head gets that reply by running the script, and the other replicas find it in the entry.
+
+use std::ops::Range;
 
 use quorate_contracts::{Malformed, NodeId, WireReader};
 use quorate_keyspace::{
@@ -10,7 +15,7 @@ use super::Store;
 use crate::entry::{Batch, Operation, Origin, SUBSCRIPTIONS, Stamp};
 use crate::request::integer;
 
-/// Once a batch's replies reach this total size, any further large reply is replaced by an error.
+/// In a batch of version 1, any large reply after this many bytes is replaced by an error.
 const REPLY_BYTES_MAX: usize = 512 << 20;
 const SMALL_REPLY_BYTES: usize = 1 << 10;
 const PREFETCHED_KEYS: usize = 32;
@@ -20,6 +25,7 @@ const OUT_OF_MEMORY: &str = "EXECABORT Transaction discarded because of: \
 
 /// The results of a batch. Every operation except `Origin` has one result, and a transaction counts
 /// as a single operation.
+#[derive(Default)]
 pub struct Results {
     /// All replies, concatenated.
     pub(crate) replies: Vec<u8>,
@@ -27,6 +33,8 @@ pub struct Results {
     pub(crate) endings: Vec<(usize, Ending)>,
     /// The users that the batch deleted. Every node closes their connections.
     pub(crate) deleted_users: Vec<Vec<u8>>,
+    /// Whether the batch may have changed a password.
+    pub(crate) changes_users: bool,
 }
 
 pub(crate) enum Ending {
@@ -49,65 +57,158 @@ pub(crate) struct Gap {
     pub(crate) offset: usize,
 }
 
-/// The context in which a command runs.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Mode {
-    MayBlock,
-    Immediate,
-    /// The command never blocks and ignores `maxmemory`, because a transaction must not stop
-    /// halfway.
-    InTransaction,
+/// A permitted command that the execution leaves to the head: a script, or a command that must not
+/// run.
+pub(crate) struct Intercepted<'a> {
+    /// The place of its operation in the batch.
+    pub(crate) span: Range<usize>,
+    pub(crate) command: &'static Command,
+    pub(crate) args: Vec<&'a [u8]>,
+    pub(crate) is_fatal: bool,
 }
 
-pub(super) struct Execution<'a> {
-    store: &'a mut Store,
-    events: &'a mut Vec<Event>,
-    input: WireReader<'a>,
+/// The progress of a batch.
+pub(crate) struct Execution {
     node: NodeId,
     stamp: Stamp,
-    origin: Origin<'a>,
+    /// The offset of the next operation.
+    next: usize,
+    /// The origin of the current operation. Its protocol is that of `reply`.
+    client: u64,
+    db: usize,
+    user: String,
+    transaction: Option<Transaction>,
+    /// The client's name and the sequence number of the current command, if it is tagged.
+    tag: Option<(Vec<u8>, Vec<u8>)>,
     reply: Reply,
-    deleted_users: Vec<Vec<u8>>,
+    /// Where the reply to the current operation or transaction begins.
+    reply_start: usize,
+    results: Results,
 }
 
-impl<'a> Execution<'a> {
-    pub(super) fn run(
-        store: &'a mut Store,
-        stamp: Stamp,
-        batch: &Batch<'a>,
-        events: &'a mut Vec<Event>,
-    ) -> Result<Results, Malformed> {
-        let stamp = Stamp { evicts: stamp.evicts || batch.touches_any, ..stamp };
-        let (input, node) = (WireReader::from_slice(batch.operations), batch.node);
-        let (origin, reply, deleted_users) = Default::default();
-        Self { store, events, input, node, stamp, origin, reply, deleted_users }.run_all()
+#[derive(Default)]
+struct Transaction {
+    /// The position of the next command.
+    position: usize,
+    gaps: Vec<Gap>,
+}
+
+impl Execution {
+    pub(crate) fn new(stamp: Stamp, batch: &Batch<'_>) -> Self {
+        Self {
+            node: batch.node,
+            stamp: Stamp { evicts: stamp.evicts || batch.touches_any, ..stamp },
+            next: 0,
+            client: 0,
+            db: 0,
+            user: String::new(),
+            transaction: None,
+            tag: None,
+            reply: Reply::default(),
+            reply_start: 0,
+            results: Results::default(),
+        }
     }
 
-    fn run_all(mut self) -> Result<Results, Malformed> {
-        let (mut strings, mut endings) = (Vec::new(), Vec::new());
-        let mut ahead = self.input.clone();
-        while !self.input.is_empty() {
-            if ahead.clone().rest().len() >= self.input.clone().rest().len() {
-                self.prefetch(&mut ahead)?;
+    /// Runs a batch from the log.
+    pub(super) fn replay(
+        mut self,
+        store: &mut Store,
+        batch: &Batch<'_>,
+        events: &mut Vec<Event>,
+    ) -> Result<Results, Malformed> {
+        // The head found a reason not to run such a script, so this replica has diverged. The
+        // comparison of digests deals with that.
+        while self.run(store, batch.operations, events, |_| false)?.is_some() {
+            self.answer(store, b"-ERR this node's state differs from the head's\r\n")?;
+        }
+        Ok(self.into_results())
+    }
+
+    /// Runs operations until the batch ends or a command is intercepted. `begins` is told the
+    /// offset of each operation, and returns whether that operation is known to be fatal.
+    pub(crate) fn run<'a>(
+        &mut self,
+        store: &mut Store,
+        operations: &'a [u8],
+        events: &mut Vec<Event>,
+        mut begins: impl FnMut(usize) -> bool,
+    ) -> Result<Option<Intercepted<'a>>, Malformed> {
+        let (mut input, mut strings) = (WireReader::from_slice(&operations[self.next..]), Vec::new());
+        let offset = |input: &WireReader<'_>| operations.len() - input.clone().rest().len();
+        let mut ahead = input.clone();
+        while !input.is_empty() {
+            // A script is followed by a new call, which would look at the same keys again.
+            if offset(&ahead) <= offset(&input) && self.next == 0 {
+                self.prefetch(store, &mut ahead)?;
             }
-            let operation = Operation::decode(&mut self.input, &mut strings)?;
+            let start = offset(&input);
+            let operation = Operation::decode(&mut input, &mut strings)?;
             if let (Operation::Origin, [numbers, user]) = (operation, &strings[..]) {
-                self.origin = Origin::decode(numbers, user)?;
-                self.reply.protocol = self.origin.protocol;
+                self.set_origin(Origin::decode(numbers, user)?);
                 continue;
             }
-            self.evict();
-            let start = self.reply.bytes.len();
-            let ending = self.run_operation(operation, &strings)?;
-            endings.push((self.reply.bytes.len() - start, ending));
+            let is_fatal = begins(start);
+            self.begin_operation(store, events);
+            let mut args = &strings[..];
+            match (operation, args) {
+                (Operation::Command, _) => {}
+                (Operation::Tagged, [name, sequence, command @ ..]) => {
+                    if !self.begin_tagged(store, name, sequence)? {
+                        continue;
+                    }
+                    args = command;
+                }
+                (Operation::Multi, []) => {
+                    self.begin_transaction(store, &mut input)?;
+                    continue;
+                }
+                _ => {
+                    self.run_operation(store, events, operation, args)?;
+                    continue;
+                }
+            }
+            let command = find(args)?;
+            if !self.run_command(store, events, command, args, is_fatal)? {
+                self.next = offset(&input);
+                let (span, args) = (start..self.next, args.to_vec());
+                return Ok(Some(Intercepted { span, command, args, is_fatal }));
+            }
         }
-        self.evict();
-        Ok(Results { replies: self.reply.bytes, endings, deleted_users: self.deleted_users })
+        self.evict(store, events);
+        Ok(None)
+    }
+
+    /// Gives the intercepted command its reply.
+    pub(crate) fn answer(&mut self, store: &mut Store, reply: &[u8]) -> Result<(), Malformed> {
+        self.reply.bytes.extend_from_slice(reply);
+        self.end_operation(store, Ending::Done)
+    }
+
+    /// Encodes the operation that takes the place of the intercepted command in the log.
+    pub(crate) fn encode_effects(&self, reply: &[u8], effects: &[u8], out: &mut Vec<u8>) {
+        match &self.tag {
+            Some((name, sequence)) => Operation::Effects.encode(&[reply, effects, name, sequence], out),
+            None => Operation::Effects.encode(&[reply, effects], out),
+        }
+    }
+
+    /// The context of the current command.
+    pub(crate) fn caller(&self) -> Caller<'_> {
+        Caller { db: self.db, user: &self.user, now_ms: self.stamp.now_ms, may_block: false }
+    }
+
+    pub(crate) fn protocol(&self) -> quorate_keyspace::Protocol {
+        self.reply.protocol
+    }
+
+    pub(crate) fn into_results(self) -> Results {
+        Results { replies: self.reply.bytes, ..self.results }
     }
 
     /// Prefetches the keys of the next operations. It guesses that each key is a command's first
     /// argument, in the selected database. A wrong guess only wastes a little time.
-    fn prefetch(&self, ahead: &mut WireReader<'a>) -> Result<(), Malformed> {
+    fn prefetch(&self, store: &Store, ahead: &mut WireReader<'_>) -> Result<(), Malformed> {
         let (mut strings, mut keys) = (Vec::new(), Vec::with_capacity(PREFETCHED_KEYS));
         while keys.len() < PREFETCHED_KEYS && !ahead.is_empty() {
             if Operation::decode(ahead, &mut strings)? == Operation::Command {
@@ -115,37 +216,79 @@ impl<'a> Execution<'a> {
             }
         }
         if keys.len() > 1 {
-            self.store.keyspace.prefetch(self.origin.db, &keys);
+            store.keyspace.prefetch(self.db, &keys);
         }
         Ok(())
     }
 
-    fn evict(&mut self) {
-        if self.stamp.evicts {
-            self.store.keyspace.evict(self.stamp.now_ms, self.events);
-        }
+    fn set_origin(&mut self, origin: Origin<'_>) {
+        (self.client, self.db, self.reply.protocol) = (origin.client, origin.db, origin.protocol);
+        origin.user.clone_into(&mut self.user);
     }
 
     fn client(&self) -> ClientId {
-        ClientId { node: self.node.0, client: self.origin.client }
+        ClientId { node: self.node.0, client: self.client }
     }
 
+    fn evict(&self, store: &mut Store, events: &mut Vec<Event>) {
+        if self.stamp.evicts {
+            store.keyspace.evict(self.stamp.now_ms, events);
+        }
+    }
+
+    /// A reply may have the size that the head allows, and all replies of a batch twice that size.
+    fn begin_operation(&mut self, store: &mut Store, events: &mut Vec<Event>) {
+        if self.transaction.is_some() {
+            return;
+        }
+        self.evict(store, events);
+        self.reply_start = self.reply.bytes.len();
+        if let Some(bounds) = self.stamp.bounds {
+            self.reply.limit = self.reply_start.min(bounds.reply_bytes).saturating_add(bounds.reply_bytes);
+        }
+    }
+
+    fn end_operation(&mut self, store: &mut Store, ending: Ending) -> Result<(), Malformed> {
+        if let Some(transaction) = &mut self.transaction {
+            transaction.position += 1;
+            return Ok(());
+        }
+        let reply = &self.reply.bytes[self.reply_start..];
+        if let Some((name, sequence)) = self.tag.take() {
+            let (client, sequence) = self.tagged_as(&name, &sequence)?;
+            store.tags.remember(&client, sequence, self.stamp.now_ms, reply);
+        }
+        self.results.endings.push((reply.len(), ending));
+        Ok(())
+    }
+
+    /// Runs an operation that cannot be intercepted.
     fn run_operation(
         &mut self,
+        store: &mut Store,
+        events: &mut Vec<Event>,
         operation: Operation,
         strings: Args<'_>,
-    ) -> Result<Ending, Malformed> {
-        let (client, db, now_ms) = (self.client(), self.origin.db, self.stamp.now_ms);
-        let keyspace = &mut self.store.keyspace;
+    ) -> Result<(), Malformed> {
+        let (client, db, now_ms) = (self.client(), self.db, self.stamp.now_ms);
+        let (keyspace, mut ending) = (&mut store.keyspace, Ending::Done);
         match (operation, strings) {
-            (Operation::Command, args) => {
-                return Ok(self.run_command(find(args)?, args, Mode::MayBlock));
+            (Operation::Exec, []) => {
+                let transaction = self.transaction.take().ok_or(Malformed("EXEC without MULTI"))?;
+                ending = Ending::Transaction { db, gaps: transaction.gaps };
             }
-            (Operation::Multi, []) => return self.run_transaction(),
-            (Operation::Tagged, [name, sequence, args @ ..]) => {
-                self.run_tagged(name, sequence, args)?
+            (Operation::Effects, [reply, effects, tag @ ..]) => {
+                if !effects.is_empty() {
+                    keyspace.apply_effects(effects, now_ms, events)?;
+                }
+                self.reply.bytes.extend_from_slice(reply);
+                if let [name, sequence] = tag {
+                    store.tags.expire(now_ms);
+                    self.tag = Some((name.to_vec(), sequence.to_vec()));
+                }
             }
-            (Operation::Touch, args) => _ = self.execute(find(args)?, args, Mode::Immediate),
+            (Operation::CacheScript, [text]) => keyspace.cache_script(text),
+            (Operation::Touch, args) => _ = self.execute(store, events, find(args)?, args),
             (Operation::Watch, keys) => {
                 keys.iter().for_each(|key| keyspace.watch(client, db, key, now_ms));
             }
@@ -156,35 +299,59 @@ impl<'a> Execution<'a> {
             }
             _ => return Err(Malformed("an operation has the wrong arguments")),
         }
-        Ok(Ending::Done)
+        self.end_operation(store, ending)
     }
 
     /// Runs a command after rechecking the user's permissions, which may have changed since the
-    /// node accepted the command.
-    fn run_command(&mut self, command: &'static Command, args: Args<'_>, mode: Mode) -> Ending {
-        if let Err(denied) = self.store.keyspace.users().check(self.origin.user, command, args) {
+    /// node accepted the command. Returns false if the command is intercepted.
+    fn run_command(
+        &mut self,
+        store: &mut Store,
+        events: &mut Vec<Event>,
+        command: &'static Command,
+        args: Args<'_>,
+        is_fatal: bool,
+    ) -> Result<bool, Malformed> {
+        let mut ending = Ending::Done;
+        if let Some(Transaction { position, gaps }) = &mut self.transaction
+            && matches!(command.route, Route::Connection)
+            && command.name != "select"
+        {
+            gaps.push(Gap { position: *position, offset: self.reply.bytes.len() - self.reply_start });
+        } else if let Err(denied) = store.keyspace.users().check(&self.user, command, args) {
             self.reply.error(&denied);
-            return Ending::Done;
+        } else if is_fatal || (self.stamp.bounds.is_some() && command.runs_script()) {
+            return Ok(false);
+        } else {
+            ending = self.execute(store, events, command, args);
         }
-        self.execute(command, args, mode)
+        self.end_operation(store, ending).map(|()| true)
     }
 
-    fn execute(&mut self, command: &'static Command, args: Args<'_>, mode: Mode) -> Ending {
-        let Self { store, origin, reply, events, stamp, .. } = self;
-        let mut caller = Caller {
-            db: origin.db,
-            user: origin.user,
-            now_ms: stamp.now_ms,
-            may_block: mode == Mode::MayBlock,
-        };
+    /// In a transaction a command ignores `maxmemory`, because a transaction must not stop halfway.
+    /// There, and with a tag, it never blocks.
+    fn execute(
+        &mut self,
+        store: &mut Store,
+        events: &mut Vec<Event>,
+        command: &'static Command,
+        args: Args<'_>,
+    ) -> Ending {
+        let Self { reply, stamp, results, .. } = self;
+        let may_block = self.transaction.is_none() && self.tag.is_none();
+        let mut caller = Caller { db: self.db, user: &self.user, now_ms: stamp.now_ms, may_block };
         let start = reply.bytes.len();
-        let run = if mode == Mode::InTransaction { Keyspace::run } else { Keyspace::execute };
+        let run = if self.transaction.is_some() { Keyspace::run } else { Keyspace::execute };
         let outcome = run(&mut store.keyspace, &mut caller, command, args, reply, events);
-        origin.db = caller.db;
-        if command.name == "acl|deluser" && reply.bytes[start..].starts_with(b":") {
-            self.deleted_users.extend(args[2..].iter().map(|name| name.to_vec()));
+        self.db = caller.db;
+        if command.is_admin() {
+            results.changes_users = true;
+            if command.name == "acl|deluser" && reply.bytes[start..].starts_with(b":") {
+                results.deleted_users.extend(args[2..].iter().map(|name| name.to_vec()));
+            }
         }
-        if start > REPLY_BYTES_MAX && reply.bytes.len() - start > SMALL_REPLY_BYTES {
+        let is_large = reply.bytes.len() - start > SMALL_REPLY_BYTES;
+        if start > REPLY_BYTES_MAX && is_large && stamp.bounds.is_none() {
             reply.bytes.truncate(start);
             reply.error("ERR the command has run, but the replies of this pipeline are too large");
         }
@@ -194,51 +361,56 @@ impl<'a> Execution<'a> {
         }
     }
 
-    fn run_transaction(&mut self) -> Result<Ending, Malformed> {
-        let (mut commands, mut args) = (Vec::new(), Vec::new());
-        while Operation::decode(&mut self.input, &mut args)? != Operation::Exec {
-            commands.push((find(&args)?, std::mem::take(&mut args)));
-        }
-        let client = self.client();
-        if self.store.keyspace.unwatch(client, self.stamp.now_ms) {
-            self.reply.null_array();
-            return Ok(Ending::Done);
-        }
-        if self.store.keyspace.is_out_of_memory() && commands.iter().any(|(it, _)| it.denies_oom())
-        {
-            self.reply.error(OUT_OF_MEMORY);
-            return Ok(Ending::Done);
-        }
-        let (start, mut gaps) = (self.reply.bytes.len(), Vec::new());
-        self.reply.array(commands.len());
-        for (position, (command, args)) in commands.iter().enumerate() {
-            if matches!(command.route, Route::Connection) && command.name != "select" {
-                gaps.push(Gap { position, offset: self.reply.bytes.len() - start });
-            } else {
-                self.run_command(command, args, Mode::InTransaction);
-            }
-        }
-        Ok(Ending::Transaction { db: self.origin.db, gaps })
-    }
-
-    fn run_tagged(
+    /// Begins a transaction, or answers it and skips its commands.
+    fn begin_transaction(
         &mut self,
-        name: &[u8],
-        sequence: &[u8],
-        args: Args<'_>,
+        store: &mut Store,
+        input: &mut WireReader<'_>,
     ) -> Result<(), Malformed> {
-        let sequence = integer(sequence).ok_or(Malformed("a sequence number is not a number"))?;
-        // Client names are scoped to the user, so that no user can read another user's reply.
-        let client = [self.origin.user.as_bytes(), name].join(&b' ');
-        self.store.tags.expire(self.stamp.now_ms);
-        if let Some(reply) = self.store.tags.answer(&client, sequence) {
-            self.reply.bytes.extend_from_slice(reply);
+        let (mut after, mut args, mut count, mut is_refused) = (input.clone(), Vec::new(), 0, false);
+        let is_full = store.keyspace.is_out_of_memory();
+        loop {
+            match Operation::decode(&mut after, &mut args)? {
+                Operation::Exec => break,
+                Operation::Command if is_full => is_refused |= find(&args)?.denies_oom(),
+                _ => {}
+            }
+            count += 1;
+        }
+        if store.keyspace.unwatch(self.client(), self.stamp.now_ms) {
+            self.reply.null_array();
+        } else if is_refused {
+            self.reply.error(OUT_OF_MEMORY);
+        } else {
+            self.reply.array(count);
+            self.transaction = Some(Transaction::default());
             return Ok(());
         }
-        let start = self.reply.bytes.len();
-        self.run_command(find(args)?, args, Mode::Immediate);
-        self.store.tags.remember(&client, sequence, self.stamp.now_ms, &self.reply.bytes[start..]);
-        Ok(())
+        *input = after;
+        self.end_operation(store, Ending::Done)
+    }
+
+    /// Returns whether a tagged command must run. Otherwise it has been answered.
+    fn begin_tagged(
+        &mut self,
+        store: &mut Store,
+        name: &[u8],
+        sequence: &[u8],
+    ) -> Result<bool, Malformed> {
+        let (client, number) = self.tagged_as(name, sequence)?;
+        store.tags.expire(self.stamp.now_ms);
+        let Some(reply) = store.tags.answer(&client, number) else {
+            self.tag = Some((name.to_vec(), sequence.to_vec()));
+            return Ok(true);
+        };
+        self.reply.bytes.extend_from_slice(reply);
+        self.end_operation(store, Ending::Done).map(|()| false)
+    }
+
+    /// Client names are scoped to the user, so that no user can read another user's reply.
+    fn tagged_as(&self, name: &[u8], sequence: &[u8]) -> Result<(Vec<u8>, i64), Malformed> {
+        let sequence = integer(sequence).ok_or(Malformed("a sequence number is not a number"))?;
+        Ok(([self.user.as_bytes(), name].join(&b' '), sequence))
     }
 }
 

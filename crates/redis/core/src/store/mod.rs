@@ -18,10 +18,9 @@ use quorate_contracts::{
 };
 use quorate_keyspace::{Event, Keyspace};
 
-use crate::entry::{Addresses, Entry, SessionId};
+use crate::entry::{Addresses, Batch, Entry, SessionId, Stamp};
 use crate::tags::Tags;
-use execution::Execution;
-pub(crate) use execution::{Ending, Gap, Results};
+pub(crate) use execution::{Ending, Execution, Gap, Intercepted, Results};
 
 const SNAPSHOT_VERSION: u32 = 1;
 /// The maximum number of expired keys deleted by one log entry. The limit keeps expiry from
@@ -38,6 +37,10 @@ pub struct Store {
     /// snapshot's first slice is written.
     unwritten_tables: Option<Bytes>,
     has_restored_tables: bool,
+    /// Whether a batch of version 1 has been applied since the last snapshot began.
+    has_old_batches: bool,
+    /// Whether the last entry had version 2.
+    has_switched: bool,
 }
 
 /// A node's newest session. It is kept after it closes, because the compare-and-set that opens the
@@ -85,9 +88,24 @@ impl Store {
         self.sessions.get_mut(&node).filter(|session| session.id == id && session.is_open)
     }
 
+    /// Counts a batch as applied. Returns false, and changes nothing, unless it is the next one of
+    /// an open session.
+    pub(crate) fn admit(&mut self, batch: &Batch<'_>) -> bool {
+        let session = self.open_session_mut(batch.node, batch.session);
+        let next = session.filter(|session| session.next_batch == batch.number);
+        next.map(|session| session.next_batch += 1).is_some()
+    }
+
+    /// Adopts the values that the head chose for the next entry.
+    pub(crate) fn prepare(&mut self, stamp: Stamp) {
+        self.keyspace.reseed(stamp.seed);
+        self.has_switched = stamp.bounds.is_some();
+        self.keyspace.set_bounds(stamp.bounds.unwrap_or_default());
+    }
+
     fn try_apply(&mut self, entry: &[u8], events: &mut Vec<Event>) -> Result<Applied, Malformed> {
         let (stamp, entry) = Entry::decode(entry)?;
-        self.keyspace.reseed(stamp.seed);
+        self.prepare(stamp);
         Ok(match entry {
             Entry::Open { node, session: id, replaces, addresses } => {
                 if self.newest_session(node) == replaces {
@@ -109,13 +127,11 @@ impl Store {
                 self.keyspace.reclaim();
                 Applied::Expiry
             }
-            Entry::Batch(batch) => match self.open_session_mut(batch.node, batch.session) {
-                Some(session) if session.next_batch == batch.number => {
-                    session.next_batch += 1;
-                    Applied::Batch(Execution::run(self, stamp, &batch, events)?)
-                }
-                _ => Applied::Skipped,
-            },
+            Entry::Batch(batch) if self.admit(&batch) => {
+                self.has_old_batches |= !self.has_switched;
+                Applied::Batch(Execution::new(stamp, &batch).replay(self, &batch, events)?)
+            }
+            Entry::Batch(_) => Applied::Skipped,
         })
     }
 
@@ -168,7 +184,13 @@ impl StateMachine for Store {
         self.keyspace.digest() ^ u64::from(crc32c::crc32c(&self.encode_tables()))
     }
 
+    /// After a snapshot, no later build has to replay scripts of the old kind.
+    fn wants_snapshot(&self) -> bool {
+        self.has_old_batches && self.has_switched
+    }
+
     fn begin_snapshot(&mut self) {
+        self.has_old_batches = false;
         self.unwritten_tables = Some(self.encode_tables());
         self.keyspace.begin_snapshot();
     }

@@ -1,0 +1,101 @@
+//! Limits the memory that all clients together hold in the server: their unanswered input, and the
+//! output of one round, which the driver has not seen yet.
+
+use std::time::Duration;
+
+use quorate_contracts::Time;
+
+use super::connection::{Connection, Wait};
+use super::scripts::NEXT_ROUND;
+use super::{ConnectionId, Server};
+
+/// The server stops reading from a waiting connection once its buffered input exceeds this size.
+const INPUT_BYTES_MAX: usize = 1 << 20;
+/// The same, while half of the limit for all clients is in use.
+const SCARCE_INPUT_BYTES_MAX: usize = 4 << 10;
+
+#[derive(Default)]
+pub(super) struct Buffers {
+    /// The sum of the connections' `counted_bytes`.
+    pub(super) input_bytes: usize,
+    /// The output since the driver's round began, and when it did.
+    output_bytes: usize,
+    round: Time,
+}
+
+impl Buffers {
+    pub(super) fn begin_step(&mut self, now: Time) {
+        if std::mem::replace(&mut self.round, now) != now {
+            self.output_bytes = 0;
+        }
+    }
+
+    pub(super) fn count_output(&mut self, bytes: usize) {
+        self.output_bytes += bytes;
+    }
+
+    /// Updates the total after a connection's turn.
+    pub(super) fn count_input(&mut self, connection: &mut Connection) {
+        // The arguments of queued and blocked commands are copied, with overhead.
+        let queued = connection.transaction.as_ref().map_or(0, |it| 2 * it.bytes);
+        let blocked = if connection.wait == Wait::Blocked { connection.blocked_bytes } else { 0 };
+        let bytes = match connection.is_closing {
+            true => 0,
+            false => connection.requests.memory_bytes() + queued + blocked,
+        };
+        self.input_bytes = self.input_bytes + bytes - connection.counted_bytes;
+        connection.counted_bytes = bytes;
+    }
+}
+
+impl Server {
+    /// How much input a connection that waits may buffer.
+    pub(super) fn input_bytes_max(&self) -> usize {
+        let is_scarce = self.buffers.input_bytes > self.config.limits.buffer_bytes / 2;
+        if is_scarce { SCARCE_INPUT_BYTES_MAX } else { INPUT_BYTES_MAX }
+    }
+
+    /// Whether connections must wait for the next round, so that the driver can send the output.
+    pub(super) fn is_round_full(&self) -> bool {
+        self.buffers.output_bytes > self.config.limits.reply_bytes
+    }
+
+    /// When the connections that are ready will run.
+    pub(super) fn next_round(&self) -> Option<Time> {
+        let delay = if self.is_round_full() { NEXT_ROUND } else { Duration::ZERO };
+        (!self.runnable.is_empty()).then(|| self.now + delay)
+    }
+
+    /// Returns the connection that must be closed, because the input of all clients is too large.
+    pub(super) fn largest_over_limit(&self) -> Option<ConnectionId> {
+        if self.buffers.input_bytes <= self.config.limits.buffer_bytes {
+            return None;
+        }
+        self.connections.values().max_by_key(|it| (it.counted_bytes, it.id)).map(|it| it.id)
+    }
+
+    pub(super) fn input_refusal(&self) -> String {
+        format!(
+            "OOM the requests of all clients exceed {} bytes, which is their part of the memory \
+             budget of Redis",
+            self.config.limits.buffer_bytes
+        )
+    }
+
+    /// Adds a message to a subscriber's or a monitor's output. As in Redis, a client for whose
+    /// messages there is no room is disconnected.
+    pub(super) fn push_message(&mut self, id: ConnectionId, write: impl FnOnce(&mut Connection)) {
+        let has_room = self.buffers.output_bytes / 2 <= self.config.limits.reply_bytes;
+        let mut added = 0;
+        self.update(id, |connection| {
+            if !has_room || connection.is_closing {
+                return connection.close();
+            }
+            let before = connection.reply.bytes.len();
+            write(connection);
+            added = connection.reply.bytes.len() - before;
+            connection.pushed_bytes += added;
+        });
+        self.buffers.output_bytes += added;
+    }
+}

@@ -1,0 +1,225 @@
+//! Executes a proposal on the head, and turns it into a log entry.
+//!
+//! Plain commands stay in the entry, because they are deterministic and the head has survived them.
+//! A script is replaced by its reply and its effects, so no other replica runs it.
+
+use std::collections::VecDeque;
+use std::ops::Range;
+
+use quorate_contracts::{
+    Execution as Progress, ExecutionTurn, Malformed, Proposal, StateMachine, WireWriter,
+};
+use quorate_keyspace::{Bounds, Event, Reply, RunningScript, ScriptLimits, ScriptOutput};
+
+use super::{Position, Server};
+use crate::entry::{Batch, Entry, Stamp};
+use crate::store::{Execution, Intercepted};
+use crate::{Applied, Store};
+
+/// The size of an entry's operations, which must fit in one message between replicas.
+const OPERATIONS_BYTES_MAX: usize = 60 << 20;
+/// How many fatal operations are remembered. Their nodes propose them again within seconds.
+const FATAL_MAX: usize = 64;
+
+const FATAL: &str = "ERR the Redis process of the chain's head ended while it ran this command; \
+    the command has had no effect, and is not retried";
+const NOT_HEAD: &str = "ERR Script stopped: its node has left the chain.";
+
+#[derive(Default)]
+pub(super) struct Head {
+    /// The batch whose script has paused.
+    paused: Option<Box<Work>>,
+    /// The operations during which a head has died.
+    fatal: VecDeque<Position>,
+}
+
+/// A batch that is being executed.
+struct Work {
+    stamp: Stamp,
+    execution: Execution,
+    /// The entry's operations, up to offset `copied` of the proposal's.
+    logged: Vec<u8>,
+    copied: usize,
+    /// The running script, and the place of its operation.
+    script: Option<(RunningScript, Range<usize>)>,
+}
+
+impl Head {
+    /// Whether the store holds a part of a batch, which nobody may read.
+    pub(super) fn is_paused(&self) -> bool {
+        self.paused.is_some()
+    }
+
+    pub(super) fn remember_fatal(&mut self, position: Position) {
+        self.fatal.truncate(FATAL_MAX - 1);
+        self.fatal.push_front(position);
+    }
+}
+
+impl Work {
+    /// Answers the operation at `span`, and logs the output in its place.
+    fn replace(
+        &mut self,
+        span: Range<usize>,
+        output: &ScriptOutput,
+        batch: &Batch<'_>,
+        store: &mut Store,
+    ) -> Result<(), Malformed> {
+        self.logged.extend_from_slice(&batch.operations[self.copied..span.start]);
+        self.copied = span.end;
+        self.execution.encode_effects(&output.reply, &output.effects, &mut self.logged);
+        self.execution.answer(store, &output.reply)
+    }
+}
+
+impl Server {
+    /// Chooses the values that make a proposal deterministic.
+    pub(super) fn stamp(&self, now_ms: i64, proposal: &Proposal, store: &Store) -> Stamp {
+        let seed = self.chain.seed ^ proposal.id().0.wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        Stamp { now_ms, seed, evicts: store.keyspace().may_evict(), bounds: None }
+    }
+
+    pub(super) fn execute_proposal(
+        &mut self,
+        turn: ExecutionTurn<'_>,
+        store: &mut Store,
+        events: &mut Vec<Event>,
+    ) -> Result<Progress<Applied>, Malformed> {
+        let ExecutionTurn { proposal, at, is_last } = turn;
+        let Entry::Batch(batch) = Entry::decode(proposal.command())?.1 else {
+            let entry = stamped(proposal, self.bounded_stamp(proposal, store));
+            let outcome = store.apply(at, entry.command(), events);
+            return Ok(Progress::Done { entry, outcome });
+        };
+        let mut work = match self.head.paused.take() {
+            Some(work) => *work,
+            None if store.admit(&batch) => {
+                let stamp = self.bounded_stamp(proposal, store);
+                store.prepare(stamp);
+                let execution = Execution::new(stamp, &batch);
+                Work { stamp, execution, logged: Vec::new(), copied: 0, script: None }
+            }
+            None => return Ok(Progress::Dropped),
+        };
+        let is_done = self.execute_batch(&mut work, &batch, is_last, store, events)?;
+        (self.config.executing)(None);
+        if !is_done {
+            self.head.paused = Some(Box::new(work));
+            return Ok(Progress::Paused(self.now + self.config.script_pause));
+        }
+        let entry = Proposal::encode(proposal.origin(), proposal.id(), |out| {
+            let operations_at = proposal.command().len() - batch.operations.len();
+            work.stamp.encode(out);
+            out.raw(&proposal.command()[Stamp::BYTES..operations_at]);
+            out.raw(&work.logged);
+            out.raw(&batch.operations[work.copied..]);
+        });
+        Ok(Progress::Done { entry, outcome: Applied::Batch(work.execution.into_results()) })
+    }
+
+    fn bounded_stamp(&self, proposal: &Proposal, store: &mut Store) -> Stamp {
+        let super::Limits { reply_bytes, memory_bytes, .. } = self.config.limits;
+        let bounds = Bounds { reply_bytes, memory_bytes };
+        store.keyspace_mut().set_bounds(bounds);
+        Stamp { bounds: Some(bounds), ..self.stamp(self.unix_ms(self.now), proposal, store) }
+    }
+
+    /// Returns whether the batch has ended. Otherwise a script has paused.
+    fn execute_batch(
+        &mut self,
+        work: &mut Work,
+        batch: &Batch<'_>,
+        is_last: bool,
+        store: &mut Store,
+        events: &mut Vec<Event>,
+    ) -> Result<bool, Malformed> {
+        let position = |operation: usize| Position {
+            node: batch.node.0,
+            session: batch.session.0,
+            batch: batch.number,
+            operation: operation as u64,
+        };
+        loop {
+            if let Some((script, span)) = work.script.take() {
+                (self.config.executing)(Some(position(span.start)));
+                match self.continue_script(script, is_last, store, events) {
+                    Ok(output) => work.replace(span, &output, batch, store)?,
+                    Err(script) => {
+                        work.script = Some((*script, span));
+                        return Ok(false);
+                    }
+                }
+            }
+            let begins = |operation| {
+                (self.config.executing)(Some(position(operation)));
+                self.head.fatal.contains(&position(operation))
+            };
+            match work.execution.run(store, batch.operations, events, begins)? {
+                Some(intercepted) => self.begin_script(work, intercepted, batch, store)?,
+                None => return Ok(true),
+            }
+        }
+    }
+
+    fn begin_script(
+        &mut self,
+        work: &mut Work,
+        Intercepted { span, command, args, is_fatal }: Intercepted<'_>,
+        batch: &Batch<'_>,
+        store: &mut Store,
+    ) -> Result<(), Malformed> {
+        let used = work.logged.len() + batch.operations.len() - work.copied;
+        let limits = self.script_limits();
+        let room = limits.effects_bytes.saturating_sub(work.logged.len());
+        let effects_bytes = room.min(OPERATIONS_BYTES_MAX.saturating_sub(used));
+        let limits = ScriptLimits { effects_bytes, ..limits };
+        let (caller, protocol) = (work.execution.caller(), work.execution.protocol());
+        let (engine, seed) = (&mut self.scripts.engine, self.random.next_u64());
+        let started = match is_fatal {
+            true => Err(FATAL.into()),
+            false => store.keyspace().start_script(engine, &caller, command, &args, protocol, seed, limits),
+        };
+        match started {
+            Ok(script) => work.script = Some((script, span)),
+            Err(error) => {
+                let mut reply = Reply::default();
+                reply.error(&error);
+                let output = ScriptOutput { reply: reply.bytes, effects: Vec::new() };
+                work.replace(span, &output, batch, store)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Runs a slice of a script, or stops it. Returns the script if it has paused.
+    fn continue_script(
+        &mut self,
+        mut script: RunningScript,
+        is_last: bool,
+        store: &mut Store,
+        events: &mut Vec<Event>,
+    ) -> Result<ScriptOutput, Box<RunningScript>> {
+        let (stop, mut slice) = (self.reason_to_stop(), self.script_slice());
+        let (engine, keyspace) = (&mut self.scripts.engine, store.keyspace_mut());
+        let output = match stop.as_deref().or(is_last.then_some(NOT_HEAD)) {
+            Some(error) => script.stop(engine, Some((keyspace, events)), error),
+            None => match script.resume(engine, keyspace, events, &mut slice) {
+                Some(output) => output,
+                None => {
+                    self.script_has_paused(&script);
+                    return Err(Box::new(script));
+                }
+            },
+        };
+        self.script_has_ended();
+        Ok(output)
+    }
+}
+
+/// Replaces the empty stamp of a proposal.
+pub(super) fn stamped(proposal: &Proposal, stamp: Stamp) -> Proposal {
+    Proposal::encode(proposal.origin(), proposal.id(), |out: &mut WireWriter| {
+        stamp.encode(out);
+        out.raw(&proposal.command()[Stamp::BYTES..]);
+    })
+}
