@@ -25,7 +25,8 @@ mod store;
 mod tags;
 
 pub use entry::Addresses;
-pub use server::{Announcement, Message, 
-    Config, ConnectionId, Counters, Limits, Peer, Port, Position, Request, Response, Server,
+pub use server::{
+    Announcement, Config, ConnectionId, Counters, Limits, Message, Peer, Port, Position, Request,
+    Response, Server,
 };
 pub use store::{Applied, Store};

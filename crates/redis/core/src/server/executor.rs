@@ -247,7 +247,8 @@ impl Turn<'_> {
             }
         }
         let Connection { wait, in_flight, has_ended, .. } = *self.connection;
-        let throttles = wait != Wait::Nothing && self.connection.requests.len() > self.server.input_bytes_max();
+        let throttles =
+            wait != Wait::Nothing && self.connection.requests.len() > self.server.input_bytes_max();
         if std::mem::replace(&mut self.connection.is_throttled, throttles) != throttles {
             self.respond(Response::Throttle(id, throttles));
         }

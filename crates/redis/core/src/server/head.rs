@@ -177,7 +177,9 @@ impl Server {
         let (engine, seed) = (&mut self.scripts.engine, self.random.next_u64());
         let started = match is_fatal {
             true => Err(FATAL.into()),
-            false => store.keyspace().start_script(engine, &caller, command, &args, protocol, seed, limits),
+            false => store
+                .keyspace()
+                .start_script(engine, &caller, command, &args, protocol, seed, limits),
         };
         match started {
             Ok(script) => work.script = Some((script, span)),

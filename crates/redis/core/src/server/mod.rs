@@ -50,8 +50,8 @@ use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
 use quorate_contracts::{
-    Execution, ExecutionTurn, Object, Proposal, Random, ReadOptions, Refusal, RequestId, Service, ServiceInput,
-    ServiceOutput, Time,
+    Execution, ExecutionTurn, Object, Proposal, Random, ReadOptions, Refusal, RequestId, Service,
+    ServiceInput, ServiceOutput, Time,
 };
 use quorate_keyspace::Event;
 use rustc_hash::FxHashMap;

@@ -93,7 +93,15 @@ struct Long {
 impl Scripts {
     pub(super) fn new(stopwatch_us: fn() -> u64) -> Self {
         let (own, reading, long, waiting, ended_at, has_just_read) = Default::default();
-        Self { engine: ScriptEngine::new(stopwatch_us), own, reading, long, waiting, ended_at, has_just_read }
+        Self {
+            engine: ScriptEngine::new(stopwatch_us),
+            own,
+            reading,
+            long,
+            waiting,
+            ended_at,
+            has_just_read,
+        }
     }
 
     pub(super) fn is_reading(&self) -> bool {
@@ -187,7 +195,8 @@ impl Server {
                 run.announce_at = run.announce_at.min(overdue_at);
             }
             let (blocks_writes, is_function) = (self.chain.head == Some(node), run.is_function);
-            let announcement = Announcement { run: run.number, is_function, blocks_writes, is_overdue };
+            let announcement =
+                Announcement { run: run.number, is_function, blocks_writes, is_overdue };
             self.tell_all(Message::Running(announcement), out);
         }
         let before = self.scripts.long.len();
@@ -212,7 +221,9 @@ impl Server {
                 if is_killed {
                     self.kill(from, announcement.run, out);
                 }
-                self.scripts.long.insert(from, Long { announcement, heard_at: self.now, is_killed });
+                self.scripts
+                    .long
+                    .insert(from, Long { announcement, heard_at: self.now, is_killed });
                 self.waits_since = self.now;
             }
             Message::Ended => _ = self.scripts.long.remove(&from),
@@ -240,7 +251,9 @@ impl Server {
 
     fn continue_reading(&mut self, store: &Store, out: &mut Outputs) {
         let now = self.now;
-        let Some(mut reading) = self.scripts.reading.take_if(|it| it.resume_at <= now) else { return };
+        let Some(mut reading) = self.scripts.reading.take_if(|it| it.resume_at <= now) else {
+            return;
+        };
         let (stop, mut slice) = (self.reason_to_stop(), self.script_slice());
         let engine = &mut self.scripts.engine;
         let output = match stop {
@@ -315,7 +328,9 @@ impl Turn<'_> {
         self.require_answered()?;
         let Scripts { long, own, .. } = &mut self.server.scripts;
         let mut killed = Vec::new();
-        for (node, long) in long.iter_mut().filter(|it| it.1.announcement.is_function == is_function) {
+        for (node, long) in
+            long.iter_mut().filter(|it| it.1.announcement.is_function == is_function)
+        {
             long.is_killed = true;
             killed.push((*node, long.announcement.run));
         }
@@ -342,27 +357,32 @@ impl Turn<'_> {
             return Err(self.wait_for_script());
         }
         self.require_fresh(|| None)?;
-        let (timer, server, connection) = (self.start_timer(), &mut *self.server, &mut *self.connection);
+        let (timer, server, connection) =
+            (self.start_timer(), &mut *self.server, &mut *self.connection);
         let (now_ms, seed) = (server.unix_ms(server.now), server.random.next_u64());
         let caller = Caller { db: connection.db, user: &connection.user, now_ms, may_block: false };
         let (keyspace, protocol) = (self.store.keyspace(), connection.reply.protocol);
         let (limits, mut slice) = (server.script_limits(), server.script_slice());
         let engine = &mut server.scripts.engine;
-        let mut script = keyspace.start_script(engine, &caller, command, args, protocol, seed, limits)?;
+        let mut script =
+            keyspace.start_script(engine, &caller, command, args, protocol, seed, limits)?;
         if let Some(text) = script.uncached_text().filter(|_| server.accepts_writes()) {
             let batch = server.pipeline.add(connection, Pending::Confirmation);
             // Mark an object as dirty, so that `EVALSHA_RO` waits for this batch.
             batch.touch_key(b"");
             batch.push(Operation::CacheScript, &[text]);
         }
-        if let Some(output) = script.resume_read_only(&mut server.scripts.engine, keyspace, &mut slice) {
+        if let Some(output) =
+            script.resume_read_only(&mut server.scripts.engine, keyspace, &mut slice)
+        {
             connection.reply.bytes.extend_from_slice(&output.reply);
             self.record(timer, command, args);
             return Ok(());
         }
         server.script_has_paused(&script);
         let resume_at = server.now + server.config.script_pause;
-        server.scripts.reading = Some(Reading { script, connection: connection.id, command, resume_at });
+        server.scripts.reading =
+            Some(Reading { script, connection: connection.id, command, resume_at });
         connection.wait = Wait::OwnScript;
         Ok(())
     }
@@ -370,7 +390,15 @@ impl Turn<'_> {
 
 fn is_allowed_while_busy(command: &Command) -> bool {
     const NAMES: [&str; 10] = [
-        "auth", "hello", "quit", "reset", "multi", "discard", "watch", "unwatch", "script|kill",
+        "auth",
+        "hello",
+        "quit",
+        "reset",
+        "multi",
+        "discard",
+        "watch",
+        "unwatch",
+        "script|kill",
         "function|kill",
     ];
     NAMES.contains(&command.name)
@@ -378,5 +406,7 @@ fn is_allowed_while_busy(command: &Command) -> bool {
 
 fn busy(script: Announcement) -> String {
     let kind = if script.is_function { "FUNCTION" } else { "SCRIPT" };
-    format!("BUSY Redis is busy running a script. You can only call {kind} KILL or SHUTDOWN NOSAVE.")
+    format!(
+        "BUSY Redis is busy running a script. You can only call {kind} KILL or SHUTDOWN NOSAVE."
+    )
 }

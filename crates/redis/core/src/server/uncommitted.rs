@@ -37,7 +37,8 @@ impl Server {
     pub(super) fn release_replies(&mut self, out: &mut Outputs) {
         let committed = self.uncommitted.executed.min(self.uncommitted.committed + 1);
         self.uncommitted.committed = committed;
-        while let Some((_, holder)) = self.uncommitted.waiting.pop_front_if(|it| it.0 <= committed) {
+        while let Some((_, holder)) = self.uncommitted.waiting.pop_front_if(|it| it.0 <= committed)
+        {
             match holder {
                 Holder::Connection(id) => self.update(id, |connection| {
                     if connection.held_until.take_if(|until| *until <= committed).is_some() {

@@ -134,7 +134,8 @@ impl Execution {
         events: &mut Vec<Event>,
         mut begins: impl FnMut(usize) -> bool,
     ) -> Result<Option<Intercepted<'a>>, Malformed> {
-        let (mut input, mut strings) = (WireReader::from_slice(&operations[self.next..]), Vec::new());
+        let (mut input, mut strings) =
+            (WireReader::from_slice(&operations[self.next..]), Vec::new());
         let offset = |input: &WireReader<'_>| operations.len() - input.clone().rest().len();
         let mut ahead = input.clone();
         while !input.is_empty() {
@@ -188,7 +189,9 @@ impl Execution {
     /// Encodes the operation that takes the place of the intercepted command in the log.
     pub(crate) fn encode_effects(&self, reply: &[u8], effects: &[u8], out: &mut Vec<u8>) {
         match &self.tag {
-            Some((name, sequence)) => Operation::Effects.encode(&[reply, effects, name, sequence], out),
+            Some((name, sequence)) => {
+                Operation::Effects.encode(&[reply, effects, name, sequence], out)
+            }
             None => Operation::Effects.encode(&[reply, effects], out),
         }
     }
@@ -244,7 +247,8 @@ impl Execution {
         self.evict(store, events);
         self.reply_start = self.reply.bytes.len();
         if let Some(bounds) = self.stamp.bounds {
-            self.reply.limit = self.reply_start.min(bounds.reply_bytes).saturating_add(bounds.reply_bytes);
+            self.reply.limit =
+                self.reply_start.min(bounds.reply_bytes).saturating_add(bounds.reply_bytes);
         }
     }
 
@@ -317,7 +321,10 @@ impl Execution {
             && matches!(command.route, Route::Connection)
             && command.name != "select"
         {
-            gaps.push(Gap { position: *position, offset: self.reply.bytes.len() - self.reply_start });
+            gaps.push(Gap {
+                position: *position,
+                offset: self.reply.bytes.len() - self.reply_start,
+            });
         } else if let Err(denied) = store.keyspace.users().check(&self.user, command, args) {
             self.reply.error(&denied);
         } else if is_fatal || (self.stamp.bounds.is_some() && command.runs_script()) {
@@ -367,7 +374,8 @@ impl Execution {
         store: &mut Store,
         input: &mut WireReader<'_>,
     ) -> Result<(), Malformed> {
-        let (mut after, mut args, mut count, mut is_refused) = (input.clone(), Vec::new(), 0, false);
+        let (mut after, mut args, mut count, mut is_refused) =
+            (input.clone(), Vec::new(), 0, false);
         let is_full = store.keyspace.is_out_of_memory();
         loop {
             match Operation::decode(&mut after, &mut args)? {

@@ -1,6 +1,9 @@
 //! Scripted conversations with the server. `script` explains the notation.
 
+mod head;
+mod limits;
 mod script;
+mod scripts;
 
 use script::{run, run_with};
 

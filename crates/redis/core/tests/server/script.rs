@@ -6,18 +6,24 @@
 //! | `1a< $-1 +PONG` | the output expected since the last check; a trailing `...` matches anything |
 //! | `1a ends`, `1a closes`, `1a reads` | the client half-closes, disconnects, or drains its socket |
 //! | `hold`, `release` | delays proposals and strong read barriers until `release` |
+//! | `delay`, `commit` | the head executes proposals, but their entries wait until `commit` |
+//! | `fatal` | tells the nodes that a head died on the last operation that it began |
 //! | `lose`, `refuse` | drops the waiting proposals; fails the waiting barriers |
 //! | `view 2 1` | the serving nodes, head first |
 //! | `wait 100` | advances the clock by 100 ms |
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use quorate_contracts::{
-    EntryId, LogIndex, NodeId, Proposal, Refusal, RequestId, Service, ServiceInput, ServiceOutput,
-    StateMachine, Term, Time,
+    EntryId, Execution, ExecutionTurn, LogIndex, NodeId, Progress, Proposal, Refusal, RequestId,
+    Service, ServiceInput, ServiceOutput, StateMachine, Term, Time,
 };
-use quorate_redis::{Config, ConnectionId, Peer, Port, Request, Response, Server, Store};
+use quorate_keyspace::Event;
+use quorate_redis::{
+    Applied, Config, ConnectionId, Message, Peer, Port, Request, Response, Server, Store,
+};
 
 const NODES: [NodeId; 2] = [NodeId(1), NodeId(2)];
 
@@ -28,6 +34,13 @@ struct Cluster {
     applied: LogIndex,
     is_held: bool,
     proposals: VecDeque<Proposal>,
+    /// The proposal whose script has paused, and when it continues.
+    paused: Option<(Proposal, Vec<Event>, Time)>,
+    is_delayed: bool,
+    uncommitted: VecDeque<(Proposal, Applied, Vec<Event>)>,
+    /// The committed entries that the second node has not applied, because it runs a script.
+    backlog: VecDeque<Proposal>,
+    messages: VecDeque<(NodeId, NodeId, Message)>,
     barriers: VecDeque<(NodeId, RequestId)>,
     received: BTreeMap<ConnectionId, String>,
 }
@@ -41,8 +54,10 @@ pub(crate) fn run_with(configure: impl Fn(&mut Config), script: &str) {
     for node in NODES {
         let mut config = Config::new(node);
         config.addresses.client = format!("{node}:6379");
+        (config.script_slice, config.script_pause) = (10, Duration::from_millis(1));
         configure(&mut config);
         cluster.nodes.insert(node, (Server::new(config, node.0), Store::default()));
+        cluster.step(node, ServiceInput::Requested(vec![Request::Upgrade]));
     }
     for line in ["view 1 2"].into_iter().chain(script.trim().lines()) {
         cluster.run_line(line.trim());
@@ -62,6 +77,8 @@ impl Cluster {
         let mut numbers = rest.split(' ').map(|it| it.parse::<u64>().expect("a number"));
         match word {
             "hold" | "release" => self.is_held = word == "hold",
+            "delay" | "commit" => self.is_delayed = word == "delay",
+            "fatal" => self.die(),
             "lose" => self.proposals.clear(),
             "refuse" => {
                 for (node, id) in std::mem::take(&mut self.barriers) {
@@ -69,9 +86,30 @@ impl Cluster {
                 }
             }
             "view" => self.set_view(&numbers.map(NodeId).collect::<Vec<_>>()),
-            "wait" => self.now_ms += numbers.next().expect("a duration"),
+            "wait" => {
+                for _ in 0..numbers.next().expect("a duration") / 10 {
+                    self.now_ms += 10;
+                    self.settle();
+                }
+            }
             _ => self.run_client(word, rest),
         }
+    }
+
+    /// Executes the next proposal on a copy of the head, which is then lost.
+    fn die(&mut self) {
+        let (now, last) = (self.now(), Arc::new(Mutex::new(None)));
+        let (_, store) = self.nodes.get_mut(&NODES[0]).expect("a node");
+        let mut snapshot = Vec::new();
+        store.begin_snapshot();
+        while store.snapshot_slice(1 << 20, &mut snapshot) == Progress::More {}
+        let mut copy = Store::restore(&mut &snapshot[..]).expect("a snapshot");
+        let (mut config, noted) = (Config::new(NODES[0]), last.clone());
+        config.executing = Arc::new(move |at| _ = at.map(|at| noted.lock().unwrap().replace(at)));
+        let turn = ExecutionTurn { proposal: &self.proposals[0], at: self.applied, is_last: false };
+        Server::new(config, 0).execute(now, turn, &mut copy, &mut Vec::new());
+        let position = last.lock().unwrap().expect("an operation");
+        self.step(NODES[0], ServiceInput::Requested(vec![Request::Fatal(position)]));
     }
 
     fn set_view(&mut self, serving: &[NodeId]) {
@@ -122,27 +160,68 @@ impl Cluster {
             };
             if let Some(node) = NODES.into_iter().find(is_due) {
                 self.step(node, ServiceInput::Wake);
-            } else if let Some(proposal) = self.proposals.pop_front_if(|_| !self.is_held) {
-                self.commit(proposal);
+            } else if let Some((from, to, message)) = self.messages.pop_front() {
+                self.step(to, ServiceInput::Received { from, message });
+            } else if self.execute() || self.commit() {
             } else if let Some((node, id)) = self.barriers.pop_front_if(|_| !self.is_held) {
-                self.step(node, ServiceInput::ReadReady { id });
+                self.pass_barrier(node, id);
             } else {
                 return;
             }
         }
     }
 
-    fn commit(&mut self, proposal: Proposal) {
-        let (head, store) = &self.nodes[&NODES[0]];
-        let proposal = head.before_append(self.now(), proposal, None, store);
-        self.applied = self.applied.next();
-        for node in NODES {
-            let (at, mut events) = (EntryId::new(self.applied, Term(1)), Vec::new());
-            let (_, store) = self.nodes.get_mut(&node).expect("a node");
-            let outcome = store.apply(at.index, proposal.command(), &mut events);
-            let id = (proposal.origin() == node).then(|| proposal.id());
-            self.step(node, ServiceInput::Applied { at, id, outcome, events: &events });
+    /// Lets the first node execute a proposal or a slice of a script. Returns whether it did.
+    fn execute(&mut self) -> bool {
+        let now = self.now();
+        let (head, store) = self.nodes.get_mut(&NODES[0]).expect("a node");
+        let may_begin = !self.is_held && self.paused.is_none() && !head.is_reading();
+        let next = self.proposals.pop_front_if(|_| may_begin).map(|it| (it, Vec::new(), now));
+        let Some((proposal, mut events, _)) = next.or(self.paused.take_if(|it| it.2 <= now)) else {
+            return false;
+        };
+        let turn = ExecutionTurn { proposal: &proposal, at: self.applied, is_last: false };
+        match head.execute(now, turn, store, &mut events) {
+            Execution::Done { entry, outcome } => {
+                self.uncommitted.push_back((entry, outcome, events))
+            }
+            Execution::Dropped => {}
+            Execution::Paused(at) => self.paused = Some((proposal, events, at)),
         }
+        true
+    }
+
+    /// Reports an entry to one node. Returns whether there was one.
+    fn commit(&mut self) -> bool {
+        let (second, store) = self.nodes.get_mut(&NODES[1]).expect("a node");
+        let (node, entry, outcome, events) =
+            if let Some(entry) = self.backlog.pop_front_if(|_| !second.is_reading()) {
+                let mut events = Vec::new();
+                let outcome = store.apply(self.applied, entry.command(), &mut events);
+                (NODES[1], entry, outcome, events)
+            } else if let Some((entry, outcome, events)) =
+                self.uncommitted.pop_front_if(|_| !self.is_delayed)
+            {
+                self.applied = self.applied.next();
+                self.backlog.push_back(entry.clone());
+                (NODES[0], entry, outcome, events)
+            } else {
+                return false;
+            };
+        let (at, id) =
+            (EntryId::new(self.applied, Term(1)), (entry.origin() == node).then(|| entry.id()));
+        self.step(node, ServiceInput::Applied { at, id, outcome, events: &events });
+        true
+    }
+
+    /// Any uncommitted entry counts as a change to any object except the users.
+    fn pass_barrier(&mut self, node: NodeId, id: RequestId) {
+        let (server, _) = self.nodes.get_mut(&node).expect("a node");
+        let reads_users = server.read_options(id).object.is_some_and(|it| it.0 == u64::MAX);
+        if node == NODES[0] && !self.uncommitted.is_empty() && !reads_users {
+            server.reads_uncommitted(id);
+        }
+        self.step(node, ServiceInput::ReadReady { id });
     }
 
     fn step(&mut self, node: NodeId, input: ServiceInput<'_, Server>) {
@@ -159,10 +238,11 @@ impl Cluster {
                         _ => ready.push(id),
                     }
                 }
+                ServiceOutput::Tell { to, message } => self.messages.push_back((node, to, message)),
                 ServiceOutput::Reply(response) => self.receive(response),
             }
         }
-        ready.into_iter().for_each(|id| self.step(node, ServiceInput::ReadReady { id }));
+        ready.into_iter().for_each(|id| self.pass_barrier(node, id));
     }
 
     fn receive(&mut self, response: Response) {

@@ -28,6 +28,12 @@ pub(super) enum Command {
     Consume,
     Publish,
     Subscribe,
+    /// A script that writes to a register, a list and the channel, and never ends. Nobody may see
+    /// those writes.
+    Endless(Key, Key),
+    /// A read-only script that never ends.
+    EndlessRead,
+    Kill,
     /// A command that depends on time or randomness. It is checked only by comparing the replicas'
     /// digests.
     Unpredictable(String),
@@ -63,7 +69,46 @@ impl Command {
         }
     }
 
+    /// Generates a pipeline with a script that must be stopped.
+    pub(super) fn draw_endless(random: &mut Random) -> Vec<Self> {
+        let (busy_ms, timeout_ms) = (random.between(10, 200), random.between(100, 1_000));
+        let limits =
+            format!("CONFIG SET busy-reply-threshold {busy_ms} script-timeout {timeout_ms}");
+        let script =
+            if random.below(3) == 0 { Self::EndlessRead } else { Self::Endless("r0", "l1") };
+        vec![Self::Unpredictable(limits), script, Self::draw(random)]
+    }
+
+    /// The command's text. One call in five does its work in a script, which may pause.
     pub(super) fn text(&self, client: usize, number: i64) -> String {
+        let pause = format!("for i = 1, {} do end", number % 7 * 1_500);
+        let set = |key, value| {
+            let body = format!("redis.call('SET', '{key}', -1) {pause} return");
+            script("EVAL", &format!("{body} redis.call('SET', '{key}', {value})"))
+        };
+        let run = |verb, command: &str| {
+            script(verb, &format!("{pause} return redis.call('{}')", command.replace(' ', "', '")))
+        };
+        let plain = self.plain_text(client, number);
+        match self {
+            _ if number % 5 != 0 => plain,
+            Self::Get(_) | Self::Range(_) => run("EVAL_RO", &plain),
+            Self::Set(key) => set(key, number),
+            Self::Queued(key) => set(key, number + 1),
+            Self::PushOnce(key) => {
+                let push = run("EVAL", &format!("RPUSH {key} {number}"));
+                format!("QUORATE ONCE {client} {number} {push}")
+            }
+            Self::Push(_) | Self::Produce | Self::Publish | Self::Unpredictable(_)
+                if !plain.starts_with("CONFIG") =>
+            {
+                run("EVAL", &plain)
+            }
+            _ => plain,
+        }
+    }
+
+    fn plain_text(&self, client: usize, number: i64) -> String {
         match self {
             Self::Get(key) => format!("GET {key}"),
             Self::Set(key) => format!("SET {key} {number}"),
@@ -78,6 +123,15 @@ impl Command {
             Self::Consume => format!("BLPOP jobs {}", if number % 3 == 0 { "0.02" } else { "0" }),
             Self::Publish => format!("PUBLISH news {number}"),
             Self::Subscribe => "SUBSCRIBE news".into(),
+            Self::Endless(register, list) => script(
+                "EVAL",
+                &format!(
+                    "redis.call('SET', '{register}', -1) redis.call('RPUSH', '{list}', -1) \
+                     redis.call('PUBLISH', 'news', -1) while true do end"
+                ),
+            ),
+            Self::EndlessRead => script("EVAL_RO", "while true do end"),
+            Self::Kill => "SCRIPT KILL".into(),
             Self::Unpredictable(text) => text.clone(),
         }
     }
@@ -94,4 +148,9 @@ impl Command {
         };
         Some(kv::Input::new(key, input))
     }
+}
+
+/// Spaces separate a command's arguments, so the script uses tabs.
+fn script(verb: &str, body: &str) -> String {
+    format!("{verb} {} 0", body.replace(' ', "\t"))
 }

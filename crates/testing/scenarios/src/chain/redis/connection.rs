@@ -84,6 +84,10 @@ impl Connection {
         }
         let call = self.calls.pop_front().expect("every reply has a call");
         let follows_watch = std::mem::take(&mut self.is_watching);
+        if is_stopped(&reply) {
+            record.refuse(now, &call);
+            return Ok(());
+        }
         if is_refusal(&reply) {
             self.refuse(now, call, record);
             return Ok(());
@@ -133,5 +137,16 @@ impl Connection {
 }
 
 fn is_refusal(reply: &Value) -> bool {
-    matches!(reply, Value::Text(text) if text.contains("NOREPLICAS") || text.starts_with("-MASTERDOWN"))
+    let codes = ["-MASTERDOWN", "-BUSY", "-EXECABORT"];
+    matches!(reply, Value::Text(text)
+        if text.contains("NOREPLICAS") || codes.iter().any(|code| text.starts_with(code)))
+}
+
+/// Whether the call's script was stopped, which is its final outcome.
+fn is_stopped(reply: &Value) -> bool {
+    match reply {
+        Value::Text(text) => text.starts_with("-ERR Script"),
+        Value::List(results) => results.iter().any(is_stopped),
+        _ => false,
+    }
 }

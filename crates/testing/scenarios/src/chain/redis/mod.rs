@@ -5,6 +5,10 @@
 //! effect. A connection's commands must run in order. Each job must be delivered to only one
 //! `BLPOP` call, and all subscribers must see the same sequence of messages. Expiry and `SPOP` must
 //! leave all replicas with the same digest.
+//!
+//! Some calls run in scripts that pause with half of their writes done, and some scripts are stopped
+//! by a client or by the time limit. One run in four begins as a cluster with an older member, in
+//! which every replica executes every script.
 
 mod commands;
 mod connection;
@@ -46,6 +50,8 @@ enum Role {
     Worker,
     Consumer,
     Subscriber,
+    /// Sends `SCRIPT KILL` from time to time.
+    Operator,
 }
 
 struct Clients {
@@ -56,6 +62,11 @@ struct Clients {
     last_connection: u64,
     record: Record,
     requests: Vec<(NodeId, Vec<Request>)>,
+    /// When the last older member is gone, and the running nodes that have not been told yet.
+    upgrade_at: Time,
+    not_upgraded: BTreeSet<NodeId>,
+    /// The probability that a worker's next pipeline has an endless script.
+    endless_ppm: u32,
     is_stopping: bool,
 }
 
@@ -109,10 +120,18 @@ impl Clients {
             Role::Worker if !connection.follow_up.is_empty() => {
                 std::mem::take(&mut connection.follow_up)
             }
+            Role::Operator if self.endless_ppm > 0 && self.random.below(40) == 0 => {
+                // It may have reached a node that has not heard of the script.
+                connection.is_broken = self.random.below(4) == 0;
+                vec![Command::Kill]
+            }
+            Role::Worker if !self.is_stopping && self.random.chance_ppm(self.endless_ppm) => {
+                Command::draw_endless(&mut self.random)
+            }
             Role::Worker if !self.is_stopping && self.random.below(3) == 0 => {
                 Command::draw_pipeline(&mut self.random)
             }
-            Role::Worker | Role::Subscriber => Vec::new(),
+            Role::Worker | Role::Subscriber | Role::Operator => Vec::new(),
         }
     }
 
@@ -150,6 +169,13 @@ impl Workload for Clients {
     fn new(random: Random, profile: &Weather) -> Self {
         let mut roles = [Role::Consumer, Role::Subscriber].repeat(2);
         roles.extend([Role::Worker].repeat(profile.clients));
+        roles.push(Role::Operator);
+        let mut scripts = random.derive("scripts");
+        let (upgrade_ms, endless_ppm) = match scripts.below(4) {
+            0 => (scripts.below(8_000), 0),
+            1 => (0, 0),
+            _ => (0, scripts.below(2_000) as u32),
+        };
         Self {
             random,
             nodes: profile.nodes,
@@ -158,13 +184,21 @@ impl Workload for Clients {
             last_connection: 0,
             record: Record::default(),
             requests: Vec::new(),
+            upgrade_at: Time::from_millis(upgrade_ms),
+            not_upgraded: BTreeSet::new(),
+            endless_ppm,
             is_stopping: false,
         }
     }
 
     fn service(config: &quorate_chain::Config, generation: u64) -> Server {
         Server::new(
-            Config { replicas_min: config.writes_min, ..Config::new(config.node) },
+            Config {
+                replicas_min: config.writes_min,
+                script_slice: 3,
+                script_pause: Duration::from_millis(2),
+                ..Config::new(config.node)
+            },
             generation,
         )
     }
@@ -174,6 +208,11 @@ impl Workload for Clients {
     }
 
     fn act(&mut self, now: Time) -> Vec<(NodeId, Vec<Request>)> {
+        if now >= self.upgrade_at {
+            for node in std::mem::take(&mut self.not_upgraded) {
+                self.submit(node, Request::Upgrade);
+            }
+        }
         for client in 0..self.clients.len() {
             self.clients[client].1 = self.act_one(now, client);
         }
@@ -203,6 +242,7 @@ impl Workload for Clients {
     fn set_running(&mut self, node: NodeId, is_running: bool) {
         if is_running {
             self.running.insert(node);
+            self.not_upgraded.insert(node);
         } else {
             self.running.remove(&node);
             let connections = self.clients.iter_mut().filter_map(|(_, it)| it.as_mut());

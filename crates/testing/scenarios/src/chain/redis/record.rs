@@ -78,7 +78,7 @@ impl Record {
                 }
             }
             (Watch(_) | Multi | Queued(_), Value::Text(text)) if text.starts_with('+') => {}
-            (Consume, Value::Nil) | (Subscribe, Value::List(_)) | (Unpredictable(_), _) => {}
+            (Consume, Value::Nil) | (Subscribe, Value::List(_)) | (Unpredictable(_) | Kill, _) => {}
             (command, _) => {
                 return Err(Failure::safety("pipeline order", format!("{command:?} got {reply}")));
             }
@@ -92,6 +92,9 @@ impl Record {
     /// Checks that all subscribers receive the same sequence of messages, without gaps or
     /// duplicates.
     pub(super) fn check_message(&mut self, earlier: &[i64], message: i64) -> Result<(), Failure> {
+        if message < 0 {
+            return Err(Failure::safety("message order", "a stopped script has published".into()));
+        }
         let Some(last) = earlier.last() else { return Ok(()) };
         if *self.successors.entry(*last).or_insert(message) == message
             && !earlier.contains(&message)

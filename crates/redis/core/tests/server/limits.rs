@@ -1,0 +1,58 @@
+//! The limits on what all clients of a node hold together.
+
+use crate::script::run_with;
+
+#[test]
+fn a_reply_beyond_the_limit_is_refused_wherever_it_is_built() {
+    run_with(
+        |config| config.limits.reply_bytes = 100_000,
+        "1a> SETRANGE k 60000 x
+         2a> MGET k k
+         2a< -ERR the reply would exceed 100000 bytes...
+         2a> MULTI; MGET k k; EXEC
+         2a< +OK +QUEUED *1 -ERR the reply would exceed 100000 bytes...
+         2a> EVAL \"return #redis.call('mget', 'k', 'k')\" 0
+         2a< -ERR the reply would exceed 100000 bytes...",
+    );
+}
+
+#[test]
+fn large_reads_after_a_write_do_not_count_as_one_reply() {
+    run_with(
+        |config| config.limits.reply_bytes = 3 << 20,
+        "1a> SETRANGE k 2097152 x
+         2a> SET j 1; GET k; GET k; GET k; GET k
+         2a reads
+         wait 10
+         2a reads
+         wait 10
+         2a reads
+         wait 10
+         2a< (2 MiB) (must read) (2 MiB) (must read) (2 MiB) (must read) (2 MiB) (must read)",
+    );
+}
+
+#[test]
+fn the_client_with_the_most_input_is_disconnected_at_the_limit() {
+    let value = "x".repeat(20_000);
+    run_with(
+        |config| config.limits.buffer_bytes = 100_000,
+        &format!(
+            "1a> MULTI; SET a {value}; SET b {value}
+             1b> MULTI; SET c {value}; SET d 1
+             1a< +OK +QUEUED +QUEUED -OOM the requests of all clients exceed 100000 bytes...
+             1b> EXEC
+             1b< +OK +QUEUED +QUEUED *2 +OK +OK"
+        ),
+    );
+}
+
+#[test]
+fn the_node_limits_maxclients() {
+    run_with(
+        |config| config.limits.clients = 1,
+        "1a> PING
+         1b> PING
+         1b< -ERR max number of clients reached (closed)",
+    );
+}
