@@ -333,6 +333,11 @@ impl Keyspace {
         (EMPTY_BYTES + self.databases.iter().map(Database::memory).sum::<usize>()) as u64
     }
 
+    /// The memory of a key and its value, or 0 if there is no such key.
+    pub fn key_bytes(&self, db: usize, key: &[u8]) -> usize {
+        self.databases[db].get(key).map_or(0, |entry| entry.memory())
+    }
+
     /// The ACL users.
     pub fn users(&self) -> &Users {
         &self.users

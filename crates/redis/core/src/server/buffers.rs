@@ -1,11 +1,14 @@
-//! Limits the memory that all clients together hold in the server: their unanswered input, and the
-//! output of one round, which the driver has not seen yet.
+//! Limits the memory that all clients together hold in the server: their unanswered input, their
+//! subscriptions, and the output of one round, which the driver has not seen yet.
 
 use std::time::Duration;
 
 use quorate_contracts::Time;
+use quorate_keyspace::Args;
 
 use super::connection::{Connection, Wait};
+use super::executor::Turn;
+use super::local::Handled;
 use super::scripts::NEXT_ROUND;
 use super::{ConnectionId, Server};
 
@@ -18,6 +21,8 @@ const SCARCE_INPUT_BYTES_MAX: usize = 4 << 10;
 pub(super) struct Buffers {
     /// The sum of the connections' `counted_bytes`.
     pub(super) input_bytes: usize,
+    /// The memory for the subscriptions of all connections.
+    pub(super) subscribed_bytes: usize,
     /// The output since the driver's round began, and when it did.
     output_bytes: usize,
     round: Time,
@@ -97,5 +102,35 @@ impl Server {
             connection.pushed_bytes += added;
         });
         self.buffers.output_bytes += added;
+    }
+}
+
+/// The memory that one subscription takes on its own node.
+pub(super) fn subscription_bytes(name: &[u8]) -> usize {
+    200 + 2 * name.len()
+}
+
+impl Turn<'_> {
+    /// Refuses watches or subscriptions that the replicas have no room for.
+    pub(super) fn require_room_for_listeners(&self, names: Args<'_>) -> Handled {
+        let (count, bytes) = (names.len(), names.iter().map(|name| name.len()).sum());
+        self.store
+            .keyspace()
+            .check_room_for_listeners(count + self.server.pipeline.listeners, bytes)
+    }
+
+    /// Refuses subscriptions that the replicas or this node have no room for. The replicas store a
+    /// channel once, however many clients of a node subscribe to it.
+    pub(super) fn require_room_for_subscriptions(&self, names: Args<'_>) -> Handled {
+        self.require_room_for_listeners(names)?;
+        let bytes: usize = names.iter().map(|name| subscription_bytes(name)).sum();
+        let limit = self.server.config.limits.buffer_bytes / 2;
+        if self.server.buffers.subscribed_bytes + bytes > limit {
+            return Err(format!(
+                "OOM the subscriptions of this node's clients would exceed {limit} bytes, which is \
+                 their part of the memory budget of Redis"
+            ));
+        }
+        Ok(())
     }
 }

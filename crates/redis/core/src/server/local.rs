@@ -84,9 +84,9 @@ impl Turn<'_> {
                 self.end_transaction();
                 self.ok()?;
             }
-            "subscribe" => self.subscribe(Subscription::Channel, args),
-            "psubscribe" => self.subscribe(Subscription::Pattern, args),
-            "ssubscribe" => self.subscribe(Subscription::Shard, args),
+            "subscribe" => self.subscribe(Subscription::Channel, args)?,
+            "psubscribe" => self.subscribe(Subscription::Pattern, args)?,
+            "ssubscribe" => self.subscribe(Subscription::Shard, args)?,
             "unsubscribe" => self.unsubscribe(Subscription::Channel, args),
             "punsubscribe" => self.unsubscribe(Subscription::Pattern, args),
             "sunsubscribe" => self.unsubscribe(Subscription::Shard, args),

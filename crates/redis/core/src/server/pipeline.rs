@@ -47,6 +47,8 @@ pub(super) struct OpenBatch {
     touches_any: bool,
     /// The size of the values that the batch's reads look at.
     read_bytes: usize,
+    /// The number of watches and subscriptions that the batch adds.
+    listeners: usize,
     /// The origin of the last operation, if it can be reused for the next operation.
     origin: Option<(ConnectionId, usize, Protocol)>,
     pending: Vec<(ConnectionId, Pending)>,
@@ -57,6 +59,7 @@ pub(super) struct SealedBatch {
     pub(super) proposal: Proposal,
     pub(super) pending: Vec<(ConnectionId, Pending)>,
     pub(super) proposed_at: Option<Time>,
+    listeners: usize,
 }
 
 pub(super) struct Pipeline {
@@ -69,6 +72,8 @@ pub(super) struct Pipeline {
     open: OpenBatch,
     sealed: ProposalQueue<SealedBatch>,
     sealed_bytes: usize,
+    /// The watches and subscriptions in all batches, which the store does not count yet.
+    pub(super) listeners: usize,
 }
 
 impl OpenBatch {
@@ -99,6 +104,7 @@ impl OpenBatch {
         }
         self.pending.clear();
         (self.touches_any, self.read_bytes, self.origin) = (false, 0, None);
+        self.listeners = 0;
     }
 }
 
@@ -112,6 +118,7 @@ impl Pipeline {
             open: OpenBatch::default(),
             sealed: ProposalQueue::new(REPEAT_AFTER, REPEAT_AFTER_MAX),
             sealed_bytes: 0,
+            listeners: 0,
         }
     }
 
@@ -125,7 +132,7 @@ impl Pipeline {
         self.session = session.map(|id| (id, self.applied));
         self.open.clear();
         self.sealed.clear();
-        self.sealed_bytes = 0;
+        (self.sealed_bytes, self.listeners) = (0, 0);
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -151,6 +158,12 @@ impl Pipeline {
         let fits = self.open.read_bytes + bytes <= limit;
         self.open.read_bytes += if fits { bytes } else { 0 };
         fits
+    }
+
+    /// Counts the watches or subscriptions that have just been added to the open batch.
+    pub(super) fn count_listeners(&mut self, count: usize) {
+        self.open.listeners += count;
+        self.listeners += count;
     }
 
     /// Registers a new operation for a connection. The caller must then push the operation into the
@@ -200,8 +213,10 @@ impl Pipeline {
             let proposal = Proposal::encode(self.node, id, |out| entry.encode(out));
             self.sealed_bytes += proposal.len();
             let pending = self.open.pending.drain(..).collect();
-            self.sealed.push(SealedBatch { proposal, pending, proposed_at: None });
+            let listeners = std::mem::take(&mut self.open.listeners);
+            self.sealed.push(SealedBatch { proposal, pending, proposed_at: None, listeners });
         }
+        self.listeners -= self.open.listeners;
         self.open.clear();
     }
 
@@ -246,6 +261,7 @@ impl Pipeline {
         let batch = self.sealed.complete(now, |batch| batch.proposal.id() == id)?;
         self.applied += 1;
         self.sealed_bytes -= batch.proposal.len();
+        self.listeners -= batch.listeners;
         Some(batch)
     }
 }

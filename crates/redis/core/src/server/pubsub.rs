@@ -6,8 +6,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_keyspace::{Args, Subscription, glob_matches, lookup};
 
+use super::buffers::subscription_bytes;
 use super::connection::{Connection, own};
 use super::executor::Turn;
+use super::local::Handled;
 use super::pipeline::Pending;
 use super::{ConnectionId, Port, Server};
 use crate::Store;
@@ -71,15 +73,18 @@ impl Server {
 }
 
 impl Turn<'_> {
-    pub(super) fn subscribe(&mut self, kind: Subscription, names: Args<'_>) {
+    pub(super) fn subscribe(&mut self, kind: Subscription, names: Args<'_>) -> Handled {
+        self.require_room_for_subscriptions(names)?;
         for name in names {
             if self.connection.subscriptions[kind as usize].insert(name.to_vec()) {
                 let subscribers = self.server.subscribers[kind as usize].entry(name.to_vec());
                 subscribers.or_default().insert(self.connection.id);
+                self.server.buffers.subscribed_bytes += subscription_bytes(name);
                 self.replicate(Operation::Subscribe, kind, name, Pending::Confirmation);
             }
             self.confirm(kind, "subscribe", Some(name));
         }
+        Ok(())
     }
 
     /// Unsubscribes from `names`. If `names` is empty, removes all subscriptions of this kind.
@@ -106,6 +111,7 @@ impl Turn<'_> {
     }
 
     fn forget_subscriber(&mut self, kind: Subscription, name: &[u8], pending: Pending) {
+        self.server.buffers.subscribed_bytes -= subscription_bytes(name);
         let subscribers = &mut self.server.subscribers[kind as usize];
         if let Some(ids) = subscribers.get_mut(name) {
             ids.remove(&self.connection.id);
@@ -128,6 +134,7 @@ impl Turn<'_> {
             // Mark an object as dirty, so that `PUBSUB` waits for this batch. Any object will do.
             batch.touch_key(name);
             batch.push(operation, &[&[kind as u8], name]);
+            self.server.pipeline.count_listeners((operation == Operation::Subscribe).into());
         }
     }
 

@@ -137,11 +137,13 @@ impl Turn<'_> {
         if self.connection.transaction.is_some() {
             return Err("ERR WATCH inside MULTI is not allowed".into());
         }
+        self.require_room_for_listeners(keys)?;
         self.connection.is_watching = true;
         self.server
             .pipeline
             .add(self.connection, Pending::Confirmation)
             .push(Operation::Watch, keys);
+        self.server.pipeline.count_listeners(keys.len());
         self.ok()
     }
 

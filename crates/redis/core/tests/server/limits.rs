@@ -48,6 +48,19 @@ fn the_client_with_the_most_input_is_disconnected_at_the_limit() {
 }
 
 #[test]
+fn watches_and_subscriptions_are_refused_until_others_end() {
+    run_with(
+        |config| config.limits.memory_bytes = 16_000,
+        "1a> WATCH a b c
+         2a> WATCH d; SUBSCRIBE d
+         2a< -OOM watches and subscriptions would exceed 2000 bytes...
+         1a> UNWATCH
+         2a> SUBSCRIBE d
+         2a< *3 $9 subscribe $1 d :1",
+    );
+}
+
+#[test]
 fn the_node_limits_maxclients() {
     run_with(
         |config| config.limits.clients = 1,
