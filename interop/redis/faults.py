@@ -2,7 +2,7 @@
 
     faults.py --quorate target/release/quorate --rounds 200 --blackouts 20
 
-Clients append unique numbers to lists and read whole lists. So `quorate check` finds any write that was lost or doubled,
+Clients append unique numbers to lists and read whole lists: plainly, in transactions and in scripts. So `quorate check` finds any write that was lost or doubled,
 and any stale read. The script also reports how long writes paused. It ends with `N passed, M failed`.
 """
 
@@ -25,6 +25,24 @@ FAULTS = ("kill -9", "SIGSTOP", "cut off", "one link cut", "SIGTERM")
 SUSPICIOUS_PAUSE_S = 3
 # Clients move to a new list after this many operations, which keeps the history small.
 OPERATIONS_PER_LIST = 100
+# The script pauses while the list ends with an element that nobody may see.
+APPEND = """redis.call('RPUSH', KEYS[1], -1) for i = 1, ARGV[2] do end
+    redis.call('RPOP', KEYS[1]) return redis.call('RPUSH', KEYS[1], ARGV[1])"""
+READ = "for i = 1, ARGV[1] do end return redis.call('LRANGE', KEYS[1], 0, -1)"
+
+
+def append(client: Any, key: int, number: int) -> None:
+    if number % 3 == 0:
+        client.rpush(key, number)
+    elif number % 3 == 1:
+        client.eval(APPEND, 1, key, number, 300_000 if number % 4 == 0 else 0)
+    else:
+        client.pipeline().rpush(key, -1).rpop(key).rpush(key, number).execute()
+
+
+def read(client: Any, key: int, number: int) -> list[int]:
+    items = client.eval_ro(READ, 1, key, 300_000 if number % 4 == 0 else 0) if number % 3 == 0 else client.lrange(key, 0, -1)
+    return [int(item) for item in items]
 
 
 class Load:
@@ -59,9 +77,9 @@ class Load:
         try:
             if verb == "append":
                 operation["value"] = number
-                client.rpush(key, number)
+                append(client, key, number)
             else:
-                operation["result"] = [int(item) for item in client.lrange(key, 0, -1)] or None
+                operation["result"] = read(client, key, number) or None
         except redis.ResponseError:
             # A refused write must not take effect: the checker rejects a read that returns it.
             self.history.remove(operation)

@@ -7,11 +7,13 @@
 """
 
 import argparse
+import contextlib
 import gzip
 import hashlib
 import tempfile
 from pathlib import Path
 
+import redis
 from dataset import QuorateCluster, dataset, quorate, send
 
 
@@ -22,8 +24,15 @@ def fill(address: str, prefix: str) -> list[str]:
     writes += [f'SCRIPT LOAD "{script}"', f"ACL SETUSER {prefix} on >secret ~* +get", "CONFIG SET maxmemory 1gb", once]
     writes += [f"WATCH {prefix}queued", "MULTI", f"INCR {prefix}queued", "EXEC"]
     reads += [f"EVALSHA {hashlib.sha1(script.encode()).hexdigest()} 0", f"ACL GETUSER {prefix}", "CONFIG GET maxmemory"]
-    send(address, writes)
-    return [*reads, f"MGET {prefix}once {prefix}queued"]
+    # A build with a budget of steps stops the first script halfway. Later builds must replay its log with that result.
+    scripts = ["for i = 1, 3000 do redis.call('INCR', KEYS[1]) end", "redis.call('APPEND', KEYS[1], math.random(1e9))"]
+    scripts += ["for name in pairs({a = 1, bb = 2, ccc = 3, [4] = 4}) do redis.call('APPEND', KEYS[1], name) end"]
+    send(address, [*writes, "CONFIG SET script-max-steps 100000"])
+    with redis.Redis.from_url(f"redis://{address}") as client:
+        for text in scripts:
+            with contextlib.suppress(redis.ResponseError):
+                client.eval(text, 1, f"{prefix}scripted")
+    return [*reads, f"GET {prefix}scripted", f"MGET {prefix}once {prefix}queued"]
 
 
 def make(binary: str, place: Path) -> dict[str, bytes]:
