@@ -12,7 +12,7 @@ fn a_reply_beyond_the_limit_is_refused_wherever_it_is_built() {
          2a> MULTI; MGET k k; EXEC
          2a< +OK +QUEUED *1 -ERR the reply would exceed 100000 bytes...
          2a> EVAL \"return #redis.call('mget', 'k', 'k')\" 0
-         2a< -ERR the reply would exceed 100000 bytes...",
+         2a< -ERR Script stopped and undone: the reply would exceed 100000 bytes...",
     );
 }
 
@@ -28,7 +28,7 @@ fn large_reads_after_a_write_do_not_count_as_one_reply() {
          wait 10
          2a reads
          wait 10
-         2a< (2 MiB) (must read) (2 MiB) (must read) (2 MiB) (must read) (2 MiB) (must read)",
+         2a< +OK (2 MiB) (must read) (2 MiB) (must read) (2 MiB) (must read) (2 MiB) (must read)",
     );
 }
 
@@ -42,7 +42,7 @@ fn the_client_with_the_most_input_is_disconnected_at_the_limit() {
              1b> MULTI; SET c {value}; SET d 1
              1a< +OK +QUEUED +QUEUED -OOM the requests of all clients exceed 100000 bytes...
              1b> EXEC
-             1b< +OK +QUEUED +QUEUED *2 +OK +OK"
+             1b< (throttle true) +OK +QUEUED +QUEUED (throttle false) *2 +OK +OK"
         ),
     );
 }
