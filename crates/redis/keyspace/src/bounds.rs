@@ -5,17 +5,28 @@
 //! | a reply | [`Bounds::reply_bytes`] and [`Reply::limit`](crate::Reply::limit) |
 //! | the data, before a command that adds to it | `maxmemory`, at most the ceiling |
 //! | the data and a command's scratch memory, at any time | 5/4 of the ceiling |
+//! | the data that one command reads, counting repeats | 16 times the ceiling |
 //! | watches and subscriptions | 1/8 of the ceiling |
+//! | ACL users | 1/16 of the ceiling |
+//!
+//! The checks are estimates. The last command that is admitted can pass the hard stop by the size
+//! of a HyperLogLog, or by what it costs to convert a compact collection.
 //!
 //! Whether a command changes the state depends only on the replicated state and the bounds. It
 //! never depends on `Reply::limit` or on the journal of an undo, which can differ between replicas.
 
 use crate::command::category::{GEO, HASH, HYPERLOGLOG, LIST, SET, SORTED_SET, STREAM};
 use crate::error::{Error, Result};
+use crate::store::Entry;
+use crate::view::View;
 use crate::{Args, Command, Keyspace};
 
 /// The most that a new key with an empty collection is charged, apart from its name.
 pub(crate) const KEY_BYTES: usize = 544;
+/// A command may always use this much scratch memory, so that a full keyspace can still be read.
+const SCRATCH_BYTES_MIN: usize = 1 << 20;
+/// How many times over one command may read as much data as the ceiling allows.
+const PASSES_MAX: usize = 16;
 
 /// How the error begins for a command that would pass the hard stop.
 pub(crate) const HARD_STOP: &str = "OOM command not allowed when it would take used memory past";
@@ -41,6 +52,17 @@ impl Bounds {
         (self.memory_bytes != usize::MAX).then_some(self.memory_bytes)
     }
 
+    /// Fails if ACL users or scripts, as `what` says, would take `bytes` and pass their limit.
+    pub(crate) fn check_definitions(self, what: &str, bytes: usize) -> Result {
+        match self.ceiling().map(|ceiling| ceiling / 16) {
+            Some(limit) if bytes > limit => {
+                Err(format!("OOM {what} would exceed {limit} bytes (1/16 of maxmemory in [redis])")
+                    .into())
+            }
+            _ => Ok(()),
+        }
+    }
+
     fn hard_stop(self) -> usize {
         self.memory_bytes.saturating_add(self.memory_bytes / 4)
     }
@@ -59,6 +81,21 @@ impl Room {
     /// Fails if `bytes` do not fit.
     pub(crate) fn check(self, bytes: usize) -> Result {
         if bytes <= self.bytes { Ok(()) } else { Err(self.refusal()) }
+    }
+
+    /// The room that remains after `bytes` have been taken.
+    pub(crate) fn after(self, bytes: usize) -> Result<Self> {
+        self.check(bytes).map(|()| Self { bytes: self.bytes - bytes, ..self })
+    }
+
+    /// Collects items that take `item_bytes` each, unless they do not fit.
+    pub(crate) fn collect<T>(
+        self,
+        items: impl Iterator<Item = T>,
+        item_bytes: usize,
+    ) -> Result<Vec<T>> {
+        let items = Vec::from_iter(items.take((self.bytes / item_bytes).saturating_add(1)));
+        self.check(items.len() * item_bytes).map(|()| items)
     }
 
     #[cold]
@@ -115,6 +152,25 @@ impl Keyspace {
         Room { bytes: hard_stop.saturating_sub(self.used_memory() as usize), hard_stop }
     }
 
+    /// The room for memory that is freed before the command ends.
+    pub(crate) fn scratch_room(&self) -> Room {
+        let room = self.room();
+        Room { bytes: room.bytes.max(SCRATCH_BYTES_MIN), ..room }
+    }
+
+    /// Fails if a command would read so many bytes that it must be repeating itself.
+    pub(crate) fn check_work(&self, bytes: usize) -> Result {
+        let limit = self.bounds.memory_bytes.saturating_mul(PASSES_MAX);
+        if bytes <= limit {
+            return Ok(());
+        }
+        Err(format!(
+            "ERR the command would read more than {limit} bytes, counting repeats \
+             ({PASSES_MAX} times maxmemory in [redis])"
+        )
+        .into())
+    }
+
     /// Fails if storing a command's arguments could pass the hard stop. A command that can take
     /// more memory than that checks the [`room`](Self::room) itself.
     pub(crate) fn check_room_for_arguments(&self, command: &Command, args: Args) -> Result {
@@ -123,6 +179,26 @@ impl Keyspace {
         }
         let bytes: usize = args.iter().map(|arg| arg.len()).sum();
         self.room().check(KEY_BYTES + bytes + args.len() * argument_overhead(command))
+    }
+}
+
+impl View<'_> {
+    /// Fails if the command walks through the whole value of each of its keys, and repeats large
+    /// keys too often.
+    #[inline]
+    pub(crate) fn check_repeats(self, command: &Command, args: Args) -> Result {
+        if args.len() <= PASSES_MAX || self.keyspace.bounds.ceiling().is_none() {
+            return Ok(());
+        }
+        let walkers =
+            ["sunion", "sinter", "sdiff", "zunion", "zinter", "zdiff", "bitop", "debug|digest"];
+        let mut bytes = 0;
+        if walkers.iter().any(|name| command.name.starts_with(name)) {
+            command.for_each_key(args, |key| {
+                bytes += self.database().get(key).map_or(0, Entry::memory)
+            });
+        }
+        self.keyspace.check_work(bytes)
     }
 }
 

@@ -15,7 +15,7 @@ use crate::snapshot::Snapshot;
 use crate::store::{Database, Garbage};
 use crate::subscriptions::Subscriptions;
 use crate::undo::Undo;
-use crate::view::View;
+use crate::view::{Overdue, View};
 use crate::watch::Watches;
 use crate::{Args, Bounds, Command, Reply};
 
@@ -143,7 +143,7 @@ pub struct Keyspace {
     /// This generator is reseeded for each log entry.
     pub(crate) random: RefCell<Random>,
     /// The expired keys that the running command has encountered, with their databases.
-    pub(crate) overdue: RefCell<Vec<(usize, Vec<u8>)>>,
+    pub(crate) overdue: RefCell<Overdue>,
     /// These are set for each log entry.
     pub(crate) bounds: Bounds,
 
@@ -193,12 +193,13 @@ impl Keyspace {
         let (hits_before, misses_before) = (hits.get(), misses.get());
         let start = reply.begin_command(self.bounds.reply_bytes);
         let view = View { keyspace: self, caller, random: &self.local_random, counts: true };
-        let result = handler(view, args, reply);
+        let result = view.check_repeats(command, args).and_then(|()| handler(view, args, reply));
         let must_notify =
             misses.get() != misses_before && self.settings.notifications.includes(Class::Miss);
-        if self.overdue.take().is_empty() && !must_notify {
+        if self.overdue.borrow().is_empty() && !must_notify {
             return self.conclude(command, result, reply, start);
         }
+        self.overdue.take();
         hits.set(hits_before);
         misses.set(misses_before);
         reply.discard_from(start);
@@ -375,6 +376,7 @@ impl Context<'_> {
         if self.view().database().has_expired_keys(self.caller.now_ms) {
             command.for_each_key(args, |key| self.delete_if_expired(key));
         }
+        self.view().check_repeats(command, args)?;
         if command.denies_oom() {
             self.keyspace.check_room_for_arguments(command, args)?;
         }
@@ -389,8 +391,10 @@ impl Context<'_> {
             }
         };
         self.close();
-        for (db, key) in self.keyspace.overdue.take() {
-            self.in_database(db, |context| context.delete_if_expired(&key));
+        if !self.keyspace.overdue.get_mut().is_empty() {
+            for (db, key) in self.keyspace.overdue.take().into_keys() {
+                self.in_database(db, |context| context.delete_if_expired(&key));
+            }
         }
         result
     }

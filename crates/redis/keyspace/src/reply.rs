@@ -4,7 +4,7 @@
 use crate::number::format_double;
 
 /// A command may write this much whatever the limit, so that errors and counts always get through.
-const SMALL_REPLY_BYTES: usize = 1 << 10;
+pub(crate) const SMALL_REPLY_BYTES: usize = 1 << 10;
 
 /// The version of the protocol that a connection speaks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -76,12 +76,22 @@ impl Reply {
         self.stop_at == 0 || self.bytes.len() > self.stop_at
     }
 
+    /// How much more the running command may write.
+    pub(crate) fn room(&self) -> usize {
+        self.stop_at.saturating_sub(self.bytes.len())
+    }
+
+    /// Gives up the running command's reply, because it is known not to fit.
+    pub(crate) fn overflow(&mut self) {
+        self.stop_at = 0;
+    }
+
     /// Whether `bytes` more fit. If they do not, the reply has overflowed.
     #[inline]
     pub(crate) fn admit(&mut self, bytes: usize) -> bool {
         let fits = self.bytes.len().saturating_add(bytes) <= self.stop_at;
         if !fits {
-            self.stop_at = 0;
+            self.overflow();
         }
         fits
     }

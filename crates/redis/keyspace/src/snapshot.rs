@@ -2,7 +2,8 @@
 //!
 //! A snapshot shares the databases' copy-on-write chunks, so the keyspace can change while the
 //! snapshot is written. Each chunk is released as soon as it has been written. A collection can
-//! span several slices, but a string is never split, and neither are a stream's consumer groups.
+//! span several frames. A large string ends its frame, and can span several slices. A stream's
+//! consumer groups are never split.
 //!
 //! ```text
 //! snapshot = format:u32 frame(header) frame(db:u8 record*)* frame()
@@ -22,6 +23,7 @@ use sha1::{Digest, Sha1};
 
 use crate::parts::{Frame, PART};
 use crate::store::{Database, Deadline, Entry};
+use crate::value::Value;
 use crate::{DATABASES, Keyspace};
 
 const FORMAT: u32 = 1;
@@ -39,6 +41,8 @@ pub(crate) struct Snapshot {
     /// The position at which to resume a partly written item. It is set once the item's head has
     /// been written.
     cursor: Option<usize>,
+    /// A large string that completes the last frame, and how many of its bytes have been written.
+    tail: Option<(Entry, usize)>,
 }
 
 enum Chunk {
@@ -51,7 +55,7 @@ impl Snapshot {
         let mut state = WireWriter::default();
         keyspace.encode_header(&mut state);
         let mut header = FORMAT.to_be_bytes().to_vec();
-        write_frame(state, &mut header);
+        write_frame(state, 0, &mut header);
         let mut chunks = VecDeque::new();
         for (db, (entries, deadlines)) in (0..).zip(keyspace.databases.iter().map(Database::freeze))
         {
@@ -61,20 +65,37 @@ impl Snapshot {
                 deadlines.into_chunks().into_iter().map(|chunk| (db, Chunk::Deadlines(chunk))),
             );
         }
-        Self { header, chunks, written: 0, cursor: None }
+        Self { header, chunks, written: 0, cursor: None, tail: None }
     }
 
     fn write(&mut self, bytes: usize, out: &mut Vec<u8>) -> Progress {
         let end = out.len().saturating_add(bytes.max(1));
         out.append(&mut self.header);
+        if self.tail.is_some() {
+            self.write_tail(bytes.max(1), out);
+            return Progress::More;
+        }
         while let room @ 1.. = end.saturating_sub(out.len()) {
             let is_last = self.chunks.is_empty();
-            write_frame(self.next_frame(room.min(FRAME_BYTES)), out);
+            let frame = self.next_frame(room.min(FRAME_BYTES));
+            let tail = self.tail.as_ref().and_then(|(entry, _)| large_string(entry));
+            write_frame(frame, tail.map_or(0, <[u8]>::len), out);
+            self.write_tail(end.saturating_sub(out.len()), out);
             if is_last {
                 return Progress::Done;
             }
         }
         Progress::More
+    }
+
+    /// Copies up to `bytes` of the large string straight to `out`.
+    fn write_tail(&mut self, bytes: usize, out: &mut Vec<u8>) {
+        let Some((entry, written)) = self.tail.take() else { return };
+        let rest = &large_string(&entry).unwrap_or_default()[written..];
+        out.extend_from_slice(&rest[..bytes.min(rest.len())]);
+        if bytes < rest.len() {
+            self.tail = Some((entry, written + bytes));
+        }
     }
 
     /// Encodes the next records from the first remaining chunk. Returns an empty frame once
@@ -84,6 +105,15 @@ impl Snapshot {
         let Some((db, chunk)) = self.chunks.front() else { return frame.out };
         frame.out.u8(*db);
         while self.written < chunk.len() && !frame.is_full() {
+            if let Chunk::Entries(entries) = chunk
+                && let Some(string) = large_string(&entries[self.written])
+            {
+                frame.out.u8(ENTRY);
+                entries[self.written].encode_string_prefix(string.len(), &mut frame.out);
+                self.tail = Some((entries[self.written].clone(), 0));
+                self.written += 1;
+                break;
+            }
             self.cursor = chunk.encode(self.written, self.cursor, &mut frame);
             self.written += usize::from(self.cursor.is_none());
         }
@@ -123,8 +153,13 @@ impl Chunk {
     }
 }
 
-fn write_frame(contents: WireWriter, out: &mut Vec<u8>) {
-    out.extend((contents.len() as u64).to_be_bytes());
+fn large_string(entry: &Entry) -> Option<&[u8]> {
+    entry.value().as_string().filter(|string| string.len() > FRAME_BYTES)
+}
+
+/// Writes a frame, except for its last `tail_bytes`.
+fn write_frame(contents: WireWriter, tail_bytes: usize, out: &mut Vec<u8>) {
+    out.extend(((contents.len() + tail_bytes) as u64).to_be_bytes());
     out.extend_from_slice(&contents.finish());
 }
 
@@ -137,9 +172,15 @@ fn read_array<const N: usize>(reader: &mut dyn Read) -> io::Result<[u8; N]> {
 /// corrupt.
 fn read_frame(reader: &mut dyn Read) -> io::Result<Vec<u8>> {
     let length = u64::from_be_bytes(read_array(reader)?);
-    let mut frame = Vec::with_capacity(length.min(FRAME_BYTES as u64) as usize);
-    let read = reader.take(length).read_to_end(&mut frame)?;
-    if read as u64 == length { Ok(frame) } else { Err(io::ErrorKind::UnexpectedEof.into()) }
+    let mut frame = Vec::new();
+    while let missing @ 1.. = length - frame.len() as u64 {
+        let step = missing.min(frame.len().max(2 * FRAME_BYTES) as u64);
+        frame.reserve_exact(step as usize);
+        if reader.take(step).read_to_end(&mut frame)? as u64 != step {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+    }
+    Ok(frame)
 }
 
 fn damaged(error: Malformed) -> BadSnapshot {
@@ -218,9 +259,10 @@ impl Keyspace {
         if !std::mem::replace(&mut self.is_restoring, true) {
             self.restore_header(reader)?;
         }
-        while let frame @ [_, ..] = &read_frame(reader)?[..] {
-            self.restore_records(&mut WireReader::from_slice(frame)).map_err(damaged)?;
-            let Some(left) = bytes.checked_sub(frame.len()) else { return Ok(Progress::More) };
+        while let Some(frame) = Some(read_frame(reader)?).filter(|frame| !frame.is_empty()) {
+            let left = bytes.checked_sub(frame.len());
+            self.restore_records(frame).map_err(damaged)?;
+            let Some(left) = left else { return Ok(Progress::More) };
             bytes = left;
         }
         self.databases.iter().try_for_each(check_last_entry).map_err(damaged)?;
@@ -242,10 +284,24 @@ impl Keyspace {
         }
     }
 
-    fn restore_records(&mut self, input: &mut WireReader) -> Result<(), Malformed> {
+    fn restore_records(&mut self, mut frame: Vec<u8>) -> Result<(), Malformed> {
+        let input = &mut WireReader::from_slice(&frame);
         let database = &mut self.databases[decode_db(input)?];
         while !input.is_empty() {
-            match input.u8()? {
+            let tag = input.u8()?;
+            if tag == ENTRY
+                && frame.len() > 2 * FRAME_BYTES
+                && let Some((usage, key, length)) = Entry::peek_string(input.clone())
+            {
+                // The frame's buffer becomes the string's.
+                let key = key.to_vec();
+                frame.drain(..frame.len() - length);
+                frame.shrink_to_fit();
+                let mut entry = Entry::new(&key, Value::String(frame));
+                entry.usage = usage;
+                return restore_entry(database, entry);
+            }
+            match tag {
                 ENTRY => restore_entry(database, Entry::decode_head(input)?)?,
                 PART => restore_part(database, input)?,
                 DEADLINE => restore_deadline(database, Deadline::decode(input)?)?,

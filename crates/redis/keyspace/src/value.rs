@@ -26,7 +26,7 @@ pub(crate) trait Variant: Collection + Into<Value> {
     fn of_mut(value: &mut Value) -> Option<&mut Self>;
 }
 
-const STRING_TAG: u8 = 0;
+pub(crate) const STRING_TAG: u8 = 0;
 
 /// Defines [`Value`] and [`ValueRef`]. Each collection is listed with its Rust type, its snapshot
 /// tag and the name that TYPE reports.

@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 
 use quorate_contracts::Random;
 
@@ -9,6 +10,29 @@ use crate::error::{Error, Result};
 use crate::store::{Database, Entry};
 use crate::value::{ValueRef, Variant};
 use crate::{Caller, Keyspace};
+
+/// The expired keys that a command has encountered. A key is stored once, however often it is
+/// looked up, along with its database and the number of keys that came before it.
+#[derive(Default)]
+pub(crate) struct Overdue(BTreeMap<(usize, Vec<u8>), usize>);
+
+impl Overdue {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// The keys with their databases, in the order in which they were first encountered.
+    pub(crate) fn into_keys(self) -> impl Iterator<Item = (usize, Vec<u8>)> {
+        let mut keys = Vec::from_iter(self.0);
+        keys.sort_unstable_by_key(|(_, order)| *order);
+        keys.into_iter().map(|(key, _)| key)
+    }
+
+    fn add(&mut self, db: usize, key: &[u8]) {
+        let order = self.0.len();
+        self.0.entry((db, key.to_vec())).or_insert(order);
+    }
+}
 
 #[derive(Clone, Copy)]
 pub(crate) struct View<'a> {
@@ -31,7 +55,7 @@ impl<'a> View<'a> {
     pub(crate) fn check_deadline(self, entry: &Entry) -> bool {
         let expired = self.database().is_expired(entry, self.caller.now_ms);
         if expired {
-            self.keyspace.overdue.borrow_mut().push((self.caller.db, entry.key().to_vec()));
+            self.keyspace.overdue.borrow_mut().add(self.caller.db, entry.key());
         }
         !expired
     }

@@ -26,7 +26,7 @@ pub(super) const COMMANDS: &[Command] = &[
 ];
 
 fn setuser(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
-    context.keyspace.users.set(args[2], &args[3..])?;
+    context.keyspace.users.set(args[2], &args[3..], context.keyspace.bounds)?;
     reply.ok();
     Ok(())
 }

@@ -59,6 +59,9 @@ fn bitpos(view: View, args: Args, reply: &mut Reply) -> Result {
 
 fn bitop(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
     let (view, destination, keys) = (context.view(), args[2], &args[3..]);
+    let lengths =
+        keys.iter().filter_map(|key| Some(view.database().get(key)?.value().as_string()?.len()));
+    view.keyspace.room().check(lengths.max().unwrap_or(0))?;
     let result = match Keyword::new(args[1]).as_str() {
         "and" => combine(view, keys, |a, b| a & b)?,
         "or" => combine(view, keys, |a, b| a | b)?,
@@ -83,6 +86,7 @@ fn combine(view: View, keys: Args, operation: impl Fn(u8, u8) -> u8) -> Result<V
     let mut result = view.string(keys[0])?.unwrap_or_default().to_vec();
     for key in &keys[1..] {
         let source = view.string(key)?.unwrap_or_default();
+        result.reserve_exact(source.len().saturating_sub(result.len()));
         result.resize(result.len().max(source.len()), 0);
         result.iter_mut().zip(source).for_each(|(byte, &other)| *byte = operation(*byte, other));
         result[source.len()..].iter_mut().for_each(|byte| *byte = operation(*byte, 0));

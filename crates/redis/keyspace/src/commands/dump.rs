@@ -9,7 +9,6 @@ use crate::error::{Error, Result};
 use crate::notify::Class;
 use crate::rdb::payload;
 use crate::store::Entry;
-use crate::value::Value;
 use crate::view::View;
 use crate::{Args, Reply};
 
@@ -19,7 +18,11 @@ pub(super) const COMMANDS: &[Command] = &[
 ];
 
 fn dump(view: View, args: Args, reply: &mut Reply) -> Result {
-    reply.bulk_or_null(view.value(args[1]).map(payload::from_value).as_deref());
+    match view.value(args[1]).map(|value| payload::from_value(value, reply.room())) {
+        Some(Some(payload)) => reply.bulk(&payload),
+        Some(None) => reply.overflow(),
+        None => reply.null(),
+    }
     Ok(())
 }
 
@@ -30,10 +33,8 @@ fn restore(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
         return Err("BUSYKEY Target key name already exists.".into());
     }
     let deadline_ms = options.deadline_ms(integer(args[2])?, now_ms)?;
-    let entry = match payload::to_value(args[3], context.limits())? {
-        Value::String(text) => Entry::string(key, &text),
-        collection => Entry::new(key, collection),
-    };
+    let value = payload::to_value(args[3], context.limits(), context.keyspace.room())?;
+    let entry = Entry::new(key, value);
     if deadline_ms.is_some_and(|deadline_ms| deadline_ms <= now_ms) {
         context.delete(key);
     } else {

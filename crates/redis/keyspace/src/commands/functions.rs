@@ -53,6 +53,7 @@ fn load(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
 }
 
 fn restore(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
+    let room = context.keyspace.scratch_room();
     let scripts = &mut context.keyspace.scripts;
     let policy = Keyword::new(last_optional(args, 3)?.unwrap_or(b"append"));
     let mut libraries =
@@ -64,7 +65,7 @@ fn restore(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
                     .into(),
             ),
         };
-    let texts = payload::to_libraries(args[2])?;
+    let texts = payload::to_libraries(args[2], room)?;
     let restored: Vec<_> =
         texts.iter().map(|text| Library::load(text, &mut scripts.engine)).collect::<Result<_>>()?;
     if policy.as_str() == "replace" {

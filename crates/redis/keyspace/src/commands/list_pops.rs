@@ -133,7 +133,9 @@ fn blmpop(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
 fn lmove(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
     let (from, to) = (parse_end(args[3])?, parse_end(args[4])?);
     let source = context.view().get::<List>(args[1])?;
-    if let Some(item) = source.and_then(|list| list.iter_from(from).next()).map(<[u8]>::to_vec) {
+    if let Some(item) = source.and_then(|list| list.iter_from(from).next()) {
+        context.keyspace.room().check(2 * item.len())?;
+        let item = item.to_vec();
         push(context, args[2], to, &[&item])?;
     }
     pop(context, args[1], from, None, reply)

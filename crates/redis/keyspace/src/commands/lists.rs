@@ -86,12 +86,12 @@ impl Search {
         Ok(search)
     }
 
-    fn run(&self, list: &List, wanted: &[u8]) -> Vec<usize> {
+    fn run(&self, list: &List, wanted: &[u8], count_max: usize) -> Vec<usize> {
         let (end, rank) = signed(self.rank);
         let compared = list.iter_from(end).take(or_unlimited(self.compared_max)).enumerate();
         let found = compared.filter(|(_, item)| *item == wanted).skip(rank - 1);
         let index = |(steps, _)| if end == End::Left { steps } else { list.len() - 1 - steps };
-        found.take(self.count.map_or(1, or_unlimited)).map(index).collect()
+        found.take(self.count.map_or(1, or_unlimited).min(count_max)).map(index).collect()
     }
 }
 
@@ -103,7 +103,8 @@ fn signed(number: i64) -> (End, usize) {
 
 fn lpos(view: View, args: Args, reply: &mut Reply) -> Result {
     let search = Search::parse(&args[3..])?;
-    let found = search.run(&*view.get_or_empty(args[1])?, args[2]);
+    // Each position takes at least four bytes, so one more than fits overflows the reply.
+    let found = search.run(&*view.get_or_empty(args[1])?, args[2], reply.room() / 4 + 1);
     if search.count.is_some() {
         reply.array(found.len());
     } else if found.is_empty() {

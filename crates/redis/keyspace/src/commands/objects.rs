@@ -112,16 +112,17 @@ fn purge(context: &mut Context, _: Args, reply: &mut Reply) -> Result {
     Ok(())
 }
 
-fn serialize(entry: &Entry) -> WireWriter {
-    let mut frame = Frame::new(usize::MAX);
+fn serialize(view: View, entry: &Entry) -> Result<WireWriter> {
+    let room = view.keyspace.scratch_room();
+    room.check(entry.memory())?;
+    let mut frame = Frame::new(room.bytes);
     entry.value().encode_head(&mut frame.out);
-    entry.value().encode_parts(0, &mut frame);
-    frame.out
+    entry.value().encode_parts(0, &mut frame).map_or(Ok(frame.out), |_| Err(room.refusal()))
 }
 
 fn describe(view: View, args: Args, reply: &mut Reply) -> Result {
     let entry = view.entry(args[2]).ok_or(Error::NO_SUCH_KEY)?;
-    let (encoding, length) = (entry.encoding(), serialize(entry).len());
+    let (encoding, length) = (entry.encoding(), serialize(view, entry)?.len());
     let idle = entry.usage.idle_seconds(view.caller.now_ms);
     reply.status(&format!(
         "Value refcount:1 encoding:{encoding} serializedlength:{length} lru_seconds_idle:{idle}"
@@ -134,7 +135,8 @@ fn describe(view: View, args: Args, reply: &mut Reply) -> Result {
 fn digest_value(view: View, args: Args, reply: &mut Reply) -> Result {
     reply.array(args[2..].len());
     for key in &args[2..] {
-        let digest = view.entry(key).map(|entry| Sha1::digest(serialize(entry).finish()));
+        let serialized = view.entry(key).map(|entry| serialize(view, entry)).transpose()?;
+        let digest = serialized.map(|out| Sha1::digest(out.finish()));
         reply.status(&hex(&digest.unwrap_or_default()));
     }
     Ok(())

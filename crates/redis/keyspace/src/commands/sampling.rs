@@ -46,6 +46,9 @@ impl Sample {
             if self.may_repeat && reply.bytes.len() - start > REPEATED_BYTES_MAX {
                 return Err(Error::OUT_OF_RANGE);
             }
+            if reply.has_overflowed() {
+                break;
+            }
             if self.with_values && reply.is_resp3() {
                 reply.array(2);
             }

@@ -11,6 +11,7 @@ use crate::context::Context;
 use crate::error::Result;
 use crate::notify::Class;
 use crate::types::Set;
+use crate::value::Collection;
 use crate::view::View;
 use crate::{Args, Reply};
 
@@ -34,10 +35,13 @@ fn operands<'a>(view: View<'a>, keys: Args) -> Result<Vec<Cow<'a, Set>>> {
     keys.iter().map(|key| view.get_or_empty(key)).collect()
 }
 
-fn collect<'a>(view: View, members: impl Iterator<Item = Cow<'a, [u8]>>) -> Set {
-    let mut set = Set::default();
-    set.extend(members, view.keyspace.settings.limits);
-    set
+fn collect<'a>(view: View, members: impl Iterator<Item = Cow<'a, [u8]>>) -> Result<Set> {
+    let (mut set, room) = (Set::default(), view.keyspace.scratch_room());
+    for member in members {
+        room.check(set.memory() + member.len())?;
+        set.insert(&member, view.keyspace.settings.limits);
+    }
+    Ok(set)
 }
 
 /// Computes the intersection by looking up each member of the smallest set in the other sets.
@@ -47,19 +51,16 @@ fn common_members<'a>(sets: &'a mut [Cow<Set>]) -> impl Iterator<Item = Cow<'a, 
 }
 
 fn union(view: View, keys: Args) -> Result<Set> {
-    Ok(collect(view, operands(view, keys)?.iter().flat_map(|set| set.iter())))
+    collect(view, operands(view, keys)?.iter().flat_map(|set| set.iter()))
 }
 
 fn intersection(view: View, keys: Args) -> Result<Set> {
-    Ok(collect(view, common_members(&mut operands(view, keys)?)))
+    collect(view, common_members(&mut operands(view, keys)?))
 }
 
 fn difference(view: View, keys: Args) -> Result<Set> {
     let sets = operands(view, keys)?;
-    Ok(collect(
-        view,
-        sets[0].iter().filter(|member| !sets[1..].iter().any(|set| set.contains(member))),
-    ))
+    collect(view, sets[0].iter().filter(|member| !sets[1..].iter().any(|set| set.contains(member))))
 }
 
 fn sintercard(view: View, args: Args, reply: &mut Reply) -> Result {
@@ -79,6 +80,7 @@ fn list(operation: Operation, view: View, args: Args, reply: &mut Reply) -> Resu
 /// Stores the result in the destination key. The event is named after the command.
 fn store(operation: Operation, context: &mut Context, args: Args, reply: &mut Reply) -> Result {
     let set = operation(context.view(), &args[2..])?;
+    context.keyspace.room().check(set.memory())?;
     reply.count(set.len());
     context.store(args[1], set, Class::Set, Keyword::new(args[0]).as_str());
     Ok(())

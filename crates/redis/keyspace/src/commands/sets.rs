@@ -3,6 +3,7 @@
 use super::sampling::Sample;
 use super::scan::{self, Scan};
 use crate::args::at_least;
+use crate::bounds::KEY_BYTES;
 use crate::command::Access::{Delete, Insert, Inspect, Read, Take};
 use crate::command::flag::{DENY_OOM, FAST};
 use crate::command::{Command, read, write};
@@ -109,6 +110,9 @@ fn smove(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
         None => false,
     };
     if is_member && from != to {
+        if !context.view().exists(to) {
+            context.keyspace.room().check(KEY_BYTES + to.len())?;
+        }
         remove(context, from, &args[3..])?;
         add(context, to, &args[3..])?;
     }

@@ -16,8 +16,9 @@ use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::notify::Class;
 use crate::number::parse_double;
+use crate::reply::SMALL_REPLY_BYTES;
 use crate::types::List;
-use crate::value::ValueRef;
+use crate::value::{Collection, ValueRef};
 use crate::view::View;
 use crate::{Args, Reply, lookup};
 
@@ -42,18 +43,31 @@ fn sort_ro(view: View, args: Args, reply: &mut Reply) -> Result {
     if query.destination.is_some() {
         return Err(Error::SYNTAX);
     }
-    query.run(view, args[1], |values| {
-        reply.array(values.len());
-        values.into_iter().for_each(|value| reply.bulk_or_null(value));
+    query.run(view, args[1], |count, values| {
+        reply.array(count);
+        // Looking up a key can delete it, if it has expired. So the point at which to stop depends
+        // on the bounds, which are the same on every replica.
+        let mut bytes_left = view.keyspace.bounds.reply_bytes.max(SMALL_REPLY_BYTES);
+        for value in values {
+            reply.bulk_or_null(value);
+            let bytes = 3 + value.map_or(0, <[u8]>::len);
+            let Some(left) = bytes_left.checked_sub(bytes) else { break };
+            bytes_left = left;
+        }
+        Ok(())
     })
 }
 
 fn sort(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
     let query = Query::parse(&args[2..])?.authorize(context.view(), args)?;
     let Some(destination) = query.destination else { return sort_ro(context.view(), args, reply) };
-    let mut list = List::default();
-    query.run(context.view(), args[1], |values| {
-        values.into_iter().for_each(|value| list.push_back(value.unwrap_or_default()));
+    let (mut list, room) = (List::default(), context.keyspace.room());
+    query.run(context.view(), args[1], |_, values| {
+        for value in values.map(Option::unwrap_or_default) {
+            room.check(list.memory() + value.len())?;
+            list.push_back(value);
+        }
+        Ok(())
     })?;
     reply.count(list.len());
     context.store(destination, list, Class::List, "sortstore");
@@ -124,7 +138,14 @@ impl<'a> Query<'a> {
         Ok(self)
     }
 
-    fn run(&self, view: View, key: &[u8], output: impl FnOnce(Vec<Option<&[u8]>>)) -> Result {
+    /// Passes the number of values and the values to `output`.
+    fn run(
+        &self,
+        view: View,
+        key: &[u8],
+        output: impl FnOnce(usize, &mut dyn Iterator<Item = Option<&[u8]>>) -> Result,
+    ) -> Result {
+        self.check_cost(view, key)?;
         let mut members: Vec<_>;
         let elements = match view.value(key) {
             None => Vec::new(),
@@ -144,13 +165,32 @@ impl<'a> Query<'a> {
             Some(_) => return Err(Error::WRONG_TYPE),
         };
         let gets = if self.gets.is_empty() { &[Pattern::Element] } else { self.gets.as_slice() };
-        output(
-            elements
-                .into_iter()
-                .flat_map(|element| gets.iter().map(move |get| get.fetch(view, element)))
-                .collect(),
-        );
-        Ok(())
+        let fetch_all = |element| gets.iter().map(move |get| get.fetch(view, element));
+        output(elements.len() * gets.len(), &mut elements.into_iter().flat_map(fetch_all))
+    }
+
+    /// Fails if the rows do not fit into memory, or if the patterns multiply the work too much.
+    fn check_cost(&self, view: View, key: &[u8]) -> Result {
+        let Some(entry) = view.database().get(key) else { return Ok(()) };
+        let (length, copy_bytes) = match entry.value() {
+            ValueRef::List(list) => (list.len(), 0),
+            ValueRef::SortedSet(set) => (set.len(), 0),
+            ValueRef::Set(set) => (set.len(), set.len() * size_of::<Vec<u8>>()),
+            _ => return Ok(()),
+        };
+        let selected = length.min(self.count.unwrap_or(usize::MAX));
+        let rows = if self.keeps_order {
+            selected * size_of::<&[u8]>()
+        } else {
+            length * size_of::<Row>()
+        };
+        view.keyspace.scratch_room().check(copy_bytes + rows)?;
+        let element_bytes = entry.memory() / length;
+        let cost =
+            |pattern: &Pattern, count: usize| count.saturating_mul(element_bytes + pattern.len());
+        let gets = self.gets.iter().map(|get| cost(get, selected));
+        let by = self.by.iter().map(|by| cost(by, length));
+        view.keyspace.check_work(gets.chain(by).fold(0, usize::saturating_add))
     }
 
     /// Orders the elements and applies LIMIT.
@@ -232,6 +272,11 @@ impl<'a> Pattern<'a> {
             }
             None => Self::Key { prefix, suffix: rest, field: None },
         }
+    }
+
+    fn len(self) -> usize {
+        let Self::Key { prefix, suffix, field } = self else { return 0 };
+        prefix.len() + suffix.len() + field.map_or(0, <[u8]>::len)
     }
 
     fn fetch<'v>(self, view: View<'v>, element: &'v [u8]) -> Option<&'v [u8]> {

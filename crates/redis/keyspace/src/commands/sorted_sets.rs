@@ -20,6 +20,7 @@ use crate::notify::Class;
 use crate::number::format_double;
 use crate::types::SortedSet;
 use crate::types::sorted_set::Scored;
+use crate::value::Collection;
 use crate::view::View;
 use crate::{Args, Reply};
 
@@ -138,6 +139,19 @@ fn zscan(view: View, args: Args, reply: &mut Reply) -> Result {
         reply.bulk(format_double(score).as_bytes());
     }
     Ok(())
+}
+
+/// Builds a sorted set that is going to be stored, unless it does not fit.
+pub(super) fn build(
+    view: View,
+    members: impl IntoIterator<Item = (impl AsRef<[u8]>, f64)>,
+) -> Result<SortedSet> {
+    let (mut set, room) = (SortedSet::default(), view.keyspace.room());
+    for (member, score) in members {
+        room.check(set.memory() + member.as_ref().len())?;
+        set.insert(member.as_ref(), score, view.keyspace.settings.limits);
+    }
+    Ok(set)
 }
 
 /// Stores a command's result under `key`, and replies with its size.

@@ -23,11 +23,18 @@ impl<'a> Cursor<'a> {
     }
 
     /// Reads a 16-bit count, then items up to the end marker. A count of `u16::MAX` means that the
-    /// number of items is unknown.
-    pub(super) fn items(mut self, item: fn(&mut Self) -> Option<Vec<u8>>) -> Option<Items> {
+    /// number of items is unknown. Stops early once there are more than `items_max`.
+    pub(super) fn items(
+        mut self,
+        items_max: usize,
+        item: fn(&mut Self) -> Option<Vec<u8>>,
+    ) -> Option<Items> {
         let (count, mut items) = (self.unsigned(2)?, Vec::new());
         while self.0 != [END] {
             items.push(item(&mut self)?);
+            if items.len() > items_max {
+                return Some(items);
+            }
         }
         (count == items.len() || count == u16::MAX.into()).then_some(items)
     }
@@ -51,17 +58,17 @@ pub(super) fn signed_decimal(bits: u64, count: usize) -> Vec<u8> {
     ((bits << (64 - count)) as i64 >> (64 - count)).to_string().into_bytes()
 }
 
-pub(super) fn intset(bytes: &[u8]) -> Option<Items> {
+pub(super) fn intset(bytes: &[u8], items_max: usize) -> Option<Items> {
     let mut input = Cursor(bytes);
     let width = input.unsigned(4).filter(|width| matches!(width, 2 | 4 | 8))?;
     let count = input.unsigned(4).filter(|count| count * width == input.0.len())?;
-    (0..count).map(|_| input.decimal(width)).collect()
+    (0..count.min(items_max + 1)).map(|_| input.decimal(width)).collect()
 }
 
-pub(super) fn ziplist(bytes: &[u8]) -> Option<Items> {
+pub(super) fn ziplist(bytes: &[u8], items_max: usize) -> Option<Items> {
     let mut input = Cursor(bytes);
     let (size, _last_offset) = (input.unsigned(4)?, input.unsigned(4)?);
-    input.items(ziplist_item).filter(|_| size == bytes.len())
+    input.items(items_max, ziplist_item).filter(|_| size == bytes.len())
 }
 
 fn ziplist_item(input: &mut Cursor) -> Option<Vec<u8>> {
@@ -81,9 +88,9 @@ fn ziplist_item(input: &mut Cursor) -> Option<Vec<u8>> {
     input.take(length).map(<[u8]>::to_vec)
 }
 
-pub(super) fn zipmap(bytes: &[u8]) -> Option<Items> {
+pub(super) fn zipmap(bytes: &[u8], items_max: usize) -> Option<Items> {
     let (mut input, mut items) = (Cursor(bytes.get(1..)?), Vec::new());
-    while input.0 != [END] {
+    while input.0 != [END] && items.len() <= items_max {
         let field_length = input.zip_length()?;
         items.push(input.take(field_length)?.to_vec());
         let (value_length, padding) = (input.zip_length()?, input.unsigned(1)?);

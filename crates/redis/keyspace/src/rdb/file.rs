@@ -200,7 +200,8 @@ impl Parser {
 /// Writes all keys and function libraries as an RDB file. Users, settings and scripts are omitted,
 /// because the format cannot store them.
 pub fn write(keyspace: &Keyspace, target: &mut dyn Write) -> io::Result<()> {
-    let out = Output(format!("REDIS{VERSION_WRITTEN:04}").into_bytes());
+    let mut out = Output::new(usize::MAX);
+    out.bytes(format!("REDIS{VERSION_WRITTEN:04}").as_bytes());
     let mut writer = Writer { target, out, checksum: CHECKSUM.digest() };
     writer.out.libraries(&keyspace.scripts.libraries);
     for (db, database) in
@@ -233,13 +234,13 @@ impl Writer<'_> {
         }
         self.out.byte(values::kind_of(entry.value())).string(entry.key());
         values::write(entry.value(), &mut self.out);
-        if self.out.0.len() >= WRITE_BUFFER_BYTES { self.flush() } else { Ok(()) }
+        if self.out.bytes.len() >= WRITE_BUFFER_BYTES { self.flush() } else { Ok(()) }
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        self.checksum.update(&self.out.0);
-        self.target.write_all(&self.out.0)?;
-        self.out.0.clear();
+        self.checksum.update(&self.out.bytes);
+        self.target.write_all(&self.out.bytes)?;
+        self.out.bytes.clear();
         Ok(())
     }
 }

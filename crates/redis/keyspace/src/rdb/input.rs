@@ -3,18 +3,54 @@
 use std::io::Read;
 
 use super::compact::Cursor;
-use super::{Problem, Result, lzf};
+use super::{Items, Problem, Result, lzf};
 use crate::number::parse_double;
+
+/// The memory charged for holding a string or an item of a sequence, apart from its bytes.
+const ITEM_BYTES: usize = 48;
+
+/// Parses a compact encoding. It may stop once it has more items than its second argument.
+type Parse = fn(&[u8], usize) -> Option<Items>;
 
 pub(super) struct Input<'a> {
     source: &'a mut dyn Read,
     /// All bytes read so far. They are kept to compute checksums and build payloads.
     pub(super) consumed: Vec<u8>,
+    /// The memory that is left for what is decoded, and for the value that is built from it.
+    pub(super) room: usize,
 }
 
 impl<'a> Input<'a> {
     pub(super) fn new(source: &'a mut dyn Read) -> Self {
-        Self { source, consumed: Vec::new() }
+        Self::within(source, usize::MAX)
+    }
+
+    pub(super) fn within(source: &'a mut dyn Read, room: usize) -> Self {
+        Self { source, consumed: Vec::new(), room }
+    }
+
+    /// Takes `bytes` from the room. Unlimited room stays so, whatever lengths the data claims.
+    pub(super) fn charge(&mut self, bytes: usize) -> Result {
+        if self.room != usize::MAX {
+            self.room = self.room.checked_sub(bytes).ok_or(Problem::TooLarge)?;
+        }
+        Ok(())
+    }
+
+    /// Reads a string that holds a compact encoding.
+    pub(super) fn compact(&mut self, parse: Parse, damage: &'static str) -> Result<Items> {
+        let bytes = self.string()?;
+        self.items_of(&bytes, parse, damage)
+    }
+
+    pub(super) fn items_of(
+        &mut self,
+        bytes: &[u8],
+        parse: Parse,
+        damage: &'static str,
+    ) -> Result<Items> {
+        let items = parse(bytes, self.room / (2 * ITEM_BYTES)).ok_or(Problem::Damaged(damage))?;
+        self.charge(items.len() * 2 * ITEM_BYTES).map(|()| items)
     }
 
     pub(super) fn bytes(&mut self, length: u64) -> Result<&[u8]> {
@@ -40,7 +76,9 @@ impl<'a> Input<'a> {
         self.length_from(first)
     }
 
+    /// A string's length is charged twice, because it is copied into the value.
     pub(super) fn string(&mut self) -> Result<Vec<u8>> {
+        self.charge(ITEM_BYTES)?;
         match self.byte()? {
             first @ 0xc0..=0xc2 => {
                 let bytes = self.bytes(1 << (first - 0xc0))?;
@@ -48,11 +86,13 @@ impl<'a> Input<'a> {
             }
             0xc3 => {
                 let (compressed, original) = (self.length()?, self.length()?);
+                self.charge((original as usize).saturating_mul(2))?;
                 lzf::decompress(self.bytes(compressed)?, original as usize)
                     .ok_or(Problem::Damaged("invalid LZF data"))
             }
             first => {
                 let length = self.length_from(first)?;
+                self.charge((length as usize).saturating_mul(2))?;
                 self.bytes(length).map(<[u8]>::to_vec)
             }
         }
@@ -73,7 +113,7 @@ impl<'a> Input<'a> {
         &mut self,
         mut item: impl FnMut(&mut Self) -> Result<T>,
     ) -> Result<Vec<T>> {
-        (0..self.length()?).map(|_| item(self)).collect()
+        (0..self.length()?).map(|_| self.charge(ITEM_BYTES).and_then(|()| item(self))).collect()
     }
 
     /// Reads the id at the start of a module's data. The id consists of nine 6-bit characters

@@ -2,18 +2,19 @@
 //! followed by its own size, so that the list can be read backwards.
 
 use super::compact::{Cursor, END, signed_decimal};
-use super::{Items, Problem, Result};
+use super::input::Input;
+use super::{Items, Result};
 
 const HEADER_BYTES: usize = 6;
 
-pub(super) fn read(bytes: &[u8]) -> Result<Items> {
-    read_items(bytes).ok_or(Problem::Damaged("invalid listpack"))
+pub(super) fn read(input: &mut Input) -> Result<Items> {
+    input.compact(read_items, "invalid listpack")
 }
 
-fn read_items(bytes: &[u8]) -> Option<Items> {
+pub(super) fn read_items(bytes: &[u8], items_max: usize) -> Option<Items> {
     let mut input = Cursor(bytes);
     input.unsigned(4).filter(|size| *size == bytes.len())?;
-    input.items(|input| {
+    input.items(items_max, |input| {
         let before = input.0.len();
         let item = read_item(input)?;
         input.take(trailer_width(before - input.0.len())).map(|_| item)

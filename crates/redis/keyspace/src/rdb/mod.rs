@@ -53,6 +53,9 @@ pub enum Problem {
     /// The data violates the format.
     #[error("the data is damaged: {0}")]
     Damaged(&'static str),
+    /// The data would take more memory than there is room for.
+    #[error("the data does not fit into memory")]
+    TooLarge,
     /// The data belongs to the module type with this name.
     #[error("data of the Redis module type {0} is not supported")]
     Module(String),

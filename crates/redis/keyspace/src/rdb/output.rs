@@ -4,17 +4,31 @@ use super::LIBRARY;
 use crate::number::parse_integer;
 use crate::scripts::Libraries;
 
-#[derive(Default)]
-pub(super) struct Output(pub(super) Vec<u8>);
+pub(super) struct Output {
+    pub(super) bytes: Vec<u8>,
+    /// How much more may be written, or `None` once output has been dropped.
+    room: Option<usize>,
+}
 
 impl Output {
+    pub(super) fn new(bytes_max: usize) -> Self {
+        Self { bytes: Vec::new(), room: Some(bytes_max) }
+    }
+
+    pub(super) fn has_overflowed(&self) -> bool {
+        self.room.is_none()
+    }
+
     pub(super) fn byte(&mut self, byte: u8) -> &mut Self {
-        self.0.push(byte);
+        self.bytes(&[byte]);
         self
     }
 
     pub(super) fn bytes(&mut self, bytes: &[u8]) {
-        self.0.extend_from_slice(bytes);
+        self.room = self.room.and_then(|room| room.checked_sub(bytes.len()));
+        if self.room.is_some() {
+            self.bytes.extend_from_slice(bytes);
+        }
     }
 
     pub(super) fn time_ms(&mut self, time_ms: i64) {
@@ -23,7 +37,7 @@ impl Output {
 
     pub(super) fn length(&mut self, length: u64) {
         match length {
-            ..0x40 => self.0.push(length as u8),
+            ..0x40 => self.bytes(&[length as u8]),
             0x40..0x4000 => self.bytes(&(0x4000 | length as u16).to_be_bytes()),
             0x4000..=0xffff_ffff => self.byte(0x80).bytes(&(length as u32).to_be_bytes()),
             _ => self.byte(0x81).bytes(&length.to_be_bytes()),

@@ -4,6 +4,7 @@
 use super::input::Input;
 use super::output::Output;
 use super::{CHECKSUM, LIBRARY, Problem, VERSION_MAX, VERSION_WRITTEN, values};
+use crate::bounds::Room;
 use crate::error::{Error, Result};
 use crate::scripts::Libraries;
 use crate::settings::Limits;
@@ -12,37 +13,42 @@ use crate::value::{Value, ValueRef};
 const BAD_FORMAT: Error = Error::new("ERR Bad data format");
 const BAD_FOOTER: Error = Error::new("ERR DUMP payload version or checksum are wrong");
 
-pub(crate) fn from_value(value: ValueRef) -> Vec<u8> {
-    let mut out = Output::default();
+/// Returns `None` if the payload would be larger than `bytes_max`.
+pub(crate) fn from_value(value: ValueRef, bytes_max: usize) -> Option<Vec<u8>> {
+    let mut out = Output::new(bytes_max);
     values::write(value, out.byte(values::kind_of(value)));
-    seal(out.0, VERSION_WRITTEN)
+    (!out.has_overflowed()).then(|| seal(out.bytes, VERSION_WRITTEN))
 }
 
-pub(crate) fn to_value(payload: &[u8], limits: Limits) -> Result<Value> {
+pub(crate) fn to_value(payload: &[u8], limits: Limits, room: Room) -> Result<Value> {
     let (&kind, mut body) = unseal(payload).ok_or(BAD_FOOTER)?.split_first().ok_or(BAD_FORMAT)?;
-    let value = values::read(kind, &mut Input::new(&mut body), limits)?;
+    let mut input = Input::within(&mut body, room.after(payload.len())?.bytes);
+    let value = values::read(kind, &mut input, limits).map_err(|problem| refusal(problem, room))?;
     if value.borrowed().is_exhausted() || !body.is_empty() { Err(BAD_FORMAT) } else { Ok(value) }
 }
 
 pub(crate) fn from_libraries(libraries: &Libraries) -> Vec<u8> {
-    let mut out = Output::default();
+    let mut out = Output::new(usize::MAX);
     out.libraries(libraries);
-    seal(out.0, VERSION_WRITTEN)
+    seal(out.bytes, VERSION_WRITTEN)
 }
 
 /// Extracts the source code of each library from a payload.
-pub(crate) fn to_libraries(payload: &[u8]) -> Result<Vec<Vec<u8>>> {
+pub(crate) fn to_libraries(payload: &[u8], mut room: Room) -> Result<Vec<Vec<u8>>> {
     let (mut body, mut texts) = (unseal(payload).ok_or(BAD_FOOTER)?, Vec::new());
     while let Some(&kind) = body.split_off_first() {
         if kind != LIBRARY {
             return Err("ERR given type is not a function".into());
         }
-        texts.push(Input::new(&mut body).string()?);
+        let text = Input::within(&mut body, room.bytes).string().map_err(|it| refusal(it, room))?;
+        room = room.after(text.len())?;
+        texts.push(text);
     }
     Ok(texts)
 }
 
 pub(super) fn seal(mut body: Vec<u8>, version: u16) -> Vec<u8> {
+    body.reserve_exact(size_of::<u16>() + size_of::<u64>());
     body.extend(version.to_le_bytes());
     body.extend(CHECKSUM.checksum(&body).to_le_bytes());
     body
@@ -56,13 +62,12 @@ fn unseal(payload: &[u8]) -> Option<&[u8]> {
     .then_some(body)
 }
 
-impl From<Problem> for Error {
-    fn from(problem: Problem) -> Self {
-        match problem {
-            Problem::Module(_) | Problem::Unsupported(_) => {
-                format!("ERR Bad data format: {problem}").into()
-            }
-            _ => BAD_FORMAT,
+fn refusal(problem: Problem, room: Room) -> Error {
+    match problem {
+        Problem::Module(_) | Problem::Unsupported(_) => {
+            format!("ERR Bad data format: {problem}").into()
         }
+        Problem::TooLarge => room.refusal(),
+        _ => BAD_FORMAT,
     }
 }

@@ -30,6 +30,9 @@ const EXPANSION_MAX: usize = 2 * NODE_ENTRIES;
 pub(super) fn write(entries: &Entries, out: &mut Output) {
     out.count(nodes(entries).count());
     for node in nodes(entries) {
+        if out.has_overflowed() {
+            return;
+        }
         out.string(&id_to_bytes(node[0].id));
         out.string(&pack(&node));
     }
@@ -79,11 +82,19 @@ fn pack_entry(entry: &StreamEntry, base: StreamId, fields: &[&[u8]], out: &mut B
 pub(super) fn read(input: &mut Input, limits: Limits) -> Result<Entries> {
     let mut entries = Entries::default();
     for _ in 0..input.length()? {
+        let (room, memory) = (input.room, entries.memory());
         let (base, packed) = (input.string()?, input.string()?);
-        let items = listpack::read(&packed)?;
-        let node = Node { rest: &items, bytes_left: packed.len() * EXPANSION_MAX };
-        node.append_to(&mut entries, &base, limits)
-            .ok_or(Problem::Damaged("invalid stream node"))?;
+        let items = input.items_of(&packed, listpack::read_items, "invalid listpack")?;
+        let memory_max = memory.saturating_add(input.room);
+        let node = Node { rest: &items, bytes_left: packed.len() * EXPANSION_MAX, memory_max };
+        let appended = node.append_to(&mut entries, &base, limits);
+        if entries.memory() > memory_max {
+            return Err(Problem::TooLarge);
+        }
+        appended.ok_or(Problem::Damaged("invalid stream node"))?;
+        // Only the entries remain of this node.
+        input.room = room;
+        input.charge(entries.memory() - memory)?;
     }
     Ok(entries)
 }
@@ -91,6 +102,8 @@ pub(super) fn read(input: &mut Input, limits: Limits) -> Result<Entries> {
 struct Node<'a> {
     rest: &'a [Vec<u8>],
     bytes_left: usize,
+    /// Reading stops once the entries take more memory than this.
+    memory_max: usize,
 }
 
 impl<'a> Node<'a> {
@@ -102,7 +115,7 @@ impl<'a> Node<'a> {
             let (flags, id) = (self.integer()?, self.id(base)?);
             let (items, _item_count) = (self.items(flags, fields)?, self.integer()?);
             if flags & DELETED == 0 {
-                (id > entries.last_id && !items.is_empty())
+                (id > entries.last_id && !items.is_empty() && entries.memory() <= self.memory_max)
                     .then(|| entries.append(id, &items, limits))?;
             }
         }

@@ -10,7 +10,9 @@ use super::output::Output;
 use super::values::{STREAM_2, STREAM_3};
 use super::{Problem, Result, require, stream_nodes};
 use crate::settings::Limits;
-use crate::types::stream::{Entries, Group, Stream, StreamId};
+use crate::types::stream::{
+    CONSUMER_BYTES, DELIVERY_BYTES, Entries, GROUP_BYTES, Group, Stream, StreamId,
+};
 
 /// The sentinel value for an unknown count or time.
 const UNKNOWN: i64 = -1;
@@ -74,14 +76,17 @@ fn read_counters(kind: u8, input: &mut Input, entries: &mut Entries) -> Result {
 }
 
 fn read_group(kind: u8, input: &mut Input, entries: &Entries) -> Result<Group> {
+    input.charge(GROUP_BYTES)?;
     let last_id = read_id(input)?;
     let entries_read =
         if kind >= STREAM_2 { known(input.length()? as i64) } else { entries.added_up_to(last_id) };
     let mut group = Group::new(last_id, entries_read);
     let pending =
         input.counted(|input| Ok((input.array()?, (read_time(input)?, input.length()? as i64))))?;
+    input.charge(pending.len() * DELIVERY_BYTES)?;
     let mut unowned = BTreeMap::from_iter(pending);
     for _ in 0..input.length()? {
+        input.charge(CONSUMER_BYTES)?;
         let (name, seen_ms) = (input.string()?, read_time(input)?);
         group.record_consumer(
             &name,

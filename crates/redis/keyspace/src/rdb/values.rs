@@ -101,19 +101,19 @@ fn items(kind: u8, input: &mut Input) -> Result<Items> {
         }
         LIST_OF_ZIPLISTS => input.counted(|input| items(LIST_ZIPLIST, input)).map(flatten),
         LIST_OF_NODES => input.counted(list_node).map(flatten),
-        SET_INTSET => intset(&input.string()?).ok_or(Problem::Damaged("invalid intset")),
-        HASH_ZIPMAP => zipmap(&input.string()?).ok_or(Problem::Damaged("invalid zipmap")),
+        SET_INTSET => input.compact(intset, "invalid intset"),
+        HASH_ZIPMAP => input.compact(zipmap, "invalid zipmap"),
         LIST_ZIPLIST | HASH_ZIPLIST | SORTED_SET_ZIPLIST => {
-            ziplist(&input.string()?).ok_or(Problem::Damaged("invalid ziplist"))
+            input.compact(ziplist, "invalid ziplist")
         }
-        _ => listpack::read(&input.string()?),
+        _ => listpack::read(input),
     }
 }
 
 fn list_node(input: &mut Input) -> Result<Items> {
     match input.length()? {
         ONE_ITEM => Ok(vec![input.string()?]),
-        LISTPACK => listpack::read(&input.string()?),
+        LISTPACK => listpack::read(input),
         _ => Err(Problem::Damaged("unknown kind of list node")),
     }
 }

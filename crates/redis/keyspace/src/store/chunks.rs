@@ -41,7 +41,11 @@ impl<T: Clone> Chunks<T> {
     /// Removes an item and moves the last item into the gap.
     pub(crate) fn swap_remove(&mut self, position: usize) -> T {
         self.length -= 1;
-        let last = Rc::make_mut(&mut self.chunks[self.length / CHUNK]).remove(self.length % CHUNK);
+        let chunk = Rc::make_mut(&mut self.chunks[self.length / CHUNK]);
+        let last = chunk.remove(self.length % CHUNK);
+        if self.length < chunk.capacity() / 4 {
+            chunk.shrink_to(2 * self.length);
+        }
         if self.length.is_multiple_of(CHUNK) {
             self.chunks.pop();
             if self.chunks.len() < self.chunks.capacity() / 8 {

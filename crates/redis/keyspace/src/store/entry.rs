@@ -7,7 +7,7 @@ use quorate_contracts::{Malformed, WireReader, WireWriter};
 use super::Keyed;
 use crate::eviction::Usage;
 use crate::number::parse_integer;
-use crate::value::{Value, ValueRef};
+use crate::value::{STRING_TAG, Value, ValueRef};
 
 /// The maximum length of an inline string. Longer strings are stored in a separate buffer.
 const INLINE_BYTES_MAX: usize = 1024;
@@ -160,13 +160,33 @@ impl Keyed for Entry {
 /// Snapshot encoding. An entry is written as a head, followed by the parts of its value.
 impl Entry {
     pub(crate) fn encode_head(&self, out: &mut WireWriter) {
-        out.u32(self.usage.0);
-        out.bytes(self.key());
-        out.bool(matches!(self.data, Data::Inline(_)));
+        self.encode_key(out);
         match &self.data {
             Data::Inline(bytes) => out.bytes(split(bytes).1),
             Data::Shared(shared) => shared.1.borrowed().encode_head(out),
         }
+    }
+
+    /// Encodes the head of a string that is not inline, up to the string's bytes.
+    pub(crate) fn encode_string_prefix(&self, length: usize, out: &mut WireWriter) {
+        self.encode_key(out);
+        out.u8(STRING_TAG);
+        out.u32(length as u32);
+    }
+
+    /// If the input consists of the head of a string that is not inline, returns its usage, its
+    /// key and the string's length.
+    pub(crate) fn peek_string<'a>(mut input: WireReader<'a>) -> Option<(Usage, &'a [u8], usize)> {
+        let (usage, key) = (Usage(input.u32().ok()?), input.bytes().ok()?);
+        let is_string = !input.bool().ok()? && input.u8().ok()? == STRING_TAG;
+        let length = is_string.then(|| input.bytes().ok())??.len();
+        (input.is_empty() && length > INLINE_BYTES_MAX).then_some((usage, key, length))
+    }
+
+    fn encode_key(&self, out: &mut WireWriter) {
+        out.u32(self.usage.0);
+        out.bytes(self.key());
+        out.bool(matches!(self.data, Data::Inline(_)));
     }
 
     pub(crate) fn decode_head(input: &mut WireReader<'_>) -> Result<Self, Malformed> {

@@ -28,3 +28,11 @@ fn shrink_if_sparse<T>(items: &mut Vec<T>) {
         items.shrink_to_fit();
     }
 }
+
+/// Makes room for one more item. Spare capacity is not counted as used memory, so the vector grows
+/// by only a quarter, or by 32 bytes.
+fn reserve_one<T>(items: &mut Vec<T>) {
+    if items.len() == items.capacity() {
+        items.reserve_exact((items.len() / 4).max(32_usize.div_ceil(size_of::<T>())));
+    }
+}

@@ -6,7 +6,7 @@ use std::ops::Range;
 
 use quorate_contracts::{Malformed, WireReader, WireWriter};
 
-use super::{Hash, either, shrink_if_sparse};
+use super::{Hash, either, reserve_one, shrink_if_sparse};
 use crate::number::parse_integer;
 use crate::parts::{Frame, Parts};
 use crate::settings::Limits;
@@ -80,6 +80,7 @@ impl Set {
         match parse_integer(member).map(|number| (number, numbers.binary_search(&number))) {
             Some((_, Ok(_))) => return false,
             Some((number, Err(at))) if numbers.len() < limits.intset_entries => {
+                reserve_one(numbers);
                 numbers.insert(at, number)
             }
             _ => {
@@ -195,7 +196,10 @@ impl Parts for Set {
 
     fn decode_part(&mut self, input: &mut WireReader) -> Result<(), Malformed> {
         match self {
-            Self::Integers(numbers) => input.u64().map(|number| numbers.push(number as i64)),
+            Self::Integers(numbers) => {
+                reserve_one(numbers);
+                input.u64().map(|number| numbers.push(number as i64))
+            }
             Self::Strings(hash) => hash.decode_part(input),
         }
     }

@@ -13,7 +13,7 @@ use quorate_contracts::{Malformed, WireReader, WireWriter};
 
 use self::indexed::{Indexed, Link};
 use super::packed::{Items, Packed};
-use super::{either, shrink_if_sparse};
+use super::{either, reserve_one, shrink_if_sparse};
 use crate::parts::{Frame, Parts};
 use crate::settings::Limits;
 use crate::undo::Undoable;
@@ -40,15 +40,6 @@ impl Default for SortedSet {
 }
 
 impl SortedSet {
-    pub(crate) fn new(
-        members: impl IntoIterator<Item = (impl AsRef<[u8]>, f64)>,
-        limits: Limits,
-    ) -> Self {
-        let mut set = Self::default();
-        members.into_iter().for_each(|(member, score)| set.insert(member.as_ref(), score, limits));
-        set
-    }
-
     pub(crate) fn len(&self) -> usize {
         match &self.0 {
             Form::Packed { scores, .. } => scores.len(),
@@ -177,6 +168,7 @@ impl SortedSet {
                     .take_while(|&other| other > (&score, member));
                 let rank = scores.len() - later.count();
                 members.insert(rank, member);
+                reserve_one(scores);
                 scores.insert(rank, score);
             }
             Form::Indexed(indexed) => indexed.insert(member, score),

@@ -11,7 +11,9 @@ use quorate_contracts::{Malformed, WireFormat, WireReader, WireWriter};
 
 use self::entries::Counters;
 pub(crate) use self::entries::{Entries, Threshold};
-pub(crate) use self::group::{Consumer, Delivery, Group};
+pub(crate) use self::group::{
+    CONSUMER_BYTES, Consumer, DELIVERY_BYTES, Delivery, GROUP_BYTES, Group,
+};
 pub(crate) use self::id::StreamId;
 pub(crate) use self::node::StreamEntry;
 use crate::parts::{Frame, Parts};

@@ -5,7 +5,8 @@ use super::query::{Center, Output, Query};
 use super::sphere::Area;
 use super::{geohash, locate, reply_distance, reply_point};
 use crate::args::is;
-use crate::commands::sorted_sets::store;
+use crate::bounds::Room;
+use crate::commands::sorted_sets::{build, store};
 use crate::context::Context;
 use crate::error::Result;
 use crate::types::SortedSet;
@@ -36,7 +37,7 @@ pub(super) fn search_and_store(context: &mut Context, args: Args, reply: &mut Re
         find(context.view(), &query)?.into_iter().map(|Match { member, score, distance }| {
             (member, if query.output.stores_distance { distance } else { score })
         });
-    let result = SortedSet::new(members, context.limits());
+    let result = build(context.view(), members)?;
     let event = if is(args[0], "geosearchstore") { "geosearchstore" } else { "georadiusstore" };
     store(context, destination, result, event, reply);
     Ok(())
@@ -59,20 +60,25 @@ fn find<'a>(view: View<'a>, query: &Query) -> Result<Vec<Match<'a>>> {
         let distance = area.distance_inside_m(geohash::decode(score))? / query.unit_m;
         Some(Match { member, score, distance })
     });
-    Ok(select(matches, &query.output))
+    select(matches, &query.output, view.keyspace.scratch_room())
 }
 
-fn select<'a>(matches: impl Iterator<Item = Match<'a>>, output: &Output) -> Vec<Match<'a>> {
+fn select<'a>(
+    matches: impl Iterator<Item = Match<'a>>,
+    output: &Output,
+    room: Room,
+) -> Result<Vec<Match<'a>>> {
     let count = output.count.unwrap_or(usize::MAX);
-    let mut matches: Vec<_> =
-        matches.take(if output.takes_any { count } else { usize::MAX }).collect();
+    let matches = matches.take(if output.takes_any { count } else { usize::MAX });
+    // A stable sort needs a second buffer.
+    let mut matches = room.collect(matches, 2 * size_of::<Match>())?;
     match output.nearest_first {
         None if output.count.is_none() || output.takes_any => {}
         None | Some(true) => matches.sort_by(|a, b| a.distance.total_cmp(&b.distance)),
         Some(false) => matches.sort_by(|a, b| b.distance.total_cmp(&a.distance)),
     }
     matches.truncate(count);
-    matches
+    Ok(matches)
 }
 
 fn reply_match(found: &Match, output: &Output, reply: &mut Reply) {

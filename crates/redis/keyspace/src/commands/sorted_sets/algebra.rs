@@ -5,12 +5,12 @@ use std::borrow::Cow;
 
 use hashbrown::{HashMap, HashSet};
 
-use super::{Layout, store};
+use super::{Layout, build, store};
 use crate::args::{Keyword, Options};
+use crate::bounds::Room;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::number::parse_double;
-use crate::types::SortedSet;
 use crate::value::ValueRef;
 use crate::view::View;
 use crate::{Args, Reply};
@@ -25,6 +25,9 @@ pub(super) enum Operation {
 /// A member and its score. Members of an integer set are owned, because they are not stored as
 /// text.
 type Scored<'a> = (Cow<'a, [u8]>, f64);
+
+/// The scratch memory for each member of a result, in a hash table that has room to grow.
+const MEMBER_BYTES: usize = 96;
 
 /// Combines two scores of one member.
 type Aggregate = fn(f64, f64) -> f64;
@@ -42,7 +45,7 @@ impl Operation {
         if with_scores {
             return Err(Error::SYNTAX);
         }
-        let result = SortedSet::new(members, context.limits());
+        let result = build(context.view(), members)?;
         store(context, args[1], result, Keyword::new(args[0]).as_str(), reply);
         Ok(())
     }
@@ -73,11 +76,12 @@ impl Operation {
                 _ => return Err(Error::SYNTAX),
             }
         }
+        let room = view.keyspace.scratch_room();
         let mut members = match self {
-            Self::Union => union(inputs, aggregate),
-            Self::Intersection => intersection(inputs, aggregate).collect(),
-            Self::Difference => difference(inputs[0], &inputs[1..]),
-        };
+            Self::Union => union(inputs, aggregate, room),
+            Self::Intersection => room.collect(intersection(inputs, aggregate), MEMBER_BYTES),
+            Self::Difference => difference(inputs[0], &inputs[1..], room),
+        }?;
         members.sort_unstable_by(|a, b| a.1.total_cmp(&b.1).then_with(|| a.0.cmp(&b.0)));
         Ok((members, with_scores))
     }
@@ -92,15 +96,16 @@ pub(super) fn zintercard(view: View, args: Args, reply: &mut Reply) -> Result {
 }
 
 /// The result is in no particular order.
-fn union(mut inputs: Vec<Input>, aggregate: Aggregate) -> Vec<Scored> {
+fn union(mut inputs: Vec<Input>, aggregate: Aggregate, room: Room) -> Result<Vec<Scored>> {
     // Start with the smallest input, as Redis does, because floating-point rounding depends on the
     // order of addition.
     inputs.sort_by_key(Input::len);
     let mut scores = HashMap::new();
     for (member, score) in inputs.into_iter().flat_map(Input::members) {
         scores.entry(member).and_modify(|total| *total = aggregate(*total, score)).or_insert(score);
+        room.check(scores.len() * MEMBER_BYTES)?;
     }
-    scores.into_iter().collect()
+    Ok(scores.into_iter().collect())
 }
 
 fn intersection(mut inputs: Vec<Input>, aggregate: Aggregate) -> impl Iterator<Item = Scored> {
@@ -113,17 +118,21 @@ fn intersection(mut inputs: Vec<Input>, aggregate: Aggregate) -> impl Iterator<I
     })
 }
 
-fn difference<'a>(first: Input<'a>, others: &[Input<'a>]) -> Vec<Scored<'a>> {
+fn difference<'a>(first: Input<'a>, others: &[Input<'a>], room: Room) -> Result<Vec<Scored<'a>>> {
     // Merge the small inputs into one set, so that a single lookup checks a member against all of
     // them.
     let (small, large): (Vec<Input>, _) =
         others.iter().partition(|other| other.len() < first.len());
-    let merged: HashSet<_> =
-        small.into_iter().flat_map(Input::members).map(|(member, _)| member).collect();
+    let mut merged = HashSet::new();
+    for (member, _) in small.into_iter().flat_map(Input::members) {
+        merged.insert(member);
+        room.check(merged.len() * MEMBER_BYTES)?;
+    }
     let is_excluded = |member: &[u8]| {
         merged.contains(member) || large.iter().any(|other| other.score(member).is_some())
     };
-    first.members().filter(|(member, _)| !is_excluded(member)).collect()
+    let members = first.members().filter(|(member, _)| !is_excluded(member));
+    room.after(merged.len() * MEMBER_BYTES)?.collect(members, MEMBER_BYTES)
 }
 
 fn parse_inputs<'a>(

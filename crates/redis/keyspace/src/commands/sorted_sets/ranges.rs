@@ -4,7 +4,7 @@
 use std::ops::Range;
 
 use super::interval::{By, Interval};
-use super::{Layout, store};
+use super::{Layout, build, store};
 use crate::args::Options;
 use crate::context::Context;
 use crate::error::{Error, Result};
@@ -38,7 +38,8 @@ pub(super) fn zrangestore(context: &mut Context, args: Args, reply: &mut Reply) 
         return Err(Error::SYNTAX);
     }
     let source = context.view().get::<SortedSet>(query.key)?;
-    let result = source.map(|set| SortedSet::new(set.range(query.ranks(set)), context.limits()));
+    let result =
+        source.map(|set| build(context.view(), set.range(query.ranks(set)))).transpose()?;
     store(context, args[1], result.unwrap_or_default(), "zrangestore", reply);
     Ok(())
 }

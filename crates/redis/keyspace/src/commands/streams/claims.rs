@@ -1,7 +1,7 @@
 //! XCLAIM and XAUTOCLAIM, which let a consumer take over pending entries that have been idle for
 //! too long.
 
-use super::groups::{no_key_or_group, update_group};
+use super::groups::{find_group, no_key_or_group, update_group};
 use super::{elapsed_ms, parse_first, parse_id, reply_each, reply_entry};
 use crate::args::{Keyword, Options, shown};
 use crate::context::Context;
@@ -17,6 +17,7 @@ pub(super) fn xclaim(context: &mut Context, args: Args, reply: &mut Reply) -> Re
     let mut claim = Claim::new(args, "XCLAIM", context.caller.now_ms)?;
     let ids: Vec<_> = args[5..].iter().map_while(|arg| parse_id(arg).ok()).collect();
     claim.parse_options(&args[5 + ids.len()..])?;
+    claim.check_room(context, args, if claim.is_forced { ids.len() } else { 0 })?;
     let found = update_group(context, args[1], args[2], |entries, group| {
         group.last_delivered_id = group.last_delivered_id.max(claim.last_id);
         let mut taken = Claimed::default();
@@ -39,6 +40,7 @@ pub(super) fn xautoclaim(context: &mut Context, args: Args, reply: &mut Reply) -
             _ => return Err(Error::SYNTAX),
         }
     }
+    claim.check_room(context, args, 0)?;
     let found = update_group(context, args[1], args[2], |entries, group| {
         let pending_from = |group: &Group, first: StreamId| {
             group.pending().range(first..).next().map(|(&id, _)| id)
@@ -116,6 +118,11 @@ impl<'a> Claim<'a> {
         // ahead of ours.
         self.delivered_ms = self.delivered_ms.filter(|ms| (0..=self.now_ms).contains(ms));
         Ok(())
+    }
+
+    fn check_room(&self, context: &Context, args: Args, deliveries: usize) -> Result {
+        let group = find_group(context.view(), args[1], args[2])?;
+        context.keyspace.room().check(group.map_or(0, |it| it.growth(self.consumer, deliveries)))
     }
 
     fn take<'e>(

@@ -10,7 +10,7 @@ use crate::args::{Keyword, Options};
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::number::parse_integer;
-use crate::types::stream::{Entries, Group, Stream, StreamId};
+use crate::types::stream::{DELIVERY_BYTES, Entries, Group, Stream, StreamId};
 use crate::view::View;
 use crate::{Args, Block, Caller, Reply};
 
@@ -92,6 +92,7 @@ pub(super) fn xreadgroup(context: &mut Context, args: Args, reply: &mut Reply) -
         });
     }
     let reader = Reader { consumer, count: request.count, no_ack: request.no_ack, now_ms };
+    reader.check_cost(context.view(), name, request.keys, &positions)?;
     let mut served = Served::new(reply);
     for (key, position) in request.keys.iter().zip(positions) {
         update_group(context, key, name, |entries, group| {
@@ -213,6 +214,34 @@ struct Reader<'a> {
 }
 
 impl Reader<'_> {
+    /// Fails if the new pending entries do not fit into memory, or if the streams are repeated too
+    /// often. `positions` holds `None` for each stream whose new entries are wanted.
+    fn check_cost(
+        &self,
+        view: View,
+        name: &[u8],
+        keys: Args,
+        positions: &[Option<StreamId>],
+    ) -> Result {
+        if view.keyspace.bounds.ceiling().is_none() {
+            return Ok(());
+        }
+        let (mut room, mut work) = (view.keyspace.room(), 0);
+        for (key, position) in keys.iter().zip(positions) {
+            let Some(stream) = view.get::<Stream>(key)? else { continue };
+            let Some(group) = stream.groups().get(name) else { continue };
+            let is_new = position.is_none();
+            let total = if is_new { stream.entries.len() } else { group.pending().len() };
+            let mut deliveries = if is_new && !self.no_ack { total.min(self.count) } else { 0 };
+            if keys.len() > 1 || room.check(group.growth(self.consumer, deliveries)).is_err() {
+                deliveries = stream.entries.after(group.last_delivered_id).take(deliveries).count();
+            }
+            room = room.after(group.growth(self.consumer, deliveries))?;
+            work += if is_new { 0 } else { total.min(self.count) * DELIVERY_BYTES };
+        }
+        view.keyspace.check_work(work)
+    }
+
     fn read_new(&self, entries: &Entries, group: &mut Group, reply: &mut Reply) {
         reply_each(
             entries.after(group.last_delivered_id).take(self.count),

@@ -23,6 +23,7 @@ pub(super) fn lcs(view: View, args: Args, reply: &mut Reply) -> Result {
             "ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len".into()
         );
     }
+    view.keyspace.scratch_room().check((a.len() + 1) * (b.len() + 1) * size_of::<u32>())?;
     request.answer(a, &common_runs(a, b), reply);
     Ok(())
 }

@@ -51,7 +51,7 @@ impl Entries {
         self.nodes.len()
     }
 
-    pub(super) fn memory(&self) -> usize {
+    pub(crate) fn memory(&self) -> usize {
         self.memory
     }
 

@@ -9,9 +9,9 @@ use quorate_contracts::{Malformed, WireFormat, WireReader, WireWriter};
 use super::{Entries, StreamId};
 use crate::undo::Undoable;
 
-const GROUP_BYTES: usize = 160;
-const CONSUMER_BYTES: usize = 128;
-const DELIVERY_BYTES: usize = 112;
+pub(crate) const GROUP_BYTES: usize = 160;
+pub(crate) const CONSUMER_BYTES: usize = 128;
+pub(crate) const DELIVERY_BYTES: usize = 112;
 
 /// Invariant: an ID is pending in the group if and only if it is pending for the consumer that last
 /// received it.
@@ -150,6 +150,12 @@ impl Group {
     pub(crate) fn acknowledge(&mut self, id: StreamId) -> bool {
         let consumer = self.remove_pending(id).and_then(|name| self.consumers.get_mut(&name));
         consumer.is_some_and(|consumer| consumer.pending.remove(&id))
+    }
+
+    /// The memory that the group grows by if `consumer` receives this many new entries.
+    pub(crate) fn growth(&self, consumer: &[u8], deliveries: usize) -> usize {
+        let is_new = !self.consumers.contains_key(consumer);
+        deliveries * DELIVERY_BYTES + if is_new { CONSUMER_BYTES + consumer.len() } else { 0 }
     }
 
     pub(super) fn memory(&self) -> usize {

@@ -10,7 +10,7 @@ use crate::Args;
 use crate::settings::Limits;
 use crate::types::nodes::Weighed;
 use crate::types::packed::Packed;
-use crate::types::shrink_if_sparse;
+use crate::types::{reserve_one, shrink_if_sparse};
 
 /// A limit on node size that applies regardless of `stream-node-max-bytes`. It keeps deletions
 /// cheap and the offsets in [`Slot`] small.
@@ -105,6 +105,7 @@ impl Node {
         let strings = items.iter().skip(skip).step_by(step);
         let (offset, string_count) = (self.strings.size() as u32, strings.len() as u32);
         strings.for_each(|string| self.strings.push(string));
+        reserve_one(&mut self.slots);
         self.slots.push(Slot { id, offset, string_count, shares_fields });
         self.appended += 1;
     }

@@ -1,5 +1,6 @@
 //! Seeded tests of the keyspace through its public interface. `SEEDS=1000` runs more seeds.
 
+mod bounds;
 mod clients;
 mod effects;
 mod eviction;

@@ -67,6 +67,16 @@ fn a_large_collection_spans_slices_while_it_changes() {
 }
 
 #[test]
+fn a_large_string_spans_slices_while_it_changes() {
+    let mut session = Session::new();
+    session.run_all("SET a 1; SETRANGE k 300000 end; EXPIRE k 9; SETRANGE m 70000 x; SET z 2");
+    let mut copy = restored(&mut session, "SETRANGE k 300000 new; DEL m");
+    assert_eq!(copy.strings("GETRANGE k 300000 -1"), ["end"]);
+    copy.keyspace.begin_snapshot();
+    assert_eq!(copy.keyspace.snapshot_slice(usize::MAX, &mut Vec::new()), Progress::Done);
+}
+
+#[test]
 fn a_damaged_snapshot_is_refused_without_a_panic() {
     let mut session = Session::new();
     session.run_all("SET k v EX 9; RPUSH l a; HSET h f v; SADD s 1; ZADD z 1 m; XADD x * f v");
