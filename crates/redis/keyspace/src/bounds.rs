@@ -7,7 +7,7 @@
 //! | the data and a command's scratch memory, at any time | 5/4 of the ceiling |
 //! | the data that one command reads, counting repeats | 16 times the ceiling |
 //! | watches and subscriptions | 1/8 of the ceiling |
-//! | ACL users | 1/16 of the ceiling |
+//! | ACL users, cached scripts, function libraries | 1/16 of the ceiling each |
 //!
 //! The checks are estimates. The last command that is admitted can pass the hard stop by the size
 //! of a HyperLogLog, or by what it costs to convert a compact collection.
@@ -52,10 +52,15 @@ impl Bounds {
         (self.memory_bytes != usize::MAX).then_some(self.memory_bytes)
     }
 
-    /// Fails if ACL users or scripts, as `what` says, would take `bytes` and pass their limit.
+    /// The limit on each of the ACL users, the script cache and the function libraries.
+    pub(crate) fn definition_bytes(self) -> usize {
+        self.ceiling().map_or(usize::MAX, |ceiling| ceiling / 16)
+    }
+
+    /// Fails if the definitions that `what` names would take `bytes` and pass their limit.
     pub(crate) fn check_definitions(self, what: &str, bytes: usize) -> Result {
-        match self.ceiling().map(|ceiling| ceiling / 16) {
-            Some(limit) if bytes > limit => {
+        match self.definition_bytes() {
+            limit if bytes > limit => {
                 Err(format!("OOM {what} would exceed {limit} bytes (1/16 of maxmemory in [redis])")
                     .into())
             }

@@ -218,9 +218,11 @@ impl Keyspace {
         if let Handler::Read(handler) = command.handler {
             let start = reply.begin_command(self.bounds.reply_bytes);
             let view = View { keyspace: self, caller, random: &self.local_random, counts: true };
-            self.conclude(command, handler(view, args, reply), reply, start);
+            let result =
+                view.check_repeats(command, args).and_then(|()| handler(view, args, reply));
+            self.conclude(command, result, reply, start);
         }
-        self.overdue.take()
+        self.overdue.take().into_keys().collect()
     }
 
     /// Runs a command from the log. `command` must be the result of [`lookup`](crate::lookup) for

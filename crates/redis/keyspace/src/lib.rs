@@ -13,7 +13,8 @@
 //!
 //! To see how a command works, start at its table entry in `commands/`. `keyspace.rs` runs its
 //! handler, which reads through `view.rs` and writes through `context.rs`. `store/` holds the keys
-//! and `types/` the values.
+//! and `types/` the values. `undo.rs` takes back a script's changes, and `bounds.rs` limits replies
+//! and memory.
 
 mod acl;
 mod args;

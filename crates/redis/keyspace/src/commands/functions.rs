@@ -48,8 +48,7 @@ fn load(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
     }
     reply.bulk(library.name.as_bytes());
     libraries.insert(library)?;
-    scripts.libraries = libraries;
-    Ok(())
+    scripts.libraries.replace(libraries, context.keyspace.bounds)
 }
 
 fn restore(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
@@ -74,7 +73,7 @@ fn restore(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
         }
     }
     restored.into_iter().try_for_each(|library| libraries.insert(library))?;
-    scripts.libraries = libraries;
+    scripts.libraries.replace(libraries, context.keyspace.bounds)?;
     reply.ok();
     Ok(())
 }

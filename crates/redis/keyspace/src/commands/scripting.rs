@@ -35,7 +35,7 @@ pub(super) const fn invocation(
 
 fn eval(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
     let invocation = Invocation::from_eval(args)?;
-    let script = context.keyspace.scripts.add(args[1])?;
+    let script = context.keyspace.scripts.add(args[1], context.keyspace.bounds)?;
     invocation.run(context, &script, None, script.flags()?, reply)
 }
 
@@ -47,8 +47,8 @@ fn evalsha(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
 }
 
 fn load(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
-    let script = context.keyspace.scripts.add(args[2])?;
-    context.keyspace.scripts.pin(&script);
+    let script = context.keyspace.scripts.add(args[2], context.keyspace.bounds)?;
+    context.keyspace.scripts.pin(&script, context.keyspace.bounds)?;
     reply.bulk(script.sha.as_bytes());
     Ok(())
 }

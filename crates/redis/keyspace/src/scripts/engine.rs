@@ -115,7 +115,7 @@ impl Keyspace {
 
     /// Adds the text of a script that has run to the cache, without compiling it. It may be evicted.
     pub fn cache_script(&mut self, text: &[u8]) {
-        self.scripts.insert(Arc::new(Script::new(text)));
+        self.scripts.insert(Arc::new(Script::new(text)), self.bounds);
     }
 
     fn find_program<'a>(

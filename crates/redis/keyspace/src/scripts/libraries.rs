@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::{Flags, Script, failed, header};
+use crate::Bounds;
 use crate::error::{Error, Result};
 use crate::lua::Failure;
 use crate::lua::legacy::{Engine, Registration};
@@ -56,6 +57,23 @@ impl Libraries {
         }
         self.0.insert(library.name.clone(), Arc::new(library));
         Ok(())
+    }
+
+    /// Takes over the staged libraries, unless they take more memory than before and pass the limit.
+    pub(crate) fn replace(&mut self, staged: Self, bounds: Bounds) -> Result {
+        if staged.bytes() > self.bytes() {
+            bounds.check_definitions("function libraries", staged.bytes())?;
+        }
+        *self = staged;
+        Ok(())
+    }
+
+    fn bytes(&self) -> usize {
+        let functions = self.iter().flat_map(|library| library.functions.values());
+        let described =
+            |it: &Function| 2 * it.name.len() + it.description.as_ref().map_or(0, Vec::len);
+        functions.map(|function| 256 + described(function)).sum::<usize>()
+            + self.iter().map(|library| 1024 + library.script.bytes()).sum::<usize>()
     }
 
     /// Removes a library, and returns whether it existed.

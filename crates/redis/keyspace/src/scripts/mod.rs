@@ -19,6 +19,7 @@ pub(crate) use permissions::{Invocation, Permissions, may_call};
 use quorate_contracts::{Malformed, WireFormat, WireReader, WireWriter};
 pub use running::{RunningScript, ScriptOutput};
 
+use crate::Bounds;
 use crate::error::{Error, Result};
 use crate::lua::legacy::{Engine, SCRIPT_BYTES_MAX};
 use crate::lua::{Failure, Source, sha1_hex};
@@ -34,6 +35,8 @@ pub(crate) struct Scripts {
     cache: BTreeMap<String, Arc<Script>>,
     /// The scripts that were cached only through EVAL, oldest first.
     evictable: VecDeque<String>,
+    /// The estimated memory of the cache.
+    cache_bytes: usize,
     pub(crate) libraries: Libraries,
     /// The legacy executor, which is local to this replica.
     pub(crate) engine: Engine,
@@ -55,6 +58,11 @@ impl Script {
         header::script_flags(&self.text)
     }
 
+    /// Estimates the memory of the script in the cache.
+    fn bytes(&self) -> usize {
+        320 + self.text.len()
+    }
+
     pub(crate) fn source(&self) -> Source<'_> {
         Source { sha: &self.sha, code: header::body(&self.text) }
     }
@@ -65,27 +73,32 @@ impl Scripts {
         self.cache.get(&str::from_utf8(sha).ok()?.to_ascii_lowercase())
     }
 
-    /// Caches a script if it compiles. The script may later be evicted, unless it is pinned.
-    pub(crate) fn add(&mut self, text: &[u8]) -> Result<Arc<Script>> {
+    /// Caches a script if it compiles and fits. The script may later be evicted, unless it is pinned.
+    pub(crate) fn add(&mut self, text: &[u8], bounds: Bounds) -> Result<Arc<Script>> {
         let script = Arc::new(Script::new(text));
         if !self.cache.contains_key(&script.sha) {
             script.flags()?;
             self.engine.compile(script.source()).map_err(|failure| failed(failure, &script.sha))?;
-            self.insert(Arc::clone(&script));
+            self.insert(Arc::clone(&script), bounds);
         }
         Ok(script)
     }
 
-    fn insert(&mut self, script: Arc<Script>) {
-        if !self.cache.contains_key(&script.sha) {
-            self.make_room();
+    fn insert(&mut self, script: Arc<Script>, bounds: Bounds) {
+        if !self.cache.contains_key(&script.sha) && self.make_room(script.bytes(), bounds) {
+            self.cache_bytes += script.bytes();
             self.evictable.push_back(script.sha.clone());
             self.cache.insert(script.sha.clone(), script);
         }
     }
 
-    pub(crate) fn pin(&mut self, script: &Script) {
+    /// Protects a script that has been added from eviction. Fails if it did not fit.
+    pub(crate) fn pin(&mut self, script: &Script, bounds: Bounds) -> Result {
+        if !self.cache.contains_key(&script.sha) {
+            bounds.check_definitions("cached scripts", self.cache_bytes + script.bytes())?;
+        }
         self.evictable.retain(|sha| *sha != script.sha);
+        Ok(())
     }
 
     pub(crate) fn flush(&mut self) {
@@ -96,12 +109,15 @@ impl Scripts {
         self.cache.len()
     }
 
-    fn make_room(&mut self) {
-        if self.evictable.len() >= EVICTABLE_MAX
+    /// Evicts the oldest scripts until one more of this size fits, and returns whether it does.
+    fn make_room(&mut self, bytes: usize, bounds: Bounds) -> bool {
+        let Some(others_max) = bounds.definition_bytes().checked_sub(bytes) else { return false };
+        while (self.evictable.len() >= EVICTABLE_MAX || self.cache_bytes > others_max)
             && let Some(oldest) = self.evictable.pop_front()
         {
-            self.cache.remove(&oldest);
+            self.cache_bytes -= self.cache.remove(&oldest).map_or(0, |script| script.bytes());
         }
+        self.cache_bytes <= others_max
     }
 }
 
@@ -119,6 +135,7 @@ impl WireFormat for Scripts {
         let mut scripts = Self::default();
         for _ in 0..input.u32()? {
             let script = Script::new(input.bytes()?);
+            scripts.cache_bytes += script.bytes();
             scripts.cache.insert(script.sha.clone(), Arc::new(script));
         }
         for _ in 0..input.u32()? {

@@ -194,7 +194,7 @@ impl RunningScript {
         }
         keyspace.keep_changes();
         if !self.is_stored {
-            keyspace.scripts.insert(Arc::clone(&self.script));
+            keyspace.scripts.insert(Arc::clone(&self.script), keyspace.bounds);
         }
         ScriptOutput { reply, effects: std::mem::take(&mut self.session.recorder.bytes) }
     }

@@ -2,6 +2,7 @@
 
 use quorate_keyspace::{Bounds, ClientId, Reply, Subscription, lookup};
 
+use super::generator::command_of;
 use super::snapshots::{restore, restored};
 use super::whole_table::{call, for_workloads};
 use crate::support::{Session, join, split};
@@ -82,7 +83,9 @@ fn the_limit_on_a_reply_changes_nothing_else() {
         session.logs_reads = true;
         let mut twin = Session { logs_reads: true, ..restored(&mut session, "") };
         twin.keyspace.set_bounds(Bounds { reply_bytes: 0, ..Bounds::default() });
-        for words in workload.iter().filter(|words| !join(words).contains("redis.")) {
+        // A script sees the replies of its commands, and need not be deterministic.
+        for words in workload.iter().filter(|it| command_of(it).is_some_and(|it| !it.runs_script()))
+        {
             let limited = call(&mut twin, words, &mut random.clone());
             let reply = call(&mut session, words, random);
             assert!(limited == reply || limited.contains("max_reply_bytes"), "{}", join(words));
@@ -218,4 +221,25 @@ fn listeners_and_users_have_limits_that_a_snapshot_keeps() {
     (0..1000_u32)
         .for_each(|n| copy.keyspace.subscribe(1, Subscription::Channel, &n.to_be_bytes(), -1));
     assert_eq!(copy.keyspace.listener_bytes(), 0);
+}
+
+#[test]
+fn scripts_and_libraries_have_limits() {
+    let (mut session, comment) = (bounded(""), "-".repeat(100_000));
+    let script = |n: usize| format!("\"return {n} {comment}\"");
+    (0..5).for_each(|n| assert_eq!(session.run(&format!("EVAL {} 0", script(n))), n.to_string()));
+    assert_eq!(session.keyspace.stats().cached_scripts, 2);
+    session.run_all(&format!("SCRIPT LOAD {}; SCRIPT LOAD {}", script(5), script(6)));
+    let refusal = session.run(&format!("SCRIPT LOAD {}", script(7)));
+    assert!(refusal.starts_with("(error) OOM cached scripts would exceed 262144 bytes"));
+    assert_eq!(session.run(&format!("EVAL {} 0", script(7))), "7");
+    session.run_all(&format!("SCRIPT FLUSH; SCRIPT LOAD {}", script(7)));
+
+    let load = |n: usize| {
+        let function = format!("redis.register_function('f{n}', function() end)");
+        format!("FUNCTION LOAD REPLACE \"#!lua name=l{n}\\n{function} {comment}\"")
+    };
+    session.run_all(&format!("{}; {}; {}", load(0), load(1), load(1)));
+    assert!(session.run(&load(2)).starts_with("(error) OOM function libraries would exceed"));
+    session.run_all(&format!("FUNCTION DELETE l0; {}", load(2)));
 }
