@@ -8,6 +8,7 @@
 //! | the data that one command reads, counting repeats | 16 times the ceiling |
 //! | watches and subscriptions | 1/8 of the ceiling |
 //! | ACL users, cached scripts, function libraries | 1/16 of the ceiling each |
+//! | Lua's heap in SCRIPT LOAD and FUNCTION LOAD | 1/4 of the ceiling, between 32 and 256 MiB |
 //!
 //! The checks are estimates. The last command that is admitted can pass the hard stop by the size
 //! of a HyperLogLog, or by what it costs to convert a compact collection.

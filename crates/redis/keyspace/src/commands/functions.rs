@@ -41,7 +41,7 @@ fn load(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
         return Err(format!("ERR Unknown option given: {}", shown(unknown)).into());
     }
     let scripts = &mut context.keyspace.scripts;
-    let library = Library::load(text, &mut scripts.engine)?;
+    let library = Library::load(text, &mut scripts.engine, context.keyspace.bounds)?;
     let mut libraries = scripts.libraries.clone();
     if libraries.remove(&library.name) && options.is_empty() {
         return Err(format!("ERR Library '{}' already exists", library.name).into());
@@ -65,8 +65,7 @@ fn restore(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
             ),
         };
     let texts = payload::to_libraries(args[2], room)?;
-    let restored: Vec<_> =
-        texts.iter().map(|text| Library::load(text, &mut scripts.engine)).collect::<Result<_>>()?;
+    let restored = Library::load_all(&texts, &mut scripts.engine, context.keyspace.bounds)?;
     if policy.as_str() == "replace" {
         for library in &restored {
             libraries.remove(&library.name);

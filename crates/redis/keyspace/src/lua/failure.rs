@@ -108,7 +108,7 @@ fn explain(lua: &Lua, run: &Run, caught: Value) -> Result<Value> {
         run.out_of_memory.set(true);
     }
     if let (Some(slices), Value::Error(error)) = (&run.slices, &caught) {
-        slices.count_error(ERROR_BYTES + cause(error).to_string().len());
+        slices.count_error(lua, ERROR_BYTES + cause(error).to_string().len());
     }
     let text = match &caught {
         Value::Error(error) => match cause(error) {

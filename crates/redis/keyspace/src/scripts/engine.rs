@@ -24,8 +24,8 @@ pub struct ScriptEngine {
 pub struct ScriptLimits {
     /// The size of Lua's heap. A native function may use half as much again for a buffer.
     pub heap_bytes: usize,
-    /// The size of the effects and the reply together. The memory for undoing the effects is
-    /// bounded in proportion.
+    /// The size of the effects and the reply together. Undoing the effects may take twice as much
+    /// memory, or `heap_bytes` if that is more.
     pub effects_bytes: usize,
     /// The size of the reply to one `redis.call`.
     pub reply_bytes: usize,

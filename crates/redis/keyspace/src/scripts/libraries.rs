@@ -3,11 +3,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::{Flags, Script, failed, header};
+use super::{Flags, Script, header, not_loaded};
 use crate::Bounds;
 use crate::error::{Error, Result};
 use crate::lua::Failure;
 use crate::lua::legacy::{Engine, Registration};
+
+/// How errors name the limit on libraries.
+const LIMITED: &str = "function libraries";
 
 /// The loaded libraries. Cloning is cheap, so a command can stage its changes on a copy.
 #[derive(Clone, Default)]
@@ -62,18 +65,14 @@ impl Libraries {
     /// Takes over the staged libraries, unless they take more memory than before and pass the limit.
     pub(crate) fn replace(&mut self, staged: Self, bounds: Bounds) -> Result {
         if staged.bytes() > self.bytes() {
-            bounds.check_definitions("function libraries", staged.bytes())?;
+            bounds.check_definitions(LIMITED, staged.bytes())?;
         }
         *self = staged;
         Ok(())
     }
 
     fn bytes(&self) -> usize {
-        let functions = self.iter().flat_map(|library| library.functions.values());
-        let described =
-            |it: &Function| 2 * it.name.len() + it.description.as_ref().map_or(0, Vec::len);
-        functions.map(|function| 256 + described(function)).sum::<usize>()
-            + self.iter().map(|library| 1024 + library.script.bytes()).sum::<usize>()
+        self.iter().map(|library| library.bytes()).sum()
     }
 
     /// Removes a library, and returns whether it existed.
@@ -84,11 +83,14 @@ impl Libraries {
 
 impl Library {
     /// Runs the library's body to find out which functions it registers.
-    pub(crate) fn load(text: &[u8], engine: &mut Engine) -> Result<Self> {
+    pub(crate) fn load(text: &[u8], engine: &mut Engine, bounds: Bounds) -> Result<Self> {
         let (name, script) = (header::library_name(text)?, Arc::new(Script::new(text)));
         check_name(&name)?;
-        let registered =
-            engine.register(script.source()).map_err(|failure| load_failed(failure, &name))?;
+        let registered = engine.register(script.source(), bounds);
+        if matches!(registered, Err(Failure::OutputTooLarge)) {
+            bounds.check_definitions(LIMITED, usize::MAX)?;
+        }
+        let registered = registered.map_err(|failure| load_failed(failure, &name, bounds))?;
         if registered.is_empty() {
             return Err("ERR No functions registered".into());
         }
@@ -98,6 +100,27 @@ impl Library {
             .try_for_each(|function| library.add(function))
             .map_err(not_registered)?;
         Ok(library)
+    }
+
+    /// Loads several libraries, and gives up as soon as they cannot fit together.
+    pub(crate) fn load_all(
+        texts: &[impl AsRef<[u8]>],
+        engine: &mut Engine,
+        bounds: Bounds,
+    ) -> Result<Vec<Self>> {
+        let mut bytes = 0;
+        let libraries = texts.iter().map(|text| {
+            let library = Self::load(text.as_ref(), engine, bounds)?;
+            bytes += library.bytes();
+            bounds.check_definitions(LIMITED, bytes).map(|()| library)
+        });
+        libraries.collect()
+    }
+
+    fn bytes(&self) -> usize {
+        let described =
+            |it: &Function| 256 + 2 * it.name.len() + it.description.as_ref().map_or(0, Vec::len);
+        1024 + self.script.bytes() + self.functions.values().map(described).sum::<usize>()
     }
 
     fn add(
@@ -125,12 +148,12 @@ fn check_name(name: &str) -> Result<(), &'static str> {
     Ok(())
 }
 
-fn load_failed(failure: Failure, library: &str) -> Error {
+fn load_failed(failure: Failure, library: &str, bounds: Bounds) -> Error {
     match failure {
         Failure::Syntax(message) => format!("ERR Error compiling function: {message}").into(),
         Failure::Raised { message, .. } => not_registered(&message),
         Failure::OutOfSteps => not_registered("ERR FUNCTION LOAD timeout"),
-        _ => failed(failure, library),
+        _ => not_loaded(failure, library, bounds),
     }
 }
 

@@ -21,7 +21,7 @@ pub use running::{RunningScript, ScriptOutput};
 
 use crate::Bounds;
 use crate::error::{Error, Result};
-use crate::lua::legacy::{Engine, SCRIPT_BYTES_MAX};
+use crate::lua::legacy::{Engine, SCRIPT_BYTES_MAX, load_bytes_max};
 use crate::lua::{Failure, Source, sha1_hex};
 
 /// How many scripts EVAL keeps in the cache. As in Redis 7.4, scripts from SCRIPT LOAD are never evicted.
@@ -78,7 +78,8 @@ impl Scripts {
         let script = Arc::new(Script::new(text));
         if !self.cache.contains_key(&script.sha) {
             script.flags()?;
-            self.engine.compile(script.source()).map_err(|failure| failed(failure, &script.sha))?;
+            let compiled = self.engine.compile(script.source(), bounds);
+            compiled.map_err(|failure| not_loaded(failure, &script.sha, bounds))?;
             self.insert(Arc::clone(&script), bounds);
         }
         Ok(script)
@@ -142,11 +143,22 @@ impl WireFormat for Scripts {
             scripts.evictable.push_back(input.str()?.to_owned());
         }
         for _ in 0..input.u32()? {
-            Library::load(input.bytes()?, &mut scripts.engine)
+            Library::load(input.bytes()?, &mut scripts.engine, Bounds::default())
                 .and_then(|library| scripts.libraries.insert(library))
                 .map_err(|_| Malformed("a function library does not load"))?;
         }
         Ok(scripts)
+    }
+}
+
+/// The error reply for a script or library that cannot be loaded.
+fn not_loaded(failure: Failure, name: &str, bounds: Bounds) -> Error {
+    match (failure, load_bytes_max(bounds)) {
+        (Failure::OutOfMemory, limit @ ..SCRIPT_BYTES_MAX) => format!(
+            "OOM loading would take more than {limit} bytes (it follows from maxmemory in [redis])"
+        )
+        .into(),
+        (failure, _) => failed(failure, name),
     }
 }
 

@@ -15,17 +15,15 @@ use crate::lua::sliced::{Answer, Request, Task, Worker};
 use crate::notify::Class;
 use crate::{Args, Caller, Command, Event, Keyspace, Protocol, Reply, Route};
 
-/// The memory for undoing a script may be this many times [`ScriptLimits::effects_bytes`].
-const UNDO_FACTOR: usize = 4;
-
 /// A read deletes at most this many of the expired keys that it meets. Active expiry deletes the
 /// others.
 const EXPIRED_PER_READ_MAX: usize = 1000;
 
 /// What changes the limits of a script.
-const HINT: &str = "(it follows from maxmemory in [redis])";
+const HINT: &str = "(it follows from memory_bytes in [budget.redis])";
 
-/// A script that has started. Resume it until it ends, or [stop](Self::stop) it.
+/// A script that has started. Resume it until it ends, or [stop](Self::stop) it. Dropping it
+/// does not undo its writes.
 pub struct RunningScript {
     /// `None` once the script has ended.
     worker: Option<Worker>,
@@ -192,7 +190,9 @@ impl RunningScript {
         if let Err(error) = self.session.check_output(reply.len()) {
             return self.abort(Some((keyspace, events)), &error);
         }
-        keyspace.keep_changes();
+        if self.session.before.take().is_some() {
+            keyspace.keep_changes();
+        }
         if !self.is_stored {
             keyspace.scripts.insert(Arc::clone(&self.script), keyspace.bounds);
         }
@@ -296,6 +296,7 @@ impl Session {
     ) -> Result<Vec<u8>, String> {
         let mut reply = Reply::new(protocol);
         reply.limit = self.limits.reply_bytes;
+        let recorded = self.recorder.bytes.len();
         match self.permissions.permit(access.keyspace(), &self.user, args) {
             Ok(command) => self.run(access, command, args, &mut reply),
             Err(refusal) => reply.error(&refusal),
@@ -305,8 +306,11 @@ impl Session {
         {
             return Err(refused(&String::from_utf8_lossy(error)));
         }
-        self.check_output(0)?;
-        self.check_undo(access.keyspace()).map(|()| reply.bytes)
+        if self.recorder.bytes.len() > recorded {
+            self.check_output(0)?;
+            self.check_undo(access.keyspace())?;
+        }
+        Ok(reply.bytes)
     }
 
     fn run(
@@ -401,7 +405,7 @@ impl Session {
 
     /// Deleted data does not count, because keeping it takes no more memory than before.
     fn check_undo(&self, keyspace: &Keyspace) -> Result<(), String> {
-        let limit = self.limits.effects_bytes.saturating_mul(UNDO_FACTOR);
+        let limit = self.limits.effects_bytes.saturating_mul(2).max(self.limits.heap_bytes);
         let exceeds = |before: Before| {
             let freed = || before.used_memory.saturating_sub(keyspace.used_memory()) as usize;
             keyspace.undo_bytes().checked_sub(limit).is_some_and(|excess| excess > freed())

@@ -111,9 +111,7 @@ fn a_paused_script_does_not_disturb_another_and_can_be_dropped() {
 fn a_script_that_exceeds_a_limit_is_undone() {
     let mut session = Session::new();
     session.limits = ScriptLimits { heap_bytes: 4 << 20, effects_bytes: 50_000, reply_bytes: 9000 };
-    for command in ["SETRANGE big 7000 x", "SETRANGE huge 300000 x"] {
-        session.call(&split(command));
-    }
+    session.call(&split("SETRANGE big 7000 x"));
     session.keyspace.set_bounds(Bounds { memory_bytes: 8 << 20, ..Bounds::default() });
     let (digest, heap, output) = (session.keyspace.digest(), "memory exceeded 4194304", "50000");
     for (code, limit) in [
@@ -130,7 +128,6 @@ fn a_script_that_exceeds_a_limit_is_undone() {
         ("return many", output),
         ("redis.call('mget', 'big', 'big')", "reply would exceed 9000"),
         ("redis.call('setrange', 'k', 2^25, 'x')", "1.25 times maxmemory"),
-        ("redis.call('del', 'huge') redis.call('setrange', 'k', 4e5, 'x')", "replaced exceeded"),
     ] {
         let reply = eval(
             &mut session,
@@ -142,7 +139,16 @@ fn a_script_that_exceeds_a_limit_is_undone() {
         assert!(reply.contains("stopped and undone") && reply.contains(limit), "{code}: {reply}");
         assert_eq!(session.keyspace.digest(), digest, "{code}");
     }
-    assert_eq!(eval(&mut session, "return redis.call('flushall')"), "OK");
+}
+
+#[test]
+fn replaced_data_counts_towards_a_limit_and_deleted_data_does_not() {
+    let mut session = Session::new();
+    session.limits = ScriptLimits { heap_bytes: 1 << 20, effects_bytes: 1000, reply_bytes: 1000 };
+    session.call(&split("SETRANGE huge 2000000 x"));
+    let reply = eval(&mut session, "redis.call('del', 'huge') redis.call('setrange', 'k', 2e6, 1)");
+    assert!(reply.contains("replaced exceeded 1048576"), "{reply}");
+    assert_eq!(eval(&mut session, "return redis.call('del', 'huge', 'k')"), "1");
 }
 
 #[test]
@@ -281,6 +287,21 @@ fn effects_of_version_1_apply_and_damaged_ones_are_refused() {
 #[test]
 fn an_error_without_a_message_is_reported_as_unknown() {
     assert!(eval(&mut Session::new(), "error({})").starts_with("(error) ERR unknown error"));
+}
+
+fn library(name: &str, body: &str) -> Vec<Vec<u8>> {
+    vec!["FUNCTION".into(), "LOAD".into(), format!("#!lua name={name}\n{body}").into()]
+}
+
+#[test]
+fn loading_a_library_takes_bounded_memory() {
+    let mut session = Session::new();
+    session.keyspace.set_bounds(Bounds { memory_bytes: 16 << 20, ..Bounds::default() });
+    let described = "local text = ('x'):rep(1e5) for i = 1, 1000 do redis.register_function{
+        function_name = 'f' .. i, callback = function() end, description = text} end";
+    let doubled = "local text = 'x' for i = 1, 26 do text = text .. text end";
+    assert!(session.call(&library("a", described)).contains("would exceed 1048576 bytes"));
+    assert!(session.call(&library("a", doubled)).contains("more than 33554432 bytes"));
 }
 
 #[test]

@@ -42,7 +42,7 @@ struct Chunks {
 }
 
 impl Interpreter {
-    pub(super) fn new(is_shared: bool) -> mlua::Result<Self> {
+    pub(super) fn new(is_shared: bool, bytes_max: usize) -> mlua::Result<Self> {
         let lua = Lua::new_with(StdLib::TABLE | StdLib::STRING | StdLib::MATH, LuaOptions::new())?;
         let run = Rc::new(Run::new(is_shared));
         install_libraries(&lua, &run, install_support)?;
@@ -50,7 +50,7 @@ impl Interpreter {
             lua.load(SANDBOX).set_name("=sandbox").call(())?;
         let scripts = Chunks { name: "@user_script", by_sha: lua.create_table()? };
         let libraries = Chunks { name: "@user_function", by_sha: lua.create_table()? };
-        limits::enforce(&lua, Rc::clone(&run))?;
+        limits::enforce(&lua, Rc::clone(&run), bytes_max)?;
         let live_bytes = lua.used_memory();
         Ok(Self {
             run,
@@ -69,12 +69,20 @@ impl Interpreter {
         Ok(())
     }
 
-    pub(super) fn register(&self, source: Source) -> Result<Vec<Registration>, Failure> {
+    /// The registrations are copied out of the heap, and may take `bytes_left` there.
+    pub(super) fn register(
+        &self,
+        source: Source,
+        mut bytes_left: usize,
+    ) -> Result<Vec<Registration>, Failure> {
         self.run.reset(0, LOAD_STEPS_MAX);
         let chunk = self.compile(&self.libraries, source)?;
         let functions = self.run.judge(self.enter(&self.register_entry, chunk))?;
         let functions: Table = self.lua.unpack(functions)?;
-        functions.sequence_values().map(|function| Ok(registration(&function?)?)).collect()
+        let registrations = functions.sequence_values().map(|function| {
+            registration(&function?, &mut bytes_left)?.ok_or(Failure::OutputTooLarge)
+        });
+        registrations.collect()
     }
 
     pub(super) fn run(
@@ -162,11 +170,20 @@ fn install_support(library: &Library) -> mlua::Result<()> {
     failure::install_handlers(library)
 }
 
-fn registration(function: &Table) -> mlua::Result<Registration> {
+/// Returns `None` if the registration's strings take more than `bytes_left`.
+fn registration(function: &Table, bytes_left: &mut usize) -> mlua::Result<Option<Registration>> {
     let description: Option<LuaString> = function.raw_get("description")?;
-    Ok(Registration {
-        name: function.raw_get::<LuaString>("name")?.to_string_lossy(),
+    let (name, flags): (LuaString, Table) = (function.raw_get("name")?, function.raw_get("flags")?);
+    let mut bytes =
+        name.as_bytes().len() + description.as_ref().map_or(0, |it| it.as_bytes().len());
+    for flag in flags.sequence_values::<LuaString>() {
+        bytes += flag?.as_bytes().len();
+    }
+    let Some(left) = bytes_left.checked_sub(bytes) else { return Ok(None) };
+    *bytes_left = left;
+    Ok(Some(Registration {
+        name: name.to_string_lossy(),
         description: description.map(|text| text.as_bytes().to_vec()),
         flags: function.raw_get("flags")?,
-    })
+    }))
 }

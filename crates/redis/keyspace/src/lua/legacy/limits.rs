@@ -11,6 +11,7 @@ use std::rc::Rc;
 
 use mlua::{HookTriggers, Lua, Result, VmState};
 
+use crate::Bounds;
 use crate::lua::run::Run;
 
 /// Instructions are charged to the step budget in batches of this size.
@@ -22,13 +23,19 @@ pub(in crate::lua) const SHARED_BYTES_MAX: usize = 16 << 20;
 /// The heap limit of a new interpreter, which is also the memory limit of a script.
 pub(crate) const SCRIPT_BYTES_MAX: usize = 256 << 20;
 
+/// The heap limit of a new interpreter that only loads code. Every replica loads it, so it must fit
+/// into the memory that the entry's bounds allow. It stays well above the shared interpreter's.
+pub(crate) fn load_bytes_max(bounds: Bounds) -> usize {
+    (bounds.memory_bytes / 4).clamp(2 * SHARED_BYTES_MAX, SCRIPT_BYTES_MAX)
+}
+
 /// The heap size that triggers the first collection. It is above the shared interpreter's limit, so
 /// only a new interpreter can reach it.
 const FIRST_COLLECTION_BYTES: usize = SHARED_BYTES_MAX + (4 << 20);
 
-pub(super) fn enforce(lua: &Lua, run: Rc<Run>) -> Result<()> {
+pub(super) fn enforce(lua: &Lua, run: Rc<Run>, bytes_max: usize) -> Result<()> {
     collect(lua)?;
-    lua.set_memory_limit(if run.is_shared { SHARED_BYTES_MAX } else { SCRIPT_BYTES_MAX })?;
+    lua.set_memory_limit(bytes_max)?;
     let threshold = Cell::new(FIRST_COLLECTION_BYTES);
     let triggers = HookTriggers::new().every_nth_instruction(HOOK_INSTRUCTIONS);
     lua.set_global_hook(triggers, move |lua, _| {

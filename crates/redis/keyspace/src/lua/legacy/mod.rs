@@ -48,12 +48,12 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use interpreter::Interpreter;
 use journal::Journal;
-pub(crate) use limits::SCRIPT_BYTES_MAX;
 use limits::SHARED_BYTES_MAX;
+pub(crate) use limits::{SCRIPT_BYTES_MAX, load_bytes_max};
 use session::Session;
 
 use super::{Failure, Source};
-use crate::{Args, Reply};
+use crate::{Args, Bounds, Reply};
 
 /// One call of a script or function.
 struct Job<'a> {
@@ -82,20 +82,24 @@ pub(crate) struct Engine {
 
 impl Engine {
     /// Checks that a script compiles.
-    pub(crate) fn compile(&mut self, source: Source) -> Result<(), Failure> {
-        self.attempt(|interpreter| interpreter.check(source))
+    pub(crate) fn compile(&mut self, source: Source, bounds: Bounds) -> Result<(), Failure> {
+        self.attempt(load_bytes_max(bounds), |interpreter| interpreter.check(source))
     }
 
     /// Runs the body of a library and returns the functions that it registers.
-    pub(crate) fn register(&mut self, source: Source) -> Result<Vec<Registration>, Failure> {
-        self.attempt(|interpreter| interpreter.register(source))
+    pub(crate) fn register(
+        &mut self,
+        source: Source,
+        bounds: Bounds,
+    ) -> Result<Vec<Registration>, Failure> {
+        self.attempt(load_bytes_max(bounds), |it| it.register(source, bounds.definition_bytes()))
     }
 
     /// Runs a job and appends its result to `reply`. After a failure `reply` is unchanged.
     fn run(&mut self, job: &Job, session: &mut Session, reply: &mut Reply) -> Result<(), Failure> {
         let start = reply.bytes.len();
         let mut journal = Journal::new(session);
-        self.attempt(|interpreter| {
+        self.attempt(SCRIPT_BYTES_MAX, |interpreter| {
             reply.bytes.truncate(start);
             journal.rewind();
             interpreter.run(job, &mut journal, reply)
@@ -113,9 +117,11 @@ impl Engine {
     ///
     /// The point at which the shared interpreter runs out of memory depends on earlier scripts, so
     /// that failure must have no visible effect. A new interpreter fails at the same allocation on
-    /// every replica. Its limit is much higher, so it always gets further than the shared one.
+    /// every replica. Its limit, `bytes_max`, is much higher, so it always gets further than the
+    /// shared one.
     fn attempt<T>(
         &mut self,
+        bytes_max: usize,
         mut work: impl FnMut(&Interpreter) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
         // Treat a panic as an out-of-memory error, because mlua sometimes panics when it cannot
@@ -126,12 +132,12 @@ impl Engine {
         };
         let mut shared = match self.shared.take() {
             Some(shared) => shared,
-            None => Box::new(Interpreter::new(true)?),
+            None => Box::new(Interpreter::new(true, SHARED_BYTES_MAX)?),
         };
         let result = work(&shared);
         if matches!(result, Err(Failure::OutOfMemory)) {
             drop(shared);
-            return work(&Interpreter::new(false)?);
+            return work(&Interpreter::new(false, bytes_max)?);
         }
         if shared.collect_garbage().is_ok() && shared.heap_bytes() < SHARED_BYTES_MAX / 4 {
             self.shared = Some(shared);

@@ -59,8 +59,9 @@ impl Slices {
     }
 
     /// An error holds memory outside the heap, which the collector does not know about.
-    pub(in crate::lua) fn count_error(&self, bytes: usize) {
+    pub(in crate::lua) fn count_error(&self, lua: &Lua, bytes: usize) {
         self.error_bytes.update(|total| total + bytes);
+        self.collect_if_due(lua);
     }
 
     /// Lua lets the heap double between collections, and does not collect when an allocation fails.
