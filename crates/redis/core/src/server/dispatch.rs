@@ -88,6 +88,13 @@ impl Turn<'_> {
             self.store.keyspace().users().check(&self.connection.user, command, args)?;
         }
         let name = command.name;
+        // An older build would refuse the parameter, and so diverge.
+        if !self.server.is_upgraded
+            && name == "config|set"
+            && args.iter().any(|it| is(it, "script-timeout"))
+        {
+            return Err("ERR 'script-timeout' can be set once all members run this version".into());
+        }
         let only_listens =
             self.connection.reply.protocol == Protocol::Resp2 && self.connection.is_subscribed();
         if only_listens

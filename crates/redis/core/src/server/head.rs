@@ -9,11 +9,13 @@ use std::ops::Range;
 use quorate_contracts::{
     Execution as Progress, ExecutionTurn, Malformed, Proposal, StateMachine, WireWriter,
 };
-use quorate_keyspace::{Bounds, Event, Reply, RunningScript, ScriptLimits, ScriptOutput};
+use quorate_keyspace::{
+    Args, Bounds, Command, Event, Keyspace, Reply, RunningScript, ScriptLimits, ScriptOutput,
+};
 
-use super::{Position, Server};
+use super::{Config, Position, Server};
 use crate::entry::{Batch, Entry, Stamp};
-use crate::store::{Execution, Intercepted};
+use crate::store::{Execution, Intercepted, Overseer};
 use crate::{Applied, Store};
 
 /// The size of an entry's operations, which must fit in one message between replicas.
@@ -53,6 +55,32 @@ impl Head {
     pub(super) fn remember_fatal(&mut self, position: Position) {
         self.fatal.truncate(FATAL_MAX - 1);
         self.fatal.push_front(position);
+    }
+}
+
+/// Publishes the position of each operation, and refuses those that are known to do harm.
+struct Screening<'a> {
+    config: &'a Config,
+    fatal: &'a VecDeque<Position>,
+    position: Position,
+}
+
+impl Overseer for Screening<'_> {
+    fn begin(&mut self, offset: usize) {
+        self.position.operation = offset as u64;
+        (self.config.executing)(Some(self.position));
+    }
+
+    fn refusal(
+        &self,
+        keyspace: &Keyspace,
+        command: &Command,
+        args: Args<'_>,
+    ) -> Option<&'static str> {
+        if self.fatal.contains(&self.position) {
+            return Some(FATAL);
+        }
+        keyspace.try_libraries(command, args, self.config.stopwatch_us).err()
     }
 }
 
@@ -150,11 +178,9 @@ impl Server {
                     }
                 }
             }
-            let begins = |operation| {
-                (self.config.executing)(Some(position(operation)));
-                self.head.fatal.contains(&position(operation))
-            };
-            match work.execution.run(store, batch.operations, events, begins)? {
+            let mut overseer =
+                Screening { config: &self.config, fatal: &self.head.fatal, position: position(0) };
+            match work.execution.run(store, batch.operations, events, &mut overseer)? {
                 Some(intercepted) => self.begin_script(work, intercepted, batch, store)?,
                 None => return Ok(true),
             }
@@ -164,7 +190,7 @@ impl Server {
     fn begin_script(
         &mut self,
         work: &mut Work,
-        Intercepted { span, command, args, is_fatal }: Intercepted<'_>,
+        Intercepted { span, command, args, refusal }: Intercepted<'_>,
         batch: &Batch<'_>,
         store: &mut Store,
     ) -> Result<(), Malformed> {
@@ -175,9 +201,9 @@ impl Server {
         let limits = ScriptLimits { effects_bytes, ..limits };
         let (caller, protocol) = (work.execution.caller(), work.execution.protocol());
         let (engine, seed) = (&mut self.scripts.engine, self.random.next_u64());
-        let started = match is_fatal {
-            true => Err(FATAL.into()),
-            false => store
+        let started = match refusal {
+            Some(error) => Err(error.into()),
+            None => store
                 .keyspace()
                 .start_script(engine, &caller, command, &args, protocol, seed, limits),
         };

@@ -106,7 +106,7 @@ fn memory(turn: &Turn<'_>, fields: &mut Fields) {
     let used = stats.used_memory;
     fields.add("used_memory", used);
     fields.add("used_memory_human", format_args!("{:.2}M", used as f64 / f64::from(1 << 20)));
-    fields.add("used_memory_lua", stats.lua_bytes);
+    fields.add("used_memory_lua", stats.lua_bytes + turn.server.scripts.engine.heap_bytes());
     fields.add("number_of_cached_scripts", stats.cached_scripts);
     fields.add("maxmemory", keyspace.setting("maxmemory").unwrap_or_default());
     fields.add("maxmemory_policy", keyspace.setting("maxmemory-policy").unwrap_or_default());

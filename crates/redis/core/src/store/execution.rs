@@ -57,14 +57,27 @@ pub(crate) struct Gap {
     pub(crate) offset: usize,
 }
 
-/// A permitted command that the execution leaves to the head: a script, or a command that must not
-/// run.
+/// The head's say in an execution.
+pub(crate) trait Overseer {
+    /// Announces the operation at this offset.
+    fn begin(&mut self, _offset: usize) {}
+
+    /// Returns an error if the operation's command must not run.
+    fn refusal(&self, _: &Keyspace, _: &Command, _: Args<'_>) -> Option<&'static str> {
+        None
+    }
+}
+
+/// The other replicas have no say.
+impl Overseer for () {}
+
+/// A permitted command that the execution leaves to the head: a script, or one that it refuses.
 pub(crate) struct Intercepted<'a> {
     /// The place of its operation in the batch.
     pub(crate) span: Range<usize>,
     pub(crate) command: &'static Command,
     pub(crate) args: Vec<&'a [u8]>,
-    pub(crate) is_fatal: bool,
+    pub(crate) refusal: Option<&'static str>,
 }
 
 /// The progress of a batch.
@@ -119,20 +132,19 @@ impl Execution {
     ) -> Result<Results, Malformed> {
         // The head found a reason not to run such a script, so this replica has diverged. The
         // comparison of digests deals with that.
-        while self.run(store, batch.operations, events, |_| false)?.is_some() {
+        while self.run(store, batch.operations, events, &mut ())?.is_some() {
             self.answer(store, b"-ERR this node's state differs from the head's\r\n")?;
         }
         Ok(self.into_results())
     }
 
-    /// Runs operations until the batch ends or a command is intercepted. `begins` is told the
-    /// offset of each operation, and returns whether that operation is known to be fatal.
+    /// Runs operations until the batch ends or a command is intercepted.
     pub(crate) fn run<'a>(
         &mut self,
         store: &mut Store,
         operations: &'a [u8],
         events: &mut Vec<Event>,
-        mut begins: impl FnMut(usize) -> bool,
+        overseer: &mut impl Overseer,
     ) -> Result<Option<Intercepted<'a>>, Malformed> {
         let (mut input, mut strings) =
             (WireReader::from_slice(&operations[self.next..]), Vec::new());
@@ -149,7 +161,7 @@ impl Execution {
                 self.set_origin(Origin::decode(numbers, user)?);
                 continue;
             }
-            let is_fatal = begins(start);
+            overseer.begin(start);
             self.begin_operation(store, events);
             let mut args = &strings[..];
             match (operation, args) {
@@ -170,11 +182,18 @@ impl Execution {
                 }
             }
             let command = find(args)?;
-            if !self.run_command(store, events, command, args, is_fatal)? {
+            if !self.admit(store, command, args) {
+                self.end_operation(store, Ending::Done)?;
+                continue;
+            }
+            let refusal = overseer.refusal(&store.keyspace, command, args);
+            if refusal.is_some() || (self.stamp.bounds.is_some() && command.runs_script()) {
                 self.next = offset(&input);
                 let (span, args) = (start..self.next, args.to_vec());
-                return Ok(Some(Intercepted { span, command, args, is_fatal }));
+                return Ok(Some(Intercepted { span, command, args, refusal }));
             }
+            let ending = self.execute(store, events, command, args);
+            self.end_operation(store, ending)?;
         }
         self.evict(store, events);
         Ok(None)
@@ -306,33 +325,19 @@ impl Execution {
         self.end_operation(store, ending)
     }
 
-    /// Runs a command after rechecking the user's permissions, which may have changed since the
-    /// node accepted the command. Returns false if the command is intercepted.
-    fn run_command(
-        &mut self,
-        store: &mut Store,
-        events: &mut Vec<Event>,
-        command: &'static Command,
-        args: Args<'_>,
-        is_fatal: bool,
-    ) -> Result<bool, Malformed> {
-        let mut ending = Ending::Done;
+    /// Returns whether a command runs here. The user's permissions may have changed since the node
+    /// accepted it.
+    fn admit(&mut self, store: &Store, command: &'static Command, args: Args<'_>) -> bool {
         if let Some(Transaction { position, gaps }) = &mut self.transaction
             && matches!(command.route, Route::Connection)
             && command.name != "select"
         {
-            gaps.push(Gap {
-                position: *position,
-                offset: self.reply.bytes.len() - self.reply_start,
-            });
-        } else if let Err(denied) = store.keyspace.users().check(&self.user, command, args) {
-            self.reply.error(&denied);
-        } else if is_fatal || (self.stamp.bounds.is_some() && command.runs_script()) {
-            return Ok(false);
-        } else {
-            ending = self.execute(store, events, command, args);
+            let offset = self.reply.bytes.len() - self.reply_start;
+            gaps.push(Gap { position: *position, offset });
+            return false;
         }
-        self.end_operation(store, ending).map(|()| true)
+        let allowed = store.keyspace.users().check(&self.user, command, args);
+        allowed.inspect_err(|denied| self.reply.error(denied)).is_ok()
     }
 
     /// In a transaction a command ignores `maxmemory`, because a transaction must not stop halfway.

@@ -1,6 +1,8 @@
 //! Scripts that run for long, and how they are stopped.
 
-use crate::script::run;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use crate::script::{run, run_with};
 
 const ENDLESS: &str =
     "\"redis.call('set', 'k', 'half') redis.call('publish', 'c', 'x') while true do end\" 0";
@@ -56,6 +58,24 @@ fn a_script_that_fails_by_itself_keeps_its_writes() {
          2a< -ERR user_script:1: no...
          2a> GET k
          2a< $1 1");
+}
+
+#[test]
+fn a_library_that_loads_too_slowly_on_the_head_is_loaded_nowhere() {
+    static NOW_US: AtomicU64 = AtomicU64::new(0);
+    let library =
+        |body| format!("\"#!lua name=l\\n{body} redis.register_function('f', function() end)\"");
+    run_with(
+        |config| config.stopwatch_us = || NOW_US.fetch_add(100_000, Ordering::Relaxed),
+        &format!(
+            "2a> FUNCTION LOAD {}
+             2a< -ERR Error registering functions: ERR FUNCTION LOAD timeout
+             2a> FUNCTION LOAD {}
+             2a< $1 l",
+            library("for i = 1, 100000 do end"),
+            library(""),
+        ),
+    );
 }
 
 #[test]

@@ -9,10 +9,12 @@ use crate::command::flag::{DENY_OOM, NO_SCRIPT, READONLY, WRITE};
 use crate::command::{Command, control, inspect};
 use crate::context::Context;
 use crate::error::Result;
+use crate::lua::Deadline;
+use crate::lua::legacy::Engine;
 use crate::rdb::payload;
 use crate::scripts::{Invocation, Libraries, Library, NO_FUNCTION};
 use crate::view::View;
-use crate::{Args, Reply, glob_matches};
+use crate::{Args, Keyspace, Reply, glob_matches};
 
 pub(super) const COMMANDS: &[Command] = &[
     invocation("fcall", fcall, ReadUpdate),
@@ -75,6 +77,34 @@ fn restore(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
     scripts.libraries.replace(libraries, context.keyspace.bounds)?;
     reply.ok();
     Ok(())
+}
+
+impl Keyspace {
+    /// Refuses a command whose libraries take too long to load. Every replica loads them, also at
+    /// each start, and the step budget alone does not bound the time. Other commands pass.
+    pub fn try_libraries(
+        &self,
+        command: &Command,
+        args: Args,
+        stopwatch_us: fn() -> u64,
+    ) -> Result<(), &'static str> {
+        const LOAD_US_MAX: u64 = 2_000_000;
+        let texts = match command.name {
+            "function|load" => vec![args[args.len() - 1].to_vec()],
+            "function|restore" => {
+                let texts = payload::to_libraries(args[2], self.scratch_room());
+                texts.into_iter().flatten().map(|text| text.to_vec()).collect()
+            }
+            _ => return Ok(()),
+        };
+        let deadline = Deadline { stopwatch_us, at_us: stopwatch_us() + LOAD_US_MAX };
+        // The command itself reports all other errors.
+        _ = Library::load_all(&texts, &mut Engine::until(deadline), self.bounds);
+        match deadline.has_passed() {
+            true => Err("ERR Error registering functions: ERR FUNCTION LOAD timeout"),
+            false => Ok(()),
+        }
+    }
 }
 
 fn delete(context: &mut Context, args: Args, reply: &mut Reply) -> Result {

@@ -32,6 +32,7 @@ use mlua::{Lua, Table};
 pub(crate) use api::{Words, sha1_hex};
 pub(crate) use failure::Failure;
 use native::Library;
+pub(crate) use run::Deadline;
 use run::Run;
 
 /// The text of a script or of a function library.

@@ -32,6 +32,8 @@ pub(super) struct Run {
     /// Whether this is an interpreter of the legacy executor that may have run other scripts.
     pub is_shared: bool,
     steps_left: Cell<i64>,
+    /// In a trial run of the legacy executor, when the budget counts as spent.
+    pub deadline: Cell<Option<Deadline>>,
     pub out_of_memory: Cell<bool>,
     /// The error that the script did not catch.
     pub uncaught: Cell<Option<Failure>>,
@@ -39,6 +41,19 @@ pub(super) struct Run {
     pub json: Cell<json::Settings>,
     /// The protocol version used for replies to `redis.call`.
     pub protocol: Cell<Protocol>,
+}
+
+/// A time on a stopwatch.
+#[derive(Clone, Copy)]
+pub(crate) struct Deadline {
+    pub(crate) stopwatch_us: fn() -> u64,
+    pub(crate) at_us: u64,
+}
+
+impl Deadline {
+    pub(crate) fn has_passed(self) -> bool {
+        (self.stopwatch_us)() > self.at_us
+    }
 }
 
 impl Run {

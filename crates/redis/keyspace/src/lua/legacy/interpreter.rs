@@ -64,6 +64,10 @@ impl Interpreter {
         })
     }
 
+    pub(super) fn set_deadline(&self, deadline: Option<crate::lua::Deadline>) {
+        self.run.deadline.set(deadline);
+    }
+
     pub(super) fn check(&self, source: Source) -> Result<(), Failure> {
         self.compile(&self.scripts, source)?;
         Ok(())

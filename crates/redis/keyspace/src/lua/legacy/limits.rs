@@ -12,7 +12,7 @@ use std::rc::Rc;
 use mlua::{HookTriggers, Lua, Result, VmState};
 
 use crate::Bounds;
-use crate::lua::run::Run;
+use crate::lua::run::{Deadline, Run};
 
 /// Instructions are charged to the step budget in batches of this size.
 pub(super) const HOOK_INSTRUCTIONS: u32 = 1000;
@@ -43,6 +43,9 @@ pub(super) fn enforce(lua: &Lua, run: Rc<Run>, bytes_max: usize) -> Result<()> {
             run.spend_bytes(lua.used_memory())?;
             collect(lua)?;
             threshold.set(2 * lua.used_memory());
+        }
+        if run.deadline.get().is_some_and(Deadline::has_passed) {
+            run.spend(usize::MAX)?;
         }
         run.spend(HOOK_INSTRUCTIONS as usize).map(|()| VmState::Continue)
     })

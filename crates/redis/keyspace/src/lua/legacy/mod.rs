@@ -44,6 +44,7 @@ pub(super) mod limits;
 pub(super) mod order;
 mod session;
 
+use super::Deadline;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use interpreter::Interpreter;
@@ -78,9 +79,15 @@ pub(crate) struct Registration {
 #[derive(Default)]
 pub(crate) struct Engine {
     shared: Option<Box<Interpreter>>,
+    deadline: Option<Deadline>,
 }
 
 impl Engine {
+    /// Creates an engine for a trial run, whose result is not replicated.
+    pub(crate) fn until(deadline: Deadline) -> Self {
+        Self { shared: None, deadline: Some(deadline) }
+    }
+
     /// Checks that a script compiles.
     pub(crate) fn compile(&mut self, source: Source, bounds: Bounds) -> Result<(), Failure> {
         self.attempt(load_bytes_max(bounds), |interpreter| interpreter.check(source))
@@ -127,6 +134,7 @@ impl Engine {
         // Treat a panic as an out-of-memory error, because mlua sometimes panics when it cannot
         // grow a stack.
         let mut work = |interpreter: &Interpreter| {
+            interpreter.set_deadline(self.deadline);
             catch_unwind(AssertUnwindSafe(|| work(interpreter)))
                 .unwrap_or(Err(Failure::OutOfMemory))
         };

@@ -32,9 +32,11 @@ pub(crate) struct Group {
 struct Journal {
     position: (StreamId, Option<i64>),
     pending: BTreeMap<StreamId, Option<Delivery>>,
-    /// Each consumer's `seen_ms` and `active_ms`.
-    consumers: BTreeMap<Rc<[u8]>, Option<(i64, Option<i64>)>>,
+    consumers: BTreeMap<Rc<[u8]>, Option<ConsumerTimes>>,
 }
+
+/// A consumer's `seen_ms` and `active_ms`.
+type ConsumerTimes = (i64, Option<i64>);
 
 /// Records that the item at `key` was added. Its original may have been removed before.
 fn save_added<K: Ord, V>(images: &mut BTreeMap<K, Option<V>>, key: K) {
