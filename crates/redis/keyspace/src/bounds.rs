@@ -18,6 +18,7 @@
 
 use crate::command::category::{GEO, HASH, HYPERLOGLOG, LIST, SET, SORTED_SET, STREAM};
 use crate::error::{Error, Result};
+use crate::glob::steps_per_byte;
 use crate::store::Entry;
 use crate::view::View;
 use crate::{Args, Command, Keyspace};
@@ -31,6 +32,8 @@ const PASSES_MAX: usize = 16;
 
 /// How the error begins for a command that would pass the hard stop.
 pub(crate) const HARD_STOP: &str = "OOM command not allowed when it would take used memory past";
+/// Matching is not limited if the patterns, or the text, are as short as this.
+pub(crate) const SHORT_MATCH_BYTES: usize = 256;
 
 /// Limits on the commands of one log entry. Every replica must apply an entry with the same
 /// bounds. `usize::MAX` means no limit, and is the default.
@@ -175,6 +178,18 @@ impl Keyspace {
              ({PASSES_MAX} times maxmemory in [redis])"
         )
         .into())
+    }
+
+    /// Fails if a long pattern could take too many steps to match against these texts.
+    pub(crate) fn check_matching(
+        &self,
+        pattern: &[u8],
+        texts: impl Iterator<Item: AsRef<[u8]>>,
+    ) -> Result {
+        match steps_per_byte(pattern) {
+            ..=SHORT_MATCH_BYTES => Ok(()),
+            steps => self.check_work(steps.saturating_mul(texts.map(|it| it.as_ref().len()).sum())),
+        }
     }
 
     /// Fails if storing a command's arguments could pass the hard stop. A command that can take

@@ -20,6 +20,11 @@ pub fn glob_matches(mut pattern: &[u8], mut text: &[u8]) -> bool {
     pattern.iter().all(|byte| *byte == b'*')
 }
 
+/// The most steps that matching can take for each byte of the text.
+pub(crate) fn steps_per_byte(pattern: &[u8]) -> usize {
+    1 + pattern.iter().skip_while(|byte| !matches!(byte, b'*' | b'[')).count()
+}
+
 /// Matches the first element of the pattern against `byte`, and returns the rest of the pattern on
 /// success.
 fn match_byte(pattern: &[u8], byte: u8) -> Option<&[u8]> {

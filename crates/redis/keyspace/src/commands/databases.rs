@@ -36,6 +36,7 @@ fn dbsize(view: View, _: Args, reply: &mut Reply) -> Result {
 }
 
 fn keys(view: View, args: Args, reply: &mut Reply) -> Result {
+    view.keyspace.check_matching(args[1], view.database().iter().map(Entry::key))?;
     list_keys(
         view,
         view.database().iter().filter(|entry| glob_matches(args[1], entry.key())),
@@ -49,6 +50,7 @@ fn scan(view: View, args: Args, reply: &mut Reply) -> Result {
     let positions = scan.positions(view.database().len(), false);
     scan::header(positions.start, reply);
     let entries = positions.map(|position| view.database().at(position));
+    view.keyspace.check_matching(scan.pattern, entries.clone().map(Entry::key))?;
     list_keys(view, entries.filter(|entry| scan.matches_entry(entry)), reply);
     Ok(())
 }

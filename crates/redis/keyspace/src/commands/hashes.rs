@@ -110,6 +110,7 @@ fn hscan(view: View, args: Args, reply: &mut Reply) -> Result {
     let Some(hash) = view.get::<Hash>(args[1])? else { return scan::empty(reply) };
     let scan = Scan::parse(cursor, &args[3..])?;
     let positions = scan.positions(hash.len(), hash.is_compact());
+    view.keyspace.check_matching(scan.pattern, hash.range(positions.clone()).map(|pair| pair.0))?;
     scan::header(positions.start, reply);
     let pairs = hash.range(positions).filter(|(field, _)| scan.matches(field));
     reply.bulks(pairs.flat_map(|(field, value)| [field, value]).collect::<Vec<_>>());

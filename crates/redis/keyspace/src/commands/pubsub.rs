@@ -1,10 +1,12 @@
 //! PUBLISH and PUBSUB. The connection layer holds the subscribers and delivers the messages.
 
 use crate::args::Keyword;
+use crate::bounds::SHORT_MATCH_BYTES;
 use crate::command::flag::{FAST, NO_SCRIPT, PUBSUB};
 use crate::command::{Command, Route, connection, control, inspect};
 use crate::context::Context;
 use crate::error::{Error, Result};
+use crate::glob::steps_per_byte;
 use crate::view::View;
 use crate::{Args, Event, Reply, Subscription, glob_matches};
 
@@ -26,6 +28,10 @@ pub(super) const COMMANDS: &[Command] = &[
 
 fn publish(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
     let subscriptions = &context.keyspace.subscriptions;
+    if args[1].len() > SHORT_MATCH_BYTES {
+        let steps = subscriptions.names(Subscription::Pattern).map(|it| steps_per_byte(it));
+        context.keyspace.check_work(args[1].len().saturating_mul(steps.sum()))?;
+    }
     let patterns =
         subscriptions.names(Subscription::Pattern).filter(|pattern| glob_matches(pattern, args[1]));
     let by_pattern: usize =
@@ -57,8 +63,9 @@ fn channels(view: View, args: Args, reply: &mut Reply) -> Result {
         [pattern] => pattern,
         _ => return Err(Error::SYNTAX),
     };
-    let names = view.keyspace.subscriptions.names(kind_of(args[1]));
-    reply.bulks(names.filter(|name| glob_matches(pattern, name)).collect::<Vec<_>>());
+    let names = || view.keyspace.subscriptions.names(kind_of(args[1]));
+    view.keyspace.check_matching(pattern, names())?;
+    reply.bulks(names().filter(|name| glob_matches(pattern, name)).collect::<Vec<_>>());
     Ok(())
 }
 

@@ -14,7 +14,7 @@ use crate::{Args, Reply, glob_matches};
 pub(crate) struct Scan<'a> {
     cursor: usize,
     count: usize,
-    pattern: &'a [u8],
+    pub(super) pattern: &'a [u8],
     type_name: Option<&'a [u8]>,
 }
 

@@ -72,6 +72,7 @@ fn sscan(view: View, args: Args, reply: &mut Reply) -> Result {
     let Some(set) = view.get::<Set>(args[1])? else { return scan::empty(reply) };
     let scan = Scan::parse(cursor, &args[3..])?;
     let positions = scan.positions(set.len(), set.is_compact());
+    view.keyspace.check_matching(scan.pattern, set.range(positions.clone()))?;
     scan::header(positions.start, reply);
     reply.bulks(set.range(positions).filter(|member| scan.matches(member)).collect::<Vec<_>>());
     Ok(())

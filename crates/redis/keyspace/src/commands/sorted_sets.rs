@@ -131,6 +131,7 @@ fn zscan(view: View, args: Args, reply: &mut Reply) -> Result {
     let Some(set) = view.get::<SortedSet>(args[1])? else { return scan::empty(reply) };
     let scan = Scan::parse(cursor, &args[3..])?;
     let positions = scan.positions(set.len(), set.is_compact());
+    view.keyspace.check_matching(scan.pattern, set.scan(positions.clone()).map(|it| it.0))?;
     scan::header(positions.start, reply);
     let found: Vec<_> = set.scan(positions).filter(|(member, _)| scan.matches(member)).collect();
     reply.array(2 * found.len());

@@ -243,3 +243,19 @@ fn scripts_and_libraries_have_limits() {
     assert!(session.run(&load(2)).starts_with("(error) OOM function libraries would exceed"));
     session.run_all(&format!("FUNCTION DELETE l0; {}", load(2)));
 }
+
+#[test]
+fn a_long_pattern_cannot_multiply_the_work_without_end() {
+    let (text, pattern) = ("a".repeat(20_000), format!("*{}b", "a".repeat(10_000)));
+    let mut session =
+        bounded(&format!("SET {text} v; HSET h {text} v; SADD s {text}; ZADD z 1 {text}"));
+    session.keyspace.subscribe(1, Subscription::Pattern, pattern.as_bytes(), 1);
+    session.keyspace.subscribe(1, Subscription::Channel, text.as_bytes(), 1);
+    let matchers =
+        "KEYS;SCAN 0 MATCH;HSCAN h 0 MATCH;SSCAN s 0 MATCH;ZSCAN z 0 MATCH;PUBSUB CHANNELS";
+    let lines = matchers.split(';').map(|command| format!("{command} {pattern}"));
+    for line in lines.chain([format!("PUBLISH {text} message")]) {
+        assert!(session.run(&line).ends_with("(16 times maxmemory in [redis])"), "{line:.20}");
+    }
+    assert_eq!(session.strings(&format!("KEYS {text}*")), [text]);
+}
