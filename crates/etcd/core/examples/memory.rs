@@ -33,9 +33,10 @@ fn main() {
     let seconds = start.elapsed().as_secs_f64();
     println!("{keys} keys of 20 B with values of 100 B put in {seconds:.1} s");
     println!(
-        "{} B resident a key; its own estimate {} B",
+        "{} B resident a key; its own estimate {} B, and {} B in reserve for deleting it",
         (resident() - idle) / keys,
-        store.bytes() / keys
+        (store.memory_bytes() - store.deletion_bytes()) / keys,
+        store.deletion_bytes() / keys
     );
 
     let count = pb::RangeRequest {

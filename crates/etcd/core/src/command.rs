@@ -14,7 +14,7 @@ use prost::Message;
 use quorate_contracts::{LogIndex, Malformed, Term, WireReader, WireWriter};
 
 use crate::messages::etcdserverpb as pb;
-use crate::{ClientId, LeaseId, Refusal, Revision, Sequence};
+use crate::{ClientId, LeaseId, Limits, Refusal, Revision, Sequence};
 
 const VERSION: u8 = 1;
 
@@ -252,9 +252,9 @@ impl Command {
         self.body.encode(out);
     }
 
-    /// Decodes a command.
+    /// Decodes a command, skipping the [`Limits`] before it.
     pub fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
-        let mut input = WireReader::from_slice(bytes);
+        let mut input = WireReader::from_slice(Limits::split(bytes).1);
         if input.u8()? != VERSION {
             return Err(Malformed("a command of an unknown version"));
         }

@@ -18,6 +18,8 @@ use crate::{ClientId, Code, Refusal, Sequence};
 
 /// The size of the prefix before each message.
 const PREFIX_BYTES: usize = 5;
+/// A stream does not keep the buffer of a larger message, because it may stay idle for long.
+pub(crate) const KEPT_BYTES_MAX: usize = 4 << 10;
 
 /// The metadata key for the client id. The value consists of 32 hexadecimal digits (KV-3).
 pub const CLIENT_ID_KEY: &str = "quorate-client-id";
@@ -140,6 +142,11 @@ impl Unframer {
         self.buffer.extend_from_slice(bytes);
     }
 
+    /// The number of bytes in the buffer.
+    pub fn buffered(&self) -> usize {
+        self.buffer.len()
+    }
+
     /// Whether the buffer is empty.
     pub fn is_empty(&self) -> bool {
         self.buffer.is_empty()
@@ -163,7 +170,11 @@ impl Unframer {
             return Ok(None);
         }
         self.buffer.advance(PREFIX_BYTES);
-        Ok(Some(self.buffer.split_to(length).freeze()))
+        let message = self.buffer.split_to(length).freeze();
+        if length > KEPT_BYTES_MAX.max(self.buffer.len()) {
+            self.buffer = BytesMut::from(&self.buffer[..]);
+        }
+        Ok(Some(message))
     }
 }
 

@@ -9,6 +9,7 @@
 use bytes::{Buf, Bytes, BytesMut};
 
 use crate::Refusal;
+use crate::grpc::KEPT_BYTES_MAX;
 
 /// Splits a stream into JSON values in a single pass. An incomplete value is buffered as long as it
 /// is within the size limit.
@@ -43,6 +44,11 @@ impl Values {
     /// Appends bytes from the stream.
     pub fn push(&mut self, bytes: &[u8]) {
         self.buffer.extend_from_slice(bytes);
+    }
+
+    /// The number of bytes in the buffer.
+    pub fn buffered(&self) -> usize {
+        self.buffer.len()
     }
 
     /// Returns the next value, or `None` if it is not complete yet.
@@ -101,6 +107,9 @@ impl Values {
 
     fn cut(&mut self) -> Bytes {
         let value = self.buffer.split_to(self.read).freeze();
+        if value.len() > KEPT_BYTES_MAX.max(self.buffer.len()) {
+            self.buffer = BytesMut::from(&self.buffer[..]);
+        }
         (self.read, self.depth, self.place) = (0, 0, Place::Between);
         value
     }

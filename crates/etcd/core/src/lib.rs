@@ -12,16 +12,19 @@
 //! | [`grpc`] | gRPC framing for servers and clients |
 //! | [`json`] | splits a JSON stream into values |
 //! | [`methods`] | maps gRPC method names to requests and replies |
+//! | [`Limits`], [`Buffers`] | limits on the store and on one request; the memory of clients' messages |
 //! | [`Refusal`] | all errors, with etcd's codes and messages |
 //!
 //! HTTP, sockets, password hashing and Raft are implemented in other crates.
 
+mod buffers;
 pub mod check;
 pub mod command;
 pub mod db;
 pub mod grpc;
 mod ids;
 pub mod json;
+mod limits;
 pub mod messages;
 pub mod methods;
 mod packed;
@@ -29,5 +32,7 @@ mod refusal;
 pub mod server;
 pub mod store;
 
+pub use buffers::{Buffers, Held};
 pub use ids::{ClientId, KeyRange, LeaseId, RangeEnd, Revision, Sequence, prefix_end};
+pub use limits::Limits;
 pub use refusal::{Code, Refusal};

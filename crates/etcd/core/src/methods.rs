@@ -113,10 +113,58 @@ pub fn frame_response(response: &Response) -> Bytes {
     frame(&message)
 }
 
+/// The memory that one operation or comparison of a transaction takes once it is decoded. On the
+/// wire it can be as short as two bytes.
+pub const OPERATION_BYTES: usize = 320;
+
+/// Estimates the memory that decoding a request takes beyond its own size.
+pub fn decoding_bytes(method: &str, message: &[u8]) -> usize {
+    if method == "/etcdserverpb.KV/Txn" { operations(message, 0) * OPERATION_BYTES } else { 0 }
+}
+
+/// Counts the operations and comparisons of an encoded transaction, up to the first error.
+fn operations(txn: &[u8], depth: usize) -> usize {
+    /// The field of an operation that holds a transaction.
+    const NESTED: u32 = 4;
+    /// The decoder refuses anything deeper.
+    const DEPTH_MAX: usize = 50;
+    let nested = |op| {
+        let txns = embedded(op).filter(|(field, _)| *field == NESTED && depth < DEPTH_MAX);
+        txns.map(|(_, txn)| operations(txn, depth + 1)).sum::<usize>()
+    };
+    embedded(txn).map(|(field, op)| if field == 1 { 1 } else { 1 + nested(op) }).sum()
+}
+
+/// The length-delimited fields of a message, with their numbers.
+fn embedded(mut message: &[u8]) -> impl Iterator<Item = (u32, &[u8])> {
+    use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
+    std::iter::from_fn(move || {
+        while !message.is_empty() {
+            let (field, kind) = decode_key(&mut message).ok()?;
+            if kind == WireType::LengthDelimited {
+                let length = usize::try_from(decode_varint(&mut message).ok()?).ok()?;
+                return Some((field, message.split_off(..length)?));
+            }
+            skip_field(kind, field, &mut message, DecodeContext::default()).ok()?;
+        }
+        None
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::grpc::only_message;
+
+    #[test]
+    fn nested_operations_are_counted_before_they_are_decoded() {
+        let inner = pb::TxnRequest { failure: vec![Default::default(); 700], ..Default::default() };
+        let nested = pb::RequestOp { request: Some(pb::request_op::Request::RequestTxn(inner)) };
+        let compare = vec![Default::default(); 5];
+        let txn = pb::TxnRequest { compare, success: vec![nested; 2], ..Default::default() };
+        assert_eq!(operations(&txn.encode_to_vec(), 0), 5 + 2 * 701);
+        assert!(2 * size_of::<pb::RequestOp>() <= OPERATION_BYTES);
+    }
 
     /// KV-8: requests and replies survive a round trip between client and server.
     #[test]

@@ -170,4 +170,19 @@ refusals! {
     // Quorate's client (`Clerk`) reports this error if the server does not support client ids.
     107 CallsNotCounted Unimplemented "the server does not count its clients' calls, as Quorate's do, so that a write could take effect twice";
     108 NoRoom Unavailable "quorate: the disks are full; whether an earlier try was done is not known";
+    // Quorate's limits. Each message names the key of `[etcd]` that raises the limit.
+    109 TooManyKeys ResourceExhausted "quorate: the request would examine more keys than request_keys_max allows; read or delete a smaller range";
+    110 ReplyTooLarge ResourceExhausted "quorate: the reply would exceed reply_memory_bytes; set a limit, use a smaller range, or leave out prev_kv";
+    111 RepliesFull ResourceExhausted "quorate: replies that clients have not read fill reply_memory_bytes; try again later";
+    112 ReplyDropped Unavailable "quorate: the write was done, but its reply was dropped, because unread replies fill reply_memory_bytes";
+    113 RequestsFull ResourceExhausted "quorate: open streams and requests fill request_memory_bytes; try again later";
+    114 WatchesFull ResourceExhausted "quorate: watches fill watch_memory_bytes; cancel some";
+    115 EventsFull ResourceExhausted "quorate: watch responses that clients have not read fill event_memory_bytes";
+    116 RevisionTooLarge ResourceExhausted "quorate: the events of one revision exceed reply_memory_bytes; read the keys and watch again";
+    117 LeaseTooLarge ResourceExhausted "quorate: the lease has as many keys as request_keys_max allows to delete at once; use another lease";
+    118 TooManyLeases ResourceExhausted "quorate: there are as many leases as request_keys_max allows; revoke some";
+    119 TooManyUsers ResourceExhausted "quorate: there are as many users, roles and permissions as request_keys_max allows; delete some";
+    120 TooManyAlarms ResourceExhausted "quorate: 256 alarms are raised, which is the limit; disarm some";
+    121 ClientsFull ResourceExhausted "quorate: client ids fill their quarter of data_memory_bytes; idle ones expire after client_idle_ms";
+    122 CachedRepliesFull Unavailable "quorate: cached replies fill their quarter of data_memory_bytes; earlier calls must be acknowledged first";
 }

@@ -39,6 +39,11 @@ impl Connection {
         self.queued_bytes
     }
 
+    /// The number of bytes queued on one stream.
+    pub fn stream_queued_bytes(&self, stream: StreamId) -> usize {
+        self.streams.get(&stream).map_or(0, Stream::queued_bytes)
+    }
+
     /// The number of bytes that a stream cannot send until the peer opens its flow-control window.
     pub fn held_back_bytes(&self, stream: StreamId) -> usize {
         let held_back = |state: &&Stream| state.send_window.min(self.send_window) <= 0;
@@ -101,6 +106,18 @@ impl Connection {
 
     /// Sends a chunk of the body.
     pub fn send_data(&mut self, stream: StreamId, data: Bytes, end: bool) {
+        self.send_data_with(stream, data, end, |data| data);
+    }
+
+    /// Sends a chunk of the body. If the chunk must be queued, it first passes through `queue`, so
+    /// the caller can track its memory.
+    pub fn send_data_with(
+        &mut self,
+        stream: StreamId,
+        data: Bytes,
+        end: bool,
+        queue: impl FnOnce(Bytes) -> Bytes,
+    ) {
         let Some(state) = self.streams.get_mut(&stream).filter(|state| !state.ours_ended) else {
             return;
         };
@@ -121,7 +138,7 @@ impl Connection {
             return;
         }
         self.queued_bytes += data.len();
-        state.queue.push_back(data);
+        state.queue.push_back(queue(data));
         if end {
             state.end = End::Plain;
         }

@@ -34,7 +34,7 @@ mod stream;
 
 pub use connection::{Connection, Event, Limits};
 pub use fields::{Field, FieldList, Fields};
-pub use frame::{ErrorCode, PREFACE};
+pub use frame::{ErrorCode, PREFACE, refusal};
 
 /// Identifies a stream. Client-initiated streams have odd ids.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]

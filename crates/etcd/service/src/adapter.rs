@@ -8,8 +8,10 @@ use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use quorate_contracts::{GroupId, Histogram, StateMachine};
-use quorate_etcd::Refusal;
+use quorate_etcd::messages::etcdserverpb::AlarmType;
 use quorate_etcd::server::{CallId, ClientReply, ClientRequest, Context, Server, StreamId};
+use quorate_etcd::store::Store;
+use quorate_etcd::{Held, Refusal};
 use quorate_node::ClientAdapter;
 use quorate_raft::Replica;
 use quorate_runtime::event_loop::RequestQueue;
@@ -21,6 +23,7 @@ use rustc_hash::FxHashMap;
 use tokio::sync::Notify;
 
 use super::api::Control;
+use super::budget::Meters;
 use super::connections::CallerView;
 use super::jwt::Signed;
 use super::message::{Caller, GroupMessage, Listener, Packed, StreamResponse};
@@ -33,6 +36,7 @@ pub(super) struct EtcdAdapter {
     /// The JWT verifier, if one is configured.
     signed: Option<Signed>,
     control: Rc<Control>,
+    meters: Meters,
     /// Notified when the node can accept clients.
     serving: Rc<Notify>,
     is_open: bool,
@@ -55,11 +59,13 @@ impl EtcdAdapter {
         serving: Rc<Notify>,
         signed: Option<Signed>,
         control: Rc<Control>,
+        meters: Meters,
     ) -> Self {
         Self {
             queue,
             signed,
             control,
+            meters,
             serving,
             is_open: false,
             calls: FxHashMap::default(),
@@ -75,7 +81,7 @@ impl EtcdAdapter {
     fn admit(&mut self, now: Instant, group_message: GroupMessage) -> Option<ClientRequest> {
         match group_message {
             GroupMessage::Call { caller, .. } if self.draining => {
-                caller.answer(Err(Refusal::Stopped));
+                caller.answer(Err(Refusal::Stopped), Held::default());
                 None
             }
             GroupMessage::Call { mut context, request, caller } => {
@@ -136,14 +142,14 @@ impl ClientAdapter<Server> for EtcdAdapter {
 
     fn reply(&mut self, reply: ClientReply) {
         match reply {
-            ClientReply::Answer { call, result } => {
+            ClientReply::Answer { call, result, held } => {
                 if let Some((asked, caller)) = self.calls.remove(&call) {
-                    caller.answer(result);
+                    caller.answer(result, held);
                     self.answers.add(asked.elapsed());
                 }
             }
-            ClientReply::Watch { stream, response, bytes } => {
-                self.stream_response.push((stream, StreamResponse::Watch(response, bytes)));
+            ClientReply::Watch { stream, response, bytes, held } => {
+                self.stream_response.push((stream, StreamResponse::Watch(response, bytes, held)));
             }
             ClientReply::KeepAlive { stream, response } => {
                 self.stream_response.push((stream, StreamResponse::KeepAlive(response)));
@@ -184,9 +190,25 @@ impl ClientAdapter<Server> for EtcdAdapter {
     }
 }
 
+/// Describes the alarm that blocks writes, if there is one.
+fn why_writes_fail(store: &Store, service: &Server) -> Option<String> {
+    let is_raised = |kind| store.alarms().any(|(_, alarm)| alarm == kind);
+    if is_raised(AlarmType::Corrupt) {
+        return Some("the alarm CORRUPT is raised".into());
+    }
+    let key = if service.is_limited_by_memory(store) { "data_memory_bytes" } else { "quota_bytes" };
+    is_raised(AlarmType::Nospace).then(|| {
+        format!(
+            "the store has reached `{key}` of `[etcd]` (alarm NOSPACE). Delete keys and compact, or \
+             raise the limit; then run `quorate kv alarm disarm`"
+        )
+    })
+}
+
 impl Inspect<Server> for EtcdAdapter {
     fn report(&self, replica: &Replica<Server>, status: &mut NodeStatus) {
         let (store, service) = (replica.machine(), replica.service());
+        self.meters.update(store, service);
         status.services.set(Status {
             clients: ClientsStatus {
                 serving: self.is_open,
@@ -200,7 +222,8 @@ impl Inspect<Server> for EtcdAdapter {
             compacted: store.compacted().0,
             keys: store.keys(),
             bytes: store.bytes(),
-            quota_bytes: service.quota_bytes(),
+            quota_bytes: service.limits().quota_bytes,
+            writes_refused: why_writes_fail(store, service),
             leases: store.leases().len(),
             answered: self.answers.count(),
             proposals_failed: service.proposals_failed(),

@@ -16,18 +16,15 @@ use quorate_runtime::service::StartContext;
 use quorate_runtime::threads::Remote;
 use tokio::sync::Semaphore;
 
+use super::budget::{Budget, Memory};
 use super::connections::Connections;
 use super::counters::Counters;
 use super::goaway::Http2Connections;
 use super::group_handle::GroupHandle;
 use super::reply_limit::ReplyPermits;
 
-/// The memory budget for requests in flight. When it is used up, new requests wait.
-const ROOM_KIB: usize = 128 << 10;
-
-/// The maximum number of concurrent snapshots. Further requests wait. The limit is low because each
-/// snapshot needs two files as large as the store.
-const SNAPSHOTS_MAX: usize = 2;
+/// The most memory for requests that the group is working on. When it is used up, new requests wait.
+const ROOM_KIB_MAX: u64 = 128 << 10;
 
 /// State shared by the request handlers of one thread.
 pub(crate) struct Api {
@@ -37,8 +34,11 @@ pub(crate) struct Api {
     pub(super) room: Arc<Semaphore>,
     /// Permits for large replies.
     pub(super) large: ReplyPermits,
-    /// Permits for snapshots.
+    /// Permits for snapshots. Each one needs two files as large as the store.
     pub(super) snapshots: Arc<Semaphore>,
+    /// Permits for converting large replies to JSON.
+    pub(super) conversions: Arc<Semaphore>,
+    pub(super) memory: Memory,
     /// Call and byte counters.
     pub(super) counts: Counters,
     /// The open connections.
@@ -52,13 +52,17 @@ pub(super) struct Shared {
     room: Arc<Semaphore>,
     large: ReplyPermits,
     snapshots: Arc<Semaphore>,
+    conversions: Arc<Semaphore>,
+    memory: Memory,
     pub(super) connections: Arc<AtomicUsize>,
 }
 
-impl Default for Shared {
-    fn default() -> Self {
-        let [room, snapshots] = [ROOM_KIB, SNAPSHOTS_MAX].map(Semaphore::new).map(Arc::new);
-        Self { room, large: ReplyPermits::default(), snapshots, connections: Arc::default() }
+impl Shared {
+    pub(super) fn new(memory: Memory, conversions_max: usize) -> Self {
+        let permits = [room_kib(&memory) as usize, conversions_max, conversions_max];
+        let [room, snapshots, conversions] = permits.map(Semaphore::new).map(Arc::new);
+        let (large, connections) = Default::default();
+        Self { room, large, snapshots, conversions, memory, connections }
     }
 }
 
@@ -74,7 +78,7 @@ pub(super) struct Control {
 impl Api {
     /// Creates the state of one thread.
     pub(super) fn new(group_handle: GroupHandle, info: NodeInfo, shared: Shared) -> Rc<Self> {
-        let Shared { room, large, snapshots, connections } = shared;
+        let Shared { room, large, snapshots, conversions, memory, connections } = shared;
         let (counts, http2_connections) = Default::default();
         let connected = Rc::new(Connections::new(connections));
         Rc::new(Self {
@@ -83,6 +87,8 @@ impl Api {
             room,
             large,
             snapshots,
+            conversions,
+            memory,
             counts,
             connected,
             http2_connections,
@@ -99,6 +105,11 @@ impl Api {
     {
         self.info.control.ask(task).await.map_err(|_| Refusal::Stopped)
     }
+}
+
+/// The memory for requests that the group is working on.
+pub(super) fn room_kib(memory: &Memory) -> u32 {
+    (memory.requests.limit() >> 10).min(ROOM_KIB_MAX) as u32
 }
 
 /// Returns the number of KiB to charge against the memory budget for a request of this size.
@@ -127,6 +138,7 @@ impl NodeInfo {
     pub(super) fn new(
         node: &StartContext<'_>,
         etcd: &crate::Config,
+        budget: &Budget,
         control: Remote<Control>,
     ) -> Self {
         let config = node.config;
@@ -139,7 +151,7 @@ impl NodeInfo {
             node: node.node(),
             schemes,
             request_bytes_max: etcd.request_bytes_max,
-            quota_bytes: etcd.quota_bytes,
+            quota_bytes: budget.limits.quota_bytes,
             learners_max: etcd.learners_max,
             catalog: node.catalog,
             names: config.admin_names.clone(),

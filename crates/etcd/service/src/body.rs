@@ -10,7 +10,7 @@ use bytes::Bytes;
 use http_body::{Frame, SizeHint};
 use hyper::header::{CONTENT_TYPE, HeaderValue};
 use hyper::{Response, StatusCode};
-use quorate_etcd::grpc::Status;
+use quorate_etcd::grpc::{Status, frame};
 use tokio::sync::mpsc;
 
 use super::connection_state::Disconnected;
@@ -40,7 +40,11 @@ impl Sender {
             (Self::JsonLines(lines), message) => {
                 lines.send(message).await.map_err(|_| Disconnected)
             }
-            (Self::Grpc(out), Ok(message)) => out.send(&message).await,
+            (Self::Grpc(out), Ok(message)) => {
+                let framed = frame(&message);
+                drop(message);
+                out.send_piece(framed).await
+            }
             (Self::Grpc(out), Err(status)) => {
                 out.fail(&status);
                 Ok(())

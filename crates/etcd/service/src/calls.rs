@@ -12,7 +12,7 @@ use hyper::header::HOST;
 use hyper::{Request as HttpRequest, Response as HttpResponse};
 use quorate_etcd::Refusal;
 use quorate_etcd::grpc::only_message;
-use quorate_etcd::methods::decode_request;
+use quorate_etcd::methods::{decode_request, decoding_bytes};
 use quorate_etcd::server::{Context, Request};
 use quorate_http2::{ErrorCode, Event, Field, Fields, StreamId};
 use tokio::sync::Notify;
@@ -25,7 +25,7 @@ use super::counters::{CallInFlight, Counters, Method};
 use super::direct_reply::DirectReply;
 use super::incoming::{Bodies, RequestBody};
 use super::message::Caller;
-use super::outgoing::Outgoing;
+use super::outgoing::{Outgoing, reply};
 use super::reply_limit::may_be_large;
 use super::upload::Upload;
 use super::{grpc, pages};
@@ -39,6 +39,8 @@ const QUEUED_BYTES_MAX: usize = 64 << 20;
 /// this number, because a cancelled call frees its stream immediately while the group is still
 /// processing it.
 const UNDER_WAY_MAX: usize = 20_000;
+/// The memory of a stream and its task, besides its headers.
+const STREAM_BYTES: usize = 4 << 10;
 
 /// Dispatches the requests that arrive on one connection.
 pub(super) struct Calls {
@@ -62,6 +64,8 @@ struct CachedHead {
     fields: Weak<Fields>,
     method: Rc<Method>,
     context: Context,
+    /// The size of the headers. Each call copies the credentials among them.
+    bytes: usize,
 }
 
 impl Calls {
@@ -110,15 +114,28 @@ impl Calls {
 
     fn handle_headers(&mut self, stream: StreamId, fields: Arc<Fields>, end: bool) {
         self.spawn_pending();
-        if self.wire.state().queued_bytes() > QUEUED_BYTES_MAX
-            || self.client.under_way() >= UNDER_WAY_MAX
-        {
+        let queued = self.wire.state().queued_bytes();
+        if queued > QUEUED_BYTES_MAX || self.client.under_way() >= UNDER_WAY_MAX {
             return self.wire.output().reset(stream, ErrorCode::REFUSED_STREAM);
+        }
+        // Small replies never wait for memory, so a client that does not read must stop asking.
+        let replies = &self.wire.replies;
+        if queued > 0 && replies.used() / 2 >= replies.limit() {
+            replies.count_refusal();
+            return self.refuse(stream, &fields, Refusal::RepliesFull);
         }
         if end {
             self.spawn_task(stream, fields, true);
         } else {
             self.begun = Some((stream, fields));
+        }
+    }
+
+    fn refuse(&self, stream: StreamId, fields: &Fields, refusal: Refusal) {
+        if is_grpc(fields) {
+            reply(&self.wire, stream, Err(refusal.into()));
+        } else {
+            self.wire.output().reset(stream, ErrorCode::REFUSED_STREAM);
         }
     }
 
@@ -160,7 +177,7 @@ impl Calls {
             self.known = self.parse_kv_headers(fields);
         }
         let (Some(known), Some(message)) = (&self.known, only_message(data)) else { return false };
-        let kib = kib(message.len());
+        let kib = kib(message.len() + known.bytes + decoding_bytes(known.method.path, &message));
         let request = match decode_request(known.method.path, message) {
             // A multi-key range needs a task, because its reply may have to be sent in chunks.
             Some(Ok(Request::Range(range))) if !range.range_end.is_empty() => return false,
@@ -184,7 +201,7 @@ impl Calls {
     fn parse_kv_headers(&self, fields: &Arc<Fields>) -> Option<CachedHead> {
         let path = fields.text(":path").filter(|path| path.starts_with(KEYS) && is_grpc(fields))?;
         let (method, context) = (self.api.counts.method(path)?, self.identify_caller(fields).ok()?);
-        Some(CachedHead { fields: Arc::downgrade(fields), method, context })
+        Some(CachedHead { fields: Arc::downgrade(fields), method, context, bytes: size(fields) })
     }
 
     fn identify_caller(&self, fields: &Fields) -> Result<Context, Refusal> {
@@ -197,22 +214,31 @@ impl Calls {
 
     /// Spawns a task to handle a request.
     fn spawn_task(&mut self, stream: StreamId, fields: Arc<Fields>, ended: bool) {
-        let body = RequestBody::new(self.wire.clone(), stream, self.arriving.clone(), ended);
+        let memory = &self.api.memory.requests;
+        let Some(held) = memory.try_hold(STREAM_BYTES + 2 * size(&fields)) else {
+            return self.refuse(stream, &fields, Refusal::RequestsFull);
+        };
+        let (wire, arriving) = (self.wire.clone(), self.arriving.clone());
+        let body = RequestBody::new(wire, stream, arriving, ended, memory.hold(0));
         if is_grpc(&fields) {
             let method = fields.text(":path").unwrap_or_default();
             let counted = self.api.counts.begin(method).attach_to(&self.client);
             let out = Outgoing::new(self.wire.clone(), stream, counted);
             let (context, api) = (self.identify_caller(&fields), self.api.clone());
-            tokio::task::spawn_local(grpc::answer(api, context, fields, body, out));
+            tokio::task::spawn_local(grpc::answer(api, context, fields, body, out, held));
         } else {
             let page = serve_page(self.api.clone(), self.wire.clone(), stream, fields, body);
             let under_way = self.client.begin_call("HTTP", false);
             tokio::task::spawn_local(async move {
                 page.await;
-                drop(under_way);
+                drop((under_way, held));
             });
         }
     }
+}
+
+fn size(fields: &Fields) -> usize {
+    fields.iter().map(|(name, value)| name.len() + value.len()).sum()
 }
 
 fn is_grpc(fields: &Fields) -> bool {
@@ -276,7 +302,7 @@ async fn send(
     let mut written = match body {
         _ if is_head => return Ok(()),
         Body::Whole(data) => {
-            wire.output().send_data(stream, data.unwrap_or_default(), true);
+            wire.send_data(stream, data.unwrap_or_default(), true);
             return wire.wait_sent(stream, waker).await;
         }
         Body::Stream(written) => written,
@@ -318,7 +344,8 @@ mod tests {
     #[test]
     fn cancelled_calls_still_count_toward_the_in_flight_limit() {
         let (api, queue) = api();
-        let (wire, connected) = (ConnectionState::new(Duration::MAX), Rc::<Connections>::default());
+        let (wire, connected) =
+            (ConnectionState::new(Duration::MAX, Default::default()), Rc::<Connections>::default());
         let connection = connected.register("10.0.0.7:4711".parse().unwrap());
         let mut calls = Calls::new(api, wire.clone(), None, connection.client());
         let limits =
@@ -343,5 +370,38 @@ mod tests {
             carry(&mut wire.state(), &mut client);
         }
         assert_eq!(queue.take().len(), UNDER_WAY_MAX);
+    }
+
+    /// Streams whose requests never arrive take only the memory that is meant for them.
+    #[tokio::test]
+    async fn idle_streams_beyond_the_request_memory_are_refused_by_name() {
+        let (api, _queue) = api();
+        let _others = api.memory.requests.hold(api.memory.requests.limit() as usize - 100_000);
+        let wire = ConnectionState::new(Duration::MAX, Default::default());
+        let connection = api.connected.register("10.0.0.7:4711".parse().unwrap());
+        let mut calls = Calls::new(api.clone(), wire.clone(), None, connection.client());
+        let limits =
+            Limits { streams: 0, stream_window_bytes: 1 << 16, connection_window_bytes: 1 << 16 };
+        let mut client = Connection::client(limits);
+        let head = [
+            Field::new(":method", b"POST"),
+            Field::new(":scheme", b"http"),
+            Field::new(":path", b"/etcdserverpb.Watch/Watch"),
+            Field::new("content-type", b"application/grpc"),
+        ];
+        (0..50).for_each(|_| _ = client.open(&head, false));
+        carry(&mut client, &mut wire.state());
+        let tasks = tokio::task::LocalSet::new();
+        let _inside = tasks.enter();
+        while let Some(event) = { wire.state().next_event() } {
+            calls.take(event);
+        }
+        calls.spawn_pending();
+        carry(&mut wire.state(), &mut client);
+        let refused = std::iter::from_fn(|| client.next_event()).filter(|event| {
+            let Event::Head { fields, .. } = event else { return false };
+            fields.text("grpc-message") == Some(Refusal::RequestsFull.text())
+        });
+        assert_eq!((refused.count(), api.memory.requests.refusals()), (27, 27));
     }
 }

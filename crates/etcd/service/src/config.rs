@@ -12,8 +12,31 @@ pub struct Config {
     /// The maximum size of a request.
     pub request_bytes_max: usize,
     /// The maximum size of the store. If the store grows beyond this size, writes fail and the
-    /// NOSPACE alarm is raised.
-    pub quota_bytes: u64,
+    /// NOSPACE alarm is raised. This and the following limits default to a part of the service's
+    /// share of the node.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub quota_bytes: Option<u64>,
+    /// The memory for keys, values, leases and users. Reaching it also raises the NOSPACE alarm.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub data_memory_bytes: Option<u64>,
+    /// The memory for one reply, and for all unsent replies.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reply_memory_bytes: Option<u64>,
+    /// The memory for open streams and for requests.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub request_memory_bytes: Option<u64>,
+    /// The memory for watches.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub watch_memory_bytes: Option<u64>,
+    /// The memory for unsent watch responses.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub event_memory_bytes: Option<u64>,
+    /// The number of keys that one request may examine.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub request_keys_max: Option<u64>,
+    /// The maximum number of client connections.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub connections_max: Option<u64>,
     /// How often to send progress notifications to idle watches that have requested them.
     pub progress_notify_ms: u64,
     /// How long a client may be idle before it is removed from the deduplication table. This
@@ -51,7 +74,14 @@ impl Default for Config {
     fn default() -> Self {
         Self {
             request_bytes_max: 3 << 19,
-            quota_bytes: 2 << 30,
+            quota_bytes: None,
+            data_memory_bytes: None,
+            reply_memory_bytes: None,
+            request_memory_bytes: None,
+            watch_memory_bytes: None,
+            event_memory_bytes: None,
+            request_keys_max: None,
+            connections_max: None,
             progress_notify_ms: 600_000,
             client_idle_ms: 3_600_000,
             history_ms: 0,

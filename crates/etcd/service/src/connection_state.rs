@@ -7,6 +7,8 @@ use std::rc::Rc;
 use std::task::Waker;
 use std::time::Duration;
 
+use bytes::Bytes;
+use quorate_etcd::Buffers;
 use quorate_http2::{Connection, ErrorCode, Limits, StreamId};
 use tokio::sync::Notify;
 use tokio::time::timeout;
@@ -32,16 +34,29 @@ pub(super) struct ConnectionState {
     listeners: RefCell<BTreeMap<StreamId, Rc<Notify>>>,
     /// A stream is reset if its client reads nothing for this long.
     send_timeout: Duration,
+    /// The memory of all clients' unsent replies.
+    pub(super) replies: Buffers,
 }
 
 impl ConnectionState {
-    pub(super) fn new(send_timeout: Duration) -> Rc<Self> {
+    pub(super) fn new(send_timeout: Duration, replies: Buffers) -> Rc<Self> {
         Rc::new(Self {
             http: RefCell::new(Connection::server(LIMITS)),
             writer: RefCell::new(Waker::noop().clone()),
             listeners: RefCell::default(),
             send_timeout,
+            replies,
         })
+    }
+
+    /// Sends a chunk of a reply, and counts its memory while it is queued.
+    pub(super) fn send_data(&self, stream: StreamId, data: Bytes, end: bool) {
+        self.output().send_data_with(stream, data, end, |data| self.count(data));
+    }
+
+    /// Counts a chunk of a reply until it is dropped.
+    pub(super) fn count(&self, data: Bytes) -> Bytes {
+        self.replies.hold(0).attach(data)
     }
 
     /// Borrows the connection to queue output, and wakes the socket task to send it.
@@ -117,7 +132,6 @@ pub(super) mod tests {
     use std::pin::pin;
     use std::task::{Context, Poll};
 
-    use bytes::Bytes;
     use quorate_http2::Field;
     use tokio::time::sleep;
 
@@ -135,7 +149,7 @@ pub(super) mod tests {
 
     /// Creates a connected client and server with one open request.
     pub(crate) fn asked(send_timeout: Duration) -> (Connection, Rc<ConnectionState>, StreamId) {
-        let wire = ConnectionState::new(send_timeout);
+        let wire = ConnectionState::new(send_timeout, Buffers::default());
         let mut client = Connection::client(Limits { stream_window_bytes: WINDOW, ..LIMITS });
         let request = [
             Field::new(":method", b"POST"),

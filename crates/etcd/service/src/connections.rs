@@ -25,6 +25,8 @@ pub(crate) struct Connections {
 pub(super) struct Client {
     peer: SocketAddr,
     heard: Cell<Instant>,
+    /// The bytes that an HTTP/1.1 connection has read since its last complete message.
+    input: Cell<usize>,
     asked: Cell<u64>,
     outstanding: Cell<usize>,
     streams: Cell<usize>,
@@ -68,6 +70,7 @@ impl Connections {
         let client = Rc::new(Client {
             peer,
             heard: Cell::new(Instant::now()),
+            input: Cell::default(),
             asked: Cell::default(),
             outstanding: Cell::default(),
             streams: Cell::default(),
@@ -109,6 +112,13 @@ impl Client {
     /// Resets the idle time.
     pub(super) fn record_activity(&self) {
         self.heard.set(Instant::now());
+        self.input.set(0);
+    }
+
+    /// Adds bytes that were read, and returns how many there were since the last activity.
+    pub(super) fn add_input(&self, bytes: usize) -> usize {
+        self.input.set(self.input.get() + bytes);
+        self.input.get()
     }
 
     /// Records the credentials of a call.

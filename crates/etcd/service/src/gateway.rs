@@ -10,9 +10,9 @@ use std::rc::Rc;
 use bytes::Bytes;
 use hyper::{HeaderMap, Request, Response, StatusCode};
 use prost_reflect::{MessageDescriptor, MethodDescriptor};
-use quorate_etcd::Code;
-use quorate_etcd::grpc::{Status, unescape};
+use quorate_etcd::grpc::{Status, only_message, unescape};
 use quorate_etcd::server::Context;
+use quorate_etcd::{Buffers, Code, Refusal};
 use serde_json::json;
 
 use super::api::Api;
@@ -20,6 +20,7 @@ use super::body::{self, Body, Encoding, Written, lines};
 use super::grpc::context;
 use super::json::{describe, parse, write};
 use super::methods::{Kind, ROUTES};
+use super::outgoing::Reply;
 use super::reply_limit::in_place;
 use super::streams;
 use super::upload::{JsonMessages, Requests, Upload};
@@ -28,6 +29,9 @@ use super::upload::{JsonMessages, Requests, Upload};
 /// `Grpc-Metadata-hasleader: true` corresponds to gRPC's `hasleader`, which makes a call require a
 /// leader.
 const METADATA_PREFIX: &str = "grpc-metadata-";
+
+/// A reply of at most this size is converted to JSON on its connection's thread.
+const QUICK_BYTES: usize = 128 << 10;
 
 /// Strips the version prefix. Returns `None` if the path has none.
 fn route(path: &str) -> Option<&str> {
@@ -86,10 +90,31 @@ async fn call(
     if let Some(kind) = Kind::of(method) {
         return stream(api, kind, context, &described, upload).await;
     }
-    let text = upload.whole(text_bytes_max(&api)).await?;
-    let done = api.unary(method, &context, parse(&text, &described.input())?).await?;
-    let text = write(&described.output(), done.message())?;
-    Ok(body::json(StatusCode::OK, Body::text(in_place(text.into(), done.place))))
+    let requests = &api.memory.requests;
+    let text = upload.whole(text_bytes_max(&api), requests).await?;
+    let message = requests.hold(0).attach(parse(&text, &described.input(), requests)?);
+    drop(text);
+    let Reply { framed, place, .. } = api.unary(method, &context, message).await?;
+    let message = only_message(&framed).unwrap_or_default();
+    let text = to_json(&api, described.output(), message).await?;
+    Ok(body::json(StatusCode::OK, Body::text(in_place(text, place))))
+}
+
+/// Converts a reply, and counts its memory until the result is dropped. Converting a large reply
+/// takes long and needs several times its size, so only a few are converted at once, on other
+/// threads.
+async fn to_json(api: &Api, kind: MessageDescriptor, message: Bytes) -> Result<Bytes, Status> {
+    let held = api.memory.replies.hold(3 * message.len());
+    if message.len() <= QUICK_BYTES {
+        return Ok(held.attach(write(&kind, message)?.into()));
+    }
+    let permit = api.conversions.clone().acquire_owned().await;
+    let converted = tokio::task::spawn_blocking(move || {
+        let text = write(&kind, message);
+        drop(permit);
+        Ok(held.attach(text?.into()))
+    });
+    converted.await.map_err(|_| Refusal::Stopped)?
 }
 
 /// Answers a streaming call. The response headers are delayed until the first message is ready, so
@@ -101,11 +126,17 @@ async fn stream(
     described: &MethodDescriptor,
     upload: Upload,
 ) -> Result<Response<Body>, Status> {
-    let requests = JsonMessages::new(upload, described.input(), text_bytes_max(&api));
+    let requests = JsonMessages::new(
+        upload,
+        described.input(),
+        text_bytes_max(&api),
+        api.memory.requests.clone(),
+    );
+    let encoding = Box::new(JsonLines(described.output(), api.memory.events.clone()));
     let (out, messages) = lines();
     let requests = Requests::Json(requests);
     tokio::task::spawn_local(streams::serve(api, kind, context, requests, out));
-    let written = Written::begin(messages, Box::new(JsonLines(described.output()))).await?;
+    let written = Written::begin(messages, encoding).await?;
     Ok(body::json(StatusCode::OK, Body::Stream(written)))
 }
 
@@ -123,13 +154,13 @@ fn metadata(headers: &HeaderMap) -> impl Iterator<Item = (&[u8], &[u8])> {
     })
 }
 
-/// Encodes a stream as JSON lines.
-struct JsonLines(MessageDescriptor);
+/// Encodes a stream as JSON lines, and counts their memory until they are sent.
+struct JsonLines(MessageDescriptor, Buffers);
 
 impl Encoding for JsonLines {
     fn message(&self, message: Bytes) -> Bytes {
         match write(&self.0, message) {
-            Ok(result) => format!("{{\"result\":{result}}}\n").into(),
+            Ok(result) => self.1.hold(0).attach(format!("{{\"result\":{result}}}\n").into()),
             Err(status) => error(&status),
         }
     }
@@ -174,7 +205,6 @@ fn http_code(code: Code) -> StatusCode {
 #[cfg(test)]
 mod tests {
     use hyper::header::HeaderValue;
-    use quorate_etcd::Refusal;
     use quorate_etcd::server::Token;
 
     use super::*;

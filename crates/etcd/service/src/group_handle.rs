@@ -3,9 +3,9 @@
 use std::rc::Rc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use quorate_etcd::Refusal;
 use quorate_etcd::messages::etcdserverpb as pb;
 use quorate_etcd::server::{ClientRequest, Context, Request, StreamId};
+use quorate_etcd::{Held, Refusal};
 use quorate_runtime::event_loop::RequestQueue;
 use tokio::sync::{mpsc, oneshot};
 
@@ -26,7 +26,11 @@ impl GroupHandle {
     }
 
     /// Queues a call immediately and returns a channel that will receive the reply.
-    pub(crate) fn send(&self, context: &Context, request: Request) -> oneshot::Receiver<Answer> {
+    pub(crate) fn send(
+        &self,
+        context: &Context,
+        request: Request,
+    ) -> oneshot::Receiver<(Answer, Held)> {
         let (answer, answered) = oneshot::channel();
         self.submit(context.clone(), request, Caller::Task(answer));
         answered
@@ -37,9 +41,10 @@ impl GroupHandle {
         self.queue.push(GroupMessage::Call { context, request: Box::new(request), caller });
     }
 
-    /// Makes a call and waits for its answer.
+    /// Makes a call and waits for its answer. The answer's memory is not counted from then on, so a
+    /// caller that keeps a large one while it waits must count it.
     pub(crate) async fn call(&self, context: &Context, request: Request) -> Answer {
-        self.send(context, request).await.unwrap_or(Err(Refusal::Stopped))
+        self.send(context, request).await.map_or(Err(Refusal::Stopped), |(answer, _)| answer)
     }
 
     /// Opens a watch stream.

@@ -4,11 +4,11 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
-use quorate_etcd::Refusal;
 use quorate_etcd::grpc::{
     CLIENT_ID_KEY, OPEN_CLIENT, SEQUENCE_KEY, Status, parse_client_id, parse_tag,
 };
 use quorate_etcd::server::{Context, Request, Token};
+use quorate_etcd::{Held, Refusal};
 use quorate_http2::Fields;
 
 use super::api::Api;
@@ -22,20 +22,21 @@ use super::{locks, ranges, streams};
 /// This method is handled separately, because its response may be too large to hold in memory.
 const RANGE: &str = "/etcdserverpb.KV/Range";
 
-/// Answers one call.
+/// Answers one call, and holds the memory of its stream meanwhile.
 pub(super) async fn answer(
     api: Rc<Api>,
     context: Result<Context, Refusal>,
     fields: Arc<Fields>,
     body: RequestBody,
     out: Outgoing,
+    _stream: Held,
 ) {
     let context = match context {
         Ok(context) => context,
         Err(refusal) => return out.reply(Err(refusal.into())).await,
     };
     let method = fields.text(":path").unwrap_or_default();
-    let mut requests = Requests::new(body, api.info.request_bytes_max);
+    let mut requests = Requests::new(body, api.info.request_bytes_max, &api.memory.requests);
     if let Some(kind) = Kind::of(method) {
         return Box::pin(streams::serve(api, kind, context, requests, Sender::Grpc(out))).await;
     }

@@ -16,8 +16,8 @@ use http_body::{Body as _, Frame, SizeHint};
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper::{Request, Response};
-use quorate_etcd::Code;
 use quorate_etcd::grpc::Status;
+use quorate_etcd::{Code, Held, Refusal};
 use quorate_runtime::net::http::{self, HttpOptions};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::sync::Notify;
@@ -29,6 +29,11 @@ use super::upload::Upload;
 use super::websocket::{self, Upgrade};
 use super::{gateway, pages};
 
+/// A connection may buffer this much of an incomplete message without counting it.
+const UNCOUNTED_BYTES: usize = 16 << 10;
+/// The size of hyper's read buffer. Request bodies are counted as they leave it.
+const HEAD_BYTES_MAX: usize = 408 << 10;
+
 /// Serves a connection until it ends. `first` holds the bytes already read from it.
 pub(super) async fn serve<S>(api: Rc<Api>, client: Rc<Client>, first: Bytes, stream: S)
 where
@@ -36,7 +41,9 @@ where
 {
     let (answering, upgrade) =
         (Rc::<ResponseTracker>::default(), RefCell::<Option<Upgrade>>::default());
-    let socket = Socket { first, stream, answering: answering.clone(), has_ended: false };
+    let input =
+        Input { client: client.clone(), held: api.memory.requests.hold(0), max: HEAD_BYTES_MAX };
+    let socket = Socket { first, stream, answering: answering.clone(), has_ended: false, input };
     let service = service_fn(|request: Request<Incoming>| {
         // Mark the response as in progress now, because the next read from the socket may already
         // return EOF.
@@ -55,7 +62,10 @@ where
         Err(error) => return tracing::debug!(%error, "an etcd client's connection ended"),
     };
     match upgrade.take() {
-        Some(upgrade) => websocket::serve(api, &client, upgrade, socket, rest).await,
+        Some(upgrade) => {
+            socket.input.max = usize::MAX;
+            websocket::serve(api, &client, upgrade, socket, rest).await;
+        }
         None => drop(socket.shutdown().await), // the client may have gone
     }
 }
@@ -71,7 +81,7 @@ async fn answer(
     let _call = client.begin_call("HTTP", false);
     let (head, body) = request.into_parts();
     let upload = match &answered {
-        Some(answered) => answered.whole(Upload::Http1(body), gateway::text_bytes_max(api)).await,
+        Some(answered) => answered.whole(Upload::Http1(body), api).await,
         None => Ok(Upload::Http1(body)),
     };
     let response = match upload {
@@ -130,10 +140,10 @@ struct ResponseGuard(Rc<ResponseTracker>);
 
 impl ResponseGuard {
     /// Reads the whole request body. Fails if the client half-closes first.
-    async fn whole(&self, upload: Upload, bytes_max: usize) -> Result<Upload, Status> {
+    async fn whole(&self, upload: Upload, api: &Api) -> Result<Upload, Status> {
         tokio::select! {
             biased;
-            whole = upload.whole(bytes_max) => Ok(whole?.into()),
+            whole = upload.whole(gateway::text_bytes_max(api), &api.memory.requests) => Ok(whole?.into()),
             () = self.0.ended.notified() => Err(Status::new(Code::InvalidArgument, "unexpected EOF")),
         }
     }
@@ -177,6 +187,30 @@ struct Socket<S> {
     stream: S,
     answering: Rc<ResponseTracker>,
     has_ended: bool,
+    input: Input,
+}
+
+/// Counts the read buffer of hyper or of a WebSocket. It grows with the largest message, and does
+/// not shrink.
+struct Input {
+    client: Rc<Client>,
+    held: Held,
+    max: usize,
+}
+
+impl Input {
+    /// Counts the bytes of one read. The body of a request is left to its handler, which can
+    /// explain a refusal.
+    fn add(&mut self, bytes: usize, is_body: bool) -> io::Result<()> {
+        if is_body {
+            return Ok(());
+        }
+        let buffered = self.client.add_input(bytes).min(self.max).saturating_sub(UNCOUNTED_BYTES);
+        if buffered <= self.held.bytes() || self.held.try_resize(buffered) {
+            return Ok(());
+        }
+        Err(io::Error::other(Refusal::RequestsFull))
+    }
 }
 
 impl<S: AsyncRead + Unpin> AsyncRead for Socket<S> {
@@ -199,6 +233,8 @@ impl<S: AsyncRead + Unpin> AsyncRead for Socket<S> {
                 read => read?,
             }
             self.has_ended = buffer.filled().len() == before;
+            let is_body = self.answering.is_under_way.get();
+            self.input.add(buffer.filled().len() - before, is_body)?;
         }
         if self.has_ended && self.answering.is_under_way.get() {
             self.answering.reader.replace(Some(context.waker().clone()));

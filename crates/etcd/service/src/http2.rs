@@ -12,6 +12,7 @@ use std::rc::Rc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use quorate_etcd::{Buffers, Held};
 use quorate_http2::Event;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::task::coop::has_budget_remaining;
@@ -25,6 +26,8 @@ const READ_BYTES: usize = 64 << 10;
 /// To apply backpressure, the task stops reading while this many bytes are waiting to be written to
 /// the socket. Data held back by flow control does not count towards the limit.
 const UNREAD_BYTES_MAX: usize = 1 << 20;
+/// The same limit while the replies of all clients fill their memory.
+const UNREAD_BYTES_MIN: usize = 16 << 10;
 /// How long a connection may be idle before the server pings the client.
 const PING_AFTER: Duration = Duration::from_secs(60);
 const PING_TIMEOUT: Duration = Duration::from_secs(20);
@@ -38,13 +41,14 @@ thread_local! {
 pub(super) async fn serve<S>(
     stream: S,
     first: &[u8],
+    replies: Buffers,
     calls: impl FnOnce(Rc<ConnectionState>) -> Calls,
 ) where
     S: AsyncRead + AsyncWrite + Unpin,
 {
-    let wire = ConnectionState::new(READ_TIMEOUT);
-    let mut socket =
-        Socket { stream, wire: wire.clone(), calls: calls(wire), liveness: Liveness::new() };
+    let (unread, liveness) = (replies.hold(0), Liveness::new());
+    let wire = ConnectionState::new(READ_TIMEOUT, replies);
+    let mut socket = Socket { stream, wire: wire.clone(), calls: calls(wire), liveness, unread };
     socket.take(first);
     let ended = std::future::poll_fn(|context| socket.poll(context)).await;
     tracing::debug!(ended = %ended, "an etcd client's connection ended");
@@ -56,6 +60,8 @@ struct Socket<S> {
     wire: Rc<ConnectionState>,
     calls: Calls,
     liveness: Liveness,
+    /// The memory of the output that the socket has not accepted.
+    unread: Held,
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
@@ -69,6 +75,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
             if let Poll::Ready(Err(error)) = written {
                 return Poll::Ready(error);
             }
+            self.unread.resize(self.wire.state().pending().len());
             self.dispatch_events();
             if let (Some(why), true) = (self.wire.state().is_over(), written.is_ready()) {
                 return Poll::Ready(io::Error::other(why));
@@ -87,7 +94,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
     /// Whether reading must pause until pending output is written.
     fn is_read_paused(&self) -> bool {
         let http = self.wire.state();
-        http.is_over().is_some() || http.pending().len() > UNREAD_BYTES_MAX
+        let unread = http.pending().len();
+        let is_full = self.unread.bytes() > UNREAD_BYTES_MIN && self.wire.replies.room() == 0;
+        http.is_over().is_some() || unread > UNREAD_BYTES_MAX || is_full
     }
 
     /// Writes as much as possible. Returns `Ready` when all output is flushed.
@@ -205,7 +214,7 @@ mod tests {
         let connection = api.connected.register("10.0.0.7:4711".parse().unwrap());
         let (mut client, socket) = duplex(socket_bytes);
         let calls = |wire| Calls::new(api, wire, None, connection.client());
-        let mut served = pin!(serve(BufWriter::new(socket), PREFACE, calls));
+        let mut served = pin!(serve(BufWriter::new(socket), PREFACE, Buffers::default(), calls));
         let (mut context, mut bytes) = (Context::from_waker(Waker::noop()), [0; 256]);
         let mut received = ReadBuf::new(&mut bytes);
         loop {

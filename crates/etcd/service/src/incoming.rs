@@ -5,10 +5,14 @@ use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 
 use bytes::Bytes;
+use quorate_etcd::{Held, Refusal};
 use quorate_http2::StreamId;
 use tokio::sync::Notify;
 
-use super::connection_state::{ConnectionState, Disconnected};
+use super::connection_state::ConnectionState;
+
+/// The memory of a queued chunk besides its data.
+const CHUNK_BYTES: usize = 64;
 
 /// The request bodies that are still arriving on a connection and are still needed by a handler.
 pub(super) type Bodies = RefCell<BTreeMap<StreamId, Rc<BodySender>>>;
@@ -24,12 +28,20 @@ pub(super) struct BodySender {
 struct State {
     data: VecDeque<Bytes>,
     has_ended: bool,
-    is_gone: bool,
+    /// The memory of `data`.
+    held: Held,
+    failure: Option<Refusal>,
 }
 
 impl BodySender {
     pub(super) fn push(&self, data: Bytes) {
-        self.state.borrow_mut().data.push_back(data);
+        let state = &mut *self.state.borrow_mut();
+        let bytes = state.held.bytes() + data.len() + CHUNK_BYTES;
+        if state.failure.is_none() && state.held.try_resize(bytes) {
+            state.data.push_back(data);
+        } else {
+            *state = State { failure: Some(Refusal::RequestsFull), ..State::default() };
+        }
         self.waker.notify_one();
     }
 
@@ -39,7 +51,7 @@ impl BodySender {
     }
 
     pub(super) fn abort(&self) {
-        self.state.borrow_mut().is_gone = true;
+        self.state.borrow_mut().failure = Some(Refusal::Stopped);
         self.waker.notify_one();
     }
 }
@@ -54,14 +66,17 @@ pub(super) struct RequestBody {
 }
 
 impl RequestBody {
-    /// Creates a body. `has_ended` is true if the headers already ended the stream.
+    /// Creates a body. `has_ended` is true if the headers already ended the stream. `held` grows
+    /// with the data that the handler has not read.
     pub(super) fn new(
         wire: Rc<ConnectionState>,
         stream: StreamId,
         bodies: Rc<Bodies>,
         has_ended: bool,
+        held: Held,
     ) -> Self {
         let arriving = Rc::<BodySender>::default();
+        arriving.state.borrow_mut().held = held;
         if has_ended {
             arriving.end();
         } else {
@@ -70,17 +85,20 @@ impl RequestBody {
         Self { wire, stream, arriving, bodies }
     }
 
-    /// Reads the next chunk. Returns `None` at the end of the body. This method is cancel safe.
-    pub(super) async fn next(&mut self) -> Option<Result<Bytes, Disconnected>> {
+    /// Reads the next chunk. Returns `None` at the end of the body. The error is `Stopped` if the
+    /// client has gone. This method is cancel safe.
+    pub(super) async fn next(&mut self) -> Option<Result<Bytes, Refusal>> {
         loop {
             {
                 let mut state = self.arriving.state.borrow_mut();
                 if let Some(data) = state.data.pop_front() {
                     self.wire.output().taken(self.stream, data.len());
+                    let left = state.held.bytes().saturating_sub(data.len() + CHUNK_BYTES);
+                    state.held.resize(left);
                     return Some(Ok(data));
                 }
-                if state.is_gone {
-                    return Some(Err(Disconnected));
+                if let Some(refusal) = state.failure {
+                    return Some(Err(refusal));
                 }
                 if state.has_ended {
                     return None;
@@ -102,16 +120,20 @@ impl Drop for RequestBody {
 mod tests {
     use std::time::Duration;
 
+    use quorate_etcd::Buffers;
+
     use super::*;
 
     /// ZK-20 (applied to etcd): no memory is leaked if a call is answered before its whole body has
     /// arrived.
     #[test]
     fn an_abandoned_body_is_discarded() {
-        let (wire, bodies) = (ConnectionState::new(Duration::MAX), Rc::<Bodies>::default());
-        let body = RequestBody::new(wire, StreamId(1), bodies.clone(), false);
+        let (memory, bodies) = (Buffers::default(), Rc::<Bodies>::default());
+        let wire = ConnectionState::new(Duration::MAX, Buffers::default());
+        let body = RequestBody::new(wire, StreamId(1), bodies.clone(), false, memory.hold(0));
         bodies.borrow()[&StreamId(1)].push(Bytes::from_static(b"more"));
+        assert!(memory.used() > 0);
         drop(body);
-        assert!(bodies.borrow().is_empty());
+        assert!(bodies.borrow().is_empty() && memory.used() == 0);
     }
 }

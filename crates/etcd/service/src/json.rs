@@ -10,9 +10,10 @@ use prost_reflect::{
     DescriptorPool, DeserializeOptions, DynamicMessage, Kind, MessageDescriptor, MethodDescriptor,
     SerializeOptions,
 };
-use quorate_etcd::Code;
 use quorate_etcd::grpc::Status;
 use quorate_etcd::messages::DESCRIPTORS;
+use quorate_etcd::methods::OPERATION_BYTES;
+use quorate_etcd::{Buffers, Code, Refusal};
 use serde::Deserialize;
 use serde_json::{Deserializer, Value};
 
@@ -30,10 +31,17 @@ pub(super) fn describe(method: &str) -> Result<MethodDescriptor, Status> {
 
 /// Converts the first JSON value to protobuf. As in etcd, empty input is treated as an empty
 /// message, and trailing input is ignored.
-pub(super) fn parse(text: &[u8], message: &MessageDescriptor) -> Result<Bytes, Status> {
+pub(super) fn parse(
+    text: &[u8],
+    message: &MessageDescriptor,
+    memory: &Buffers,
+) -> Result<Bytes, Status> {
     if text.trim_ascii().is_empty() {
         return Ok(Bytes::new());
     }
+    // A value of a few characters can become a whole message.
+    let values = text.iter().filter(|byte| matches!(byte, b'{' | b',')).count();
+    let _parsed = memory.try_hold(values * OPERATION_BYTES).ok_or(Refusal::RequestsFull)?;
     read(text, message).map_err(|error| Status::new(Code::InvalidArgument, error.to_string()))
 }
 
@@ -94,6 +102,10 @@ pub(super) fn write(message: &MessageDescriptor, bytes: Bytes) -> Result<String,
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn parse(text: &[u8], message: &MessageDescriptor) -> Result<Bytes, Status> {
+        super::parse(text, message, &Buffers::default())
+    }
 
     fn request(method: &str) -> MessageDescriptor {
         describe(method).expect("it is in the API").input()

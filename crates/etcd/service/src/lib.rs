@@ -31,6 +31,7 @@
 //! | `upload`, `incoming`, `json` | request bodies; JSON encoding |
 //! | `body`, `outgoing`, `reply_limit` | responses; the limit on large ones |
 //! | `connection_state`, `goaway` | shared HTTP/2 connection state; graceful shutdown |
+//! | `budget` | the limits that follow from the node's resources, and their meters |
 //! | `counters`, `connections`, `methods` | statistics by method and by connection; the method table |
 //!
 //! `quorate_etcd` implements the semantics of the calls.
@@ -40,6 +41,7 @@ mod api;
 mod archive;
 mod archive_page;
 mod body;
+mod budget;
 mod calls;
 mod cluster;
 mod config;

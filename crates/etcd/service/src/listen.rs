@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use quorate_http2::PREFACE;
-use quorate_runtime::net::{Accepted, Port, PortOptions};
+use quorate_runtime::budget::Meter;
+use quorate_runtime::net::{Accepted, Limit, Port, PortOptions};
 use quorate_runtime::threads::Remote;
 use quorate_runtime::tls::{CertificateLoader, TlsError, common_name};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
@@ -26,18 +27,22 @@ const FIRST_BYTES: usize = 4096;
 /// Idle time before TCP keepalive probes start.
 const KEEP_ALIVE_AFTER: Duration = Duration::from_secs(60);
 
+/// The reason that a refused connection is given.
+const TOO_MANY: &str = "quorate: there are as many connections as connections_max allows";
+
 /// Loads the port's TLS settings. Like gRPC's own servers, the port sets `TCP_USER_TIMEOUT`, so the
 /// kernel closes a connection if a client stops reading or vanishes while output is pending.
 pub(crate) fn options(
     config: &Config,
     loader: &mut CertificateLoader,
+    connections: Meter,
 ) -> Result<PortOptions, TlsError> {
     let protocols = || vec![b"h2".to_vec(), b"http/1.1".to_vec()];
     let load = |tls| loader.acceptor("etcd_tls", tls, move |it| it.alpn_protocols = protocols());
     Ok(PortOptions {
         tls: config.tls.as_ref().map(load).transpose()?,
         also_plain: config.also_plain,
-        limit: None,
+        limit: Some(Limit::metered(connections, quorate_http2::refusal(TOO_MANY))),
         keepalive: Some(KEEP_ALIVE_AFTER),
         user_timeout: Some(READ_TIMEOUT),
     })
@@ -79,11 +84,12 @@ pub(super) async fn serve<S>(
     // sending the first request.
     match first_bytes(&mut stream, &mut first).await {
         Ok(()) if PREFACE.starts_with(&first[..METHOD_BYTES]) => {
+            let replies = api.memory.replies.clone();
             let calls = |wire| {
                 api.http2_connections.register(&wire);
                 Calls::new(api, wire, user, client)
             };
-            http2::serve(stream, &first, calls).await;
+            http2::serve(stream, &first, replies, calls).await;
         }
         Ok(()) => http1::serve(api, client, first.freeze(), stream).await,
         Err(_) => tracing::debug!("an etcd client's connection ended before its first request"),

@@ -220,10 +220,13 @@ pub(super) fn delete(key: &Bytes) -> pb::DeleteRangeRequest {
 /// must read the keys again.
 pub(super) async fn next_events(stream: &mut Stream) -> Result<Option<Vec<Event>>, Status> {
     match stream.receive().await {
-        Some(StreamResponse::Watch(response, bytes)) => {
+        Some(StreamResponse::Watch(response, bytes, _)) => {
             stream.report_sent(bytes);
             match response.canceled {
                 true if response.compact_revision != 0 => Ok(None),
+                true if response.cancel_reason.contains("ResourceExhausted") => {
+                    Err(Status::new(Code::ResourceExhausted, response.cancel_reason))
+                }
                 true => Err(Status::new(Code::PermissionDenied, response.cancel_reason)),
                 false => Ok(Some(response.events)),
             }

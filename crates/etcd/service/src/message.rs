@@ -4,10 +4,10 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use prost::Message;
-use quorate_etcd::Refusal;
 use quorate_etcd::grpc::frame;
 use quorate_etcd::messages::etcdserverpb as pb;
 use quorate_etcd::server::{ClientRequest, Context, Request, StreamId};
+use quorate_etcd::{Held, Refusal};
 use quorate_runtime::event_loop::RequestQueue;
 use tokio::sync::{mpsc, oneshot};
 
@@ -28,7 +28,7 @@ pub(crate) enum GroupMessage<C = Caller, L = Listener> {
 /// The destination of a call's reply.
 pub(crate) enum Caller {
     /// A task that is waiting for the reply.
-    Task(oneshot::Sender<Answer>),
+    Task(oneshot::Sender<(Answer, Held)>),
     /// The reply is written directly to the connection (the fast path).
     DirectReply(DirectReply),
     /// The reply is relayed to a connection thread. The number identifies the call on that thread.
@@ -37,16 +37,17 @@ pub(crate) enum Caller {
 
 /// A message from the group's front end to a connection thread.
 pub(crate) enum Relayed {
-    Answer(u64, Answer),
+    Answer(u64, Answer, Held),
     StreamResponse(StreamId, StreamResponse),
 }
 
 impl Caller {
-    pub(super) fn answer(self, answer: Answer) {
+    /// Passes on a reply. `held` counts its memory until it has been encoded.
+    pub(super) fn answer(self, answer: Answer, held: Held) {
         match self {
-            Self::Task(task) => drop(task.send(answer)), // the client may have gone
+            Self::Task(task) => drop(task.send((answer, held))), // the client may have gone
             Self::DirectReply(call) => call.answer(answer),
-            Self::Relay(thread, ticket) => thread.push(Relayed::Answer(ticket, answer)),
+            Self::Relay(thread, ticket) => thread.push(Relayed::Answer(ticket, answer, held)),
         }
     }
 }
@@ -65,8 +66,8 @@ impl Listener {
     pub(super) fn send(&self, next: StreamResponse, packed: &mut Packed) {
         match (self, next) {
             (Self::Task(task), next) => drop(task.send(next)), // the client may have gone
-            (Self::DirectReply(watcher), StreamResponse::Watch(response, bytes)) => {
-                watcher.send(packed.frame(response), bytes)
+            (Self::DirectReply(watcher), StreamResponse::Watch(response, bytes, held)) => {
+                watcher.send(packed.frame(response), bytes, held)
             }
             (Self::DirectReply(watcher), StreamResponse::End(refusal)) => {
                 watcher.fail(&refusal.into())
@@ -99,9 +100,9 @@ impl Packed {
 /// limits the amount of unsent watch data and the stream's task limits the number of outstanding
 /// keep-alives.
 pub(crate) enum StreamResponse {
-    /// A watch response and its size in bytes. The size is reported to the service once the
+    /// A watch response, its size in bytes and its memory. The size is reported to the service once the
     /// response has been sent.
-    Watch(Box<pb::WatchResponse>, usize),
+    Watch(Box<pb::WatchResponse>, usize, Held),
     /// A keep-alive response.
     KeepAlive(pb::LeaseKeepAliveResponse),
     /// The error that ends the stream.

@@ -5,10 +5,11 @@ use std::fmt::Write as _;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use quorate_etcd::grpc::{DONE_BEFORE_KEY, Left, Status, escape, frame, only_message};
+use quorate_etcd::Held;
+use quorate_etcd::grpc::{DONE_BEFORE_KEY, Left, Status, escape, frame};
 use quorate_etcd::methods::frame_response;
 use quorate_etcd::server::Response;
-use quorate_http2::{Field, FieldList, StreamId};
+use quorate_http2::{ErrorCode, Field, FieldList, StreamId};
 use tokio::sync::Notify;
 
 use super::connection_state::{ConnectionState, Disconnected};
@@ -34,7 +35,7 @@ pub(super) fn reply(wire: &ConnectionState, stream: StreamId, reply: Result<Repl
                     http.send_head(stream, &[OK, GRPC, left], false);
                 }
             }
-            http.send_data(stream, in_place(framed, place), false);
+            http.send_data_with(stream, in_place(framed, place), false, |data| wire.count(data));
             http.send_trailers(stream, FieldList::Fixed(&GOOD));
         }
         Err(status) => refuse(wire, stream, &status),
@@ -87,23 +88,33 @@ impl Outgoing {
         }
     }
 
-    /// Sends a message, waiting for flow control if necessary.
-    pub(super) async fn send(&self, message: &[u8]) -> Result<(), Disconnected> {
-        self.send_piece(frame(message)).await
-    }
-
     /// Queues a framed message without waiting. Returns false if flow control prevents it from
     /// being sent immediately.
-    pub(super) fn put(&self, framed: Bytes) -> bool {
+    pub(super) fn put(&self, framed: Bytes, held: Held) -> bool {
         self.begin();
         let mut http = self.wire.output();
-        http.send_data(self.stream, framed, false);
+        http.send_data_with(self.stream, framed, false, |data| held.attach(data));
         http.has_room(self.stream)
     }
 
     /// Whether none of the stream's data is blocked by flow control.
     pub(super) fn has_room(&self) -> bool {
         self.wire.state().has_room(self.stream)
+    }
+
+    /// The number of bytes that wait to be sent.
+    pub(super) fn queued_bytes(&self) -> usize {
+        self.wire.state().stream_queued_bytes(self.stream)
+    }
+
+    /// Resets the stream and frees its data. gRPC clients report `ResourceExhausted`.
+    pub(super) fn shed(&self) {
+        self.wire.output().reset(self.stream, ErrorCode::ENHANCE_YOUR_CALM);
+    }
+
+    /// Wakes the task that waits in [`change`](Self::change).
+    pub(super) fn notify(&self) {
+        self.waker.notify_waiters();
     }
 
     /// Whether the stream is still open.
@@ -119,7 +130,7 @@ impl Outgoing {
     /// Sends a chunk of an already framed message.
     pub(super) async fn send_piece(&self, piece: Bytes) -> Result<(), Disconnected> {
         self.begin();
-        self.wire.output().send_data(self.stream, piece, false);
+        self.wire.send_data(self.stream, piece, false);
         self.wire.wait_sent(self.stream, &self.waker).await
     }
 
@@ -163,13 +174,6 @@ pub(super) struct Reply {
     pub(super) left: Option<Left>,
     /// The permit of a large reply, held until the reply is sent.
     pub(super) place: Option<ReplyPermit>,
-}
-
-impl Reply {
-    /// The message without its frame prefix.
-    pub(super) fn message(&self) -> Bytes {
-        only_message(&self.framed).unwrap_or_default()
-    }
 }
 
 impl From<Vec<u8>> for Reply {

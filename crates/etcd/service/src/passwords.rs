@@ -6,6 +6,8 @@
 //! ```
 
 use std::num::NonZeroU32;
+use std::sync::LazyLock;
+use std::time::Duration;
 
 use quorate_contracts::hex;
 use quorate_etcd::Refusal;
@@ -14,6 +16,7 @@ use quorate_etcd::server::{CallId, ClientRequest, NewToken};
 use quorate_runtime::event_loop::RequestQueue;
 use quorate_runtime::os::random_u64;
 use ring::pbkdf2::{self, PBKDF2_HMAC_SHA256};
+use tokio::sync::Semaphore;
 
 use super::jwt::Signer;
 use super::message::GroupMessage;
@@ -30,11 +33,23 @@ const ROUNDS: u32 = 100_000;
 const ROUNDS_MAX: u32 = 10_000_000;
 const HASH_BYTES: usize = 32;
 
+/// How long a password waits for its turn. By then, its call has timed out.
+const WAIT_MAX: Duration = Duration::from_secs(7);
+
+/// Runs slow work on one of as many threads as there are cores. With more threads, a flood of
+/// logins would starve the rest of the node.
+async fn in_turn<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
+    static TURNS: LazyLock<Semaphore> = LazyLock::new(|| {
+        Semaphore::new(std::thread::available_parallelism().map_or(1, Into::into))
+    });
+    let _turn = tokio::time::timeout(WAIT_MAX, TURNS.acquire()).await.ok()?;
+    tokio::task::spawn_blocking(work).await.ok()
+}
+
 /// Hashes a password and sends the result to the group.
 pub(super) fn hash(queue: RequestQueue<GroupMessage>, call: CallId, password: String) {
     tokio::task::spawn_local(async move {
-        let hashed = tokio::task::spawn_blocking(move || hashed(&password, &salt())).await;
-        let hash = hashed.unwrap_or_default();
+        let Some(hash) = in_turn(move || hashed(&password, &salt())).await else { return };
         queue.push(GroupMessage::Asked(ClientRequest::PasswordHashed { call, hash }));
     });
 }
@@ -54,7 +69,7 @@ pub(super) fn check(
             (true, Some(signer)) => signer.sign(&caller),
             (true, None) => secret().map(NewToken::Secret).ok_or(Refusal::AuthFailed),
         };
-        let token = tokio::task::spawn_blocking(work).await.unwrap_or(Err(Refusal::AuthFailed));
+        let Some(token) = in_turn(work).await else { return };
         queue.push(GroupMessage::Asked(ClientRequest::PasswordChecked { call, token }));
     });
 }

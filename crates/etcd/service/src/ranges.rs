@@ -195,9 +195,10 @@ async fn in_pieces(
     let revision = if request.revision > 0 { request.revision } else { seen };
     let limit = (request.limit > 0).then(|| request.limit - first.kvs.len() as i64);
     let rest = Rest { request: pb::RangeRequest { revision, ..request }, next, limit };
-    let first = first.encode_to_vec();
-    let bytes = measure(api, context, &rest).await? + first.len() as u64;
-    Ok((head(bytes, &first)?, rest))
+    let encoded = api.memory.replies.hold(0).attach(first.encode_to_vec().into());
+    drop(first);
+    let bytes = measure(api, context, &rest).await? + encoded.len() as u64;
+    Ok((head(bytes, &encoded)?, rest))
 }
 
 /// Encodes the frame prefix and the first chunk. Later chunks can simply be appended, because
@@ -238,8 +239,7 @@ async fn send(api: &Api, context: &Context, mut rest: Rest, head: Bytes, out: Ou
         };
         let keys = read.kvs.len();
         // Send only the key/value pairs, because the header and the count were in the first chunk.
-        let kvs = pb::RangeResponse { kvs: read.kvs, ..Default::default() };
-        ready = kvs.encode_to_vec().into();
+        ready = pb::RangeResponse { kvs: read.kvs, ..Default::default() }.encode_to_vec().into();
         if !rest.advance(keys, next) {
             let _ = out.send_piece(ready).await; // the client may have gone
             return;

@@ -105,9 +105,9 @@ impl Destinations {
 
     fn deliver(&mut self, relayed: Relayed) {
         match relayed {
-            Relayed::Answer(ticket, answer) => {
+            Relayed::Answer(ticket, answer, held) => {
                 if let Some(caller) = self.calls.remove(&ticket) {
-                    caller.answer(answer);
+                    caller.answer(answer, held);
                 }
             }
             Relayed::StreamResponse(stream, told) => {

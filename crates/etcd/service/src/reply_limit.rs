@@ -132,7 +132,7 @@ pub(super) mod tests {
     use tokio::sync::Notify;
     use tokio::time::{sleep, timeout};
 
-    use super::super::api::{Api, NodeInfo, Schemes};
+    use super::super::api::{Api, NodeInfo, Schemes, Shared};
     use super::super::connection_state::tests::asked;
     use super::super::group_handle::GroupHandle;
     use super::super::message::{Caller, GroupMessage};
@@ -160,7 +160,7 @@ pub(super) mod tests {
             log: PathBuf::new(),
         };
         let queue = inbox.requests(GroupId::KEY_VALUE);
-        (Api::new(GroupHandle::new(queue.clone()), info, Default::default()), queue)
+        (Api::new(GroupHandle::new(queue.clone()), info, Shared::new(Default::default(), 1)), queue)
     }
 
     fn poll<F: Future>(call: Pin<&mut F>) -> Poll<F::Output> {
@@ -171,7 +171,7 @@ pub(super) mod tests {
     fn answer(queue: &RequestQueue<GroupMessage>, response: Response) -> bool {
         match queue.take().pop_front() {
             Some(GroupMessage::Call { caller: Caller::Task(task), .. }) => {
-                task.send(Ok(Box::new(response))).is_ok()
+                task.send((Ok(Box::new(response)), Default::default())).is_ok()
             }
             _ => false,
         }
@@ -179,7 +179,7 @@ pub(super) mod tests {
 
     /// Asserts that a call waits for a permit before it reaches the store, and that the permit is
     /// released together with the reply.
-    fn takes_a_place<T>(
+    async fn takes_a_place<T>(
         api: &Api,
         queue: &RequestQueue<GroupMessage>,
         call: impl Future<Output = T>,
@@ -192,7 +192,7 @@ pub(super) mod tests {
         places.add_permits(1);
         assert!(poll(call.as_mut()).is_pending());
         assert!(answer(queue, response), "the store is not asked");
-        let Poll::Ready(reply) = poll(call) else { panic!("it is not answered") };
+        let reply = call.await;
         assert_eq!(places.available_permits(), 0, "the reply is still there");
         drop(reply);
         assert_eq!(places.available_permits(), 1);
@@ -209,20 +209,20 @@ pub(super) mod tests {
     }
 
     /// KV-1, KV-8: large ranges also need a permit when they come through the gateway or in a transaction.
-    #[test]
-    fn large_gateway_and_txn_replies_take_a_permit() {
+    #[tokio::test]
+    async fn large_gateway_and_txn_replies_take_a_permit() {
         let (api, queue) = api();
         let large = KeyValue { value: vec![b'x'; 2 << 20].into(), ..Default::default() };
         let range = pb::RangeResponse { kvs: vec![large], ..Default::default() };
         let json = hyper::Request::new(Bytes::from(r#"{"key":"AA==","range_end":"AA=="}"#).into());
         let asked = gateway::answer(api.clone(), "/etcdserverpb.KV/Range", json);
-        takes_a_place(&api, &queue, asked, Response::Range(range.clone()));
+        takes_a_place(&api, &queue, asked, Response::Range(range.clone())).await;
         let message = txn(vec![Op::RequestRange(all())]).encode_to_vec().into();
         let context = Context::default();
         let asked = api.unary("/etcdserverpb.KV/Txn", &context, message);
         let responses = vec![pb::ResponseOp { response: Some(OpReply::ResponseRange(range)) }];
         let response = pb::TxnResponse { responses, ..Default::default() };
-        takes_a_place(&api, &queue, asked, Response::Txn(response));
+        takes_a_place(&api, &queue, asked, Response::Txn(response)).await;
     }
 
     /// ZK-20 (applied to etcd): a large range read drops its first chunk while waiting for a

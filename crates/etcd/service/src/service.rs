@@ -7,10 +7,11 @@ use std::sync::Arc;
 
 use quorate_admin::Web;
 use quorate_contracts::GroupId;
-use quorate_etcd::server::{Context, Request, Server, ServerConfig};
+use quorate_etcd::Buffers;
+use quorate_etcd::server::{ClientRequest, Context, Request, Server, ServerConfig};
 use quorate_etcd::store::Store;
 use quorate_runtime::address::reachable;
-use quorate_runtime::budget::Weights;
+use quorate_runtime::budget::{Unit, Weights};
 use quorate_runtime::catalog::{Descriptor, MemberKey, ServiceGroup};
 use quorate_runtime::config::units::{self, KIB, bytes, ms};
 use quorate_runtime::config::{ConfigError, MemberAddress, NodeConfig};
@@ -18,6 +19,7 @@ use quorate_runtime::edits::{Author, PendingEdit};
 use quorate_runtime::error::ServeError;
 use quorate_runtime::event_loop::RequestQueue;
 use quorate_runtime::groups::first_request;
+use quorate_runtime::level::BOUNDED_WORK;
 use quorate_runtime::net::Port;
 use quorate_runtime::os::random_u64;
 use quorate_runtime::service::{
@@ -32,6 +34,7 @@ use tokio::task::JoinHandle;
 use super::adapter::EtcdAdapter;
 use super::api::{Api, Control, NodeInfo, Shared};
 use super::archive::FileArchive;
+use super::budget::{Budget, Memory, Meters};
 use super::group_handle::GroupHandle;
 use super::jwt::Signed;
 use super::message::GroupMessage;
@@ -72,11 +75,17 @@ const GROUPS: [ServiceGroup; 1] = [ServiceGroup { id: GroupId::KEY_VALUE, recove
 /// The upper bound for the `request_bytes_max` setting. It is needed because each request becomes a
 /// single log entry, which cannot be split for replication.
 const REQUEST_BYTES_MAX: usize = 16 << 20;
+/// The lower bound for `request_keys_max`, so that any one key can be deleted.
+const REQUEST_KEYS_MIN: u64 = 100_000;
 
 impl NodeService for Config {
     fn open(&self, node: &mut OpenContext<'_>) -> Result<Option<Start>, ServeError> {
         let config = self.clone();
-        let options = listen::options(self, node.loader).map_err(ConfigError::from)?;
+        let name = DESCRIPTOR.name;
+        let budget = Budget::new(self, node.budgets.share(name));
+        let meter =
+            node.budgets.meter(name, "connections", Unit::Descriptors, budget.connections_max);
+        let options = listen::options(self, node.loader, meter).map_err(ConfigError::from)?;
         let signed = config.jwt.as_ref().map(|jwt| Signed::new(jwt, node.loader)).transpose();
         let signed = signed.map_err(|error| ConfigError::Invalid(error.to_string()))?;
         let open = |address| {
@@ -85,17 +94,34 @@ impl NodeService for Config {
         };
         // A member without an etcd port still replicates the data.
         let port = node.own.port(PORT).map(open).transpose()?;
-        Ok(Some(Box::new(move |node| start(node, &config, port, signed))))
+        Ok(Some(Box::new(move |node| start(node, &config, &budget, port, signed))))
     }
 
     fn check(&self, _: &NodeConfig) -> Result<(), ConfigError> {
+        let counts = [
+            ("request_keys_max", self.request_keys_max, REQUEST_KEYS_MIN),
+            ("connections_max", self.connections_max, 1),
+        ];
+        if let Some((key, _, min)) =
+            counts.iter().find(|(_, set, min)| set.is_some_and(|it| it < *min))
+        {
+            return Err(ConfigError::Invalid(format!(
+                "`{key}` in `[etcd]` must be at least {min}"
+            )));
+        }
+        let size = |key, set: Option<u64>, least| bytes(key, set.unwrap_or(least), least);
         if self.request_bytes_max <= REQUEST_BYTES_MAX {
             return units::check([
                 ms("progress_notify_ms", self.progress_notify_ms, 10),
                 ms("client_idle_ms", self.client_idle_ms, 1_000),
                 ms("history_ms", self.history_ms, 1_000).or_zero(),
                 bytes("request_bytes_max", self.request_bytes_max as u64, KIB),
-                bytes("quota_bytes", self.quota_bytes, 4 * KIB),
+                size("quota_bytes", self.quota_bytes, 4 * KIB),
+                size("data_memory_bytes", self.data_memory_bytes, 64 * KIB),
+                size("reply_memory_bytes", self.reply_memory_bytes, 64 * KIB),
+                size("request_memory_bytes", self.request_memory_bytes, 64 * KIB),
+                size("watch_memory_bytes", self.watch_memory_bytes, 64 * KIB),
+                size("event_memory_bytes", self.event_memory_bytes, 64 * KIB),
             ]);
         }
         let what = format!("`request_bytes_max` in `[etcd]` must not exceed {REQUEST_BYTES_MAX}");
@@ -115,13 +141,27 @@ impl NodeService for Config {
 fn start(
     node: &mut StartContext<'_>,
     config: &Config,
+    budget: &Budget,
     port: Option<Port>,
     signed: Option<Signed>,
 ) -> Result<Box<dyn Running>, ServeError> {
     let queue = node.inbox.requests(GroupId::KEY_VALUE);
-    let (serving, control) = (Rc::new(Notify::new()), start_apis(node, config, &queue));
-    let adapter = EtcdAdapter::new(queue.clone(), serving.clone(), signed, control.clone());
-    let server = Server::new(server_config(node, config)?, random_u64()?);
+    let server = Server::new(server_config(node, config, budget)?, random_u64()?);
+    let memory = Memory {
+        requests: Buffers::new(budget.request_memory_bytes),
+        replies: server.replies().clone(),
+        events: server.events().clone(),
+    };
+    let meters = Meters::new(node.budgets, DESCRIPTOR.name, budget, &memory);
+    let shared = Shared::new(memory, budget.conversions_max);
+    let (serving, control) =
+        (Rc::new(Notify::new()), start_apis(node, config, budget, shared, &queue));
+    let adapter = EtcdAdapter::new(queue.clone(), serving.clone(), signed, control.clone(), meters);
+    let (level, requests) = (node.level.clone(), queue.clone());
+    tokio::task::spawn_local(async move {
+        level.reached(BOUNDED_WORK).await;
+        requests.push(GroupMessage::Asked(ClientRequest::LogLimits));
+    });
     let store = Store::with_archive(Arc::new(FileArchive::start(node.data_dir.log())?));
     node.groups.host((GroupId::KEY_VALUE, Some("kv")), (store, server), adapter)?;
 
@@ -144,10 +184,13 @@ fn start(
 fn start_apis(
     node: &StartContext<'_>,
     config: &Config,
+    budget: &Budget,
+    shared: Shared,
     adapter: &RequestQueue<GroupMessage>,
 ) -> Rc<Control> {
-    let ((control, jobs), shared) = (Remote::channel(), Shared::default());
-    let (info, connections) = (NodeInfo::new(node, config, control), shared.connections.clone());
+    let (control, jobs) = Remote::channel();
+    let (info, connections) =
+        (NodeInfo::new(node, config, budget, control), shared.connections.clone());
     let start = |thread: &ConnectionThread| {
         let (relay, info, shared) = (Relay::new(adapter.clone()), info.clone(), shared.clone());
         thread.create(|| Api::new(GroupHandle::new(relay.attach()), info, shared))
@@ -162,11 +205,18 @@ fn start_apis(
     control
 }
 
-fn server_config(node: &StartContext<'_>, config: &Config) -> Result<ServerConfig, ServeError> {
+fn server_config(
+    node: &StartContext<'_>,
+    config: &Config,
+    budget: &Budget,
+) -> Result<ServerConfig, ServeError> {
     Ok(ServerConfig {
         cluster_id: node.data_dir.identity().cluster.0,
         request_bytes_max: config.request_bytes_max,
-        quota_bytes: config.quota_bytes,
+        limits: budget.limits,
+        logs_limits: node.level.get() >= BOUNDED_WORK,
+        watch_memory_bytes: budget.watch_memory_bytes,
+        event_memory_bytes: budget.event_memory_bytes,
         progress_notify_ms: config.progress_notify_ms,
         client_idle_ms: config.client_idle_ms,
         history_ms: config.history_ms,

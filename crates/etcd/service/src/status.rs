@@ -22,6 +22,9 @@ pub struct Status {
     /// The store size above which writes are refused. It is 0 if the node runs a version that does
     /// not report its quota.
     pub quota_bytes: u64,
+    /// Why writes fail. The node reports it in `writes`.
+    #[serde(skip)]
+    pub writes_refused: Option<String>,
     /// The number of leases in the whole cluster.
     pub leases: usize,
     /// Calls answered since the node started.
@@ -41,6 +44,10 @@ impl ServiceStatus for Status {
 
     fn clients(&self) -> Option<(&'static str, &ClientsStatus)> {
         Some((crate::DESCRIPTOR.name, &self.clients))
+    }
+
+    fn writes_refused(&self) -> Option<&str> {
+        self.writes_refused.as_deref()
     }
 
     fn add_stats(&self, stats: &mut Stats) {

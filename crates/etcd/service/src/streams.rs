@@ -73,13 +73,13 @@ async fn watch_direct(api: &Api, context: &Context, mut requests: Requests, out:
         let request = tokio::select! {
             biased;
             request = requests.next() => request,
-            () = watcher.track_reads() => return,
+            () = watcher.track_reads(&api.memory.events) => return,
         };
         match request.map(|request| request.and_then(decode::<pb::WatchRequest>)) {
             Some(Ok(request)) => handle.watch(request),
             Some(Err(status)) => return watcher.fail(&status),
             // Watches continue after the client half-closes.
-            None => return watcher.track_reads().await,
+            None => return watcher.track_reads(&api.memory.events).await,
         }
     }
 }
@@ -102,8 +102,10 @@ async fn watch(mut stream: Stream, mut requests: Requests, out: Sender) {
             () = out.closed() => return,
         };
         match next {
-            Some(StreamResponse::Watch(response, bytes)) => {
-                if out.send(Ok(response.encode_to_vec().into())).await.is_err() {
+            Some(StreamResponse::Watch(response, bytes, held)) => {
+                let message = held.attach(response.encode_to_vec().into());
+                drop(response);
+                if out.send(Ok(message)).await.is_err() {
                     return;
                 }
                 stream.report_sent(bytes);

@@ -2,13 +2,14 @@
 
 use bytes::Bytes;
 use prost::Message;
+use quorate_etcd::Refusal;
 use quorate_etcd::grpc::{Status, decode};
 use quorate_etcd::messages::health;
-use quorate_etcd::methods::decode_request;
+use quorate_etcd::methods::{decode_request, decoding_bytes};
 use quorate_etcd::server::{Context, Request};
 use tokio::sync::SemaphorePermit;
 
-use super::api::{Api, kib};
+use super::api::{Api, kib, room_kib};
 use super::locks;
 use super::methods::unknown;
 use super::outgoing::Reply;
@@ -26,6 +27,8 @@ impl Api {
             let answer = Box::pin(locks::answer(self, method, context, message));
             return Ok(answer.await?.into());
         }
+        let decoded = self.memory.requests.try_hold(decoding_bytes(method, &message));
+        let _decoded = decoded.ok_or(Refusal::RequestsFull)?;
         match decode_request(method, message.clone()) {
             Some(request) => self.call(context, message.len(), request?).await,
             None => {
@@ -53,7 +56,7 @@ impl Api {
 
     /// Reserves memory for a request, waiting if necessary.
     async fn reserve_room(&self, bytes: usize) -> Option<SemaphorePermit<'_>> {
-        self.room.acquire_many(kib(bytes)).await.ok()
+        self.room.acquire_many(kib(bytes).min(room_kib(&self.memory))).await.ok()
     }
 
     /// Dispatches maintenance, cluster and health calls.

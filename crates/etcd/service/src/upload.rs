@@ -10,10 +10,9 @@ use hyper::body::Incoming;
 use prost_reflect::MessageDescriptor;
 use quorate_etcd::grpc::{Status, Unframer};
 use quorate_etcd::json::Values;
-use quorate_etcd::{Code, Refusal};
+use quorate_etcd::{Buffers, Code, Held, Refusal};
 use tokio::sync::mpsc;
 
-use super::connection_state::Disconnected;
 use super::incoming::RequestBody;
 use super::json;
 
@@ -35,14 +34,14 @@ impl From<Bytes> for Upload {
 
 impl Upload {
     /// Reads the next chunk. Returns `None` at the end of the body. This method is cancel safe.
-    async fn next(&mut self) -> Option<Result<Bytes, Disconnected>> {
+    async fn next(&mut self) -> Option<Result<Bytes, Refusal>> {
         match self {
             Self::Http1(body) => loop {
                 let frame = poll_fn(|context| Pin::new(&mut *body).poll_frame(context)).await?;
                 match frame.map(|frame| frame.into_data()) {
                     Ok(Ok(data)) => return Some(Ok(data)),
                     Ok(Err(_)) => {} // trailers
-                    Err(_) => return Some(Err(Disconnected)),
+                    Err(_) => return Some(Err(Refusal::Stopped)),
                 }
             },
             Self::Http2(body) => body.next().await,
@@ -53,19 +52,33 @@ impl Upload {
 
     /// Reads the whole body. A WebSocket cannot half-close, so its first message is treated as the
     /// whole body.
-    pub(super) async fn whole(mut self, bytes_max: usize) -> Result<Bytes, Status> {
+    pub(super) async fn whole(
+        mut self,
+        bytes_max: usize,
+        memory: &Buffers,
+    ) -> Result<Bytes, Status> {
+        if let Self::Whole(Some(body)) = self {
+            return Some(body)
+                .filter(|it| it.len() <= bytes_max)
+                .ok_or(Refusal::RequestTooLarge.into());
+        }
         if let Self::WebSocket(messages) = &mut self {
             return Ok(messages.recv().await.unwrap_or_default());
         }
-        let mut whole = Vec::new();
+        let (mut whole, mut held) = (Vec::new(), memory.hold(0));
         while let Some(piece) = self.next().await {
-            whole.extend_from_slice(&piece.map_err(|Disconnected| Refusal::Stopped)?);
+            whole.extend_from_slice(&piece?);
             if whole.len() > bytes_max {
                 return Err(Refusal::RequestTooLarge.into());
             }
+            grow(&mut held, whole.len())?;
         }
-        Ok(whole.into())
+        Ok(held.attach(whole.into()))
     }
+}
+
+fn grow(held: &mut Held, bytes: usize) -> Result<(), Status> {
+    if held.try_resize(bytes) { Ok(()) } else { Err(Refusal::RequestsFull.into()) }
 }
 
 /// Parses JSON messages from a request body as the data arrives.
@@ -73,27 +86,39 @@ pub(super) struct JsonMessages {
     upload: Upload,
     values: Values,
     message: MessageDescriptor,
+    memory: Buffers,
+    /// The memory of `values`, and of the last message.
+    held: Held,
 }
 
 impl JsonMessages {
-    pub(super) fn new(upload: Upload, message: MessageDescriptor, value_bytes_max: usize) -> Self {
-        Self { upload, values: Values::new(value_bytes_max), message }
+    pub(super) fn new(
+        upload: Upload,
+        message: MessageDescriptor,
+        value_bytes_max: usize,
+        memory: Buffers,
+    ) -> Self {
+        Self { upload, values: Values::new(value_bytes_max), message, held: memory.hold(0), memory }
     }
 
     /// Reads the next message. Returns `None` at the end of the body. This method is cancel safe.
     pub(super) async fn next(&mut self) -> Option<Result<Bytes, Status>> {
         loop {
+            if let Err(status) = grow(&mut self.held, self.values.buffered()) {
+                return Some(Err(status));
+            }
             match self.values.next_value() {
                 Ok(None) => {}
-                Ok(Some(value)) => return Some(json::parse(&value, &self.message)),
+                Ok(Some(value)) => return Some(json::parse(&value, &self.message, &self.memory)),
                 Err(refusal) => return Some(Err(refusal.into())),
             }
             match self.upload.next().await {
                 Some(Ok(piece)) => self.values.push(&piece),
-                Some(Err(Disconnected)) => return None,
+                Some(Err(Refusal::Stopped)) => return None,
+                Some(Err(refusal)) => return Some(Err(refusal.into())),
                 None => {
                     let rest = self.values.rest()?;
-                    return Some(json::parse(&rest, &self.message));
+                    return Some(json::parse(&rest, &self.message, &self.memory));
                 }
             }
         }
@@ -108,32 +133,37 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The messages of a request.
 pub(super) enum Requests {
-    /// Messages in gRPC frames.
-    Framed { body: RequestBody, unframer: Unframer },
+    /// Messages in gRPC frames. `held` is the memory of `unframer`, and of the last message.
+    Framed { body: RequestBody, unframer: Unframer, held: Held },
     /// Messages in JSON.
     Json(JsonMessages),
 }
 
 impl Requests {
-    pub(super) fn new(body: RequestBody, request_bytes_max: usize) -> Self {
-        Self::Framed { body, unframer: Unframer::new(request_bytes_max + OVERHEAD_BYTES) }
+    pub(super) fn new(body: RequestBody, request_bytes_max: usize, memory: &Buffers) -> Self {
+        let unframer = Unframer::new(request_bytes_max + OVERHEAD_BYTES);
+        Self::Framed { body, unframer, held: memory.hold(0) }
     }
 
     /// Reads the next message. Returns `None` at the end of the request. This method is cancel
     /// safe.
     pub(super) async fn next(&mut self) -> Option<Result<Bytes, Status>> {
-        let (body, unframer) = match self {
-            Self::Framed { body, unframer } => (body, unframer),
+        let (body, unframer, held) = match self {
+            Self::Framed { body, unframer, held } => (body, unframer, held),
             Self::Json(messages) => return messages.next().await,
         };
         loop {
+            if let Err(status) = grow(held, unframer.buffered()) {
+                return Some(Err(status));
+            }
             match unframer.next_message() {
                 Ok(None) => {}
                 complete => return complete.transpose(),
             }
             match body.next().await {
                 Some(Ok(data)) => unframer.push(&data),
-                Some(Err(_)) => return None,
+                Some(Err(Refusal::Stopped)) => return None,
+                Some(Err(refusal)) => return Some(Err(refusal.into())),
                 None if unframer.is_empty() => return None,
                 None => {
                     let status = Status::new(

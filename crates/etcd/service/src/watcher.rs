@@ -1,16 +1,22 @@
 //! A gRPC watch stream. Responses are written directly to the connection, which keeps fan-out cheap.
 
 use std::cell::Cell;
+use std::time::Duration;
 
 use bytes::Bytes;
 
 use quorate_etcd::grpc::Status;
+use quorate_etcd::{Buffers, Held};
+use tokio::time::timeout;
 
 use super::outgoing::Outgoing;
 
 /// Progress is reported to the service each time this many bytes have been sent. The value is one
 /// sixteenth of the service's per-stream limit.
 const REPORTED_BYTES: usize = 64 << 10;
+
+/// While unsent responses fill their memory, a stream that takes nothing for this long is reset.
+const STALL: Duration = Duration::from_secs(5);
 
 /// A gRPC stream, which can carry many watches.
 pub(crate) struct Watcher {
@@ -30,10 +36,12 @@ impl Watcher {
     }
 
     /// Queues a framed response. `bytes` is the size that the service recorded for the response.
-    pub(super) fn send(&self, framed: Bytes, bytes: usize) {
-        self.waiting.set(self.waiting.get() + bytes);
-        if self.out.put(framed) {
+    pub(super) fn send(&self, framed: Bytes, bytes: usize, held: Held) {
+        let before = self.waiting.replace(self.waiting.get() + bytes);
+        if self.out.put(framed, held) {
             self.record_sent();
+        } else if before == 0 {
+            self.out.notify();
         }
     }
 
@@ -50,14 +58,23 @@ impl Watcher {
         (self.report)(left);
     }
 
-    /// Reports the client's read progress to the service until the stream closes. This method is
-    /// cancel safe.
-    pub(super) async fn track_reads(&self) {
+    /// Reports the client's read progress to the service until the stream closes. A client that
+    /// keeps other watchers from getting events loses its stream. This method is cancel safe.
+    pub(super) async fn track_reads(&self, events: &Buffers) {
         while self.out.is_open() {
             if self.waiting.get() > 0 && self.out.has_room() {
                 self.record_sent();
             }
-            self.out.change().await;
+            if self.waiting.get() == 0 {
+                self.out.change().await;
+                continue;
+            }
+            let before = self.out.queued_bytes();
+            let is_late = timeout(STALL, self.out.change()).await.is_err();
+            if is_late && events.room() == 0 && self.out.queued_bytes() >= before {
+                events.count_refusal();
+                self.out.shed();
+            }
         }
     }
 }

@@ -163,8 +163,9 @@ async fn read_messages<S>(
     S: AsyncRead + AsyncWrite + Unpin,
 {
     while let Some(Ok(message)) = source.next().await {
-        client.record_activity();
+        // A ping can arrive in the middle of a message.
         if message.is_text() || message.is_binary() {
+            client.record_activity();
             // Append a newline, so that JSON tokens from consecutive messages cannot run together.
             let line = [&message.into_data()[..], b"\n"].concat();
             let _ = pieces.send(line.into()).await; // the call may have ended

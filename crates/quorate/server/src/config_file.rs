@@ -176,7 +176,11 @@ mod tests {
                      [etcd]\ntls = { certificate = \"c\", key = \"k\" }\n";
         for text in [flat, tables, mixed] {
             let ServicesConfig { zookeeper, etcd, .. } = parse(text).unwrap().services;
-            assert_eq!((zookeeper.session_timeout_min_ms, etcd.quota_bytes), (7, 8), "{text}");
+            assert_eq!(
+                (zookeeper.session_timeout_min_ms, etcd.quota_bytes),
+                (7, Some(8)),
+                "{text}"
+            );
             assert_eq!(zookeeper.sasl_passwords["ann"], "x", "{text}");
             assert_eq!(etcd.tls.unwrap().key.to_str(), Some("k"), "{text}");
         }

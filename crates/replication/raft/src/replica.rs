@@ -501,7 +501,7 @@ impl<S: Service> Replica<S> {
         self.more_to_apply = false;
         let mut budget = self.raft.config.limits.apply_bytes;
         while !self.loading.is_on() && self.applied.index < self.raft.commit() {
-            if budget == 0 {
+            if budget == 0 || self.service.has_applied_enough(now) {
                 self.more_to_apply = true;
                 self.go_on_at = now.next();
                 break;
@@ -565,7 +565,7 @@ impl<S: Service> Replica<S> {
             };
             let count = entries.iter().take_while(current).count();
             for entry in &entries[..count] {
-                if !self.loading.is_on() {
+                if !self.loading.is_on() && !self.service.has_applied_enough(now) {
                     self.apply(now, entry);
                 }
             }

@@ -310,11 +310,11 @@ impl Host {
             log_room_bytes: space.log_bytes,
             member_packets_sent: self.shared.members.packets_sent(),
             member_traffic: self.shared.members.traffic(),
-            budgets: self.budgets.status(),
             services: self.catalog.empty_status(),
             ..NodeStatus::default()
         };
         self.node.groups().for_each(|group| group.report(&mut status));
+        status.budgets = self.budgets.status();
         status.writes = self.catalog.writes(&status.services);
         status
     }

@@ -4,6 +4,7 @@ use quorate_contracts::RequestId;
 
 use super::barrier::{Waiting, Work};
 use super::call::{CallId, Response};
+use super::pacing::SMALL_REPLY_BYTES;
 use super::requests::Pending;
 use super::{Server, Step};
 use crate::command::{Event, Outcome, Reply};
@@ -18,6 +19,7 @@ impl Server {
         events: &[Event],
         step: &mut Step<'_>,
     ) {
+        self.applying.add(step.now, step.store.last_work());
         for event in events {
             match event {
                 Event::TokenIssued { token, user } => self.passwords.issued(step.now, token, user),
@@ -30,6 +32,11 @@ impl Server {
         }
         let Some(id) = id else { return };
         if let Some(pending) = self.pending.remove(&id) {
+            // A retry gets the cached refusal, and must not raise an alarm that was disarmed since.
+            let is_new = !pending.tagged || !events.is_empty();
+            if is_new && matches!(outcome.result, Err(Refusal::NoSpace)) {
+                self.raise_space_alarm(step);
+            }
             let auth_revision = step.store.auth().revision();
             if let Some(again) = self.passwords.take_overtaken(pending.call, auth_revision) {
                 return self.authenticate(pending.call, &again, step);
@@ -49,8 +56,23 @@ impl Server {
             Ok(response) if pending.physical && step.store.mvcc().has_garbage() => {
                 self.compacting.push((pending.call, response));
             }
+            Ok(response) if !self.has_room_after_write(&response) => {
+                step.answer(pending.call, Err(Refusal::ReplyDropped));
+            }
+            Err(Refusal::NoSpace) => {
+                self.count_refused_write(step.store);
+                step.answer(pending.call, Err(Refusal::NoSpace));
+            }
             result => step.answer(pending.call, result),
         }
+    }
+
+    /// Whether the reply to a write may be kept. It cannot wait for memory as a read does, so it
+    /// may use as much again as reads can fill.
+    fn has_room_after_write(&self, response: &Response) -> bool {
+        let (used, limit) = (self.replies.used(), self.replies.limit());
+        let fits = |bytes| bytes <= SMALL_REPLY_BYTES || used + bytes <= limit.saturating_mul(2);
+        used <= limit / 8 || fits(response.memory_bytes())
     }
 
     /// Replies to physical compaction requests once all garbage has been collected. Clients expect
@@ -73,7 +95,7 @@ impl Server {
     fn work(&mut self, waiting: Waiting, step: &mut Step<'_>) {
         match waiting.work {
             Work::Read { call, caller, request } => {
-                self.answer_read(call, caller.as_ref(), *request, step);
+                self.answer_read(call, caller, *request, step);
             }
             Work::Lease { from, ticket, lease, renew } => {
                 self.answer_about_lease(from, ticket, lease, renew, step);

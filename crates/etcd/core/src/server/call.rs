@@ -6,7 +6,7 @@ use quorate_contracts::{NodeId, RequestId};
 use crate::command::{AuthChange, Caller, Tag};
 use crate::messages::etcdserverpb as pb;
 use crate::store::is_read_only;
-use crate::{ClientId, Refusal};
+use crate::{ClientId, Held, Limits, Refusal};
 
 /// Identifies a call. The driver assigns ids and never reuses them.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -190,6 +190,8 @@ pub enum ClientRequest {
         /// The stream.
         stream: StreamId,
     },
+    /// All members can apply entries with [`Limits`].
+    LogLimits,
     /// The driver has finished verifying a password.
     PasswordChecked {
         /// The call.
@@ -215,6 +217,8 @@ pub enum ClientReply {
         call: CallId,
         /// The reply. Any error other than 'unavailable' means that the call had no effect.
         result: Result<Box<Response>, Refusal>,
+        /// The reply's memory. The driver keeps this until it has encoded the reply.
+        held: Held,
     },
     /// Send a message on a watch stream.
     Watch {
@@ -224,6 +228,8 @@ pub enum ClientReply {
         response: Box<pb::WatchResponse>,
         /// The message's size in bytes, which the driver reports back in [`ClientRequest::WatchSent`].
         bytes: usize,
+        /// The message's memory. The driver keeps this until it has sent the message.
+        held: Held,
     },
     /// Send a message on a keep-alive stream.
     KeepAlive {
@@ -269,8 +275,15 @@ pub struct ServerConfig {
     pub cluster_id: u64,
     /// The maximum size of a request or watch response fragment, in bytes.
     pub request_bytes_max: usize,
-    /// The store size at which the space alarm is raised, in bytes.
-    pub quota_bytes: u64,
+    /// The limits for this server's reads, and for all writes while it leads.
+    pub limits: Limits,
+    /// Whether all members can apply entries with limits. Until then, a server checks only the
+    /// store's size, when it receives a write.
+    pub logs_limits: bool,
+    /// The memory for this server's watches, in bytes.
+    pub watch_memory_bytes: u64,
+    /// The memory for this server's unsent watch responses, in bytes.
+    pub event_memory_bytes: u64,
     /// The interval between progress notifications on an idle watch, in milliseconds.
     pub progress_notify_ms: u64,
     /// The idle time after which a client id expires, in milliseconds.
@@ -290,7 +303,10 @@ impl ServerConfig {
             node,
             cluster_id: 1,
             request_bytes_max: 3 << 19,
-            quota_bytes: 2 << 30,
+            limits: Limits::default(),
+            logs_limits: true,
+            watch_memory_bytes: 1 << 30,
+            event_memory_bytes: 1 << 30,
             progress_notify_ms: 600_000,
             client_idle_ms: 3_600_000,
             history_ms: 0,

@@ -7,6 +7,7 @@
 //! | `requests` | turns calls into proposals or reads |
 //! | `barrier` | read barriers for linearizable reads |
 //! | `reads` | answers from the local state |
+//! | `pacing` | reads that wait for time or memory |
 //! | `applied` | turns outcomes into replies |
 //! | `leaderless` | clients that require a leader while there is none |
 //! | `watch` | ordered, atomic, resumable watches |
@@ -24,6 +25,7 @@ mod history;
 mod leaderless;
 mod leases;
 mod messages;
+mod pacing;
 mod passwords;
 mod reads;
 mod requests;
@@ -45,10 +47,11 @@ pub use messages::ServerMessage;
 
 use crate::command::Command;
 use crate::store::Store;
-use crate::{LeaseId, Refusal};
+use crate::{Buffers, Held, LeaseId, Limits, Refusal};
 use barrier::Barriers;
 use leaderless::Leaderless;
 use leases::Asked;
+use pacing::{Reads, Round, SMALL_REPLY_BYTES};
 use passwords::Passwords;
 use requests::Pending;
 use time::Clock;
@@ -64,6 +67,7 @@ struct Step<'a> {
     now: Time,
     store: &'a Store,
     out: &'a mut Outputs,
+    replies: &'a Buffers,
 }
 
 impl Step<'_> {
@@ -73,7 +77,13 @@ impl Step<'_> {
 
     /// Sends the result of a call to its client.
     fn answer(&mut self, call: CallId, result: Result<Response, Refusal>) {
-        self.reply(ClientReply::Answer { call, result: result.map(Box::new) });
+        let bytes = result.as_ref().map_or(0, Response::memory_bytes);
+        let is_small = bytes <= SMALL_REPLY_BYTES;
+        let held = if is_small { Held::default() } else { self.replies.hold(bytes as usize) };
+        if let Err(Refusal::ReplyTooLarge | Refusal::RepliesFull | Refusal::ReplyDropped) = result {
+            self.replies.count_refusal();
+        }
+        self.reply(ClientReply::Answer { call, result: result.map(Box::new), held });
     }
 }
 
@@ -85,7 +95,13 @@ pub struct Server {
     pending: BTreeMap<RequestId, Pending>,
     /// The number of proposals that have failed since startup.
     proposals_failed: u64,
+    writes_refused: (u64, u64),
     barriers: Barriers,
+    reads: Reads,
+    /// The memory of unsent replies.
+    replies: Buffers,
+    /// The work of applying entries and delivering their events.
+    applying: Round,
     /// Compaction calls that have been applied but will not be answered until the space has been
     /// freed.
     compacting: Vec<(CallId, Response)>,
@@ -109,14 +125,18 @@ impl Server {
     pub fn new(config: ServerConfig, seed: u64) -> Self {
         Self {
             next_request: config.first_request,
+            replies: Buffers::new(config.limits.reply_memory_bytes),
+            watch_registry: WatchRegistry::new(Buffers::new(config.event_memory_bytes)),
             config,
             pending: BTreeMap::new(),
             proposals_failed: 0,
+            writes_refused: (0, 0),
             barriers: Barriers::default(),
+            reads: Reads::default(),
+            applying: Round::default(),
             compacting: Vec::new(),
             asked: Asked::default(),
             clock: Clock::default(),
-            watch_registry: WatchRegistry::default(),
             passwords: Passwords::default(),
             leader: None,
             leaderless: Leaderless::default(),
@@ -132,9 +152,50 @@ impl Server {
         self.proposals_failed
     }
 
-    /// The store's size quota in bytes.
-    pub fn quota_bytes(&self) -> u64 {
-        self.config.quota_bytes
+    /// The numbers of writes that this server has answered with [`Refusal::NoSpace`] because of the
+    /// quota, and because of the memory for data.
+    pub fn writes_refused(&self) -> (u64, u64) {
+        self.writes_refused
+    }
+
+    /// Whether the memory for data is nearer to its limit than the store's size is to the quota.
+    pub fn is_limited_by_memory(&self, store: &Store) -> bool {
+        let Limits { quota_bytes, data_memory_bytes, .. } = self.config.limits;
+        data_memory_bytes.saturating_sub(store.memory_bytes())
+            < quota_bytes.saturating_sub(store.bytes())
+    }
+
+    fn count_refused_write(&mut self, store: &Store) {
+        if self.is_limited_by_memory(store) {
+            self.writes_refused.1 += 1;
+        } else {
+            self.writes_refused.0 += 1;
+        }
+    }
+
+    /// This server's limits.
+    pub fn limits(&self) -> &Limits {
+        &self.config.limits
+    }
+
+    /// The memory of unsent replies. The driver counts what it queues for a socket here too.
+    pub fn replies(&self) -> &Buffers {
+        &self.replies
+    }
+
+    /// The memory of unsent watch responses.
+    pub fn events(&self) -> &Buffers {
+        &self.watch_registry.events
+    }
+
+    /// Estimates the memory of this server's watches.
+    pub fn watch_memory_bytes(&self) -> u64 {
+        self.watch_registry.memory_bytes
+    }
+
+    /// The number of watches that were refused for lack of memory.
+    pub fn watches_refused(&self) -> u64 {
+        self.watch_registry.refused
     }
 
     /// The number of watches on this server.
@@ -156,10 +217,14 @@ impl Server {
         now + Duration::from_millis(self.config.call_timeout_ms)
     }
 
-    fn proposal(&mut self, command: &Command) -> (RequestId, Proposal) {
+    fn proposal(&mut self, limits: Option<Limits>, command: &Command) -> (RequestId, Proposal) {
         let id = self.next_request;
         self.next_request = id.next();
-        (id, Proposal::encode(self.config.node, id, |out| command.encode(out)))
+        let proposal = Proposal::encode(self.config.node, id, |out| {
+            limits.iter().for_each(|limits| limits.encode(out));
+            command.encode(out);
+        });
+        (id, proposal)
     }
 
     fn tick(&mut self, step: &mut Step<'_>) {
@@ -203,21 +268,40 @@ impl Service for Server {
     type Request = ClientRequest;
     type Reply = ClientReply;
 
-    fn deadline(&self) -> Option<(Time, &'static str)> {
-        if self.watch_registry.has_work() {
-            return Some((Time::ZERO, "watchers that lag"));
+    /// Replaces the proposer's limits with the leader's.
+    fn before_append(&self, _: Time, proposal: Proposal, _: Option<&[u8]>, _: &Store) -> Proposal {
+        match Limits::split(proposal.command()) {
+            (Some(limits), command) if limits != self.config.limits => {
+                Proposal::encode(proposal.origin(), proposal.id(), |out| {
+                    self.config.limits.encode(out);
+                    out.raw(command);
+                })
+            }
+            _ => proposal,
         }
-        Some((self.tick_at, "what is overdue?"))
+    }
+
+    fn has_applied_enough(&self, now: Time) -> bool {
+        self.applying.is_spent(now)
+    }
+
+    fn deadline(&self) -> Option<(Time, &'static str)> {
+        let watches = self.watch_registry.deadline().map(|at| (at, "watchers that lag"));
+        let reads = self.reads.deadline().map(|at| (at, "reads that wait"));
+        let tick = Some((self.tick_at, "what is overdue?"));
+        [watches, reads, tick].into_iter().flatten().min_by_key(|(at, _)| *at)
     }
 
     fn step(&mut self, now: Time, input: ServiceInput<'_, Self>, store: &Store, out: &mut Outputs) {
         self.clock.advance(now);
-        let step = &mut Step { now, store, out };
+        let replies = self.replies.clone();
+        let step = &mut Step { now, store, out, replies: &replies };
         match input {
             ServiceInput::Wake => {
                 if self.tick_at <= now {
                     self.tick(step);
                 }
+                self.resume_reads(step);
                 self.catch_up_watches(step);
             }
             // Ignore these inputs. Commands do not use wall-clock time, and membership requests are
@@ -263,6 +347,7 @@ impl Server {
                 self.watch_registry.close(stream);
                 self.forget_keep_alives(stream);
             }
+            ClientRequest::LogLimits => self.config.logs_limits = true,
             ClientRequest::PasswordChecked { call, token } => {
                 self.password_checked(call, token, step);
             }

@@ -1,6 +1,7 @@
 //! Serves reads from the local state.
 
 use super::call::{CallId, Request, Response};
+use super::pacing::Read;
 use super::{Server, Step};
 use crate::command::Caller;
 use crate::messages::etcdserverpb as pb;
@@ -11,11 +12,16 @@ impl Server {
     pub(super) fn answer_read(
         &mut self,
         call: CallId,
-        caller: Option<&Caller>,
+        caller: Option<Caller>,
         request: Request,
         step: &mut Step<'_>,
     ) {
-        match request {
+        self.schedule_read(Read { call, caller, request }, step);
+    }
+
+    pub(super) fn serve_read(&mut self, read: Read, step: &mut Step<'_>) {
+        let (call, caller) = (read.call, read.caller.as_ref());
+        match read.request {
             Request::Authenticate(request) => self.authenticate(call, &request, step),
             // The barrier has completed, so the keys can be read as soon as the leader reports the TTL.
             Request::LeaseTimeToLive(request) => {

@@ -15,16 +15,13 @@ use quorate_contracts::{Proposal, Refusal as NotTaken, RequestId, ServiceOutput,
 use super::barrier::{Waiting, Work};
 use super::call::{CallId, ClientReply, Context, Request, Response};
 use super::callers::admit;
+use super::pacing::returns_many_keys;
 use super::{Outputs, Server, Step};
 use crate::Refusal;
 use crate::check;
 use crate::command::{AuthChange, Body, Command, Outcome};
 use crate::messages::etcdserverpb as pb;
-use crate::store::{Store, is_read_only, is_serializable, needs_space};
-
-/// The number of bytes that a put counts against the quota in addition to its key and value. etcd
-/// uses the same number.
-const PUT_COST: u64 = 256;
+use crate::store::{Store, WRITE_BYTES, is_read_only, is_serializable, needs_space};
 
 /// A call whose proposal is in flight.
 #[derive(Debug)]
@@ -33,7 +30,7 @@ pub(super) struct Pending {
     until: Time,
     proposal: Proposal,
     /// Whether the call has a sequence number. If so, it can safely be proposed again.
-    tagged: bool,
+    pub(super) tagged: bool,
     /// Whether the proposal was refused before it reached any log.
     refused: bool,
     /// Whether the leader changed while the proposal was in flight.
@@ -80,7 +77,7 @@ impl Server {
         check_request(&request)?;
         let caller = admit(self.caller(step.now, context, step.store)?, &request, step.store)?;
         if is_answered_locally(&request) {
-            self.answer_read(call, caller.as_ref(), request, step);
+            self.answer_read(call, caller, request, step);
             return Ok(());
         }
         let body = match request {
@@ -129,7 +126,11 @@ impl Server {
     ) -> Result<(), Refusal> {
         let tagged = command.tag.is_some();
         self.check_size(&command.body, tagged, step)?;
-        let (id, proposal) = self.proposal(&command);
+        if !tagged && self.replies.room() == 0 && returns_many_keys(&command.body) {
+            return Err(Refusal::RepliesFull);
+        }
+        let limits = self.config.logs_limits.then_some(self.config.limits);
+        let (id, proposal) = self.proposal(limits, &command);
         let until = self.request_deadline(step.now);
         let pending = Pending {
             call,
@@ -145,7 +146,8 @@ impl Server {
         Ok(())
     }
 
-    /// Checks the request size and the quota. Exceeding the quota raises a cluster-wide alarm.
+    /// Checks the request's size. The limits in the log entry decide whether the store has room, but
+    /// a write that will clearly be refused is kept out of the log.
     fn check_size(
         &mut self,
         body: &Body,
@@ -162,22 +164,34 @@ impl Server {
         if bytes > self.config.request_bytes_max {
             return Err(Refusal::RequestTooLarge);
         }
-        if needs_space(body)
-            && step.store.bytes() + bytes as u64 + PUT_COST > self.config.quota_bytes
+        let (store, limits, bytes) = (step.store, &self.config.limits, bytes as u64 + WRITE_BYTES);
+        let decides = !self.config.logs_limits || has_space_alarm(store);
+        if decides
+            && needs_space(body)
+            && (store.bytes() + bytes > limits.quota_bytes
+                || store.memory_bytes() + bytes > limits.data_memory_bytes)
         {
+            self.raise_space_alarm(step);
+            // A call with a sequence number is still proposed, because an earlier attempt may have
+            // succeeded. The alarm will be applied before the call.
+            if !tagged {
+                self.count_refused_write(store);
+                return Err(Refusal::NoSpace);
+            }
+        }
+        Ok(())
+    }
+
+    /// Raises the cluster-wide alarm, unless it is raised.
+    pub(super) fn raise_space_alarm(&mut self, step: &mut Step<'_>) {
+        if !has_space_alarm(step.store) {
             let alarm = pb::AlarmRequest {
                 action: pb::alarm_request::AlarmAction::Activate.into(),
                 member_id: self.config.node.0,
                 alarm: pb::AlarmType::Nospace.into(),
             };
             self.propose_as_root(Body::Alarm(alarm), step);
-            // A call with a sequence number is still proposed, because an earlier attempt may have
-            // succeeded. The alarm will be applied before the call.
-            if !tagged {
-                return Err(Refusal::NoSpace);
-            }
         }
-        Ok(())
     }
 
     /// If the request has no lease id, picks one that is unused on this server. If a concurrent
@@ -270,6 +284,10 @@ impl Server {
             }
         }
     }
+}
+
+fn has_space_alarm(store: &Store) -> bool {
+    store.alarms().any(|(_, alarm)| alarm == pb::AlarmType::Nospace)
 }
 
 /// Whether a read skips the barrier and is served from the local state, which may be stale.

@@ -25,6 +25,9 @@ const SAY_AGAIN: Duration = Duration::from_secs(1);
 /// leases expire.
 const GRACE: Duration = Duration::from_secs(2);
 
+/// The maximum number of leases, and of clients, that one tick expires. The others are next.
+const EXPIRIES_MAX: usize = 10_000;
+
 /// A set of deadlines. Extending a deadline updates only `at`. The entry in `due` is corrected
 /// later, when the old deadline is reached.
 #[derive(Debug)]
@@ -52,6 +55,10 @@ impl<K: Ord + Copy> Deadlines<K> {
 
     pub(super) fn remove(&mut self, key: K) {
         self.at.remove(&key);
+        // Otherwise, leases with long TTLs would take memory long after they were revoked.
+        if self.due.len() > 2 * self.at.len() + 1024 {
+            self.due = self.at.iter().map(|(key, at)| (*at, *key)).collect();
+        }
     }
 
     pub(super) fn clear(&mut self) {
@@ -62,7 +69,9 @@ impl<K: Ord + Copy> Deadlines<K> {
     /// is removed first.
     fn expired(&mut self, now: Time) -> Vec<K> {
         let mut expired = Vec::new();
-        while let Some((due, key)) = self.due.first().copied().filter(|(due, _)| *due <= now) {
+        while expired.len() < EXPIRIES_MAX
+            && let Some((due, key)) = self.due.first().copied().filter(|(due, _)| *due <= now)
+        {
             self.due.remove(&(due, key));
             match self.at.get(&key) {
                 Some(at) if *at > now => drop(self.due.insert((*at, key))),
@@ -196,7 +205,7 @@ impl Server {
     }
 
     pub(super) fn propose_own(&mut self, body: Body, out: &mut Outputs) {
-        let (_, proposal) = self.proposal(&Command::of_server(body));
+        let (_, proposal) = self.proposal(None, &Command::of_server(body));
         out.push(ServiceOutput::Propose(proposal));
     }
 
@@ -205,7 +214,7 @@ impl Server {
     pub(super) fn propose_as_root(&mut self, body: Body, step: &mut Step<'_>) {
         let root = Caller { user: ROOT.to_string(), auth_revision: ANY_AUTH_REVISION };
         let caller = step.store.auth().is_enabled().then_some(root);
-        let (_, proposal) = self.proposal(&Command { caller, ..Command::of_server(body) });
+        let (_, proposal) = self.proposal(None, &Command { caller, ..Command::of_server(body) });
         step.out.push(ServiceOutput::Propose(proposal));
     }
 }

@@ -28,6 +28,8 @@ pub struct Auth {
     users: BTreeMap<String, User>,
     roles: BTreeMap<String, Vec<Permission>>,
     digest: u64,
+    /// The size of the encoding, or 0 in the initial state.
+    encoded_bytes: u64,
 }
 
 #[derive(Debug, Default)]
@@ -54,6 +56,7 @@ impl Default for Auth {
             users: BTreeMap::new(),
             roles: BTreeMap::new(),
             digest: 0,
+            encoded_bytes: 0,
         }
     }
 }
@@ -311,8 +314,23 @@ impl Auth {
     /// Recomputes the digest. Does nothing in the initial state (auth revision 1).
     fn digest_anew(&mut self) {
         if self.revision > 1 {
-            self.digest = mix(u64::from(crc32c::crc32c(&self.to_bytes())));
+            let bytes = self.to_bytes();
+            self.digest = mix(u64::from(crc32c::crc32c(&bytes)));
+            self.encoded_bytes = bytes.len() as u64;
         }
+    }
+
+    pub(crate) fn encoded_bytes(&self) -> u64 {
+        self.encoded_bytes
+    }
+
+    /// The work, in keys, of one permission check for a caller. It is part of a command's cost, so
+    /// it must never change.
+    pub(super) fn check_work(&self, caller: Option<&Caller>) -> u64 {
+        let user = caller.filter(|_| self.enabled).and_then(|it| self.users.get(&it.user));
+        let Some(user) = user.filter(|user| !user.roles.contains(ROOT)) else { return 0 };
+        let roles = user.roles.iter().filter_map(|role| self.roles.get(role));
+        roles.map(|permissions| 1 + permissions.len() as u64 / 4).sum()
     }
 
     fn to_bytes(&self) -> Vec<u8> {

@@ -16,6 +16,7 @@ use std::collections::{BTreeMap, VecDeque};
 use bytes::Bytes;
 use quorate_contracts::{LogIndex, Malformed, Progress, WireReader, WireWriter};
 
+use super::cost;
 use super::sliced::{Entry, SlicedMap};
 use super::{mix, reply_summary};
 use crate::command::{Body, Outcome, Tag};
@@ -54,6 +55,7 @@ struct Sums {
     whole_bytes: usize,
     /// The size of all replies in a snapshot.
     written_bytes: usize,
+    count: usize,
     digest: u64,
 }
 
@@ -166,6 +168,13 @@ impl Clients {
         self.open.iter().map(|(id, _)| id)
     }
 
+    /// Estimates the table's memory. Summaries count as empty, because old snapshots lack them.
+    pub(super) fn memory_bytes(&self) -> u64 {
+        let Sums { count, whole_bytes, .. } = self.replies;
+        let replies = count as u64 * cost::CACHED_REPLY_BYTES + whole_bytes as u64;
+        self.open.len() as u64 * cost::CLIENT_BYTES + replies
+    }
+
     pub(super) fn digest(&self) -> u64 {
         let expired = mix(self.expired.len() as u64);
         self.digest.wrapping_add(self.replies.digest).wrapping_add(expired)
@@ -235,12 +244,14 @@ impl Entry<ClientId> for Client {
 impl Sums {
     fn add(&mut self, sequence: Sequence, kept: &CachedReply) {
         self.whole_bytes += kept.whole_bytes();
+        self.count += 1;
         self.written_bytes += REPLY_BYTES + kept.reply.len();
         self.digest = self.digest.wrapping_add(kept.digest(sequence));
     }
 
     fn remove(&mut self, sequence: Sequence, kept: &CachedReply) {
         self.whole_bytes -= kept.whole_bytes();
+        self.count -= 1;
         self.written_bytes -= REPLY_BYTES + kept.reply.len();
         self.digest = self.digest.wrapping_sub(kept.digest(sequence));
     }

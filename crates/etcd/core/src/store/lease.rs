@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use quorate_contracts::{Progress, WireWriter};
 
+use super::cost::LEASED_KEY_BYTES;
 use super::mix;
 use super::sliced::{Entry, SlicedMap};
 use crate::{LeaseId, Refusal};
@@ -24,6 +25,8 @@ pub(super) const LEASE_BYTES: usize = 16;
 pub(crate) struct Leases {
     by_id: SlicedMap<LeaseId, Lease>,
     digest: u64,
+    /// The memory of all lists of attached keys.
+    key_bytes: u64,
 }
 
 /// A lease.
@@ -61,6 +64,7 @@ impl Leases {
     pub(super) fn revoke(&mut self, id: LeaseId) -> Result<BTreeSet<Bytes>, Refusal> {
         let lease = self.by_id.remove(id).ok_or(Refusal::LeaseNotFound)?;
         self.digest = self.digest.wrapping_sub(digest(id, lease.ttl));
+        self.key_bytes -= lease.keys.iter().map(|key| key_bytes(key)).sum::<u64>();
         Ok(lease.keys)
     }
 
@@ -77,12 +81,16 @@ impl Leases {
         if from == to {
             return;
         }
-        if let Some(lease) = self.by_id.get_mut(from) {
-            lease.keys.remove(key);
+        if self.by_id.get_mut(from).is_some_and(|lease| lease.keys.remove(key)) {
+            self.key_bytes -= key_bytes(key);
         }
-        if let Some(lease) = self.by_id.get_mut(to) {
-            lease.keys.insert(Bytes::copy_from_slice(key));
+        if self.by_id.get_mut(to).is_some_and(|it| it.keys.insert(Bytes::copy_from_slice(key))) {
+            self.key_bytes += key_bytes(key);
         }
+    }
+
+    pub(super) fn key_bytes(&self) -> u64 {
+        self.key_bytes
     }
 
     pub(super) fn digest(&self) -> u64 {
@@ -107,6 +115,10 @@ impl Entry<LeaseId> for Lease {
         out.u64(id.0 as u64);
         out.u64(self.ttl as u64);
     }
+}
+
+fn key_bytes(key: &[u8]) -> u64 {
+    LEASED_KEY_BYTES + key.len() as u64
 }
 
 fn digest(id: LeaseId, ttl: i64) -> u64 {

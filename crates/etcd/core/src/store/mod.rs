@@ -8,6 +8,7 @@
 //! | `mvcc` | history and compaction |
 //! | `range` | reads |
 //! | `txn` | writes and transactions |
+//! | `cost` | what a request will cost, and the store's memory |
 //! | `lease` | leases and their keys |
 //! | `auth`, `permits` | users, roles and permission checks |
 //! | `clients`, `short` | the duplicate table, and summaries of large replies |
@@ -23,6 +24,7 @@ mod archive;
 mod auth;
 mod builder;
 mod clients;
+mod cost;
 mod index;
 mod lease;
 mod mvcc;
@@ -46,6 +48,7 @@ pub use archive::{Archive, EagerArchive, Page};
 pub use auth::{Access, Auth, ROOT};
 pub(crate) use builder::StoreBuilder;
 pub use clients::WINDOW;
+pub(crate) use cost::{Cost, RESPONSE_BYTES, WRITE_BYTES, key_value_bytes};
 pub use lease::{LEASE_TTL_MAX, LEASE_TTL_MIN};
 pub(crate) use mvcc::Mvcc;
 use range::{Measured, Piece, measure, piece, range, readable_revision};
@@ -60,7 +63,7 @@ use crate::command::{AuthChange, Body, Caller, Command, Event, Outcome, Reply, T
 use crate::messages::etcdserverpb as pb;
 use crate::messages::etcdserverpb::AlarmType as Alarm;
 use crate::messages::etcdserverpb::alarm_request::AlarmAction;
-use crate::{KeyRange, LeaseId, Refusal, Revision};
+use crate::{KeyRange, LeaseId, Limits, Refusal, Revision};
 use clients::{Admission, Clients};
 use lease::{Lease, Leases};
 use txn::Transaction;
@@ -85,6 +88,8 @@ pub struct Store {
     head: [Bytes; 2],
     /// The reader for a restore in progress.
     restoring: Option<VersionReader>,
+    /// The work that the last command took, in keys.
+    last_work: u64,
 }
 
 impl Store {
@@ -187,6 +192,10 @@ impl Store {
         &self.clients
     }
 
+    pub(crate) fn last_work(&self) -> u64 {
+        self.last_work
+    }
+
     pub(crate) fn reign(&self) -> Term {
         self.reign
     }
@@ -205,14 +214,19 @@ impl StateMachine for Store {
     type Event = Event;
 
     fn apply(&mut self, at: LogIndex, command: &[u8], events: &mut Vec<Event>) -> Outcome {
+        let (limits, command) = Limits::split(command);
         let command = Command::decode(command)
             .unwrap_or_else(|error| panic!("entry {at} is no command of ours: {error}"));
-        let before = self.mvcc.current;
+        let (before, history) = (self.mvcc.current, self.mvcc.history_len());
+        self.last_work = 0;
         let outcome = match &command.tag {
-            Some(tag) => self.once(at, tag, &command, events),
-            None => self.outcome(at, &command, events),
+            Some(tag) => self.once(at, tag, &command, limits.as_ref(), events),
+            None => self.outcome(at, &command, limits.as_ref(), events),
         };
+        let written = self.mvcc.history_len();
         self.mvcc.collect_garbage(GARBAGE_PER_COMMAND);
+        let versions = written.abs_diff(history) + written - self.mvcc.history_len();
+        self.last_work = self.last_work.max(versions as u64 * cost::WRITE_WORK);
         if self.mvcc.current > before {
             events.push(Event::Written);
         }
@@ -265,12 +279,20 @@ impl Store {
         at: LogIndex,
         tag: &Tag,
         command: &Command,
+        limits: Option<&Limits>,
         events: &mut Vec<Event>,
     ) -> Outcome {
+        // A client's oldest call is always admitted, because it replaces the client's cached replies.
+        if tag.sequence > tag.unacknowledged
+            && limits.is_some_and(|it| self.client_memory_bytes() > it.client_memory_bytes())
+            && self.clients.done(tag, &command.body).is_none()
+        {
+            return self.with_revision(Err(Refusal::CachedRepliesFull));
+        }
         match self.clients.admit(at, tag, &command.body) {
             Admission::New => {
                 events.push(Event::ClientUsed(tag.client));
-                let outcome = self.outcome(at, command, events);
+                let outcome = self.outcome(at, command, limits, events);
                 self.clients.keep(tag, &outcome);
                 outcome
             }
@@ -279,9 +301,33 @@ impl Store {
         }
     }
 
-    fn outcome(&mut self, at: LogIndex, command: &Command, events: &mut Vec<Event>) -> Outcome {
-        let result = self.perform(at, command.caller.as_ref(), &command.body, events);
+    fn outcome(
+        &mut self,
+        at: LogIndex,
+        command: &Command,
+        limits: Option<&Limits>,
+        events: &mut Vec<Event>,
+    ) -> Outcome {
+        let (caller, body) = (command.caller.as_ref(), &command.body);
+        let result = self.admit(caller, body, limits);
+        let result = result.and_then(|()| self.perform(at, caller, body, events));
         self.with_revision(result)
+    }
+
+    /// Checks the caller's permissions, the alarms and the limits.
+    fn admit(
+        &mut self,
+        caller: Option<&Caller>,
+        body: &Body,
+        limits: Option<&Limits>,
+    ) -> Result<(), Refusal> {
+        let allowed = || self.check_permitted(caller, body).and_then(|()| self.check_alarms(body));
+        let Some(limits) = limits else { return allowed() };
+        let mut cost = Cost::new(self, limits);
+        let checked = cost.permissions(caller, body).and_then(|()| allowed());
+        let checked = checked.and_then(|()| cost.command(body));
+        self.last_work = cost.work;
+        checked
     }
 
     fn with_revision(&self, result: Result<Reply, Refusal>) -> Outcome {
@@ -295,8 +341,6 @@ impl Store {
         body: &Body,
         events: &mut Vec<Event>,
     ) -> Result<Reply, Refusal> {
-        self.check_permitted(caller, body)?;
-        self.check_alarms(body)?;
         match body {
             Body::Put(put) => self.write(|txn| txn.put(put).map(Reply::Put)),
             Body::DeleteRange(request) => {
@@ -309,6 +353,7 @@ impl Store {
             Body::Alarm(request) => Ok(Reply::Alarm(self.alarm(request))),
             Body::Auth(change) => {
                 self.auth.change(caller, change)?;
+                self.last_work = self.auth_work();
                 events.extend(voids_tokens(change));
                 Ok(Reply::Done)
             }

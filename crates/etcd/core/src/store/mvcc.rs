@@ -31,6 +31,14 @@ pub(crate) struct Mvcc {
     pub(super) current: Revision,
     /// The oldest readable revision, or -1 before the first compaction.
     pub(super) compacted: Revision,
+    pub(super) live: Live,
+}
+
+/// Totals for the keys that exist at the newest revision.
+#[derive(Debug, Default)]
+pub(super) struct Live {
+    pub(super) keys: u64,
+    pub(super) key_bytes: u64,
 }
 
 impl Default for Mvcc {
@@ -42,6 +50,7 @@ impl Default for Mvcc {
             floor: Position::default(),
             current: Revision::FIRST,
             compacted: Revision(-1),
+            live: Live::default(),
         }
     }
 }
@@ -66,9 +75,18 @@ impl Mvcc {
     }
 
     fn make_newest(&mut self, id: VersionId) {
-        if let Some(old) = self.index.set(&self.versions, id) {
+        let old = self.index.set(&self.versions, id);
+        if let Some(old) = old {
             self.versions.supersede(old, id);
         }
+        let (was, is) = (u64::from(old.is_some_and(VersionId::is_live)), u64::from(id.is_live()));
+        let (live, bytes) = (&mut self.live, self.versions.key_bytes(id) as u64);
+        live.keys = live.keys + is - was;
+        live.key_bytes = live.key_bytes + is * bytes - was * bytes;
+    }
+
+    pub(super) fn history_len(&self) -> usize {
+        self.history.len()
     }
 
     /// The latest version of a key, if the key exists.
@@ -113,13 +131,22 @@ impl Mvcc {
         order: Order,
         mut visit: impl FnMut(VersionId) -> ControlFlow<()>,
     ) {
+        self.scan(range, revision, order, |_, id| id.map_or(ControlFlow::Continue(()), &mut visit));
+    }
+
+    /// Like [`walk`](Self::walk), but also visits the keys that must be skipped because they did not
+    /// exist at the revision. `visit` gets the key's latest version and its version at the revision.
+    pub(super) fn scan(
+        &self,
+        range: KeyRange<'_>,
+        revision: Option<Revision>,
+        order: Order,
+        mut visit: impl FnMut(VersionId, Option<VersionId>) -> ControlFlow<()>,
+    ) {
         let walk = Walk { range, order, live_only: revision.is_none() };
         let mut visit = |newest| match revision {
-            None => visit(newest),
-            Some(revision) => match self.versions.as_of(newest, revision) {
-                Some(id) if id.is_live() => visit(id),
-                _ => ControlFlow::Continue(()),
-            },
+            None => visit(newest, Some(newest)),
+            Some(at) => visit(newest, self.versions.as_of(newest, at).filter(|id| id.is_live())),
         };
         let _ = self.index.walk(&self.versions, walk, &mut visit);
     }
@@ -173,11 +200,11 @@ impl Mvcc {
 
     /// Converts a version to its API message.
     pub(crate) fn key_value(&self, id: VersionId) -> KeyValue {
-        self.key_value_of(Bytes::copy_from_slice(self.versions.key(id)), id)
+        self.key_value_of(Bytes::copy_from_slice(self.versions.key(id)), id, false)
     }
 
     /// Converts a version to its API message, reusing the caller's copy of the key.
-    pub(crate) fn key_value_of(&self, key: Bytes, id: VersionId) -> KeyValue {
+    pub(crate) fn key_value_of(&self, key: Bytes, id: VersionId, keys_only: bool) -> KeyValue {
         let encoded = self.read(id);
         let version = encoded.decode();
         KeyValue {
@@ -185,7 +212,7 @@ impl Mvcc {
             create_revision: version.created.0,
             mod_revision: version.at.revision.0,
             version: version.version as i64,
-            value: Bytes::copy_from_slice(version.value),
+            value: if keys_only { Bytes::new() } else { Bytes::copy_from_slice(version.value) },
             lease: version.lease.0,
         }
     }
@@ -263,12 +290,18 @@ impl Mvcc {
         self.versions.digest().wrapping_sub(newer).wrapping_sub(garbage)
     }
 
+    /// The number of versions that [`hash`](Self::hash) visits.
+    pub(super) fn versions_to_hash(&self, revision: Revision) -> usize {
+        self.written_since(revision.next()).len() + self.garbage_len()
+    }
+
+    fn garbage_len(&self) -> usize {
+        self.history.partition_point(|id| self.versions.position(*id).revision < self.compacted)
+    }
+
     /// The compacted versions that have not been freed yet.
     fn garbage(&self) -> impl Iterator<Item = VersionId> {
-        let end = self
-            .history
-            .partition_point(|id| self.versions.position(*id).revision < self.compacted);
-        self.history.range(..end).flat_map(|id| {
+        self.history.range(..self.garbage_len()).flat_map(|id| {
             let tombstone = Some(*id).filter(|id| id.is_tombstone());
             // Skip the previous version if it is a tombstone. Such a version has either been freed
             // already or has its own entry in the history.
@@ -299,6 +332,9 @@ impl Mvcc {
         self.sort_by_key(&mut all);
         let newest = self.versions.rebuild_chains(&all);
         self.index = Index::build(&self.versions, &newest);
+        let live = newest.iter().filter(|id| id.is_live());
+        let key_bytes = live.clone().map(|id| self.versions.key_bytes(*id) as u64).sum();
+        self.live = Live { keys: live.count() as u64, key_bytes };
         all.retain(|id| self.versions.position(*id) > self.floor);
         all.sort_by_cached_key(|id| self.versions.position(*id));
         self.history = all.into();

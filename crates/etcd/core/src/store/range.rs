@@ -23,6 +23,10 @@ use crate::{KeyRange, RangeEnd, Revision};
 
 /// The limit on the number of bytes that one step of a long range scan reads from the archive.
 const READ_COST_MAX: usize = 2 << 20;
+/// The limit on the keys that one such step visits, including those that it skips.
+const VISITS_MAX: usize = 64 << 10;
+/// The limit on the keys in one piece. Small keys take many times their size in memory.
+const PIECE_KEYS_MAX: usize = 16 << 10;
 
 /// Reads a range. The response header always reports the revision `seen`, even if the request reads
 /// an older revision.
@@ -60,10 +64,7 @@ fn one(mvcc: &Mvcc, request: &RangeRequest, key: KeyRange<'_>) -> RangeResponse 
         ControlFlow::Break(())
     });
     let wanted = |id: &VersionId| !request.count_only && passes(mvcc, request, *id);
-    let key_value = |id| {
-        let kv = mvcc.key_value_of(request.key.clone(), id);
-        without_value_if(request.keys_only, kv)
-    };
+    let key_value = |id| mvcc.key_value_of(request.key.clone(), id, request.keys_only);
     let kvs = found.filter(wanted).map(key_value);
     let count = i64::from(found.is_some());
     RangeResponse { count, kvs: kvs.into_iter().collect(), ..Default::default() }
@@ -106,24 +107,50 @@ pub(crate) fn piece(
     // full scan.
     let count = if is_first { mvcc.count(keys, revision) as i64 } else { 0 };
     let limit = if request.limit > 0 { request.limit } else { i64::MAX };
-    let (mut kvs, mut bytes, mut cost, mut next) = (Vec::new(), 0, 0, None);
-    mvcc.walk(keys, revision, order(request), |id| {
-        if kvs.len() as i64 >= limit {
-            return ControlFlow::Break(());
-        }
-        let encoded = mvcc.read(id);
-        let version = encoded.decode();
-        if bytes >= bytes_max || cost >= READ_COST_MAX {
-            next = Some(Bytes::copy_from_slice(version.key));
-            return ControlFlow::Break(());
-        }
-        cost += mvcc.versions.read_cost(id);
-        bytes += entry_bytes(&version, request.keys_only);
-        kvs.push(key_value(mvcc, id, request.keys_only));
-        ControlFlow::Continue(())
-    });
+    let plan = plan_piece(mvcc, request, bytes_max);
+    let kvs = plan.found.iter().map(|id| key_value(mvcc, *id, request.keys_only)).collect();
+    let next = plan.next.map(|id| Bytes::copy_from_slice(mvcc.versions.key(id)));
     let header = Some(ResponseHeader { revision: seen.0, ..Default::default() });
     Piece { response: RangeResponse { header, kvs, more: count > limit, count }, next }
+}
+
+/// The versions in a piece, before any of them is read.
+#[derive(Default)]
+pub(super) struct Plan {
+    pub(super) found: Vec<VersionId>,
+    /// The approximate size of their encoding.
+    pub(super) bytes: usize,
+    pub(super) read_cost: usize,
+    pub(super) visited: usize,
+    next: Option<VersionId>,
+}
+
+pub(super) fn plan_piece(mvcc: &Mvcc, request: &RangeRequest, bytes_max: usize) -> Plan {
+    let (keys, versions) = (KeyRange::of(&request.key, &request.range_end), &mvcc.versions);
+    let limit = if request.limit > 0 { request.limit } else { i64::MAX };
+    let mut plan = Plan::default();
+    mvcc.scan(keys, readable_revision(request), order(request), |newest, id| {
+        if plan.found.len() as i64 >= limit {
+            return ControlFlow::Break(());
+        }
+        let is_full = plan.bytes >= bytes_max || plan.found.len() >= PIECE_KEYS_MAX;
+        if (is_full && id.is_some())
+            || plan.read_cost >= READ_COST_MAX
+            || plan.visited >= VISITS_MAX
+        {
+            plan.next = Some(newest);
+            return ControlFlow::Break(());
+        }
+        plan.visited += 1;
+        if let Some(id) = id {
+            plan.read_cost += versions.read_cost(id);
+            plan.bytes +=
+                if request.keys_only { versions.key_bytes(id) } else { versions.size(id) };
+            plan.found.push(id);
+        }
+        ControlFlow::Continue(())
+    });
+    plan
 }
 
 /// Byte and key counts for one chunk of a range scan.
@@ -141,19 +168,19 @@ pub(crate) struct Measured {
 pub(crate) fn measure(mvcc: &Mvcc, request: &RangeRequest, keys_max: u64) -> Measured {
     let range = KeyRange::of(&request.key, &request.range_end);
     let limit = u64::try_from(request.limit).ok().filter(|limit| *limit > 0).unwrap_or(u64::MAX);
-    let mut cost = 0;
+    let (mut cost, mut visited) = (0, 0);
     let mut measured = Measured { bytes: 0, keys: 0, next: None };
-    mvcc.walk(range, readable_revision(request), order(request), |id| {
-        let encoded = mvcc.read(id);
-        let version = encoded.decode();
+    mvcc.scan(range, readable_revision(request), order(request), |newest, id| {
         if measured.keys >= limit {
             return ControlFlow::Break(());
         }
-        if measured.keys >= keys_max || cost >= READ_COST_MAX {
-            measured.next = Some(Bytes::copy_from_slice(version.key));
+        if measured.keys >= keys_max || cost >= READ_COST_MAX || visited >= VISITS_MAX {
+            measured.next = Some(Bytes::copy_from_slice(mvcc.versions.key(newest)));
             return ControlFlow::Break(());
         }
-        measured.bytes += entry_bytes(&version, request.keys_only) as u64;
+        visited += 1;
+        let Some(id) = id else { return ControlFlow::Continue(()) };
+        measured.bytes += entry_bytes(&mvcc.read(id).decode(), request.keys_only) as u64;
         measured.keys += 1;
         cost += mvcc.versions.read_cost(id);
         ControlFlow::Continue(())
@@ -176,25 +203,18 @@ pub(crate) fn readable_revision(request: &RangeRequest) -> Option<Revision> {
 }
 
 fn key_value(mvcc: &Mvcc, id: VersionId, keys_only: bool) -> KeyValue {
-    without_value_if(keys_only, mvcc.key_value(id))
-}
-
-fn without_value_if(keys_only: bool, mut kv: KeyValue) -> KeyValue {
-    if keys_only {
-        kv.value.clear();
-    }
-    kv
+    mvcc.key_value_of(Bytes::copy_from_slice(mvcc.versions.key(id)), id, keys_only)
 }
 
 /// The scan direction for a request.
-fn order(request: &RangeRequest) -> Order {
+pub(super) fn order(request: &RangeRequest) -> Order {
     match (request.sort_target(), request.sort_order()) {
         (SortTarget::Key, SortOrder::Descend) => Order::Descending,
         _ => Order::Ascending,
     }
 }
 
-fn needs_all(request: &RangeRequest) -> bool {
+pub(super) fn needs_all(request: &RangeRequest) -> bool {
     request.sort_target() != SortTarget::Key || has_filters(request)
 }
 
@@ -221,7 +241,7 @@ fn collect(mvcc: &Mvcc, request: &RangeRequest, keys: KeyRange<'_>, max: usize) 
     found
 }
 
-fn passes(mvcc: &Mvcc, request: &RangeRequest, id: VersionId) -> bool {
+pub(super) fn passes(mvcc: &Mvcc, request: &RangeRequest, id: VersionId) -> bool {
     if !has_filters(request) {
         return true;
     }

@@ -237,7 +237,7 @@ fn branch<'t>(txn: &'t pb::TxnRequest, path: &mut Iter<'_, bool>) -> (bool, &'t 
 
 /// Whether a comparison is true for every key in its range. If a key does not exist, its numeric
 /// fields are treated as zero and any comparison of its value fails.
-fn holds(mvcc: &Mvcc, compare: &pb::Compare) -> bool {
+pub(super) fn holds(mvcc: &Mvcc, compare: &pb::Compare) -> bool {
     let keys = KeyRange::of(&compare.key, &compare.range_end);
     let (mut all, mut any) = (true, false);
     mvcc.walk(keys, None, Order::Ascending, |id| {

@@ -49,6 +49,9 @@ struct Chain {
     older: VecDeque<VersionId>,
 }
 
+/// What each version counts against the quota besides its data. It decides the results of log
+/// entries, so it must never change.
+const OVERHEAD_BYTES: u64 = 40;
 const NO_CHAIN: u32 = u32::MAX;
 /// The number of slots per chunk. Allocating slots in chunks lets the storage grow without moving
 /// existing slots.
@@ -62,6 +65,8 @@ pub(crate) struct Versions {
     chains: Vec<Chain>,
     free_chains: Vec<u32>,
     bytes: u64,
+    /// The part of `bytes` that belongs to superseded versions.
+    superseded_bytes: u64,
     count: u64,
     digest: u64,
     snapshotting: Option<Snapshotting>,
@@ -229,6 +234,7 @@ impl Versions {
 
     /// Makes `new` the latest version of its key, superseding `old`.
     pub(crate) fn supersede(&mut self, old: VersionId, new: VersionId) {
+        self.superseded_bytes += self.size(old) as u64;
         let chain = self.share_chain(old, new);
         chain.newest = new;
         chain.older.push_back(old);
@@ -255,7 +261,7 @@ impl Versions {
     /// then by age. Returns each key's latest version.
     pub(crate) fn rebuild_chains(&mut self, sorted: &[VersionId]) -> Vec<VersionId> {
         let keys: Vec<_> = sorted.chunk_by(|a, b| self.key(*a) == self.key(*b)).collect();
-        (self.chains, self.free_chains, self.queue) = Default::default();
+        (self.chains, self.free_chains, self.queue, self.superseded_bytes) = Default::default();
         self.chunks.iter_mut().flatten().for_each(|slot| slot.chain = NO_CHAIN);
         for pair in keys.iter().flat_map(|versions| versions.windows(2)) {
             self.supersede(pair[0], pair[1]);
@@ -286,6 +292,7 @@ impl Versions {
             }
             self.chains[chain as usize].older.pop_front();
             self.slot_mut(oldest.slot()).chain = NO_CHAIN;
+            self.superseded_bytes -= self.size(oldest) as u64;
             self.drop_version(oldest);
         }
         self.chains[chain as usize].older = VecDeque::new();
@@ -299,7 +306,33 @@ impl Versions {
 
     /// The size of all versions in bytes, including overhead.
     pub(crate) fn bytes(&self) -> u64 {
-        self.bytes + self.count * (size_of::<Slot>() as u64 + 16)
+        self.bytes + self.count * OVERHEAD_BYTES
+    }
+
+    /// The encoded size of all keys' latest versions.
+    pub(super) fn latest_bytes(&self) -> u64 {
+        self.bytes - self.superseded_bytes
+    }
+
+    pub(super) fn count(&self) -> u64 {
+        self.count
+    }
+
+    /// The number of keys that have several versions.
+    pub(super) fn chains(&self) -> u64 {
+        (self.chains.len() - self.free_chains.len()) as u64
+    }
+
+    /// A version's encoded size, without reading the archive.
+    pub(super) fn size(&self, id: VersionId) -> usize {
+        match &self.slot(id.slot()).data {
+            Data::Memory(data) => data.len(),
+            Data::Archived(at) => self.pages.record(*at).bytes as usize,
+        }
+    }
+
+    pub(super) fn key_bytes(&self, id: VersionId) -> usize {
+        self.slot(id.slot()).key_bytes as usize
     }
 
     /// A hash of all versions. It does not depend on which slots they occupy.

@@ -109,7 +109,7 @@ impl Clients {
 
     /// Handles a server's reply. Returns `false` if the reply is not a response to a call.
     pub(crate) fn replied(&mut self, now: Time, from: NodeId, reply: &ClientReply) -> bool {
-        let ClientReply::Answer { call, result } = reply else { return false };
+        let ClientReply::Answer { call, result, .. } = reply else { return false };
         if let Some((to, attempt, _)) = self.calls.remove(call) {
             self.post(now, Envelope::Answer { to, from, attempt, result: result.clone() });
         }

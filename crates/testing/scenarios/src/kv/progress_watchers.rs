@@ -100,7 +100,7 @@ impl Readers {
 
     /// Handles a server's reply.
     pub(super) fn replied(&mut self, reply: &ClientReply) -> Result<(), Failure> {
-        let ClientReply::Watch { stream, response, bytes } = reply else { return Ok(()) };
+        let ClientReply::Watch { stream, response, bytes, .. } = reply else { return Ok(()) };
         let is_reader = |reader: &&mut Reader| reader.stream.is_some_and(|(own, _)| own == *stream);
         match self.all.iter_mut().find(is_reader) {
             Some(reader) => {

@@ -132,7 +132,7 @@ impl Watchers {
 
     /// Handles a server's reply.
     pub(crate) fn replied(&mut self, reply: &ClientReply) -> Result<(), Failure> {
-        let ClientReply::Watch { stream, response, bytes } = reply else { return Ok(()) };
+        let ClientReply::Watch { stream, response, bytes, .. } = reply else { return Ok(()) };
         let is_reader = |watcher: &Watcher| watcher.stream.is_some_and(|(own, _)| own == *stream);
         let Some(index) = self.all.iter().position(is_reader) else { return Ok(()) };
         self.all[index].unread += bytes;

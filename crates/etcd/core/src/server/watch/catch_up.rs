@@ -1,14 +1,17 @@
 //! Replays the store's history to lagging watches, one slice at a time.
 
 use prost::Message;
+use quorate_contracts::Time;
 
 use super::deliver::SharedEvents;
-use super::{Watch, WatchRef};
+use super::requests::status_text;
+use super::{Watch, WatchRef, event_bytes};
 use crate::messages::etcdserverpb as pb;
 use crate::messages::mvccpb::Event;
+use crate::server::pacing::POLL;
 use crate::server::{Server, Step};
 use crate::store::Mvcc;
-use crate::{Revision, server::call::StreamId};
+use crate::{Refusal, Revision, server::call::StreamId};
 
 /// The maximum number of versions scanned per step, across all watches.
 const VERSIONS_PER_STEP: usize = 4_000;
@@ -22,6 +25,8 @@ struct Slice {
     /// The first revision that was not scanned.
     next: Revision,
     looked_at: usize,
+    /// The memory of the events.
+    memory_bytes: u64,
 }
 
 impl Server {
@@ -30,6 +35,9 @@ impl Server {
         let mut budget = VERSIONS_PER_STEP;
         while budget > 0 {
             let Some(stream) = self.watch_registry.next_ready() else { return };
+            if self.watch_registry.must_pause(step.now) {
+                return;
+            }
             self.watch_registry.helped = Some(stream);
             let Some(watch) =
                 self.watch_registry.streams.get(&stream).and_then(|s| s.lagging.first().copied())
@@ -39,6 +47,7 @@ impl Server {
             };
             let looked_at = self.help((stream, watch), budget, step);
             budget = budget.saturating_sub(looked_at.max(1));
+            self.watch_registry.catching_up.add(step.now, looked_at.max(1) as u64);
             self.watch_registry.mark_ready(stream);
         }
     }
@@ -51,10 +60,18 @@ impl Server {
             return 0;
         };
         if watch.next < step.store.compacted() {
-            self.end_compacted(to, step);
+            let compact_revision = step.store.compacted().0;
+            self.end_watch(to, pb::WatchResponse { compact_revision, ..Default::default() }, step);
             return 0;
         }
-        let slice = slice(watch, step.store.mvcc(), budget);
+        let slice = slice(watch, step.store.mvcc(), budget, self.replies.limit());
+        self.watch_registry.catching_up.add(step.now, slice.memory_bytes / 256);
+        if slice.memory_bytes > self.replies.limit() {
+            self.replies.count_refusal();
+            let cancel_reason = status_text(Refusal::RevisionTooLarge);
+            self.end_watch(to, pb::WatchResponse { cancel_reason, ..Default::default() }, step);
+            return slice.looked_at;
+        }
         // Everything before `next` has been delivered, so the client can resume from there.
         let header = self.header(Revision(slice.next.0 - 1));
         let piece_bytes = self.config.request_bytes_max;
@@ -74,20 +91,13 @@ impl Server {
         slice.looked_at
     }
 
-    /// Cancels a watch because the next revision that it needs has been compacted. The response
-    /// includes the compaction revision.
-    fn end_compacted(&mut self, to: WatchRef, step: &mut Step<'_>) {
+    /// Cancels a watch that cannot get its next revision. `why` holds the compaction revision or
+    /// another reason.
+    fn end_watch(&mut self, to: WatchRef, why: pb::WatchResponse, step: &mut Step<'_>) {
         self.watch_registry.remove(to);
         let header = Some(self.header(Revision(0)));
-        let compact_revision = step.store.compacted().0;
         if let Some(stream) = self.watch_registry.streams.get_mut(&to.0) {
-            let response = pb::WatchResponse {
-                header,
-                watch_id: to.1,
-                canceled: true,
-                compact_revision,
-                ..Default::default()
-            };
+            let response = pb::WatchResponse { header, watch_id: to.1, canceled: true, ..why };
             stream.send(to.0, response, step.out);
         }
         self.answer_progress(to.0, step.out);
@@ -95,6 +105,18 @@ impl Server {
 }
 
 impl super::WatchRegistry {
+    /// Whether catching up must wait for memory or for the next round. Sets the time to resume.
+    fn must_pause(&mut self, now: Time) -> bool {
+        self.resume_at = if self.events.room() == 0 {
+            now + POLL
+        } else if self.catching_up.is_spent(now) {
+            now.next()
+        } else {
+            Time::ZERO
+        };
+        self.resume_at != Time::ZERO
+    }
+
     /// The next ready stream in round-robin order.
     fn next_ready(&self) -> Option<StreamId> {
         let after = self.helped.map_or(StreamId(0), |helped| StreamId(helped.0.wrapping_add(1)));
@@ -103,10 +125,12 @@ impl super::WatchRegistry {
 }
 
 /// Collects a watch's events from the next slice of history. The slice ends at a revision boundary,
-/// so that a revision is never split across responses.
-fn slice(watch: &Watch, mvcc: &Mvcc, budget: usize) -> Slice {
-    let mut slice = Slice { events: Vec::new(), next: watch.next, looked_at: 0 };
-    let mut bytes = 0;
+/// so that a revision is never split across responses. If the events of one revision take more than
+/// `memory_max`, the slice is left incomplete.
+fn slice(watch: &Watch, mvcc: &Mvcc, budget: usize, memory_max: u64) -> Slice {
+    let mut slice = Slice { events: Vec::new(), next: watch.next, looked_at: 0, memory_bytes: 0 };
+    // The number of events, and their memory, before the revision that is being read.
+    let (mut bytes, mut earlier) = (0, (0, 0));
     for id in mvcc.written_since(watch.next) {
         let (key, at) = mvcc.key_and_position(id);
         if at.revision >= slice.next {
@@ -115,12 +139,21 @@ fn slice(watch: &Watch, mvcc: &Mvcc, budget: usize) -> Slice {
                 return slice;
             }
             slice.next = at.revision.next();
+            earlier = (slice.events.len(), slice.memory_bytes);
         }
         slice.looked_at += 1;
         if watch.keys().contains(key) && watch.wants(id.is_live(), at.revision) {
             let event = SharedEvents::new(mvcc, id).event(watch.prev_kv);
             bytes += event.encoded_len();
+            slice.memory_bytes += event_bytes(&event);
             slice.events.push(event);
+        }
+        if slice.memory_bytes > memory_max {
+            if earlier.0 > 0 {
+                slice.events.truncate(earlier.0);
+                (slice.next, slice.memory_bytes) = (at.revision, earlier.1);
+            }
+            return slice;
         }
     }
     slice.next = mvcc.current().next();

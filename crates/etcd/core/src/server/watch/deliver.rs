@@ -1,14 +1,18 @@
 //! Delivers new events to up-to-date watches.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::{WatchRef, WatchRegistry};
+use super::{WatchRef, WatchRegistry, event_bytes};
 use crate::messages::etcdserverpb as pb;
 use crate::messages::mvccpb::Event;
 use crate::server::{Server, Step};
 use crate::store::{Mvcc, Store, VersionId};
 use crate::{KeyRange, Revision};
+
+/// The number of times that keys are matched against watches for one entry.
+/// An entry that needs more makes its watches catch up instead.
+const MATCHES_MAX: usize = 200_000;
 
 impl Server {
     /// Delivers the events of newly written revisions.
@@ -18,7 +22,14 @@ impl Server {
         if self.watch_registry.by_key.is_empty() && self.watch_registry.by_range.is_empty() {
             return;
         }
-        let wanted = self.watch_registry.wanted(first, step.store.mvcc());
+        let mut matches = 0;
+        let wanted = self.watch_registry.wanted(first, step.store.mvcc(), &mut matches);
+        self.applying.add(step.now, matches as u64);
+        let Some(wanted) = wanted else {
+            let work = self.watch_registry.fall_behind(first, step.store.mvcc());
+            return self.applying.add(step.now, work as u64);
+        };
+        self.applying.add(step.now, 4 * wanted.len() as u64);
         let header = self.header(step.store.revision());
         for (to, events) in wanted {
             let Some(stream) = self.watch_registry.streams.get_mut(&to.0) else { continue };
@@ -59,6 +70,9 @@ impl Server {
     pub(in crate::server) fn tell_progress(&mut self, step: &mut Step<'_>) {
         let newest = step.store.revision();
         let header = Some(self.header(newest));
+        if self.watch_registry.events.room() == 0 {
+            return;
+        }
         let quiet = Duration::from_millis(self.config.progress_notify_ms);
         for (to, stream) in
             self.watch_registry.streams.iter_mut().filter(|(_, stream)| stream.has_room())
@@ -81,12 +95,24 @@ impl Server {
 
 impl WatchRegistry {
     /// Collects the matching events for each up-to-date watch, starting at revision `first`.
-    fn wanted(&self, first: Revision, mvcc: &Mvcc) -> BTreeMap<WatchRef, Vec<Event>> {
+    /// Returns `None` if that takes too much work or memory.
+    fn wanted(
+        &self,
+        first: Revision,
+        mvcc: &Mvcc,
+        matches: &mut usize,
+    ) -> Option<BTreeMap<WatchRef, Vec<Event>>> {
+        let mut room = self.events.room();
         let mut wanted: BTreeMap<WatchRef, Vec<Event>> = BTreeMap::new();
         for id in mvcc.written_since(first) {
             let mut telling = SharedEvents::new(mvcc, id);
             let (key, at) = mvcc.key_and_position(id);
+            if *matches > MATCHES_MAX {
+                return None;
+            }
+            *matches += 1 + self.by_range.len() / 8;
             for to in self.watching(key) {
+                *matches += 1;
                 let Some(stream) =
                     self.streams.get(&to.0).filter(|stream| !stream.lagging.contains(&to.1))
                 else {
@@ -95,11 +121,39 @@ impl WatchRegistry {
                 if let Some(watch) = stream.watches.get(&to.1)
                     && watch.wants(id.is_live(), at.revision)
                 {
-                    wanted.entry(to).or_default().push(telling.event(watch.prev_kv));
+                    let event = telling.event(watch.prev_kv);
+                    room = room.checked_sub(event_bytes(&event))?;
+                    wanted.entry(to).or_default().push(event);
                 }
             }
         }
-        wanted
+        Some(wanted)
+    }
+
+    /// Makes the watches on keys that were written since `first` catch up. Returns the work that
+    /// this took, which grows with the sum of keys and watches and not with their product.
+    fn fall_behind(&mut self, first: Revision, mvcc: &Mvcc) -> usize {
+        let keys: BTreeSet<_> =
+            mvcc.written_since(first).map(|id| mvcc.key_and_position(id).0).collect();
+        let of_ranges = self.by_range.iter().filter(|((start, end), _)| {
+            let next = keys.range::<&[u8], _>(&start[..]..).next();
+            next.is_some_and(|key| KeyRange::of(start, end).contains(key))
+        });
+        let of_keys = keys.iter().filter_map(|key| self.by_key.get(*key));
+        let mut work = keys.len() + self.by_range.len();
+        for (to, id) in of_ranges.map(|(_, watches)| watches).chain(of_keys).flatten() {
+            work += 1;
+            let Some(stream) = self.streams.get_mut(to) else { continue };
+            if let Some(watch) = stream.watches.get_mut(id).filter(|it| it.next <= self.delivered)
+                && stream.lagging.insert(*id)
+            {
+                watch.next = watch.next.max(first);
+                if stream.has_room() {
+                    self.ready.insert(*to);
+                }
+            }
+        }
+        work
     }
 
     fn watching(&self, key: &[u8]) -> impl Iterator<Item = WatchRef> {

@@ -7,7 +7,8 @@
 //! Events are not queued for each watch, so a slow consumer cannot cause unbounded memory growth.
 //! Delivery pauses while the consumer's send buffer is full. The watch later catches up from the
 //! store's history (`lagging`). If the required history has been compacted, the watch is cancelled
-//! with an error.
+//! with an error. Delivery also pauses while the unsent responses of all streams fill their memory,
+//! and a revision with a large fan-out is delivered by catching up, which takes several rounds.
 //!
 //! | file | what it does |
 //! | --- | --- |
@@ -27,13 +28,23 @@ use quorate_contracts::{ServiceOutput, Time};
 
 use super::Outputs;
 use super::call::{ClientReply, Context, StreamId};
+use super::pacing::Round;
 use crate::messages::etcdserverpb as pb;
-use crate::messages::mvccpb::Event;
-use crate::{KeyRange, Revision};
+use crate::messages::mvccpb::{Event, KeyValue};
+use crate::{Buffers, KeyRange, Revision};
 
 /// The maximum number of unsent bytes per stream. Above this limit, delivery to the stream's
 /// watches is paused.
 const UNSENT_BYTES_MAX: usize = 1 << 20;
+
+/// The memory of a watch, besides its keys.
+const WATCH_BYTES: u64 = 512;
+
+/// The memory that an event takes, first as a message and then in its encoding.
+fn event_bytes(event: &Event) -> u64 {
+    let of = |kv: &Option<KeyValue>| kv.as_ref().map_or(0, |kv| kv.key.len() + kv.value.len());
+    320 + 2 * (of(&event.kv) + of(&event.prev_kv)) as u64
+}
 
 /// Identifies a watch by stream and watch id.
 type WatchRef = (StreamId, i64);
@@ -52,12 +63,23 @@ pub(super) struct WatchRegistry {
     helped: Option<StreamId>,
     /// The latest revision that has been delivered to all up-to-date watches.
     delivered: Revision,
+    /// The number of watches.
+    count: usize,
+    pub(super) memory_bytes: u64,
+    /// The number of watches that were refused for lack of memory.
+    pub(super) refused: u64,
+    /// The memory of unsent responses.
+    pub(super) events: Buffers,
+    catching_up: Round,
+    /// When lagging watches may continue.
+    resume_at: Time,
 }
 
 /// The watches of one client.
 #[derive(Debug, Default)]
 struct Stream {
     context: Context,
+    events: Buffers,
     watches: BTreeMap<i64, Watch>,
     lagging: BTreeSet<i64>,
     next_id: i64,
@@ -82,8 +104,12 @@ struct Watch {
 }
 
 impl WatchRegistry {
+    pub(super) fn new(events: Buffers) -> Self {
+        Self { events, ..Self::default() }
+    }
+
     pub(super) fn len(&self) -> usize {
-        self.streams.values().map(|stream| stream.watches.len()).sum()
+        self.count
     }
 
     /// The watched keys and ranges with their watch counts. The range end is empty for a single-key
@@ -99,9 +125,9 @@ impl WatchRegistry {
         requires.map(|(id, _)| *id).collect()
     }
 
-    /// Whether a lagging watch can make progress immediately.
-    pub(super) fn has_work(&self) -> bool {
-        !self.ready.is_empty()
+    /// When a lagging watch can make progress.
+    pub(super) fn deadline(&self) -> Option<Time> {
+        (!self.ready.is_empty()).then_some(self.resume_at)
     }
 
     /// Records that bytes were sent to a client.
@@ -130,6 +156,8 @@ impl WatchRegistry {
     }
 
     fn list(&mut self, reference: WatchRef, watch: Watch) {
+        self.count += 1;
+        self.memory_bytes += watch.memory_bytes();
         if watch.range_end.is_empty() {
             self.by_key.entry(watch.key.clone()).or_default().insert(reference);
         } else {
@@ -147,6 +175,8 @@ impl WatchRegistry {
     }
 
     fn unlist(&mut self, reference: WatchRef, watch: &Watch) {
+        self.count -= 1;
+        self.memory_bytes -= watch.memory_bytes();
         let range = (watch.key.clone(), watch.range_end.clone());
         if let Some(references) = self.by_range.get_mut(&range) {
             references.remove(&reference);
@@ -181,8 +211,10 @@ impl Stream {
     fn send(&mut self, stream: StreamId, response: pb::WatchResponse, out: &mut Outputs) {
         let bytes = response.encoded_len();
         self.unsent += bytes;
+        let held =
+            self.events.hold(256 + response.events.iter().map(event_bytes).sum::<u64>() as usize);
         let response = Box::new(response);
-        out.push(ServiceOutput::Reply(ClientReply::Watch { stream, response, bytes }));
+        out.push(ServiceOutput::Reply(ClientReply::Watch { stream, response, bytes, held }));
     }
 
     /// Sends a response. A response that is too large is split into fragments if the watch has
@@ -214,6 +246,10 @@ impl Stream {
 }
 
 impl Watch {
+    fn memory_bytes(&self) -> u64 {
+        WATCH_BYTES + (self.key.len() + self.range_end.len()) as u64
+    }
+
     fn keys(&self) -> KeyRange<'_> {
         KeyRange::of(&self.key, &self.range_end)
     }

@@ -12,6 +12,8 @@ use crate::{KeyRange, RangeEnd, Refusal, Revision};
 
 /// The placeholder id for responses that do not belong to any watch.
 const NO_WATCH: i64 = -1;
+/// The memory for responses to requests while events fill theirs.
+const OVERDRAFT_BYTES: u64 = 1 << 20;
 const DUPLICATE_ID: &str = "mvcc: duplicate watch ID provided on the WatchStream";
 const EMPTY_RANGE: &str = "mvcc: watcher range is empty";
 
@@ -25,7 +27,8 @@ impl Server {
         if context.requires_leader && self.is_cut_off(step.now) {
             return step.reply(ClientReply::End { stream, refusal: Refusal::NoLeader });
         }
-        self.watch_registry.streams.insert(stream, Stream { context, ..Stream::default() });
+        let events = self.watch_registry.events.clone();
+        self.watch_registry.streams.insert(stream, Stream { context, events, ..Stream::default() });
     }
 
     pub(in crate::server) fn watch_asked(
@@ -34,6 +37,16 @@ impl Server {
         request: pb::WatchRequest,
         step: &mut Step<'_>,
     ) {
+        // Events can exceed their limit by one response. Only the responses to requests, which do
+        // not wait, take more.
+        let events = &self.watch_registry.events;
+        if events.used() > (events.limit() + self.replies.limit()).saturating_add(OVERDRAFT_BYTES)
+            && self.watch_registry.streams.contains_key(&stream)
+        {
+            events.count_refusal();
+            self.watch_registry.close(stream);
+            return step.reply(ClientReply::End { stream, refusal: Refusal::EventsFull });
+        }
         // Skip the revisions that were written while there were no watches.
         if self.watch_registry.delivered < step.store.revision() && self.watch_registry.len() == 0 {
             self.watch_registry.delivered = step.store.revision();
@@ -76,7 +89,8 @@ impl Server {
         create: pb::WatchCreateRequest,
         step: &Step<'_>,
     ) -> Result<i64, String> {
-        let key = if create.key.is_empty() { Bytes::from_static(&[0]) } else { create.key.clone() };
+        // Copy the keys, because they share the buffer of the whole request.
+        let key = Bytes::copy_from_slice(if create.key.is_empty() { &[0] } else { &create.key });
         self.check_watch(to, &create, &key, step)?;
         let delivered = self.watch_registry.delivered;
         let stream = self.watch_registry.streams.get_mut(&to);
@@ -95,13 +109,17 @@ impl Server {
             key,
             no_put: filtered(FilterType::Noput),
             no_delete: filtered(FilterType::Nodelete),
-            range_end: create.range_end,
+            range_end: Bytes::copy_from_slice(&create.range_end),
             next,
             prev_kv: create.prev_kv,
             fragment: create.fragment,
             progress_notify: create.progress_notify,
             told_at: step.now,
         };
+        if self.watch_memory_bytes() + watch.memory_bytes() > self.config.watch_memory_bytes {
+            self.watch_registry.refused += 1;
+            return Err(status_text(Refusal::WatchesFull));
+        }
         self.watch_registry.list((to, id), watch);
         Ok(id)
     }
@@ -178,6 +196,6 @@ impl Stream {
 
 /// Formats an error in the same way that Go formats a gRPC status. Go's client matches this exact
 /// text to decide when to reauthenticate.
-fn status_text(refusal: Refusal) -> String {
+pub(super) fn status_text(refusal: Refusal) -> String {
     format!("rpc error: code = {:?} desc = {refusal}", refusal.code())
 }

@@ -284,7 +284,7 @@ fn keep_alive_requires_write_permission_on_the_leased_keys() {
 /// alarms.
 #[test]
 fn the_no_space_alarm_is_raised_with_auth_enabled() {
-    let mut fixture = guard(Fixture::with(|config| config.quota_bytes = 2_000_000));
+    let mut fixture = guard(Fixture::with(|config| config.limits.quota_bytes = 2_000_000));
     let root = fixture.authenticate("root", "secret").expect("that is the password");
     let large = put("a", &"x".repeat(1 << 20));
     fixture.with_token(Some(&root), Request::Put(large.clone())).expect("there is space");

@@ -185,7 +185,7 @@ fn a_retry_gets_a_large_reply_in_full_if_it_has_no_keys() {
 /// KV-4: retrying a completed write succeeds even when the store is out of space.
 #[test]
 fn a_retry_of_an_applied_write_succeeds_despite_the_quota() {
-    let mut fixture = Fixture::with(|config| config.quota_bytes = 2_000_000);
+    let mut fixture = Fixture::with(|config| config.limits.quota_bytes = 2_000_000);
     fixture.call(Request::OpenClient(ClientId(9))).expect("it is new");
     let large = "x".repeat(1_000_000);
     let first = fixture.ask(tagged(1), Request::Put(put("a", &large)));
@@ -275,7 +275,7 @@ fn old_history_is_compacted() {
 /// next lease grant raises the alarm again.
 #[test]
 fn a_full_store_grants_no_lease() {
-    let mut fixture = Fixture::with(|config| config.quota_bytes = 10_000);
+    let mut fixture = Fixture::with(|config| config.limits.quota_bytes = 10_000);
     while fixture.call(Request::Put(put("a", ""))).is_ok() {}
     let disarm = pb::AlarmRequest {
         action: AlarmAction::Deactivate.into(),
@@ -292,7 +292,7 @@ fn a_full_store_grants_no_lease() {
 /// KV-9: requests that exceed the size limit or the quota change nothing.
 #[test]
 fn the_request_size_limit_and_the_storage_quota_are_enforced() {
-    let mut fixture = Fixture::with(|config| config.quota_bytes = 2_000_000);
+    let mut fixture = Fixture::with(|config| config.limits.quota_bytes = 2_000_000);
     let large = "x".repeat(1_600_000);
     assert_eq!(fixture.call(Request::Put(put("a", &large))), Err(Refusal::RequestTooLarge));
     fixture.put("a", &large[..1_500_000]);

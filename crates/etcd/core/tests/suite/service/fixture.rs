@@ -121,7 +121,7 @@ impl Fixture {
     /// A call's result, if it has been answered.
     pub(crate) fn answer(&self, wanted: CallId) -> Option<Result<Response, Refusal>> {
         let mut answers = self.replies.iter().filter_map(|reply| match reply {
-            ClientReply::Answer { call, result } if *call == wanted => {
+            ClientReply::Answer { call, result, .. } if *call == wanted => {
                 Some(result.clone().map(|response| *response))
             }
             _ => None,
@@ -188,7 +188,9 @@ impl Fixture {
         let (mut told, mut sent) = (Vec::new(), 0);
         for reply in std::mem::take(&mut self.replies) {
             match reply {
-                ClientReply::Watch { stream, response, bytes } if stream == StreamId(wanted) => {
+                ClientReply::Watch { stream, response, bytes, .. }
+                    if stream == StreamId(wanted) =>
+                {
                     told.push(*response);
                     sent += bytes;
                 }

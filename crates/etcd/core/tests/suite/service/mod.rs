@@ -4,4 +4,5 @@ mod auth;
 mod calls;
 mod fixture;
 mod leases;
+mod limits;
 mod watches;
