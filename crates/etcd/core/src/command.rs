@@ -101,6 +101,9 @@ pub enum Body {
     },
     /// Continue freeing compacted versions.
     CollectGarbage,
+    /// Free the versions that the compaction revision itself has replaced or deleted. Only members
+    /// that know [`Limits`] can apply this.
+    FinishCompaction,
 }
 
 /// A change to users or roles.
@@ -153,6 +156,8 @@ pub enum Event {
     Written,
     /// Revisions below this one have been compacted.
     Compacted(Revision),
+    /// All versions that the last compaction made unreadable have been freed.
+    CompactionFinished,
     /// A lease was granted.
     LeaseGranted(LeaseId),
     /// A lease has expired or has been revoked.
@@ -227,6 +232,7 @@ mod kind {
     pub(super) const EXPIRE_CLIENT: u8 = 43;
     pub(super) const COLLECT_GARBAGE: u8 = 44;
     pub(super) const ISSUE_TOKEN: u8 = 45;
+    pub(super) const FINISH_COMPACTION: u8 = 46;
 }
 
 impl Command {
@@ -307,6 +313,7 @@ impl Body {
                 out.bytes(user.as_bytes());
                 out.bytes(token.as_bytes());
             }
+            Self::FinishCompaction => out.u8(kind::FINISH_COMPACTION),
             _ => out.u8(kind::COLLECT_GARBAGE),
         }
     }
@@ -331,6 +338,7 @@ impl Body {
                 Self::IssueToken { user: input.str()?.to_string(), token: input.str()?.to_string() }
             }
             kind::COLLECT_GARBAGE => Self::CollectGarbage,
+            kind::FINISH_COMPACTION => Self::FinishCompaction,
             _ => return Err(Malformed("an unknown kind of command")),
         })
     }
@@ -390,6 +398,7 @@ mod tests {
             Body::ExpireLease { lease: LeaseId(-3), reign: Term(4) },
             Body::ExpireClient { client, last_used: LogIndex(9), reign: Term(4) },
             Body::CollectGarbage,
+            Body::FinishCompaction,
             Body::IssueToken { user: "bob".into(), token: "secret".into() },
         ];
         for body in bodies {

@@ -43,7 +43,11 @@ pub(super) async fn send(
 ) -> Result<(), Status> {
     requests.only().await?;
     api.check_admin(context).await?;
-    let _place = api.snapshots.acquire().await;
+    let _place = tokio::select! {
+        biased;
+        () = out.closed() => return Ok(()),
+        place = api.snapshots.acquire() => place,
+    };
     let (taken, last) = take(api).await?;
     let origin = Origin { applied: last, members: members(&api.members().await?) };
     let log = api.info.log.clone();

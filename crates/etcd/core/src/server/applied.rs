@@ -7,7 +7,7 @@ use super::call::{CallId, Response};
 use super::pacing::SMALL_REPLY_BYTES;
 use super::requests::Pending;
 use super::{Server, Step};
-use crate::command::{Event, Outcome, Reply};
+use crate::command::{Body, Event, Outcome, Reply};
 use crate::messages::etcdserverpb as pb;
 use crate::{Refusal, Revision};
 
@@ -24,6 +24,14 @@ impl Server {
             match event {
                 Event::TokenIssued { token, user } => self.passwords.issued(step.now, token, user),
                 Event::TokensVoid { of } => self.passwords.void(of.as_ref()),
+                Event::Compacted(_) => {
+                    self.is_compaction_unfinished = step.store.mvcc().is_compaction_unfinished();
+                    self.finish_compaction(step);
+                }
+                Event::CompactionFinished => {
+                    self.is_compaction_unfinished = false;
+                    self.answer_compacted(step);
+                }
                 event => self.keep_time(event, step.store),
             }
         }
@@ -53,7 +61,7 @@ impl Server {
         step: &mut Step<'_>,
     ) {
         match self.response(pending.call, outcome) {
-            Ok(response) if pending.physical && step.store.mvcc().has_garbage() => {
+            Ok(response) if pending.physical && self.is_compacting(step) => {
                 self.compacting.push((pending.call, response));
             }
             Ok(response) if !self.has_room_after_write(&response) => {
@@ -75,10 +83,22 @@ impl Server {
         used <= limit / 8 || fits(response.memory_bytes())
     }
 
+    fn is_compacting(&self, step: &Step<'_>) -> bool {
+        step.store.mvcc().has_garbage()
+            || (self.is_compaction_unfinished && self.config.logs_limits)
+    }
+
+    /// On the leader, proposes the last step of a compaction once it is due.
+    pub(super) fn finish_compaction(&mut self, step: &mut Step<'_>) {
+        if self.leads() && self.is_compacting(step) && !step.store.mvcc().has_garbage() {
+            self.propose_own(Body::FinishCompaction, step.out);
+        }
+    }
+
     /// Replies to physical compaction requests once all garbage has been collected. Clients expect
     /// these requests to take a long time.
     pub(super) fn answer_compacted(&mut self, step: &mut Step<'_>) {
-        if !step.store.mvcc().has_garbage() {
+        if !self.is_compacting(step) {
             for (call, response) in self.compacting.drain(..) {
                 step.answer(call, Ok(response));
             }

@@ -105,6 +105,8 @@ pub struct Server {
     /// Compaction calls that have been applied but will not be answered until the space has been
     /// freed.
     compacting: Vec<(CallId, Response)>,
+    /// Whether the store holds versions that only `Body::FinishCompaction` frees.
+    is_compaction_unfinished: bool,
     asked: Asked,
     clock: Clock,
     watch_registry: WatchRegistry,
@@ -135,6 +137,7 @@ impl Server {
             reads: Reads::default(),
             applying: Round::default(),
             compacting: Vec::new(),
+            is_compaction_unfinished: false,
             asked: Asked::default(),
             clock: Clock::default(),
             passwords: Passwords::default(),
@@ -315,6 +318,7 @@ impl Service for Server {
                 self.clock.stop();
                 self.propose_again(step.out);
                 self.tell_restored(store);
+                self.is_compaction_unfinished = store.mvcc().is_compaction_unfinished();
                 // Revoke all tokens, because the log entries that the snapshot replaced may have
                 // revoked some of them.
                 self.passwords.void(None);

@@ -201,6 +201,7 @@ impl Server {
         if step.store.mvcc().has_garbage() {
             self.propose_own(Body::CollectGarbage, step.out);
         }
+        self.finish_compaction(step);
         self.forget_history(step);
     }
 

@@ -171,7 +171,7 @@ impl<'a> Cost<'a> {
             Body::LeaseGrant(_) if store.leases().len() as u64 >= self.limits.request_keys_max => {
                 return Err(Refusal::TooManyLeases);
             }
-            Body::LeaseGrant(_) => (self.added_bytes, self.added_memory_bytes) = (16, LEASE_BYTES),
+            Body::LeaseGrant(_) => (self.added_bytes, self.added_memory_bytes) = (64, LEASE_BYTES),
             Body::Auth(change) => self.auth_change(change)?,
             Body::Alarm(request)
                 if request.action() == AlarmAction::Activate

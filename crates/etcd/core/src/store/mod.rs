@@ -401,6 +401,10 @@ impl Store {
                 events.push(Event::ClientEnded(*client));
             }
             Body::CollectGarbage => self.mvcc.collect_garbage(GARBAGE_PER_COLLECTION),
+            Body::FinishCompaction if !self.mvcc.has_garbage() => {
+                self.last_work = self.mvcc.finish_compaction() as u64 * cost::WRITE_WORK;
+                events.push(Event::CompactionFinished);
+            }
             _ => {}
         }
     }

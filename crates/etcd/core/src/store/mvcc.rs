@@ -5,7 +5,8 @@
 //! revision. When a version is removed from the history, the older versions of its key are
 //! therefore freed. If the removed version is a tombstone, it is freed as well. Versions written at
 //! the compaction revision are kept, because a watch can start at that revision. As a result,
-//! compaction works through the history incrementally and never has to scan all keys.
+//! compaction works through the history incrementally and never has to scan all keys. The
+//! versions that the compaction revision has replaced are freed last, by a command of its own.
 
 use std::collections::VecDeque;
 use std::ops::ControlFlow;
@@ -260,6 +261,36 @@ impl Mvcc {
         }
     }
 
+    /// The versions that were written at the compaction revision.
+    fn at_compaction(&self) -> impl Iterator<Item = VersionId> {
+        let since = self.written_since(self.compacted);
+        since.take_while(|id| self.versions.position(*id).revision == self.compacted)
+    }
+
+    /// The values that the compaction revision has replaced or deleted, and that are not freed yet.
+    fn replaced_at_compaction(&self) -> impl Iterator<Item = VersionId> {
+        self.at_compaction().filter_map(|id| self.before(id)).filter(|before| before.is_live())
+    }
+
+    /// Whether [`finish_compaction`](Self::finish_compaction) would free anything.
+    pub(crate) fn is_compaction_unfinished(&self) -> bool {
+        self.replaced_at_compaction().next().is_some()
+    }
+
+    /// Frees what the compaction revision has replaced or deleted. Otherwise, a full store would stay
+    /// full after its keys were deleted and compacted. There must be no other garbage. Returns the
+    /// number of keys that it visited.
+    pub(super) fn finish_compaction(&mut self) -> usize {
+        let written: Vec<_> = self.at_compaction().collect();
+        let at = Position { revision: self.compacted, sub: 0 };
+        for id in &written {
+            if let Some(newest) = self.index.get(&self.versions, self.versions.key(*id)) {
+                self.versions.drop_before(newest, at);
+            }
+        }
+        written.len()
+    }
+
     fn leave_history(&mut self, id: VersionId) {
         let at = self.versions.position(id);
         self.floor = at;
@@ -286,13 +317,16 @@ impl Mvcc {
         let newer = self.written_since(revision.next()).map(|id| self.versions.digest_of(id));
         let sum = |digests: &mut dyn Iterator<Item = u64>| digests.fold(0, u64::wrapping_add);
         let newer = sum(&mut { newer });
-        let garbage = sum(&mut self.garbage().map(|id| self.versions.digest_of(id)));
+        let garbage = self.garbage().chain(self.replaced_at_compaction());
+        let garbage = sum(&mut garbage.map(|id| self.versions.digest_of(id)));
         self.versions.digest().wrapping_sub(newer).wrapping_sub(garbage)
     }
 
     /// The number of versions that [`hash`](Self::hash) visits.
     pub(super) fn versions_to_hash(&self, revision: Revision) -> usize {
-        self.written_since(revision.next()).len() + self.garbage_len()
+        self.written_since(revision.next()).len()
+            + self.garbage_len()
+            + self.at_compaction().count()
     }
 
     fn garbage_len(&self) -> usize {

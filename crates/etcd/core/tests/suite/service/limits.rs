@@ -76,9 +76,24 @@ fn a_full_store_can_be_emptied_within_its_memory_and_then_takes_writes() {
     assert!((0..1_000).any(|n| fixture.call(Request::Put(put(&key(n), "v"))).is_err()));
     fixture.call(delete("k", "l", false)).expect("a deletion is never refused for space");
     assert!(fixture.store.memory_bytes() <= 100_000);
-    fixture.call(delete("k", "l", false)).expect("nothing is left");
     compact_and_disarm(&mut fixture);
     fixture.put("again", "v");
+}
+
+/// No write can move the revision on while the store is full.
+#[test]
+fn compacting_at_the_revision_of_a_deletion_frees_the_deleted_values() {
+    let mut fixture = Fixture::with(|config| config.limits.quota_bytes = 100_000);
+    let large = |n| Request::Put(put(&format!("k{n}"), &"v".repeat(10_000)));
+    assert!((0..20).any(|n| fixture.call(large(n)).is_err()));
+    fixture.call(delete("k", "l", false)).expect("a deletion is never refused for space");
+    compact_and_disarm(&mut fixture);
+    assert!(fixture.store.bytes() < 1_000, "{}", fixture.store.bytes());
+    fixture.open_watches(1, Context::default());
+    let start_revision = fixture.store.revision().0;
+    fixture.watch(1, pb::WatchCreateRequest { start_revision, prev_kv: true, ..prefix("k") });
+    assert_eq!(fixture.told(1)[1].events.len(), 9, "the deletions can still be watched");
+    fixture.call(large(0)).expect("there is room again");
 }
 
 /// The limits are checked against the state that an entry meets, not the one that its proposer saw.

@@ -155,6 +155,9 @@ proptest! {
                 Some(body) => drop(player.apply(Command::of_server(body))),
                 None => player.store = copy(&mut player.store),
             }
+            if steps.len() % 2 == 0 {
+                player.apply(Command::of_server(Body::FinishCompaction));
+            }
             model.step(step);
             prop_assert_eq!(player.store.revision().0, model.current());
             let (start, end, part, limit) = asked.next().expect("cycles");
@@ -166,13 +169,15 @@ proptest! {
     /// KV-1: equal stores have the same hash at each revision, regardless of uncollected garbage.
     #[test]
     fn equal_stores_have_equal_hashes(steps in steps(), part in any::<u8>()) {
-        let (mut a, mut b) = (Player::default(), Player::default());
+        let (mut a, mut b, mut c) = (Player::default(), Player::default(), Player::default());
         let mut model = Model { all: vec![Naive::new(); 2], compacted: -1 };
         for step in &steps {
             if let Some(body) = body(step, &model) {
                 a.apply(Command::of_server(body.clone()));
-                b.apply(Command::of_server(body));
+                b.apply(Command::of_server(body.clone()));
                 b.apply(Command::of_server(Body::CollectGarbage));
+                c.apply(Command::of_server(body));
+                c.apply(Command::of_server(Body::FinishCompaction));
                 b.store = copy(&mut b.store);
             }
             model.step(step);
@@ -180,5 +185,6 @@ proptest! {
         prop_assert_eq!(a.store.digest(), b.store.digest());
         let revision = quorate_etcd::Revision(model.revision_for(part).max(model.compacted).max(1));
         prop_assert_eq!(a.store.hash(revision), b.store.hash(revision));
+        prop_assert_eq!(a.store.hash(revision), c.store.hash(revision));
     }
 }
