@@ -11,6 +11,8 @@ pub const MODULE_BYTES_MAX: usize = 64 << 20;
 pub const EXITED_WELL: &str = "it exited with code 0";
 pub(crate) const NAME_BYTES_MAX: usize = 64;
 const SPEC_BYTES_MAX: usize = 16 << 10;
+/// The maximum number of arguments, variables and addresses. In memory, even an empty one is large.
+const WORDS_MAX: usize = 1_024;
 
 /// A guest's settings, as specified with `quorate guest run`.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -38,6 +40,10 @@ pub struct Spec {
 wire_format!(Leb128: struct Spec { id, module, port, memory_mib, cpu_seconds, arguments, environment, upstream, is_recorded });
 
 impl Spec {
+    pub(crate) fn words(&self) -> usize {
+        self.arguments.len() + self.environment.len() + self.upstream.len()
+    }
+
     /// Validates the settings.
     pub fn check(&self) -> Result<(), &'static str> {
         let has_port = |address: &String| {
@@ -50,6 +56,7 @@ impl Spec {
             (self.environment.iter().all(|it| it.contains('=')), "a variable must be NAME=VALUE"),
             (self.upstream.iter().all(has_port), "an upstream address must be HOST:PORT"),
             (self.encoded().len() <= SPEC_BYTES_MAX, "the arguments and variables exceed 16 KiB"),
+            (self.words() <= WORDS_MAX, "there are more than 1024 arguments and variables"),
         ];
         rules.into_iter().find(|(holds, _)| !holds).map_or(Ok(()), |(_, rule)| Err(rule))
     }

@@ -26,7 +26,21 @@ pub enum Notice {
 
 /// This node's registry service.
 #[derive(Debug)]
-pub struct Registrar(pub NodeId);
+pub struct Registrar {
+    node: NodeId,
+    /// The time of the last applied entry, and the number of strings that were copied at that time.
+    copied: (Time, usize),
+}
+
+/// Each change copies all records. After this many strings, the next entry waits for a later round.
+const COPIED_MAX: usize = 100_000;
+
+impl Registrar {
+    /// Creates the service of a node.
+    pub fn new(node: NodeId) -> Self {
+        Self { node, copied: (Time::ZERO, 0) }
+    }
+}
 
 impl Service for Registrar {
     type Machine = Registry;
@@ -39,13 +53,17 @@ impl Service for Registrar {
         true
     }
 
+    fn has_applied_enough(&self, now: Time) -> bool {
+        self.copied.0 == now && self.copied.1 >= COPIED_MAX
+    }
+
     fn deadline(&self) -> Option<(Time, &'static str)> {
         None
     }
 
     fn step(
         &mut self,
-        _: Time,
+        now: Time,
         input: ServiceInput<'_, Self>,
         registry: &Registry,
         out: &mut Vec<ServiceOutput<Self>>,
@@ -54,10 +72,13 @@ impl Service for Registrar {
         let answer = |id, outcome| ServiceOutput::Reply(Notice::Outcome(id, outcome));
         match input {
             ServiceInput::Requested((id, command)) => {
-                let proposal = Proposal::encode(self.0, id, |data| data.raw(&command.encoded()));
+                let proposal = Proposal::encode(self.node, id, |data| data.raw(&command.encoded()));
                 out.push(ServiceOutput::Propose(proposal));
             }
             ServiceInput::Applied { id, outcome, .. } => {
+                let before = if self.copied.0 == now { self.copied.1 } else { 0 };
+                let strings = registry.records().values().map(|record| 1 + record.spec.words());
+                self.copied = (now, before + strings.sum::<usize>());
                 out.extend(outcome.is_ok().then(records));
                 out.extend(id.map(|id| answer(id, outcome)));
             }

@@ -138,20 +138,32 @@ async fn execute(
     name: &str,
     call: Call,
 ) -> Result<Value, Value> {
+    let cannot_store = |error| refusal(507, &format!("cannot store the module: {error}"));
+    let mut stored_in = None;
     let action = match call {
         Call::Logs(offset) => {
             let guest = local_guests.guest(name).ok_or(rejected(&Rejection::Unknown))?;
             let (text, next) = guest.printed(offset);
             return Ok(json!({ "text": text, "next": next, "ended": guest.status().ended }));
         }
-        Call::Run(spec, module) => {
+        Call::Memory(answer) => {
+            _ = answer.send(local_guests.budget.modules.clone());
+            return Ok(json!({}));
+        }
+        Call::Run(spec, module, _taken) => {
+            // A retry must succeed although the guest's own processes have taken the room.
+            if local_guests.guest(name).is_none_or(|it| it.record.borrow().ended.is_some()) {
+                drop(local_guests.budget.admit().map_err(|cause| refusal(507, &cause))?);
+                modules::check_room(local_guests, module.len()).await.map_err(cannot_store)?;
+            }
             local_guests
                 .config
                 .find_program()
                 .map_err(|error| refusal(501, &format!("on {}, {error}", local_guests.node())))?;
             let stored =
                 modules::store(local_guests.directory_of(name, &spec), spec.module, module).await;
-            stored.map_err(|error| refusal(507, &format!("cannot store the module: {error}")))?;
+            stored.map_err(cannot_store)?;
+            stored_in = Some(local_guests.directory_of(name, &spec));
             Action::Create(spec)
         }
         Call::Act(Action::Move(Some(to))) if !local_guests.nodes().contains(&to) => {
@@ -166,7 +178,13 @@ async fn execute(
     let Ok(Ok(outcome)) = outcome else {
         return Err(refusal(504, "no majority confirmed the change in time"));
     };
-    outcome.map_err(|rejection| rejected(&rejection))?;
+    if let Err(rejection) = outcome {
+        // While the cluster is unavailable, an earlier attempt may still create the guest.
+        let is_used = |it: &_| local_guests.guest(name).is_some_and(|guest| guest.directory == *it);
+        let unused = stored_in.filter(|it| rejection != Rejection::Unavailable && !is_used(it));
+        unused.into_iter().for_each(modules::delete);
+        return Err(rejected(&rejection));
+    }
     // The node has just applied an entry that it proposed, so its list of guests is up to date.
     modules::sweep(local_guests);
     Ok(json!({ "epoch": local_guests.guest(name).map(|guest| guest.status().epoch) }))

@@ -19,6 +19,12 @@ pub struct Config {
     pub port_offset: u16,
     /// The path of `quorate-guest`.
     pub program: Option<PathBuf>,
+    /// The resident memory of all guests' processes on this node.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub process_memory_bytes: Option<u64>,
+    /// The memory for modules that the node is receiving or sending.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub module_memory_bytes: Option<u64>,
 }
 
 impl Config {

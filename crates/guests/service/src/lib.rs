@@ -13,6 +13,7 @@
 
 mod adapter;
 mod api;
+mod budget;
 mod config;
 mod links;
 mod local_guests;

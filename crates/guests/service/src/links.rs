@@ -23,8 +23,6 @@ use super::process::Process;
 const GREETING_TIMEOUT: Duration = Duration::from_secs(2);
 /// A relay closes its connection if the other member stops reading for this long.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
-/// The maximum number of external connections that have not sent their greeting yet.
-const HANDSHAKES_MAX: usize = 64;
 const RELAY_BYTES: usize = 64 << 10;
 
 /// Connects a local process to the replica of the same guest on node `to`.
@@ -50,7 +48,7 @@ pub(super) async fn dial(
 
 /// Accepts connections from edges that run outside the cluster.
 pub(super) async fn accept_edges(local_guests: Rc<LocalGuests>, mut port: Port) {
-    port.options.limit = Some(Limit::waiting(HANDSHAKES_MAX));
+    port.options.limit = Some(Limit::metered_waiting(local_guests.budget.handshakes.clone()));
     async fn serve(local_guests: Rc<LocalGuests>, accepted: Accepted) -> Option<()> {
         let (channel, _slot) = accepted.into_channel().await?;
         read_greeting(local_guests, Peer::Remote, channel).await.ok()

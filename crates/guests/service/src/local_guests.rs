@@ -15,6 +15,7 @@ use quorate_runtime::members::Connector;
 use quorate_runtime::net::Channel;
 use tokio::sync::watch;
 
+use super::budget::Budget;
 use super::config::Config;
 use super::process::Process;
 use super::status::GuestStatus;
@@ -28,6 +29,7 @@ const PROBLEM_SHOWN: Duration = Duration::from_secs(10);
 
 pub(super) struct LocalGuests {
     pub(super) config: Config,
+    pub(super) budget: Budget,
     pub(super) directory: PathBuf,
     pub(super) connector: Connector,
     pub(super) queue: RequestQueue<Request>,

@@ -9,12 +9,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_contracts::NodeId;
 use quorate_guests::{Greeting, MODULE_BYTES_MAX};
+use quorate_runtime::budget::Taken;
 use quorate_runtime::disk::write_atomically;
 use quorate_runtime::net::Channel;
 use ring::digest::{SHA256, digest};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
+use super::budget::{Budget, check_disk};
 use super::local_guests::{Guest, LocalGuests};
 
 const FILE: &str = "module.wasm";
@@ -39,35 +41,50 @@ pub(super) async fn store(directory: PathBuf, hash: [u8; 32], module: Bytes) -> 
     .await?
 }
 
-async fn load(directory: &Path, hash: [u8; 32]) -> io::Result<Vec<u8>> {
+/// Checks that a new guest's module fits in the service's share of the disk.
+pub(super) async fn check_room(local_guests: &LocalGuests, bytes: usize) -> io::Result<()> {
+    let Some(disk) = local_guests.budget.disk.clone() else { return Ok(()) };
+    let directory = local_guests.directory.clone();
+    spawn_blocking(move || check_disk(&disk, &directory, bytes as u64)).await?
+}
+
+async fn load(budget: &Budget, directory: &Path, hash: [u8; 32]) -> io::Result<(Vec<u8>, Taken)> {
     let path = directory.join(FILE);
-    spawn_blocking(move || fs::read(path).and_then(|it| verify(&it, hash).map(|()| it))).await?
+    let taken = budget.module_memory(path.metadata()?.len()).await;
+    let read = move || fs::read(path).and_then(|it| verify(&it, hash).map(|()| (it, taken)));
+    spawn_blocking(read).await?
 }
 
 /// Returns the path of the guest's module. If the local copy is missing or damaged, fetches the
 /// module from another node.
 pub(super) async fn obtain(local_guests: &LocalGuests, guest: &Guest) -> io::Result<PathBuf> {
     let (hash, path) = (guest.record.borrow().spec.module, guest.directory.join(FILE));
-    if load(&guest.directory, hash).await.is_ok() {
+    if load(&local_guests.budget, &guest.directory, hash).await.is_ok() {
         return Ok(path);
     }
     for node in local_guests.nodes().into_iter().filter(|node| *node != local_guests.node()) {
-        if let Ok(module) = fetch(local_guests, node, hash).await {
+        if let Ok((module, _taken)) = fetch(local_guests, node, hash).await {
             return store(guest.directory.clone(), hash, module).await.map(|()| path);
         }
     }
     Err(io::Error::other("no reachable node has the module"))
 }
 
-async fn fetch(local_guests: &LocalGuests, from: NodeId, hash: [u8; 32]) -> io::Result<Bytes> {
+async fn fetch(
+    local_guests: &LocalGuests,
+    from: NodeId,
+    hash: [u8; 32],
+) -> io::Result<(Bytes, Taken)> {
     let (channel, mut length) = (local_guests.dial(from, &Greeting::Module(hash)).await?, [0; 4]);
     timeout(PIECE_TIMEOUT, channel.read_exact(&mut length)).await??;
-    let mut module = vec![0; MODULE_BYTES_MAX.min(u32::from_be_bytes(length) as usize)];
+    let length = MODULE_BYTES_MAX.min(u32::from_be_bytes(length) as usize);
+    let taken = timeout(PIECE_TIMEOUT, local_guests.budget.module_memory(length as u64)).await?;
+    let mut module = vec![0; length];
     for piece in module.chunks_mut(PIECE_BYTES) {
         timeout(PIECE_TIMEOUT, channel.read_exact(piece)).await??;
         tokio::task::yield_now().await;
     }
-    Ok(module.into())
+    Ok((module.into(), taken))
 }
 
 pub(super) async fn send(
@@ -77,7 +94,9 @@ pub(super) async fn send(
 ) -> io::Result<()> {
     let guests: Vec<_> = local_guests.guests.borrow().values().cloned().collect();
     for guest in guests.iter().filter(|it| it.record.borrow().spec.module == hash) {
-        let Ok(module) = load(&guest.directory, hash).await else { continue };
+        let Ok((module, _taken)) = load(&local_guests.budget, &guest.directory, hash).await else {
+            continue;
+        };
         channel.write_all(&(module.len() as u32).to_be_bytes()).await?;
         for piece in module.chunks(PIECE_BYTES) {
             timeout(PIECE_TIMEOUT, channel.write_all(piece)).await??;

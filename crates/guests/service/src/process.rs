@@ -34,6 +34,9 @@ impl Process {
         own.send(&first.encoded())?;
         command.arg(format!("--control={CONTROL_VERSION}"));
         let child = command.stdin(theirs).stdout(Stdio::null()).kill_on_drop(true).spawn()?;
+        // If memory runs out, the kernel kills the process rather than the node. Some containers
+        // forbid this.
+        _ = child.id().map(|id| std::fs::write(format!("/proc/{id}/oom_score_adj"), "500"));
         let socket = UnixDatagram::from_std(own)?;
         Ok((Self { id: child.id(), dialling: RefCell::default(), socket }, child))
     }

@@ -8,6 +8,7 @@ use quorate_admin::{Page, Web};
 use quorate_guests::{Peer, Registrar, Registry};
 use quorate_runtime::budget::Weights;
 use quorate_runtime::catalog::Descriptor;
+use quorate_runtime::config::{ConfigError, NodeConfig, units};
 use quorate_runtime::error::ServeError;
 use quorate_runtime::groups::first_request;
 use quorate_runtime::members::Lane;
@@ -17,6 +18,7 @@ use quorate_runtime::views::shorten_election_timeout;
 use tokio::task::{JoinHandle, spawn_local};
 
 use super::adapter::GuestsAdapter;
+use super::budget::Budget;
 use super::local_guests::{GROUP, LocalGuests};
 use super::{api, links};
 use crate::{Config, Status};
@@ -53,6 +55,14 @@ impl NodeService for Config {
         Ok(Some(Box::new(move |node| start(node, &config, listener))))
     }
 
+    fn check(&self, _: &NodeConfig) -> Result<(), ConfigError> {
+        let size = |key, set: Option<u64>, least| units::bytes(key, set.unwrap_or(least), least);
+        units::check([
+            size("process_memory_bytes", self.process_memory_bytes, 16 << 20),
+            size("module_memory_bytes", self.module_memory_bytes, 1 << 20),
+        ])
+    }
+
     fn resolve(&mut self, directory: &Path) {
         self.program.iter_mut().for_each(|path| *path = directory.join(&path));
     }
@@ -67,6 +77,7 @@ fn start(
 ) -> Result<Box<dyn Running>, ServeError> {
     let local_guests = Rc::new(LocalGuests {
         config: config.clone(),
+        budget: Budget::new(node.budgets, DESCRIPTOR.name, config),
         directory: node.data_dir.path().join("guests"),
         connector: node.connector(LANE),
         queue: node.inbox.requests(GROUP),
@@ -75,8 +86,10 @@ fn start(
         guests: RefCell::default(),
     });
     local_guests.set_members(node.roster);
-    let (parts, adapter) =
-        ((Registry::default(), Registrar(node.node())), GuestsAdapter::new(local_guests.clone()));
+    let (parts, adapter) = (
+        (Registry::default(), Registrar::new(node.node())),
+        GuestsAdapter::new(local_guests.clone()),
+    );
     node.groups.host_timed((GROUP, None), parts, adapter, shorten_election_timeout)?;
     let edges = listener.map(|it| spawn_local(links::accept_edges(local_guests.clone(), it)));
     node.open_lane(LANE, move |member, channel| {

@@ -18,6 +18,8 @@ use super::{links, modules};
 
 /// The minimum interval between restarts of a process.
 const RESTART_INTERVAL: Duration = Duration::from_millis(500);
+/// The same after a process did not fit in the service's share.
+const SHORTAGE_INTERVAL: Duration = Duration::from_secs(5);
 /// How long the processes keep running after their guest has ended, so that pending output can be
 /// delivered.
 const GRACE: Duration = Duration::from_millis(500);
@@ -61,12 +63,15 @@ struct Supervisor<'a> {
 impl Supervisor<'_> {
     async fn keep_running(&self) {
         loop {
-            let began = Instant::now();
+            let mut restart_at = Instant::now() + RESTART_INTERVAL;
             if let Err(error) = self.run().await {
+                if error.kind() == io::ErrorKind::OutOfMemory {
+                    restart_at = Instant::now() + SHORTAGE_INTERVAL;
+                }
                 self.guest.complain(error.to_string());
             }
             self.forget();
-            sleep_until(began + RESTART_INTERVAL).await;
+            sleep_until(restart_at).await;
         }
     }
 
@@ -104,6 +109,9 @@ impl Supervisor<'_> {
     }
 
     async fn run(&self) -> io::Result<()> {
+        let budget = &self.local_guests.budget;
+        let shortage = |cause| io::Error::new(io::ErrorKind::OutOfMemory, cause);
+        let _descriptors = budget.admit().map_err(shortage)?;
         let (command, mut record) = (self.command().await?, self.guest.record.subscribe());
         let (process, mut child) = Process::start(command, &self.update())
             .map_err(|error| io::Error::other(format!("cannot start quorate-guest: {error}")))?;
@@ -112,8 +120,13 @@ impl Supervisor<'_> {
         if self.kind == Kind::Replica {
             self.guest.replica.replace(Some(process.clone()));
         }
-        loop {
+        let memory = budget.watch(process.id.unwrap_or_default());
+        let (mut measure_at, mut fits) = (Instant::now() + budget.interval(), Ok(()));
+        while fits.is_ok() {
             tokio::select! {
+                () = sleep_until(measure_at) => {
+                    (measure_at, fits) = (Instant::now() + budget.interval(), memory.check());
+                }
                 _ = record.changed() => process.order(&self.update()).await,
                 report = process.report(&mut buffer) => {
                     let Some(report) = report else { break };
@@ -125,7 +138,9 @@ impl Supervisor<'_> {
         // Make sure that this replica has exited, because its replacement will report it to the
         // registry as dead.
         _ = child.start_kill();
-        match child.wait().await? {
+        let status = child.wait().await?;
+        fits.map_err(shortage)?;
+        match status {
             status if status.success() || has_explained => Ok(()),
             status => Err(io::Error::other(format!(
                 "quorate-guest failed ({status}); see the node's log"

@@ -18,6 +18,8 @@ const HEADER_BYTES: usize = 9;
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum Command {
     Submit(Box<JobSpec>),
+    /// A submission that is rejected unless all running jobs fit in this much memory.
+    SubmitWithin(u64, Box<JobSpec>),
     Kill(JobId),
     Start(Vec<Start>),
     End(AttemptId, Ending),
@@ -81,6 +83,17 @@ pub enum Rejection {
     /// Too many jobs or requests are pending.
     #[error("too many requests are waiting, or {ACTIVE_MAX} jobs are running; try again later")]
     Busy,
+    /// The job does not fit beside the running ones.
+    #[error(
+        "the coordinator needs {needed} bytes for this job, and `state_memory_bytes` of `[jobs]` \
+         allows {limit} for all running jobs; use fewer splits, or wait for other jobs to end"
+    )]
+    NoMemory {
+        /// The job's memory.
+        needed: u64,
+        /// The memory for all jobs.
+        limit: u64,
+    },
     /// Another job uses the same output folder.
     #[error("job {0} is writing to the same output; wait for it, or choose another output")]
     OutputInUse(JobId),
@@ -106,12 +119,16 @@ impl Command {
 }
 
 /// Sets a proposal's timestamp. The leader does this, so that a job's timestamps come from a single
-/// clock.
-pub(crate) fn stamp(proposal: Proposal, unix_ms: i64) -> Proposal {
-    match proposal.command().split_at_checked(HEADER_BYTES) {
-        Some(([VERSION, ..], json)) => encode(proposal.origin(), proposal.id(), unix_ms, json),
-        _ => proposal,
-    }
+/// clock. It also adds its memory limit to a submission.
+pub(crate) fn stamp(proposal: Proposal, unix_ms: i64, limit: Option<u64>) -> Proposal {
+    let Some(([VERSION, ..], json)) = proposal.command().split_at_checked(HEADER_BYTES) else {
+        return proposal;
+    };
+    let spec = json.strip_prefix(b"{\"Submit\":").and_then(|rest| rest.strip_suffix(b"}"));
+    let limited = limit.zip(spec).map(|(limit, spec)| {
+        [format!("{{\"SubmitWithin\":[{limit},").as_bytes(), spec, b"]}"].concat()
+    });
+    encode(proposal.origin(), proposal.id(), unix_ms, limited.as_deref().unwrap_or(json))
 }
 
 fn encode(origin: NodeId, id: RequestId, unix_ms: i64, json: &[u8]) -> Proposal {

@@ -14,6 +14,8 @@ pub enum Request {
     Call(u64, Call),
     /// An event from an attempt on this node.
     Event(AttemptId, Event),
+    /// Limit the memory of all jobs to this many bytes. All members must be able to apply such a limit.
+    LimitMemory(u64),
 }
 
 /// An output for the driver.

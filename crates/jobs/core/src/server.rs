@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use quorate_contracts::{NodeId, Proposal, RequestId, Service, ServiceInput, ServiceOutput, Time};
 
-use crate::command::{Command, is_submission, stamp};
-use crate::driver::{Reply, Request};
+use crate::command::{Command, Ending, is_submission, stamp};
+use crate::driver::{Event, Reply, Request};
 use crate::heartbeat::{self, Heartbeat, Workers};
 use crate::ids::WorkerId;
 use crate::machine::Jobs;
@@ -48,6 +48,7 @@ pub struct Server {
     decision: Option<(RequestId, Time)>,
     heartbeat_at: Option<Time>,
     has_news: bool,
+    memory_limit: Option<u64>,
 }
 
 impl Server {
@@ -66,6 +67,7 @@ impl Server {
             decision: None,
             heartbeat_at: None,
             has_news: false,
+            memory_limit: None,
         }
     }
 
@@ -99,6 +101,17 @@ impl Server {
         self.calls.refused(now, id);
         if self.decision.is_some_and(|(pending, _)| pending == id) {
             self.decision = Some((id, now + BACKOFF));
+        }
+    }
+
+    /// Makes a failure end its job if the records of failures have doubled the jobs' memory.
+    fn limit_retries(&self, event: &mut Event, jobs: &Jobs) {
+        if let Event::Ended(Ending::Failed(failure)) = event
+            && self.memory_limit.is_some_and(|limit| jobs.active_memory_bytes() / 2 > limit)
+        {
+            let why = "not retried, because failed attempts fill `state_memory_bytes` of `[jobs]`";
+            failure.message = format!("{why}: {}", failure.message);
+            failure.is_permanent = true;
         }
     }
 
@@ -168,7 +181,7 @@ impl Service for Server {
     }
 
     fn before_append(&self, now: Time, proposal: Proposal, _: Option<&[u8]>, _: &Jobs) -> Proposal {
-        stamp(proposal, self.unix_ms(now))
+        stamp(proposal, self.unix_ms(now), self.memory_limit)
     }
 
     fn deadline(&self) -> Option<(Time, &'static str)> {
@@ -196,9 +209,11 @@ impl Service for Server {
                 let id = self.next_request();
                 self.calls.add(now, id, number, call);
             }
-            ServiceInput::Requested(Request::Event(id, event)) => {
+            ServiceInput::Requested(Request::Event(id, mut event)) => {
+                self.limit_retries(&mut event, jobs);
                 self.worker.handle(now, id, event)
             }
+            ServiceInput::Requested(Request::LimitMemory(bytes)) => self.memory_limit = Some(bytes),
             ServiceInput::Applied { id: Some(id), outcome: Some(outcome), .. } => {
                 self.calls.applied(id, outcome)
             }

@@ -2,18 +2,21 @@
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use quorate_contracts::GroupId;
 use quorate_jobs::{Answer, Call, Rejection, Reply, Request, Server};
 use quorate_node::ClientAdapter;
 use quorate_raft::Replica;
 use quorate_roster::Roster;
+use quorate_runtime::budget::Meter;
 use quorate_runtime::event_loop::RequestQueue;
 use quorate_runtime::groups::Inspect;
 use quorate_runtime::query::{PendingQuery, Query};
 use quorate_runtime::status::{GroupStatus, NodeStatus};
-use tokio::sync::oneshot;
+use tokio::sync::{Mutex, oneshot};
 
+use super::budget::Meters;
 use super::status::Status;
 use super::worker::{Command, LogRequest, WorkerThread};
 
@@ -26,6 +29,16 @@ type Caller = oneshot::Sender<Result<Answer, Rejection>>;
 pub(super) enum JobsQuery {
     Call(Call, Caller),
     Log(LogRequest),
+    Room(oneshot::Sender<Room>),
+}
+
+/// What the HTTP handlers share.
+#[derive(Clone)]
+pub(super) struct Room {
+    /// The memory of submissions and of large replies.
+    pub(super) memory: Meter,
+    /// Only one list of attempts is built at a time, because it is as large as its job.
+    pub(super) listing: Arc<Mutex<()>>,
 }
 
 pub(super) struct JobsAdapter {
@@ -34,6 +47,8 @@ pub(super) struct JobsAdapter {
     slots: Option<u32>,
     callers: BTreeMap<u64, Caller>,
     calls: u64,
+    state_memory: Meter,
+    room: Room,
 }
 
 impl JobsAdapter {
@@ -41,8 +56,18 @@ impl JobsAdapter {
         queue: RequestQueue<Request>,
         worker: Rc<WorkerThread>,
         slots: Option<u32>,
+        meters: Meters,
     ) -> Self {
-        Self { queue, worker, slots, callers: BTreeMap::new(), calls: 0 }
+        let room = Room { memory: meters.requests, listing: Arc::default() };
+        Self {
+            queue,
+            worker,
+            slots,
+            callers: BTreeMap::new(),
+            calls: 0,
+            state_memory: meters.state,
+            room,
+        }
     }
 }
 
@@ -53,7 +78,12 @@ impl ClientAdapter<Server> for JobsAdapter {
 
     fn reply(&mut self, reply: Reply) {
         match reply {
-            Reply::Answer(call, answer) => _ = self.callers.remove(&call).map(|it| it.send(answer)),
+            Reply::Answer(call, answer) => {
+                if matches!(answer, Err(Rejection::NoMemory { .. })) {
+                    self.state_memory.count_refusal();
+                }
+                _ = self.callers.remove(&call).map(|it| it.send(answer));
+            }
             Reply::Action(action) => self.worker.send(Command::Act(action)),
         }
     }
@@ -66,7 +96,9 @@ impl ClientAdapter<Server> for JobsAdapter {
 impl Inspect<Server> for JobsAdapter {
     fn report(&self, replica: &Replica<Server>, status: &mut NodeStatus) {
         let jobs = replica.machine();
+        self.state_memory.set(jobs.active_memory_bytes());
         status.services.set(Status {
+            is_full: self.state_memory.used() >= self.state_memory.limit() / 100 * 99,
             slots: self.slots,
             busy_slots: replica.service().busy_slots(),
             running: jobs.unfinished() as u64,
@@ -89,6 +121,7 @@ impl Inspect<Server> for JobsAdapter {
                 self.queue.push(Request::Call(self.calls, call));
             }
             JobsQuery::Log(request) => self.worker.send(Command::Log(request)),
+            JobsQuery::Room(answer) => _ = answer.send(self.room.clone()),
         }
     }
 }

@@ -15,7 +15,17 @@ pub struct Config {
     /// no tasks. If it is unset, the service is disabled.
     pub slots: Option<u32>,
     /// The maximum resident memory that the processes of one task attempt may use in total.
-    pub task_memory_bytes: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub task_memory_bytes: Option<u64>,
+    /// The same limit for all tasks of this node together.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub worker_memory_bytes: Option<u64>,
+    /// The memory for the coordinator's records of all jobs.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub state_memory_bytes: Option<u64>,
+    /// The memory for submissions that are arriving, and for large replies.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub request_memory_bytes: Option<u64>,
     /// The maximum total size of the local files of one task attempt.
     pub task_disk_bytes: u64,
     /// The niceness of tasks, from 0 to 19.
@@ -34,7 +44,10 @@ impl Default for Config {
     fn default() -> Self {
         Self {
             slots: None,
-            task_memory_bytes: 1 << 30,
+            task_memory_bytes: None,
+            worker_memory_bytes: None,
+            state_memory_bytes: None,
+            request_memory_bytes: None,
             task_disk_bytes: 64 << 30,
             task_nice: 10,
             worker_timeout_ms: 3_000,

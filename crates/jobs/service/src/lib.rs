@@ -13,6 +13,7 @@
 //! | `dashboard/` | the page with jobs and their timelines |
 
 mod adapter;
+mod budget;
 mod config;
 mod routes;
 mod sandbox;

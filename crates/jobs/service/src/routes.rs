@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use axum::Router;
-use axum::body::{Body, to_bytes};
+use axum::body::{Body, Bytes, HttpBody, to_bytes};
 use axum::extract::{ConnectInfo, Extension, FromRequestParts, Path, RawQuery};
 use axum::http::request::Parts;
 use axum::http::{Method, StatusCode, header};
@@ -16,14 +16,24 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use quorate_admin::{AdminHandle, Peer, error_response, json_response};
 use quorate_jobs::api::JobStatus;
-use quorate_jobs::limits::SPEC_BYTES_MAX;
+use quorate_jobs::limits::{MAPS_MAX, SPEC_BYTES_MAX};
 use quorate_jobs::{Answer, AttemptId, Call, JobId, Rejection};
+use quorate_runtime::budget::Taken;
 use quorate_runtime::config::{Caller, Role};
 use quorate_runtime::query::Query;
+use serde::Deserialize;
+use serde::de::IgnoredAny;
 use tokio::sync::oneshot;
+use tokio::time::timeout;
 
-use super::adapter::{GROUP, JobsQuery};
+use super::adapter::{GROUP, JobsQuery, Room};
+use super::budget::SUBMISSION_COPIES;
 use super::worker::LogRequest;
+
+/// A request or reply of at most this size does not count against the memory for requests.
+const SMALL_BYTES: u64 = 32 << 10;
+/// How long a submission may take to arrive.
+const UPLOAD_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Whether the admin port authenticates its clients or listens on loopback.
 #[derive(Clone, Copy)]
@@ -58,7 +68,7 @@ impl From<Rejection> for Error {
         let code = match rejection {
             Rejection::Invalid(_) => StatusCode::BAD_REQUEST,
             Rejection::NoJob(_) => StatusCode::NOT_FOUND,
-            Rejection::Busy => StatusCode::TOO_MANY_REQUESTS,
+            Rejection::Busy | Rejection::NoMemory { .. } => StatusCode::TOO_MANY_REQUESTS,
             Rejection::OutputInUse(_) | Rejection::TooLate(_) => StatusCode::CONFLICT,
             Rejection::Unknown => StatusCode::SERVICE_UNAVAILABLE,
         };
@@ -122,7 +132,25 @@ impl Client {
         Ok(self.ask(|answer| JobsQuery::Call(call, answer)).await??)
     }
 
+    /// Reserves memory for a request or reply. One that is larger than the limit must be alone.
+    async fn reserve(&self, bytes: u64) -> Result<Option<Taken>, Error> {
+        if bytes <= SMALL_BYTES {
+            return Ok(None);
+        }
+        let Room { memory, .. } = self.ask(JobsQuery::Room).await?;
+        memory.try_take(bytes.min(memory.limit())).map(Some).ok_or_else(|| {
+            memory.count_refusal();
+            let cause = "other requests and unread replies fill `request_memory_bytes` of `[jobs]`; try again later";
+            Error(StatusCode::TOO_MANY_REQUESTS, cause.into())
+        })
+    }
+
     async fn respond(&self, call: Call) -> Result<Response, Error> {
+        let is_write = matches!(call, Call::Submit(_) | Call::Kill(_));
+        let _turn = match call {
+            Call::Attempts(_) => Some(self.ask(JobsQuery::Room).await?.listing.lock_owned().await),
+            _ => None,
+        };
         let mut answer = self.call(call).await?;
         if !self.is_operator {
             redact(&mut answer);
@@ -132,8 +160,30 @@ impl Client {
             Answer::Jobs(jobs) => serde_json::to_string(&jobs),
             Answer::Attempts(attempts) => serde_json::to_string(&attempts),
         };
-        Ok(json_response(StatusCode::OK, json.unwrap_or_default()))
+        let json = json.unwrap_or_default();
+        // A refusal would say that the write had no effect.
+        let taken = if is_write { None } else { self.reserve(json.len() as u64).await? };
+        let body = Body::from(Bytes::from_owner(Counted { json, _taken: taken }));
+        Ok(json_response(StatusCode::OK, "").map(|_| body))
     }
+}
+
+/// A reply whose memory counts until it has been sent.
+struct Counted {
+    json: String,
+    _taken: Option<Taken>,
+}
+
+impl AsRef<[u8]> for Counted {
+    fn as_ref(&self) -> &[u8] {
+        self.json.as_bytes()
+    }
+}
+
+/// Counts the splits of a submission without storing them.
+#[derive(Default, Deserialize)]
+struct Outline {
+    splits: Vec<IgnoredAny>,
 }
 
 /// Removes anything that could reveal the names or contents of files.
@@ -151,10 +201,18 @@ fn redact(answer: &mut Answer) {
 }
 
 async fn submit(client: Client, body: Body) -> Result<Response, Error> {
-    let body = to_bytes(body, SPEC_BYTES_MAX).await.map_err(|_| {
+    let length = body.size_hint().upper().unwrap_or(u64::MAX).min(SPEC_BYTES_MAX as u64);
+    let _taken = client.reserve(length * SUBMISSION_COPIES).await?;
+    let body = timeout(UPLOAD_TIMEOUT, to_bytes(body, SPEC_BYTES_MAX)).await;
+    let body = body.ok().and_then(Result::ok).ok_or_else(|| {
         let cause = format!("the job's description is incomplete or exceeds {SPEC_BYTES_MAX} bytes; use fewer splits");
         Error(StatusCode::PAYLOAD_TOO_LARGE, cause)
     })?;
+    let maps = serde_json::from_slice::<Outline>(&body).unwrap_or_default().splits.len();
+    if maps > MAPS_MAX {
+        let cause = format!("the number of maps is {maps}, and must be from 0 to {MAPS_MAX}");
+        return Err(Rejection::Invalid(cause).into());
+    }
     let spec = serde_json::from_slice(&body)
         .map_err(|error| Rejection::Invalid(format!("the body is not a job: {error}")))?;
     client.respond(Call::Submit(spec)).await
@@ -174,10 +232,12 @@ async fn status(
 async fn log(client: Client, Path((job, name)): Path<(JobId, String)>) -> Result<Response, Error> {
     client.require_operator()?;
     let id: AttemptId = name.parse().map_err(Rejection::Invalid)?;
+    let turn = client.ask(JobsQuery::Room).await?.listing.lock_owned().await;
     let attempt = match client.call(Call::Attempts(job)).await? {
         Answer::Attempts(all) => all.into_iter().find(|attempt| attempt.id == id),
         _ => None,
     };
+    drop(turn);
     let attempt =
         attempt.ok_or(Error(StatusCode::NOT_FOUND, format!("job {job} has no attempt {id}")))?;
     let node = attempt.node;

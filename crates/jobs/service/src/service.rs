@@ -5,17 +5,19 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use quorate_admin::{Page, Web};
-use quorate_jobs::{Jobs, Server};
+use quorate_jobs::{Jobs, Request, Server};
 use quorate_runtime::budget::Weights;
 use quorate_runtime::catalog::Descriptor;
 use quorate_runtime::config::{ConfigError, NodeConfig, units};
 use quorate_runtime::error::ServeError;
+use quorate_runtime::level::BOUNDED_WORK;
 use quorate_runtime::os::random_u64;
 use quorate_runtime::service::{NodeService, OpenContext, Running, Start, StartContext};
 
 use super::adapter::{GROUP, JobsAdapter};
+use super::budget::{Limits, Meters, TASK_MEMORY_BYTES_MIN};
 use super::routes;
-use super::worker::{Command, LANE, WorkerThread};
+use super::worker::{Command, LANE, Setup, WorkerThread};
 use crate::{Config, Status};
 
 const SLOTS_MAX: u32 = 1_024;
@@ -57,8 +59,12 @@ impl NodeService for Config {
         if let Some((key, _, max)) = bounded.into_iter().find(|(_, value, max)| value > max) {
             return Err(ConfigError::Invalid(format!("`{key}` of `[jobs]` must be at most {max}")));
         }
+        let size = |key, set: Option<u64>, least| units::bytes(key, set.unwrap_or(least), least);
         units::check([
-            units::bytes("task_memory_bytes", self.task_memory_bytes, 16 << 20),
+            size("task_memory_bytes", self.task_memory_bytes, TASK_MEMORY_BYTES_MIN),
+            size("worker_memory_bytes", self.worker_memory_bytes, TASK_MEMORY_BYTES_MIN),
+            size("state_memory_bytes", self.state_memory_bytes, 1 << 20),
+            size("request_memory_bytes", self.request_memory_bytes, 1 << 20),
             units::bytes("task_disk_bytes", self.task_disk_bytes, 1 << 20),
             units::ms("worker_timeout_ms", self.worker_timeout_ms, 1_000),
         ])
@@ -71,17 +77,30 @@ impl NodeService for Config {
 
 fn start(node: &mut StartContext<'_>, config: &Config) -> Result<Box<dyn Running>, ServeError> {
     let (queue, session) = (node.inbox.requests(GROUP), random_u64()?);
-    let worker = Rc::new(WorkerThread::new(node, config, session, queue.clone())?);
+    let limits = Limits::new(config, node.budgets.share(DESCRIPTOR.name));
+    let (slots, meters) = (limits.slots, Meters::new(node.budgets, DESCRIPTOR.name, &limits));
+    if config.slots > Some(slots) {
+        tracing::warn!(
+            slots,
+            "not all `slots` of `[jobs]` fit in the service's share; see `[budget.jobs]`"
+        );
+    }
+    let (level, requests) = (node.level.clone(), queue.clone());
+    tokio::task::spawn_local(async move {
+        level.reached(BOUNDED_WORK).await;
+        requests.push(Request::LimitMemory(limits.state_memory_bytes));
+    });
+    let setup = Setup::new(node, config.clone(), limits, &meters, session)?;
+    let worker = Rc::new(WorkerThread::new(setup, queue.clone()));
     let for_lane = worker.clone();
     node.open_lane(LANE, move |_, channel| for_lane.send(Command::Serve(Box::new(channel))));
-    let (slots, worker_timeout) =
-        (config.slots.unwrap_or(0), Duration::from_millis(config.worker_timeout_ms));
+    let worker_timeout = Duration::from_millis(config.worker_timeout_ms);
     let server =
         Server::new(quorate_jobs::Config { node: node.node(), session, slots, worker_timeout });
     node.groups.host(
         (GROUP, None),
         (Jobs::default(), server),
-        JobsAdapter::new(queue, worker, config.slots),
+        JobsAdapter::new(queue, worker, config.slots.and(Some(slots)), meters),
     )?;
     Ok(Box::new(RunningJobs))
 }

@@ -17,11 +17,19 @@ pub struct Status {
     pub submitted: u64,
     /// The total number of failed jobs.
     pub failed: u64,
+    /// Whether running jobs fill the coordinator's memory. The node reports it in `writes`.
+    #[serde(skip)]
+    pub is_full: bool,
 }
 
 impl ServiceStatus for Status {
     fn to_json(&self) -> serde_json::Value {
         serde_json::json!({ "jobs": self })
+    }
+
+    fn writes_refused(&self) -> Option<&str> {
+        self.is_full
+            .then_some("running jobs fill `state_memory_bytes` of `[jobs]`; wait, or kill some")
     }
 
     fn add_metrics(&self, metrics: &mut Metrics) {

@@ -1,6 +1,7 @@
 //! The replicated state: running jobs, and a bounded history of finished jobs (MR-5).
 
 mod job;
+mod memory;
 mod phase;
 mod rules;
 mod snapshot;
@@ -77,7 +78,8 @@ impl Jobs {
 
     fn execute(&mut self, now: i64, command: Command) -> Option<Result<JobId, Rejection>> {
         match command {
-            Command::Submit(spec) => return Some(self.submit(now, *spec)),
+            Command::Submit(spec) => return Some(self.submit(now, *spec, u64::MAX)),
+            Command::SubmitWithin(limit, spec) => return Some(self.submit(now, *spec, limit)),
             Command::Kill(id) => return Some(self.kill(now, id)),
             Command::Start(starts) => {
                 starts.into_iter().for_each(|it| self.change(now, it.id.job, |job| job.start(it)));
@@ -94,7 +96,7 @@ impl Jobs {
         None
     }
 
-    fn submit(&mut self, now: i64, spec: JobSpec) -> Result<JobId, Rejection> {
+    fn submit(&mut self, now: i64, spec: JobSpec, limit: u64) -> Result<JobId, Rejection> {
         spec.check().map_err(Rejection::Invalid)?;
         if let Some(first) = self.all().find(|job| job.spec.token == spec.token) {
             return Ok(first.id);
@@ -105,8 +107,10 @@ impl Jobs {
         if self.active.len() >= ACTIVE_MAX {
             return Err(Rejection::Busy);
         }
+        let job = Job::new(self.totals.submitted + 1, spec, now);
+        self.make_room(&job, limit)?;
         self.totals.submitted += 1;
-        self.insert(Rc::new(Job::new(self.totals.submitted, spec, now)));
+        self.insert(Rc::new(job));
         Ok(self.totals.submitted)
     }
 

@@ -19,6 +19,8 @@ pub(crate) struct Phase {
     pub(crate) won: u32,
     /// The total running time of the winning attempts.
     pub(crate) won_ms: u64,
+    /// The estimated memory of the tasks.
+    pub(super) memory_bytes: u64,
 }
 
 impl Phase {
@@ -53,6 +55,7 @@ impl Phase {
 
     fn index(&mut self, number: u32) {
         let task = &self.tasks[number as usize];
+        self.memory_bytes += task.memory_bytes();
         if task.is_pending() {
             self.pending.insert(number);
             self.local.extend(task.split.nodes.iter().map(|node| (*node, number)));
@@ -68,6 +71,7 @@ impl Phase {
 
     fn unindex(&mut self, number: u32) {
         let task = &self.tasks[number as usize];
+        self.memory_bytes -= task.memory_bytes();
         self.pending.remove(&number);
         self.running.remove(&number);
         for node in &task.split.nodes {

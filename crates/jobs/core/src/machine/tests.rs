@@ -5,7 +5,7 @@ use quorate_contracts::{NodeId, RequestId};
 
 use super::*;
 use crate::api::{Counters, Split, TaskFailure};
-use crate::command::{Ending, Start, is_submission};
+use crate::command::{Ending, Start, is_submission, stamp};
 use crate::ids::{AttemptId, Kind};
 use crate::limits::{ATTEMPTS_MAX, COUNTERS_MAX, REDUCES_MAX, STDERR_BYTES_MAX};
 
@@ -160,6 +160,32 @@ fn stderr_and_counters_of_an_attempt_are_truncated_to_their_limits() {
     let counters = [("g".into(), (0..900).map(|it| (it.to_string(), it)).collect())].into();
     let short = Ending::Done { counters, ran_ms: 0, is_published: false }.shortened();
     assert!(matches!(short, Ending::Done { counters, .. } if counters["g"].len() == COUNTERS_MAX));
+}
+
+#[test]
+fn a_job_must_fit_beside_the_running_ones_and_displaces_the_history() {
+    let mut jobs = Jobs::default();
+    let submit = |jobs: &mut Jobs, name, maps, limit| {
+        let proposal =
+            Command::Submit(Box::new(spec(name, maps, 0))).to_proposal(NodeId(1), RequestId(1));
+        let entry = stamp(proposal, 0, limit);
+        jobs.apply(LogIndex(jobs.applied() + 1), entry.command(), &mut Vec::new()).unwrap()
+    };
+    let limit = Some(40_000);
+    assert_eq!(submit(&mut jobs, "a", 100, limit), Ok(1));
+    // This number decides the results of stored entries.
+    let too_large = Rejection::NoMemory { needed: 28_578, limit: 40_000 };
+    assert_eq!(submit(&mut jobs, "b", 100, limit), Err(too_large));
+    assert_eq!(submit(&mut jobs, "a", 100, limit), Ok(1), "a retry takes no memory");
+    jobs.log(Command::Kill(1));
+    jobs.run("1-cleanup-0.0", 1, done());
+    assert_eq!(submit(&mut jobs, "b", 100, limit), Ok(2));
+    assert_eq!(jobs.job(1), Err(Rejection::NoJob(1)));
+    assert_eq!(
+        submit(&mut jobs, "c", 100, None),
+        Ok(3),
+        "an entry without a limit is never refused"
+    );
 }
 
 fn random_command(random: &mut Random) -> Command {

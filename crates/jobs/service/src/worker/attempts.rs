@@ -12,7 +12,6 @@ use quorate_jobs::{Action, AttemptId, Ending, Event, Request};
 use tokio::sync::{Notify, mpsc};
 use tokio::task::{JoinHandle, spawn_local};
 
-use super::folders::discard;
 use super::process::Process;
 use super::setup::Setup;
 use super::transfer::{FetchError, fetch_segments};
@@ -63,7 +62,7 @@ impl Attempts {
         }
         if let Some(input) = self.inputs.borrow_mut().remove(&id) {
             input.fetches.values().for_each(JoinHandle::abort);
-            discard(self.setup.folders.attempt(id));
+            self.setup.folders.discard(self.setup.folders.attempt(id));
         }
     }
 
@@ -94,7 +93,7 @@ impl Attempts {
         };
         self.stops.borrow_mut().remove(&id);
         self.report(id, event);
-        discard(self.setup.folders.attempt(id));
+        self.setup.folders.discard(self.setup.folders.attempt(id));
     }
 
     async fn execute(
@@ -122,7 +121,7 @@ impl Attempts {
             shared: setup.folders.job(id.job).join("shared"),
             map_output: setup.folders.attempt(id).join("output"),
             segments,
-            memory_bytes: setup.config.task_memory_bytes,
+            memory_bytes: setup.limits.slot_memory_bytes(),
         };
         Process::run(setup, &order, stop, &|share| self.report(id, Event::Progress(share))).await
     }

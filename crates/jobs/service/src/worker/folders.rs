@@ -10,34 +10,73 @@
 
 use std::fs::{self, File, Permissions};
 use std::io;
-use std::os::unix::fs::{FileExt, PermissionsExt};
+use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 
 use quorate_bulk::{STEP_BYTES, free_deleted};
 use quorate_jobs::limits::HISTORY_JOBS_MAX;
 use quorate_jobs::task::Segment;
 use quorate_jobs::{AttemptId, JobId};
+use quorate_runtime::budget::Meter;
 use quorate_runtime::disk::absolute;
+use quorate_runtime::sync::{Mutex, lock};
 use rustix::fs::{Mode, OFlags};
 
-/// The maximum number of files that one deletion keeps open.
-const OPEN_FILES_MAX: usize = 256;
+use crate::budget::{Limits, Meters};
+
+/// How long a measurement of all the worker's files is used.
+const MEASURED_FOR: Duration = Duration::from_secs(1);
 
 pub(super) struct Folders {
     work: PathBuf,
     logs: PathBuf,
+    log_bytes_max: u64,
+    open_files: Meter,
+    /// The service's share of the disk, if it has one, and when to measure its use again.
+    disk: Option<(Meter, Mutex<Instant>)>,
 }
 
 impl Folders {
     /// Sets up the folders for this session. Files left by earlier sessions are deleted in the
     /// background.
-    pub(super) fn open(data_dir: &Path, session: u64) -> io::Result<Self> {
+    pub(super) fn open(
+        data_dir: &Path,
+        session: u64,
+        limits: &Limits,
+        meters: &Meters,
+    ) -> io::Result<Self> {
         let root = absolute(data_dir).join("jobs");
         let earlier: Vec<_> = entries(&root.join("work")).map(|entry| entry.path()).collect();
         if !earlier.is_empty() {
-            std::thread::Builder::new().spawn(move || earlier.iter().for_each(|it| remove(it)))?;
+            let files = meters.open_files.clone();
+            std::thread::Builder::new()
+                .spawn(move || earlier.iter().for_each(|it| remove(it, &files)))?;
         }
-        Ok(Self { work: root.join(format!("work/{session:x}")), logs: root.join("logs") })
+        Ok(Self {
+            work: root.join(format!("work/{session:x}")),
+            logs: root.join("logs"),
+            log_bytes_max: limits.log_disk_bytes,
+            open_files: meters.open_files.clone(),
+            disk: meters.disk.clone().map(|meter| (meter, Mutex::new(Instant::now()))),
+        })
+    }
+
+    /// The meter of the space that all the worker's files take, if the service has a share of the disk.
+    pub(super) fn measure(&self) -> Option<&Meter> {
+        let (meter, due) = self.disk.as_ref()?;
+        let mut due = lock(due);
+        if *due <= Instant::now() {
+            meter.set(size(&self.work) + size(&self.logs));
+            *due = Instant::now() + MEASURED_FOR;
+        }
+        Some(meter)
+    }
+
+    /// Deletes a folder in the background.
+    pub(super) fn discard(&self, folder: PathBuf) {
+        let open_files = self.open_files.clone();
+        tokio::task::spawn_blocking(move || remove(&folder, &open_files));
     }
 
     pub(super) fn job(&self, job: JobId) -> PathBuf {
@@ -101,16 +140,41 @@ impl Folders {
         }
     }
 
-    /// Deletes all of a job's files except its logs. Also deletes the logs of much older jobs.
+    /// Deletes all of a job's files except its logs. Also deletes the logs of much older jobs, and of
+    /// the oldest ones while the logs take too much space.
     pub(super) fn release(&self, job: JobId) {
-        discard(self.job(job));
+        self.discard(self.job(job));
         let is_old = |other: JobId| {
             job.saturating_sub(other) > HISTORY_JOBS_MAX as u64 && !self.job(other).exists()
         };
         let old = entries(&self.logs)
             .filter(|it| it.file_name().to_string_lossy().parse().is_ok_and(is_old));
-        old.for_each(|entry| discard(entry.path()));
+        old.for_each(|entry| self.discard(entry.path()));
+        let (logs, bytes_max) = (self.logs.clone(), self.log_bytes_max);
+        tokio::task::spawn_blocking(move || trim_logs(&logs, job, bytes_max));
     }
+}
+
+/// Keeps the logs of as many of the newest jobs as fit. Those of `last` and later jobs are always kept.
+fn trim_logs(logs: &Path, last: JobId, bytes_max: u64) {
+    let mut jobs: Vec<JobId> =
+        entries(logs).filter_map(|it| it.file_name().to_str()?.parse().ok()).collect();
+    jobs.sort_unstable();
+    let mut bytes = 0;
+    for job in jobs.into_iter().rev() {
+        let folder = logs.join(job.to_string());
+        bytes += size(&folder);
+        if bytes > bytes_max && job < last {
+            _ = fs::remove_dir_all(folder); // the next job tries again
+        }
+    }
+}
+
+/// The disk space that a folder takes.
+pub(super) fn size(folder: &Path) -> u64 {
+    let mut bytes = 0_u64;
+    walk(folder, |_, file| bytes = bytes.saturating_add(file.blocks() * 512));
+    bytes
 }
 
 /// Lists a folder's entries, skipping any that cannot be read.
@@ -120,7 +184,7 @@ pub(super) fn entries(folder: &Path) -> impl Iterator<Item = fs::DirEntry> + use
 
 /// Recursively visits all entries in a folder. Each folder is visited before its contents, and
 /// symbolic links are not followed.
-pub(super) fn walk(root: &Path, mut visit: impl FnMut(&Path, &fs::Metadata)) {
+fn walk(root: &Path, mut visit: impl FnMut(&Path, &fs::Metadata)) {
     let mut paths = vec![root.to_path_buf()];
     while let Some(path) = paths.pop() {
         let Ok(metadata) = path.symlink_metadata() else { continue };
@@ -131,21 +195,21 @@ pub(super) fn walk(root: &Path, mut visit: impl FnMut(&Path, &fs::Metadata)) {
     }
 }
 
-/// Deletes a folder in the background.
-pub(super) fn discard(folder: PathBuf) {
-    tokio::task::spawn_blocking(move || remove(&folder));
-}
-
 /// Deletes a folder, and frees the space of its large files gradually. The files are opened first,
 /// because their space would otherwise be freed at once.
-fn remove(folder: &Path) {
+fn remove(folder: &Path, open_files: &Meter) {
     let mut large = Vec::new();
     walk(folder, |path, file| {
-        if file.is_file() && file.len() > STEP_BYTES && large.len() < OPEN_FILES_MAX {
+        if file.is_file()
+            && file.len() > STEP_BYTES
+            && let Some(taken) = open_files.try_take(1)
+        {
             // A background process started by the task could have replaced the file with a link or
             // a pipe.
             let flags = OFlags::WRONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
-            large.extend(rustix::fs::open(path, flags, Mode::empty()).map(File::from));
+            large.extend(
+                rustix::fs::open(path, flags, Mode::empty()).map(|it| (File::from(it), taken)),
+            );
         }
     });
     let removed = fs::remove_dir_all(folder).or_else(|_| {
@@ -159,5 +223,5 @@ fn remove(folder: &Path) {
     if let Some(error) = removed.err().filter(|error| error.kind() != io::ErrorKind::NotFound) {
         tracing::warn!(?folder, %error, "cannot delete the files of a job");
     }
-    large.into_iter().for_each(free_deleted);
+    large.into_iter().for_each(|(file, _taken)| free_deleted(file));
 }

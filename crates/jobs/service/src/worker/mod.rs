@@ -24,17 +24,14 @@ use std::sync::Arc;
 
 use quorate_jobs::{Action, AttemptId, Request};
 use quorate_roster::Roster;
-use quorate_runtime::error::ServeError;
 use quorate_runtime::event_loop::{RequestQueue, spawn_thread};
 use quorate_runtime::net::Detached;
-use quorate_runtime::service::StartContext;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::spawn_local;
 
 use attempts::Attempts;
-use setup::Setup;
 
-pub(super) use setup::LANE;
+pub(super) use setup::{LANE, Setup};
 
 /// A work item for the thread. The number of pending items is bounded by the number of slots in the
 /// cluster.
@@ -60,17 +57,8 @@ pub(super) struct WorkerThread {
 }
 
 impl WorkerThread {
-    pub(super) fn new(
-        node: &StartContext<'_>,
-        config: &crate::Config,
-        session: u64,
-        queue: RequestQueue<Request>,
-    ) -> Result<Self, ServeError> {
-        Ok(Self {
-            setup: Arc::new(Setup::new(node, config.clone(), session)?),
-            queue,
-            commands: OnceCell::new(),
-        })
+    pub(super) fn new(setup: Setup, queue: RequestQueue<Request>) -> Self {
+        Self { setup: Arc::new(setup), queue, commands: OnceCell::new() }
     }
 
     pub(super) fn set_members(&self, roster: &Roster) {

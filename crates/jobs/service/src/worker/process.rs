@@ -16,10 +16,14 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::setup::Setup;
-use super::usage::{check_disk, check_memory};
+use super::usage::{check_disk, check_memory, check_space};
 
 /// The interval for checking limits and for forwarding progress and log output.
 const TICK: Duration = Duration::from_millis(200);
+/// The interval for checking memory on a node whose tasks have less than `AMPLE_BYTES`. A task could
+/// fill such a node within one tick.
+const MEMORY_TICK: Duration = Duration::from_millis(15);
+const AMPLE_BYTES: u64 = 512 << 20;
 /// How long a process may take to read its task description.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 const LOG_BYTES_MAX: usize = 256 << 10;
@@ -69,6 +73,7 @@ impl<'a> Process<'a> {
         // Killing the group is safe, because the process has not been reaped yet and its group id
         // therefore cannot have been reused.
         _ = Pid::from_raw(pid as i32).map(|group| kill_process_group(group, Signal::KILL));
+        setup.memory.forget(pid);
         let status = child.wait().await?;
         _ = timeout(TICK, async { while process.read_log(&mut stderr).await {} }).await;
         Ok(process.conclude(ending, status))
@@ -83,6 +88,8 @@ impl<'a> Process<'a> {
     ) -> Option<Ending> {
         let mut reports = BufReader::new(stdout).take(REPORT_BYTES_MAX).lines();
         let (mut tick, mut has_stderr) = (self.started + TICK, true);
+        let is_tight = self.setup.limits.worker_memory_bytes < AMPLE_BYTES;
+        let mut memory_tick = self.started + MEMORY_TICK;
         loop {
             let step = tokio::select! {
                 line = reports.next_line() => {
@@ -92,6 +99,10 @@ impl<'a> Process<'a> {
                 is_open = self.read_log(stderr), if has_stderr => {
                     has_stderr = is_open;
                     Ok(None)
+                }
+                () = sleep_until(memory_tick), if is_tight => {
+                    memory_tick = Instant::now() + MEMORY_TICK;
+                    check_memory(self.setup, self.pid).map(|()| None)
                 }
                 () = sleep_until(tick) => {
                     progress(self.progress);
@@ -167,7 +178,7 @@ impl<'a> Process<'a> {
     }
 
     fn save_log(&mut self) {
-        if !self.is_log_saved {
+        if !self.is_log_saved && check_space(self.setup, &self.order.folder, 0).is_ok() {
             let id = self.order.assignment.id;
             self.is_log_saved =
                 self.setup.folders.write_log(id, self.log.make_contiguous()).is_ok();

@@ -13,14 +13,17 @@ use quorate_webhdfs::FileAccess;
 use tokio::sync::watch;
 
 use super::folders::Folders;
+use crate::budget::{Limits, Meters, TaskMemory};
 use crate::config::{Config, private_paths};
 use crate::sandbox::{Sandbox, TEMPORARY};
 
 pub(crate) const LANE: Lane = Lane(3);
 
-pub(super) struct Setup {
+pub(crate) struct Setup {
     pub(super) node: u64,
     pub(super) config: Config,
+    pub(super) limits: Limits,
+    pub(super) memory: TaskMemory,
     pub(super) folders: Folders,
     /// The sandbox rules that apply to all attempts.
     pub(super) sandbox: Sandbox,
@@ -33,15 +36,19 @@ pub(super) struct Setup {
 }
 
 impl Setup {
-    pub(super) fn new(
+    pub(crate) fn new(
         node: &StartContext<'_>,
         config: Config,
+        limits: Limits,
+        meters: &Meters,
         session: u64,
     ) -> Result<Self, ServeError> {
         let writable = config.writable.iter().cloned().chain(TEMPORARY.map(Into::into)).collect();
         Ok(Self {
             node: node.config.node,
-            folders: Folders::open(node.data_dir.path(), session)?,
+            limits,
+            memory: TaskMemory::new(meters.tasks.clone()),
+            folders: Folders::open(node.data_dir.path(), session, &limits, meters)?,
             sandbox: Sandbox {
                 hidden: private_paths(&config, node.config, node.settings),
                 readable: Vec::new(),

@@ -2,27 +2,47 @@
 //! Unlike `RLIMIT_AS`, it does not break runtimes that reserve a lot of address space.
 
 use std::fs;
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use super::folders::{entries, walk};
+use super::folders::{entries, size};
 use super::setup::Setup;
 
 /// Returns an error message if the processes exceed the memory limit.
 pub(super) fn check_memory(setup: &Setup, process: u32) -> Result<(), String> {
-    check("memory", memory_bytes(process), setup.config.task_memory_bytes)
+    let (bytes, limits) = (memory_bytes(process), &setup.limits);
+    if limits.task_memory_bytes < limits.worker_memory_bytes
+        || setup.config.task_memory_bytes.is_some()
+    {
+        check("memory", bytes, limits.task_memory_bytes)?;
+    }
+    setup.memory.record(process, bytes)
 }
 
 /// Returns an error message if adding `more` bytes to the folder's current size would exceed a disk
 /// space limit.
 pub(super) fn check_disk(setup: &Setup, folder: &Path, more: u64) -> Result<(), String> {
-    let mut used = more;
-    walk(folder, |_, file| used = used.saturating_add(file.blocks() * 512));
+    let used = size(folder).saturating_add(more);
     check("disk", used, setup.config.task_disk_bytes)?;
-    let free = rustix::fs::statvfs(folder).map_or(u64::MAX, |disk| disk.f_bavail * disk.f_frsize);
     // Tasks that use little disk space, including cleanup tasks, may continue on a nearly full
     // disk.
-    if used > 1 << 20 && free.saturating_sub(more) < setup.free_bytes_min {
+    if used > 1 << 20 { check_space(setup, folder, more) } else { Ok(()) }
+}
+
+/// Returns an error message if `more` bytes do not fit in the service's share or on the disk.
+pub(super) fn check_space(setup: &Setup, folder: &Path, more: u64) -> Result<(), String> {
+    if let Some(all) =
+        setup.folders.measure().filter(|it| it.used().saturating_add(more) > it.limit())
+    {
+        all.count_refusal();
+        return Err(format!(
+            "the tasks of node {} use {} MiB of disk, and `disk_bytes` of `[budget.jobs]` allows {} MiB",
+            setup.node,
+            all.used().div_ceil(1 << 20),
+            all.limit() >> 20
+        ));
+    }
+    let free = rustix::fs::statvfs(folder).map_or(u64::MAX, |disk| disk.f_bavail * disk.f_frsize);
+    if free.saturating_sub(more) < setup.free_bytes_min {
         return Err(format!(
             "the disk of node {} is nearly full, with {} MiB free",
             setup.node,

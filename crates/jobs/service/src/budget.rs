@@ -1,0 +1,153 @@
+//! Divides the service's share of the node into its limits.
+
+use std::collections::BTreeMap;
+
+use quorate_jobs::limits::SPEC_BYTES_MAX;
+use quorate_runtime::budget::{Budgets, Meter, Share, Unit};
+use quorate_runtime::sync::{Mutex, lock};
+
+use crate::Config;
+
+const MIB: u64 = 1 << 20;
+/// The memory that a task needs at least.
+pub(crate) const TASK_MEMORY_BYTES_MIN: u64 = 16 * MIB;
+/// The node's descriptors for one task: its pipes, and its transfers in both directions.
+const TASK_DESCRIPTORS: u64 = 8;
+/// A submission exists this many times while it is parsed and proposed.
+pub(crate) const SUBMISSION_COPIES: u64 = 3;
+
+/// The service's limits on this node.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Limits {
+    /// The configured slots, or as many as fit.
+    pub(crate) slots: u32,
+    pub(crate) state_memory_bytes: u64,
+    pub(crate) request_memory_bytes: u64,
+    pub(crate) worker_memory_bytes: u64,
+    pub(crate) task_memory_bytes: u64,
+    pub(crate) worker_disk_bytes: Option<u64>,
+    /// The space for the logs of jobs that have ended.
+    pub(crate) log_disk_bytes: u64,
+    /// The number of files that deletions may keep open.
+    open_files: u64,
+}
+
+impl Limits {
+    /// Takes each limit from the configuration, or else derives it from the share.
+    pub(crate) fn new(config: &Config, share: Share) -> Self {
+        let state = (share.memory_bytes / 6).clamp(2 * MIB, 1024 * MIB);
+        let requests = (share.memory_bytes / 12).clamp(MIB, 32 * SPEC_BYTES_MAX as u64);
+        let rest = share.memory_bytes.saturating_sub(state + requests).max(TASK_MEMORY_BYTES_MIN);
+        let worker =
+            config.worker_memory_bytes.unwrap_or(rest.max(config.task_memory_bytes.unwrap_or(0)));
+        let descriptors = share.descriptors as u64;
+        let fit = (worker / TASK_MEMORY_BYTES_MIN).min(descriptors / TASK_DESCRIPTORS).max(1);
+        Self {
+            slots: config.slots.unwrap_or(0).min(u32::try_from(fit).unwrap_or(u32::MAX)),
+            state_memory_bytes: config.state_memory_bytes.unwrap_or(state),
+            request_memory_bytes: config.request_memory_bytes.unwrap_or(requests),
+            worker_memory_bytes: worker,
+            task_memory_bytes: config.task_memory_bytes.unwrap_or(1 << 30).min(worker),
+            worker_disk_bytes: share.disk_bytes,
+            log_disk_bytes: share.disk_bytes.map_or(1 << 30, |bytes| bytes / 8),
+            open_files: (descriptors / 4).min(256),
+        }
+    }
+
+    /// The memory that a task can use while all slots are busy.
+    pub(crate) fn slot_memory_bytes(&self) -> u64 {
+        self.task_memory_bytes.min(self.worker_memory_bytes / u64::from(self.slots.max(1)))
+    }
+}
+
+/// The service's meters.
+#[derive(Clone)]
+pub(crate) struct Meters {
+    pub(crate) state: Meter,
+    pub(crate) requests: Meter,
+    pub(crate) tasks: Meter,
+    pub(crate) open_files: Meter,
+    pub(crate) disk: Option<Meter>,
+}
+
+impl Meters {
+    pub(crate) fn new(budgets: &Budgets, service: &str, limits: &Limits) -> Self {
+        let meter = |name, limit| budgets.meter(service, name, Unit::Bytes, limit);
+        Self {
+            state: meter("state_memory", limits.state_memory_bytes),
+            requests: meter("request_memory", limits.request_memory_bytes),
+            tasks: meter("worker_memory", limits.worker_memory_bytes),
+            open_files: budgets.meter(service, "open_files", Unit::Descriptors, limits.open_files),
+            disk: limits.worker_disk_bytes.map(|limit| meter("disk", limit)),
+        }
+    }
+}
+
+/// The memory that each running task used when it was last measured.
+pub(crate) struct TaskMemory {
+    meter: Meter,
+    by_process: Mutex<BTreeMap<u32, u64>>,
+}
+
+impl TaskMemory {
+    pub(crate) fn new(meter: Meter) -> Self {
+        Self { meter, by_process: Mutex::default() }
+    }
+
+    /// Records a task's memory. If all tasks together use too much, the largest one gets an error.
+    pub(crate) fn record(&self, process: u32, bytes: u64) -> Result<(), String> {
+        let mut all = lock(&self.by_process);
+        all.insert(process, bytes);
+        let (sum, limit) = (all.values().sum(), self.meter.limit());
+        self.meter.set(sum);
+        if sum <= limit || all.values().any(|other| *other > bytes) {
+            return Ok(());
+        }
+        all.remove(&process);
+        self.meter.count_refusal();
+        Err(format!(
+            "the node's tasks needed {} MiB of memory, of which this one had {} MiB, and \
+             `worker_memory_bytes` of `[jobs]` allows {} MiB",
+            sum.div_ceil(MIB),
+            bytes.div_ceil(MIB),
+            limit / MIB
+        ))
+    }
+
+    pub(crate) fn forget(&self, process: u32) {
+        let mut all = lock(&self.by_process);
+        all.remove(&process);
+        self.meter.set(all.values().sum());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn limits(memory_bytes: u64, descriptors: usize) -> Limits {
+        let config = Config { slots: Some(8), ..Config::default() };
+        Limits::new(&config, Share { memory_bytes, descriptors, disk_bytes: None })
+    }
+
+    #[test]
+    fn a_small_node_runs_one_small_task_and_a_large_node_keeps_its_settings() {
+        let small = limits(25_000_000, 31);
+        let all = small.state_memory_bytes + small.request_memory_bytes + small.worker_memory_bytes;
+        assert!(all <= 25_000_000 && small.task_memory_bytes <= small.worker_memory_bytes);
+        assert_eq!(small.slots, 1);
+        let large = limits(16 << 30, 100_000);
+        assert_eq!((large.slots, large.slot_memory_bytes()), (8, 1 << 30));
+    }
+
+    #[test]
+    fn only_the_largest_task_fails_when_all_together_use_too_much() {
+        let tasks = TaskMemory::new(Meter::unlisted("tasks", Unit::Bytes, 100 * MIB));
+        assert_eq!((tasks.record(1, 70 * MIB), tasks.record(2, 40 * MIB)), (Ok(()), Ok(())));
+        let error = tasks.record(1, 70 * MIB).unwrap_err();
+        assert!(error.ends_with("`worker_memory_bytes` of `[jobs]` allows 100 MiB"), "{error}");
+        assert_eq!(tasks.record(2, 90 * MIB), Ok(()));
+        tasks.forget(2);
+        assert_eq!(tasks.meter.used(), 0);
+    }
+}
