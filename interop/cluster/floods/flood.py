@@ -297,6 +297,7 @@ def run(nodes: CappedNodes, flood: Flood) -> tuple[str, str]:
     assert watchers.peak_bytes <= MEMORY_BYTES, f"a node and its children used {watchers.peak_bytes} bytes"
     if flood.service in BYSTANDERS:
         wait_served(nodes, flood.service)
-    changes = {name: (roles.get(name), now) for name, now in nodes.roles().items() if roles.get(name) != now}
+    # The group of jobs is listed only after its first job.
+    changes = {name: (roles[name], now) for name, now in nodes.roles().items() if roles.get(name, now) != now}
     assert not changes, f"leaders or views changed: {changes}"
     return refusal, f"{len(watchers.seconds)} rounds, no error, slowest {max(watchers.seconds):.2f} s; peak {watchers.peak_bytes // 10**6} MB"

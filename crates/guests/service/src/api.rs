@@ -7,8 +7,6 @@
 //! | `POST /guests/NAME/move/NODE`, `DELETE /guests/NAME/move` | starts or cancels a move |
 //! | `GET /guests/NAME/logs/OFFSET` | reads its output |
 
-use std::future::poll_fn;
-use std::pin::Pin;
 use std::time::Duration;
 
 use axum::Router;
@@ -18,7 +16,7 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use axum::routing::any;
 use bytes::Bytes;
-use quorate_admin::{AdminHandle, Peer, json_response};
+use quorate_admin::{AdminHandle, Peer, discard_body, json_response};
 use quorate_contracts::{NodeId, WireFormat, WireReader};
 use quorate_guests::{Action, CONTROL_BYTES_MAX, MODULE_BYTES_MAX, Spec, check_name};
 use quorate_runtime::budget::{Meter, Taken};
@@ -95,21 +93,12 @@ async fn upload(node: &AdminHandle, body: Body) -> Result<Call, Value> {
     let (taken, body) = match taken {
         Ok(taken) => (taken, timeout(UPLOAD_TIMEOUT, axum::body::to_bytes(body, bytes_max)).await),
         Err(refusal) => {
-            _ = timeout(UPLOAD_TIMEOUT, discard(body, bytes_max)).await;
+            _ = timeout(UPLOAD_TIMEOUT, discard_body(body, bytes_max)).await;
             return Err(refusal);
         }
     };
     let body = body.map_err(|_| refusal(408, "the module did not arrive in time"))?;
     parse_run(&body.map_err(|_| refusal(413, TOO_LARGE))?, taken).map_err(|rule| refusal(400, rule))
-}
-
-/// Reads a body without keeping it, because a client reads its refusal only after it has sent all.
-async fn discard(mut body: Body, mut left: usize) {
-    while left > 0
-        && let Some(Ok(frame)) = poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await
-    {
-        left = left.saturating_sub(frame.data_ref().map_or(0, Bytes::len));
-    }
 }
 
 async fn parse(

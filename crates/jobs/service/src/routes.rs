@@ -14,7 +14,7 @@ use axum::http::request::Parts;
 use axum::http::{Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
-use quorate_admin::{AdminHandle, Peer, error_response, json_response};
+use quorate_admin::{AdminHandle, Peer, discard_body, error_response, json_response};
 use quorate_jobs::api::JobStatus;
 use quorate_jobs::limits::{MAPS_MAX, SPEC_BYTES_MAX};
 use quorate_jobs::{Answer, AttemptId, Call, JobId, Rejection};
@@ -202,7 +202,13 @@ fn redact(answer: &mut Answer) {
 
 async fn submit(client: Client, body: Body) -> Result<Response, Error> {
     let length = body.size_hint().upper().unwrap_or(u64::MAX).min(SPEC_BYTES_MAX as u64);
-    let _taken = client.reserve(length * SUBMISSION_COPIES).await?;
+    let _taken = match client.reserve(length * SUBMISSION_COPIES).await {
+        Ok(taken) => taken,
+        Err(refusal) => {
+            _ = timeout(UPLOAD_TIMEOUT, discard_body(body, SPEC_BYTES_MAX)).await;
+            return Err(refusal);
+        }
+    };
     let body = timeout(UPLOAD_TIMEOUT, to_bytes(body, SPEC_BYTES_MAX)).await;
     let body = body.ok().and_then(Result::ok).ok_or_else(|| {
         let cause = format!("the job's description is incomplete or exceeds {SPEC_BYTES_MAX} bytes; use fewer splits");

@@ -251,6 +251,18 @@ pub fn json_response(status: StatusCode, text: impl ToString) -> Response {
     (status, headers, text.to_string()).into_response()
 }
 
+/// Reads up to `left` bytes of a refused request's body without keeping them, because a client reads
+/// the refusal only after it has sent everything.
+pub async fn discard_body(mut body: axum::body::Body, mut left: usize) {
+    use axum::body::HttpBody;
+    while left > 0
+        && let Some(Ok(frame)) =
+            std::future::poll_fn(|context| std::pin::Pin::new(&mut body).poll_frame(context)).await
+    {
+        left = left.saturating_sub(frame.data_ref().map_or(0, |data| data.len()));
+    }
+}
+
 /// A response that gives the cause of an error.
 pub fn error_response(status: StatusCode, cause: &str) -> Response {
     json_response(status, serde_json::json!({ "error": cause }))

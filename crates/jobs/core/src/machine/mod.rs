@@ -78,8 +78,8 @@ impl Jobs {
 
     fn execute(&mut self, now: i64, command: Command) -> Option<Result<JobId, Rejection>> {
         match command {
-            Command::Submit(spec) => return Some(self.submit(now, *spec, u64::MAX)),
-            Command::SubmitWithin(limit, spec) => return Some(self.submit(now, *spec, limit)),
+            Command::Submit(spec) => return Some(self.submit(now, u64::MAX, *spec)),
+            Command::SubmitWithin(limit, spec) => return Some(self.submit(now, limit, *spec)),
             Command::Kill(id) => return Some(self.kill(now, id)),
             Command::Start(starts) => {
                 starts.into_iter().for_each(|it| self.change(now, it.id.job, |job| job.start(it)));
@@ -96,7 +96,7 @@ impl Jobs {
         None
     }
 
-    fn submit(&mut self, now: i64, spec: JobSpec, limit: u64) -> Result<JobId, Rejection> {
+    fn submit(&mut self, now: i64, limit: u64, spec: JobSpec) -> Result<JobId, Rejection> {
         spec.check().map_err(Rejection::Invalid)?;
         if let Some(first) = self.all().find(|job| job.spec.token == spec.token) {
             return Ok(first.id);

@@ -129,22 +129,23 @@ fn a_task_that_takes_down_every_worker_fails_its_job() {
 #[test]
 fn requests_are_deduplicated_and_limited() {
     let mut jobs = Jobs::with(spec("a", 0, 0));
-    assert_eq!(jobs.submit(0, spec("a", 0, 0)), Ok(1));
+    assert_eq!(jobs.submit(0, u64::MAX, spec("a", 0, 0)), Ok(1));
     let rival = JobSpec { token: "b".into(), ..spec("a", 0, 0) };
-    assert_eq!(jobs.submit(0, rival), Err(Rejection::OutputInUse(1)));
-    let refusal = jobs.submit(0, spec("b", 1, REDUCES_MAX + 1)).unwrap_err().to_string();
+    assert_eq!(jobs.submit(0, u64::MAX, rival), Err(Rejection::OutputInUse(1)));
+    let refusal = jobs.submit(0, u64::MAX, spec("b", 1, REDUCES_MAX + 1)).unwrap_err().to_string();
     assert_eq!(refusal, "the number of reduces is 5001, and must be from 0 to 5000");
     assert_eq!(jobs.kill(0, 1), Err(Rejection::TooLate(1)));
     assert_eq!(jobs.kill(0, 2), Err(Rejection::NoJob(2)));
-    (1..ACTIVE_MAX).for_each(|it| _ = jobs.submit(0, spec(&it.to_string(), 1, 1)).unwrap());
-    assert_eq!(jobs.submit(0, spec("b", 1, 1)), Err(Rejection::Busy));
+    (1..ACTIVE_MAX)
+        .for_each(|it| _ = jobs.submit(0, u64::MAX, spec(&it.to_string(), 1, 1)).unwrap());
+    assert_eq!(jobs.submit(0, u64::MAX, spec("b", 1, 1)), Err(Rejection::Busy));
 }
 
 #[test]
 fn the_history_drops_the_jobs_that_ended_first() {
     let mut jobs = Jobs::with(spec("long", 0, 0));
     for id in 2..200 {
-        jobs.submit(0, spec(&id.to_string(), 0, 0)).unwrap();
+        jobs.submit(0, u64::MAX, spec(&id.to_string(), 0, 0)).unwrap();
         jobs.run(&format!("{id}-commit-0.0"), 1, done());
     }
     jobs.run("1-commit-0.0", 1, done());
@@ -171,6 +172,10 @@ fn a_job_must_fit_beside_the_running_ones_and_displaces_the_history() {
         let entry = stamp(proposal, 0, limit);
         jobs.apply(LogIndex(jobs.applied() + 1), entry.command(), &mut Vec::new()).unwrap()
     };
+    let stored = Command::Submit(Box::default()).to_proposal(NodeId(1), RequestId(1));
+    assert!(
+        stamp(stored, 0, Some(7)).command()[9..].starts_with(br#"{"SubmitWithin":[7,{"token":"#)
+    );
     let limit = Some(40_000);
     assert_eq!(submit(&mut jobs, "a", 100, limit), Ok(1));
     // This number decides the results of stored entries.
