@@ -62,7 +62,7 @@ fn no_space(answers: &[pb::StatusResponse]) -> Option<(String, &'static str)> {
     let (cause, help) = if errors.any(|error| error.contains("NOSPACE")) {
         (
             "the store has reached its quota",
-            "nothing was changed: delete keys and compact, or raise `quota_bytes`; then run `quorate kv alarm disarm`",
+            "nothing was changed: delete keys and compact, or raise `quota_bytes` and `data_memory_bytes`; then run `quorate kv alarm disarm`",
         )
     } else {
         ("a server's disk is full", quorate_cli::servers::IF_DISK_FULL)
