@@ -49,6 +49,8 @@ pub(super) struct Weather {
     pub(super) backup_ppm: u32,
     /// The probability that a sync fails, for each sync.
     pub(super) sync_failure_ppm: u32,
+    /// The probability that a node is out of descriptors or memory, for each file operation.
+    pub(super) shortage_ppm: u32,
     /// The minimum number of serving replicas needed to accept a write.
     pub(super) writes_min: usize,
     lease_ms: u64,
@@ -93,6 +95,7 @@ impl Weather {
             stop_ppm: some_of(&mut random.derive("stops"), 3_000),
             backup_ppm: some_of(&mut random.derive("backups"), 5_000),
             sync_failure_ppm: some_of(&mut random.derive("sync failures"), 1_000),
+            shortage_ppm: some_of(&mut random.derive("shortages"), 200_000),
             writes_min: 1,
             lease_ms: random.between(150, 1_000),
             snapshot_log_bytes: if random.chance_ppm(600_000) {
@@ -134,6 +137,7 @@ impl Weather {
             stop_ppm: 0,
             backup_ppm: 0,
             sync_failure_ppm: 0,
+            shortage_ppm: 0,
             writes_min: 1,
             lease_ms: lease.as_millis() as u64,
             snapshot_log_bytes: 1 << 20,

@@ -111,8 +111,11 @@ impl<W: Workload> Run<W> {
             let clock = Clock::draw(&mut run.random, u64::from(profile.drift_ppm));
             run.peers.set_clock(id, clock);
         }
-        let faults =
-            DiskFaults { sync_failure_ppm: profile.sync_failure_ppm, ..Default::default() };
+        let faults = DiskFaults {
+            sync_failure_ppm: profile.sync_failure_ppm,
+            shortage_ppm: profile.shortage_ppm,
+            ..Default::default()
+        };
         for id in setting.members() {
             run.volume(id).disk.set_faults(faults);
             run.announce_start(id);
