@@ -248,6 +248,20 @@ impl Keyspace {
         if self.snapshot.is_some() { Progress::More } else { Progress::Done }
     }
 
+    /// Discards an unfinished snapshot.
+    pub fn cancel_snapshot(&mut self) {
+        self.snapshot = None;
+    }
+
+    /// Creates an empty keyspace that can stand in for this one while a snapshot is restored. It has
+    /// the same users, so that clients must still authenticate.
+    #[must_use]
+    pub fn blank(&self) -> Self {
+        let (mut blank, users) = (Self::default(), WireFormat::from_bytes(&self.users.to_bytes()));
+        blank.users = users.expect("the users have just been encoded");
+        blank
+    }
+
     /// Restores the next slice of a snapshot, which is roughly `bytes` bytes long. The keyspace
     /// must be in its default state before the first slice. This function never reads past the end
     /// of the snapshot.

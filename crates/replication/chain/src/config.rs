@@ -28,6 +28,14 @@ pub struct Config {
     pub replicas_min: usize,
     /// The delay before a removed replica joins again.
     pub rejoin: Duration,
+    /// How long the replicas postpone compacting their logs after a member has left, so that it
+    /// can return without a copy.
+    pub absence_max: Duration,
+    /// Whether entries can be read back from the disk.
+    pub stores_log: bool,
+    /// If the log is not stored, the tail abandons a join once the entries that it keeps for the
+    /// newcomer exceed this size.
+    pub join_memory_bytes: usize,
     /// How long a read may wait before it is refused.
     pub read_timeout: Duration,
     /// The maximum size of the entries in one message.
@@ -39,7 +47,7 @@ pub struct Config {
     pub snapshot_log_bytes: usize,
     /// Applied entries are evicted from memory once the in-memory log exceeds this size.
     pub kept_bytes: usize,
-    /// The maximum size of a snapshot piece.
+    /// The approximate size of a snapshot piece.
     pub piece_bytes: usize,
 }
 
@@ -56,6 +64,9 @@ impl Config {
             writes_min: 1,
             replicas_min: 2,
             rejoin: Duration::from_secs(2),
+            absence_max: Duration::from_secs(60),
+            stores_log: true,
+            join_memory_bytes: 256 << 20,
             read_timeout: Duration::from_secs(5),
             append_bytes: 64 << 10,
             in_flight_bytes_max: 16 << 20,

@@ -46,7 +46,7 @@ impl<S: Service> Replica<S> {
 
     /// Whether something would begin if the state were committed.
     pub(crate) fn wants_committed_state(&self) -> bool {
-        self.is_snapshot_due()
+        self.is_snapshot_due() || self.is_copy_due()
     }
 
     pub(crate) fn executes_first(&self) -> bool {

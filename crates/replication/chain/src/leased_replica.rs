@@ -9,7 +9,7 @@ use quorate_views::{
     Change, Epoch, Holder, LeaseTerms, Member, Nonce, Role, ViewServerRequest, ViewUpdate,
 };
 
-use crate::{ChainReply, ChainRequest, LeasedView, Message, Replica};
+use crate::{ChainReply, ChainRequest, LeasedView, Message, Reason, Replica, Transfer};
 
 /// The retry interval for a proposal to create the chain.
 const FOUND_AGAIN: Duration = Duration::from_millis(300);
@@ -31,7 +31,7 @@ pub(crate) enum LeasedRequest<R> {
     /// An update from the configuration service.
     News(ViewUpdate),
     /// Removes a member from the chain. The member will rejoin if it has `Config::joins` set.
-    Remove(NodeId),
+    Remove(NodeId, Reason),
 }
 
 /// An output of a leased replica.
@@ -41,6 +41,10 @@ pub(crate) enum LeasedReply<R> {
     Client(R),
     /// A request to the configuration service.
     Views(ViewServerRequest),
+    /// A proposal to the configuration service, and the reason for it.
+    Change(Change, Reason),
+    /// News for operators.
+    Transfer(Transfer),
 }
 
 impl<S: Service> LeasedReplica<S> {
@@ -73,23 +77,24 @@ impl<S: Service> LeasedReplica<S> {
             }
             None if now >= self.found_at && now < self.holder.until() => {
                 self.found_at = now + FOUND_AGAIN;
-                out.extend(self.replica.founder().map(|first| self.change(Epoch(0), vec![first])));
+                let first = self.replica.founder();
+                out.extend(first.map(|it| self.change(Epoch(0), vec![it], Reason::Creates)));
             }
             None => {}
         }
     }
 
-    fn change(&self, from: Epoch, members: Vec<Member>) -> Output<Self> {
+    fn change(&self, from: Epoch, members: Vec<Member>, reason: Reason) -> Output<Self> {
         let change = Change { name: self.name.clone(), from, members };
-        reply(LeasedReply::Views(ViewServerRequest::Change(change)))
+        reply(LeasedReply::Change(change, reason))
     }
 
-    fn remove(&self, node: NodeId, out: &mut Vec<Output<Self>>) {
+    fn remove(&self, node: NodeId, reason: Reason, out: &mut Vec<Output<Self>>) {
         let view = self.replica.view();
         let mut members = view.members.clone();
         members.retain(|member| member.node != node);
         if members.iter().any(|member| member.role == Role::Serving) {
-            out.push(self.change(view.epoch, members));
+            out.push(self.change(view.epoch, members, reason));
         }
     }
 
@@ -105,8 +110,11 @@ impl<S: Service> LeasedReplica<S> {
                 Output::Reply { when, reply: ChainReply::Client(reply) } => {
                     Output::Reply { when, reply: LeasedReply::Client(reply) }
                 }
-                Output::Reply { reply: ChainReply::Change { from, members }, .. } => {
-                    self.change(from, members)
+                Output::Reply { reply: ChainReply::Change { from, members, reason }, .. } => {
+                    self.change(from, members, reason)
+                }
+                Output::Reply { reply: ChainReply::Transfer(transfer), .. } => {
+                    reply(LeasedReply::Transfer(transfer))
                 }
                 Output::Reply { reply: ChainReply::AskView, .. } => {
                     self.holder.ask_soon();
@@ -136,7 +144,9 @@ impl<S: Service> Process for LeasedReplica<S> {
     fn step(&mut self, now: Time, input: Input<Self>, out: &mut Vec<Output<Self>>) {
         let input = match input {
             Input::Requested(LeasedRequest::News(news)) => return self.receive(now, news, out),
-            Input::Requested(LeasedRequest::Remove(node)) => return self.remove(node, out),
+            Input::Requested(LeasedRequest::Remove(node, why)) => {
+                return self.remove(node, why, out);
+            }
             Input::Requested(LeasedRequest::Replica(request)) => Input::Requested(request),
             Input::Wake => {
                 if self.replica.deadline().is_some_and(|(at, _)| at <= now) {

@@ -21,11 +21,12 @@
 //! | `link` | tracks the successor's progress | 2004: `Sent` |
 //! | `reading` | clean and dirty reads, version queries, bounded staleness | CRAQ 2.3 and 2.4 |
 //! | `dirty` | objects with uncommitted writes | CRAQ 2.3 |
-//! | `adopting` | adopts a new view | 2004, section 3.2 |
-//! | `plan` | which view a replica proposes next | 2004, section 3.2 |
-//! | `copying` | a newcomer copies the state, then joins at the tail | 2004, section 3.2 |
-//! | `snapshots` | takes, sends and loads snapshots | |
-//! | `log` | entries after the newest snapshot | |
+//! | `view_change` | adopts a new view | 2004, section 3.2 |
+//! | `plan`, `reason` | which view a replica proposes next, and why | 2004, section 3.2 |
+//! | `rejoining`, `outline` | a newcomer keeps its log, and fetches the rest | |
+//! | `state_transfer`, `copy_stream` | a newcomer copies the tail's state | 2004, section 3.2 |
+//! | `snapshots` | takes and loads snapshots, and replays the log | |
+//! | `log` | the entries in memory and on disk | |
 //! | `leased_replica` | combines a replica with its lease holder | |
 //! | `driver` | runs a replica on its log: recovery, durability, backups, graceful shutdown | |
 //!
@@ -50,6 +51,7 @@
 
 mod busy;
 mod config;
+mod copy_stream;
 mod dirty;
 mod driver;
 mod executing;
@@ -57,9 +59,12 @@ mod leased_replica;
 mod link;
 mod log;
 mod message;
+mod outline;
 mod plan;
 mod proposing;
 mod reading;
+mod reason;
+mod rejoining;
 mod replica;
 mod replication;
 mod request;
@@ -70,5 +75,7 @@ mod view_change;
 pub use config::Config;
 pub use driver::{ChainEnvironment, Driver, DriverConfig, Durability, End, LogDirectory, Notice};
 pub use message::{Body, Message};
+pub use outline::Outline;
+pub use reason::{CopyCause, Reason, Transfer};
 pub use replica::Replica;
 pub use request::{ChainReply, ChainRequest, LeasedView, Status};

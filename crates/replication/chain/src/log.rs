@@ -1,20 +1,36 @@
-//! The log entries that follow the newest snapshot. Recent entries are kept in memory so that they
-//! can be sent to the successor.
+//! A replica's log. The newest entries are kept in memory, and the older ones only on disk.
 //!
-//! Invariants: entries are contiguous and start after `base`. `durable` counts only writes made since the log was last
-//! replaced.
+//! ```text
+//!   outline.base       snapshot            base             last
+//!        |....covered.....|....released......|....in memory....|
+//! ```
+//!
+//! Invariants: entries are contiguous. `durable` counts only writes made since the log was last
+//! replaced or truncated.
 
 use std::collections::VecDeque;
 
-use quorate_contracts::{Entry, EntryId, LogIndex, Record, Recovered, Time, WriteMark};
+use quorate_contracts::{
+    Entry, EntryId, HardState, LogIndex, Record, Recovered, Term, Time, WriteMark,
+};
+
+use crate::outline::Outline;
 
 #[derive(Debug)]
 pub(crate) struct Log {
+    outline: Outline,
+    /// The last entry that an offline command may have written, here or on the sender of a copy. Up
+    /// to it, equal ids do not imply equal entries.
+    written_offline: LogIndex,
     base: EntryId,
     entries: VecDeque<Entry>,
     bytes: usize,
     /// The size of the entries evicted from memory since the newest snapshot.
     released_bytes: usize,
+    /// The size of the entries on disk that the newest snapshot covers.
+    covered_bytes: usize,
+    /// The size of all entries appended since the start.
+    appended_bytes: u64,
     mark: WriteMark,
     writing: VecDeque<Write>,
     durable: LogIndex,
@@ -32,29 +48,37 @@ struct Write {
 pub(crate) type Writing = (WriteMark, Record);
 
 impl Log {
-    /// Rebuilds the log after a restart. `recovered` must contain every entry after the snapshot,
-    /// because a running replica never reads log entries from disk.
+    /// Rebuilds the log after a restart. A chain has no terms or votes, so the stored term
+    /// holds `written_offline`.
     pub(crate) fn recover(recovered: Recovered) -> Self {
-        let base = recovered.snapshot.map_or(recovered.base, |(meta, _)| meta.last);
+        let Recovered { base, term_starts: starts, last, hard_state, mark, .. } = recovered;
+        let covered = recovered.snapshot.map_or(base, |(meta, _)| meta.last);
+        let outline = Outline { base, starts, last };
         let mut entries = VecDeque::from(recovered.tail);
-        entries.retain(|entry| entry.id.index > base.index);
-        let first = entries.front().map_or(base.index.next(), |entry| entry.id.index);
-        assert_eq!(
-            first,
-            base.index.next(),
-            "entries between the snapshot and the log are missing"
-        );
-        let durable = entries.back().map_or(base.index, |entry| entry.id.index);
-        let bytes = entries.iter().map(cost).sum();
+        entries.retain(|entry| entry.id.index > covered.index);
+        let base = outline.id_at(LogIndex(last.index.0 - entries.len() as u64));
         Self {
-            base,
+            base: base.expect("the entries in memory are the end of the log"),
+            outline,
+            written_offline: LogIndex(hard_state.term.0),
+            bytes: entries.iter().map(cost).sum(),
             entries,
-            bytes,
             released_bytes: 0,
-            mark: recovered.mark,
+            covered_bytes: 0,
+            appended_bytes: 0,
+            mark,
             writing: VecDeque::new(),
-            durable,
+            durable: last.index,
         }
+    }
+
+    /// The ids of all entries, including those that are only on disk.
+    pub(crate) fn outline(&self) -> &Outline {
+        &self.outline
+    }
+
+    pub(crate) fn written_offline(&self) -> LogIndex {
+        self.written_offline
     }
 
     /// The id of the entry that precedes the first entry in memory.
@@ -63,7 +87,7 @@ impl Log {
     }
 
     pub(crate) fn last(&self) -> EntryId {
-        self.entries.back().map_or(self.base, |entry| entry.id)
+        self.outline.last
     }
 
     /// The highest index that has been synced to disk.
@@ -74,6 +98,20 @@ impl Log {
     /// The total size of the entries after the newest snapshot.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes + self.released_bytes
+    }
+
+    /// The size of all entries, including those that the newest snapshot covers.
+    pub(crate) fn stored_bytes(&self) -> usize {
+        self.bytes() + self.covered_bytes
+    }
+
+    pub(crate) fn appended_bytes(&self) -> u64 {
+        self.appended_bytes
+    }
+
+    /// Counts an entry that recovery left on the disk.
+    pub(crate) fn count_replayed(&mut self, entry: &Entry) {
+        self.released_bytes += cost(entry);
     }
 
     pub(crate) fn memory_bytes(&self) -> usize {
@@ -120,6 +158,8 @@ impl Log {
         for entry in &entries {
             assert_eq!(entry.id.index, self.last().index.next(), "entries are contiguous");
             self.bytes += cost(entry);
+            self.appended_bytes += cost(entry) as u64;
+            self.outline.push(entry.id);
             self.entries.push_back(entry.clone());
         }
         let record = Record { entries, ..Record::default() };
@@ -138,22 +178,46 @@ impl Log {
         }
     }
 
-    /// Compacts the log once a durable snapshot covers everything up to `base`.
+    /// Records that a durable snapshot covers everything up to `last`.
+    pub(crate) fn cover(&mut self, last: EntryId) {
+        self.release(last.index, 0);
+        self.covered_bytes += std::mem::take(&mut self.released_bytes);
+    }
+
+    /// Removes the entries up to `base`, which a snapshot covers, from the disk.
     pub(crate) fn cut(&mut self, now: Time, base: EntryId) -> Writing {
-        self.release(base.index, 0);
-        self.released_bytes = 0;
+        self.outline.begin_after(base);
+        self.covered_bytes = 0;
         self.write(now, Record { base: Some(base), ..Record::default() })
+    }
+
+    /// Removes the entries after `last`, and returns those that were in memory. Nothing counts as
+    /// durable until the removal is, because a restart would bring the entries back.
+    pub(crate) fn truncate(&mut self, now: Time, last: EntryId) -> (VecDeque<Entry>, Writing) {
+        let removed = self.entries.split_off(last.index.distance_from(self.base.index) as usize);
+        self.bytes -= removed.iter().map(cost).sum::<usize>();
+        if last.index < self.base.index {
+            self.base = last;
+        }
+        self.outline.end_with(last);
+        self.writing.clear();
+        self.durable = LogIndex::ZERO;
+        let record = Record { truncate_from: Some(last.index.next()), ..Record::default() };
+        (removed, self.write(now, record))
     }
 
     /// Replaces the whole log with another replica's snapshot.
     pub(crate) fn replace(&mut self, now: Time, base: EntryId) -> Writing {
         (self.base, self.bytes, self.durable) = (base, 0, LogIndex::ZERO);
-        self.released_bytes = 0;
+        (self.released_bytes, self.covered_bytes) = (0, 0);
+        self.outline = Outline::empty_after(base);
         self.entries.clear();
         // Stop tracking the pending writes, because they belong to the old log.
         self.writing.clear();
         let truncate_from = Some(base.index.next());
-        self.write(now, Record { base: Some(base), truncate_from, ..Record::default() })
+        self.written_offline = base.index;
+        let hard_state = Some(HardState { term: Term(base.index.0), voted_for: None });
+        self.write(now, Record { hard_state, base: Some(base), truncate_from, ..Record::default() })
     }
 
     fn write(&mut self, now: Time, record: Record) -> Writing {
@@ -176,7 +240,7 @@ fn cost(entry: &Entry) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use quorate_contracts::{EntryKind, Term};
+    use quorate_contracts::EntryKind;
 
     use super::*;
 
@@ -198,9 +262,22 @@ mod tests {
     }
 
     #[test]
+    fn a_truncated_log_is_not_durable_until_the_truncation_is() {
+        let mut log = Log::recover(Recovered::default());
+        let (old, _) = log.append(Time::ZERO, (1..=9).map(entry).collect());
+        log.release(LogIndex(6), 0);
+        let (removed, (new, _)) = log.truncate(Time::ZERO, entry(4).id);
+        log.persisted(old);
+        assert_eq!((removed.len(), log.durable(), log.base()), (3, LogIndex::ZERO, entry(4).id));
+        log.persisted(new);
+        assert_eq!((log.durable(), log.last()), (LogIndex(4), entry(4).id));
+    }
+
+    #[test]
     fn entries_after_a_snapshot_stay_readable() {
         let mut log = Log::recover(Recovered::default());
         let (mark, _) = log.append(Time::ZERO, (1..=9).map(entry).collect());
+        log.cover(entry(4).id);
         log.cut(Time::ZERO, entry(4).id);
         log.persisted(mark);
         assert_eq!(log.durable(), LogIndex(9));

@@ -7,6 +7,8 @@ use quorate_contracts::{
 };
 use quorate_views::Epoch;
 
+use crate::Outline;
+
 /// A message tagged with its sender's epoch. The receiver drops messages from other epochs. If the
 /// sender's epoch is newer, the receiver also fetches the current view.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -104,6 +106,23 @@ pub enum Body<M> {
     },
     /// Tells a newcomer that it has applied entries beyond the end of the tail's log.
     Behind,
+    /// A newcomer's request to keep its log. The tail answers with `Resume`, or as it answers the
+    /// first `WantCopy`. It is sent only in an upgraded cluster.
+    WantEntries {
+        /// The newcomer's log, from the last entry that it has applied.
+        log: Outline,
+        /// The last entry in the newcomer's state.
+        executed: LogIndex,
+        /// The last entry that an offline command may have written.
+        offline: LogIndex,
+    },
+    /// Tells a newcomer how much of its log it can keep.
+    Resume {
+        /// The last entry that both logs have.
+        last: EntryId,
+        /// The tail's commit index.
+        commit: LogIndex,
+    },
     /// A message between instances of the service. It is delivered regardless of its epoch.
     Service(M),
 }
@@ -139,6 +158,8 @@ wire_format!(enum Body<M> {
     12 => CopyAgain { last },
     13 => Service(message),
     14 => Behind,
+    20 => WantEntries { log, executed, offline },
+    21 => Resume { last, commit },
 });
 
 #[cfg(test)]
@@ -182,6 +203,12 @@ mod tests {
             Body::CopyAgain { last },
             Body::Service(Word(1)),
             Body::Behind,
+            Body::WantEntries {
+                log: Outline { base: id(3), starts: vec![id(4)], last: id(5) },
+                executed: LogIndex(4),
+                offline: LogIndex(1),
+            },
+            Body::Resume { last: id(5), commit: last },
         ]
         .map(|body| {
             let message = Message { epoch: Epoch(4), body };
@@ -211,6 +238,9 @@ mod tests {
             "00000000000000040c0000000000000009",
             "00000000000000040d0000000000000001",
             "00000000000000040e",
+            "000000000000000414000000000000000300000000000000020000000100000000000000040000000000\
+             0000020000000000000005000000000000000200000000000000040000000000000001",
+            "000000000000000415000000000000000500000000000000020000000000000009",
         ];
         assert_eq!(encoded, expected);
     }

@@ -1,12 +1,15 @@
 //! Decides which view to propose next. Each proposal is a compare-and-set on the epoch, so only one
 //! of several concurrent proposals can succeed.
 
-use quorate_contracts::{DiskSpace, LogIndex, NodeId, Output, Service, StateMachine, Time};
+use quorate_contracts::{DiskSpace, LogIndex, NodeId, Output, Service, Time};
 use quorate_views::{Epoch, Member, Role, View};
 
 use crate::replica::now_reply;
 use crate::view_change::ReplicaState;
-use crate::{Body, ChainReply, Replica};
+use crate::{Body, ChainReply, Reason, Replica};
+
+/// The members of the next view, and why they differ from the current ones.
+type Plan = (Vec<Member>, Reason);
 
 /// Another replica's answer to a roll call.
 pub(crate) struct Answer {
@@ -27,13 +30,13 @@ impl<S: Service> Replica<S> {
         if now < self.propose_at || self.epoch() == Epoch(0) {
             return;
         }
-        if let Some(members) = self.next_members(now) {
+        if let Some((members, reason)) = self.next_members(now) {
             self.propose_at = now + 2 * self.config.retry_interval;
-            out.push(now_reply(ChainReply::Change { from: self.epoch(), members }));
+            out.push(now_reply(ChainReply::Change { from: self.epoch(), members, reason }));
         }
     }
 
-    fn next_members(&self, now: Time) -> Option<Vec<Member>> {
+    fn next_members(&self, now: Time) -> Option<Plan> {
         let (view, node) = (&self.leased_view.view, self.config.node);
         match &self.replica_state {
             ReplicaState::Restarted { .. } if view.serving().all(|member| member.node != node) => {
@@ -43,7 +46,7 @@ impl<S: Service> Replica<S> {
                 let others = || view.serving().filter(|member| member.node != node);
                 let answer = |member: &Member| self.roll.get(&member.node);
                 if others().any(|member| answer(member).is_some_and(|it| it.serving)) {
-                    return Some(without(view, |member| member == node));
+                    return Some(self.left(Reason::Restarted));
                 }
                 // Only the replica with the longest log may restart the chain. A shorter log may
                 // have lost its last write to corruption, which is indistinguishable from a torn
@@ -54,16 +57,16 @@ impl<S: Service> Replica<S> {
                         || answer(member).is_some_and(is_shorter)
                 };
                 let founds = self.files.is_usable() && others().all(is_out);
-                founds.then(|| vec![self.as_member(Role::Serving)])
+                founds.then(|| (vec![self.as_member(Role::Serving)], Reason::Restores))
             }
             ReplicaState::Outside { join_at } => self.joined(now, *join_at),
             ReplicaState::Serving if self.has_lease(now) => self.repaired(now),
             // Leave if the disk has failed or is low on space. A stuck newcomer would prevent other
-            // replicas from joining and force the tail to keep its whole log.
-            ReplicaState::Copying(_) if self.disk_failed || self.room < DiskSpace::Enough => {
-                Some(without(view, |member| member == node))
+            // replicas from joining, and would stop the commits once it has almost caught up.
+            ReplicaState::Copying(_) | ReplicaState::Following => {
+                self.disk_fault().map(|reason| self.left(reason))
             }
-            ReplicaState::Serving | ReplicaState::Copying(_) | ReplicaState::Following => None,
+            ReplicaState::Serving => None,
         }
     }
 
@@ -74,12 +77,8 @@ impl<S: Service> Replica<S> {
         may_found.then(|| self.as_member(Role::Serving))
     }
 
-    /// Whether the log uses so much memory that the newcomer must be removed. The tail keeps every
-    /// entry in memory during a state transfer, so a stuck newcomer could exhaust the tail's
-    /// memory.
-    fn exceeds_memory_limit(&self) -> bool {
-        let least = 16 * self.config.in_flight_bytes_max as u64;
-        self.log.memory_bytes() as u64 > least.max(self.machine.snapshot_bytes_estimate())
+    fn left(&self, reason: Reason) -> Plan {
+        (without(self.view(), |member| member == self.config.node), reason)
     }
 
     fn as_member(&self, role: Role) -> Member {
@@ -89,7 +88,7 @@ impl<S: Service> Replica<S> {
     /// Returns the member list with this replica added as a newcomer, unless another replica is
     /// already joining. Any stale record of this replica is removed either way, because that record
     /// may be stalling the chain.
-    fn joined(&self, now: Time, join_at: Time) -> Option<Vec<Member>> {
+    fn joined(&self, now: Time, join_at: Time) -> Option<Plan> {
         let (view, node) = (&self.leased_view.view, self.config.node);
         let mut members = without(view, |member| member == node);
         let is_listed = members.len() < view.members.len();
@@ -100,37 +99,54 @@ impl<S: Service> Replica<S> {
         } else if !is_listed {
             return None;
         }
-        members.iter().any(|member| member.role == Role::Serving).then_some(members)
+        let reason = self.joins.abandoned.unwrap_or(if is_listed {
+            Reason::Restarted
+        } else {
+            Reason::Joins
+        });
+        members.iter().any(|member| member.role == Role::Serving).then_some((members, reason))
     }
 
     /// Removes failed or slow members, or promotes the newcomer to tail.
-    fn repaired(&self, now: Time) -> Option<Vec<Member>> {
-        let (view, node) = (&self.leased_view.view, self.config.node);
-        let mute = self.successor.as_ref().filter(|link| {
-            link.is_unresponsive(now, self.config.successor_timeout)
-                || (link.joins && self.exceeds_memory_limit())
-        });
-        let mute = mute.map(|link| link.to);
-        let is_gone = |member: NodeId| {
-            member != node && (self.leased_view.silent.contains(&member) || mute == Some(member))
-        };
-        if view.members.iter().any(|member| is_gone(member.node)) {
-            return Some(without(view, is_gone));
+    fn repaired(&self, now: Time) -> Option<Plan> {
+        let view = &self.leased_view.view;
+        if let Some(reason) = view.members.iter().find_map(|it| self.member_fault(now, it.node)) {
+            return Some((without(view, |it| self.member_fault(now, it).is_some()), reason));
         }
         if self.is_slow(now) && self.present(now) >= self.config.replicas_min {
-            return Some(without(view, |member| member == node));
+            return Some(self.left(self.disk_fault().unwrap_or(Reason::SlowDisk)));
         }
         let next_tail = self.next_tail()?;
         let mut members = view.members.clone();
         let joined = members.iter_mut().filter(|member| member.node == next_tail);
         joined.for_each(|member| member.role = Role::Serving);
-        Some(members)
+        Some((members, Reason::CaughtUp(next_tail)))
+    }
+
+    /// Why another member must be removed, if it must.
+    fn member_fault(&self, now: Time, member: NodeId) -> Option<Reason> {
+        if member != self.config.node && self.leased_view.silent.contains(&member) {
+            return Some(Reason::NoLease(member));
+        }
+        let link = self.successor.as_ref().filter(|link| link.to == member)?;
+        match (link.is_unresponsive(now, self.config.successor_timeout), link.joins) {
+            (true, false) => Some(Reason::Unresponsive(member)),
+            (true, true) => Some(Reason::NewcomerUnresponsive(member)),
+            (false, true) if self.is_newcomer_too_slow() => Some(Reason::NewcomerTooSlow(member)),
+            (false, _) => None,
+        }
+    }
+
+    /// Why this replica's disk cannot take entries, if it cannot.
+    fn disk_fault(&self) -> Option<Reason> {
+        let full = (self.room < DiskSpace::Enough).then_some(Reason::FullDisk);
+        self.disk_failed.then_some(Reason::FailedDisk).or(full)
     }
 
     /// Whether the disk is slow enough to stall the whole chain.
     fn is_slow(&self, now: Time) -> bool {
         let owes = self.log.waits_since().is_some_and(|at| now.since(at) >= self.config.slow_disk);
-        owes || self.disk_failed || self.room < DiskSpace::Enough
+        owes || self.disk_fault().is_some()
     }
 
     /// Counts the other replicas that recently confirmed that they are serving.

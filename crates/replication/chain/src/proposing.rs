@@ -27,6 +27,7 @@ impl<S: Service> Replica<S> {
             Some(_) if self.leased_view.view.serving().count() < self.config.writes_min => {
                 Some(Refusal::TooFewReplicas)
             }
+            Some(_) if !self.files.is_usable() => Some(Refusal::Busy),
             Some(_) if self.room < DiskSpace::Enough => Some(Refusal::NoRoom),
             Some(_) if self.in_flight_bytes > self.config.in_flight_bytes_max => {
                 Some(Refusal::Busy)

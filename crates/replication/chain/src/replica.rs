@@ -11,6 +11,7 @@ use quorate_contracts::{
 };
 use quorate_views::{Epoch, View};
 
+use crate::copy_stream::CopyStream;
 use crate::dirty::Dirty;
 use crate::executing::Executions;
 use crate::link::Link;
@@ -18,6 +19,8 @@ use crate::log::Log;
 use crate::plan::Answer;
 use crate::proposing::{changes, proposal};
 use crate::reading::Reads;
+use crate::reason::CopyCause;
+use crate::rejoining::Joins;
 use crate::replication::Predecessor;
 use crate::snapshots::Files;
 use crate::view_change::{Place, ReplicaState};
@@ -58,6 +61,8 @@ pub struct Replica<S: Service> {
     pub(crate) roll: BTreeMap<NodeId, Answer>,
     pub(crate) reads: Reads,
     pub(crate) files: Files<S::Machine>,
+    pub(crate) copy_stream: CopyStream,
+    pub(crate) joins: Joins,
     pub(crate) room: DiskSpace,
     pub(crate) disk_failed: bool,
     /// See [`Status::ahead`].
@@ -109,20 +114,20 @@ impl<S: Service> Process for Replica<S> {
             Input::Room(room) => self.room = room,
             Input::CompactionRequest { .. } => self.files.want(),
             Input::DiskFailed { .. } => self.disk_failed = true,
-            // Lost connections are ignored, because failures are detected through leases. `Read` is
-            // ignored because a chain replica never asks to read its log from disk.
-            Input::MemberLost { .. } | Input::Read { .. } => {}
+            Input::Read { entries, .. } => self.take_read(entries, out),
+            // Lost connections are ignored, because failures are detected through leases.
+            Input::MemberLost { .. } => {}
         }
         self.settle(now, known_commit, out);
     }
 }
 
 impl<S: Service> Replica<S> {
-    /// Creates a replica. `recovered` must have all entries after the snapshot, and `machine` must be empty.
+    /// Creates a replica. `machine` must be empty.
     pub fn new(config: Config, recovered: Recovered, machine: S::Machine, service: S) -> Self {
         let files = Files::recover(recovered.snapshot.as_ref().map(|(meta, _)| meta.last));
         let log = Log::recover(recovered);
-        let applied = log.base();
+        let applied = files.newest().unwrap_or_default();
         let mut dirty = Dirty::default();
         let entries = log.after(applied.index, usize::MAX);
         entries.iter().for_each(|entry| changes::<S>(entry, |object| dirty.add(object)));
@@ -148,6 +153,8 @@ impl<S: Service> Replica<S> {
             roll: BTreeMap::new(),
             reads: Reads::default(),
             files,
+            copy_stream: CopyStream::default(),
+            joins: Joins::default(),
             room: DiskSpace::default(),
             disk_failed: false,
             is_ahead: false,
@@ -303,8 +310,12 @@ impl<S: Service> Replica<S> {
                 _ = self.roll.insert(from, Answer { serving, last, at: now })
             }
             Body::WantCopy { at_least, copy, offset } => {
-                self.give_copy(from, at_least, (copy, offset), out);
+                self.give_copy(from, (at_least, CopyCause::Asked), (copy, offset), out);
             }
+            Body::WantEntries { log, executed, offline } => {
+                self.give_entries(from, &log, (executed, offline), out);
+            }
+            Body::Resume { last, commit } => self.resume(now, (last, commit), out),
             Body::Piece { copy, offset, bytes, last } => {
                 self.take_piece(copy, (offset, bytes, last), out);
             }
@@ -343,8 +354,7 @@ impl<S: Service> Replica<S> {
         }
         self.send_down(out);
         self.propose_view(now, out);
-        self.take_snapshot(out);
-        self.release_entries();
+        self.maintain_files(now, out);
         if self.tick_at.is_none() && self.waits_for_something() {
             self.tick_at = Some(now + self.config.retry_interval);
         }

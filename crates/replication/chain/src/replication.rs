@@ -57,7 +57,7 @@ impl Predecessor {
 
 impl<S: Service> Replica<S> {
     /// The highest index that this replica and all its predecessors have synced.
-    fn synced(&self) -> LogIndex {
+    pub(crate) fn synced(&self) -> LogIndex {
         self.predecessor.synced.min(self.log.durable()).min(self.reported_max)
     }
 
@@ -116,7 +116,7 @@ impl<S: Service> Replica<S> {
         resend: bool,
         out: &mut Vec<Output<Self>>,
     ) {
-        let (own, base) = (self.log.last().index, self.log.base().index);
+        let (own, base) = (self.log.last().index, self.first_sendable());
         let Some(link) = self.successor.as_mut().filter(|link| link.to == from) else { return };
         link.acknowledged_at = now;
         if link.joins && last < base {
@@ -165,10 +165,12 @@ impl<S: Service> Replica<S> {
     /// Returns the newcomer if it is ready to become the tail. This requires that it has all
     /// committed entries and that new commits wait for it. The old tail can keep committing until
     /// the view changes, because the new tail commits only entries that this replica forwards in
-    /// the new view.
+    /// the new view. A tail that cannot commit what it inherited, because its disk is full, counts
+    /// all of that as committed.
     pub(crate) fn next_tail(&self) -> Option<NodeId> {
         let newcomer = self.successor.as_ref().filter(|link| link.is_close)?;
-        (self.knows_commits && newcomer.synced() >= self.commit).then_some(newcomer.to)
+        let inherited = if self.knows_commits { LogIndex::ZERO } else { self.inherited };
+        (newcomer.synced() >= self.commit.max(inherited)).then_some(newcomer.to)
     }
 
     /// Sends new entries and positions to the successor.
@@ -187,6 +189,10 @@ impl<S: Service> Replica<S> {
                     "{} lacks entries after {}, and is no newcomer",
                     link.to, link.sent
                 );
+                if link.sent >= self.first_sendable() {
+                    self.read_after(link.sent, out);
+                    break;
+                }
                 link.acked = None;
                 self.send(link.to, Body::CopyAgain { last: link.sent }, out);
                 break;

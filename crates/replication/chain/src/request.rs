@@ -5,6 +5,8 @@ use std::collections::BTreeSet;
 use quorate_contracts::{EntryId, NodeId, Time};
 use quorate_views::{Epoch, Member, View};
 
+use crate::{Reason, Transfer};
+
 /// The latest view and lease that a node has received from the configuration service.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct LeasedView {
@@ -41,7 +43,11 @@ pub enum ChainReply<R> {
         from: Epoch,
         /// The members in order from head to tail, followed by any newcomers.
         members: Vec<Member>,
+        /// Why the members should change.
+        reason: Reason,
     },
+    /// Tells operators how a newcomer gets its data.
+    Transfer(Transfer),
     /// Asks the configuration service for the current view.
     AskView,
 }

@@ -1,18 +1,23 @@
-//! Takes snapshots so that the log can be compacted. Also sends snapshots to joining replicas, and
-//! loads them after a restart or a state transfer.
+//! Takes snapshots so that the log can be compacted, and rebuilds the state after a restart or a
+//! copy. The state is rebuilt from the newest snapshot, and from the entries that recovery left on
+//! the disk. Those are replayed a few at a time, once they are known to be committed.
 
 use std::io::Read;
+use std::time::Duration;
 
 use quorate_contracts::{
-    EntryId, NodeId, Output, Progress, Service, SnapshotInput, SnapshotMeta, SnapshotOutput,
-    StateMachine, Time,
+    Entry, EntryId, Output, Progress, Service, ServiceInput, SnapshotInput, SnapshotMeta,
+    SnapshotOutput, StateMachine, Time,
 };
 
-use crate::{Body, Replica};
+use crate::Replica;
+use crate::proposing::proposal;
 
 /// The number of bytes loaded per step. Loading is split into steps so that the replica can keep
 /// handling messages.
 const LOAD_BYTES: usize = 1 << 20;
+/// The pause after a snapshot that did not fit on the disk.
+const SNAPSHOT_AGAIN: Duration = Duration::from_secs(2);
 
 pub(crate) struct Files<M> {
     /// The last entry in the newest snapshot.
@@ -20,11 +25,13 @@ pub(crate) struct Files<M> {
     /// Whether a snapshot was explicitly requested, in which case it is taken regardless of the
     /// log's size.
     wanted: bool,
+    /// If set, no automatic snapshot begins before this time.
+    paused_until: Option<Time>,
     /// The last entry and the progress of the snapshot that is being written, if any.
     taking: Option<(EntryId, Progress)>,
     loading: Loading<M>,
-    /// Whether a snapshot piece is being read from disk for a newcomer.
-    reading: bool,
+    /// While the log is being replayed, the next entries from the disk.
+    replay: Option<Vec<Entry>>,
     /// Whether a disk operation on a received snapshot is pending. The operation may belong to a
     /// transfer that has since been abandoned.
     pub(crate) receiving: bool,
@@ -40,18 +47,36 @@ enum Loading<M> {
 
 impl<M> Files<M> {
     pub(crate) fn recover(newest: Option<EntryId>) -> Self {
-        let loading = newest.map_or(Loading::No, |_| Loading::Wanted);
-        Self { newest, wanted: false, taking: None, loading, reading: false, receiving: false }
+        Self {
+            newest,
+            wanted: false,
+            paused_until: None,
+            taking: None,
+            loading: newest.map_or(Loading::No, |_| Loading::Wanted),
+            replay: None,
+            receiving: false,
+        }
     }
 
     /// Whether the state machine may be read and modified.
     pub(crate) fn is_usable(&self) -> bool {
-        matches!(self.loading, Loading::No)
+        matches!(self.loading, Loading::No) && self.replay.is_none()
     }
 
-    /// Whether the next wake-up continues loading a snapshot.
+    /// Whether the next wake-up continues to rebuild the state.
     pub(crate) fn is_loading(&self) -> bool {
-        matches!(self.loading, Loading::Wanted | Loading::Reading { .. })
+        match self.loading {
+            Loading::Wanted | Loading::Reading { .. } => true,
+            Loading::Asked => false,
+            Loading::No => self.replay.as_ref().is_some_and(|entries| !entries.is_empty()),
+        }
+    }
+
+    /// Whether a piece of a copy can be written. Only one snapshot file can be written at a time,
+    /// and the completion of another operation would be mistaken for progress of the copy.
+    pub(crate) fn may_receive(&self) -> bool {
+        let is_opening = matches!(self.loading, Loading::Wanted | Loading::Asked);
+        !self.is_taking() && !self.receiving && !is_opening
     }
 
     pub(crate) fn is_taking(&self) -> bool {
@@ -65,26 +90,52 @@ impl<M> Files<M> {
     pub(crate) fn want(&mut self) {
         self.wanted = true;
     }
+
+    pub(crate) fn queue_for_replay(&mut self, entries: Vec<Entry>) {
+        if let Some(queued) = &mut self.replay {
+            *queued = entries;
+        }
+    }
 }
 
 impl<S: Service> Replica<S> {
-    /// Whether a snapshot should begin. Automatic snapshots are suspended while a newcomer is
-    /// joining, so that the log keeps the entries that the newcomer needs.
-    pub(crate) fn is_snapshot_due(&self) -> bool {
-        let joins = self.successor.as_ref().is_some_and(|link| link.joins);
+    /// Does the work on snapshots, copies and the log's files that is due at the end of a step.
+    pub(crate) fn maintain_files(&mut self, now: Time, out: &mut Vec<Output<Self>>) {
+        self.files.paused_until.take_if(|until| *until <= now);
+        self.follow_when_ready(out);
+        self.begin_copy(out);
+        self.take_snapshot(out);
+        self.compact_log(now, out);
+        self.release_entries();
+        let is_idle = self.files.replay.as_ref().is_some_and(Vec::is_empty);
+        if is_idle && self.applied.index < self.commit {
+            self.read_after(self.applied.index, out);
+        }
+    }
+
+    /// The size of the log that triggers a snapshot.
+    pub(crate) fn snapshot_due_bytes(&self) -> usize {
         let estimate = self.machine.snapshot_bytes_estimate();
-        let due =
-            self.config.snapshot_log_bytes.max(usize::try_from(estimate).unwrap_or(usize::MAX));
-        let is_due = self.files.wanted
-            || (!joins && (self.log.bytes() >= due || self.machine.wants_snapshot()));
-        let is_free =
-            self.files.is_usable() && self.files.taking.is_none() && self.accepts_entries();
+        self.config.snapshot_log_bytes.max(usize::try_from(estimate).unwrap_or(usize::MAX))
+    }
+
+    /// Whether a snapshot should begin. Automatic snapshots are suspended while a newcomer is
+    /// joining, so that they do not delay its copy.
+    pub(crate) fn is_snapshot_due(&self) -> bool {
+        let is_paused = self.newcomer().is_some() || self.files.paused_until.is_some();
+        let is_long = self.log.bytes() >= self.snapshot_due_bytes();
+        let is_due =
+            self.files.wanted || (!is_paused && (is_long || self.machine.wants_snapshot()));
+        let is_free = self.files.is_usable()
+            && self.files.taking.is_none()
+            && !self.copy_stream.is_frozen()
+            && self.accepts_entries();
         let is_covered = self.applied == self.files.newest.unwrap_or_default();
         is_due && is_free && (!is_covered || self.files.wanted)
     }
 
     /// Starts a snapshot if one is due.
-    pub(crate) fn take_snapshot(&mut self, out: &mut Vec<Output<Self>>) {
+    fn take_snapshot(&mut self, out: &mut Vec<Output<Self>>) {
         if !self.is_state_committed() || !self.is_snapshot_due() {
             return;
         }
@@ -96,11 +147,15 @@ impl<S: Service> Replica<S> {
         self.write_slice(0, out);
     }
 
-    /// Evicts applied entries from memory, unless a newcomer is joining. All full members already
-    /// have these entries.
-    pub(crate) fn release_entries(&mut self) {
-        if self.successor.as_ref().is_none_or(|link| !link.joins) {
-            self.log.release(self.applied.index, self.config.kept_bytes);
+    /// Removes the entries that the newest snapshot covers, once no other replica may need them.
+    fn compact_log(&mut self, now: Time, out: &mut Vec<Output<Self>>) {
+        if let Some(newest) = self.files.newest
+            && newest.index > self.log.outline().base.index
+            && self.accepts_entries()
+            && !self.keeps_covered_entries(now)
+        {
+            let (mark, record) = self.log.cut(now, newest);
+            out.push(Output::Persist { mark, record });
         }
     }
 
@@ -120,20 +175,17 @@ impl<S: Service> Replica<S> {
         news: SnapshotInput,
         out: &mut Vec<Output<Self>>,
     ) {
-        self.files.receiving &=
-            matches!(news, SnapshotInput::Piece { .. } | SnapshotInput::Loaded { .. });
+        self.files.receiving &= matches!(news, SnapshotInput::Loaded { .. });
         match news {
             SnapshotInput::Written { end } if self.files.is_taking() => self.write_slice(end, out),
             SnapshotInput::Written { end } => self.piece_written(end, out),
             SnapshotInput::Finished { meta, .. } => self.finished(now, meta.last, out),
-            SnapshotInput::Cancelled { .. } => {
-                self.files.taking = None;
-                self.copy_failed(now);
+            SnapshotInput::Cancelled { .. } if self.files.is_taking() => {
+                (self.files.taking, self.files.paused_until) = (None, Some(now + SNAPSHOT_AGAIN));
+                self.machine.cancel_snapshot();
             }
-            SnapshotInput::Piece { meta, offset, bytes, last, to } => {
-                self.files.reading = false;
-                self.send(to, Body::Piece { copy: meta.last, offset, bytes, last }, out);
-            }
+            SnapshotInput::Cancelled { .. } => self.copy_failed(now),
+            SnapshotInput::Piece { .. } => unreachable!("a copy is not read from a file"),
             SnapshotInput::Loaded { meta, reader } => {
                 if matches!(self.files.loading, Loading::Asked) {
                     let machine = self.machine.blank();
@@ -143,28 +195,34 @@ impl<S: Service> Replica<S> {
         }
     }
 
-    /// Reads a piece for a newcomer. Repeated requests are ignored while a read is pending.
-    pub(crate) fn read_piece(&mut self, offset: u64, to: NodeId, out: &mut Vec<Output<Self>>) {
-        if !std::mem::replace(&mut self.files.reading, true) {
-            let bytes_max = self.config.piece_bytes;
-            out.push(Output::Snapshot(SnapshotOutput::Read { offset, bytes_max, to }));
-        }
-    }
-
     fn finished(&mut self, now: Time, last: EntryId, out: &mut Vec<Output<Self>>) {
         self.files.newest = Some(last);
         if self.files.taking.take().is_some() {
-            let (mark, record) = self.log.cut(now, last);
-            out.push(Output::Persist { mark, record });
-        } else if self.is_copy(last) {
-            self.files.loading = Loading::Wanted;
+            return self.log.cover(last);
+        }
+        // The copy has replaced the replica's own snapshot, even if its transfer was abandoned.
+        // Free the old state first, so that memory never holds two states.
+        self.machine = self.machine.blank();
+        (self.files.loading, self.files.replay) = (Loading::Wanted, None);
+        self.copied(now, last, out);
+        self.serve(now, ServiceInput::Restored);
+    }
+
+    /// Suspends the state machine until the entries that are only on disk have been applied. The
+    /// caller must know that the chain has this replica's whole log.
+    pub(crate) fn begin_replay(&mut self, now: Time) {
+        let was_usable = self.files.is_usable();
+        self.files.replay = (self.applied.index < self.log.base().index).then(Vec::new);
+        if was_usable != self.files.is_usable() {
+            self.announce_state(now);
         }
     }
 
-    /// Continues loading the newest snapshot.
+    /// Continues to rebuild the state.
     pub(crate) fn load_more(&mut self, now: Time, out: &mut Vec<Output<Self>>) {
         match &mut self.files.loading {
-            Loading::No | Loading::Asked => {}
+            Loading::No => self.replay_more(now),
+            Loading::Asked => {}
             Loading::Wanted => {
                 self.files.loading = Loading::Asked;
                 out.push(Output::Snapshot(SnapshotOutput::Load));
@@ -174,21 +232,31 @@ impl<S: Service> Replica<S> {
                 let progress = progress
                     .unwrap_or_else(|error| panic!("snapshot {last} cannot be read: {error}"));
                 if progress == Progress::Done {
-                    self.loaded(now, out);
+                    std::mem::swap(&mut self.machine, machine);
+                    self.files.loading = Loading::No;
+                    self.announce_state(now);
                 }
             }
         }
     }
 
-    fn loaded(&mut self, now: Time, out: &mut Vec<Output<Self>>) {
-        let loading = std::mem::replace(&mut self.files.loading, Loading::No);
-        let Loading::Reading { last, machine, .. } = loading else { return };
-        self.machine = machine;
-        if self.is_copy(last) {
-            self.copied(now, last, out);
-        } else {
-            self.serve(now, quorate_contracts::ServiceInput::Restored);
-            self.tell_head(now);
+    fn replay_more(&mut self, now: Time) {
+        let Some(entries) = self.files.replay.as_mut().map(std::mem::take) else { return };
+        let through = self.commit.min(self.log.base().index);
+        for entry in entries.iter().take_while(|entry| entry.id.index <= through) {
+            self.machine.apply(entry.id.index, proposal(entry).command(), &mut Vec::new());
+            self.log.count_replayed(entry);
+            (self.applied, self.executed) = (entry.id, entry.id);
         }
+        if self.applied == self.log.base() {
+            self.files.replay = None;
+            self.announce_state(now);
+        }
+    }
+
+    /// Tells the service that the state changes by other means than the entries that it is told of.
+    fn announce_state(&mut self, now: Time) {
+        self.serve(now, ServiceInput::Restored);
+        self.tell_head(now);
     }
 }

@@ -1,14 +1,17 @@
-//! State transfer to a joining replica (a newcomer). The newcomer copies the tail's snapshot in
-//! pieces and then receives the log entries that follow it. The chain keeps accepting writes during
+//! The newcomer's side of a copy. It writes the pieces of the tail's state to a snapshot file, loads
+//! that file, and then receives the log entries that follow. The chain keeps accepting writes during
 //! the transfer.
 
 use bytes::Bytes;
-use quorate_contracts::{
-    EntryId, NodeId, Output, Service, ServiceInput, SnapshotMeta, SnapshotOutput, Time,
-};
+use quorate_contracts::{EntryId, LogIndex, Output, Service, SnapshotMeta, SnapshotOutput, Time};
 
+use crate::reason::{Reason, Transfer};
+use crate::replica::now_reply;
 use crate::view_change::ReplicaState;
-use crate::{Body, Replica};
+use crate::{Body, ChainReply, Replica};
+
+/// How often the delay doubles if copies keep failing for lack of disk space.
+const DOUBLINGS_MAX: u32 = 4;
 
 /// The progress of a transfer.
 #[derive(Debug, Default)]
@@ -20,6 +23,14 @@ pub(crate) struct Copying {
     writing: Option<(u64, bool)>,
     /// Whether the whole file has been received and is now being synced or loaded.
     is_whole: bool,
+    /// Whether the log is known to be a prefix of the tail's log.
+    pub(crate) matches_tail: bool,
+}
+
+impl Copying {
+    pub(crate) fn has_begun(&self) -> bool {
+        self.copy.is_some()
+    }
 }
 
 impl<S: Service> Replica<S> {
@@ -30,16 +41,19 @@ impl<S: Service> Replica<S> {
         }
     }
 
-    /// Requests the next piece of the snapshot. The request is repeated on every tick.
+    /// Requests the missing entries, or the next piece of a copy. The request is repeated on every
+    /// tick.
     pub(crate) fn want_copy(&mut self, out: &mut Vec<Output<Self>>) {
-        // The copy must not be older than the local state, or stale reads would go back in time.
-        let (tail, at_least) = (self.place.predecessor, self.applied.index);
-        let Some(Copying { copy, written, writing: None, is_whole: false }) = self.copying() else {
+        let Some(&mut Copying { copy, written: offset, writing: None, is_whole: false, .. }) =
+            self.copying()
+        else {
             return;
         };
-        let body = Body::WantCopy { at_least, copy: *copy, offset: *written };
-        if let Some(tail) = tail {
-            self.send(tail, body, out);
+        let for_entries = if copy.is_none() { self.request_for_entries() } else { None };
+        // The copy must not be older than the local state, or stale reads would go back in time.
+        let for_copy = Body::WantCopy { at_least: self.applied.index, copy, offset };
+        if let Some(tail) = self.place.predecessor {
+            self.send(tail, for_entries.unwrap_or(for_copy), out);
         }
     }
 
@@ -49,10 +63,7 @@ impl<S: Service> Replica<S> {
         (offset, bytes, last): (u64, Bytes, bool),
         out: &mut Vec<Output<Self>>,
     ) {
-        // Only one snapshot file can be written at a time, so wait for any local snapshot to
-        // finish. Also wait for pending disk operations from an abandoned transfer, because their
-        // completion would be mistaken for progress in this transfer.
-        let is_busy = self.files.is_taking() || self.files.receiving || !self.files.is_usable();
+        let is_busy = !self.files.may_receive();
         let Some(copying) = self.copying().filter(|copying| copying.writing.is_none()) else {
             return;
         };
@@ -67,6 +78,7 @@ impl<S: Service> Replica<S> {
             *copying = Copying { copy: Some(from), ..Copying::default() };
             let meta = SnapshotMeta { last: from, ..SnapshotMeta::default() };
             out.push(Output::Snapshot(SnapshotOutput::Begin { meta }));
+            out.push(now_reply(ChainReply::Transfer(Transfer::ReceivesCopy(from))));
         }
         copying.writing = Some((offset + bytes.len() as u64, last));
         self.files.receiving = true;
@@ -88,33 +100,23 @@ impl<S: Service> Replica<S> {
         self.want_copy(out);
     }
 
-    /// Whether `file` is the snapshot that this replica has just finished receiving.
-    pub(crate) fn is_copy(&self, file: EntryId) -> bool {
-        let ReplicaState::Copying(Copying { copy, is_whole, .. }) = &self.replica_state else {
-            return false;
-        };
-        *is_whole && *copy == Some(file)
-    }
-
-    /// Replaces the log once the received snapshot has been loaded, and starts accepting entries
-    /// from the tail.
+    /// Replaces the log once a received snapshot is durable.
     pub(crate) fn copied(&mut self, now: Time, base: EntryId, out: &mut Vec<Output<Self>>) {
         let (mark, record) = self.log.replace(now, base);
         out.push(Output::Persist { mark, record });
         self.forget_in_flight();
-        (self.applied, self.commit, self.replica_state) =
-            (base, base.index, ReplicaState::Following);
-        self.executed = base;
-        self.serve(now, ServiceInput::Restored);
-        self.tell_head(now);
-        self.acknowledge(true, out);
+        (self.applied, self.executed, self.commit) = (base, base, base.index);
+        if let Some(copying) = self.copying() {
+            copying.matches_tail = copying.is_whole;
+        }
     }
 
     /// Makes this newcomer start over, because the tail has discarded entries that it needs. The
     /// newcomer rejoins in a new epoch, so that its earlier acknowledgements are ignored.
-    pub(crate) fn copy_again(&mut self, now: Time, last: quorate_contracts::LogIndex) {
+    pub(crate) fn copy_again(&mut self, now: Time, last: LogIndex) {
         if self.replica_state.is_following() && self.log.last().index == last {
             self.replica_state = ReplicaState::Outside { join_at: now };
+            self.joins.abandoned = Some(Reason::EntriesGone);
         }
     }
 
@@ -122,33 +124,10 @@ impl<S: Service> Replica<S> {
     /// have preallocated space, so a retry could keep other replicas from joining forever.
     pub(crate) fn copy_failed(&mut self, now: Time) {
         if self.copying().is_some() {
-            self.replica_state = ReplicaState::Outside { join_at: now + self.config.rejoin };
+            let delay = self.config.rejoin * (1 << self.joins.failed_copies.min(DOUBLINGS_MAX));
+            self.replica_state = ReplicaState::Outside { join_at: now + delay };
+            self.joins.abandoned = Some(Reason::CopyDoesNotFit);
+            self.joins.failed_copies += 1;
         }
-    }
-
-    /// Sends a piece of the newest snapshot to the newcomer. If that snapshot is too old, schedules
-    /// a new one instead.
-    pub(crate) fn give_copy(
-        &mut self,
-        to: NodeId,
-        at_least: quorate_contracts::LogIndex,
-        (copy, offset): (Option<EntryId>, u64),
-        out: &mut Vec<Output<Self>>,
-    ) {
-        if self.successor.as_ref().is_none_or(|link| link.to != to || !link.joins) {
-            return;
-        }
-        if at_least > self.log.last().index {
-            return self.send(to, Body::Behind, out);
-        }
-        let newest = self.files.newest().filter(|last| *last == self.log.base());
-        let Some(newest) = newest.filter(|last| last.index >= at_least) else {
-            if self.applied.index >= at_least && !self.files.is_taking() {
-                self.files.want();
-            }
-            return;
-        };
-        let offset = if copy == Some(newest) { offset } else { 0 };
-        self.read_piece(offset, to, out);
     }
 }

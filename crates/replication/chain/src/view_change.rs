@@ -23,9 +23,9 @@ pub(crate) enum ReplicaState {
         /// The earliest time at which the replica may join or rejoin.
         join_at: Time,
     },
-    /// The replica is copying a snapshot from the tail.
+    /// The replica is matching its log with the tail's, or is copying the tail's state.
     Copying(Copying),
-    /// The replica has loaded the tail's snapshot and is receiving new entries from the tail.
+    /// The replica has loaded its state and is receiving new entries from the tail.
     Following,
     /// The replica has all acknowledged writes.
     Serving,
@@ -128,6 +128,9 @@ impl<S: Service> Replica<S> {
         if head != Some((self.config.node, self.config.incarnation)) {
             self.end_execution(now, out);
         }
+        if is_new {
+            self.end_joins(now, &leased_view.view);
+        }
         self.leased_view = leased_view;
         if is_new {
             self.adopt(now, out);
@@ -160,6 +163,10 @@ impl<S: Service> Replica<S> {
         self.roll.clear();
         self.drop_batch();
         self.reads.ask_again();
+        if self.is_serving() {
+            self.begin_replay(now);
+        }
+        self.want_copy(out);
         self.tell_head(now);
         // Ask the predecessor to resend missing entries.
         self.acknowledge(true, out);

@@ -59,6 +59,9 @@ pub trait StateMachine: Default {
     /// state's size.
     fn snapshot_slice(&mut self, bytes: usize, out: &mut Vec<u8>) -> Progress;
 
+    /// Discards an unfinished snapshot, so that it holds no more memory.
+    fn cancel_snapshot(&mut self) {}
+
     /// Restores roughly the next `bytes` bytes from `reader`, which supplies the whole snapshot.
     /// The work per call is bounded, regardless of the state's size. The caller must start from the
     /// default state, and must not use the state machine until the last slice has been restored.

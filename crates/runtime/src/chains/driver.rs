@@ -241,6 +241,9 @@ impl<F: ChainAdapter> ChainEnvironment for Environment<'_, F> {
                     (ViewStatus::new(chain, view), view.epoch);
                 tracing::info!(chain, %epoch, ?serving, ?joining, "the chain has changed");
             }
+            Notice::ViewProposed(reason) if reason.is_fault() => tracing::warn!(chain, "{reason}"),
+            Notice::ViewProposed(reason) => tracing::info!(chain, "{reason}"),
+            Notice::Transfer(transfer) => tracing::info!(chain, "{transfer}"),
             Notice::SnapshotAbandoned(reason) => {
                 tracing::warn!(chain, %reason, "snapshot abandoned")
             }

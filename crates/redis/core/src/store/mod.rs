@@ -204,6 +204,15 @@ impl StateMachine for Store {
         self.keyspace.snapshot_slice(bytes, out)
     }
 
+    fn cancel_snapshot(&mut self) {
+        self.unwritten_tables = None;
+        self.keyspace.cancel_snapshot();
+    }
+
+    fn blank(&self) -> Self {
+        Self { keyspace: self.keyspace.blank(), ..Self::default() }
+    }
+
     fn restore_slice(
         &mut self,
         from: &mut dyn Read,

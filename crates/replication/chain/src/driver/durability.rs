@@ -3,7 +3,9 @@
 use std::io;
 use std::time::Duration;
 
-use quorate_contracts::{GroupId, Incarnation, Record, Recovered, SnapshotOutput, Time, WriteMark};
+use quorate_contracts::{
+    GroupId, Incarnation, LogIndex, Record, Recovered, SnapshotOutput, Time, WriteMark,
+};
 use quorate_storage::{Completion, Disk, OpenError, Storage, StorageEvent, StorageOptions};
 use serde::{Deserialize, Serialize};
 
@@ -43,6 +45,11 @@ pub(super) struct LogStore<D> {
     writing: Option<WriteMark>,
     /// The newest record that has not yet been reported to the replica as durable.
     unreported: Option<WriteMark>,
+    /// The lowest index in the buffered records, and in the batch that is being written.
+    held_from: Option<LogIndex>,
+    writing_from: Option<LogIndex>,
+    /// The first index, the last index and the size of a read that has not started.
+    read: Option<(LogIndex, LogIndex, usize)>,
 }
 
 impl<D: Disk> LogStore<D> {
@@ -53,7 +60,8 @@ impl<D: Disk> LogStore<D> {
         env: &mut impl ChainEnvironment<Disk = D>,
     ) -> io::Result<(Self, Incarnation, Recovered)> {
         let LogDirectory { disk, identity, path } = env.open_directory()?;
-        let options = StorageOptions { tail_bytes: usize::MAX, alone: true, ..config.storage };
+        let tail_bytes = config.replica.kept_bytes;
+        let options = StorageOptions { tail_bytes, alone: true, ..config.storage };
         let (storage, mut groups) = match Storage::open(disk, identity, options) {
             Ok(opened) => opened,
             Err(error) if is_damage(&error) && config.replica.writes_min > 1 => {
@@ -72,6 +80,9 @@ impl<D: Disk> LogStore<D> {
             write_at: None,
             writing: None,
             unreported: None,
+            held_from: None,
+            writing_from: None,
+            read: None,
         };
         Ok((log, identity.incarnation, groups.remove(&config.group).unwrap_or_default()))
     }
@@ -82,6 +93,8 @@ impl<D: Disk> LogStore<D> {
             Durability::Everysec => {
                 self.held_bytes +=
                     record.entries.iter().map(|entry| entry.data.len()).sum::<usize>();
+                let first = record.entries.first().map(|entry| entry.id.index);
+                self.held_from = self.held_from.into_iter().chain(first).min();
                 self.held.push((mark, record));
             }
             Durability::Memory => {}
@@ -91,6 +104,25 @@ impl<D: Disk> LogStore<D> {
 
     pub(super) fn snapshot(&mut self, work: SnapshotOutput) {
         self.storage.snapshot(self.group, work, &mut self.events);
+    }
+
+    /// Queues a read of the log. The replica has only one read at a time.
+    pub(super) fn read(&mut self, from: LogIndex, to: LogIndex, bytes_max: usize) {
+        self.read = Some((from, to, bytes_max));
+    }
+
+    /// Starts the queued read, once its first entry is on the disk.
+    fn start_read(&mut self) {
+        let Some((from, to, bytes_max)) = self.read else { return };
+        let writing_from = self.writing.and(self.writing_from);
+        let written = self.held_from.into_iter().chain(writing_from).filter_map(LogIndex::prev);
+        let to = written.fold(to, LogIndex::min);
+        if from <= to {
+            self.read = None;
+            self.storage.read_log(self.group, from, to, bytes_max, &mut self.events);
+        } else {
+            self.write_now();
+        }
     }
 
     pub(super) fn deadline(&self) -> Option<Time> {
@@ -116,6 +148,7 @@ impl<D: Disk> LogStore<D> {
         if self.durability != Durability::Always {
             self.report_early(now);
         }
+        self.start_read();
         self.storage.flush(now, &mut self.events);
         std::mem::take(&mut self.events)
     }
@@ -140,6 +173,7 @@ impl<D: Disk> LogStore<D> {
                 self.writing = Some(mark);
                 self.storage.persist(self.group, mark, record);
             }
+            self.writing_from = self.held_from.take();
         }
         let group = self.group;
         self.events

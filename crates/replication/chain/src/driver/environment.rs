@@ -6,7 +6,7 @@ use quorate_contracts::{NodeId, Service, Time};
 use quorate_storage::{Completion, Disk, Identity};
 use quorate_views::{Nonce, View, ViewServerRequest};
 
-use crate::{Message, Replica};
+use crate::{Message, Reason, Replica, Transfer};
 
 /// The disk, the connections and the clients of one replica.
 pub trait ChainEnvironment {
@@ -83,8 +83,12 @@ pub struct LogDirectory<D> {
 pub enum Notice<'a> {
     /// The replica has adopted a new epoch.
     ViewChanged(&'a View),
-    /// A snapshot could not be written, for this reason.
+    /// The replica proposes to change the view. Each reason is reported once in an epoch.
+    ViewProposed(Reason),
+    /// A newcomer has begun to get its data.
+    Transfer(Transfer),
+    /// A snapshot could not be written, for this reason. Repetitions are reported rarely.
     SnapshotAbandoned(&'a str),
-    /// The next log segment could not be allocated, for this reason.
+    /// The next log segment could not be allocated, for this reason. Repetitions are reported rarely.
     DiskFull(&'a str),
 }

@@ -7,6 +7,7 @@
 
 mod durability;
 mod environment;
+mod repeats;
 
 use std::io;
 use std::time::Duration;
@@ -17,13 +18,14 @@ use quorate_contracts::{
 };
 use quorate_node::{GatedProcess, OutputSink};
 use quorate_storage::{StorageEvent, StorageOptions, finished_name};
-use quorate_views::{LeaseTerms, ViewUpdate};
+use quorate_views::{LeaseTerms, ViewServerRequest, ViewUpdate};
 
 use crate::leased_replica::{LeasedReplica, LeasedReply, LeasedRequest};
-use crate::{ChainRequest, Config, Message, Replica};
+use crate::{ChainRequest, Config, Message, Reason, Replica};
 pub use durability::Durability;
 use durability::LogStore;
 pub use environment::{ChainEnvironment, LogDirectory, Notice};
+use repeats::Repeats;
 
 /// How often the driver passes the wall-clock time to the replica and publishes its status.
 const REPORT_EVERY: Duration = Duration::from_millis(250);
@@ -87,6 +89,7 @@ struct Stopping {
 struct Sink<E: ChainEnvironment> {
     log: LogStore<E::Disk>,
     env: E,
+    repeats: Repeats,
 }
 
 impl<E: ChainEnvironment> Driver<E> {
@@ -96,6 +99,7 @@ impl<E: ChainEnvironment> Driver<E> {
         let mut settings = Config { incarnation, ..config.replica };
         if config.durability == Durability::Memory {
             settings.snapshot_log_bytes = usize::MAX;
+            settings.stores_log = false;
         }
         let (durable, (service, nonce)) = (recovered.mark, env.start_service()?);
         let replica = Replica::new(settings, recovered, Default::default(), service);
@@ -103,7 +107,7 @@ impl<E: ChainEnvironment> Driver<E> {
         Ok(Self {
             config,
             process: GatedProcess::new(leased, durable),
-            sink: Sink { log, env },
+            sink: Sink { log, env, repeats: Repeats::default() },
             now: Time::ZERO,
             report_at: Time::ZERO,
             backups: Vec::new(),
@@ -113,7 +117,7 @@ impl<E: ChainEnvironment> Driver<E> {
 
     /// Moves the replica's files aside, and starts an empty replica in its place.
     pub fn start_over(self) -> io::Result<Self> {
-        let Self { config, process, sink: Sink { log, mut env }, .. } = self;
+        let Self { config, process, sink: Sink { log, mut env, .. }, .. } = self;
         // Close the files before they move, and free the old state before the new one is built.
         drop((process, log));
         env.quarantine("it has writes that the chain lost when all its replicas stopped")?;
@@ -155,7 +159,7 @@ impl<E: ChainEnvironment> Driver<E> {
     /// Proposes to remove a member from the chain. A round must follow.
     pub fn remove(&mut self, now: Time, node: NodeId) {
         self.set_time(now);
-        self.step(Input::Requested(LeasedRequest::Remove(node)));
+        self.step(Input::Requested(LeasedRequest::Remove(node, Reason::Requested(node))));
     }
 
     /// Postpones the timeouts that a member's slow command would cause. A round must follow.
@@ -262,20 +266,24 @@ impl<E: ChainEnvironment> Driver<E> {
             }
             StorageEvent::Snapshot { news, .. } => {
                 if let SnapshotInput::Cancelled { reason } = &news {
-                    self.sink.env.notice(Notice::SnapshotAbandoned(reason));
+                    if self.sink.repeats.admits_abandoned_snapshot(self.now) {
+                        self.sink.env.notice(Notice::SnapshotAbandoned(reason));
+                    }
                     self.backups.clear();
                 }
                 self.step(Input::Snapshot(news));
                 self.finish_backups();
             }
             StorageEvent::Room { room, lack } => {
-                lack.inspect(|lack| self.sink.env.notice(Notice::DiskFull(lack)));
+                if let Some(lack) = lack.filter(|_| self.sink.repeats.admits_full_disk(self.now)) {
+                    self.sink.env.notice(Notice::DiskFull(&lack));
+                }
                 self.step(Input::Room(room));
             }
             StorageEvent::Failed { reason } => return Err(io::Error::other(reason)),
-            // These events can be ignored, because the replica does not share its log and never
-            // reads it back.
-            StorageEvent::CompactionRequest { .. } | StorageEvent::Read { .. } => {}
+            StorageEvent::Read { from, entries, .. } => self.step(Input::Read { from, entries }),
+            // The replica does not share its log, so it alone decides when to compact it.
+            StorageEvent::CompactionRequest { .. } => {}
         }
         Ok(())
     }
@@ -302,7 +310,8 @@ impl<E: ChainEnvironment> Driver<E> {
             && !E::is_busy(self.replica().service())
         {
             self.stopping = Some(Stopping { leave_at: self.now + LEAVE_AGAIN, ..stopping });
-            self.remove(self.now, self.config.replica.node);
+            let node = self.config.replica.node;
+            self.step(Input::Requested(LeasedRequest::Remove(node, Reason::Stops)));
         }
     }
 
@@ -330,11 +339,18 @@ impl<S: Service, E: ChainEnvironment<Service = S>> OutputSink<LeasedReplica<S>> 
         match reply {
             LeasedReply::Client(reply) => self.env.reply(reply),
             LeasedReply::Views(request) => self.env.ask_views(request),
+            LeasedReply::Change(change, reason) => {
+                if self.repeats.admits_proposal(change.from, reason) {
+                    self.env.notice(Notice::ViewProposed(reason));
+                }
+                self.env.ask_views(ViewServerRequest::Change(change));
+            }
+            LeasedReply::Transfer(transfer) => self.env.notice(Notice::Transfer(transfer)),
         }
     }
 
-    fn read_log(&mut self, _: LogIndex, _: LogIndex, _: usize) {
-        unreachable!("a chain never reads its log back");
+    fn read_log(&mut self, from: LogIndex, to: LogIndex, bytes_max: usize) {
+        self.log.read(from, to, bytes_max);
     }
 
     fn snapshot(&mut self, work: SnapshotOutput) {

@@ -83,6 +83,8 @@ impl Script<'_> {
         self.restart(&line);
         let list = self.fixture.list(node);
         self.check("acknowledged writes survive", &list, loss_max);
+        let second = self.fixture.list(other);
+        assert!(second.starts_with(&list), "one history: {node} has {list:?}, {other} {second:?}");
     }
 
     fn random_pause(&mut self, max_ms: u64) -> Duration {

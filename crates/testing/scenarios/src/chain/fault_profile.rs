@@ -53,6 +53,8 @@ pub(super) struct Weather {
     pub(super) shortage_ppm: u32,
     /// The minimum number of serving replicas needed to accept a write.
     pub(super) writes_min: usize,
+    /// Whether the replicas may send the messages that older builds do not know.
+    pub(super) is_upgraded: bool,
     lease_ms: u64,
     pub(super) snapshot_log_bytes: usize,
     piece_bytes: usize,
@@ -97,6 +99,7 @@ impl Weather {
             sync_failure_ppm: some_of(&mut random.derive("sync failures"), 1_000),
             shortage_ppm: some_of(&mut random.derive("shortages"), 200_000),
             writes_min: 1,
+            is_upgraded: random.derive("upgrade").chance_ppm(800_000),
             lease_ms: random.between(150, 1_000),
             snapshot_log_bytes: if random.chance_ppm(600_000) {
                 random.between(500, 20_000) as usize
@@ -139,6 +142,7 @@ impl Weather {
             sync_failure_ppm: 0,
             shortage_ppm: 0,
             writes_min: 1,
+            is_upgraded: true,
             lease_ms: lease.as_millis() as u64,
             snapshot_log_bytes: 1 << 20,
             piece_bytes: 64 << 10,
@@ -150,6 +154,7 @@ impl Weather {
         let config = Config {
             writes_min: self.writes_min,
             rejoin: Duration::from_millis(300),
+            absence_max: Duration::from_secs(3),
             snapshot_log_bytes: self.snapshot_log_bytes,
             kept_bytes: self.snapshot_log_bytes / 2,
             piece_bytes: self.piece_bytes,
@@ -163,6 +168,7 @@ impl Weather {
             terms,
             config,
             durability: self.durability,
+            is_upgraded: self.is_upgraded,
             nodes: self.nodes,
             view_store: self.view_store,
         }

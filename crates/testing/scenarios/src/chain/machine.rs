@@ -5,7 +5,7 @@ use std::io;
 use std::rc::Rc;
 use std::time::Duration;
 
-use quorate_chain::{ChainEnvironment, LogDirectory};
+use quorate_chain::{ChainEnvironment, LogDirectory, Notice, Reason, Transfer};
 use quorate_contracts::{ClusterId, Incarnation, LogIndex, NodeId, Random, Time};
 use quorate_sim::{DiskFaults, Lane, SimDisk};
 use quorate_storage::{Completion, Disk, Identity, Operation};
@@ -26,6 +26,10 @@ pub(super) struct Volume {
     pub(super) slower_by: Duration,
     /// The number of syncs of the log.
     pub(super) syncs: u64,
+    /// What the replicas here have told the operator.
+    pub(super) reasons: Vec<Reason>,
+    pub(super) transfers: Vec<Transfer>,
+    pub(super) disk_notices: usize,
     /// The number of replicas that have started here.
     starts: u64,
     random: Random,
@@ -40,6 +44,9 @@ impl Volume {
             incarnation: Incarnation::FOUNDER,
             slower_by: Duration::ZERO,
             syncs: 0,
+            reasons: Vec::new(),
+            transfers: Vec::new(),
+            disk_notices: 0,
             starts: 0,
             random,
         }))
@@ -186,6 +193,16 @@ impl<W: Workload> ChainEnvironment for Machine<W> {
     fn finish_backup(&mut self, through: LogIndex, file: &str) {
         let file = self.volume.borrow().disk.read_at(file, 0, usize::MAX);
         self.effects.push(Effect::Backup(Backup { through, file }));
+    }
+
+    fn notice(&self, notice: Notice<'_>) {
+        let mut volume = self.volume.borrow_mut();
+        match notice {
+            Notice::ViewProposed(reason) => volume.reasons.push(reason),
+            Notice::Transfer(transfer) => volume.transfers.push(transfer),
+            Notice::SnapshotAbandoned(_) | Notice::DiskFull(_) => volume.disk_notices += 1,
+            _ => {}
+        }
     }
 
     fn unix_ms(&self, now: Time) -> i64 {

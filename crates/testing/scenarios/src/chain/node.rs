@@ -159,6 +159,9 @@ impl<W: Workload> Node<W> {
         let slot = &mut self.slots[chain];
         let Ok(driver) = &mut slot.driver else { return };
         slot.is_woken = false;
+        if self.setting.is_upgraded && !driver.replica().is_upgraded() {
+            driver.upgrade();
+        }
         driver.env_mut().finish_operations(now);
         if slot.hold == Hold::Nothing {
             slot.updates.drain(..).for_each(|update| driver.update(now, update));

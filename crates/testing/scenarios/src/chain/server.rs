@@ -86,6 +86,7 @@ pub(super) struct Setting {
     /// The template for a node's configuration. `node` and `incarnation` are set at startup.
     pub(super) config: Config,
     pub(super) durability: Durability,
+    pub(super) is_upgraded: bool,
     pub(super) nodes: u64,
     pub(super) view_store: ViewStore,
 }
