@@ -61,7 +61,7 @@ enum Verb {
     Serve(node::Serve),
     /// Initialize a node's data directory
     Format(node::Format),
-    /// Inspect and verify a node's log files (read-only)
+    /// Inspect and verify a node's log files, or skip a fatal Redis command in them
     #[command(subcommand)]
     Log(node::Log),
     /// Restart a node or transfer leadership in a local cluster

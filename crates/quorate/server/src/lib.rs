@@ -27,7 +27,7 @@ pub use quorate_runtime::error::ServeError;
 pub use quorate_runtime::net::Port;
 pub use quorate_runtime::net::http::cross_site_error;
 pub use quorate_runtime::offline::{
-    Bootstrap, BootstrapError, LogEnd, RecoverError, Recovery, Survivor,
+    Bootstrap, BootstrapError, ChainLog, LogEnd, OfflineError, RecoverError, Recovery, Survivor,
 };
 pub use quorate_runtime::os::{raise_open_files, random_u64, unix_ms};
 pub use quorate_runtime::serve::Stop;

@@ -12,6 +12,7 @@
 //! | `request` | parses RESP requests and inline commands |
 //! | `entry` | the format of log entries |
 //! | `store` | the state machine: applies each node's batches once and in order |
+//! | `skipping` | shows an entry to an operator, and removes commands from it |
 //! | `tags` | stores each client's last reply, for exactly-once retries |
 //! | `server` | the service of one node: connections, ordering, retries |
 //!
@@ -21,6 +22,7 @@
 mod entry;
 mod request;
 mod server;
+mod skipping;
 mod store;
 mod tags;
 
@@ -29,4 +31,5 @@ pub use server::{
     Announcement, Config, ConnectionId, Counters, Limits, Message, Peer, Port, Position, Request,
     Response, Server,
 };
+pub use skipping::{EntryText, NotSkipped, describe_entry, skip_operations};
 pub use store::{Applied, Store};

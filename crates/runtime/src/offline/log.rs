@@ -2,7 +2,7 @@
 //! operation returns only after its changes are durable.
 
 use std::collections::BTreeMap;
-use std::io;
+use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Receiver, channel};
 
@@ -11,7 +11,10 @@ use quorate_contracts::{
     Entry, GroupId, LogIndex, Record, Recovered, SnapshotInput, SnapshotMeta, SnapshotOutput, Time,
     WriteMark,
 };
-use quorate_storage::{Completion, Identity, OpenError, Storage, StorageEvent, StorageOptions};
+use quorate_storage::{
+    Completion, Disk, FileInfo, Identity, OpenError, Operation, Storage, StorageEvent,
+    StorageOptions, Ticket,
+};
 use thiserror::Error;
 
 use crate::disk::RealDisk;
@@ -32,11 +35,46 @@ pub enum OfflineError {
 #[derive(Debug)]
 pub(crate) struct Offline {
     path: PathBuf,
-    storage: Storage<RealDisk>,
+    storage: Storage<OfflineDisk>,
     completions: Receiver<Completion>,
     /// The number of bytes written so far to the current snapshot.
     offset: u64,
     now: Time,
+}
+
+/// A disk that can ignore the writes with which the storage layer prepares to append.
+#[derive(Debug)]
+struct OfflineDisk {
+    files: RealDisk,
+    is_writable: bool,
+}
+
+impl Disk for OfflineDisk {
+    fn list(&self) -> io::Result<Vec<FileInfo>> {
+        self.files.list()
+    }
+
+    fn settle(&self, name: &str) -> io::Result<()> {
+        if self.is_writable { self.files.settle(name) } else { Ok(()) }
+    }
+
+    fn free_bytes(&self) -> io::Result<u64> {
+        self.files.free_bytes()
+    }
+
+    fn read_at(&self, name: &str, offset: u64, length: usize) -> io::Result<Vec<u8>> {
+        self.files.read_at(name, offset, length)
+    }
+
+    fn open_at(&self, name: &str, offset: u64) -> io::Result<Box<dyn Read>> {
+        self.files.open_at(name, offset)
+    }
+
+    fn submit(&mut self, ticket: Ticket, operation: Operation) {
+        if self.is_writable || matches!(operation, Operation::Read { .. }) {
+            self.files.submit(ticket, operation);
+        }
+    }
 }
 
 impl Offline {
@@ -46,14 +84,33 @@ impl Offline {
         identity: Identity,
         options: StorageOptions,
     ) -> Result<(Self, BTreeMap<GroupId, Recovered>), OfflineError> {
+        Self::open_with(path, identity, options, true)
+    }
+
+    /// Opens the log for [`read`](Self::read) alone. No file changes.
+    pub(crate) fn open_read_only(
+        path: &Path,
+        identity: Identity,
+        options: StorageOptions,
+    ) -> Result<(Self, BTreeMap<GroupId, Recovered>), OfflineError> {
+        Self::open_with(path, identity, options, false)
+    }
+
+    fn open_with(
+        path: &Path,
+        identity: Identity,
+        options: StorageOptions,
+        is_writable: bool,
+    ) -> Result<(Self, BTreeMap<GroupId, Recovered>), OfflineError> {
         let path = path.to_path_buf();
         let (completed, completions) = channel();
-        let disk = RealDisk::new(&path, move |completion| {
+        let files = RealDisk::new(&path, move |completion| {
             let _ = completed.send(completion); // the receiver is gone after a failure
         })
         .map_err(|error| OfflineError::Io { path: path.clone(), error })?;
-        let (storage, recovered) = Storage::open(disk, identity, options)
-            .map_err(|error| OfflineError::Open { path: path.clone(), error })?;
+        let (storage, recovered) =
+            Storage::open(OfflineDisk { files, is_writable }, identity, options)
+                .map_err(|error| OfflineError::Open { path: path.clone(), error })?;
         Ok((Self { path, storage, completions, offset: 0, now: Time::ZERO }, recovered))
     }
 

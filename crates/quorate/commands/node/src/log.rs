@@ -1,6 +1,8 @@
-//! `quorate log`: inspects a data directory and checks it for damage. It takes no lock and writes
-//! nothing, so it works on a running node. On a running node, a write that is still in progress may
-//! be reported as torn.
+//! `quorate log`: inspects a data directory and checks it for damage. Only `skip` takes the lock and
+//! writes, so the other verbs work on a running node. On a running node, a write that is still in
+//! progress may be reported as torn.
+
+mod entries;
 
 use std::path::{Path, PathBuf};
 
@@ -11,7 +13,7 @@ use quorate_server::{ChainDirectory, DataDir, DataDirError, REDIS_CHAIN, RealDis
 use quorate_storage::{GroupReport, Identity, Inspection, Problem, SegmentReport, Start, inspect};
 use serde_json::{Value, json};
 
-/// Inspect and verify a node's log files (read-only)
+/// Inspect and verify a node's log files, or skip a fatal Redis command in them
 #[derive(Subcommand)]
 #[allow(private_interfaces, reason = "the binary only parses and runs it")]
 pub enum Log {
@@ -22,6 +24,15 @@ pub enum Log {
     /// missing
     #[command(after_help = "Example:\n  quorate log verify /var/lib/quorate && echo ok")]
     Verify(Target),
+    /// Show the last entries of a node's Redis log, with their commands
+    #[command(after_help = "Example:\n  quorate log entries /var/lib/quorate --last 100")]
+    Entries(entries::Entries),
+    /// Skip Redis commands that crash or hang a node at every start. Their writes are lost
+    #[command(after_help = "Example:
+  quorate log skip /var/lib/quorate 4711@3 --operation 2
+
+Stop all nodes first, and run the same command on each. The original files are kept.")]
+    Skip(entries::Skip),
 }
 
 #[derive(Args)]
@@ -38,15 +49,21 @@ pub(crate) struct Target {
 impl Log {
     /// Runs the command.
     pub fn run(self) -> Result<Done, Failure> {
-        let (Self::Inspect(target) | Self::Verify(target)) = &self;
+        let (target, verifies) = match self {
+            Self::Inspect(target) => (target, false),
+            Self::Verify(target) => (target, true),
+            Self::Entries(entries) => return entries.run(),
+            Self::Skip(skip) => return skip.run(),
+        };
         let logs = read(&target.dir)?;
         if target.json {
             tell(&all_as_json(&logs).to_string());
         }
-        match self {
-            Self::Verify(_) => return verdict(target, &logs),
-            Self::Inspect(_) if target.json => {}
-            Self::Inspect(_) => tell(&logs.iter().map(as_text).collect::<Vec<_>>().join("\n\n")),
+        if verifies {
+            return verdict(&target, &logs);
+        }
+        if !target.json {
+            tell(&logs.iter().map(as_text).collect::<Vec<_>>().join("\n\n"));
         }
         Ok(Done::Yes)
     }
