@@ -24,6 +24,17 @@ use super::{locks, ranges, snapshots};
 /// The limit on unanswered keep-alives per stream.
 const KEEP_ALIVES_MAX: usize = 64;
 
+/// A watch stream passes this many requests to the group before it lets other tasks run. The
+/// requests that wait stay in their encoding, where they are small and counted.
+const WATCH_REQUESTS_PER_TURN: u32 = 32;
+
+async fn take_turns(requests: &mut u32) {
+    *requests = (*requests + 1) % WATCH_REQUESTS_PER_TURN;
+    if *requests == 0 {
+        tokio::task::yield_now().await;
+    }
+}
+
 /// Serves a stream until either side closes it.
 pub(super) async fn serve(
     api: Rc<Api>,
@@ -69,7 +80,9 @@ async fn health(api: &Api, requests: &mut Requests, out: &Sender) -> Result<(), 
 /// connection.
 async fn watch_direct(api: &Api, context: &Context, mut requests: Requests, out: Outgoing) {
     let (handle, watcher) = api.group_handle.open_direct_watch(context, out);
+    let mut passed = 0;
     loop {
+        take_turns(&mut passed).await;
         let request = tokio::select! {
             biased;
             request = requests.next() => request,
@@ -86,7 +99,7 @@ async fn watch_direct(api: &Api, context: &Context, mut requests: Requests, out:
 
 /// Relays watch requests and responses for the gateway. Watches continue after the request body ends.
 async fn watch(mut stream: Stream, mut requests: Requests, out: Sender) {
-    let mut is_sending = true;
+    let (mut is_sending, mut passed) = (true, 0);
     loop {
         let next = tokio::select! {
             biased;
@@ -97,6 +110,7 @@ async fn watch(mut stream: Stream, mut requests: Requests, out: Sender) {
                     Some(Err(status)) => return end(&out, status).await,
                     None => is_sending = false,
                 }
+                take_turns(&mut passed).await;
                 continue;
             }
             () = out.closed() => return,
