@@ -33,8 +33,9 @@ class Hosts:
         self.processes: dict[int, subprocess.Popen[bytes]] = {}
         self.folder = Path()
 
-    def create(self, settings: str = "allow_anonymous = true") -> None:
-        """Replaces the cluster with an empty one. `settings` ends the table [redis]; {i} in it is the node's id."""
+    def create(self, settings: str = "allow_anonymous = true", node_settings: str = "") -> None:
+        """Replaces the cluster with an empty one. `settings` ends the table [redis]; {i} in it is the node's id.
+        `node_settings` are lines before the first table."""
         self.kill(*self.processes)
         subprocess.run(["rm", "-rf", *Path(tempfile.gettempdir()).glob("cluster-*")], check=True)
         self.folder = Path(tempfile.mkdtemp(prefix="cluster-"))
@@ -45,7 +46,8 @@ class Hosts:
         for i in IDS:
             self.quorate("format", "--dir", str(self.folder / f"n{i}"), "--cluster", "c4a1", "--node", str(i))
             table = '[redis]\nlisten = "0.0.0.0:6379"\nsentinel_listen = "0.0.0.0:26379"\n' + settings.replace("{i}", str(i))
-            (self.folder / f"n{i}.toml").write_text(f'node = {i}\ndata_dir = "n{i}"\nsegment_bytes = 4194304\n{members}{table}\n')
+            start = f'node = {i}\ndata_dir = "n{i}"\nsegment_bytes = 4194304\n{node_settings}'
+            (self.folder / f"n{i}.toml").write_text(f"{start}{members}{table}\n")
         self.start(*IDS)
         wait_until("all nodes starting", lambda: all(map(self.status, IDS)))
 

@@ -39,7 +39,7 @@ def fill(hosts: Hosts, node: int, keys: range) -> None:
 
 
 def create(hosts: Hosts, keys: int) -> list[int]:
-    hosts.create()
+    hosts.create(node_settings="snapshot_log_bytes = 1048576\n")
     hosts.client(1).set("first", 1)
     chain = hosts.chain()
     fill(hosts, chain[0], range(keys))
@@ -47,7 +47,15 @@ def create(hosts: Hosts, keys: int) -> list[int]:
 
 
 def take_snapshot(hosts: Hosts, node: int) -> None:
-    hosts.quorate("backup", "--admin", f"{hosts.address(node)}:8080", "--to", str(hosts.folder / "backup"))
+    """Overwrites one key until the node has taken a snapshot with all earlier writes."""
+    client, log = hosts.client(node), hosts.folder / f"n{node}" / "redis" / "log"
+    applied = hosts.status(node)["redis"]["applied"]
+
+    def is_taken() -> bool:
+        client.set("first", bytes(1 << 18))
+        return any(int(path.name.split("-")[2]) > applied for path in log.glob("snapshot-*.snap"))
+
+    wait_until("a snapshot", is_taken, 120, 0.005)
 
 
 def bring_back(hosts: Hosts, node: int) -> tuple[float, str]:
@@ -64,8 +72,8 @@ def restart(hosts: Hosts, options: argparse.Namespace) -> str:
     for how in (signal.SIGKILL, signal.SIGTERM):
         victim, other, tail = hosts.chain()
         hosts.kill(victim, how=how)
-        fill(hosts, other, range(keys, keys + 5_000))
-        keys += 5_000
+        fill(hosts, other, range(keys, keys + 1_000))
+        keys += 1_000
         take_snapshot(hosts, tail)
         took, said = bring_back(hosts, victim)
         assert RESUMES in said and COPIES not in said, said
