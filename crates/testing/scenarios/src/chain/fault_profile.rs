@@ -154,6 +154,7 @@ impl Weather {
         let config = Config {
             writes_min: self.writes_min,
             rejoin: Duration::from_millis(300),
+            join_memory_bytes: 100_000,
             absence_max: Duration::from_secs(3),
             snapshot_log_bytes: self.snapshot_log_bytes,
             kept_bytes: self.snapshot_log_bytes / 2,

@@ -198,6 +198,29 @@ fn a_newcomer_whose_disk_fills_up_while_it_catches_up_does_not_stop_writes() {
     fixture.until("it serves", 10 * LEASE, |fixture| fixture.run.is_whole());
 }
 
+/// The tail keeps the entries for a slow newcomer on its disk. Without a log, it gives up instead.
+#[test]
+fn a_slow_newcomer_does_not_fill_the_memory_of_the_tail() {
+    for durability in [Durability::Always, Durability::Memory] {
+        let mut fixture = Fixture::compacting(durability);
+        let [_, tail, victim] = fixture.line()[..] else { panic!("three replicas serve") };
+        fixture.outage(Run::crash, victim);
+        fixture.run.volume(victim).wipe();
+        fixture.run.volume(victim).transfers.clear();
+        fixture.run.restart(victim);
+        fixture.until("it copies", LEASE, |it| !it.run.volume(victim).transfers.is_empty());
+        fixture.run.volume(victim).slower_by = 2 * LEASE;
+        let next = fixture.run.status(tail).expect("it is up").last.index.next();
+        fixture.write_many(1_500);
+        assert_eq!(fixture.run.replica(tail).expect("it is up").entry_at(next), None);
+        let gave_up = fixture.run.volume(tail).reasons.contains(&Reason::NewcomerTooSlow(victim));
+        assert_eq!(gave_up, durability == Durability::Memory);
+        fixture.run.volume(victim).slower_by = Duration::ZERO;
+        fixture.until("it serves", 10 * LEASE, |fixture| fixture.run.is_whole());
+        assert_eq!(fixture.list(victim).len(), 1_501);
+    }
+}
+
 #[test]
 fn a_removal_is_explained_once() {
     let mut fixture = Fixture::new(1);
