@@ -70,6 +70,12 @@ groups:
         annotations:
           summary: "the disk of {{ $labels.instance }} lost entries of the group {{ $labels.group }}"
           description: "The leader will resend them. If there is no leader, start the members that are down. Then check the disk."
+      - alert: QuorateReplicasDiffer
+        expr: quorate_digest_alarm == 1 or increase(quorate_digest_differences_total[1h]) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "the replicas of {{ $labels.group }} have differed, according to {{ $labels.instance }}"
+          description: "A replica that a majority contradicts is rebuilt, and keeps its old files. Its clients may have read wrong data. `quorate status` shows whether the difference persists."
       - alert: QuorateCertificateEnded
         expr: quorate_certificate_expiry_seconds < time()
         labels: {severity: critical}

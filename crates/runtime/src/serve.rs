@@ -172,6 +172,7 @@ fn start(
     };
     let reporter = Reporter::start(client.clone(), opened.certificates, incarnation);
     let level = ClusterLevel::start(data_dir, client.clone())?;
+    compare_digests(config, level.clone(), inbox.clone());
     let membership = MembershipHandle::new(inbox.clone(), catalog)
         .with_own_address(OwnAddress::new(opened.own, client));
     let connector = Connector::new(data_dir, opened.auth.clone());
@@ -228,6 +229,15 @@ fn start(
     let inputs = Inputs { inbox, events, completions };
     let shared = Shared::new(storage, members);
     Ok((Host::new(own, catalog, opened.budgets, node, shared, peers, inputs), services))
+}
+
+/// Makes the groups compare their digests, once every member understands the messages.
+fn compare_digests(config: &NodeConfig, level: ClusterLevel, inbox: Inbox) {
+    let Some(interval) = config.digest_interval() else { return };
+    tokio::task::spawn_local(async move {
+        level.reached(crate::level::BOUNDED_WORK).await;
+        inbox.push(crate::groups::Incoming::CompareDigests(interval));
+    });
 }
 
 /// Starts the system group, which stores the member list. Also starts any idle groups that a

@@ -51,6 +51,8 @@ pub(super) struct EtcdAdapter {
     stream_response: Vec<(StreamId, StreamResponse)>,
     /// Set during graceful shutdown, when new calls are refused.
     draining: bool,
+    /// Set while a majority contradicts this node's store. Calls and streams are refused.
+    is_quarantined: bool,
 }
 
 impl EtcdAdapter {
@@ -74,13 +76,14 @@ impl EtcdAdapter {
             streams: BTreeMap::new(),
             stream_response: Vec::new(),
             draining: false,
+            is_quarantined: false,
         }
     }
 
     /// Records where to send the reply, and returns the request that must be passed to the service.
     fn admit(&mut self, now: Instant, group_message: GroupMessage) -> Option<ClientRequest> {
         match group_message {
-            GroupMessage::Call { caller, .. } if self.draining => {
+            GroupMessage::Call { caller, .. } if self.draining || self.is_quarantined => {
                 caller.answer(Err(Refusal::Stopped), Held::default());
                 None
             }
@@ -93,6 +96,9 @@ impl EtcdAdapter {
             }
             GroupMessage::Opened { stream, watcher, listener } => {
                 self.streams.insert(stream, listener);
+                if self.is_quarantined {
+                    self.reply(ClientReply::End { stream, refusal: Refusal::Stopped });
+                }
                 let mut context = watcher?;
                 self.recognize(&mut context);
                 Some(ClientRequest::WatchOpened { stream, context })
@@ -181,6 +187,17 @@ impl ClientAdapter<Server> for EtcdAdapter {
         self.serving.notify_one();
     }
 
+    fn set_quarantined(&mut self, is_quarantined: bool) {
+        self.is_quarantined = is_quarantined;
+        if is_quarantined {
+            let end = |stream: &StreamId| (*stream, StreamResponse::End(Refusal::Stopped));
+            self.stream_response.extend(self.streams.keys().map(end));
+            for (_, (_, caller)) in self.calls.drain() {
+                caller.answer(Err(Refusal::Stopped), Held::default());
+            }
+        }
+    }
+
     fn drain(&mut self) {
         self.draining = true;
     }
@@ -211,7 +228,7 @@ impl Inspect<Server> for EtcdAdapter {
         self.meters.update(store, service);
         status.services.set(Status {
             clients: ClientsStatus {
-                serving: self.is_open,
+                serving: self.is_open && !self.is_quarantined,
                 connections: self.connections(),
                 watches: service.watches(),
                 outstanding: self.calls.len(),

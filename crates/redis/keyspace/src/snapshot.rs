@@ -18,7 +18,9 @@ use std::collections::VecDeque;
 use std::io::{self, Read};
 use std::rc::Rc;
 
-use quorate_contracts::{BadSnapshot, Malformed, Progress, WireFormat, WireReader, WireWriter};
+use quorate_contracts::{
+    BadSnapshot, Malformed, PendingDigest, Progress, WireFormat, WireReader, WireWriter,
+};
 use sha1::{Digest, Sha1};
 
 use crate::parts::{Frame, PART};
@@ -227,14 +229,25 @@ fn restore_deadline(database: &mut Database, deadline: Deadline) -> Result<(), M
 impl Keyspace {
     /// Computes a hash of all replicated state. This takes as long as writing a full snapshot.
     pub fn digest(&self) -> u64 {
-        let (mut snapshot, mut hash, mut slice) = (Snapshot::of(self), Sha1::new(), Vec::new());
-        while snapshot.write(FRAME_BYTES, &mut slice) == Progress::More {
-            hash.update(slice.drain(..));
+        let mut pending = self.begin_digest();
+        loop {
+            if let Some(digest) = pending() {
+                return digest;
+            }
         }
-        hash.chain_update(slice)
-            .finalize()
-            .iter()
-            .fold(0, |digest, byte| digest << 8 | u64::from(*byte))
+    }
+
+    /// Starts to compute the digest of the current state, about 64 KiB per call. It shares chunks
+    /// with the keyspace as a snapshot does.
+    pub fn begin_digest(&self) -> PendingDigest {
+        let (mut snapshot, mut hash, mut slice) = (Snapshot::of(self), Sha1::new(), Vec::new());
+        Box::new(move || {
+            let progress = snapshot.write(FRAME_BYTES, &mut slice);
+            hash.update(slice.drain(..));
+            (progress == Progress::Done).then(|| {
+                hash.finalize_reset().iter().fold(0, |digest, byte| digest << 8 | u64::from(*byte))
+            })
+        })
     }
 
     /// Starts a snapshot of the current state, discarding any unfinished snapshot.

@@ -7,7 +7,7 @@ use quorate_chain::Replica;
 use quorate_contracts::Time;
 use quorate_redis::{Counters, Server};
 use quorate_runtime::chains::Durability;
-use quorate_runtime::status::{Metrics, ServiceStatus};
+use quorate_runtime::status::{DigestStatus, Metrics, ServiceStatus};
 use quorate_runtime::sync::lock;
 use serde::{Deserialize, Serialize};
 
@@ -50,6 +50,8 @@ pub struct Status {
     pub in_flight: u64,
     /// How many times the replica has asked the tail which entries are committed.
     pub version_queries: u64,
+    /// What the comparisons with the other replicas have found.
+    pub digests: DigestStatus,
     /// The total number of keys in all databases.
     pub keys: usize,
     /// The memory that counts against `maxmemory`.
@@ -113,6 +115,7 @@ impl Published {
             applied: chain.applied.index.0,
             in_flight: chain.last.index.distance_from(chain.applied.index),
             version_queries: chain.version_queries,
+            digests: replica.findings().into(),
             keys: stats.databases.iter().map(|(_, keys, _)| keys).sum(),
             memory_bytes: stats.used_memory,
             connections: counters.connected_clients,
@@ -161,6 +164,10 @@ impl Details {
 impl ServiceStatus for Status {
     fn to_json(&self) -> serde_json::Value {
         serde_json::json!({ "redis": self })
+    }
+
+    fn digests(&self) -> Option<(&str, &DigestStatus)> {
+        (self.state != State::Off).then_some(("redis", &self.digests))
     }
 
     fn add_metrics(&self, metrics: &mut Metrics) {

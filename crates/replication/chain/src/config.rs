@@ -36,6 +36,9 @@ pub struct Config {
     /// If the log is not stored, the tail abandons a join once the entries that it keeps for the
     /// newcomer exceed this size.
     pub join_memory_bytes: usize,
+    /// How often the replicas compare their digests while the state changes. `None` begins no
+    /// comparisons.
+    pub digest_interval: Option<Duration>,
     /// How long a read may wait before it is refused.
     pub read_timeout: Duration,
     /// The maximum size of the entries in one message.
@@ -67,6 +70,7 @@ impl Config {
             absence_max: Duration::from_secs(60),
             stores_log: true,
             join_memory_bytes: 256 << 20,
+            digest_interval: None,
             read_timeout: Duration::from_secs(5),
             append_bytes: 64 << 10,
             in_flight_bytes_max: 16 << 20,

@@ -44,6 +44,11 @@ impl<S: Service> Replica<S> {
         self.executed == self.applied && self.executions.paused.is_none()
     }
 
+    /// Whether the machine is in the middle of an entry.
+    pub(crate) fn is_executing(&self) -> bool {
+        self.executions.paused.is_some()
+    }
+
     /// Whether something would begin if the state were committed.
     pub(crate) fn wants_committed_state(&self) -> bool {
         self.is_snapshot_due() || self.is_copy_due()
@@ -122,6 +127,7 @@ impl<S: Service> Replica<S> {
         match self.service.execute(now, turn, &mut self.machine, &mut events) {
             Execution::Done { entry, outcome } => {
                 self.executed = id;
+                self.digests.executed(id, &self.machine);
                 self.executions.held.push_back((outcome, events));
                 return Some(Entry::new(id, EntryKind::Command, entry.into_data()));
             }

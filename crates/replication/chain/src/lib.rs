@@ -27,6 +27,7 @@
 //! | `state_transfer`, `copy_stream` | a newcomer copies the tail's state | 2004, section 3.2 |
 //! | `snapshots` | takes and loads snapshots, and replays the log | |
 //! | `log` | the entries in memory and on disk | |
+//! | `divergence` | compares digests; a contradicted replica leaves and starts over | |
 //! | `leased_replica` | combines a replica with its lease holder | |
 //! | `driver` | runs a replica on its log: recovery, durability, backups, graceful shutdown | |
 //!
@@ -53,6 +54,7 @@ mod busy;
 mod config;
 mod copy_stream;
 mod dirty;
+mod divergence;
 mod driver;
 mod executing;
 mod leased_replica;

@@ -5,6 +5,7 @@ use quorate_contracts::{
     Entry, EntryId, LogIndex, Malformed, Refusal, RequestId, WireFormat, WireReader, WireWriter,
     wire_format,
 };
+use quorate_digests::DigestMessage;
 use quorate_views::Epoch;
 
 use crate::Outline;
@@ -125,6 +126,8 @@ pub enum Body<M> {
     },
     /// A message between instances of the service. It is delivered regardless of its epoch.
     Service(M),
+    /// A message about digests. It is delivered regardless of its epoch.
+    Digest(DigestMessage),
 }
 
 impl<M: WireFormat> WireFormat for Message<M> {
@@ -160,6 +163,7 @@ wire_format!(enum Body<M> {
     14 => Behind,
     20 => WantEntries { log, executed, offline },
     21 => Resume { last, commit },
+    30 => Digest(message),
 });
 
 #[cfg(test)]

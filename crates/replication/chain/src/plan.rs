@@ -38,6 +38,9 @@ impl<S: Service> Replica<S> {
 
     fn next_members(&self, now: Time) -> Option<Plan> {
         let (view, node) = (&self.leased_view.view, self.config.node);
+        if self.must_leave() {
+            return (!self.has_diverged()).then(|| self.left(Reason::Contradicted));
+        }
         match &self.replica_state {
             ReplicaState::Restarted { .. } if view.serving().all(|member| member.node != node) => {
                 self.joined(now, now)

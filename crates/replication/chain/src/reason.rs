@@ -20,6 +20,7 @@ pub enum Reason {
     SlowDisk,
     FullDisk,
     FailedDisk,
+    Contradicted,
     NewcomerUnresponsive(NodeId),
     NewcomerTooSlow(NodeId),
     CopyDoesNotFit,
@@ -69,6 +70,9 @@ impl fmt::Display for Reason {
                 f,
                 "this replica leaves because its disk has failed: repair the disk and restart the node"
             ),
+            Self::Contradicted => {
+                write!(f, "this replica leaves because a majority has another state")
+            }
             Self::NewcomerUnresponsive(node) => write!(
                 f,
                 "the join of {node} is abandoned because it does not answer this replica: check its load and the network between the two"

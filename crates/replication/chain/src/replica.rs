@@ -9,6 +9,7 @@ use quorate_contracts::{
     DiskSpace, Entry, EntryId, Input, LogIndex, NodeId, Output, Process, Proposal, Record,
     Recovered, Refusal, Service, ServiceInput, ServiceOutput, StateMachine, Time, When,
 };
+use quorate_digests::Comparison;
 use quorate_views::{Epoch, View};
 
 use crate::copy_stream::CopyStream;
@@ -60,6 +61,7 @@ pub struct Replica<S: Service> {
     /// The replies to roll calls in this epoch.
     pub(crate) roll: BTreeMap<NodeId, Answer>,
     pub(crate) reads: Reads,
+    pub(crate) digests: Comparison,
     pub(crate) files: Files<S::Machine>,
     pub(crate) copy_stream: CopyStream,
     pub(crate) joins: Joins,
@@ -90,7 +92,8 @@ impl<S: Service> Process for Replica<S> {
         let service = if self.files.is_usable() { self.service.deadline() } else { None };
         let tick = self.tick_at.map(|at| (at, "something is not answered"));
         let gap = self.predecessor.ask_at.map(|at| (at, "entries are missing"));
-        [batch, service, tick, gap].into_iter().flatten().min()
+        let digests = self.digests.deadline().map(|at| (at, "compare digests"));
+        [batch, service, tick, gap, digests].into_iter().flatten().min()
     }
 
     fn step(&mut self, now: Time, input: Input<Self>, out: &mut Vec<Output<Self>>) {
@@ -152,6 +155,7 @@ impl<S: Service> Replica<S> {
             knows_commits: false,
             roll: BTreeMap::new(),
             reads: Reads::default(),
+            digests: Comparison::new(config.node),
             files,
             copy_stream: CopyStream::default(),
             joins: Joins::default(),
@@ -265,6 +269,7 @@ impl<S: Service> Replica<S> {
     ) {
         match message.body {
             Body::Service(message) => self.serve(now, ServiceInput::Received { from, message }),
+            Body::Digest(message) => self.receive_digest_message(now, (from, message), out),
             _ if message.epoch > self.epoch() => out.push(now_reply(ChainReply::AskView)),
             // The sender will get the new view from the configuration service.
             _ if message.epoch < self.epoch() => {}
@@ -321,7 +326,7 @@ impl<S: Service> Replica<S> {
             }
             Body::CopyAgain { last } => self.copy_again(now, last),
             Body::Behind => self.is_ahead |= matches!(self.replica_state, ReplicaState::Copying(_)),
-            Body::Probe | Body::Service(_) => {}
+            Body::Probe | Body::Service(_) | Body::Digest(_) => {}
         }
     }
 
@@ -353,6 +358,7 @@ impl<S: Service> Replica<S> {
             }
         }
         self.send_down(out);
+        self.compare_digests(now, out);
         self.propose_view(now, out);
         self.maintain_files(now, out);
         if self.tick_at.is_none() && self.waits_for_something() {
@@ -378,7 +384,9 @@ impl<S: Service> Replica<S> {
         let (outcome, events) = self.executions.held.pop_front().unwrap_or_else(|| {
             let mut events = Vec::new();
             self.executed = entry.id;
-            (self.machine.apply(entry.id.index, proposal.command(), &mut events), events)
+            let outcome = self.machine.apply(entry.id.index, proposal.command(), &mut events);
+            self.digests.executed(entry.id, &self.machine);
+            (outcome, events)
         });
         let id = (proposal.origin() == self.config.node).then(|| proposal.id());
         self.serve(now, ServiceInput::Applied { at: entry.id, id, outcome, events: &events });

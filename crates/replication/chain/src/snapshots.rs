@@ -203,6 +203,7 @@ impl<S: Service> Replica<S> {
         // The copy has replaced the replica's own snapshot, even if its transfer was abandoned.
         // Free the old state first, so that memory never holds two states.
         self.machine = self.machine.blank();
+        self.digests.restored(now, last);
         (self.files.loading, self.files.replay) = (Loading::Wanted, None);
         self.copied(now, last, out);
         self.serve(now, ServiceInput::Restored);

@@ -66,6 +66,10 @@ pub trait ClientAdapter<S: Service> {
     /// Called once, when the replica has caught up and can serve clients.
     fn open(&mut self) {}
 
+    /// Called when the replica enters or leaves quarantine. The adapter should send its clients to
+    /// other nodes in the meantime. Any request that it passes on waits for the quarantine's end.
+    fn set_quarantined(&mut self, _is_quarantined: bool) {}
+
     /// Returns a request that gives the service information about its host. This method is called
     /// about once a second.
     fn facts(&self, _replica: &Replica<S>, _uptime: Duration) -> Option<S::Request> {
@@ -195,6 +199,8 @@ pub enum Event {
     Announce(Vec<NodeId>),
     /// Bootstrap the group with these members, unless it has already started.
     Bootstrap(Membership),
+    /// Compare digests with the other replicas at this interval from now on.
+    CompareDigests(Duration),
 }
 
 /// A group or other component that shares a node's log, connections and timers.
@@ -272,6 +278,7 @@ pub struct Group<S: Service, F, P> {
     probe: P,
     requests: Vec<S::Request>,
     is_open: bool,
+    is_quarantined: bool,
     is_handing_over: bool,
     is_draining: bool,
 }
@@ -286,6 +293,7 @@ impl<S: Service, F, P> Group<S, F, P> {
             probe,
             requests: Vec::new(),
             is_open: false,
+            is_quarantined: false,
             is_handing_over: false,
             is_draining: false,
         }
@@ -370,6 +378,10 @@ impl<S: Service, F, P> Group<S, F, P> {
         if !self.is_open && replica.is_serving() {
             self.is_open = true;
             self.front.open();
+        }
+        if self.is_quarantined != replica.raft().is_quarantined() {
+            self.is_quarantined = !self.is_quarantined;
+            self.front.set_quarantined(self.is_quarantined);
         }
     }
 
@@ -478,7 +490,8 @@ where
             Event::Persisted(mark) => return self.persisted(now, mark, environment),
             Event::Second { unix_ms, uptime } => {
                 self.input(now, Input::WallClock { unix_ms }, environment);
-                let Some(facts) = self.front.facts(self.replica.process(), uptime) else { return };
+                let facts = self.front.facts(self.replica.process(), uptime);
+                let Some(facts) = facts.filter(|_| !self.is_quarantined) else { return };
                 Input::Requested(ReplicaRequest::Client(facts))
             }
             Event::MemberLost(member) => Input::MemberLost { member },
@@ -497,6 +510,7 @@ where
             }
             Event::Announce(to) => Input::Requested(ReplicaRequest::Announce(to)),
             Event::Bootstrap(members) => Input::Requested(ReplicaRequest::Bootstrap(members)),
+            Event::CompareDigests(every) => Input::Requested(ReplicaRequest::CompareDigests(every)),
             Event::HandOver => return self.hand_over(now, environment),
             Event::Members(roster) => return self.front.members(&roster),
             Event::Drain => {

@@ -160,7 +160,9 @@ impl Raft {
         // Abandon a snapshot transfer that is no longer needed. Otherwise it would prevent this
         // server from taking its own snapshots, and it would never finish if the sender has lost
         // leadership.
-        if self.incoming.as_ref().is_some_and(|incoming| incoming.is_needless(self.commit)) {
+        let is_needless =
+            |it: &Incoming| it.is_needless(self.commit) && !self.is_replacement(&it.meta);
+        if self.incoming.as_ref().is_some_and(is_needless) {
             self.incoming = None;
         }
     }
@@ -180,7 +182,9 @@ impl Raft {
         out: &mut Outputs,
     ) {
         self.hear_leader(now, from);
-        if meta.last.index <= self.commit {
+        if self.is_replacement(&meta) {
+            self.postpone_rebuild_request(now);
+        } else if meta.last.index <= self.commit {
             let matched = self.commit.min(self.durability.index());
             let when = self.gate_on_term(out);
             self.send(out, when, from, Body::Accepted { matched, round });
@@ -232,6 +236,7 @@ impl Raft {
         match news {
             SnapshotInput::Written { end } => self.handle_piece_written(end, out),
             SnapshotInput::Finished { meta, .. } => self.adopt_snapshot(meta, out),
+            SnapshotInput::Piece { .. } if self.is_quarantined() => {}
             SnapshotInput::Piece { meta, offset, bytes, last, to } => {
                 self.lead(|leader, cx| {
                     leader.send_piece(cx, now, meta, offset, bytes, last, to, out)
@@ -267,6 +272,7 @@ impl Raft {
             Some(incoming) => self.install(&incoming, out),
             None => self.compact(meta.last, out),
         }
+        self.lead(|leader, cx| leader.begin_rebuild(cx, out));
     }
 
     fn install(&mut self, incoming: &Incoming, out: &mut Outputs) {
@@ -285,7 +291,9 @@ impl Raft {
             self.durability.record_snapshot(last.index);
             self.commit = last.index;
             self.persist(record, out);
-            out.push(Output::Snapshot(SnapshotOutput::Load));
+            self.load_received(out);
+        } else if self.is_replacement(&incoming.meta) {
+            self.load_received(out);
         }
         let when = self.gate_on_log(last.index, out);
         let (term, round) = incoming.asked_in;

@@ -16,6 +16,7 @@ use crate::log::Slice;
 use crate::message::Body;
 use crate::node::{Outputs, Raft, Role};
 use crate::progress::{FollowerView, Progress};
+use crate::quarantine::Rebuild;
 use crate::read_index::Confirming;
 use crate::rounds::Rounds;
 use crate::transfer::Transfer;
@@ -59,6 +60,8 @@ pub(crate) struct Leader {
     /// Whether `TimeoutNow` was sent. If so, the lease cannot be used for the rest of the term,
     /// because the recipient could be elected at any time.
     pub(crate) lease_given_up: bool,
+    /// The replica in quarantine whose turn it is.
+    pub(crate) rebuild: Option<Rebuild>,
 }
 
 /// Whether a leader keeps its role after an action.
@@ -272,6 +275,7 @@ impl Raft {
             hand_over_at: now,
             change_asked: false,
             lease_given_up: false,
+            rebuild: None,
         };
         self.role = Role::Leader(Box::new(leader));
         self.leader = Some(self.config.node);
@@ -287,7 +291,7 @@ impl Raft {
             leader.reset_idle_timer(cx, now);
             leader.advance_change(cx, now, out)
         });
-        if leadership == Some(Leadership::Ends) {
+        if leadership == Some(Leadership::Ends) || self.must_resign(now) {
             self.step_down(now);
         }
         // Start the disk write first, so that it runs in parallel with replication (thesis, 10.2.1).

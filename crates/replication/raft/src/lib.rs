@@ -24,6 +24,7 @@
 //! | not in the paper: hibernation of idle groups | `hibernate` |
 //! | not in the paper: adding a group to an existing cluster | `bootstrap` |
 //! | FAST '18: repairing a damaged log from the leader, and reporting when that is impossible | `log_repair` |
+//! | not in the paper: rebuilding a replica whose state has diverged | `quarantine` |
 //! | not in the paper: behaviour on a full disk | `room` |
 //!
 //! **Durability is encoded in the types.** Every disk write is tagged with an increasing number,
@@ -74,6 +75,7 @@ mod membership;
 mod message;
 mod node;
 mod progress;
+mod quarantine;
 mod read_index;
 mod replica;
 mod replication;

@@ -4,7 +4,7 @@
 use std::io::Read;
 
 use quorate_contracts::{
-    Output, Progress, Service, ServiceInput, SnapshotMeta, SnapshotOutput, StateMachine, Time,
+    Output, Progress, Service, SnapshotMeta, SnapshotOutput, StateMachine, Time,
 };
 
 use crate::Replica;
@@ -70,7 +70,7 @@ impl<S: Service> Replica<S> {
         (self.applied, self.machine) = (meta.last, std::mem::take(machine));
         self.reading = false;
         self.snapshot_progress.forget();
-        self.serve(now, ServiceInput::Restored);
+        self.resume_after_loading(now);
     }
 
     /// Starts reading a snapshot that the disk has opened.

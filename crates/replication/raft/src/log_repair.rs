@@ -106,9 +106,9 @@ impl LogRepair {
 }
 
 impl Raft {
-    /// Whether this server may campaign and has an intact log.
+    /// Whether this server may campaign, and has an intact log and state.
     pub(crate) fn is_electable(&self) -> bool {
-        self.may_campaign() && self.log_repair.is_whole()
+        self.may_campaign() && self.log_repair.is_whole() && !self.is_quarantined()
     }
 
     /// Whether this server still has every entry it acknowledged.

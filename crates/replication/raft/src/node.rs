@@ -21,6 +21,7 @@ use crate::log::Log;
 use crate::log_repair::LogRepair;
 use crate::membership::Memberships;
 use crate::progress::FollowerView;
+use crate::quarantine::Quarantine;
 use crate::read_index::Reads;
 use crate::{Body, ChangeOutcome, Config, Members, Membership, Message, Timing, TransferOutcome};
 
@@ -69,6 +70,8 @@ pub struct Raft {
     pub(crate) durability: Durability,
     /// The damaged and lost parts of the log.
     pub(crate) log_repair: LogRepair,
+    /// Set while a majority contradicts this server's state.
+    pub(crate) quarantine: Option<Quarantine>,
     pub(crate) role: Role,
     /// The leader of this term, if it is known.
     pub(crate) leader: Option<NodeId>,
@@ -243,6 +246,7 @@ impl Raft {
                 last.index,
             ),
             log_repair,
+            quarantine: None,
             role: Role::Follower,
             leader: None,
             leader_heard_at: Time::ZERO,

@@ -13,12 +13,15 @@
 //! The `snapshot_progress` module creates local snapshots. Retries are left to the service, which knows which
 //! commands are safe to propose twice.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use quorate_contracts::{
     Entry, EntryId, EntryKind, Input, LogIndex, NodeId, Output, PROPOSAL_HEADER_BYTES, Process,
     Proposal, Record, Recovered, Refusal, RequestId, Service, ServiceInput, ServiceOutput,
     SnapshotInput, SnapshotOutput, StateMachine, Term, Time, When,
 };
+use quorate_digests::{Comparison, DigestMessage};
 
 use crate::disk_full::LeaderFull;
 use crate::loading::Loading;
@@ -44,6 +47,15 @@ pub enum ReplicaMessage<M> {
     },
     /// A message between services.
     Service(M),
+    /// A message about the digests of the replicas' states.
+    Digest(DigestMessage),
+    /// A replica in quarantine asks the leader for its state.
+    Rebuild {
+        /// The index at which a majority contradicted the sender.
+        since: LogIndex,
+        /// The snapshot must cover this index.
+        at_least: LogIndex,
+    },
 }
 
 impl<M> ReplicaMessage<M> {
@@ -74,6 +86,9 @@ pub enum ReplicaRequest<R> {
     Announce(Vec<NodeId>),
     /// Bootstrap the group with these members, unless it has already started. There is no reply.
     Bootstrap(Membership),
+    /// Compare digests at this interval from now on. Every member must understand
+    /// [`ReplicaMessage::Digest`]. There is no reply.
+    CompareDigests(Duration),
 }
 
 /// A reply from a replica.
@@ -114,7 +129,10 @@ pub struct Replica<S: Service> {
     announced_members: Option<LogIndex>,
     serving: bool,
     pub(crate) snapshot_progress: SnapshotProgress,
-    raft_out: Vec<Output<Raft>>,
+    pub(crate) digests: Comparison,
+    /// The requests that wait for the end of a quarantine.
+    pub(crate) withheld: Vec<S::Request>,
+    pub(crate) raft_out: Vec<Output<Raft>>,
     service_out: Vec<ServiceOutput<S>>,
     /// A reusable buffer that collects new service outputs while earlier ones are processed.
     spare: Vec<ServiceOutput<S>>,
@@ -162,10 +180,13 @@ impl<S: Service> Process for Replica<S> {
         if self.has_batched_work() {
             return Some((Time::ZERO, "batched work"));
         }
-        let service = if self.loading.is_on() { None } else { self.service.deadline() };
+        let service = if self.is_usable() { self.service.deadline() } else { None };
         let question = self.leader_full.map(|full| (full.ask_at, "probe the leader's disk space"));
         let rest = self.has_more_to_do().then_some((self.go_on_at, "resume applying or loading"));
-        [self.raft.deadline(), service, question, rest].into_iter().flatten().min()
+        [self.raft.deadline(), service, question, rest, self.digests_deadline()]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     fn step(&mut self, now: Time, input: Input<Self>, out: &mut Vec<Output<Self>>) {
@@ -190,6 +211,9 @@ impl<S: Service> Process for Replica<S> {
             Input::Requested(ReplicaRequest::Bootstrap(members)) => {
                 self.announced_members = None;
                 self.raft_step(now, Input::Requested(Request::Bootstrap(members)));
+            }
+            Input::Requested(ReplicaRequest::CompareDigests(interval)) => {
+                self.digests.start(now, interval);
             }
             Input::Persisted { mark } => self.raft_step(now, Input::Persisted { mark }),
             Input::Read { from, entries } => self.handle_entries_read(now, from, entries),
@@ -218,6 +242,8 @@ impl<S: Service> Replica<S> {
         let snapshot_bytes = recovered.snapshot.as_ref().map_or(0, |(_, bytes)| *bytes);
         Self {
             snapshot_progress: SnapshotProgress::new(snapshot_bytes),
+            digests: Comparison::new(config.node),
+            withheld: Vec::new(),
             raft: Raft::new(config, recovered, seed),
             machine,
             service,
@@ -261,7 +287,7 @@ impl<S: Service> Replica<S> {
 
     /// Whether the replica has caught up since startup and can serve clients.
     pub fn is_serving(&self) -> bool {
-        self.serving
+        self.serving && !self.raft.is_quarantined()
     }
 
     /// The replica's current status.
@@ -276,16 +302,21 @@ impl<S: Service> Replica<S> {
             base: self.raft.base(),
             durable: self.raft.durable_index(),
             membership: self.raft.membership().clone(),
-            serving: self.serving,
+            serving: self.is_serving(),
             asleep: self.raft.is_hibernating(),
             missing: self.raft.missing(),
             stranded: self.raft.is_stranded(),
         }
     }
 
-    /// Whether at least one entry has been applied and no snapshot is loading.
+    /// Whether the state machine may be read and modified.
+    fn is_usable(&self) -> bool {
+        !self.loading.is_on() && !self.raft.is_quarantined()
+    }
+
+    /// Whether at least one entry has been applied, and the state machine is usable.
     pub(crate) fn has_state(&self) -> bool {
-        !self.loading.is_on() && self.applied != EntryId::ZERO
+        self.is_usable() && self.applied != EntryId::ZERO
     }
 
     fn has_batched_work(&self) -> bool {
@@ -312,7 +343,11 @@ impl<S: Service> Replica<S> {
     }
 
     pub(crate) fn serve(&mut self, now: Time, input: ServiceInput<'_, S>) {
-        self.service.step(now, input, &self.machine, &mut self.service_out);
+        if !self.raft.is_quarantined() {
+            self.service.step(now, input, &self.machine, &mut self.service_out);
+        } else if let Some(input) = self.withhold(input) {
+            self.service.step(now, input, &self.machine, &mut self.service_out);
+        }
     }
 
     fn wake(&mut self, now: Time, out: &mut Vec<Output<Self>>) {
@@ -348,6 +383,10 @@ impl<S: Service> Replica<S> {
             }
             ReplicaMessage::Service(message) => {
                 self.serve(now, ServiceInput::Received { from, message });
+            }
+            ReplicaMessage::Digest(message) => self.digests.receive(now, from, message, &self.raft),
+            ReplicaMessage::Rebuild { since, at_least } => {
+                self.handle_rebuild_request(now, from, (since, at_least));
             }
         }
     }
@@ -404,6 +443,7 @@ impl<S: Service> Replica<S> {
         // immediately.
         self.pass_on_raft(now, out);
         self.execute(now, out);
+        self.compare_digests(now, out);
         self.maybe_take_snapshot(now, out);
     }
 
@@ -457,7 +497,7 @@ impl<S: Service> Replica<S> {
 
     /// Tells the service which reads can now be served because their read index has been applied.
     fn serve_reads(&mut self, now: Time) {
-        if self.reads.is_empty() || self.loading.is_on() {
+        if self.reads.is_empty() || !self.is_usable() {
             return;
         }
         let applied = self.applied.index;
@@ -500,7 +540,7 @@ impl<S: Service> Replica<S> {
     fn apply_committed(&mut self, now: Time, out: &mut Vec<Output<Self>>) {
         self.more_to_apply = false;
         let mut budget = self.raft.config.limits.apply_bytes;
-        while !self.loading.is_on() && self.applied.index < self.raft.commit() {
+        while self.is_usable() && self.applied.index < self.raft.commit() {
             if budget == 0 || self.service.has_applied_enough(now) {
                 self.more_to_apply = true;
                 self.go_on_at = now.next();
@@ -533,12 +573,13 @@ impl<S: Service> Replica<S> {
         self.applied = entry.id;
         self.snapshot_progress.count_applied(crate::log::cost(entry) as u64);
         if entry.kind != EntryKind::Command {
-            return;
+            return self.digests.executed(entry.id, &self.machine);
         }
         let proposal = Proposal::from_data(entry.data.clone())
             .unwrap_or_else(|| panic!("entry {} is shorter than a proposal's header", entry.id));
         let mut events = std::mem::take(&mut self.events);
         let outcome = self.machine.apply(entry.id.index, proposal.command(), &mut events);
+        self.digests.executed(entry.id, &self.machine);
         let own = proposal.origin() == self.raft.node();
         let id = own.then(|| proposal.id());
         self.serve(now, ServiceInput::Applied { at: entry.id, id, outcome, events: &events });
@@ -565,7 +606,7 @@ impl<S: Service> Replica<S> {
             };
             let count = entries.iter().take_while(current).count();
             for entry in &entries[..count] {
-                if !self.loading.is_on() && !self.service.has_applied_enough(now) {
+                if self.is_usable() && !self.service.has_applied_enough(now) {
                     self.apply(now, entry);
                 }
             }

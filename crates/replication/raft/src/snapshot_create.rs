@@ -62,6 +62,11 @@ impl SnapshotProgress {
         (self.log_bytes, self.log_entries) = (0, 0);
     }
 
+    /// Whether no snapshot is in progress.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.stage == Stage::Idle
+    }
+
     /// Whether the next slice is due.
     pub(crate) fn has_work(&self) -> bool {
         matches!(self.stage, Stage::Slice { .. })

@@ -51,6 +51,10 @@ impl Leader {
         out: &mut Outputs,
     ) {
         let round = self.rounds.newest();
+        if self.is_rebuilding(to) {
+            self.record_rebuild_chunk(now, (meta.last, offset));
+            return cx.send(out, to, Body::InstallSnapshot { meta, offset, bytes, done, round });
+        }
         let Some(progress) = self.progress.get_mut(&to) else { return };
         let Feed::Snapshot { last, offset: current, asked, reached } = &mut progress.feed else {
             return;
@@ -76,7 +80,7 @@ impl Leader {
             }
             _ => false,
         };
-        self.progress.values().any(receives)
+        self.progress.values().any(receives) || self.is_rebuild_moving(now, timeout)
     }
 
     /// Handles a follower's request for the chunk at `next_offset`.
@@ -89,6 +93,9 @@ impl Leader {
         next_offset: u64,
         out: &mut Outputs,
     ) {
+        if self.is_rebuilding(from) {
+            return cx.read_piece(from, next_offset, out);
+        }
         let Some(progress) = self.progress.get_mut(&from) else { return };
         progress.heard = now;
         if let Feed::Snapshot { last: current, asked, reached, .. } = &mut progress.feed
@@ -123,7 +130,7 @@ impl Leader {
 }
 
 impl Context<'_> {
-    fn read_piece(&self, to: NodeId, offset: u64, out: &mut Outputs) {
+    pub(crate) fn read_piece(&self, to: NodeId, offset: u64, out: &mut Outputs) {
         let bytes_max = self.config.limits.snapshot_piece_bytes;
         out.push(Output::Snapshot(SnapshotOutput::Read { offset, bytes_max, to }));
     }

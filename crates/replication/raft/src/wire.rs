@@ -13,6 +13,8 @@ mod replica_tag {
     pub(super) const FORWARD: u8 = 2;
     pub(super) const NOT_TAKEN: u8 = 3;
     pub(super) const SERVICE: u8 = 4;
+    pub(super) const DIGEST: u8 = 5;
+    pub(super) const REBUILD: u8 = 6;
 }
 
 impl<M: WireFormat> WireFormat for ReplicaMessage<M> {
@@ -35,6 +37,15 @@ impl<M: WireFormat> WireFormat for ReplicaMessage<M> {
                 out.u8(replica_tag::SERVICE);
                 out.put(message);
             }
+            Self::Digest(message) => {
+                out.u8(replica_tag::DIGEST);
+                out.put(message);
+            }
+            Self::Rebuild { since, at_least } => {
+                out.u8(replica_tag::REBUILD);
+                out.put(since);
+                out.put(at_least);
+            }
         }
     }
 
@@ -44,6 +55,8 @@ impl<M: WireFormat> WireFormat for ReplicaMessage<M> {
             replica_tag::FORWARD => Self::Forward(input.get()?),
             replica_tag::NOT_TAKEN => Self::NotTaken { reason: input.get()?, ids: input.get()? },
             replica_tag::SERVICE => Self::Service(input.get()?),
+            replica_tag::DIGEST => Self::Digest(input.get()?),
+            replica_tag::REBUILD => Self::Rebuild { since: input.get()?, at_least: input.get()? },
             _ => return Err(Malformed("unknown replica message type")),
         };
         match &message {

@@ -87,6 +87,7 @@ fn driver_config(setup: &Setup) -> DriverConfig {
             // would never catch up while clients keep writing.
             append_bytes: 4 << 20,
             piece_bytes: 1 << 20,
+            digest_interval: setup.config.digest_interval(),
             snapshot_log_bytes: setup.config.snapshot_log_bytes as usize,
             ..Config::new(NodeId(setup.config.node), Incarnation::FOUNDER)
         },
@@ -244,6 +245,7 @@ impl<F: ChainAdapter> ChainEnvironment for Environment<'_, F> {
             Notice::ViewProposed(reason) if reason.is_fault() => tracing::warn!(chain, "{reason}"),
             Notice::ViewProposed(reason) => tracing::info!(chain, "{reason}"),
             Notice::Transfer(transfer) => tracing::info!(chain, "{transfer}"),
+            Notice::AlarmChanged(findings) => crate::status::log_alarm(&chain, findings),
             Notice::SnapshotAbandoned(reason) => {
                 tracing::warn!(chain, %reason, "snapshot abandoned")
             }

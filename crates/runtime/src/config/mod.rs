@@ -74,6 +74,10 @@ pub struct NodeConfig {
     /// A group that is idle for this long stops sending heartbeats. Set this to 0 to disable
     /// hibernation.
     pub hibernate_after_ms: u64,
+    /// How often replicas compare their digests while their state changes. The default is a minute.
+    /// With 0, this node begins no comparisons.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub digest_interval_ms: Option<u64>,
     /// The number of threads for client connections. By default, it depends on the number of cores.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub connection_threads: Option<u8>,
@@ -170,6 +174,7 @@ impl Default for NodeConfig {
             connection_threads: None,
             read_lease_drift_ppm: None,
             hibernate_after_ms: 5_000,
+            digest_interval_ms: None,
             segment_bytes: 64 << 20,
             log_reserve_bytes: 8 << 20,
             disk_free_bytes_min: 64 << 20,
@@ -218,6 +223,12 @@ impl NodeConfig {
         let tokens = self.admin_access.iter_mut().filter_map(|access| access.tokens.as_mut());
         tokens.for_each(|file| *file = directory.join(&*file));
         self.member_secret_file.iter_mut().for_each(|file| *file = directory.join(&*file));
+    }
+
+    /// The interval between comparisons of digests, unless they are off.
+    pub(crate) fn digest_interval(&self) -> Option<Duration> {
+        let interval = Duration::from_millis(self.digest_interval_ms.unwrap_or(60_000));
+        Some(interval).filter(|interval| !interval.is_zero())
     }
 
     /// Checks that the settings are valid and consistent with each other.

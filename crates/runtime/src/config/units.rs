@@ -62,10 +62,11 @@ impl Setting {
 }
 
 /// The settings that are not specific to a service.
-pub(super) fn of_node(config: &NodeConfig) -> [Setting; 5] {
+pub(super) fn of_node(config: &NodeConfig) -> [Setting; 6] {
     [
         ms("heartbeat_ms", config.heartbeat_ms, 5),
         ms("hibernate_after_ms", config.hibernate_after_ms, 100).or_zero(),
+        ms("digest_interval_ms", config.digest_interval_ms.unwrap_or(0), 100).or_zero(),
         bytes("segment_bytes", config.segment_bytes, 64 * KIB),
         bytes("disk_free_bytes_min", config.disk_free_bytes_min, 64 * KIB).or_zero(),
         bytes("snapshot_log_bytes", config.snapshot_log_bytes, 4 * KIB),

@@ -4,6 +4,7 @@ use quorate_contracts::{
     EntryId, GroupId, LogIndex, NodeId, Record, Service, SnapshotInput, SnapshotOutput, Time, When,
     WireFormat, WriteMark,
 };
+use quorate_digests::Alarm;
 use quorate_node::{ClientAdapter, Environment, Event, Group, Probe};
 use quorate_raft::{ChangeOutcome, Raft, Replica, ReplicaMessage, TransferOutcome};
 use quorate_storage::{Storage, StorageEvent};
@@ -15,7 +16,7 @@ use crate::groups::idle;
 use crate::groups::leader_history::LeaderHistory;
 use crate::members;
 use crate::query::PendingQuery;
-use crate::status::NodeStatus;
+use crate::status::{NodeStatus, log_alarm};
 use crate::traces::{Tracer, UnixNanos, stamp};
 
 /// The resources shared by all groups of a node.
@@ -146,6 +147,8 @@ pub(crate) struct GroupMonitor {
     backups: Backups,
     /// Whether the last check found that no member could repair this node's log.
     stranded: bool,
+    /// The alarm about digests that was last logged.
+    alarm: Alarm,
     /// Receives the outcome of the pending leadership transfer.
     transfer: Option<oneshot::Sender<TransferOutcome>>,
     leaders: LeaderHistory,
@@ -279,6 +282,10 @@ impl<S: Service> Probe<S, Shared> for GroupMonitor {
         if self.stranded != raft.is_stranded() {
             self.log_stranded(replica);
         }
+        let findings = replica.findings();
+        if std::mem::replace(&mut self.alarm, findings.alarm()) != findings.alarm() {
+            log_alarm(&self.id, findings);
+        }
     }
 
     fn flushed(&mut self) {
@@ -300,6 +307,7 @@ impl<S: Service, F: Inspect<S>> Administered for Group<S, F, GroupMonitor> {
         for group in &mut status.groups[own..] {
             let (raft, replica) = (self.replica().raft(), self.replica().status());
             group.add_log(monitor.id, leaders.seen, raft, &replica);
+            group.digests = self.replica().findings().into();
             group.reigns = leaders.recent();
             group.leaders_seen = leaders.count;
         }

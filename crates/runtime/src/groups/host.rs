@@ -211,6 +211,12 @@ impl Host {
                 self.peers.wait(self.now, (version, stage), timeout, answer);
             }
             Incoming::Level(level) => self.cluster_level = level,
+            Incoming::CompareDigests(interval) => {
+                let ids: Vec<GroupId> = self.node.groups().map(|group| group.id()).collect();
+                for id in ids.into_iter().filter(|id| id.0 < super::idle::FIRST_GROUP) {
+                    self.step(id, Event::CompareDigests(interval));
+                }
+            }
             Incoming::Status(answer) => {
                 let _ = answer.send(self.status());
             }

@@ -39,6 +39,8 @@ pub enum Incoming {
     },
     /// The cluster has reached this level.
     Level(u32),
+    /// Compare the groups' digests at this interval from now on.
+    CompareDigests(Duration),
     /// Report this node's status.
     Status(oneshot::Sender<NodeStatus>),
 }

@@ -154,6 +154,7 @@ impl Metrics {
         budgets(self, &status.budgets);
         writes(self, &status.writes);
         groups(self, &status.groups);
+        super::digests::add_metrics(self, status);
     }
 
     /// Writes a gauge.

@@ -1,5 +1,6 @@
 //! A node's status, as reported by `GET /status`, `quorate status` and the metrics.
 
+mod digests;
 mod metrics;
 mod sections;
 mod stats;
@@ -14,6 +15,8 @@ use crate::members::MemberTraffic;
 use crate::tls::CertificateStatus;
 use crate::traces::SpanCounts;
 
+pub use digests::DigestStatus;
+pub(crate) use digests::log_alarm;
 pub use metrics::Metrics;
 pub use sections::{Sections, ServiceStatus, ServiceStatuses};
 pub use stats::{Stats, seconds_between};
@@ -159,8 +162,8 @@ pub struct ClientsStatus {
 }
 
 impl<S: ServiceStatuses> NodeStatus<S> {
-    /// Whether every service accepts clients. Once this is true, it stays true even if a group
-    /// loses its leader.
+    /// Whether every service accepts clients. This stays true if a group loses its leader, but not
+    /// while a service's replica is being rebuilt.
     pub fn serves_all(&self) -> bool {
         self.clients().all(|(_, clients)| clients.serving)
     }
@@ -216,6 +219,8 @@ pub struct GroupStatus {
     /// likely cause is that too few members with intact data are running to form a majority.
     #[serde(default)]
     pub stranded: bool,
+    /// What the comparisons with the other replicas have found.
+    pub digests: DigestStatus,
     /// The log begins after this index.
     pub base: u64,
     /// Highest index that is durable on this node.

@@ -5,7 +5,7 @@ use std::any::Any;
 use serde::{Serialize, Serializer};
 use serde_json::Value;
 
-use super::{ClientsStatus, Metrics, Stats};
+use super::{ClientsStatus, DigestStatus, Metrics, Stats};
 
 /// One service's part of a node's status.
 pub trait ServiceStatus: Any + Send + Sync {
@@ -20,6 +20,11 @@ pub trait ServiceStatus: Any + Send + Sync {
     /// Why the service fails writes on this node, if it does. Operators see the service in red, with
     /// this text, so it should name the limit and what to do.
     fn writes_refused(&self) -> Option<&str> {
+        None
+    }
+
+    /// The name and the findings of the service's chain, if it has one.
+    fn digests(&self) -> Option<(&str, &DigestStatus)> {
         None
     }
 

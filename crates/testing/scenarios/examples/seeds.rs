@@ -9,8 +9,8 @@
 use std::process::ExitCode;
 
 use quorate_scenarios::{
-    Coverage, Report, RunOptions, Summary, Test, TraceHash, all_services, chain, files, jobs, kv,
-    labs, lessons, raft, roster, views, zk,
+    Coverage, Report, RunOptions, Summary, Test, TraceHash, all_services, chain, divergence, files,
+    jobs, kv, labs, lessons, raft, roster, views, zk,
 };
 
 fn main() -> ExitCode {
@@ -75,6 +75,8 @@ fn run(scenario: &str, seed: u64, nodes: Option<u64>) -> Result<Summary, Box<Rep
         chain::on_views::NAME => chain::on_views::run(seed, &options),
         chain::durability::NAME => chain::durability::run(seed, &options),
         chain::shared_lease::NAME => chain::shared_lease::run(seed, &options),
+        chain::divergence::NAME => chain::divergence::run(seed, &options),
+        divergence::NAME => divergence::run(seed, &options),
         files::NAME => files::run(seed, &options),
         kv::NAME => kv::run(seed, &options),
         jobs::NAME => jobs::run(seed, &options),

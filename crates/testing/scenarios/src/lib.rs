@@ -12,6 +12,7 @@
 //! | [`chain`] | chain replication: clients at every node, while members and views change |
 //! | [`chain::redis`] | the Redis server on a chain, under the same faults |
 //! | [`chain::on_views`] | a chain whose views and leases come from the `views` Raft group on the same hosts |
+//! | [`divergence`], [`chain::divergence`] | replicas whose state changes silently are noticed and rebuilt |
 //! | [`files`] | the file system: masters, chunkservers and their disks, under all faults |
 //! | [`views`] | the configuration service on Raft: no node acts on an obsolete view |
 //! | [`jobs`] | MapReduce jobs under all faults, MIT 6.824 lab 1, and the paper's experiments |
@@ -29,6 +30,7 @@
 pub mod all_services;
 pub mod chain;
 mod check_history;
+pub mod divergence;
 pub mod files;
 pub mod jobs;
 pub mod kv;

@@ -87,6 +87,20 @@ impl Cluster {
         Ok(())
     }
 
+    /// Makes a server compare a group's digests until it restarts. Returns false if it is down or
+    /// paused.
+    pub fn compare_digests(
+        &mut self,
+        group: GroupId,
+        node: NodeId,
+        interval: Duration,
+    ) -> Result<bool, Violation> {
+        if !self.is_awake(node) {
+            return Ok(false);
+        }
+        self.tell(node, group, Told::CompareDigests(interval)).map(|()| true)
+    }
+
     /// Runs all events due by `until`.
     pub fn run_until(&mut self, until: Time) -> Checked {
         while self.happen_next(until)? {}

@@ -60,7 +60,9 @@ fn name<M>(message: &ReplicaMessage<M>) -> &'static str {
         ReplicaMessage::Raft(message) => message.body.name(),
         ReplicaMessage::Forward(_) => "Forward",
         ReplicaMessage::NotTaken { .. } => "NotTaken",
-        _ => "Service",
+        ReplicaMessage::Digest(_) => "Digest",
+        ReplicaMessage::Rebuild { .. } => "Rebuild",
+        ReplicaMessage::Service(_) => "Service",
     }
 }
 

@@ -41,6 +41,8 @@ pub(super) struct ZooKeeperAdapter {
     queue: RequestQueue<GroupMessage>,
     /// Notified when the node can accept clients.
     serving: Rc<Notify>,
+    /// Set while a majority contradicts this node's tree.
+    is_quarantined: bool,
     membership: MembershipHandle,
     sockets: Sockets,
     /// The reply queue of each connection thread.
@@ -67,6 +69,7 @@ impl ZooKeeperAdapter {
             listeners: BTreeMap::new(),
             next_question: QUESTIONS_FROM,
             disk,
+            is_quarantined: false,
         }
     }
 
@@ -96,6 +99,24 @@ impl ZooKeeperAdapter {
                 None
             }
         }
+    }
+
+    /// Closes the connection of a client's request, so that the client moves to another node, and
+    /// returns any other request. The service need not be told, because it closes all its
+    /// connections when it gets the new tree.
+    fn turn_away(&mut self, request: ClientRequest) -> Option<ClientRequest> {
+        match request {
+            ClientRequest::Opened { connection, .. }
+            | ClientRequest::Packet { connection, .. }
+            | ClientRequest::FourLetterWord { connection, .. }
+            | ClientRequest::AdminCommand { connection, .. }
+            | ClientRequest::Barrier { connection } => {
+                self.reply(ClientReply::Close { connection })
+            }
+            ClientRequest::Closed { .. } => {}
+            other => return Some(other),
+        }
+        None
     }
 
     /// Opens an in-process connection to run one admin command. The command's output is passed to
@@ -140,6 +161,9 @@ impl ClientAdapter<Server> for ZooKeeperAdapter {
         let mut arrivals = self.queue.take();
         requests.extend(arrivals.drain(..).filter_map(|message| self.admit(message)));
         self.queue.give_back(arrivals);
+        if self.is_quarantined {
+            *requests = requests.drain(..).filter_map(|request| self.turn_away(request)).collect();
+        }
     }
 
     fn reply(&mut self, reply: ClientReply) {
@@ -169,6 +193,10 @@ impl ClientAdapter<Server> for ZooKeeperAdapter {
     fn open(&mut self) {
         self.queue.push(GroupMessage::Request(ClientRequest::Serving));
         self.serving.notify_one();
+    }
+
+    fn set_quarantined(&mut self, is_quarantined: bool) {
+        self.is_quarantined = is_quarantined;
     }
 
     fn members(&mut self, roster: &Roster) {

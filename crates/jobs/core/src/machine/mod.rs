@@ -14,7 +14,7 @@ use std::convert::Infallible;
 use std::io::Read;
 use std::rc::Rc;
 
-use quorate_contracts::{BadSnapshot, LogIndex, Progress, Random, StateMachine};
+use quorate_contracts::{BadSnapshot, LogIndex, PendingDigest, Progress, Random, StateMachine};
 
 use crate::api::{JobSpec, JobState};
 use crate::command::{Command, Rejection};
@@ -22,6 +22,8 @@ use crate::ids::{JobId, WorkerId};
 use crate::limits::{ACTIVE_MAX, HISTORY_JOBS_MAX, HISTORY_TASKS_MAX};
 pub(crate) use job::Job;
 use snapshot::{Reader, Totals, Writer};
+
+const DIGEST_SLICE_BYTES: usize = 64 << 10;
 
 /// The coordinator's state machine.
 #[derive(Debug, Default)]
@@ -53,6 +55,11 @@ impl Jobs {
     /// The log index of the last applied command.
     pub(crate) fn applied(&self) -> u64 {
         self.totals.applied
+    }
+
+    /// Shares the current state with a writer.
+    fn freeze(&self) -> Writer {
+        Writer::new(self.totals, self.history.iter().chain(self.active.values()).cloned().collect())
     }
 
     pub(crate) fn active(&self) -> impl Iterator<Item = &Job> {
@@ -176,9 +183,19 @@ impl StateMachine for Jobs {
         words.fold(self.totals.submitted, |hash, word| Random::new(hash ^ word).next_u64())
     }
 
+    /// Adds a checksum of every job and task to the summary.
+    fn begin_digest(&self) -> PendingDigest {
+        let (summary, mut writer, mut checksum) = (self.digest(), self.freeze(), 0);
+        Box::new(move || {
+            let mut slice = Vec::new();
+            let progress = writer.write(DIGEST_SLICE_BYTES, &mut slice);
+            checksum = crc32c::crc32c_append(checksum, &slice);
+            (progress == Progress::Done).then_some(summary ^ u64::from(checksum))
+        })
+    }
+
     fn begin_snapshot(&mut self) {
-        let jobs = self.history.iter().chain(self.active.values()).cloned().collect();
-        self.writer = Writer::new(self.totals, jobs);
+        self.writer = self.freeze();
     }
 
     fn snapshot_slice(&mut self, bytes: usize, out: &mut Vec<u8>) -> Progress {

@@ -216,10 +216,13 @@ fn a_snapshot_is_unaffected_by_commands_applied_after_it_starts() {
         let (mut random, mut jobs) = (Random::new(seed), Jobs::default());
         (0..seed * 20).for_each(|_| _ = jobs.log(random_command(&mut random)));
         let before = (jobs.totals, jobs.digest(), jobs.all().cloned().collect::<Vec<_>>());
+        let pending = jobs.begin_digest();
         jobs.begin_snapshot();
         (0..50).for_each(|_| _ = jobs.log(random_command(&mut random)));
         let bytes = jobs.finish_snapshot();
         let copy = Jobs::restore(&mut &bytes[..]).unwrap();
+        let finish = |pending| std::iter::repeat_with(pending).flatten().next();
+        assert_eq!(finish(pending), finish(copy.begin_digest()), "seed {seed}");
         assert_eq!(
             before,
             (copy.totals, copy.digest(), copy.all().cloned().collect()),

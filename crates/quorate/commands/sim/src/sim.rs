@@ -10,8 +10,8 @@ use std::path::{Path, PathBuf};
 use clap::{Args, Subcommand};
 use quorate_cli::failure::{Done, Failure, tell};
 use quorate_scenarios::{
-    CHECKER_STEPS, CoveragePoint, RunOptions, all_services, chain, jobs, kv, labs, lessons, raft,
-    roster, views, zk,
+    CHECKER_STEPS, CoveragePoint, RunOptions, all_services, chain, divergence, jobs, kv, labs,
+    lessons, raft, roster, views, zk,
 };
 
 use campaign::{Campaign, Scenario, Seeds, Total};
@@ -56,6 +56,10 @@ pub enum Sim {
     ChainViews(Recorded),
     /// Test what a chain promises in each durability mode, after graceful shutdowns and in backups
     ChainDurability(Storm),
+    /// Test that a Raft group notices and rebuilds replicas whose state changes silently
+    Divergence(Storm),
+    /// Test that a chain notices and rebuilds replicas whose state changes silently
+    ChainDivergence(Storm),
     /// Test two chains that share their nodes' leases, while one replica stalls or ends
     ChainSharedLease(Storm),
     /// Test Redis under faults with pipelines, transactions, retries, blocking pops and Pub/Sub
@@ -160,6 +164,10 @@ impl Sim {
             }
             Self::ChainDurability(storm) => {
                 storm.run(chain::durability::NAME, None, &chain::durability::run)
+            }
+            Self::Divergence(storm) => storm.run(divergence::NAME, None, &divergence::run),
+            Self::ChainDivergence(storm) => {
+                storm.run(chain::divergence::NAME, None, &chain::divergence::run)
             }
             Self::ChainSharedLease(storm) => {
                 storm.run(chain::shared_lease::NAME, None, &chain::shared_lease::run)

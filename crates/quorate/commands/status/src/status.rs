@@ -2,6 +2,7 @@
 
 mod budgets;
 mod chain;
+mod digests;
 mod files;
 pub(crate) mod guests;
 pub(crate) mod tables;

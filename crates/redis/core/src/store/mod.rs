@@ -14,7 +14,8 @@ use std::io::Read;
 
 use bytes::Bytes;
 use quorate_contracts::{
-    BadSnapshot, LogIndex, Malformed, NodeId, Progress, StateMachine, WireReader, WireWriter,
+    BadSnapshot, LogIndex, Malformed, NodeId, PendingDigest, Progress, StateMachine, WireReader,
+    WireWriter,
 };
 use quorate_keyspace::{Event, Keyspace};
 
@@ -182,6 +183,12 @@ impl StateMachine for Store {
 
     fn digest(&self) -> u64 {
         self.keyspace.digest() ^ u64::from(crc32c::crc32c(&self.encode_tables()))
+    }
+
+    fn begin_digest(&self) -> PendingDigest {
+        let tables = u64::from(crc32c::crc32c(&self.encode_tables()));
+        let mut keyspace = self.keyspace.begin_digest();
+        Box::new(move || Some(keyspace()? ^ tables))
     }
 
     /// After a snapshot, no later build has to replay scripts of the old kind.

@@ -3,6 +3,7 @@
 use std::io;
 
 use quorate_contracts::{NodeId, Service, Time};
+use quorate_digests::Findings;
 use quorate_storage::{Completion, Disk, Identity};
 use quorate_views::{Nonce, View, ViewServerRequest};
 
@@ -83,6 +84,8 @@ pub struct LogDirectory<D> {
 pub enum Notice<'a> {
     /// The replica has adopted a new epoch.
     ViewChanged(&'a View),
+    /// The alarm about differing digests has changed.
+    AlarmChanged(&'a Findings),
     /// The replica proposes to change the view. Each reason is reported once in an epoch.
     ViewProposed(Reason),
     /// A newcomer has begun to get its data.

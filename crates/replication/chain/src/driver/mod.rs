@@ -16,6 +16,7 @@ use quorate_contracts::{
     GroupId, Input, LogIndex, NodeId, Process, Record, Service, SnapshotInput, SnapshotOutput,
     Time, When, WriteMark,
 };
+use quorate_digests::Alarm;
 use quorate_node::{GatedProcess, OutputSink};
 use quorate_storage::{StorageEvent, StorageOptions, finished_name};
 use quorate_views::{LeaseTerms, ViewServerRequest, ViewUpdate};
@@ -61,7 +62,7 @@ pub struct DriverConfig {
 pub enum End {
     /// The graceful shutdown is complete.
     Stopped,
-    /// The replica has writes that the chain has lost. Call [`Driver::start_over`].
+    /// The replica has writes that the chain has lost, or a state that a majority contradicts. Call [`Driver::start_over`].
     Ahead,
 }
 
@@ -72,6 +73,8 @@ pub struct Driver<E: ChainEnvironment> {
     sink: Sink<E>,
     now: Time,
     report_at: Time,
+    /// The alarm that was last announced.
+    alarm: Alarm,
     /// Pending backups, each with the log index that its snapshot must cover.
     backups: Vec<(LogIndex, E::Backup)>,
     stopping: Option<Stopping>,
@@ -110,6 +113,7 @@ impl<E: ChainEnvironment> Driver<E> {
             sink: Sink { log, env, repeats: Repeats::default() },
             now: Time::ZERO,
             report_at: Time::ZERO,
+            alarm: Alarm::Off,
             backups: Vec::new(),
             stopping: None,
         })
@@ -117,10 +121,14 @@ impl<E: ChainEnvironment> Driver<E> {
 
     /// Moves the replica's files aside, and starts an empty replica in its place.
     pub fn start_over(self) -> io::Result<Self> {
+        let reason = match self.replica().has_diverged() {
+            true => "a majority of the replicas has another state",
+            false => "it has writes that the chain lost when all its replicas stopped",
+        };
         let Self { config, process, sink: Sink { log, mut env, .. }, .. } = self;
         // Close the files before they move, and free the old state before the new one is built.
         drop((process, log));
-        env.quarantine("it has writes that the chain lost when all its replicas stopped")?;
+        env.quarantine(reason)?;
         Self::start(config, env)
     }
 
@@ -220,7 +228,15 @@ impl<E: ChainEnvironment> Driver<E> {
         self.poll_log()?;
         self.sink.env.flush_messages();
         self.sink.env.flush_replies();
+        self.announce_alarm();
         Ok(self.end())
+    }
+
+    fn announce_alarm(&mut self) {
+        let findings = self.process.process().replica().findings();
+        if std::mem::replace(&mut self.alarm, findings.alarm()) != findings.alarm() {
+            self.sink.env.notice(Notice::AlarmChanged(findings));
+        }
     }
 
     /// The time in which this replica read no input says nothing about the others or its disk.
@@ -318,7 +334,8 @@ impl<E: ChainEnvironment> Driver<E> {
     /// A replica that is stopping does not start over, because the new replica would keep running.
     fn end(&self) -> Option<End> {
         let Some(Stopping { deadline, .. }) = self.stopping else {
-            return self.replica().status().ahead.then_some(End::Ahead);
+            let is_useless = self.replica().status().ahead || self.replica().has_diverged();
+            return is_useless.then_some(End::Ahead);
         };
         let has_left = !self.can_leave() && self.replica().view().is_settled();
         let is_done = (has_left && !E::is_busy(self.replica().service())) || deadline <= self.now;

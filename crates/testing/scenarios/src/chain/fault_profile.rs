@@ -55,6 +55,8 @@ pub(super) struct Weather {
     pub(super) writes_min: usize,
     /// Whether the replicas may send the messages that older builds do not know.
     pub(super) is_upgraded: bool,
+    /// How often the replicas compare their digests, if they do.
+    pub(super) digest_interval: Option<Duration>,
     lease_ms: u64,
     pub(super) snapshot_log_bytes: usize,
     piece_bytes: usize,
@@ -100,6 +102,7 @@ impl Weather {
             shortage_ppm: some_of(&mut random.derive("shortages"), 200_000),
             writes_min: 1,
             is_upgraded: random.derive("upgrade").chance_ppm(800_000),
+            digest_interval: None,
             lease_ms: random.between(150, 1_000),
             snapshot_log_bytes: if random.chance_ppm(600_000) {
                 random.between(500, 20_000) as usize
@@ -143,6 +146,7 @@ impl Weather {
             shortage_ppm: 0,
             writes_min: 1,
             is_upgraded: true,
+            digest_interval: None,
             lease_ms: lease.as_millis() as u64,
             snapshot_log_bytes: 1 << 20,
             piece_bytes: 64 << 10,
@@ -153,6 +157,7 @@ impl Weather {
     pub(super) fn setting(&self) -> Setting {
         let config = Config {
             writes_min: self.writes_min,
+            digest_interval: self.digest_interval,
             rejoin: Duration::from_millis(300),
             join_memory_bytes: 100_000,
             absence_max: Duration::from_secs(3),

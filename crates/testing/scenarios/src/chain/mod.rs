@@ -24,11 +24,13 @@
 //! | `traces` | messages and roles for the simulation player |
 //! | `fixture` | a chain and a client for scripted runs |
 //! | [`durability`] | the scenario for durability modes, graceful shutdowns and backups |
+//! | [`divergence`] | the scenario for replicas whose state changes silently |
 //! | [`shared_lease`] | the scenario for two chains on the same nodes |
 //! | `failures` | tests of single failures |
 
 mod clients;
 mod comparison;
+pub mod divergence;
 pub mod durability;
 mod exactly_once;
 #[cfg(test)]
@@ -62,17 +64,7 @@ pub const NAME: &str = "chain";
 
 /// Runs the scenario with one seed. Failures are not shrunk.
 pub fn run(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
-    run_workload::<clients::Clients>(seed, 1, options)
-}
-
-fn run_workload<W: Workload>(
-    seed: u64,
-    writes_min: usize,
-    options: &RunOptions,
-) -> Result<Summary, Box<Report>> {
-    let mut profile = Weather::of_seed(seed);
-    profile.writes_min = writes_min;
-    run_in::<W>(W::NAME, seed, profile, options)
+    run_in::<clients::Clients>(clients::Clients::NAME, seed, Weather::of_seed(seed), options)
 }
 
 fn run_in<W: Workload>(

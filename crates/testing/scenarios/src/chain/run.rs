@@ -289,6 +289,12 @@ impl<W: Workload> Run<W> {
             }
             self.compare_with_successor(id, &status)?;
             self.record_epoch(id, status.epoch)?;
+            if let Some(index) = self.replica(id).and_then(|it| it.findings().last_difference)
+                && !W::DIVERGES
+            {
+                let what = format!("{id} has another digest at {index} than a neighbour");
+                return Err(Failure::safety("one history", what));
+            }
         }
         Ok(())
     }
@@ -358,7 +364,7 @@ impl<W: Workload> Run<W> {
 
     /// Stops the faults and waits until every node is serving and every client has received its
     /// reply.
-    fn calm(&mut self) -> Result<(), Failure> {
+    pub(super) fn calm(&mut self) -> Result<(), Failure> {
         self.end_stranding();
         self.peers.network().options = Default::default();
         self.group.iter_mut().for_each(|group| group.world.stop_faults());

@@ -20,6 +20,9 @@ pub(super) trait Workload: 'static {
     /// The scenario's name.
     const NAME: &str;
 
+    /// Whether the scenario makes the replicas' states differ on purpose.
+    const DIVERGES: bool = false;
+
     fn new(random: Random, profile: &Weather) -> Self;
 
     /// Builds a node's service. `generation` has a different value each time the node starts.

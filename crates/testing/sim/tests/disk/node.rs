@@ -25,6 +25,7 @@ pub(crate) const OPTIONS: StorageOptions = StorageOptions {
     snapshot_bytes_per_second: u64::MAX,
     reserve_bytes: 0,
     free_bytes_min: 0,
+    free_bytes_of_others: 0,
     alone: false,
 };
 

@@ -6,7 +6,7 @@ use quorate_cli::terminal::{Cell, Table, Tone, bytes, duration, left, right};
 use quorate_etcd::messages::etcdserverpb::AlarmType;
 use quorate_server::{DiskState, GroupStatus, NodeStatus, ServicesStatus};
 
-use super::{budgets, chain, files};
+use super::{budgets, chain, digests, files};
 use crate::Row;
 
 /// A member is highlighted if it lags by more than this many entries. Even a busy cluster has fewer
@@ -91,6 +91,7 @@ pub(crate) fn without_status(closed: bool) -> Cell {
 fn state(row: &Row, status: &NodeStatus) -> Cell {
     match status {
         _ if row.removed => Cell::new("removed", Tone::Odd),
+        status if digests::is_contradicted(status) => Cell::new("diverged", Tone::Bad),
         status if !status.serves_all() => Cell::new("not serving", Tone::Bad),
         status if status.leaderless().next().is_some() => Cell::new("no leader", Tone::Bad),
         status if status.room != DiskState::Enough => Cell::new("disk full", Tone::Bad),
@@ -184,6 +185,7 @@ pub(super) fn remarks(rows: &[Row]) -> Vec<String> {
     remarks
         .extend(removed.map(|row| format!("{} was removed from the cluster; stop it", row.name())));
     remarks.extend(missing(rows));
+    remarks.extend(digests::remarks(rows));
     remarks
 }
 

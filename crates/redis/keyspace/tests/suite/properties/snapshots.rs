@@ -93,6 +93,21 @@ fn a_damaged_snapshot_is_refused_without_a_panic() {
 }
 
 #[test]
+fn a_digest_in_slices_ignores_later_writes_and_snapshots() {
+    let mut session = Session::new();
+    (0..5_000).for_each(|n| session.run_all(&format!("SET k{n} {n}; HSET h f{n} {n}")));
+    session.run_all("SETRANGE large 1000000 x");
+    let (expected, mut pending) = (session.keyspace.digest(), session.keyspace.begin_digest());
+    let mut slices = std::iter::repeat_with(|| {
+        session.run_all("INCR k4999; HDEL h f4999; APPEND large y");
+        session.keyspace.begin_snapshot();
+        pending()
+    });
+    assert!(slices.by_ref().take(8).all(|digest| digest.is_none()), "a large string is split");
+    assert_eq!(slices.flatten().next(), Some(expected));
+}
+
+#[test]
 fn every_change_shows_in_the_digest() {
     let mut session = Session::new();
     for line in ["SET k v", "SET k w", "EXPIRE k 9", "MOVE k 1", "CONFIG SET timeout 1"] {

@@ -14,7 +14,7 @@ const [NO_SPACE, CORRUPT] = [1, 2];
  * works), a short label `word`, a sentence `text`, and `next` with the remedy or consequence.
  */
 export function troubles(cluster, now = Date.now()) {
-  const found = [...rejections(cluster), ...members(cluster), ...disks(cluster), ...alarms(cluster), ...logs(cluster), ...replicas(cluster), ...certificates(cluster, now / 1000)];
+  const found = [...rejections(cluster), ...members(cluster), ...disks(cluster), ...alarms(cluster), ...logs(cluster), ...differences(cluster), ...replicas(cluster), ...certificates(cluster, now / 1000)];
   return [...found.filter(({ kind }) => kind === "bad"), ...found.filter(({ kind }) => kind !== "bad")];
 }
 
@@ -88,6 +88,17 @@ function replicas(cluster) {
   ].flatMap(([state, word, text, next]) => {
     const nodes = cluster.nodes.filter((node) => node.redis?.state === state);
     return nodes.length ? [{ kind: nodes.length < cluster.nodes.length ? "warn" : "bad", word, text: `${text} on ${names(nodes)}.`, next }] : [];
+  });
+}
+
+/** Reports the groups and chains whose replicas have different digests. */
+function differences(cluster) {
+  const replicas = cluster.nodes.flatMap((node) => [...node.groups, { name: "redis", digests: node.redis?.digests }].map(({ name, digests }) => ({ id: node.id, name, digests })));
+  const alarmed = replicas.filter(({ digests }) => digests?.differing.length);
+  return [...new Set(alarmed.map(({ name }) => name))].map((name) => {
+    const stopped = alarmed.filter((replica) => replica.name === name && replica.digests.contradicted);
+    const next = stopped.length ? `A majority contradicts ${names(stopped)}, which will be rebuilt.` : "A minority is rebuilt. Without a majority, replace the members that are wrong.";
+    return { kind: "bad", word: "diverged", text: `The replicas of ${name} differ.`, next };
   });
 }
 

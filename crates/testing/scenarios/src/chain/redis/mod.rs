@@ -42,7 +42,10 @@ const CALLERS_PER_CLIENT: usize = 10;
 /// Runs the scenario with one seed. If the seed is even, a write requires at least two replicas.
 /// Failures are not shrunk.
 pub fn run(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
-    super::run_workload::<Clients>(seed, if seed.is_multiple_of(2) { 2 } else { 1 }, options)
+    let mut profile = Weather::of_seed(seed);
+    profile.writes_min = if seed.is_multiple_of(2) { 2 } else { 1 };
+    profile.digest_interval = seed.is_multiple_of(3).then_some(Duration::from_millis(200));
+    super::run_in::<Clients>(Clients::NAME, seed, profile, options)
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]

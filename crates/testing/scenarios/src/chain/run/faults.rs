@@ -24,7 +24,7 @@ impl<W: Workload> Run<W> {
         NodeId(1 + self.random.below(self.setting.server_count()))
     }
 
-    pub(super) fn harm(&mut self) {
+    pub(in crate::chain) fn harm(&mut self) {
         let profile = self.profile;
         let (node, server, other) = (self.any_node(), self.any_server(), self.any_server());
         let mut chance = |ppm| self.random.chance_ppm(ppm);
