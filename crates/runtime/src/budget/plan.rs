@@ -55,6 +55,14 @@ pub struct Share {
     pub disk_bytes: Option<u64>,
 }
 
+impl Share {
+    /// The size to which a small share limits the kernel's send buffer for each client. A cgroup
+    /// counts those buffers, and clients that do not read fill them.
+    pub fn send_buffer_bytes(&self) -> Option<usize> {
+        (self.memory_bytes < 256 << 20).then_some(128 << 10)
+    }
+}
+
 /// How a node's resources are divided.
 #[derive(Clone, Debug)]
 pub struct Plan {

@@ -1,6 +1,7 @@
 //! Listeners and connections.
 
 pub(crate) mod channel;
+mod client_memory;
 pub mod http;
 mod limit;
 mod outbox;
@@ -8,6 +9,7 @@ mod port;
 mod stream;
 
 pub use channel::{Channel, Detached};
+pub use client_memory::{ClientMemory, Eviction, Reserved};
 pub use limit::{Activity, Busy, Limit, Slot};
 pub use outbox::Outbox;
 pub use port::{Accepted, Port, PortOptions};

@@ -10,11 +10,25 @@ use tokio::sync::Notify;
 
 use crate::net::Channel;
 
+/// A queue gives up a buffer that has grown beyond this size once it is empty. Otherwise, every
+/// connection would keep the memory of its largest reply.
+const KEPT_BYTES_MAX: usize = 32 << 10;
+/// A thread keeps a few large buffers for reuse, because new ones cost page faults.
+const SPARES_MAX: usize = 4;
+const SPARE_BYTES_MAX: usize = 4 << 20;
+
+thread_local! {
+    /// Empty buffers, each with the most bytes that it has held.
+    static SPARES: RefCell<Vec<(BytesMut, usize)>> = const { RefCell::new(Vec::new()) };
+}
+
 /// One connection's send queue.
 #[derive(Debug)]
 pub struct Outbox {
     channel: Rc<Channel>,
     buffer: RefCell<BytesMut>,
+    /// The most bytes that `buffer` has held, or 0 while that is at most `KEPT_BYTES_MAX`.
+    peak: Cell<usize>,
     /// The connection is dropped if more bytes than this are queued.
     limit: usize,
     /// Whether to close the connection once the queue is empty.
@@ -53,6 +67,7 @@ impl Outbox {
         Rc::new(Self {
             channel,
             buffer: RefCell::new(BytesMut::new()),
+            peak: Cell::new(0),
             limit,
             closing: Cell::new(false),
             broken: Cell::new(false),
@@ -72,7 +87,31 @@ impl Outbox {
             drop(buffer);
             return self.abort();
         }
+        let length = buffer.len() + bytes.len();
+        if length > KEPT_BYTES_MAX {
+            if self.peak.get() == 0
+                && let Some((mut spare, peak)) = SPARES.with_borrow_mut(Vec::pop)
+            {
+                spare.extend_from_slice(&buffer);
+                *buffer = spare;
+                self.peak.set(peak);
+            }
+            self.peak.update(|peak| peak.max(length));
+        }
         buffer.extend_from_slice(bytes);
+    }
+
+    /// Gives up the empty buffer if it is large.
+    fn release(&self, buffer: &mut BytesMut) {
+        let peak = self.peak.replace(0);
+        if peak > 0 {
+            let buffer = std::mem::take(buffer);
+            SPARES.with_borrow_mut(|spares| {
+                if peak <= SPARE_BYTES_MAX && spares.len() < SPARES_MAX {
+                    spares.push((buffer, peak));
+                }
+            });
+        }
     }
 
     /// The number of queued bytes.
@@ -115,7 +154,7 @@ impl Outbox {
     pub fn abort(&self) {
         self.broken.set(true);
         self.on_sent.borrow_mut().take();
-        self.buffer.borrow_mut().clear();
+        self.buffer.take();
         self.more.notify_one();
         self.ended.notify_waiters();
         self.ended.notify_one();
@@ -149,6 +188,7 @@ impl Outbox {
         let mut buffer = self.buffer.borrow_mut();
         let written = loop {
             if buffer.is_empty() {
+                self.release(&mut buffer);
                 break self.channel.try_flush();
             }
             match self.channel.try_write(&buffer) {

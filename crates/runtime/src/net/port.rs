@@ -57,6 +57,8 @@ pub struct PortOptions {
     pub keepalive: Option<Duration>,
     /// How long output may stay unacknowledged before the kernel closes the connection.
     pub user_timeout: Option<Duration>,
+    /// The size of the kernel's send buffer. By default, the kernel lets it grow to megabytes.
+    pub send_buffer_bytes: Option<usize>,
 }
 
 impl PortOptions {
@@ -66,6 +68,9 @@ impl PortOptions {
         if let Some(idle) = self.keepalive {
             sockopt::set_socket_keepalive(socket, true)?;
             sockopt::set_tcp_keepidle(socket, idle)?;
+        }
+        if let Some(bytes) = self.send_buffer_bytes {
+            sockopt::set_socket_send_buffer_size(socket, bytes)?;
         }
         if let Some(limit) = self.user_timeout {
             sockopt::set_tcp_user_timeout(
