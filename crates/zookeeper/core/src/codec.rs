@@ -7,6 +7,7 @@ use quorate_contracts::{Malformed, NodeId, RequestId, WireReader, WireWriter};
 use crate::command::{
     AclEntry, Attachment, Body, Command, CreateMode, Identity, Op, SessionId, Zxid,
 };
+use crate::limits::Limit;
 
 const VERSION: u8 = 1;
 /// The position of the timestamp in an encoded command.
@@ -113,7 +114,7 @@ impl<'a> Command<'a> {
                     let count = input.count(8)?;
                     (0..count).map(|_| decode_identity(&mut input)).collect::<Result<_, _>>()?
                 },
-                op: decode_op(&mut input)?,
+                op: decode_op_or_refusal(&mut input)?,
             },
             tag::PUBLISH => Body::Publish { config: input.str()? },
             tag::REAP => Body::Reap { path: input.str()?, czxid: Zxid(input.u64()? as i64) },
@@ -217,7 +218,19 @@ fn encode_op(op: &Op<'_>, out: &mut WireWriter) {
         }
         Op::CloseSession => out.u8(tag::CLOSE_SESSION),
         Op::BadFlags => out.u8(tag::BAD_FLAGS),
+        Op::Refused(limit) => out.raw(&[tag::BAD_FLAGS, *limit as u8]),
     }
+}
+
+/// A refusal is encoded as `BadFlags`, which otherwise occurs only inside a multi, followed by the
+/// limit. A build without limits ignores that byte, and also fails the write.
+fn decode_op_or_refusal<'a>(input: &mut WireReader<'a>) -> Result<Op<'a>, Malformed> {
+    let op = decode_op(input)?;
+    if !matches!(op, Op::BadFlags) {
+        return Ok(op);
+    }
+    let limit = input.u8().ok().and_then(|number| Limit::ALL.get(usize::from(number)));
+    Ok(limit.map_or(op, |limit| Op::Refused(*limit)))
 }
 
 fn decode_op<'a>(input: &mut WireReader<'a>) -> Result<Op<'a>, Malformed> {
@@ -261,6 +274,23 @@ fn decode_simple_op<'a>(input: &mut WireReader<'a>) -> Result<Op<'a>, Malformed>
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_refusal_is_a_failing_write_followed_by_its_limit() {
+        let encode = |op| {
+            let (session, attachment, identities) = (SessionId(5), Attachment(2), Vec::new());
+            let body = Body::Write { session, attachment, sequence: 9, identities, op };
+            let mut out = WireWriter::default();
+            Command { unix_ms: 1, body }.encode(&mut out);
+            out.finish()
+        };
+        for (number, limit) in (0..).zip(Limit::ALL) {
+            let bytes = encode(Op::Refused(limit));
+            assert_eq!(bytes, [&encode(Op::BadFlags)[..], &[number]].concat());
+            let body = Command::decode(&bytes).map(|command| command.body);
+            assert!(matches!(body, Ok(Body::Write { op: Op::Refused(it), .. }) if it == limit));
+        }
+    }
 
     #[test]
     fn every_command_round_trips() {

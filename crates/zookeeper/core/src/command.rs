@@ -14,6 +14,8 @@ use std::rc::Rc;
 
 use quorate_contracts::{NodeId, RequestId};
 
+use crate::limits::Limit;
+
 /// A session id, which is never 0. The top byte is the id of the server that created the session.
 /// The other bytes come from the zxid at which it was created, so ids stay unique across restarts.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
@@ -204,6 +206,8 @@ pub enum Op<'a> {
     /// A create operation with invalid flags. In a multi, it fails only after the preceding
     /// operations have been checked.
     BadFlags,
+    /// Takes the place of a write that the leader has refused. It fails with the limit's error.
+    Refused(Limit),
     /// Applies several operations atomically (opcode 14).
     Multi(Vec<Op<'a>>),
     /// Waits until all previously committed writes have been applied, without changing anything

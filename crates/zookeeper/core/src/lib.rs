@@ -6,6 +6,7 @@
 //! | [`command`] | log commands, outcomes and events |
 //! | [`tree`] | znodes, ACLs and sessions: the replicated state |
 //! | [`server`] | connections, pipelining, watches, session liveness |
+//! | [`limits`] | the limits on memory and work |
 //! | [`ensemble`] | the ensemble configuration: `/zookeeper/config`, reconfig |
 //! | [`import`] | ZooKeeper's own files, read into a tree |
 //!
@@ -15,6 +16,7 @@ mod codec;
 pub mod command;
 pub mod ensemble;
 pub mod import;
+pub mod limits;
 mod path;
 pub mod server;
 pub mod tree;

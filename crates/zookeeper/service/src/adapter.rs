@@ -21,6 +21,7 @@ use quorate_zk::ensemble::{EnsembleEdit, Reconfiguration, ServerLine, config_tex
 use quorate_zk::server::{ClientReply, ClientRequest, ConnectionId, HostFacts, Server};
 use tokio::sync::{Notify, mpsc};
 
+use super::budget::Meters;
 use super::clients::{Answer, GroupMessage, thread_of};
 use super::relay::Replies;
 use super::sockets::Sockets;
@@ -50,6 +51,7 @@ pub(super) struct ZooKeeperAdapter {
     listeners: BTreeMap<ConnectionId, Listener>,
     next_question: u64,
     disk: DiskGauge,
+    meters: Meters,
 }
 
 impl ZooKeeperAdapter {
@@ -59,6 +61,7 @@ impl ZooKeeperAdapter {
         membership: MembershipHandle,
         disk: DiskGauge,
         threads: Vec<Replies>,
+        meters: Meters,
     ) -> Self {
         Self {
             queue,
@@ -70,6 +73,7 @@ impl ZooKeeperAdapter {
             next_question: QUESTIONS_FROM,
             disk,
             is_quarantined: false,
+            meters,
         }
     }
 
@@ -205,6 +209,7 @@ impl ClientAdapter<Server> for ZooKeeperAdapter {
     }
 
     fn facts(&self, replica: &Replica<Server>, uptime: Duration) -> Option<ClientRequest> {
+        self.meters.update(&replica.service().limit_use(replica.machine()));
         let voters = replica.raft().membership().voters.len();
         let room = replica.raft().room();
         Some(ClientRequest::HostFacts(Box::new(host_facts(uptime, voters, room, &self.disk))))

@@ -7,18 +7,25 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use quorate_runtime::budget::{Budgets, Meter, Unit};
 use quorate_runtime::event_loop::RequestQueue;
-use quorate_runtime::net::{Accepted, Channel, Outbox};
+use quorate_runtime::net::{Accepted, Channel, ClientMemory, Eviction, Outbox, Reserved};
 use quorate_runtime::threads::Remote;
 use quorate_runtime::tls::subject;
 use quorate_zk::server::{ClientRequest, ConnectionId};
-use quorate_zk::wire::framing::{Frame, Framer};
+use quorate_zk::wire::framing::{Frame, Framer, LARGE_PACKET_BYTES};
 use tokio::sync::{Notify, mpsc};
+
+use super::budget::Budget;
+use crate::{Config, DESCRIPTOR};
 
 /// The size of each read. A connection buffers at most this much input in addition to one packet.
 const READ_BYTES: usize = 16 << 10;
 /// How long a closing connection waits for the client to read pending output.
 const LINGER: Duration = Duration::from_secs(5);
+/// How long a large packet may wait for memory. The client's pings wait behind it, so this is less
+/// than the shortest session timeout that clients commonly use.
+const MEMORY_WAIT_MAX: Duration = Duration::from_secs(3);
 
 /// A message to the group from a client connection or the admin port.
 pub(crate) enum GroupMessage {
@@ -44,6 +51,7 @@ pub(super) type Answer = Box<dyn FnOnce(String)>;
 pub(crate) struct Client {
     pub(super) outbox: Rc<Outbox>,
     switch: Rc<ReadSwitch>,
+    lingering: Meter,
 }
 
 /// Pauses and resumes reading from a connection.
@@ -59,24 +67,49 @@ impl Client {
         self.switch.changed.notify_one();
     }
 
-    /// Closes the connection once pending output is sent, or after `LINGER`.
+    /// Closes the connection once pending output is sent, or after `LINGER`. Much output is dropped
+    /// at once if other closing connections hold too much.
     pub(crate) fn end(self) {
         self.outbox.flush();
         self.outbox.close();
-        if !self.outbox.is_broken() {
-            tokio::task::spawn_local(async move {
-                tokio::time::sleep(LINGER).await;
+        let large = self.outbox.backlog().saturating_sub(READ_BYTES) as u64;
+        match self.lingering.try_take(large.min(self.lingering.limit())) {
+            _ if self.outbox.is_broken() => {}
+            Some(taken) => drop(tokio::task::spawn_local(async move {
+                _ = tokio::time::timeout(LINGER, self.outbox.ended()).await;
                 self.outbox.abort();
-            });
+                drop(taken);
+            })),
+            None => self.outbox.abort(),
         }
     }
 }
 
-/// Per-connection limits.
-#[derive(Clone, Copy, Debug)]
+/// The limits that apply outside the group.
+#[derive(Clone)]
 pub(crate) struct ClientLimits {
-    pub(crate) packet_bytes_max: usize,
-    pub(crate) backlog_bytes_max: usize,
+    packet_bytes_max: usize,
+    backlog_bytes_max: usize,
+    /// A connection reads this much before it lets the group see its requests, and pause it.
+    turn_bytes: usize,
+    /// The memory for large packets.
+    requests: ClientMemory,
+    /// The output of closing connections.
+    lingering: Meter,
+}
+
+impl ClientLimits {
+    pub(crate) fn new(config: &Config, budget: &Budget, budgets: &Budgets) -> Self {
+        let bytes = budget.request_bytes;
+        let requests = budgets.meter(DESCRIPTOR.name, "requests", Unit::Bytes, bytes);
+        Self {
+            packet_bytes_max: config.packet_bytes_max,
+            backlog_bytes_max: config.client_backlog_bytes_max,
+            turn_bytes: (bytes as usize / 512).max(READ_BYTES),
+            requests: ClientMemory::new(requests, "`request_bytes_max` of `[zookeeper]`"),
+            lingering: Meter::unlisted("lingering", Unit::Bytes, budget.limits.reply_bytes / 4),
+        }
+    }
 }
 
 /// Numbers new connections, and distributes them among the threads that serve them.
@@ -97,7 +130,7 @@ impl Dispatcher {
 
     pub(crate) fn dispatch(&self, accepted: Accepted) {
         self.last_id.update(|id| id + 1);
-        let (connection, limits) = (ConnectionId(self.last_id.get()), self.limits);
+        let (connection, limits) = (ConnectionId(self.last_id.get()), self.limits.clone());
         self.queues[thread_of(connection, self.queues.len())].run(move |queue| {
             let new = NewConnection { connection, limits, queue: queue.clone() };
             tokio::task::spawn_local(async move {
@@ -131,14 +164,17 @@ impl NewConnection {
         let channel = Rc::new(channel);
         let outbox = Outbox::start(channel.clone(), self.limits.backlog_bytes_max);
         let switch = Rc::new(ReadSwitch::default());
-        let client = Client { outbox: outbox.clone(), switch: switch.clone() };
+        let lingering = self.limits.lingering.clone();
+        let client = Client { outbox: outbox.clone(), switch: switch.clone(), lingering };
         self.queue.push(GroupMessage::Connected { connection, client });
         let (peer, port) = (peer.ip(), peer.port());
         let opened = ClientRequest::Opened { connection, peer, port, secret, certificate };
         self.queue.push(GroupMessage::Request(opened));
 
+        let eviction = Eviction::default();
         let end = tokio::select! {
-            end = self.read(&channel, &switch) => end,
+            end = self.read(&channel, &switch, &eviction) => end,
+            () = eviction.wait() => End::Broken,
             () = outbox.ended() => End::Broken,
         };
         if end == End::HalfClosed {
@@ -148,29 +184,52 @@ impl NewConnection {
             outbox.ended().await;
         }
         self.queue.push(GroupMessage::Request(ClientRequest::Closed { connection }));
+        // The connection counts towards the port's limit until its socket is closed.
+        outbox.ended().await;
+    }
+
+    /// Moves the beginning of a large packet to a buffer of the packet's size, once there is memory
+    /// for the packet and for the command that it becomes.
+    async fn make_room(&self, bytes: usize, buffer: &mut BytesMut) -> Option<Reserved> {
+        let reserved = self.limits.requests.reserve(2 * bytes, MEMORY_WAIT_MAX).await?;
+        let begun = std::mem::replace(buffer, BytesMut::with_capacity(bytes));
+        buffer.extend_from_slice(&begun);
+        Some(reserved)
     }
 
     /// Reads packets until EOF, an error or a malformed packet.
-    async fn read(&self, channel: &Channel, switch: &ReadSwitch) -> End {
+    async fn read(&self, channel: &Channel, switch: &ReadSwitch, eviction: &Eviction) -> End {
         let mut framer = Framer::new(self.limits.packet_bytes_max);
         let mut buffer = BytesMut::new();
         // Check for buffered data, because the first request may have arrived together with the end
         // of the TLS handshake.
         let mut more = channel.may_hold_more();
+        let (mut large, mut turn) = (None, 0);
         loop {
+            if turn >= self.limits.turn_bytes {
+                turn = 0;
+                tokio::task::yield_now().await;
+            }
             // Apply backpressure by not reading while the service has paused this client.
-            while switch.closed.get() {
+            while large.is_none() && switch.closed.get() {
                 switch.changed.notified().await;
+            }
+            let awaited = Framer::awaited_bytes(&buffer).filter(|_| large.is_none());
+            if let Some(bytes) = awaited.filter(|bytes| *bytes > LARGE_PACKET_BYTES) {
+                large = self.make_room(bytes, &mut buffer).await;
+                let Some(reserved) = &mut large else { return End::Broken };
+                reserved.await_client(eviction);
             }
             if more {
                 tokio::task::coop::consume_budget().await;
             } else if channel.readable().await.is_err() {
                 return End::Broken;
             }
-            buffer.reserve(READ_BYTES);
+            buffer.reserve(if large.is_some() { 0 } else { READ_BYTES });
             match channel.try_read(&mut buffer) {
                 Ok(0) => return End::HalfClosed,
-                Ok(_) => more = channel.may_hold_more(),
+                Ok(_) if large.is_some() => more = channel.may_hold_more(),
+                Ok(bytes) => (more, turn) = (channel.may_hold_more(), turn + bytes),
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {
                     more = false;
                     // Free the buffer when it is empty, so that idle connections do not hold on to
@@ -185,18 +244,31 @@ impl NewConnection {
                 Err(error) if error.kind() == ErrorKind::UnexpectedEof => return End::HalfClosed,
                 Err(_) => return End::Broken,
             }
-            if !self.take_packets(&mut framer, &mut buffer) {
+            if !self.take_packets(&mut framer, &mut buffer, &mut large) {
                 return End::Broken;
             }
         }
     }
 
     /// Forwards all complete packets. Returns false if one is malformed.
-    fn take_packets(&self, framer: &mut Framer, buffer: &mut BytesMut) -> bool {
+    /// `large` is the memory of the first packet, if it has a buffer of its own.
+    fn take_packets(
+        &self,
+        framer: &mut Framer,
+        buffer: &mut BytesMut,
+        large: &mut Option<Reserved>,
+    ) -> bool {
         let connection = self.connection;
         loop {
             let request = match framer.next(buffer) {
-                Ok(Some(Frame::Packet(packet))) => ClientRequest::Packet { connection, packet },
+                Ok(Some(Frame::Packet(mut packet))) => {
+                    if let Some(mut reserved) = large.take() {
+                        reserved.client_is_done();
+                        packet = reserved.attach(packet);
+                        *buffer = BytesMut::from(&buffer[..]);
+                    }
+                    ClientRequest::Packet { connection, packet }
+                }
                 Ok(Some(Frame::FourLetterWord(word))) => {
                     ClientRequest::FourLetterWord { connection, word, by_administrator: false }
                 }
@@ -217,6 +289,7 @@ enum End {
     /// The socket reached EOF. The client may still be reading, because a half-close looks the same
     /// as a full close to the receiver.
     HalfClosed,
-    /// The connection failed, or the client sent a malformed packet.
+    /// The connection failed, the client sent a malformed packet, or there was no memory for a
+    /// large one.
     Broken,
 }

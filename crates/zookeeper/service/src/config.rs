@@ -11,11 +11,13 @@ use quorate_runtime::config::{ConfigError, NodeConfig};
 use quorate_runtime::error::ServeError;
 use quorate_runtime::groups::first_request;
 use quorate_runtime::tls::ClientTls;
+use quorate_zk::limits::Limits;
 use quorate_zk::server::{OpenWords, ServerConfig};
 use quorate_zk::wire::framing::PACKET_BYTES_MAX;
 use serde::{Deserialize, Serialize};
 
 use super::adapter::ensemble;
+use super::budget::Budget;
 use super::conf::conf;
 use crate::PORT;
 
@@ -39,8 +41,8 @@ pub struct Config {
     pub four_letter_words: Vec<String>,
     /// The maximum number of connections from one address; 0 means no limit.
     pub connections_per_address_max: usize,
-    /// The maximum total number of connections; 0 means no limit. At the limit, new connections
-    /// wait.
+    /// The maximum total number of connections. At this limit, new connections wait. With 0, the
+    /// service's share of the node is the limit, at which new connections are closed.
     pub connections_max: usize,
     /// TLS settings for the members' `zookeeper_tls` addresses.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -61,6 +63,21 @@ pub struct Config {
     /// The maximum amount of unsent output per client. A client that exceeds this limit is
     /// disconnected.
     pub client_backlog_bytes_max: usize,
+    /// The memory for znodes and ACLs. For this and the next four keys, 0 means a part of the
+    /// service's share of the node.
+    pub data_bytes_max: u64,
+    /// The maximum number of sessions in the cluster.
+    pub sessions_max: u64,
+    /// The memory for the watches of this node's clients.
+    pub watch_bytes_max: u64,
+    /// The memory for replies that this node's clients have not read yet.
+    pub reply_bytes_max: u64,
+    /// The memory for large requests that have not been answered yet.
+    pub request_bytes_max: u64,
+    /// The maximum number of ephemeral znodes of one session. They are all deleted in one step.
+    pub ephemerals_per_session_max: u64,
+    /// The estimated time for which one request may delay all others.
+    pub request_work_ms_max: u64,
 }
 
 /// Maps each top-level configuration alias to the corresponding key in this table.
@@ -104,12 +121,19 @@ impl Default for Config {
             packet_bytes_max: PACKET_BYTES_MAX,
             listing_bytes_max: PACKET_BYTES_MAX,
             client_backlog_bytes_max: 16 << 20,
+            data_bytes_max: 0,
+            sessions_max: 0,
+            watch_bytes_max: 0,
+            reply_bytes_max: 0,
+            request_bytes_max: 0,
+            ephemerals_per_session_max: Limits::default().ephemerals_per_session,
+            request_work_ms_max: Limits::default().work_ms,
         }
     }
 }
 
 impl Config {
-    pub(super) fn sizes(&self) -> [Setting; 5] {
+    pub(super) fn sizes(&self) -> [Setting; 10] {
         let (packet, listing) = (self.packet_bytes_max as u64, self.listing_bytes_max as u64);
         let backlog = self.client_backlog_bytes_max as u64;
         [
@@ -118,6 +142,11 @@ impl Config {
             bytes("packet_bytes_max", packet, KIB),
             bytes("listing_bytes_max", listing, KIB).or_zero(),
             bytes("client_backlog_bytes_max", backlog, 4 * KIB),
+            bytes("data_bytes_max", self.data_bytes_max, 64 * KIB).or_zero(),
+            bytes("watch_bytes_max", self.watch_bytes_max, 64 * KIB).or_zero(),
+            bytes("reply_bytes_max", self.reply_bytes_max, KIB * KIB).or_zero(),
+            bytes("request_bytes_max", self.request_bytes_max, KIB * KIB).or_zero(),
+            ms("request_work_ms_max", self.request_work_ms_max, 20),
         ]
     }
 
@@ -135,6 +164,7 @@ impl Config {
         &self,
         node: &NodeConfig,
         catalog: Catalog,
+        budget: &Budget,
     ) -> Result<ServerConfig, ServeError> {
         let mut server = ServerConfig::new(NodeId(node.node), first_request()?);
         server.session_timeout_min_ms = self.session_timeout_min_ms;
@@ -162,6 +192,11 @@ impl Config {
         server.connections_per_address_max = self.connections_per_address_max;
         server.unread_bytes_max = self.client_backlog_bytes_max;
         server.listing_bytes_max = self.listing_bytes_max;
+        server.limits = budget.limits;
+        let waiting_bytes = budget.request_bytes as usize;
+        server.bytes_in_flight_total_max = server.bytes_in_flight_total_max.min(waiting_bytes);
+        // One connection cannot take all the memory for watches.
+        server.watch_bytes_max = server.watch_bytes_max.min(budget.limits.watch_bytes as usize / 2);
         server.conf = conf(node, self);
         Ok(server)
     }

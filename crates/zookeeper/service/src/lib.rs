@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | `service` | ports, startup and shutdown |
 //! | `config` | `[zookeeper]` in the configuration |
+//! | `budget` | the limits that follow from the service's share of the node |
 //! | `adapter` | passes requests to the group and routes its replies |
 //! | `clients` | client connections |
 //! | `sockets`, `relay` | writing replies to connections, also across threads |
@@ -16,6 +17,7 @@
 
 mod adapter;
 mod admin;
+mod budget;
 mod clients;
 mod commands;
 mod conf;

@@ -9,6 +9,8 @@ use quorate_runtime::status::Metrics;
 /// become gauges.
 pub(super) fn add(metrics: &mut Metrics, mntr: &str) {
     let pairs = mntr.lines().filter_map(|line| line.strip_prefix("zk_")?.split_once('\t'));
+    // The meters already export the budgets.
+    let pairs = pairs.filter(|(name, _)| !name.starts_with("budget_"));
     let numbers: BTreeMap<&str, &str> =
         pairs.filter(|(_, value)| value.parse::<f64>().is_ok()).collect();
     let distributions: BTreeSet<&str> =

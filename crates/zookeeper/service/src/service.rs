@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use quorate_admin::Web;
 use quorate_contracts::GroupId;
-use quorate_runtime::budget::Weights;
+use quorate_runtime::budget::{Unit, Weights};
 use quorate_runtime::catalog::{Descriptor, MemberKey, ServiceGroup};
 use quorate_runtime::config::{ConfigError, MemberAddress, NodeConfig, units};
 use quorate_runtime::edits::{Author, PendingEdit};
@@ -29,6 +29,7 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 use super::adapter::{ZooKeeperAdapter, election_port};
+use super::budget::{Budget, Meters};
 use super::clients::{ClientLimits, Dispatcher, GroupMessage};
 use super::dashboard::{self, DashboardClient};
 use super::relay::{Relay, Replies};
@@ -88,8 +89,15 @@ const FLUSH_TIMEOUT: Duration = Duration::from_millis(500);
 impl NodeService for Config {
     fn open(&self, node: &mut OpenContext<'_>) -> Result<Option<Start>, ServeError> {
         // The ports share the connection limit.
-        let limit = (self.connections_max > 0).then(|| Limit::waiting(self.connections_max));
-        let options = PortOptions { limit, ..PortOptions::default() };
+        let share = node.budgets.share(DESCRIPTOR.name);
+        let (budget, send_buffer_bytes) = (Budget::new(self, share), share.send_buffer_bytes());
+        let (unit, most) = (Unit::Descriptors, budget.connections);
+        let meter = node.budgets.meter(DESCRIPTOR.name, "connections", unit, most);
+        let limit = Some(match self.connections_max {
+            0 => Limit::metered(meter, ""),
+            _ => Limit::metered_waiting(meter),
+        });
+        let options = PortOptions { limit, send_buffer_bytes, ..PortOptions::default() };
         let mut ports = Vec::new();
         if let Some(address) = node.own.port(PORT) {
             ports.push(
@@ -105,7 +113,7 @@ impl NodeService for Config {
             );
         }
         let config = self.clone();
-        Ok(Some(Box::new(move |node| start(node, &config, ports))))
+        Ok(Some(Box::new(move |node| start(node, &config, &budget, ports))))
     }
 
     fn check(&self, node: &NodeConfig) -> Result<(), ConfigError> {
@@ -137,6 +145,7 @@ impl NodeService for Config {
 fn start(
     node: &mut StartContext<'_>,
     config: &Config,
+    budget: &Budget,
     ports: Vec<Port>,
 ) -> Result<Box<dyn Running>, ServeError> {
     let (queue, serving) = (node.inbox.requests(GroupId::COORDINATION), Rc::new(Notify::new()));
@@ -149,16 +158,13 @@ fn start(
         node.membership.clone(),
         node.disk.clone(),
         relays.iter().map(Replies::new).collect(),
+        Meters::new(node.budgets, &budget.limits),
     );
-    let server = Server::new(config.server(node.config, node.catalog)?);
+    let server = Server::new(config.server(node.config, node.catalog, budget)?);
     let group = (GroupId::COORDINATION, Some("coordination"));
     node.groups.host(group, (Tree::new(), server), adapter)?;
 
-    let limits = ClientLimits {
-        packet_bytes_max: config.packet_bytes_max,
-        backlog_bytes_max: config.client_backlog_bytes_max,
-    };
-    let dispatcher = Dispatcher::new(limits, queues);
+    let dispatcher = Dispatcher::new(ClientLimits::new(config, budget, node.budgets), queues);
     if config.read_only_mode {
         // Accept connections immediately, because read-only clients may connect before this node
         // has caught up. The service decides which clients to admit.

@@ -31,6 +31,8 @@ pub struct Status {
     pub packets_received: u64,
     /// Packets sent to clients.
     pub packets_sent: u64,
+    /// Whether the znodes have used up their memory.
+    pub data_full: bool,
 }
 
 impl Status {
@@ -56,6 +58,7 @@ impl Status {
             digest: format!("{:016x}", tree.digest()),
             packets_received: counted.received,
             packets_sent: counted.sent,
+            data_full: service.is_full(tree),
         }
     }
 }
@@ -67,6 +70,12 @@ impl ServiceStatus for Status {
 
     fn clients(&self) -> Option<(&'static str, &ClientsStatus)> {
         Some((crate::DESCRIPTOR.name, &self.clients))
+    }
+
+    fn writes_refused(&self) -> Option<&str> {
+        self.data_full.then_some(
+            "the znodes have used up their memory; delete some, or raise `data_bytes_max` in `[zookeeper]`",
+        )
     }
 
     fn add_stats(&self, stats: &mut Stats) {

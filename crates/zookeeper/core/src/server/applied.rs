@@ -7,10 +7,12 @@
 use quorate_contracts::{RequestId, ServiceOutput, Time};
 
 use super::connection::{Connection, PendingWrite};
+use super::replies::SMALL;
 use super::statistics::LastRequest;
 use super::{ConnectionId, PROBE_AGAIN, Server, Step};
 use crate::command::{ErrorCode, Event, OpReply, Outcome, Zxid};
-use crate::tree::{Tree, permits, perms};
+use crate::limits::Limit;
+use crate::tree::{Tree, acl_check_ns, permits, perms};
 use crate::wire::{
     ReplyHeader, RequestHeader, multi_reply, notification, opcode, packet, single_reply,
 };
@@ -46,11 +48,16 @@ impl Server {
             Event::SessionEnded { .. } | Event::SessionAttached { .. } => return,
         };
         for connection in self.watches.fire(kind, path) {
-            let may_read = self
-                .connections
-                .get(&connection)
-                .is_some_and(|known| permits(acl, &known.identities, perms::READ));
-            if may_read {
+            let Some(known) = self.connections.get(&connection) else { continue };
+            let check_ns = acl_check_ns(acl.len(), &known.identities);
+            self.replies.ns += check_ns;
+            let may_read = permits(acl, &known.identities, perms::READ);
+            // `write` disconnects the watchers whose notifications take too long. These take time
+            // without many bytes.
+            if (!may_read || check_ns > SMALL as u64) && self.exhausted() == Some(Limit::Work) {
+                self.count_refusal(Limit::Work);
+                self.close(connection, step);
+            } else if may_read {
                 self.write(connection, notification(kind, path, zxid), step);
             }
         }
@@ -172,7 +179,10 @@ impl Server {
 
     /// Answers the reads at the front of the queue.
     pub(super) fn answer_waiting_reads(&mut self, connection: ConnectionId, step: &mut Step) {
-        while let Some((packet, arrived)) = self.take_waiting(connection, Connection::take_read) {
+        loop {
+            self.hold_if_short(connection, None, step.tree);
+            let next = self.take_waiting(connection, Connection::take_read);
+            let Some((packet, arrived)) = next else { break };
             self.answer_read(connection, &packet, arrived, step);
         }
         self.release_held(connection, step);

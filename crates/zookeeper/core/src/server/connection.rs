@@ -69,6 +69,10 @@ pub(super) struct Connection {
     /// If a `TellWhenOut` request is pending, the number of bytes in `unread_bytes` that it will
     /// confirm.
     pub(super) asked_about: Option<usize>,
+    /// When that request was made, on the session clock.
+    pub(super) asked_at: Time,
+    /// Whether the next read waits because the server is short of memory or time.
+    pub(super) is_held: bool,
     pipeline: Pipeline,
     /// The number of queued requests that block later writes.
     gates: usize,
@@ -113,6 +117,8 @@ pub(super) struct PendingWrite {
     /// Opcodes of a multi's operations.
     pub(super) opcodes: Vec<i32>,
     pub(super) proposal: Proposal,
+    /// A large request's packet. The driver counts its memory until it is dropped.
+    pub(super) _packet: Option<Bytes>,
     pub(super) proposed: Time,
     /// Whether the write was proposed more than once. If so, a refusal does not prove that the
     /// write had no effect.
@@ -163,6 +169,8 @@ impl Connection {
             heard: steady,
             unread_bytes: 0,
             asked_about: None,
+            asked_at: steady,
+            is_held: false,
             pipeline: Pipeline::Open,
             gates: 0,
             reconfiguring: None,
@@ -211,6 +219,14 @@ impl Connection {
         self.waiting.len()
     }
 
+    /// The read at the front of the queue.
+    pub(super) fn next_read(&self) -> Option<&Bytes> {
+        match self.waiting.front()? {
+            Waiting::Read { packet, .. } => Some(packet),
+            Waiting::Write(_) => None,
+        }
+    }
+
     /// Returns whether a new read can be answered immediately. If the queue is empty but replies
     /// are blocked, this also stalls the pipeline.
     pub(super) fn admit_read(&mut self) -> bool {
@@ -220,10 +236,10 @@ impl Connection {
         self.waiting.is_empty() && !self.pipeline.is_stalled()
     }
 
-    /// Whether replies are held back because the client is reading slowly or a reconfig is in
-    /// progress.
+    /// Whether replies are held back because the client is reading slowly, the server is short of
+    /// memory or time, or a reconfig is in progress.
     fn are_replies_blocked(&self) -> bool {
-        self.asked_about.is_some() || self.reconfiguring.is_some()
+        self.asked_about.is_some() || self.is_held || self.reconfiguring.is_some()
     }
 
     /// Returns whether a new write can be proposed immediately. If not, records that the write is

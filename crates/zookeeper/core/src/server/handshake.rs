@@ -102,6 +102,8 @@ impl Server {
                 let password = request.password[..].try_into().unwrap_or_default();
                 (SessionId(request.session), *attachment, password)
             }
+            // The leader has refused a new session. The client tries again after a pause.
+            _ if request.session == 0 => return self.close(connection, step),
             _ => return self.refuse(connection, &request, step),
         };
         if let Some(older) = self.sessions.insert(session, connection) {

@@ -19,6 +19,9 @@ use crate::tree::Tree;
 /// this limit gives the server time to handle queued pings before sessions expire.
 const STEP_MAX: Duration = Duration::from_secs(1);
 
+/// The time to propose and replicate one command.
+const PROPOSE_NS: u64 = 10_000;
+
 /// A server's session tracking state.
 #[derive(Debug, Default)]
 pub(super) struct Liveness {
@@ -104,11 +107,15 @@ impl Liveness {
     }
 
     /// Returns the sessions that have timed out. Each of them is scheduled for another check, in
-    /// case its expiry proposal is lost.
-    fn take_expired(&mut self) -> Vec<SessionId> {
+    /// case its expiry proposal is lost. It stops once their `work` has reached `work_max`.
+    fn take_expired(
+        &mut self,
+        mut work_max: u64,
+        work: impl Fn(SessionId) -> u64,
+    ) -> Vec<SessionId> {
         let mut silent = Vec::new();
         while let Some((at, session)) = self.due.first().copied() {
-            if at > self.steady {
+            if at > self.steady || work_max == 0 {
                 break;
             }
             self.due.remove(&(at, session));
@@ -116,6 +123,7 @@ impl Liveness {
                 Some(at) if at > self.steady => self.look_again(session, at),
                 Some(_) => {
                     self.look_again(session, self.steady + STEP_MAX);
+                    work_max = work_max.saturating_sub(work(session));
                     silent.push(session);
                 }
                 None => {}
@@ -203,8 +211,11 @@ impl Server {
         self.close_where(is_silent, step);
     }
 
+    /// Proposes the end of sessions that have timed out. Those that would take too long together
+    /// wait for a later tick.
     pub(super) fn expire_silent(&mut self, step: &mut Step) {
-        for id in self.liveness.take_expired() {
+        let work = |session| PROPOSE_NS + step.tree.end_of_session_ns(session, 0);
+        for id in self.liveness.take_expired(self.spare_ns() / 2, work) {
             if let Some(session) = step.tree.session(id) {
                 let attachment = session.attachment;
                 let proposal = self.new_proposal(|_| Body::Expire { session: id, attachment });
@@ -276,12 +287,12 @@ mod tests {
         pass(&mut liveness, 3_000);
         liveness.grant(session, 4_000);
         pass(&mut liveness, 3_000);
-        assert_eq!(liveness.take_expired(), []);
+        assert_eq!(liveness.take_expired(1, |_| 0), []);
         pass(&mut liveness, 1_000);
-        assert_eq!(liveness.take_expired(), [session]);
-        assert_eq!(liveness.take_expired(), [], "it is proposed again only after a while");
+        assert_eq!(liveness.take_expired(1, |_| 0), [session]);
+        assert_eq!(liveness.take_expired(1, |_| 0), [], "it is proposed again only after a while");
         pass(&mut liveness, 1_000);
-        assert_eq!(liveness.take_expired(), [session]);
+        assert_eq!(liveness.take_expired(1, |_| 0), [session]);
         liveness.remove(session);
         assert_eq!((liveness.expires.len(), liveness.due.len()), (0, 0));
     }

@@ -8,7 +8,9 @@
 //! | `requests` | request dispatch, authentication and backpressure |
 //! | `applied` | replies and notifications for applied entries |
 //! | `reads` | answers from the local tree |
-//! | `no_room` | behaviour on a full disk |
+//! | `admission` | the leader's decision to refuse a write |
+//! | `replies` | the memory and time that replies take |
+//! | `disk_full` | behaviour on a full disk |
 //! | `reconfig` | ensemble changes requested by clients |
 //! | `read_only` | read-only mode without a quorum |
 //! | `watches` | the watch tables |
@@ -30,6 +32,7 @@
 //! The driver handles sockets, framing and the log.
 
 mod admin;
+mod admission;
 mod allowlist;
 mod applied;
 mod connection;
@@ -45,6 +48,7 @@ mod pipeline;
 mod read_only;
 mod reads;
 mod reconfig;
+mod replies;
 mod requests;
 mod sasl;
 mod statistics;
@@ -52,6 +56,7 @@ mod time_of_day;
 mod views;
 mod watches;
 
+use std::cell::{Cell, RefCell};
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -65,15 +70,18 @@ use quorate_contracts::{
 use crate::codec::time_of;
 use crate::command::{Body, Command, ErrorCode, Identity, SessionId};
 use crate::ensemble::{Reconfiguration, config_version};
+use crate::limits::{Limit, Limits};
 use crate::tree::{CONFIG, Tree};
 use crate::wire::framing::PACKET_BYTES_MAX;
 pub use admin::admin_commands;
+use admission::InFlight;
 pub use allowlist::{OpenWords, Word};
 use connection::{Connection, Stage};
 pub use four_letter::HostFacts;
 use liveness::Liveness;
 pub use messages::ServerMessage;
 use monitor::Precision;
+use replies::Replies;
 pub use statistics::Statistics;
 use time_of_day::{TimeOfDay, dated};
 pub use views::{ClientView, WatchView};
@@ -244,6 +252,8 @@ pub struct ServerConfig {
     /// The maximum memory that one connection's watches may use, in bytes. New watches are refused
     /// once this limit is reached.
     pub watch_bytes_max: usize,
+    /// The limits on all clients together.
+    pub limits: Limits,
     /// How often the leader checks for expired TTL znodes and for containers that have become
     /// empty.
     pub reap_interval: Duration,
@@ -285,6 +295,7 @@ impl ServerConfig {
             unread_bytes_max: 16 << 20,
             listing_bytes_max: PACKET_BYTES_MAX,
             watch_bytes_max: 64 << 20,
+            limits: Limits::default(),
             reap_interval: Duration::from_secs(60),
             ensemble: String::new(),
             servers: String::new(),
@@ -323,6 +334,11 @@ pub struct Server {
     /// Maps each pending proposal to the connection that is waiting for it.
     pending: BTreeMap<RequestId, ConnectionId>,
     watches: Watches,
+    replies: Replies,
+    /// Changed by `before_append`, which has only a shared reference.
+    in_flight: RefCell<InFlight>,
+    /// The number of refusals at each limit.
+    refusals: [Cell<u64>; Limit::ALL.len()],
     liveness: Liveness,
     statistics: Statistics,
     host: HostFacts,
@@ -377,6 +393,8 @@ const PROPOSE_AGAIN: Duration = Duration::from_millis(1_000);
 const PROBE_AGAIN: Duration = Duration::from_millis(200);
 /// The batch size for deleting expired containers and TTL znodes.
 const REAP_MAX: usize = 1_000;
+/// The time to format the answer to a four-letter command.
+const WORD_NS_PER_BYTE: u64 = 10;
 /// The handshake timeout.
 const HELLO_MAX: Duration = Duration::from_secs(10);
 /// How long an idle connection stays open after its session timeout has passed.
@@ -393,6 +411,9 @@ impl Server {
             sessions: BTreeMap::new(),
             pending: BTreeMap::new(),
             watches: Watches::default(),
+            replies: Replies::default(),
+            in_flight: RefCell::default(),
+            refusals: Default::default(),
             liveness: Liveness::default(),
             statistics: Statistics::default(),
             host: HostFacts::default(),
@@ -445,38 +466,6 @@ impl Server {
         proposal
     }
 
-    /// Sends a packet. A client that stops reading is disconnected when its backlog exceeds the limit.
-    fn write(&mut self, connection: ConnectionId, bytes: Bytes, step: &mut Step) {
-        let Some(known) = self.connections.get_mut(&connection) else { return };
-        self.statistics.sent += 1;
-        known.statistics.sent += 1;
-        self.statistics.responses.add(bytes.len());
-        // Check the limit before adding this reply, so that a single oversized reply can still be
-        // sent.
-        if known.unread_bytes > self.config.unread_bytes_max {
-            return self.close(connection, step);
-        }
-        known.unread_bytes += bytes.len();
-        let unread = known.unread_bytes;
-        step.reply(ClientReply::Write { connection, bytes });
-        if unread > self.config.unread_bytes_quiet && known.asked_about.is_none() {
-            known.asked_about = Some(unread);
-            step.reply(ClientReply::TellWhenOut { connection });
-        }
-    }
-
-    /// Resumes sending replies after a slow client has read its backlog.
-    fn handle_drained(&mut self, connection: ConnectionId, step: &mut Step) {
-        let Some(known) = self.connections.get_mut(&connection) else { return };
-        known.unread_bytes -= known.asked_about.take().unwrap_or(0);
-        known.heard = self.liveness.steady();
-        if let Some(session) = known.session() {
-            self.liveness.touch(session);
-        }
-        self.answer_waiting_reads(connection, step);
-        self.resume_reading(connection, step);
-    }
-
     /// Closes a connection after sending pending data.
     fn close(&mut self, connection: ConnectionId, step: &mut Step) {
         if self.connections.contains_key(&connection) {
@@ -498,6 +487,7 @@ impl Server {
         let Some(gone) = self.connections.remove(&connection) else { return };
         self.watches.forget(connection);
         self.waiting_bytes -= gone.waiting_bytes;
+        self.replies.unread_bytes -= gone.unread_bytes;
         if let Stage::Ahead { request, .. } = &gone.stage {
             self.ahead.remove(&(request.last_zxid_seen, connection));
         }
@@ -624,6 +614,7 @@ impl Server {
         self.report_touched(step);
         self.close_unsustained(step);
         self.close_silent(step);
+        self.reclaim_reply_memory(step);
         if self.leads() {
             self.expire_silent(step);
             self.reap(step);
@@ -653,16 +644,19 @@ impl Service for Server {
         newest: Option<&[u8]>,
         tree: &Tree,
     ) -> Proposal {
+        let proposal = self.admit(proposal, newest.is_none(), tree);
         let newest = newest.and_then(time_of).unwrap_or_else(|| tree.newest_ms());
         dated(proposal, newest, self.time_of_day.unix_ms(now))
     }
 
     fn deadline(&self) -> Option<(Time, &'static str)> {
-        Some((self.tick_at, "session timeout check"))
+        let held = self.held_reads_due().filter(|due| *due < self.tick_at);
+        Some(held.map_or((self.tick_at, "session timeout check"), |due| (due, "held reads")))
     }
 
     fn step(&mut self, now: Time, input: ServiceInput<'_, Self>, tree: &Tree, out: &mut Outputs) {
         self.liveness.advance(now);
+        self.replies.advance(now);
         if let ServiceInput::WallClock { unix_ms } = input {
             self.time_of_day = TimeOfDay::set(now, unix_ms);
         }
@@ -672,7 +666,8 @@ impl Service for Server {
             ServiceInput::Wake if self.tick_at <= now => self.tick(step),
             ServiceInput::Wake | ServiceInput::WallClock { .. } => {}
             ServiceInput::Requested(request) => self.handle_request(request, step),
-            ServiceInput::Applied { id, outcome, events, .. } => {
+            ServiceInput::Applied { at, id, outcome, events } => {
+                self.in_flight.get_mut().applied(at.term);
                 self.tell_events(events, step);
                 self.handle_applied(id, outcome, step);
                 self.admit_late_comers(step);
@@ -688,9 +683,13 @@ impl Service for Server {
             ServiceInput::Members { voters, learners, .. } => {
                 self.set_members(&voters, &learners, step);
             }
-            ServiceInput::Leader { leader, .. } => self.set_leader(leader, step),
+            ServiceInput::Leader { leader, term } => {
+                *self.in_flight.get_mut() = InFlight::new(term);
+                self.set_leader(leader, step);
+            }
             ServiceInput::Received { from, message } => self.handle_message(from, message, step),
         }
+        self.release_held_reads(step);
     }
 }
 
@@ -698,13 +697,13 @@ impl Server {
     fn handle_request(&mut self, request: ClientRequest, step: &mut Step) {
         match request {
             ClientRequest::Opened { connection, peer, port, secret, certificate } => {
-                let like = self.per_address.entry(peer).or_default();
+                let like = self.per_address.get(&peer).copied().unwrap_or(0);
                 let limit = self.config.connections_per_address_max;
-                if limit > 0 && *like >= limit || self.part == Part::Stranger {
+                if limit > 0 && like >= limit || self.part == Part::Stranger {
                     step.reply(ClientReply::Close { connection });
                     return;
                 }
-                *like += 1;
+                self.per_address.insert(peer, like + 1);
                 let mut opened = Connection::new(peer, port, secret, self.liveness.steady());
                 let proven = certificate.map(|id| Identity { scheme: "x509".into(), id });
                 let is_super = proven.is_some()
@@ -722,9 +721,13 @@ impl Server {
                 self.with(connection, |c| c.statistics.received += 1);
                 let answer = if by_administrator {
                     self.answer_word(step.now, word, Precision::Microseconds, step.tree)
+                } else if self.exhausted() == Some(Limit::Work) {
+                    self.count_refusal(Limit::Work);
+                    "The server is busy (request_work_ms_max); try again.\n".to_owned()
                 } else {
                     self.answer_client(step.now, word, step.tree)
                 };
+                self.replies.ns += WORD_NS_PER_BYTE * answer.len() as u64;
                 let bytes = answer.into();
                 self.statistics.sent += 1;
                 step.reply(ClientReply::Write { connection, bytes });

@@ -6,6 +6,7 @@ use quorate_contracts::{DiskSpace, Histogram, Time};
 
 use super::Server;
 use super::four_letter::{VERSION, decimal};
+use crate::limits::LimitUse;
 use crate::tree::Tree;
 
 /// The precision of reported durations.
@@ -63,6 +64,7 @@ impl Server {
         self.traffic(&mut lines);
         self.holdings(&mut lines, tree);
         self.host_lines(&mut lines);
+        self.limit_lines(&mut lines, tree);
         if self.leads() {
             self.leader_lines(now, &mut lines);
         }
@@ -109,6 +111,14 @@ impl Server {
         lines.line("approximate_data_size", tree.data_bytes());
         lines.line("global_sessions", tree.sessions().len());
         lines.line("local_sessions", 0);
+    }
+
+    fn limit_lines(&self, lines: &mut Lines, tree: &Tree) {
+        for LimitUse { limit, used, max, refusals } in self.limit_use(tree) {
+            for (what, value) in [("used", used), ("limit", max), ("refusals", refusals)] {
+                lines.line(&format!("budget_{}_{what}", limit.name()), value);
+            }
+        }
     }
 
     fn host_lines(&self, lines: &mut Lines) {

@@ -6,11 +6,17 @@ use quorate_contracts::Time;
 use super::watches::Table;
 use super::{ConnectionId, Server, Step};
 use crate::command::{ErrorCode, Identity, Stat, Zxid};
-use crate::tree::{Tree, Znode};
+use crate::limits::Limit;
+use crate::tree::{Tree, Znode, acl_check_ns};
 use crate::wire::{
     JuteWriter, ReplyHeader, Request, RequestHeader, SetWatches, multi_end, multi_error,
     multi_header, notification, opcode, packet,
 };
+
+/// The memory for watches that each connection gets, whatever the others use.
+const OWN_WATCH_BYTES: usize = 8 << 10;
+/// The time to list a child, in addition to the bytes of its name.
+const CHILD_NS: u64 = 50;
 
 fn write_data(znode: &Znode<'_>, out: &mut JuteWriter) {
     out.buffer(znode.data());
@@ -20,11 +26,6 @@ fn write_data(znode: &Znode<'_>, out: &mut JuteWriter) {
 /// Builds the notification for an event that a client missed while it was disconnected.
 fn missed(kind: i32, path: &str) -> Bytes {
     notification(kind, path, Zxid::UNKNOWN)
-}
-
-fn write_children(znode: &Znode<'_>, out: &mut JuteWriter) {
-    out.count(znode.stat().num_children as usize);
-    znode.children().for_each(|name| out.str(name));
 }
 
 /// The user name of an identity, without the password hash.
@@ -62,6 +63,15 @@ impl Server {
             return self.reconfigure(connection, (header, arrived), wanted, step);
         }
         self.account(step.now, connection, header, arrived, step.tree);
+        if let Some(limit) = self.exhausted()
+            && self.is_costly(connection, &request, step.tree)
+        {
+            self.count_refusal(limit);
+            return match request {
+                Request::SetWatches(_) => self.close(connection, step),
+                _ => self.reply_error(connection, header, limit.error(), step),
+            };
+        }
         // Fast path: the results of the most common reads are encoded directly into the reply
         // packet.
         match request {
@@ -92,7 +102,9 @@ impl Server {
         }
         let mut reply = JuteWriter::with_capacity(112);
         ReplyHeader::ok(header.xid, step.tree.last_zxid()).encode(&mut reply);
-        match self.answer_other(connection, &request, step.tree, &mut reply) {
+        let answered = self.answer_other(connection, &request, step.tree, &mut reply);
+        self.replies.ns += reply.len() as u64;
+        match answered {
             Ok(()) if self.is_too_long(reply.len()) => {
                 self.reply_error(connection, header, ErrorCode::Marshalling, step);
             }
@@ -109,7 +121,7 @@ impl Server {
         watch: bool,
         step: &mut Step,
     ) {
-        let found = step.tree.readable(path, self.identities(connection));
+        let found = self.readable(connection, path, step.tree);
         let watched = found.is_ok() && watch;
         match self.watch(connection, watched, Table::Data, path).and(found) {
             Ok(znode) => {
@@ -133,7 +145,7 @@ impl Server {
         let found = if path.contains('\0') {
             Err(ErrorCode::BadArguments)
         } else {
-            step.tree.readable(path, self.identities(connection))
+            self.readable(connection, path, step.tree)
         };
         let watched = watch && matches!(found, Ok(_) | Err(ErrorCode::NoNode));
         match self.watch(connection, watched, Table::Data, path).and(found) {
@@ -154,9 +166,9 @@ impl Server {
         step: &mut Step,
     ) {
         let ok = ReplyHeader::ok(header.xid, step.tree.last_zxid());
-        let listing = step.tree.readable(path, self.identities(connection)).and_then(|znode| {
+        let listing = self.readable(connection, path, step.tree).and_then(|znode| {
             let reply = packet(ok, |body| {
-                write_children(&znode, body);
+                self.write_children(&znode, body);
                 if stat {
                     body.stat(&znode.stat());
                 }
@@ -168,6 +180,38 @@ impl Server {
             Ok(reply) => self.write(connection, reply, step),
             Err(error) => self.reply_error(connection, header, error, step),
         }
+    }
+
+    fn readable<'t>(
+        &mut self,
+        connection: ConnectionId,
+        path: &str,
+        tree: &'t Tree,
+    ) -> Result<Znode<'t>, ErrorCode> {
+        let identities = self.connections.get(&connection).map_or(&[][..], |it| &it.identities);
+        self.replies.readable(tree, path, identities)
+    }
+
+    /// Lists a znode's children. It stops once the reply is too long to be sent.
+    fn write_children(&mut self, znode: &Znode<'_>, out: &mut JuteWriter) {
+        out.count(znode.stat().num_children as usize);
+        for name in znode.children() {
+            if self.is_too_long(out.len()) {
+                break;
+            }
+            self.replies.ns += CHILD_NS + name.len() as u64;
+            out.str(name);
+        }
+    }
+
+    /// Fails once a request with many paths has taken too long. `began_ns` is the round's work
+    /// before the request.
+    fn check_work(&self, began_ns: u64) -> Result<(), ErrorCode> {
+        if self.replies.ns - began_ns <= self.config.limits.work_ns() {
+            return Ok(());
+        }
+        self.count_refusal(Limit::Work);
+        Err(Limit::Work.error())
     }
 
     /// Whether a reply of this size is too large for clients.
@@ -199,22 +243,26 @@ impl Server {
         reads: &[(i32, &str)],
         step: &mut Step,
     ) {
-        let identities = self.identities(connection);
+        let began_ns = self.replies.ns;
         let mut reply = JuteWriter::with_capacity(112);
         ReplyHeader::ok(header.xid, step.tree.last_zxid()).encode(&mut reply);
         for (opcode, path) in reads {
-            match step.tree.readable(path, identities) {
+            if let Err(error) = self.check_work(began_ns) {
+                return self.reply_error(connection, header, error, step);
+            }
+            match self.readable(connection, path, step.tree) {
                 Ok(znode) if *opcode == opcode::GET_DATA => {
                     multi_header(&mut reply, *opcode, 0);
                     write_data(&znode, &mut reply);
                 }
                 Ok(znode) => {
                     multi_header(&mut reply, *opcode, 0);
-                    write_children(&znode, &mut reply);
+                    self.write_children(&znode, &mut reply);
                 }
                 Err(error) => multi_error(error as i32, &mut reply),
             }
             if reply.len() > self.config.unread_bytes_max || self.is_too_long(reply.len()) {
+                self.replies.ns += reply.len() as u64;
                 return self.reply_error(connection, header, ErrorCode::Marshalling, step);
             }
         }
@@ -230,15 +278,17 @@ impl Server {
         tree: &Tree,
         reply: &mut JuteWriter,
     ) -> Result<(), ErrorCode> {
-        let identities = self.identities(connection);
+        let identities = self.connections.get(&connection).map_or(&[][..], |it| &it.identities);
         match request {
             Request::GetAcl { path } => {
                 let znode = tree.znode(path).ok_or(ErrorCode::NoNode)?;
+                self.replies.ns += 2 * acl_check_ns(znode.acl().len(), identities);
                 reply.acl(&znode.acl_for(identities)?);
                 reply.stat(&znode.stat());
             }
             Request::ListAfter { path, name } => {
-                let names = self.piece_of_listing(tree.readable(path, identities)?, name);
+                let znode = self.replies.readable(tree, path, identities)?;
+                let names = self.piece_of_listing(znode, name);
                 write_strings(&names.ok_or(ErrorCode::NoNode)?, reply);
             }
             Request::GetEphemerals { prefix } => {
@@ -247,7 +297,7 @@ impl Server {
                 write_strings(&paths, reply);
             }
             Request::GetAllChildrenNumber { path } => {
-                reply.count(tree.readable(path, identities)?.descendants());
+                reply.count(self.replies.readable(tree, path, identities)?.descendants());
             }
             Request::WhoAmI => {
                 reply.count(identities.len());
@@ -295,6 +345,7 @@ impl Server {
         watches: &SetWatches<'_>,
         step: &mut Step,
     ) -> Result<(), ErrorCode> {
+        self.charge_for_watches(connection, watches, step.tree)?;
         let since = watches.relative_zxid;
         // If the client is not allowed to read a znode, treat the znode as unchanged. The watch is
         // still set, but the client learns nothing about the znode.
@@ -338,7 +389,25 @@ impl Server {
         Ok(())
     }
 
-    /// Sets a watch, subject to the per-connection limit (ZK-20).
+    /// Counts the work of checking the ACLs of the watched znodes, and fails if it is too much.
+    fn charge_for_watches(
+        &mut self,
+        connection: ConnectionId,
+        watches: &SetWatches<'_>,
+        tree: &Tree,
+    ) -> Result<(), ErrorCode> {
+        let paths = watches.data.iter().chain(&watches.exist).chain(&watches.child);
+        let entries = paths.map(|path| tree.znode(path).map_or(1, |znode| znode.acl().len()));
+        let ns = acl_check_ns(entries.sum(), self.identities(connection));
+        if ns > self.config.limits.work_ns() {
+            self.count_refusal(Limit::Work);
+            return Err(Limit::Work.error());
+        }
+        self.replies.ns += ns;
+        Ok(())
+    }
+
+    /// Sets a watch, subject to the limits of the connection and of the server (ZK-20).
     fn watch(
         &mut self,
         connection: ConnectionId,
@@ -349,8 +418,13 @@ impl Server {
         if !wanted || !self.connections.contains_key(&connection) {
             return Ok(());
         }
-        if self.watches.bytes_of(connection) + path.len() > self.config.watch_bytes_max {
-            return Err(ErrorCode::QuotaExceeded);
+        let own = self.watches.bytes_of(connection) + path.len();
+        let all = (self.watches.bytes() + path.len()) as u64;
+        let is_full = own > self.config.watch_bytes_max
+            || own > OWN_WATCH_BYTES && all > self.config.limits.watch_bytes;
+        if is_full && !self.watches.contains(connection, table, path) {
+            self.count_refusal(Limit::Watches);
+            return Err(Limit::Watches.error());
         }
         self.watches.add(connection, table, path);
         Ok(())

@@ -10,11 +10,22 @@ use super::connection::{Connection, Gate, PendingWrite, Stage, Waiting};
 use super::sasl::Exchange;
 use super::{ClientReply, ConnectionId, Server, Step};
 use crate::command::{Body, ErrorCode, Identity, Op, Zxid};
+use crate::wire::framing::LARGE_PACKET_BYTES;
 use crate::wire::{ReplyHeader, Request, RequestHeader, packet};
 
 /// The limit on the total size of a client's identities. A limit is needed because they are
 /// included in every write.
 const IDENTITY_BYTES_MAX: usize = 16 << 10;
+
+/// Prepares a packet for a queue. A small one is copied, so that it does not pin the larger receive
+/// buffer.
+fn kept(packet: &Bytes) -> Bytes {
+    large(packet).unwrap_or_else(|| Bytes::copy_from_slice(packet))
+}
+
+fn large(packet: &Bytes) -> Option<Bytes> {
+    (packet.len() > LARGE_PACKET_BYTES).then(|| packet.clone())
+}
 
 impl Server {
     pub(super) fn handle_packet(
@@ -49,10 +60,9 @@ impl Server {
     /// Buffers a packet that arrives during the handshake and pauses the connection until the
     /// session exists. This is needed for the Java Netty client, which is used for TLS. That client
     /// sends credentials, watches and requests right after its connect request.
-    fn keep_early(&mut self, connection: ConnectionId, packet: &[u8], step: &mut Step) {
+    fn keep_early(&mut self, connection: ConnectionId, packet: &Bytes, step: &mut Step) {
         let Some(known) = self.connections.get_mut(&connection) else { return };
-        // Copy the packet so that it does not pin the larger receive buffer.
-        known.early.push(Bytes::copy_from_slice(packet));
+        known.early.push(kept(packet));
         if !std::mem::replace(&mut known.paused, true) {
             step.reply(ClientReply::Pause { connection });
         }
@@ -78,10 +88,10 @@ impl Server {
             Request::Ping | Request::Auth { .. } | Request::Sasl { .. } => {
                 self.answer_at_once(connection, header, &request, step);
             }
-            Request::Write(op) => self.propose(connection, header, op, Vec::new(), step),
+            Request::Write(op) => self.propose(connection, (header, &packet), op, Vec::new(), step),
             Request::Multi(ops) => {
                 let (opcodes, ops) = ops.into_iter().unzip();
-                self.propose(connection, header, Op::Multi(ops), opcodes, step);
+                self.propose(connection, (header, &packet), Op::Multi(ops), opcodes, step);
             }
             Request::Reconfig(_) => {
                 self.read_in_turn(connection, (packet, Gate::Turn), step);
@@ -148,12 +158,12 @@ impl Server {
         (packet, gate): (Bytes, Gate),
         step: &mut Step,
     ) {
+        self.hold_if_short(connection, Some(&packet), step.tree);
         let Some(known) = self.connections.get_mut(&connection) else { return };
         if known.admit_read() && !matches!(gate, Gate::Barrier(_)) {
             return self.answer_read(connection, &packet, step.now, step);
         }
-        // Copy the packet so that it does not pin the larger receive buffer.
-        let packet = Bytes::copy_from_slice(&packet);
+        let packet = kept(&packet);
         self.wait(connection, Waiting::Read { packet, arrived: step.now, gate });
     }
 
@@ -161,7 +171,7 @@ impl Server {
     fn propose(
         &mut self,
         connection: ConnectionId,
-        header: RequestHeader,
+        (header, packet): (RequestHeader, &Bytes),
         op: Op<'_>,
         opcodes: Vec<i32>,
         step: &mut Step,
@@ -181,6 +191,7 @@ impl Server {
             header,
             opcodes,
             proposal,
+            _packet: large(packet),
             proposed: step.now,
             again: false,
             arrived: step.now,

@@ -25,13 +25,16 @@ pub(super) enum Table {
 const DELETED: i32 = 2;
 const CHILDREN_CHANGED: i32 = 4;
 
+/// The watcher type that stands for all kinds.
+const ANY: i32 = 3;
+
 /// Returns the watch tables for a watcher type. The types are 1 (children), 2 (data), 3 (any), 4
 /// (persistent) and 5 (recursive).
 fn tables(kind: i32) -> &'static [Table] {
     match kind {
         1 => &[Table::Child],
         2 => &[Table::Data],
-        3 => &[Table::Data, Table::Child, Table::Persistent, Table::Recursive],
+        ANY => &[Table::Data, Table::Child, Table::Persistent, Table::Recursive],
         4 => &[Table::Persistent],
         5 => &[Table::Recursive],
         _ => &[],
@@ -39,7 +42,7 @@ fn tables(kind: i32) -> &'static [Table] {
 }
 
 /// The approximate amount of memory that a watch uses, excluding its path.
-const OVERHEAD: usize = 200;
+const OVERHEAD: usize = 320;
 
 /// All watches of a server.
 #[derive(Debug, Default)]
@@ -48,6 +51,7 @@ pub(super) struct Watches {
     by_connection: BTreeMap<ConnectionId, Own>,
     count: usize,
     recursive: usize,
+    bytes: usize,
 }
 
 /// The watches of one connection and their memory usage.
@@ -60,6 +64,22 @@ struct Own {
 impl Watches {
     pub(super) fn len(&self) -> usize {
         self.count
+    }
+
+    /// The approximate amount of memory that all watches use.
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Whether a connection has this watch.
+    pub(super) fn contains(&self, connection: ConnectionId, table: Table, path: &str) -> bool {
+        self.by_path.get(path).is_some_and(|all| all.contains(&(table, connection)))
+    }
+
+    /// The watches of one kind on exactly this path.
+    fn in_table(&self, table: Table, path: &str) -> impl Iterator<Item = (Table, ConnectionId)> {
+        let range = (table, ConnectionId(0))..=(table, ConnectionId(u64::MAX));
+        self.by_path.get(path).map(|all| all.range(range)).into_iter().flatten().copied()
     }
 
     /// The number of connections that have watches.
@@ -113,6 +133,7 @@ impl Watches {
         let watchers = self.by_path.entry(path.clone()).or_default();
         if watchers.insert((table, connection)) {
             self.count += 1;
+            self.bytes += path.len() + OVERHEAD;
             self.recursive += usize::from(table == Table::Recursive);
             let own = self.by_connection.entry(connection).or_default();
             own.bytes += path.len() + OVERHEAD;
@@ -133,10 +154,12 @@ impl Watches {
             Table::Persistent => true,
             Table::Recursive => kind != CHILDREN_CHANGED,
         };
-        let watchers: Vec<(Table, ConnectionId)> = self
-            .by_path
-            .get(at)
-            .map_or(Vec::new(), |all| all.iter().filter(|(t, _)| fires(*t)).copied().collect());
+        let watchers: Vec<(Table, ConnectionId)> = if self.by_path.contains_key(at) {
+            let firing = tables(ANY).iter().filter(|table| fires(**table));
+            firing.flat_map(|table| self.in_table(*table, at)).collect()
+        } else {
+            Vec::new()
+        };
         for (table, connection) in watchers {
             told.insert(connection);
             if matches!(table, Table::Data | Table::Child) {
@@ -152,8 +175,7 @@ impl Watches {
     fn fire_recursive(&self, at: &str, told: &mut BTreeSet<ConnectionId>) {
         let mut above = path::parent(at);
         while let Some(ancestor) = above {
-            let watchers = self.by_path.get(ancestor).into_iter().flatten();
-            told.extend(watchers.filter(|(t, _)| *t == Table::Recursive).map(|(_, c)| *c));
+            told.extend(self.in_table(Table::Recursive, ancestor).map(|(_, c)| c));
             above = path::parent(ancestor);
         }
     }
@@ -166,9 +188,7 @@ impl Watches {
 
     /// Whether a client has a watch of the given kind on this path.
     pub(super) fn has(&self, connection: ConnectionId, path: &str, kind: i32) -> bool {
-        let watchers = self.by_path.get(path);
-        let has = |table: &Table| watchers.is_some_and(|all| all.contains(&(*table, connection)));
-        tables(kind).iter().any(has)
+        tables(kind).iter().any(|table| self.contains(connection, *table, path))
     }
 
     /// Removes all watches of a connection.
@@ -195,6 +215,7 @@ impl Watches {
         let was_there = watchers.remove(&(table, connection));
         if was_there {
             self.count -= 1;
+            self.bytes -= path.len() + OVERHEAD;
             self.recursive -= usize::from(table == Table::Recursive);
         }
         if watchers.is_empty() {

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
+use super::cost::acl_bytes;
 use crate::command::{AclEntry, AclList, ErrorCode, Identity};
 
 /// Permission bits.
@@ -43,6 +44,8 @@ pub(crate) struct AclTable {
     /// This map is used only for lookups and is never iterated over.
     ids: hashbrown::HashMap<AclList, AclId>,
     digest: u64,
+    /// The approximate memory of all lists.
+    bytes: u64,
 }
 
 #[derive(Clone, Debug)]
@@ -76,6 +79,7 @@ impl AclTable {
             shared.users -= 1;
             if shared.users == 0 {
                 self.digest = self.digest.wrapping_sub(digest_of(id, &shared.list));
+                self.bytes -= acl_bytes(&shared.list);
                 self.ids.remove(&shared.list);
                 self.free.insert(id);
                 *place = None;
@@ -92,6 +96,7 @@ impl AclTable {
         }
         self.free.remove(&id);
         self.digest = self.digest.wrapping_add(digest_of(id, &list));
+        self.bytes += acl_bytes(&list);
         self.ids.insert(list.clone(), id);
         self.lists[id.0 as usize] = Some(Shared { list, users: 0 });
     }
@@ -106,6 +111,15 @@ impl AclTable {
     pub(crate) fn iter(&self) -> impl Iterator<Item = (AclId, &AclList)> {
         let places = (0..).map(AclId).zip(&self.lists);
         places.filter_map(|(id, place)| Some((id, &place.as_ref()?.list)))
+    }
+
+    /// Whether any znode has this list.
+    pub(crate) fn contains(&self, list: &[AclEntry]) -> bool {
+        self.ids.contains_key(list)
+    }
+
+    pub(crate) fn bytes(&self) -> u64 {
+        self.bytes
     }
 
     /// The sum of the lists' hashes.

@@ -8,6 +8,7 @@
 
 mod acl;
 mod bootstrap;
+mod cost;
 mod node;
 mod perform;
 mod plan;
@@ -30,6 +31,7 @@ pub(crate) use acl::masked;
 use acl::{AclId, AclTable};
 pub use acl::{anyone, permits, perms};
 pub use bootstrap::StartPosition;
+pub(crate) use cost::{Cost, acl_check_ns};
 use node::{Kind, Node, Nodes, Slot};
 pub use read::Znode;
 use restore::Restoring;
@@ -65,6 +67,8 @@ pub struct Tree {
     digest: u64,
     bytes: u64,
     ephemerals: u64,
+    /// The memory of the sessions' lists of ephemeral znodes.
+    ephemeral_bytes: u64,
     snapshotting: Option<Snapshotting>,
     restoring: Option<Restoring>,
     reapable: reap::Reapable,
@@ -121,6 +125,7 @@ impl Tree {
             digest: 0,
             bytes: 0,
             ephemerals: 0,
+            ephemeral_bytes: 0,
             snapshotting: None,
             restoring: None,
             reapable: reap::Reapable::default(),
@@ -146,6 +151,7 @@ impl Tree {
                     creation: (*server, *nonce),
                     nonces: BTreeMap::new(),
                     ephemerals: Default::default(),
+                    ephemeral_weight: 0,
                 };
                 let session_id = SessionId(id);
                 self.add_session(session_id, session);

@@ -1,5 +1,6 @@
 //! Applies validated operations. This phase cannot fail.
 
+use super::cost::{EPHEMERAL_BYTES, ephemeral_weight};
 use super::node::{Kind, Node, Slot};
 use super::plan::{Planned, next_version};
 use super::quota::Usage;
@@ -70,8 +71,10 @@ impl Tree {
         self.save_for_snapshot(slot);
         if let Kind::Ephemeral(session) = node.kind() {
             self.ephemerals += 1;
+            self.ephemeral_bytes += EPHEMERAL_BYTES + node.path().len() as u64;
             if let Some(session) = self.sessions.get_mut(&session) {
                 session.ephemerals.insert(node.path().into());
+                session.ephemeral_weight += ephemeral_weight(node.path());
             }
         }
         self.digest = self.digest.wrapping_add(node.digest());
@@ -100,8 +103,11 @@ impl Tree {
         parent.into_iter().for_each(|parent| self.mark_reapable(parent));
         if let Kind::Ephemeral(session) = node.kind() {
             self.ephemerals -= 1;
-            if let Some(session) = self.sessions.get_mut(&session) {
-                session.ephemerals.remove(node.path());
+            self.ephemeral_bytes -= EPHEMERAL_BYTES + path.len() as u64;
+            if let Some(session) = self.sessions.get_mut(&session)
+                && session.ephemerals.remove(path)
+            {
+                session.ephemeral_weight -= ephemeral_weight(path);
             }
         }
         self.digest = self.digest.wrapping_sub(node.digest());

@@ -97,6 +97,7 @@ impl<'t> Planner<'t> {
             Op::SetData { path, data, version } => self.set_data(path, *data, *version),
             Op::SetAcl { path, acl, version } => self.set_acl(path, acl, *version),
             Op::Check { path, version } => self.check(path, *version),
+            Op::Refused(limit) => Err(limit.error()),
             Op::BadFlags | Op::Multi(_) | Op::Sync { .. } | Op::CloseSession => {
                 Err(ErrorCode::BadArguments)
             }

@@ -78,6 +78,16 @@ fn subject<'p>(path: &'p str, name: &str) -> Option<&'p str> {
     (last == name && !subject.is_empty()).then_some(subject)
 }
 
+/// Returns the subtree that is counted when a znode is created at `path`, if there is one.
+pub(super) fn counted_by(path: &str) -> Option<&str> {
+    subject(path, STATS)
+}
+
+/// Whether a znode holds the limits or the usage of a quota.
+pub(super) fn describes_quota(path: &str) -> bool {
+    subject(path, LIMITS).or(subject(path, STATS)).is_some()
+}
+
 /// Looks up `key` in `key=value` pairs. Returns -1 if the key is missing.
 fn value(data: &[u8], key: &str) -> i64 {
     let text = std::str::from_utf8(data).unwrap_or_default();

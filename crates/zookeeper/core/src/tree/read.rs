@@ -30,6 +30,11 @@ impl<'t> Znode<'t> {
         self.tree.acl(self.node.acl)
     }
 
+    /// Returns the znode if the caller may read it.
+    pub(crate) fn readable_by(self, identities: &[Identity]) -> Result<Self, ErrorCode> {
+        if permits(self.acl(), identities, perms::READ) { Ok(self) } else { Err(ErrorCode::NoAuth) }
+    }
+
     /// Returns the ACL in the form that the caller is allowed to see. The caller needs READ or
     /// ADMIN permission.
     pub fn acl_for(&self, identities: &[Identity]) -> Result<Vec<AclEntry>, ErrorCode> {
@@ -83,12 +88,7 @@ impl Tree {
 
     /// The znode at `path`, if it exists and the caller may read it.
     pub fn readable(&self, path: &str, identities: &[Identity]) -> Result<Znode<'_>, ErrorCode> {
-        let znode = self.znode(path).ok_or(ErrorCode::NoNode)?;
-        if permits(znode.acl(), identities, perms::READ) {
-            Ok(znode)
-        } else {
-            Err(ErrorCode::NoAuth)
-        }
+        self.znode(path).ok_or(ErrorCode::NoNode)?.readable_by(identities)
     }
 
     /// The last transaction applied.

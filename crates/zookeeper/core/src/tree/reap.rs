@@ -20,6 +20,12 @@ pub(super) struct Reapable {
     due: BTreeSet<(i64, Slot)>,
 }
 
+impl Reapable {
+    pub(super) fn len(&self) -> usize {
+        self.spent.len() + self.due.len()
+    }
+}
+
 /// Returns the expiry time of a TTL znode that has no children, or `None` for any other znode.
 fn due(node: &Node) -> Option<i64> {
     match node.kind() {

@@ -196,6 +196,7 @@ fn decode_session(input: &mut WireReader<'_>) -> Result<(SessionId, Session), Ma
             (0..count).map(nonce).collect::<Result<_, Malformed>>()?
         },
         ephemerals: Default::default(),
+        ephemeral_weight: 0,
     };
     Ok((id, session))
 }

@@ -28,6 +28,8 @@ pub struct Session {
     pub(crate) nonces: BTreeMap<NodeId, RequestId>,
     /// The paths of the session's ephemeral znodes, in the order in which they will be deleted.
     pub(crate) ephemerals: BTreeSet<Rc<str>>,
+    /// The number of ephemeral znodes, in which a long or deep path counts as several.
+    pub(crate) ephemeral_weight: u64,
 }
 
 /// All sessions.

@@ -6,6 +6,10 @@ use thiserror::Error;
 /// ZooKeeper's own default for `jute.maxbuffer`.
 pub const PACKET_BYTES_MAX: usize = 0xf_ffff;
 
+/// A packet above this size gets a buffer of its own. The server keeps that buffer until it has
+/// answered the request, so the driver can limit the memory of all large requests.
+pub const LARGE_PACKET_BYTES: usize = 16 << 10;
+
 /// A unit of client input.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Frame {
@@ -43,6 +47,12 @@ impl Framer {
     /// Creates a framer that rejects packets larger than `limit` bytes.
     pub fn new(limit: usize) -> Self {
         Self { limit, fresh: true }
+    }
+
+    /// After [`Self::next`] has found no complete frame: the length of the packet that has begun to
+    /// arrive, with its prefix.
+    pub fn awaited_bytes(input: &[u8]) -> Option<usize> {
+        Some(4 + u32::from_be_bytes(*input.first_chunk()?) as usize)
     }
 
     /// Removes the next complete frame from `input`. An invalid length is rejected before the body is buffered.

@@ -401,7 +401,7 @@ impl Op<'_> {
                 out.int(*version);
             }
             Op::Sync { path } => out.str(path),
-            Op::Multi(_) | Op::CloseSession | Op::BadFlags => {}
+            Op::Multi(_) | Op::CloseSession | Op::BadFlags | Op::Refused(_) => {}
         }
     }
 }

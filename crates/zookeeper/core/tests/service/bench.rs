@@ -11,6 +11,7 @@ use quorate_contracts::{
 };
 use quorate_zk::command::{Body, Command, ErrorCode, Op, Stat, Zxid};
 use quorate_zk::ensemble::Reconfiguration;
+use quorate_zk::limits::{Limit, LimitUse};
 use quorate_zk::server::{
     ClientReply, ClientRequest, ConnectionId, Server, ServerConfig, ServerMessage,
 };
@@ -44,6 +45,8 @@ pub(crate) struct Bench {
     pub(crate) keep_proposals: bool,
     /// Whether to drop client writes.
     pub(crate) lossy: bool,
+    /// Whether server 0 sees each proposal before it is appended, as a leader does.
+    pub(crate) admits: bool,
 }
 
 /// A server with its own copy of the tree.
@@ -128,6 +131,7 @@ impl Bench {
             reconfigures: Vec::new(),
             keep_proposals: false,
             lossy: false,
+            admits: false,
         }
     }
 
@@ -219,7 +223,14 @@ impl Bench {
             matches!(command.body, Body::Write { .. })
         };
         let lossy = self.lossy;
-        self.log.extend(self.proposed.drain(..).filter(|proposal| !(lossy && is_write(proposal))));
+        for mut proposal in self.proposed.drain(..).filter(|it| !(lossy && is_write(it))) {
+            if self.admits {
+                let TestServer { server, tree, applied } = &self.servers[0];
+                let newest = self.log[*applied..].last().map(Proposal::command);
+                proposal = server.before_append(self.now, proposal, newest, tree);
+            }
+            self.log.push(proposal);
+        }
     }
 
     /// Makes the leader refuse a proposal.
@@ -298,6 +309,10 @@ impl Bench {
             }
             self.settle();
         }
+    }
+
+    pub(crate) fn limit_use(&self, at: usize, limit: Limit) -> LimitUse {
+        self.servers[at].server.limit_use(self.tree(at))[limit as usize]
     }
 
     pub(crate) fn tree(&self, at: usize) -> &Tree {

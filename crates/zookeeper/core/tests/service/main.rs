@@ -3,6 +3,7 @@
 mod access;
 mod as_zookeeper;
 mod bench;
+mod budget;
 mod ensemble;
 mod full_disk;
 mod fuzz;

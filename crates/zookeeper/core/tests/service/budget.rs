@@ -1,0 +1,242 @@
+//! Tests that floods are refused, and that other clients are still served.
+
+use quorate_contracts::{NodeId, ServiceInput, StateMachine};
+use quorate_zk::command::{AclEntry, CreateMode, Identity, Op};
+use quorate_zk::limits::{Limit, Limits};
+use quorate_zk::tree::{anyone, perms};
+use quorate_zk::wire::{ConnectRequest, opcode};
+
+use crate::bench::{Bench, Client};
+use crate::order::create;
+
+/// Creates two servers. Only the leader has these limits.
+fn limited(change: impl Fn(&mut Limits)) -> Bench {
+    let mut bench = Bench::configured(2, |config| {
+        config.requests_in_flight_max = 1_000;
+        if config.node == NodeId(1) {
+            change(&mut config.limits);
+        }
+    });
+    bench.admits = true;
+    bench
+}
+
+fn create_with<'a>(path: &'a str, data: &'a [u8], acl: Vec<AclEntry>) -> Op<'a> {
+    Op::Create { path, data: Some(data), acl, mode: CreateMode::Persistent }
+}
+
+fn open_acl() -> Vec<AclEntry> {
+    vec![AclEntry { perms: perms::ALL, identity: anyone() }]
+}
+
+/// An ACL that grants everything to everybody, after 999 other entries.
+fn long_acl() -> Vec<AclEntry> {
+    let user = |n| Identity { scheme: "digest".into(), id: format!("u{n}:h") };
+    (0..999).map(|n| AclEntry { perms: 1, identity: user(n) }).chain(open_acl()).collect()
+}
+
+fn run(bench: &mut Bench, client: Client, opcode: i32, op: &Op<'_>) -> String {
+    bench.write(client, 1, opcode, op);
+    bench.settle();
+    bench.story(client).concat()
+}
+
+#[test]
+fn writes_in_flight_count_and_a_refusal_keeps_the_sessions_order() {
+    let mut bench = limited(|limits| limits.data_bytes = 25_000);
+    let (client, _) = bench.client(1);
+    for (xid, path) in (1..).zip(["/a", "/b", "/c"]) {
+        bench.write(client, xid, opcode::CREATE, &create_with(path, &[0; 10_000], open_acl()));
+    }
+    bench.read(client, 4, opcode::EXISTS, "/c", false);
+    bench.write(client, 5, opcode::DELETE, &Op::Delete { path: "/a", version: -1 });
+    bench.settle();
+    assert_eq!(bench.story(client), ["1 ok", "2 ok", "3 error -125", "4 error -101", "5 ok"]);
+    assert_eq!(bench.tree(0).digest(), bench.tree(1).digest());
+    assert!(bench.word(0, *b"mntr").contains("zk_budget_data_refusals\t1\n"));
+    let again = create_with("/c", &[0; 10_000], open_acl());
+    assert_eq!(run(&mut bench, client, opcode::CREATE, &again), "1 ok");
+}
+
+#[test]
+fn a_full_tree_accepts_what_does_not_grow_it() {
+    let mut bench = limited(|limits| limits.data_bytes = 12_000);
+    let (client, _) = bench.client(0);
+    let large = create_with("/a", &[0; 10_000], open_acl());
+    let set = |data| Op::SetData { path: "/a", data: Some(data), version: -1 };
+    for (opcode, op, expected) in [
+        (opcode::CREATE, &large, "1 ok"),
+        (opcode::CREATE, &large, "1 error -110"),
+        (opcode::SET_DATA, &set(&[1; 10_000]), "1 ok"),
+        (opcode::SET_DATA, &set(&[1; 11_000]), "1 error -125"),
+        (opcode::SET_ACL, &Op::SetAcl { path: "/a", acl: long_acl(), version: -1 }, "1 error -125"),
+    ] {
+        assert_eq!(run(&mut bench, client, opcode, op), expected);
+    }
+}
+
+#[test]
+fn a_follower_applies_writes_beyond_its_own_limit() {
+    let mut bench = Bench::configured(2, |config| {
+        config.limits.data_bytes = if config.node == NodeId(1) { 1 << 20 } else { 1 };
+    });
+    bench.admits = true;
+    let (client, _) = bench.client(1);
+    let op = create("/a", CreateMode::Persistent);
+    assert_eq!(run(&mut bench, client, opcode::CREATE, &op), "1 ok");
+}
+
+#[test]
+fn deleting_gives_back_all_memory() {
+    let mut bench = limited(|_| {});
+    let (client, _) = bench.client(0);
+    let empty = bench.tree(0).memory_bytes();
+    run(&mut bench, client, opcode::CREATE, &create("/e", CreateMode::Ephemeral));
+    run(
+        &mut bench,
+        client,
+        opcode::SET_ACL,
+        &Op::SetAcl { path: "/e", acl: long_acl(), version: -1 },
+    );
+    assert!(bench.tree(0).memory_bytes() > empty + 80_000);
+    run(&mut bench, client, opcode::CLOSE_SESSION, &Op::CloseSession);
+    assert_eq!(bench.tree(0).memory_bytes(), empty);
+}
+
+#[test]
+fn at_the_limit_of_sessions_only_new_ones_are_refused() {
+    let mut bench = limited(|limits| limits.sessions = 1);
+    let (_, first) = bench.client(0);
+    let new = ConnectRequest { timeout_ms: 6_000, password: vec![0; 16], ..Default::default() };
+    let refused = bench.open(1);
+    assert!(bench.join(refused, &new).is_none() && bench.is_closed(refused));
+    let old = ConnectRequest { session: first.session, password: first.password.into(), ..new };
+    let moved = bench.open(1);
+    assert_eq!(bench.join(moved, &old).map(|response| response.session), Some(first.session));
+}
+
+#[test]
+fn a_session_has_a_limit_of_ephemeral_znodes() {
+    let mut bench = limited(|limits| limits.ephemerals_per_session = 2);
+    let [(greedy, _), (other, _)] = [1, 1].map(|server| bench.client(server));
+    let op = create("/e", CreateMode::EphemeralSequential);
+    (1..=3).for_each(|xid| bench.write(greedy, xid, opcode::CREATE, &op));
+    assert_eq!(run(&mut bench, other, opcode::CREATE, &op), "1 ok");
+    assert_eq!(bench.story(greedy), ["1 ok", "2 ok", "3 error -125"]);
+}
+
+#[test]
+fn large_sessions_do_not_all_end_in_one_tick() {
+    let mut bench = limited(|limits| limits.work_ms = 1);
+    let op = create("/e", CreateMode::EphemeralSequential);
+    for _ in 0..3 {
+        let (client, _) = bench.client(0);
+        bench.multi(client, 1, &[(opcode::CREATE, &op); 300]);
+        bench.settle();
+        bench.hang_up(client);
+    }
+    let mut left = vec![bench.tree(0).ephemerals()];
+    for _ in 0..40 {
+        bench.pass(250);
+        left.push(bench.tree(0).ephemerals());
+    }
+    left.dedup();
+    assert_eq!(left, [900, 600, 300, 0]);
+}
+
+#[test]
+fn requests_that_multiply_their_work_are_refused() {
+    let mut bench = limited(|limits| limits.work_ms = 20);
+    let (client, _) = bench.client(0);
+    let check = Op::Check { path: "/a", version: -1 };
+    // The long ACL has not been applied when the leader sees the multis.
+    bench.write(client, 1, opcode::CREATE, &create_with("/a", b"", long_acl()));
+    bench.multi(client, 2, &[(opcode::CHECK, &check); 1_000]);
+    bench.multi(client, 3, &[(opcode::CHECK, &check); 10]);
+    let limits = create_with("/zookeeper/quota/a/zookeeper_limits", &[b','; 1_000], open_acl());
+    bench.write(client, 4, opcode::CREATE, &limits);
+    bench.settle();
+    bench.ask(client, 5, opcode::MULTI_READ, |out| {
+        for _ in 0..1_000 {
+            out.int(opcode::GET_CHILDREN);
+            out.bool(false);
+            out.int(-1);
+            out.str("/a");
+            out.bool(false);
+        }
+        out.int(-1);
+        out.bool(true);
+        out.int(-1);
+    });
+    let expected = ["1 ok", "2 error -127", "3 ok", "4 error -127", "5 error -127"];
+    assert_eq!(bench.story(client), expected);
+}
+
+#[test]
+fn costly_reads_are_spread_over_rounds() {
+    let mut bench = limited(|_| {});
+    let (client, _) = bench.client(0);
+    run(&mut bench, client, opcode::CREATE, &create_with("/a", b"", long_acl()));
+    (0..900).for_each(|xid| bench.read(client, xid, opcode::EXISTS, "/a", false));
+    let first = bench.story(client).len();
+    bench.settle();
+    let first = first + bench.story(client).len();
+    assert!(first < 900, "{first}");
+    bench.now = bench.now.next();
+    bench.step(0, ServiceInput::Wake);
+    bench.settle();
+    assert_eq!(first + bench.story(client).len(), 900);
+}
+
+#[test]
+fn clients_that_do_not_read_lose_their_memory_to_those_that_do() {
+    let mut bench = limited(|limits| limits.reply_bytes = 400_000);
+    let (good, _) = bench.client(0);
+    run(&mut bench, good, opcode::CREATE, &create_with("/a", &[0; 50_000], open_acl()));
+    let flood: Vec<Client> = (0..20).map(|_| bench.client(0).0).collect();
+    for client in &flood {
+        bench.stall(*client, true);
+        (0..5).for_each(|xid| bench.read(*client, xid, opcode::GET_DATA, "/a", false));
+    }
+    assert!(flood.iter().map(|client| bench.unread(*client)).sum::<usize>() < 260_000);
+    bench.read(good, 2, opcode::EXISTS, "/a", false);
+    bench.read(good, 3, opcode::GET_DATA, "/a", false);
+    assert_eq!(bench.story(good), ["2 ok"]);
+    bench.pass(1_500);
+    assert_eq!(bench.story(good), ["3 ok"]);
+    assert!(bench.is_closed(flood[0]) && bench.limit_use(0, Limit::Replies).refusals > 0);
+}
+
+#[test]
+fn events_that_fan_out_stay_within_the_memory_for_replies() {
+    let mut bench = limited(|limits| limits.reply_bytes = 100_000);
+    let (writer, _) = bench.client(1);
+    let watchers: Vec<Client> = (0..10).map(|_| bench.client(0).0).collect();
+    for watcher in &watchers {
+        bench.stall(*watcher, true);
+        bench.ask(*watcher, 1, opcode::ADD_WATCH, |out| {
+            out.str("/");
+            out.int(1);
+        });
+    }
+    let op = create("/a", CreateMode::PersistentSequential);
+    bench.multi(writer, 1, &[(opcode::CREATE, &op); 2_000]);
+    bench.settle();
+    assert_eq!(bench.story(writer), ["1 ok"]);
+    assert!(bench.is_closed(watchers[0]) && bench.limit_use(0, Limit::Replies).used < 120_000);
+}
+
+#[test]
+fn watches_share_a_limit_but_every_client_may_set_a_few() {
+    let mut bench = Bench::configured(1, |config| {
+        (config.watch_bytes_max, config.limits.watch_bytes) = (1 << 20, 20_000);
+    });
+    let [(greedy, _), (modest, _)] = [0, 0].map(|server| bench.client(server));
+    (0..100).for_each(|n| bench.read(greedy, n, opcode::EXISTS, &format!("/{n}"), true));
+    assert_eq!(bench.story(greedy).last().map(String::as_str), Some("99 error -125"));
+    bench.read(greedy, 1, opcode::EXISTS, "/0", true);
+    bench.read(modest, 1, opcode::EXISTS, "/other", true);
+    assert_eq!([bench.story(greedy), bench.story(modest)], [["1 error -101"]; 2]);
+    [greedy, modest].into_iter().for_each(|client| bench.hang_up(client));
+    assert_eq!(bench.limit_use(0, Limit::Watches).used, 0);
+}
