@@ -47,7 +47,8 @@ pub(crate) enum Head {
         range: Extent,
     },
     /// The payload is a prefix of the requested range. It is empty if the sender has no intact
-    /// bytes.
+    /// bytes. If the sender is only short of memory or descriptors, it first sends an empty reply
+    /// whose id has all bits inverted. A build that does not expect that reply ignores it.
     Fetched {
         id: u64,
     },

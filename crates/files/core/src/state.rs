@@ -2,7 +2,8 @@
 //! proposer's next batch number.
 //!
 //! A log entry is a numbered batch of one proposer's commands. Batches are applied at most once and
-//! in order, so a proposer can safely resend them after an election. A snapshot is
+//! in order, so a proposer can safely resend them after an election. The leader adds its limit on the
+//! namespace's memory, so all replicas refuse the same commands. A snapshot is
 //! `format: u32 | length: u32 | tables`, followed by the namespace's snapshot.
 
 use std::convert::Infallible;
@@ -16,6 +17,8 @@ use quorate_contracts::{
 use quorate_namespace::{Command, Done, Namespace, Outcome};
 
 pub(crate) const FORMAT: u32 = 1;
+/// The format of an entry whose batch is preceded by the leader's limit on the namespace's memory.
+const LIMITED_FORMAT: u32 = 2;
 const RECOVERY: &[u8] = b"recovered";
 /// How many runs of each node are remembered, so that delayed batches from before a restart are
 /// recognized.
@@ -104,11 +107,11 @@ impl State {
         batch.number == next || (batch.oldest && batch.number > next)
     }
 
-    fn execute(&mut self, at: LogIndex, item: Item) -> Outcome {
+    fn execute(&mut self, item: Item, limit: u64) -> Outcome {
         let servers = &mut self.tables.servers;
         match item {
             Item::Namespace { command } => {
-                return self.namespace.apply(at, &command, &mut Vec::new());
+                return self.namespace.apply_within(&command, limit);
             }
             Item::Register { node } if servers.iter().any(|(known, _)| *known == node) => {}
             Item::Register { node } => servers.push((node, false)),
@@ -127,6 +130,18 @@ impl State {
 /// chunk file is never mistaken for a replica of a new chunk.
 pub fn recovery_entry(node: NodeId) -> Bytes {
     Proposal::encode(node, RequestId(0), |out| out.raw(RECOVERY)).into_data()
+}
+
+/// Adds the limit on the namespace's memory to a proposed batch.
+pub(crate) fn limited(proposal: Proposal, limit: u64) -> Proposal {
+    let Some(batch) = proposal.command().strip_prefix(&FORMAT.to_be_bytes()) else {
+        return proposal;
+    };
+    Proposal::encode(proposal.origin(), proposal.id(), |out| {
+        out.u32(LIMITED_FORMAT);
+        out.u64(limit);
+        out.raw(batch);
+    })
 }
 
 impl Tables {
@@ -161,17 +176,23 @@ impl StateMachine for State {
     type Outcome = Option<Applied>;
     type Event = Infallible;
 
-    fn apply(&mut self, at: LogIndex, entry: &[u8], _: &mut Vec<Infallible>) -> Option<Applied> {
+    fn apply(&mut self, _: LogIndex, entry: &[u8], _: &mut Vec<Infallible>) -> Option<Applied> {
         if entry == RECOVERY {
             let _ = self.namespace.execute(&Command::SkipIds);
             return None;
         }
-        let (format, batch) = WireReader::from_slice(entry).get::<(u32, Batch)>().ok()?;
-        if format != FORMAT || !self.is_due(&batch) {
+        let mut entry = WireReader::from_slice(entry);
+        let limit = match entry.u32().ok()? {
+            FORMAT => u64::MAX,
+            LIMITED_FORMAT => entry.u64().ok()?,
+            _ => return None,
+        };
+        let batch: Batch = entry.get().ok()?;
+        if !self.is_due(&batch) {
             return None;
         }
         self.tables.advance(batch.proposer, batch.number.saturating_add(1));
-        let outcomes = batch.items.into_iter().map(|item| self.execute(at, item)).collect();
+        let outcomes = batch.items.into_iter().map(|item| self.execute(item, limit)).collect();
         Some(Applied { proposer: batch.proposer, number: batch.number, outcomes })
     }
 
@@ -237,6 +258,16 @@ mod tests {
                 .concat();
         assert_eq!(state.tables.save(), saved);
         assert_eq!(Tables::load(&mut &saved[..]).unwrap().servers, [(NodeId(2), true)]);
+    }
+
+    #[test]
+    fn a_batch_of_format_2_has_a_limit_before_it() {
+        let proposal = Proposal::encode(NodeId(1), RequestId(1), |out| out.raw(&entry(0, true)));
+        let stored = [&[0, 0, 0, 2, 0, 0, 0, 0, 0, 0, 0, 77], &entry(0, true)[4..]].concat();
+        assert_eq!(limited(proposal, 77).command(), stored);
+        let mut state = State::default();
+        assert!(state.apply(LogIndex(1), &stored, &mut Vec::new()).is_some());
+        assert_eq!(state.servers(), [(NodeId(2), true)]);
     }
 
     #[test]

@@ -51,10 +51,13 @@ pub enum ErrorKind {
     Fenced,
     /// Any other cause, such as an exceeded limit.
     Other,
+    /// The namespace has used up its memory.
+    MemoryFull,
 }
 wire_format!(Ordered: enum ErrorKind {
     1 => NotFound, 2 => Exists, 3 => NotDirectory, 4 => NotEmpty, 5 => Denied, 6 => InvalidPath, 7 => InvalidArgument,
     8 => NameTooLong, 9 => NameQuota, 10 => SpaceQuota, 11 => Acl, 12 => Snapshot, 13 => ReadOnly, 14 => Fenced, 15 => Other,
+    16 => MemoryFull,
 });
 
 impl fmt::Display for Error {

@@ -15,13 +15,14 @@
 //! | layer | files |
 //! | --- | --- |
 //! | interface | `command.rs`, `query.rs`, `error.rs`, `inode.rs`, `extent.rs`, `machine.rs` |
-//! | operations | `edits/`, `reading.rs`, `retries.rs`, `garbage.rs` |
+//! | operations | `edits/`, `reading.rs`, `retries.rs`, `garbage.rs`, `budget.rs` |
 //! | paths and permissions | `resolve.rs`, `access.rs`, `acl.rs` |
 //! | directory entries, file contents, chunks | `versions.rs`, `contents.rs`, `chunks.rs` |
 //! | sorted tables of packed rows | `schema.rs`, `store/`, `codec.rs` |
 
 mod access;
 mod acl;
+mod budget;
 mod chunks;
 mod codec;
 mod command;

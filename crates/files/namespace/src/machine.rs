@@ -31,8 +31,19 @@ const STEPS_PER_COLLECT: usize = 2_048;
 impl Namespace {
     /// Applies a command.
     pub fn execute(&mut self, command: &Command) -> Outcome {
+        self.execute_within(command, u64::MAX)
+    }
+
+    /// Applies an encoded command. An edit that adds data is refused if [`Self::memory_bytes`]
+    /// exceeds `limit`.
+    pub fn apply_within(&mut self, command: &[u8], limit: u64) -> Outcome {
+        let command = Command::read_versioned(&mut WireReader::from_slice(command));
+        self.execute_within(&command.map_err(|why| error!(Other, "The command is {why}"))?, limit)
+    }
+
+    fn execute_within(&mut self, command: &Command, limit: u64) -> Outcome {
         let outcome = match command {
-            Command::Edit(edit) => self.edit_once(edit),
+            Command::Edit(edit) => self.edit_once(edit, limit),
             Command::Allocate { replication } => Ok(Done::Chunk(self.allocate(*replication))),
             Command::Seal { chunks } => {
                 chunks.iter().for_each(|&chunk| self.seal(chunk));
@@ -84,8 +95,7 @@ impl StateMachine for Namespace {
     type Event = Infallible;
 
     fn apply(&mut self, _: LogIndex, command: &[u8], _: &mut Vec<Infallible>) -> Outcome {
-        let command = Command::read_versioned(&mut WireReader::from_slice(command));
-        self.execute(&command.map_err(|why| error!(Other, "The command is {why}"))?)
+        self.apply_within(command, u64::MAX)
     }
 
     fn digest(&self) -> u64 {

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::access::{EXECUTE, READ};
+use crate::budget::entry_bytes;
 use crate::command::{CallId, Caller, Change};
 use crate::error::{Result, ensure, error};
 use crate::extent::Extent;
@@ -14,6 +15,7 @@ use crate::state::Namespace;
 use crate::versions::{CURRENT, Version, successor};
 
 const PAGE_ENTRIES: usize = 1_000;
+const PAGE_BYTES: usize = 1 << 20;
 const PAGE_EXTENTS: usize = 16_384;
 
 /// A sentinel epoch that marks a `.snapshot` directory. Such a directory uses its parent's inode.
@@ -94,9 +96,16 @@ impl Namespace {
             return Ok(Answer::Listing { entries: vec![(String::new(), version.0)], remaining: 0 });
         }
         let mut all = self.entries(&query.caller, &version, &query.path, after)?;
-        let page = all.by_ref().take(PAGE_ENTRIES);
-        let entries = page.map(|(name, (inode, _))| (name.to_owned(), inode)).collect();
-        Ok(Answer::Listing { entries, remaining: all.take(PAGE_ENTRIES).count() as u64 })
+        let (mut entries, mut bytes) = (Vec::new(), 0);
+        while entries.len() < PAGE_ENTRIES
+            && bytes < PAGE_BYTES
+            && let Some((name, (inode, _))) = all.next()
+        {
+            bytes += entry_bytes(name, &inode);
+            entries.push((name.to_owned(), inode));
+        }
+        let remaining = all.take(entries.len()).count() as u64;
+        Ok(Answer::Listing { entries, remaining })
     }
 
     fn read(
@@ -122,10 +131,13 @@ impl Namespace {
     fn walk(&self, query: &Query, after: &str) -> Result<Answer> {
         let (top, top_path) = (self.find(query)?, query.path.trim_end_matches('/'));
         if let Some(file) = top.0.file() {
-            return Ok(Answer::Walked { files: vec![self.walked(top_path, file)], next: None });
+            return Ok(Answer::Walked {
+                files: vec![self.walked(top_path, file, &mut 0)],
+                next: None,
+            });
         }
         let mut stack = self.resume_walk(&query.caller, top, top_path, after)?;
-        let (mut files, mut visited) = (Vec::new(), 0);
+        let (mut files, mut visited, mut extents) = (Vec::new(), 0, 0);
         while let Some((parent, entries)) = stack.last_mut() {
             let Some((name, version)) = entries.next() else {
                 stack.pop();
@@ -133,13 +145,13 @@ impl Namespace {
             };
             let path = format!("{parent}/{name}");
             match version.0.file() {
-                Some(file) => files.push(self.walked(&path, file)),
+                Some(file) => files.push(self.walked(&path, file, &mut extents)),
                 None => {
                     stack.push((path.clone(), self.entries(&query.caller, &version, &path, "")?))
                 }
             }
             visited += 1;
-            if visited == PAGE_ENTRIES {
+            if visited == PAGE_ENTRIES || extents >= PAGE_EXTENTS {
                 return Ok(Answer::Walked {
                     files,
                     next: Some(path[top_path.len() + 1..].to_owned()),
@@ -168,9 +180,11 @@ impl Namespace {
         Ok(stack)
     }
 
-    fn walked(&self, path: &str, file: File) -> WalkedFile {
-        let chunks: BTreeSet<_> =
-            self.extents(file, 0..file.length).map(|extent| extent.chunk).collect();
+    /// Describes a file, and adds the number of its extents to `count`.
+    fn walked(&self, path: &str, file: File, count: &mut usize) -> WalkedFile {
+        let extents = self.extents(file, 0..file.length).inspect(|_| *count += 1);
+        let mut chunks = BTreeSet::new();
+        chunks.extend(extents.map(|extent| extent.chunk));
         let File { length, replication, .. } = file;
         WalkedFile { path: path.to_owned(), length, replication, chunks: Vec::from_iter(chunks) }
     }

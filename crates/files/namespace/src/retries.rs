@@ -12,10 +12,10 @@ const CLIENTS_MAX: u64 = 65_536;
 const MESSAGE_BYTES_MAX: usize = 512;
 
 impl Namespace {
-    pub(crate) fn edit_once(&mut self, edit: &Edit) -> Outcome {
-        let Some(id) = edit.id else { return self.edit(edit) };
+    pub(crate) fn edit_once(&mut self, edit: &Edit, limit: u64) -> Outcome {
+        let Some(id) = edit.id else { return self.edit_within(edit, limit) };
         self.earlier_outcome(id).unwrap_or_else(|| {
-            let outcome = self.edit(edit);
+            let outcome = self.edit_within(edit, limit);
             if !outcome.as_ref().is_err_and(|error| error.kind == ErrorKind::Fenced) {
                 self.remember(id, outcome.clone());
             }

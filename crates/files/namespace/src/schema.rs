@@ -14,6 +14,9 @@ use crate::store::Key;
 /// The id of the root directory's virtual parent. The root is stored there under an empty name.
 pub(crate) const ABOVE_ROOT: u64 = 0;
 
+/// The number of tables that precede those of recent requests.
+pub(crate) const DATA_TABLES: usize = 13;
+
 /// The digest omits this table, because the wording of errors may differ between releases.
 pub(crate) const OUTCOMES: usize = 15;
 

@@ -11,8 +11,10 @@ use quorate_node::ClientAdapter;
 use quorate_raft::Replica;
 use quorate_roster::Roster;
 use quorate_runtime::address::reachable;
+use quorate_runtime::budget::Meter;
 use quorate_runtime::event_loop::RequestQueue;
 use quorate_runtime::groups::{Inbox, Incoming, Inspect};
+use quorate_runtime::level::BOUNDED_WORK;
 use quorate_runtime::membership::RemovalGuard;
 use quorate_runtime::query::{PendingQuery, Query};
 use quorate_runtime::service::StartContext;
@@ -50,6 +52,8 @@ pub(super) struct MasterAdapter {
     file_system: FileSystem,
     is_on: bool,
     address: String,
+    /// The namespace's memory.
+    meter: Meter,
     /// A cached reading of the group's clock, which is at most one second old.
     now: Cell<Time>,
 }
@@ -61,6 +65,7 @@ impl MasterAdapter {
         shared: Arc<Shared>,
         mut requests: mpsc::UnboundedReceiver<Vec<Request>>,
         file_system: FileSystem,
+        meter: Meter,
     ) -> Self {
         let queue = node.inbox.requests(GROUP);
         let producer = queue.clone();
@@ -68,6 +73,11 @@ impl MasterAdapter {
             while let Some(batch) = requests.recv().await {
                 producer.push(batch);
             }
+        });
+        let (level, producer, limit) = (node.level.clone(), queue.clone(), meter.limit());
+        tokio::task::spawn_local(async move {
+            level.reached(BOUNDED_WORK).await;
+            producer.push(vec![Request::Limit(limit)]);
         });
         let address = config.listen.zip(node.config.own_address());
         let address = address.map(|(listen, own)| reachable(&listen.to_string(), &own.member));
@@ -78,6 +88,7 @@ impl MasterAdapter {
             file_system,
             is_on: config.is_on(),
             address: address.unwrap_or_default(),
+            meter,
             now: Cell::new(Time::ZERO),
         }
     }
@@ -101,6 +112,8 @@ impl ClientAdapter<Master> for MasterAdapter {
     fn facts(&self, replica: &Replica<Master>, uptime: Duration) -> Option<Request> {
         self.now.set(Time::ZERO + uptime);
         self.shared.activity().leader = replica.raft().leader();
+        self.meter.set(replica.machine().namespace().memory_bytes());
+        self.meter.set_refusals(replica.service().refusals());
         if replica.machine().is_used() {
             self.shared.needed.notify_one();
         }
@@ -130,6 +143,7 @@ impl Inspect<Master> for MasterAdapter {
         if machine.is_used() {
             let health = replica.service().health(self.now.get(), machine);
             status.count(node.id, machine.namespace().usage(), &health);
+            status.namespace_full = machine.namespace().memory_bytes() > self.meter.limit();
             node.groups.push(GroupStatus::new("files", &replica.status()));
         }
         node.services.set(status);

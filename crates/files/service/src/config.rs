@@ -12,6 +12,8 @@ use quorate_runtime::tls::ClientTls;
 use quorate_webhdfs::Settings;
 use serde::{Deserialize, Serialize};
 
+use crate::budget::Limits;
+
 /// This node's file system settings. If neither `listen` nor `directories` is set, the node only
 /// replicates the namespace.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -45,8 +47,13 @@ pub struct Config {
     pub scrub_bytes_per_second: u64,
     /// The pause between two scrubbing passes over all chunks.
     pub scrub_pause_ms: u64,
-    /// The limit on client connections.
+    /// The limit on client connections. The service's share of the node may lower it.
     pub connections_max: usize,
+    /// The memory for the namespace. For this and the next key, 0 means a part of the service's share
+    /// of the node.
+    pub namespace_bytes_max: u64,
+    /// The memory for the data and listings that clients are sending or reading.
+    pub buffer_bytes_max: u64,
     /// A token file, in the format that `quorate token` writes.
     pub tokens: Option<PathBuf>,
     /// Whether clients on other hosts may connect without a token or a certificate.
@@ -78,6 +85,8 @@ impl Default for Config {
             scrub_bytes_per_second: core.scrub_rate,
             scrub_pause_ms: core.scrub_pause.as_millis() as u64,
             connections_max: 4096,
+            namespace_bytes_max: 0,
+            buffer_bytes_max: 0,
             tokens: None,
             allow_anonymous: false,
             superusers: Vec::new(),
@@ -119,6 +128,8 @@ impl Config {
             bytes("reserve_bytes", self.reserve_bytes, 64 * KIB).or_zero(),
             bytes("repair_bytes_per_second", self.repair_bytes_per_second, 64 * KIB),
             bytes("scrub_bytes_per_second", self.scrub_bytes_per_second, 64 * KIB),
+            bytes("namespace_bytes_max", self.namespace_bytes_max, 64 * KIB).or_zero(),
+            bytes("buffer_bytes_max", self.buffer_bytes_max, 4 * KIB * KIB).or_zero(),
             ms("trash_ms", self.trash_ms, 1_000).or_zero(),
             ms("dead_after_ms", self.dead_after_ms, 5_000),
             ms("scrub_pause_ms", self.scrub_pause_ms, 1_000),
@@ -132,7 +143,7 @@ impl Config {
         }
     }
 
-    pub(super) fn core(&self) -> quorate_files::Config {
+    pub(super) fn core(&self, limits: &Limits) -> quorate_files::Config {
         quorate_files::Config {
             rack: self.rack.clone().unwrap_or_default(),
             chunk_bytes: self.chunk_bytes,
@@ -142,6 +153,7 @@ impl Config {
             repair_rate: self.repair_bytes_per_second,
             scrub_rate: self.scrub_bytes_per_second,
             scrub_pause: Duration::from_millis(self.scrub_pause_ms),
+            memory_bytes: limits.data_path_bytes,
             ..quorate_files::Config::default()
         }
     }

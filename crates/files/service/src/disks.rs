@@ -4,7 +4,7 @@
 //! stamped with its cluster id, and a node refuses to use a directory that belongs to another
 //! cluster.
 
-use std::fs::{self, DirBuilder, File};
+use std::fs::{self, DirBuilder, File, TryLockError};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
@@ -19,7 +19,7 @@ use tokio::task::{spawn_blocking, spawn_local};
 
 use super::config::{Config, service_dir};
 use super::data_path::DataPath;
-use super::volume::ChunkFiles;
+use super::volume::{ChunkFiles, classified};
 
 const STAMP_FILE: &str = "identity.json";
 const FORMAT: u32 = 1;
@@ -71,7 +71,8 @@ impl Disks {
     pub(super) fn start(&self, job: DiskJob, data_path: Rc<DataPath>) {
         let (disk, buffers) = (self.0[job.disk()].clone(), data_path.buffers.clone());
         spawn_local(async move {
-            let work = move || job.run(&mut ChunkFiles::new(disk.claim(), &buffers));
+            let work =
+                move || job.run(&mut ChunkFiles::new(disk.claim().map_err(classified), &buffers));
             let done = spawn_blocking(work).await.expect("disk jobs return their errors");
             data_path.wake().input(Input::Disk(done));
         });
@@ -84,11 +85,11 @@ impl Disk {
         let mut lock = self.lock.lock().unwrap_or_else(PoisonError::into_inner);
         if lock.is_none() {
             let directory = create_durably(&self.path)?;
-            directory.try_lock().map_err(|error| {
-                io::Error::other(format!(
-                    "{} is in use by another node: {error}",
-                    self.path.display()
-                ))
+            directory.try_lock().map_err(|error| match error {
+                TryLockError::Error(error) => error,
+                TryLockError::WouldBlock => {
+                    io::Error::other(format!("{} is in use by another node", self.path.display()))
+                }
             })?;
             match Stamp::read(&self.path) {
                 Err(error) if error.kind() == ErrorKind::NotFound => {

@@ -5,6 +5,7 @@
 //! | file | what it does |
 //! | --- | --- |
 //! | `config` | `[files]` in the configuration |
+//! | `budget` | the limits that follow from the service's share of the node |
 //! | `service`, `adapter` | open the port, host the master, and connect it to the data thread |
 //! | `thread` | starts the data thread |
 //! | `io`, `data_path` | the I/O around `quorate_files::DataDriver`, and typed calls to it |
@@ -14,6 +15,7 @@
 //! | `status`, `dashboard/` | status, metrics and the dashboard's page |
 
 mod adapter;
+mod budget;
 mod buffers;
 mod config;
 mod dashboard;

@@ -27,6 +27,7 @@ use quorate_webhdfs::FileAccess;
 use tokio::sync::mpsc;
 
 use super::adapter::{GROUP, MasterAdapter, removal_guard};
+use super::budget::Budget;
 use super::data_path::{Command, Shared};
 use super::disks::Disks;
 use super::http::Access;
@@ -97,9 +98,13 @@ fn start(
         node.exports.insert::<Arc<dyn FileAccess>>(Arc::new(file_system.clone()));
     }
 
-    let mut adapter = MasterAdapter::start(node, config, shared.clone(), requests, file_system);
+    let disks = Disks::new(config, node.data_dir)?;
+    let budget = Budget::new(config, node.budgets, disks.count());
+    let meter = budget.namespace.clone();
+    let mut adapter =
+        MasterAdapter::start(node, config, shared.clone(), requests, file_system, meter);
     adapter.members(node.roster);
-    let master = Master::new(node.node(), config.core(), first_request()?);
+    let master = Master::new(node.node(), config.core(&budget.limits), first_request()?);
     node.groups.host((GROUP, Some("files")), (Default::default(), master), adapter)?;
     node.membership.add_guard(removal_guard(node.inbox.clone()));
 
@@ -111,7 +116,8 @@ fn start(
     tokio::task::spawn_local(start_on_first_use(Setup {
         config: config.clone(),
         access: Access::new(config, &node.config.admin_names)?,
-        disks: Disks::new(config, node.data_dir)?,
+        disks,
+        budget,
         connector,
         seed: random_u64()?,
         shared: shared.clone(),

@@ -55,6 +55,8 @@ pub struct Status {
     pub full_disks: u64,
     /// The number of disks on this node that are out of service.
     pub failed_disks: u64,
+    /// Whether the namespace has used up its memory.
+    pub namespace_full: bool,
 }
 
 /// Status information that the control thread and the data thread exchange.
@@ -127,5 +129,11 @@ impl Status {
 impl ServiceStatus for Status {
     fn to_json(&self) -> serde_json::Value {
         serde_json::json!({ "files": self })
+    }
+
+    fn writes_refused(&self) -> Option<&str> {
+        self.namespace_full.then_some(
+            "the namespace has used up its memory; delete files and empty the trash, or raise `namespace_bytes_max` in `[files]`",
+        )
     }
 }

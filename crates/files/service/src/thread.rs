@@ -13,6 +13,7 @@ use quorate_runtime::net::Port;
 use tokio::sync::mpsc;
 use tokio::task::spawn_local;
 
+use super::budget::Budget;
 use super::config::Config;
 use super::data_path::{Commands, DataPath, Shared, ToMaster};
 use super::disks::Disks;
@@ -25,6 +26,7 @@ pub(super) struct Setup {
     pub(super) config: Config,
     pub(super) access: Access,
     pub(super) disks: Disks,
+    pub(super) budget: Budget,
     pub(super) connector: Connector,
     pub(super) seed: u64,
     pub(super) shared: Arc<Shared>,
@@ -52,9 +54,10 @@ fn report(error: io::Error) {
 
 async fn run(setup: Setup, first_call: Option<FileCommand>) -> io::Result<()> {
     let Setup { config, disks, connector, .. } = setup;
-    let node = DataNode::new(connector.identity().node, config.core(), disks.count(), setup.seed);
+    let core = config.core(&setup.budget.limits);
+    let node = DataNode::new(connector.identity().node, core, disks.count(), setup.seed);
     let data_path = DataPath::new(node, setup.shared, setup.to_master);
-    let api = Api::new(data_path.clone(), setup.access, &config);
+    let api = Api::new(data_path.clone(), setup.access, &config, setup.budget);
     if let Some(port) = setup.port {
         spawn_local(accept(api.clone(), port, false));
     }

@@ -8,6 +8,7 @@ use std::path::Path;
 use bytes::Bytes;
 use quorate_bulk::{free_deleted, start_write_back};
 use quorate_files::{Space, Volume};
+use quorate_storage::is_shortage;
 
 use super::buffers::Buffers;
 
@@ -15,6 +16,11 @@ use super::buffers::Buffers;
 /// copying the next part. It also prevents a later sync from causing a burst of writes that would
 /// delay the consensus log.
 const WRITE_BACK_BYTES: u64 = 256 << 10;
+
+/// Gives every shortage of descriptors or memory the kind by which a [`Volume`] reports it.
+pub(super) fn classified(error: io::Error) -> io::Error {
+    if is_shortage(&error) { io::Error::new(ErrorKind::OutOfMemory, error) } else { error }
+}
 
 pub(super) struct ChunkFiles<'a> {
     /// The chunk directory, or the error that makes it unusable. In the latter case, every
@@ -48,11 +54,8 @@ impl<'a> ChunkFiles<'a> {
             Some(open) if open.0 == name && open.1 == mode => open,
             _ => {
                 let path = self.directory()?.join(name);
-                (
-                    name.into(),
-                    mode,
-                    File::options().read(true).write(mode == Mode::Write).open(path)?,
-                )
+                let file = File::options().read(true).write(mode == Mode::Write).open(path);
+                (name.into(), mode, file.map_err(classified)?)
             }
         };
         Ok(&self.open.insert(open).2)
@@ -62,11 +65,13 @@ impl<'a> ChunkFiles<'a> {
 impl Volume for ChunkFiles<'_> {
     fn list(&mut self) -> io::Result<Vec<(String, u64)>> {
         let mut files = Vec::new();
-        for entry in fs::read_dir(self.directory()?)? {
+        for entry in fs::read_dir(self.directory()?).map_err(classified)? {
             let entry = entry?;
             // Skip unreadable entries, so that the remaining files are still listed.
-            if let (Ok(name), Ok(file)) = (entry.file_name().into_string(), entry.metadata()) {
-                files.push((name, file.len()));
+            match (entry.file_name().into_string(), entry.metadata()) {
+                (Ok(name), Ok(file)) => files.push((name, file.len())),
+                (_, Err(error)) if is_shortage(&error) => return Err(classified(error)),
+                _ => {}
             }
         }
         Ok(files)
@@ -81,7 +86,8 @@ impl Volume for ChunkFiles<'_> {
     }
 
     fn create(&mut self, name: &str) -> io::Result<()> {
-        self.open = Some((name.into(), Mode::Write, File::create(self.directory()?.join(name))?));
+        let file = File::create(self.directory()?.join(name)).map_err(classified)?;
+        self.open = Some((name.into(), Mode::Write, file));
         Ok(())
     }
 
@@ -116,7 +122,7 @@ impl Volume for ChunkFiles<'_> {
     }
 
     fn sync_directory(&mut self) -> io::Result<()> {
-        File::open(self.directory()?)?.sync_all()
+        File::open(self.directory()?).map_err(classified)?.sync_all()
     }
 
     fn rename(&mut self, from: &str, to: &str) -> io::Result<()> {

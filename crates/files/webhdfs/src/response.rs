@@ -95,7 +95,7 @@ impl From<Error> for Response {
             ErrorKind::NotEmpty => (403, "fs.PathIsNotEmptyDirectory"),
             ErrorKind::Denied => (403, "security.AccessControl"),
             ErrorKind::NameTooLong => (403, "hdfs.protocol.FSLimitException$PathComponentTooLong"),
-            ErrorKind::NameQuota => (403, "hdfs.protocol.NSQuotaExceeded"),
+            ErrorKind::NameQuota | ErrorKind::MemoryFull => (403, "hdfs.protocol.NSQuotaExceeded"),
             ErrorKind::SpaceQuota => (403, "hdfs.protocol.DSQuotaExceeded"),
             ErrorKind::Acl => (403, "hdfs.protocol.Acl"),
             ErrorKind::Snapshot => (403, "hdfs.protocol.Snapshot"),

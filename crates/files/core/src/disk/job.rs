@@ -139,10 +139,12 @@ fn scan(volume: &mut dyn Volume) -> io::Result<Done> {
             _ => {}
         }
     }
-    // The previous process may have died before it synced a directory entry. Ignore errors, because
-    // a read-only disk must still serve its chunks.
-    let _ = volume.sync_directory();
-    measure(volume, listing)
+    // The previous process may have died before it synced a directory entry. Ignore the disk's
+    // errors, because a read-only disk must still serve its chunks.
+    match volume.sync_directory() {
+        Err(error) if error.kind() == io::ErrorKind::OutOfMemory => Err(error),
+        _ => measure(volume, listing),
+    }
 }
 
 fn test(volume: &mut dyn Volume) -> io::Result<Done> {

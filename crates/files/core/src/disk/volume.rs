@@ -16,8 +16,9 @@ pub struct Space {
 
 /// A flat directory with blocking operations. Several threads may use one directory at a time.
 ///
-/// `StorageFull` and `QuotaExceeded` mark the disk as full. Other write errors take it out of
-/// service until a test write succeeds.
+/// `StorageFull` and `QuotaExceeded` mark the disk as full. `OutOfMemory` stands for any shortage
+/// of memory or descriptors, and says nothing about the disk or the file. Other write errors take the
+/// disk out of service until a test write succeeds.
 pub trait Volume {
     /// The name and size of every file.
     fn list(&mut self) -> io::Result<Vec<(String, u64)>>;

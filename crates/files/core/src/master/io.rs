@@ -23,6 +23,9 @@ pub enum Request {
     Health(Ticket),
     /// Starts (`true`) or stops (`false`) moving all chunks off a server.
     Drain(Ticket, NodeId, bool),
+    /// Limits the namespace's memory to this many bytes whenever this master leads. Send it only
+    /// once all members can read entries of format 2.
+    Limit(u64),
     /// A message from this node's data path.
     Data(ToMaster),
 }

@@ -14,13 +14,13 @@ mod sweep;
 
 use std::convert::Infallible;
 
-use quorate_contracts::{NodeId, RequestId, Service, ServiceInput, ServiceOutput, Time};
+use quorate_contracts::{NodeId, Proposal, RequestId, Service, ServiceInput, ServiceOutput, Time};
 use quorate_namespace::Command;
 
 use crate::config::Config;
 use crate::health::Health;
 use crate::link::{Call, FromMaster, Notice, ToMaster};
-use crate::state::{Item, Proposer, State};
+use crate::state::{Item, Proposer, State, limited};
 use chunk_manager::ChunkManager;
 pub use io::{Reply, Request, Ticket};
 use proposals::{Proposals, Waiter};
@@ -36,6 +36,8 @@ pub struct Master {
     /// The earliest time for the next step of the namespace's garbage collection.
     collect_at: Time,
     has_garbage: bool,
+    /// The limit on the namespace's memory.
+    limit: Option<u64>,
 }
 
 impl Master {
@@ -50,6 +52,7 @@ impl Master {
             unix_ms: 0,
             collect_at: Time::ZERO,
             has_garbage: false,
+            limit: None,
         }
     }
 
@@ -64,6 +67,11 @@ impl Master {
         self.chunk_manager.would_lose_data(state, removed)
     }
 
+    /// How many of this master's commands were refused because the namespace's memory was used up.
+    pub fn refusals(&self) -> u64 {
+        self.proposals.refusals
+    }
+
     fn propose(&mut self, now: Time, command: &Command, waiter: Waiter) {
         self.proposals.submit(now, Item::Namespace { command: command.to_versioned() }, waiter);
     }
@@ -71,6 +79,11 @@ impl Master {
     /// Handles a request, and returns the reply if one is available immediately.
     fn request(&mut self, now: Time, request: Request, state: &State) -> Option<Reply> {
         match request {
+            Request::Limit(bytes) => self.limit = Some(bytes),
+            Request::Change(ticket, command) if state.namespace().is_slow(&command) => {
+                let item = Item::Namespace { command: command.to_versioned() };
+                self.proposals.submit_slow(now, item, Waiter::Client(ticket));
+            }
             Request::Change(ticket, command) => self.propose(now, &command, Waiter::Client(ticket)),
             Request::Drain(ticket, node, draining) => {
                 // Register the server first, in case the leader has not done so yet.
@@ -99,6 +112,10 @@ impl Master {
             self.chunk_manager.refresh(now, state);
         }
         match call {
+            Call::Commit(job, command) if state.namespace().is_slow(&command) => {
+                let item = Item::Namespace { command: command.to_versioned() };
+                self.proposals.submit_slow(now, item, Waiter::Upload(job));
+            }
             Call::Commit(job, command) => self.propose(now, &command, Waiter::Upload(job)),
             Call::Seal(chunk) => {
                 self.propose(now, &Command::Seal { chunks: vec![chunk] }, Waiter::Nobody)
@@ -159,6 +176,13 @@ impl Service for Master {
     type Request = Request;
     type Reply = Reply;
 
+    fn before_append(&self, _: Time, proposal: Proposal, _: Option<&[u8]>, _: &State) -> Proposal {
+        match self.limit {
+            Some(limit) => limited(proposal, limit),
+            None => proposal,
+        }
+    }
+
     fn deadline(&self) -> Option<(Time, &'static str)> {
         let timers = [
             (self.proposals.deadline(), "proposals"),
@@ -193,7 +217,9 @@ impl Service for Master {
             }
             ServiceInput::Refused { id, reason } => self.proposals.refused(now, id, reason),
             ServiceInput::ReadReady { id } => {
-                out.extend(self.queries.ready(id, state.namespace()).map(ServiceOutput::Reply));
+                out.extend(
+                    self.queries.ready(id, state.namespace()).into_iter().map(ServiceOutput::Reply),
+                );
             }
             ServiceInput::ReadRefused { .. } => {
                 self.queries.ask_by(now + self.config.heartbeat / 10)

@@ -1,10 +1,11 @@
 //! Collects commands into batches, and proposes each batch until it is applied or its callers give up.
+//! Slow commands go one at a time, each in a batch of its own, so that other work runs between them.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use quorate_contracts::{NodeId, Proposal, ProposalQueue, Refusal, RequestId, Time};
-use quorate_namespace::{Done, Outcome};
+use quorate_namespace::{Done, ErrorKind, Outcome};
 
 use super::io::{Reply, Ticket};
 use crate::config::Config;
@@ -58,6 +59,7 @@ struct Flight {
     waiters: Vec<Waiter>,
     expires: Time,
     attempts: u32,
+    is_slow: bool,
 }
 
 impl Flight {
@@ -85,6 +87,11 @@ pub(super) struct Proposals {
     /// Commands that have not been proposed yet, each with its deadline.
     queue: VecDeque<(Item, Waiter, Time)>,
     queued_bytes: usize,
+    /// The same for slow commands.
+    slow: VecDeque<(Item, Waiter, Time)>,
+    slow_bytes: usize,
+    /// The number of commands that were refused for lack of memory.
+    pub(super) refusals: u64,
     flights: ProposalQueue<Flight>,
     next_number: u64,
     pub(super) replies: Vec<Reply>,
@@ -103,6 +110,9 @@ impl Proposals {
             has_leader: false,
             queue: VecDeque::new(),
             queued_bytes: 0,
+            slow: VecDeque::new(),
+            slow_bytes: 0,
+            refusals: 0,
             flights: ProposalQueue::new(config.heartbeat, config.heartbeat),
             next_number: 0,
             replies: Vec::new(),
@@ -120,6 +130,22 @@ impl Proposals {
         }
     }
 
+    pub(super) fn submit_slow(&mut self, now: Time, item: Item, waiter: Waiter) {
+        if size(&item) > COMMAND_BYTES_MAX {
+            self.fail(waiter, Error::TooLarge);
+        } else if self.slow_bytes > QUEUED_BYTES_MAX / 4 {
+            self.fail(waiter, Error::Busy);
+        } else {
+            self.slow_bytes += size(&item);
+            self.slow.push_back((item, waiter, now + self.timeout));
+        }
+    }
+
+    fn can_launch_slow(&self) -> bool {
+        let has_room = self.has_leader && self.flights.len() < BATCHES_MAX;
+        has_room && !self.slow.is_empty() && !self.flights.iter().any(|flight| flight.is_slow)
+    }
+
     fn fail(&mut self, waiter: Waiter, error: Error) {
         self.replies.extend(waiter.reply(Err(error)));
     }
@@ -133,13 +159,21 @@ impl Proposals {
     }
 
     pub(super) fn deadline(&self) -> Option<Time> {
-        let queued = self.queue.front().map(|(_, _, expires)| *expires);
+        let oldest = self.queue.front().into_iter().chain(self.slow.front());
+        let queued = oldest.map(|(_, _, expires)| *expires).min();
         let flying = self.flights.front().map(|flight| flight.expires.min(self.flights.timer.at));
-        [self.can_launch().then_some(Time::ZERO), queued, flying].into_iter().flatten().min()
+        let can_launch = self.can_launch() || self.can_launch_slow();
+        [can_launch.then_some(Time::ZERO), queued, flying].into_iter().flatten().min()
     }
 
     pub(super) fn wake(&mut self, now: Time) -> Vec<Proposal> {
         self.expire(now);
+        if self.can_launch_slow()
+            && let Some((item, waiter, _)) = self.slow.pop_front()
+        {
+            self.slow_bytes -= size(&item);
+            self.add_flight(now, vec![item], vec![waiter], true);
+        }
         while self.can_launch() {
             self.launch(now);
         }
@@ -153,6 +187,10 @@ impl Proposals {
             self.queued_bytes -= size(&item);
             self.fail(waiter, Error::NoLeader);
         }
+        while let Some((item, waiter, _)) = self.slow.pop_front_if(|queued| queued.2 <= now) {
+            self.slow_bytes -= size(&item);
+            self.fail(waiter, if self.has_leader { Error::Busy } else { Error::NoLeader });
+        }
     }
 
     fn launch(&mut self, now: Time) {
@@ -163,10 +201,20 @@ impl Proposals {
             waiters.push(waiter);
         }
         self.queued_bytes -= bytes;
+        self.add_flight(now, items, waiters, false);
+    }
+
+    fn add_flight(&mut self, now: Time, items: Vec<Item>, waiters: Vec<Waiter>, is_slow: bool) {
         let batch =
             Batch { proposer: self.proposer, number: self.next_number, oldest: false, items };
         self.next_number += 1;
-        self.flights.push(Flight { batch, waiters, expires: now + self.timeout, attempts: 0 });
+        self.flights.push(Flight {
+            batch,
+            waiters,
+            expires: now + self.timeout,
+            attempts: 0,
+            is_slow,
+        });
     }
 
     /// Fails batches from the front of the queue for as long as `condition` holds.
@@ -181,6 +229,8 @@ impl Proposals {
         let is_it =
             |Flight { batch, .. }: &Flight| (batch.proposer, batch.number) == (proposer, number);
         if let Some(flight) = self.flights.complete(now, is_it) {
+            let errors = outcomes.iter().filter_map(|outcome| outcome.as_ref().err());
+            self.refusals += errors.filter(|it| it.kind == ErrorKind::MemoryFull).count() as u64;
             let pairs = flight.waiters.into_iter().zip(outcomes);
             self.replies.extend(pairs.filter_map(|(waiter, outcome)| waiter.reply(Ok(outcome))));
         }
@@ -203,5 +253,24 @@ impl Proposals {
     pub(super) fn leader_changed(&mut self, has_leader: bool) {
         self.has_leader = has_leader;
         self.flights.timer.at = Time::ZERO;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn slow_commands_go_one_at_a_time_and_others_pass_them() {
+        let proposer = Proposer { node: NodeId(1), boot: 0 };
+        let mut proposals = Proposals::new(proposer, &Config::default());
+        let item = || Item::Register { node: NodeId(1) };
+        proposals.leader_changed(true);
+        (0..2).for_each(|_| proposals.submit_slow(Time::ZERO, item(), Waiter::Nobody));
+        proposals.submit(Time::ZERO, item(), Waiter::Nobody);
+        assert_eq!((proposals.wake(Time::ZERO).len(), proposals.slow.len()), (2, 1));
+        proposals.applied(Time::ZERO, Applied { proposer, number: 0, outcomes: Vec::new() });
+        proposals.wake(Time::ZERO);
+        assert!(proposals.slow.is_empty());
     }
 }

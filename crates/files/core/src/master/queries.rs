@@ -9,6 +9,8 @@ use super::io::{Reply, Ticket};
 use crate::error::Error;
 
 const WAITING_MAX: usize = 16_384;
+/// The estimated time that the answers at one barrier may take.
+const WORK_US_MAX: u64 = 40_000;
 
 struct Waiting {
     ticket: Ticket,
@@ -62,15 +64,21 @@ impl Queries {
         })
     }
 
-    pub(super) fn ready(
-        &mut self,
-        id: RequestId,
-        names: &Namespace,
-    ) -> impl Iterator<Item = Reply> {
-        let passed = id.0.wrapping_sub(self.first.0);
-        let is_covered = |waiting: &Waiting| (waiting.barrier..self.next_barrier).contains(&passed);
-        let covered = self.waiting.drain(..self.waiting.partition_point(is_covered));
-        covered.map(|waiting| Reply::Answered(waiting.ticket, names.query(&waiting.query)))
+    /// Answers the queries that a barrier covers. If they take too long, the rest wait for the next.
+    pub(super) fn ready(&mut self, id: RequestId, names: &Namespace) -> Vec<Reply> {
+        let (passed, next) = (id.0.wrapping_sub(self.first.0), self.next_barrier);
+        let is_covered = |waiting: &mut Waiting| (waiting.barrier..next).contains(&passed);
+        let (mut replies, mut work_us) = (Vec::new(), 0);
+        while let Some(Waiting { ticket, query, .. }) = self.waiting.pop_front_if(is_covered) {
+            let answer = names.query(&query);
+            work_us += query.work_us(answer.as_ref().ok());
+            replies.push(Reply::Answered(ticket, answer));
+            if work_us >= WORK_US_MAX {
+                self.ask_by(Time::ZERO);
+                break;
+            }
+        }
+        replies
     }
 }
 
@@ -89,7 +97,19 @@ mod tests {
             queries.submit(ticket, query.clone(), Time::ZERO);
             queries.barrier(Time::ZERO, Time::ZERO).unwrap()
         });
-        let answered = [RequestId(7), first, second].map(|id| queries.ready(id, &names).count());
+        let answered = [RequestId(7), first, second].map(|id| queries.ready(id, &names).len());
         assert_eq!(answered, [0, 1, 1]);
+    }
+
+    #[test]
+    fn scans_are_spread_over_barriers() {
+        let (mut queries, names) = (Queries::new(RequestId(100)), Namespace::default());
+        let query = Query { caller: Caller::default(), path: "/".into(), ask: Ask::Trash };
+        (0..5).for_each(|ticket| drop(queries.submit(ticket, query.clone(), Time::ZERO)));
+        let answered = [(); 3].map(|()| {
+            let id = queries.barrier(Time::ZERO, Time::from_millis(1_000)).unwrap();
+            queries.ready(id, &names).len()
+        });
+        assert_eq!(answered, [2, 2, 1]);
     }
 }

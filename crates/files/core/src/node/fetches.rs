@@ -36,6 +36,8 @@ struct Fetch {
     tried: Vec<NodeId>,
     step: Step,
     began: Time,
+    /// Whether a server has declined for lack of resources, so that a later attempt may succeed.
+    was_declined: bool,
 }
 
 #[derive(Default)]
@@ -61,8 +63,16 @@ impl Fetches {
         sources: Option<Vec<NodeId>>,
     ) -> u64 {
         let (key, parts, tried) = (cx.serial(), Vec::new(), Vec::new());
-        let fetch =
-            Fetch { key, range, parts, sources, tried, step: Step::Locating, began: cx.now };
+        let fetch = Fetch {
+            key,
+            range,
+            parts,
+            sources,
+            tried,
+            step: Step::Locating,
+            began: cx.now,
+            was_declined: false,
+        };
         let fetch = self.running.entry(key).or_insert(fetch);
         if is_local {
             fetch.ask(cx, key, cx.node)
@@ -95,7 +105,8 @@ impl Fetches {
         fetch.tried.clear();
         fetch.step = Step::Pausing(cx.now + cx.tick() * 4);
         if cx.now.since(fetch.began) >= cx.config.timeout / 2 {
-            self.ended.push((fetch.key, Err(Error::Unreadable(chunk))));
+            let error = if fetch.was_declined { Error::Shortage } else { Error::Unreadable(chunk) };
+            self.ended.push((fetch.key, Err(error)));
             self.running.remove(&id);
         }
     }
@@ -118,7 +129,10 @@ impl Fetches {
     /// Handles a reply. The bytes are accepted even if the request to that server has already timed
     /// out.
     pub(super) fn fetched(&mut self, cx: &mut Context, from: NodeId, id: u64, bytes: Bytes) {
-        let Some(fetch) = self.running.get(&id) else { return };
+        let Some(fetch) = self.running.get(&id) else {
+            self.running.entry(!id).and_modify(|fetch| fetch.was_declined = true);
+            return;
+        };
         if (1..=fetch.range.length as usize).contains(&bytes.len()) {
             self.accept(cx, id, bytes);
         } else if fetch.is_asking(from) {

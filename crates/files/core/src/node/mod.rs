@@ -22,6 +22,8 @@ mod stream;
 mod streams;
 mod uploads;
 
+use std::io::ErrorKind;
+
 use bytes::Bytes;
 use quorate_contracts::{NodeId, Random, Time};
 use quorate_namespace::{Extent, Outcome};
@@ -255,6 +257,7 @@ impl DataNode {
     fn finish_job(&mut self, DiskDone { job, result }: DiskDone) {
         let Self { cx, store, appends, copies, .. } = self;
         store.account(cx, &job, &result);
+        let is_shortage = result.as_ref().is_err_and(|it| it.kind() == ErrorKind::OutOfMemory);
         match job.work {
             Work::Scan | Work::Probe { .. } => {}
             Work::Remove { chunk, .. } => appends.unlock(store, chunk),
@@ -268,6 +271,13 @@ impl DataNode {
             }
             Work::Stage { chunk, last: false, .. } => copies.written(chunk),
             Work::Stage { chunk, last: true, .. } => copies.published(cx, store, chunk),
+            Work::Read { purpose: Purpose::Serve { to, id }, .. } if is_shortage => {
+                store::decline(cx, to, id);
+            }
+            Work::Read { range, .. } if is_shortage => {
+                appends.unlock(store, range.chunk);
+                self.scrub.repeat(range);
+            }
             Work::Read { range, serial, purpose } => {
                 let bytes = store.check_read(cx, (range, serial), result).bytes;
                 if let Purpose::Serve { to, id } = purpose {

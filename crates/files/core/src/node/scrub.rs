@@ -57,6 +57,11 @@ impl Scrub {
         })
     }
 
+    /// Schedules a range again after its read has failed for lack of memory or descriptors.
+    pub(super) fn repeat(&mut self, range: Extent) {
+        (self.reading, self.offset) = (false, range.offset);
+    }
+
     pub(super) fn finished(&mut self, cx: &mut Context, bytes: usize) {
         self.reading = false;
         cx.counters.scrubbed_bytes += bytes as u64;

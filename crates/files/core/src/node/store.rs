@@ -161,14 +161,15 @@ impl Store {
     }
 
     pub(super) fn serve(&mut self, cx: &mut Context, to: NodeId, id: u64, range: Extent) {
-        let can_serve = |replica: &&Replica| {
-            range.offset < replica.size && self.disks[replica.disk].jobs < JOBS_MAX
-        };
+        let can_serve = |replica: &&Replica| range.offset < replica.size;
         let Some(&Replica { disk, serial, size, .. }) =
             self.replicas.get(&range.chunk).filter(can_serve)
         else {
             return cx.tell(to, Head::Fetched { id });
         };
+        if self.disks[disk].jobs >= JOBS_MAX {
+            return decline(cx, to, id);
+        }
         let length = range.length.min(size - range.offset).min(PIECE_BYTES_MAX);
         let purpose = Purpose::Serve { to, id };
         self.submit(cx, disk, Work::Read { range: Extent { length, ..range }, serial, purpose });
@@ -274,6 +275,12 @@ impl Store {
     }
 }
 
+/// Answers a fetch that cannot be served at the moment, although the replica may be intact.
+pub(super) fn decline(cx: &mut Context, to: NodeId, id: u64) {
+    cx.tell(to, Head::Fetched { id: !id });
+    cx.tell(to, Head::Fetched { id });
+}
+
 impl Disk {
     fn account(&mut self, job: &DiskJob, result: &io::Result<Done>) {
         self.jobs -= 1;
@@ -293,6 +300,7 @@ impl Disk {
             }
             Ok(_) => self.health.free = self.health.free.saturating_sub(job.work.bytes() as u64),
             Err(ErrorKind::StorageFull | ErrorKind::QuotaExceeded) => self.health.free = 0,
+            Err(ErrorKind::OutOfMemory) => {}
             Err(_) => self.health.failed |= !job.is_read(),
         }
     }

@@ -64,8 +64,13 @@ impl Namespace {
     /// Checks that the caller has permission to empty every directory in the subtree. Files in a
     /// leaf directory are visited only if the sticky bit applies.
     fn check_subtree(&self, caller: &Caller, top: &Inode, top_path: &str) -> Result<()> {
-        let (mut pending, mut checked) = (vec![(top.clone(), top_path.to_owned())], 0);
-        while let Some((directory, path)) = pending.pop() {
+        // A pending directory has the length of its parent's path and its own name, because whole
+        // paths could take a hundred times the memory.
+        let (mut pending, mut checked) = (vec![(top.clone(), top_path.len(), None)], 0);
+        let mut path = top_path.to_owned();
+        while let Some((directory, parent_length, name)) = pending.pop() {
+            path.truncate(parent_length);
+            path.extend(name.into_iter().flat_map(|name| ["/", name]));
             caller.check(&directory, READ | WRITE | EXECUTE, &path)?;
             if directory.usage().directories == 1 && !caller.is_held_by_sticky_bit(&directory) {
                 continue;
@@ -76,10 +81,12 @@ impl Namespace {
                 Other,
                 "{top_path} has too many entries to check their permissions; delete it in parts or as a superuser"
             );
+            let length = path.len();
             for (name, (child, _)) in self.children(directory.id, CURRENT, "") {
-                let child_path = format!("{path}/{name}");
-                caller.check_sticky((&directory, &path), (&child, &child_path))?;
-                pending.extend(child.has_children().then_some((child, child_path)));
+                path.extend(["/", name]);
+                caller.check_sticky((&directory, &path[..length]), (&child, &path))?;
+                path.truncate(length);
+                pending.extend(child.has_children().then_some((child, length, Some(name))));
             }
         }
         Ok(())

@@ -133,6 +133,13 @@ impl Store {
         tables.fold(0, |digest, (_, table)| hash(digest, &table.totals.digest.to_le_bytes()))
     }
 
+    /// The approximate memory of the first tables. A row has six bytes of overhead, and pages add an
+    /// eighth.
+    pub(crate) fn memory_bytes(&self, tables: usize) -> u64 {
+        let rows = self.tables[..tables].iter().map(|it| it.totals.bytes + 6 * it.totals.rows);
+        rows.sum::<u64>() * 9 / 8
+    }
+
     pub(crate) fn encoded_bytes(&self) -> u64 {
         self.tables.iter().map(|table| table.totals.bytes + 2 * table.totals.rows).sum()
     }

@@ -1,20 +1,24 @@
 //! The state shared by all request handlers, and the methods that they use to call the master.
 
 use std::rc::Rc;
+use std::time::Duration;
 
 use quorate_files::{Error, Health};
-use quorate_namespace::{Answer, Edit, Outcome, Query};
-use quorate_runtime::net::Limit;
+use quorate_namespace::{Answer, Ask, Edit, Outcome, Query};
+use quorate_runtime::net::Reserved;
 use quorate_webhdfs::{Response, Settings};
-use tokio::sync::Semaphore;
 
 use super::access::Access;
-use super::connections::TOO_MANY;
+use crate::budget::Budget;
 use crate::config::Config;
 use crate::data_path::DataPath;
 
-/// The memory budget for request bodies that are still being received.
-const RECEIVING_BYTES_MAX: usize = 512 << 20;
+/// A body or an answer of up to this size needs no reservation, so it never waits for large ones.
+pub(super) const SMALL_BYTES: usize = 64 << 10;
+/// How long a new request may wait for memory.
+pub(super) const QUEUE_TIME_MAX: Duration = Duration::from_secs(10);
+/// How long a transfer that has begun may wait for memory.
+pub(super) const RESUME_TIME_MAX: Duration = Duration::from_secs(30);
 
 /// A handler's result. The error value is the HTTP response to send.
 pub(super) type HandlerResult<T> = Result<T, Response>;
@@ -23,18 +27,57 @@ pub(crate) struct Api {
     pub(super) data_path: Rc<DataPath>,
     pub(super) access: Access,
     pub(super) settings: Settings,
-    /// The connection limit, which the ports share.
-    pub(super) limit: Limit,
-    /// The memory budget for request bodies, with one permit per byte.
-    pub(super) receiving: Semaphore,
+    pub(super) budget: Budget,
 }
 
 impl Api {
-    pub(crate) fn new(data_path: Rc<DataPath>, access: Access, config: &Config) -> Rc<Self> {
-        let (settings, limit) =
-            (config.settings(), Limit::refusing(config.connections_max, TOO_MANY));
-        let receiving = Semaphore::new(RECEIVING_BYTES_MAX);
-        Rc::new(Self { data_path, access, settings, limit, receiving })
+    pub(crate) fn new(
+        data_path: Rc<DataPath>,
+        access: Access,
+        config: &Config,
+        budget: Budget,
+    ) -> Rc<Self> {
+        Rc::new(Self { data_path, access, settings: config.settings(), budget })
+    }
+
+    /// Waits for the memory that a buffer needs.
+    pub(super) async fn reserve(
+        &self,
+        bytes: usize,
+        wait_max: Duration,
+    ) -> HandlerResult<Option<Reserved>> {
+        if bytes <= SMALL_BYTES {
+            return Ok(None);
+        }
+        let buffers = &self.budget.buffers;
+        buffers.reserve(bytes, wait_max).await.map(Some).ok_or_else(|| {
+            Response::unavailable(&format!(
+                "other transfers use all memory; `buffer_bytes_max` of `[files]` is {}",
+                buffers.limit()
+            ))
+        })
+    }
+
+    /// Runs a query, and reserves memory for its answer. If that means waiting, the answer is
+    /// dropped in the meantime.
+    pub(super) async fn query_reserving(
+        &self,
+        query: Query,
+    ) -> HandlerResult<(Result<Answer, quorate_namespace::Error>, Option<Reserved>)> {
+        if matches!(query.ask, Ask::Status | Ask::Summary | Ask::Access { .. }) {
+            return Ok((self.query(query).await?, None));
+        }
+        let answer = self.query(query.clone()).await?;
+        let bytes = answer.as_ref().map_or(0, Answer::memory_bytes);
+        if bytes <= SMALL_BYTES {
+            return Ok((answer, None));
+        }
+        if let Some(reserved) = self.budget.buffers.try_reserve(bytes) {
+            return Ok((answer, Some(reserved)));
+        }
+        drop(answer);
+        let reserved = Box::pin(self.reserve(bytes, RESUME_TIME_MAX)).await?;
+        Ok((self.query(query).await?, reserved))
     }
 
     pub(super) async fn query(
@@ -49,11 +92,12 @@ impl Api {
     pub(super) async fn next_page(
         &self,
         next: &mut Option<Query>,
-    ) -> HandlerResult<Option<Answer>> {
+    ) -> HandlerResult<Option<(Answer, Option<Reserved>)>> {
         let Some(query) = next.take() else { return Ok(None) };
-        let answer = self.query(query.clone()).await??;
+        let (answer, reserved) = self.query_reserving(query.clone()).await?;
+        let answer = answer?;
         *next = query.next_page(&answer);
-        Ok(Some(answer))
+        Ok(Some((answer, reserved)))
     }
 
     pub(super) async fn edit(&self, edit: Edit) -> HandlerResult<Outcome> {
@@ -69,7 +113,7 @@ impl Api {
 /// whereas status 403 makes them give up.
 pub(super) fn error_response(error: Error) -> Response {
     match error {
-        Error::Unknown | Error::NoLeader | Error::Busy | Error::Interrupted => {
+        Error::Unknown | Error::NoLeader | Error::Busy | Error::Shortage | Error::Interrupted => {
             Response::unavailable(&error.to_string())
         }
         Error::TooLarge | Error::TooFewServers { .. } | Error::NoSpace | Error::Unreadable(_) => {

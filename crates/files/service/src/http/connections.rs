@@ -10,7 +10,7 @@ use hyper::header;
 use hyper::http::request::Parts;
 use hyper::service::service_fn;
 use quorate_runtime::net::http::{self, HttpOptions};
-use quorate_runtime::net::{Accepted, Port, Stream};
+use quorate_runtime::net::{Accepted, Eviction, Port, Stream};
 use quorate_runtime::os::unix_ms;
 use quorate_runtime::tls::common_name;
 use quorate_webhdfs::{Context, Operation, Request, Response};
@@ -26,13 +26,10 @@ use super::upload::RequestBody;
 const IDLE_MAX: Duration = Duration::from_secs(600);
 /// How long to keep draining an unwanted request body before closing the connection.
 const DISCARD_TIME_MAX: Duration = Duration::from_secs(30);
-/// The size limit for a request's headers, and for each read of its body.
-const BUFFER_BYTES_MAX: usize = 256 << 10;
-pub(super) const TOO_MANY: &[u8] = b"HTTP/1.1 503 Too Many Connections\r\nRetry-After: 1\r\nConnection: close\r\nContent-Length: 0\r\n\r\n";
 
 const HTTP: HttpOptions = HttpOptions {
     idle_max: Some(IDLE_MAX),
-    buffer_bytes_max: Some(BUFFER_BYTES_MAX),
+    buffer_bytes_max: None,
     eof_cancels: false,
     title_case: true,
 };
@@ -40,7 +37,9 @@ const HTTP: HttpOptions = HttpOptions {
 /// Accepts clients until the node shuts down. `needs_grant` says whether the port serves only the
 /// node's child processes.
 pub(crate) async fn accept(api: Rc<Api>, mut port: Port, needs_grant: bool) {
-    (port.options.limit, port.options.user_timeout) = (Some(api.limit.clone()), Some(IDLE_MAX));
+    let limit = if needs_grant { &api.budget.task_connections } else { &api.budget.connections };
+    (port.options.limit, port.options.user_timeout) = (Some(limit.clone()), Some(IDLE_MAX));
+    port.options.send_buffer_bytes = api.budget.limits.send_buffer_bytes;
     let mut closing = api.data_path.shared.closing.subscribe();
     tokio::select! {
         () = port.accept(|new| drop(spawn_local(Connection::new(&api, needs_grant).serve(new)))) => {}
@@ -55,13 +54,20 @@ struct Connection {
     peer: Peer,
     /// The server address that the client connected to.
     address: String,
+    eviction: Eviction,
 }
 
 impl Connection {
     fn new(api: &Rc<Api>, needs_grant: bool) -> Self {
         api.data_path.shared.activity().connections += 1;
         let peer = Peer { needs_grant, ..Peer::default() };
-        Self { api: api.clone(), has_tls: false, peer, address: String::new() }
+        Self {
+            api: api.clone(),
+            has_tls: false,
+            peer,
+            address: String::new(),
+            eviction: Eviction::default(),
+        }
     }
 
     async fn serve(mut self, accepted: Accepted) {
@@ -70,12 +76,15 @@ impl Connection {
         let Ok(address) = stream.socket().local_addr() else { return };
         (self.address, self.has_tls) = (address.to_string(), matches!(stream, Stream::Tls(_)));
         self.peer.certificate_name = stream.peer_certificate().and_then(common_name);
-        let connection = http::serve(stream, HTTP, service_fn(|request| self.respond(request)));
+        let buffer_bytes_max = Some(self.api.budget.limits.connection_bytes);
+        let options = HttpOptions { buffer_bytes_max, ..HTTP };
+        let connection = http::serve(stream, options, service_fn(|request| self.respond(request)));
         let mut connection = std::pin::pin!(connection);
         let mut closing = self.api.data_path.shared.closing.subscribe();
         tokio::select! {
             biased;
             _ = connection.as_mut() => return,
+            () = self.eviction.wait() => return,
             _ = closing.wait_for(|is_closing| *is_closing) => {}
         }
         connection.as_mut().graceful_shutdown();
@@ -84,7 +93,8 @@ impl Connection {
 
     async fn respond(&self, request: hyper::Request<Incoming>) -> Result<Reply, Infallible> {
         let (head, body) = request.into_parts();
-        let mut body = RequestBody { ready: Bytes::new(), rest: Some(body) };
+        let mut body =
+            RequestBody { ready: Bytes::new(), rest: Some(body), client: self.eviction.clone() };
         let user_agent = head.headers.get(header::USER_AGENT).map_or(&[][..], |it| it.as_bytes());
         let reply = execute(&self.api, self.parse(&head), &mut body, user_agent).await;
         let mut reply = reply.unwrap_or_else(|refusal| buffered(refusal, user_agent));

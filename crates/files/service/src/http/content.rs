@@ -9,6 +9,7 @@ use futures_util::stream::{LocalBoxStream, StreamExt};
 use http_body::{Body, Frame, SizeHint};
 use hyper::StatusCode;
 use hyper::header::{self, HeaderValue};
+use quorate_runtime::net::{Eviction, Reserved};
 use quorate_webhdfs::Response;
 
 use super::api::HandlerResult;
@@ -21,6 +22,25 @@ pub(super) struct Content {
     pub(super) first: Bytes,
     /// The rest of the body. An error in this stream closes the connection.
     pub(super) rest: Option<LocalBoxStream<'static, HandlerResult<Bytes>>>,
+}
+
+/// Keeps memory reserved until the client has read these bytes.
+pub(super) fn until_read(bytes: Bytes, reserved: Option<Reserved>, client: &Eviction) -> Bytes {
+    let Some(mut reserved) = reserved else { return bytes };
+    reserved.await_client(client);
+    reserved.attach(bytes)
+}
+
+/// Like [`buffered`], for a response whose memory has been reserved.
+pub(super) fn buffered_until_read(
+    response: Response,
+    user_agent: &[u8],
+    reserved: Option<Reserved>,
+    client: &Eviction,
+) -> Reply {
+    let whole =
+        |body: Content| Content { first: until_read(body.first, reserved, client), rest: None };
+    buffered(response, user_agent).map(whole)
 }
 
 pub(super) fn buffered(response: Response, user_agent: &[u8]) -> Reply {

@@ -2,16 +2,18 @@
 
 use std::ops::Range;
 use std::rc::Rc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::stream::{StreamExt, try_unfold};
 use hyper::header::{self, HeaderValue};
-use quorate_files::Error;
+use quorate_files::{BLOCK_BYTES, Error, PIECE_BYTES_MAX};
 use quorate_namespace::{Ask, ChunkId, Query, Slice};
+use quorate_runtime::net::{Eviction, Reserved};
 use quorate_webhdfs::{Checksum, Listing, Response, opened};
 
-use super::api::{Api, HandlerResult, error_response};
-use super::content::{Content, Reply, buffered};
+use super::api::{Api, HandlerResult, QUEUE_TIME_MAX, RESUME_TIME_MAX, error_response};
+use super::content::{Content, Reply, buffered_until_read, until_read};
 use crate::data_path::Download;
 
 /// Reads a range of a file, one page of extents at a time.
@@ -21,17 +23,24 @@ struct Reader {
     file_id: u64,
     unread: Range<u64>,
     page: Download,
+    client: Eviction,
+    /// How long the next piece may wait for memory.
+    wait_max: Duration,
 }
 
 impl Reader {
-    async fn open(api: &Rc<Api>, query: Query) -> HandlerResult<(Self, Slice)> {
+    async fn open(api: &Rc<Api>, query: Query, client: &Eviction) -> HandlerResult<(Self, Slice)> {
         let mut slice = opened(&query, api.query(query.clone()).await?)?;
         let page = api.data_path.download(std::mem::take(&mut slice.extents));
         let unread = slice.offset..slice.offset + slice.length;
-        Ok((Self { api: api.clone(), query, file_id: slice.file_id, unread, page }, slice))
+        let (api, client, wait_max) = (api.clone(), client.clone(), QUEUE_TIME_MAX);
+        Ok((Self { api, query, file_id: slice.file_id, unread, page, client, wait_max }, slice))
     }
 
     async fn next(&mut self) -> HandlerResult<Option<Bytes>> {
+        let most = (self.unread.end - self.unread.start).min(PIECE_BYTES_MAX.into()) as usize;
+        let wait_max = std::mem::replace(&mut self.wait_max, RESUME_TIME_MAX);
+        let mut reserved = self.api.reserve(most, wait_max).await?;
         while !self.unread.is_empty() {
             if self.page.bytes_left == 0 {
                 self.look_up().await?;
@@ -39,7 +48,10 @@ impl Reader {
             match self.page.next().await {
                 Ok(bytes) => {
                     self.unread.start += bytes.len() as u64;
-                    return Ok(Some(bytes));
+                    // A short piece keeps a whole block or a larger buffer in memory.
+                    let kept = (4 * bytes.len()).max(BLOCK_BYTES as usize);
+                    reserved.iter_mut().for_each(|reserved| reserved.shrink_to(kept));
+                    return Ok(Some(until_read(bytes, reserved, &self.client)));
                 }
                 // Look up the location again and retry, because compaction may have moved the data
                 // to another chunk.
@@ -62,8 +74,8 @@ impl Reader {
     }
 }
 
-pub(super) async fn open(api: &Rc<Api>, query: Query) -> HandlerResult<Reply> {
-    let (mut reader, slice) = Reader::open(api, query).await?;
+pub(super) async fn open(api: &Rc<Api>, query: Query, client: &Eviction) -> HandlerResult<Reply> {
+    let (mut reader, slice) = Reader::open(api, query, client).await?;
     let first = reader.next().await?.unwrap_or_default();
     let rest = ((first.len() as u64) < slice.length).then(|| {
         try_unfold(reader, async |mut reader| Ok(reader.next().await?.map(|bytes| (bytes, reader))))
@@ -78,8 +90,12 @@ pub(super) async fn open(api: &Rc<Api>, query: Query) -> HandlerResult<Reply> {
     Ok(reply)
 }
 
-pub(super) async fn checksum(api: &Rc<Api>, query: Query) -> HandlerResult<Response> {
-    let (mut reader, slice) = Reader::open(api, query).await?;
+pub(super) async fn checksum(
+    api: &Rc<Api>,
+    query: Query,
+    client: &Eviction,
+) -> HandlerResult<Response> {
+    let (mut reader, slice) = Reader::open(api, query, client).await?;
     let mut checksum = Checksum::new(slice.block_size);
     while let Some(bytes) = reader.next().await? {
         checksum.update(&bytes);
@@ -92,21 +108,36 @@ struct Lister {
     api: Rc<Api>,
     listing: Listing,
     next_page: Option<Query>,
+    client: Eviction,
 }
 
 impl Lister {
-    async fn next(&mut self) -> HandlerResult<Option<Vec<u8>>> {
-        Ok(self.api.next_page(&mut self.next_page).await?.map(|answer| self.listing.page(&answer)))
+    async fn next(&mut self) -> HandlerResult<Option<(Vec<u8>, Option<Reserved>)>> {
+        let page = self.api.next_page(&mut self.next_page).await?;
+        Ok(page.map(|(answer, reserved)| (self.listing.page(&answer), reserved)))
     }
 }
 
-pub(super) async fn list(api: &Rc<Api>, query: Query, user_agent: &[u8]) -> HandlerResult<Reply> {
-    let mut lister =
-        Lister { api: api.clone(), listing: Listing::default(), next_page: Some(query) };
-    let mut reply = buffered(Response::json(lister.next().await?.unwrap_or_default()), user_agent);
+pub(super) async fn list(
+    api: &Rc<Api>,
+    query: Query,
+    user_agent: &[u8],
+    client: &Eviction,
+) -> HandlerResult<Reply> {
+    let mut lister = Lister {
+        api: api.clone(),
+        listing: Listing::default(),
+        next_page: Some(query),
+        client: client.clone(),
+    };
+    let (first, reserved) = lister.next().await?.unwrap_or_default();
+    let mut reply = buffered_until_read(Response::json(first), user_agent, reserved, client);
     if lister.next_page.is_some() {
         let pages = try_unfold(lister, async |mut lister| {
-            Ok(lister.next().await?.map(|page| (page.into(), lister)))
+            let page = lister.next().await?;
+            Ok(page.map(|(page, reserved)| {
+                (until_read(page.into(), reserved, &lister.client), lister)
+            }))
         });
         reply.body_mut().rest = Some(pages.boxed_local());
     }

@@ -8,7 +8,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use http_body::Body;
-use quorate_runtime::net::Port;
+use quorate_runtime::net::{Eviction, Port};
 use quorate_runtime::os::{random_u64, unix_ms};
 use quorate_webhdfs::{Context, Grant, Request};
 use tokio::sync::{mpsc, oneshot};
@@ -51,7 +51,8 @@ async fn call(api: &Rc<Api>, user: &str, request: hyper::Request<Bytes>) -> io::
         host: "localhost",
         settings: &api.settings,
     });
-    let mut source = RequestBody { ready: request.into_body(), rest: None };
+    let mut source =
+        RequestBody { ready: request.into_body(), rest: None, client: Eviction::default() };
     let reply = execute(api, operation, &mut source, b"").await;
     let (head, mut content) = reply.unwrap_or_else(|refusal| buffered(refusal, b"")).into_parts();
     let mut body = Vec::new();

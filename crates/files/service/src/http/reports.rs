@@ -82,7 +82,7 @@ pub(super) async fn drain(api: &Api, node: NodeId, cancel: bool) -> HandlerResul
 pub(super) async fn fsck(api: &Api, query: Query) -> HandlerResult<Response> {
     let (mut next, mut seen, mut problems) = (Some(query), BTreeSet::new(), Vec::new());
     let [mut count, mut bytes, mut under_replicated, mut missing] = [0_u64; 4];
-    while let Some(Answer::Walked { files, .. }) = api.next_page(&mut next).await? {
+    while let Some((Answer::Walked { files, .. }, _reserved)) = api.next_page(&mut next).await? {
         let located =
             locate(api, files.iter().flat_map(|file| &file.chunks).copied().collect()).await?;
         for (_, Replicas { intact, wanted, .. }) in
@@ -113,10 +113,12 @@ pub(super) async fn locations(
     form: LocationsReply,
 ) -> HandlerResult<Response> {
     let mut next = Some(query);
-    let Some(Answer::Slice(mut slice)) = api.next_page(&mut next).await? else {
+    let Some((Answer::Slice(mut slice), reserved)) = api.next_page(&mut next).await? else {
         unreachable!("the query asks for a slice")
     };
-    while let Some(Answer::Slice(more)) = api.next_page(&mut next).await? {
+    let mut memory = vec![reserved];
+    while let Some((Answer::Slice(more), reserved)) = api.next_page(&mut next).await? {
+        memory.push(reserved);
         slice.extents.extend(more.extents);
     }
     let located = locate(api, slice.extents.iter().map(|extent| extent.chunk).collect()).await?;

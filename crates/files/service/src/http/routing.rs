@@ -5,7 +5,7 @@ use std::rc::Rc;
 use quorate_webhdfs::Operation;
 
 use super::api::{Api, HandlerResult};
-use super::content::{Reply, buffered};
+use super::content::{Reply, buffered, buffered_until_read};
 use super::upload::{self, RequestBody};
 use super::{download, reports};
 
@@ -20,7 +20,10 @@ pub(super) async fn execute(
     api.data_path.shared.activity().requests += 1;
     let response = match operation {
         Operation::Respond(response) => response,
-        Operation::Query(query, form) => form.reply(api.query(query).await?),
+        Operation::Query(query, form) => {
+            let (answer, reserved) = api.query_reserving(query).await?;
+            return Ok(buffered_until_read(form.reply(answer), user_agent, reserved, &body.client));
+        }
         Operation::Edit(edit, form) => form.reply(api.edit(edit).await?),
         Operation::Upload(edit, form) => {
             form.reply(Box::pin(upload::stream(api, edit, body)).await?)
@@ -28,9 +31,13 @@ pub(super) async fn execute(
         Operation::Record(edit, form) => {
             form.reply(Box::pin(upload::record(api, edit, body)).await?)
         }
-        Operation::List(query) => return Box::pin(download::list(api, query, user_agent)).await,
-        Operation::Open(query) => return Box::pin(download::open(api, query)).await,
-        Operation::Checksum(query) => Box::pin(download::checksum(api, query)).await?,
+        Operation::List(query) => {
+            return Box::pin(download::list(api, query, user_agent, &body.client)).await;
+        }
+        Operation::Open(query) => return Box::pin(download::open(api, query, &body.client)).await,
+        Operation::Checksum(query) => {
+            Box::pin(download::checksum(api, query, &body.client)).await?
+        }
         Operation::Locations(query, form) => Box::pin(reports::locations(api, query, form)).await?,
         Operation::Health => Box::pin(reports::health(api)).await?,
         Operation::Capacity => reports::capacity(api).await?,

@@ -9,20 +9,18 @@ use std::time::Duration;
 use bytes::{Buf, Bytes};
 use http_body::Body;
 use hyper::body::Incoming;
-use quorate_files::{Error, PIECE_BYTES_MAX, RECORD_BYTES_MAX};
+use quorate_files::{PIECE_BYTES_MAX, RECORD_BYTES_MAX};
 use quorate_namespace::{Answer, Change, Edit, Outcome, Query};
+use quorate_runtime::net::{Eviction, Reserved};
 use quorate_runtime::os::unix_ms;
 use quorate_webhdfs::Response;
-use tokio::sync::SemaphorePermit;
 use tokio::time::timeout;
 
-use super::api::{Api, HandlerResult, error_response};
+use super::api::{Api, HandlerResult, QUEUE_TIME_MAX, RESUME_TIME_MAX, error_response};
 use crate::data_path::Upload;
 
 /// How long a client may pause while sending a request body.
 const PAUSE_MAX: Duration = Duration::from_secs(600);
-/// How long an upload may wait for memory to become available.
-const QUEUE_TIME_MAX: Duration = Duration::from_secs(10);
 /// Files up to this size are written without checking with the master first. For such small files,
 /// the check costs more than a wasted write.
 const UNCHECKED_BYTES_MAX: u64 = 64 << 10;
@@ -31,6 +29,8 @@ const UNCHECKED_BYTES_MAX: u64 = 64 << 10;
 pub(super) struct RequestBody {
     pub(super) ready: Bytes,
     pub(super) rest: Option<Incoming>,
+    /// Drops the client's connection if it holds memory for too long.
+    pub(super) client: Eviction,
 }
 
 impl RequestBody {
@@ -62,19 +62,17 @@ impl RequestBody {
         Ok(true)
     }
 
-    /// Reads the next `most` bytes, or fewer if the body ends first. Also returns the permit that
-    /// reserves memory for those bytes.
-    async fn take<'a>(
+    /// Reads the next `limit` bytes, or fewer if the body ends first. Also returns the memory that is
+    /// reserved for those bytes.
+    async fn take(
         &mut self,
-        api: &'a Api,
+        api: &Api,
         limit: u32,
-    ) -> HandlerResult<(Bytes, SemaphorePermit<'a>)> {
+        wait_max: Duration,
+    ) -> HandlerResult<(Bytes, Option<Reserved>)> {
         let wanted = self.length().unwrap_or(u64::MAX).min(limit.into()) as usize;
-        let Ok(Ok(permit)) =
-            timeout(QUEUE_TIME_MAX, api.receiving.acquire_many(wanted as u32)).await
-        else {
-            return Err(error_response(Error::Busy));
-        };
+        let mut reserved = api.reserve(wanted, wait_max).await?;
+        reserved.iter_mut().for_each(|reserved| reserved.await_client(&self.client));
         let (mut buffer, mut filled) = (api.data_path.buffers.take(wanted), 0);
         while filled < wanted && self.wait_for_bytes().await? {
             let count = self.ready.len().min(wanted - filled);
@@ -85,7 +83,10 @@ impl RequestBody {
                 self.ready = Bytes::new();
             }
         }
-        Ok((buffer.freeze().slice(..filled), permit))
+        // Find out whether the body goes on while the client is still to blame for a delay.
+        self.wait_for_bytes().await?;
+        reserved.iter_mut().for_each(Reserved::client_is_done);
+        Ok((buffer.freeze().slice(..filled), reserved))
     }
 
     /// Reads and discards the rest of the body, because many clients send the whole body before
@@ -114,8 +115,10 @@ pub(super) async fn stream(
         && body.length().is_some_and(|length| length <= RECORD_BYTES_MAX.into());
     let step_bytes = if is_whole { RECORD_BYTES_MAX } else { PIECE_BYTES_MAX };
     let mut upload = api.data_path.upload(replication);
+    let mut wait_max = QUEUE_TIME_MAX;
     loop {
-        let (bytes, _memory) = body.take(api, step_bytes).await?;
+        let (bytes, _memory) = body.take(api, step_bytes, wait_max).await?;
+        wait_max = RESUME_TIME_MAX;
         if !body.wait_for_bytes().await? {
             return commit(upload, bytes, edit).await;
         }
@@ -139,7 +142,7 @@ pub(super) async fn record(
         ControlFlow::Continue(replication) => replication,
         ControlFlow::Break(outcome) => return Ok(outcome),
     };
-    let (bytes, _memory) = body.take(api, RECORD_BYTES_MAX).await?;
+    let (bytes, _memory) = body.take(api, RECORD_BYTES_MAX, QUEUE_TIME_MAX).await?;
     if bytes.is_empty() || body.wait_for_bytes().await? {
         return Err(wrong_size());
     }

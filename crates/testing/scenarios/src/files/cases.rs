@@ -7,7 +7,7 @@ use quorate_contracts::NodeId;
 use quorate_files::{
     BLOCK_BYTES, Config, Counters, Error, HEADER_BYTES, Health, Liveness, Request, file_name,
 };
-use quorate_namespace::{CallId, Change, ChunkId, Done};
+use quorate_namespace::{CallId, Change, ChunkId, Done, ErrorKind};
 use quorate_raft::Members;
 use quorate_sim::WorldOptions;
 
@@ -392,6 +392,38 @@ fn full_and_failed_disks_refuse_a_write_and_keep_the_old_content() {
         assert_eq!(case.write(1, "/a", create(true), 500_000), Ending::Failed(error));
         assert!(case.has("/a", 10_000));
     }
+}
+
+#[test]
+fn a_shortage_of_descriptors_damages_nothing_and_can_be_retried() {
+    let mut case = Case::new(3);
+    case.put("/a", 10_000);
+    let limit = |case: &mut Case, left| {
+        (1..=3).for_each(|node| case.site.host(NodeId(node)).volumes[0].descriptors = left);
+    };
+    limit(&mut case, Some(0));
+    assert_eq!(case.get("/a"), Ending::Failed(Error::Shortage));
+    assert_eq!(case.write(1, "/b", create(true), 500_000), Ending::Failed(Error::Interrupted));
+    assert_eq!(case.total(|it| it.damaged_replicas), 0);
+    assert!(case.health().servers.iter().all(|server| !server.disks[0].failed));
+    limit(&mut case, None);
+    assert!(case.has("/a", 10_000));
+    case.settle();
+}
+
+#[test]
+fn only_the_leaders_limit_on_the_namespace_counts() {
+    let mut case = Case::new(3);
+    let leader = case.site.world.leader().unwrap();
+    let follower = NodeId(leader.0 % 3 + 1);
+    case.site.request(follower, 0, |_| Request::Limit(1));
+    assert_eq!(case.write(follower.0, "/a", create(true), 100), DONE);
+    case.site.request(leader, 0, |_| Request::Limit(1));
+    case.wait(100);
+    let refused = case.write(follower.0, "/b", create(true), 100);
+    assert!(matches!(refused, Ending::Written(Err(error)) if error.kind == ErrorKind::MemoryFull));
+    assert!(case.has("/a", 100));
+    case.settle();
 }
 
 /// GFS-6: the disk fails at each step of a copy in turn, including the sync after the rename.

@@ -2,6 +2,7 @@
 //! crash, pause or partition affects both of them.
 
 use std::collections::BTreeMap;
+use std::io::ErrorKind;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -14,6 +15,7 @@ use quorate_sim::{World, WorldOptions};
 
 use super::host::Host;
 use super::io::{Connection, Effect, Reader, Response, SimIo};
+use super::model::require;
 use crate::Failure;
 
 /// How long a driver may take to start a round. Inputs that arrive meanwhile share the round.
@@ -41,6 +43,8 @@ pub(super) struct Deployment {
     pub(super) news: Vec<(u64, Response)>,
     /// The nodes that have crashed since this list was last cleared.
     pub(super) crashed: Vec<NodeId>,
+    /// A warning about a disk or a replica whose cause is a shortage of memory or descriptors.
+    false_alarm: Option<String>,
     random: Random,
     /// Scheduled events, each with its target node and that node's process generation.
     events: BTreeMap<(Time, u64), (NodeId, u64, Event)>,
@@ -89,6 +93,7 @@ impl Deployment {
             message_fault_ppm: 0,
             news: Vec::new(),
             crashed: Vec::new(),
+            false_alarm: None,
             random: Random::new(seed).derive("data path"),
             events: BTreeMap::new(),
             serial: 0,
@@ -171,6 +176,8 @@ impl Deployment {
             if let Some(due) = self.events.first_entry().filter(|first| first.key().0 <= now) {
                 let (node, generation, event) = due.remove();
                 self.happen(node, generation, event)?;
+                let alarm = self.false_alarm.take();
+                require(alarm.is_none(), "a shortage is not damage", || alarm.unwrap_or_default())?;
             } else {
                 let next = self.events.keys().next().map_or(end, |(at, _)| end.min(*at));
                 self.world.run_until_reply(next)?;
@@ -271,7 +278,12 @@ impl Deployment {
                 self.schedule(end.max(stalled), node, Event::Disk(id));
             }
             Effect::Respond(id, response) => self.news.push((id, response)),
-            Effect::Warn(text) => self.world.say(Some(node), || text),
+            Effect::Warn(text) => {
+                if text.ends_with(&ErrorKind::OutOfMemory.to_string()) {
+                    self.false_alarm = Some(format!("{node}: {text}"));
+                }
+                self.world.say(Some(node), || text);
+            }
         }
     }
 

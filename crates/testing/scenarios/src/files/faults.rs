@@ -23,10 +23,11 @@ enum Fault {
     Drain,
     Reset,
     Congest,
+    Starve,
 }
 
 /// The fault types, each with its maximum probability per tick in parts per million.
-const FAULTS: [(Fault, u64); 11] = [
+const FAULTS: [(Fault, u64); 12] = [
     (Fault::Rot, 100_000),
     (Fault::Wipe, 4_000),
     (Fault::Fill, 8_000),
@@ -38,6 +39,7 @@ const FAULTS: [(Fault, u64); 11] = [
     (Fault::Drain, 2_000),
     (Fault::Reset, 40_000),
     (Fault::Congest, 20_000),
+    (Fault::Starve, 8_000),
 ];
 
 pub(super) struct Faults {
@@ -83,6 +85,7 @@ impl Faults {
             Fault::Wipe => self.wipe(site, node),
             Fault::Fill => host.volumes[disk].is_full = true,
             Fault::Break => host.volumes[disk].fuse = Some(self.random.below(10)),
+            Fault::Starve => host.volumes[disk].descriptors = Some(self.random.below(10)),
             Fault::Stall => {
                 host.disks_stalled_until = now + Duration::from_millis(self.random.below(3_000))
             }
@@ -154,5 +157,7 @@ fn repair(site: &mut Deployment, node: NodeId) {
     site.connections(node).iter().for_each(|connection| connection.is_congested.set(false));
     let host = site.host(node);
     host.is_isolated = false;
-    host.volumes.iter_mut().for_each(|volume| (volume.is_full, volume.fuse) = (false, None));
+    for volume in &mut host.volumes {
+        (volume.is_full, volume.fuse, volume.descriptors) = (false, None, None);
+    }
 }

@@ -62,13 +62,13 @@ impl Host {
     /// machine's disks.
     pub(super) fn unreadable(&mut self, mut ranges: Vec<Extent>) -> Vec<Extent> {
         for volume in &mut self.volumes {
-            let fuse = volume.fuse.replace(0);
+            let (fuse, descriptors) = (volume.fuse.replace(0), volume.descriptors.take());
             let mut node = DataNode::new(NodeId(1), Config::default(), 1, 0);
             step_alone(&mut node, volume, Input::Wake);
             ranges.retain(|range| {
                 !step_alone(&mut node, volume, Input::Read(Transfer(range.chunk.0), vec![*range]))
             });
-            volume.fuse = fuse;
+            (volume.fuse, volume.descriptors) = (fuse, descriptors);
         }
         ranges
     }

@@ -40,6 +40,9 @@ pub(super) struct SimVolume {
     pub(super) is_full: bool,
     /// If set, the number of modifications that will still succeed before the disk starts to fail.
     pub(super) fuse: Option<u64>,
+    /// If set, the number of operations that will still succeed before the process runs out of
+    /// descriptors.
+    pub(super) descriptors: Option<u64>,
 }
 
 impl SimVolume {
@@ -80,7 +83,15 @@ impl SimVolume {
         Ok(&mut self.files[*self.names.get(name).ok_or(ErrorKind::NotFound)?])
     }
 
+    fn open(&mut self) -> io::Result<()> {
+        if let Some(left) = &mut self.descriptors {
+            *left = left.checked_sub(1).ok_or(ErrorKind::OutOfMemory)?;
+        }
+        Ok(())
+    }
+
     fn change(&mut self) -> io::Result<()> {
+        self.open()?;
         if let Some(left) = &mut self.fuse {
             *left = left.checked_sub(1).ok_or_else(|| io::Error::other("input/output error"))?;
         }
@@ -90,6 +101,7 @@ impl SimVolume {
 
 impl Volume for SimVolume {
     fn list(&mut self) -> io::Result<Vec<(String, u64)>> {
+        self.open()?;
         let size = |at: usize| self.files[at].cached.len() as u64;
         Ok(self.names.iter().map(|(name, at)| (name.clone(), size(*at))).collect())
     }
@@ -120,6 +132,7 @@ impl Volume for SimVolume {
     }
 
     fn read(&mut self, name: &str, offset: u64, length: usize) -> io::Result<Bytes> {
+        self.open()?;
         let rest = self.file(name)?.cached.get(offset as usize..).unwrap_or_default();
         Ok(Bytes::copy_from_slice(&rest[..length.min(rest.len())]))
     }

@@ -1,0 +1,137 @@
+//! Limits on the namespace's memory, and estimates of the time that requests take.
+//!
+//! A limit comes with the command, so every replica refuses the same edits. That makes
+//! [`Namespace::memory_bytes`] and the classes of edits part of the log's format.
+
+use crate::command::{Change, Command, DONE, Edit, Outcome};
+use crate::error::error;
+use crate::inode::{Inode, Kind};
+use crate::query::{Answer, Ask, Query};
+use crate::resolve::SNAPSHOTS;
+use crate::schema::DATA_TABLES;
+use crate::state::Namespace;
+
+/// A command is slow if it handles more path components, directory entries or extents than this.
+const QUICK_DEPTH: usize = 32;
+const QUICK_ENTRIES: u64 = 1_000;
+const QUICK_EXTENTS: usize = 64;
+/// The estimated time of a query that may scan far more rows than it returns, in microseconds.
+const SCAN_US: u64 = 20_000;
+
+fn depth(path: &str) -> usize {
+    path.bytes().filter(|byte| *byte == b'/').count()
+}
+
+/// The memory above which a change is refused. Changes that prepare a deletion get a quarter more
+/// than the limit, and permanent deletion is never refused.
+fn threshold(change: &Change, limit: u64) -> u64 {
+    match change {
+        Change::Delete { keep_ms: 0, .. }
+        | Change::Truncate { length: 0 }
+        | Change::Expunge
+        | Change::DeleteSnapshot { .. } => u64::MAX,
+        Change::Delete { .. }
+        | Change::Truncate { .. }
+        | Change::SetReplication { .. }
+        | Change::SetPermission { .. }
+        | Change::SetQuota { .. }
+        | Change::AllowSnapshots { .. } => limit.saturating_add(limit / 4),
+        _ => limit,
+    }
+}
+
+impl Namespace {
+    /// The approximate memory of the tree, its snapshots, the trash and the chunk table. The table of
+    /// recent requests is left out, because it has a fixed limit and clients cannot empty it.
+    pub fn memory_bytes(&self) -> u64 {
+        self.store.memory_bytes(DATA_TABLES)
+    }
+
+    pub(crate) fn edit_within(&mut self, edit: &Edit, limit: u64) -> Outcome {
+        let used = if limit == u64::MAX { 0 } else { self.memory_bytes() };
+        if used <= threshold(&edit.change, limit) {
+            return self.edit(edit);
+        }
+        self.repetition(edit).unwrap_or_else(|| {
+            Err(error!(
+                MemoryFull,
+                "The namespace uses {used} bytes of memory, and `namespace_bytes_max` of `[files]` is {limit}; \
+                 delete files with skiptrash, empty the trash, or delete snapshots"
+            ))
+        })
+    }
+
+    /// The outcome of an edit whose effect is already there.
+    fn repetition(&self, edit: &Edit) -> Option<Outcome> {
+        let trail = self.trail(&edit.caller, &edit.path).ok()?;
+        match edit.change {
+            Change::MakeDirectory { .. } => trail.target()?.is_directory().then_some(DONE),
+            Change::Append { record, .. } => {
+                self.earlier_record(trail.target()?.id, record?).map(Ok)
+            }
+            _ => None,
+        }
+    }
+
+    /// Whether a command may take tens of milliseconds, if it is applied to the current state.
+    pub fn is_slow(&self, command: &Command) -> bool {
+        let Command::Edit(edit) = command else { return false };
+        let target = || {
+            let (caller, path) = (edit.caller.clone(), edit.path.clone());
+            self.find(&Query { caller, path, ask: Ask::Status }).ok().map(|(inode, _)| inode.kind)
+        };
+        let has_many_extents = || {
+            let Some(Kind::File(file)) = target() else { return false };
+            self.extents(file, 0..file.length).nth(QUICK_EXTENTS).is_some()
+        };
+        depth(&edit.path) > QUICK_DEPTH
+            || match &edit.change {
+                Change::Concat { .. } | Change::Expunge | Change::Undelete { .. } => true,
+                Change::Delete { recursive: true, .. } if !edit.caller.superuser => {
+                    target().is_some_and(|kind| kind.usage().names() > QUICK_ENTRIES)
+                }
+                Change::Truncate { .. } | Change::SetReplication { .. } => has_many_extents(),
+                Change::Clone { destination } => {
+                    depth(destination) > QUICK_DEPTH || has_many_extents()
+                }
+                Change::Rename { destination, .. } => depth(destination) > QUICK_DEPTH,
+                _ => false,
+            }
+    }
+}
+
+impl Query {
+    /// The estimated time that it took to find an answer, in microseconds.
+    pub fn work_us(&self, answer: Option<&Answer>) -> u64 {
+        let scans = match self.ask {
+            Ask::Trash | Ask::Walk { .. } => true,
+            Ask::List { .. } => self.path.contains(SNAPSHOTS),
+            _ => false,
+        };
+        let rows = depth(&self.path) + answer.map_or(0, Answer::memory_bytes) / 256;
+        rows as u64 + if scans { SCAN_US } else { 0 }
+    }
+}
+
+/// The approximate memory of a named inode in an answer, or of its JSON.
+pub(crate) fn entry_bytes(name: &str, inode: &Inode) -> usize {
+    let acl: usize = inode.acl.iter().map(|entry| 48 + entry.name.len()).sum();
+    300 + name.len() + inode.owner.len() + inode.group.len() + acl
+}
+
+impl Answer {
+    /// The approximate memory of the answer, or of the reply that is made from it.
+    pub fn memory_bytes(&self) -> usize {
+        match self {
+            Self::Listing { entries, .. } => {
+                entries.iter().map(|(name, inode)| entry_bytes(name, inode)).sum()
+            }
+            Self::Trash(entries) => entries.iter().map(|it| entry_bytes(&it.path, &it.inode)).sum(),
+            Self::Slice(slice) => 32 * slice.extents.len(),
+            Self::Walked { files, .. } => {
+                files.iter().map(|file| 64 + file.path.len() + 64 * file.chunks.len()).sum()
+            }
+            Self::Status(_) | Self::Admitted { .. } | Self::Repeated(_) => 0,
+        }
+    }
+}
