@@ -45,6 +45,7 @@ pub(crate) fn options(
         limit: Some(Limit::metered(connections, quorate_http2::refusal(TOO_MANY))),
         keepalive: Some(KEEP_ALIVE_AFTER),
         user_timeout: Some(READ_TIMEOUT),
+        ..PortOptions::default()
     })
 }
 

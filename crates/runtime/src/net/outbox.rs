@@ -13,13 +13,31 @@ use crate::net::Channel;
 /// A queue gives up a buffer that has grown beyond this size once it is empty. Otherwise, every
 /// connection would keep the memory of its largest reply.
 const KEPT_BYTES_MAX: usize = 32 << 10;
-/// A thread keeps a few large buffers for reuse, because new ones cost page faults.
-const SPARES_MAX: usize = 4;
-const SPARE_BYTES_MAX: usize = 4 << 20;
+/// A thread keeps this many bytes of large buffers for reuse, because new ones cost page faults.
+const SPARE_BYTES_MAX: usize = 8 << 20;
 
 thread_local! {
-    /// Empty buffers, each with the most bytes that it has held.
-    static SPARES: RefCell<Vec<(BytesMut, usize)>> = const { RefCell::new(Vec::new()) };
+    static SPARES: RefCell<Spares> = RefCell::default();
+}
+
+/// Empty buffers, each with the most bytes that it has held.
+#[derive(Default)]
+struct Spares {
+    buffers: Vec<(BytesMut, usize)>,
+    bytes: usize,
+}
+
+impl Spares {
+    fn take(&mut self) -> Option<(BytesMut, usize)> {
+        self.buffers.pop().inspect(|(_, peak)| self.bytes -= peak)
+    }
+
+    fn offer(&mut self, buffer: BytesMut, peak: usize) {
+        if self.bytes + peak <= SPARE_BYTES_MAX {
+            self.bytes += peak;
+            self.buffers.push((buffer, peak));
+        }
+    }
 }
 
 /// One connection's send queue.
@@ -90,7 +108,7 @@ impl Outbox {
         let length = buffer.len() + bytes.len();
         if length > KEPT_BYTES_MAX {
             if self.peak.get() == 0
-                && let Some((mut spare, peak)) = SPARES.with_borrow_mut(Vec::pop)
+                && let Some((mut spare, peak)) = SPARES.with_borrow_mut(Spares::take)
             {
                 spare.extend_from_slice(&buffer);
                 *buffer = spare;
@@ -105,12 +123,7 @@ impl Outbox {
     fn release(&self, buffer: &mut BytesMut) {
         let peak = self.peak.replace(0);
         if peak > 0 {
-            let buffer = std::mem::take(buffer);
-            SPARES.with_borrow_mut(|spares| {
-                if peak <= SPARE_BYTES_MAX && spares.len() < SPARES_MAX {
-                    spares.push((buffer, peak));
-                }
-            });
+            SPARES.with_borrow_mut(|spares| spares.offer(std::mem::take(buffer), peak));
         }
     }
 

@@ -51,6 +51,7 @@ fn main() {
     assert!(tree.znodes() as u64 > znodes, "all creates took effect");
     println!("{znodes} znodes of 100 B created in {seconds:.1} s");
     println!("{} B resident a znode", (resident() - idle) / znodes);
+    println!("{} B estimated for the budget", tree.memory_bytes() / znodes);
     let mut random = Random::new(1);
     let start = Instant::now();
     for _ in 0..1_000_000 {
