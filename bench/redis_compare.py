@@ -49,12 +49,25 @@ class Servers:
         finish(self.start_load(self.addresses[:1], f"--clients 50 --pipeline 32 --keys {keys} --fill --reads 100"))
 
     def cpu_seconds(self) -> list[float]:
-        fields = (Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split() for pid in self.pids)
-        return [(int(it[11]) + int(it[12])) / os.sysconf("SC_CLK_TCK") for it in fields]
+        def ticks(pid: int) -> int:
+            return sum(map(int, Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split()[11:13]))
+
+        return [sum(map(ticks, [pid, *self.children(pid)])) / os.sysconf("SC_CLK_TCK") for pid in self.pids]
 
     def resident_mib(self) -> float:
-        pages = max(int(Path(f"/proc/{pid}/statm").read_text().split()[1]) for pid in self.pids)
-        return pages * os.sysconf("SC_PAGE_SIZE") / (1 << 20)
+        """A child's pages that a file backs are left out, because it shares the program with its node."""
+
+        def pages(pid: int, is_child: bool) -> int:
+            _, resident, shared, *_ = map(int, Path(f"/proc/{pid}/statm").read_text().split())
+            return resident - shared if is_child else resident
+
+        most = max(pages(pid, False) + sum(pages(child, True) for child in self.children(pid)) for pid in self.pids)
+        return most * os.sysconf("SC_PAGE_SIZE") / (1 << 20)
+
+    @staticmethod
+    def children(pid: int) -> list[int]:
+        """The Redis process of a Quorate node."""
+        return list(map(int, output("pgrep", "-P", str(pid), "-x", "quorate-redis").split()))
 
 
 def finish(load: subprocess.Popen[bytes]) -> Any:

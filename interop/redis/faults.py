@@ -179,4 +179,5 @@ def main() -> int:
     return int(record.close())
 
 
-sys.exit(main())
+if __name__ == "__main__":
+    sys.exit(main())

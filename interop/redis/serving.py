@@ -38,13 +38,14 @@ def an_unused_service_has_no_files_and_no_view(hosts: Hosts) -> None:
     hosts.create()
     assert [(hosts.status(i)["redis"]["state"], hosts.status(i)["views"]) for i in IDS] == [("unused", [])] * 3
     assert not list(hosts.folder.glob("*/redis"))
+    assert all(hosts.status(i)["redis"]["pid"] is None for i in IDS)
 
 
 def every_replica_syncs_before_the_reply(hosts: Hosts) -> None:
     """One tracer orders the system calls of all nodes. It slows the syncs, so an early reply would overtake them."""
     client, trace = hosts.client(first_write(hosts)[1]), hosts.folder / "trace"
     client.ping()
-    pids = [f"-p{process.pid}" for process in hosts.processes.values()]
+    pids = [f"-p{hosts.status(i)['redis']['pid']}" for i in IDS]
     options = ["-f", "-s4096", "-etrace=pwrite64,fdatasync,sendto", "-einject=fdatasync:delay_enter=30000", f"-o{trace}"]
     with subprocess.Popen(["strace", *options, *pids], stderr=subprocess.PIPE) as tracer:
         assert tracer.stderr and all(b"attached" in tracer.stderr.readline() for _ in IDS)

@@ -43,6 +43,16 @@ enum LogFormat {
     Json,
 }
 
+impl LogFormat {
+    /// The arguments that select this format.
+    fn arguments(self) -> &'static [&'static str] {
+        match self {
+            Self::Text => &[],
+            Self::Json => &["--log-format", "json"],
+        }
+    }
+}
+
 const EXAMPLES: &str = "Examples:
   quorate up                 start three nodes on this machine
   quorate status             show their state
@@ -89,6 +99,9 @@ enum Verb {
     /// Run a single task attempt (used internally by workers)
     #[command(hide = true)]
     MrTask,
+    /// Run a node's Redis replica (used internally by nodes)
+    #[command(hide = true)]
+    RedisReplica,
     /// Run `hadoop` and `hdfs` commands without Java
     #[command(visible_alias = "hdfs")]
     Hadoop(files::Hadoop),
@@ -146,12 +159,13 @@ fn main() -> ExitCode {
     match arguments.verb {
         // A node logs to stdout, which it does not use for anything else. The service manager is
         // responsible for storing and rotating the log.
-        Verb::Serve(_) => start_log(arguments.log_format, std::io::stdout),
+        Verb::Serve(_) | Verb::RedisReplica => start_log(arguments.log_format, std::io::stdout),
         _ => start_log(arguments.log_format, std::io::stderr),
     }
     let done: Result<Done, Failure> = match arguments.verb {
         Verb::Up(up) => up.run(),
-        Verb::Serve(serve) => serve.run(),
+        Verb::Serve(serve) => serve.run(arguments.log_format.arguments()),
+        Verb::RedisReplica => node::run_redis_replica(),
         Verb::View(view) => view.run(),
         Verb::Format(format) => format.run(),
         Verb::Log(log) => log.run(),

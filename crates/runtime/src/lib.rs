@@ -7,12 +7,12 @@
 //! | modules | what they do |
 //! | --- | --- |
 //! | `serve`, `offline` | run a node; create and repair the data directory of a stopped node |
-//! | `chains` | hosts a chain replica on a thread of its own |
+//! | `chains` | hosts a chain replica in a child process |
 //! | `service` | the interface between a node and its services |
 //! | `views`, `membership`, `level`, `calls` | leases; changes to the member list; rolling upgrades; calls between members |
 //! | `groups` | hosts all Raft groups on the control thread |
 //! | `catalog`, `status`, `query`, `edits` | what a node knows about its services, and reports to operators |
-//! | `members` | authenticated connections between members |
+//! | `members`, `child` | authenticated connections between members; the connection to a child process |
 //! | `net` | the accept loop, connections and the HTTP server |
 //! | `budget` | what the node has, the services' shares, and meters |
 //! | `error`, `config`, `traces` | a node's settings; OpenTelemetry traces of writes |
@@ -25,6 +25,7 @@ pub mod budget;
 pub mod calls;
 pub mod catalog;
 pub mod chains;
+pub mod child;
 pub mod config;
 pub mod disk;
 pub mod edits;

@@ -9,7 +9,6 @@ use quorate_contracts::{GroupId, NodeId, Time};
 use quorate_node::ClientAdapter;
 use quorate_raft::{Replica, Timing};
 use quorate_views::{LeaseTerms, SharedLease, ViewServer, ViewServerRequest, ViewUpdate, Views};
-use tokio::sync::mpsc;
 
 use crate::event_loop::RequestQueue;
 use crate::groups::{GroupBuilder, Inbox, Inspect, first_request};
@@ -17,10 +16,6 @@ use crate::os::since_boot;
 use crate::status::{GroupStatus, NodeStatus, ViewStatus};
 
 pub(crate) const GROUP: GroupId = GroupId(3);
-
-/// The maximum number of requests queued for the control thread. Senders retry any requests that
-/// are dropped.
-const REQUESTS_MAX: usize = 64;
 
 type Listener = Box<dyn Fn(ViewUpdate)>;
 
@@ -43,23 +38,24 @@ impl ViewService {
         groups.host_timed((GROUP, None), (Views::default(), keeper), self, shorten_election_timeout)
     }
 
-    /// Connects the replica of the view `name` to the node's lease. The replica may run on another
-    /// thread. It counts as ended once the sender is dropped, so it must serve no reads after that.
-    pub(crate) fn connect(
-        &self,
-        name: &'static str,
-        listener: impl Fn(ViewUpdate) + 'static,
-    ) -> mpsc::Sender<ViewServerRequest> {
+    /// Passes every update to a replica.
+    pub(crate) fn listen(&self, listener: impl Fn(ViewUpdate) + 'static) {
         self.replicas.borrow_mut().push(Box::new(listener));
-        let (sender, mut requests) = mpsc::channel(REQUESTS_MAX);
-        let Self { queue, lease, .. } = self.clone();
-        tokio::task::spawn_local(async move {
-            while let Some(request) = requests.recv().await {
-                queue.push(lease.borrow_mut().forward(now(), name, request));
-            }
-            lease.borrow_mut().ended(now(), name).into_iter().for_each(|it| queue.push(it));
-        });
-        sender
+    }
+
+    /// Takes a request from the replica of the view `name`.
+    pub(crate) fn forward(&self, name: &str, request: ViewServerRequest) {
+        self.queue.push(self.lease.borrow_mut().forward(now(), name, request));
+    }
+
+    /// Renews the node's lease for a replica that is too busy to ask.
+    pub(crate) fn busy(&self, name: &str) {
+        self.queue.push(self.lease.borrow_mut().busy(now(), name));
+    }
+
+    /// Records that a replica's process has been reaped.
+    pub(crate) fn ended(&self, name: &str) {
+        self.lease.borrow_mut().ended(now(), name).into_iter().for_each(|it| self.queue.push(it));
     }
 }
 
@@ -82,8 +78,8 @@ impl ClientAdapter<ViewServer> for ViewService {
     }
 
     fn reply(&mut self, update: ViewUpdate) {
-        let removals = self.lease.borrow_mut().receive(now(), &update);
-        removals.into_iter().for_each(|removal| self.queue.push(removal));
+        let requests = self.lease.borrow_mut().receive(now(), &update);
+        requests.into_iter().for_each(|request| self.queue.push(request));
         self.replicas.borrow().iter().for_each(|listener| listener(update.clone()));
     }
 }

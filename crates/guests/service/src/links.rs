@@ -3,16 +3,14 @@
 //! gets a Unix socket instead, and a thread in the node encrypts the traffic.
 
 use std::io::{self, ErrorKind};
-use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::rc::Rc;
 use std::time::Duration;
 
-use bytes::BytesMut;
 use quorate_contracts::NodeId;
 use quorate_guests::{Greeting, Peer};
-use quorate_runtime::net::{Accepted, Channel, Detached, Limit, Port};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use quorate_runtime::child::descriptor;
+use quorate_runtime::net::{Accepted, Channel, Limit, Port};
 use tokio::task::spawn_local;
 use tokio::time::timeout;
 
@@ -21,9 +19,6 @@ use super::modules;
 use super::process::Process;
 
 const GREETING_TIMEOUT: Duration = Duration::from_secs(2);
-/// A relay closes its connection if the other member stops reading for this long.
-const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
-const RELAY_BYTES: usize = 64 << 10;
 
 /// Connects a local process to the replica of the same guest on node `to`.
 pub(super) async fn dial(
@@ -34,7 +29,7 @@ pub(super) async fn dial(
 ) {
     let connect = async {
         if to != local_guests.node() {
-            return descriptor(local_guests.dial(to, &Greeting::Replica(name)).await?);
+            return descriptor(local_guests.dial(to, &Greeting::Replica(name)).await?.detach()?);
         }
         let (near, far) = UnixStream::pair()?;
         replica(&local_guests, &name)?.pass(Peer::Member(to), &far.into());
@@ -65,7 +60,9 @@ pub(super) async fn read_greeting(
     let mut greeting = [0; Greeting::BYTES];
     timeout(GREETING_TIMEOUT, channel.read_exact(&mut greeting)).await??;
     match Greeting::from_padded(&greeting).map_err(io::Error::other)? {
-        Greeting::Replica(name) => replica(&local_guests, &name)?.pass(peer, &descriptor(channel)?),
+        Greeting::Replica(name) => {
+            replica(&local_guests, &name)?.pass(peer, &descriptor(channel.detach()?)?)
+        }
         Greeting::Module(hash) if peer != Peer::Remote => {
             modules::send(&local_guests, hash, &channel).await?
         }
@@ -79,47 +76,4 @@ fn replica(local_guests: &LocalGuests, name: &str) -> io::Result<Rc<Process>> {
         .guest(name)
         .and_then(|guest| guest.replica.borrow().clone())
         .ok_or(ErrorKind::NotFound.into())
-}
-
-fn descriptor(channel: Channel) -> io::Result<OwnedFd> {
-    let channel = channel.detach()?;
-    if let Some(stream) = channel.as_plain() {
-        return Ok(stream.try_clone()?.into());
-    }
-    let (near, far) = UnixStream::pair()?;
-    near.set_nonblocking(true)?;
-    std::thread::Builder::new().name("guest-tls".into()).spawn(move || {
-        tokio::runtime::Builder::new_current_thread()
-            .enable_all()
-            .build()?
-            .block_on(relay(channel, near))
-    })?;
-    Ok(far.into())
-}
-
-async fn relay(channel: Detached, local: UnixStream) -> io::Result<()> {
-    let (channel, mut local) = (channel.attach()?, tokio::net::UnixStream::from_std(local)?);
-    let (mut reader, mut writer) = local.split();
-    let outward = async {
-        let mut buffer = vec![0; RELAY_BYTES];
-        while let count @ 1.. = reader.read(&mut buffer).await? {
-            timeout(WRITE_TIMEOUT, channel.write_all(&buffer[..count])).await??;
-        }
-        Ok(())
-    };
-    let inward = async {
-        let mut buffer = BytesMut::new();
-        loop {
-            buffer.reserve(RELAY_BYTES);
-            match channel.try_read(&mut buffer) {
-                Ok(1..) => writer.write_all_buf(&mut buffer).await?,
-                Err(error) if error.kind() == ErrorKind::WouldBlock => channel.readable().await?,
-                end => return end.map(drop),
-            }
-        }
-    };
-    tokio::select! {
-        result = outward => result,
-        result = inward => result,
-    }
 }

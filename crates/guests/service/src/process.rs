@@ -2,17 +2,13 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
-use std::io::{self, IoSlice};
-use std::mem::MaybeUninit;
+use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::process::Stdio;
 
 use quorate_contracts::{NodeId, WireFormat};
 use quorate_guests::{CONTROL_VERSION, Order, Peer, Report};
-use rustix::net::{
-    AddressFamily, SendAncillaryBuffer, SendAncillaryMessage, SendFlags, SocketFlags, SocketType,
-    sendmsg, socketpair,
-};
+use quorate_runtime::child::{socket_pair, try_send};
 use tokio::net::UnixDatagram;
 use tokio::process::{Child, Command};
 
@@ -27,8 +23,7 @@ impl Process {
     /// Starts the child process and sends it `first` as its initial message. Dropping the returned
     /// `Child` kills the process.
     pub(super) fn start(mut command: Command, first: &Order) -> io::Result<(Self, Child)> {
-        let (own, theirs) =
-            socketpair(AddressFamily::UNIX, SocketType::SEQPACKET, SocketFlags::CLOEXEC, None)?;
+        let (own, theirs) = socket_pair()?;
         let own = std::os::unix::net::UnixDatagram::from(own);
         own.set_nonblocking(true)?;
         own.send(&first.encoded())?;
@@ -60,10 +55,6 @@ impl Process {
     /// Passes a connection to the process. If the process is not reading, the connection is closed
     /// and the peer will reconnect.
     pub(super) fn pass(&self, peer: Peer, link: &OwnedFd) {
-        let (packet, fds) = (Order::Link(peer).encoded(), [link.as_fd()]);
-        let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
-        let mut ancillary = SendAncillaryBuffer::new(&mut space);
-        ancillary.push(SendAncillaryMessage::ScmRights(&fds));
-        _ = sendmsg(&self.socket, &[IoSlice::new(&packet)], &mut ancillary, SendFlags::NOSIGNAL);
+        _ = try_send(&self.socket, &Order::Link(peer).encoded(), &[link.as_fd()]);
     }
 }

@@ -14,7 +14,10 @@ pub use quorate_etcd_service::{EtcdJwt, PORT as ETCD_PORT, hash_password};
 pub use quorate_files_service::{State as FilesState, Status as FilesStatus};
 pub use quorate_guests_service::{Config as GuestsConfig, GuestStatus};
 pub use quorate_jobs_service::enter_task;
-pub use quorate_redis_service::{CHAIN as REDIS_CHAIN, State as RedisState, Status as RedisStatus};
+pub use quorate_redis_service::{
+    CHAIN as REDIS_CHAIN, State as RedisState, Status as RedisStatus,
+    run_replica as run_redis_replica,
+};
 pub use quorate_runtime::budget::{MeterStatus, Plan, Unit as MeterUnit};
 pub use quorate_runtime::calls::MemberListed;
 pub use quorate_runtime::chains::Directory as ChainDirectory;

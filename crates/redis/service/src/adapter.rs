@@ -1,24 +1,22 @@
 //! Passes data between the client sockets and the Redis server.
 
 use std::collections::BTreeMap;
-use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
 
 use quorate_chain::Replica;
 use quorate_contracts::Time;
 use quorate_redis::{Config, ConnectionId, Request, Response, Server};
-use quorate_runtime::chains::ChainAdapter;
+use quorate_runtime::chains::{ChainAdapter, Operation};
+use quorate_runtime::level::BOUNDED_WORK;
 use quorate_runtime::net::Port;
 use tokio::sync::{Notify, oneshot};
 use tokio::task::JoinHandle;
 
+use super::output::OutputBudget;
+use super::replica::to_position;
 use super::sockets::{Socket, Sockets};
-use super::status::Published;
-
-/// The server stops processing a client's commands while the client has this much unread output.
-/// The limit is high because many clients send a whole pipeline before reading any replies.
-const UNREAD_BYTES_MAX: usize = 64 << 20;
+use super::status::Report;
 
 pub(super) struct RedisAdapter {
     config: Config,
@@ -27,7 +25,7 @@ pub(super) struct RedisAdapter {
     /// Sockets that have had replies queued during this event loop iteration.
     unflushed: Vec<Rc<Socket>>,
     catching_up: BTreeMap<u64, oneshot::Sender<bool>>,
-    published: Published,
+    output: OutputBudget,
     has_started: bool,
 }
 
@@ -35,13 +33,14 @@ impl RedisAdapter {
     pub(super) fn start(
         config: Config,
         listeners: Vec<(quorate_redis::Port, Port)>,
-        published: Published,
+        output_bytes: usize,
         waker: Arc<Notify>,
-    ) -> io::Result<Self> {
+    ) -> Self {
         let sockets = Sockets::new(waker);
         let acceptors = listeners.into_iter().map(|it| sockets.clone().accept(it)).collect();
         let (unflushed, catching_up, has_started) = Default::default();
-        Ok(Self { config, sockets, acceptors, unflushed, catching_up, published, has_started })
+        let output = OutputBudget::new(output_bytes);
+        Self { config, sockets, acceptors, unflushed, catching_up, output, has_started }
     }
 
     fn socket(&self, id: ConnectionId) -> Option<Rc<Socket>> {
@@ -52,19 +51,19 @@ impl RedisAdapter {
     fn apply(&mut self, response: Response) -> Option<()> {
         match response {
             Response::Send(id, bytes) => {
-                let socket = self.socket(id)?;
-                socket.outbox.push(&bytes);
+                let (socket, length) = (self.socket(id)?, bytes.len());
+                socket.outbox.push_owned(bytes);
                 self.unflushed.push(socket);
+                self.output.add(length, &self.sockets);
             }
             Response::Close(id) => self.socket(id)?.outbox.close(),
             Response::Throttle(id, is_throttled) => self.socket(id)?.throttle(is_throttled),
             Response::AwaitWritable(id) => {
                 let (socket, sockets) = (self.socket(id)?, self.sockets.clone());
                 let resume = move || sockets.push(Request::Writable(id));
-                if socket.outbox.backlog() < UNREAD_BYTES_MAX {
-                    resume()
-                } else {
-                    socket.outbox.on_sent(resume)
+                match self.output.must_pause(socket.outbox.backlog()) {
+                    true => socket.outbox.on_sent(resume),
+                    false => resume(),
                 }
             }
             Response::CaughtUp(number, has) => self.catching_up.remove(&number)?.send(has).ok()?,
@@ -84,8 +83,14 @@ impl ChainAdapter for RedisAdapter {
         Server::new(self.config.clone(), seed)
     }
 
-    fn has_clients(&self) -> bool {
-        !self.sockets.requests.borrow().is_empty()
+    fn reach_level(&mut self, level: u32) {
+        if level >= BOUNDED_WORK {
+            self.sockets.push(Request::Upgrade);
+        }
+    }
+
+    fn refuse(&mut self, operation: Operation) {
+        self.sockets.push(Request::Fatal(to_position(operation)));
     }
 
     fn take_request(&mut self) -> Option<Vec<Request>> {
@@ -115,7 +120,13 @@ impl ChainAdapter for RedisAdapter {
         server.has_writes_in_flight()
     }
 
-    fn report(&self, now: Time, replica: &Replica<Server>) {
-        self.published.update(now, replica);
+    fn data_bytes(replica: &Replica<Server>) -> u64 {
+        replica.machine().keyspace().stats().used_memory
+    }
+
+    fn status(&self, now: Time, replica: &Replica<Server>) -> Vec<u8> {
+        let unsent_bytes = self.output.enforce(&self.sockets) as u64;
+        let report = Report::new(now, replica, (unsent_bytes, self.output.disconnected()));
+        serde_json::to_vec(&report).unwrap_or_default()
     }
 }

@@ -1,8 +1,9 @@
-//! The `[redis]` table of the configuration. Settings that can be changed with `CONFIG SET` are not
-//! included, because they are part of the replicated state.
+//! The `[redis]` table of the configuration. Settings that can be changed with `CONFIG SET` are part
+//! of the replicated state. This table only limits them.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use quorate_runtime::chains::Durability;
 use quorate_runtime::config::ConfigError;
@@ -26,6 +27,14 @@ pub struct Config {
     /// Writes are refused if fewer than this many replicas are serving. The default is 2, or 1 if
     /// the node starts as the only member.
     pub min_replicas: Option<usize>,
+    /// The most memory for keys and values, in bytes. `CONFIG SET maxmemory` can only lower it. The
+    /// default is 40 % of the service's share.
+    pub maxmemory: Option<u64>,
+    /// The size of the largest reply. The default is a tenth of the share, and at most 512 MiB.
+    pub max_reply_bytes: Option<u64>,
+    /// The replica's process is restarted if one command keeps it busy for longer. The default is
+    /// 120.
+    pub max_busy_seconds: Option<u64>,
     /// A file with the default user's password.
     pub password_file: Option<PathBuf>,
     /// Whether clients on other hosts may connect without a password or a certificate.
@@ -35,6 +44,10 @@ pub struct Config {
 }
 
 impl Config {
+    pub(super) fn busy_max(&self) -> Duration {
+        Duration::from_secs(self.max_busy_seconds.unwrap_or(120))
+    }
+
     /// Reads the password, stripping any byte order mark or line ending that an editor added.
     pub(super) fn read_password(&self) -> Result<Option<Vec<u8>>, ConfigError> {
         let Some(path) = &self.password_file else { return Ok(None) };

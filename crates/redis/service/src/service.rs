@@ -4,29 +4,28 @@ use std::fs::File;
 use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
-use std::sync::LazyLock;
-use std::time::Instant;
 
 use quorate_admin::{Page, Web};
-use quorate_contracts::{GroupId, NodeId};
-use quorate_redis::{Addresses, Config as ServerConfig, Port as PortKind};
+use quorate_contracts::GroupId;
+use quorate_redis::Port as PortKind;
 use quorate_runtime::address::reachable;
 use quorate_runtime::budget::Weights;
 use quorate_runtime::catalog::Descriptor;
-use quorate_runtime::chains::{Chain, ChainName, Durability};
+use quorate_runtime::chains::{Chain, ChainName, ChainSetup, Durability};
+use quorate_runtime::config::units::{self, KIB};
 use quorate_runtime::config::{ConfigError, NodeConfig};
 use quorate_runtime::error::ServeError;
 use quorate_runtime::members::Lane;
-use quorate_runtime::net::{Port, PortOptions};
+use quorate_runtime::net::Port;
 use quorate_runtime::service::{
     LocalFuture, NodeService, OpenContext, Running, Start, StartContext,
 };
 use quorate_runtime::status::NodeStatus;
 use quorate_runtime::tls::{ClientCertificate, ClientTls};
 
-use super::adapter::RedisAdapter;
-use super::sockets::KEEPALIVE;
-use super::status::Published;
+use super::limits::ProcessLimits;
+use super::replica::{PORTS, Settings};
+use super::status::Observer;
 use crate::{Config, Status};
 
 /// The chain that holds the keyspace.
@@ -58,11 +57,9 @@ impl NodeService for Config {
         }
         let tls = config.tls.as_ref().map(|tls| node.loader.acceptor("redis_tls", tls, |_| {}));
         let tls = tls.transpose().map_err(ConfigError::from)?;
-        let mut listeners = Vec::new();
-        for (address, port, who) in [
-            (config.listen, PortKind::Data, "Redis clients"),
-            (config.sentinel_listen, PortKind::Sentinel, "Sentinel clients"),
-        ] {
+        let mut ports = Vec::new();
+        let addresses = [config.listen, config.sentinel_listen];
+        for (address, (port, who)) in addresses.into_iter().zip(PORTS) {
             let Some(address) = address else { continue };
             let is_guarded = tls.is_some() || !config.allow_anonymous;
             let socket = match Port::bind(address, who) {
@@ -77,19 +74,25 @@ impl NodeService for Config {
                 }
                 opened => opened?,
             };
-            let options = PortOptions {
-                tls: tls.clone(),
-                keepalive: Some(KEEPALIVE),
-                ..PortOptions::default()
-            };
-            listeners.push((port, socket.with(options).warn_unless(is_guarded)));
+            ports.push(socket.warn_unless(is_guarded));
         }
-        let server = server_config(node, &config)?;
-        Ok(Some(Box::new(move |node| start(node, &config, listeners, server))))
+        let settings = settings(node, &config)?;
+        Ok(Some(Box::new(move |node| {
+            let (setup, observer) = chain_setup(node, &config, settings)?;
+            let setup = ChainSetup { ports, tls: config.tls.zip(tls), ..setup };
+            Ok(Box::new(RunningRedis(Chain::start(node, setup, observer)?)))
+        })))
     }
 
     fn check(&self, _: &NodeConfig) -> Result<(), ConfigError> {
+        let sizes = [("maxmemory", self.maxmemory), ("max_reply_bytes", self.max_reply_bytes)];
+        units::check(
+            sizes.into_iter().flat_map(|(key, it)| Some(units::bytes(key, it?, 64 * KIB))),
+        )?;
         let mistake = match self {
+            Self { max_busy_seconds: Some(0), .. } => {
+                "`max_busy_seconds` of `[redis]` must be at least 1"
+            }
             Self { min_replicas: Some(0), .. } => "`min_replicas` of `[redis]` must be at least 1",
             Self { listen: None, sentinel_listen: Some(_), .. } => {
                 "`sentinel_listen` of `[redis]` needs `listen`"
@@ -109,52 +112,48 @@ impl NodeService for Config {
     }
 }
 
-fn server_config(node: &OpenContext<'_>, config: &Config) -> Result<ServerConfig, ConfigError> {
-    static STARTED: LazyLock<Instant> = LazyLock::new(Instant::now);
+fn settings(node: &OpenContext<'_>, config: &Config) -> Result<Settings, ConfigError> {
     let advertise = |address: SocketAddr| match &config.advertise_host {
         Some(host) => format!("{host}:{}", address.port()),
         None => reachable(&address.to_string(), &node.own.member),
     };
-    let [client, sentinel] =
+    let [client_address, sentinel_address] =
         [config.listen, config.sentinel_listen].map(|it| it.map(advertise).unwrap_or_default());
     let needs_certificate = |tls: &ClientTls| tls.client_certificate == ClientCertificate::Need;
-    Ok(ServerConfig {
-        addresses: Addresses { client, sentinel },
+    Ok(Settings {
+        node: node.config.node,
+        client_address,
+        sentinel_address,
+        replicas_min: 0,
         password: config.read_password()?,
         allows_anonymous: config.allow_anonymous
             || config.tls.as_ref().is_some_and(needs_certificate),
         is_durable: config.durability == Durability::Always,
-        process_id: std::process::id(),
-        stopwatch_us: || STARTED.elapsed().as_micros() as u64,
-        ..ServerConfig::new(NodeId(node.config.node))
+        limits: ProcessLimits::new(config, node.budgets.share(CHAIN.name)),
     })
 }
 
-fn start(
-    node: &mut StartContext<'_>,
+/// Completes the settings with what the node's log says. The caller adds the ports.
+fn chain_setup(
+    node: &StartContext<'_>,
     config: &Config,
-    listeners: Vec<(PortKind, Port)>,
-    server: ServerConfig,
-) -> Result<Box<dyn Running>, ServeError> {
-    let members = node.roster.members.len();
-    let replicas_min = config.min_replicas.unwrap_or(members.min(2));
-    let published = Published::new(&server.addresses.client, config.durability, replicas_min);
-    let for_adapter = published.clone();
-    let chain = Chain::start(
-        node,
-        CHAIN,
-        (config.durability, replicas_min),
-        move |waker| {
-            RedisAdapter::start(
-                ServerConfig { replicas_min, ..server },
-                listeners,
-                for_adapter,
-                waker,
-            )
-        },
-        move |has_failed, status| status.services.set(published.read(has_failed)),
-    )?;
-    Ok(Box::new(RunningRedis(chain)))
+    settings: Settings,
+) -> io::Result<(ChainSetup, Observer)> {
+    let replicas_min = config.min_replicas.unwrap_or(node.roster.members.len().min(2));
+    let settings = Settings { replicas_min, ..settings };
+    let setup = ChainSetup {
+        name: CHAIN,
+        command: "redis-replica",
+        durability: config.durability,
+        replicas_min,
+        memory_bytes: settings.limits.memory_bytes,
+        descriptors: settings.limits.descriptors(),
+        busy_max: config.busy_max(),
+        ports: Vec::new(),
+        tls: None,
+        settings: serde_json::to_vec(&settings)?,
+    };
+    Ok((setup, Observer::new(&settings, config.durability, node.budgets)))
 }
 
 struct RunningRedis(Chain);

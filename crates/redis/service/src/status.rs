@@ -1,15 +1,18 @@
 //! The `redis` section of `/status`, and the Redis metrics. The metrics have the same names as in
 //! the standard Redis exporter.
 
-use std::sync::{Arc, Mutex};
+use std::cell::{Cell, RefCell};
 
 use quorate_chain::Replica;
 use quorate_contracts::Time;
-use quorate_redis::{Counters, Server};
-use quorate_runtime::chains::Durability;
-use quorate_runtime::status::{DigestStatus, Metrics, ServiceStatus};
-use quorate_runtime::sync::lock;
+use quorate_redis::Server;
+use quorate_runtime::budget::{Budgets, Meter, Unit};
+use quorate_runtime::chains::{ChainObserver, Durability, ProcessStatus};
+use quorate_runtime::status::{DigestStatus, Metrics, NodeStatus, ServiceStatus};
 use serde::{Deserialize, Serialize};
+
+use super::CHAIN;
+use super::replica::Settings;
 
 /// The state of a node's chain replica.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -26,7 +29,7 @@ pub enum State {
     NoLease,
     /// The replica serves reads and accepts writes.
     Serving,
-    /// The replica's thread has exited. The reason is in the node's log.
+    /// The replica's process has ended, and the node is about to restart it.
     Failed,
 }
 
@@ -60,14 +63,28 @@ pub struct Status {
     pub connections: usize,
     /// The number of commands from this node's clients.
     pub commands: u64,
+    /// Why writes at this node fail, if they do.
+    pub writes_refused: Option<String>,
+    /// The replica's process.
+    #[serde(flatten)]
+    pub process: ProcessStatus,
     #[serde(skip)]
     details: Details,
 }
 
 /// Statistics that appear only in the metrics.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 struct Details {
-    counters: Counters,
+    blocked_clients: u64,
+    slow_log_len: u64,
+    connections_received: u64,
+    connections_rejected: u64,
+    input_bytes: u64,
+    output_bytes: u64,
+    buffered_bytes: u64,
+    unsent_bytes: u64,
+    /// The clients that were disconnected because of unsent output.
+    disconnected: u64,
     uptime_s: u64,
     memory_max_bytes: u64,
     hits: u64,
@@ -78,31 +95,19 @@ struct Details {
     /// time.
     databases: Vec<(usize, usize, usize)>,
     /// For each command: its name, the number of calls, and the total time in microseconds.
-    calls: Vec<(&'static str, u64, u64)>,
+    calls: Vec<(String, u64, u64)>,
 }
 
-/// The status, shared by the replica's thread and the control thread.
-#[derive(Clone)]
-pub(super) struct Published(Arc<Mutex<Status>>);
+/// What the replica's process tells its node.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Report(Status, Details);
 
-impl Published {
-    pub(super) fn new(address: &str, durability: Durability, min_replicas: usize) -> Self {
-        let status = Status {
-            state: State::Unused,
-            address: address.into(),
-            durability,
-            min_replicas,
-            ..Status::default()
-        };
-        Self(Arc::new(Mutex::new(status)))
-    }
-
-    pub(super) fn read(&self, has_failed: bool) -> Status {
-        let status = lock(&self.0).clone();
-        if has_failed { Status { state: State::Failed, ..status } } else { status }
-    }
-
-    pub(super) fn update(&self, now: Time, replica: &Replica<Server>) {
+impl Report {
+    pub(super) fn new(
+        now: Time,
+        replica: &Replica<Server>,
+        (unsent_bytes, disconnected): (u64, u64),
+    ) -> Self {
         let (chain, keyspace) = (replica.status(), replica.machine().keyspace());
         let (stats, counters) = (keyspace.stats(), replica.service().counters());
         let status = Status {
@@ -120,23 +125,110 @@ impl Published {
             memory_bytes: stats.used_memory,
             connections: counters.connected_clients,
             commands: counters.commands,
-            details: Details {
-                counters,
-                uptime_s: now.since(Time::ZERO).as_secs(),
-                memory_max_bytes: keyspace
-                    .setting("maxmemory")
-                    .and_then(|it| it.parse().ok())
-                    .unwrap_or(0),
-                hits: stats.hits,
-                misses: stats.misses,
-                expired: stats.expired_keys,
-                evicted: stats.evicted_keys,
-                databases: stats.databases,
-                calls: replica.service().calls().collect(),
-            },
-            ..self.read(false)
+            writes_refused: replica.service().writes_refused(replica.machine()).map(Into::into),
+            ..Status::default()
         };
-        *lock(&self.0) = status;
+        let calls = replica.service().calls().map(|(name, count, us)| (name.into(), count, us));
+        let details = Details {
+            blocked_clients: counters.blocked_clients as u64,
+            slow_log_len: counters.slow_log_len as u64,
+            connections_received: counters.connections_received,
+            connections_rejected: counters.connections_rejected,
+            input_bytes: counters.input_bytes,
+            output_bytes: counters.output_bytes,
+            buffered_bytes: counters.buffered_bytes as u64,
+            unsent_bytes,
+            disconnected,
+            uptime_s: now.since(Time::ZERO).as_secs(),
+            memory_max_bytes: keyspace
+                .setting("maxmemory")
+                .and_then(|it| it.parse().ok())
+                .unwrap_or(0),
+            hits: stats.hits,
+            misses: stats.misses,
+            expired: stats.expired_keys,
+            evicted: stats.evicted_keys,
+            databases: stats.databases,
+            calls: calls.collect(),
+        };
+        Self(status, details)
+    }
+}
+
+/// Keeps the process's last report in the node, and feeds the meters.
+pub(super) struct Observer {
+    address: String,
+    durability: Durability,
+    min_replicas: usize,
+    last: RefCell<Option<Status>>,
+    data: Meter,
+    clients: Meter,
+    input: Meter,
+    output: Meter,
+    /// The refusals of `clients` and `output` in processes that have ended.
+    earlier_refusals: Cell<[u64; 2]>,
+}
+
+impl Observer {
+    pub(super) fn new(settings: &Settings, durability: Durability, budgets: &Budgets) -> Self {
+        let meter = |name, unit, limit| budgets.meter(CHAIN.name, name, unit, limit);
+        Self {
+            address: settings.client_address.clone(),
+            durability,
+            min_replicas: settings.replicas_min,
+            last: RefCell::default(),
+            data: meter("data", Unit::Bytes, settings.limits.data_bytes),
+            // The process has its own descriptors, so its clients take none of the node's.
+            clients: meter("clients", Unit::Count, settings.limits.clients),
+            input: meter("input", Unit::Bytes, settings.limits.input_bytes),
+            output: meter("output", Unit::Bytes, settings.limits.output_bytes),
+            earlier_refusals: Cell::default(),
+        }
+    }
+
+    fn feed_meters(&self, status: &Status) {
+        let ([clients, output], details) = (self.earlier_refusals.get(), &status.details);
+        self.data.set(status.memory_bytes);
+        self.clients.set(status.connections as u64);
+        self.clients.set_refusals(clients + details.connections_rejected);
+        self.input.set(details.buffered_bytes);
+        self.output.set(details.unsent_bytes);
+        self.output.set_refusals(output + details.disconnected);
+    }
+}
+
+impl ChainObserver for Observer {
+    fn receive(&self, report: &[u8]) {
+        let Ok(Report(status, details)) = serde_json::from_slice(report) else { return };
+        let status = Status { details, ..status };
+        self.feed_meters(&status);
+        self.last.replace(Some(status));
+    }
+
+    fn reset(&self) {
+        self.earlier_refusals.set([&self.clients, &self.output].map(|it| it.status().refusals));
+        self.feed_meters(&Status::default());
+        self.last.take();
+    }
+
+    fn report(&self, process: &ProcessStatus, node: &mut NodeStatus) {
+        let status = self.last.borrow().clone().unwrap_or_else(|| {
+            let (state, writes_refused) = match (process.pid, &process.last_end) {
+                (Some(_), _) => (State::Joining, Some("the Redis process is starting".into())),
+                (None, Some(end)) => {
+                    (State::Failed, Some(format!("the Redis process is down: {end}")))
+                }
+                (None, None) => (State::Unused, None),
+            };
+            Status { state, writes_refused, ..Status::default() }
+        });
+        node.services.set(Status {
+            address: self.address.clone(),
+            durability: self.durability,
+            min_replicas: self.min_replicas,
+            process: process.clone(),
+            ..status
+        });
     }
 }
 
@@ -170,20 +262,24 @@ impl ServiceStatus for Status {
         (self.state != State::Off).then_some(("redis", &self.digests))
     }
 
+    fn writes_refused(&self) -> Option<&str> {
+        self.writes_refused.as_deref()
+    }
+
     fn add_metrics(&self, metrics: &mut Metrics) {
         if self.state == State::Off {
             return;
         }
-        let (details, counters) = (&self.details, self.details.counters);
+        let details = &self.details;
         let is_up = matches!(self.state, State::Serving | State::Unused);
         for (name, help, value) in [
             ("redis_up", "Whether this node serves Redis clients.", is_up.into()),
             ("redis_uptime_in_seconds", "Age of the replica.", details.uptime_s),
             ("redis_connected_clients", "Open connections.", self.connections as u64),
-            ("redis_blocked_clients", "Clients in BLPOP etc.", counters.blocked_clients as u64),
+            ("redis_blocked_clients", "Clients in BLPOP etc.", details.blocked_clients),
             ("redis_memory_used_bytes", "Memory of keys and values.", self.memory_bytes),
             ("redis_memory_max_bytes", "The setting maxmemory.", details.memory_max_bytes),
-            ("redis_slowlog_length", "Entries in the slow log.", counters.slow_log_len as u64),
+            ("redis_slowlog_length", "Entries in the slow log.", details.slow_log_len),
             ("quorate_chain_epoch", "The epoch of the chain's view.", self.epoch),
             ("quorate_chain_entries_in_flight", "Uncommitted entries.", self.in_flight),
         ] {
@@ -191,15 +287,16 @@ impl ServiceStatus for Status {
         }
         for (name, help, value) in [
             ("redis_commands_processed_total", "Commands of this node's clients.", self.commands),
-            ("redis_connections_received_total", "Connections.", counters.connections_received),
-            ("redis_rejected_connections_total", "Over maxclients.", counters.connections_rejected),
-            ("redis_net_input_bytes_total", "Bytes from clients.", counters.input_bytes),
-            ("redis_net_output_bytes_total", "Bytes to clients.", counters.output_bytes),
+            ("redis_connections_received_total", "Connections.", details.connections_received),
+            ("redis_rejected_connections_total", "Over maxclients.", details.connections_rejected),
+            ("redis_net_input_bytes_total", "Bytes from clients.", details.input_bytes),
+            ("redis_net_output_bytes_total", "Bytes to clients.", details.output_bytes),
             ("redis_keyspace_hits_total", "Reads that found their key.", details.hits),
             ("redis_keyspace_misses_total", "Reads that found no key.", details.misses),
             ("redis_expired_keys_total", "Keys deleted at their deadline.", details.expired),
             ("redis_evicted_keys_total", "Keys evicted for maxmemory.", details.evicted),
             ("quorate_chain_version_queries_total", "Queries to the tail.", self.version_queries),
+            ("quorate_redis_restarts_total", "Ends of the Redis process.", self.process.restarts),
         ] {
             metrics.counter(name, help, value);
         }

@@ -9,14 +9,19 @@
 //!   its lease expire.
 //! - If a replica stalls or ends while others keep the node's lease alive, the node removes it from
 //!   its view, because the other members would never find it silent.
-//!
-//! With a single replica, all requests pass unchanged and none are added.
+//! - The node removes a replica that has ended at once, and acknowledges that removal itself.
+//! - While a replica is busy, the node asks in its place. That keeps the node from falling silent,
+//!   and gives the replica no lease.
 
 use std::collections::BTreeMap;
 
 use quorate_contracts::{LogIndex, NodeId, Time};
 
-use crate::{Change, LeaseTerms, Member, Role, View, ViewServerRequest, ViewUpdate};
+use crate::{Ask, Change, LeaseTerms, Member, Nonce, Role, View, ViewServerRequest, ViewUpdate};
+
+/// The nonce of the node's own requests. No holder reaches it, so their grants extend no replica's
+/// lease.
+const OWN_NONCE: Nonce = Nonce(u64::MAX);
 
 /// The part of a node that stands between its replicas and its view server.
 #[derive(Debug)]
@@ -37,12 +42,18 @@ struct Liveness {
     seen: LogIndex,
     /// The time by which any lease that the replica has asked for has expired.
     until: Time,
+    /// The time until which the replica has kept the node from falling silent.
+    present_until: Time,
     has_ended: bool,
 }
 
 impl Liveness {
     fn may_hold_lease(&self, now: Time) -> bool {
         !self.has_ended && now < self.until
+    }
+
+    fn is_alive(&self, now: Time) -> bool {
+        !self.has_ended && now < self.present_until
     }
 }
 
@@ -69,13 +80,31 @@ impl SharedLease {
     ) -> ViewServerRequest {
         if let ViewServerRequest::Ask(ask) = &mut request {
             let until = now + self.terms.wait();
-            self.replicas.insert(name.into(), Liveness { seen: ask.seen, until, has_ended: false });
-            // A replica without a lease can be left out, because its next lease comes with views
-            // that are at least as new as those acknowledged here.
-            let holders = self.replicas.values().filter(|replica| replica.may_hold_lease(now));
-            ask.seen = holders.map(|replica| replica.seen).fold(ask.seen, LogIndex::min);
+            let replica =
+                Liveness { seen: ask.seen, until, present_until: until, has_ended: false };
+            self.replicas.insert(name.into(), replica);
+            ask.seen = self.seen_by_all(now, ask.seen);
         }
         request
+    }
+
+    /// Lowers `seen` to what every replica has adopted.
+    fn seen_by_all(&self, now: Time, seen: LogIndex) -> LogIndex {
+        // A replica without a lease can be left out, because its next lease comes with views that
+        // are at least as new as those acknowledged here.
+        let holders = self.replicas.values().filter(|replica| replica.may_hold_lease(now));
+        holders.map(|replica| replica.seen).fold(seen, LogIndex::min)
+    }
+
+    fn own_ask(&self, now: Time) -> ViewServerRequest {
+        ViewServerRequest::Ask(Ask { nonce: OWN_NONCE, seen: self.seen_by_all(now, self.as_of) })
+    }
+
+    /// Records that a replica is working, but cannot ask for a lease. Call this several times per
+    /// lease while that lasts. Returns the request for the view server.
+    pub fn busy(&mut self, now: Time, name: &str) -> ViewServerRequest {
+        self.replicas.entry(name.into()).or_default().present_until = now + self.terms.wait();
+        self.own_ask(now)
     }
 
     /// Records that a replica serves no more reads, because its thread or process has exited.
@@ -91,18 +120,29 @@ impl SharedLease {
         if update.as_of < self.as_of {
             return Vec::new();
         }
+        let is_new = update.as_of > self.as_of;
         (self.as_of, self.views) = (update.as_of, update.views.clone());
         let members = self.views.values().flat_map(|view| &view.members).map(|it| it.node);
         let since = |node| (node, self.present_since.get(&node).copied().unwrap_or(now));
         self.present_since = members.filter(|it| !update.silent.contains(it)).map(since).collect();
-        self.removals(now)
+        let mut requests = self.removals(now);
+        requests.extend((is_new && self.is_awaited()).then(|| self.own_ask(now)));
+        requests
+    }
+
+    /// Whether a view waits for a replica that has ended. The node asks for no other reason, because
+    /// the other members remove such a replica only once the node is silent.
+    fn is_awaited(&self) -> bool {
+        let has_ended = |name: &String| self.replicas.get(name).is_some_and(|it| it.has_ended);
+        let mut views = self.views.iter();
+        views.any(|(name, view)| view.leaving.contains_key(&self.node) && has_ended(name))
     }
 
     fn removals(&self, now: Time) -> Vec<ViewServerRequest> {
-        if !self.replicas.values().any(|replica| replica.may_hold_lease(now)) {
-            return Vec::new();
-        }
-        let gone = self.replicas.iter().filter(|(_, replica)| !replica.may_hold_lease(now));
+        // A silent node may have missed updates, so it leaves the decision to the other members.
+        let is_present = self.replicas.values().any(|replica| replica.is_alive(now));
+        let is_gone = |it: &Liveness| !it.is_alive(now) && (is_present || now < it.present_until);
+        let gone = self.replicas.iter().filter(|(_, replica)| is_gone(replica));
         let changes = gone.filter_map(|(name, replica)| self.removal(now, name, replica));
         changes.map(ViewServerRequest::Change).collect()
     }
@@ -114,7 +154,7 @@ impl SharedLease {
         let mut members = view.members.clone();
         members.retain(|member| member.node != self.node);
         let remaining = members.iter().filter(|member| self.can_carry_on(now, member)).count();
-        let needed = if now < replica.until { 2 } else { 1 };
+        let needed = if now < replica.present_until { 2 } else { 1 };
         let is_due = members.len() < view.members.len() && remaining >= needed;
         is_due.then(|| Change { name: name.into(), from: view.epoch, members })
     }
@@ -132,7 +172,7 @@ mod tests {
     use quorate_contracts::Incarnation;
 
     use super::*;
-    use crate::{Ask, Epoch, Nonce};
+    use crate::Epoch;
 
     /// Returns the index that the node acknowledges when a replica asks.
     fn ask(lease: &mut SharedLease, at_ms: u64, name: &str, seen: u64) -> u64 {
@@ -179,10 +219,56 @@ mod tests {
     }
 
     #[test]
-    fn a_single_replica_is_left_to_the_other_members() {
+    fn a_single_replica_that_has_stalled_is_left_to_the_other_members() {
         let mut lease = node();
         assert_eq!(lease.receive(Time::from_millis(9_000), &update(&[])), []);
         assert_eq!(lease.ended(Time::from_millis(9_000), "a"), []);
+    }
+
+    fn own_ask(seen: u64) -> ViewServerRequest {
+        ViewServerRequest::Ask(Ask { nonce: OWN_NONCE, seen: LogIndex(seen) })
+    }
+
+    /// The update after entry 7 has removed n1.
+    fn removal() -> ViewUpdate {
+        let mut update = ViewUpdate { as_of: LogIndex(7), ..update(&[]) };
+        for view in update.views.values_mut() {
+            view.members.remove(0);
+            view.leaving.insert(NodeId(1), LogIndex(7));
+        }
+        update
+    }
+
+    #[test]
+    fn the_node_removes_its_only_replica_when_it_ends_and_acknowledges_that_once() {
+        let (mut lease, now) = (node(), Time::from_millis(5_100));
+        assert!(matches!(lease.ended(now, "a")[..], [ViewServerRequest::Change(_)]));
+        assert_eq!(lease.receive(now, &removal()), [own_ask(7)]);
+        assert_eq!(lease.receive(now, &removal()), []);
+    }
+
+    #[test]
+    fn a_node_that_cannot_remove_its_ended_replica_falls_silent() {
+        let (mut lease, now) = (node(), Time::from_millis(5_100));
+        lease.receive(now, &update(&[3]));
+        assert_eq!(lease.ended(now, "a"), []);
+        assert_eq!(lease.receive(now, &ViewUpdate { as_of: LogIndex(7), ..update(&[3]) }), []);
+    }
+
+    #[test]
+    fn the_node_acknowledges_for_a_busy_replica_only_after_its_own_lease_has_expired() {
+        let mut lease = node();
+        lease.receive(Time::from_millis(5_100), &removal());
+        assert_eq!(lease.busy(Time::from_millis(6_000), "a"), own_ask(3));
+        assert_eq!(lease.busy(Time::from_millis(6_010), "a"), own_ask(7));
+    }
+
+    #[test]
+    fn a_busy_replica_stays_until_it_ends() {
+        let mut lease = node();
+        lease.busy(Time::from_millis(9_000), "a");
+        assert!(!removes(&mut lease, 9_100, &[]));
+        assert_eq!(lease.ended(Time::from_millis(9_200), "a").len(), 1);
     }
 
     #[test]

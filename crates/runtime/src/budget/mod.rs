@@ -26,7 +26,7 @@ use meter::Pool;
 pub use meter::{Meter, MeterStatus, Taken, Unit};
 pub use plan::{Claim, Plan, Share, Weights};
 pub use resources::{MemorySource, Resources};
-use trimming::Trimming;
+pub(crate) use trimming::Trimming;
 
 /// The name under which the node's own meters appear, in place of a service's.
 pub const NODE: &str = "node";

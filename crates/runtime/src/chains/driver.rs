@@ -1,137 +1,386 @@
-//! Connects a chain's driver (`quorate_chain::Driver`) to the sockets, files and clock of the
-//! replica's thread.
+//! The main function and the event loop of a replica's process.
 
+use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
+use std::net::TcpListener;
+use std::os::fd::{AsFd, OwnedFd};
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use quorate_chain::{
-    ChainEnvironment, Config, Driver, DriverConfig, Durability, End, LogDirectory, Message, Notice,
-    Replica,
-};
-use quorate_contracts::{Incarnation, NodeId, Service, Time, WireFormat};
-use quorate_storage::Completion;
-use quorate_views::{LeaseTerms, Nonce, ViewServerRequest};
+use quorate_chain::{Config, Driver, DriverConfig, End, Message};
+use quorate_contracts::{Incarnation, NodeId, Time, WireFormat};
+use quorate_storage::StorageOptions;
+use quorate_views::LeaseTerms;
+use rustix::process::{Pid, Resource, Rlimit, Signal, getrlimit, setrlimit};
+use rustls::ServerConfig;
+use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{Notify, mpsc, oneshot};
+use tokio::task::spawn_local;
 
-use super::{ChainAdapter, ChainName, Command, Directory};
-use crate::config::NodeConfig;
-use crate::disk::RealDisk;
-use crate::event_loop::{self, EventLoop, Mailbox, Next};
-use crate::members::{Connector, MemberEvent, MemberEvents, Members, Traffic, listen_on_lane};
-use crate::os::{random_u64, since_boot, unix_ms};
-use crate::status::ViewStatus;
+use super::certificates::Configurations;
+use super::environment::Environment;
+use super::memory::MemoryLimit;
+use super::protocol::{Order, Report, Start};
+use super::watchdog::Watchdog;
+use super::{ChainAdapter, ChainName, Directory, Marker, Operation};
+use crate::child::Link;
+use crate::event_loop::{self, EventLoop, Mailbox, Next, local_runtime};
+use crate::level::BOUNDED_WORK;
+use crate::members::{Inbound, MemberEvent, MemberEvents, Members, Traffic, listen_on_lane};
+use crate::net::Channel;
+use crate::os::{fit_allocator_to_limits, raise_open_files, random_u64, since_boot};
+use crate::tls::Reloadable;
 
 /// A round is considered busy if it sends at least this many replies.
 const BUSY_REPLIES: usize = 4;
 /// A connection is closed if no data arrives for this long. The timeout serves only to free the
 /// socket, because failures are detected through leases.
 const SILENCE: Duration = Duration::from_secs(4);
+/// When memory runs out, the kernel kills jobs' tasks first, then this process, and the node last.
+const OOM_SCORE_ADJUSTMENT: &str = "800";
 
-/// The startup parameters of the replica's thread.
-pub(super) struct Setup {
-    pub(super) name: ChainName,
-    pub(super) directory: Directory,
-    pub(super) durability: Durability,
-    pub(super) replicas_min: usize,
-    pub(super) config: NodeConfig,
-    pub(super) connector: Connector,
-    pub(super) views: mpsc::Sender<ViewServerRequest>,
-    pub(super) waker: Arc<Notify>,
+/// What a service gets in the process of its replica.
+pub struct ReplicaContext {
+    /// The service's settings, as the node has passed them.
+    pub settings: Vec<u8>,
+    /// The listeners that the node has bound, in the same order.
+    pub listeners: Vec<TcpListener>,
+    /// The TLS configuration for clients. It follows the node's reloads.
+    pub tls: Option<Reloadable<ServerConfig>>,
+    /// Wakes the event loop.
+    pub waker: Arc<Notify>,
+    /// Tells the node which operation is executing, in case the process dies of it.
+    pub marker: Marker,
 }
 
-type Commands = mpsc::UnboundedReceiver<Command>;
-
-/// Waits until the chain is first used, then runs its replica until the node stops.
-pub(super) async fn run<F: ChainAdapter>(
-    setup: &Setup,
-    mut commands: Commands,
-    adapter: F,
+/// Runs the replica of a chain in this process, which a node has started with [`Chain::start`].
+/// Call this on the main thread, before any other thread has started.
+///
+/// [`Chain::start`]: super::Chain::start
+pub fn run_replica<F: ChainAdapter>(
+    name: ChainName,
+    adapter: fn(ReplicaContext) -> io::Result<F>,
 ) -> io::Result<()> {
-    let mut early = Vec::new();
-    let is_use = |command: &Command| !matches!(command, Command::Members(_));
-    while !setup.directory.exists() && !adapter.has_clients() && !early.iter().any(is_use) {
-        match commands.try_recv() {
-            Ok(Command::Stop) => return Ok(()),
-            Ok(command) => early.push(command),
-            Err(_) => setup.waker.notified().await,
-        }
-    }
-    let members =
-        Members::new(setup.connector.clone(), SILENCE, false, random_u64()?, Traffic::default());
-    let completions = Mailbox::new(setup.waker.clone());
-    let env = Environment { setup, members, adapter, completions, replies: 0 };
-    let mut thread = Thread {
-        driver: Driver::start(driver_config(setup), env)?,
-        inbox: MemberEvents::new(setup.waker.clone()),
-        commands,
-        started: since_boot(),
-        now: Time::ZERO,
+    fit_allocator_to_limits();
+    local_runtime(name.name)?.block_on(async {
+        let node = Rc::new(Link::new(standard_input()?)?);
+        let result = spawn_local(run(name, node.clone(), adapter)).await;
+        let result = result.unwrap_or_else(|panic| Err(io::Error::other(panic.to_string())));
+        result.inspect_err(|error| node.send(&Report::Failed(error.to_string()), Vec::new()))
+    })
+}
+
+fn standard_input() -> io::Result<OwnedFd> {
+    io::stdin().as_fd().try_clone_to_owned()
+}
+
+async fn run<F: ChainAdapter>(
+    name: ChainName,
+    node: Rc<Link>,
+    adapter: fn(ReplicaContext) -> io::Result<F>,
+) -> io::Result<()> {
+    let (commands, receiver) = Commands::new();
+    commands.heed_signals()?;
+    let (start, tls, fds) = receive_start(&node).await?;
+    confine(name, &start)?;
+    let mut fds = fds.into_iter();
+    let (lock, marker) = fds.next().zip(fds.next()).ok_or(io::ErrorKind::InvalidInput)?;
+    // The data directory stays locked until the process has exited.
+    std::mem::forget(lock);
+    let span = tracing::info_span!("node", n = start.credentials.node.0);
+    std::mem::forget(span.entered());
+    let (waker, connector) =
+        (commands.waker.clone(), start.credentials.connector(name.lane, tls.members.clone()));
+    let context = ReplicaContext {
+        settings: start.service.clone(),
+        listeners: fds.map(TcpListener::from).collect(),
+        tls: tls.clients.clone(),
+        waker: waker.clone(),
+        marker: Marker::map(marker)?,
     };
-    early.into_iter().for_each(|command| thread.handle_command(command));
-    while EventLoop::new(setup.waker.clone()).run(&mut thread).await? == End::Ahead {
-        thread.driver = thread.driver.start_over()?;
+    spawn_local(commands.clone().receive_orders(node.clone(), tls));
+    let config = driver_config(name, &start);
+    let env = Environment {
+        name,
+        identity: connector.identity(),
+        directory: Directory::new(start.data_dir(), name),
+        node,
+        waker: waker.clone(),
+        members: Members::new(connector, SILENCE, false, random_u64()?, Traffic::default()),
+        adapter: adapter(context)?,
+        completions: Mailbox::new(waker.clone()),
+        memory: RefCell::new(MemoryLimit::new(start.memory_bytes)),
+        replies: 0,
+        start,
+    };
+    let mut process = ReplicaProcess::new(Driver::start(config, env)?, commands, receiver)?;
+    while EventLoop::new(waker.clone()).run(&mut process).await? == End::Ahead {
+        process = process.start_over()?;
     }
+    // The kernel frees the state much faster.
+    std::mem::forget(process);
     Ok(())
 }
 
-fn driver_config(setup: &Setup) -> DriverConfig {
+async fn receive_start(node: &Link) -> io::Result<(Start, Configurations, Vec<OwnedFd>)> {
+    let mut tls = Configurations::default();
+    loop {
+        match node.receive().await {
+            Some((Order::Certificates(peers), copies)) => tls.load(peers, &copies)?,
+            Some((Order::Start(start), fds)) => return Ok((*start, tls, fds)),
+            _ => return Err(io::Error::other("the standard input is not connected to a node")),
+        }
+    }
+}
+
+/// Ties this process to its node, names it, and sets its limits.
+fn confine(name: ChainName, start: &Start) -> io::Result<()> {
+    rustix::process::set_parent_process_death_signal(Some(Signal::KILL))?;
+    if Pid::as_raw(rustix::process::getppid()).cast_unsigned() != start.node_pid {
+        return Err(io::Error::other("the node has exited"));
+    }
+    rustix::thread::set_name(&std::ffi::CString::new(format!("quorate-{}", name.name))?)?;
+    // Some containers forbid changing the score.
+    _ = std::fs::write("/proc/self/oom_score_adj", OOM_SCORE_ADJUSTMENT);
+    raise_open_files();
+    let maximum = getrlimit(Resource::Nofile).maximum;
+    let current = maximum.into_iter().chain([start.descriptors]).min();
+    Ok(setrlimit(Resource::Nofile, Rlimit { current, maximum })?)
+}
+
+fn driver_config(name: ChainName, start: &Start) -> DriverConfig {
+    let replicas_min = start.replicas_min as usize;
+    let defaults = Config::new(start.credentials.node, Incarnation::FOUNDER);
+    let part = |divisor: u64, most: usize| {
+        ((start.memory_bytes / divisor) as usize).clamp(most / 16, most)
+    };
+    let storage = StorageOptions::default();
     DriverConfig {
-        name: setup.name.name,
-        group: setup.name.group,
+        name: name.name,
+        group: name.group,
         replica: Config {
-            writes_min: setup.replicas_min,
-            replicas_min: setup.replicas_min.max(2),
+            writes_min: replicas_min,
+            replicas_min: replicas_min.max(2),
             // A joining replica receives one message at a time. The messages must be large, or it
             // would never catch up while clients keep writing.
-            append_bytes: 4 << 20,
-            piece_bytes: 1 << 20,
-            digest_interval: setup.config.digest_interval(),
-            snapshot_log_bytes: setup.config.snapshot_log_bytes as usize,
-            ..Config::new(NodeId(setup.config.node), Incarnation::FOUNDER)
+            append_bytes: part(128, 4 << 20),
+            piece_bytes: part(128, 1 << 20),
+            in_flight_bytes_max: part(64, defaults.in_flight_bytes_max),
+            join_memory_bytes: part(8, defaults.join_memory_bytes),
+            digest_interval: start.digest_interval_ms.map(Duration::from_millis),
+            // A restart reads the whole log into memory.
+            snapshot_log_bytes: start.snapshot_log_bytes.min(start.memory_bytes / 4) as usize,
+            ..defaults
         },
-        durability: setup.durability,
-        storage: setup.config.storage(),
+        durability: start.durability(),
+        storage: StorageOptions {
+            segment_bytes: start.segment_bytes,
+            reserve_bytes: start.reserve_bytes,
+            free_bytes_min: start.free_bytes_min,
+            batch_bytes: part(64, storage.batch_bytes),
+            ..storage
+        },
         terms: LeaseTerms::default(),
     }
 }
 
+/// An input for the event loop.
+enum Command {
+    Order(Order, Option<OwnedFd>),
+    Snapshot(oneshot::Sender<io::Result<File>>),
+}
+
+/// Passes commands to the event loop.
+#[derive(Clone)]
+struct Commands {
+    sender: mpsc::UnboundedSender<Command>,
+    waker: Arc<Notify>,
+}
+
+impl Commands {
+    fn new() -> (Self, mpsc::UnboundedReceiver<Command>) {
+        let (sender, receiver) = mpsc::unbounded_channel();
+        (Self { sender, waker: Arc::default() }, receiver)
+    }
+
+    fn send(&self, command: Command) {
+        _ = self.sender.send(command);
+        self.waker.notify_one();
+    }
+
+    /// A terminal or a service manager signals the node and its children together. SIGTERM stops the
+    /// replica gracefully, and the other signals are left to the node.
+    fn heed_signals(&self) -> io::Result<()> {
+        drop((signal(SignalKind::interrupt())?, signal(SignalKind::hangup())?));
+        let (mut terminate, commands) = (signal(SignalKind::terminate())?, self.clone());
+        spawn_local(async move {
+            terminate.recv().await;
+            commands.send(Command::Order(Order::Stop, None));
+        });
+        Ok(())
+    }
+
+    async fn receive_orders(self, node: Rc<Link>, mut tls: Configurations) {
+        while let Some((order, mut fds)) = node.receive().await {
+            let Order::Certificates(peers) = order else {
+                self.send(Command::Order(order, fds.pop()));
+                continue;
+            };
+            if let Err(error) = tls.load(peers, &fds) {
+                tracing::error!(%error, "the replica's process keeps its old certificate");
+            }
+        }
+    }
+
+    /// Takes a snapshot once the replica has caught up.
+    async fn back_up(&self, name: &str, caught_up: oneshot::Receiver<bool>) -> io::Result<File> {
+        if caught_up.await != Ok(true) {
+            return Err(io::Error::other(format!(
+                "this node is not serving {name}, so it may lack acknowledged writes"
+            )));
+        }
+        let (answer, file) = oneshot::channel();
+        self.send(Command::Snapshot(answer));
+        file.await.map_err(|_| io::Error::other(format!("the snapshot of {name} was abandoned")))?
+    }
+}
+
 /// The driver and its inputs.
-struct Thread<'a, F: ChainAdapter> {
-    driver: Driver<Environment<'a, F>>,
+struct ReplicaProcess<F: ChainAdapter> {
+    driver: Driver<Environment<F>>,
     inbox: MemberEvents,
+    /// The newest connection from each member.
+    inbounds: BTreeMap<NodeId, Rc<Inbound>>,
     commands: Commands,
+    receiver: mpsc::UnboundedReceiver<Command>,
+    watchdog: Watchdog,
+    level: u32,
+    fatal: Vec<Operation>,
+    is_stopping: bool,
     started: Duration,
     /// The time of the last round.
     now: Time,
 }
 
-impl<F: ChainAdapter> Thread<'_, F> {
+impl<F: ChainAdapter> ReplicaProcess<F> {
+    fn new(
+        driver: Driver<Environment<F>>,
+        commands: Commands,
+        receiver: mpsc::UnboundedReceiver<Command>,
+    ) -> io::Result<Self> {
+        Ok(Self {
+            driver,
+            inbox: MemberEvents::new(commands.waker.clone()),
+            inbounds: BTreeMap::new(),
+            commands,
+            receiver,
+            watchdog: Watchdog::start(standard_input()?)?,
+            level: 0,
+            fatal: Vec::new(),
+            is_stopping: false,
+            started: since_boot(),
+            now: Time::ZERO,
+        })
+    }
+
     fn read_clock(&self) -> Time {
         Time::ZERO + (since_boot() - self.started)
     }
 
-    fn handle_command(&mut self, command: Command) {
+    fn handle_order(&mut self, order: Order, fd: Option<OwnedFd>) {
         let now = self.read_clock();
-        match command {
-            Command::News(update) => self.driver.update(now, update),
-            Command::Members(addresses) => self.driver.env().members.dial(addresses),
-            Command::Connection(member, channel) => {
-                let inbox = self.inbox.clone();
-                tokio::task::spawn_local(listen_on_lane(*channel, member, inbox, SILENCE));
+        match order {
+            Order::Update(update) => self.driver.update(now, update),
+            Order::Members(addresses) => self.driver.env().members.dial(addresses),
+            Order::Connection(member) => _ = fd.map(|socket| self.listen(member, socket)),
+            Order::Level(level) => self.reach_level(level),
+            Order::MemberIsBusy(member) => {
+                self.inbounds.get(&member).inspect(|inbound| inbound.record_arrival());
+                self.driver.member_is_busy(now, member);
             }
-            Command::CatchUp(answer) => self.driver.env_mut().adapter.catch_up(answer),
-            Command::Snapshot(answer) => self.driver.back_up(now, answer),
-            Command::Stop => {
+            Order::Fatal(operation) => {
+                self.fatal.push(operation);
+                self.driver.env_mut().adapter.refuse(operation);
+            }
+            Order::BackUp(number) => self.back_up(number),
+            Order::Stop if !self.is_stopping => {
+                self.is_stopping = true;
                 self.driver.env_mut().adapter.drain();
                 self.driver.stop(now);
             }
+            Order::Stop | Order::Start(_) | Order::Certificates(_) => {}
         }
+    }
+
+    fn reach_level(&mut self, level: u32) {
+        self.level = level;
+        self.driver.env_mut().adapter.reach_level(level);
+        if level >= BOUNDED_WORK {
+            self.driver.upgrade();
+        }
+    }
+
+    /// Replaces the replica with an empty one, and tells that what the node has said.
+    fn start_over(mut self) -> io::Result<Self> {
+        self.driver = self.driver.start_over()?;
+        self.reach_level(self.level);
+        self.fatal.iter().for_each(|operation| self.driver.env_mut().adapter.refuse(*operation));
+        Ok(self)
+    }
+
+    /// Reads from a member. A Unix socket from a relay is read like a TCP socket.
+    fn listen(&mut self, member: NodeId, socket: OwnedFd) -> io::Result<()> {
+        let socket = std::net::TcpStream::from(socket);
+        socket.set_nonblocking(true)?;
+        let channel = Channel::plain(tokio::net::TcpStream::from_std(socket)?);
+        let inbound = Rc::new(Inbound::new(member));
+        self.inbounds.insert(member, inbound.clone());
+        spawn_local(listen_on_lane(channel, inbound, self.inbox.clone(), SILENCE));
+        Ok(())
+    }
+
+    fn back_up(&mut self, number: u64) {
+        let (env, (answer, caught_up)) = (self.driver.env_mut(), oneshot::channel());
+        env.adapter.catch_up(answer);
+        let (commands, node, name) = (self.commands.clone(), env.node.clone(), env.name.name);
+        spawn_local(async move {
+            let (error, fds) = match commands.back_up(name, caught_up).await {
+                Ok(file) => (None, vec![Rc::new(file.into())]),
+                Err(error) => (Some(error.to_string()), Vec::new()),
+            };
+            node.send(&Report::Backup { number, error }, fds);
+        });
+    }
+
+    fn run_round(&mut self) -> io::Result<Option<End>> {
+        while let Ok(command) = self.receiver.try_recv() {
+            let is_fatal = matches!(command, Command::Order(Order::Fatal(_), _));
+            match command {
+                Command::Order(order, fd) => self.handle_order(order, fd),
+                Command::Snapshot(answer) => self.driver.back_up(self.read_clock(), answer),
+            }
+            // The service must know a fatal operation before a new view makes it the head.
+            if is_fatal {
+                self.commands.waker.notify_one();
+                self.now = self.read_clock();
+                return self.driver.round(self.now, []);
+            }
+        }
+        // Client requests arrive on this thread, so none can arrive after the clock has been read.
+        self.now = self.read_clock();
+        let messages = self.inbox.take().into_iter().filter_map(|event| {
+            let MemberEvent::Message { inbound, body, .. } = event else { return None };
+            let message = Message::from_bytes(&body).map_err(|reason| inbound.refuse(reason));
+            Some((inbound.member(), message.ok()?))
+        });
+        self.driver.round(self.now, messages)
     }
 }
 
-impl<F: ChainAdapter> event_loop::Driver for Thread<'_, F> {
+impl<F: ChainAdapter> event_loop::Driver for ReplicaProcess<F> {
     type End = io::Result<End>;
 
     fn deadline(&mut self) -> Instant {
@@ -143,115 +392,9 @@ impl<F: ChainAdapter> event_loop::Driver for Thread<'_, F> {
     }
 
     fn round(&mut self) -> Next<Self::End> {
-        while let Ok(command) = self.commands.try_recv() {
-            self.handle_command(command);
-        }
-        // Client requests arrive on this thread, so none can arrive after the clock has been read.
-        self.now = self.read_clock();
-        let messages = self.inbox.take().into_iter().filter_map(|event| {
-            let MemberEvent::Message { inbound, body, .. } = event else { return None };
-            let message = Message::from_bytes(&body).map_err(|reason| inbound.refuse(reason));
-            Some((inbound.member(), message.ok()?))
-        });
-        self.driver.round(self.now, messages).transpose().map_or(Next::Wait, Next::End)
-    }
-}
-
-struct Environment<'a, F> {
-    setup: &'a Setup,
-    members: Members,
-    adapter: F,
-    completions: Mailbox<Completion>,
-    /// The number of replies sent to clients in this round.
-    replies: usize,
-}
-
-impl<F: ChainAdapter> ChainEnvironment for Environment<'_, F> {
-    type Service = F::Service;
-    type Disk = RealDisk;
-    type Requests = Option<<F::Service as Service>::Request>;
-    type Backup = oneshot::Sender<io::Result<File>>;
-
-    fn open_directory(&mut self) -> io::Result<LogDirectory<RealDisk>> {
-        let Setup { directory, connector, config, waker, .. } = self.setup;
-        let (path, identity) = (directory.log(), directory.open(connector.identity())?);
-        self.completions = Mailbox::new(waker.clone());
-        let (delay, completions) = (config.disk_delay_file.as_deref(), self.completions.clone());
-        let disk = RealDisk::delayed(&path, delay, move |it| completions.push(it))?;
-        Ok(LogDirectory { disk, identity, path: path.display().to_string() })
-    }
-
-    fn quarantine(&mut self, reason: &str) -> io::Result<()> {
-        self.setup.directory.quarantine(reason)
-    }
-
-    fn take_completions(&mut self) -> Vec<Completion> {
-        self.completions.take()
-    }
-
-    fn start_service(&mut self) -> io::Result<(F::Service, Nonce)> {
-        Ok((self.adapter.start_service(random_u64()?), Nonce(random_u64()? << 32)))
-    }
-
-    fn is_busy(service: &F::Service) -> bool {
-        F::is_busy(service)
-    }
-
-    fn take_requests(&mut self) -> Self::Requests {
-        self.adapter.take_request()
-    }
-
-    fn reply(&mut self, reply: <F::Service as Service>::Reply) {
-        self.replies += 1;
-        self.adapter.reply(reply);
-    }
-
-    fn flush_replies(&mut self) {
-        self.adapter.flush();
-    }
-
-    fn send(&mut self, to: NodeId, message: Message<<F::Service as Service>::Message>) {
-        self.members.push(to, self.setup.name.group, &message);
-    }
-
-    fn flush_messages(&mut self) {
-        self.members.flush();
-    }
-
-    fn ask_views(&mut self, request: ViewServerRequest) {
-        _ = self.setup.views.try_send(request);
-    }
-
-    fn finish_backup(&mut self, answer: Self::Backup, file: &str) {
-        _ = answer.send(File::open(self.setup.directory.log().join(file)));
-    }
-
-    fn unix_ms(&self, _: Time) -> i64 {
-        unix_ms().cast_signed()
-    }
-
-    fn report(&self, now: Time, replica: &Replica<F::Service>) {
-        self.adapter.report(now, replica);
-    }
-
-    fn notice(&self, notice: Notice<'_>) {
-        let chain = self.setup.name.name;
-        match notice {
-            Notice::ViewChanged(view) => {
-                let (ViewStatus { serving, joining, .. }, epoch) =
-                    (ViewStatus::new(chain, view), view.epoch);
-                tracing::info!(chain, %epoch, ?serving, ?joining, "the chain has changed");
-            }
-            Notice::ViewProposed(reason) if reason.is_fault() => tracing::warn!(chain, "{reason}"),
-            Notice::ViewProposed(reason) => tracing::info!(chain, "{reason}"),
-            Notice::Transfer(transfer) => tracing::info!(chain, "{transfer}"),
-            Notice::AlarmChanged(findings) => crate::status::log_alarm(&chain, findings),
-            Notice::SnapshotAbandoned(reason) => {
-                tracing::warn!(chain, %reason, "snapshot abandoned")
-            }
-            Notice::DiskFull(lack) => {
-                tracing::warn!(chain, %lack, "the disk is full: free some space");
-            }
-        }
+        self.watchdog.begin_round();
+        let end = self.run_round();
+        self.watchdog.end_round();
+        end.transpose().map_or(Next::Wait, Next::End)
     }
 }

@@ -112,6 +112,9 @@ pub struct NodeConfig {
     /// slowed down by that amount. Only `quorate up --playground` uses this setting.
     #[serde(skip)]
     pub disk_delay_file: Option<PathBuf>,
+    /// The command-line arguments that make a child process log as the node does.
+    #[serde(skip)]
+    pub log_arguments: Vec<String>,
     /// The file that these settings were read from.
     #[serde(skip)]
     pub source: Option<PathBuf>,
@@ -186,6 +189,7 @@ impl Default for NodeConfig {
             dashboard_data: true,
             dashboard_edits: DashboardEdits::Off,
             disk_delay_file: None,
+            log_arguments: Vec::new(),
             source: None,
             idle_groups: 0,
         }

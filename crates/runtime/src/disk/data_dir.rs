@@ -42,7 +42,7 @@ pub struct DataDir {
     identity: Identity,
     /// Whether the node joined a running cluster, instead of being a founding member.
     joined: bool,
-    _lock: File,
+    lock: File,
 }
 
 /// Each recovery creates a subdirectory whose name starts with this prefix.
@@ -211,7 +211,12 @@ impl DataDir {
             let (found, wanted) = (identity.node.to_string(), node.to_string());
             return Err(DataDirError::Foreign { path: path.to_path_buf(), found, wanted });
         }
-        Ok(Self { path: path.to_path_buf(), home, identity, joined, _lock: lock })
+        Ok(Self { path: path.to_path_buf(), home, identity, joined, lock })
+    }
+
+    /// Returns a descriptor that keeps the directory locked while any process has it open.
+    pub(crate) fn share_lock(&self) -> io::Result<std::os::fd::OwnedFd> {
+        self.lock.try_clone().map(Into::into)
     }
 
     /// Records that this node is joining a running cluster, provided that its log is empty. From
@@ -266,14 +271,20 @@ impl DataDir {
     }
 
     fn lock(path: &Path) -> Result<File, DataDirError> {
-        let mut tries = LOCK_TRIES;
+        let mut tries = 0;
+        // A node's child process holds the lock too, and can take longer to end than the node.
+        let is_gone = |pid: &str| !Path::new("/proc").join(pid).exists();
         loop {
-            tries -= 1;
+            tries += 1;
             match lock_file(&path.join("lock")) {
                 Ok(lock) => return Ok(lock),
                 // Retry, because a killed process can take a while to release its lock if it was
                 // using a lot of memory.
-                Err(LockError::Held(_)) if tries > 0 => std::thread::sleep(LOCK_PAUSE),
+                Err(LockError::Held(pid))
+                    if tries < LOCK_TRIES || (is_gone(&pid) && tries < 10 * LOCK_TRIES) =>
+                {
+                    std::thread::sleep(LOCK_PAUSE);
+                }
                 Err(LockError::Held(pid)) => {
                     return Err(DataDirError::InUse { path: path.to_path_buf(), pid });
                 }

@@ -57,7 +57,7 @@ pub(crate) struct LocalMember {
 
 /// The members' shared secret.
 #[derive(Clone)]
-pub(crate) struct Secret(hmac::Key);
+pub(crate) struct Secret(hmac::Key, Vec<u8>);
 
 impl fmt::Debug for Secret {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -75,7 +75,11 @@ enum Prover {
 
 impl Secret {
     pub(crate) fn new(secret: &[u8]) -> Self {
-        Self(hmac::Key::new(hmac::HMAC_SHA256, secret))
+        Self(hmac::Key::new(hmac::HMAC_SHA256, secret), secret.to_vec())
+    }
+
+    pub(super) fn bytes(&self) -> &[u8] {
+        &self.1
     }
 
     fn transcript(prover: Prover, hello: &Hello, dials: &Nonce, dialled: &Nonce) -> Vec<u8> {

@@ -53,11 +53,12 @@ pub(crate) struct Inbound {
 }
 
 impl Inbound {
-    fn new(member: NodeId) -> Self {
+    pub(crate) fn new(member: NodeId) -> Self {
         Self { member, ..Self::default() }
     }
 
-    fn record_arrival(&self) {
+    /// Notes a sign of life, which keeps the connection open.
+    pub(crate) fn record_arrival(&self) {
         self.heard.set(true);
         if let Some(detector) = &mut *self.detector.borrow_mut() {
             detector.record_arrival(now());
@@ -118,7 +119,8 @@ impl Acceptor {
         drop(slot);
         let ended = match handshake {
             Ok((channel, (member, Lane::CONTROL))) => {
-                listen(&channel, member, &self.events, &self.traffic, self.silence).await
+                let inbound = Rc::new(Inbound::new(member));
+                listen(&channel, inbound, &self.events, &self.traffic, self.silence).await
             }
             Ok((channel, (member, lane))) => return self.lanes.hand_over(lane, member, channel),
             Err(reason) => Err(reason),
@@ -166,12 +168,11 @@ impl Acceptor {
 /// Puts a member's messages into the queue until its connection ends.
 pub(super) async fn listen(
     channel: &Channel,
-    member: NodeId,
+    inbound: Rc<Inbound>,
     events: &MemberEvents,
     traffic: &Traffic,
     silence: Duration,
 ) -> Result<(), Refused> {
-    let inbound = Rc::new(Inbound::new(member));
     // Run the detector in a separate task, so that its timer is not polled for every packet.
     let detector =
         tokio::task::spawn_local(report_suspicions(inbound.clone(), events.clone(), silence));
@@ -181,7 +182,7 @@ pub(super) async fn listen(
         () = falls_silent(&inbound, silence) => Err(Refused::Mute(silence)),
     };
     detector.abort();
-    events.push(MemberEvent::Lost(member));
+    events.push(MemberEvent::Lost(inbound.member));
     match inbound.refused.get() {
         Some(Malformed(reason)) => Err(Refused::Malformed(reason)),
         None => result,

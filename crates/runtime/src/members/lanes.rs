@@ -3,12 +3,13 @@
 //! service.
 
 use std::collections::BTreeMap;
+use std::rc::Rc;
 use std::time::Duration;
 
 use quorate_contracts::NodeId;
 
 use super::inbound::listen;
-use super::{MemberEvents, Traffic};
+use super::{Inbound, MemberEvents, Traffic};
 use crate::net::{Channel, Detached};
 
 /// Identifies one of the connections that a node opens to each member.
@@ -38,15 +39,15 @@ impl Lanes {
     }
 }
 
-/// Reads from a connection after it has been handed over to its service's thread.
+/// Reads from a connection after it has been handed over to its service.
 pub(crate) async fn listen_on_lane(
-    channel: Detached,
-    member: NodeId,
+    channel: Channel,
+    inbound: Rc<Inbound>,
     events: MemberEvents,
     silence: Duration,
 ) {
-    let Ok(channel) = channel.attach() else { return };
-    if let Err(reason) = listen(&channel, member, &events, &Traffic::default(), silence).await {
+    let member = inbound.member();
+    if let Err(reason) = listen(&channel, inbound, &events, &Traffic::default(), silence).await {
         tracing::warn!(%member, %reason, "closed a member's data connection");
     }
 }

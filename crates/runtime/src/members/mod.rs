@@ -17,12 +17,14 @@
 //! | --- | --- |
 //! | here | outgoing connections and their send queues |
 //! | `handshake` | the handshake: identity and shared secret |
+//! | `credentials` | what a child process needs to connect in its node's name |
 //! | `inbound` | incoming connections |
 //! | `keepalive` | timestamps for adaptive failure detection |
 //! | `rejection` | tells a node why its connection is rejected |
 //! | `lanes` | further connections, for bulk data |
 //! | `traffic` | byte counters |
 
+mod credentials;
 mod handshake;
 mod inbound;
 mod keepalive;
@@ -53,8 +55,9 @@ use handshake::LocalMember;
 use keepalive::Keepalive;
 use rejection::{LastRejection, Rejection};
 
+pub(crate) use credentials::Credentials;
 pub(crate) use handshake::Secret;
-pub(crate) use inbound::{Acceptor, MemberEvent, MemberEvents};
+pub(crate) use inbound::{Acceptor, Inbound, MemberEvent, MemberEvents};
 pub use lanes::Lane;
 pub(crate) use lanes::{Lanes, listen_on_lane};
 pub use traffic::MemberTraffic;

@@ -119,6 +119,16 @@ impl Outbox {
         buffer.extend_from_slice(bytes);
     }
 
+    /// Like [`Self::push`], but a message too large for a spare buffer is not copied if the queue is
+    /// empty.
+    pub fn push_owned(&self, bytes: Vec<u8>) {
+        if bytes.len() <= SPARE_BYTES_MAX || self.backlog() > 0 || self.broken.get() {
+            return self.push(&bytes);
+        }
+        self.peak.set(bytes.len());
+        self.buffer.replace(bytes::Bytes::from(bytes).into());
+    }
+
     /// Gives up the empty buffer if it is large.
     fn release(&self, buffer: &mut BytesMut) {
         let peak = self.peak.replace(0);

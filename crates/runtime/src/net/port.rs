@@ -99,6 +99,11 @@ impl Port {
         Ok(Self { listener, who, options: PortOptions::default() })
     }
 
+    /// Returns the listener, for a child process to accept on.
+    pub fn into_descriptor(self) -> OwnedFd {
+        self.listener.into()
+    }
+
     /// Replaces the options.
     pub fn with(self, options: PortOptions) -> Self {
         Self { options, ..self }

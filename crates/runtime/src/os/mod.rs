@@ -5,6 +5,7 @@ mod clock;
 pub mod open_files;
 mod service_manager;
 
+use std::fmt::Display;
 use std::io;
 use std::path::Path;
 use std::time::SystemTime;
@@ -30,9 +31,14 @@ pub fn random_u64() -> io::Result<u64> {
 
 /// The CPU time of all threads in milliseconds, or 0 if it is unavailable.
 pub(crate) fn cpu_ms() -> u64 {
+    cpu_ms_of("self")
+}
+
+/// Like [`cpu_ms`], for the process with this name in `/proc`.
+pub(crate) fn cpu_ms_of(process: impl Display) -> u64 {
     // Linux reports CPU time in ticks. There are 100 ticks per second on all common machines.
     const TICK_MS: u64 = 10;
-    let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
+    let stat = std::fs::read_to_string(format!("/proc/{process}/stat")).unwrap_or_default();
     // Skip the process name, which may contain any character. `utime` and `stime` are the 12th and
     // 13th fields after the name.
     let fields = stat.rsplit_once(") ").map_or("", |(_, fields)| fields).split_whitespace();
@@ -41,7 +47,27 @@ pub(crate) fn cpu_ms() -> u64 {
 
 /// The resident memory of this process, or 0 if it is unavailable.
 pub(crate) fn resident_bytes() -> u64 {
-    let statm = std::fs::read_to_string("/proc/self/statm").unwrap_or_default();
-    let pages = statm.split_whitespace().nth(1).and_then(|pages| pages.parse::<u64>().ok());
-    pages.unwrap_or(0) * rustix::param::page_size() as u64
+    MemoryUse::of("self").resident
+}
+
+/// A process's memory, in bytes.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct MemoryUse {
+    pub(crate) resident: u64,
+    /// The resident memory that no file backs. It leaves out the program, which processes share.
+    pub(crate) anonymous: u64,
+    /// The writable mappings, resident or not.
+    pub(crate) mapped: u64,
+}
+
+impl MemoryUse {
+    /// Reads the memory of the process with this name in `/proc`. It is 0 if it is unavailable.
+    pub(crate) fn of(process: impl Display) -> Self {
+        let statm = std::fs::read_to_string(format!("/proc/{process}/statm")).unwrap_or_default();
+        let field = |at| {
+            let pages = statm.split_whitespace().nth(at).and_then(|it| it.parse::<u64>().ok());
+            pages.unwrap_or(0) * rustix::param::page_size() as u64
+        };
+        Self { resident: field(1), anonymous: field(1).saturating_sub(field(2)), mapped: field(5) }
+    }
 }

@@ -12,6 +12,7 @@ use std::time::{Duration, SystemTime};
 use rustls::{ClientConfig, ServerConfig};
 use serde::{Deserialize, Serialize};
 use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::Notify;
 
 use super::inspect::CertificateUse;
 use super::{ClientTls, MemberTls, TlsError};
@@ -23,18 +24,18 @@ const LOOK: Duration = Duration::from_secs(2);
 
 /// A value that is reloaded from files.
 #[derive(Debug)]
-pub struct Reloadable<T>(Arc<RwLock<Arc<T>>>);
+pub struct Reloadable<T>(Arc<RwLock<Arc<T>>>, Arc<Notify>);
 
 impl<T> Clone for Reloadable<T> {
     fn clone(&self) -> Self {
-        Self(self.0.clone())
+        Self(self.0.clone(), self.1.clone())
     }
 }
 
 impl<T> Reloadable<T> {
     /// Wraps the first version.
     pub fn new(value: Arc<T>) -> Self {
-        Self(Arc::new(RwLock::new(value)))
+        Self(Arc::new(RwLock::new(value)), Arc::default())
     }
 
     /// The current value.
@@ -42,8 +43,14 @@ impl<T> Reloadable<T> {
         self.0.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    fn set(&self, value: Arc<T>) {
+    /// Waits for a reload that this has not returned for yet. Only one task may wait.
+    pub(crate) async fn reloaded(&self) {
+        self.1.notified().await;
+    }
+
+    pub(crate) fn set(&self, value: Arc<T>) {
         *self.0.write().unwrap_or_else(PoisonError::into_inner) = value;
+        self.1.notify_one();
     }
 }
 

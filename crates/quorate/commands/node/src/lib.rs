@@ -13,5 +13,5 @@ pub use doctor::Doctor;
 pub use log::Log;
 pub use node::Node;
 pub use recover::Recover;
-pub use serve::{Format, Serve};
+pub use serve::{Format, Serve, run_redis_replica};
 pub use up::Up;

@@ -68,14 +68,15 @@ pub struct Format {
 }
 
 impl Serve {
-    /// Runs the command.
-    pub fn run(self) -> Result<Done, Failure> {
+    /// Runs the command. The node's child processes get `log_arguments`.
+    pub fn run(self, log_arguments: &[&str]) -> Result<Done, Failure> {
         let mut config = match (&self.config, &self.zoo_cfg) {
             (_, Some(path)) => read_zoo_cfg(path)?,
             (path, None) => read_config(path.as_deref().unwrap_or(Path::new("")))?,
         };
         config.join |= self.join;
         config.disk_delay_file.clone_from(&self.disk_delay_file);
+        config.log_arguments = log_arguments.iter().map(ToString::to_string).collect();
         raise_open_files();
         let parent = self.die_with;
         if let Some(parent) = parent {
@@ -86,6 +87,14 @@ impl Serve {
         quorate_server::serve(&config, stop(parent)).map_err(|error| explain(&config, error))?;
         Ok(Done::Yes)
     }
+}
+
+/// Runs the Redis replica of the node that has started this process.
+pub fn run_redis_replica() -> Result<Done, Failure> {
+    quorate_server::run_redis_replica().map(|()| Done::Yes).map_err(|error| {
+        let help = "only a node can run this command, and it restarts the process by itself";
+        Failure::new(Kind::Data, "run the Redis replica", error, help)
+    })
 }
 
 impl Format {

@@ -60,7 +60,7 @@ pub enum Sim {
     Divergence(Storm),
     /// Test that a chain notices and rebuilds replicas whose state changes silently
     ChainDivergence(Storm),
-    /// Test two chains that share their nodes' leases, while one replica stalls or ends
+    /// Test chains that share their nodes' leases, while one replica stalls, ends or is busy
     ChainSharedLease(Storm),
     /// Test Redis under faults with pipelines, transactions, retries, blocking pops and Pub/Sub
     Redis(Recorded),

@@ -41,6 +41,8 @@ pub struct Counters {
     pub error_replies: u64,
     pub input_bytes: u64,
     pub output_bytes: u64,
+    /// The memory of all clients' unanswered requests.
+    pub buffered_bytes: usize,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -142,6 +144,7 @@ impl Server {
             connected_clients: self.connections.len(),
             blocked_clients: self.waiters.count_blocked(),
             slow_log_len: self.statistics.slow.len(),
+            buffered_bytes: self.buffers.input_bytes,
             ..self.statistics.counters
         }
     }

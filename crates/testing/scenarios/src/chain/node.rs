@@ -25,6 +25,10 @@ pub(super) enum Command<R> {
     Kill,
     /// Starts the replica again after it has ended.
     Start,
+    /// The replica's watchdog reports a long round.
+    Busy,
+    /// A member says that its replica is in a long round.
+    MemberIsBusy(NodeId),
     /// Sets what the replica is kept from.
     Hold(Hold),
 }
@@ -151,6 +155,11 @@ impl<W: Workload> Node<W> {
             }
             (Command::Stop, Ok(driver)) => driver.stop(now),
             (Command::Kill, Ok(_)) => self.end(now, chain, None, out),
+            (Command::Busy, Ok(_)) => {
+                let request = self.lease.busy(now, CHAINS[chain]);
+                self.ask_views(request, out);
+            }
+            (Command::MemberIsBusy(node), Ok(driver)) => driver.member_is_busy(now, node),
             (Command::Hold(hold), Ok(_)) => slot.hold = hold,
         }
     }

@@ -1,12 +1,13 @@
-//! Tests two chains on the same nodes, whose replicas share their node's lease. One replica of the
-//! main chain at a time stalls, ends, or misses the updates that announce its removal.
+//! Tests one or two chains on the same nodes, whose replicas share their node's lease. One replica of
+//! the main chain at a time stalls, ends, is busy, or misses the updates that announce its removal.
 //!
-//! The main chain must resume writes without that replica, which must serve no stale read. The other
-//! chain must keep its view and answer without delay.
+//! The main chain must wait for a busy replica. It must resume writes without any other, which must
+//! serve no stale read. The other chain must keep its view and answer without delay.
 
 use std::time::Duration;
 
 use quorate_contracts::{NodeId, Random};
+use quorate_views::Epoch;
 
 use super::fault_profile::Weather;
 use super::fixture::{Fixture, LEASE, LIST};
@@ -22,29 +23,69 @@ const EVENTS: usize = 4;
 const NEIGHBOUR: usize = 1;
 /// The time that an undisturbed chain may take for a call.
 const CALL_MAX: Duration = Duration::from_millis(50);
+/// How long writes may pause when a replica ends and two others remain.
+const PAUSE_MAX: Duration = Duration::from_millis(100);
+/// The interval between the reports of a busy replica's watchdog.
+const WATCHDOG_TICK: Duration = Duration::from_millis(100);
 
 /// Runs the scenario with one seed. Failures are not shrunk.
 pub fn run(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
     let mut random = Random::new(seed).derive("script");
     let mut profile = Weather::quiet(random.between(2, 4), LEASE);
-    (profile.chains, profile.drift_ppm) = (2, random.below(50_000) as u32);
+    (profile.chains, profile.drift_ppm) =
+        (random.between(1, 2) as usize, random.below(50_000) as u32);
     super::run_script(NAME, seed, profile, options, |fixture| {
-        let epoch = fixture.view(NEIGHBOUR).epoch;
+        let epoch = neighbour_epoch(fixture);
         for _ in 0..EVENTS {
             fixture.pass(2 * LEASE + Duration::from_millis(random.between(400, 1_000)));
-            disturb(fixture, &mut random);
-            let found = fixture.view(NEIGHBOUR).epoch;
-            assert!(found == epoch, "the other chain is undisturbed: {epoch} became {found}");
+            let line = fixture.line();
+            let at = random.below(line.len() as u64) as usize;
+            let nodes = (line[at], line[(at + 1) % line.len()]);
+            match random.below(5) {
+                0 => keep_busy(fixture, nodes, random.between(5, 40)),
+                _ => disturb(fixture, nodes, &mut random),
+            }
+            let found = neighbour_epoch(fixture);
+            assert!(found == epoch, "the other chain is undisturbed: {epoch:?} became {found:?}");
         }
     })
 }
 
-fn disturb(fixture: &mut Fixture, random: &mut Random) {
-    let line = fixture.line();
-    let at = random.below(line.len() as u64) as usize;
-    let (victim, other) = (line[at], line[(at + 1) % line.len()]);
-    match random.below(3) {
-        0 => fixture.run.command(victim, Command::Kill),
+fn neighbour_epoch(fixture: &Fixture) -> Option<Epoch> {
+    (fixture.run.profile.chains > NEIGHBOUR).then(|| fixture.view(NEIGHBOUR).epoch)
+}
+
+/// Keeps a replica in one round for some ticks of its watchdog.
+fn keep_busy(fixture: &mut Fixture, (victim, other): (NodeId, NodeId), ticks: u64) {
+    let (epoch, line) = (fixture.view(MAIN).epoch, fixture.line());
+    fixture.run.command(victim, Command::Hold(Hold::Everything));
+    let write = fixture.write(other);
+    for _ in 0..ticks {
+        fixture.pass(WATCHDOG_TICK);
+        fixture.run.command(victim, Command::Busy);
+        for member in line.iter().filter(|member| **member != victim) {
+            fixture.run.command(*member, Command::MemberIsBusy(victim));
+        }
+        call_neighbour(fixture, victim);
+    }
+    fixture.run.command(victim, Command::Hold(Hold::Nothing));
+    fixture.until("every call is answered", LEASE, |fixture| fixture.is_answered(write));
+    fixture.pass(LEASE);
+    let found = fixture.view(MAIN).epoch;
+    assert!(found == epoch, "busy is not dead: {epoch} became {found}");
+}
+
+/// Makes a replica end, stall, or miss its removal. In the last case, its watchdog may report it as
+/// busy, so that the node asks in its place.
+fn disturb(fixture: &mut Fixture, (victim, other): (NodeId, NodeId), random: &mut Random) {
+    let (fault, mut pause_max) = (random.below(4), 2 * LEASE);
+    match fault {
+        0 => {
+            if fixture.line().len() > 2 {
+                pause_max = PAUSE_MAX;
+            }
+            fixture.run.command(victim, Command::Kill);
+        }
         1 => fixture.run.command(victim, Command::Hold(Hold::Everything)),
         _ => {
             fixture.run.command(victim, Command::Hold(Hold::Updates));
@@ -55,7 +96,10 @@ fn disturb(fixture: &mut Fixture, random: &mut Random) {
     let (write, number, began) = (fixture.write(other), fixture.number, fixture.now());
     while !fixture.is_answered(write) {
         let waited = fixture.now().since(began);
-        assert!(waited < 2 * LEASE, "the chain heals: it has waited {waited:?} for {victim}");
+        assert!(waited < pause_max, "the chain heals: it has waited {waited:?} for {victim}");
+        if fault == 3 {
+            fixture.run.command(victim, Command::Busy);
+        }
         call_neighbour(fixture, victim);
     }
     let read = fixture.read(victim, LIST);
@@ -68,8 +112,11 @@ fn disturb(fixture: &mut Fixture, random: &mut Random) {
     }
 }
 
-/// Writes and reads at the other chain's replica on `node`.
+/// Writes and reads at the other chain's replica on `node`, or only lets time pass.
 fn call_neighbour(fixture: &mut Fixture, node: NodeId) {
+    if neighbour_epoch(fixture).is_none() {
+        return fixture.pass(CALL_MAX / 5);
+    }
     let write = fixture.append(NEIGHBOUR, node);
     let read = fixture.ask(NEIGHBOUR, node, Ask::Read { key: LIST, staleness_max: Duration::ZERO });
     let are_answered = |fixture: &Fixture| fixture.is_answered(write) && fixture.is_answered(read);
@@ -81,7 +128,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_replica_stalls_or_ends_without_disturbing_the_other_chain() {
+    fn a_replica_stalls_ends_or_is_busy_without_disturbing_the_other_chain() {
         for seed in 1..=30 {
             run(seed, &RunOptions::default()).unwrap_or_else(|report| panic!("\n{report}"));
         }

@@ -48,7 +48,7 @@ pub(super) fn remarks(rows: &[Row]) -> impl Iterator<Item = String> {
 pub(super) fn trouble(node: &NodeStatus) -> Option<&'static str> {
     match node.services.redis.state {
         RedisState::Failed => {
-            Some("has stopped serving Redis: its log says why. Fix the cause and restart the node")
+            Some("has stopped serving Redis: its log says why. The node keeps restarting it")
         }
         RedisState::NoLease => Some(
             "has no lease for Redis: it serves again once it reaches a majority of the members",

@@ -1,0 +1,97 @@
+//! Divides the service's share of the node among data, scripts and buffers.
+
+use quorate_redis::Limits;
+use quorate_runtime::budget::Share;
+use rustix::process::{Resource, getrlimit};
+use serde::{Deserialize, Serialize};
+
+use crate::Config;
+
+/// The data's part of the share. The rest is for a snapshot in progress, writes that overshoot
+/// `maxmemory`, a script and buffers.
+const DATA_PERCENT: u64 = 40;
+/// The descriptors for the log, for members, and for clients that are being refused.
+const RESERVED_DESCRIPTORS: u64 = 96;
+
+/// The limits of the replica's process.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(super) struct ProcessLimits {
+    /// All memory of the process.
+    pub(super) memory_bytes: u64,
+    pub(super) data_bytes: u64,
+    reply_bytes: u64,
+    script_bytes: u64,
+    pub(super) input_bytes: u64,
+    /// The unsent output of all clients together.
+    pub(super) output_bytes: u64,
+    pub(super) clients: u64,
+}
+
+impl ProcessLimits {
+    pub(super) fn new(config: &Config, share: Share) -> Self {
+        Self::within(config, share, getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX))
+    }
+
+    fn within(config: &Config, share: Share, open_files_max: u64) -> Self {
+        let (memory, defaults) = (share.memory_bytes, Limits::default());
+        let data_bytes = config.maxmemory.unwrap_or(memory / 100 * DATA_PERCENT);
+        let reply_bytes =
+            config.max_reply_bytes.unwrap_or((memory / 10).min(defaults.reply_bytes as u64));
+        // A limit that the operator has raised must not end the process when it is reached.
+        let needed = (data_bytes / DATA_PERCENT).saturating_mul(100);
+        let room = open_files_max.saturating_sub(RESERVED_DESCRIPTORS).max(1);
+        Self {
+            memory_bytes: memory.max(needed).max(reply_bytes.saturating_mul(5)),
+            data_bytes,
+            reply_bytes,
+            script_bytes: (memory / 10).min(defaults.script_bytes as u64),
+            input_bytes: memory / 12,
+            output_bytes: (memory / 8).max(reply_bytes.saturating_add(reply_bytes / 4)),
+            clients: (share.descriptors as u64).min(room),
+        }
+    }
+
+    pub(super) fn descriptors(&self) -> u64 {
+        self.clients + RESERVED_DESCRIPTORS
+    }
+
+    /// The most sockets of clients. Those beyond `clients` are open only to be sent a refusal.
+    pub(super) fn sockets(&self) -> usize {
+        (self.clients + RESERVED_DESCRIPTORS / 6) as usize
+    }
+
+    pub(super) fn of_server(&self) -> Limits {
+        Limits {
+            memory_bytes: self.data_bytes as usize,
+            reply_bytes: self.reply_bytes as usize,
+            script_bytes: self.script_bytes as usize,
+            buffer_bytes: self.input_bytes as usize,
+            clients: self.clients as usize,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SMALL: Share = Share { memory_bytes: 170_000_000, descriptors: 200, disk_bytes: None };
+
+    #[test]
+    fn the_default_limits_fit_the_share() {
+        let it = ProcessLimits::within(&Config::default(), SMALL, 1_024);
+        let most = it.data_bytes * 5 / 4 + it.script_bytes + it.input_bytes + it.output_bytes;
+        assert!(most < SMALL.memory_bytes && it.reply_bytes < it.output_bytes, "{it:?}");
+        assert_eq!((it.memory_bytes, it.clients), (SMALL.memory_bytes, 200));
+        assert_eq!(ProcessLimits::within(&Config::default(), SMALL, 256).descriptors(), 256);
+    }
+
+    #[test]
+    fn the_process_gets_room_for_limits_that_the_operator_has_raised() {
+        let config = Config { maxmemory: Some(400_000_000), ..Config::default() };
+        assert_eq!(ProcessLimits::within(&config, SMALL, 1_024).memory_bytes, 1_000_000_000);
+        let config = Config { max_reply_bytes: Some(100_000_000), ..Config::default() };
+        let it = ProcessLimits::within(&config, SMALL, 1_024);
+        assert_eq!((it.memory_bytes, it.output_bytes), (500_000_000, 125_000_000));
+    }
+}

@@ -1,0 +1,82 @@
+//! The entry point of the replica's process, and the settings that the node passes to it.
+
+use std::io;
+use std::sync::{Arc, LazyLock};
+use std::time::Instant;
+
+use quorate_contracts::NodeId;
+use quorate_redis::{Addresses, Config as ServerConfig, Port as PortKind, Position};
+use quorate_runtime::chains::{self, Marker, Operation, ReplicaContext};
+use quorate_runtime::net::{Limit, Port, PortOptions};
+use serde::{Deserialize, Serialize};
+
+use super::CHAIN;
+use super::adapter::RedisAdapter;
+use super::limits::ProcessLimits;
+use super::sockets::KEEPALIVE;
+
+/// The ports and their peers, in the order in which the node passes them.
+pub(super) const PORTS: [(PortKind, &str); 2] =
+    [(PortKind::Data, "Redis clients"), (PortKind::Sentinel, "Sentinel clients")];
+
+/// What the node has read from its configuration.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Settings {
+    pub(super) node: u64,
+    pub(super) client_address: String,
+    pub(super) sentinel_address: String,
+    pub(super) replicas_min: usize,
+    pub(super) password: Option<Vec<u8>>,
+    pub(super) allows_anonymous: bool,
+    pub(super) is_durable: bool,
+    pub(super) limits: ProcessLimits,
+}
+
+/// Runs the Redis replica of the node that has started this process.
+pub fn run_replica() -> io::Result<()> {
+    chains::run_replica(CHAIN, start)
+}
+
+fn start(context: ReplicaContext) -> io::Result<RedisAdapter> {
+    let settings: Settings = serde_json::from_slice(&context.settings)?;
+    let options = PortOptions {
+        tls: context.tls,
+        keepalive: Some(KEEPALIVE),
+        limit: Some(Limit::waiting(settings.limits.sockets())),
+        ..PortOptions::default()
+    };
+    let mut ports = Vec::new();
+    for ((kind, who), listener) in PORTS.into_iter().zip(context.listeners) {
+        ports.push((kind, Port::new(listener, who)?.with(options.clone())));
+    }
+    let output_bytes = settings.limits.output_bytes as usize;
+    let config = server_config(settings, context.marker);
+    Ok(RedisAdapter::start(config, ports, output_bytes, context.waker))
+}
+
+fn server_config(settings: Settings, marker: Marker) -> ServerConfig {
+    static STARTED: LazyLock<Instant> = LazyLock::new(Instant::now);
+    ServerConfig {
+        addresses: Addresses {
+            client: settings.client_address,
+            sentinel: settings.sentinel_address,
+        },
+        replicas_min: settings.replicas_min,
+        password: settings.password,
+        allows_anonymous: settings.allows_anonymous,
+        is_durable: settings.is_durable,
+        process_id: std::process::id(),
+        stopwatch_us: || STARTED.elapsed().as_micros() as u64,
+        limits: settings.limits.of_server(),
+        executing: Arc::new(move |position| marker.set(position.map(to_operation))),
+        ..ServerConfig::new(NodeId(settings.node))
+    }
+}
+
+fn to_operation(Position { node, session, batch, operation }: Position) -> Operation {
+    Operation([node, session, batch, operation])
+}
+
+pub(super) fn to_position(Operation([node, session, batch, operation]): Operation) -> Position {
+    Position { node, session, batch, operation }
+}

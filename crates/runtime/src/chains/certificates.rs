@@ -1,0 +1,99 @@
+//! Gives a replica's process the certificates that its node uses. The node passes copies of the last
+//! valid files, so the process can start while the files on disk are being replaced or are invalid.
+
+use std::fs::File;
+use std::io;
+use std::os::fd::{AsRawFd, OwnedFd};
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+use std::sync::Arc;
+
+use quorate_contracts::wire_format;
+use rustix::fs::{MemfdFlags, memfd_create};
+use rustls::{ClientConfig, ServerConfig};
+
+use crate::tls::{ClientCertificate, ClientTls, Reloadable, dialler};
+
+/// Who a certificate is shown to.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) enum Peers {
+    Members,
+    /// Clients without a certificate of their own, with an optional one, and with a required one.
+    AnonymousClients,
+    AnyClients,
+    CertifiedClients,
+}
+
+wire_format!(enum Peers {
+    1 => Members, 2 => AnonymousClients, 3 => AnyClients, 4 => CertifiedClients,
+});
+
+impl Peers {
+    pub(super) fn clients(tls: &ClientTls) -> Self {
+        match tls.client_certificate {
+            ClientCertificate::None => Self::AnonymousClients,
+            ClientCertificate::Want => Self::AnyClients,
+            ClientCertificate::Need => Self::CertifiedClients,
+        }
+    }
+
+    /// Describes copies as if they were files of the configuration.
+    fn settings(self, copies: &[impl AsRawFd]) -> ClientTls {
+        let path = |fd: &dyn AsRawFd| PathBuf::from(format!("/proc/self/fd/{}", fd.as_raw_fd()));
+        let mut paths = copies.iter().map(|fd| path(fd));
+        ClientTls {
+            certificate: paths.next().unwrap_or_default(),
+            key: paths.next().unwrap_or_default(),
+            ca: paths.next(),
+            crl: paths.next(),
+            client_certificate: match self {
+                Self::AnonymousClients => ClientCertificate::None,
+                Self::AnyClients => ClientCertificate::Want,
+                Self::Members | Self::CertifiedClients => ClientCertificate::Need,
+            },
+        }
+    }
+}
+
+/// Copies the files into memory, and checks the copies.
+pub(super) fn copy(peers: Peers, tls: &ClientTls) -> io::Result<Vec<Rc<OwnedFd>>> {
+    let authority = tls.ca.iter().chain(&tls.crl).filter(|_| peers != Peers::AnonymousClients);
+    let paths = [&tls.certificate, &tls.key].into_iter().chain(authority);
+    let copies = paths.map(|path| copy_file(path).map(Rc::new)).collect::<io::Result<Vec<_>>>()?;
+    peers.settings(&copies).check().map_err(io::Error::other)?;
+    Ok(copies)
+}
+
+fn copy_file(path: &Path) -> io::Result<OwnedFd> {
+    let mut copy = File::from(memfd_create("certificate", MemfdFlags::CLOEXEC)?);
+    io::Write::write_all(&mut copy, &std::fs::read(path)?)?;
+    Ok(copy.into())
+}
+
+/// The child's TLS configurations.
+#[derive(Default)]
+pub(super) struct Configurations {
+    pub(super) members: Option<(Reloadable<ServerConfig>, Reloadable<ClientConfig>)>,
+    pub(super) clients: Option<Reloadable<ServerConfig>>,
+}
+
+impl Configurations {
+    /// Loads the copies that the node has sent. New connections use them.
+    pub(super) fn load(&mut self, peers: Peers, copies: &[OwnedFd]) -> io::Result<()> {
+        let tls = peers.settings(copies);
+        let server = tls.acceptor().map_err(io::Error::other)?;
+        if peers != Peers::Members {
+            self.clients = Some(renewed(self.clients.take(), server));
+            return Ok(());
+        }
+        let own = Some((tls.certificate.as_path(), tls.key.as_path()));
+        let client = dialler(&tls.ca.clone().unwrap_or_default(), own).map_err(io::Error::other)?;
+        let (old_server, old_client) = self.members.take().unzip();
+        self.members = Some((renewed(old_server, server), renewed(old_client, client)));
+        Ok(())
+    }
+}
+
+fn renewed<T>(old: Option<Reloadable<T>>, value: Arc<T>) -> Reloadable<T> {
+    old.inspect(|old| old.set(value.clone())).unwrap_or_else(|| Reloadable::new(value))
+}

@@ -1,0 +1,109 @@
+//! Memory in which a replica's process notes the operation that it is executing. The node reads it
+//! after the process has died.
+
+use std::fs::File;
+use std::io;
+use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::unix::fs::FileExt;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Release;
+
+use quorate_contracts::{Malformed, WireFormat, WireReader, WireWriter};
+use rustix::fs::{MemfdFlags, SealFlags, fcntl_add_seals, fcntl_get_seals, memfd_create};
+
+/// Identifies an operation of a service. The runtime does not interpret it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Operation(pub [u64; 4]);
+
+impl WireFormat for Operation {
+    fn encode(&self, out: &mut WireWriter) {
+        self.0.iter().for_each(|word| out.u64(*word));
+    }
+
+    fn decode(input: &mut WireReader<'_>) -> Result<Self, Malformed> {
+        Ok(Self([input.u64()?, input.u64()?, input.u64()?, input.u64()?]))
+    }
+}
+
+/// A flag that says whether an operation is set, followed by the operation.
+type Words = [AtomicU64; 5];
+const BYTES: usize = size_of::<Words>();
+
+/// The child's side of the memory.
+#[derive(Clone, Copy)]
+pub struct Marker(&'static Words);
+
+impl Marker {
+    /// Maps the memory for the rest of the process's life.
+    #[expect(unsafe_code, reason = "a system call for each operation would be too slow")]
+    pub(super) fn map(memory: OwnedFd) -> io::Result<Self> {
+        let file = File::from(memory);
+        let is_sealed = fcntl_get_seals(&file)?.contains(SealFlags::SHRINK);
+        if !is_sealed || file.metadata()?.len() < BYTES as u64 {
+            return Err(io::Error::other("the node's shared memory is too small or not sealed"));
+        }
+        let (access, fd) = (libc::PROT_READ | libc::PROT_WRITE, file.as_raw_fd());
+        // SAFETY: the kernel chooses the address, so the mapping overlaps nothing and is aligned to
+        // a page. It is never unmapped, and its file has `BYTES` bytes and cannot shrink. Any bytes
+        // are valid atomics, and this process reaches them only as such.
+        unsafe {
+            match libc::mmap(std::ptr::null_mut(), BYTES, access, libc::MAP_SHARED, fd, 0) {
+                libc::MAP_FAILED => Err(io::Error::last_os_error()),
+                address => Ok(Self(&*address.cast::<Words>())),
+            }
+        }
+    }
+
+    /// Notes the operation that starts now, or that none is executing.
+    #[inline]
+    pub fn set(self, operation: Option<Operation>) {
+        // The flag is clear while the words change, because the process can die between two stores.
+        let [is_set, words @ ..] = self.0;
+        is_set.store(0, Release);
+        if let Some(Operation(new)) = operation {
+            words.iter().zip(new).for_each(|(word, new)| word.store(new, Release));
+            is_set.store(1, Release);
+        }
+    }
+}
+
+/// The node's side of the memory.
+pub(super) struct MarkerFile(File);
+
+impl MarkerFile {
+    pub(super) fn create() -> io::Result<Self> {
+        let flags = MemfdFlags::CLOEXEC | MemfdFlags::ALLOW_SEALING;
+        let file = File::from(memfd_create("operation", flags)?);
+        file.set_len(BYTES as u64)?;
+        fcntl_add_seals(&file, SealFlags::SHRINK)?;
+        Ok(Self(file))
+    }
+
+    pub(super) fn share(&self) -> io::Result<OwnedFd> {
+        self.0.try_clone().map(OwnedFd::from)
+    }
+
+    /// The operation that was noted last, unless it has finished.
+    pub(super) fn read(&self) -> Option<Operation> {
+        let mut bytes = [[0; 8]; 5];
+        self.0.read_exact_at(bytes.as_flattened_mut(), 0).ok()?;
+        let [is_set, words @ ..] = bytes.map(u64::from_ne_bytes);
+        (is_set == 1).then_some(Operation(words))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_node_reads_what_the_child_has_noted() {
+        let file = MarkerFile::create().unwrap();
+        let marker = Marker::map(file.share().unwrap()).unwrap();
+        assert_eq!(file.read(), None);
+        for operation in [Some(Operation([1, 2, 3, u64::MAX])), Some(Operation([0; 4])), None] {
+            marker.set(operation);
+            assert_eq!(file.read(), operation);
+        }
+    }
+}

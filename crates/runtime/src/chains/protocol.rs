@@ -1,0 +1,157 @@
+//! The messages between a node and the process of its replica, and between nodes about those
+//! processes. A node and its child are the same build, so only [`MemberNotice`] must stay compatible.
+
+use std::collections::BTreeMap;
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
+
+use quorate_chain::Durability;
+use quorate_contracts::{NodeId, wire_format};
+use quorate_views::{Ask, Change, ViewServerRequest, ViewUpdate};
+
+use super::certificates::Peers;
+use super::marker::Operation;
+use crate::members::Credentials;
+
+/// A message from the node to its child.
+pub(super) enum Order {
+    /// Starts the replica. Only certificates come earlier. The descriptors are the data directory's
+    /// lock, the marker's memory and the listeners.
+    Start(Box<Start>),
+    /// Sets or renews certificates. The descriptors are copies of their files.
+    Certificates(Peers),
+    Update(ViewUpdate),
+    Members(BTreeMap<NodeId, String>),
+    /// The descriptor is a connection from this member.
+    Connection(NodeId),
+    /// The cluster has reached this level.
+    Level(u32),
+    MemberIsBusy(NodeId),
+    /// A replica's process has died while it executed this operation.
+    Fatal(Operation),
+    /// Asks for a snapshot with every acknowledged write. The answer has the same number.
+    BackUp(u64),
+    /// Answer pending requests, leave the chain if enough replicas remain, and exit.
+    Stop,
+}
+
+wire_format!(enum Order {
+    1 => Start(start), 2 => Certificates(peers), 3 => Update(update), 4 => Members(addresses),
+    5 => Connection(member), 6 => Level(level), 7 => MemberIsBusy(member), 8 => Fatal(operation),
+    9 => BackUp(number), 10 => Stop,
+});
+
+/// The settings of a replica's process.
+#[derive(Clone)]
+pub(super) struct Start {
+    pub(super) node_pid: u32,
+    pub(super) credentials: Credentials,
+    pub(super) data_dir: Vec<u8>,
+    pub(super) disk_delay_file: Option<Vec<u8>>,
+    /// A position in [`DURABILITIES`].
+    pub(super) durability: u32,
+    pub(super) replicas_min: u64,
+    pub(super) memory_bytes: u64,
+    pub(super) descriptors: u64,
+    pub(super) digest_interval_ms: Option<u64>,
+    pub(super) snapshot_log_bytes: u64,
+    pub(super) segment_bytes: u64,
+    pub(super) reserve_bytes: u64,
+    pub(super) free_bytes_min: u64,
+    /// The service's own settings.
+    pub(super) service: Vec<u8>,
+}
+
+wire_format!(struct Start {
+    node_pid, credentials, data_dir, disk_delay_file, durability, replicas_min, memory_bytes,
+    descriptors, digest_interval_ms, snapshot_log_bytes, segment_bytes, reserve_bytes,
+    free_bytes_min, service,
+});
+
+/// All durabilities, in the order of their declaration.
+const DURABILITIES: [Durability; 3] =
+    [Durability::Always, Durability::Everysec, Durability::Memory];
+
+impl Start {
+    pub(super) fn data_dir(&self) -> &Path {
+        Path::new(OsStr::from_bytes(&self.data_dir))
+    }
+
+    pub(super) fn disk_delay_file(&self) -> Option<&Path> {
+        self.disk_delay_file.as_deref().map(|path| Path::new(OsStr::from_bytes(path)))
+    }
+
+    pub(super) fn durability(&self) -> Durability {
+        DURABILITIES[self.durability as usize]
+    }
+}
+
+/// A message from the child to its node.
+pub(super) enum Report {
+    Ask(Ask),
+    Change(Change),
+    /// The service's status. The process has no memory limit until its replica has all data.
+    Status {
+        memory_limit: Option<u64>,
+        status: Vec<u8>,
+    },
+    /// The event loop has been in one round for this long.
+    LongRound {
+        millis: u64,
+        is_working: bool,
+    },
+    /// Answers [`Order::BackUp`], with an error or with the snapshot's descriptor.
+    Backup {
+        number: u64,
+        error: Option<String>,
+    },
+    /// The process exits for this reason.
+    Failed(String),
+}
+
+wire_format!(enum Report {
+    1 => Ask(ask), 2 => Change(change), 3 => Status { memory_limit, status },
+    4 => LongRound { millis, is_working }, 5 => Backup { number, error }, 6 => Failed(reason),
+});
+
+impl From<ViewServerRequest> for Report {
+    fn from(request: ViewServerRequest) -> Self {
+        match request {
+            ViewServerRequest::Ask(ask) => Self::Ask(ask),
+            ViewServerRequest::Change(change) => Self::Change(change),
+        }
+    }
+}
+
+/// What a node tells the other members about its replica, on the control connection. Only members
+/// of the level `BOUNDED_WORK` understand it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum MemberNotice {
+    /// The replica is working on something slow.
+    Busy,
+    /// The replica's process has died while it executed this operation.
+    Fatal(Operation),
+}
+
+wire_format!(enum MemberNotice { 1 => Busy, 2 => Fatal(operation) });
+
+#[cfg(test)]
+mod tests {
+    use quorate_contracts::{WireFormat, hex};
+
+    use super::*;
+
+    #[test]
+    fn notices_keep_their_encoding() {
+        let fatal = MemberNotice::Fatal(Operation([1, 2, 3, 4]));
+        assert_eq!(hex(&MemberNotice::Busy.to_bytes()), "01");
+        assert_eq!(hex(&fatal.to_bytes()), format!("02{:016x}{:016x}{:016x}{:016x}", 1, 2, 3, 4));
+        assert_eq!(MemberNotice::from_bytes(&fatal.to_bytes()), Ok(fatal));
+    }
+
+    #[test]
+    fn a_durability_is_sent_as_its_position() {
+        assert_eq!(DURABILITIES.map(|it| it as u32), [0, 1, 2]);
+    }
+}

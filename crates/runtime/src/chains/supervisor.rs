@@ -1,0 +1,336 @@
+//! Starts a replica's process on first use, passes its messages on, and restarts it when it ends.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, VecDeque};
+use std::fs::File;
+use std::io;
+use std::os::fd::OwnedFd;
+use std::os::unix::process::ExitStatusExt;
+use std::process::ExitStatus;
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+use quorate_contracts::NodeId;
+use quorate_views::ViewServerRequest;
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, waitid};
+use tokio::process::{Child, Command};
+use tokio::sync::{Notify, oneshot};
+use tokio::task::JoinSet;
+
+use super::certificates::Peers;
+use super::marker::{MarkerFile, Operation};
+use super::protocol::{MemberNotice, Order, Report, Start};
+use super::{ChainName, ChainObserver, ProcessStatus};
+use crate::child::{Link, socket_pair};
+use crate::event_loop::RequestQueue;
+use crate::net::Port;
+use crate::os::{MemoryUse, cpu_ms_of};
+use crate::status::NodeStatus;
+use crate::views::ViewService;
+
+/// A process that has served and lived this long is restarted without delay.
+const HEALTHY_AFTER: Duration = Duration::from_secs(1);
+/// The delay before a restart doubles between these bounds while processes keep dying.
+const DELAY_MIN: Duration = Duration::from_millis(100);
+const DELAY_MAX: Duration = Duration::from_secs(10);
+/// During a delay of this length, clients are disconnected, so that they try another node.
+const LONG_DELAY: Duration = Duration::from_secs(1);
+/// The number of fatal operations that a new process is told.
+const FATAL_MAX: usize = 16;
+
+pub(super) struct Supervisor {
+    pub(super) name: ChainName,
+    pub(super) arguments: Vec<String>,
+    pub(super) start: Start,
+    pub(super) lock: Rc<OwnedFd>,
+    /// A process that stays in one round for longer is killed.
+    pub(super) busy_max: Duration,
+    pub(super) views: ViewService,
+    /// What to tell the other members. Adding `None` only wakes the node's event loop.
+    pub(super) notices: RequestQueue<Option<MemberNotice>>,
+    pub(super) observer: Box<dyn ChainObserver>,
+    /// Signalled when the chain is used, and when the node stops.
+    pub(super) used: Notify,
+    pub(super) stopped: Notify,
+    pub(super) state: RefCell<State>,
+}
+
+/// What every new process is told, and what is known about the current one.
+#[derive(Default)]
+pub(super) struct State {
+    pub(super) listeners: Vec<Rc<OwnedFd>>,
+    pub(super) members: BTreeMap<NodeId, String>,
+    pub(super) level: u32,
+    certificates: BTreeMap<Peers, Vec<Rc<OwnedFd>>>,
+    fatal: VecDeque<Operation>,
+    /// Members' connections that wait for a process.
+    connections: BTreeMap<NodeId, Rc<OwnedFd>>,
+    backups: BTreeMap<u64, oneshot::Sender<io::Result<File>>>,
+    last_backup: u64,
+    link: Option<Rc<Link>>,
+    process: ProcessStatus,
+    /// The CPU time of all earlier processes and of the current one, as last read.
+    cpu_ms: (u64, u64),
+    is_stopping: bool,
+}
+
+/// How a process has ended.
+struct Ended {
+    reason: String,
+    /// Whether it had been asked to stop.
+    is_graceful: bool,
+    operation: Option<Operation>,
+}
+
+impl Supervisor {
+    pub(super) fn send(&self, order: &Order) {
+        self.state.borrow().link.iter().for_each(|link| link.send(order, Vec::new()));
+    }
+
+    /// Sends an order that may be lost.
+    pub(super) fn offer(&self, order: &Order) {
+        self.state.borrow().link.iter().for_each(|link| link.offer(order, Vec::new()));
+    }
+
+    pub(super) fn pass_connection(&self, member: NodeId, socket: OwnedFd) {
+        let mut state = self.state.borrow_mut();
+        match &state.link {
+            Some(link) => link.offer(&Order::Connection(member), vec![Rc::new(socket)]),
+            None => _ = state.connections.insert(member, Rc::new(socket)),
+        }
+        self.used.notify_one();
+    }
+
+    pub(super) fn pass_certificates(&self, peers: Peers, copies: Vec<Rc<OwnedFd>>) {
+        let mut state = self.state.borrow_mut();
+        state.link.iter().for_each(|link| link.send(&Order::Certificates(peers), copies.clone()));
+        state.certificates.insert(peers, copies);
+    }
+
+    pub(super) fn pass_fatal(&self, operation: Operation) {
+        self.send(&Order::Fatal(operation));
+        let fatal = &mut self.state.borrow_mut().fatal;
+        if fatal.len() == FATAL_MAX {
+            fatal.pop_front();
+        }
+        fatal.push_back(operation);
+    }
+
+    /// Asks for a snapshot. The answer is dropped if the process ends first.
+    pub(super) fn back_up(&self, answer: oneshot::Sender<io::Result<File>>) {
+        let mut state = self.state.borrow_mut();
+        state.last_backup += 1;
+        let number = state.last_backup;
+        state.link.iter().for_each(|link| link.send(&Order::BackUp(number), Vec::new()));
+        state.backups.insert(number, answer);
+        self.used.notify_one();
+    }
+
+    /// Closes the ports, and tells the process to leave the chain and exit.
+    pub(super) fn stop(&self) {
+        self.send(&Order::Stop);
+        let mut state = self.state.borrow_mut();
+        (state.is_stopping, state.listeners) = (true, Vec::new());
+        self.stopped.notify_one();
+    }
+
+    pub(super) fn has_process(&self) -> bool {
+        self.state.borrow().link.is_some()
+    }
+
+    /// Adds the service's status, and the process's use of resources to that of the node.
+    pub(super) fn report(&self, status: &mut NodeStatus) {
+        let mut state = self.state.borrow_mut();
+        if let Some(pid) = state.process.pid {
+            state.cpu_ms.1 = state.cpu_ms.1.max(cpu_ms_of(pid));
+            state.process.resident_bytes = MemoryUse::of(pid).anonymous;
+        }
+        status.cpu_ms += state.cpu_ms.0 + state.cpu_ms.1;
+        status.resident_bytes += state.process.resident_bytes;
+        self.observer.report(&state.process, status);
+    }
+
+    /// Keeps a process running from the chain's first use until the node stops.
+    pub(super) async fn supervise(self: Rc<Self>, is_used: bool) {
+        if !is_used {
+            self.wait_for_use().await;
+        }
+        let mut next_delay = Duration::ZERO;
+        while !self.state.borrow().is_stopping {
+            let began = Instant::now();
+            let ended = self.run_process().await.unwrap_or_else(|error| Ended {
+                reason: format!("it could not be started: {error}"),
+                is_graceful: false,
+                operation: None,
+            });
+            let has_served = self.state.borrow().process.memory_limit_bytes.is_some();
+            let is_healthy = ended.is_graceful || (has_served && began.elapsed() >= HEALTHY_AFTER);
+            let delay = if is_healthy { Duration::ZERO } else { next_delay };
+            next_delay = (2 * delay).clamp(DELAY_MIN, DELAY_MAX);
+            self.record_end(ended, delay);
+            self.pause(delay).await;
+        }
+    }
+
+    /// Copies of the ports, for the time in which no process accepts.
+    fn ports(&self) -> Vec<io::Result<Port>> {
+        let port = |listener: &Rc<OwnedFd>| Port::new(listener.try_clone()?.into(), "clients");
+        self.state.borrow().listeners.iter().map(port).collect()
+    }
+
+    async fn wait_for_use(&self) {
+        let mut clients = JoinSet::new();
+        for port in self.ports() {
+            clients.spawn_local(async { port?.wait_for_client().await });
+        }
+        tokio::select! {
+            Some(_) = clients.join_next() => {}
+            () = self.used.notified() => {}
+            () = self.stopped.notified() => {}
+        }
+    }
+
+    async fn pause(&self, delay: Duration) {
+        let mut refusals = JoinSet::new();
+        if delay >= LONG_DELAY {
+            for port in self.ports().into_iter().flatten() {
+                refusals.spawn_local(port.accept(drop));
+            }
+        }
+        // Even without a delay, the removal of the replica is sent before the next process starts.
+        tokio::select! {
+            () = tokio::time::sleep(delay) => {}
+            () = self.stopped.notified() => {}
+        }
+    }
+
+    /// Runs one process, and returns when it has been reaped.
+    async fn run_process(&self) -> io::Result<Ended> {
+        let ((own, theirs), marker) = (socket_pair()?, MarkerFile::create()?);
+        let (link, memory) = (Rc::new(Link::new(own)?), Rc::new(marker.share()?));
+        // This path works even after an upgrade has replaced the program's file.
+        let mut command = Command::new("/proc/self/exe");
+        let mut child =
+            Reaped(command.arg0("quorate").args(&self.arguments).stdin(theirs).spawn()?);
+        // The command holds the child's end of the socket.
+        drop(command);
+        self.introduce(link.clone(), memory, child.0.id());
+        let mut reason = None;
+        while let Some((report, mut fds)) = link.receive().await {
+            if let Some(failure) = self.handle(report, fds.pop()) {
+                reason.get_or_insert(failure);
+                _ = child.0.start_kill();
+            }
+        }
+        _ = child.0.start_kill();
+        let status = child.0.wait().await?;
+        let reason = reason.unwrap_or_else(|| self.explain(status));
+        Ok(Ended { reason, is_graceful: status.success(), operation: marker.read() })
+    }
+
+    /// Tells a new process all that it needs.
+    fn introduce(&self, link: Rc<Link>, marker: Rc<OwnedFd>, pid: Option<u32>) {
+        let mut state = self.state.borrow_mut();
+        for (peers, copies) in &state.certificates {
+            link.send(&Order::Certificates(*peers), copies.clone());
+        }
+        let fds = [self.lock.clone(), marker].into_iter().chain(state.listeners.iter().cloned());
+        link.send(&Order::Start(Box::new(self.start.clone())), fds.collect());
+        let known = [Order::Members(state.members.clone()), Order::Level(state.level)];
+        let fatal = state.fatal.iter().copied().map(Order::Fatal);
+        let backups = state.backups.keys().copied().map(Order::BackUp);
+        let orders = known.into_iter().chain(fatal).chain(backups);
+        orders.for_each(|order| link.send(&order, Vec::new()));
+        for (member, socket) in std::mem::take(&mut state.connections) {
+            link.send(&Order::Connection(member), vec![socket]);
+        }
+        (state.link, state.process.pid) = (Some(link), pid);
+    }
+
+    /// Returns a reason if the process must end.
+    fn handle(&self, report: Report, fd: Option<OwnedFd>) -> Option<String> {
+        let name = self.name.name;
+        match report {
+            Report::Ask(ask) => self.views.forward(name, ViewServerRequest::Ask(ask)),
+            Report::Change(change) => self.views.forward(name, ViewServerRequest::Change(change)),
+            Report::Status { memory_limit, status } => {
+                self.state.borrow_mut().process.memory_limit_bytes = memory_limit;
+                self.observer.receive(&status);
+            }
+            Report::LongRound { millis, .. } if Duration::from_millis(millis) > self.busy_max => {
+                let seconds = self.busy_max.as_secs();
+                return Some(format!(
+                    "it was killed after {seconds} s in one step (`max_busy_seconds` of `[{name}]`)"
+                ));
+            }
+            Report::LongRound { is_working: true, .. } => {
+                self.views.busy(name);
+                self.notices.push(Some(MemberNotice::Busy));
+            }
+            Report::LongRound { .. } => {}
+            Report::Backup { number, error } => {
+                let error = error.unwrap_or_else(|| "the node has too many open files".into());
+                let file = fd.map(File::from).ok_or_else(|| io::Error::other(error));
+                _ = self.state.borrow_mut().backups.remove(&number)?.send(file);
+            }
+            Report::Failed(reason) => return Some(reason),
+        }
+        None
+    }
+
+    fn explain(&self, status: ExitStatus) -> String {
+        let (name, limit) = (self.name.name, self.state.borrow().process.memory_limit_bytes);
+        match (status.signal().and_then(Signal::from_named_raw), limit) {
+            _ if status.success() => "it was asked to stop".into(),
+            (Some(Signal::KILL), _) => {
+                "it was killed (SIGKILL), by an operator or by the kernel for lack of memory".into()
+            }
+            (Some(Signal::ABORT), Some(limit)) => format!(
+                "it aborted, probably at its memory limit of {limit} bytes (`memory_bytes` of \
+                 `[budget.{name}]`)"
+            ),
+            _ => format!("it ended with {status}"),
+        }
+    }
+
+    fn record_end(&self, Ended { reason, is_graceful, operation }: Ended, delay: Duration) {
+        let (service, mut state) = (self.name.name, self.state.borrow_mut());
+        let (pid, delay_ms) = (state.process.pid, delay.as_millis());
+        if !state.is_stopping {
+            tracing::error!(
+                service,
+                pid,
+                reason,
+                delay_ms,
+                "the replica's process has ended; restarting it"
+            );
+        } else if !is_graceful {
+            tracing::warn!(service, pid, reason, "the replica's process did not stop gracefully");
+        }
+        let restarts = state.process.restarts + 1;
+        state.process = ProcessStatus { restarts, last_end: Some(reason), ..Default::default() };
+        (state.link, state.cpu_ms) = (None, (state.cpu_ms.0 + state.cpu_ms.1, 0));
+        state.backups.clear();
+        drop(state);
+        if let Some(operation) = operation {
+            tracing::error!(service, operation = ?operation.0, "the process ended during a command, which will not be retried");
+            self.pass_fatal(operation);
+        }
+        // The members learn of a fatal operation first, since the removal makes one of them the head.
+        self.notices.push(operation.map(MemberNotice::Fatal));
+        self.views.ended(service);
+        self.observer.reset();
+    }
+}
+
+/// A child that is killed and awaited when it is dropped, so that it never outlives its node.
+struct Reaped(Child);
+
+impl Drop for Reaped {
+    fn drop(&mut self) {
+        if let Some(pid) = self.0.id().and_then(|pid| Pid::from_raw(pid.cast_signed())) {
+            _ = self.0.start_kill();
+            _ = waitid(WaitId::Pid(pid), WaitIdOptions::EXITED | WaitIdOptions::NOWAIT);
+        }
+    }
+}

@@ -1,0 +1,48 @@
+//! What a child process needs to connect to members in its node's name.
+
+use quorate_contracts::{ClusterId, Incarnation, NodeId, wire_format};
+use quorate_storage::Identity;
+use rustls::{ClientConfig, ServerConfig};
+
+use super::handshake::LocalMember;
+use super::{Connector, Lane, MemberAuth, Secret};
+use crate::tls::Reloadable;
+
+/// A node's identity and the members' secret.
+#[derive(Clone)]
+pub(crate) struct Credentials {
+    cluster: u64,
+    pub(crate) node: NodeId,
+    incarnation: Incarnation,
+    joined: bool,
+    secret: Option<Vec<u8>>,
+}
+
+wire_format!(struct Credentials { cluster, node, incarnation, joined, secret });
+
+impl Credentials {
+    pub(crate) fn connector(
+        &self,
+        lane: Lane,
+        tls: Option<(Reloadable<ServerConfig>, Reloadable<ClientConfig>)>,
+    ) -> Connector {
+        let Self { cluster, node, incarnation, joined, ref secret } = *self;
+        let identity = Identity { cluster: ClusterId(cluster), node, incarnation };
+        let auth = MemberAuth { secret: secret.as_deref().map(Secret::new), tls };
+        Connector { own: LocalMember { identity, joined, lane }, auth }
+    }
+}
+
+impl Connector {
+    pub(crate) fn credentials(&self) -> Credentials {
+        let LocalMember { identity: Identity { cluster, node, incarnation }, joined, .. } =
+            self.own;
+        let secret = self.auth.secret.as_ref().map(|secret| secret.bytes().to_vec());
+        Credentials { cluster: cluster.0, node, incarnation, joined, secret }
+    }
+
+    /// The TLS configuration of the member port, if it has one.
+    pub(crate) fn tls(&self) -> Option<Reloadable<ServerConfig>> {
+        self.auth.tls.as_ref().map(|(server, _)| server.clone())
+    }
+}
