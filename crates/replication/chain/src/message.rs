@@ -10,8 +10,8 @@ use quorate_views::Epoch;
 
 use crate::Outline;
 
-/// A message tagged with its sender's epoch. The receiver drops messages from other epochs. If the
-/// sender's epoch is newer, the receiver also fetches the current view.
+/// A message tagged with its sender's epoch. The receiver acts only on messages of its own epoch. If
+/// the sender's epoch is newer, the receiver fetches the current view.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Message<M> {
     /// The sender's epoch.

@@ -6,6 +6,7 @@
 //! valid, the lease was valid at some point during each read that the round serves.
 
 mod durability;
+mod early;
 mod environment;
 mod repeats;
 
@@ -25,6 +26,7 @@ use crate::leased_replica::{LeasedReplica, LeasedReply, LeasedRequest};
 use crate::{ChainRequest, Config, Message, Reason, Replica};
 pub use durability::Durability;
 use durability::LogStore;
+use early::EarlyMessages;
 pub use environment::{ChainEnvironment, LogDirectory, Notice};
 use repeats::Repeats;
 
@@ -78,6 +80,7 @@ pub struct Driver<E: ChainEnvironment> {
     /// Pending backups, each with the log index that its snapshot must cover.
     backups: Vec<(LogIndex, E::Backup)>,
     stopping: Option<Stopping>,
+    early: EarlyMessages<<E::Service as Service>::Message>,
 }
 
 /// A graceful shutdown.
@@ -116,6 +119,7 @@ impl<E: ChainEnvironment> Driver<E> {
             alarm: Alarm::Off,
             backups: Vec::new(),
             stopping: None,
+            early: EarlyMessages::default(),
         })
     }
 
@@ -161,6 +165,9 @@ impl<E: ChainEnvironment> Driver<E> {
         if self.replica().view().epoch != known {
             self.sink.env.notice(Notice::ViewChanged(self.replica().view()));
             self.report_at = Time::ZERO;
+            for (from, message) in self.early.take(self.replica().view().epoch) {
+                self.step(Input::Received { from, message });
+            }
         }
     }
 
@@ -213,6 +220,7 @@ impl<E: ChainEnvironment> Driver<E> {
         }
         self.poll_log()?;
         for (from, message) in messages {
+            self.early.keep(self.replica().view().epoch, from, &message);
             self.step(Input::Received { from, message });
         }
         for request in self.sink.env.take_requests() {

@@ -24,7 +24,7 @@ const NEIGHBOUR: usize = 1;
 /// The time that an undisturbed chain may take for a call.
 const CALL_MAX: Duration = Duration::from_millis(50);
 /// How long writes may pause when a replica ends and two others remain.
-const PAUSE_MAX: Duration = Duration::from_millis(100);
+const PAUSE_MAX: Duration = Duration::from_millis(50);
 /// The interval between the reports of a busy replica's watchdog.
 const WATCHDOG_TICK: Duration = Duration::from_millis(100);
 
@@ -33,7 +33,7 @@ pub fn run(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
     let mut random = Random::new(seed).derive("script");
     let mut profile = Weather::quiet(random.between(2, 4), LEASE);
     (profile.chains, profile.drift_ppm) =
-        (random.between(1, 2) as usize, random.below(50_000) as u32);
+        (random.between(1, 3) as usize, random.below(50_000) as u32);
     super::run_script(NAME, seed, profile, options, |fixture| {
         let epoch = neighbour_epoch(fixture);
         for _ in 0..EVENTS {
@@ -59,7 +59,7 @@ fn neighbour_epoch(fixture: &Fixture) -> Option<Epoch> {
 fn keep_busy(fixture: &mut Fixture, (victim, other): (NodeId, NodeId), ticks: u64) {
     let (epoch, line) = (fixture.view(MAIN).epoch, fixture.line());
     fixture.run.command(victim, Command::Hold(Hold::Everything));
-    let write = fixture.write(other);
+    fixture.write(other);
     for _ in 0..ticks {
         fixture.pass(WATCHDOG_TICK);
         fixture.run.command(victim, Command::Busy);
@@ -69,6 +69,7 @@ fn keep_busy(fixture: &mut Fixture, (victim, other): (NodeId, NodeId), ticks: u6
         call_neighbour(fixture, victim);
     }
     fixture.run.command(victim, Command::Hold(Hold::Nothing));
+    let write = fixture.write(other);
     fixture.until("every call is answered", LEASE, |fixture| fixture.is_answered(write));
     fixture.pass(LEASE);
     let found = fixture.view(MAIN).epoch;

@@ -1,0 +1,43 @@
+//! Keeps the first messages of an epoch that this replica has not adopted yet. The members learn of
+//! a view at slightly different times. Without these messages, the chain would stand still until
+//! their senders retry.
+
+use quorate_contracts::NodeId;
+use quorate_views::Epoch;
+
+use crate::{Body, Message};
+
+/// Further messages are dropped. The senders retry them.
+const MESSAGES_MAX: usize = 8;
+
+pub(super) struct EarlyMessages<M>(Vec<(NodeId, Message<M>)>);
+
+impl<M> Default for EarlyMessages<M> {
+    fn default() -> Self {
+        Self(Vec::new())
+    }
+}
+
+impl<M> EarlyMessages<M> {
+    /// Keeps a copy of a message that a member sends when it adopts a newer view than `known`.
+    pub(super) fn keep(&mut self, known: Epoch, from: NodeId, message: &Message<M>) {
+        if message.epoch <= known || self.0.len() >= MESSAGES_MAX {
+            return;
+        }
+        let body = match message.body {
+            Body::Ack { last, synced, commit, resend } => {
+                Body::Ack { last, synced, commit, resend }
+            }
+            Body::AskVersion { number } => Body::AskVersion { number },
+            Body::Forward(ref proposals) => Body::Forward(proposals.clone()),
+            _ => return,
+        };
+        self.0.push((from, Message { epoch: message.epoch, body }));
+    }
+
+    /// Takes the messages of the epoch that the replica has adopted, and drops older ones.
+    pub(super) fn take(&mut self, adopted: Epoch) -> Vec<(NodeId, Message<M>)> {
+        let due = self.0.extract_if(.., |(_, message)| message.epoch <= adopted);
+        due.filter(|(_, message)| message.epoch == adopted).collect()
+    }
+}
