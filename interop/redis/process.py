@@ -163,6 +163,19 @@ def a_stopped_process_counts_as_dead(hosts: LocalHosts) -> None:
     os.kill(hosts.pid(head), signal.SIGCONT)
 
 
+def a_process_that_keeps_dying_is_reported_and_turns_clients_away(hosts: LocalHosts) -> None:
+    identity = Path(hosts.nodes.directory(1)) / "redis/identity.json"
+    intact = identity.read_bytes()
+    identity.write_text("damaged")
+    os.kill(hosts.pid(1), signal.SIGKILL)
+    wait_until("a long delay", lambda: "delay_ms=1600" in hosts.nodes.log(1), 60)
+    wait_until("the cause in the status", lambda: "identity.json" in (hosts.status(1)["redis"]["writes_refused"] or ""))
+    with contextlib.suppress(redis.ConnectionError):
+        raise AssertionError(f"n1 answers {hosts.client(1).ping()}")
+    identity.write_bytes(intact)
+    hosts.chain()
+
+
 def make_keys_slow(client: Any, seconds: float) -> float:
     """Adds long keys until KEYS with `SLOW_PATTERN` takes this long, and returns how long it took."""
     count, wanted = 0, 1
@@ -192,31 +205,20 @@ def a_slow_command_changes_no_view(hosts: LocalHosts) -> str:
     return f"KEYS took {took:.1f} s"
 
 
-def expect_error(call: Callable[[], object]) -> str:
-    try:
-        call()
-    except redis.RedisError as error:
-        return str(error)
-    raise AssertionError("the command succeeded")
-
-
-def an_endless_write_ends_one_process_and_is_not_retried(hosts: LocalHosts) -> str:
+def a_command_that_ends_the_head_is_not_retried(hosts: LocalHosts) -> None:
     hosts.restart(1, "max_busy_seconds = 1\n")
     # A restarted replica joins at the tail, so the others must restart for n1 to become the head.
     while (head := hosts.chain()[0]) != 1:
         os.kill(pid := hosts.pid(head), signal.SIGTERM)
         wait_for_end(pid)
     pids, client = [hosts.pid(i) for i in IDS], hosts.client(2)
-    make_keys_slow(client, 0.5)
-    transaction = client.pipeline().set("fatal", 1)
-    for _ in range(1_000):
-        transaction.keys(SLOW_PATTERN)
-    error = expect_error(transaction.execute)
+    make_keys_slow(client, 4)
+    count, error = client.pipeline().incr("fatal").keys(SLOW_PATTERN).execute(raise_on_error=False)
+    assert count == 1 and "ended while it ran this command" in str(error), error
     wait_for_end(pids[0])
     hosts.chain()
-    assert client.get("fatal") is None and [hosts.pid(2), hosts.pid(3)] == pids[1:]
+    assert client.get("fatal") == b"1" and [hosts.pid(2), hosts.pid(3)] == pids[1:]
     assert "max_busy_seconds" in hosts.status(1)["redis"]["last_end"] and "will not be retried" in hosts.nodes.log(1)
-    return error[-100:]
 
 
 def clients_that_never_read_are_disconnected(hosts: LocalHosts) -> None:
@@ -256,10 +258,11 @@ def main() -> int:
         (a_stopping_node_hardly_pauses_writes, [options.stops]),
         (the_process_ends_with_its_node, []),
         (a_stopped_process_counts_as_dead, []),
+        (a_process_that_keeps_dying_is_reported_and_turns_clients_away, []),
         (a_slow_command_changes_no_view, []),
         (clients_that_never_read_are_disconnected, []),
         (freed_memory_returns_to_the_system, []),
-        (an_endless_write_ends_one_process_and_is_not_retried, []),
+        (a_command_that_ends_the_head_is_not_retried, []),
     ]
     with CappedNodes(options.quorate) as nodes:
         nodes.start_serving()

@@ -6,6 +6,8 @@ Ends with `N passed, M failed`.
 """
 
 import argparse
+import contextlib
+import os
 import re
 import shutil
 import signal
@@ -151,6 +153,29 @@ def tls_and_the_password_are_enforced(hosts: Hosts) -> None:
     expect_error("Error", hosts.client(1, password="open sesame").ping)
 
 
+def a_new_redis_process_gets_the_last_valid_certificates(hosts: Hosts) -> None:
+    keys, renewed = Path(tempfile.mkdtemp()), Path(tempfile.mkdtemp())
+    for folder in (keys, renewed):
+        hosts.quorate("certs", "--dir", str(folder), "--hosts", ",".join(map(hosts.address, IDS)))
+    hosts.create(f'[redis.tls]\ncertificate = "{keys}/n{{i}}.pem"\nkey = "{keys}/n{{i}}.key"\nca = "{keys}/ca.pem"')
+
+    def process_id(authority: Path) -> int | None:
+        client = hosts.client(1, ssl=True, ssl_ca_certs=f"{authority}/ca.pem", ssl_certfile=f"{keys}/client.pem", ssl_keyfile=f"{keys}/client.key")
+        with contextlib.suppress(redis.RedisError):
+            return int(client.info()["process_id"])
+        return None
+
+    pid = wait_until("a client being served", lambda: process_id(keys))
+    expect_error("Error", hosts.client(1, ssl=True, ssl_ca_certs=f"{keys}/ca.pem").ping)
+    for name in ("n1.pem", "n1.key"):
+        (keys / name).write_bytes((renewed / name).read_bytes())
+    hosts.processes[1].send_signal(signal.SIGHUP)
+    assert wait_until("the new certificate", lambda: process_id(renewed)) == pid
+    (keys / "n1.key").write_text("half a key")
+    os.kill(pid, signal.SIGKILL)
+    wait_until("a new process with that certificate", lambda: process_id(renewed) not in (None, pid))
+
+
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--quorate", required=True)
@@ -167,6 +192,7 @@ def main() -> int:
         memory_survives_one_death_and_restarts_after_all,
         other_hosts_need_a_password,
         tls_and_the_password_are_enforced,
+        a_new_redis_process_gets_the_last_valid_certificates,
     ):
         record.case(case.__name__.replace("_", " "), case, hosts)
     return int(record.close())
