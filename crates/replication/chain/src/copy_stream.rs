@@ -106,6 +106,10 @@ impl<S: Service> Replica<S> {
     }
 
     fn send_piece(&mut self, to: NodeId, out: &mut Vec<Output<Self>>) {
+        // Otherwise two contradicted replicas could rebuild each other forever.
+        if self.must_leave() {
+            return;
+        }
         let CopyStream::Sending(position) = &mut self.copy_stream else { return };
         while position.unconfirmed.is_empty() && position.progress == Progress::More {
             let mut slice = Vec::new();

@@ -2,7 +2,7 @@
 //!
 //! A replica that a majority of the serving members contradicts first leaves the chain, and only
 //! then discards its data. Leaving is a compare-and-set on a view in which a member of that majority
-//! serves, so the discarded copy is never the last one. The replica then joins like a new one, and
+//! serves, so the discarded copy is never the last one. It sends no copy meanwhile. It then joins like a new one, and
 //! a chain admits one newcomer at a time.
 
 use std::collections::BTreeSet;

@@ -193,7 +193,8 @@ mod tests {
     /// Runs a few seeds. Use `quorate sim` to run thousands.
     #[test]
     fn a_diverged_replica_of_a_chain_is_noticed_and_rebuilt() {
-        for seed in 1..=40 {
+        // In seed 191, a contradicted tail is asked for a copy.
+        for seed in (1..=40).chain([191]) {
             run(seed, &RunOptions::default()).unwrap_or_else(|report| panic!("\n{report}"));
         }
     }

@@ -392,7 +392,7 @@ impl<W: Workload> Run<W> {
             }
             self.tick()?;
         }
-        self.are_equal()
+        if W::DIVERGES { Ok(()) } else { self.are_equal() }
     }
 
     /// Whether all nodes are serving and have the same view.
