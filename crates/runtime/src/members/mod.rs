@@ -63,9 +63,11 @@ pub(crate) use lanes::{Lanes, listen_on_lane};
 pub use traffic::MemberTraffic;
 pub(crate) use traffic::Traffic;
 
-/// The maximum number of bytes to queue for a slow member. Messages are dropped if the limit is
-/// exceeded, which is safe because Raft tolerates message loss.
+/// The maximum number of bytes to queue for a slow member. Further large messages are dropped, which
+/// is safe because Raft tolerates message loss. Closing the connection would start an election.
 const BACKLOG_BYTES_MAX: usize = 64 << 20;
+/// The size of a message that is queued even beyond the limit, such as a vote or a heartbeat.
+const SMALL_FRAME_BYTES: usize = 4 << 10;
 /// The reserved group id that marks a frame as a keepalive.
 const KEEPALIVE_GROUP: GroupId = GroupId(u64::MAX - 1);
 /// The number of keepalives to send per timeout period.
@@ -249,20 +251,21 @@ impl Members {
             .collect()
     }
 
-    /// Adds a message to a member's batch. If the member is not connected, drops the message and
-    /// returns false.
+    /// Adds a message to a member's batch. If the member is not connected, or its queue has no room
+    /// for the message, drops the message and returns false.
     pub(crate) fn push(&self, to: NodeId, group: GroupId, message: &impl WireFormat) -> bool {
         let connections = self.connections.borrow();
         let Some(outbound) = connections.get(&to) else { return false };
-        let outbox = outbound.outbox.borrow();
-        if let Some(outbox) = &*outbox {
+        if let Some(outbox) = &*outbound.outbox.borrow() {
             let frame = frame(group, message);
-            self.traffic.sent(to, frame.len());
-            outbox.push(&frame);
-        } else {
-            self.traffic.lost(to);
+            if frame.len() <= SMALL_FRAME_BYTES || outbox.backlog() <= outbound.backlog_bytes {
+                self.traffic.sent(to, frame.len());
+                outbox.push(&frame);
+                return true;
+            }
         }
-        outbox.is_some()
+        self.traffic.lost(to);
+        false
     }
 
     /// Sends all batches.
@@ -428,7 +431,8 @@ impl Connector {
 /// Sends messages on a connection until it closes. If the member rejected this node, returns the
 /// reason.
 async fn use_until_closed(channel: Rc<Channel>, outbound: &Outbound) -> Option<Rejection> {
-    let outbox = Outbox::start(channel.clone(), outbound.backlog_bytes);
+    // Only small messages pass the first limit, so a member at this one has stopped reading.
+    let outbox = Outbox::start(channel.clone(), 2 * outbound.backlog_bytes);
     *outbound.outbox.borrow_mut() = Some(outbox.clone());
     // After the handshake, the peer writes to this connection only to reject it.
     let mut byte = [0];

@@ -9,6 +9,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::{Duration, SystemTime};
 
+use quorate_storage::is_shortage;
 use rustls::{ClientConfig, ServerConfig};
 use serde::{Deserialize, Serialize};
 use tokio::signal::unix::{SignalKind, signal};
@@ -230,6 +231,11 @@ impl Source {
     fn take(&mut self, certificates: &Certificates) {
         self.taken = self.seen.clone();
         let (table, renewed) = (self.table, (self.renew)());
+        let is_short = |file| std::fs::File::open(file).is_err_and(|error| is_shortage(&error));
+        if renewed.is_err() && self.files.iter().any(is_short) {
+            // The files may be fine, so the next look tries again.
+            return self.taken.clear();
+        }
         match &renewed {
             Ok(()) => tracing::info!(table, "read the changed certificate files"),
             Err(error) => {

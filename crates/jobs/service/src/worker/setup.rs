@@ -56,7 +56,7 @@ impl Setup {
                 allow_unconfined: config.allow_unconfined,
             },
             config,
-            free_bytes_min: node.config.disk_free_bytes_min.saturating_add(256 << 20),
+            free_bytes_min: node.config.disk_reserve_bytes().saturating_add(120 << 20),
             file_system: node.exports.get().cloned(),
             roster: watch::Sender::new(node.roster.clone()),
             connector: node.connector(LANE),
