@@ -95,6 +95,10 @@ READ = [
      ["warn: 2 of 3 members: n3 is catching up.", "warn: certificate expires: n2: the certificate of client_tls expires in 5 days."]),
     ("look({ certificates: [{ table: 'etcd_tls', until_unix_s: 1e9 - 1 }] })", ["bad: certificate expired: n1: the certificate of etcd_tls has expired."]),
     ("look({}, { serving: false }, { serving: false })", ["bad: no majority: Only 1 of 3 voting members serve: no write can commit."]),
+    # Failing writes are red, whatever the service's own summary says.
+    ("services.withServices([], services.summarizeAll([{ title: 'Redis', summarize: () => ({ state: 'repairing' }) }], "
+     "{ nodes: [{ id: 1 }, { id: 2, writes: [{ service: 'redis', refused: 'no room' }] }] })).map((it) => `${it.kind}: ${it.text}`)",
+     ["bad: Redis: Writes fail on n2: no room."]),
     # Observers that are down keep nobody from deciding.
     ("look({}, { serving: false, observes: true }, { serving: false, observes: true })", ["warn: 1 of 3 members: n2 and n3 are catching up."]),
 ]
@@ -141,7 +145,7 @@ class Dashboard:
             lines = json.dumps("\n".join(json.dumps(event) for event in TRACE))
             page.run("(async () => { window.traces = await import('/dashboard/trace.js'); window.figures = await import('/dashboard/figures.js'); "
                      "window.news = await import('/dashboard/news.js'); window.health = await import('/dashboard/health.js'); "
-                     "window.edits = await import('/dashboard/edits.js'); "
+                     "window.edits = await import('/dashboard/edits.js'); window.services = await import('/dashboard/services.js'); "
                      "window.look = %s; window.trace = traces.readTrace(%s); })()" % (LOOK, lines))
             for expression, expected in READ:
                 came_to = page.run(expression)

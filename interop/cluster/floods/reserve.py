@@ -1,9 +1,10 @@
-"""Floods of the node's own ports. Idle connections there must lock out neither operators nor members."""
+"""Floods of the node's reserve. Idle connections must lock out neither operators nor members, and the log's buffers must fit."""
 
 import socket
 from contextlib import ExitStack
 
-from flood import CappedNodes, flood, idle_connections, wait_until
+from flood import MEMORY_BYTES, CappedNodes, flood, idle_connections, wait_until
+from kazoo_basics import close, connect
 
 
 def evictions(nodes: CappedNodes, name: str) -> str:
@@ -35,3 +36,15 @@ def silent_members(nodes: CappedNodes, clean_up: ExitStack) -> str:
         last.sendall(b"not a member's greeting".ljust(40))
         assert last.recv(1) == b""
     return evictions(nodes, "member_handshakes")
+
+
+@flood("zookeeper", "large writes in flight", names="wait")
+def large_writes(nodes: CappedNodes, clean_up: ExitStack) -> str:
+    """Offers the log as much as a node has, all at once. The data does not grow, so only the log's own limits apply."""
+    clients, value = [connect(nodes.host(i), 40) for i in nodes.ids for _ in range(2)], b"x" * 1_000_000
+    for client in clients:
+        clean_up.callback(close, client)
+    clean_up.callback(clients[0].delete, clients[0].create("/large"))
+    for write in [client.set_async("/large", value) for _ in range(MEMORY_BYTES // len(value) // len(clients)) for client in clients]:
+        write.get(timeout=300)
+    return "none: the writes wait"
