@@ -180,6 +180,7 @@ fn driver_config(name: ChainName, start: &Start) -> DriverConfig {
             segment_bytes: start.segment_bytes,
             reserve_bytes: start.reserve_bytes,
             free_bytes_min: start.free_bytes_min,
+            free_bytes_of_others: start.free_bytes_of_others,
             batch_bytes: part(64, storage.batch_bytes),
             ..storage
         },

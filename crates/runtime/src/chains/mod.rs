@@ -187,6 +187,7 @@ impl ChainSetup {
             segment_bytes: storage.segment_bytes,
             reserve_bytes: storage.reserve_bytes,
             free_bytes_min: storage.free_bytes_min,
+            free_bytes_of_others: node.config.disk_reserve_bytes(),
             service: self.settings.clone(),
         }
     }

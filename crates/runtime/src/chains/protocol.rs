@@ -59,6 +59,7 @@ pub(super) struct Start {
     pub(super) segment_bytes: u64,
     pub(super) reserve_bytes: u64,
     pub(super) free_bytes_min: u64,
+    pub(super) free_bytes_of_others: u64,
     /// The service's own settings.
     pub(super) service: Vec<u8>,
 }
@@ -66,7 +67,7 @@ pub(super) struct Start {
 wire_format!(struct Start {
     node_pid, credentials, data_dir, disk_delay_file, durability, replicas_min, memory_bytes,
     descriptors, digest_interval_ms, snapshot_log_bytes, segment_bytes, reserve_bytes,
-    free_bytes_min, service,
+    free_bytes_min, free_bytes_of_others, service,
 });
 
 /// All durabilities, in the order of their declaration.
