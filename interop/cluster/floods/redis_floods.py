@@ -11,7 +11,7 @@ from flood import MEMORY_BYTES, MIB, CappedNodes, flood, idle_connections
 
 # Twice what a node has, in values of 2 MiB.
 TIMES = 2 * MEMORY_BYTES // (2 * MIB)
-OUT_OF_MEMORY = r"OOM .*(maxmemory|memory_bytes|limit)"
+OUT_OF_MEMORY = r"OOM .*(maxmemory|memory budget|limit)"
 TOO_LARGE = r"the reply would exceed"
 
 
@@ -99,7 +99,7 @@ def large_sort(nodes: CappedNodes, clean_up: ExitStack) -> str:
     return connection.call("SORT", "names", "BY", "nosort", "GET", "b*", "STORE", "sorted")
 
 
-@flood("redis", "input", names=OUT_OF_MEMORY)
+@flood("redis", "input", names=f"a request is limited to|{OUT_OF_MEMORY}")
 def large_input(nodes: CappedNodes, clean_up: ExitStack) -> str:
     connection = Connection(nodes, clean_up)
     # The node may refuse, and close the connection, before it has read everything.

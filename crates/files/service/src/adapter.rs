@@ -22,7 +22,7 @@ use quorate_runtime::status::{GroupStatus, NodeStatus};
 use tokio::sync::mpsc;
 
 use super::data_path::{Command, Shared};
-use super::status::{State, Status};
+use super::status::{State, Status, lacks_chunkservers};
 use crate::file_system::FileSystem;
 
 pub(super) const GROUP: GroupId = GroupId(5);
@@ -51,6 +51,8 @@ pub(super) struct MasterAdapter {
     shared: Arc<Shared>,
     file_system: FileSystem,
     is_on: bool,
+    /// The replicas that a write of a file with the default replication needs.
+    replicas_min: u8,
     address: String,
     /// The namespace's memory.
     meter: Meter,
@@ -87,6 +89,7 @@ impl MasterAdapter {
             shared,
             file_system,
             is_on: config.is_on(),
+            replicas_min: config.min_replicas.min(config.replication),
             address: address.unwrap_or_default(),
             meter,
             now: Cell::new(Time::ZERO),
@@ -144,6 +147,8 @@ impl Inspect<Master> for MasterAdapter {
             let health = replica.service().health(self.now.get(), machine);
             status.count(node.id, machine.namespace().usage(), &health);
             status.namespace_full = machine.namespace().memory_bytes() > self.meter.limit();
+            status.lacks_chunkservers = replica.raft().leader() == Some(NodeId(node.id))
+                && lacks_chunkservers(&health, self.replicas_min);
             node.groups.push(GroupStatus::new("files", &replica.status()));
         }
         node.services.set(status);

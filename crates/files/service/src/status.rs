@@ -57,6 +57,8 @@ pub struct Status {
     pub failed_disks: u64,
     /// Whether the namespace has used up its memory.
     pub namespace_full: bool,
+    /// Whether too few chunkservers can take a write. Only the leader reports this.
+    pub lacks_chunkservers: bool,
 }
 
 /// Status information that the control thread and the data thread exchange.
@@ -66,6 +68,13 @@ pub struct Activity {
     pub(super) connections: usize,
     pub(super) requests: u64,
     pub(super) counters: Counters,
+}
+
+/// Whether fewer chunkservers can take a write than it needs.
+pub(super) fn lacks_chunkservers(health: &Health, replicas_min: u8) -> bool {
+    let live = health.servers.iter().filter(|server| server.liveness == Liveness::Live);
+    let usable = live.filter(|server| server.disks.iter().any(|disk| !disk.full && !disk.failed));
+    !health.loading && usable.count() < health.servers.len().min(replicas_min.into())
 }
 
 impl Status {
@@ -132,6 +141,14 @@ impl ServiceStatus for Status {
     }
 
     fn writes_refused(&self) -> Option<&str> {
+        if self.state == State::Failed {
+            return Some("the service has stopped on this node; its log says why");
+        }
+        if self.lacks_chunkservers {
+            return Some(
+                "fewer than `min_replicas` chunkservers are up and have room; start them, delete files or add a disk",
+            );
+        }
         self.namespace_full.then_some(
             "the namespace has used up its memory; delete files and empty the trash, or raise `namespace_bytes_max` in `[files]`",
         )
