@@ -9,6 +9,7 @@ and any stale read. The script also reports how long writes paused. It ends with
 import argparse
 import itertools
 import json
+import os
 import random
 import signal
 import statistics
@@ -116,10 +117,16 @@ class Load:
         return f"{done['append']} acknowledged writes, {done['read']} reads"
 
 
+def signal_all(pids: list[int], how: signal.Signals) -> None:
+    for pid in pids:
+        os.kill(pid, how)
+
+
 def inject(hosts: Hosts, load: Load, fault: str, victim: int, others: list[int]) -> float:
     """Returns how long writes paused at the other nodes, and ends the fault."""
+    pids = [hosts.processes[victim].pid, hosts.status(victim)["redis"]["pid"]]
     if fault == "SIGSTOP":
-        hosts.processes[victim].send_signal(signal.SIGSTOP)
+        signal_all(pids, signal.SIGSTOP)
     elif fault == "cut off":
         hosts.network.cut(victim)
     elif fault == "one link cut":
@@ -130,7 +137,7 @@ def inject(hosts: Hosts, load: Load, fault: str, victim: int, others: list[int])
     if pause > SUSPICIOUS_PAUSE_S:
         print(f"{fault} at n{victim} paused writes for {pause:.1f} s\n{hosts.logs()}")
     if fault == "SIGSTOP":
-        hosts.processes[victim].send_signal(signal.SIGCONT)
+        signal_all(pids, signal.SIGCONT)
     elif fault == "cut off":
         hosts.network.heal(victim)
     elif fault == "one link cut":

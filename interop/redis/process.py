@@ -163,6 +163,20 @@ def a_stopped_process_counts_as_dead(hosts: LocalHosts) -> None:
     os.kill(hosts.pid(head), signal.SIGCONT)
 
 
+def a_stopped_node_counts_as_dead_although_its_redis_process_runs(hosts: LocalHosts) -> None:
+    head, other, _ = hosts.chain()
+    reader = hosts.client(head)
+    reader.set("fresh", "old")
+    hosts.nodes.signal(head, signal.SIGSTOP)
+    wait_until("the removal", lambda: head not in hosts.status(other)["views"][0]["serving"])
+    hosts.client(other).set("fresh", "new")
+    with ThreadPoolExecutor(1) as pool, contextlib.suppress(redis.RedisError):
+        read = pool.submit(reader.get, "fresh")
+        time.sleep(0.5)
+        hosts.nodes.signal(head, signal.SIGCONT)
+        assert read.result() == b"new"
+
+
 def a_process_that_keeps_dying_is_reported_and_turns_clients_away(hosts: LocalHosts) -> None:
     identity = Path(hosts.nodes.directory(1)) / "redis/identity.json"
     intact = identity.read_bytes()
@@ -231,13 +245,35 @@ def clients_that_never_read_are_disconnected(hosts: LocalHosts) -> None:
     assert hosts.pid(1) == pid and "too much unread output" in hosts.nodes.log(1)
 
 
+def fill(client: Any, megabytes: int) -> None:
+    for batch in range(megabytes):
+        client.mset({f"filler:{batch}:{key}": b"x" * 10_000 for key in range(100)})
+
+
+def data_beyond_the_share_still_loads(hosts: LocalHosts) -> None:
+    fill(hosts.client(2), 55)
+    hosts.restart(1, "[budget.redis]\nmemory_bytes = 10_000_000\n")
+    assert hosts.client(1).dbsize() == hosts.client(2).dbsize() >= 5_500
+    assert hosts.client(1).flushall() and hosts.status(1)["redis"]["restarts"] == 0
+    hosts.restart(1)
+
+
+def the_largest_requests_and_replies_fit_the_process(hosts: LocalHosts) -> None:
+    client, pids, limit = hosts.client(hosts.chain()[1]), [hosts.pid(i) for i in IDS], hosts.nodes.meter(1, "redis", "input")["limit"]
+    fill(client, 50)
+    for _ in range(3):
+        client.set("large", value := random.randbytes(limit * 9 // 10))
+        assert client.get("large") == value
+    client.flushall()
+    assert [hosts.pid(i) for i in IDS] == pids
+
+
 def freed_memory_returns_to_the_system(hosts: LocalHosts) -> str:
     def resident() -> int:
         return max(int(hosts.status(i)["redis"]["resident_bytes"]) for i in IDS)
 
     client = hosts.client(1)
-    for batch in range(50):
-        client.mset({f"filler:{batch}:{key}": b"x" * 10_000 for key in range(100)})
+    fill(client, 50)
     full = resident()
     client.flushall()
     wait_until("memory being returned", lambda: resident() < full - 25 * MIB, 90)
@@ -258,9 +294,12 @@ def main() -> int:
         (a_stopping_node_hardly_pauses_writes, [options.stops]),
         (the_process_ends_with_its_node, []),
         (a_stopped_process_counts_as_dead, []),
+        (a_stopped_node_counts_as_dead_although_its_redis_process_runs, []),
         (a_process_that_keeps_dying_is_reported_and_turns_clients_away, []),
         (a_slow_command_changes_no_view, []),
         (clients_that_never_read_are_disconnected, []),
+        (data_beyond_the_share_still_loads, []),
+        (the_largest_requests_and_replies_fit_the_process, []),
         (freed_memory_returns_to_the_system, []),
         (a_command_that_ends_the_head_is_not_retried, []),
     ]

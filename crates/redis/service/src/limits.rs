@@ -45,7 +45,8 @@ impl ProcessLimits {
             data_bytes,
             reply_bytes,
             script_bytes: (memory / 10).min(defaults.script_bytes as u64),
-            input_bytes: memory / 12,
+            // On its way through the chain, the log and a snapshot, a request is copied ten times.
+            input_bytes: memory / 20,
             output_bytes: (memory / 8).max(reply_bytes.saturating_add(reply_bytes / 4)),
             clients: (share.descriptors as u64).min(room),
         }
