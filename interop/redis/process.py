@@ -35,6 +35,7 @@ PRESENT_S = 2.2
 SLOW_PATTERN = "*" + "a" * 200 + "b"
 # Longer than a lease, than the timeouts of clients' commands, and than members' connections may be silent.
 SLOW_S = 6
+FATAL = "ended while it ran this command"
 
 
 class LocalHosts(Hosts):
@@ -71,12 +72,16 @@ class LocalHosts(Hosts):
 
 @contextlib.contextmanager
 def writes_at(hosts: LocalHosts, node: int, pauses: list[float]) -> Iterator[None]:
-    """Writes at a node without a break, and records the longest time between two replies. No write may fail."""
+    """Writes at a node without a break, and records the longest time between two replies. Only the write that a killed head was running may fail."""
     client, times, stop = hosts.client(node), [time.monotonic()], threading.Event()
 
     def write() -> None:
         while not stop.is_set():
-            client.incr("steady")
+            try:
+                client.incr("steady")
+            except redis.ResponseError as error:
+                if FATAL not in str(error):
+                    raise
             times.append(time.monotonic())
 
     with ThreadPoolExecutor(1) as pool:
@@ -228,7 +233,7 @@ def a_command_that_ends_the_head_is_not_retried(hosts: LocalHosts) -> None:
     pids, client = [hosts.pid(i) for i in IDS], hosts.client(2)
     make_keys_slow(client, 4)
     count, error = client.pipeline().incr("fatal").keys(SLOW_PATTERN).execute(raise_on_error=False)
-    assert count == 1 and "ended while it ran this command" in str(error), error
+    assert count == 1 and FATAL in str(error), error
     wait_for_end(pids[0])
     hosts.chain()
     assert client.get("fatal") == b"1" and [hosts.pid(2), hosts.pid(3)] == pids[1:]
