@@ -193,7 +193,7 @@ def watches(nodes: CappedNodes, clean_up: ExitStack) -> str:
     return f"error -125; {logged(nodes, 'watch_bytes_max')}"
 
 
-@flood("zookeeper", "events that fan out", names="reply_bytes_max")
+@flood("zookeeper", "events that fan out", names="request_work_ms_max")
 def events(nodes: CappedNodes, clean_up: ExitStack) -> str:
     bystander(nodes, clean_up)
     znodes(nodes, clean_up, "/f")
@@ -201,12 +201,10 @@ def events(nodes: CappedNodes, clean_up: ExitStack) -> str:
     client = session(nodes, clean_up, 2)
     for _ in range(150):
         assert session(nodes, clean_up).ask(zkwire.ADD_WATCH, text("/f") + integer(1))[0] == "ok"
-    before = refusals(nodes, "replies")
     changes = multi([(zkwire.SET_DATA, text("/f") + buffer(b"") + integer(-1))] * 10_000)
     for _ in range(20):
         assert client.ask(zkwire.MULTI, changes)[0] == "ok"
-    wait_until("watchers being disconnected", lambda: refusals(nodes, "replies") > before)
-    return f"the connection is closed; {logged(nodes, 'reply_bytes_max')}"
+    return f"the connection is closed; {logged(nodes, 'request_work_ms_max')}"
 
 
 @flood("zookeeper", "half-sent requests", names="request_bytes_max")

@@ -17,6 +17,9 @@ use crate::wire::{
     ReplyHeader, RequestHeader, multi_reply, notification, opcode, packet, single_reply,
 };
 
+/// The time to find a watcher, and to encode and queue its notification.
+const NOTIFICATION_NS: u64 = 1_500;
+
 impl Server {
     /// Fires watches and handles sessions that moved or ended.
     pub(super) fn tell_events(&mut self, events: &[Event], step: &mut Step) {
@@ -50,7 +53,7 @@ impl Server {
         for connection in self.watches.fire(kind, path) {
             let Some(known) = self.connections.get(&connection) else { continue };
             let check_ns = acl_check_ns(acl.len(), &known.identities);
-            self.replies.ns += check_ns;
+            self.replies.ns += NOTIFICATION_NS + check_ns;
             let may_read = permits(acl, &known.identities, perms::READ);
             // `write` disconnects the watchers whose notifications take too long. These take time
             // without many bytes.
