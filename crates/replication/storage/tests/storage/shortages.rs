@@ -6,8 +6,7 @@ use quorate_storage::{StorageEvent, StorageOptions};
 use crate::support::{Bench, G1, LARGE, append, id, load, snapshot};
 
 fn has_news(bench: &Bench, is_wanted: fn(&SnapshotInput) -> bool) -> bool {
-    let is_it =
-        |event| matches!(event, &StorageEvent::Snapshot { ref news, .. } if is_wanted(news));
+    let is_it = |event: &StorageEvent| matches!(event, StorageEvent::Snapshot { news, .. } if is_wanted(news));
     bench.events.iter().any(is_it)
 }
 
