@@ -11,7 +11,7 @@ from flood import MEMORY_BYTES, MIB, CappedNodes, flood, idle_connections
 
 # Twice what a node has, in values of 2 MiB.
 TIMES = 2 * MEMORY_BYTES // (2 * MIB)
-OUT_OF_MEMORY = r"OOM .*(maxmemory|memory budget|limit)"
+OUT_OF_MEMORY = r"OOM .*(maxmemory|memory_bytes)"
 TOO_LARGE = r"the reply would exceed"
 
 

@@ -21,6 +21,8 @@ const PROMQL: &[&str] = &[
     "quorate",
     "time",
     "unless",
+    "or",
+    "increase",
 ];
 
 /// Extracts the metric names from an expression, skipping labels, ranges, functions and

@@ -81,8 +81,7 @@ impl Server {
 
     pub(super) fn input_refusal(&self) -> String {
         format!(
-            "OOM the requests of all clients exceed {} bytes, which is their part of the memory \
-             budget of Redis",
+            "OOM the requests of all clients exceed {} bytes (memory_bytes in [budget.redis])",
             self.config.limits.buffer_bytes
         )
     }
@@ -127,8 +126,8 @@ impl Turn<'_> {
         let limit = self.server.config.limits.buffer_bytes / 2;
         if self.server.buffers.subscribed_bytes + bytes > limit {
             return Err(format!(
-                "OOM the subscriptions of this node's clients would exceed {limit} bytes, which is \
-                 their part of the memory budget of Redis"
+                "OOM the subscriptions of this node's clients would exceed {limit} bytes \
+                 (memory_bytes in [budget.redis])"
             ));
         }
         Ok(())
