@@ -60,6 +60,8 @@ impl Turn<'_> {
             Route::ReadAny if command.name.ends_with("|kill") => {
                 self.kill_scripts(command.name == "function|kill")?;
             }
+            Route::ReadAny
+                if command.name == "function|stats" && self.describe_running_function()? => {}
             Route::Read | Route::ReadAny if !self.follows_writes() => self.read(command, args)?,
             Route::Read | Route::ReadAny if self.may_reply_much(command, args) => {
                 self.require_answered()?;

@@ -7,14 +7,14 @@ use std::collections::VecDeque;
 use std::ops::Range;
 
 use quorate_contracts::{
-    Execution as Progress, ExecutionTurn, Malformed, Proposal, StateMachine, WireWriter,
+    Execution as Progress, ExecutionTurn, Malformed, Proposal, StateMachine, WireReader, WireWriter,
 };
 use quorate_keyspace::{
     Args, Bounds, Command, Event, Keyspace, Reply, RunningScript, ScriptLimits, ScriptOutput,
 };
 
 use super::{Config, Position, Server};
-use crate::entry::{Batch, Entry, Stamp};
+use crate::entry::{Batch, Entry, Operation, Stamp};
 use crate::store::{Execution, Intercepted, Overseer};
 use crate::{Applied, Store};
 
@@ -173,6 +173,9 @@ impl Server {
                 match self.continue_script(script, is_last, store, events) {
                     Ok(output) => work.replace(span, &output, batch, store)?,
                     Err(script) => {
+                        if !self.scripts.has_paused() {
+                            self.script_has_paused(&script, &command_at(batch, span.clone())?);
+                        }
                         work.script = Some((*script, span));
                         return Ok(false);
                     }
@@ -233,15 +236,21 @@ impl Server {
             Some(error) => script.stop(engine, Some((keyspace, events)), error),
             None => match script.resume(engine, keyspace, events, &mut slice) {
                 Some(output) => output,
-                None => {
-                    self.script_has_paused(&script);
-                    return Err(Box::new(script));
-                }
+                None => return Err(Box::new(script)),
             },
         };
         self.script_has_ended();
         Ok(output)
     }
+}
+
+/// The command of the operation at `span`.
+fn command_at<'a>(batch: &Batch<'a>, span: Range<usize>) -> Result<Vec<&'a [u8]>, Malformed> {
+    let (mut input, mut args) = (WireReader::from_slice(&batch.operations[span]), Vec::new());
+    if Operation::decode(&mut input, &mut args)? == Operation::Tagged {
+        args.drain(..2);
+    }
+    Ok(args)
 }
 
 /// Replaces the empty stamp of a proposal.

@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use bytes::Bytes;
 use quorate_contracts::{NodeId, ServiceOutput, Time, wire_format};
 use quorate_keyspace::{Args, Caller, Command, RunningScript, ScriptEngine, ScriptLimits};
 
@@ -26,10 +27,14 @@ const FORGET_AFTER: Duration = Duration::from_secs(1);
 /// A delay that lets the current round of the driver end.
 pub(super) const NEXT_ROUND: Duration = Duration::from_nanos(1);
 
+/// How many arguments of a script are announced, and how much of each.
+const SHOWN_ARGS: usize = 32;
+const SHOWN_BYTES: usize = 128;
+
 const KILLED: &str = "ERR Script killed by user with SCRIPT KILL...";
 
 /// A message between the servers of two nodes.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Message {
     /// The sender is running a long script.
     Running(Announcement),
@@ -40,7 +45,7 @@ pub enum Message {
 }
 
 /// What other nodes know about a long script.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Announcement {
     run: u64,
     is_function: bool,
@@ -48,9 +53,12 @@ pub struct Announcement {
     blocks_writes: bool,
     /// Whether the script has run for longer than `busy-reply-threshold`.
     is_overdue: bool,
+    duration_ms: u64,
+    /// The beginning of the command, for `FUNCTION STATS`.
+    command: Vec<Bytes>,
 }
 
-wire_format!(struct Announcement { run, is_function, blocks_writes, is_overdue });
+wire_format!(struct Announcement { run, is_function, blocks_writes, is_overdue, duration_ms, command });
 wire_format!(enum Message { 1 => Running(announcement), 2 => Ended, 3 => Kill(run) });
 
 pub(super) struct Scripts {
@@ -72,6 +80,7 @@ pub(super) struct Scripts {
 struct Run {
     number: u64,
     is_function: bool,
+    command: Vec<Bytes>,
     since: Time,
     announce_at: Time,
     is_killed: bool,
@@ -102,6 +111,11 @@ impl Scripts {
             ended_at,
             has_just_read,
         }
+    }
+
+    /// Whether a script of this node has paused and not ended.
+    pub(super) fn has_paused(&self) -> bool {
+        self.own.is_some()
     }
 
     pub(super) fn is_reading(&self) -> bool {
@@ -159,11 +173,13 @@ impl Server {
         })
     }
 
-    pub(super) fn script_has_paused(&mut self, script: &RunningScript) {
+    pub(super) fn script_has_paused(&mut self, script: &RunningScript, args: Args<'_>) {
         let announce_at = self.now + ANNOUNCE_EVERY.min(self.settings.busy_after);
+        let shown = |arg: &&[u8]| Bytes::copy_from_slice(&arg[..arg.len().min(SHOWN_BYTES)]);
         self.scripts.own.get_or_insert_with(|| Run {
             number: self.random.next_u64(),
             is_function: script.is_function(),
+            command: args.iter().take(SHOWN_ARGS).map(shown).collect(),
             since: self.now,
             announce_at,
             is_killed: false,
@@ -194,9 +210,14 @@ impl Server {
             if !is_overdue {
                 run.announce_at = run.announce_at.min(overdue_at);
             }
-            let (blocks_writes, is_function) = (self.chain.head == Some(node), run.is_function);
-            let announcement =
-                Announcement { run: run.number, is_function, blocks_writes, is_overdue };
+            let announcement = Announcement {
+                run: run.number,
+                is_function: run.is_function,
+                blocks_writes: self.chain.head == Some(node),
+                is_overdue,
+                duration_ms: now.since(run.since).as_millis() as u64,
+                command: run.command.clone(),
+            };
             self.tell_all(Message::Running(announcement), out);
         }
         let before = self.scripts.long.len();
@@ -208,7 +229,7 @@ impl Server {
 
     fn tell_all(&mut self, message: Message, out: &mut Outputs) {
         let others = self.chain.serving.iter().filter(|to| **to != self.config.node);
-        out.extend(others.map(|to| ServiceOutput::Tell { to: *to, message }));
+        out.extend(others.map(|to| ServiceOutput::Tell { to: *to, message: message.clone() }));
         self.receive(self.config.node, message, out);
     }
 
@@ -311,7 +332,7 @@ impl Turn<'_> {
             affects_us && long.announcement.is_overdue && !long.is_killed
         });
         if let Some((_, long)) = long.next() {
-            return Err(busy(long.announcement).into());
+            return Err(busy(&long.announcement).into());
         }
         if self.connection.is_provisional {
             if self.server.is_stuck_reading() {
@@ -337,11 +358,30 @@ impl Turn<'_> {
         match long.values().next() {
             None if own.is_some() => return Err(self.wait_for_script()),
             None => return Err("NOTBUSY No scripts in execution right now.".into()),
-            Some(other) if killed.is_empty() => return Err(busy(other.announcement).into()),
+            Some(other) if killed.is_empty() => return Err(busy(&other.announcement).into()),
             Some(_) => self.connection.reply.ok(),
         }
         killed.into_iter().for_each(|(node, run)| self.server.kill(node, run, self.out));
         Ok(())
+    }
+
+    /// Answers `FUNCTION STATS` while a long script runs, because the store cannot be read then.
+    /// Returns false if none runs.
+    pub(super) fn describe_running_function(&mut self) -> Result<bool, Stop> {
+        let Some(Long { announcement, .. }) = self.server.scripts.long.values().next() else {
+            return Ok(false);
+        };
+        if !announcement.is_function {
+            return Err(busy(announcement).into());
+        }
+        self.require_answered()?;
+        self.store.keyspace().describe_functions(&mut self.connection.reply, |reply| {
+            reply.map(3);
+            reply.field("name").bulk_or_null(announcement.command.get(1).map(|name| &name[..]));
+            reply.field("command").bulks(&announcement.command);
+            reply.field("duration_ms").count(announcement.duration_ms as usize);
+        });
+        Ok(true)
     }
 
     /// Starts a read-only script.
@@ -379,7 +419,7 @@ impl Turn<'_> {
             self.record(timer, command, args);
             return Ok(());
         }
-        server.script_has_paused(&script);
+        server.script_has_paused(&script, args);
         let resume_at = server.now + server.config.script_pause;
         server.scripts.reading =
             Some(Reading { script, connection: connection.id, command, resume_at });
@@ -389,7 +429,7 @@ impl Turn<'_> {
 }
 
 fn is_allowed_while_busy(command: &Command) -> bool {
-    const NAMES: [&str; 10] = [
+    const NAMES: [&str; 11] = [
         "auth",
         "hello",
         "quit",
@@ -400,11 +440,12 @@ fn is_allowed_while_busy(command: &Command) -> bool {
         "unwatch",
         "script|kill",
         "function|kill",
+        "function|stats",
     ];
     NAMES.contains(&command.name)
 }
 
-fn busy(script: Announcement) -> String {
+fn busy(script: &Announcement) -> String {
     let kind = if script.is_function { "FUNCTION" } else { "SCRIPT" };
     format!(
         "BUSY Redis is busy running a script. You can only call {kind} KILL or SHUTDOWN NOSAVE."

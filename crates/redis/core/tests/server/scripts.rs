@@ -79,6 +79,20 @@ fn a_library_that_loads_too_slowly_on_the_head_is_loaded_nowhere() {
 }
 
 #[test]
+fn any_node_shows_and_kills_a_function() {
+    run(
+        r##"1a> FUNCTION LOAD "#!lua name=l\nredis.register_function('f', function() while true do end end)"
+         1a> FCALL f 0
+         wait 200
+         2a> FUNCTION STATS
+         2a< *4 $14 running_script *6 $4 name $1 f $7 command *3 $5 FCALL $1 f $1 0 $11 duration_ms...
+         2a> FUNCTION KILL
+         wait 20
+         1a< $1 l -ERR Script killed..."##,
+    );
+}
+
+#[test]
 fn a_tagged_script_runs_once() {
     run("1a> QUORATE ONCE me 1 EVAL \"return redis.call('incr', 'n')\" 0
          2a> QUORATE ONCE me 1 EVAL \"return redis.call('incr', 'n')\" 0; GET n

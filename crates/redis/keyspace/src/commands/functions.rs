@@ -169,12 +169,19 @@ fn describe(library: &Library, with_code: bool, reply: &mut Reply) {
 }
 
 fn stats(view: View, _: Args, reply: &mut Reply) -> Result {
-    let libraries = &view.keyspace.scripts.libraries;
-    reply.map(2);
-    reply.field("running_script").null();
-    reply.field("engines").map(1);
-    reply.field("LUA").map(2);
-    reply.field("libraries_count").count(libraries.iter().len());
-    reply.field("functions_count").count(libraries.function_count());
+    view.keyspace.describe_functions(reply, Reply::null);
     Ok(())
+}
+
+impl Keyspace {
+    /// Writes the reply to FUNCTION STATS. `running` writes the function that is running.
+    pub fn describe_functions(&self, reply: &mut Reply, running: impl FnOnce(&mut Reply)) {
+        let libraries = &self.scripts.libraries;
+        reply.map(2);
+        running(reply.field("running_script"));
+        reply.field("engines").map(1);
+        reply.field("LUA").map(2);
+        reply.field("libraries_count").count(libraries.iter().len());
+        reply.field("functions_count").count(libraries.function_count());
+    }
 }
