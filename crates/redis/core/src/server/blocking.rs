@@ -161,7 +161,8 @@ impl Server {
         let (mut seen, mut has_retried) = (BTreeSet::new(), false);
         for wave in &std::mem::take(&mut self.waiters.waves) {
             // A paused script may have deleted the key, and may still be undone.
-            let is_gone = || wave.from > 0 && !self.head.is_paused() && !exists(store, &wave.key);
+            let is_gone =
+                || wave.from > 0 && !self.head.has_partial_batch() && !exists(store, &wave.key);
             if !seen.insert(wave) || is_gone() {
                 continue;
             }

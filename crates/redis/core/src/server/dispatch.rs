@@ -133,7 +133,7 @@ impl Turn<'_> {
     }
 
     fn read(&mut self, command: &'static Command, args: Args<'_>) -> Result<(), Stop> {
-        if self.server.head.is_paused() {
+        if self.server.head.has_partial_batch() {
             return Err(self.wait_for_script());
         }
         self.require_fresh(|| only_key(command, args))?;

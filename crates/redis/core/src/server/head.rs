@@ -47,9 +47,13 @@ struct Work {
 }
 
 impl Head {
-    /// Whether the store holds a part of a batch, which nobody may read.
-    pub(super) fn is_paused(&self) -> bool {
-        self.paused.is_some()
+    /// Whether the store holds a part of a batch, which nobody may read. It does not while a script
+    /// at the start of its batch has only read.
+    pub(super) fn has_partial_batch(&self) -> bool {
+        self.paused.as_ref().is_some_and(|work| {
+            let has_written = work.script.as_ref().is_none_or(|(script, _)| script.has_written());
+            has_written || work.stamp.evicts || !work.execution.is_at_start()
+        })
     }
 
     pub(super) fn remember_fatal(&mut self, position: Position) {

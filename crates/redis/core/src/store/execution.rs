@@ -215,6 +215,11 @@ impl Execution {
         }
     }
 
+    /// Whether the current operation is the batch's first, and not in a transaction.
+    pub(crate) fn is_at_start(&self) -> bool {
+        self.results.endings.is_empty() && self.transaction.is_none()
+    }
+
     /// The context of the current command.
     pub(crate) fn caller(&self) -> Caller<'_> {
         Caller { db: self.db, user: &self.user, now_ms: self.stamp.now_ms, may_block: false }

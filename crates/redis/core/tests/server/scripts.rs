@@ -93,6 +93,16 @@ fn any_node_shows_and_kills_a_function() {
 }
 
 #[test]
+fn the_head_serves_reads_while_a_script_has_not_written() {
+    run("1a> SET k 1
+         1a> EVAL \"while true do redis.call('get', 'k') end\" 0
+         wait 200
+         1b> GET k; SCRIPT KILL
+         wait 20
+         1b< $1 1 +OK");
+}
+
+#[test]
 fn a_tagged_script_runs_once() {
     run("1a> QUORATE ONCE me 1 EVAL \"return redis.call('incr', 'n')\" 0
          2a> QUORATE ONCE me 1 EVAL \"return redis.call('incr', 'n')\" 0; GET n

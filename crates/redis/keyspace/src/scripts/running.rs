@@ -118,6 +118,11 @@ impl RunningScript {
         self.abort(keyspace, error)
     }
 
+    /// Whether the script may have changed the keyspace so far.
+    pub fn has_written(&self) -> bool {
+        self.session.before.is_some()
+    }
+
     /// Whether FCALL or FCALL_RO started the script.
     pub fn is_function(&self) -> bool {
         self.function.is_some()
