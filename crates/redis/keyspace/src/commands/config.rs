@@ -25,7 +25,9 @@ fn get(view: View, args: Args, reply: &mut Reply) -> Result {
     let names: Vec<_> = Parameter::names().filter(is_wanted).collect();
     reply.map(names.len());
     for name in names {
-        reply.field(name).bulk_or_null(view.keyspace.setting(name).as_deref().map(str::as_bytes));
+        reply
+            .field(name)
+            .bulk_or_null(view.keyspace.shown_setting(name).as_deref().map(str::as_bytes));
     }
     Ok(())
 }

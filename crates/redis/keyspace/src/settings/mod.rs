@@ -121,12 +121,19 @@ impl Settings {
 }
 
 impl Keyspace {
-    /// A parameter as CONFIG GET shows it. Sizes are in bytes.
+    /// The value of a parameter that is in effect. Sizes are in bytes.
     pub fn setting(&self, name: &str) -> Option<String> {
         match self.memory_limit() {
             Some(limit) if name.eq_ignore_ascii_case("maxmemory") => Some(limit.to_string()),
             _ => self.settings.get(name).map(str::to_owned),
         }
+    }
+
+    /// A parameter as CONFIG GET shows it. A client that has set 0 expects to read 0, although the
+    /// node's ceiling on `maxmemory` still applies.
+    pub(crate) fn shown_setting(&self, name: &str) -> Option<String> {
+        let zero = self.settings.values.0.get(name).filter(|value| *value == "0");
+        zero.cloned().or_else(|| self.setting(name))
     }
 
     /// A version number that increases with each CONFIG SET, so that callers can cache parameters.

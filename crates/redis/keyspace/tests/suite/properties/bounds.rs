@@ -97,9 +97,11 @@ fn the_limit_on_a_reply_changes_nothing_else() {
 #[test]
 fn maxmemory_has_a_ceiling() {
     let mut session = bounded("");
+    assert_eq!(session.strings("CONFIG GET maxmemory")[1], CEILING.to_string());
     for (setting, effective) in [(1 << 20, 1 << 20), (0, CEILING)] {
         session.run_all(&format!("CONFIG SET maxmemory {setting}"));
-        assert_eq!(session.strings("CONFIG GET maxmemory")[1], effective.to_string());
+        assert_eq!(session.strings("CONFIG GET maxmemory")[1], setting.to_string());
+        assert_eq!(session.keyspace.setting("maxmemory"), Some(effective.to_string()));
     }
     assert!(session.run("CONFIG SET maxmemory 5mb").ends_with("4194304 (maxmemory in [redis])"));
     session.run_all("SETRANGE k 4200000 x");
