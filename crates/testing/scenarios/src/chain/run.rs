@@ -401,9 +401,13 @@ impl<W: Workload> Run<W> {
         statuses.all(|status| status.is_some_and(|it| it.serving && it.epoch == self.epochs))
     }
 
+    /// Whether all replicas have applied the same entries, and no head has executed a part of more.
     fn is_level(&self) -> bool {
-        let statuses: Vec<_> = self.setting.members().filter_map(|id| self.status(id)).collect();
-        statuses.iter().all(|status| status.applied == statuses[0].last)
+        let replicas: Vec<_> = self.setting.members().filter_map(|id| self.replica(id)).collect();
+        replicas.iter().all(|replica| {
+            let Status { applied, last, .. } = replica.status();
+            applied == last && last == replicas[0].status().last && !W::is_busy(replica.service())
+        })
     }
 
     fn are_equal(&self) -> Result<(), Failure> {
