@@ -372,7 +372,7 @@ mod tests {
         assert_eq!(queue.take().len(), UNDER_WAY_MAX);
     }
 
-    /// Streams whose requests never arrive take only the memory that is meant for them.
+    /// Idle streams count against `request_memory_bytes`.
     #[tokio::test]
     async fn idle_streams_beyond_the_request_memory_are_refused_by_name() {
         let (api, _queue) = api();

@@ -17,7 +17,7 @@ use quorate_contracts::{
 use quorate_namespace::{Command, Done, Namespace, Outcome};
 
 pub(crate) const FORMAT: u32 = 1;
-/// The format of an entry whose batch is preceded by the leader's limit on the namespace's memory.
+/// Entry format 2: the leader's namespace memory limit, then the batch.
 const LIMITED_FORMAT: u32 = 2;
 const RECOVERY: &[u8] = b"recovered";
 /// How many runs of each node are remembered, so that delayed batches from before a restart are

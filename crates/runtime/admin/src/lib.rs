@@ -244,7 +244,7 @@ async fn give_metrics(State(admin): State<AdminHandle>) -> Result<Response, Unav
     Ok(([(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], text).into_response())
 }
 
-/// A response whose body is the JSON `text`.
+/// Builds a JSON response.
 pub fn json_response(status: StatusCode, text: impl ToString) -> Response {
     let headers =
         [(header::CONTENT_TYPE, "application/json"), (header::X_CONTENT_TYPE_OPTIONS, "nosniff")];

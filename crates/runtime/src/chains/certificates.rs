@@ -14,7 +14,7 @@ use rustls::{ClientConfig, ServerConfig};
 
 use crate::tls::{ClientCertificate, ClientTls, Reloadable, dialler};
 
-/// Who a certificate is shown to.
+/// The kind of TLS peer that a certificate is for.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Peers {
     Members,

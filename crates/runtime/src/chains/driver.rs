@@ -23,7 +23,7 @@ use tokio::task::spawn_local;
 use super::certificates::Configurations;
 use super::environment::Environment;
 use super::memory::MemoryLimit;
-use super::protocol::{Order, Report, Start};
+use super::protocol::{NodeMessage, Report, Start};
 use super::watchdog::Watchdog;
 use super::{ChainAdapter, ChainName, Directory, Marker, Operation};
 use crate::child::Link;
@@ -101,7 +101,7 @@ async fn run<F: ChainAdapter>(
         waker: waker.clone(),
         marker: Marker::map(marker)?,
     };
-    spawn_local(commands.clone().receive_orders(node.clone(), tls));
+    spawn_local(commands.clone().receive_node_messages(node.clone(), tls));
     let config = driver_config(name, &start);
     let env = Environment {
         name,
@@ -129,8 +129,8 @@ async fn receive_start(node: &Link) -> io::Result<(Start, Configurations, Vec<Ow
     let mut tls = Configurations::default();
     loop {
         match node.receive().await {
-            Some((Order::Certificates(peers), copies)) => tls.load(peers, &copies)?,
-            Some((Order::Start(start), fds)) => return Ok((*start, tls, fds)),
+            Some((NodeMessage::Certificates(peers), copies)) => tls.load(peers, &copies)?,
+            Some((NodeMessage::Start(start), fds)) => return Ok((*start, tls, fds)),
             _ => return Err(io::Error::other("the standard input is not connected to a node")),
         }
     }
@@ -190,7 +190,7 @@ fn driver_config(name: ChainName, start: &Start) -> DriverConfig {
 
 /// An input for the event loop.
 enum Command {
-    Order(Order, Option<OwnedFd>),
+    NodeMessage(NodeMessage, Option<OwnedFd>),
     Snapshot(oneshot::Sender<io::Result<File>>),
 }
 
@@ -219,15 +219,15 @@ impl Commands {
         let (mut terminate, commands) = (signal(SignalKind::terminate())?, self.clone());
         spawn_local(async move {
             terminate.recv().await;
-            commands.send(Command::Order(Order::Stop, None));
+            commands.send(Command::NodeMessage(NodeMessage::Stop, None));
         });
         Ok(())
     }
 
-    async fn receive_orders(self, node: Rc<Link>, mut tls: Configurations) {
+    async fn receive_node_messages(self, node: Rc<Link>, mut tls: Configurations) {
         while let Some((order, mut fds)) = node.receive().await {
-            let Order::Certificates(peers) = order else {
-                self.send(Command::Order(order, fds.pop()));
+            let NodeMessage::Certificates(peers) = order else {
+                self.send(Command::NodeMessage(order, fds.pop()));
                 continue;
             };
             if let Err(error) = tls.load(peers, &fds) {
@@ -291,28 +291,28 @@ impl<F: ChainAdapter> ReplicaProcess<F> {
         Time::ZERO + (since_boot() - self.started)
     }
 
-    fn handle_order(&mut self, order: Order, fd: Option<OwnedFd>) {
+    fn handle_node_message(&mut self, order: NodeMessage, fd: Option<OwnedFd>) {
         let now = self.read_clock();
         match order {
-            Order::Update(update) => self.driver.update(now, update),
-            Order::Members(addresses) => self.driver.env().members.dial(addresses),
-            Order::Connection(member) => _ = fd.map(|socket| self.listen(member, socket)),
-            Order::Level(level) => self.reach_level(level),
-            Order::MemberIsBusy(member) => {
+            NodeMessage::Update(update) => self.driver.update(now, update),
+            NodeMessage::Members(addresses) => self.driver.env().members.dial(addresses),
+            NodeMessage::Connection(member) => _ = fd.map(|socket| self.listen(member, socket)),
+            NodeMessage::Level(level) => self.reach_level(level),
+            NodeMessage::MemberIsBusy(member) => {
                 self.inbounds.get(&member).inspect(|inbound| inbound.record_arrival());
                 self.driver.member_is_busy(now, member);
             }
-            Order::Fatal(operation) => {
+            NodeMessage::Fatal(operation) => {
                 self.fatal.push(operation);
                 self.driver.env_mut().adapter.refuse(operation);
             }
-            Order::BackUp(number) => self.back_up(number),
-            Order::Stop if !self.is_stopping => {
+            NodeMessage::BackUp(number) => self.back_up(number),
+            NodeMessage::Stop if !self.is_stopping => {
                 self.is_stopping = true;
                 self.driver.env_mut().adapter.drain();
                 self.driver.stop(now);
             }
-            Order::Stop | Order::Start(_) | Order::Certificates(_) => {}
+            NodeMessage::Stop | NodeMessage::Start(_) | NodeMessage::Certificates(_) => {}
         }
     }
 
@@ -358,9 +358,9 @@ impl<F: ChainAdapter> ReplicaProcess<F> {
 
     fn run_round(&mut self) -> io::Result<Option<End>> {
         while let Ok(command) = self.receiver.try_recv() {
-            let is_fatal = matches!(command, Command::Order(Order::Fatal(_), _));
+            let is_fatal = matches!(command, Command::NodeMessage(NodeMessage::Fatal(_), _));
             match command {
-                Command::Order(order, fd) => self.handle_order(order, fd),
+                Command::NodeMessage(order, fd) => self.handle_node_message(order, fd),
                 Command::Snapshot(answer) => self.driver.back_up(self.read_clock(), answer),
             }
             // The service must know a fatal operation before a new view makes it the head.

@@ -57,7 +57,7 @@ use crate::service::StartContext;
 use crate::status::NodeStatus;
 use crate::tls::{ClientTls, Reloadable};
 use certificates::Peers;
-use protocol::{MemberNotice, Order, Start};
+use protocol::{MemberNotice, NodeMessage, Start};
 use supervisor::Supervisor;
 
 pub use directory::Directory;
@@ -243,7 +243,7 @@ impl Chain {
             Err(error) => tracing::warn!(%member, %error, "closed a member's data connection"),
         });
         let supervisor = self.supervisor.clone();
-        node.views.listen(move |update| supervisor.offer(&Order::Update(update)));
+        node.views.listen(move |update| supervisor.offer(&NodeMessage::Update(update)));
         let (supervisor, level) = (self.supervisor.clone(), node.level.clone());
         supervisor.state.borrow_mut().level = level.get();
         spawn_local(async move {
@@ -251,7 +251,7 @@ impl Chain {
                 let known = supervisor.state.borrow().level;
                 level.reached(known + 1).await;
                 supervisor.state.borrow_mut().level = level.get();
-                supervisor.send(&Order::Level(level.get()));
+                supervisor.send(&NodeMessage::Level(level.get()));
             }
         });
         node.groups.add(Proxy { supervisor: self.supervisor.clone(), is_stopping: false });
@@ -302,7 +302,7 @@ struct Proxy {
 }
 
 impl Proxy {
-    fn tell_members(&self, shared: &Shared) {
+    fn send_notices(&self, shared: &Shared) {
         let is_understood = self.supervisor.state.borrow().level >= BOUNDED_WORK;
         let notices = self.supervisor.notices.take().into_iter().flatten();
         for notice in notices.filter(|_| is_understood) {
@@ -328,11 +328,11 @@ impl quorate_node::Hosted<Shared> for Proxy {
             Event::Second { .. } => {
                 let members = shared.members.addresses();
                 if supervisor.state.borrow().members != members {
-                    supervisor.send(&Order::Members(members.clone()));
+                    supervisor.send(&NodeMessage::Members(members.clone()));
                     supervisor.state.borrow_mut().members = members;
                 }
             }
-            Event::Requests => self.tell_members(shared),
+            Event::Requests => self.send_notices(shared),
             Event::HandOver => {
                 supervisor.stop();
                 self.is_stopping = true;
@@ -349,7 +349,7 @@ impl quorate_node::Hosted<Shared> for Proxy {
         _: &mut Shared,
     ) -> Result<(), Malformed> {
         match MemberNotice::from_bytes(body)? {
-            MemberNotice::Busy => self.supervisor.offer(&Order::MemberIsBusy(from)),
+            MemberNotice::Busy => self.supervisor.offer(&NodeMessage::MemberIsBusy(from)),
             MemberNotice::Fatal(operation) => self.supervisor.pass_fatal(operation),
         }
         Ok(())

@@ -15,7 +15,7 @@ use super::marker::Operation;
 use crate::members::Credentials;
 
 /// A message from the node to its child.
-pub(super) enum Order {
+pub(super) enum NodeMessage {
     /// Starts the replica. Only certificates come earlier. The descriptors are the data directory's
     /// lock, the marker's memory and the listeners.
     Start(Box<Start>),
@@ -36,7 +36,7 @@ pub(super) enum Order {
     Stop,
 }
 
-wire_format!(enum Order {
+wire_format!(enum NodeMessage {
     1 => Start(start), 2 => Certificates(peers), 3 => Update(update), 4 => Members(addresses),
     5 => Connection(member), 6 => Level(level), 7 => MemberIsBusy(member), 8 => Fatal(operation),
     9 => BackUp(number), 10 => Stop,
@@ -102,7 +102,7 @@ pub(super) enum Report {
         millis: u64,
         is_working: bool,
     },
-    /// Answers [`Order::BackUp`], with an error or with the snapshot's descriptor.
+    /// Answers [`NodeMessage::BackUp`], with an error or with the snapshot's descriptor.
     Backup {
         number: u64,
         error: Option<String>,

@@ -19,7 +19,7 @@ use tokio::task::JoinSet;
 
 use super::certificates::Peers;
 use super::marker::{MarkerFile, Operation};
-use super::protocol::{MemberNotice, Order, Report, Start};
+use super::protocol::{MemberNotice, NodeMessage, Report, Start};
 use super::{ChainName, ChainObserver, ProcessStatus};
 use crate::child::{Link, socket_pair};
 use crate::event_loop::RequestQueue;
@@ -83,19 +83,19 @@ struct Ended {
 }
 
 impl Supervisor {
-    pub(super) fn send(&self, order: &Order) {
+    pub(super) fn send(&self, order: &NodeMessage) {
         self.state.borrow().link.iter().for_each(|link| link.send(order, Vec::new()));
     }
 
     /// Sends an order that may be lost.
-    pub(super) fn offer(&self, order: &Order) {
+    pub(super) fn offer(&self, order: &NodeMessage) {
         self.state.borrow().link.iter().for_each(|link| link.offer(order, Vec::new()));
     }
 
     pub(super) fn pass_connection(&self, member: NodeId, socket: OwnedFd) {
         let mut state = self.state.borrow_mut();
         match &state.link {
-            Some(link) => link.offer(&Order::Connection(member), vec![Rc::new(socket)]),
+            Some(link) => link.offer(&NodeMessage::Connection(member), vec![Rc::new(socket)]),
             None => _ = state.connections.insert(member, Rc::new(socket)),
         }
         self.used.notify_one();
@@ -103,12 +103,15 @@ impl Supervisor {
 
     pub(super) fn pass_certificates(&self, peers: Peers, copies: Vec<Rc<OwnedFd>>) {
         let mut state = self.state.borrow_mut();
-        state.link.iter().for_each(|link| link.send(&Order::Certificates(peers), copies.clone()));
+        state
+            .link
+            .iter()
+            .for_each(|link| link.send(&NodeMessage::Certificates(peers), copies.clone()));
         state.certificates.insert(peers, copies);
     }
 
     pub(super) fn pass_fatal(&self, operation: Operation) {
-        self.send(&Order::Fatal(operation));
+        self.send(&NodeMessage::Fatal(operation));
         let fatal = &mut self.state.borrow_mut().fatal;
         if fatal.len() == FATAL_MAX {
             fatal.pop_front();
@@ -121,14 +124,14 @@ impl Supervisor {
         let mut state = self.state.borrow_mut();
         state.last_backup += 1;
         let number = state.last_backup;
-        state.link.iter().for_each(|link| link.send(&Order::BackUp(number), Vec::new()));
+        state.link.iter().for_each(|link| link.send(&NodeMessage::BackUp(number), Vec::new()));
         state.backups.insert(number, answer);
         self.used.notify_one();
     }
 
     /// Closes the ports, and tells the process to leave the chain and exit.
     pub(super) fn stop(&self) {
-        self.send(&Order::Stop);
+        self.send(&NodeMessage::Stop);
         let mut state = self.state.borrow_mut();
         (state.is_stopping, state.listeners) = (true, Vec::new());
         self.stopped.notify_one();
@@ -232,17 +235,17 @@ impl Supervisor {
     fn introduce(&self, link: Rc<Link>, marker: Rc<OwnedFd>, pid: Option<u32>) {
         let mut state = self.state.borrow_mut();
         for (peers, copies) in &state.certificates {
-            link.send(&Order::Certificates(*peers), copies.clone());
+            link.send(&NodeMessage::Certificates(*peers), copies.clone());
         }
         let fds = [self.lock.clone(), marker].into_iter().chain(state.listeners.iter().cloned());
-        link.send(&Order::Start(Box::new(self.start.clone())), fds.collect());
-        let known = [Order::Members(state.members.clone()), Order::Level(state.level)];
-        let fatal = state.fatal.iter().copied().map(Order::Fatal);
-        let backups = state.backups.keys().copied().map(Order::BackUp);
+        link.send(&NodeMessage::Start(Box::new(self.start.clone())), fds.collect());
+        let known = [NodeMessage::Members(state.members.clone()), NodeMessage::Level(state.level)];
+        let fatal = state.fatal.iter().copied().map(NodeMessage::Fatal);
+        let backups = state.backups.keys().copied().map(NodeMessage::BackUp);
         let orders = known.into_iter().chain(fatal).chain(backups);
         orders.for_each(|order| link.send(&order, Vec::new()));
         for (member, socket) in std::mem::take(&mut state.connections) {
-            link.send(&Order::Connection(member), vec![socket]);
+            link.send(&NodeMessage::Connection(member), vec![socket]);
         }
         (state.link, state.process.pid) = (Some(link), pid);
     }

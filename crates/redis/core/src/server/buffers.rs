@@ -86,8 +86,8 @@ impl Server {
         )
     }
 
-    /// Adds a message to a subscriber's or a monitor's output. As in Redis, a client for whose
-    /// messages there is no room is disconnected.
+    /// Queues a message for a subscriber or monitor. At the output limit, the client is
+    /// disconnected, as in Redis.
     pub(super) fn push_message(&mut self, id: ConnectionId, write: impl FnOnce(&mut Connection)) {
         let has_room = self.buffers.output_bytes / 2 <= self.config.limits.reply_bytes;
         let mut added = 0;

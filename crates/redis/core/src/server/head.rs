@@ -15,7 +15,7 @@ use quorate_keyspace::{
 
 use super::{Config, Position, Server};
 use crate::entry::{Batch, Entry, Operation, Stamp};
-use crate::store::{Execution, Intercepted, Overseer};
+use crate::store::{Execution, ExecutionHooks, Intercepted};
 use crate::{Applied, Store};
 
 /// The size of an entry's operations, which must fit in one message between replicas.
@@ -63,13 +63,13 @@ impl Head {
 }
 
 /// Publishes the position of each operation, and refuses those that are known to do harm.
-struct Screening<'a> {
+struct HeadHooks<'a> {
     config: &'a Config,
     fatal: &'a VecDeque<Position>,
     position: Position,
 }
 
-impl Overseer for Screening<'_> {
+impl ExecutionHooks for HeadHooks<'_> {
     fn begin(&mut self, offset: usize) {
         self.position.operation = offset as u64;
         (self.config.executing)(Some(self.position));
@@ -185,9 +185,9 @@ impl Server {
                     }
                 }
             }
-            let mut overseer =
-                Screening { config: &self.config, fatal: &self.head.fatal, position: position(0) };
-            match work.execution.run(store, batch.operations, events, &mut overseer)? {
+            let mut hooks =
+                HeadHooks { config: &self.config, fatal: &self.head.fatal, position: position(0) };
+            match work.execution.run(store, batch.operations, events, &mut hooks)? {
                 Some(intercepted) => self.begin_script(work, intercepted, batch, store)?,
                 None => return Ok(true),
             }

@@ -199,7 +199,7 @@ impl Server {
         if self.scripts.ended_at.take_if(|at| *at < now).is_some() {
             self.scripts.has_just_read = false;
             if self.scripts.long.contains_key(&node) {
-                self.tell_all(Message::Ended, out);
+                self.broadcast(Message::Ended, out);
             }
             self.wake_script_waiters();
         }
@@ -218,7 +218,7 @@ impl Server {
                 duration_ms: now.since(run.since).as_millis() as u64,
                 command: run.command.clone(),
             };
-            self.tell_all(Message::Running(announcement), out);
+            self.broadcast(Message::Running(announcement), out);
         }
         let before = self.scripts.long.len();
         self.scripts.long.retain(|_, long| now < long.heard_at + FORGET_AFTER);
@@ -227,7 +227,7 @@ impl Server {
         }
     }
 
-    fn tell_all(&mut self, message: Message, out: &mut Outputs) {
+    fn broadcast(&mut self, message: Message, out: &mut Outputs) {
         let others = self.chain.serving.iter().filter(|to| **to != self.config.node);
         out.extend(others.map(|to| ServiceOutput::Tell { to: *to, message: message.clone() }));
         self.receive(self.config.node, message, out);

@@ -57,8 +57,8 @@ pub(crate) struct Gap {
     pub(crate) offset: usize,
 }
 
-/// The head's say in an execution.
-pub(crate) trait Overseer {
+/// Callbacks that let the head observe and refuse operations.
+pub(crate) trait ExecutionHooks {
     /// Announces the operation at this offset.
     fn begin(&mut self, _offset: usize) {}
 
@@ -68,8 +68,8 @@ pub(crate) trait Overseer {
     }
 }
 
-/// The other replicas have no say.
-impl Overseer for () {}
+/// The other replicas use no hooks.
+impl ExecutionHooks for () {}
 
 /// A permitted command that the execution leaves to the head: a script, or one that it refuses.
 pub(crate) struct Intercepted<'a> {
@@ -144,7 +144,7 @@ impl Execution {
         store: &mut Store,
         operations: &'a [u8],
         events: &mut Vec<Event>,
-        overseer: &mut impl Overseer,
+        hooks: &mut impl ExecutionHooks,
     ) -> Result<Option<Intercepted<'a>>, Malformed> {
         let (mut input, mut strings) =
             (WireReader::from_slice(&operations[self.next..]), Vec::new());
@@ -161,7 +161,7 @@ impl Execution {
                 self.set_origin(Origin::decode(numbers, user)?);
                 continue;
             }
-            overseer.begin(start);
+            hooks.begin(start);
             self.begin_operation(store, events);
             let mut args = &strings[..];
             match (operation, args) {
@@ -186,7 +186,7 @@ impl Execution {
                 self.end_operation(store, Ending::Done)?;
                 continue;
             }
-            let refusal = overseer.refusal(&store.keyspace, command, args);
+            let refusal = hooks.refusal(&store.keyspace, command, args);
             if refusal.is_some() || (self.stamp.bounds.is_some() && command.runs_script()) {
                 self.next = offset(&input);
                 let (span, args) = (start..self.next, args.to_vec());

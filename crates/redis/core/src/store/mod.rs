@@ -21,7 +21,7 @@ use quorate_keyspace::{Event, Keyspace};
 
 use crate::entry::{Addresses, Batch, Entry, SessionId, Stamp};
 use crate::tags::Tags;
-pub(crate) use execution::{Ending, Execution, Gap, Intercepted, Overseer, Results};
+pub(crate) use execution::{Ending, Execution, ExecutionHooks, Gap, Intercepted, Results};
 
 const SNAPSHOT_VERSION: u32 = 1;
 /// The maximum number of expired keys deleted by one log entry. The limit keeps expiry from

@@ -34,7 +34,7 @@ struct Cluster {
     applied: LogIndex,
     is_held: bool,
     proposals: VecDeque<Proposal>,
-    /// The proposal whose script has paused, and when it continues.
+    /// The paused proposal, its events so far, and its resume time.
     paused: Option<(Proposal, Vec<Event>, Time)>,
     is_delayed: bool,
     uncommitted: VecDeque<(Proposal, Applied, Vec<Event>)>,

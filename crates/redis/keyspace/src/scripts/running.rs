@@ -439,7 +439,7 @@ fn caller(user: &str, db: usize, now_ms: i64) -> Caller<'_> {
     Caller { db, user, now_ms, may_block: false }
 }
 
-/// The error for a script whose command has exceeded a limit. It keeps the command's error code.
+/// Turns a command's limit error into the script's error, with the same error code.
 fn refused(error: &str) -> String {
     let (code, reason) = error.split_once(' ').unwrap_or(("ERR", error));
     let reason = reason.trim_start_matches("the command has run, but ");

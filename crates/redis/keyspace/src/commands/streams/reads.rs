@@ -215,7 +215,7 @@ struct Reader<'a> {
 
 impl Reader<'_> {
     /// Fails if the new pending entries do not fit into memory, or if the streams are repeated too
-    /// often. `positions` holds `None` for each stream whose new entries are wanted.
+    /// often. A position of `None` stands for the ID `>` (new entries only).
     fn check_cost(
         &self,
         view: View,

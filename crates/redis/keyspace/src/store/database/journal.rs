@@ -40,7 +40,7 @@ pub(crate) struct Loan {
     string: Option<(usize, Images<Box<[u8]>>)>,
 }
 
-/// A value whose loan has ended.
+/// A borrowed value that has been handed back.
 pub(crate) struct Returned {
     loan: Loan,
     entry: Entry,
