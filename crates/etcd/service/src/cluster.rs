@@ -164,9 +164,10 @@ fn not_changed(reason: NotChanged, goal: Goal) -> Status {
     match reason {
         NotChanged::NoQuorum if goal == Goal::Complete => Refusal::LearnerNotReady.into(),
         NotChanged::NoQuorum => Refusal::Unhealthy.into(),
-        NotChanged::InvalidMembership | NotChanged::NoAddress | NotChanged::StillNeeded(_) => {
-            Status::new(Code::FailedPrecondition, reason.to_string())
-        }
+        NotChanged::InvalidMembership
+        | NotChanged::NoAddress
+        | NotChanged::StillNeeded(_)
+        | NotChanged::Refused(_) => Status::new(Code::FailedPrecondition, reason.to_string()),
         NotChanged::OtherVersion | NotChanged::InProgress | NotChanged::Unknown => {
             Refusal::Timeout.into()
         }

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_contracts::{
@@ -11,10 +12,13 @@ use quorate_contracts::{
 use thiserror::Error;
 
 use crate::list::{List, Roster, RosterVersion};
+use crate::placement::{Table, TableEdit};
 
 /// The maximum number of members in a cluster. The number is limited because every voter takes part
 /// in every write.
 const MEMBERS_MAX: usize = 64;
+/// The number of table edits to remember, so that a retry does not apply one twice.
+const RECENT_EDITS: usize = 1_024;
 
 /// A requested roster change.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -54,6 +58,8 @@ pub enum Edit {
         /// The initial membership of these groups, as encoded by the `raft` crate.
         members: Bytes,
     },
+    /// Changes the placement table, and leaves the roster as it is.
+    Table(TableEdit),
 }
 
 /// The initial members of each group that was added after the cluster was created.
@@ -88,6 +94,9 @@ pub enum NotChanged {
     /// A service still needs a member that would be removed. The text explains what to do.
     #[error("{0}")]
     StillNeeded(&'static str),
+    /// The placement table does not allow the change.
+    #[error("{0}")]
+    Refused(&'static str),
     /// Another change is in progress.
     #[error("another membership change is in progress")]
     InProgress,
@@ -120,6 +129,7 @@ wire_format!(enum Edit {
     2 => Replace(list),
     3 => Publish { member, another, published },
     4 => Bootstrap { groups, members },
+    5 => Table(edit),
 });
 
 impl WireFormat for Command {
@@ -152,6 +162,9 @@ pub struct Registry {
     /// The proposer and nonce of the last change, which are used to detect duplicates.
     last: Option<(NodeId, RequestId)>,
     initial_members: InitialMembers,
+    table: Arc<Table>,
+    /// The proposer and nonce of recent table edits, and whether each was accepted.
+    recent_edits: Vec<((NodeId, RequestId), bool)>,
     /// The content of the snapshot in progress.
     aside: Option<Bytes>,
 }
@@ -165,6 +178,29 @@ impl Registry {
     /// The groups added after the cluster was created.
     pub fn initial_members(&self) -> &InitialMembers {
         &self.initial_members
+    }
+
+    /// The placement table.
+    pub fn table(&self) -> &Arc<Table> {
+        &self.table
+    }
+
+    fn edit_table(
+        &mut self,
+        at: LogIndex,
+        id: (NodeId, RequestId),
+        members: &List,
+        edit: TableEdit,
+    ) -> Result<(), NotChanged> {
+        if let Some((_, accepted)) = self.recent_edits.iter().find(|(known, _)| *known == id) {
+            return accepted.then_some(()).ok_or(NotChanged::OtherVersion);
+        }
+        let outcome = Arc::make_mut(&mut self.table).apply(at, members, edit);
+        if self.recent_edits.len() == RECENT_EDITS {
+            self.recent_edits.remove(0);
+        }
+        self.recent_edits.push((id, outcome.is_ok()));
+        outcome.map_err(NotChanged::Refused)
     }
 
     fn change(&mut self, at: LogIndex, command: Command) -> Result<Roster, NotChanged> {
@@ -185,10 +221,15 @@ impl Registry {
             }
             return Ok(current);
         }
+        if let Edit::Table(edit) = command.change.edit {
+            self.edit_table(at, (command.by, command.nonce), &current.members, edit)?;
+            return Ok(current);
+        }
         let stays = matches!(command.change.edit, Edit::Publish { another: false, .. });
         let members =
             edited(current.members, command.change.edit).ok_or(NotChanged::InvalidMembership)?;
         let version = if stays { current.version } else { RosterVersion(at.0) };
+        Arc::make_mut(&mut self.table).follow_roster(at, &members);
         let roster = Roster { version, members };
         (self.roster, self.last) = (Some(roster.clone()), Some((command.by, command.nonce)));
         Ok(roster)
@@ -206,8 +247,7 @@ fn edited(mut members: List, edit: Edit) -> Option<List> {
         Edit::Publish { member, published, .. } => {
             members.get_mut(&member)?.published.extend(published);
         }
-        // Bootstrapping a group does not change the members.
-        Edit::Bootstrap { .. } => {}
+        Edit::Bootstrap { .. } | Edit::Table(_) => {}
     }
     is_valid(&members).then_some(members)
 }
@@ -259,31 +299,48 @@ impl StateMachine for Registry {
 
     fn snapshot_bytes_estimate(&self) -> u64 {
         let members = self.roster.as_ref().map_or(0, |roster| roster.members.len());
-        200 * members as u64 + 100 * self.initial_members.len() as u64
+        200 * (members + self.table.nodes.len()) as u64 + 100 * self.initial_members.len() as u64
     }
 }
 
 impl WireFormat for Registry {
     fn encode(&self, out: &mut WireWriter) {
-        // The version 1 encoding ends after the roster. Keep using that version until a group is
-        // added, so that older builds can read the snapshot.
-        out.u8(if self.initial_members.is_empty() { 1 } else { 2 });
+        // Each version adds fields at the end. Write the oldest one that fits, so that older builds
+        // can read the snapshot.
+        let version = match () {
+            () if !self.recent_edits.is_empty() => 3,
+            () if !self.initial_members.is_empty() => 2,
+            () => 1,
+        };
+        out.u8(version);
         out.put(&self.last.unwrap_or_default());
         out.put(&self.roster);
-        if !self.initial_members.is_empty() {
+        if version >= 2 {
             out.put(&self.initial_members);
+        }
+        if version >= 3 {
+            out.put(&*self.table);
+            out.put(&self.recent_edits);
         }
     }
 
     fn decode(input: &mut WireReader<'_>) -> Result<Self, Malformed> {
         let version = input.u8()?;
-        if !(1..=2).contains(&version) {
+        if !(1..=3).contains(&version) {
             return Err(Malformed("unknown version of the list of members"));
         }
         let (last, roster): (_, Option<Roster>) = input.get()?;
         let last = roster.is_some().then_some(last);
         let initial_members = if version == 1 { InitialMembers::new() } else { input.get()? };
-        Ok(Self { roster, last, initial_members, aside: None })
+        let (table, recent_edits) = if version < 3 { Default::default() } else { input.get()? };
+        Ok(Self {
+            roster,
+            last,
+            initial_members,
+            table: Arc::new(table),
+            recent_edits,
+            aside: None,
+        })
     }
 }
 
@@ -338,6 +395,19 @@ mod tests {
         };
         assert_eq!(registry.roster(), Some(&expected));
         assert_eq!(expected.voters(), BTreeSet::from([NodeId(2)]));
+    }
+
+    /// A late duplicate of an edit must not undo a newer edit, also after a snapshot.
+    #[test]
+    fn a_retried_table_edit_is_applied_once_and_stores_no_roster() {
+        let set = |value: &str| Edit::Table(TableEdit::Set("key".into(), Some(value.into())));
+        let mut registry = Registry::default();
+        assert_eq!(apply(&mut registry, (5, 1), None, set("old")), Ok(0));
+        assert_eq!(apply(&mut registry, (6, 2), None, set("new")), Ok(0));
+        let mut registry = Registry::from_bytes(&registry.to_bytes()).unwrap();
+        assert_eq!(apply(&mut registry, (7, 1), None, set("old")), Ok(0));
+        assert_eq!(registry.table().settings["key"], "new");
+        assert_eq!(registry.roster(), None);
     }
 
     /// A proposal takes effect only once, even if it is repeated.

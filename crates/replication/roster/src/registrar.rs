@@ -2,14 +2,16 @@
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
+use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_contracts::{
-    NodeId, Proposal, RequestId, Service, ServiceInput, ServiceOutput, Time, WireFormat,
+    LogIndex, NodeId, Proposal, RequestId, Service, ServiceInput, ServiceOutput, Time, WireFormat,
 };
 
 use crate::change::{Change, Command, InitialMembers, NotChanged, Registry};
 use crate::list::{List, Roster};
+use crate::placement::Table;
 
 /// Identifies a change request from this node.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -42,6 +44,8 @@ pub enum RegistrarReply {
     },
     /// The roster has changed.
     News(Roster),
+    /// The placement table has changed.
+    Table(Arc<Table>),
     /// A group was added. The value lists all groups added so far, including those that were
     /// reported earlier.
     Younger(InitialMembers),
@@ -76,6 +80,7 @@ pub struct Registrar {
     announced: Option<Roster>,
     /// How many of the added groups have already been reported to the node.
     announced_initial_members: usize,
+    announced_table: LogIndex,
 }
 
 type Outputs = Vec<ServiceOutput<Registrar>>;
@@ -91,6 +96,7 @@ impl Registrar {
             pending: BTreeMap::new(),
             announced: None,
             announced_initial_members: 0,
+            announced_table: LogIndex(0),
         }
     }
 
@@ -143,12 +149,16 @@ impl Registrar {
         }
     }
 
-    /// Notifies the node of a new roster or new groups.
+    /// Notifies the node of a new roster, a new table or new groups.
     fn tell_news(&mut self, registry: &Registry, out: &mut Outputs) {
         if registry.roster() != self.announced.as_ref() {
             self.announced = registry.roster().cloned();
             let news = self.announced.clone().map(RegistrarReply::News);
             out.extend(news.map(ServiceOutput::Reply));
+        }
+        if registry.table().version != self.announced_table {
+            self.announced_table = registry.table().version;
+            out.push(ServiceOutput::Reply(RegistrarReply::Table(registry.table().clone())));
         }
         // Groups are never removed, so comparing the number of groups is enough to detect a change.
         if registry.initial_members().len() != self.announced_initial_members {

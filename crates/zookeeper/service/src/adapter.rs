@@ -300,9 +300,10 @@ fn list(lines: Vec<ServerLine>) -> List {
 fn error_code(reason: NotChanged) -> ErrorCode {
     match reason {
         NotChanged::OtherVersion => ErrorCode::BadVersion,
-        NotChanged::InvalidMembership | NotChanged::NoAddress | NotChanged::StillNeeded(_) => {
-            ErrorCode::BadArguments
-        }
+        NotChanged::InvalidMembership
+        | NotChanged::NoAddress
+        | NotChanged::StillNeeded(_)
+        | NotChanged::Refused(_) => ErrorCode::BadArguments,
         NotChanged::NoQuorum => ErrorCode::NewConfigNoQuorum,
         NotChanged::InProgress => ErrorCode::ReconfigInProgress,
         NotChanged::Unknown => ErrorCode::OperationTimeout,

@@ -1,0 +1,82 @@
+//! Brings a worker's copy of the table up to date. An update holds only the rows of nodes that have
+//! changed, so its size does not grow with the cluster. Several voters can feed the same copy.
+
+use quorate_contracts::{LogIndex, wire_format};
+
+use super::Table;
+
+/// The changes of a table after some version.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct TableUpdate {
+    /// The oldest version that the update applies to. With 0, it holds the whole table.
+    since: LogIndex,
+    changes: Table,
+}
+
+impl Table {
+    /// Returns what a copy at version `since` lacks.
+    pub fn since(&self, since: LogIndex) -> TableUpdate {
+        let since = if since < self.forgotten { LogIndex(0) } else { since };
+        let nodes = self.nodes.iter().filter(|(_, row)| row.changed > since);
+        let removed = self.removed.iter().filter(|(_, removal)| removal.at > since);
+        let changes = Self {
+            nodes: nodes.map(|(id, row)| (*id, row.clone())).collect(),
+            removed: removed.map(|(id, removal)| (*id, *removal)).collect(),
+            groups: self.groups.clone(),
+            settings: self.settings.clone(),
+            ..*self
+        };
+        TableUpdate { since, changes }
+    }
+
+    /// Returns the table after an update, or `None` if the update is old or leaves a gap.
+    pub fn updated(&self, TableUpdate { since, mut changes }: TableUpdate) -> Option<Self> {
+        if since > self.version || changes.version <= self.version {
+            return None;
+        }
+        if since > LogIndex(0) {
+            for (id, row) in self.nodes.iter().filter(|(id, _)| !changes.removed.contains_key(id)) {
+                changes.nodes.entry(*id).or_insert_with(|| row.clone());
+            }
+            for (id, removal) in self.removed.iter().filter(|(_, it)| it.at > changes.forgotten) {
+                changes.removed.entry(*id).or_insert(*removal);
+            }
+        }
+        Some(changes)
+    }
+}
+
+wire_format!(struct TableUpdate { since, changes });
+
+#[cfg(test)]
+mod tests {
+    use quorate_contracts::{NodeId, Random};
+
+    use super::*;
+    use crate::placement::edit::tests::registration;
+    use crate::{List, TableEdit};
+
+    /// Voters lag by different amounts, so an update may begin before the copy's version.
+    #[test]
+    fn any_update_that_covers_a_copy_gives_the_newer_table() {
+        let (mut random, mut tables) = (Random::new(1), vec![Table::default()]);
+        for at in 1..40 {
+            let (id, mut table) = (random.between(1, 5), tables[tables.len() - 1].clone());
+            let edit = match random.between(0, 3) {
+                0 => TableEdit::RemoveWorker(NodeId(id)),
+                1 => TableEdit::Drain(NodeId(id), at % 2 == 0),
+                _ => TableEdit::RegisterWorkers([(NodeId(id), registration(at, id))].into()),
+            };
+            if table.apply(LogIndex(at), &List::new(), edit).is_ok() {
+                tables.push(table);
+            }
+        }
+        for (from, copy, new) in (0..tables.len()).flat_map(|new| {
+            (0..new).flat_map(move |copy| (0..=copy).map(move |it| (it, copy, new)))
+        }) {
+            let update = tables[new].since(tables[from].version);
+            assert_eq!(tables[copy].updated(update.clone()).as_ref(), Some(&tables[new]));
+            assert_eq!(tables[new].updated(update), None);
+        }
+    }
+}
