@@ -25,6 +25,8 @@ pub struct Descriptor {
     pub status: fn() -> Box<dyn ServiceStatus>,
     /// How much of the node's memory, descriptors and disk the service gets.
     pub weights: Weights,
+    /// Whether the service can run on a node without Raft state.
+    pub runs_on_workers: bool,
     /// Top-level aliases for keys in the service's table, as pairs of alias and key.
     pub aliases: &'static [(&'static str, &'static str)],
     /// Configuration keys whose values are secret and must not appear in messages.
@@ -52,6 +54,7 @@ impl Descriptor {
             name,
             status: || Box::new(S::default()),
             weights: Weights::DEFAULT,
+            runs_on_workers: false,
             aliases: &[],
             secret_keys: &[],
             member_keys: &[],
@@ -102,17 +105,22 @@ impl Catalog {
     }
 
     /// Whether each service accepts writes.
-    pub(crate) fn writes(self, status: &Sections) -> Vec<WritesStatus> {
+    pub(crate) fn writes(self, status: &Sections, is_worker: bool) -> Vec<WritesStatus> {
         let of_service = |(service, status): (&Descriptor, &dyn ServiceStatus)| WritesStatus {
             service: service.name.to_owned(),
             refused: status.writes_refused().map(str::to_owned),
         };
-        self.services().zip(status.all()).map(of_service).collect()
+        let services = self.services().zip(status.all());
+        services
+            .filter(|(service, _)| service.runs_on_workers || !is_worker)
+            .map(of_service)
+            .collect()
     }
 
     /// The member list that a configuration describes.
     pub fn roster(self, members: &[MemberAddress]) -> Roster {
-        let members = members.iter().map(|member| (NodeId(member.id), self.member(member)));
+        let members = members.iter().filter(|member| !member.worker);
+        let members = members.map(|member| (NodeId(member.id), self.member(member)));
         Roster { version: RosterVersion(0), members: members.collect() }
     }
 

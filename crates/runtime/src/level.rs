@@ -20,6 +20,8 @@ use crate::status::BUILD_LEVEL;
 const FIRST: u32 = 1;
 /// Heads of chains execute first, leaders enforce budgets, and replicas compare their digests.
 pub const BOUNDED_WORK: u32 = 2;
+/// The system group holds the placement table, and workers can join.
+pub const WORKERS: u32 = 3;
 
 /// The first and the longest delay between two rounds of questions.
 const ASK_AFTER: Duration = Duration::from_millis(20);

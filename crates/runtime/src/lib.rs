@@ -9,6 +9,7 @@
 //! | `serve`, `offline` | run a node; create and repair the data directory of a stopped node |
 //! | `chains` | hosts a chain replica in a child process |
 //! | `service` | the interface between a node and its services |
+//! | `workers` | admits nodes without Raft state, and keeps the placement table on all nodes |
 //! | `views`, `membership`, `level`, `calls` | leases; changes to the member list; rolling upgrades; calls between members |
 //! | `groups` | hosts all Raft groups on the control thread |
 //! | `catalog`, `status`, `query`, `edits` | what a node knows about its services, and reports to operators |
@@ -49,3 +50,4 @@ pub mod threads;
 pub mod tls;
 pub mod traces;
 pub mod views;
+mod workers;

@@ -13,6 +13,7 @@ use quorate_node::{MembershipTracker, Node};
 use quorate_roster::{Registrar, Roster};
 use quorate_storage::{Completion, Damage, Storage, StorageOptions};
 use tokio::sync::{Notify, oneshot};
+use tokio::task::spawn_local;
 
 use crate::budget::{Budgets, Buffers, OwnPort, Plan};
 use crate::calls::{CALLS, Calls, MemberClient, Reporter};
@@ -26,7 +27,7 @@ use crate::groups::{
     AllRecovered, GroupBuilder, Host, Inbox, Inputs, Peers, Shared, first_request,
 };
 use crate::members::{
-    Acceptor, Connector, KnownMembers, Lanes, MemberAuth, Members, Secret, Traffic,
+    Acceptor, Connector, KnownMembers, Lane, Lanes, Links, MemberAuth, Members, Secret, Traffic,
 };
 use crate::membership::{MembershipHandle, OwnAddress, Registry};
 use crate::net::{Limit, Port};
@@ -35,6 +36,7 @@ use crate::service::{NodeService, OpenContext, Services, Start, StartContext};
 use crate::threads::{ConnectionThread, LocalFuture};
 use crate::tls::{CertificateLoader, Certificates};
 use crate::views::ViewService;
+use crate::workers::{Admission, Uplinks, keep_registered, registration};
 
 /// What a node runs. The caller has checked the configuration.
 pub struct Setup<'a> {
@@ -83,7 +85,7 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(2_500);
 pub fn serve(setup: &Setup<'_>, stop: LocalFuture<'_, Stop>) -> Result<(), ServeError> {
     fit_allocator_to_limits();
     let mut data_dir = DataDir::open(&setup.config.data_dir, NodeId(setup.config.node))?;
-    if setup.config.join {
+    if setup.config.join || setup.config.is_worker() {
         data_dir.joins()?;
     }
     // The directory stays locked until the runtime and its tasks are gone.
@@ -116,7 +118,7 @@ struct Opened<'a> {
     member_port: Port,
     auth: MemberAuth,
     admin: StartAdmin,
-    services: Vec<Start>,
+    services: Vec<(&'static str, Start)>,
     certificates: Certificates,
     budgets: Budgets,
 }
@@ -133,7 +135,7 @@ fn open_ports<'a>(setup: &Setup<'a>) -> Result<Opened<'a>, ServeError> {
     let mut member_port = Port::bind(own.member_listen.as_ref().unwrap_or(&own.member), "members")?;
     setup.plan.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
     let budgets = Budgets::new(setup.plan.clone());
-    tokio::task::spawn_local(budgets.clone().watch());
+    spawn_local(budgets.clone().watch());
     member_port.options.limit = Some(Limit::evicting(budgets.own_port(OwnPort::Members)));
     let mut node = OpenContext { config, own, budgets: &budgets, loader: &mut loader };
     let admin = (setup.open_admin)(&mut node)?;
@@ -141,9 +143,14 @@ fn open_ports<'a>(setup: &Setup<'a>) -> Result<Opened<'a>, ServeError> {
         let text = "the members' port is open beyond loopback, without `member_tls` or `member_secret_file`";
         member_port.warn_if_open(text);
     }
-    let services = setup.services.iter().filter_map(|service| service.open(&mut node).transpose());
-    let (services, certificates) = (services.collect::<Result<_, _>>()?, loader.certificates());
-    tokio::task::spawn_local(loader.watch());
+    let mut services = Vec::new();
+    for (descriptor, service) in setup.catalog.services().zip(setup.services) {
+        if descriptor.runs_on_workers || !own.worker {
+            services.extend(service.open(&mut node)?.map(|start| (descriptor.name, start)));
+        }
+    }
+    let certificates = loader.certificates();
+    spawn_local(loader.watch());
     Ok(Opened { own, member_port, auth, admin, services, certificates, budgets })
 }
 
@@ -158,10 +165,13 @@ fn start(
     let roster = data_dir.roster()?.unwrap_or_else(|| catalog.roster(&config.members));
     let (inbox, events) = (Inbox::new(waker.clone()), Queue::new(waker.clone()));
     let (completions, buffers) = (Mailbox::new(waker.clone()), opened.budgets.buffers());
-    let (storage, recovered) = open_log(config, buffers, data_dir, &roster, completions.clone())?;
+    let log = (!config.is_worker())
+        .then(|| open_log(config, buffers, data_dir, &roster, completions.clone()));
+    let (storage, recovered) = log.transpose()?.unzip();
 
     let (own, known, incarnation) =
         (NodeId(config.node), KnownMembers::default(), random_u64()? | 1);
+    known.list(&roster);
     let calls = inbox.requests(CALLS);
     let client = MemberClient {
         own,
@@ -177,29 +187,57 @@ fn start(
         .with_own_address(OwnAddress::new(opened.own, client));
     let connector = Connector::new(data_dir, opened.auth.clone());
 
+    let links = Links::new();
+
     let mut context = StartContext {
         config,
         settings,
         catalog,
         data_dir,
         roster: &roster,
-        groups: GroupBuilder::new(config, buffers, data_dir, recovered)?,
+        groups: GroupBuilder::new(config, buffers, data_dir, recovered.unwrap_or_default())?,
+        placement: known.watch(),
         budgets: &opened.budgets,
         inbox: &inbox,
         threads,
         membership: &membership,
-        level,
-        disk: storage.disk().gauge(),
+        level: level.clone(),
+        disk: storage.as_ref().map(|storage| storage.disk().gauge()).unwrap_or_default(),
         views: ViewService::new(NodeId(config.node), &inbox),
         exports: Default::default(),
         lanes: Lanes::default(),
+        links: links.clone(),
         connector: connector.clone(),
     };
     let services = Services::start(opened.services, &mut context)?;
-    let StartContext { mut groups, views, lanes, .. } = context;
-    groups.add(Calls::new(calls, reporter.clone(), incarnation));
-    host_own_groups(config, catalog, &membership, &mut groups)?;
-    views.host(own, &mut groups)?;
+    let StartContext { mut groups, views, mut lanes, .. } = context;
+    let calls = Calls::new(calls, reporter.clone(), &links, incarnation);
+    let registration = registration(config, opened.own, catalog, opened.budgets.plan(), data_dir);
+    let refusals = calls.refusals.clone();
+    groups.add(calls);
+    if config.is_worker() {
+        let (connector, known, data_dir) =
+            (connector.on_lane(Lane::LINK), known.clone(), data_dir.clone());
+        spawn_local(Uplinks { registration, connector, known, links, data_dir, refusals }.run());
+    } else {
+        groups.service = "system";
+        host_own_groups(config, catalog, &membership, &mut groups)?;
+        views.host(own, &mut groups)?;
+        let admission = Admission::start(known.clone(), links, level.clone(), membership.clone());
+        lanes.open(Lane::LINK, move |worker, channel| {
+            if let Ok(channel) = channel.attach() {
+                spawn_local(admission.clone().serve(worker, channel));
+            }
+        });
+        let (rows, placement) = (groups.rows.clone(), known.watch());
+        spawn_local(keep_registered(
+            (own, registration),
+            rows,
+            placement,
+            level,
+            membership.clone(),
+        ));
+    }
 
     let (silence, traffic) = (silence(config), Traffic::default());
     let members =
@@ -212,6 +250,8 @@ fn start(
         data_dir.clone(),
         known.clone(),
     );
+    // A worker has no groups to adjust to the roster, and no connections to members but its links.
+    let roster = if config.is_worker() { Roster::default() } else { roster.clone() };
     peers.begin(&roster, &members);
     let acceptor = Acceptor {
         data_dir: data_dir.clone(),
@@ -222,7 +262,7 @@ fn start(
         silence,
         traffic,
     };
-    tokio::task::spawn_local(acceptor.accept(opened.member_port));
+    spawn_local(acceptor.accept(opened.member_port));
     (opened.admin)(NodeHandle { reporter, services: services.clone(), log: data_dir.log() });
 
     let node = Node::new(groups.into_hosted(), MembershipTracker::new(own, roster));
@@ -234,7 +274,7 @@ fn start(
 /// Makes the groups compare their digests, once every member understands the messages.
 fn compare_digests(config: &NodeConfig, level: ClusterLevel, inbox: Inbox) {
     let Some(interval) = config.digest_interval() else { return };
-    tokio::task::spawn_local(async move {
+    spawn_local(async move {
         level.reached(crate::level::BOUNDED_WORK).await;
         inbox.push(crate::groups::Incoming::CompareDigests(interval));
     });
@@ -297,7 +337,7 @@ async fn run_host(
     stop: LocalFuture<'_, Stop>,
 ) -> Result<(Host, Stop), ServeError> {
     let (halt, halted) = oneshot::channel::<()>();
-    let mut running = tokio::task::spawn_local(async move {
+    let mut running = spawn_local(async move {
         let failure = tokio::select! {
             reason = event_loop.run(&mut host) => Some(reason),
             _ = halted => None,

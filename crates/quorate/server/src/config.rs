@@ -55,9 +55,19 @@ impl ServeConfig {
         self.services.all_mut().into_iter().for_each(|service| service.resolve(directory));
     }
 
+    /// Copies the rack between the node's settings and `[files]`, where it may also be set.
+    pub(crate) fn with_one_rack(mut self) -> Self {
+        self.own.rack = self.own.rack.or(self.services.files.rack.take());
+        self.services.files.rack.clone_from(&self.own.rack);
+        self
+    }
+
     /// Checks that the settings are valid and consistent with each other.
     pub fn check(&self) -> Result<(), ConfigError> {
         self.own.check()?;
+        if self.rack.as_ref().zip(self.services.files.rack.as_ref()).is_some_and(|(a, b)| a != b) {
+            return Err(ConfigError::Invalid("`rack` and `rack` of `[files]` differ".into()));
+        }
         self.budget.check(&CATALOG.services().map(|service| service.name).collect::<Vec<_>>())?;
         self.services.all().into_iter().try_for_each(|service| service.check(self))
     }
@@ -68,7 +78,7 @@ impl ServeConfig {
         let claims = CATALOG.services().zip(self.services.all()).map(|(service, config)| Claim {
             service: service.name,
             weights: service.weights,
-            is_on: config.is_enabled(),
+            is_on: config.is_enabled() && (service.runs_on_workers || !self.is_worker()),
         });
         Plan::new(&self.budget, found, &claims.collect::<Vec<_>>())
     }

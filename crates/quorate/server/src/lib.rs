@@ -51,6 +51,7 @@ pub type ClusterStatus = quorate_runtime::calls::ClusterStatus<NodeStatus>;
 /// Runs a node until `stop` completes.
 pub fn serve(config: &ServeConfig, stop: impl Future<Output = Stop>) -> Result<(), ServeError> {
     config.check()?;
+    let config = &config.clone().with_one_rack();
     let setup = Setup {
         config,
         settings: serde_json::to_value(config).unwrap_or_default(),

@@ -1,4 +1,4 @@
-//! Remote procedure calls (`rpc`) between members. The calls use the existing connections, and the
+//! Remote procedure calls (`rpc`) between nodes. The calls use the existing connections, and the
 //! event loop routes them by a reserved group id.
 //!
 //! These calls are used for operations that do not go through the log, such as fetching a member's
@@ -7,7 +7,9 @@
 mod client;
 mod reporter;
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -23,6 +25,7 @@ use tokio::sync::oneshot;
 
 use crate::event_loop::RequestQueue;
 use crate::groups::{Administered, Inbox, Incoming, Shared};
+use crate::members::{Link, LinkEvent, Links};
 use crate::query::Watched;
 use crate::status::NodeStatus;
 
@@ -63,6 +66,8 @@ pub(crate) enum CallInput {
         timeout: Duration,
         answer: oneshot::Sender<CallResult>,
     },
+    /// A message has arrived on a link between a worker and a voter.
+    Received(NodeId, Bytes),
     /// An incoming call has finished.
     Finished { ticket: Ticket, outcome: Outcome },
 }
@@ -150,6 +155,9 @@ pub(crate) async fn lead(inbox: &Inbox, group: GroupId, to: NodeId) -> Result<St
 pub(crate) struct Calls {
     queue: RequestQueue<CallInput>,
     reporter: Reporter,
+    link: Link,
+    /// Why voters refuse this node, if it is a worker.
+    pub(crate) refusals: Rc<RefCell<BTreeMap<NodeId, String>>>,
     caller: Caller,
     callee: Callee,
     waiting: BTreeMap<CallId, oneshot::Sender<CallResult>>,
@@ -162,10 +170,19 @@ impl Calls {
     pub(crate) fn new(
         queue: RequestQueue<CallInput>,
         reporter: Reporter,
+        links: &Links,
         incarnation: u64,
     ) -> Self {
+        let arrivals = queue.clone();
+        let link = links.open(CALLS, move |event| {
+            if let LinkEvent::Message(from, body) = event {
+                arrivals.push(CallInput::Received(from, body));
+            }
+        });
         Self {
             queue,
+            link,
+            refusals: Rc::default(),
             reporter,
             caller: Caller::new(CallerId(incarnation)),
             callee: Callee::new(Incarnation(incarnation)),
@@ -184,12 +201,27 @@ impl Calls {
                     Err(failure) => drop(answer.send(Err(failure))),
                 }
             }
+            CallInput::Received(from, body) => {
+                if self.receive(now, from, &body).is_err() {
+                    self.link.close(from);
+                }
+            }
             CallInput::Finished { ticket, outcome } => {
                 if let Some((to, answer)) = self.callee.finished(ticket, outcome) {
                     self.out.push((to, Message::Answer(answer)));
                 }
             }
         }
+    }
+
+    fn receive(&mut self, now: Time, from: NodeId, body: &Bytes) -> Result<(), Malformed> {
+        match Message::from_bytes(body)? {
+            Message::Call(call) => self.called(from, call),
+            Message::Answer(answer) => {
+                self.caller.received(now, from, answer, &mut self.out, &mut self.done)
+            }
+        }
+        Ok(())
     }
 
     fn called(&mut self, from: NodeId, call: quorate_rpc::Call) {
@@ -222,7 +254,7 @@ impl Calls {
 
     fn settle(&mut self, shared: &Shared) {
         for (to, message) in self.out.drain(..) {
-            let left = shared.members.push(to, CALLS, &message);
+            let left = self.link.send(to, &message) || shared.members.push(to, CALLS, &message);
             if let (false, Message::Call(call)) = (left, &message) {
                 self.caller.not_sent(to, call);
             }
@@ -236,7 +268,11 @@ impl Calls {
 }
 
 impl Administered for Calls {
-    fn report(&self, _: &mut NodeStatus) {}
+    fn report(&self, status: &mut NodeStatus) {
+        status.links = self.link.peers().into_iter().map(|peer| peer.0).collect();
+        let refusals = self.refusals.borrow();
+        status.rejections.extend(refusals.iter().map(|(voter, reason)| (voter.0, reason.clone())));
+    }
 }
 
 impl quorate_node::Hosted<Shared> for Calls {
@@ -266,12 +302,7 @@ impl quorate_node::Hosted<Shared> for Calls {
         body: &Bytes,
         shared: &mut Shared,
     ) -> Result<(), Malformed> {
-        match Message::from_bytes(body)? {
-            Message::Call(call) => self.called(from, call),
-            Message::Answer(answer) => {
-                self.caller.received(now, from, answer, &mut self.out, &mut self.done)
-            }
-        }
+        self.receive(now, from, body)?;
         self.settle(shared);
         Ok(())
     }

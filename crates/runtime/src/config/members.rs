@@ -29,6 +29,10 @@ pub struct MemberAddress {
     /// vote.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub observer: bool,
+    /// Whether the node is a worker, which holds no Raft state. Only its own configuration needs
+    /// this entry.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub worker: bool,
 }
 
 impl MemberAddress {
@@ -46,6 +50,10 @@ impl MemberAddress {
 
     /// Checks the syntax of the addresses that members dial and listen on.
     pub(super) fn check(&self) -> Result<(), ConfigError> {
+        if self.worker && self.observer {
+            let what = format!("member {} cannot be both a `worker` and an `observer`", self.id);
+            return Err(ConfigError::Invalid(what));
+        }
         let listen = self.member_listen.iter().map(|address| ("member_listen", address));
         listen.chain([("member", &self.member)]).try_for_each(|(key, address)| {
             check_address(address).map_err(|cause| {

@@ -37,6 +37,12 @@ pub struct NodeConfig {
     pub data_dir: PathBuf,
     /// All members of the cluster, including this node.
     pub members: Vec<MemberAddress>,
+    /// The node's failure domain. Replicas are spread over racks.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rack: Option<String>,
+    /// Whether this worker may replace a dead voter.
+    #[serde(skip_serializing_if = "is_true")]
+    pub may_become_voter: bool,
     /// Mutual TLS between members.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub member_tls: Option<MemberTls>,
@@ -154,6 +160,10 @@ fn every_write() -> f64 {
     1.0
 }
 
+fn is_true(flag: &bool) -> bool {
+    *flag
+}
+
 fn is_zero(count: &u64) -> bool {
     *count == 0
 }
@@ -164,6 +174,8 @@ impl Default for NodeConfig {
             node: 0,
             data_dir: PathBuf::new(),
             members: Vec::new(),
+            rack: None,
+            may_become_voter: true,
             member_tls: None,
             member_secret_file: None,
             metrics: None,
@@ -255,9 +267,10 @@ impl NodeConfig {
         if self.metrics_tls.is_some() && self.metrics.is_none() {
             return invalid("`metrics_tls` needs `metrics`, the address to listen on".to_string());
         }
-        if self.members.iter().all(|member| member.observer) {
+        if self.members.iter().all(|member| member.observer || member.worker) {
             return invalid(
-                "`members` needs at least one member that is not an `observer`".to_string(),
+                "`members` needs at least one member that is not an `observer` or a `worker`"
+                    .to_string(),
             );
         }
         self.members.iter().try_for_each(MemberAddress::check)?;
@@ -308,6 +321,11 @@ impl NodeConfig {
         self.members.iter().find(|member| member.id == self.node)
     }
 
+    /// Whether this node runs without Raft state.
+    pub fn is_worker(&self) -> bool {
+        self.own_address().is_some_and(|own| own.worker)
+    }
+
     /// The certificate that this node presents to other members.
     pub fn member_certificate(&self) -> Option<CertificateUse> {
         let host = self.own_address().map(|own| crate::address::host_of(&own.member).to_owned());
@@ -351,7 +369,7 @@ impl NodeConfig {
         // A joining node starts with an empty membership and learns the real one from the other
         // members.
         let founds = !self.join && incarnation == Incarnation::FOUNDER;
-        let members = self.members.iter().filter(|_| founds);
+        let members = self.members.iter().filter(|member| founds && !member.worker);
         let (learners, voters): (Vec<_>, Vec<_>) = members.partition(|member| member.observer);
         let id = |member: &MemberAddress| NodeId(member.id);
         let mut config = quorate_raft::Config::new(NodeId(self.node), voters.into_iter().map(id));

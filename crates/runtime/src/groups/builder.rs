@@ -7,8 +7,10 @@ use std::io;
 use quorate_contracts::{EntryId, GroupId, NodeId, Recovered, RequestId, Service, Term};
 use quorate_node::Group;
 use quorate_raft::{Replica, Timing};
+use quorate_roster::{GroupRow, Replicas};
 
 use super::group::GroupMonitor;
+use super::remote::{RemoteGroup, StandIn};
 use crate::budget::Buffers;
 use crate::config::{ConfigError, NodeConfig};
 use crate::disk::DataDir;
@@ -29,6 +31,10 @@ pub struct GroupBuilder<'c> {
     /// The trace exporter, if tracing is on.
     exporter: Option<Exporter>,
     hosted: Vec<Box<dyn Administered>>,
+    /// The service whose groups are being added.
+    pub(crate) service: &'static str,
+    /// The rows of the Raft groups, for the placement table.
+    pub(crate) rows: BTreeMap<GroupId, GroupRow>,
 }
 
 impl<'c> GroupBuilder<'c> {
@@ -48,7 +54,8 @@ impl<'c> GroupBuilder<'c> {
         let (mut raft, cluster_id) =
             (config.raft(data_dir.incarnation()), data_dir.identity().cluster.0);
         buffers.fit_raft(&mut raft.limits);
-        Ok(Self { config, raft, cluster_id, recovered, exporter, hosted: Vec::new() })
+        let (hosted, service, rows) = Default::default();
+        Ok(Self { config, raft, cluster_id, recovered, exporter, hosted, service, rows })
     }
 
     /// Returns the last entry and the term of a group that has not been started yet.
@@ -80,6 +87,11 @@ impl<'c> GroupBuilder<'c> {
         S: Service + 'static,
         F: Inspect<S> + 'static,
     {
+        assert!(!self.config.is_worker(), "a worker holds no Raft state, but hosts group {id}");
+        if id.0 < super::idle::FIRST_GROUP {
+            let row = GroupRow { service: self.service.into(), shard: 0, replicas: Replicas::Raft };
+            self.rows.insert(id, row);
+        }
         let recovered = self.recovered.remove(&id).unwrap_or_default();
         let durable = recovered.mark;
         let mut raft = self.raft.clone().of_group(id);
@@ -89,6 +101,11 @@ impl<'c> GroupBuilder<'c> {
         let monitor = GroupMonitor::new(id, tracer);
         self.hosted.push(Box::new(Group::new(id, replica, durable, adapter, monitor)));
         Ok(())
+    }
+
+    /// Adds what a worker runs in place of a group.
+    pub fn add_remote(&mut self, id: GroupId, remote: impl RemoteGroup + 'static) {
+        self.add(StandIn { id, remote });
     }
 
     fn tracer(&self, group: &'static str) -> Option<Tracer> {

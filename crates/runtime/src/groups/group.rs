@@ -19,10 +19,12 @@ use crate::query::PendingQuery;
 use crate::status::{NodeStatus, log_alarm};
 use crate::traces::{Tracer, UnixNanos, stamp};
 
+const NO_LOG: &str = "only a node with a log hosts Raft groups";
+
 /// The resources shared by all groups of a node.
 pub(crate) struct Shared {
-    /// The log and the snapshots.
-    pub(crate) storage: Storage<RealDisk>,
+    /// The log and the snapshots. A worker has none.
+    pub(crate) storage: Option<Storage<RealDisk>>,
     /// The connections to the other members.
     pub(crate) members: members::Members,
     /// Storage events that the groups have yet to receive.
@@ -34,7 +36,7 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
-    pub(crate) fn new(storage: Storage<RealDisk>, members: members::Members) -> Self {
+    pub(crate) fn new(storage: Option<Storage<RealDisk>>, members: members::Members) -> Self {
         let (storage_events, outputs) = Default::default();
         Self { storage, members, storage_events, outputs, is_catching_up: false }
     }
@@ -42,15 +44,21 @@ impl Shared {
 
 impl Environment for Shared {
     fn persist(&mut self, group: GroupId, mark: WriteMark, record: Record) {
-        self.storage.persist(group, mark, record);
+        self.storage.as_mut().expect(NO_LOG).persist(group, mark, record);
     }
 
     fn read_log(&mut self, group: GroupId, from: LogIndex, to: LogIndex, bytes_max: usize) {
-        self.storage.read_log(group, from, to, bytes_max, &mut self.storage_events);
+        self.storage.as_mut().expect(NO_LOG).read_log(
+            group,
+            from,
+            to,
+            bytes_max,
+            &mut self.storage_events,
+        );
     }
 
     fn snapshot(&mut self, group: GroupId, work: SnapshotOutput) {
-        self.storage.snapshot(group, work, &mut self.storage_events);
+        self.storage.as_mut().expect(NO_LOG).snapshot(group, work, &mut self.storage_events);
     }
 
     /// Queues a message for a member. It is safe to lose the message, because Raft retransmits it.

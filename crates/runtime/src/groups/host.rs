@@ -14,11 +14,12 @@ use std::time::{Duration, Instant};
 use quorate_contracts::{DiskSpace, GroupId, NodeId, SnapshotInput, Time};
 use quorate_node::{Event, Node};
 use quorate_roster::Roster;
-use quorate_storage::{Completion, StorageEvent};
+use quorate_storage::{Completion, Storage, StorageEvent};
 
 use super::group::SendOrder;
 use crate::budget::Budgets;
 use crate::catalog::Catalog;
+use crate::disk::RealDisk;
 use crate::event_loop::{Driver, EventLoop, Mailbox, Next};
 use crate::groups::{Administered, Inbox, Incoming, Peers, Shared};
 use crate::members::{MemberEvent, MemberEvents};
@@ -65,7 +66,7 @@ impl Driver for Host {
     type End = String;
 
     fn deadline(&mut self) -> Instant {
-        let storage = self.shared.storage.deadline();
+        let storage = self.shared.storage.as_ref().and_then(Storage::deadline);
         let others = [self.node.deadline(), storage, self.peers.deadline()];
         self.start + others.into_iter().flatten().fold(self.second_at, Time::min).since(Time::ZERO)
     }
@@ -85,8 +86,10 @@ impl Driver for Host {
         if self.second_at <= self.now {
             self.second();
         }
-        for completion in completed {
-            self.shared.storage.complete(completion, &mut self.shared.storage_events);
+        if let Shared { storage: Some(storage), storage_events, .. } = &mut self.shared {
+            completed
+                .into_iter()
+                .for_each(|completion| storage.complete(completion, storage_events));
         }
         self.deliver_storage_events();
         for event in received {
@@ -102,7 +105,9 @@ impl Driver for Host {
             self.peers.ask_for(change);
         }
         self.wake_due();
-        self.shared.storage.flush(self.now, &mut self.shared.storage_events);
+        if let Some(storage) = &mut self.shared.storage {
+            storage.flush(self.now, &mut self.shared.storage_events);
+        }
         self.deliver_storage_events();
         let outputs = std::mem::take(&mut self.shared.outputs);
         self.answers = self.answers - self.answers / ROUNDS + outputs.replies;
@@ -202,6 +207,7 @@ impl Host {
                 }
             }
             Incoming::Roster(roster) => self.take_roster(roster),
+            Incoming::Table(table) => self.peers.take_table(table),
             Incoming::Younger(younger) => self.node.begin(self.now, &younger, &mut self.shared),
             Incoming::Confirmed(roster) => {
                 self.take_roster(roster.clone());
@@ -284,11 +290,6 @@ impl Host {
     }
 
     fn status(&self) -> NodeStatus {
-        let counters = self.shared.storage.counters();
-        let gauge = self.shared.storage.disk().gauge();
-        let (segments, snapshots) = (gauge.files(".log"), gauge.files(".snap"));
-        let syncs = gauge.syncs();
-        let space = self.shared.storage.space();
         let mut status = NodeStatus {
             id: self.id.0,
             pid: std::process::id(),
@@ -302,28 +303,30 @@ impl Host {
             roster_version: self.node.tracker().roster().version.0,
             cpu_ms: cpu_ms(),
             resident_bytes: resident_bytes(),
-            syncs_us: syncs.counts().collect(),
-            syncs_sum_us: syncs.sum_us(),
-            segments: segments.count,
-            segment_bytes: segments.bytes,
-            snapshots: snapshots.count,
-            snapshot_bytes: snapshots.bytes,
-            fdatasyncs: counters.syncs,
-            log_entries: counters.entries,
-            log_bytes: counters.bytes,
-            room: DiskState::from(space.room),
-            disk_free_bytes: space.free_bytes,
-            log_room_bytes: space.log_bytes,
             member_packets_sent: self.shared.members.packets_sent(),
             member_traffic: self.shared.members.traffic(),
             services: self.catalog.empty_status(),
             ..NodeStatus::default()
         };
+        self.shared.storage.iter().for_each(|storage| report_log(storage, &mut status));
+        self.peers.report(&mut status);
         self.node.groups().for_each(|group| group.report(&mut status));
         status.budgets = self.budgets.status();
-        status.writes = self.catalog.writes(&status.services);
+        status.writes = self.catalog.writes(&status.services, status.is_worker());
         status
     }
+}
+
+fn report_log(storage: &Storage<RealDisk>, status: &mut NodeStatus) {
+    let (counters, gauge, space) = (storage.counters(), storage.disk().gauge(), storage.space());
+    let (segments, snapshots, syncs) = (gauge.files(".log"), gauge.files(".snap"), gauge.syncs());
+    (status.syncs_us, status.syncs_sum_us) = (syncs.counts().collect(), syncs.sum_us());
+    (status.segments, status.segment_bytes) = (segments.count, segments.bytes);
+    (status.snapshots, status.snapshot_bytes) = (snapshots.count, snapshots.bytes);
+    status.fdatasyncs = counters.syncs;
+    (status.log_entries, status.log_bytes) = (counters.entries, counters.bytes);
+    status.room = DiskState::from(space.room);
+    (status.disk_free_bytes, status.log_room_bytes) = (space.free_bytes, space.log_bytes);
 }
 
 /// Logs a change in the available disk space. Low space is logged as a warning at first, and as an

@@ -1,10 +1,11 @@
 //! The commands that tasks on the control thread give to the Raft groups.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_contracts::{EntryId, GroupId, NodeId};
 use quorate_raft::TransferOutcome;
-use quorate_roster::{Convergence, InitialMembers, Roster, RosterVersion};
+use quorate_roster::{Convergence, InitialMembers, Roster, RosterVersion, Table};
 use tokio::sync::oneshot;
 
 use super::peers::Progress;
@@ -27,6 +28,8 @@ pub enum Incoming {
     Roster(Roster),
     /// The system group has confirmed that this member list is the newest.
     Confirmed(Roster),
+    /// The placement table has changed.
+    Table(Arc<Table>),
     /// Groups that were added by an upgrade have started.
     Younger(InitialMembers),
     /// Wait until the groups reach a given stage of a membership change or the timeout expires,

@@ -7,6 +7,7 @@
 //! | `builder` | creates groups from their recovered state |
 //! | `group` | connects a group to the log, the network and monitoring |
 //! | `peers` | applies the member list to the node's connections |
+//! | `remote` | stands for a group on a worker |
 //! | `backups`, `leader_history` | pending snapshots and recent leaders of a group |
 //! | `idle` | empty groups, for measuring the overhead of a group |
 
@@ -18,6 +19,7 @@ pub(crate) mod idle;
 mod inbox;
 mod leader_history;
 mod peers;
+mod remote;
 
 pub(crate) use builder::AllRecovered;
 pub use builder::{GroupBuilder, first_request};
@@ -27,3 +29,4 @@ pub(crate) use host::{Host, Inputs};
 pub use inbox::{Inbox, Incoming};
 pub use peers::Progress;
 pub(crate) use peers::{MembershipRequest, Peers};
+pub use remote::RemoteGroup;

@@ -4,11 +4,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_contracts::{NodeId, Time};
 use quorate_node::{MembershipTracker, RosterComparison};
-use quorate_roster::{Change, Convergence, Edit, NotChanged, Roster, RosterVersion};
+use quorate_roster::{Change, Convergence, Edit, NotChanged, Role, Roster, RosterVersion, Table};
 use tokio::sync::oneshot;
 
 use crate::catalog::Catalog;
@@ -16,6 +17,7 @@ use crate::config::MemberAddress;
 use crate::disk::DataDir;
 use crate::event_loop::RequestQueue;
 use crate::members::{KnownMembers, Members};
+use crate::status::NodeStatus;
 
 /// Removed members can still connect for this many seconds, so that they learn of their removal.
 const GRACE_PERIOD_S: u32 = 3;
@@ -88,9 +90,25 @@ impl Peers {
     /// Dials the members of the initial list.
     pub(crate) fn begin(&self, roster: &Roster, members: &Members) {
         let addresses = addresses(roster);
-        self.known.list(roster);
         self.known.allow(addresses.keys().copied());
         members.dial(addresses);
+    }
+
+    pub(crate) fn take_table(&self, table: Arc<Table>) {
+        self.known.place(table);
+    }
+
+    /// Adds this node's place in the cluster to its status.
+    pub(crate) fn report(&self, status: &mut NodeStatus) {
+        let placement = self.known.placement();
+        let role = match placement.role(self.node) {
+            _ if self.own.worker => Role::Worker,
+            Some(Role::Voter) => Role::Voter,
+            _ => Role::Learner,
+        };
+        status.node_role = role.name().to_owned();
+        status.rack = placement.rack(self.node).to_owned();
+        status.draining = placement.is_draining(self.node);
     }
 
     fn save(&mut self, roster: &Roster) {

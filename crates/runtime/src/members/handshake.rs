@@ -14,6 +14,8 @@
 //! a member is accepted, because Raft can tell its incarnations apart. Raft identifies founding
 //! members only by id, so the handshake accepts only their first incarnation.
 //!
+//! A worker waits for one more byte on its link: 0, or the reason for a rejection.
+//!
 //! The secret only authenticates the handshake. Encryption and protection against tampering require TLS.
 
 use std::time::Duration;
@@ -178,6 +180,9 @@ pub(super) async fn receive_hello(
     let rejection = match checked {
         Err(Refused::OtherCluster(_)) => Rejection::OtherCluster,
         Err(Refused::Reborn(..)) => Rejection::OtherDirectory,
+        Ok((_, Lane::LINK)) => {
+            return channel.write_all(&[0]).await.map_err(Refused::Silent).and(checked);
+        }
         _ => return checked,
     };
     let _ = channel.write_all(&[rejection as u8]).await; // the dialler may have closed already
@@ -246,8 +251,15 @@ fn check_identity(
     if cluster != own.cluster.0 {
         return Err(Refused::OtherCluster(cluster));
     }
-    if to != own.node || from == own.node || !members.contains(from) {
+    if to != own.node || from == own.node {
         return Err(Refused::NotAMember(from));
+    }
+    // A new worker is not known yet. It can do nothing but register until the table lists it.
+    match Lane(hello[LANE_AT]) {
+        Lane::LINK => return Ok(from),
+        lane if lane != Lane::CONTROL && members.is_worker(from, incarnation) => return Ok(from),
+        _ if !members.contains(from) => return Err(Refused::NotAMember(from)),
+        _ => {}
     }
     if joined {
         return Ok(from);

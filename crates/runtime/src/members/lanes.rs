@@ -19,6 +19,8 @@ pub struct Lane(pub u8);
 impl Lane {
     /// The connection that carries the Raft groups' messages.
     pub(crate) const CONTROL: Self = Self(0);
+    /// The connection that a worker opens to a voter.
+    pub(crate) const LINK: Self = Self(u8::MAX);
 }
 
 /// The handler for each lane's incoming connections.

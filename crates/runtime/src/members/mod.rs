@@ -22,13 +22,17 @@
 //! | `keepalive` | timestamps for adaptive failure detection |
 //! | `rejection` | tells a node why its connection is rejected |
 //! | `lanes` | further connections, for bulk data |
+//! | `links` | the connections between workers and voters |
+//! | `known` | where the other nodes are, and which may connect |
 //! | `traffic` | byte counters |
 
 mod credentials;
 mod handshake;
 mod inbound;
 mod keepalive;
+mod known;
 mod lanes;
+mod links;
 mod rejection;
 mod traffic;
 
@@ -40,7 +44,6 @@ use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
 use quorate_contracts::{ClusterId, GroupId, NodeId, Random, WireFormat, WireWriter};
-use quorate_roster::Roster;
 use quorate_storage::Identity;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ServerConfig};
@@ -53,13 +56,18 @@ use crate::net::{Channel, Outbox};
 use crate::tls::Reloadable;
 use handshake::LocalMember;
 use keepalive::Keepalive;
-use rejection::{LastRejection, Rejection};
+use rejection::LastRejection;
 
 pub(crate) use credentials::Credentials;
 pub(crate) use handshake::Secret;
 pub(crate) use inbound::{Acceptor, Inbound, MemberEvent, MemberEvents};
+pub(crate) use known::KnownMembers;
+pub use known::PlacementWatch;
 pub use lanes::Lane;
 pub(crate) use lanes::{Lanes, listen_on_lane};
+pub(crate) use links::{Connection, Links};
+pub use links::{Link, LinkEvent};
+pub(crate) use rejection::Rejection;
 pub use traffic::MemberTraffic;
 pub(crate) use traffic::Traffic;
 
@@ -99,43 +107,14 @@ impl MemberAuth {
     }
 }
 
-impl MemberAuth {}
-
-/// This node's current view of the members.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct KnownMembers {
-    allowed: Rc<RefCell<BTreeSet<NodeId>>>,
-    roster: Rc<RefCell<Roster>>,
-}
-
-impl KnownMembers {
-    /// Sets the nodes that may connect. These are the current members and any that were removed
-    /// recently.
-    pub(crate) fn allow(&self, members: impl IntoIterator<Item = NodeId>) {
-        *self.allowed.borrow_mut() = members.into_iter().collect();
-    }
-
-    pub(crate) fn contains(&self, node: NodeId) -> bool {
-        self.allowed.borrow().contains(&node)
-    }
-
-    /// Replaces the member list.
-    pub(crate) fn list(&self, roster: &Roster) {
-        self.roster.borrow_mut().clone_from(roster);
-    }
-
-    /// The member list.
-    pub(crate) fn roster(&self) -> Roster {
-        self.roster.borrow().clone()
-    }
-}
-
 /// The outgoing connections to the other members.
 pub(crate) struct Members {
     connector: Connector,
     seed: u64,
     backlog_bytes: usize,
     connections: Connections,
+    /// Starts the keepalives, so that a node without members has no timer for them.
+    has_dialled: Rc<Notify>,
     packets_sent: Rc<Cell<u64>>,
     traffic: Traffic,
 }
@@ -168,12 +147,19 @@ impl Members {
         let (connections, packets_sent) = (Connections::default(), Rc::new(Cell::new(0)));
         let every = silence / if is_adaptive { ADAPTIVE_KEEPALIVES } else { KEEPALIVES };
         let counts = (packets_sent.clone(), traffic.clone());
-        tokio::task::spawn_local(send_keepalives(connections.clone(), every, is_adaptive, counts));
+        let has_dialled = Rc::new(Notify::new());
+        let (dialled, keepalives) =
+            (has_dialled.clone(), send_keepalives(connections.clone(), every, is_adaptive, counts));
+        tokio::task::spawn_local(async move {
+            dialled.notified().await;
+            keepalives.await;
+        });
         Self {
             connector,
             seed,
             backlog_bytes: BACKLOG_BYTES_MAX,
             connections,
+            has_dialled,
             packets_sent,
             traffic,
         }
@@ -201,6 +187,7 @@ impl Members {
     }
 
     fn outbound(&self, to: NodeId, address: String) -> Rc<Outbound> {
+        self.has_dialled.notify_one();
         let outbound = Rc::new(Outbound {
             address: address.clone(),
             backlog_bytes: self.backlog_bytes,

@@ -16,7 +16,7 @@ const EXPIRY: Duration = Duration::from_secs(5);
 /// The reason why a member rejects this node. The discriminant is the byte that is sent on the
 /// wire.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
-pub(super) enum Rejection {
+pub(crate) enum Rejection {
     #[error(
         "the two nodes belong to different clusters. Check the addresses in `members`, and format all nodes with the \
          same `--cluster`"
@@ -31,7 +31,7 @@ pub(super) enum Rejection {
 }
 
 impl Rejection {
-    pub(super) fn decode(byte: u8) -> Option<Self> {
+    pub(crate) fn decode(byte: u8) -> Option<Self> {
         [Self::OtherCluster, Self::OtherDirectory].into_iter().find(|known| *known as u8 == byte)
     }
 }

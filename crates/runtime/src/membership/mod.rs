@@ -13,7 +13,7 @@ use quorate_node::ClientAdapter;
 use quorate_raft::Replica;
 use quorate_roster::{
     Change, Convergence, Edit, NotChanged, Registrar, RegistrarReply, RegistrarRequest, Roster,
-    RosterVersion, Ticket,
+    RosterVersion, TableEdit, Ticket,
 };
 use tokio::sync::oneshot;
 
@@ -121,6 +121,12 @@ impl MembershipHandle {
         }
     }
 
+    /// Changes the placement table. Call this only on a member, and only once the cluster has the
+    /// level `level::WORKERS`.
+    pub async fn edit_table(&self, edit: TableEdit) -> Result<(), NotChanged> {
+        self.propose(Change { from: None, edit: Edit::Table(edit) }).await.map(drop)
+    }
+
     async fn check_removal(&self, removed: Vec<NodeId>) -> Result<(), NotChanged> {
         let checks: Vec<_> =
             self.guards.borrow().iter().map(|guard| guard(removed.clone())).collect();
@@ -150,8 +156,11 @@ impl MembershipHandle {
     }
 
     async fn ask(&self, from: RosterVersion, edit: Edit) -> Result<Roster, NotChanged> {
+        self.propose(Change { from: Some(from), edit }).await
+    }
+
+    async fn propose(&self, change: Change) -> Result<Roster, NotChanged> {
         let (answer, changed) = oneshot::channel();
-        let change = Change { from: Some(from), edit };
         self.queue.push(MembershipRequest::Change { change, answer: Some(answer) });
         changed.await.unwrap_or(Err(NotChanged::Unknown))
     }
@@ -205,6 +214,7 @@ impl ClientAdapter<Registrar> for Registry {
     fn reply(&mut self, reply: RegistrarReply) {
         match reply {
             RegistrarReply::News(roster) => self.inbox.push(Incoming::Roster(roster)),
+            RegistrarReply::Table(table) => self.inbox.push(Incoming::Table(table)),
             RegistrarReply::Younger(younger) => self.inbox.push(Incoming::Younger(younger)),
             RegistrarReply::Confirmed(Some(roster)) => {
                 self.inbox.push(Incoming::Confirmed(roster));

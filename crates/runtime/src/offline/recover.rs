@@ -332,6 +332,7 @@ mod tests {
             clients: BTreeMap::new(),
             admin: ([127, 0, 0, 1], 1).into(),
             observer: false,
+            worker: false,
         };
         let members = (1..=3).map(member).collect();
         NodeConfig { node: 3, data_dir, members, ..NodeConfig::default() }

@@ -2,7 +2,7 @@
 //! conflict is therefore reported immediately, and clients that connect early simply wait.
 
 use crate::level::ClusterLevel;
-use quorate_contracts::NodeId;
+use quorate_contracts::{GroupId, NodeId};
 use quorate_roster::Roster;
 
 use super::Running;
@@ -12,7 +12,7 @@ use crate::config::{MemberAddress, NodeConfig};
 use crate::disk::{DataDir, DiskGauge};
 use crate::error::ServeError;
 use crate::groups::{GroupBuilder, Inbox};
-use crate::members::{Connector, Lane, Lanes};
+use crate::members::{Connector, Lane, Lanes, Link, LinkEvent, Links, PlacementWatch};
 use crate::membership::MembershipHandle;
 use crate::net::Detached;
 use crate::threads::ConnectionThread;
@@ -47,7 +47,9 @@ pub struct StartContext<'a> {
     pub data_dir: &'a DataDir,
     /// The member list as of the node's start.
     pub roster: &'a Roster,
-    /// Hosts the service's groups.
+    /// The members, the workers and the groups' replicas, kept up to date.
+    pub placement: PlacementWatch,
+    /// Hosts the service's groups. On a worker, it accepts only `GroupBuilder::add_remote`.
     pub groups: GroupBuilder<'a>,
     /// The services' shares of the node, and their meters.
     pub budgets: &'a Budgets,
@@ -56,7 +58,7 @@ pub struct StartContext<'a> {
     /// The threads that serve client connections. If the list is empty, the control thread serves
     /// them.
     pub threads: &'a [ConnectionThread],
-    /// Reads and changes the member list.
+    /// Reads and changes the member list and the placement table. A worker cannot use it.
     pub membership: &'a MembershipHandle,
     /// Tells which messages and log entries all members understand.
     pub level: ClusterLevel,
@@ -67,6 +69,7 @@ pub struct StartContext<'a> {
     /// The handles that a service offers to the services that start after it, found by their type.
     pub exports: hyper::http::Extensions,
     pub(crate) lanes: Lanes,
+    pub(crate) links: Links,
     pub(crate) connector: Connector,
 }
 
@@ -80,6 +83,17 @@ impl StartContext<'_> {
     ) -> Connector {
         self.lanes.open(lane, receive);
         self.connector(lane)
+    }
+
+    /// Connects a group's service on workers with the same service on voters. `receive` runs on the
+    /// control thread, and must only queue the event or do little work.
+    pub fn open_link(&mut self, group: GroupId, receive: impl Fn(LinkEvent) + 'static) -> Link {
+        self.links.open(group, receive)
+    }
+
+    /// Whether this node runs without Raft state. That does not change while the process runs.
+    pub fn is_worker(&self) -> bool {
+        self.config.is_worker()
     }
 
     /// Returns a connector for a lane that is opened later.

@@ -7,13 +7,15 @@ use std::fs::File;
 use std::io;
 use std::rc::Rc;
 
+use quorate_contracts::NodeId;
+
 use crate::edits::{Author, EditError, EditResult};
 use crate::error::ServeError;
 use crate::status::{Metrics, NodeStatus};
 
 pub use crate::threads::LocalFuture;
 pub use context::{OpenContext, Start, StartContext};
-pub use traits::{NodeService, Running};
+pub use traits::{Holding, NodeService, Running};
 
 /// The services that have started.
 #[derive(Clone)]
@@ -22,10 +24,14 @@ pub struct Services(Rc<[Box<dyn Running>]>);
 impl Services {
     /// Starts the services whose ports are open.
     pub(crate) fn start(
-        opened: Vec<Start>,
+        opened: Vec<(&'static str, Start)>,
         node: &mut StartContext<'_>,
     ) -> Result<Self, ServeError> {
-        opened.into_iter().map(|start| start(node)).collect::<Result<_, _>>().map(Self)
+        let start = |(service, start): (_, Start)| {
+            node.groups.service = service;
+            start(node)
+        };
+        opened.into_iter().map(start).collect::<Result<_, _>>().map(Self)
     }
 
     /// Stops accepting clients, and waits until all requests accepted by other threads have reached
@@ -68,6 +74,15 @@ impl Services {
             ));
         }
         Ok(files)
+    }
+
+    /// Returns what the services have yet to move off a node.
+    pub async fn holdings(&self, node: NodeId) -> Vec<Holding> {
+        let mut holdings = Vec::new();
+        for service in &*self.0 {
+            holdings.extend(service.holdings(node).await);
+        }
+        holdings
     }
 
     /// Renders the metrics of the services and of the node.

@@ -5,6 +5,7 @@ use std::fs::File;
 use std::io;
 use std::path::Path;
 
+use quorate_contracts::NodeId;
 use serde_json::Value;
 
 use super::{LocalFuture, OpenContext, Start};
@@ -39,6 +40,15 @@ pub trait NodeService {
     }
 }
 
+/// One kind of data or work that keeps a draining node in the cluster.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Holding {
+    /// A plural noun, such as "chunks".
+    pub what: &'static str,
+    /// How many are left, or `None` if that is not known at the moment.
+    pub count: Option<u64>,
+}
+
 /// A service that has started.
 pub trait Running {
     /// Stops accepting connections, and tells connected clients that the node is shutting down.
@@ -65,6 +75,12 @@ pub trait Running {
     /// Returns `None` if there is no such state.
     fn back_up<'a>(&'a self, _: &'a NodeStatus) -> LocalFuture<'a, io::Result<Option<File>>> {
         Box::pin(async { Ok(None) })
+    }
+
+    /// Returns what the service has yet to move off a node. Only voters are asked. A count of 0 must
+    /// mean that removing the node loses no data, no redundancy and no work.
+    fn holdings(&self, _node: NodeId) -> LocalFuture<'_, Vec<Holding>> {
+        Box::pin(async { Vec::new() })
     }
 
     /// Adds the metrics that do not follow from the service's status alone.

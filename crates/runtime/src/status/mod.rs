@@ -22,7 +22,7 @@ pub use sections::{Sections, ServiceStatus, ServiceStatuses};
 pub use stats::{Stats, seconds_between};
 
 /// The newest kind of messages and log entries that this build understands. See `level`.
-pub const BUILD_LEVEL: u32 = 2;
+pub const BUILD_LEVEL: u32 = 3;
 
 /// The status of a node. `S` holds the services' parts, which are opaque to the runtime.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -40,6 +40,17 @@ pub struct NodeStatus<S = Sections> {
     pub build_level: u32,
     /// The level that all members have, as far as the node knows.
     pub cluster_level: u32,
+    /// `voter`, `learner` or `worker`. Older builds leave it empty.
+    pub node_role: String,
+    /// The node's rack, if it names one.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub rack: String,
+    /// Whether the node's data and work are being moved to other nodes.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub draining: bool,
+    /// The voters that this worker is connected to, or the workers connected to this voter.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub links: Vec<u64>,
     /// The id of each member that rejects this node's connections, with the reason.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub rejections: Vec<(u64, String)>,
@@ -161,16 +172,25 @@ pub struct ClientsStatus {
     pub answers_sum_us: u64,
 }
 
+impl<S> NodeStatus<S> {
+    /// Whether the node runs without Raft state.
+    pub fn is_worker(&self) -> bool {
+        self.node_role == quorate_roster::Role::Worker.name()
+    }
+}
+
 impl<S: ServiceStatuses> NodeStatus<S> {
     /// Whether every service accepts clients. This stays true if a group loses its leader, but not
-    /// while a service's replica is being rebuilt.
+    /// while a service's replica is being rebuilt. A worker must be connected to a voter.
     pub fn serves_all(&self) -> bool {
         self.clients().all(|(_, clients)| clients.serving)
+            && !(self.is_worker() && self.links.is_empty())
     }
 
-    /// Returns the name and client statistics of each enabled service.
+    /// Returns the name and client statistics of each enabled service that needs a local replica.
     pub fn clients(&self) -> impl Iterator<Item = (&'static str, &ClientsStatus)> {
-        self.services.all().into_iter().filter_map(ServiceStatus::clients)
+        let services = self.services.all().into_iter().filter(|_| !self.is_worker());
+        services.filter_map(ServiceStatus::clients)
     }
 
     /// Each service that fails writes on this node, with the cause.

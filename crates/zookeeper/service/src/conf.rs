@@ -53,6 +53,7 @@ mod tests {
             clients: [(PORT.into(), "127.0.0.1:2181".into())].into(),
             admin: ([127, 0, 0, 1], 8080).into(),
             observer: false,
+            worker: false,
         };
         let node = NodeConfig {
             node: 2,

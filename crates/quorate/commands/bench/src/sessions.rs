@@ -106,8 +106,8 @@ struct Storm {
 
 impl Sessions {
     pub(crate) fn run(&self) -> Result<Done, Failure> {
-        let cluster = ClusterFile::read(&self.dir)?;
-        let storm = super::runtime()?.block_on(self.measure(&cluster.nodes))?;
+        let members: Vec<_> = ClusterFile::read(&self.dir)?.members().cloned().collect();
+        let storm = super::runtime()?.block_on(self.measure(&members))?;
         self.report(&storm);
         Ok(if storm.expired == 0 { Done::Yes } else { Done::No })
     }

@@ -29,6 +29,22 @@ pub struct ClusterFile {
     /// The pid of `quorate up`, if it is running.
     #[serde(default)]
     pub up_pid: Option<u32>,
+    /// How many of the last nodes were first started as workers.
+    #[serde(default)]
+    pub workers: u16,
+}
+
+/// What a node holds.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Role {
+    /// A voting replica of every Raft group.
+    #[default]
+    Voter,
+    /// A replica of every Raft group that does not vote.
+    Learner,
+    /// No Raft state. Its ZooKeeper and etcd ports are reserved, and open only after a promotion.
+    Worker,
 }
 
 /// A node's entry in `cluster.json`.
@@ -38,6 +54,12 @@ pub struct NodeEntry {
     pub id: u64,
     /// The id of the node's process.
     pub pid: u32,
+    /// The node's role.
+    #[serde(default)]
+    pub role: Role,
+    /// The node's rack, if `quorate up` has assigned racks.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rack: Option<String>,
     /// The ZooKeeper port.
     pub zookeeper: SocketAddr,
     /// The ZooKeeper port with TLS.
@@ -75,6 +97,8 @@ impl NodeEntry {
         Self {
             id,
             pid: 0,
+            role: Role::Voter,
+            rack: None,
             zookeeper: unset,
             zookeeper_tls: None,
             etcd: None,
@@ -123,6 +147,27 @@ impl ClusterFile {
                 "`quorate up` writes it again at its next start",
             )
         })
+    }
+
+    /// Changes the file under a lock, so that commands that run at once lose none of their changes.
+    pub fn update(directory: &Path, change: impl FnOnce(&mut Self)) -> Result<(), Failure> {
+        let lock = std::fs::File::open(directory).and_then(|it| it.lock().map(|()| it));
+        let _lock = lock.map_err(|error| unwritable(directory, error))?;
+        let mut cluster = Self::read(directory)?;
+        change(&mut cluster);
+        cluster.write(directory)
+    }
+
+    /// Records the process of a node.
+    pub fn set_pid(directory: &Path, id: u64, pid: u32) -> Result<(), Failure> {
+        Self::update(directory, |cluster| {
+            cluster.nodes.iter_mut().filter(|node| node.id == id).for_each(|node| node.pid = pid);
+        })
+    }
+
+    /// The voters and learners.
+    pub fn members(&self) -> impl Iterator<Item = &NodeEntry> {
+        self.nodes.iter().filter(|node| node.role != Role::Worker)
     }
 
     /// Replaces the file atomically.

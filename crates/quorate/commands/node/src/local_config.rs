@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use quorate_cli::cluster::{NodeEntry, node_directory};
+use quorate_cli::cluster::{NodeEntry, Role, node_directory};
 use quorate_server::{ETCD_PORT, MemberAddress, ServeConfig, ZOOKEEPER_PORT, ZOOKEEPER_TLS_PORT};
 
 /// Configures a node to share this machine with the other nodes. Each node gets task slots for its
@@ -35,6 +35,7 @@ pub(crate) fn local_config(
             clients: Default::default(),
             admin: entry.admin,
             observer: false,
+            worker: entry.role == Role::Worker,
         }
         .with_ports([
             (ZOOKEEPER_PORT, Some(entry.zookeeper)),
@@ -54,6 +55,8 @@ pub(crate) fn local_config(
     }
     base.node = entry.id;
     base.data_dir = node_directory(directory, entry.id);
-    base.members = all.iter().map(member).collect();
+    base.own.rack = entry.rack.clone().or(base.own.rack.take());
+    let listed = all.iter().filter(|node| node.role != Role::Worker || node.id == entry.id);
+    base.members = listed.map(member).collect();
     base
 }

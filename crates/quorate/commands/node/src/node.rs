@@ -1,11 +1,15 @@
 //! `quorate node`: manages individual nodes of a local cluster.
 
-use std::path::PathBuf;
+use std::fs::File;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
 use quorate_cli::admin::text_of;
-use quorate_cli::cluster::{ClusterFile, DEFAULT_DIRECTORY, ask_admin, ask_status};
+use quorate_cli::cluster::{
+    ClusterFile, DEFAULT_DIRECTORY, NodeEntry, Role, ask_admin, ask_status, node_config,
+    node_directory,
+};
 use quorate_cli::failure::{Done, Failure, Kind, tell};
 use quorate_cli::process::is_alive;
 use quorate_server::ServicesStatus;
@@ -79,20 +83,25 @@ impl Target {
         let directory = self.dir.canonicalize().map_err(|error| {
             Failure::new(Kind::Data, &what, error, "give the cluster's directory with --dir")
         })?;
-        let mut cluster = ClusterFile::read(&directory)?;
+        // Two commands for the same node take turns, so that the second one sees the first's process.
+        let turn =
+            File::open(node_directory(&directory, self.id)).ok().filter(|it| it.lock().is_ok());
+        let cluster = ClusterFile::read(&directory)?;
         let up = cluster.up_pid.filter(|pid| is_alive(*pid));
-        let Some(entry) = cluster.nodes.iter_mut().find(|node| node.id == self.id) else {
+        let Some(entry) = cluster.nodes.iter().find(|node| node.id == self.id) else {
             let cause = format!("the cluster in {} has no such node", directory.display());
             return Err(Failure::new(Kind::Usage, &what, cause, "`quorate status` lists them"));
         };
-        if is_alive(entry.pid)
-            && ask_status::<ServicesStatus>(entry.admin).is_ok_and(|status| status.pid == entry.pid)
-        {
-            let cause = format!("it is already running, as process {}", entry.pid);
+        if let Some(pid) = running_process(&directory, entry) {
+            ClusterFile::set_pid(&directory, self.id, pid)?;
+            let cause = format!("it is already running, as process {pid}");
             return Err(Failure::new(Kind::Data, &what, cause, "nothing needs to be done"));
         }
         let mut child = start(&directory, self.id, Some(up.unwrap_or(0)))?;
         let pid = child.id();
+        // Record the process at once. It keeps running even if it cannot serve for lack of a majority.
+        ClusterFile::set_pid(&directory, self.id, pid)?;
+        drop(turn);
         let end = Instant::now() + TIMEOUT;
         while !ask_status::<ServicesStatus>(entry.admin)
             .is_ok_and(|status| status.serves_all() && status.pid == pid)
@@ -105,13 +114,24 @@ impl Target {
             }
             std::thread::sleep(Duration::from_millis(20));
         }
-        entry.pid = pid;
-        tell(&format!("node {} serves {}, as process {pid}", self.id, entry.zookeeper));
-        // Reread the file and update only this node's entry, because another node may have been
-        // started in the meantime.
-        let mut newest = ClusterFile::read(&directory)?;
-        newest.nodes.iter_mut().filter(|node| node.id == self.id).for_each(|node| node.pid = pid);
-        newest.write(&directory)?;
+        let address = entry.webhdfs.filter(|_| entry.role == Role::Worker);
+        let address = address.unwrap_or(entry.zookeeper);
+        tell(&format!("node {} serves {address}, as process {pid}", self.id));
         Ok(Done::Yes)
     }
+}
+
+/// The process that runs a node: the recorded one, or else the one that holds its data directory.
+/// The command line tells the node from another process that has reused its id.
+fn running_process(directory: &Path, entry: &NodeEntry) -> Option<u32> {
+    let lock = std::fs::read_to_string(node_directory(directory, entry.id).join("lock"));
+    let holder = lock.ok().and_then(|text| text.trim().parse().ok());
+    let config = node_config(directory, entry.id);
+    let runs_node = |pid: &u32| match std::fs::read(format!("/proc/{pid}/cmdline")) {
+        Ok(line) => {
+            line.split(|byte| *byte == 0).any(|it| it == config.as_os_str().as_encoded_bytes())
+        }
+        Err(_) => ask_status::<ServicesStatus>(entry.admin).is_ok_and(|status| status.pid == *pid),
+    };
+    [entry.pid].into_iter().chain(holder).filter(|pid| is_alive(*pid)).find(runs_node)
 }

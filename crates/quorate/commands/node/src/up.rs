@@ -15,7 +15,7 @@ use clap::Args;
 use quorate_cli::admin;
 use quorate_cli::cluster::ports::{Layout, Shape};
 use quorate_cli::cluster::{
-    ClusterFile, DEFAULT_DIRECTORY, ask_status, node_config, node_directory,
+    ClusterFile, DEFAULT_DIRECTORY, Role, ask_status, node_config, node_directory,
 };
 use quorate_cli::data_dir::{create_private, explain_data_dir, random_id};
 use quorate_cli::failure::{Done, Failure, Kind, say, tell};
@@ -37,6 +37,7 @@ use crate::serve::read_config;
 #[command(after_help = "Examples:
   quorate up
   quorate up --dir /tmp/demo --nodes 5 --port-offset 1000
+  quorate up --workers 6 --racks 3           add nodes that store files and run jobs, without Raft state
   quorate up --edit                          allow editing znodes and keys in the dashboard
   quorate up --dir /tmp/play --playground    kill nodes and cut network links from a web page")]
 pub struct Up {
@@ -44,9 +45,19 @@ pub struct Up {
     #[arg(long, value_name = "DIR", default_value = DEFAULT_DIRECTORY)]
     dir: PathBuf,
 
-    /// Number of nodes: 1, 3 or 5
+    /// Number of voters: 1, 3 or 5
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = nodes)]
     nodes: u16,
+
+    /// Number of workers to start after the voters, at most 95. A restarted cluster can get more
+    /// [default: as many as the directory has]
+    #[arg(long, value_name = "N", conflicts_with = "playground")]
+    #[arg(value_parser = clap::value_parser!(u16).range(..=i64::from(WORKERS_MAX)))]
+    workers: Option<u16>,
+
+    /// Spread the nodes evenly over this many racks, named r1, r2 and so on
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
+    racks: Option<u16>,
 
     /// Add this offset to every port number. Without this option, a free port is chosen whenever a
     /// default port is in use. With this option, startup fails if any of these ports is in use:
@@ -71,10 +82,12 @@ pub struct Up {
 fn nodes(text: &str) -> Result<u16, String> {
     match text {
         "1" | "3" | "5" => Ok(text.parse().unwrap_or(3)),
-        _ => Err("a cluster has 1, 3 or 5 nodes".to_string()),
+        _ => Err("a cluster has 1, 3 or 5 nodes that vote; add more with --workers".to_string()),
     }
 }
 
+/// With more nodes, the ranges of the default ports would overlap.
+const WORKERS_MAX: u16 = 95;
 /// How long nodes may take to start serving.
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// How long to wait for every group to have a leader. After that, it is enough that clients are
@@ -95,8 +108,9 @@ impl Up {
             base.dashboard_edits = DashboardEdits::Everybody;
         }
         require_admin_credentials(&base)?;
-        let layout = self.choose_ports(&directory, &base)?;
-        let mut cluster = self.prepare(&directory, &base, &layout)?;
+        let stored = ClusterFile::read(&directory).unwrap_or_default();
+        let layout = self.choose_ports(&directory, &base, &stored)?;
+        let mut cluster = self.prepare(&directory, &base, &layout, &stored)?;
         if let Some(address) = layout.conflict {
             let help = "choose another --port-offset, or leave it out to get free ports";
             return Err(Failure::new(
@@ -176,9 +190,15 @@ impl Up {
             .transpose()
     }
 
-    fn choose_ports(&self, directory: &Path, base: &ServeConfig) -> Result<Layout, Failure> {
+    fn choose_ports(
+        &self,
+        directory: &Path,
+        base: &ServeConfig,
+        stored: &ClusterFile,
+    ) -> Result<Layout, Failure> {
         let shape = Shape {
             nodes: self.nodes,
+            workers: self.workers.unwrap_or(stored.workers),
             offset: self.port_offset,
             zookeeper_tls: base.services.zookeeper.tls.is_some(),
             playground: self.playground,
@@ -198,6 +218,7 @@ impl Up {
         directory: &Path,
         base: &ServeConfig,
         layout: &Layout,
+        stored: &ClusterFile,
     ) -> Result<ClusterFile, Failure> {
         let what = format!("make a cluster in {}", directory.display());
         if self.playground && (base.member_tls.is_some() || base.services.etcd.tls.is_some()) {
@@ -205,9 +226,21 @@ impl Up {
             let help = "leave out `member_tls` and `etcd_tls`, or --playground";
             return Err(Failure::new(Kind::Usage, "open the playground", cause, help));
         }
-        let entries = layout.entries();
-        let there =
-            (1..=9).filter(|id| DataDir::is_formatted(&node_directory(directory, *id))).count();
+        let mut entries = layout.entries();
+        for (index, entry) in entries.iter_mut().enumerate() {
+            let rack = self.racks.map(|racks| format!("r{}", index % usize::from(racks) + 1));
+            entry.rack = rack.or_else(|| stored.nodes.get(index)?.rack.clone());
+        }
+        let workers = self.workers.unwrap_or(stored.workers);
+        if workers < stored.workers || (workers > 0 && self.playground) {
+            let cause = format!("it holds a cluster with {} workers", stored.workers);
+            let help =
+                "start it without --workers and --playground, or make a new one with another --dir";
+            return Err(Failure::new(Kind::Usage, &what, cause, help));
+        }
+        let is_formatted = |id: &u64| DataDir::is_formatted(&node_directory(directory, *id));
+        let is_founder = |id: &u64| !is_worker(directory, *id);
+        let there = (1..=9).filter(is_formatted).filter(is_founder).count();
         if there != 0 && there != usize::from(self.nodes) {
             let cause = format!("it holds a cluster of {there} nodes, not {}", self.nodes);
             let help = format!(
@@ -216,15 +249,19 @@ impl Up {
             );
             return Err(Failure::new(Kind::Usage, &what, cause, help));
         }
-        let id = random_id(&what)?;
+        let cluster = match DataDir::identity_of(&node_directory(directory, 1)) {
+            Ok(identity) => identity.cluster,
+            Err(_) => ClusterId(random_id(&what)?),
+        };
         for entry in &entries {
             let node = node_directory(directory, entry.id);
             // Opening the directory fails if the node is already running outside `quorate up`. This
             // prevents overwriting the configuration of a running node.
-            let usable = match there {
-                0 => DataDir::format(&node, ClusterId(id), NodeId(entry.id)),
-                _ => DataDir::open(&node, NodeId(entry.id)).map(drop),
-            };
+            let usable =
+                match there == 0 || (entry.role == Role::Worker && !is_formatted(&entry.id)) {
+                    true => DataDir::format(&node, cluster, NodeId(entry.id)),
+                    false => DataDir::open(&node, NodeId(entry.id)).map(drop),
+                };
             usable.map_err(|error| explain_data_dir(&what, error))?;
             let config = local_config(base, directory, entry, &entries);
             config.check().map_err(|error| {
@@ -236,8 +273,13 @@ impl Up {
                 Failure::new(Kind::Data, &what, error, "is the directory writable?")
             })?;
         }
-        Ok(ClusterFile { nodes: entries, up_pid: None })
+        Ok(ClusterFile { nodes: entries, up_pid: None, workers })
     }
+}
+
+/// Whether `up` has configured a node as a worker.
+fn is_worker(directory: &Path, id: u64) -> bool {
+    ServeConfig::read(&node_config(directory, id)).is_ok_and(|config| config.is_worker())
 }
 
 /// Returns the first node's member port if the nodes have stored a member list, which they do after
@@ -355,9 +397,7 @@ impl Children {
         let child = start(directory, id, None).map_err(in_words)?;
         let pid = child.id();
         self.0.push((id, child));
-        let mut cluster = ClusterFile::read(directory).map_err(in_words)?;
-        cluster.nodes.iter_mut().filter(|node| node.id == id).for_each(|node| node.pid = pid);
-        cluster.write(directory).map_err(in_words)?;
+        ClusterFile::set_pid(directory, id, pid).map_err(in_words)?;
         Ok(pid)
     }
 
@@ -511,7 +551,7 @@ fn stop_all(directory: &Path, children: Children) -> Result<(), Failure> {
     for pid in adopted.filter(|pid| is_alive(*pid)) {
         interrupt(pid);
     }
-    ClusterFile { up_pid: None, ..cluster }.write(directory)
+    ClusterFile::update(directory, |cluster| cluster.up_pid = None)
 }
 
 #[cfg(test)]

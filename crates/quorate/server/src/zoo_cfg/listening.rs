@@ -82,6 +82,7 @@ impl Listening {
             clients: Default::default(),
             admin: self.admin,
             observer: server.is_observer,
+            worker: false,
         }
         .with_ports([(PORT, zookeeper), (TLS_PORT, zookeeper_tls)]))
     }

@@ -3,7 +3,7 @@
 use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpListener};
 
-use super::NodeEntry;
+use super::{NodeEntry, Role};
 
 /// A kind of port that every node has.
 pub struct Port {
@@ -12,6 +12,8 @@ pub struct Port {
     /// The default port number for node 1. Node `i` uses `first + i - 1`, plus any `--port-offset`.
     first: u16,
     is_used: fn(&Shape) -> bool,
+    /// Whether workers serve this port too.
+    pub is_on_workers: bool,
     /// Whether to fall back to a free port after a conflict even if `--port-offset` is given. This
     /// avoids breaking command lines that were written before this port was introduced.
     always_moves: bool,
@@ -24,11 +26,23 @@ pub struct Port {
 
 impl Port {
     const fn new(name: &'static str, first: u16, set: fn(&mut NodeEntry, SocketAddr)) -> Self {
-        Self { name, first, is_used: |_| true, always_moves: false, set, example: None }
+        Self {
+            name,
+            first,
+            is_used: |_| true,
+            is_on_workers: true,
+            always_moves: false,
+            set,
+            example: None,
+        }
     }
 
     const fn only_if(self, is_used: fn(&Shape) -> bool) -> Self {
         Self { is_used, ..self }
+    }
+
+    const fn only_on_members(self) -> Self {
+        Self { is_on_workers: false, ..self }
     }
 
     const fn always_moving(self) -> Self {
@@ -46,16 +60,17 @@ const WEBHDFS_PORT: u16 = 9870;
 const SENTINEL_PORT: u16 = 26379;
 const MEMBER: &str = "member";
 const PLAYGROUND: &str = "playground";
-/// The amount added to a port number when the port is in use. It is larger than the number of
-/// nodes.
+/// The amount added to a port number when the port is in use.
 pub(crate) const STEP: u16 = 10;
 
 const PORTS: &[Port] = &[
     Port::new("ZooKeeper", 2181, |node, at| node.zookeeper = at)
+        .only_on_members()
         .for_clients(|all| format!("quorate zk --servers {} ls /", joined(all))),
     Port::new("ZooKeeper TLS", 2281, |node, at| node.zookeeper_tls = Some(at))
         .only_if(|shape| shape.zookeeper_tls),
     Port::new("etcd", 2379, |node, at| node.etcd = Some(at))
+        .only_on_members()
         .for_clients(|all| format!("quorate kv --servers {} put greeting hello", joined(all))),
     Port::new("Redis", 6379, |node, at| node.redis = Some(at))
         .always_moving()
@@ -79,8 +94,10 @@ const PORTS: &[Port] = &[
 /// The options that decide which ports a cluster needs.
 #[derive(Default)]
 pub struct Shape {
-    /// The number of nodes.
+    /// The number of voters.
     pub nodes: u16,
+    /// The number of workers, which follow the voters.
+    pub workers: u16,
     /// The port offset. If no offset is given, ports that are in use are replaced by free ones.
     pub offset: Option<u16>,
     /// Whether the nodes serve ZooKeeper with TLS.
@@ -95,12 +112,13 @@ impl Shape {
     /// Whether the port is still in range after adding the offset. With a large offset, the ports
     /// above the admin port are omitted.
     fn has_room_for(&self, port: u16) -> bool {
-        self.offset.unwrap_or(0) < u16::MAX - port - STEP
+        self.offset.unwrap_or(0) < u16::MAX - port - STEP - self.workers
     }
 }
 
 /// The ports that were chosen for a cluster.
 pub struct Layout {
+    voters: u16,
     nodes: u16,
     /// Each kind of port, with its number on node 1.
     ports: Vec<(&'static Port, u16)>,
@@ -120,7 +138,8 @@ impl Layout {
     }
 
     fn avoiding(shape: &Shape, is_taken: impl Fn(u16) -> bool) -> Option<Self> {
-        let (nodes, highest) = (shape.nodes, u16::MAX - (shape.nodes - 1));
+        let nodes = shape.nodes + shape.workers;
+        let highest = u16::MAX - (nodes - 1);
         let fixed = |port: &Port| shape.member_port.filter(|_| port.name == MEMBER);
         let taken = |first: u16| (first..=first + (nodes - 1)).find(|port| is_taken(*port));
         let (mut ports, mut moves, mut conflict) = (Vec::new(), Vec::new(), None);
@@ -145,13 +164,14 @@ impl Layout {
                 port.name
             ));
         }
-        Some(Self { nodes, ports, moves, conflict })
+        Some(Self { voters: shape.nodes, nodes, ports, moves, conflict })
     }
 
     /// The nodes' entries for `cluster.json`.
     pub fn entries(&self) -> Vec<NodeEntry> {
         let entry = |index: u16| {
             let mut node = NodeEntry::without_ports(u64::from(index) + 1);
+            node.role = if index < self.voters { Role::Voter } else { Role::Worker };
             for (port, first) in &self.ports {
                 (port.set)(&mut node, loopback(first + index));
             }
@@ -160,11 +180,11 @@ impl Layout {
         (0..self.nodes).map(entry).collect()
     }
 
-    /// Each kind of client port, with its address on every node.
+    /// Each kind of client port, with its address on every voter.
     pub fn client_ports(&self) -> impl Iterator<Item = (&'static Port, Vec<SocketAddr>)> {
         let ports = self.ports.iter().filter(|(port, _)| port.example.is_some());
         ports.map(|(port, first)| {
-            (*port, (0..self.nodes).map(|index| loopback(first + index)).collect())
+            (*port, (0..self.voters).map(|index| loopback(first + index)).collect())
         })
     }
 

@@ -11,12 +11,22 @@ pub(super) fn text(directory: &Path, cluster: &ClusterFile, layout: &Layout) -> 
     let mut text =
         format!("{} nodes serve, with their data in {}\n", nodes.len(), directory.display());
     let scheme = if admin::speaks_tls() { "https" } else { "http" };
-    for (index, node) in nodes.iter().enumerate() {
+    for (index, node) in nodes.iter().take(nodes.len() - usize::from(cluster.workers)).enumerate() {
         text += &format!("  n{}  pid {:<8} ", node.id, node.pid);
         for (port, addresses) in layout.client_ports() {
             text += &format!("{} {}   ", port.name.to_lowercase(), addresses[index]);
         }
         text += &format!("dashboard {scheme}://{}/\n", node.admin);
+    }
+    if let Some(first) = nodes.get(nodes.len() - usize::from(cluster.workers)) {
+        let ports = layout.client_ports().filter(|(port, _)| port.is_on_workers);
+        let ports: Vec<&str> = ports.map(|(port, _)| port.name).collect();
+        text += &format!(
+            "  n{} to n{} are workers, and serve {} on the next ports; cluster.json lists them\n",
+            first.id,
+            nodes.len(),
+            ports.join(" and ")
+        );
     }
     for (port, addresses) in layout.client_ports() {
         text += &format!("\nConnect any {} client to {}", port.name, joined(&addresses));

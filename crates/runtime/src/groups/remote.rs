@@ -1,0 +1,60 @@
+//! Stands for a group on a worker, which has no replica of it.
+
+use bytes::Bytes;
+use quorate_contracts::{GroupId, Malformed, NodeId, Time};
+use quorate_node::{Event, Hosted};
+
+use super::{Administered, Shared};
+use crate::query::PendingQuery;
+use crate::status::NodeStatus;
+
+/// The part of a service that a worker runs in place of the service's group. It reaches the group
+/// through a `members::Link`, and runs its own tasks for input and timers.
+pub trait RemoteGroup {
+    /// Adds the service's status to the node's.
+    fn report(&self, status: &mut NodeStatus);
+
+    /// Answers a query that the admin port has sent to the group. By default, the answer is "not
+    /// found".
+    fn query(&mut self, _pending: PendingQuery) {}
+
+    /// Whether a graceful shutdown must wait for unanswered requests.
+    fn is_busy(&self) -> bool {
+        false
+    }
+}
+
+pub(super) struct StandIn<R> {
+    pub(super) id: GroupId,
+    pub(super) remote: R,
+}
+
+impl<R: RemoteGroup> Hosted<Shared> for StandIn<R> {
+    fn id(&self) -> GroupId {
+        self.id
+    }
+
+    fn deadline(&self) -> Option<Time> {
+        None
+    }
+
+    fn step(&mut self, _: Time, _: Event, _: &mut Shared) {}
+
+    fn received(&mut self, _: Time, _: NodeId, _: &Bytes, _: &mut Shared) -> Result<(), Malformed> {
+        Ok(())
+    }
+
+    fn is_busy(&self) -> bool {
+        self.remote.is_busy()
+    }
+}
+
+impl<R: RemoteGroup> Administered for StandIn<R> {
+    fn report(&self, status: &mut NodeStatus) {
+        self.remote.report(status);
+    }
+
+    fn query(&mut self, pending: PendingQuery) {
+        self.remote.query(pending);
+    }
+}

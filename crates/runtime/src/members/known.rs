@@ -1,0 +1,65 @@
+//! This node's knowledge of the other nodes: where they are, and which of them may connect.
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use quorate_contracts::{Incarnation, NodeId};
+use quorate_roster::{Placement, Role, Roster, Table};
+use tokio::sync::watch;
+
+/// The roster and the placement table, as far as this node knows them. Any thread can read them and
+/// wait for a change. The table is empty for a moment after the node has started.
+pub type PlacementWatch = watch::Receiver<Placement>;
+
+/// This node's current view of the members and workers.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct KnownMembers {
+    allowed: Rc<RefCell<BTreeSet<NodeId>>>,
+    placement: watch::Sender<Placement>,
+}
+
+impl KnownMembers {
+    /// Sets the members that may connect. These are the current members and any that were removed
+    /// recently.
+    pub(crate) fn allow(&self, members: impl IntoIterator<Item = NodeId>) {
+        *self.allowed.borrow_mut() = members.into_iter().collect();
+    }
+
+    pub(crate) fn contains(&self, node: NodeId) -> bool {
+        self.allowed.borrow().contains(&node)
+    }
+
+    /// Whether the table lists this data directory as a worker's.
+    pub(crate) fn is_worker(&self, node: NodeId, incarnation: Incarnation) -> bool {
+        let placement = self.placement.borrow();
+        let row = placement.table.nodes.get(&node);
+        placement.role(node) == Some(Role::Worker)
+            && row.is_some_and(|row| row.registration.incarnation == incarnation)
+    }
+
+    /// Replaces the member list.
+    pub(crate) fn list(&self, roster: &Roster) {
+        self.placement.send_modify(|placement| placement.roster.clone_from(roster));
+    }
+
+    /// Replaces the placement table.
+    pub(crate) fn place(&self, table: Arc<Table>) {
+        self.placement.send_modify(|placement| placement.table = table);
+    }
+
+    /// The member list.
+    pub(crate) fn roster(&self) -> Roster {
+        self.placement.borrow().roster.clone()
+    }
+
+    /// The member list and the placement table.
+    pub(crate) fn placement(&self) -> Placement {
+        self.placement.borrow().clone()
+    }
+
+    pub(crate) fn watch(&self) -> PlacementWatch {
+        self.placement.subscribe()
+    }
+}

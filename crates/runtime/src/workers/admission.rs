@@ -1,0 +1,151 @@
+//! A voter's side of the workers' links. Registrations that arrive together share one log entry, and
+//! changes of the table share one message to each worker.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_contracts::{LogIndex, NodeId, WireFormat};
+use quorate_roster::{Placement, Registration, TableEdit};
+use tokio::sync::Notify;
+use tokio::task::spawn_local;
+
+use super::Control;
+use crate::level::{ClusterLevel, WORKERS};
+use crate::members::{Connection, KnownMembers, Links};
+use crate::membership::MembershipHandle;
+use crate::net::Channel;
+
+/// The shortest interval between two registrations in the log, and between two updates.
+const INTERVAL: Duration = Duration::from_millis(50);
+/// Each worker adds this much to the interval between updates, which bounds their rate.
+const INTERVAL_PER_WORKER: Duration = Duration::from_millis(1);
+/// The maximum number of workers in one log entry.
+const BATCH_MAX: usize = 256;
+const REGISTRATION_BYTES_MAX: usize = 8 << 10;
+
+/// A worker that has sent its registration.
+struct Worker {
+    connection: Rc<Connection>,
+    registration: Registration,
+    /// The version of its table.
+    version: LogIndex,
+}
+
+/// Admits workers to a member's links.
+pub(crate) struct Admission {
+    known: KnownMembers,
+    links: Links,
+    level: ClusterLevel,
+    /// The workers whose rows the table lacks.
+    waiting: RefCell<Vec<Worker>>,
+    admitted: RefCell<BTreeMap<NodeId, Worker>>,
+    has_waiting: Notify,
+}
+
+impl Admission {
+    pub(crate) fn start(
+        known: KnownMembers,
+        links: Links,
+        level: ClusterLevel,
+        membership: MembershipHandle,
+    ) -> Rc<Self> {
+        let (waiting, admitted, has_waiting) = Default::default();
+        let admission = Rc::new(Self { known, links, level, waiting, admitted, has_waiting });
+        spawn_local(admission.clone().register_waiting(membership));
+        spawn_local(admission.clone().follow_table());
+        admission
+    }
+
+    /// Serves a worker's link until it ends.
+    pub(crate) async fn serve(self: Rc<Self>, worker: NodeId, channel: Channel) {
+        let connection = Connection::new(worker, channel);
+        self.links.run(&connection, |body| self.receive(&connection, &body)).await;
+        let is_other = |worker: &Worker| !Rc::ptr_eq(&worker.connection, &connection);
+        self.waiting.borrow_mut().retain(is_other);
+        self.admitted.borrow_mut().retain(|_, worker| is_other(worker));
+    }
+
+    fn receive(&self, connection: &Rc<Connection>, body: &Bytes) {
+        match Control::from_bytes(body) {
+            _ if self.level.get() < WORKERS => refuse(
+                connection,
+                "not every voter and learner has been seen with a build that supports workers",
+            ),
+            _ if body.len() > REGISTRATION_BYTES_MAX => {
+                refuse(connection, "its addresses and rack are longer than 8 KiB");
+            }
+            Ok(Control::Register { registration, version }) => {
+                let (connection, registration) = (connection.clone(), *registration);
+                self.decide(Worker { connection, registration, version }, &self.known.placement());
+            }
+            _ => refuse(connection, "its first message is not a registration"),
+        }
+    }
+
+    /// Refuses a worker, lets it wait for its row, or sends it what it lacks.
+    fn decide(&self, mut worker: Worker, Placement { roster, table }: &Placement) {
+        let (connection, node) = (worker.connection.clone(), worker.connection.peer);
+        let row = table.nodes.get(&node);
+        if row.is_some_and(|row| row.registration == worker.registration) {
+            let (roster, update) = (roster.clone(), Box::new(table.since(worker.version)));
+            connection.send(&Control::Update { roster, table: update });
+            worker.version = worker.version.max(table.version);
+            self.admitted.borrow_mut().insert(node, worker);
+            return self.links.admit(&connection);
+        }
+        // A table that this member has not replayed yet is no reason for a refusal.
+        match table.admits(&roster.members, node, &worker.registration) {
+            Err(reason) if table.version > LogIndex(0) => refuse(&connection, reason),
+            _ => {
+                self.waiting.borrow_mut().push(worker);
+                self.has_waiting.notify_one();
+            }
+        }
+    }
+
+    async fn register_waiting(self: Rc<Self>, membership: MembershipHandle) {
+        loop {
+            let row = |it: &Worker| (it.connection.peer, it.registration.clone());
+            let rows: BTreeMap<_, _> =
+                self.waiting.borrow().iter().take(BATCH_MAX).map(row).collect();
+            if rows.is_empty() {
+                self.has_waiting.notified().await;
+                continue;
+            }
+            _ = membership.edit_table(TableEdit::RegisterWorkers(rows)).await;
+            self.decide_waiting(&self.known.placement());
+            tokio::time::sleep(INTERVAL).await;
+        }
+    }
+
+    fn decide_waiting(&self, placement: &Placement) {
+        self.waiting.take().into_iter().for_each(|worker| self.decide(worker, placement));
+    }
+
+    async fn follow_table(self: Rc<Self>) {
+        let mut changes = self.known.watch();
+        while changes.changed().await.is_ok() {
+            let (placement, admitted) = (self.known.placement(), self.admitted.take());
+            let pause = INTERVAL + INTERVAL_PER_WORKER * admitted.len() as u32;
+            for (node, worker) in admitted {
+                // A worker whose row was removed or replaced must not register by its old message.
+                match placement.table.nodes.get(&node) {
+                    Some(row) if row.registration == worker.registration => {
+                        self.decide(worker, &placement);
+                    }
+                    _ => worker.connection.close(),
+                }
+            }
+            self.decide_waiting(&placement);
+            tokio::time::sleep(pause).await;
+        }
+    }
+}
+
+fn refuse(connection: &Connection, reason: &str) {
+    connection.send(&Control::Refused(reason.to_owned()));
+    connection.close();
+}

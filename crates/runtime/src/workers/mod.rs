@@ -1,0 +1,67 @@
+//! Workers: nodes that hold no Raft state. A worker opens a link to each voter, registers in the
+//! placement table, and receives the table's changes. Its services reach their groups through those
+//! links (`members::Link`).
+//!
+//! ```text
+//! worker ── Register: its row, the version of its table ──▶ voter ── proposes the row, if it is new
+//!        ◀─ Update: the roster, the rows that it lacks ───          and admits the link once it is applied
+//! ```
+//!
+//! | file | node | what it does |
+//! | --- | --- | --- |
+//! | here | all | the messages, and what a node says about itself |
+//! | `uplinks` | worker | keeps a link to each voter, and follows the table |
+//! | `admission` | voter | admits workers, and sends them the table's changes |
+//! | `registering` | voter, learner | keeps the member's own row up to date |
+
+mod admission;
+mod registering;
+mod uplinks;
+
+use quorate_contracts::{LogIndex, wire_format};
+use quorate_roster::{Registration, Roster, TableUpdate};
+
+use crate::budget::Plan;
+use crate::catalog::Catalog;
+use crate::config::{MemberAddress, NodeConfig};
+use crate::disk::DataDir;
+
+pub(crate) use admission::Admission;
+pub(crate) use registering::keep_registered;
+pub(crate) use uplinks::Uplinks;
+
+/// A message about a link itself.
+enum Control {
+    /// The worker's first message.
+    Register { registration: Box<Registration>, version: LogIndex },
+    /// The voter's roster, and the changes of its table. The first one admits the link.
+    Update { roster: Roster, table: Box<TableUpdate> },
+    /// Why the voter does not admit the worker.
+    Refused(String),
+}
+
+wire_format!(enum Control {
+    1 => Register { registration, version },
+    2 => Update { roster, table },
+    3 => Refused(reason),
+});
+
+/// Describes this node for the placement table.
+pub(crate) fn registration(
+    config: &NodeConfig,
+    own: &MemberAddress,
+    catalog: Catalog,
+    plan: &Plan,
+    data_dir: &DataDir,
+) -> Registration {
+    Registration {
+        incarnation: data_dir.identity().incarnation,
+        address: own.member.clone(),
+        rack: config.rack.clone().unwrap_or_default(),
+        services: plan.shares().map(|(service, _)| service.to_owned()).collect(),
+        published: catalog.member(own).published,
+        is_eligible: config.may_become_voter,
+        memory_bytes: plan.resources.memory_bytes,
+        disk_bytes: plan.resources.disk_bytes.unwrap_or(0),
+    }
+}
