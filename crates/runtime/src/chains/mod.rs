@@ -13,6 +13,7 @@
 //! | --- | --- | --- |
 //! | `mod` | node | the interface for services; messages about replicas between members |
 //! | `supervisor` | node | starts, watches and restarts the process |
+//! | `route` | node | where the node sends its clients |
 //! | `protocol` | both | the messages between the two |
 //! | `certificates` | both | passes certificates to the process |
 //! | `marker` | both | shared memory that says which operation the process died of |
@@ -29,6 +30,7 @@ mod environment;
 mod marker;
 mod memory;
 mod protocol;
+mod route;
 mod supervisor;
 mod watchdog;
 
@@ -45,7 +47,7 @@ use quorate_contracts::{GroupId, Malformed, NodeId, Service, Time, WireFormat};
 use quorate_node::Event;
 use rustls::ServerConfig;
 use serde::{Deserialize, Serialize};
-use tokio::sync::{Notify, oneshot};
+use tokio::sync::{Notify, oneshot, watch};
 use tokio::task::spawn_local;
 
 use crate::child::descriptor;
@@ -64,6 +66,7 @@ pub use directory::Directory;
 pub use driver::{ReplicaContext, run_replica};
 pub use marker::{Marker, Operation};
 pub use quorate_chain::Durability;
+pub use route::ChainRoute;
 
 /// A chain's identifiers, which must not change between versions.
 #[derive(Clone, Copy, Debug)]
@@ -219,6 +222,7 @@ impl Chain {
             observer: Box::new(observer),
             used: Notify::new(),
             stopped: Notify::new(),
+            route: watch::Sender::new(ChainRoute { is_local: true, replicas: Vec::new() }),
             state: Default::default(),
         });
         let listeners = setup.ports.into_iter().map(|port| Rc::new(port.into_descriptor()));
@@ -233,6 +237,16 @@ impl Chain {
         chain.connect(node);
         spawn_local(chain.supervisor.clone().supervise(chain.directory.exists()));
         Ok(chain)
+    }
+
+    /// Follows where this node should send its clients.
+    pub fn route(&self) -> watch::Receiver<ChainRoute> {
+        self.supervisor.route.subscribe()
+    }
+
+    /// Tells the cluster that a client has arrived at this node, so that the replicas start.
+    pub fn mark_used(&self) {
+        self.supervisor.used.notify_one();
     }
 
     /// Passes members' connections and messages, views and the cluster's level to the replica.

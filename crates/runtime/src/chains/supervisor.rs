@@ -14,13 +14,13 @@ use quorate_contracts::NodeId;
 use quorate_views::ViewServerRequest;
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, waitid};
 use tokio::process::{Child, Command};
-use tokio::sync::{Notify, oneshot};
+use tokio::sync::{Notify, oneshot, watch};
 use tokio::task::JoinSet;
 
 use super::certificates::Peers;
 use super::marker::{MarkerFile, Operation};
 use super::protocol::{MemberNotice, NodeMessage, Report, Start};
-use super::{ChainName, ChainObserver, ProcessStatus};
+use super::{ChainName, ChainObserver, ChainRoute, ProcessStatus};
 use crate::child::{Link, socket_pair};
 use crate::event_loop::RequestQueue;
 use crate::net::Port;
@@ -52,6 +52,7 @@ pub(super) struct Supervisor {
     /// Signalled when the chain is used, and when the node stops.
     pub(super) used: Notify,
     pub(super) stopped: Notify,
+    pub(super) route: watch::Sender<ChainRoute>,
     pub(super) state: RefCell<State>,
 }
 
