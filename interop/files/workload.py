@@ -3,12 +3,12 @@
 import random
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Container, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
-from typing import Self
+from typing import Protocol, Self
 
-from file_cluster import MIB, UNKNOWN, FileNodes, Refused, WebHdfs, wait_until
+from file_cluster import MIB, UNKNOWN, Refused, WebHdfs, wait_until
 
 LARGE_FILES = 16
 
@@ -21,10 +21,20 @@ def record(writer: int, number: int) -> bytes:
     return f"{writer} {number} {content(number, number * 37 % 300).hex()}\n".encode()
 
 
+class Gateways(Protocol):
+    """A cluster's WebHDFS ports. `processes` holds the nodes that run."""
+
+    @property
+    def ids(self) -> Sequence[int]: ...
+    @property
+    def processes(self) -> Container[int]: ...
+    def client(self, i: int | None = None) -> WebHdfs: ...
+
+
 class Workload:
     """Small files, large files that are replaced in turn, and records in one shared file. A refusal fails the test."""
 
-    def __init__(self, nodes: FileNodes) -> None:
+    def __init__(self, nodes: Gateways) -> None:
         self.nodes = nodes
         self.writers = dict(enumerate([self.small_file, self.large_file, self.append, self.append, self.append], 1))
         self.done = dict.fromkeys(self.writers, 0)
