@@ -179,6 +179,7 @@ fn start(
         members: known.clone(),
         inbox: inbox.clone(),
         calls: calls.clone(),
+        relay: Rc::default(),
     };
     let reporter = Reporter::start(client.clone(), opened.certificates, incarnation);
     let level = ClusterLevel::start(data_dir, client.clone())?;

@@ -4,7 +4,7 @@
 //! | --- | --- |
 //! | `/` | the dashboard, for people (`dashboard`) |
 //! | `/status` | JSON: [`NodeStatus`] |
-//! | `/cluster` | JSON: `ClusterStatus`, the status of every member |
+//! | `/cluster` | JSON: `ClusterStatus`, the status of every member and worker |
 //! | `POST /lead/ID` | transfers the leadership of every group to node ID; any node can be asked |
 //! | `/health` | 200 once the node serves the clients of every service, 503 before |
 //! | `/metrics` | Prometheus text |
@@ -34,6 +34,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use quorate_contracts::{GroupId, NodeId};
 use quorate_runtime::budget::OwnPort;
+use quorate_runtime::calls::ClusterStatus;
 use quorate_runtime::catalog::Catalog;
 use quorate_runtime::config::{ConfigError, NodeConfig};
 use quorate_runtime::error::ServeError;
@@ -215,7 +216,12 @@ async fn give_status(State(admin): State<AdminHandle>) -> Result<Response, Unava
 }
 
 async fn give_cluster(State(admin): State<AdminHandle>) -> Result<Response, Unavailable> {
-    let cluster = admin.ask(TIMEOUT, async |node| node.reporter.client().cluster().await).await?;
+    let cluster = admin.ask(TIMEOUT, async |node| {
+        let client = node.reporter.client();
+        let (cluster, workers) = tokio::join!(client.cluster(), client.workers());
+        ClusterStatus { workers, ..cluster }
+    });
+    let cluster = cluster.await?;
     Ok(json_response(StatusCode::OK, serde_json::to_string(&cluster).unwrap_or_default()))
 }
 

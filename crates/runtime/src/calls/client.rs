@@ -1,18 +1,20 @@
 //! Handles admin requests that concern the whole cluster. The node that receives such a request
 //! contacts the other members to answer it.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
+use std::rc::Rc;
 use std::time::Duration;
 
-use quorate_contracts::{GroupId, NodeId};
-use quorate_roster::Member;
-use quorate_rpc::Failure;
+use quorate_contracts::{GroupId, NodeId, WireFormat};
+use quorate_roster::{Member, Role};
+use quorate_rpc::{Failure, Outcome};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tokio::sync::oneshot;
 
 use crate::address::reachable;
-use crate::calls::{self, CallResult, MemberRequest};
+use crate::calls::{self, CallResult, MemberRequest, WorkerListed};
 use crate::catalog::{ADMIN, Catalog};
 use crate::event_loop::RequestQueue;
 use crate::groups::Inbox;
@@ -27,7 +29,7 @@ const LEAD_TIMEOUT: Duration = Duration::from_secs(4);
 /// The status of a cluster, as one node sees it. `N` is the status of a node.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct ClusterStatus<N = Value> {
-    /// The status of each node that responded.
+    /// The status of each voter and learner that responded.
     pub nodes: Vec<N>,
     /// The ids of the members that did not respond.
     pub unreachable: Vec<u64>,
@@ -37,6 +39,9 @@ pub struct ClusterStatus<N = Value> {
     /// The member list, according to the node that handled the request.
     #[serde(default)]
     pub members: BTreeMap<u64, MemberListed>,
+    /// The workers, which are not members.
+    #[serde(default = "BTreeMap::new", skip_serializing_if = "BTreeMap::is_empty")]
+    pub workers: BTreeMap<u64, WorkerListed<N>>,
 }
 
 /// An entry of the member list.
@@ -75,10 +80,12 @@ pub struct MemberClient {
     /// This node's own groups.
     pub inbox: Inbox,
     pub(crate) calls: RequestQueue<calls::CallInput>,
+    /// A connected voter, unless this node is one.
+    pub(crate) relay: Rc<Cell<Option<NodeId>>>,
 }
 
 impl MemberClient {
-    /// Fetches every member's status in parallel.
+    /// Fetches every member's status in parallel. It leaves out the workers.
     pub async fn cluster(&self) -> ClusterStatus {
         let (began, roster) = (std::time::Instant::now(), self.members.roster());
         let asked: Vec<_> = roster
@@ -92,7 +99,8 @@ impl MemberClient {
             .iter()
             .map(|(id, member)| (id.0, MemberListed::new(member, self.catalog)));
         let mut cluster = ClusterStatus { members: listed.collect(), ..ClusterStatus::default() };
-        cluster.nodes.extend(self.inbox.status().await.map(|status| serde_json::json!(status)));
+        let own = self.inbox.status().await.filter(|status| !status.is_worker());
+        cluster.nodes.extend(own.map(|status| serde_json::json!(status)));
         for (member, answer) in asked {
             let status = answer.await.ok().and_then(Result::ok);
             match status.and_then(|json| serde_json::from_slice(&json).ok()) {
@@ -116,6 +124,9 @@ impl MemberClient {
     /// the outcome.
     pub async fn lead(&self, to: NodeId) -> Result<String, String> {
         let status = self.inbox.status().await.ok_or("the node is stopping")?;
+        if status.is_worker() {
+            return Err("this node is a worker; ask a voter".to_owned());
+        }
         let led_by_others = status.groups.into_iter().filter(|group| group.leader != Some(to.0));
         // Start the transfers in parallel, so that no group waits for another group's election.
         let asked: Vec<_> = led_by_others
@@ -160,13 +171,34 @@ impl MemberClient {
         answered.map(drop).map_err(|failure| explain(leader, failure))
     }
 
-    /// Sends a request to a member.
+    /// Makes a call on behalf of another node.
+    pub(super) async fn pass_on(&self, to: NodeId, request: MemberRequest) -> Outcome {
+        match self.ask(to, request, STATUS_TIMEOUT).await.unwrap_or(Err(Failure::NotReached)) {
+            Ok(answer) => Outcome::Done(answer),
+            Err(failure) => Outcome::Failed(format!("{to}: {failure:?}")),
+        }
+    }
+
+    /// The voter that must relay a request, because one side is a worker and neither is a voter.
+    fn relay_for(&self, to: NodeId) -> Option<NodeId> {
+        let relay = self.relay.get()?;
+        let placement = self.members.placement();
+        let roles = [placement.role(self.own), placement.role(to)];
+        (roles.contains(&Some(Role::Worker)) && !roles.contains(&Some(Role::Voter)))
+            .then_some(relay)
+    }
+
+    /// Sends a request to a node.
     pub(crate) fn ask(
         &self,
         to: NodeId,
         ask: MemberRequest,
         timeout: Duration,
     ) -> oneshot::Receiver<CallResult> {
+        let (to, ask) = match self.relay_for(to) {
+            Some(relay) => (relay, MemberRequest::Relay(to, ask.to_bytes())),
+            None => (to, ask),
+        };
         let (answer, answered) = oneshot::channel();
         self.calls.push(calls::CallInput::MemberRequest { to, ask, timeout, answer });
         answered

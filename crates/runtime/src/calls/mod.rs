@@ -6,6 +6,7 @@
 
 mod client;
 mod reporter;
+mod workers;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -31,6 +32,7 @@ use crate::status::NodeStatus;
 
 pub use client::{ClusterStatus, MemberClient, MemberListed};
 pub use reporter::{ClusterAnswers, ClusterQuery, Cursor, POINTS_MAX, Reporter};
+pub use workers::WorkerListed;
 
 /// The group id reserved for calls.
 pub(crate) const CALLS: GroupId = GroupId(u64::MAX);
@@ -52,6 +54,8 @@ pub(crate) enum MemberRequest {
     Watches(Watched),
     /// Returns the `host:port` that the receiver uses to connect to the given member.
     AddressOf(NodeId),
+    /// Asks a voter to pass a request to a node that the caller has no connection to.
+    Relay(NodeId, Bytes),
 }
 
 /// The result of a call.
@@ -80,6 +84,7 @@ wire_format!(enum MemberRequest {
     5 => Ping,
     6 => Watches(watched),
     7 => AddressOf(member),
+    20 => Relay(to, request),
 });
 wire_format!(struct Cursor { incarnation, through_ms });
 
@@ -88,7 +93,7 @@ impl MemberRequest {
     /// idempotent, because the old leader may have been elected again before the retry arrives.
     fn repeat(&self) -> Repeat {
         match self {
-            Self::Lead { .. } => Repeat::AtMostOnce,
+            Self::Lead { .. } | Self::Relay(..) => Repeat::AtMostOnce,
             _ => Repeat::Idempotent,
         }
     }
@@ -104,6 +109,10 @@ impl MemberRequest {
             },
             Self::News(seen) => in_json(reporter.news(seen).await),
             Self::Clients => in_json(reporter.clients().await),
+            Self::Relay(to, request) => match Self::from_bytes(&request) {
+                Ok(request) => reporter.client().pass_on(to, request).await,
+                Err(error) => Outcome::Failed(error.to_string()),
+            },
             Self::Ping => Outcome::Done(Bytes::new()),
             Self::Watches(watched) => in_json(reporter.watches(watched).await),
             Self::AddressOf(member) => {
@@ -252,6 +261,15 @@ impl Calls {
         self.caller.wake(now, &mut self.out, &mut self.done);
     }
 
+    /// Chooses the voter through which this node reaches those that it has no connection to.
+    fn choose_relay(&self, shared: &Shared) {
+        let client = self.reporter.client();
+        let voters = client.members.roster().voters();
+        let mut connected = self.link.peers().into_iter().chain(shared.members.connected());
+        let relay = connected.find(|peer| voters.contains(peer));
+        client.relay.set(relay.filter(|_| !voters.contains(&client.own)));
+    }
+
     fn settle(&mut self, shared: &Shared) {
         for (to, message) in self.out.drain(..) {
             let left = self.link.send(to, &message) || shared.members.push(to, CALLS, &message);
@@ -290,6 +308,7 @@ impl quorate_node::Hosted<Shared> for Calls {
             Event::Requests => {
                 self.queue.take().into_iter().for_each(|arrival| self.arrived(now, arrival));
             }
+            Event::Second { .. } => return self.choose_relay(shared),
             _ => return,
         }
         self.settle(shared);

@@ -15,7 +15,7 @@ use quorate_rpc::{Failure, Outcome};
 use serde_json::{Value, json};
 
 use super::client::STATUS_TIMEOUT;
-use crate::calls::{MemberClient, MemberListed, MemberRequest};
+use crate::calls::{MemberClient, MemberListed, MemberRequest, WorkerListed};
 use crate::catalog::Catalog;
 use crate::query::{Query, Watched, is_of_one_node, merge};
 use crate::status::{NodeStatus, Stats};
@@ -29,9 +29,15 @@ const STATS: usize = 15;
 /// The shortest interval between round-trip measurements.
 const TRIPS_EVERY: Duration = Duration::from_millis(500);
 
+/// Each worker adds this much to the interval at which dashboards get the workers' status.
+const INTERVAL_PER_WORKER: Duration = Duration::from_millis(20);
+
 /// The status fields that the dashboard uses. No other fields are sent to the browser.
-const USED: [&str; 17] = [
+const USED: [&str; 20] = [
     "id",
+    "node_role",
+    "rack",
+    "draining",
     "version",
     "rejections",
     "resident_bytes",
@@ -91,6 +97,8 @@ pub struct ClusterAnswers {
     pub members: BTreeMap<u64, MemberListed>,
     /// Each member's response, or `None` if the member did not respond.
     pub answers: BTreeMap<u64, Option<Value>>,
+    /// The workers' recent status, in answer to [`ClusterQuery::News`].
+    pub workers: BTreeMap<u64, WorkerListed>,
 }
 
 /// One sample of the node's metrics. A metric that was not measured is NaN.
@@ -111,6 +119,8 @@ struct Samples {
     /// The round-trip time to each member, in microseconds.
     trips_us: RefCell<BTreeMap<u64, u64>>,
     measured: Cell<Option<Instant>>,
+    /// The workers' status, and when to fetch it again.
+    workers: RefCell<Option<(BTreeMap<u64, WorkerListed>, Instant)>>,
 }
 
 impl Reporter {
@@ -127,6 +137,7 @@ impl Reporter {
             points: RefCell::default(),
             trips_us: RefCell::default(),
             measured: Cell::default(),
+            workers: RefCell::default(),
         }));
         tokio::task::spawn_local(reporter.clone().sample());
         reporter
@@ -242,7 +253,13 @@ impl Reporter {
         let ask = |to: NodeId| (to, self.0.client.ask(to, wanted.of(to), STATUS_TIMEOUT));
         let asked: Vec<_> = others.map(ask).collect();
         let mut answers = BTreeMap::new();
-        if let Outcome::Done(json) = wanted.of(*own).run(self).await {
+        let workers = match wanted {
+            ClusterQuery::News(_) => self.recent_workers().await,
+            _ => BTreeMap::new(),
+        };
+        if !workers.contains_key(&own.0)
+            && let Outcome::Done(json) = wanted.of(*own).run(self).await
+        {
             answers.insert(own.0, serde_json::from_slice(&json).ok());
         }
         for (member, answer) in asked {
@@ -253,7 +270,22 @@ impl Reporter {
             };
             answers.insert(member.0, answer);
         }
-        ClusterAnswers { members: listed, answers }
+        ClusterAnswers { members: listed, answers, workers }
+    }
+
+    async fn recent_workers(&self) -> BTreeMap<u64, WorkerListed> {
+        if let Some((workers, until)) = &*self.0.workers.borrow()
+            && Instant::now() < *until
+        {
+            return workers.clone();
+        }
+        let mut workers = self.0.client.workers().await;
+        for worker in workers.values_mut() {
+            worker.status = worker.status.take().map(|it| used(it, self.0.client.catalog));
+        }
+        let until = Instant::now() + INTERVAL_PER_WORKER * workers.len() as u32;
+        self.0.workers.replace(Some((workers.clone(), until)));
+        workers
     }
 
     /// Requests a member's status as a fallback, in case it runs an older build that does not

@@ -108,6 +108,7 @@ impl Peers {
         };
         status.node_role = role.name().to_owned();
         status.rack = placement.rack(self.node).to_owned();
+        status.workers = placement.workers().count();
         status.draining = placement.is_draining(self.node);
     }
 

@@ -148,6 +148,10 @@ impl Metrics {
             let help = "spans dropped because the queue was full or the collector was down";
             self.counter("quorate_trace_spans_dropped_total", help, dropped);
         }
+        self.gauge("quorate_workers", "workers in the placement table", status.workers);
+        let help = "workers connected to this voter, or voters connected to this worker";
+        self.gauge("quorate_links", help, status.links.len());
+        self.gauge("quorate_draining", "1 while this node is drained", u8::from(status.draining));
         clients(self, status);
         durations(self, status);
         certificates(self, &status.certificates);

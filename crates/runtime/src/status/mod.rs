@@ -48,6 +48,9 @@ pub struct NodeStatus<S = Sections> {
     /// Whether the node's data and work are being moved to other nodes.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub draining: bool,
+    /// The number of workers in the node's placement table.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub workers: usize,
     /// The voters that this worker is connected to, or the workers connected to this voter.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub links: Vec<u64>,

@@ -15,7 +15,7 @@ use crate::cluster::{ClusterFile, DEFAULT_DIRECTORY, ask_status_within};
 use crate::failure::{Failure, Kind};
 use crate::servers::listed_address;
 
-pub use listed::with_all_members;
+pub use listed::{with_all_members, worker_row};
 
 /// `--dir` or `--admin`.
 #[derive(Args, Clone, Debug, Default)]
@@ -43,6 +43,10 @@ pub struct Row<S> {
     pub closed: bool,
     /// The node was removed from the cluster.
     pub removed: bool,
+    /// The node holds no Raft state.
+    pub is_worker: bool,
+    /// The node's rack, if it is known and has one.
+    pub rack: String,
 }
 
 impl<S> Row<S> {
@@ -85,7 +89,9 @@ fn ask_all<S: Default + DeserializeOwned + Send>(
         // came from a Quorate node.
         let status = answer.ok().filter(|status| status.id != 0);
         let id = status.as_ref().map(|status| status.id).or(id);
-        Row { id, admin: Some(admin), status, closed, removed: false }
+        let is_worker = status.as_ref().is_some_and(NodeStatus::is_worker);
+        let rack = status.as_ref().map(|status| status.rack.clone()).unwrap_or_default();
+        Row { id, admin: Some(admin), status, closed, removed: false, is_worker, rack }
     };
     std::thread::scope(|scope| {
         let asked: Vec<_> = nodes.into_iter().map(|node| scope.spawn(move || ask(node))).collect();

@@ -6,6 +6,7 @@ mod digests;
 mod files;
 pub(crate) mod guests;
 pub(crate) mod tables;
+mod workers;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -14,14 +15,14 @@ use clap::Args;
 use quorate_cli::admin::Address;
 use quorate_cli::cluster::ask_cluster;
 use quorate_cli::failure::{Done, Failure, Kind, tell};
-use quorate_cli::nodes::{Nodes, with_all_members};
+use quorate_cli::nodes::{Nodes, with_all_members, worker_row};
 use quorate_cli::terminal::{Pace, View, colours, watch};
 use quorate_server::{NodeStatus, ServicesStatus};
 use serde_json::{Value, json};
 
 use crate::Row;
 
-/// Show the state of each node. Exits with 1 unless a majority of nodes are serving and every Raft
+/// Show the state of each node. Exits with 1 unless a majority of the voters are serving and every Raft
 /// group has a leader
 #[derive(Args)]
 #[command(after_help = "Examples:
@@ -52,6 +53,10 @@ pub struct Status {
     #[arg(long, conflicts_with_all = ["json", "watch"])]
     budgets: bool,
 
+    /// List every worker, not only those that need attention
+    #[arg(long, conflicts_with_all = ["json", "watch"])]
+    workers: bool,
+
     /// Refresh every second
     #[arg(long)]
     watch: bool,
@@ -76,7 +81,10 @@ impl Status {
         }
         tell(&match self.json {
             true => as_json(&rows).to_string(),
-            false => tables::with_budgets(&rows, self.budgets, colours()),
+            false => {
+                let all = tables::All { budgets: self.budgets, workers: self.workers };
+                tables::in_detail(&rows, all, colours())
+            }
         });
         let passes = is_well(&rows) && (!self.strict || is_redundant(&rows));
         Ok(if passes { Done::Yes } else { Done::No })
@@ -95,7 +103,7 @@ impl Status {
 /// services and to know the leader of every group. Observers are considered only if no voter was
 /// queried.
 fn is_well(rows: &[Row]) -> bool {
-    let members = || rows.iter().filter(|row| !row.removed);
+    let members = || rows.iter().filter(|row| !row.removed && !row.is_worker);
     let groups = members().filter_map(|row| row.status.as_ref()).flat_map(|status| &status.groups);
     let learners: BTreeSet<u64> = groups.flat_map(|group| group.learners.clone()).collect();
     let observes = |row: &&Row| row.id.is_some_and(|id| learners.contains(&id));
@@ -160,6 +168,7 @@ fn rows_via(server: &str) -> Result<Vec<Row>, Failure> {
         status: Some(node),
         ..Row::default()
     }));
+    rows.extend(cluster.workers.into_iter().map(worker_row));
     rows.sort_by_key(|row| row.id);
     Ok(rows)
 }
@@ -170,6 +179,11 @@ fn as_json(rows: &[Row]) -> Value {
         .map(|row| match &row.status {
             Some(status) => {
                 let mut node = serde_json::to_value(status).unwrap_or_default();
+                if let (Some(node), true) = (node.as_object_mut(), row.is_worker) {
+                    node.insert("role".into(), json!("worker"));
+                    node.insert("alive".into(), json!(true));
+                    node.insert("removed".into(), json!(row.removed));
+                }
                 if let (Some(node), Some(group)) = (node.as_object_mut(), status.groups.first()) {
                     node.insert("role".into(), json!(group.role));
                     node.insert("term".into(), json!(group.term));

@@ -72,6 +72,7 @@ const ASSETS: &[Asset] = &[
     asset!("figures.js", "text/javascript"),
     asset!("health.js", "text/javascript"),
     asset!("services.js", "text/javascript"),
+    asset!("workers.js", "text/javascript"),
     asset!("news.js", "text/javascript"),
     asset!("cluster.js", "text/javascript"),
     asset!("events.js", "text/javascript"),

@@ -66,6 +66,7 @@ impl ClusterState {
         self.nodes.retain(|id, _| gathered.members.contains_key(id) || *id == self.by);
         let state = json!({
             "nodes": nodes, "unreachable": unreachable, "members": gathered.members, "links": links, "by": self.by,
+            "workers": gathered.workers,
         });
         let step = step(&self.state, &state).unwrap_or_else(|| json!({}));
         (self.state, self.at_ms) = (state, at_ms);
@@ -163,6 +164,7 @@ mod tests {
         let news = json!({ "status": status, "life": 7, "points": points, "trips_us": {} });
         let answers = [(1, Some(news)), (2, None)].into();
         ClusterAnswers {
+            workers: BTreeMap::new(),
             answers,
             members: [(1, Default::default()), (2, Default::default())].into(),
         }

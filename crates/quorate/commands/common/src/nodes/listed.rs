@@ -1,6 +1,6 @@
 //! Reconciles the nodes that the user specified with the cluster's current member list.
 
-use quorate_runtime::calls::ClusterStatus;
+use quorate_runtime::calls::{ClusterStatus, WorkerListed};
 use quorate_runtime::status::NodeStatus;
 use serde::de::DeserializeOwned;
 
@@ -8,32 +8,39 @@ use super::Row;
 use crate::admin::Address;
 use crate::cluster::ask_cluster;
 
-/// Reconciles the rows with the member list, if the membership has ever changed.
+/// Reconciles the rows with the member list, if it has ever changed or there are workers.
 pub(super) fn complete<S: Default + DeserializeOwned>(rows: Vec<Row<S>>) -> Vec<Row<S>> {
-    let has_changed = rows.iter().flat_map(|row| &row.status).any(|node| node.roster_version > 0);
+    let mut nodes = rows.iter().flat_map(|row| &row.status);
+    let has_changed = nodes.any(|node| node.roster_version > 0 || node.workers > 0);
     if has_changed { with_all_members(rows) } else { rows }
 }
 
 /// Reconciles the rows with the newest member list that any of the nodes reports.
 pub fn with_all_members<S: Default + DeserializeOwned>(rows: Vec<Row<S>>) -> Vec<Row<S>> {
-    let lists = rows
-        .iter()
-        .filter_map(|row| Some((row.status.as_ref()?.roster_version, row.admin.clone()?)));
-    match lists.max_by_key(|(version, _)| *version).map(|(_, admin)| ask_cluster(admin)) {
+    let rank = |node: &NodeStatus<S>| (node.roster_version, !node.is_worker(), node.workers);
+    let lists =
+        rows.iter().filter_map(|row| Some((rank(row.status.as_ref()?), row.admin.clone()?)));
+    match lists.max_by_key(|(rank, _)| *rank).map(|(_, admin)| ask_cluster(admin)) {
         Some(Ok(cluster)) => put_right(rows, cluster),
         _ => rows,
     }
 }
 
-/// Adds a row for each member that does not have one. A node that was removed from the cluster is
+/// Adds a row for each member and worker that does not have one. A node that was removed from the cluster is
 /// listed only if it is still running.
 fn put_right<S: Default>(
     mut rows: Vec<Row<S>>,
     mut cluster: ClusterStatus<NodeStatus<S>>,
 ) -> Vec<Row<S>> {
     for row in &mut rows {
-        row.removed = row.id.is_some_and(|id| !cluster.members.contains_key(&id));
+        match row.id.and_then(|id| cluster.workers.remove(&id)) {
+            Some(worker) => (row.is_worker, row.rack) = (true, worker.rack),
+            // A running worker that is not listed may be new. If it was removed, its status says so.
+            None if row.is_worker => {}
+            None => row.removed = row.id.is_some_and(|id| !cluster.members.contains_key(&id)),
+        }
     }
+    rows.extend(std::mem::take(&mut cluster.workers).into_iter().map(worker_row));
     rows.retain(|row| !row.removed || row.status.is_some());
     for (id, listed) in &cluster.members {
         if rows.iter().all(|row| row.id != Some(*id)) {
@@ -48,6 +55,13 @@ fn put_right<S: Default>(
     }
     rows.sort_by_key(|row| row.id);
     rows
+}
+
+/// The row of a worker that another node has listed.
+pub fn worker_row<S>((id, worker): (u64, WorkerListed<NodeStatus<S>>)) -> Row<S> {
+    let WorkerListed { admin, rack, status, .. } = worker;
+    let admin = admin.and_then(|admin| Address::resolve(&admin).ok());
+    Row { id: Some(id), admin, status, closed: false, removed: false, is_worker: true, rack }
 }
 
 #[cfg(test)]
@@ -73,11 +87,18 @@ mod tests {
             nodes: vec![node(3), node(4)],
             unreachable: vec![5],
             members: [3, 4, 5].into_iter().map(member).collect(),
+            workers: [6, 7].map(|id| (id, WorkerListed::default())).into(),
             ..ClusterStatus::default()
         };
-        let rows = put_right(vec![row(1, true), row(2, false), row(3, true)], cluster);
+        let rows =
+            put_right(vec![row(1, true), row(2, false), row(3, true), row(6, false)], cluster);
         let told = |row: &Row<()>| (row.id.unwrap_or(0), row.status.is_some(), row.removed);
         let expected = [(1, true, true), (3, true, false), (4, true, false), (5, false, false)];
-        assert_eq!(rows.iter().map(told).collect::<Vec<_>>(), expected);
+        let (workers, members): (Vec<_>, Vec<_>) = rows.iter().partition(|row| row.is_worker);
+        assert_eq!(members.into_iter().map(told).collect::<Vec<_>>(), expected);
+        assert_eq!(
+            workers.into_iter().map(told).collect::<Vec<_>>(),
+            [(6, false, false), (7, false, false)]
+        );
     }
 }

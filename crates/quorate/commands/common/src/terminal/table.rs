@@ -31,6 +31,11 @@ impl Cell {
     pub fn new(text: impl ToString, tone: Tone) -> Self {
         Self { text: text.to_string(), tone }
     }
+
+    /// The cell's colour.
+    pub fn tone(&self) -> Tone {
+        self.tone
+    }
 }
 
 impl<T: ToString> From<T> for Cell {

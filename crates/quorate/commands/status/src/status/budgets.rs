@@ -5,7 +5,11 @@ use std::collections::BTreeMap;
 use quorate_cli::terminal::{Cell, Table, Tone, bytes, left, right};
 use quorate_server::{MeterStatus, MeterUnit, NodeStatus};
 
+use super::workers::names;
 use crate::Row;
+
+/// The most budgets to list, unless all are wanted.
+const ROWS_MAX: usize = 20;
 
 fn members(rows: &[Row]) -> impl Iterator<Item = &NodeStatus> {
     rows.iter().filter(|row| !row.removed).filter_map(|row| row.status.as_ref())
@@ -26,7 +30,8 @@ pub(super) fn table(rows: &[Row], all: bool, colours: bool) -> Option<String> {
         right("limit"),
         right("refusals"),
     ]);
-    for (meter, node) in &meters {
+    let shown = if all { meters.len() } else { meters.len().min(ROWS_MAX) };
+    for (meter, node) in &meters[..shown] {
         let amount = |it| if meter.unit == MeterUnit::Bytes { bytes(it) } else { it.to_string() };
         let tone = if meter.is_near_limit() { Tone::Odd } else { Tone::Plain };
         table.row([
@@ -38,19 +43,23 @@ pub(super) fn table(rows: &[Row], all: bool, colours: bool) -> Option<String> {
             meter.refusals.into(),
         ]);
     }
+    if shown < meters.len() {
+        table
+            .remark(vec![format!("and {} more; --budgets lists all", meters.len() - shown).into()]);
+    }
     (!meters.is_empty()).then(|| table.text(colours))
 }
 
 /// One line for each service and cause of failing writes, with the nodes that report it.
 pub(super) fn failing_writes(rows: &[Row]) -> Vec<String> {
-    let mut causes: BTreeMap<_, Vec<String>> = BTreeMap::new();
+    let mut causes: BTreeMap<_, Vec<u64>> = BTreeMap::new();
     for node in members(rows) {
         for (service, cause) in node.refused_writes() {
-            causes.entry((service, cause)).or_default().push(format!("n{}", node.id));
+            causes.entry((service, cause)).or_default().push(node.id);
         }
     }
-    let line = |((service, cause), nodes): ((&str, &str), Vec<String>)| {
-        format!("writes to {service} fail on {}: {cause}", nodes.join(", "))
+    let line = |((service, cause), nodes): ((&str, &str), Vec<u64>)| {
+        format!("writes to {service} fail on {}: {cause}", names(&nodes))
     };
     causes.into_iter().map(line).collect()
 }

@@ -6,31 +6,46 @@ use quorate_cli::terminal::{Cell, Table, Tone, bytes, duration, left, right};
 use quorate_etcd::messages::etcdserverpb::AlarmType;
 use quorate_server::{DiskState, GroupStatus, NodeStatus, ServicesStatus};
 
-use super::{budgets, chain, digests, files};
+use super::{budgets, chain, digests, files, workers};
 use crate::Row;
 
 /// A member is highlighted if it lags by more than this many entries. Even a busy cluster has fewer
 /// entries in flight.
 const LAG_ODD: u64 = 10_000;
 
-/// Renders both tables and the warnings.
-pub(super) fn text(rows: &[Row], colours: bool) -> String {
-    with_budgets(rows, false, colours)
+/// The most warnings to show, unless all workers are listed.
+const REMARKS_MAX: usize = 20;
+
+/// The lists to show in full.
+#[derive(Clone, Copy, Default)]
+pub(super) struct All {
+    pub(super) budgets: bool,
+    pub(super) workers: bool,
 }
 
-/// Like [`text`], but shows all budgets if `all` is set.
-pub(super) fn with_budgets(rows: &[Row], all: bool, colours: bool) -> String {
+/// Renders both tables and the warnings.
+pub(super) fn text(rows: &[Row], colours: bool) -> String {
+    in_detail(rows, All::default(), colours)
+}
+
+/// Like [`text`], but shows some lists in full.
+pub(super) fn in_detail(rows: &[Row], all: All, colours: bool) -> String {
     let mut text = of_nodes(rows).text(colours);
     let groups = of_groups(rows).text(colours);
     if groups.contains('\n') {
         text += &format!("\n\n{groups}");
     }
-    for summary in [chain::summary(rows), files::summary(rows)].into_iter().flatten() {
+    let workers = workers::text(rows, all.workers, colours);
+    for summary in [workers, chain::summary(rows), files::summary(rows)].into_iter().flatten() {
         text += &format!("\n\n{summary}");
     }
     text.extend(super::guests::table(rows, colours).map(|guests| format!("\n\n{guests}")));
-    text.extend(budgets::table(rows, all, colours).map(|budgets| format!("\n\n{budgets}")));
-    let (failing, remarks) = (budgets::failing_writes(rows), remarks(rows));
+    text.extend(budgets::table(rows, all.budgets, colours).map(|budgets| format!("\n\n{budgets}")));
+    let (failing, mut remarks) = (budgets::failing_writes(rows), remarks(rows));
+    if remarks.len() > REMARKS_MAX && !all.workers {
+        let more = remarks.split_off(REMARKS_MAX - 1).len();
+        remarks.push(format!("and {more} more warnings; --workers shows them all"));
+    }
     if !failing.is_empty() || !remarks.is_empty() {
         text += "\n";
     }
@@ -54,7 +69,7 @@ fn of_nodes(rows: &[Row]) -> Table<10> {
         right("memory"),
         right("up"),
     ]);
-    for row in rows {
+    for row in rows.iter().filter(|row| !row.is_worker) {
         let Some(status) = &row.status else {
             let silence = match &row.admin {
                 Some(admin) if row.closed => {
@@ -88,7 +103,7 @@ pub(crate) fn without_status(closed: bool) -> Cell {
     if closed { Cell::new("closed", Tone::Odd) } else { Cell::new("down", Tone::Bad) }
 }
 
-fn state(row: &Row, status: &NodeStatus) -> Cell {
+pub(super) fn state(row: &Row, status: &NodeStatus) -> Cell {
     match status {
         _ if row.removed => Cell::new("removed", Tone::Odd),
         status if digests::is_contradicted(status) => Cell::new("diverged", Tone::Bad),
@@ -97,6 +112,7 @@ fn state(row: &Row, status: &NodeStatus) -> Cell {
         status if status.room != DiskState::Enough => Cell::new("disk full", Tone::Bad),
         status if status.refused_writes().next().is_some() => Cell::new("writes fail", Tone::Bad),
         status if chain::trouble(status).is_some() => Cell::new("no Redis", Tone::Odd),
+        status if status.draining => Cell::new("draining", Tone::Odd),
         _ => Cell::new("serves", Tone::Good),
     }
 }
@@ -168,7 +184,12 @@ fn of_member(name: &str, row: &Row, group: &GroupStatus, newest: u64) -> [Cell; 
 pub(super) fn remarks(rows: &[Row]) -> Vec<String> {
     let answers = rows.iter().filter_map(|row| row.status.as_ref());
     let mut remarks: Vec<String> = answers.clone().filter_map(room).collect();
-    if answers.clone().any(|status| !status.serves_all()) {
+    let unlinked = answers.clone().filter(|status| status.is_worker() && !status.serves_all());
+    let unlinked: Vec<u64> = unlinked.map(|status| status.id).collect();
+    if !unlinked.is_empty() {
+        remarks.push(format!("not connected to a voter: {}", workers::names(&unlinked)));
+    }
+    if answers.clone().any(|status| !status.is_worker() && !status.serves_all()) {
         let why = "not serving: a node serves clients once it has caught up with the leader of every group";
         remarks.push(why.to_string());
     }

@@ -3,6 +3,7 @@
 
 mod rates;
 mod view;
+mod workers;
 
 use std::time::Duration;
 
@@ -68,13 +69,14 @@ fn look(nodes: &Nodes) -> Result<Vec<Sample>, Failure> {
 }
 
 fn with_clients(row: Row) -> Sample {
-    let asked = row.admin.clone().filter(|_| row.status.is_some());
+    let asked = row.admin.clone().filter(|_| row.status.is_some() && !row.is_worker);
     let answer = asked.and_then(|at| ask_admin(at, "GET /dashboard/clients", TIMEOUT).ok());
     let clients: Option<Clients> =
         answer.filter(|(good, _)| *good).and_then(|(_, body)| serde_json::from_str(&body).ok());
     let Clients { clients, clients_total } = clients.unwrap_or_default();
     let clients = clients.into_iter().map(|client| (client.address(), client)).collect();
-    Sample { node: row.name(), status: row.status, closed: row.closed, clients, clients_total }
+    let (node, Row { status, closed, is_worker, .. }) = (row.name(), row);
+    Sample { node, status, closed, is_worker, clients, clients_total }
 }
 
 impl ClientCounts {

@@ -14,6 +14,7 @@ pub(super) struct Sample {
     pub(super) status: Option<NodeStatus>,
     /// The node is listening, but denies access.
     pub(super) closed: bool,
+    pub(super) is_worker: bool,
     /// The node's clients by address.
     pub(super) clients: BTreeMap<String, ClientCounts>,
     /// The total number of clients, including any that are not listed in `clients`.
@@ -115,6 +116,7 @@ mod tests {
         let status = NodeStatus { pid: 7, uptime_ms, ..NodeStatus::default() };
         let client = ClientCounts { received, ..ClientCounts::default() };
         Sample {
+            is_worker: false,
             node: "n1".to_string(),
             status: Some(status),
             clients: [("127.0.0.1:9".to_string(), client)].into(),

@@ -105,7 +105,13 @@ impl Samples {
     }
 
     fn as_tables(&self, looks: &[Sample], colours: bool, lines: usize) -> String {
-        let nodes = self.nodes(looks).text(colours);
+        let mut nodes = self.nodes(looks).text(colours);
+        let workers: Vec<&Sample> = looks.iter().filter(|look| look.is_worker).collect();
+        if !workers.is_empty() {
+            let rates =
+                workers.iter().filter_map(|look| of_node(look, self.before(look))).collect();
+            nodes += &format!("\n\n{}", super::workers::text(workers.len(), rates, colours));
+        }
         let clients = self.clients(looks);
         // Leave room for an empty line, a heading and the table's header.
         let room = lines.saturating_sub(nodes.lines().count() + 3);
@@ -137,7 +143,7 @@ impl Samples {
             right("memory"),
             right("cpu"),
         ]);
-        for look in looks {
+        for look in looks.iter().filter(|look| !look.is_worker) {
             let node = Cell::new(&look.node, Tone::Strong);
             let Some(NodeRates { did: figures, .. }) = of_node(look, self.before(look)) else {
                 table.remark(vec![node, without_status(look.closed)]);
@@ -254,6 +260,7 @@ mod tests {
             ("10.0.0.3:7", etcd),
         ];
         Sample {
+            is_worker: false,
             node: "n1".to_string(),
             status: Some(status),
             clients: clients.map(|(at, client)| (at.to_string(), client)).into(),

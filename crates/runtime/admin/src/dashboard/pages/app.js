@@ -9,6 +9,7 @@ import { groupNames, leading, membersOf } from "./members.js";
 import { patched } from "./news.js";
 import { showPlots, showTiles } from "./plots.js";
 import { loadServices, showServices, summarizeAll, withServices } from "./services.js";
+import { showWorkers, workerTroubles } from "./workers.js";
 import { openClients, closeClients } from "./clients.js";
 
 /** The links to the pages, by name. A service's link names its script, a module that exports `openPage` or `updatePage`. */
@@ -97,7 +98,7 @@ function pill(kind, text) {
 
 /** @param {object} cluster */
 function problems(cluster) {
-  return withServices(troubles(cluster), summarizeAll(services, cluster));
+  return withServices([...troubles(cluster), ...workerTroubles(cluster)], summarizeAll(services, cluster));
 }
 
 /** Shows the problems, coloured by severity, and then the leaders. */
@@ -144,6 +145,7 @@ function render() {
     showServices(byId("services"), summarizeAll(services, latest));
     showTiles(byId("tiles"), history, latest);
     showCluster(latest, history);
+    showWorkers(latest);
     showEvents(events.recent);
   } else if (current() === "figures") {
     showPlots(byId("plots"), history, latest);
