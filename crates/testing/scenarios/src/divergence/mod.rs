@@ -168,11 +168,23 @@ impl Run {
         self.world.up().map(|replica| replica.machine().error()).collect()
     }
 
+    /// Whether a majority still has one state. If the majority that has stopped a replica diverges
+    /// too, no state is fit to be copied, and the replica stays stopped.
+    fn has_majority(&self) -> bool {
+        let serving = self.world.up().filter(|replica| !replica.raft().is_quarantined());
+        let errors: Vec<u64> = serving.map(|replica| replica.machine().error()).collect();
+        let count = |error| errors.iter().filter(|other| *other == error).count();
+        errors.iter().any(|error| count(error) > self.world.ids().len() / 2)
+    }
+
     /// Whether every replica has compared its current state, and the alarms show the truth.
     fn is_settled(&self) -> bool {
         let Some(last) = self.world.leading(GROUP).map(|raft| raft.last()) else { return false };
         let errors = self.errors();
         let is_settled = |replica: &Replica<TallyServer>| {
+            if replica.raft().is_quarantined() {
+                return !self.has_majority();
+            }
             replica.is_serving()
                 && replica.applied() == last
                 && tally::is_settled(replica.findings(), last.index, &errors)
@@ -203,6 +215,9 @@ impl Run {
         // Late messages of the fault phase arrive first.
         self.run_until(self.world.now() + Duration::from_secs(10))?;
         self.settle()?;
+        if !self.stopped.is_empty() {
+            return Ok(());
+        }
         self.is_final_round = true;
         for (node, error) in tally::draw_errors(&mut self.random, &self.world.ids()) {
             self.world.request(node, Request::Corrupt(error))?;
@@ -287,7 +302,8 @@ mod tests {
     /// Runs a few seeds. Use `quorate sim` to run thousands.
     #[test]
     fn a_diverged_replica_of_a_group_is_noticed_and_rebuilt() {
-        for seed in 1..=30 {
+        // With seed 420, the majority diverges before it has rebuilt a stopped replica.
+        for seed in (1..=30).chain([420]) {
             run(seed, &RunOptions::default()).unwrap_or_else(|report| panic!("\n{report}"));
         }
     }
