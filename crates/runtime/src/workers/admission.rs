@@ -24,6 +24,8 @@ const INTERVAL: Duration = Duration::from_millis(50);
 const INTERVAL_PER_WORKER: Duration = Duration::from_millis(1);
 /// The maximum number of workers in one log entry.
 const BATCH_MAX: usize = 256;
+/// How long a worker waits for the members of a new cluster to see each other's builds.
+const LEVEL_TIMEOUT: Duration = Duration::from_secs(3);
 const REGISTRATION_BYTES_MAX: usize = 8 << 10;
 
 /// A worker that has sent its registration.
@@ -61,6 +63,7 @@ impl Admission {
 
     /// Serves a worker's link until it ends.
     pub(crate) async fn serve(self: Rc<Self>, worker: NodeId, channel: Channel) {
+        _ = tokio::time::timeout(LEVEL_TIMEOUT, self.level.reached(WORKERS)).await;
         let connection = Connection::new(worker, channel);
         self.links.run(&connection, |body| self.receive(&connection, &body)).await;
         let is_other = |worker: &Worker| !Rc::ptr_eq(&worker.connection, &connection);
