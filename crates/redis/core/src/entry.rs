@@ -103,6 +103,9 @@ pub(crate) enum Operation {
     Effects,
     /// The text of a read-only script that ran on one node, for the script cache.
     CacheScript,
+    /// A step in the life of a connection at a gateway: its claim and the step, in one string. Only
+    /// clusters with a placement table have gateways, and so this operation.
+    Relay,
 }
 
 /// The kinds of subscription, indexed by the number that represents them in the log.
@@ -221,7 +224,7 @@ impl Batch<'_> {
 }
 
 impl Operation {
-    const ALL: [Self; 12] = [
+    const ALL: [Self; 13] = [
         Self::Origin,
         Self::Command,
         Self::Multi,
@@ -234,6 +237,7 @@ impl Operation {
         Self::Touch,
         Self::Effects,
         Self::CacheScript,
+        Self::Relay,
     ];
 
     pub(crate) fn encode(self, strings: Args<'_>, out: &mut Vec<u8>) {

@@ -14,12 +14,16 @@
 //! | `store` | the state machine: applies each node's batches once and in order |
 //! | `skipping` | shows an entry to an operator, and removes commands from it |
 //! | `tags` | stores each client's last reply, for exactly-once retries |
+//! | `gateway` | the service of a node without a replica, which relays its clients |
+//! | `frames` | the protocol between a gateway and a replica |
 //! | `server` | the service of one node: connections, ordering, retries |
 //!
 //! Data types and their commands are in `quorate_keyspace`. Replication and sockets are also
 //! outside this crate.
 
 mod entry;
+mod frames;
+mod gateway;
 mod request;
 mod server;
 mod skipping;
@@ -27,6 +31,8 @@ mod store;
 mod tags;
 
 pub use entry::Addresses;
+pub use frames::Guards;
+pub use gateway::{Gateway, GatewayAction, GatewayConfig};
 pub use server::{
     Announcement, Config, ConnectionId, Counters, Limits, Message, Peer, Port, Position, Request,
     Response, Server,

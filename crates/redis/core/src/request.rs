@@ -43,6 +43,28 @@ pub(crate) struct Requests {
 }
 
 impl Requests {
+    /// Continues a connection whose input from `offset` on begins with `bytes`.
+    pub(crate) fn starting_at(offset: u64, bytes: &[u8]) -> Self {
+        Self { buffer: bytes.to_vec(), consumed: offset, ..Self::default() }
+    }
+
+    /// The stream offset at which the first request begins.
+    pub(crate) fn consumed(&self) -> u64 {
+        self.consumed
+    }
+
+    /// Drops the requests before `offset`, which another server has accepted, and shows each to `visit`.
+    pub(crate) fn skip_until(&mut self, offset: u64, mut visit: impl FnMut(&[&[u8]])) {
+        let limits = Limits { bulk_bytes: usize::MAX, is_anonymous: false };
+        while self.consumed < offset
+            && self.parse(limits) == Ok(true)
+            && self.end_of_first() <= offset
+        {
+            self.with_args(&mut visit);
+            self.pop();
+        }
+    }
+
     pub(crate) fn push(&mut self, bytes: &[u8]) {
         if self.start > self.len() {
             self.buffer.drain(..std::mem::take(&mut self.start));

@@ -77,7 +77,7 @@ fn spans(entry: &[u8]) -> Result<Vec<Span>, Malformed> {
     while !input.is_empty() {
         let start = position(&input);
         let text = match Operation::decode(&mut input, &mut strings)? {
-            Operation::Origin => continue,
+            Operation::Origin | Operation::Relay => continue,
             Operation::Multi => describe_transaction(&mut input)?,
             Operation::Command => printable(&strings),
             Operation::Watch if strings.is_empty() => "(skipped)".into(),

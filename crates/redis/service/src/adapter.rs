@@ -1,74 +1,30 @@
 //! Passes data between the client sockets and the Redis server.
 
 use std::collections::BTreeMap;
-use std::rc::Rc;
-use std::sync::Arc;
 
 use quorate_chain::Replica;
 use quorate_contracts::Time;
-use quorate_redis::{Config, ConnectionId, Request, Response, Server};
+use quorate_redis::{Config, Request, Response, Server};
 use quorate_runtime::chains::{ChainAdapter, Operation};
 use quorate_runtime::level::BOUNDED_WORK;
-use quorate_runtime::net::Port;
-use tokio::sync::{Notify, oneshot};
-use tokio::task::JoinHandle;
+use quorate_runtime::net::Channel;
+use tokio::sync::oneshot;
+use tokio::task::spawn_local;
 
-use super::output::OutputBudget;
+use super::connections::Connections;
 use super::replica::to_position;
-use super::sockets::{Socket, Sockets};
 use super::status::Report;
 
 pub(super) struct RedisAdapter {
     config: Config,
-    sockets: Rc<Sockets>,
-    acceptors: Vec<JoinHandle<()>>,
-    /// Sockets that have had replies queued during this event loop iteration.
-    unflushed: Vec<Rc<Socket>>,
+    connections: Connections,
     catching_up: BTreeMap<u64, oneshot::Sender<bool>>,
-    output: OutputBudget,
     has_started: bool,
 }
 
 impl RedisAdapter {
-    pub(super) fn start(
-        config: Config,
-        listeners: Vec<(quorate_redis::Port, Port)>,
-        output_bytes: usize,
-        waker: Arc<Notify>,
-    ) -> Self {
-        let sockets = Sockets::new(waker);
-        let acceptors = listeners.into_iter().map(|it| sockets.clone().accept(it)).collect();
-        let (unflushed, catching_up, has_started) = Default::default();
-        let output = OutputBudget::new(output_bytes);
-        Self { config, sockets, acceptors, unflushed, catching_up, output, has_started }
-    }
-
-    fn socket(&self, id: ConnectionId) -> Option<Rc<Socket>> {
-        self.sockets.open.borrow().get(&id).cloned()
-    }
-
-    /// Applies a response from the server. Returns `None` if the connection has closed.
-    fn apply(&mut self, response: Response) -> Option<()> {
-        match response {
-            Response::Send(id, bytes) => {
-                let (socket, length) = (self.socket(id)?, bytes.len());
-                socket.outbox.push_owned(bytes);
-                self.unflushed.push(socket);
-                self.output.add(length, &self.sockets);
-            }
-            Response::Close(id) => self.socket(id)?.outbox.close(),
-            Response::Throttle(id, is_throttled) => self.socket(id)?.throttle(is_throttled),
-            Response::AwaitWritable(id) => {
-                let (socket, sockets) = (self.socket(id)?, self.sockets.clone());
-                let resume = move || sockets.push(Request::Writable(id));
-                match self.output.must_pause(socket.outbox.backlog()) {
-                    true => socket.outbox.on_sent(resume),
-                    false => resume(),
-                }
-            }
-            Response::CaughtUp(number, has) => self.catching_up.remove(&number)?.send(has).ok()?,
-        }
-        Some(())
+    pub(super) fn new(config: Config, connections: Connections) -> Self {
+        Self { config, connections, catching_up: BTreeMap::new(), has_started: false }
     }
 }
 
@@ -77,7 +33,12 @@ impl ChainAdapter for RedisAdapter {
 
     fn start_service(&mut self, seed: u64) -> Server {
         if std::mem::replace(&mut self.has_started, true) {
-            self.sockets.open.borrow().values().for_each(|socket| socket.outbox.abort());
+            self.connections
+                .sockets
+                .open
+                .borrow()
+                .values()
+                .for_each(|socket| socket.outbox.abort());
             self.catching_up.clear();
         }
         Server::new(self.config.clone(), seed)
@@ -85,35 +46,53 @@ impl ChainAdapter for RedisAdapter {
 
     fn reach_level(&mut self, level: u32) {
         if level >= BOUNDED_WORK {
-            self.sockets.push(Request::Upgrade);
+            self.connections.sockets.push(Request::Upgrade);
         }
     }
 
     fn refuse(&mut self, operation: Operation) {
-        self.sockets.push(Request::Fatal(to_position(operation)));
+        self.connections.sockets.push(Request::Fatal(to_position(operation)));
+    }
+
+    fn set_accepting(&mut self, accepts: bool) {
+        self.connections.set_accepting(accepts);
+    }
+
+    fn serve_gateway(&mut self, channel: Channel) {
+        let sockets = self.connections.sockets.clone();
+        spawn_local(async move {
+            let id = sockets.next_id();
+            sockets.push(Request::Gateway(id));
+            sockets.serve_link(id, channel).await;
+        });
     }
 
     fn take_request(&mut self) -> Option<Vec<Request>> {
-        Some(self.sockets.requests.take()).filter(|requests| !requests.is_empty())
+        Some(self.connections.sockets.requests.take()).filter(|requests| !requests.is_empty())
     }
 
     fn reply(&mut self, response: Response) {
-        self.apply(response);
+        match response {
+            Response::CaughtUp(number, has) => {
+                _ = self.catching_up.remove(&number).map(|it| it.send(has))
+            }
+            _ => _ = self.connections.apply(response),
+        }
     }
 
     fn flush(&mut self) {
-        self.unflushed.drain(..).for_each(|socket| socket.outbox.flush());
+        self.connections.flush();
     }
 
     fn catch_up(&mut self, answer: oneshot::Sender<bool>) {
         let number = self.catching_up.last_key_value().map_or(0, |(last, _)| last + 1);
         self.catching_up.insert(number, answer);
-        self.sockets.push(Request::CatchUp(number));
+        self.connections.sockets.push(Request::CatchUp(number));
     }
 
     fn drain(&mut self) {
-        self.acceptors.iter().for_each(JoinHandle::abort);
-        self.sockets.push(Request::Drain);
+        self.connections.close_ports();
+        self.connections.sockets.push(Request::Drain);
     }
 
     fn is_busy(server: &Server) -> bool {
@@ -125,8 +104,9 @@ impl ChainAdapter for RedisAdapter {
     }
 
     fn status(&self, now: Time, replica: &Replica<Server>) -> Vec<u8> {
-        let unsent_bytes = self.output.enforce(&self.sockets) as u64;
-        let report = Report::new(now, replica, (unsent_bytes, self.output.disconnected()));
+        let unsent_bytes = self.connections.output.enforce(&self.connections.sockets) as u64;
+        let report =
+            Report::new(now, replica, (unsent_bytes, self.connections.output.disconnected()));
         serde_json::to_vec(&report).unwrap_or_default()
     }
 }

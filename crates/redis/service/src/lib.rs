@@ -7,6 +7,8 @@
 //! | `limits` | divides the service's share of memory and descriptors |
 //! | `replica` | the entry point of the child process |
 //! | `sockets` | accepts clients and reads their bytes |
+//! | `connections` | writes, throttles and closes sockets |
+//! | `gateway` | relays the clients while the node holds no replica |
 //! | `adapter` | carries bytes between the sockets and `quorate_redis::Server` |
 //! | `output` | bounds the unsent output of all clients |
 //! | `status` | status and metrics |
@@ -14,6 +16,8 @@
 
 mod adapter;
 mod config;
+mod connections;
+mod gateway;
 mod limits;
 mod output;
 mod replica;

@@ -5,13 +5,14 @@ use std::sync::{Arc, LazyLock};
 use std::time::Instant;
 
 use quorate_contracts::NodeId;
-use quorate_redis::{Addresses, Config as ServerConfig, Port as PortKind, Position};
+use quorate_redis::{Addresses, Config as ServerConfig, Guards, Port as PortKind, Position};
 use quorate_runtime::chains::{self, Marker, Operation, ReplicaContext};
 use quorate_runtime::net::{Limit, Port, PortOptions};
 use serde::{Deserialize, Serialize};
 
 use super::CHAIN;
 use super::adapter::RedisAdapter;
+use super::connections::Connections;
 use super::limits::ProcessLimits;
 use super::sockets::KEEPALIVE;
 
@@ -28,8 +29,17 @@ pub(super) struct Settings {
     pub(super) replicas_min: usize,
     pub(super) password: Option<Vec<u8>>,
     pub(super) allows_anonymous: bool,
+    pub(super) needs_tls: bool,
+    pub(super) needs_certificate: bool,
     pub(super) is_durable: bool,
     pub(super) limits: ProcessLimits,
+}
+
+impl Settings {
+    pub(super) fn guards(&self) -> Guards {
+        let Self { needs_tls, allows_anonymous, .. } = *self;
+        Guards { needs_tls, needs_password: self.password.is_some(), allows_anonymous }
+    }
 }
 
 /// Runs the Redis replica of the node that has started this process.
@@ -51,7 +61,7 @@ fn start(context: ReplicaContext) -> io::Result<RedisAdapter> {
     }
     let output_bytes = settings.limits.output_bytes as usize;
     let config = server_config(settings, context.marker);
-    Ok(RedisAdapter::start(config, ports, output_bytes, context.waker))
+    Ok(RedisAdapter::new(config, Connections::new(ports, output_bytes, context.waker)))
 }
 
 fn server_config(settings: Settings, marker: Marker) -> ServerConfig {
@@ -64,6 +74,8 @@ fn server_config(settings: Settings, marker: Marker) -> ServerConfig {
         replicas_min: settings.replicas_min,
         password: settings.password,
         allows_anonymous: settings.allows_anonymous,
+        needs_tls: settings.needs_tls,
+        needs_certificate: settings.needs_certificate,
         is_durable: settings.is_durable,
         process_id: std::process::id(),
         stopwatch_us: || STARTED.elapsed().as_micros() as u64,

@@ -23,6 +23,7 @@ use quorate_runtime::service::{
 use quorate_runtime::status::NodeStatus;
 use quorate_runtime::tls::{ClientCertificate, ClientTls};
 
+use super::gateway::{GatewayHandle, GatewaySetup};
 use super::limits::ProcessLimits;
 use super::replica::{PORTS, Settings};
 use super::status::Observer;
@@ -78,9 +79,17 @@ impl NodeService for Config {
         }
         let settings = settings(node, &config)?;
         Ok(Some(Box::new(move |node| {
+            let gateway = GatewaySetup {
+                ports: ports.iter().map(Port::try_clone).collect::<io::Result<_>>()?,
+                tls: tls.clone(),
+                guards: settings.guards(),
+                limits: settings.limits,
+            };
             let (setup, observer) = chain_setup(node, &config, settings)?;
             let setup = ChainSetup { ports, tls: config.tls.zip(tls), ..setup };
-            Ok(Box::new(RunningRedis(Chain::start(node, setup, observer)?)))
+            let chain = Chain::start(node, setup, observer)?;
+            let gateway = GatewayHandle::start(node, &chain, gateway);
+            Ok(Box::new(RunningRedis(chain, gateway)))
         })))
     }
 
@@ -128,6 +137,8 @@ fn settings(node: &OpenContext<'_>, config: &Config) -> Result<Settings, ConfigE
         password: config.read_password()?,
         allows_anonymous: config.allow_anonymous
             || config.tls.as_ref().is_some_and(needs_certificate),
+        needs_tls: config.tls.is_some(),
+        needs_certificate: config.tls.as_ref().is_some_and(needs_certificate),
         is_durable: config.durability == Durability::Always,
         limits: ProcessLimits::new(config, node.budgets.share(CHAIN.name)),
     })
@@ -156,9 +167,17 @@ fn chain_setup(
     Ok((setup, Observer::new(&settings, config.durability, node.budgets)))
 }
 
-struct RunningRedis(Chain);
+struct RunningRedis(Chain, GatewayHandle);
 
 impl Running for RunningRedis {
+    fn close(&self) {
+        self.1.close();
+    }
+
+    fn flush(&self) -> LocalFuture<'_, ()> {
+        Box::pin(self.1.flush())
+    }
+
     fn back_up<'a>(&'a self, status: &'a NodeStatus) -> LocalFuture<'a, io::Result<Option<File>>> {
         Box::pin(self.0.back_up(status))
     }

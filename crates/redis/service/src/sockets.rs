@@ -22,6 +22,8 @@ pub(super) const KEEPALIVE: Duration = Duration::from_secs(300);
 
 pub(super) struct Socket {
     pub(super) outbox: Rc<Outbox>,
+    /// Whether the socket connects a gateway with a replica.
+    is_link: bool,
     is_throttled: Cell<bool>,
     resumed: Notify,
 }
@@ -39,6 +41,16 @@ pub(super) struct Sockets {
 }
 
 impl Socket {
+    /// A link does not wait for its output to be read, since the other node may have failed.
+    pub(super) fn close(&self) {
+        if self.is_link {
+            self.outbox.flush();
+            self.outbox.abort();
+        } else {
+            self.outbox.close();
+        }
+    }
+
     pub(super) fn throttle(&self, is_throttled: bool) {
         self.is_throttled.set(is_throttled);
         self.resumed.notify_one();
@@ -66,16 +78,31 @@ impl Sockets {
 
     async fn serve(self: Rc<Self>, accepted: Accepted, port: PortKind) {
         let Some((channel, peer, _slot)) = Box::pin(open(accepted, port)).await else { return };
+        let id = self.next_id();
+        self.push(Request::Connected(id, Box::new(peer)));
+        self.run(id, channel, false).await;
+    }
+
+    pub(super) fn next_id(&self) -> ConnectionId {
         self.last_id.update(|id| id + 1);
-        let id = ConnectionId(self.last_id.get());
-        let outbox = Outbox::start_alone(channel.clone(), BACKLOG_BYTES_MAX);
+        ConnectionId(self.last_id.get())
+    }
+
+    /// Serves a connection between a gateway and a replica, at either end.
+    pub(super) async fn serve_link(self: Rc<Self>, id: ConnectionId, channel: Channel) {
+        self.run(id, Rc::new(channel), true).await;
+    }
+
+    async fn run(self: Rc<Self>, id: ConnectionId, channel: Rc<Channel>, is_link: bool) {
+        let limit = if is_link { usize::MAX } else { BACKLOG_BYTES_MAX };
+        let outbox = Outbox::start_alone(channel.clone(), limit);
         let socket = Rc::new(Socket {
             outbox: outbox.clone(),
+            is_link,
             is_throttled: Cell::new(false),
             resumed: Notify::new(),
         });
         self.open.borrow_mut().insert(id, socket.clone());
-        self.push(Request::Connected(id, Box::new(peer)));
         let sockets = self.clone();
         let reader = spawn_local(async move {
             match sockets.read(id, &channel, &socket).await {
@@ -125,5 +152,6 @@ async fn open(accepted: Accepted, port: PortKind) -> Option<(Rc<Channel>, Peer, 
     let remote = accepted.peer;
     let (channel, slot) = accepted.into_channel().await?;
     let local = channel.socket().local_addr().ok()?;
-    Some((Rc::new(channel), Peer { remote, local, port }, slot))
+    let has_certificate = channel.peer_certificate().is_some();
+    Some((Rc::new(channel), Peer { remote, local, port, has_certificate }, slot))
 }

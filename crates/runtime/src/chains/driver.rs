@@ -77,6 +77,13 @@ fn standard_input() -> io::Result<OwnedFd> {
     io::stdin().as_fd().try_clone_to_owned()
 }
 
+/// A Unix socket from a relay is used like a TCP socket.
+fn into_channel(socket: OwnedFd) -> io::Result<Channel> {
+    let socket = std::net::TcpStream::from(socket);
+    socket.set_nonblocking(true)?;
+    Ok(Channel::plain(tokio::net::TcpStream::from_std(socket)?))
+}
+
 async fn run<F: ChainAdapter>(
     name: ChainName,
     node: Rc<Link>,
@@ -297,6 +304,14 @@ impl<F: ChainAdapter> ReplicaProcess<F> {
             NodeMessage::Update(update) => self.driver.update(now, update),
             NodeMessage::Members(addresses) => self.driver.env().members.dial(addresses),
             NodeMessage::Connection(member) => _ = fd.map(|socket| self.listen(member, socket)),
+            NodeMessage::Gateway => {
+                if let Some(Ok(channel)) = fd.filter(|_| !self.is_stopping).map(into_channel) {
+                    self.driver.env_mut().adapter.serve_gateway(channel);
+                }
+            }
+            NodeMessage::Accept(accepts) => {
+                self.driver.env_mut().adapter.set_accepting(accepts && !self.is_stopping);
+            }
             NodeMessage::Level(level) => self.reach_level(level),
             NodeMessage::MemberIsBusy(member) => {
                 self.inbounds.get(&member).inspect(|inbound| inbound.record_arrival());
@@ -332,11 +347,9 @@ impl<F: ChainAdapter> ReplicaProcess<F> {
         Ok(self)
     }
 
-    /// Reads from a member. A Unix socket from a relay is read like a TCP socket.
+    /// Reads from a member.
     fn listen(&mut self, member: NodeId, socket: OwnedFd) -> io::Result<()> {
-        let socket = std::net::TcpStream::from(socket);
-        socket.set_nonblocking(true)?;
-        let channel = Channel::plain(tokio::net::TcpStream::from_std(socket)?);
+        let channel = into_channel(socket)?;
         let inbound = Rc::new(Inbound::new(member));
         self.inbounds.insert(member, inbound.clone());
         spawn_local(listen_on_lane(channel, inbound, self.inbox.clone(), SILENCE));

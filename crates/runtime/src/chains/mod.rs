@@ -14,6 +14,7 @@
 //! | `mod` | node | the interface for services; messages about replicas between members |
 //! | `supervisor` | node | starts, watches and restarts the process |
 //! | `route` | node | where the node sends its clients |
+//! | `gateways` | node | who accepts clients; connections from nodes without a replica |
 //! | `protocol` | both | the messages between the two |
 //! | `certificates` | both | passes certificates to the process |
 //! | `marker` | both | shared memory that says which operation the process died of |
@@ -27,6 +28,7 @@ mod certificates;
 mod directory;
 mod driver;
 mod environment;
+mod gateways;
 mod marker;
 mod memory;
 mod protocol;
@@ -54,7 +56,7 @@ use crate::child::descriptor;
 use crate::groups::{Administered, Shared};
 use crate::level::BOUNDED_WORK;
 use crate::members::Lane;
-use crate::net::Port;
+use crate::net::{Channel, Port};
 use crate::service::StartContext;
 use crate::status::NodeStatus;
 use crate::tls::{ClientTls, Reloadable};
@@ -92,6 +94,12 @@ pub trait ChainAdapter: 'static {
 
     /// Tells the service not to execute an operation, because a process has died of it.
     fn refuse(&mut self, operation: Operation);
+
+    /// Begins or ceases to accept clients on the ports. A new adapter does not accept.
+    fn set_accepting(&mut self, accepts: bool);
+
+    /// Serves the clients that another node relays over this connection.
+    fn serve_gateway(&mut self, channel: Channel);
 
     /// Takes the client input that has arrived since the last call.
     fn take_request(&mut self) -> Option<<Self::Service as Service>::Request>;
@@ -235,6 +243,7 @@ impl Chain {
             chain.share_certificates(Peers::Members, tls.as_server(), loaded)?;
         }
         chain.connect(node);
+        chain.follow_route();
         spawn_local(chain.supervisor.clone().supervise(chain.directory.exists()));
         Ok(chain)
     }

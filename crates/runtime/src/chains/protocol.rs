@@ -25,6 +25,10 @@ pub(super) enum NodeMessage {
     Members(BTreeMap<NodeId, String>),
     /// The descriptor is a connection from this member.
     Connection(NodeId),
+    /// The descriptor is a connection from a gateway.
+    Gateway,
+    /// Whether the process accepts clients on the ports.
+    Accept(bool),
     /// The cluster has reached this level.
     Level(u32),
     MemberIsBusy(NodeId),
@@ -37,6 +41,7 @@ pub(super) enum NodeMessage {
 }
 
 wire_format!(enum NodeMessage {
+    20 => Gateway, 21 => Accept(accepts),
     1 => Start(start), 2 => Certificates(peers), 3 => Update(update), 4 => Members(addresses),
     5 => Connection(member), 6 => Level(level), 7 => MemberIsBusy(member), 8 => Fatal(operation),
     9 => BackUp(number), 10 => Stop,

@@ -102,6 +102,12 @@ impl Supervisor {
         self.used.notify_one();
     }
 
+    pub(super) fn pass_gateway(&self, socket: Rc<OwnedFd>) {
+        if let Some(link) = &self.state.borrow().link {
+            link.offer(&NodeMessage::Gateway, vec![socket]);
+        }
+    }
+
     pub(super) fn pass_certificates(&self, peers: Peers, copies: Vec<Rc<OwnedFd>>) {
         let mut state = self.state.borrow_mut();
         state
@@ -196,7 +202,7 @@ impl Supervisor {
 
     async fn pause(&self, delay: Duration) {
         let mut refusals = JoinSet::new();
-        if delay >= LONG_DELAY {
+        if delay >= LONG_DELAY && self.route.borrow().is_local {
             for port in self.ports().into_iter().flatten() {
                 refusals.spawn_local(port.accept(drop));
             }
@@ -245,6 +251,7 @@ impl Supervisor {
         let backups = state.backups.keys().copied().map(NodeMessage::BackUp);
         let orders = known.into_iter().chain(fatal).chain(backups);
         orders.for_each(|order| link.send(&order, Vec::new()));
+        link.send(&NodeMessage::Accept(self.route.borrow().is_local), Vec::new());
         for (member, socket) in std::mem::take(&mut state.connections) {
             link.send(&NodeMessage::Connection(member), vec![socket]);
         }

@@ -99,6 +99,12 @@ impl Port {
         Ok(Self { listener, who, options: PortOptions::default() })
     }
 
+    /// Returns another handle to the same listener, with the same options.
+    pub fn try_clone(&self) -> io::Result<Self> {
+        let Self { listener, who, options } = self;
+        Ok(Self { listener: listener.try_clone()?, who, options: options.clone() })
+    }
+
     /// Returns the listener, for a child process to accept on.
     pub fn into_descriptor(self) -> OwnedFd {
         self.listener.into()

@@ -72,6 +72,7 @@ fn run(scenario: &str, seed: u64, nodes: Option<u64>) -> Result<Summary, Box<Rep
     match scenario {
         chain::NAME => chain::run(seed, &options),
         chain::redis::NAME => chain::redis::run(seed, &options),
+        chain::redis::GATEWAY_NAME => chain::redis::run_with_gateways(seed, &options),
         chain::on_views::NAME => chain::on_views::run(seed, &options),
         chain::durability::NAME => chain::durability::run(seed, &options),
         chain::shared_lease::NAME => chain::shared_lease::run(seed, &options),

@@ -64,6 +64,8 @@ pub enum Sim {
     ChainSharedLease(Storm),
     /// Test Redis under faults with pipelines, transactions, retries, blocking pops and Pub/Sub
     Redis(Recorded),
+    /// Test Redis clients at gateways, whose connections move between replicas under faults
+    RedisGateway(Recorded),
     /// Test the membership, coordination and key-value services on a shared log under faults
     Together(Storm),
     /// Test that MapReduce jobs produce correct output and counters under faults
@@ -173,6 +175,9 @@ impl Sim {
                 storm.run(chain::shared_lease::NAME, None, &chain::shared_lease::run)
             }
             Self::Redis(recorded) => recorded.run(chain::redis::NAME, &chain::redis::run),
+            Self::RedisGateway(recorded) => {
+                recorded.run(chain::redis::GATEWAY_NAME, &chain::redis::run_with_gateways)
+            }
             Self::Together(storm) => storm.run(all_services::NAME, None, &all_services::run),
             Self::Jobs(storm) => storm.run(jobs::NAME, None, &jobs::run),
             Self::JobsLab(tests) => tests.run(jobs::labs::NAME, jobs::labs::CATALOGUE),

@@ -56,8 +56,11 @@ impl Buffers {
 impl Server {
     /// How much input a connection that waits may buffer.
     pub(super) fn input_bytes_max(&self) -> usize {
-        let is_scarce = self.buffers.input_bytes > self.config.limits.buffer_bytes / 2;
-        if is_scarce { SCARCE_INPUT_BYTES_MAX } else { INPUT_BYTES_MAX }
+        if self.is_input_scarce() { SCARCE_INPUT_BYTES_MAX } else { INPUT_BYTES_MAX }
+    }
+
+    pub(super) fn is_input_scarce(&self) -> bool {
+        self.buffers.input_bytes > self.config.limits.buffer_bytes / 2
     }
 
     /// Whether connections must wait for the next round, so that the driver can send the output.
@@ -86,10 +89,14 @@ impl Server {
         )
     }
 
+    pub(super) fn has_room_for_messages(&self) -> bool {
+        self.buffers.output_bytes / 2 <= self.config.limits.reply_bytes
+    }
+
     /// Queues a message for a subscriber or monitor. At the output limit, the client is
     /// disconnected, as in Redis.
     pub(super) fn push_message(&mut self, id: ConnectionId, write: impl FnOnce(&mut Connection)) {
-        let has_room = self.buffers.output_bytes / 2 <= self.config.limits.reply_bytes;
+        let has_room = self.has_room_for_messages();
         let mut added = 0;
         self.update(id, |connection| {
             if !has_room || connection.is_closing {

@@ -89,7 +89,7 @@ impl Server {
             self.abandon_reading();
         }
         if !self.is_serving() || self.pipeline.session().is_none() {
-            self.end_session();
+            self.end_session(out);
         }
         if self.chain.head != Some(self.config.node) {
             return;
@@ -104,7 +104,8 @@ impl Server {
 
     /// Ends this node's session. This is necessary when the node misses entries, because it no
     /// longer knows the state of its clients' writes, watches and subscriptions.
-    pub(super) fn end_session(&mut self) {
+    pub(super) fn end_session(&mut self, out: &mut Outputs) {
+        self.close_links(out);
         self.close_where(|it| it.peer.port == Port::Data && it.depends_on_session());
         self.pipeline.restart(None);
         let next = SessionId(self.random.next_u64() | 1);
@@ -112,14 +113,14 @@ impl Server {
     }
 
     /// Checks whether this node's session has opened or ended.
-    pub(super) fn check_session(&mut self, store: &Store) {
+    pub(super) fn check_session(&mut self, store: &Store, out: &mut Outputs) {
         let Some(newest) = store.sessions().get(&self.config.node) else { return };
         let has_opened = self.chain.opening.take_if(|(id, _)| *id == newest.id).is_some();
         if has_opened {
             self.pipeline.restart(Some(newest.id));
         }
         if self.pipeline.session().is_some_and(|id| id != newest.id || !newest.is_open) {
-            self.end_session();
+            self.end_session(out);
         }
     }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 use quorate_contracts::Time;
 use quorate_keyspace::{Args, Reply};
 
+use super::relay::Relay;
 use super::transaction::Transaction;
 use super::{ConnectionId, Peer};
 use crate::entry::Origin;
@@ -44,6 +45,8 @@ pub(super) enum Wait {
     Script,
     /// Waits for the connection's own read-only script.
     OwnScript,
+    /// Waits until the client's gateway has confirmed earlier output.
+    Gateway,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -67,6 +70,7 @@ pub(super) struct Labels {
 pub(super) struct Connection {
     pub(super) id: ConnectionId,
     pub(super) peer: Peer,
+    pub(super) relay: Option<Box<Relay>>,
     pub(super) requests: Requests,
     /// Replies that have not been passed to the driver yet.
     pub(super) reply: Reply,
@@ -124,6 +128,7 @@ impl Connection {
         Self {
             id,
             peer,
+            relay: None,
             requests: Requests::default(),
             reply: Reply::default(),
             wait: Wait::Nothing,
@@ -200,7 +205,7 @@ impl Connection {
     }
 
     pub(super) fn refuse_writes(&mut self) {
-        self.writes_refused_until = self.requests.end();
+        self.writes_refused_until = self.requests.end().max(1);
         self.resume(Wait::Pipeline);
     }
 

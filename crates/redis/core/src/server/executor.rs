@@ -6,6 +6,7 @@ use quorate_contracts::{Object, ReadOptions, ServiceOutput};
 use super::connection::{Access, Connection, Wait};
 use super::{ConnectionId, Outputs, Reader, Response, Server};
 use crate::Store;
+use crate::frames::ToGateway;
 use crate::request::{Limits, Requests};
 
 /// After sending this many bytes, the server waits for the driver to confirm that the client is
@@ -63,7 +64,10 @@ impl Turn<'_> {
         if turn.connection.is_closing {
             turn.send_replies();
             turn.reset();
-            turn.respond(Response::Close(id));
+            match turn.connection.relay {
+                Some(_) => turn.close_relayed(),
+                None => turn.respond(Response::Close(id)),
+            }
         } else {
             server.connections.insert(id, taken);
         }
@@ -72,6 +76,9 @@ impl Turn<'_> {
     pub(super) fn run(server: &mut Server, id: ConnectionId, store: &Store, out: &mut Outputs) {
         Self::with(server, id, store, out, |turn| {
             turn.connection.is_runnable = false;
+            if turn.connection.relay.is_some() {
+                turn.begin_relayed_turn();
+            }
             let mut requests = std::mem::take(&mut turn.connection.requests);
             turn.run_commands(&mut requests);
             turn.connection.requests = requests;
@@ -127,7 +134,13 @@ impl Turn<'_> {
         self.request_end = requests.end_of_first();
         let reply = &mut self.connection.reply;
         reply.limit = reply.bytes.len().saturating_add(self.server.config.limits.reply_bytes);
+        let logged = |it: &Connection| it.in_flight - it.unconfirmed;
+        let before = logged(self.connection);
+        self.connection.relay.iter_mut().for_each(|relay| relay.request_end = self.request_end);
         requests.with_args(|args| self.dispatch(args)).map_err(Stop::Wait)?;
+        if self.connection.relay.is_some() {
+            self.note_relayed(requests.consumed(), logged(self.connection) > before);
+        }
         Ok(true)
     }
 
@@ -143,7 +156,9 @@ impl Turn<'_> {
     fn check_protected_mode(&self) -> Result<(), Stop> {
         let is_local = self.connection.peer.remote.ip().to_canonical().is_loopback();
         let is_open = self.default_access() == Access::Authenticated;
-        if is_open && !is_local && !self.server.config.allows_anonymous {
+        let gateway_allows =
+            self.connection.relay.as_ref().is_none_or(|it| it.guards.allows_anonymous);
+        if is_open && !is_local && !(self.server.config.allows_anonymous && gateway_allows) {
             return Err(PROTECTED.into());
         }
         Ok(())
@@ -205,7 +220,7 @@ impl Turn<'_> {
             return Err(self.wait_for_script());
         }
         if self.server.accepts_writes() {
-            return Ok(());
+            return self.require_resumable();
         }
         self.server.held_writers.insert(self.connection.id);
         Err(Stop::Wait(Wait::Pipeline))
@@ -226,11 +241,14 @@ impl Turn<'_> {
         self.server.buffers.count_output(self.connection.reply.bytes.len().saturating_sub(counted));
         if is_held {
             self.connection.pushed_bytes = self.connection.reply.bytes.len();
-        } else if !self.connection.reply.bytes.is_empty() {
+        } else if !self.connection.reply.bytes.is_empty() || self.connection.relay.is_some() {
             let bytes = std::mem::take(&mut self.connection.reply.bytes);
             self.connection.sent_bytes += bytes.len();
             self.server.statistics.counters.output_bytes += bytes.len() as u64;
-            self.respond(Response::Send(self.connection.id, bytes));
+            match self.connection.relay {
+                Some(_) => self.send_checkpoint(bytes),
+                None => self.respond(Response::Send(self.connection.id, bytes)),
+            }
         }
     }
 
@@ -257,7 +275,14 @@ impl Turn<'_> {
         }
     }
 
+    /// A gateway is throttled by the checkpoints, which say how much it may send.
     fn respond(&mut self, response: Response) {
-        self.out.push(ServiceOutput::Reply(response));
+        match (&self.connection.relay, response) {
+            (None, response) => self.out.push(ServiceOutput::Reply(response)),
+            (Some(relay), Response::AwaitWritable(_)) => {
+                self.server.gateways.send(relay, &ToGateway::AwaitWritable);
+            }
+            (Some(_), _) => {}
+        }
     }
 }

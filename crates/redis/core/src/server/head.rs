@@ -66,12 +66,22 @@ impl Head {
 struct HeadHooks<'a> {
     config: &'a Config,
     fatal: &'a VecDeque<Position>,
+    batch: &'a Batch<'a>,
     position: Position,
 }
 
+/// A relayed request keeps its position when another replica proposes it again.
+fn position(batch: &Batch<'_>, offset: usize, execution: &Execution) -> Position {
+    let [node, session, batch, operation] = match execution.relayed() {
+        Some((ticket, end, at)) => [u64::MAX - at as u64, ticket.session, ticket.connection, end],
+        None => [batch.node.0, batch.session.0, batch.number, offset as u64],
+    };
+    Position { node, session, batch, operation }
+}
+
 impl ExecutionHooks for HeadHooks<'_> {
-    fn begin(&mut self, offset: usize) {
-        self.position.operation = offset as u64;
+    fn begin(&mut self, offset: usize, execution: &Execution) {
+        self.position = position(self.batch, offset, execution);
         (self.config.executing)(Some(self.position));
     }
 
@@ -165,15 +175,9 @@ impl Server {
         store: &mut Store,
         events: &mut Vec<Event>,
     ) -> Result<bool, Malformed> {
-        let position = |operation: usize| Position {
-            node: batch.node.0,
-            session: batch.session.0,
-            batch: batch.number,
-            operation: operation as u64,
-        };
         loop {
             if let Some((script, span)) = work.script.take() {
-                (self.config.executing)(Some(position(span.start)));
+                (self.config.executing)(Some(position(batch, span.start, &work.execution)));
                 match self.continue_script(script, is_last, store, events) {
                     Ok(output) => work.replace(span, &output, batch, store)?,
                     Err(script) => {
@@ -185,8 +189,8 @@ impl Server {
                     }
                 }
             }
-            let mut hooks =
-                HeadHooks { config: &self.config, fatal: &self.head.fatal, position: position(0) };
+            let (config, fatal) = (&self.config, &self.head.fatal);
+            let mut hooks = HeadHooks { config, fatal, batch, position: Position::default() };
             match work.execution.run(store, batch.operations, events, &mut hooks)? {
                 Some(intercepted) => self.begin_script(work, intercepted, batch, store)?,
                 None => return Ok(true),

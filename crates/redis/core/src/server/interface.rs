@@ -22,6 +22,10 @@ pub struct Config {
     pub password: Option<Vec<u8>>,
     /// Whether clients from other hosts may connect while the default user has no password.
     pub allows_anonymous: bool,
+    /// Whether the ports use TLS. A gateway must then use it too.
+    pub needs_tls: bool,
+    /// Whether the ports require a certificate, which a gateway's client then needs too.
+    pub needs_certificate: bool,
     /// Whether a write is on disk when it is acknowledged.
     pub is_durable: bool,
     /// The process id that `INFO` reports.
@@ -89,6 +93,8 @@ impl Config {
             replicas_min: 1,
             password: None,
             allows_anonymous: false,
+            needs_tls: false,
+            needs_certificate: false,
             is_durable: true,
             process_id: 0,
             stopwatch_us: || 0,
@@ -100,7 +106,7 @@ impl Config {
     }
 }
 
-/// Identifies a connection. The driver never reuses an id.
+/// Identifies a connection. The driver counts them from 1, and never reuses an id.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct ConnectionId(pub u64);
 
@@ -122,6 +128,8 @@ pub struct Peer {
     pub local: SocketAddr,
     /// The port's protocol.
     pub port: Port,
+    /// Whether the client has shown a valid certificate.
+    pub has_certificate: bool,
 }
 
 /// A socket event or another input from the driver.
@@ -129,6 +137,8 @@ pub struct Peer {
 pub enum Request {
     /// A client connected.
     Connected(ConnectionId, Box<Peer>),
+    /// A gateway connected. The other requests and responses apply to it as to a client.
+    Gateway(ConnectionId),
     /// The client sent bytes.
     Received(ConnectionId, Bytes),
     /// The client has closed its sending side. Any complete requests that it has already sent are

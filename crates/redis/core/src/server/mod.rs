@@ -21,6 +21,7 @@
 //! | `chain` | this node's session, and the head's duties |
 //! | `head`, `uncommitted` | executes batches before they are logged; holds replies that depend on them |
 //! | `scripts` | long scripts, `BUSY` and `SCRIPT KILL`; read-only scripts |
+//! | `relay` | the clients of gateways |
 //! | `buffers` | limits the input and output of all clients together |
 //! | `transaction`, `blocking`, `pubsub` | `MULTI` and `WATCH`; blocking commands; subscriptions |
 //! | `local`, `clients`, `info`, `statistics`, `sentinel` | commands that are not replicated |
@@ -38,6 +39,7 @@ mod interface;
 mod local;
 mod pipeline;
 mod pubsub;
+mod relay;
 mod results;
 mod scripts;
 mod sentinel;
@@ -70,6 +72,8 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often connections are checked for write timeouts and idleness.
 const SWEEP_EVERY: Duration = Duration::from_secs(1);
 
+const TOO_MANY_CLIENTS: &str = "ERR max number of clients reached";
+
 type Outputs = Vec<ServiceOutput<Server>>;
 
 /// The service of one node.
@@ -92,6 +96,7 @@ pub struct Server {
     uncommitted: uncommitted::Uncommitted,
     scripts: scripts::Scripts,
     buffers: buffers::Buffers,
+    gateways: relay::Gateways,
     waiters: blocking::Waiters,
     subscribers: pubsub::Subscribers,
     monitors: BTreeSet<ConnectionId>,
@@ -113,6 +118,8 @@ enum Reader {
     /// All subscribers and blocked clients. Without a barrier, they would not notice that their
     /// node is cut off from the chain.
     Listeners,
+    /// The heartbeats for gateways, which must cease on such a node.
+    Gateways,
 }
 
 impl Server {
@@ -137,6 +144,7 @@ impl Server {
             held_writers: BTreeSet::new(),
             barriers: FxHashMap::default(),
             next_barrier: RequestId(0),
+            gateways: Default::default(),
             waiters: Default::default(),
             subscribers: Default::default(),
             monitors: BTreeSet::new(),
@@ -184,8 +192,15 @@ impl Server {
         self.select(matches).into_iter().for_each(|id| self.update(id, Connection::close));
     }
 
-    fn handle(&mut self, request: Request, out: &mut Outputs) {
+    fn handle(&mut self, request: Request, store: &Store, out: &mut Outputs) {
         match request {
+            Request::Gateway(id) => self.accept_link(id, out),
+            Request::Received(id, bytes) if self.gateways.is_link(id) => {
+                self.receive_frames(id, &bytes, store, out);
+            }
+            Request::Ended(id) | Request::Closed(id) if self.gateways.is_link(id) => {
+                self.close_link(id, out);
+            }
             Request::Connected(id, peer) => self.accept(id, *peer),
             Request::Received(id, bytes) => {
                 self.statistics.counters.input_bytes += bytes.len() as u64;
@@ -199,7 +214,10 @@ impl Server {
             Request::CatchUp(number) => {
                 self.start_barrier(Reader::Driver(number), ReadOptions::default(), out);
             }
-            Request::Drain => self.is_draining = true,
+            Request::Drain => {
+                self.is_draining = true;
+                self.close_links(out);
+            }
             Request::Upgrade => self.is_upgraded = true,
             Request::Fatal(position) => self.head.remember_fatal(position),
         }
@@ -208,10 +226,14 @@ impl Server {
     fn accept(&mut self, id: ConnectionId, peer: Peer) {
         self.statistics.counters.connections_received += 1;
         self.connections.insert(id, Box::new(Connection::new(id, peer, self.now)));
-        if self.connections.len() > self.settings.clients_max.min(self.config.limits.clients) {
+        if self.connections.len() > self.clients_max() {
             self.statistics.counters.connections_rejected += 1;
-            self.update(id, |connection| connection.fail("ERR max number of clients reached"));
+            self.update(id, |connection| connection.fail(TOO_MANY_CLIENTS));
         }
+    }
+
+    fn clients_max(&self) -> usize {
+        self.settings.clients_max.min(self.config.limits.clients)
     }
 
     fn start_barrier(&mut self, reader: Reader, options: ReadOptions, out: &mut Outputs) {
@@ -233,8 +255,10 @@ impl Server {
                 out.push(ServiceOutput::Reply(Response::CaughtUp(number, has_passed)));
             }
             Some((Reader::Listeners, _)) if !has_passed => {
-                self.close_where(Connection::is_listening)
+                self.close_links(out);
+                self.close_where(Connection::is_listening);
             }
+            Some((Reader::Gateways, _)) => self.finish_confirming(has_passed),
             Some((Reader::Listeners, _)) | None => {}
         }
     }
@@ -246,6 +270,7 @@ impl Server {
         }
         self.run_script_timers(store, out);
         self.run_chain_timers(store, out);
+        self.run_link_timers(store, out);
         self.pipeline.propose(self.now, out);
     }
 
@@ -302,7 +327,7 @@ impl Server {
                     self.close_where(|it| it.user.as_bytes() == name);
                 }
             }
-            Applied::Session => self.check_session(store),
+            Applied::Session => self.check_session(store, out),
             Applied::Expiry => self.chain.allow_expiry(self.now),
             Applied::Skipped => {}
         }
@@ -376,6 +401,7 @@ impl Service for Server {
             (self.pipeline.deadline(), "writes must be proposed"),
             (self.chain.deadline(), "a session or an expiry must be proposed"),
             (self.scripts.deadline(), "a long script needs attention"),
+            (self.gateways.deadline(), "gateways need a heartbeat"),
             (self.next_round(), "connections are ready to run"),
             (self.waiters.deadline(), "a blocked client times out"),
             ((!self.connections.is_empty()).then_some(self.sweep_at), "connections are checked"),
@@ -393,10 +419,14 @@ impl Service for Server {
                 self.set_clock(unix_ms);
                 self.schedule_expiry(store);
             }
-            ServiceInput::Requested(all) => all.into_iter().for_each(|it| self.handle(it, out)),
-            ServiceInput::Applied { id, outcome, events, .. } => {
+            ServiceInput::Requested(all) => {
+                all.into_iter().for_each(|it| self.handle(it, store, out))
+            }
+            ServiceInput::Applied { at, id, outcome, events } => {
                 self.finish_entry(id, outcome, store, out);
                 self.react_to(events, store);
+                self.gateways.backlog.record(at.index, events, store.has_relayed_clients());
+                self.refresh_checkpoints();
                 self.schedule_expiry(store);
             }
             ServiceInput::ReadReady { id } => self.finish_barrier(id, true, out),
@@ -419,9 +449,11 @@ impl Service for Server {
                 self.settings = Default::default();
                 self.settings.refresh(store.keyspace());
                 self.close_where(|it| !store.keyspace().users().exists(&it.user));
-                self.end_session();
+                self.gateways.backlog.clear();
+                self.end_session(out);
             }
         }
         self.run_turns(store, out);
+        self.gateways.flush(out);
     }
 }

@@ -3,13 +3,16 @@
 
 use std::time::Duration;
 
-use quorate_contracts::{NodeId, Proposal, ProposalQueue, RequestId, ServiceOutput, Time};
+use quorate_contracts::{
+    NodeId, Proposal, ProposalQueue, RequestId, ServiceOutput, Time, WireFormat,
+};
 use quorate_keyspace::{Args, Command, Protocol, Route};
 
 use super::blocking::RetryRound;
 use super::connection::{Connection, OwnedArgs};
 use super::{ConnectionId, Outputs};
 use crate::entry::{Batch, Entry, Operation, SessionId, key_hash};
+use crate::store::{Claim, RelayStep};
 
 /// A batch stops accepting operations once it reaches this size.
 const BATCH_BYTES: usize = 256 << 10;
@@ -37,6 +40,15 @@ pub(super) enum Pending {
     /// Send the reply, or keep the client blocked. If this was the last retry in a wave, start the
     /// next wave.
     Blocking(Option<Box<RetryRound>>),
+    /// Continue a connection that another replica has served.
+    Resumption,
+}
+
+impl Pending {
+    /// Whether the operation is a client's request, which must not run twice.
+    fn is_request(&self) -> bool {
+        matches!(self, Self::Reply(_) | Self::Transaction(_) | Self::Blocking(_))
+    }
 }
 
 /// The batch that is being filled.
@@ -84,6 +96,10 @@ impl OpenBatch {
     pub(super) fn push_command(&mut self, command: &Command, args: Args<'_>) {
         self.touch_keys(command, args);
         self.push(Operation::Command, args);
+    }
+
+    pub(super) fn push_relay_step(&mut self, claim: Claim, step: RelayStep) {
+        self.push(Operation::Relay, &[&(claim, step).encoded()]);
     }
 
     /// Records the keys that a command may modify. This includes read commands, because they delete
@@ -179,6 +195,11 @@ impl Pipeline {
         // The origin can be reused while a reply is pending, because the connection cannot switch
         // users during that time.
         self.open.origin = origin.filter(|_| matches!(pending, Pending::Reply(_)));
+        if let Some(relay) = connection.relay.as_ref().filter(|_| pending.is_request())
+            && let Some(claim) = relay.claim()
+        {
+            self.open.push_relay_step(claim, RelayStep::Request(relay.request_end));
+        }
         connection.in_flight += usize::from(!matches!(pending, Pending::Nothing));
         connection.unconfirmed += usize::from(matches!(pending, Pending::Confirmation));
         self.open.pending.push((connection.id, pending));

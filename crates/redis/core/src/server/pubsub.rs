@@ -41,34 +41,62 @@ impl Server {
         }
     }
 
-    /// Sends a message to the subscribers of `name`. A subscriber that is no longer permitted to
-    /// receive it is disconnected.
+    /// Sends a message to the subscribers of `name`.
     fn send_message(
         &mut self,
         port: Port,
         (kind, name): (Subscription, &[u8]),
-        (channel, payload): (&[u8], &[u8]),
+        message: (&[u8], &[u8]),
         store: &Store,
     ) {
         let Some(ids) = self.subscribers[kind as usize].get(name) else { return };
-        let (word, subscribe) = (prefixed(kind, "message"), prefixed(kind, "subscribe"));
-        let subscribe = [subscribe.as_bytes(), name];
-        let command = lookup(&subscribe).expect("subscriptions take one name");
+        let write = message_writer(port, (kind, name), message, store);
+        for id in ids.iter().copied().collect::<Vec<_>>() {
+            self.push_message(id, &write);
+        }
+    }
+}
+
+/// Returns a function that writes a message to a subscriber of `name` on `port`. A subscriber that
+/// is no longer permitted to receive it is disconnected.
+fn message_writer(
+    port: Port,
+    (kind, name): (Subscription, &[u8]),
+    (channel, payload): (&[u8], &[u8]),
+    store: &Store,
+) -> impl Fn(&mut Connection) {
+    let (word, verb) = (prefixed(kind, "message"), prefixed(kind, "subscribe"));
+    let command = lookup(&[verb.as_bytes(), name]).expect("subscriptions take one name");
+    move |connection| {
         let parts: Args<'_> = match kind {
             Subscription::Pattern => &[word.as_bytes(), name, channel, payload],
             _ => &[word.as_bytes(), channel, payload],
         };
-        let send = |connection: &mut Connection| {
-            if store.keyspace().users().check(&connection.user, command, &subscribe).is_err() {
-                connection.close();
-            } else if connection.peer.port == port {
-                connection.reply.push(parts.len());
-                parts.iter().for_each(|part| connection.reply.bulk(part));
-            }
-        };
-        for id in ids.iter().copied().collect::<Vec<_>>() {
-            self.push_message(id, send);
+        let subscribe = [verb.as_bytes(), name];
+        if store.keyspace().users().check(&connection.user, command, &subscribe).is_err() {
+            connection.close();
+        } else if connection.peer.port == port {
+            connection.reply.push(parts.len());
+            parts.iter().for_each(|part| connection.reply.bulk(part));
         }
+    }
+}
+
+/// Writes a message to one connection, once for each subscription that it matches.
+pub(super) fn write_if_subscribed(
+    connection: &mut Connection,
+    message: (&[u8], &[u8]),
+    sharded: bool,
+    store: &Store,
+) {
+    let ((channel, _), all) = (message, &connection.subscriptions);
+    let kind = if sharded { Subscription::Shard } else { Subscription::Channel };
+    let exact = all[kind as usize].get(channel).map(|name| (kind, name.clone()));
+    let patterns = all[Subscription::Pattern as usize].iter();
+    let matching = patterns.filter(|pattern| !sharded && glob_matches(pattern, channel));
+    let matching = matching.map(|pattern| (Subscription::Pattern, pattern.clone()));
+    for (kind, name) in exact.into_iter().chain(matching).collect::<Vec<_>>() {
+        message_writer(connection.peer.port, (kind, &name), message, store)(connection);
     }
 }
 
@@ -76,15 +104,19 @@ impl Turn<'_> {
     pub(super) fn subscribe(&mut self, kind: Subscription, names: Args<'_>) -> Handled {
         self.require_room_for_subscriptions(names)?;
         for name in names {
-            if self.connection.subscriptions[kind as usize].insert(name.to_vec()) {
-                let subscribers = self.server.subscribers[kind as usize].entry(name.to_vec());
-                subscribers.or_default().insert(self.connection.id);
-                self.server.buffers.subscribed_bytes += subscription_bytes(name);
-                self.replicate(Operation::Subscribe, kind, name, Pending::Confirmation);
-            }
+            self.add_subscription(kind, name);
             self.confirm(kind, "subscribe", Some(name));
         }
         Ok(())
+    }
+
+    pub(super) fn add_subscription(&mut self, kind: Subscription, name: &[u8]) {
+        if self.connection.subscriptions[kind as usize].insert(name.to_vec()) {
+            let subscribers = self.server.subscribers[kind as usize].entry(name.to_vec());
+            subscribers.or_default().insert(self.connection.id);
+            self.server.buffers.subscribed_bytes += subscription_bytes(name);
+            self.replicate(Operation::Subscribe, kind, name, Pending::Confirmation);
+        }
     }
 
     /// Unsubscribes from `names`. If `names` is empty, removes all subscriptions of this kind.
@@ -129,6 +161,10 @@ impl Turn<'_> {
         name: &[u8],
         pending: Pending,
     ) {
+        if let Some(relay) = &mut self.connection.relay {
+            let is_added = operation == Operation::Subscribe;
+            relay.subscriptions.push(((kind as u8, name.to_vec().into()), is_added));
+        }
         if self.connection.peer.port == Port::Data {
             let batch = self.server.pipeline.add(self.connection, pending);
             // Mark an object as dirty, so that `PUBSUB` waits for this batch. Any object will do.

@@ -79,9 +79,16 @@ impl Turn<'_> {
     fn finish(&mut self, pending: Pending, reply: &[u8], ending: Ending, took_us: u64) {
         match pending {
             Pending::Nothing => return,
+            Pending::Blocking(wave) if matches!(ending, Ending::Fenced) => {
+                self.server.waiters.continue_wave(wave);
+                self.connection.close();
+            }
+            _ if matches!(ending, Ending::Fenced) => self.connection.close(),
+            Pending::Resumption => self.finish_resuming(reply, ending),
             Pending::Reply(command) => {
                 self.server.statistics.count_call(command, took_us, reply);
                 self.connection.reply.bytes.extend_from_slice(reply);
+                self.connection.relay.iter_mut().for_each(|relay| relay.finish_logged());
             }
             Pending::Confirmation => self.connection.unconfirmed -= 1,
             Pending::Transaction(commands) => self.finish_transaction(&commands, reply, ending),
@@ -90,6 +97,7 @@ impl Turn<'_> {
                 self.server.waiters.continue_wave(wave);
             }
         }
+        self.connection.relay.iter_mut().for_each(|relay| relay.kept_bytes += reply.len());
         self.connection.active_at = self.server.now;
         self.connection.in_flight -= 1;
         if self.connection.in_flight == 0 {

@@ -122,6 +122,10 @@ impl Scripts {
         self.reading.is_some()
     }
 
+    pub(super) fn is_any_long(&self) -> bool {
+        !self.long.is_empty()
+    }
+
     /// Whether a long script keeps the head from executing writes.
     pub(super) fn blocks_writes(&self) -> bool {
         self.long.values().any(|long| long.announcement.blocks_writes)

@@ -14,6 +14,8 @@ use crate::{Addresses, Store};
 /// The master name used in Sentinel's documentation and in most deployments.
 pub(super) const MASTER_NAME: &str = "mymaster";
 
+pub(super) const FAILOVER_CHANNEL: &[u8] = b"+switch-master";
+
 const COMMANDS: [&str; 16] = [
     "auth",
     "hello",
@@ -63,10 +65,14 @@ impl Server {
         let Some(old) = self.chain.announced_head.replace(head).filter(|old| *old != head) else {
             return;
         };
-        let [(_, old), (_, new)] = [old, head].map(|node| self.locate(Some(node), store));
+        let message = self.failover_message(old, head, store);
+        self.publish(Port::Sentinel, (FAILOVER_CHANNEL, message.as_bytes()), false, store);
+    }
+
+    pub(super) fn failover_message(&self, old: NodeId, new: NodeId, store: &Store) -> String {
+        let [(_, old), (_, new)] = [old, new].map(|node| self.locate(Some(node), store));
         let (old, new) = (host_and_port(&old), host_and_port(&new));
-        let message = [MASTER_NAME, old.0, old.1, new.0, new.1].join(" ");
-        self.publish(Port::Sentinel, (b"+switch-master", message.as_bytes()), false, store);
+        [MASTER_NAME, old.0, old.1, new.0, new.1].join(" ")
     }
 }
 

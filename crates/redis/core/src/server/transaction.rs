@@ -19,7 +19,13 @@ pub(super) struct Transaction {
     pub(super) commands: Vec<(&'static Command, OwnedArgs)>,
     pub(super) bytes: usize,
     /// A command was rejected, so `EXEC` will fail.
-    is_aborted: bool,
+    pub(super) is_aborted: bool,
+}
+
+impl Transaction {
+    pub(super) fn bytes_of(args: Args<'_>) -> usize {
+        args.iter().map(|arg| ARG_OVERHEAD_BYTES + arg.len()).sum()
+    }
 }
 
 impl Turn<'_> {
@@ -43,7 +49,7 @@ impl Turn<'_> {
             return Err("OOM command not allowed when used memory > 'maxmemory'.".into());
         }
         let transaction = self.connection.transaction.get_or_insert_default();
-        transaction.bytes += args.iter().map(|arg| ARG_OVERHEAD_BYTES + arg.len()).sum::<usize>();
+        transaction.bytes += Transaction::bytes_of(args);
         if transaction.bytes > REQUEST_BYTES_MAX {
             return Err(
                 format!("ERR a transaction is limited to {} MiB", REQUEST_BYTES_MAX >> 20).into()
@@ -89,6 +95,12 @@ impl Turn<'_> {
             self.end_transaction();
             return Err("EXECABORT Transaction discarded because of previous errors.".into());
         }
+        if self.connection.relay.as_ref().is_some_and(|relay| relay.has_lost_watch) {
+            self.end_transaction();
+            self.connection.reply.null_array();
+            return Ok(());
+        }
+        self.note_exec();
         // Keep the arguments only for commands that the connection layer runs.
         let kept = transaction.commands.iter().map(|(command, args)| match command.route {
             Route::Connection => (*command, args.clone()),
@@ -150,6 +162,7 @@ impl Turn<'_> {
     /// Discards the queued commands and unwatches all keys.
     pub(super) fn end_transaction(&mut self) {
         self.connection.transaction = None;
+        self.connection.relay.iter_mut().for_each(|relay| relay.has_lost_watch = false);
         if std::mem::take(&mut self.connection.is_watching) {
             self.server
                 .pipeline

@@ -6,13 +6,14 @@
 
 use std::ops::Range;
 
-use quorate_contracts::{Malformed, NodeId, WireReader};
+use quorate_contracts::{Malformed, NodeId, WireFormat, WireReader};
 use quorate_keyspace::{
     Args, Block, Caller, ClientId, Command, Event, Keyspace, Outcome, Reply, Route, lookup,
 };
 
-use super::Store;
+use super::{Claim, RelayStep, Store};
 use crate::entry::{Batch, Operation, Origin, SUBSCRIPTIONS, Stamp};
+use crate::frames::Ticket;
 use crate::request::integer;
 
 /// In a batch of version 1, any large reply after this many bytes is replaced by an error.
@@ -23,8 +24,8 @@ const PREFETCHED_KEYS: usize = 32;
 const OUT_OF_MEMORY: &str = "EXECABORT Transaction discarded because of: \
     OOM command not allowed when used memory > 'maxmemory'.";
 
-/// The results of a batch. Every operation except `Origin` has one result, and a transaction counts
-/// as a single operation.
+/// The results of a batch. Every operation has one result, except `Origin` and the step that announces
+/// a relayed request. A transaction counts as a single operation.
 #[derive(Default)]
 pub struct Results {
     /// All replies, concatenated.
@@ -47,6 +48,14 @@ pub(crate) enum Ending {
         db: usize,
         gaps: Vec<Gap>,
     },
+    /// A relayed connection has been taken over. The reply answers its requests up to the offset
+    /// `until`, of which the last had this ending.
+    Resumed {
+        until: u64,
+        last: Box<Ending>,
+    },
+    /// The operation has not run, because its connection belongs to another replica or to none.
+    Fenced,
 }
 
 /// A command of a transaction that the connection must run itself.
@@ -60,7 +69,7 @@ pub(crate) struct Gap {
 /// Callbacks that let the head observe and refuse operations.
 pub(crate) trait ExecutionHooks {
     /// Announces the operation at this offset.
-    fn begin(&mut self, _offset: usize) {}
+    fn begin(&mut self, _offset: usize, _: &Execution) {}
 
     /// Returns an error if the operation's command must not run.
     fn refusal(&self, _: &Keyspace, _: &Command, _: Args<'_>) -> Option<&'static str> {
@@ -93,6 +102,8 @@ pub(crate) struct Execution {
     transaction: Option<Transaction>,
     /// The client's name and the sequence number of the current command, if it is tagged.
     tag: Option<(Vec<u8>, Vec<u8>)>,
+    /// The connection and the end of the current request, if it comes from a gateway.
+    relayed: Option<(Ticket, u64)>,
     reply: Reply,
     /// Where the reply to the current operation or transaction begins.
     reply_start: usize,
@@ -117,6 +128,7 @@ impl Execution {
             user: String::new(),
             transaction: None,
             tag: None,
+            relayed: None,
             reply: Reply::default(),
             reply_start: 0,
             results: Results::default(),
@@ -161,7 +173,11 @@ impl Execution {
                 self.set_origin(Origin::decode(numbers, user)?);
                 continue;
             }
-            hooks.begin(start);
+            if let (Operation::Relay, [step]) = (operation, &strings[..]) {
+                self.run_relay_step(store, WireFormat::from_slice(step)?, &mut input)?;
+                continue;
+            }
+            hooks.begin(start, self);
             self.begin_operation(store, events);
             let mut args = &strings[..];
             match (operation, args) {
@@ -213,6 +229,13 @@ impl Execution {
             }
             None => Operation::Effects.encode(&[reply, effects], out),
         }
+    }
+
+    /// Identifies the current command of a relayed request: its connection, the end of the request,
+    /// and its position in a transaction.
+    pub(crate) fn relayed(&self) -> Option<(Ticket, u64, usize)> {
+        let position = self.transaction.as_ref().map_or(0, |it| it.position);
+        self.relayed.map(|(ticket, end)| (ticket, end, position))
     }
 
     /// Whether the current operation is the batch's first, and not in a transaction.
@@ -286,7 +309,41 @@ impl Execution {
             let (client, sequence) = self.tagged_as(&name, &sequence)?;
             store.tags.remember(&client, sequence, self.stamp.now_ms, reply);
         }
+        if let Some((ticket, end)) = self.relayed.take() {
+            store.receipts.remember(ticket, end, reply, &ending);
+        }
         self.results.endings.push((reply.len(), ending));
+        Ok(())
+    }
+
+    fn run_relay_step(
+        &mut self,
+        store: &mut Store,
+        (claim, step): (Claim, RelayStep),
+        input: &mut WireReader<'_>,
+    ) -> Result<(), Malformed> {
+        self.reply_start = self.reply.bytes.len();
+        let ending = match step {
+            RelayStep::Request(end) if store.receipts.admit(claim) => {
+                self.relayed = Some((claim.ticket, end));
+                return Ok(());
+            }
+            RelayStep::Request(_) => self.skip_request(store, input).map(|()| Ending::Fenced)?,
+            _ => {
+                let (node, now_ms) = (self.node, self.stamp.now_ms);
+                store.receipts.run((claim, step), node, now_ms, &mut self.reply.bytes)
+            }
+        };
+        self.end_operation(store, ending)
+    }
+
+    /// Skips a command or a whole transaction.
+    fn skip_request(&self, store: &mut Store, input: &mut WireReader<'_>) -> Result<(), Malformed> {
+        let strings = &mut Vec::new();
+        if Operation::decode(input, strings)? == Operation::Multi {
+            while Operation::decode(input, strings)? != Operation::Exec {}
+            store.keyspace.unwatch(self.client(), self.stamp.now_ms);
+        }
         Ok(())
     }
 

@@ -1,4 +1,5 @@
-//! The replicated state: the keyspace, each node's session, and the table of tagged commands.
+//! The replicated state: the keyspace, each node's session, the table of tagged commands, and the
+//! replies to the clients of gateways.
 //!
 //! Invariant: a session's batches are applied in sequence, and each is applied at most once. A node
 //! can therefore safely resend its pending batches whenever it suspects that one was lost.
@@ -6,8 +7,11 @@
 //! ```text
 //! snapshot   version 4 | length 4 | sessions and tags | the keyspace's snapshot
 //! ```
+//!
+//! Version 2 has the receipts after the tags. It is written only while there are any.
 
 mod execution;
+mod receipts;
 
 use std::collections::BTreeMap;
 use std::io::Read;
@@ -22,8 +26,11 @@ use quorate_keyspace::{Event, Keyspace};
 use crate::entry::{Addresses, Batch, Entry, SessionId, Stamp};
 use crate::tags::Tags;
 pub(crate) use execution::{Ending, Execution, ExecutionHooks, Gap, Intercepted, Results};
+use receipts::Receipts;
+pub(crate) use receipts::{Claim, RelayStep};
 
-const SNAPSHOT_VERSION: u32 = 1;
+const SNAPSHOT_VERSION: u32 = 2;
+const WITHOUT_RECEIPTS: u32 = 1;
 /// The maximum number of expired keys deleted by one log entry. The limit keeps expiry from
 /// delaying other work.
 const EXPIRED_KEYS_MAX: usize = 2_000;
@@ -34,9 +41,10 @@ pub struct Store {
     keyspace: Keyspace,
     sessions: BTreeMap<NodeId, Session>,
     tags: Tags,
-    /// The sessions and tags, encoded for the snapshot in progress. They are kept until the
+    receipts: Receipts,
+    /// The version and the encoded tables of the snapshot in progress. They are kept until the
     /// snapshot's first slice is written.
-    unwritten_tables: Option<Bytes>,
+    unwritten_tables: Option<(u32, Bytes)>,
     has_restored_tables: bool,
     /// Whether a batch of version 1 has been applied since the last snapshot began.
     has_old_batches: bool,
@@ -81,6 +89,11 @@ impl Store {
         &self.sessions
     }
 
+    /// Whether any client of a gateway has used the log, and may still be connected.
+    pub(crate) fn has_relayed_clients(&self) -> bool {
+        !self.receipts.is_empty()
+    }
+
     pub(crate) fn newest_session(&self, node: NodeId) -> SessionId {
         self.sessions.get(&node).map(|session| session.id).unwrap_or_default()
     }
@@ -111,6 +124,7 @@ impl Store {
             Entry::Open { node, session: id, replaces, addresses } => {
                 if self.newest_session(node) == replaces {
                     self.keyspace.forget_node(node.0);
+                    self.receipts.leave_all(node, stamp.now_ms);
                     self.sessions
                         .insert(node, Session { id, is_open: true, addresses, next_batch: 0 });
                 }
@@ -119,6 +133,7 @@ impl Store {
             Entry::Close { node, session } => {
                 if let Some(session) = self.open_session_mut(node, session) {
                     session.is_open = false;
+                    self.receipts.leave_all(node, stamp.now_ms);
                     self.keyspace.forget_node(node.0);
                 }
                 Applied::Session
@@ -145,6 +160,9 @@ impl Store {
             session.addresses.encode(&mut out);
         }
         self.tags.encode(&mut out);
+        if self.has_relayed_clients() {
+            out.put(&self.receipts);
+        }
         out.finish()
     }
 
@@ -156,6 +174,9 @@ impl Store {
             self.sessions.insert(node, Session { id, is_open, addresses, next_batch });
         }
         self.tags = Tags::decode(input)?;
+        if !input.is_empty() {
+            self.receipts = input.get()?;
+        }
         Ok(())
     }
 
@@ -163,7 +184,7 @@ impl Store {
         let mut header = [[0; 4]; 2];
         from.read_exact(header.as_flattened_mut())?;
         let [found, length] = header.map(u32::from_be_bytes);
-        if found != SNAPSHOT_VERSION {
+        if !(WITHOUT_RECEIPTS..=SNAPSHOT_VERSION).contains(&found) {
             return Err(BadSnapshot::Version { found, known: SNAPSHOT_VERSION });
         }
         let mut tables = Vec::new();
@@ -198,13 +219,14 @@ impl StateMachine for Store {
 
     fn begin_snapshot(&mut self) {
         self.has_old_batches = false;
-        self.unwritten_tables = Some(self.encode_tables());
+        let version = if self.has_relayed_clients() { SNAPSHOT_VERSION } else { WITHOUT_RECEIPTS };
+        self.unwritten_tables = Some((version, self.encode_tables()));
         self.keyspace.begin_snapshot();
     }
 
     fn snapshot_slice(&mut self, bytes: usize, out: &mut Vec<u8>) -> Progress {
-        if let Some(tables) = self.unwritten_tables.take() {
-            out.extend_from_slice(&SNAPSHOT_VERSION.to_be_bytes());
+        if let Some((version, tables)) = self.unwritten_tables.take() {
+            out.extend_from_slice(&version.to_be_bytes());
             out.extend_from_slice(&(tables.len() as u32).to_be_bytes());
             out.extend_from_slice(&tables);
         }

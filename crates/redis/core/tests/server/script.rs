@@ -1,4 +1,4 @@
-//! Two servers that share a log, and a script that drives them.
+//! Two servers that share a log, a gateway as node 3, and a script that drives them.
 //!
 //! | line | meaning |
 //! | --- | --- |
@@ -9,6 +9,8 @@
 //! | `delay`, `commit` | the head executes proposals, but their entries wait until `commit` |
 //! | `fatal` | tells the nodes that a head died on the last operation that it began |
 //! | `lose`, `refuse` | drops the waiting proposals; fails the waiting barriers |
+//! | `pass` | passes the newest waiting barrier |
+//! | `mute`, `cut` | loses the output on the gateway's link; breaks the link, which only the gateway notices |
 //! | `view 2 1` | the serving nodes, head first |
 //! | `wait 100` | advances the clock by 100 ms |
 
@@ -22,10 +24,12 @@ use quorate_contracts::{
 };
 use quorate_keyspace::Event;
 use quorate_redis::{
-    Applied, Config, ConnectionId, Message, Peer, Port, Request, Response, Server, Store,
+    Applied, Config, ConnectionId, Gateway, GatewayAction, GatewayConfig, Guards, Message, Peer,
+    Port, Request, Response, Server, Store,
 };
 
 const NODES: [NodeId; 2] = [NodeId(1), NodeId(2)];
+const GATEWAY: NodeId = NodeId(3);
 
 #[derive(Default)]
 struct Cluster {
@@ -43,6 +47,11 @@ struct Cluster {
     messages: VecDeque<(NodeId, NodeId, Message)>,
     barriers: VecDeque<(NodeId, RequestId)>,
     received: BTreeMap<ConnectionId, String>,
+    gateway: Option<Gateway>,
+    to_gateway: Vec<Request>,
+    /// The gateway's links and their replicas. A link has the same id at both ends.
+    links: BTreeMap<ConnectionId, NodeId>,
+    muted: Option<ConnectionId>,
 }
 
 pub(crate) fn run(script: &str) {
@@ -59,6 +68,9 @@ pub(crate) fn run_with(configure: impl Fn(&mut Config), script: &str) {
         cluster.nodes.insert(node, (Server::new(config, node.0), Store::default()));
         cluster.step(node, ServiceInput::Requested(vec![Request::Upgrade]));
     }
+    let (guards, input_bytes, reply_bytes) = (Guards::default(), usize::MAX, usize::MAX);
+    let gateway = Gateway::new(GatewayConfig { guards, input_bytes, reply_bytes }, 0);
+    cluster.gateway.insert(gateway).set_replicas(NODES.into());
     for line in ["view 1 2"].into_iter().chain(script.trim().lines()) {
         cluster.run_line(line.trim());
         cluster.settle();
@@ -85,6 +97,12 @@ impl Cluster {
                     self.step(node, ServiceInput::ReadRefused { id, reason: Refusal::NoLeader });
                 }
             }
+            "pass" => {
+                let last = self.barriers.pop_back();
+                last.into_iter().for_each(|(node, id)| self.pass_barrier(node, id));
+            }
+            "mute" => self.muted = self.links.keys().last().copied(),
+            "cut" => self.to_gateway.extend(self.links.keys().last().copied().map(Request::Closed)),
             "view" => self.set_view(&numbers.map(NodeId).collect::<Vec<_>>()),
             "wait" => {
                 for _ in 0..numbers.next().expect("a duration") / 10 {
@@ -136,7 +154,40 @@ impl Cluster {
             (_, "reads") => Request::Writable(id),
             _ => panic!("unknown line: {word} {rest}"),
         };
-        self.step(node, ServiceInput::Requested(vec![request]));
+        self.request(node, request);
+    }
+
+    fn request(&mut self, node: NodeId, request: Request) {
+        match node {
+            GATEWAY => self.to_gateway.push(request),
+            _ => self.step(node, ServiceInput::Requested(vec![request])),
+        }
+    }
+
+    /// Lets the gateway handle its input and its timers. Returns whether it had any.
+    fn run_gateway(&mut self) -> bool {
+        let (now, mut out) = (self.now(), Vec::new());
+        let gateway = self.gateway.as_mut().expect("a gateway");
+        if self.to_gateway.is_empty() && gateway.deadline().is_none_or(|at| at > now) {
+            return false;
+        }
+        gateway.step(now, std::mem::take(&mut self.to_gateway), &mut out);
+        for action in out {
+            match action {
+                GatewayAction::Dial(id, node) => {
+                    self.links.insert(id, node);
+                    self.request(node, Request::Gateway(id));
+                }
+                GatewayAction::Respond(Response::Send(id, bytes))
+                    if self.links.contains_key(&id) =>
+                {
+                    self.request(self.links[&id], Request::Received(id, bytes.into()));
+                }
+                GatewayAction::Respond(Response::Close(id)) if self.links.contains_key(&id) => {}
+                GatewayAction::Respond(response) => self.receive(response),
+            }
+        }
+        true
     }
 
     fn connect(&mut self, name: &str) -> (NodeId, ConnectionId) {
@@ -146,8 +197,11 @@ impl Cluster {
             let local = ([127, 0, 0, 1], 1).into();
             let remote = if name.ends_with('r') { ([192, 0, 2, 1], 1).into() } else { local };
             let port = if name.ends_with('s') { Port::Sentinel } else { Port::Data };
-            let connected = Request::Connected(id, Box::new(Peer { remote, local, port }));
-            self.step(node, ServiceInput::Requested(vec![connected]));
+            let connected = Request::Connected(
+                id,
+                Box::new(Peer { remote, local, port, has_certificate: false }),
+            );
+            self.request(node, connected);
         }
         self.received.entry(id).or_default();
         (node, id)
@@ -162,7 +216,7 @@ impl Cluster {
                 self.step(node, ServiceInput::Wake);
             } else if let Some((from, to, message)) = self.messages.pop_front() {
                 self.step(to, ServiceInput::Received { from, message });
-            } else if self.execute() || self.commit() {
+            } else if self.execute() || self.commit() || self.run_gateway() {
             } else if let Some((node, id)) = self.barriers.pop_front_if(|_| !self.is_held) {
                 self.pass_barrier(node, id);
             } else {
@@ -247,6 +301,13 @@ impl Cluster {
 
     fn receive(&mut self, response: Response) {
         let (id, text) = match response {
+            Response::Send(id, _) if self.muted == Some(id) => return,
+            Response::Send(id, bytes) if self.links.contains_key(&id) => {
+                return self.to_gateway.push(Request::Received(id, bytes.into()));
+            }
+            Response::Close(id) if self.links.contains_key(&id) => {
+                return self.to_gateway.push(Request::Closed(id));
+            }
             Response::Send(id, bytes) if bytes.len() > 1 << 20 => {
                 (id, format!("({} MiB) ", bytes.len() >> 20))
             }

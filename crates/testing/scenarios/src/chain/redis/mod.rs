@@ -9,9 +9,12 @@
 //! Some calls run in scripts that pause with half of their writes done, and some scripts are stopped
 //! by a client or by the time limit. One run in four begins as a cluster with an older member, in
 //! which every replica executes every script.
+//!
+//! The scenario `redis-gateway` has most clients at two gateways, whose links fail too (CR-11).
 
 mod commands;
 mod connection;
+mod gateways;
 mod record;
 mod resp;
 
@@ -28,10 +31,13 @@ use super::workload::Workload;
 use crate::{Failure, Report, RunOptions, Summary};
 use commands::Command;
 use connection::Connection;
+use gateways::{GATEWAYS, Gateways};
 use record::{Call, Record};
 
 /// The scenario's name.
 pub const NAME: &str = "redis";
+/// The name of the scenario with gateways.
+pub const GATEWAY_NAME: &str = "redis-gateway";
 
 /// The reply timeouts that a worker chooses from. The longest one exceeds the server's own
 /// timeouts.
@@ -42,10 +48,22 @@ const CALLERS_PER_CLIENT: usize = 10;
 /// Runs the scenario with one seed. If the seed is even, a write requires at least two replicas.
 /// Failures are not shrunk.
 pub fn run(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
+    run_clients::<false>(seed, options)
+}
+
+/// Runs the scenario with gateways.
+pub fn run_with_gateways(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
+    run_clients::<true>(seed, options)
+}
+
+fn run_clients<const RELAYS: bool>(
+    seed: u64,
+    options: &RunOptions,
+) -> Result<Summary, Box<Report>> {
     let mut profile = Weather::of_seed(seed);
     profile.writes_min = if seed.is_multiple_of(2) { 2 } else { 1 };
     profile.digest_interval = seed.is_multiple_of(3).then_some(Duration::from_millis(200));
-    super::run_in::<Clients>(Clients::NAME, seed, profile, options)
+    super::run_in::<Clients<RELAYS>>(Clients::<RELAYS>::NAME, seed, profile, options)
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -57,7 +75,8 @@ enum Role {
     Operator,
 }
 
-struct Clients {
+/// The clients. If `RELAYS` is set, most of them connect to gateways.
+struct Clients<const RELAYS: bool> {
     random: Random,
     nodes: u64,
     running: BTreeSet<NodeId>,
@@ -71,9 +90,12 @@ struct Clients {
     /// The probability that a worker's next pipeline has an endless script.
     endless_ppm: u32,
     is_stopping: bool,
+    gateways: Gateways,
+    /// What a client has found wrong in the output of a gateway.
+    failure: Option<Failure>,
 }
 
-impl Clients {
+impl<const RELAYS: bool> Clients<RELAYS> {
     /// Whether the client keeps this connection open. Workers stop timing out after the fault
     /// phase, because reconnecting could hide a hang.
     fn keeps(&self, now: Time, role: Role, connection: &Connection) -> bool {
@@ -90,13 +112,16 @@ impl Clients {
         client: usize,
         old: Option<Connection>,
     ) -> Option<Connection> {
-        let node = NodeId(2 + self.random.below(self.nodes));
-        if !self.running.contains(&node) {
+        let mut node = NodeId(2 + self.random.below(self.nodes));
+        if RELAYS && self.random.below(4) > 0 {
+            node = GATEWAYS[self.random.below(2) as usize];
+        } else if !self.running.contains(&node) {
             return old;
         }
         self.last_connection += 1;
         let (id, address) = (ConnectionId(self.last_connection), ([127, 0, 0, 1], 6379).into());
-        let peer = Peer { remote: address, local: address, port: Port::Data };
+        let peer =
+            Peer { remote: address, local: address, port: Port::Data, has_certificate: false };
         self.submit(node, Request::Connected(id, Box::new(peer)));
         let timeout = TIMEOUTS_MS[self.random.below(TIMEOUTS_MS.len() as u64) as usize];
         let mut new = Connection::new(id, node, now, Duration::from_millis(timeout));
@@ -154,9 +179,42 @@ impl Clients {
         Some(connection)
     }
 
+    fn run_gateways(&mut self, now: Time) {
+        let traffic = self.gateways.tick(now, |node| self.running.contains(&node));
+        traffic.to_replicas.into_iter().for_each(|(node, request)| self.submit(node, request));
+        for response in traffic.to_clients {
+            if let Err(failure) = self.deliver(now, response) {
+                self.failure.get_or_insert(failure);
+            }
+        }
+    }
+
+    fn deliver(&mut self, now: Time, response: Response) -> Result<(), Failure> {
+        let (Response::Send(id, _) | Response::Close(id) | Response::AwaitWritable(id)) = response
+        else {
+            return Ok(());
+        };
+        let mut connections = self.clients.iter_mut().filter_map(|(_, it)| it.as_mut());
+        let Some(connection) = connections.find(|it| it.id == id) else { return Ok(()) };
+        let node = connection.node;
+        match response {
+            Response::Send(_, bytes) => {
+                for reply in resp::decode(&bytes) {
+                    connection.receive(now, reply, &mut self.record)?;
+                }
+            }
+            Response::AwaitWritable(_) => self.submit(node, Request::Writable(id)),
+            _ => connection.is_broken = true,
+        }
+        Ok(())
+    }
+
     /// Queues a request. To mimic the real driver, all requests for a node are delivered in one
     /// batch per tick.
     fn submit(&mut self, node: NodeId, request: Request) {
+        if GATEWAYS.contains(&node) {
+            return self.gateways.submit(node, request);
+        }
         match self.requests.iter_mut().find(|(to, _)| *to == node) {
             Some((_, round)) => round.push(request),
             None => self.requests.push((node, vec![request])),
@@ -164,10 +222,10 @@ impl Clients {
     }
 }
 
-impl Workload for Clients {
+impl<const RELAYS: bool> Workload for Clients<RELAYS> {
     type Service = Server;
 
-    const NAME: &str = NAME;
+    const NAME: &str = if RELAYS { GATEWAY_NAME } else { NAME };
 
     fn new(random: Random, profile: &Weather) -> Self {
         let mut roles = [Role::Consumer, Role::Subscriber].repeat(2);
@@ -175,11 +233,15 @@ impl Workload for Clients {
         roles.push(Role::Operator);
         let mut scripts = random.derive("scripts");
         let (upgrade_ms, endless_ppm) = match scripts.below(4) {
-            0 => (scripts.below(8_000), 0),
-            1 => (0, 0),
+            // Only an upgraded cluster has gateways.
+            0 if !RELAYS => (scripts.below(8_000), 0),
+            0 | 1 => (0, 0),
             _ => (0, scripts.below(2_000) as u32),
         };
+        let replicas = (0..profile.nodes).map(|index| NodeId(2 + index)).collect();
         Self {
+            gateways: Gateways::new(random.derive("gateways"), replicas),
+            failure: None,
             random,
             nodes: profile.nodes,
             running: BTreeSet::new(),
@@ -219,30 +281,19 @@ impl Workload for Clients {
         for client in 0..self.clients.len() {
             self.clients[client].1 = self.act_one(now, client);
         }
+        if RELAYS {
+            self.run_gateways(now);
+        }
         std::mem::take(&mut self.requests)
     }
 
     fn receive(&mut self, now: Time, response: Response) -> Result<(), Failure> {
-        let (Response::Send(id, _) | Response::Close(id) | Response::AwaitWritable(id)) = response
-        else {
-            return Ok(());
-        };
-        let mut connections = self.clients.iter_mut().filter_map(|(_, it)| it.as_mut());
-        let Some(connection) = connections.find(|it| it.id == id) else { return Ok(()) };
-        let node = connection.node;
-        match response {
-            Response::Send(_, bytes) => {
-                for reply in resp::decode(&bytes) {
-                    connection.receive(now, reply, &mut self.record)?;
-                }
-            }
-            Response::AwaitWritable(_) => self.submit(node, Request::Writable(id)),
-            _ => connection.is_broken = true,
-        }
-        Ok(())
+        self.failure.take().map_or(Ok(()), Err)?;
+        self.gateways.receive(response).map_or(Ok(()), |response| self.deliver(now, response))
     }
 
     fn set_running(&mut self, node: NodeId, is_running: bool) {
+        self.gateways.set_running(node, is_running);
         if is_running {
             self.running.insert(node);
             self.not_upgraded.insert(node);
@@ -254,12 +305,14 @@ impl Workload for Clients {
     }
 
     fn stop(&mut self) {
-        self.is_stopping = true;
+        (self.is_stopping, self.gateways.fault_ppm) = (true, 0);
     }
 
     fn are_idle(&self) -> bool {
         let mut connections = self.clients.iter().filter_map(|(_, it)| it.as_ref());
-        self.record.are_jobs_done() && connections.all(|it| it.is_idle(&self.record))
+        self.failure.is_none()
+            && self.record.are_jobs_done()
+            && connections.all(|it| it.is_idle(&self.record))
     }
 
     fn writes(&self) -> u64 {
@@ -280,6 +333,16 @@ mod tests {
     fn redis_invariants_hold_under_random_faults() {
         for seed in 1..=40 {
             if let Err(report) = run(seed, &RunOptions::default()) {
+                panic!("\n{report}");
+            }
+        }
+    }
+
+    /// CR-11.
+    #[test]
+    fn redis_invariants_hold_for_clients_at_gateways() {
+        for seed in 1..=20 {
+            if let Err(report) = run_with_gateways(seed, &RunOptions::default()) {
                 panic!("\n{report}");
             }
         }

@@ -1,0 +1,217 @@
+//! Serves clients on a node that holds no replica (CR-11). The gateway never parses a request. It
+//! passes each client's bytes to one replica, and keeps them until a checkpoint says that they are
+//! answered. When it loses that replica, it opens all connections again at another one.
+//!
+//! | file | what it does |
+//! | --- | --- |
+//! | here | inputs, outputs and limits |
+//! | `client` | one client's input and its last checkpoint |
+//! | `uplinks` | chooses the replica, and notices its failure |
+
+mod client;
+mod uplinks;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_contracts::{NodeId, Time, WireFormat};
+
+use crate::frames::{Guards, ToGateway, ToReplica};
+use crate::{ConnectionId, Request, Response};
+use client::Client;
+use uplinks::Uplinks;
+
+/// How long a request or a subscriber waits while no replica serves.
+const REPLICA_TIMEOUT: Duration = Duration::from_secs(10);
+const TICK: Duration = Duration::from_millis(250);
+
+const NO_REPLICA: &str =
+    "MASTERDOWN this node holds no replica, and cannot reach one that is serving";
+
+/// The settings of a gateway.
+#[derive(Clone, Copy, Debug)]
+pub struct GatewayConfig {
+    /// What this node demands of clients.
+    pub guards: Guards,
+    /// The unanswered input and the subscriptions of all clients together.
+    pub input_bytes: usize,
+    /// A client is disconnected if it is sent more at once.
+    pub reply_bytes: usize,
+}
+
+/// An action that a gateway's driver must perform.
+#[derive(PartialEq, Eq, Debug)]
+pub enum GatewayAction {
+    /// Open a connection to a replica, and report on it as on a client's, but without
+    /// [`Request::Connected`]. Nothing is sent on it before something has been received.
+    Dial(ConnectionId, NodeId),
+    /// Act on the connection of a client or to a replica.
+    Respond(Response),
+}
+
+type Actions = Vec<GatewayAction>;
+
+/// The gateway of one node.
+pub struct Gateway {
+    config: GatewayConfig,
+    now: Time,
+    clients: BTreeMap<ConnectionId, Client>,
+    uplinks: Uplinks,
+    /// The sum of the clients' `counted_bytes`.
+    input_bytes: usize,
+    tick_at: Time,
+    resumed: u64,
+}
+
+impl Gateway {
+    /// Creates a gateway. `seed` spreads the gateways over the replicas.
+    pub fn new(config: GatewayConfig, seed: u64) -> Self {
+        let (now, clients, input_bytes, tick_at, resumed) = Default::default();
+        Self { config, now, clients, uplinks: Uplinks::new(seed), input_bytes, tick_at, resumed }
+    }
+
+    /// Sets the nodes that may hold a replica.
+    pub fn set_replicas(&mut self, replicas: Vec<NodeId>) {
+        self.uplinks.replicas = replicas;
+    }
+
+    /// The replica that serves the clients.
+    pub fn replica(&self) -> Option<NodeId> {
+        self.uplinks.replica()
+    }
+
+    /// The memory that counts against [`GatewayConfig::input_bytes`].
+    pub fn input_bytes(&self) -> usize {
+        self.input_bytes
+    }
+
+    /// How many connections have been moved to another replica.
+    pub fn resumed(&self) -> u64 {
+        self.resumed
+    }
+
+    /// Whether any client has sent a request that is not answered.
+    pub fn is_busy(&self) -> bool {
+        self.clients.values().any(Client::has_unanswered)
+    }
+
+    /// When [`Self::step`] must be called, if nothing arrives earlier.
+    pub fn deadline(&self) -> Option<Time> {
+        let has_clients = !self.clients.is_empty();
+        let tick_at = (has_clients || self.uplinks.is_open()).then_some(self.tick_at);
+        tick_at.into_iter().chain(self.uplinks.dial_at(has_clients)).min()
+    }
+
+    /// Handles the events of the sockets, and the timers that are due.
+    pub fn step(&mut self, now: Time, requests: Vec<Request>, out: &mut Actions) {
+        self.now = now;
+        requests.into_iter().for_each(|request| self.handle(request, out));
+        if self.tick_at <= now {
+            self.tick(out);
+        }
+        self.uplinks.dial(now, !self.clients.is_empty(), out);
+        while self.input_bytes > self.config.input_bytes
+            && let Some((id, _)) = self.clients.iter().max_by_key(|(_, it)| it.counted_bytes)
+        {
+            self.close(*id, out);
+        }
+        self.uplinks.flush(out);
+    }
+
+    fn handle(&mut self, request: Request, out: &mut Actions) {
+        match request {
+            Request::Received(id, bytes) if self.uplinks.contains(id) => {
+                self.receive(id, &bytes, out);
+            }
+            Request::Ended(id) | Request::Closed(id) if self.uplinks.contains(id) => {
+                self.uplinks.close(self.now, id, out);
+            }
+            Request::Connected(id, peer) => {
+                self.clients.insert(id, Client::new(id, *peer, self.now));
+                self.open(id, out);
+            }
+            Request::Received(id, bytes) => {
+                let now = self.now;
+                self.update(id, out, |client, _, _| client.push(now, &bytes));
+            }
+            Request::Ended(id) => self.update(id, out, |client, _, _| client.has_ended = true),
+            Request::Writable(id) => self.update(id, out, |client, link, _| client.writable(link)),
+            Request::Closed(id) => self.close(id, out),
+            _ => {}
+        }
+    }
+
+    /// Changes a client, and sends what it has for the replica.
+    fn update(
+        &mut self,
+        id: ConnectionId,
+        out: &mut Actions,
+        change: impl FnOnce(&mut Client, &mut Uplinks, &mut Actions),
+    ) {
+        let Some(client) = self.clients.get_mut(&id) else { return };
+        change(client, &mut self.uplinks, out);
+        client.forward(&mut self.uplinks, out);
+        let bytes = client.memory_bytes();
+        self.input_bytes += bytes;
+        self.input_bytes -= std::mem::replace(&mut client.counted_bytes, bytes);
+        if client.is_closing {
+            self.close(id, out);
+        }
+    }
+
+    fn open(&mut self, id: ConnectionId, out: &mut Actions) {
+        let (now, guards) = (self.now, self.config.guards);
+        self.update(id, out, |client, uplinks, _| client.open(now, guards, uplinks));
+    }
+
+    fn close(&mut self, id: ConnectionId, out: &mut Actions) {
+        if let Some(client) = self.clients.remove(&id) {
+            self.input_bytes -= client.counted_bytes;
+            self.uplinks.send(id.0, &ToReplica::Closed);
+            out.push(GatewayAction::Respond(Response::Close(id)));
+        }
+    }
+
+    fn receive(&mut self, link: ConnectionId, bytes: &Bytes, out: &mut Actions) {
+        self.uplinks.push(link, bytes);
+        while let Some((client, message)) = self.uplinks.next_frame(link, self.config.reply_bytes) {
+            let id = ConnectionId(client);
+            match message.map(|it| ToGateway::from_bytes(&it)) {
+                Some(Ok(ToGateway::Heartbeat(serving))) => {
+                    if self.uplinks.heartbeat(self.now, link, &serving, out) {
+                        self.open_all(out);
+                    }
+                }
+                Some(Ok(ToGateway::Output(output))) => {
+                    let now = self.now;
+                    self.update(id, out, |client, _, out| client.receive(now, *output, out));
+                }
+                Some(Ok(ToGateway::AwaitWritable)) => {
+                    self.update(id, out, |client, _, out| client.await_writable(out));
+                }
+                Some(Ok(ToGateway::Close)) | None => self.close(id, out),
+                Some(Err(_)) => self.uplinks.close(self.now, link, out),
+            }
+        }
+    }
+
+    fn open_all(&mut self, out: &mut Actions) {
+        self.resumed += self.clients.values().filter(|it| it.has_opened()).count() as u64;
+        for id in self.clients.keys().copied().collect::<Vec<_>>() {
+            self.open(id, out);
+        }
+    }
+
+    /// Gives up on the clients that have waited too long for a replica.
+    fn tick(&mut self, out: &mut Actions) {
+        self.tick_at = self.now + TICK;
+        self.uplinks.tick(self.now, !self.clients.is_empty(), out);
+        let Some(since) = self.uplinks.unserved_since() else { return };
+        let is_late = |at: Time| self.now.since(at.max(since)) >= REPLICA_TIMEOUT;
+        let late = self.clients.iter().filter(|(_, it)| it.waits_since().is_some_and(is_late));
+        for id in late.map(|(id, _)| *id).collect::<Vec<_>>() {
+            self.update(id, out, |client, _, out| client.give_up(NO_REPLICA, out));
+        }
+    }
+}

@@ -1,0 +1,191 @@
+//! Chooses the replica that serves a gateway's clients.
+//!
+//! A replica becomes the current one with its first heartbeat. When its heartbeats cease, the gateway
+//! dials a candidate, whose heartbeats say whether the chain has removed the current replica. So a
+//! replica that is only busy keeps its clients, up to a limit.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_contracts::{NodeId, Time, WireFormat};
+
+use super::{Actions, GatewayAction};
+use crate::frames::{Frames, NO_CLIENT, ToReplica, push_frame};
+use crate::{ConnectionId, Response};
+
+/// The ids of links begin here, far above those of the driver's clients.
+const FIRST_ID: u64 = 1 << 62;
+const REDIAL_AFTER: Duration = Duration::from_millis(50);
+/// After this many ticks without a heartbeat, another replica is dialled. Ticks are counted, since
+/// this process may have been the one that was stalled.
+const DOUBT_TICKS: u32 = 4;
+/// After this many ticks without any input, a replica is left even if it is still in the chain.
+const SILENT_TICKS_MAX: u32 = 40;
+const TICKS_PER_HEARTBEAT: u32 = 4;
+/// How many ticks a link stays open without a client.
+const LINGER_TICKS: u32 = 8;
+
+pub(super) struct Uplinks {
+    pub(super) replicas: Vec<NodeId>,
+    current: Option<Link>,
+    candidate: Option<Link>,
+    /// Counts the dials, from a random number on.
+    turn: usize,
+    dials: u64,
+    redial_at: Time,
+    /// When the last current link was closed.
+    served_at: Time,
+    ticks: u32,
+    idle_ticks: u32,
+}
+
+struct Link {
+    id: ConnectionId,
+    node: NodeId,
+    frames: Frames,
+    output: Vec<u8>,
+    /// The ticks since the last heartbeat, and since the last input.
+    doubt_ticks: u32,
+    silent_ticks: u32,
+}
+
+impl Uplinks {
+    pub(super) fn new(seed: u64) -> Self {
+        let (replicas, current, candidate, dials, redial_at, served_at, ticks, idle_ticks) =
+            Default::default();
+        let turn = (seed % (1 << 16)) as usize;
+        Self { replicas, current, candidate, turn, dials, redial_at, served_at, ticks, idle_ticks }
+    }
+
+    pub(super) fn current(&self) -> Option<ConnectionId> {
+        self.current.as_ref().map(|link| link.id)
+    }
+
+    pub(super) fn replica(&self) -> Option<NodeId> {
+        self.current.as_ref().map(|link| link.node)
+    }
+
+    pub(super) fn is_open(&self) -> bool {
+        self.current.is_some() || self.candidate.is_some()
+    }
+
+    pub(super) fn contains(&self, id: ConnectionId) -> bool {
+        self.current.iter().chain(&self.candidate).any(|link| link.id == id)
+    }
+
+    fn link(&mut self, id: ConnectionId) -> Option<&mut Link> {
+        self.current.iter_mut().chain(&mut self.candidate).find(|link| link.id == id)
+    }
+
+    /// When the last replica was lost, if there is none.
+    pub(super) fn unserved_since(&self) -> Option<Time> {
+        self.current.is_none().then_some(self.served_at)
+    }
+
+    /// Queues a message for the current replica, if there is one.
+    pub(super) fn send(&mut self, client: u64, message: &impl WireFormat) {
+        self.current.iter_mut().for_each(|link| push_frame(client, message, &mut link.output));
+    }
+
+    pub(super) fn flush(&mut self, out: &mut Actions) {
+        if let Some(link) = self.current.as_mut().filter(|link| !link.output.is_empty()) {
+            let bytes = std::mem::take(&mut link.output);
+            out.push(GatewayAction::Respond(Response::Send(link.id, bytes)));
+        }
+    }
+
+    pub(super) fn push(&mut self, id: ConnectionId, bytes: &[u8]) {
+        if let Some(link) = self.link(id) {
+            link.silent_ticks = 0;
+            link.frames.push(bytes);
+        }
+    }
+
+    pub(super) fn next_frame(
+        &mut self,
+        id: ConnectionId,
+        bytes_max: usize,
+    ) -> Option<(u64, Option<Bytes>)> {
+        self.link(id)?.frames.next(bytes_max)
+    }
+
+    pub(super) fn close(&mut self, now: Time, id: ConnectionId, out: &mut Actions) {
+        if self.current.take_if(|link| link.id == id).is_some() {
+            self.served_at = now;
+        } else if self.candidate.take_if(|link| link.id == id).is_some() {
+            self.redial_at = now + REDIAL_AFTER;
+        }
+        out.push(GatewayAction::Respond(Response::Close(id)));
+    }
+
+    fn close_candidate(&mut self, now: Time, out: &mut Actions) {
+        if let Some(id) = self.candidate.as_ref().map(|link| link.id) {
+            self.close(now, id, out);
+        }
+    }
+
+    fn close_current(&mut self, now: Time, out: &mut Actions) {
+        self.current().into_iter().for_each(|id| self.close(now, id, out));
+    }
+
+    /// Returns whether the link has become the current one.
+    pub(super) fn heartbeat(
+        &mut self,
+        now: Time,
+        id: ConnectionId,
+        serving: &[NodeId],
+        out: &mut Actions,
+    ) -> bool {
+        self.link(id).into_iter().for_each(|link| link.doubt_ticks = 0);
+        if self.current() == Some(id) {
+            self.close_candidate(now, out);
+        } else if self.replica().is_none_or(|node| !serving.contains(&node)) {
+            self.close_current(now, out);
+            self.current = self.candidate.take();
+            return true;
+        }
+        false
+    }
+
+    pub(super) fn tick(&mut self, now: Time, has_clients: bool, out: &mut Actions) {
+        self.ticks = self.ticks.wrapping_add(1);
+        self.idle_ticks = if has_clients { 0 } else { self.idle_ticks.saturating_add(1) };
+        for link in self.current.iter_mut().chain(&mut self.candidate) {
+            link.doubt_ticks = link.doubt_ticks.saturating_add(1);
+            link.silent_ticks += 1;
+        }
+        if self.ticks.is_multiple_of(TICKS_PER_HEARTBEAT) {
+            self.send(NO_CLIENT, &ToReplica::Heartbeat);
+        }
+        let is_idle = self.idle_ticks > LINGER_TICKS;
+        if is_idle || self.current.as_ref().is_some_and(|it| it.silent_ticks > SILENT_TICKS_MAX) {
+            self.close_current(now, out);
+        }
+        if is_idle || self.candidate.as_ref().is_some_and(|it| it.doubt_ticks > DOUBT_TICKS) {
+            self.close_candidate(now, out);
+        }
+    }
+
+    fn others(&self) -> impl Iterator<Item = NodeId> {
+        self.replicas.iter().copied().filter(|node| Some(*node) != self.replica())
+    }
+
+    /// When a candidate must be dialled.
+    pub(super) fn dial_at(&self, has_clients: bool) -> Option<Time> {
+        let has_doubt = self.current.as_ref().is_none_or(|link| link.doubt_ticks > DOUBT_TICKS);
+        let is_due = has_clients && has_doubt && self.candidate.is_none();
+        (is_due && self.others().next().is_some()).then_some(self.redial_at)
+    }
+
+    pub(super) fn dial(&mut self, now: Time, has_clients: bool, out: &mut Actions) {
+        if self.dial_at(has_clients).is_none_or(|at| at > now) {
+            return;
+        }
+        (self.turn, self.dials) = (self.turn + 1, self.dials + 1);
+        let Some(node) = self.others().nth(self.turn % self.others().count()) else { return };
+        let id = ConnectionId(FIRST_ID + self.dials);
+        let (frames, output, doubt_ticks, silent_ticks) = Default::default();
+        self.candidate = Some(Link { id, node, frames, output, doubt_ticks, silent_ticks });
+        out.push(GatewayAction::Dial(id, node));
+    }
+}

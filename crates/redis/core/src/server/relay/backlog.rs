@@ -1,0 +1,89 @@
+//! The newest published messages. A subscriber that resumes here is sent those that it has missed,
+//! or is disconnected if some of them are gone. Nothing is kept while no gateway's client has used
+//! the log.
+
+use std::collections::VecDeque;
+
+use quorate_contracts::LogIndex;
+use quorate_keyspace::Event;
+
+const BYTES_MAX: usize = 4 << 20;
+/// The memory for a message, apart from its channel and its payload.
+const OVERHEAD_BYTES: usize = 100;
+
+pub(super) struct Published {
+    at: LogIndex,
+    pub(super) channel: Vec<u8>,
+    pub(super) payload: Vec<u8>,
+    pub(super) is_sharded: bool,
+}
+
+#[derive(Default)]
+pub(in crate::server) struct Backlog {
+    /// The last entry whose messages have been given to the subscribers.
+    pub(super) applied: LogIndex,
+    /// The messages of all entries after this one are kept.
+    complete_after: Option<LogIndex>,
+    messages: VecDeque<Published>,
+    bytes: usize,
+    /// The entry at which an eighth of the backlog had last been replaced, and what has been added since.
+    turned_at: LogIndex,
+    added_bytes: usize,
+}
+
+impl Published {
+    fn bytes(&self) -> usize {
+        OVERHEAD_BYTES + self.channel.len() + self.payload.len()
+    }
+}
+
+impl Backlog {
+    /// Keeps the messages of an entry if anybody may need them.
+    pub(in crate::server) fn record(&mut self, at: LogIndex, events: &[Event], is_needed: bool) {
+        self.applied = at;
+        if !is_needed {
+            return self.clear();
+        }
+        self.complete_after.get_or_insert(at);
+        for event in events {
+            let Event::Message { channel, payload, sharded } = event else { continue };
+            let (channel, payload) = (channel.to_vec(), payload.to_vec());
+            self.push(Published { at, channel, payload, is_sharded: *sharded });
+        }
+    }
+
+    fn push(&mut self, message: Published) {
+        self.bytes += message.bytes();
+        self.added_bytes += message.bytes();
+        self.messages.push_back(message);
+        while let Some(oldest) = self.messages.pop_front_if(|_| self.bytes > BYTES_MAX) {
+            self.bytes -= oldest.bytes();
+            self.complete_after = Some(oldest.at);
+        }
+    }
+
+    pub(in crate::server) fn clear(&mut self) {
+        if self.complete_after.is_some() {
+            *self = Self { applied: self.applied, ..Self::default() };
+        }
+    }
+
+    /// Returns true once for each eighth of the backlog that is replaced.
+    pub(super) fn take_turnover(&mut self) -> bool {
+        let has_turned = self.added_bytes > BYTES_MAX / 8;
+        if has_turned {
+            (self.turned_at, self.added_bytes) = (self.applied, 0);
+        }
+        has_turned
+    }
+
+    pub(super) fn is_far_behind(&self, published: LogIndex) -> bool {
+        published < self.turned_at
+    }
+
+    /// The messages of the entries after `published`, unless some are missing.
+    pub(super) fn after(&self, published: LogIndex) -> Option<impl Iterator<Item = &Published>> {
+        self.complete_after.filter(|after| *after <= published && published <= self.applied)?;
+        Some(self.messages.range(self.messages.partition_point(|it| it.at <= published)..))
+    }
+}

@@ -1,0 +1,211 @@
+//! The connections from gateways. A replica sends heartbeats on them while it can serve, and closes
+//! them when its session ends, so that the gateways resume their clients elsewhere.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use quorate_contracts::{ReadOptions, ServiceOutput, Time, WireFormat};
+
+use super::Relay;
+use super::backlog::Backlog;
+use crate::Store;
+use crate::frames::{Frames, NO_CLIENT, ToGateway, ToReplica, push_frame};
+use crate::server::connection::{Connection, Wait};
+use crate::server::executor::{Turn, USERS};
+use crate::server::{ConnectionId, Outputs, Reader, Request, Response, Server};
+
+const HEARTBEAT_EVERY: Duration = Duration::from_millis(250);
+/// Heartbeats cease when no read barrier has passed for this long.
+const CONFIRMED_FOR: Duration = Duration::from_secs(1);
+/// A link is closed after this many heartbeats without input. They are counted, since this process
+/// may have been the one that was stalled.
+const SILENT_BEATS_MAX: u32 = 60;
+/// The ids of relayed connections begin here, far above those of the driver.
+const FIRST_ID: u64 = 1 << 40;
+
+#[derive(Default)]
+pub(in crate::server) struct Gateways {
+    links: BTreeMap<ConnectionId, Link>,
+    /// The links that have output.
+    unflushed: Vec<ConnectionId>,
+    opened: u64,
+    beat_at: Time,
+    /// When a barrier last passed, and whether one is pending.
+    confirmed_at: Option<Time>,
+    is_confirming: bool,
+    pub(in crate::server) backlog: Backlog,
+}
+
+#[derive(Default)]
+struct Link {
+    frames: Frames,
+    output: Vec<u8>,
+    /// The connections, by the gateway's numbers.
+    clients: BTreeMap<u64, ConnectionId>,
+    silent_beats: u32,
+    is_greeted: bool,
+}
+
+impl Gateways {
+    pub(in crate::server) fn is_link(&self, id: ConnectionId) -> bool {
+        self.links.contains_key(&id)
+    }
+
+    pub(in crate::server) fn deadline(&self) -> Option<Time> {
+        (!self.links.is_empty()).then_some(self.beat_at)
+    }
+
+    /// Queues a message, unless the link or the client has gone.
+    pub(in crate::server) fn send(&mut self, relay: &Relay, message: &ToGateway) {
+        if self.links.get(&relay.link).is_some_and(|it| it.clients.contains_key(&relay.client)) {
+            self.push(relay.link, relay.client, message);
+        }
+    }
+
+    fn push(&mut self, id: ConnectionId, client: u64, message: &ToGateway) {
+        let Some(link) = self.links.get_mut(&id) else { return };
+        self.unflushed.extend(link.output.is_empty().then_some(id));
+        push_frame(client, message, &mut link.output);
+    }
+
+    /// Forgets a client. Returns false if its link has closed.
+    pub(super) fn close_client(&mut self, relay: &Relay) -> bool {
+        self.links.get_mut(&relay.link).map(|link| link.clients.remove(&relay.client)).is_some()
+    }
+
+    pub(in crate::server) fn flush(&mut self, out: &mut Outputs) {
+        for id in self.unflushed.drain(..) {
+            let output = self.links.get_mut(&id).map(|link| std::mem::take(&mut link.output));
+            out.extend(output.map(|bytes| ServiceOutput::Reply(Response::Send(id, bytes))));
+        }
+    }
+}
+
+impl Server {
+    pub(in crate::server) fn accept_link(&mut self, id: ConnectionId, out: &mut Outputs) {
+        self.gateways.links.insert(id, Link::default());
+        self.confirm_serving(out);
+    }
+
+    pub(in crate::server) fn receive_frames(
+        &mut self,
+        id: ConnectionId,
+        bytes: &[u8],
+        store: &Store,
+        out: &mut Outputs,
+    ) {
+        let Some(link) = self.gateways.links.get_mut(&id) else { return };
+        link.silent_beats = 0;
+        link.frames.push(bytes);
+        let bytes_max = self.config.limits.buffer_bytes.saturating_add(1 << 20);
+        while let Some(link) = self.gateways.links.get_mut(&id)
+            && let Some((client, message)) = link.frames.next(bytes_max)
+        {
+            let known = link.clients.get(&client).copied();
+            match (message.map(|it| ToReplica::from_bytes(&it)), known) {
+                (Some(Ok(ToReplica::Open(open))), None) => {
+                    self.gateways.opened += 1;
+                    let new = ConnectionId(FIRST_ID + self.gateways.opened);
+                    link.clients.insert(client, new);
+                    self.open_relayed(new, (id, client), *open, store, out);
+                }
+                (Some(Ok(message)), Some(known)) => self.obey(known, message, store, out),
+                (Some(Ok(_)), None) => {}
+                (None, _) => self.gateways.push(id, client, &ToGateway::Close),
+                (Some(Err(_)), _) => self.close_link(id, out),
+            }
+        }
+    }
+
+    fn obey(&mut self, id: ConnectionId, message: ToReplica, store: &Store, out: &mut Outputs) {
+        let request = match message {
+            ToReplica::Input { received, bytes } => {
+                self.update(id, |connection| {
+                    connection.relay.iter_mut().for_each(|relay| relay.received = received);
+                    connection.resume(Wait::Gateway);
+                });
+                Request::Received(id, bytes)
+            }
+            ToReplica::Ended => Request::Ended(id),
+            ToReplica::Writable => Request::Writable(id),
+            ToReplica::Closed | ToReplica::Open(_) => Request::Closed(id),
+            ToReplica::Heartbeat => return,
+        };
+        self.handle(request, store, out);
+    }
+
+    /// Closes a link. The gateway learns nothing more about its clients here, and resumes them.
+    pub(in crate::server) fn close_link(&mut self, id: ConnectionId, out: &mut Outputs) {
+        self.gateways.flush(out);
+        if let Some(link) = self.gateways.links.remove(&id) {
+            link.clients.into_values().for_each(|id| self.update(id, Connection::close));
+            out.push(ServiceOutput::Reply(Response::Close(id)));
+        }
+    }
+
+    pub(in crate::server) fn close_links(&mut self, out: &mut Outputs) {
+        self.gateways.confirmed_at = None;
+        while let Some(&id) = self.gateways.links.keys().next() {
+            self.close_link(id, out);
+        }
+    }
+
+    pub(in crate::server) fn run_link_timers(&mut self, store: &Store, out: &mut Outputs) {
+        if self.gateways.deadline().is_none_or(|at| at > self.now) {
+            return;
+        }
+        self.gateways.beat_at = self.now + HEARTBEAT_EVERY;
+        self.gateways.links.values_mut().for_each(|link| link.silent_beats += 1);
+        for id in self.select_links(|link| link.silent_beats > SILENT_BEATS_MAX) {
+            self.close_link(id, out);
+        }
+        self.send_heartbeats(|_| true);
+        self.confirm_serving(out);
+        if self.accepts_writes() {
+            let is_due = |it: &Connection| it.relay.as_ref().is_some_and(|it| it.should_release());
+            for id in self.select(is_due) {
+                Turn::with(self, id, store, out, |turn| turn.release_receipts());
+            }
+        }
+    }
+
+    /// Gives quiet subscribers a new checkpoint before the backlog drops the messages after their last.
+    pub(in crate::server) fn refresh_checkpoints(&mut self) {
+        if self.gateways.backlog.take_turnover() {
+            for id in self.select(|it| it.relay.is_some() && it.is_subscribed()) {
+                self.update(id, |_| {});
+            }
+        }
+    }
+
+    fn select_links(&self, matches: impl Fn(&Link) -> bool) -> Vec<ConnectionId> {
+        self.gateways.links.iter().filter(|(_, it)| matches(it)).map(|(id, _)| *id).collect()
+    }
+
+    fn confirm_serving(&mut self, out: &mut Outputs) {
+        if !std::mem::replace(&mut self.gateways.is_confirming, true) {
+            let options = ReadOptions { object: Some(USERS), ..ReadOptions::default() };
+            self.start_barrier(Reader::Gateways, options, out);
+        }
+    }
+
+    pub(in crate::server) fn finish_confirming(&mut self, has_passed: bool) {
+        self.gateways.is_confirming = false;
+        self.gateways.confirmed_at = has_passed.then_some(self.now);
+        self.send_heartbeats(|link| !link.is_greeted);
+    }
+
+    /// A long script can delay barriers, and a gateway's client must be able to kill it.
+    fn send_heartbeats(&mut self, matches: impl Fn(&Link) -> bool) {
+        let is_recent = |at| self.now.since(at) < CONFIRMED_FOR;
+        let is_confirmed = self.gateways.confirmed_at.is_some_and(is_recent);
+        if self.pipeline.session().is_none() || !(is_confirmed || self.scripts.is_any_long()) {
+            return;
+        }
+        let heartbeat = ToGateway::Heartbeat(self.chain.serving.clone());
+        for id in self.select_links(matches) {
+            self.gateways.links.entry(id).and_modify(|link| link.is_greeted = true);
+            self.gateways.push(id, NO_CLIENT, &heartbeat);
+        }
+    }
+}
