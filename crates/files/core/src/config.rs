@@ -56,10 +56,15 @@ pub struct Config {
     pub copies_max: usize,
     /// The rate at which one chunkserver copies chunks, in bytes per second.
     pub repair_rate: u64,
+    /// The rate at which one chunkserver receives chunks that only even out disk usage, in bytes per
+    /// second. With 0, no chunks are moved for that reason. The leader's value applies.
+    pub balance_rate: u64,
     /// The rate at which one chunkserver verifies its chunks, in bytes per second.
     pub scrub_rate: u64,
     /// The pause between full scrub passes.
     pub scrub_pause: Duration,
+    /// A data connection is closed after it has carried nothing for this long.
+    pub idle_after: Duration,
 }
 
 impl Default for Config {
@@ -82,10 +87,12 @@ impl Default for Config {
             timeout: Duration::from_secs(20),
             collect_after: Duration::from_secs(30),
             copies_per_server: 2,
-            copies_max: 64,
+            copies_max: 4096,
             repair_rate: 100 << 20,
+            balance_rate: 10 << 20,
             scrub_rate: 4 << 20,
             scrub_pause: Duration::from_secs(3600),
+            idle_after: Duration::from_secs(10),
         }
     }
 }

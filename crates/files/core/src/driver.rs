@@ -5,18 +5,22 @@
 //! the protocol has its own flow control.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use quorate_contracts::{NodeId, Time};
 use rustc_hash::FxHashMap;
 
+use crate::connections::Connections;
+use crate::link::{Call, FromMaster, Notice, ToMaster};
+use crate::message::Head;
+use crate::remote::{Down, FromVoter, RemoteMaster, ToVoter, Up};
+use crate::topology::{Role, Topology};
 use crate::{
     Counters, DataNode, DiskJob, Input, Message, Output, Reply, Request, Ticket, Transfer,
 };
 
-/// Messages to a member are dropped once this many bytes are queued for it.
-const BACKLOG_BYTES_MAX: usize = 128 << 20;
-const REDIAL_PAUSE: Duration = Duration::from_millis(20);
 /// The maximum number of reads that run on one disk at a time. Writes have a separate limit of the
 /// same size, so reads never have to queue behind syncs.
 const DISK_JOBS_MAX: usize = 4;
@@ -41,8 +45,10 @@ pub trait DataIo {
     fn write(&mut self, writer: &Self::Writer, message: Message);
     /// Runs a job on its disk's [`Volume`](crate::Volume). Report the result as [`Input::Disk`].
     fn start_job(&mut self, job: DiskJob);
-    /// Sends requests to a master, reliably and in order. Report to [`DataDriver::master_replied`].
+    /// Sends requests to this node's master, reliably and in order. Report to [`DataDriver::master_replied`].
     fn send_to_master(&mut self, batch: Vec<Request>);
+    /// Sends a message on a worker's link to a voter. It is dropped if the link has ended.
+    fn send_to_voter(&mut self, voter: NodeId, message: ToVoter);
     /// Completes a [`DataDriver::request`].
     fn reply(&mut self, caller: Self::Caller, reply: Reply);
     /// Delivers an [`Output::More`], [`Output::Written`] or [`Output::Data`].
@@ -61,17 +67,17 @@ pub struct DataDriver<I: DataIo> {
     callers: FxHashMap<Ticket, I::Caller>,
     transfers: FxHashMap<Transfer, I::Client>,
     last_id: u64,
-    peers: BTreeMap<NodeId, Peer<I>>,
+    connections: Connections<I>,
+    /// Whether the node has no master, and links to the voters.
+    is_worker: bool,
+    remote: RemoteMaster,
+    /// The nodes that receive reports.
+    masters: Vec<NodeId>,
+    /// The learners whose data path has yet to be started.
+    ungreeted: Vec<NodeId>,
+    from_voters: Vec<(NodeId, FromVoter)>,
     /// Keyed by the disk, and by whether the jobs are reads.
     disk_queues: BTreeMap<(usize, bool), DiskQueue>,
-}
-
-struct Peer<I: DataIo> {
-    address: String,
-    reader: Option<I::Reader>,
-    writer: Option<I::Writer>,
-    /// The end of the pause after a failed connection, or `None` until a round starts the pause.
-    redial_at: Option<Time>,
 }
 
 #[derive(Default)]
@@ -81,11 +87,52 @@ struct DiskQueue {
 }
 
 impl<I: DataIo> DataDriver<I> {
-    /// Creates a driver that knows no members yet.
+    /// Creates the driver of a voter or a learner. It knows no other nodes yet.
     pub fn new(node: DataNode) -> Self {
-        let (inputs, outputs, requests, callers, transfers, peers, disk_queues) =
-            Default::default();
-        Self { node, inputs, outputs, requests, callers, transfers, last_id: 0, peers, disk_queues }
+        Self::with(node, false)
+    }
+
+    /// Creates the driver of a worker. Report its links to [`Self::voter_connected`],
+    /// [`Self::voter_sent`] and [`Self::voter_lost`].
+    pub fn on_worker(node: DataNode) -> Self {
+        Self::with(node, true)
+    }
+
+    fn with(mut node: DataNode, is_worker: bool) -> Self {
+        let (inputs, outputs, requests, callers, transfers, disk_queues) = Default::default();
+        let (masters, ungreeted, from_voters) = Default::default();
+        let seed = node.serial();
+        Self {
+            connections: Connections::new(node.config()),
+            remote: RemoteMaster::new(node.id(), node.config().clone(), seed, is_worker),
+            node,
+            inputs,
+            outputs,
+            requests,
+            callers,
+            transfers,
+            last_id: 0,
+            is_worker,
+            masters,
+            ungreeted,
+            from_voters,
+            disk_queues,
+        }
+    }
+
+    /// The chunkserver.
+    pub fn node(&self) -> &DataNode {
+        &self.node
+    }
+
+    /// The number of open data connections.
+    pub fn connection_count(&self) -> usize {
+        self.connections.count()
+    }
+
+    /// On a worker, the voter that last gave it instructions.
+    pub fn leader(&self) -> Option<NodeId> {
+        self.remote.leader
     }
 
     /// The totals since the node started.
@@ -98,14 +145,25 @@ impl<I: DataIo> DataDriver<I> {
         self.transfers.len()
     }
 
-    /// A member's address.
-    pub fn address(&self, member: NodeId) -> Option<&str> {
-        Some(&self.peers.get(&member)?.address)
+    /// The cluster's nodes.
+    pub fn topology(&self) -> &Topology {
+        &self.connections.topology
     }
 
     /// Queues a received message, a finished disk job or a step of a transfer for the next round.
     pub fn input(&mut self, input: Input) {
-        self.inputs.push_back(input);
+        if let Input::Received(from, _) = input {
+            self.connections.heard(from);
+        }
+        match input {
+            Input::Received(from, Message { head: Head::Goodbye, .. }) => {
+                _ = self.connections.close_reader(from)
+            }
+            Input::Received(from, Message { head: Head::FromVoter { message }, .. }) => {
+                self.voter_sent(from, *message);
+            }
+            input => self.inputs.push_back(input),
+        }
     }
 
     /// Adds a request to the next batch for the master.
@@ -117,19 +175,28 @@ impl<I: DataIo> DataDriver<I> {
 
     /// Passes a reply to whoever waits for it.
     pub fn master_replied(&mut self, reply: Reply, io: &mut I) {
-        match reply {
-            Reply::Data(message) => self.input(Input::Master(message)),
-            Reply::Changed(ticket, _)
-            | Reply::Answered(ticket, _)
-            | Reply::Located(ticket, _)
-            | Reply::Health(ticket, _)
-            | Reply::Draining(ticket, _)
-            | Reply::Failed(ticket, _) => {
-                if let Some(caller) = self.callers.remove(&ticket) {
-                    io.reply(caller, reply);
-                }
-            }
+        if let Reply::Data(message) = reply {
+            self.input(Input::Master(message));
+        } else if let Some(caller) = reply.ticket().and_then(|ticket| self.callers.remove(&ticket))
+        {
+            io.reply(caller, reply);
         }
+    }
+
+    /// Reports that a worker's link to a voter has been established.
+    pub fn voter_connected(&mut self, voter: NodeId) {
+        self.remote.connected(voter);
+        self.input(Input::Masters(self.masters.clone()));
+    }
+
+    /// Queues a message from a voter's master for the next round.
+    pub fn voter_sent(&mut self, voter: NodeId, message: FromVoter) {
+        self.from_voters.push((voter, message));
+    }
+
+    /// Reports that a worker's link to a voter has ended.
+    pub fn voter_lost(&mut self, voter: NodeId) {
+        self.remote.lost(voter);
     }
 
     /// Registers an upload or a download, and returns the id for its inputs.
@@ -145,64 +212,83 @@ impl<I: DataIo> DataDriver<I> {
         self.input(Input::Abort(id));
     }
 
-    /// Sets the members and their addresses. Call this at startup and whenever they change.
-    pub fn set_members(&mut self, members: BTreeMap<NodeId, String>) {
-        self.peers.retain(|member, _| members.contains_key(member));
-        self.input(Input::Masters(members.keys().copied().collect()));
-        for (member, address) in members {
-            let new = Peer { address, reader: None, writer: None, redial_at: Some(Time::ZERO) };
-            match self.peers.get_mut(&member) {
-                None => _ = self.peers.insert(member, new),
-                Some(peer) if peer.address == new.address => {}
-                Some(peer) => {
-                    peer.address = new.address;
-                    self.writer_closed(member);
-                }
+    /// Sets the cluster's nodes. Call this at startup and whenever they change.
+    pub fn set_topology(&mut self, topology: Arc<Topology>) {
+        let masters = topology.masters();
+        if self.topology().nodes.is_empty() && topology.role(self.node.id()) == Some(Role::Voter) {
+            self.ungreeted =
+                topology.nodes.keys().copied().filter(|it| topology.is_passive(*it)).collect();
+        }
+        if masters != self.masters {
+            if !self.is_worker {
+                self.masters
+                    .iter()
+                    .filter(|it| !masters.contains(it))
+                    .for_each(|it| self.remote.lost(*it));
+                let others = masters.iter().filter(|voter| **voter != self.node.id());
+                others.for_each(|voter| self.remote.connected(*voter));
             }
+            self.masters.clone_from(&masters);
+            self.input(Input::Masters(masters));
         }
+        self.connections
+            .set_topology(topology)
+            .into_iter()
+            .for_each(|moved| self.writer_closed(moved));
     }
 
-    /// Reads from a member's new connection and stops reading from its old one, so that messages
-    /// stay in order. Connections from removed members are ignored, because their replicas would
+    /// Reads from a node's new connection and stops reading from its old one, so that messages
+    /// stay in order. Connections from removed nodes are ignored, because their replicas would
     /// otherwise still count as live.
-    pub fn accept(&mut self, member: NodeId, start_reading: impl FnOnce() -> I::Reader) {
-        let Some(peer) = self.peers.get_mut(&member) else { return };
-        if peer.reader.replace(start_reading()).is_some() {
-            self.input(Input::Lost(member));
+    pub fn accept(&mut self, node: NodeId, start_reading: impl FnOnce() -> I::Reader) {
+        if self.connections.accept(node, start_reading) {
+            self.input(Input::Lost(node));
         }
     }
 
-    /// Reports that the connection from a member has ended.
-    pub fn reader_closed(&mut self, member: NodeId) {
-        if self.peers.get_mut(&member).and_then(|peer| peer.reader.take()).is_some() {
-            self.input(Input::Lost(member));
+    /// Reports that the connection from a node has ended.
+    pub fn reader_closed(&mut self, node: NodeId) {
+        if self.connections.close_reader(node) {
+            self.input(Input::Lost(node));
         }
     }
 
-    /// Reports that the connection to a member has failed. Its backlog is dropped, and the next
+    /// Reports that the connection to a node has ended. Its backlog is dropped, and the next
     /// message opens a new connection.
-    pub fn writer_closed(&mut self, member: NodeId) {
-        if let Some(peer) = self.peers.get_mut(&member).filter(|peer| peer.writer.is_some()) {
-            (peer.writer, peer.redial_at) = (None, None);
-            self.input(Input::Lost(member));
+    pub fn writer_closed(&mut self, node: NodeId) {
+        if self.connections.close_writer(node) {
+            self.input(Input::Lost(node));
         }
     }
 
     /// Returns the time of the next round, which may be in the past.
     pub fn deadline(&self) -> Option<Time> {
-        let is_idle = self.inputs.is_empty() && self.requests.is_empty();
-        if is_idle { self.node.deadline() } else { Some(Time::ZERO) }
+        if !(self.inputs.is_empty() && self.requests.is_empty() && self.from_voters.is_empty()) {
+            return Some(Time::ZERO);
+        }
+        [self.node.deadline(), self.remote.deadline(), self.connections.deadline()]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     /// Passes the queued inputs to the node before it is woken, so that they share messages and
     /// syncs. Then sends all requests to the master in one batch. Inputs that arise during the round
     /// wait for the next one, so that the sockets get their turn.
     pub fn round(&mut self, now: Time, io: &mut I) {
+        for (voter, FromVoter(message)) in std::mem::take(&mut self.from_voters) {
+            self.receive_from_voter(now, voter, message, io);
+        }
         for _ in 0..self.inputs.len() {
             let Some(input) = self.inputs.pop_front() else { break };
             match &input {
                 Input::Disk(done) => self.disk_queue(&done.job).finish(io),
-                Input::Lost(member) => _ = self.peers.get_mut(member).map(|peer| peer.pause(now)),
+                Input::Lost(node) => {
+                    self.connections.pause(now, *node);
+                    if !self.is_worker {
+                        self.remote.interrupted(now, *node);
+                    }
+                }
                 _ => {}
             }
             self.step(now, input, io);
@@ -210,8 +296,61 @@ impl<I: DataIo> DataDriver<I> {
         if self.node.deadline().is_some_and(|deadline| deadline <= now) {
             self.step(now, Input::Wake, io);
         }
+        self.ask_voters(now, io);
         if !self.requests.is_empty() {
             io.send_to_master(std::mem::take(&mut self.requests));
+        }
+        self.ungreeted.drain(..).for_each(|learner| self.connections.greet(now, learner, io));
+        self.connections.close_idle(now, io);
+    }
+
+    fn receive_from_voter(&mut self, now: Time, voter: NodeId, message: Down, io: &mut I) {
+        match message {
+            Down::Start => {}
+            Down::Orders(orders) => {
+                if orders.fence.term > 0 {
+                    self.remote.leader = Some(voter);
+                } else {
+                    self.remote.leader.take_if(|leader| *leader == voter);
+                }
+                let head = Head::Orders { orders: *orders };
+                self.input(Input::Received(voter, Message { head, payload: Bytes::new() }));
+            }
+            Down::Answer(id, result) => {
+                self.remote.answered(now, voter, id, result);
+                self.deliver_answers(io);
+            }
+            Down::Compact { extents, replication } => {
+                self.input(Input::Master(FromMaster(Notice::Compact { extents, replication })));
+            }
+        }
+    }
+
+    /// Takes the requests that this node has no master for, and sends them to the voters.
+    fn ask_voters(&mut self, now: Time, io: &mut I) {
+        let is_passive = self.topology().is_passive(self.node.id());
+        if self.is_worker || is_passive {
+            let is_remote =
+                |request: &mut Request| self.is_worker || is_about_chunkservers(request);
+            self.requests
+                .extract_if(.., is_remote)
+                .for_each(|request| self.remote.request(now, request));
+        }
+        self.remote.wake(now);
+        for (voter, message) in std::mem::take(&mut self.remote.messages) {
+            if self.is_worker {
+                io.send_to_voter(voter, message);
+            } else {
+                let head = Head::ToVoter { message: Box::new(message) };
+                self.send(now, voter, Message { head, payload: Bytes::new() }, io);
+            }
+        }
+        self.deliver_answers(io);
+    }
+
+    fn deliver_answers(&mut self, io: &mut I) {
+        for reply in std::mem::take(&mut self.remote.replies) {
+            self.master_replied(reply, io);
         }
     }
 
@@ -236,13 +375,17 @@ impl<I: DataIo> DataDriver<I> {
 
     /// Queues a message, and connects if necessary. The node learns of each message that is dropped.
     fn send(&mut self, now: Time, to: NodeId, message: Message, io: &mut I) {
-        let writer = self.peers.get_mut(&to).map(|peer| {
-            let delay = peer.pause(now);
-            peer.writer.get_or_insert_with(|| io.connect(to, &peer.address, delay))
-        });
-        match writer {
-            Some(writer) if io.backlog(writer) < BACKLOG_BYTES_MAX => io.write(writer, message),
-            _ => self.input(Input::Lost(to)),
+        match message.head {
+            Head::Heartbeat { heartbeat } if self.is_worker => {
+                if self.remote.is_connected(to) {
+                    io.send_to_voter(to, ToVoter(Up::Heartbeat(Box::new(heartbeat))));
+                }
+            }
+            head => {
+                if !self.connections.send(now, to, Message { head, payload: message.payload }, io) {
+                    self.input(Input::Lost(to));
+                }
+            }
         }
     }
 
@@ -251,11 +394,16 @@ impl<I: DataIo> DataDriver<I> {
     }
 }
 
-impl<I: DataIo> Peer<I> {
-    /// Starts the pause if a connection has just failed, and returns what is left of it.
-    fn pause(&mut self, now: Time) -> Duration {
-        self.redial_at.get_or_insert(now + REDIAL_PAUSE).since(now)
-    }
+/// Whether only a master that receives reports can handle a request.
+fn is_about_chunkservers(request: &Request) -> bool {
+    matches!(
+        request,
+        Request::Locate(..)
+            | Request::Health(_)
+            | Request::Drain(..)
+            | Request::WouldLoseData(..)
+            | Request::Data(ToMaster(Call::Allocate { .. } | Call::Locate(_)))
+    )
 }
 
 impl DiskQueue {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use quorate_contracts::NodeId;
 
 /// The state of the file system's storage.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Health {
     /// Whether any chunkserver has yet to report its chunks. Repair is postponed while this is
     /// true.
@@ -43,7 +43,7 @@ pub struct Census {
 }
 
 /// The state of one chunkserver.
-#[derive(Clone, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ServerHealth {
     /// The server's id.
     pub node: NodeId,
@@ -57,7 +57,7 @@ pub struct ServerHealth {
     /// The number of replicas on the server.
     pub chunks: u64,
     /// The number of chunks that the server is copying.
-    pub copying: usize,
+    pub copying: u64,
     /// The server's disks, in configuration order.
     pub disks: Vec<DiskHealth>,
 }

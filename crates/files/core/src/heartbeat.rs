@@ -1,6 +1,6 @@
 //! The messages that chunkservers and masters exchange outside the log (GFS-2).
 //!
-//! Every node reports to every master, so all masters know the chunk locations and a new leader can
+//! Every node reports to every voter, so all their masters know the chunk locations and a new leader can
 //! act immediately. A node resends each change until the master acknowledges it. A new session
 //! starts with a full report of the node's replicas.
 
@@ -56,7 +56,7 @@ pub(crate) struct Orders {
     pub(crate) fence: Fence,
     pub(crate) delete: Vec<ChunkId>,
     pub(crate) copy: Vec<CopyOrder>,
-    /// The nodes that are sending heartbeats, sorted by id.
+    /// The live nodes that take forwarded records, sorted by id. If empty, the last list applies.
     pub(crate) live: Vec<NodeId>,
 }
 

@@ -4,6 +4,7 @@
 //! A [`Master`] runs on each member of a Raft group and operates on the replicated [`State`]. A
 //! [`DataNode`] runs on every node. It acts as the chunkserver, and handles uploads and downloads
 //! for the node's clients. A [`DataDriver`] connects it to the network, the disks and the master.
+//! A worker has no master, so its driver asks the masters on the voters (`remote`).
 //!
 //! Safety rests on four rules, none of which needs a clock:
 //!
@@ -21,6 +22,7 @@
 //! ordinary failures.
 
 mod config;
+mod connections;
 mod disk;
 mod driver;
 mod error;
@@ -31,7 +33,9 @@ mod master;
 mod message;
 mod node;
 mod piece;
+mod remote;
 mod state;
+mod topology;
 
 pub use config::{BLOCK_BYTES, CHUNK_BYTES_MAX, Config, PIECE_BYTES_MAX, RECORD_BYTES_MAX};
 pub use disk::{DiskDone, DiskJob, HEADER_BYTES, Space, Volume, file_name};
@@ -42,4 +46,6 @@ pub use link::{FromMaster, ToMaster};
 pub use master::{Master, Reply, Request, Ticket};
 pub use message::Message;
 pub use node::{DataNode, Input, Output, Transfer};
+pub use remote::{FromVoter, ToVoter};
 pub use state::{Applied, State, recovery_entry};
+pub use topology::{Knowledge, NodeInfo, Role, Topology};

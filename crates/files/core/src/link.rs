@@ -5,6 +5,7 @@ use quorate_namespace::{ChunkId, Command, Extent, Outcome};
 
 use crate::error::Error;
 use crate::heartbeat::{Heartbeat, Orders};
+use crate::remote::{FromVoter, ToVoter};
 
 /// A message for the node's master.
 #[derive(Debug)]
@@ -17,6 +18,7 @@ pub struct FromMaster(pub(crate) Notice);
 #[derive(Debug)]
 pub(crate) enum Call {
     Heartbeat(NodeId, Box<Heartbeat>),
+    Learner(NodeId, ToVoter),
     /// Allocates a chunk. `avoid` lists recently failed servers, ordered from least to most
     /// suspect.
     Allocate {
@@ -36,6 +38,7 @@ pub(crate) enum Call {
 #[derive(Debug)]
 pub(crate) enum Notice {
     Orders(NodeId, Box<Orders>),
+    Learner(NodeId, FromVoter),
     Allocated(u64, Result<(ChunkId, Vec<NodeId>), Error>),
     Committed(Job, Result<Outcome, Error>),
     /// The servers from which to fetch a chunk, in order of preference.

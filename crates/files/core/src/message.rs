@@ -9,6 +9,7 @@ use quorate_namespace::{ChunkId, Extent};
 use crate::config::PIECE_BYTES_MAX;
 use crate::heartbeat::{Heartbeat, Orders};
 use crate::piece::Tail;
+use crate::remote::{FromVoter, ToVoter};
 
 const FORMAT: u8 = 1;
 
@@ -72,6 +73,15 @@ pub(crate) enum Head {
     Orders {
         orders: Orders,
     },
+    /// The last message on an idle connection. Only builds with workers read this and the next two.
+    Goodbye,
+    /// A learner's message for a voter's master.
+    ToVoter {
+        message: Box<ToVoter>,
+    },
+    FromVoter {
+        message: Box<FromVoter>,
+    },
 }
 
 /// The origin of a piece and the servers that it must reach.
@@ -96,9 +106,21 @@ wire_format!(enum Head {
     8 => Recorded { id, appended, in_doubt },
     9 => Heartbeat { heartbeat },
     10 => Orders { orders },
+    11 => Goodbye,
+    12 => ToVoter { message },
+    13 => FromVoter { message },
 });
 
 impl Message {
+    /// Whether the message is about chunkservers or connections, and not about a chunk's bytes.
+    pub fn is_control(&self) -> bool {
+        use Head::{FromVoter, Goodbye, Heartbeat, Orders, ToVoter};
+        matches!(
+            self.head,
+            Heartbeat { .. } | Orders { .. } | Goodbye | ToVoter { .. } | FromVoter { .. }
+        )
+    }
+
     /// Returns the header and the payload. The header contains the payload's checksums, but the
     /// transport must ensure the integrity of the header itself.
     pub fn encode(&self) -> (Bytes, Bytes) {

@@ -14,7 +14,8 @@ use quorate_contracts::{
 
 use crate::codec::Ordered;
 use crate::command::{Command, DONE, Done, Edit, Outcome};
-use crate::error::error;
+use crate::error::{Error, error};
+use crate::query::{Answer, Query};
 use crate::schema::OUTCOMES;
 use crate::state::Namespace;
 use crate::store::{Store, hash, read_frame, write_frame};
@@ -167,4 +168,4 @@ macro_rules! versioned {
         }
     )+};
 }
-versioned!(Command, Edit);
+versioned!(Command, Edit, Query, Answer, Done, Error);

@@ -17,6 +17,7 @@ pub struct Query {
     /// What to read.
     pub ask: Ask,
 }
+wire_format!(Ordered: struct Query { caller, path, ask });
 
 impl Query {
     /// Asks whether a `Create` or `Append` would be accepted, before its bytes are uploaded.
@@ -64,6 +65,10 @@ pub enum Ask {
     /// Returns [`Answer::Admitted`] or [`Answer::Repeated`]. See [`Query::admit`].
     Admit { id: Option<CallId>, change: Change },
 }
+wire_format!(Ordered: enum Ask {
+    1 => Status, 2 => Summary, 3 => Access { bits }, 4 => List { after }, 5 => Read { offset, length, file_id },
+    6 => Trash, 7 => Walk { after }, 8 => Admit { id, change },
+});
 
 /// The answer to a query.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -85,6 +90,10 @@ pub enum Answer {
     /// The request has been applied before, so nothing needs to be uploaded.
     Repeated(Done),
 }
+wire_format!(Ordered: enum Answer {
+    1 => Status(inode), 2 => Listing { entries, remaining }, 3 => Slice(slice), 4 => Trash(entries),
+    5 => Walked { files, next }, 6 => Admitted { replication }, 7 => Repeated(done),
+});
 
 /// A range of bytes in a file.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -103,6 +112,7 @@ pub struct Slice {
     /// extents, [`Query::next_page`] gives the rest.
     pub extents: Vec<Extent>,
 }
+wire_format!(Ordered: struct Slice { file_id, file_length, block_size, offset, length, extents });
 
 impl Slice {
     fn rest(&self) -> Option<Ask> {
@@ -142,3 +152,4 @@ pub struct WalkedFile {
     /// The ids of the file's chunks, sorted and without duplicates.
     pub chunks: Vec<ChunkId>,
 }
+wire_format!(Ordered: struct WalkedFile { path, length, replication, chunks });

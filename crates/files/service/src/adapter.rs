@@ -1,28 +1,29 @@
-//! Connects the master to the data thread. Requests and replies are exchanged in batches, one per
+//! Connects the master to the data thread and to the workers' links. Requests and replies are exchanged in batches, one per
 //! event loop iteration.
 
-use std::cell::Cell;
+use std::cell::{Cell, OnceCell};
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_contracts::{GroupId, NodeId, Time};
-use quorate_files::{Master, Reply, Request};
+use quorate_contracts::{GroupId, NodeId, Time, WireFormat};
+use quorate_files::{FromVoter, Master, Reply, Request, ToVoter};
 use quorate_node::ClientAdapter;
 use quorate_raft::Replica;
-use quorate_roster::Roster;
-use quorate_runtime::address::reachable;
 use quorate_runtime::budget::Meter;
 use quorate_runtime::event_loop::RequestQueue;
 use quorate_runtime::groups::{Inbox, Incoming, Inspect};
 use quorate_runtime::level::BOUNDED_WORK;
+use quorate_runtime::members::{Link, LinkEvent};
 use quorate_runtime::membership::RemovalGuard;
 use quorate_runtime::query::{PendingQuery, Query};
 use quorate_runtime::service::StartContext;
 use quorate_runtime::status::{GroupStatus, NodeStatus};
 use tokio::sync::mpsc;
 
-use super::data_path::{Command, Shared};
-use super::status::{State, Status, lacks_chunkservers};
+use super::data_path::{Command, FromDataThread, Shared, ToControl};
+use super::status::{Status, lacks_chunkservers};
+use super::topology;
 use crate::file_system::FileSystem;
 
 pub(super) const GROUP: GroupId = GroupId(5);
@@ -30,24 +31,76 @@ pub(super) const GROUP: GroupId = GroupId(5);
 /// The dashboard's request for a handle to the file system.
 pub(super) struct HandleRequest(pub(super) mpsc::Sender<FileSystem>);
 
-/// Asks the master whether removing these members would lose data.
-struct RemovalCheck(Vec<NodeId>);
+/// Asks whether any command was ever applied.
+struct IsUsed;
+
+/// Asks how many replicas keep a node in the cluster.
+struct Holdings(NodeId);
 
 const UNDRAINED: &str =
     "the member holds the only replica of some chunks; run `quorate fs drain ID` first";
 
 /// Refuses to remove a running member that holds the only replica of a chunk.
-pub(super) fn removal_guard(inbox: Inbox) -> RemovalGuard {
+pub(super) fn removal_guard(inbox: Inbox, file_system: FileSystem) -> RemovalGuard {
     Box::new(move |removed| {
-        let (pending, answer) = PendingQuery::at(Query::own(RemovalCheck(removed)));
-        inbox.push(Incoming::Query(GROUP, pending));
-        Box::pin(async { answer.await.is_ok_and(|loses| loses == true).then_some(UNDRAINED) })
+        let (is_used, file_system) = (ask(&inbox, IsUsed), file_system.clone());
+        Box::pin(async move {
+            let loses = is_used.await == true
+                && file_system.would_lose_data(removed).await.unwrap_or(false);
+            loses.then_some(UNDRAINED)
+        })
     })
+}
+
+/// The number of replicas that keep a node in the cluster, or `None` if that is not known yet.
+pub(super) async fn holdings(inbox: &Inbox, node: NodeId) -> Option<u64> {
+    ask(inbox, Holdings(node)).await.as_u64()
+}
+
+fn ask<Q: Send + 'static>(
+    inbox: &Inbox,
+    query: Q,
+) -> impl Future<Output = serde_json::Value> + use<Q> {
+    let (pending, answer) = PendingQuery::at(Query::own(query));
+    inbox.push(Incoming::Query(GROUP, pending));
+    async { answer.await.unwrap_or_default() }
+}
+
+/// Passes the workers' messages to the master. The first one starts the file system on this node,
+/// and from then on every worker is told to start.
+fn open_link(
+    node: &mut StartContext<'_>,
+    shared: Arc<Shared>,
+    queue: RequestQueue<Vec<Request>>,
+) -> Link {
+    let own = Rc::new(OnceCell::<Link>::new());
+    let for_events = own.clone();
+    let link = node.open_link(GROUP, move |event| match (event, for_events.get()) {
+        (LinkEvent::Connected(worker), Some(link)) if shared.is_started() => {
+            _ = link.send(worker, &FromVoter::START)
+        }
+        (LinkEvent::Lost(worker), _) if shared.is_started() => {
+            queue.push(vec![Request::WorkerLost(worker)])
+        }
+        (LinkEvent::Message(worker, bytes), Some(link)) => match ToVoter::from_bytes(&bytes) {
+            Ok(message) => {
+                shared.needed.notify_one();
+                queue.push(vec![Request::Worker(worker, message)]);
+            }
+            Err(error) => {
+                tracing::warn!(%worker, %error, "closed a worker's link after a message for files");
+                link.close(worker);
+            }
+        },
+        _ => {}
+    });
+    own.get_or_init(|| link).clone()
 }
 
 pub(super) struct MasterAdapter {
     queue: RequestQueue<Vec<Request>>,
     replies: Vec<Reply>,
+    link: Link,
     shared: Arc<Shared>,
     file_system: FileSystem,
     is_on: bool,
@@ -62,18 +115,31 @@ pub(super) struct MasterAdapter {
 
 impl MasterAdapter {
     pub(super) fn start(
-        node: &StartContext<'_>,
-        config: &crate::Config,
+        node: &mut StartContext<'_>,
+        (config, address): (&crate::Config, String),
         shared: Arc<Shared>,
-        mut requests: mpsc::UnboundedReceiver<Vec<Request>>,
+        mut requests: FromDataThread,
         file_system: FileSystem,
         meter: Meter,
     ) -> Self {
         let queue = node.inbox.requests(GROUP);
-        let producer = queue.clone();
+        let (producer, for_topology) = (queue.clone(), shared.clone());
+        topology::follow(node, move |topology| {
+            for_topology.set_topology(topology.clone());
+            producer.push(vec![Request::Topology(topology)]);
+        });
+        let link = open_link(node, shared.clone(), queue.clone());
+        let (producer, workers) = (queue.clone(), link.clone());
         tokio::task::spawn_local(async move {
-            while let Some(batch) = requests.recv().await {
-                producer.push(batch);
+            while let Some(message) = requests.recv().await {
+                match message {
+                    ToControl::Master(batch) => producer.push(batch),
+                    ToControl::Started => workers
+                        .peers()
+                        .into_iter()
+                        .for_each(|it| _ = workers.send(it, &FromVoter::START)),
+                    ToControl::Voter(..) => {}
+                }
             }
         });
         let (level, producer, limit) = (node.level.clone(), queue.clone(), meter.limit());
@@ -81,8 +147,6 @@ impl MasterAdapter {
             level.reached(BOUNDED_WORK).await;
             producer.push(vec![Request::Limit(limit)]);
         });
-        let address = config.listen.zip(node.config.own_address());
-        let address = address.map(|(listen, own)| reachable(&listen.to_string(), &own.member));
         Self {
             queue,
             replies: Vec::new(),
@@ -90,7 +154,8 @@ impl MasterAdapter {
             file_system,
             is_on: config.is_on(),
             replicas_min: config.min_replicas.min(config.replication),
-            address: address.unwrap_or_default(),
+            address,
+            link,
             meter,
             now: Cell::new(Time::ZERO),
         }
@@ -103,7 +168,10 @@ impl ClientAdapter<Master> for MasterAdapter {
     }
 
     fn reply(&mut self, reply: Reply) {
-        self.replies.push(reply);
+        match reply {
+            Reply::Worker(worker, message) => _ = self.link.send(worker, &message),
+            reply => self.replies.push(reply),
+        }
     }
 
     fn flush(&mut self) {
@@ -123,11 +191,6 @@ impl ClientAdapter<Master> for MasterAdapter {
         None
     }
 
-    fn members(&mut self, roster: &Roster) {
-        let addresses = roster.members.iter().map(|(id, member)| (*id, member.address.clone()));
-        self.shared.send(Command::Members(addresses.collect()));
-    }
-
     fn is_busy(&self, _: &Replica<Master>) -> bool {
         self.shared.activity().connections > 0
     }
@@ -136,16 +199,14 @@ impl ClientAdapter<Master> for MasterAdapter {
 impl Inspect<Master> for MasterAdapter {
     fn report(&self, replica: &Replica<Master>, node: &mut NodeStatus) {
         let machine = replica.machine();
-        let state = match () {
-            () if self.shared.has_failed() => State::Failed,
-            () if !self.is_on => State::Off,
-            () if machine.is_used() => State::Serving,
-            () => State::Unused,
-        };
+        let state = self.shared.state(self.is_on, machine.is_used());
         let mut status = Status { state, address: self.address.clone(), ..Status::default() };
         if machine.is_used() {
             let health = replica.service().health(self.now.get(), machine);
             status.count(node.id, machine.namespace().usage(), &health);
+            if replica.service().is_passive() {
+                status.count_own(&self.shared.activity());
+            }
             status.namespace_full = machine.namespace().memory_bytes() > self.meter.limit();
             status.lacks_chunkservers = replica.raft().leader() == Some(NodeId(node.id))
                 && lacks_chunkservers(&health, self.replicas_min);
@@ -156,9 +217,11 @@ impl Inspect<Master> for MasterAdapter {
 
     fn query(&mut self, replica: &Replica<Master>, pending: PendingQuery) {
         let Query::Own(own) = &pending.query else { return };
-        if let Some(RemovalCheck(removed)) = own.downcast_ref() {
-            let loses = replica.service().would_lose_data(replica.machine(), removed);
-            pending.answer(Some(loses.into()));
+        if own.is::<IsUsed>() {
+            pending.answer(Some(replica.machine().is_used().into()));
+        } else if let Some(&Holdings(node)) = own.downcast_ref() {
+            let count = replica.service().holdings(self.now.get(), replica.machine(), node);
+            pending.answer(count.map(Into::into));
         } else if let Some(HandleRequest(sender)) = own.downcast_ref()
             && replica.machine().is_used()
         {

@@ -43,6 +43,9 @@ pub struct Config {
     pub dead_after_ms: u64,
     /// The rate at which this node copies chunks.
     pub repair_bytes_per_second: u64,
+    /// The rate at which each chunkserver receives chunks that only even out disk usage. With 0, no
+    /// chunks are moved for that reason. The leader's value applies.
+    pub rebalance_bytes_per_second: u64,
     /// The rate at which this node verifies its chunks.
     pub scrub_bytes_per_second: u64,
     /// The pause between two scrubbing passes over all chunks.
@@ -82,6 +85,7 @@ impl Default for Config {
             trash_ms: settings.trash_ms,
             dead_after_ms: core.dead_after.as_millis() as u64,
             repair_bytes_per_second: core.repair_rate,
+            rebalance_bytes_per_second: core.balance_rate,
             scrub_bytes_per_second: core.scrub_rate,
             scrub_pause_ms: core.scrub_pause.as_millis() as u64,
             connections_max: 4096,
@@ -127,6 +131,8 @@ impl Config {
             bytes("chunk_bytes", self.chunk_bytes.into(), KIB * KIB),
             bytes("reserve_bytes", self.reserve_bytes, 64 * KIB).or_zero(),
             bytes("repair_bytes_per_second", self.repair_bytes_per_second, 64 * KIB),
+            bytes("rebalance_bytes_per_second", self.rebalance_bytes_per_second, 64 * KIB)
+                .or_zero(),
             bytes("scrub_bytes_per_second", self.scrub_bytes_per_second, 64 * KIB),
             bytes("namespace_bytes_max", self.namespace_bytes_max, 64 * KIB).or_zero(),
             bytes("buffer_bytes_max", self.buffer_bytes_max, 4 * KIB * KIB).or_zero(),
@@ -151,6 +157,7 @@ impl Config {
             reserve_bytes: self.reserve_bytes,
             dead_after: Duration::from_millis(self.dead_after_ms),
             repair_rate: self.repair_bytes_per_second,
+            balance_rate: self.rebalance_bytes_per_second,
             scrub_rate: self.scrub_bytes_per_second,
             scrub_pause: Duration::from_millis(self.scrub_pause_ms),
             memory_bytes: limits.data_path_bytes,

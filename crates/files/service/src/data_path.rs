@@ -2,15 +2,16 @@
 //! WebHDFS make typed calls to the master, and run uploads and downloads.
 
 use std::cell::{RefCell, RefMut};
-use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::rc::Rc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
 use quorate_contracts::NodeId;
 use quorate_files::{
-    DataDriver, DataNode, Error, Health, Input, Output, Replicas, Reply, Request, Ticket, Transfer,
+    DataDriver, Error, FromVoter, Health, Input, Output, Replicas, Reply, Request, Ticket, ToVoter,
+    Topology, Transfer,
 };
 use quorate_namespace::{Answer, ChunkId, Edit, Extent, Outcome, Query};
 use quorate_runtime::net::Detached;
@@ -19,22 +20,36 @@ use tokio::sync::{Notify, mpsc, oneshot, watch};
 
 use super::buffers::Buffers;
 use super::io::Io;
-use super::status::Activity;
+use super::status::{Activity, State};
 
 /// A message from the control thread to the data thread.
 pub(super) enum Command {
     Replies(Vec<Reply>),
-    Members(BTreeMap<NodeId, String>),
+    VoterConnected(NodeId),
+    VoterSent(NodeId, FromVoter),
+    VoterLost(NodeId),
     Connection(NodeId, Box<Detached>),
 }
 
 pub(super) type Commands = mpsc::UnboundedReceiver<Command>;
-pub(super) type ToMaster = mpsc::UnboundedSender<Vec<Request>>;
+pub(super) type FromDataThread = mpsc::UnboundedReceiver<ToControl>;
+
+/// A message from the data thread to the control thread.
+pub(super) enum ToControl {
+    /// The file system has been used for the first time.
+    Started,
+    /// Requests for this node's master. An empty list only wakes the event loop.
+    Master(Vec<Request>),
+    Voter(NodeId, ToVoter),
+}
 
 /// The state shared by the control thread and the data thread.
 pub(super) struct Shared {
     commands: mpsc::UnboundedSender<Command>,
     activity: Mutex<Activity>,
+    /// The topology, if the data thread has not taken it yet.
+    topology: Mutex<Option<Arc<Topology>>>,
+    is_started: AtomicBool,
     /// Wakes the data thread's event loop.
     pub(super) waker: Arc<Notify>,
     /// Starts the data thread.
@@ -46,8 +61,11 @@ pub(super) struct Shared {
 impl Shared {
     pub(super) fn new() -> (Arc<Self>, Commands) {
         let (commands, receiver) = mpsc::unbounded_channel();
-        let (activity, waker, needed, closing) = Default::default();
-        (Arc::new(Self { commands, activity, waker, needed, closing }), receiver)
+        let (activity, topology, is_started, waker, needed, closing) = Default::default();
+        (
+            Arc::new(Self { commands, activity, topology, is_started, waker, needed, closing }),
+            receiver,
+        )
     }
 
     pub(super) fn send(&self, command: Command) {
@@ -55,8 +73,30 @@ impl Shared {
         self.waker.notify_one();
     }
 
-    pub(super) fn has_failed(&self) -> bool {
-        self.commands.is_closed()
+    pub(super) fn set_topology(&self, topology: Arc<Topology>) {
+        *lock(&self.topology) = Some(topology);
+        self.waker.notify_one();
+    }
+
+    pub(super) fn take_topology(&self) -> Option<Arc<Topology>> {
+        lock(&self.topology).take()
+    }
+
+    pub(super) fn set_started(&self) {
+        self.is_started.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn is_started(&self) -> bool {
+        self.is_started.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn state(&self, is_on: bool, is_used: bool) -> State {
+        match () {
+            () if self.commands.is_closed() => State::Failed,
+            () if !is_on => State::Off,
+            () if is_used => State::Serving,
+            () => State::Unused,
+        }
     }
 
     pub(super) fn activity(&self) -> MutexGuard<'_, Activity> {
@@ -69,13 +109,21 @@ pub(super) struct DataPath {
     pub(super) shared: Arc<Shared>,
     pub(super) buffers: Buffers,
     pub(super) driver: RefCell<DataDriver<Io>>,
-    pub(super) to_master: ToMaster,
+    pub(super) to_control: mpsc::UnboundedSender<ToControl>,
 }
 
 impl DataPath {
-    pub(super) fn new(node: DataNode, shared: Arc<Shared>, to_master: ToMaster) -> Rc<Self> {
-        let driver = RefCell::new(DataDriver::new(node));
-        Rc::new(Self { shared, buffers: Buffers::default(), driver, to_master })
+    pub(super) fn new(
+        driver: DataDriver<Io>,
+        shared: Arc<Shared>,
+        to_control: mpsc::UnboundedSender<ToControl>,
+    ) -> Rc<Self> {
+        Rc::new(Self {
+            shared,
+            buffers: Buffers::default(),
+            driver: RefCell::new(driver),
+            to_control,
+        })
     }
 
     /// Borrows the driver to give it work, and schedules a round.
@@ -114,6 +162,12 @@ impl DataPath {
     pub(super) fn drain(&self, node: NodeId, draining: bool) -> impl Call<bool> {
         let unpack = |reply| if let Reply::Draining(_, it) = reply { Some(it) } else { None };
         self.call(move |ticket| Request::Drain(ticket, node, draining), unpack)
+    }
+
+    /// Whether these nodes hold the only readable replica of any chunk.
+    pub(super) fn would_lose_data(&self, nodes: Vec<NodeId>) -> impl Call<bool> {
+        let unpack = |reply| if let Reply::WouldLoseData(_, it) = reply { Some(it) } else { None };
+        self.call(move |ticket| Request::WouldLoseData(ticket, nodes), unpack)
     }
 
     /// Sends the request at once, so that the future does not have to hold it.

@@ -6,6 +6,7 @@ use std::pin::Pin;
 
 use bytes::Bytes;
 use hyper::Request;
+use quorate_contracts::NodeId;
 use quorate_webhdfs::{FileAccess, Grant};
 use tokio::sync::{mpsc, oneshot};
 
@@ -27,6 +28,7 @@ pub(crate) struct FileReply {
 pub(crate) enum FileCommand {
     Call { user: String, request: Box<Request<Bytes>>, answer: Answer<FileReply> },
     Grant { user: String, answer: Answer<Grant> },
+    WouldLoseData { nodes: Vec<NodeId>, answer: Answer<bool> },
 }
 
 type Answer<T> = oneshot::Sender<io::Result<T>>;
@@ -50,6 +52,11 @@ impl FileSystem {
         let request = Request::builder().method(method).uri(target).body(body);
         let request = Box::new(request.map_err(io::Error::other)?);
         self.send(|answer| FileCommand::Call { user: user.into(), request, answer }).await
+    }
+
+    /// Whether these nodes hold the only readable replica of any chunk.
+    pub(crate) async fn would_lose_data(&self, nodes: Vec<NodeId>) -> io::Result<bool> {
+        self.send(|answer| FileCommand::WouldLoseData { nodes, answer }).await
     }
 
     async fn send<T>(&self, command: impl FnOnce(Answer<T>) -> FileCommand) -> io::Result<T> {

@@ -6,12 +6,12 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use quorate_contracts::{NodeId, Time};
-use quorate_files::{DataIo, DiskJob, Message, Output, Reply, Request};
+use quorate_files::{DataIo, DiskJob, Message, Output, Reply, Request, ToVoter};
 use quorate_runtime::event_loop::{Driver, Next};
 use quorate_runtime::members::Connector;
 use tokio::sync::{mpsc, oneshot};
 
-use super::data_path::{Command, Commands, DataPath};
+use super::data_path::{Command, Commands, DataPath, ToControl};
 use super::disks::Disks;
 use super::links::{self, Task, Writer};
 
@@ -24,7 +24,7 @@ pub(super) struct Io {
     pub(super) disks: Disks,
     pub(super) commands: Commands,
     pub(super) started: Instant,
-    /// When the buffer pool shrinks next.
+    /// When the buffer pool shrinks next, and the status is updated.
     pub(super) shrink_at: Time,
 }
 
@@ -43,12 +43,15 @@ impl Driver for Io {
     fn round(&mut self) -> Next<Infallible> {
         let (data_path, now) = (self.data_path.clone(), Time::ZERO + self.started.elapsed());
         let mut driver = data_path.driver.borrow_mut();
+        data_path.shared.take_topology().into_iter().for_each(|it| driver.set_topology(it));
         while let Ok(command) = self.commands.try_recv() {
             match command {
                 Command::Replies(all) => {
                     all.into_iter().for_each(|it| driver.master_replied(it, self))
                 }
-                Command::Members(members) => driver.set_members(members),
+                Command::VoterConnected(voter) => driver.voter_connected(voter),
+                Command::VoterSent(voter, message) => driver.voter_sent(voter, message),
+                Command::VoterLost(voter) => driver.voter_lost(voter),
                 Command::Connection(member, channel) => {
                     driver.accept(member, || links::read(data_path.clone(), member, *channel))
                 }
@@ -59,6 +62,10 @@ impl Driver for Io {
         if self.shrink_at <= now {
             self.shrink_at = now + SHRINK_EVERY;
             data_path.buffers.shrink();
+            let mut activity = data_path.shared.activity();
+            (activity.replicas, activity.disks) =
+                (driver.node().replica_count(), driver.node().disks());
+            activity.data_connections = driver.connection_count();
         }
         Next::Wait
     }
@@ -93,7 +100,11 @@ impl DataIo for Io {
     }
 
     fn send_to_master(&mut self, batch: Vec<Request>) {
-        _ = self.data_path.to_master.send(batch);
+        _ = self.data_path.to_control.send(ToControl::Master(batch));
+    }
+
+    fn send_to_voter(&mut self, voter: NodeId, message: ToVoter) {
+        _ = self.data_path.to_control.send(ToControl::Voter(voter, message));
     }
 
     fn reply(&mut self, caller: Self::Caller, reply: Reply) {

@@ -7,9 +7,11 @@
 //! | `config` | `[files]` in the configuration |
 //! | `budget` | the limits that follow from the service's share of the node |
 //! | `service`, `adapter` | open the port, host the master, and connect it to the data thread |
+//! | `worker` | connects the data thread to the voters, on a node without a master |
+//! | `topology` | the nodes, from the placement table |
 //! | `thread` | starts the data thread |
 //! | `io`, `data_path` | the I/O around `quorate_files::DataDriver`, and typed calls to it |
-//! | `links`, `frames` | connections to the other members |
+//! | `links`, `frames` | connections to the other nodes |
 //! | `disks`, `volume`, `buffers` | chunk directories, chunk files and the buffer pool |
 //! | `http/` | WebHDFS |
 //! | `status`, `dashboard/` | status, metrics and the dashboard's page |
@@ -29,7 +31,9 @@ mod links;
 mod service;
 mod status;
 mod thread;
+mod topology;
 mod volume;
+mod worker;
 
 pub use config::Config;
 pub use service::{DESCRIPTOR, WEB};

@@ -1,6 +1,6 @@
 //! Plugs the file system into the node as a service.
 //!
-//! Every node hosts the master's group, which hibernates until it is used. This allows the service
+//! Every voter and learner hosts the master's group, which hibernates until it is used. This allows the service
 //! to be enabled on only some of the members. Backups omit the group, because the namespace is
 //! useless without its chunks.
 
@@ -8,32 +8,33 @@ use std::path::Path;
 use std::sync::Arc;
 
 use quorate_admin::{Page, Web};
+use quorate_contracts::NodeId;
 use quorate_files::Master;
-use quorate_node::ClientAdapter;
+use quorate_runtime::address::reachable;
 use quorate_runtime::budget::Weights;
 use quorate_runtime::catalog::Descriptor;
 use quorate_runtime::config::{ConfigError, NodeConfig};
 use quorate_runtime::error::ServeError;
-use quorate_runtime::groups::first_request;
+use quorate_runtime::groups::{Inbox, first_request};
 use quorate_runtime::members::Lane;
 use quorate_runtime::net::{Port, PortOptions};
 use quorate_runtime::os::random_u64;
 use quorate_runtime::service::{
-    LocalFuture, NodeService, OpenContext, Running, Start, StartContext,
+    Holding, LocalFuture, NodeService, OpenContext, Running, Start, StartContext,
 };
 use quorate_runtime::status::{Metrics, NodeStatus};
 use quorate_runtime::tls::ClientTls;
 use quorate_webhdfs::FileAccess;
 use tokio::sync::mpsc;
 
-use super::adapter::{GROUP, MasterAdapter, removal_guard};
+use super::adapter::{GROUP, MasterAdapter, holdings, removal_guard};
 use super::budget::Budget;
 use super::data_path::{Command, Shared};
 use super::disks::Disks;
 use super::http::Access;
 use super::thread::{Setup, start_on_first_use};
 use crate::file_system::FileSystem;
-use crate::{Config, Status};
+use crate::{Config, Status, worker};
 
 const LANE: Lane = Lane(2);
 const CLIENTS: &str = "WebHDFS clients";
@@ -42,6 +43,7 @@ const TLS_LABEL: &str = "files_tls";
 /// The fixed facts about the service.
 pub const DESCRIPTOR: Descriptor = Descriptor {
     weights: Weights { memory: 14, more_memory: 12, descriptors: 16, disk: 45 },
+    runs_on_workers: true,
     recovery_entry: |group, node| (group == GROUP).then(|| quorate_files::recovery_entry(node)),
     ..Descriptor::new::<Status>("files")
 };
@@ -63,6 +65,9 @@ impl NodeService for Config {
     }
 
     fn open(&self, node: &mut OpenContext<'_>) -> Result<Option<Start>, ServeError> {
+        if node.config.is_worker() && !self.is_on() {
+            return Ok(None);
+        }
         let config = self.clone();
         let tls = config.tls.as_ref().map(|tls| node.loader.acceptor(TLS_LABEL, tls, |_| {}));
         let tls = tls.transpose().map_err(ConfigError::from)?;
@@ -93,20 +98,33 @@ fn start(
 ) -> Result<Box<dyn Running>, ServeError> {
     let (shared, commands) = Shared::new();
     let (file_system, calls) = FileSystem::new();
-    let (to_master, requests) = mpsc::unbounded_channel();
+    let (to_control, requests) = mpsc::unbounded_channel();
     if config.is_on() {
         node.exports.insert::<Arc<dyn FileAccess>>(Arc::new(file_system.clone()));
     }
 
     let disks = Disks::new(config, node.data_dir)?;
     let budget = Budget::new(config, node.budgets, disks.count());
-    let meter = budget.namespace.clone();
-    let mut adapter =
-        MasterAdapter::start(node, config, shared.clone(), requests, file_system, meter);
-    adapter.members(node.roster);
-    let master = Master::new(node.node(), config.core(&budget.limits), first_request()?);
-    node.groups.host((GROUP, Some("files")), (Default::default(), master), adapter)?;
-    node.membership.add_guard(removal_guard(node.inbox.clone()));
+    let address = config.listen.zip(node.config.own_address());
+    let address = address
+        .map(|(listen, own)| reachable(&listen.to_string(), &own.member))
+        .unwrap_or_default();
+    if node.is_worker() {
+        worker::start(node, address, shared.clone(), requests, file_system);
+    } else {
+        node.membership.add_guard(removal_guard(node.inbox.clone(), file_system.clone()));
+        let meter = budget.namespace.clone();
+        let adapter = MasterAdapter::start(
+            node,
+            (config, address),
+            shared.clone(),
+            requests,
+            file_system,
+            meter,
+        );
+        let master = Master::new(node.node(), config.core(&budget.limits), first_request()?);
+        node.groups.host((GROUP, Some("files")), (Default::default(), master), adapter)?;
+    }
 
     let for_lane = shared.clone();
     let connector = node.open_lane(LANE, move |member, channel| {
@@ -124,16 +142,26 @@ fn start(
         port,
         commands,
         calls,
-        to_master,
+        to_control,
+        is_worker: node.is_worker(),
     }));
-    Ok(Box::new(RunningFiles(shared)))
+    Ok(Box::new(RunningFiles { shared, inbox: node.inbox.clone() }))
 }
 
-struct RunningFiles(Arc<Shared>);
+struct RunningFiles {
+    shared: Arc<Shared>,
+    inbox: Inbox,
+}
 
 impl Running for RunningFiles {
     fn close(&self) {
-        self.0.closing.send_replace(true);
+        self.shared.closing.send_replace(true);
+    }
+
+    fn holdings(&self, node: NodeId) -> LocalFuture<'_, Vec<Holding>> {
+        Box::pin(async move {
+            vec![Holding { what: "chunks", count: holdings(&self.inbox, node).await }]
+        })
     }
 
     fn add_metrics<'a>(
@@ -141,6 +169,8 @@ impl Running for RunningFiles {
         node: &'a NodeStatus,
         metrics: &'a mut Metrics,
     ) -> LocalFuture<'a, ()> {
-        Box::pin(async { node.services.get::<Status>().add_metrics(&self.0.activity(), metrics) })
+        Box::pin(async {
+            node.services.get::<Status>().add_metrics(&self.shared.activity(), metrics)
+        })
     }
 }

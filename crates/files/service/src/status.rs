@@ -1,7 +1,7 @@
 //! The `files` section of `/status`, and the file system's metrics.
 
 use quorate_contracts::NodeId;
-use quorate_files::{Counters, Health, Liveness};
+use quorate_files::{Counters, DiskHealth, Health, Liveness};
 use quorate_namespace::Usage;
 use quorate_runtime::status::{Metrics, ServiceStatus};
 use serde::{Deserialize, Serialize};
@@ -59,6 +59,8 @@ pub struct Status {
     pub namespace_full: bool,
     /// Whether too few chunkservers can take a write. Only the leader reports this.
     pub lacks_chunkservers: bool,
+    /// Whether the node is a worker or a learner, and counts only its own replicas and disks.
+    pub is_local: bool,
 }
 
 /// Status information that the control thread and the data thread exchange.
@@ -68,6 +70,9 @@ pub struct Activity {
     pub(super) connections: usize,
     pub(super) requests: u64,
     pub(super) counters: Counters,
+    pub(super) replicas: u64,
+    pub(super) disks: Vec<DiskHealth>,
+    pub(super) data_connections: usize,
 }
 
 /// Whether fewer chunkservers can take a write than it needs.
@@ -87,8 +92,17 @@ impl Status {
         let live = health.servers.iter().filter(|server| server.liveness == Liveness::Live);
         self.live_chunkservers = live.count() as u64;
         let Some(own) = health.servers.iter().find(|server| server.node.0 == node) else { return };
-        self.replicas = own.chunks;
-        for disk in &own.disks {
+        self.count_disks(own.chunks, &own.disks);
+    }
+
+    pub(super) fn count_own(&mut self, activity: &Activity) {
+        self.is_local = true;
+        self.count_disks(activity.replicas, &activity.disks);
+    }
+
+    fn count_disks(&mut self, replicas: u64, disks: &[DiskHealth]) {
+        self.replicas = replicas;
+        for disk in disks {
             self.free_bytes += if disk.failed { 0 } else { disk.free };
             self.full_disks += u64::from(disk.full && !disk.failed);
             self.failed_disks += u64::from(disk.failed);
@@ -100,8 +114,7 @@ impl Status {
         if self.state == State::Off {
             return;
         }
-        for (name, help, value) in [
-            ("up", "0 if the data thread has failed", u64::from(self.state != State::Failed)),
+        let of_cluster = [
             ("files", "files in the namespace", self.files),
             ("directories", "directories in the namespace", self.directories),
             ("content_bytes", "sum of the files' lengths", self.bytes),
@@ -111,12 +124,23 @@ impl Status {
             ("repair_bytes", "bytes that repair has yet to copy", self.repair_bytes),
             ("chunkservers", "known chunkservers", self.chunkservers),
             ("live_chunkservers", "chunkservers that send heartbeats", self.live_chunkservers),
+        ];
+        let of_node = [
+            ("up", "0 if the data thread has failed", u64::from(self.state != State::Failed)),
             ("replicas", "replicas on this node", self.replicas),
             ("free_bytes", "free space on this node's disks", self.free_bytes),
             ("full_disks", "this node's full disks", self.full_disks),
             ("failed_disks", "this node's disks that are out of service", self.failed_disks),
             ("connections", "WebHDFS connections", activity.connections as u64),
-        ] {
+            (
+                "data_connections",
+                "connections to and from other nodes",
+                activity.data_connections as u64,
+            ),
+        ];
+        for (name, help, value) in
+            of_node.into_iter().chain(of_cluster.into_iter().filter(|_| !self.is_local))
+        {
             metrics.gauge(&format!("quorate_fs_{name}"), help, value);
         }
         let counters = activity.counters;

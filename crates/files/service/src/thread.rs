@@ -1,12 +1,12 @@
 //! Starts the data thread when the file system is first used. The thread's heartbeats then cause
-//! the other members to start their data threads.
+//! the voters to start their data threads, and the voters tell the other nodes.
 
 use std::io;
 use std::sync::Arc;
 use std::time::Instant;
 
 use quorate_contracts::Time;
-use quorate_files::DataNode;
+use quorate_files::{DataDriver, DataNode};
 use quorate_runtime::event_loop::{EventLoop, spawn_thread};
 use quorate_runtime::members::Connector;
 use quorate_runtime::net::Port;
@@ -15,7 +15,7 @@ use tokio::task::spawn_local;
 
 use super::budget::Budget;
 use super::config::Config;
-use super::data_path::{Commands, DataPath, Shared, ToMaster};
+use super::data_path::{Commands, DataPath, Shared, ToControl};
 use super::disks::Disks;
 use super::http::{Access, Api, accept, serve_services};
 use super::io::Io;
@@ -33,7 +33,8 @@ pub(super) struct Setup {
     pub(super) port: Option<Port>,
     pub(super) commands: Commands,
     pub(super) calls: mpsc::Receiver<FileCommand>,
-    pub(super) to_master: ToMaster,
+    pub(super) to_control: mpsc::UnboundedSender<ToControl>,
+    pub(super) is_worker: bool,
 }
 
 pub(super) async fn start_on_first_use(mut setup: Setup) {
@@ -43,6 +44,8 @@ pub(super) async fn start_on_first_use(mut setup: Setup) {
         Some(_) = async { Some(setup.port.as_ref()?.wait_for_client().await) } => None,
         Some(call) = setup.calls.recv() => Some(call),
     };
+    setup.shared.set_started();
+    _ = setup.to_control.send(ToControl::Started);
     let thread =
         spawn_thread("files", async move || run(setup, first_call).await.unwrap_or_else(report));
     thread.map(drop).unwrap_or_else(report);
@@ -56,7 +59,8 @@ async fn run(setup: Setup, first_call: Option<FileCommand>) -> io::Result<()> {
     let Setup { config, disks, connector, .. } = setup;
     let core = config.core(&setup.budget.limits);
     let node = DataNode::new(connector.identity().node, core, disks.count(), setup.seed);
-    let data_path = DataPath::new(node, setup.shared, setup.to_master);
+    let driver = if setup.is_worker { DataDriver::on_worker(node) } else { DataDriver::new(node) };
+    let data_path = DataPath::new(driver, setup.shared, setup.to_control);
     let api = Api::new(data_path.clone(), setup.access, &config, setup.budget);
     if let Some(port) = setup.port {
         spawn_local(accept(api.clone(), port, false));

@@ -4,11 +4,14 @@
 use quorate_contracts::NodeId;
 use quorate_namespace::{Chunk, ChunkId};
 
-use super::servers::{Server, Servers};
+use super::server::Server;
+use super::servers::Servers;
 use crate::health::{Liveness, Replicas};
 
 /// A chunk is rebalanced only if the source's disk usage exceeds the destination's by this factor.
-const IMBALANCE: f64 = 1.1;
+pub(super) const IMBALANCE: f64 = 1.1;
+/// Up to this many servers are all considered as the destination of a move.
+const FEW_SERVERS: usize = 8;
 
 /// The reasons to copy a chunk, from most to least urgent.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -20,6 +23,17 @@ pub(super) enum Need {
     /// All replicas are damaged. Together, their intact blocks may still cover the whole chunk.
     Salvage,
     Balance,
+}
+
+impl Need {
+    pub(super) const ALL: [Self; 6] = [
+        Self::LastReplica,
+        Self::UnderAThird,
+        Self::TooFew,
+        Self::OneRack,
+        Self::Salvage,
+        Self::Balance,
+    ];
 }
 
 /// The replicas of a chunk, excluding any that are on dead servers or are being deleted.
@@ -44,23 +58,31 @@ fn includes(servers: &[&Server], node: NodeId) -> bool {
     servers.iter().any(|server| server.node == node)
 }
 
+fn sorted<'a>(servers: impl Iterator<Item = &'a Server>) -> Vec<NodeId> {
+    let mut nodes: Vec<NodeId> = servers.map(|server| server.node).collect();
+    nodes.sort();
+    nodes
+}
+
 /// Chooses the replica to delete. Prefers the fullest server that is not needed for rack diversity.
 fn victim<'a>(holders: &[&'a Server]) -> Option<&'a Server> {
     let others = |node| holders.iter().copied().filter(move |other| other.node != node);
-    let rank = |server: &&Server| (spans_racks(others(server.node)), server.usage(0.0).to_bits());
+    let rank = |server: &&Server| {
+        (spans_racks(others(server.node)), server.usage(0.0).to_bits(), server.node)
+    };
     holders.iter().copied().max_by_key(rank)
 }
 
 impl<'a> ChunkHealth<'a> {
     pub(super) fn of(id: ChunkId, chunk: Chunk, servers: &'a Servers) -> Self {
-        let staying = servers.all().filter(|server| server.is_chunkserver() && !server.draining);
-        let wanted = staying.count().min(chunk.replication.into()).max(1);
+        let wanted = servers.summary.staying.min(chunk.replication.into()).max(1);
         let (mut good, mut leaving, mut short) = (Vec::new(), Vec::new(), Vec::new());
-        for server in servers.all().filter(|server| server.liveness != Liveness::Dead) {
-            match (server.has_complete(id, chunk), server.draining) {
+        for (server, replica) in servers.holders(id).filter(|(it, _)| it.liveness != Liveness::Dead)
+        {
+            match (server.is_complete(id, chunk, replica), server.draining) {
                 (true, false) => good.push(server),
                 (true, true) => leaving.push(server),
-                _ if server.replica_table.get(id).is_none() || server.doomed.contains_key(&id) => {}
+                _ if server.doomed.contains_key(&id) => {}
                 (false, _) => short.push(server),
             }
         }
@@ -77,7 +99,7 @@ impl<'a> ChunkHealth<'a> {
     }
 
     pub(super) fn is_misplaced(&self) -> bool {
-        let able = self.servers.all().filter(|server| server.takes_chunks());
+        let able = self.servers.able(&self.servers.summary.emptiest);
         let good = || self.good.iter().copied();
         self.wanted.min(self.good.len()) > 1
             && !spans_racks(good())
@@ -93,6 +115,19 @@ impl<'a> ChunkHealth<'a> {
             count if count * 3 < self.wanted => Need::UnderAThird,
             _ => Need::TooFew,
         }
+    }
+
+    /// Whether the chunk would benefit from a new replica on some server. The search ends after a
+    /// few servers, because almost any server can take a missing replica, and a move needs an empty one.
+    pub(super) fn benefits_from_any(&self, chunk_bytes: u32) -> bool {
+        let summary = &self.servers.summary;
+        let rest = match self.need() {
+            _ if !self.holders().any(Server::is_live) => return false,
+            Need::Balance if summary.able.len() > FEW_SERVERS => &[],
+            _ => &summary.able[..],
+        };
+        let mut servers = self.servers.able(&summary.emptiest).chain(self.servers.able(rest));
+        servers.any(|server| self.benefits_from(server, chunk_bytes))
     }
 
     /// Whether the chunk would benefit from a new replica on this server.
@@ -112,6 +147,8 @@ impl<'a> ChunkHealth<'a> {
     fn balances_usage(&self, receiver: &Server, margin: f64) -> bool {
         let is_fuller = |giver: &Server| giver.usage(-margin) > receiver.usage(margin) * IMBALANCE;
         self.good.len() == self.wanted
+            && receiver.usage(0.0) <= self.servers.summary.usage_mean
+            && self.good.iter().any(|server| is_fuller(server))
             && self.good.iter().all(|server| server.is_live())
             && victim(&[&self.good[..], &[receiver]].concat()).is_some_and(is_fuller)
     }
@@ -129,14 +166,14 @@ impl<'a> ChunkHealth<'a> {
     }
 
     pub(super) fn replicas(&self) -> Replicas {
-        let silent = self.servers.all().filter(|server| !server.is_live());
-        let silent = silent.filter(|server| server.replica_table.get(self.id).is_some());
+        let silent =
+            self.servers.holders(self.id).map(|(server, _)| server).filter(|it| !it.is_live());
         let damaged = self.short.iter().filter(|server| server.is_live());
         Replicas {
             wanted: self.wanted,
-            intact: self.intact().map(|server| server.node).collect(),
-            damaged: damaged.map(|server| server.node).collect(),
-            unreachable: silent.map(|server| server.node).collect(),
+            intact: sorted(self.intact()),
+            damaged: sorted(damaged.copied()),
+            unreachable: sorted(silent),
         }
     }
 }

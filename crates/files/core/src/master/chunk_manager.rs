@@ -1,20 +1,33 @@
 //! The part of the master that manages the data path. It handles heartbeats, chunk placement and
 //! the leader's background tasks.
 
+use std::sync::Arc;
+use std::time::Duration;
+
 use quorate_contracts::{NodeId, Random, Time};
 use quorate_namespace::{ChunkId, Command};
 
 use super::chunk_health::ChunkHealth;
+use super::io::Reply;
 use super::placement::Placement;
-use super::repair::{self, Progress};
-use super::servers::{Server, Servers};
+use super::remotes::Remote;
+use super::repair::{self, EXAMINED_MAX, Progress};
+use super::server::Server;
+use super::servers::Servers;
 use super::sweep::{ClusterState, Sweep};
 use crate::config::Config;
 use crate::error::Error;
 use crate::health::{Health, Replicas};
-use crate::heartbeat::{Fence, Heartbeat, Orders};
-use crate::link::Notice;
+use crate::heartbeat::{CopyOrder, Fence, Heartbeat, Orders};
+use crate::link::{FromMaster, Notice};
+use crate::remote::Down;
 use crate::state::{Item, State};
+use crate::topology::Topology;
+
+/// A worker gets the list of primaries when it changes, and with every heartbeat of this many.
+const PRIMARIES_EVERY: u64 = 8;
+/// The most replicas that are examined at once to see whether a removal loses data.
+const SCANNED_MAX: usize = 1 << 20;
 
 pub(super) struct ChunkManager {
     node: NodeId,
@@ -27,7 +40,8 @@ pub(super) struct ChunkManager {
     leading: Option<Fence>,
     /// When to continue sweeping. There is no timer until the data path is in use.
     pub(super) deadline: Option<Time>,
-    compacting: Option<ChunkId>,
+    /// The chunk that is being compacted, the node that does it, and when to stop waiting for that.
+    compacting: Option<(ChunkId, NodeId, Time)>,
 }
 
 impl ChunkManager {
@@ -57,29 +71,45 @@ impl ChunkManager {
         }
     }
 
+    pub(super) fn is_passive(&self) -> bool {
+        self.servers.topology().is_passive(self.node)
+    }
+
+    pub(super) fn set_topology(&mut self, topology: Arc<Topology>) {
+        self.servers.set_topology(topology);
+        if self.is_passive() {
+            self.servers.clear();
+            (self.sweep, self.deadline) = (Sweep::default(), None);
+        }
+    }
+
     pub(super) fn refresh(&mut self, now: Time, state: &State) {
-        self.deadline.get_or_insert(now);
-        self.servers.refresh(now, state, &self.config);
+        if !self.is_passive() {
+            self.deadline.get_or_insert(now);
+            self.servers.refresh(now, state, &self.config);
+        }
     }
 
     pub(super) fn place(
         &mut self,
-        now: Time,
+        writer: NodeId,
         replication: u16,
         avoid: &[NodeId],
     ) -> Result<Vec<NodeId>, Error> {
-        let (placement, random) = self.placement(now);
-        placement.chain(replication.max(1).into(), avoid, random)
+        if self.is_passive() {
+            return Err(Error::Busy);
+        }
+        let placement = Placement { node: writer, servers: &self.servers, config: &self.config };
+        let chain = placement.chain(replication.max(1).into(), avoid, &mut self.random)?;
+        for node in &chain {
+            self.servers.by_id.entry(*node).and_modify(|server| server.placed += 1);
+        }
+        Ok(chain)
     }
 
-    pub(super) fn sources(&mut self, now: Time, chunk: ChunkId) -> Vec<NodeId> {
-        let (placement, random) = self.placement(now);
-        placement.sources(chunk, random)
-    }
-
-    fn placement(&mut self, now: Time) -> (Placement<'_>, &mut Random) {
-        let Self { node, servers, config, random, .. } = self;
-        (Placement { now, node: *node, servers, config }, random)
+    pub(super) fn sources(&mut self, reader: NodeId, chunk: ChunkId) -> Vec<NodeId> {
+        Placement { node: reader, servers: &self.servers, config: &self.config }
+            .sources(chunk, &mut self.random)
     }
 
     pub(super) fn replicas(&self, state: &State, id: ChunkId) -> Replicas {
@@ -87,19 +117,46 @@ impl ChunkManager {
         state.namespace().chunk(id).map(health).unwrap_or_default()
     }
 
+    /// In a large cluster, the answer is yes for any running server that has replicas.
     pub(super) fn would_lose_data(&self, state: &State, removed: &[NodeId]) -> bool {
-        let is_member = |server: &&Server| self.servers.masters.contains(&server.node);
-        let live = self.servers.all().filter(is_member).filter(|server| server.is_live());
-        let (leaving, staying): (Vec<_>, Vec<_>) =
-            live.partition(|server| removed.contains(&server.node));
+        let leaving = removed.iter().filter_map(|node| self.servers.by_id.get(node));
+        let slots: Vec<_> =
+            leaving.filter(|it| it.is_live() && it.chunks > 0).map(|it| it.slot).collect();
         let is_lost = |id: ChunkId| {
             let chunk = state.namespace().chunk(id).filter(|chunk| chunk.live_bytes > 0);
             chunk.is_some_and(|chunk| {
-                let is_complete = |server: &&Server| server.has_complete(id, chunk);
-                !staying.iter().any(is_complete) && leaving.iter().any(is_complete)
+                let intact = self.servers.holders(id).filter(|(server, replica)| {
+                    server.is_live() && server.is_complete(id, chunk, *replica)
+                });
+                let is_in_cluster = |node: &NodeId| self.servers.is_in_cluster(*node);
+                let intact: Vec<NodeId> =
+                    intact.map(|(server, _)| server.node).filter(is_in_cluster).collect();
+                !intact.is_empty() && intact.iter().all(|node| removed.contains(node))
             })
         };
-        leaving.iter().any(|server| server.replica_table.starting_at(ChunkId(0)).any(is_lost))
+        let mut replicas = self.servers.locations().starting_at(ChunkId(0)).enumerate();
+        !slots.is_empty()
+            && replicas
+                .any(|(at, (id, slot))| at >= SCANNED_MAX || (slots.contains(&slot) && is_lost(id)))
+    }
+
+    /// A server that is down cannot delete its replicas. It holds nothing once a pass that began
+    /// after its failure has found every chunk fully replicated.
+    pub(super) fn holdings(&self, now: Time, state: &State, node: NodeId) -> Option<u64> {
+        if !state.is_used() {
+            return Some(0);
+        }
+        self.deadline?;
+        let Some(server) = self.servers.by_id.get(&node).filter(|it| it.is_chunkserver()) else {
+            return Some(0);
+        };
+        if server.is_live() {
+            return server.loaded.then_some(server.chunks + server.copies().count() as u64);
+        }
+        let found = &self.sweep.found;
+        let is_current = found.began >= Some(server.changed) && !self.servers.are_loading(now);
+        let most = if server.loaded { server.chunks } else { u64::MAX };
+        is_current.then_some(found.census.under_replicated.min(most))
     }
 
     pub(super) fn receive(
@@ -111,29 +168,79 @@ impl ChunkManager {
     ) -> Option<Notice> {
         let Heartbeat { boot, sequence, .. } = heartbeat;
         self.sweep.renew(now, &heartbeat.leases);
-        if !self.servers.receive(now, from, heartbeat) {
+        if self.is_passive() || !self.servers.receive(now, from, heartbeat) {
             return None;
         }
-        let live = self.servers.all().filter(|server| server.is_live());
-        let live = live.map(|server| server.node).collect();
+        self.refresh(now, state);
         let session = self.servers.by_id.get(&from)?.session;
         let instructions = self.instruct(now, state, from).unwrap_or_default();
-        let orders = Orders { boot, sequence, session, live, ..instructions };
+        let orders = Orders { boot, sequence, session, ..instructions };
         Some(Notice::Orders(from, Box::new(orders)))
     }
 
     fn instruct(&mut self, now: Time, state: &State, node: NodeId) -> Option<Orders> {
         self.leading.as_mut()?.serial += 1;
-        let (fence, server) = (self.leading?, self.servers.by_id.get(&node)?);
+        let fence = self.leading?;
+        let listed = self.sweep.found.to_delete.get_mut(&node);
+        let listed = listed.map(|ids| ids.split_off(ids.len().saturating_sub(EXAMINED_MAX)));
+        let mut delete = listed.unwrap_or_default();
+        delete.retain(|id| self.doom(now, state, (*id, node), fence).is_some());
+        let copy = std::iter::from_fn(|| self.order_copy(now, state, node, fence)).collect();
+        let (summary, server) = (&self.servers.summary, self.servers.by_id.get_mut(&node)?);
+        let is_news = std::mem::replace(&mut server.primaries_sent, summary.primaries_version)
+            != summary.primaries_version;
+        let is_due =
+            !server.is_worker || is_news || server.last.sequence.is_multiple_of(PRIMARIES_EVERY);
+        let live = if is_due { summary.primaries.clone() } else { Vec::new() };
+        Some(Orders { fence, delete, copy, live, ..Orders::default() })
+    }
+
+    /// Marks a replica for deletion if that is safe. The server counts as emptier at once, so that
+    /// it does not lose every surplus replica that it shares with others.
+    fn doom(
+        &mut self,
+        now: Time,
+        state: &State,
+        (id, node): (ChunkId, NodeId),
+        fence: Fence,
+    ) -> Option<()> {
         let (servers, config) = (&self.servers, &self.config);
         let cluster = ClusterState { now, names: state.namespace(), servers, config };
-        let delete = repair::deletions(&cluster, &mut self.sweep.found, server, fence.term);
-        delete.iter().for_each(|id| repair::check_deletion(&cluster, *id, node, fence.term));
-        let copy = repair::copies(&cluster, &mut self.sweep.found, server, &mut self.random);
+        let (server, replica) = servers.holders(id).find(|(server, _)| server.node == node)?;
+        repair::can_delete(&cluster, id, server, fence.term).then_some(())?;
+        repair::check_deletion(&cluster, id, node, fence.term);
         let server = self.servers.by_id.get_mut(&node)?;
-        server.doomed.extend(delete.iter().map(|chunk| (*chunk, fence)));
-        server.expected.extend(copy.iter().map(|order| (order.chunk, fence)));
-        Some(Orders { fence, delete, copy, ..Orders::default() })
+        server.used = server.used.saturating_sub(replica.length.into());
+        server.doomed.insert(id, fence);
+        Some(())
+    }
+
+    fn order_copy(
+        &mut self,
+        now: Time,
+        state: &State,
+        node: NodeId,
+        fence: Fence,
+    ) -> Option<CopyOrder> {
+        let (servers, config) = (&self.servers, &self.config);
+        let cluster = ClusterState { now, names: state.namespace(), servers, config };
+        let (order, is_move) = repair::next_copy(
+            &cluster,
+            &mut self.sweep.work,
+            servers.by_id.get(&node)?,
+            &mut self.random,
+        )?;
+        self.servers.summary.copies.add(order.chunk, node, order.sources.first().copied());
+        let server = self.servers.by_id.get_mut(&node)?;
+        server.expected.insert(order.chunk, fence);
+        if is_move {
+            // Orders come with heartbeats, so the time since the last one counts towards the rate.
+            let earliest = Time::ZERO + now.since(Time::ZERO + config.heartbeat);
+            let pause =
+                Duration::from_secs_f64(f64::from(order.length) / config.balance_rate as f64);
+            server.balance_at = server.balance_at.max(earliest) + pause;
+        }
+        Some(order)
     }
 
     /// Continues the sweep, and returns the commands that the leader should propose.
@@ -141,7 +248,9 @@ impl ChunkManager {
         self.refresh(now, state);
         let Self { sweep, servers, config, .. } = self;
         if sweep.is_running() || std::mem::take(&mut servers.changed) || !sweep.is_settled() {
-            sweep.advance(&ClusterState { now, names: state.namespace(), servers, config });
+            let examined =
+                sweep.advance(&ClusterState { now, names: state.namespace(), servers, config });
+            servers.purge(examined);
         }
         self.deadline = Some(now + config.heartbeat / if sweep.is_running() { 200 } else { 1 });
         if sweep.is_running() {
@@ -155,27 +264,38 @@ impl ChunkManager {
         listings.chain(seal).filter(|_| self.is_leading()).collect()
     }
 
-    /// Starts the next step of compaction, unless one is running.
-    pub(super) fn compact(&mut self, state: &State) -> Option<Notice> {
+    /// Starts the next step of compaction, unless one is running. A worker that has the chunk does
+    /// it, so that the bytes do not pass through this voter.
+    pub(super) fn compact(&mut self, now: Time, state: &State) -> Option<Reply> {
+        self.compacting.take_if(|(_, node, expires)| *node != self.node && *expires <= now);
         while self.is_leading() && self.compacting.is_none() {
             let chunk = self.sweep.found.sparse.pop()?;
-            if let Some(notice) = repair::compaction(state.namespace(), chunk) {
-                self.compacting = Some(chunk);
-                return Some(notice);
-            }
+            let Some((extents, replication)) = repair::compaction(state.namespace(), chunk) else {
+                continue;
+            };
+            let holders = self.servers.holders(chunk).map(|(server, _)| server);
+            let workers = holders.filter(|server| server.is_worker && server.is_live());
+            let worker = workers.map(|server| server.node).min_by_key(|_| self.random.next_u64());
+            self.compacting =
+                Some((chunk, worker.unwrap_or(self.node), now + self.config.timeout * 2));
+            return Some(match worker {
+                Some(worker) => Remote::Worker(worker).send(Down::Compact { extents, replication }),
+                None => Reply::Data(FromMaster(Notice::Compact { extents, replication })),
+            });
         }
         None
     }
 
-    pub(super) fn compacted(&mut self, moved: bool) {
-        self.sweep.found.sparse.extend(self.compacting.take().filter(|_| moved));
+    pub(super) fn compacted(&mut self, from: NodeId, moved: bool) {
+        let ended = self.compacting.take_if(|(_, node, _)| *node == from);
+        self.sweep.found.sparse.extend(ended.filter(|_| moved).map(|(chunk, ..)| chunk));
     }
 
     pub(super) fn health(&self, now: Time, state: &State) -> Health {
         let servers = self.servers.all().filter(|server| server.is_chunkserver());
         let is_starting = state.is_used() && self.deadline.is_none();
         Health {
-            loading: is_starting || self.servers.are_loading(now, &self.config),
+            loading: is_starting || self.servers.are_loading(now),
             census: self.sweep.found.census,
             repaired_bytes: self.progress.done,
             repair_estimate: self.progress.estimate(now),

@@ -1,11 +1,15 @@
 //! The requests and replies of a node's master.
 
+use std::sync::Arc;
+
 use quorate_contracts::NodeId;
 use quorate_namespace::{Answer, ChunkId, Command, Outcome, Query};
 
 use crate::error::Error;
 use crate::health::{Health, Replicas};
 use crate::link::{FromMaster, ToMaster};
+use crate::remote::{FromVoter, ToVoter};
+use crate::topology::Topology;
 
 /// An id that the driver chooses to match a reply to its request.
 pub type Ticket = u64;
@@ -23,11 +27,20 @@ pub enum Request {
     Health(Ticket),
     /// Starts (`true`) or stops (`false`) moving all chunks off a server.
     Drain(Ticket, NodeId, bool),
+    /// Asks whether these servers hold the only readable replica of any chunk. A server that is down
+    /// has no readable replicas, so it can always be replaced.
+    WouldLoseData(Ticket, Vec<NodeId>),
     /// Limits the namespace's memory to this many bytes whenever this master leads. Send it only
     /// once all members can read entries of format 2.
     Limit(u64),
     /// A message from this node's data path.
     Data(ToMaster),
+    /// The cluster's nodes. Send this at startup and whenever they change.
+    Topology(Arc<Topology>),
+    /// A message on a worker's link.
+    Worker(NodeId, ToVoter),
+    /// A worker's link has ended.
+    WorkerLost(NodeId),
 }
 
 /// A reply from a [`Master`](crate::Master).
@@ -43,8 +56,28 @@ pub enum Reply {
     Health(Ticket, Health),
     /// The result of [`Request::Drain`]: whether the node is a known chunkserver.
     Draining(Ticket, bool),
+    /// The result of [`Request::WouldLoseData`].
+    WouldLoseData(Ticket, bool),
     /// The request failed.
     Failed(Ticket, Error),
     /// Pass this to the node's data path as [`Input::Master`](crate::Input::Master), reliably and in order.
     Data(FromMaster),
+    /// Send this on a worker's link.
+    Worker(NodeId, FromVoter),
+}
+
+impl Reply {
+    /// The ticket of the request that this reply completes.
+    pub(crate) fn ticket(&self) -> Option<Ticket> {
+        match self {
+            Self::Changed(ticket, _)
+            | Self::Answered(ticket, _)
+            | Self::Located(ticket, _)
+            | Self::Health(ticket, _)
+            | Self::Draining(ticket, _)
+            | Self::WouldLoseData(ticket, _)
+            | Self::Failed(ticket, _) => Some(*ticket),
+            Self::Data(_) | Self::Worker(..) => None,
+        }
+    }
 }

@@ -1,16 +1,20 @@
-//! The master service, which runs on each member of the Raft group. Every master accepts all kinds
-//! of requests (GFS-2).
+//! The master service, which runs on each member of the Raft group. Every voter's master accepts all
+//! kinds of requests (GFS-2). A learner's master serves only the namespace.
 
 mod chunk_health;
 mod chunk_manager;
 mod io;
+mod locations;
 mod placement;
 mod proposals;
 mod queries;
+mod remotes;
 mod repair;
-mod replica_table;
+mod server;
 mod servers;
+mod summary;
 mod sweep;
+mod work;
 
 use std::convert::Infallible;
 
@@ -25,13 +29,16 @@ use chunk_manager::ChunkManager;
 pub use io::{Reply, Request, Ticket};
 use proposals::{Proposals, Waiter};
 use queries::Queries;
+use remotes::{Remote, Remotes};
 
 /// Serves metadata, and directs the chunkservers.
 pub struct Master {
+    node: NodeId,
     config: Config,
     proposals: Proposals,
     queries: Queries,
     chunk_manager: ChunkManager,
+    remotes: Remotes,
     unix_ms: i64,
     /// The earliest time for the next step of the namespace's garbage collection.
     collect_at: Time,
@@ -48,6 +55,8 @@ impl Master {
             proposals: Proposals::new(Proposer { node, boot: first.0 }, &config),
             queries: Queries::new(first),
             chunk_manager: ChunkManager::new(node, config.clone(), first.0),
+            remotes: Remotes::default(),
+            node,
             config,
             unix_ms: 0,
             collect_at: Time::ZERO,
@@ -61,10 +70,19 @@ impl Master {
         self.chunk_manager.health(now, state)
     }
 
-    /// Whether these servers hold the only readable replica of any chunk. A server that is down has
-    /// no readable replicas, so it can always be replaced.
-    pub fn would_lose_data(&self, state: &State, removed: &[NodeId]) -> bool {
-        self.chunk_manager.would_lose_data(state, removed)
+    /// Whether this master leaves the chunkservers to the voters, and so knows nothing about them.
+    pub fn is_passive(&self) -> bool {
+        self.chunk_manager.is_passive()
+    }
+
+    /// The number of replicas that keep a node in the cluster, or `None` if that is not known yet.
+    pub fn holdings(&self, now: Time, state: &State, node: NodeId) -> Option<u64> {
+        self.chunk_manager.holdings(now, state, node)
+    }
+
+    /// The approximate memory of the chunks' locations. The time to compute it grows with the chunks.
+    pub fn location_bytes(&self) -> u64 {
+        self.chunk_manager.servers.locations().memory_bytes()
     }
 
     /// How many of this master's commands were refused because the namespace's memory was used up.
@@ -87,7 +105,7 @@ impl Master {
             Request::Change(ticket, command) => self.propose(now, &command, Waiter::Client(ticket)),
             Request::Drain(ticket, node, draining) => {
                 // Register the server first, in case the leader has not done so yet.
-                if self.chunk_manager.servers.all().any(|it| it.node == node && it.is_chunkserver())
+                if self.chunk_manager.servers.by_id.get(&node).is_some_and(|it| it.is_chunkserver())
                 {
                     self.proposals.submit(now, Item::Register { node }, Waiter::Nobody);
                 }
@@ -102,12 +120,24 @@ impl Master {
                 return Some(Reply::Located(ticket, replicas.collect()));
             }
             Request::Health(ticket) => return Some(Reply::Health(ticket, self.health(now, state))),
-            Request::Data(ToMaster(call)) => return self.call(now, call, state).map(to_data_path),
+            Request::WouldLoseData(ticket, nodes) => {
+                return Some(Reply::WouldLoseData(
+                    ticket,
+                    self.chunk_manager.would_lose_data(state, &nodes),
+                ));
+            }
+            Request::Data(ToMaster(call)) => return self.call(now, self.node, call, state),
+            Request::Topology(topology) => self.chunk_manager.set_topology(topology),
+            Request::Worker(node, message) => {
+                return self.serve(now, Remote::Worker(node), message.0, state);
+            }
+            Request::WorkerLost(node) => self.remotes.forget(Remote::Worker(node)),
         }
         None
     }
 
-    fn call(&mut self, now: Time, call: Call, state: &State) -> Option<Notice> {
+    /// Handles a call from the data path of the node `from`.
+    fn call(&mut self, now: Time, from: NodeId, call: Call, state: &State) -> Option<Reply> {
         if !matches!(call, Call::Commit(..)) {
             self.chunk_manager.refresh(now, state);
         }
@@ -122,20 +152,26 @@ impl Master {
             }
             Call::Allocate { stream, replication, avoid } => {
                 let command = Command::Allocate { replication };
-                match self.chunk_manager.place(now, replication, &avoid) {
+                match self.chunk_manager.place(from, replication, &avoid) {
                     Ok(chain) => self.propose(now, &command, Waiter::Stream(stream, chain)),
-                    Err(error) => return Some(Notice::Allocated(stream, Err(error))),
+                    Err(error) => return Some(to_data_path(Notice::Allocated(stream, Err(error)))),
                 }
             }
-            Call::Heartbeat(from, beat) => {
-                return self.chunk_manager.receive(now, state, from, *beat);
+            Call::Heartbeat(server, beat) => {
+                return self.chunk_manager.receive(now, state, server, *beat).map(to_data_path);
+            }
+            Call::Learner(node, message) => {
+                return self.serve(now, Remote::Learner(node), message.0, state);
             }
             Call::Locate(id) => {
-                return Some(Notice::Located(id, self.chunk_manager.sources(now, id)));
+                return Some(to_data_path(Notice::Located(
+                    id,
+                    self.chunk_manager.sources(from, id),
+                )));
             }
             Call::Compacted { moved } => {
-                self.chunk_manager.compacted(moved);
-                return self.chunk_manager.compact(state);
+                self.chunk_manager.compacted(from, moved);
+                return self.chunk_manager.compact(now, state);
             }
         }
         None
@@ -146,9 +182,7 @@ impl Master {
             for item in self.chunk_manager.wake(now, state) {
                 self.proposals.submit(now, item, Waiter::Nobody);
             }
-            out.extend(
-                self.chunk_manager.compact(state).map(to_data_path).map(ServiceOutput::Reply),
-            );
+            out.extend(self.chunk_manager.compact(now, state).map(ServiceOutput::Reply));
         }
         if self.has_garbage && self.collect_at <= now {
             self.collect_at = now + self.config.heartbeat / 20;
@@ -201,6 +235,7 @@ impl Service for Master {
         out: &mut Vec<ServiceOutput<Self>>,
     ) {
         let may_change_garbage = !matches!(input, ServiceInput::Requested(_) | ServiceInput::Wake);
+        let first_output = out.len();
         match input {
             ServiceInput::Wake => self.wake(now, state, out),
             ServiceInput::WallClock { unix_ms } => self.unix_ms = unix_ms,
@@ -230,12 +265,22 @@ impl Service for Master {
                 self.queries.ask_by(now);
             }
             ServiceInput::Members { voters, learners, .. } => {
-                self.chunk_manager.servers.masters = [voters, learners].concat();
+                self.chunk_manager.servers.set_members([voters, learners].concat());
             }
         }
         if may_change_garbage {
             self.look_for_garbage(state);
         }
         out.extend(self.proposals.replies.drain(..).map(ServiceOutput::Reply));
+        if self.remotes.were_used() {
+            let outputs =
+                out.split_off(first_output).into_iter().filter_map(|output| match output {
+                    ServiceOutput::Reply(reply) => {
+                        self.remotes.route(reply).map(ServiceOutput::Reply)
+                    }
+                    other => Some(other),
+                });
+            out.extend(outputs);
+        }
     }
 }

@@ -1,26 +1,32 @@
 //! Chooses the servers that store a new chunk, and the order in which a reader tries servers
 //! (GFS-3, GFS-7).
 
-use quorate_contracts::{NodeId, Random, Time};
+use std::collections::BTreeSet;
+
+use quorate_contracts::{NodeId, Random};
 use quorate_namespace::ChunkId;
 
-use super::servers::{Server, Servers};
+use super::server::Server;
+use super::servers::Servers;
 use crate::config::Config;
 use crate::error::Error;
 
 /// If the cluster has at least this many more servers than the replication factor, a write must be
 /// fully replicated before it is acknowledged (GFS-11).
 const SPARE_SERVERS: usize = 2;
+/// A chain is chosen among this many more servers than it needs, drawn at random.
+const SAMPLE: usize = 32;
+/// In a cluster up to this size, a reader also tries the servers without a known replica.
+const SEARCHED_MAX: usize = 8;
 
-/// The cluster as seen from one node.
+/// The cluster as seen from the node that writes or reads.
 pub(super) struct Placement<'a> {
-    pub(super) now: Time,
     pub(super) node: NodeId,
     pub(super) servers: &'a Servers,
     pub(super) config: &'a Config,
 }
 
-impl Placement<'_> {
+impl<'a> Placement<'a> {
     /// Chooses the replication chain for a new chunk. The servers in `avoid` are used only if the
     /// chain would otherwise be too short.
     pub(super) fn chain(
@@ -31,89 +37,109 @@ impl Placement<'_> {
     ) -> Result<Vec<NodeId>, Error> {
         // A master that is still loading its snapshot does not know the other members yet, and
         // would assume that it is the only node.
-        if self.servers.masters.is_empty() {
+        if !self.servers.knows_members() {
             return Err(Error::Busy);
         }
-        let able = || self.servers.all().filter(|server| server.takes_chunks());
-        if able().count() < replication && self.expects_more_servers() {
+        if self.expects_more_servers(replication) {
             return Err(Error::Busy);
         }
-        let trusted = able().filter(|server| !avoid.contains(&server.node));
-        let mut chain = spread(self.ranked(trusted, random), replication);
+        let sample = self.sample(replication + avoid.len(), random);
+        let trusted = self.servers.able(&sample).filter(|server| !avoid.contains(&server.node));
+        let mut chain = self.spread(self.ranked(trusted, random), replication);
         let needed = self.needed(replication);
-        let suspects = avoid.iter().filter(|node| able().any(|server| server.node == **node));
+        let suspects = self.servers.able(avoid).map(|server| server.node);
         chain.extend(suspects.take(needed.saturating_sub(chain.len())));
         if chain.len() < needed { Err(self.shortage(needed, chain.len())) } else { Ok(chain) }
     }
 
-    /// The minimum number of replicas needed to acknowledge a write. A master that has not sent a
+    /// The minimum number of replicas needed to acknowledge a write. A node that has not sent a
     /// heartbeat yet counts as a chunkserver, because it may have disks.
     fn needed(&self, replication: usize) -> usize {
-        let counts =
-            |server: &&Server| server.is_chunkserver() || !(server.is_heard() || server.has_left);
-        let servers = self.servers.all().filter(counts).filter(|server| !server.draining).count();
+        let servers = self.servers.summary.possible;
         let floor = servers.saturating_sub(SPARE_SERVERS).max(self.config.min_replicas.into());
         floor.min(servers).min(replication).max(1)
     }
 
-    /// Whether a server's first heartbeat may still be on its way, as happens just after startup.
-    fn expects_more_servers(&self) -> bool {
-        let is_new = |server: &Server| self.now.since(server.since) < self.config.slow_after;
-        self.servers.all().any(|server| is_new(server) && !server.is_heard())
+    /// Whether the first heartbeats that are on their way, as happens just after startup, would give
+    /// a better chain.
+    fn expects_more_servers(&self, replication: usize) -> bool {
+        let summary = &self.servers.summary;
+        let lacks_servers = summary.able.len() < replication.max(summary.awaited);
+        summary.awaited > 0 && (lacks_servers || (summary.awaits_rack && replication > 1))
     }
 
     fn shortage(&self, needed: usize, found: usize) -> Error {
-        if self.servers.all().filter(|server| server.is_working()).count() >= needed {
+        if self.servers.summary.working >= needed {
             return Error::NoSpace;
         }
         Error::TooFewServers { needed: needed as u8, found: found as u8 }
     }
 
-    /// Orders the servers by preference, starting with this node. Servers with emptier disks tend
-    /// to rank higher, but the order is randomized so that a new server is not flooded.
-    fn ranked<'s>(
+    /// Draws the candidates. They include the writer and several racks.
+    fn sample(&self, count: usize, random: &mut Random) -> Vec<NodeId> {
+        let (able, count) = (&self.servers.summary.able, count + SAMPLE);
+        let mut drawn: BTreeSet<NodeId> = match able.len() <= 2 * count {
+            true => able.iter().copied().collect(),
+            false => {
+                (0..2 * count).map(|_| able[random.below(able.len() as u64) as usize]).collect()
+            }
+        };
+        drawn.insert(self.node);
+        let nodes = Vec::from_iter(drawn.iter().copied());
+        let mut racks = self.servers.able(&nodes).map(|server| &server.last.rack);
+        if racks.next().is_none_or(|first| racks.all(|rack| rack == first)) {
+            drawn.extend(&self.servers.summary.emptiest);
+        }
+        Vec::from_iter(drawn)
+    }
+
+    /// Orders the servers by preference, starting with the writer. Servers that receive fewer chunks
+    /// rank higher. Emptier disks tend to, but the order is randomized so that a new server is not
+    /// flooded.
+    fn ranked(
         &self,
-        servers: impl Iterator<Item = &'s Server>,
+        servers: impl Iterator<Item = &'a Server>,
         random: &mut Random,
-    ) -> Vec<&'s Server> {
+    ) -> Vec<&'a Server> {
         let mut servers: Vec<&Server> = servers.collect();
         servers.sort_by_cached_key(|server| {
-            (
-                server.node != self.node,
-                (server.usage(0.0).min(1.0) * 1e3) as u64 + random.below(1000),
-            )
+            let usage = (server.usage(0.0).min(1.0) * 1e3) as u64;
+            (server.node != self.node, server.load() as u64 * 1000 + usage + random.below(1000))
         });
         servers
     }
 
-    /// Returns all chunkservers, starting with the nearest one known to hold the chunk. Servers
-    /// without a known replica are included because their reports may be delayed.
+    /// Builds a chain from the highest-ranked servers, including one from a second rack if possible.
+    /// Voters come last, so that they forward nothing to a worker. Otherwise, servers in the same rack
+    /// are adjacent.
+    fn spread(&self, mut ranked: Vec<&Server>, count: usize) -> Vec<NodeId> {
+        let Some(home) = ranked.first().copied().map(|first| &first.last.rack) else {
+            return Vec::new();
+        };
+        if let Some(other) = ranked.iter().position(|server| server.last.rack != *home) {
+            ranked[1..=other].rotate_right(1);
+        }
+        ranked.truncate(count);
+        ranked.sort_by_key(|&it| {
+            (it.node != self.node, it.is_voter, it.last.rack != *home, &it.last.rack)
+        });
+        ranked.iter().map(|server| server.node).collect()
+    }
+
+    /// Returns the servers that are known to hold a chunk, starting with the nearest one. In a small
+    /// cluster the other servers follow, because their reports may be delayed.
     pub(super) fn sources(&self, chunk: ChunkId, random: &mut Random) -> Vec<NodeId> {
-        let mut servers: Vec<&Server> =
-            self.servers.all().filter(|server| server.is_chunkserver()).collect();
+        let holders: Vec<&Server> = self.servers.holders(chunk).map(|(server, _)| server).collect();
+        let holds = |server: &Server| holders.iter().any(|holder| holder.node == server.node);
+        let mut servers = match self.servers.by_id.len() <= SEARCHED_MAX {
+            true => self.servers.all().filter(|server| server.is_chunkserver()).collect(),
+            false => holders.clone(),
+        };
+        let rack = self.servers.by_id.get(&self.node).map(|reader| &reader.last.rack);
         servers.sort_by_cached_key(|server| {
-            let distance = (server.node != self.node, server.last.rack != self.config.rack);
-            (
-                server.liveness,
-                server.replica_table.get(chunk).is_none(),
-                distance,
-                random.next_u64(),
-            )
+            let distance = (server.node != self.node, Some(&server.last.rack) != rack);
+            (server.liveness, !holds(server), distance, random.next_u64())
         });
         servers.iter().map(|server| server.node).collect()
     }
-}
-
-/// Builds a chain from the highest-ranked servers, including one from a second rack if possible.
-/// Servers in the same rack are adjacent in the chain.
-fn spread(mut ranked: Vec<&Server>, count: usize) -> Vec<NodeId> {
-    let Some(home) = ranked.first().copied().map(|first| &first.last.rack) else {
-        return Vec::new();
-    };
-    if let Some(other) = ranked.iter().position(|server| server.last.rack != *home) {
-        ranked[1..=other].rotate_right(1);
-    }
-    ranked.truncate(count);
-    ranked.sort_by_key(|&server| (server.last.rack != *home, &server.last.rack));
-    ranked.iter().map(|server| server.node).collect()
 }

@@ -8,24 +8,27 @@ use std::time::Duration;
 
 use quorate_contracts::{NodeId, Random, Time};
 use quorate_namespace::{ChunkId, Extent, Namespace};
+use std::collections::BTreeSet;
 
-use super::chunk_health::ChunkHealth;
-use super::servers::Server;
-use super::sweep::{ClusterState, Findings};
+use super::chunk_health::{ChunkHealth, IMBALANCE, Need};
+use super::server::Server;
+use super::sweep::ClusterState;
+use super::work::WorkList;
 use crate::config::RECORD_BYTES_MAX;
 use crate::heartbeat::CopyOrder;
-use crate::link::Notice;
 
 /// The maximum number of work list entries examined per heartbeat.
-const EXAMINED_MAX: usize = 512;
+pub(super) const EXAMINED_MAX: usize = 512;
+/// Every server with little data examines moves, so it examines fewer.
+const MOVES_EXAMINED_MAX: usize = 32;
 
-/// The replicas that a server can delete safely.
-pub(super) fn deletions(
+/// Whether a server can delete its replica of a chunk safely.
+pub(super) fn can_delete(
     cluster: &ClusterState<'_>,
-    found: &mut Findings,
+    id: ChunkId,
     server: &Server,
     term: u64,
-) -> Vec<ChunkId> {
+) -> bool {
     let is_fenced = |other: &Server| other.last.obeyed.term == term && other.last.complete;
     // A server forgets its fencing token when it restarts. Delay deletions until a deposed leader
     // has had time to notice that it lost leadership.
@@ -33,11 +36,7 @@ pub(super) fn deletions(
     let is_surplus = |health: ChunkHealth<'_>| {
         is_steady && health.can_spare(server.node, |other| other.is_live() && is_fenced(other))
     };
-    let listed = found.to_delete.entry(server.node).or_default();
-    let listed = listed.drain(..listed.len().min(EXAMINED_MAX));
-    listed
-        .filter(|id| cluster.is_orphan(*id) || cluster.health(*id).is_some_and(is_surplus))
-        .collect()
+    cluster.is_orphan(id) || cluster.health(id).is_some_and(is_surplus)
 }
 
 /// Asserts that a replica's deletion loses no data. Either the chunk has been freed, or it is
@@ -50,51 +49,79 @@ pub(super) fn check_deletion(cluster: &ClusterState<'_>, id: ChunkId, node: Node
     );
     let Some(chunk) = cluster.names.chunk(id) else { return };
     assert!(chunk.sealed, "Safe deletion: {id} must be sealed before {node} deletes it");
-    let mut others = cluster.servers.all().filter(|other| other.node != node);
+    let mut others = cluster.servers.holders(id).filter(|(other, _)| other.node != node);
     assert!(
-        others.any(|other| other.has_complete(id, chunk) && other.last.obeyed.term == term),
+        others
+            .any(|(other, it)| other.is_complete(id, chunk, it) && other.last.obeyed.term == term),
         "Safe deletion: {id} needs a complete replica besides the one on {node} in term {term}"
     );
 }
 
-/// Chooses the chunks that a server should start copying, subject to the per-server and
-/// cluster-wide limits.
-pub(super) fn copies(
+/// Chooses the next chunk that a server should copy, subject to the per-server and cluster-wide
+/// limits. The flag says whether the copy only evens out disk usage.
+pub(super) fn next_copy(
     cluster: &ClusterState<'_>,
-    found: &mut Findings,
+    work: &mut WorkList,
     server: &Server,
     random: &mut Random,
-) -> Vec<CopyOrder> {
-    if cluster.servers.are_loading(cluster.now, cluster.config) || !server.takes_chunks() {
-        return Vec::new();
+) -> Option<(CopyOrder, bool)> {
+    let (summary, config) = (&cluster.servers.summary, cluster.config);
+    let has_room = server.copies().count() < config.copies_per_server
+        && summary.copies.count() < config.copies_max;
+    if cluster.servers.are_loading(cluster.now) || !server.takes_chunks() || !has_room {
+        return None;
     }
-    let live = cluster.servers.all().filter(|other| other.is_live());
-    let running: Vec<&ChunkId> = live.flat_map(Server::copies).collect();
-    let room = cluster.config.copies_per_server.saturating_sub(server.copies().count());
-    let room = room.min(cluster.config.copies_max.saturating_sub(running.len()));
-    let fits = |it: &ChunkHealth<'_>| {
-        it.chunk.sealed && it.benefits_from(server, cluster.config.chunk_bytes)
-    };
-    let waiting = found.to_copy.iter().take(EXAMINED_MAX).filter(|(_, id)| !running.contains(&id));
-    let chosen = waiting.filter_map(|key| Some((*key, cluster.health(key.1).filter(fits)?)));
-    let mut orders = Vec::new();
-    for (key, health) in chosen.take(room).collect::<Vec<_>>() {
-        found.to_copy.remove(&key);
-        orders.push(copy_order(key.1, &health, random));
-    }
-    orders
+    let usage = server.usage(0.0);
+    let may_move = config.balance_rate > 0
+        && server.balance_at <= cluster.now
+        && usage <= summary.usage_mean
+        && usage * IMBALANCE < summary.usage_max;
+    let take = |list, most| take_fitting(cluster, list, most, server);
+    let moves = if may_move { MOVES_EXAMINED_MAX } else { 0 };
+    let (chunk, health) =
+        take(&mut work.repairs, EXAMINED_MAX).or_else(|| take(&mut work.moves, moves))?;
+    let mut sources: Vec<&Server> = health.holders().collect();
+    let is_short = |source: &Server| health.short.iter().any(|short| short.node == source.node);
+    sources.sort_by_cached_key(|it| {
+        (it.liveness, is_short(it), summary.copies.sent_by(it.node), random.next_u64())
+    });
+    let sources = sources.iter().map(|source| source.node).collect();
+    Some((
+        CopyOrder { chunk, length: health.chunk.length, sources },
+        health.need() == Need::Balance,
+    ))
 }
 
-fn copy_order(chunk: ChunkId, health: &ChunkHealth<'_>, random: &mut Random) -> CopyOrder {
-    let mut sources: Vec<&Server> = health.holders().collect();
-    sources.sort_by_cached_key(|source| (source.liveness, random.next_u64()));
-    let sources = sources.iter().map(|source| source.node).collect();
-    CopyOrder { chunk, length: health.chunk.length, sources }
+/// Takes the first entry of a list that the server can copy. Entries that need no copy are dropped.
+fn take_fitting<'a>(
+    cluster: &ClusterState<'a>,
+    list: &mut BTreeSet<(Need, ChunkId)>,
+    examined_max: usize,
+    server: &Server,
+) -> Option<(ChunkId, ChunkHealth<'a>)> {
+    let (mut taken, mut found) = (Vec::new(), None);
+    for &(need, id) in list.iter().take(examined_max) {
+        let is_wanted = |it: &ChunkHealth<'_>| {
+            let is_repaired = need != Need::Balance && it.need() == Need::Balance;
+            it.chunk.sealed && !is_repaired && !cluster.servers.summary.copies.contains(id)
+        };
+        let Some(health) = cluster.health(id).filter(is_wanted) else {
+            taken.push((need, id));
+            continue;
+        };
+        if health.benefits_from(server, cluster.config.chunk_bytes) {
+            taken.push((need, id));
+            found = Some((id, health));
+            break;
+        }
+    }
+    taken.iter().for_each(|key| _ = list.remove(key));
+    found
 }
 
 /// Chooses the next extents to move out of a sparse chunk. Extents are buffered in memory while
 /// they are moved, so large ones are left in place.
-pub(super) fn compaction(names: &Namespace, chunk: ChunkId) -> Option<Notice> {
+pub(super) fn compaction(names: &Namespace, chunk: ChunkId) -> Option<(Vec<Extent>, u16)> {
     let replication = names.chunk(chunk)?.replication;
     let mut bytes = 0;
     let fits = |extent: &Extent| {
@@ -102,7 +129,7 @@ pub(super) fn compaction(names: &Namespace, chunk: ChunkId) -> Option<Notice> {
         bytes <= RECORD_BYTES_MAX
     };
     let extents: Vec<Extent> = names.live_extents(chunk, 0).take(256).take_while(fits).collect();
-    (!extents.is_empty()).then_some(Notice::Compact { extents, replication })
+    (!extents.is_empty()).then_some((extents, replication))
 }
 
 /// Estimates when a repair will finish, based on how fast its backlog has shrunk.

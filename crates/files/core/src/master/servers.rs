@@ -1,147 +1,44 @@
 //! The chunkserver state that a master learns from heartbeats. This state is not stored in the log
 //! (GFS-2).
+//!
+//! The work for one heartbeat, allocation or chunk does not grow with the number of servers. Facts
+//! about all servers are in a [`Summary`], which is computed a limited number of times per second.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
 
 use quorate_contracts::{NodeId, Time};
-use quorate_namespace::{Chunk, ChunkId};
+use quorate_namespace::ChunkId;
+use rustc_hash::FxHashMap;
 
-use super::replica_table::ReplicaTable;
+use super::locations::{Locations, Slot};
+use super::server::Server;
+use super::summary::Summary;
 use crate::config::Config;
-use crate::health::{DiskHealth, Liveness, ServerHealth};
-use crate::heartbeat::{Fence, Heartbeat};
+use crate::health::Liveness;
+use crate::heartbeat::{Heartbeat, Holding};
 use crate::state::State;
+use crate::topology::{Knowledge, Role, Topology};
 
-pub(super) struct Server {
-    pub(super) node: NodeId,
-    /// The latest heartbeat, without its changes.
-    pub(super) last: Heartbeat,
-    /// The session id, or 0 until the first heartbeat arrives.
-    pub(super) session: u64,
-    /// When the session began, or when the master learnt of the server.
-    pub(super) since: Time,
-    heard: Time,
-    pub(super) liveness: Liveness,
-    /// Whether the first report of this session is complete.
-    pub(super) loaded: bool,
-    pub(super) registered: bool,
-    pub(super) draining: bool,
-    /// Whether the server is unresponsive and not a cluster member. Such a server is not expected
-    /// to return.
-    pub(super) has_left: bool,
-    pub(super) replica_table: ReplicaTable,
-    /// The deletions and copies that the server has been told to perform. Each is tracked until a
-    /// heartbeat reflects it.
-    pub(super) doomed: BTreeMap<ChunkId, Fence>,
-    pub(super) expected: BTreeMap<ChunkId, Fence>,
-}
+/// After a change, the summary may stay out of date for this long per server.
+const REFRESH_PAUSE: Duration = Duration::from_micros(20);
 
-impl Server {
-    fn new(node: NodeId, now: Time) -> Self {
-        Self {
-            node,
-            last: Heartbeat::default(),
-            session: 0,
-            since: now,
-            heard: now,
-            liveness: Liveness::Stale,
-            loaded: false,
-            registered: false,
-            draining: false,
-            has_left: false,
-            replica_table: ReplicaTable::default(),
-            doomed: BTreeMap::new(),
-            expected: BTreeMap::new(),
-        }
-    }
-
-    pub(super) fn is_heard(&self) -> bool {
-        self.session != 0
-    }
-
-    pub(super) fn is_chunkserver(&self) -> bool {
-        !self.has_left
-            && if self.is_heard() { !self.last.disks.is_empty() } else { self.registered }
-    }
-
-    pub(super) fn is_live(&self) -> bool {
-        self.liveness == Liveness::Live
-    }
-
-    /// Whether the server has a complete replica of the chunk that is not being deleted.
-    pub(super) fn has_complete(&self, id: ChunkId, chunk: Chunk) -> bool {
-        let holding = self.replica_table.get(id).filter(|_| !self.doomed.contains_key(&id));
-        holding.is_some_and(|it| it.length >= chunk.length || (it.growing && !chunk.sealed))
-    }
-
-    fn working_disks(&self) -> impl Iterator<Item = &DiskHealth> {
-        self.last.disks.iter().filter(|disk| !disk.failed)
-    }
-
-    /// Whether the server can accept a chunk, provided that it has free space.
-    pub(super) fn is_working(&self) -> bool {
-        self.is_live() && !self.draining && self.working_disks().next().is_some()
-    }
-
-    pub(super) fn takes_chunks(&self) -> bool {
-        self.is_working() && self.working_disks().any(|disk| !disk.full)
-    }
-
-    /// The fraction of disk capacity that chunks would use after adding `extra` bytes.
-    pub(super) fn usage(&self, extra: f64) -> f64 {
-        let used: f64 = self.working_disks().map(|disk| disk.used as f64).sum();
-        (used + extra) / self.working_disks().map(|disk| disk.capacity as f64).sum::<f64>().max(1.0)
-    }
-
-    pub(super) fn copies(&self) -> impl Iterator<Item = &ChunkId> {
-        self.last.copying.iter().chain(self.expected.keys())
-    }
-
-    pub(super) fn health(&self) -> ServerHealth {
-        ServerHealth {
-            node: self.node,
-            rack: self.last.rack.clone(),
-            liveness: self.liveness,
-            draining: self.draining,
-            chunks: self.replica_table.count(),
-            copying: if self.is_live() { self.last.copying.len() } else { 0 },
-            disks: self.last.disks.clone(),
-        }
-    }
-
-    fn liveness_at(&self, now: Time, config: &Config) -> Liveness {
-        match now.since(self.heard) {
-            silence if silence >= config.dead_after => Liveness::Dead,
-            silence if silence >= config.stale_after || !self.is_heard() => Liveness::Stale,
-            _ => Liveness::Live,
-        }
-    }
-
-    fn needs_new_session(&self, heartbeat: &Heartbeat) -> bool {
-        let starts_over = heartbeat.session == 0 && self.last.session != 0;
-        !self.is_heard() || heartbeat.boot != self.last.boot || starts_over
-    }
-
-    fn absorb(&mut self, mut heartbeat: Heartbeat) {
-        let changes = std::mem::take(&mut heartbeat.changes);
-        if heartbeat.session == self.session {
-            changes.into_iter().for_each(|(chunk, holding)| self.replica_table.set(chunk, holding));
-        } else {
-            heartbeat.complete = false;
-        }
-        if heartbeat.complete {
-            self.loaded = true;
-            self.doomed.retain(|_, fence| *fence > heartbeat.obeyed);
-            self.expected.retain(|_, fence| *fence > heartbeat.obeyed);
-        }
-        self.last = heartbeat;
-    }
-}
-
-/// The masters, the registered chunkservers, and every other node that has sent a heartbeat.
+/// The nodes of the cluster, the registered chunkservers, and every other node that has sent a
+/// heartbeat.
 pub(super) struct Servers {
     pub(super) by_id: BTreeMap<NodeId, Server>,
-    pub(super) masters: Vec<NodeId>,
+    /// The voters and learners of the masters' group.
+    members: Vec<NodeId>,
+    topology: Arc<Topology>,
+    locations: Locations,
+    slots: FxHashMap<Slot, NodeId>,
+    last_slot: Slot,
+    pub(super) summary: Summary,
+    /// When the summary was computed, and whether a server's status has changed since.
+    refreshed: Option<Time>,
+    is_outdated: bool,
     /// Whether anything has changed that could require a repair.
     pub(super) changed: bool,
     last_session: u64,
@@ -149,27 +46,115 @@ pub(super) struct Servers {
 
 impl Servers {
     pub(super) fn new(boot: u64) -> Self {
-        Self { by_id: BTreeMap::new(), masters: Vec::new(), changed: true, last_session: boot >> 1 }
+        Self {
+            by_id: BTreeMap::new(),
+            members: Vec::new(),
+            topology: Arc::default(),
+            locations: Locations::default(),
+            slots: FxHashMap::default(),
+            last_slot: Slot::default(),
+            summary: Summary::default(),
+            refreshed: None,
+            is_outdated: false,
+            changed: true,
+            last_session: boot >> 1,
+        }
+    }
+
+    /// Forgets all that the servers have reported.
+    pub(super) fn clear(&mut self) {
+        let (members, topology) = (std::mem::take(&mut self.members), self.topology.clone());
+        *self = Self { members, topology, last_session: self.last_session, ..Self::new(0) };
+    }
+
+    pub(super) fn knows_members(&self) -> bool {
+        !self.members.is_empty()
+    }
+
+    pub(super) fn is_in_cluster(&self, node: NodeId) -> bool {
+        self.members.contains(&node) || self.topology.role(node) == Some(Role::Worker)
+    }
+
+    pub(super) fn set_members(&mut self, members: Vec<NodeId>) {
+        (self.members, self.refreshed) = (members, None);
+    }
+
+    pub(super) fn set_topology(&mut self, topology: Arc<Topology>) {
+        (self.topology, self.is_outdated, self.changed) = (topology, true, true);
+    }
+
+    pub(super) fn topology(&self) -> &Topology {
+        &self.topology
     }
 
     pub(super) fn all(&self) -> impl Iterator<Item = &Server> {
         self.by_id.values()
     }
 
-    /// Updates each server's status based on the current time and the replicated server list.
+    /// The servers of a list that can still accept a chunk.
+    pub(super) fn able<'a>(&'a self, nodes: &'a [NodeId]) -> impl Iterator<Item = &'a Server> {
+        nodes.iter().filter_map(|node| self.by_id.get(node)).filter(|server| server.takes_chunks())
+    }
+
+    /// The servers that have reported a replica of a chunk.
+    pub(super) fn holders(&self, chunk: ChunkId) -> impl Iterator<Item = (&Server, Holding)> {
+        let server = |slot| self.by_id.get(self.slots.get(&slot)?);
+        self.locations.of(chunk).filter_map(move |(slot, holding)| Some((server(slot)?, holding)))
+    }
+
+    pub(super) fn locations(&self) -> &Locations {
+        &self.locations
+    }
+
+    /// Frees the locations that ended sessions have left in a range of chunks.
+    pub(super) fn purge(&mut self, chunks: Range<ChunkId>) {
+        self.locations.purge(chunks, |slot| self.slots.contains_key(&slot));
+    }
+
+    /// Updates each server's status from the time, the topology and the replicated server list,
+    /// unless that was done a moment ago.
     pub(super) fn refresh(&mut self, now: Time, state: &State, config: &Config) {
-        for node in state.servers().iter().map(|(node, _)| node).chain(&self.masters) {
+        let pause = match self.is_outdated {
+            true => REFRESH_PAUSE * self.by_id.len().saturating_sub(16) as u32,
+            false => config.heartbeat / 10,
+        };
+        if self.refreshed.is_some_and(|at| now < at + pause) {
+            return;
+        }
+        (self.refreshed, self.is_outdated) = (Some(now), false);
+        let rows: BTreeMap<NodeId, bool> = state.servers().iter().copied().collect();
+        let workers = self.topology.nodes.iter().filter(|(_, info)| info.role == Role::Worker);
+        let cluster: BTreeSet<NodeId> =
+            workers.map(|(node, _)| node).chain(&self.members).copied().collect();
+        let knows_cluster = self.knows_members() && self.topology.knowledge != Knowledge::Members;
+        for node in rows.keys().chain(&cluster) {
             self.by_id.entry(*node).or_insert_with(|| Server::new(*node, now));
         }
         self.by_id.retain(|node, server| {
-            let row = state.servers().iter().find(|(known, _)| known == node);
-            (server.registered, server.draining) = (row.is_some(), row.is_some_and(|row| row.1));
-            let liveness = server.liveness_at(now, config);
-            self.changed |= std::mem::replace(&mut server.liveness, liveness) != liveness;
-            let is_member = self.masters.is_empty() || self.masters.contains(node);
-            server.has_left = !is_member && !server.is_live();
-            server.registered || !server.has_left
+            let (row, info) = (rows.get(node), self.topology.nodes.get(node));
+            let draining = row == Some(&true) || info.is_some_and(|info| info.is_draining);
+            let status = (server.liveness_at(now, config), draining);
+            if status != (server.liveness, server.draining) {
+                (server.liveness, server.draining) = status;
+                (server.changed, self.changed) = (now, true);
+            }
+            let role = info.map(|info| info.role);
+            (server.is_voter, server.is_worker) =
+                (role == Some(Role::Voter), role == Some(Role::Worker));
+            if let Some(info) = info.filter(|_| !server.is_heard()) {
+                server.last.rack.clone_from(&info.rack);
+            }
+            server.growing.retain(|_, grew| now.since(*grew) < config.heartbeat * 2);
+            server.registered = row.is_some();
+            server.has_left = knows_cluster && !cluster.contains(node) && !server.is_live();
+            let stays = server.registered || !server.has_left;
+            if !stays {
+                self.slots.remove(&server.slot);
+                self.changed = true;
+            }
+            stays
         });
+        self.summary.update(now, &self.by_id, config);
     }
 
     /// Records a heartbeat. Returns false if a newer one has already arrived.
@@ -178,23 +163,30 @@ impl Servers {
         if heartbeat.boot == server.last.boot && heartbeat.sequence <= server.last.sequence {
             return false;
         }
+        let status = |server: &Server| (server.is_live(), server.takes_chunks(), server.loaded);
+        let before = status(server);
         if server.needs_new_session(&heartbeat) {
             self.last_session += 1;
             (server.session, server.since, server.loaded) = (self.last_session, now, false);
-            server.replica_table = ReplicaTable::default();
+            self.slots.remove(&server.slot);
+            self.last_slot = self.last_slot.next();
+            (server.slot, server.chunks, server.primaries_sent) = (self.last_slot, 0, 0);
+            self.slots.insert(server.slot, from);
         }
-        let took_chunks = server.takes_chunks();
-        self.changed |= !heartbeat.changes.is_empty() || !server.loaded || !server.is_live();
-        self.changed |= !server.doomed.is_empty();
+        self.changed |=
+            !heartbeat.changes.is_empty() || !server.loaded || !server.doomed.is_empty();
         (server.heard, server.liveness) = (now, Liveness::Live);
-        server.absorb(heartbeat);
-        self.changed |= took_chunks != server.takes_chunks();
+        let copies: Vec<ChunkId> = server.copies().copied().collect();
+        server.absorb(now, heartbeat, &mut self.locations);
+        self.summary.copies.update(from, &copies, server.copies());
+        let is_news = before != status(server);
+        self.changed |= is_news;
+        self.is_outdated |= is_news;
         true
     }
 
     /// Whether the master is still waiting for a chunk report from a server that may be restarting.
-    pub(super) fn are_loading(&self, now: Time, config: &Config) -> bool {
-        let is_recent = |server: &Server| now.since(server.since) < config.dead_after;
-        self.all().any(|server| server.is_chunkserver() && !server.loaded && is_recent(server))
+    pub(super) fn are_loading(&self, now: Time) -> bool {
+        now < self.summary.loading_until
     }
 }

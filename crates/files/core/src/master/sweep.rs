@@ -1,31 +1,32 @@
 //! An incremental pass that counts all chunks and replicas and lists the work to do.
 //!
-//! Every master runs the sweep, so any master can report health. The work lists are limited in size
+//! Every voter's master runs the sweep, so any of them can report health. The work lists are limited in size
 //! and are only hints. The leader rechecks each entry before acting on it, and the next pass picks
 //! up any work that did not fit.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use quorate_contracts::{NodeId, Time};
 use quorate_namespace::{Chunk, ChunkId, Namespace};
 
 use super::chunk_health::{ChunkHealth, Need};
-use super::servers::{Server, Servers};
+use super::server::Server;
+use super::servers::Servers;
+use super::work::WorkList;
 use crate::config::Config;
 use crate::health::Census;
 
 const SLICE_CHUNKS: usize = 256;
 const LIST_MAX: usize = 4096;
 const TRACKED_MAX: usize = 65_536;
-/// The maximum number of rebalancing moves per pass. It is small because reported disk usage takes
-/// time to reflect a move.
-const MOVES_MAX: usize = 8;
 
 /// The result of a pass.
 #[derive(Default)]
 pub(super) struct Findings {
     pub(super) census: Census,
-    pub(super) to_copy: BTreeSet<(Need, ChunkId)>,
+    /// When the pass began, or `None` before the first one.
+    pub(super) began: Option<Time>,
     pub(super) to_delete: BTreeMap<NodeId, Vec<ChunkId>>,
     pub(super) to_seal: Vec<ChunkId>,
     /// Sealed chunks that are mostly garbage.
@@ -57,8 +58,10 @@ impl<'a> ClusterState<'a> {
 
     fn slice(&self, first: ChunkId) -> Vec<ChunkId> {
         let known = self.names.chunks_from(first).map(|(id, _)| id).take(SLICE_CHUNKS);
-        let held = |server: &'a Server| server.replica_table.starting_at(first).take(SLICE_CHUNKS);
-        let ids: BTreeSet<ChunkId> = known.chain(self.servers.all().flat_map(held)).collect();
+        let mut last = None;
+        let held = self.servers.locations().starting_at(first).map(|(id, _)| id);
+        let held = held.filter(|id| last.replace(*id) != Some(*id)).take(SLICE_CHUNKS);
+        let ids: BTreeSet<ChunkId> = known.chain(held).collect();
         ids.into_iter().take(SLICE_CHUNKS).collect()
     }
 }
@@ -67,6 +70,7 @@ impl<'a> ClusterState<'a> {
 pub(super) struct Sweep {
     pub(super) found: Findings,
     finding: Findings,
+    pub(super) work: WorkList,
     cursor: Option<ChunkId>,
     /// When the lease of each open chunk was last renewed (GFS-4).
     leases: BTreeMap<ChunkId, Time>,
@@ -102,9 +106,14 @@ impl Sweep {
         self.finding.to_seal.clear();
     }
 
-    /// Starts or continues a pass.
-    pub(super) fn advance(&mut self, cluster: &ClusterState<'_>) {
-        let ids = cluster.slice(self.cursor.unwrap_or_default());
+    /// Starts or continues a pass. Returns the range of ids that it has examined.
+    pub(super) fn advance(&mut self, cluster: &ClusterState<'_>) -> Range<ChunkId> {
+        self.finding.began.get_or_insert(cluster.now);
+        let first = self.cursor.unwrap_or_default();
+        let ids = cluster.slice(first);
+        self.cursor = ids.get(SLICE_CHUNKS - 1).and_then(|last| last.0.checked_add(1)).map(ChunkId);
+        let examined = first..self.cursor.unwrap_or(ChunkId(u64::MAX));
+        self.work.forget(&examined);
         for id in ids.iter().copied() {
             match cluster.health(id) {
                 Some(health) => self.inspect(cluster, id, &health),
@@ -112,12 +121,12 @@ impl Sweep {
                 None => {}
             }
         }
-        self.cursor = ids.get(SLICE_CHUNKS - 1).and_then(|last| last.0.checked_add(1)).map(ChunkId);
         if self.cursor.is_none() {
             self.found = std::mem::take(&mut self.finding);
             self.horizon = Some(cluster.names.next_chunk_id());
             self.leases.retain(|id, _| cluster.names.chunk(*id).is_some_and(|chunk| !chunk.sealed));
         }
+        examined
     }
 
     fn inspect(&mut self, cluster: &ClusterState<'_>, id: ChunkId, health: &ChunkHealth<'_>) {
@@ -133,7 +142,7 @@ impl Sweep {
         self.finding.census.bytes += u64::from(health.chunk.length);
         if !is_young {
             self.finding.count(health);
-            self.finding.plan_copy(cluster, id, health);
+            self.finding.plan_copy(cluster, &mut self.work, id, health);
             self.finding.plan_cleanup(id, health);
         }
     }
@@ -150,8 +159,7 @@ impl Sweep {
     fn inspect_orphan(&mut self, cluster: &ClusterState<'_>, id: ChunkId) {
         let since = self.found.orphans.get(&id).copied().unwrap_or(cluster.now);
         let is_due = cluster.now.since(since) >= cluster.config.collect_after;
-        let holds = |server: &&Server| server.is_live() && server.replica_table.get(id).is_some();
-        for server in cluster.servers.all().filter(holds) {
+        for (server, _) in cluster.servers.holders(id).filter(|(server, _)| server.is_live()) {
             if self.finding.orphans.len() < TRACKED_MAX {
                 self.finding.orphans.insert(id, since);
             }
@@ -178,23 +186,24 @@ impl Findings {
 
     /// Plans an additional replica of a chunk. An open chunk is sealed first, so that its copy
     /// cannot miss a later append.
-    fn plan_copy(&mut self, cluster: &ClusterState<'_>, id: ChunkId, health: &ChunkHealth<'_>) {
-        if !cluster
-            .servers
-            .all()
-            .any(|server| health.benefits_from(server, cluster.config.chunk_bytes))
-        {
+    fn plan_copy(
+        &mut self,
+        cluster: &ClusterState<'_>,
+        work: &mut WorkList,
+        id: ChunkId,
+        health: &ChunkHealth<'_>,
+    ) {
+        let (need, summary) = (health.need(), &cluster.servers.summary);
+        let is_off = need == Need::Balance && cluster.config.balance_rate == 0;
+        if is_off || !health.benefits_from_any(cluster.config.chunk_bytes) {
             return;
         }
         self.unsettled = true;
-        if !health.chunk.sealed && !cluster.servers.are_loading(cluster.now, cluster.config) {
+        if !health.chunk.sealed && !cluster.servers.are_loading(cluster.now) {
             list(&mut self.to_seal, id);
         }
-        if health.need() != Need::Balance || self.to_copy.len() < MOVES_MAX {
-            self.to_copy.insert((health.need(), id));
-        }
-        if self.to_copy.len() > LIST_MAX {
-            self.to_copy.pop_last();
+        if health.chunk.sealed && !summary.copies.contains(id) {
+            work.add(need, id, summary.able.len());
         }
     }
 

@@ -33,6 +33,10 @@ impl Compaction {
         Self { replication, unread: extents.into(), paid_until, ..Self::default() }
     }
 
+    pub(super) fn is_running(&self) -> bool {
+        self.paid_until.is_some()
+    }
+
     pub(super) fn read(&mut self, cx: &mut Context, uploads: &mut Uploads, bytes: Bytes) {
         // Copy the bytes, so that a small file does not keep its whole block in memory.
         self.parts.push(Bytes::copy_from_slice(&bytes));

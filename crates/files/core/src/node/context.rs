@@ -1,6 +1,6 @@
 //! The state that all parts of a data node share during a step.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -22,8 +22,8 @@ pub(super) struct Context {
     /// Messages that this node has sent to itself. They are handled before the step ends.
     pub(super) loopback: VecDeque<Message>,
     pub(super) counters: Counters,
-    /// Nodes that have sent nothing since their connection broke.
-    pub(super) lost: BTreeSet<NodeId>,
+    /// Nodes that have sent nothing since their connection broke, each with the time of that.
+    pub(super) lost: BTreeMap<NodeId, Time>,
     /// When each node last failed a write or was too slow.
     pub(super) blamed: BTreeMap<NodeId, Time>,
     /// The last serial number issued. It starts at a random value, so that replies from before a
@@ -79,15 +79,23 @@ impl Context {
     /// masters have had time to detect it themselves.
     pub(super) fn suspects(&self, node: NodeId) -> bool {
         let is_recent = |at: &Time| self.now.since(*at) < self.config.stale_after;
-        self.lost.contains(&node) || self.blamed.get(&node).is_some_and(is_recent)
+        self.lost.contains_key(&node) || self.blamed.get(&node).is_some_and(is_recent)
+    }
+
+    /// Forgets the failures that the masters have had time to detect. Two nodes talk only while they
+    /// have data for each other, so no message may ever clear a suspicion.
+    pub(super) fn forget_failures(&mut self) {
+        for failures in [&mut self.lost, &mut self.blamed] {
+            failures.retain(|_, at| self.now.since(*at) < self.config.stale_after);
+        }
     }
 
     /// The nodes to avoid, ordered from least to most suspect.
     pub(super) fn avoided(&self) -> Vec<NodeId> {
-        let blamed = self.blamed.keys().filter(|node| !self.lost.contains(node));
-        let mut nodes: Vec<NodeId> = blamed.chain(&self.lost).copied().collect();
+        let blamed = self.blamed.keys().filter(|node| !self.lost.contains_key(node));
+        let mut nodes: Vec<NodeId> = blamed.chain(self.lost.keys()).copied().collect();
         nodes.retain(|node| self.suspects(*node));
-        nodes.sort_by_key(|node| (self.lost.contains(node), self.blamed.get(node)));
+        nodes.sort_by_key(|node| (self.lost.contains_key(node), self.blamed.get(node)));
         nodes
     }
 }

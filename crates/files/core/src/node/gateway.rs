@@ -42,7 +42,7 @@ struct Forwarded {
 
 #[derive(Default)]
 pub(super) struct Gateway {
-    /// The live nodes.
+    /// The live nodes that take forwarded records.
     pub(super) primaries: Vec<NodeId>,
     forwarded: BTreeMap<u64, Forwarded>,
     /// Records that another node may still append. If the local attempt fails, their outcome is
@@ -141,7 +141,7 @@ impl Gateway {
     /// Retries forwarded records locally if their primary is disconnected or slow.
     pub(super) fn reclaim(&mut self, cx: &mut Context, uploads: &mut Uploads) {
         let is_overdue =
-            |it: &Forwarded| cx.lost.contains(&it.to) || it.at + cx.config.slow_after <= cx.now;
+            |it: &Forwarded| cx.lost.contains_key(&it.to) || it.at + cx.config.slow_after <= cx.now;
         let overdue = self.forwarded.iter().filter(|(_, forwarded)| is_overdue(forwarded));
         for (id, primary) in overdue.map(|(id, it)| (*id, it.to)).collect::<Vec<_>>() {
             self.primaries.retain(|node| *node != primary);

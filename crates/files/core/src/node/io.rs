@@ -19,7 +19,8 @@ pub enum Input {
     /// The deadline has passed. Deliver all other pending inputs first, so that the resulting
     /// messages and syncs can be batched.
     Wake,
-    /// The nodes that run a master. Send this at startup and whenever the list changes.
+    /// The nodes that receive reports. Send this at startup, whenever the list changes, and when one
+    /// of them can be reached again.
     Masters(Vec<NodeId>),
     /// A message from another node.
     Received(NodeId, Message),

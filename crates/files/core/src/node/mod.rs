@@ -31,7 +31,7 @@ use quorate_namespace::{Extent, Outcome};
 use crate::config::{CHUNK_BYTES_MAX, Config, PIECE_BYTES_MAX};
 use crate::disk::{DiskDone, Purpose, Work};
 use crate::error::Error;
-use crate::health::Counters;
+use crate::health::{Counters, DiskHealth};
 use crate::heartbeat::Orders;
 use crate::link::{Call, FromMaster, Job, Notice};
 use crate::message::{Head, Message};
@@ -90,6 +90,29 @@ impl DataNode {
     /// The totals since the node started.
     pub fn counters(&self) -> Counters {
         self.cx.counters
+    }
+
+    /// The number of replicas on this node.
+    pub fn replica_count(&self) -> u64 {
+        self.store.replicas.len() as u64
+    }
+
+    /// The state of this node's disks.
+    pub fn disks(&self) -> Vec<DiskHealth> {
+        self.store.health()
+    }
+
+    pub(crate) fn id(&self) -> NodeId {
+        self.cx.node
+    }
+
+    pub(crate) fn config(&self) -> &Config {
+        &self.cx.config
+    }
+
+    /// A number that differs between two runs of the node.
+    pub(crate) fn serial(&mut self) -> u64 {
+        self.cx.serial()
     }
 
     /// Returns the time at which to deliver [`Input::Wake`]. The time may be in the past.
@@ -172,6 +195,7 @@ impl DataNode {
         self.compaction.wake(cx);
         if self.probe_at <= cx.now {
             self.probe_at = cx.now + cx.config.heartbeat * 2;
+            cx.forget_failures();
             store.probe(cx);
         }
         if self.reports.deadline(cx, store).is_some_and(|due| due <= cx.now) {
@@ -183,7 +207,7 @@ impl DataNode {
         let Self { cx, store, gateway, uploads, .. } = self;
         // Send a heartbeat early when a node reconnects, because a restarted master cannot place
         // chunks until it has a report.
-        store.has_news |= cx.lost.remove(&from);
+        store.has_news |= cx.lost.remove(&from).is_some() && self.reports.is_master(from);
         match head {
             Head::Append { route, offset, sums, tail } => {
                 let piece = Piece { offset, sums, tail, bytes: payload };
@@ -210,6 +234,9 @@ impl DataNode {
                 cx.call(Call::Heartbeat(from, Box::new(heartbeat)));
             }
             Head::Orders { orders } => self.handle_orders(from, orders),
+            Head::ToVoter { message } => cx.call(Call::Learner(from, *message)),
+            // The driver handles these.
+            Head::Goodbye | Head::FromVoter { .. } => {}
         }
     }
 
@@ -218,7 +245,9 @@ impl DataNode {
         if !reports.accept(from, &orders, store) {
             return;
         }
-        self.gateway.primaries = orders.live;
+        if !orders.live.is_empty() {
+            self.gateway.primaries = orders.live;
+        }
         for chunk in orders.delete {
             appends.close(store, chunk);
             store.delete(cx, chunk);
@@ -230,7 +259,7 @@ impl DataNode {
     }
 
     fn lose(&mut self, node: NodeId) {
-        self.cx.lost.insert(node);
+        self.cx.lost.insert(node, self.cx.now);
         self.appends.lost(&mut self.cx, &mut self.store, node);
         self.uploads.streams.lost(&mut self.cx, node);
         self.downloads.fetches.lost(&mut self.cx, node);
@@ -241,12 +270,17 @@ impl DataNode {
         let Self { cx, uploads, .. } = self;
         match notice {
             Notice::Orders(to, orders) => cx.tell(to, Head::Orders { orders: *orders }),
+            Notice::Learner(to, message) => {
+                cx.tell(to, Head::FromVoter { message: Box::new(message) })
+            }
             Notice::Allocated(id, Ok((chunk, chain))) => {
                 uploads.streams.allocated(cx, id, chunk, chain)
             }
             Notice::Allocated(id, Err(error)) => uploads.streams.refused(cx, id, error),
             Notice::Committed(job, result) => uploads.committed(cx, job, result),
             Notice::Located(chunk, sources) => self.downloads.fetches.located(cx, chunk, sources),
+            // An earlier leader's step is still running, and its end is reported instead.
+            Notice::Compact { .. } if self.compaction.is_running() => {}
             Notice::Compact { extents, replication } => {
                 self.download(Sink::Compaction, &extents);
                 self.compaction = Compaction::new(&self.cx, extents, replication);

@@ -76,6 +76,10 @@ impl Reports {
         self.sent = None;
     }
 
+    pub(super) fn is_master(&self, node: NodeId) -> bool {
+        self.masters.contains_key(&node)
+    }
+
     pub(super) fn take_changes(&mut self, store: &mut Store) {
         self.masters.values_mut().for_each(|session| session.add(store));
         store.changed = Vec::new();

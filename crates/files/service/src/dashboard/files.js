@@ -22,6 +22,8 @@ import { leading, membersOf } from "./members.js";
 const PREVIEW_BYTES = 16 << 10;
 const BLOCKS_MAX = 1000;
 const HEALTH_PAUSE_MS = 1000;
+/** More chunkservers than this are summarized by rack. */
+const LISTED_MAX = 12;
 
 /** @type {Record<string, string>} */
 const TONES = { live: "good", stale: "warn", draining: "warn", dead: "bad" };
@@ -33,6 +35,14 @@ const SERVER = [
   ["Chunks", ({ chunks }) => whole(chunks), "right"],
   ["Stored", ({ used }) => bytes(used), "right"],
   ["Disks", ({ disks }) => make("div", {}, ...disks.map(showDisk))],
+];
+/** @type {Columns<[string, Server[]]>} */
+const RACK = [
+  ["Rack", ([name]) => name || "–"],
+  ["Live", ([, all]) => pill(all.every(isLive) ? "good" : all.some(isLive) ? "warn" : "bad", `${all.filter(isLive).length} of ${all.length}`)],
+  ["Chunks", ([, all]) => whole(all.reduce((sum, { chunks }) => sum + chunks, 0)), "right"],
+  ["Stored", ([, all]) => bytes(all.reduce((sum, { used }) => sum + used, 0)), "right"],
+  ["Free", ([, all]) => bytes(all.flatMap(({ disks }) => disks).reduce((sum, it) => sum + (it.failed ? 0 : it.free), 0)), "right"],
 ];
 /** @type {Columns<Entry>} */
 const ATTRIBUTES = [
@@ -96,10 +106,29 @@ async function updateHealth() {
 
 /** @param {Health} health */
 function showHealth({ servers, repairBytesDone: done, repairBytesLeft: left, repairSecondsLeft: seconds }) {
-  fillTable(byId("files-servers"), SERVER, servers, "No chunkserver has reported yet.");
+  showServers(servers);
   const progress = make("progress", { value: done, max: done + left, "aria-label": "Repair" });
   const text = `Repair has ${bytes(left)} left to copy${seconds ? `, and ends in about ${span(1000 * seconds)}` : ""}.`;
   byId("files-repair")?.replaceChildren(...(left ? [progress, text] : []));
+}
+
+/** Lists a few servers. Many are summarized by rack, followed by those that need attention. @param {Server[]} servers */
+function showServers(servers) {
+  const isMany = servers.length > LISTED_MAX;
+  const troubled = servers.filter((it) => !isLive(it) || it.disks.some(({ full, failed }) => full || failed));
+  const showsAll = !isMany || byId("files-all")?.matches(":checked");
+  for (const id of ["files-summary", "files-many"]) byId(id)?.toggleAttribute("hidden", !isMany);
+  const names = isMany ? [...new Set(servers.map(({ rack }) => rack))].sort() : [];
+  const racks = names.map((name) => /** @type {[string, Server[]]} */ ([name, servers.filter(({ rack }) => rack === name)]));
+  fillTable(byId("files-racks"), RACK, racks, "");
+  say(byId("files-attention"), `${troubled.length} of ${servers.length} chunkservers need attention.`);
+  const rows = showsAll ? servers : troubled.slice(0, LISTED_MAX);
+  fillTable(byId("files-servers"), SERVER, rows, isMany ? "All chunkservers are live." : "No chunkserver has reported yet.");
+}
+
+/** @param {Server} server */
+function isLive({ state }) {
+  return state === "live";
 }
 
 /** @param {Disk} disk */

@@ -21,6 +21,7 @@ use super::api::Api;
 use super::content::{Reply, buffered};
 use super::routing::execute;
 use super::upload::RequestBody;
+use crate::data_path::ToControl;
 
 /// How long a client may stay idle or leave a reply unread.
 const IDLE_MAX: Duration = Duration::from_secs(600);
@@ -134,7 +135,7 @@ impl Drop for Connection {
         data_path.shared.activity().connections -= 1;
         if *data_path.shared.closing.borrow() {
             // Wake the control thread, which waits for the last connection to close.
-            _ = data_path.to_master.send(Vec::new());
+            _ = data_path.to_control.send(ToControl::Master(Vec::new()));
         }
     }
 }

@@ -35,6 +35,12 @@ pub(crate) async fn serve_services(
             FileCommand::Call { user, request, answer } => {
                 spawn_local(async move { _ = answer.send(call(&api, &user, *request).await) });
             }
+            FileCommand::WouldLoseData { nodes, answer } => {
+                spawn_local(async move {
+                    _ = answer
+                        .send(api.data_path.would_lose_data(nodes).await.map_err(io::Error::other));
+                });
+            }
             FileCommand::Grant { user, answer } => {
                 _ = answer.send(grant(api, user, &mut private_port).await)
             }

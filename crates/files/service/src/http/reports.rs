@@ -23,7 +23,7 @@ pub(super) async fn health(api: &Api) -> HandlerResult<Response> {
     let (usage, health) = (root.usage(), api.health().await?);
     let (census, estimate) = (health.census, health.repair_estimate);
     let seconds_left = estimate.map(|estimate| estimate.as_secs_f64().max(0.001));
-    let leader = api.data_path.shared.activity().leader;
+    let leader = api.data_path.shared.activity().leader.or(api.data_path.driver.borrow().leader());
     Ok(as_json(&json!({"Health": {
         "leader": leader.map(|leader| leader.0), "loading": health.loading,
         "files": usage.files, "directories": usage.directories, "bytes": usage.length,
@@ -125,7 +125,7 @@ pub(super) async fn locations(
     let servers = api.health().await?.servers;
     let driver = api.data_path.driver.borrow();
     let location = |node: &NodeId| {
-        let (host, port) = driver.address(*node)?.rsplit_once(':')?;
+        let (host, port) = driver.topology().nodes.get(node)?.address.rsplit_once(':')?;
         let rack = servers.iter().find(|server| server.node == *node)?.rack.clone();
         Some(Location { node: *node, host: host.into(), port: port.parse().ok()?, rack })
     };

@@ -1,0 +1,50 @@
+//! Derives the file system's view of the nodes from the placement table and the cluster's level.
+
+use std::sync::Arc;
+
+use quorate_files::{Knowledge, NodeInfo, Role, Topology};
+use quorate_roster::Placement;
+use quorate_runtime::level::WORKERS;
+use quorate_runtime::service::StartContext;
+
+use crate::DESCRIPTOR;
+
+/// Calls `publish` with the topology, at once and after each change.
+pub(super) fn follow(node: &StartContext<'_>, publish: impl Fn(Arc<Topology>) + 'static) {
+    let (mut placement, level) = (node.placement.clone(), node.level.clone());
+    let mut has_level = node.is_worker() || level.get() >= WORKERS;
+    let mut last = Arc::new(topology(&placement.borrow_and_update(), has_level));
+    publish(last.clone());
+    tokio::task::spawn_local(async move {
+        loop {
+            tokio::select! {
+                () = level.reached(WORKERS), if !has_level => has_level = true,
+                changed = placement.changed() => if changed.is_err() { return },
+            }
+            let new = topology(&placement.borrow_and_update(), has_level);
+            if new != *last {
+                last = Arc::new(new);
+                publish(last.clone());
+            }
+        }
+    });
+}
+
+fn topology(placement: &Placement, has_level: bool) -> Topology {
+    let members = placement.roster.members.iter();
+    let members = members
+        .map(|(id, it)| (*id, &it.address, if it.votes { Role::Voter } else { Role::Learner }));
+    let workers =
+        placement.workers().filter(|(_, row)| row.registration.services.contains(DESCRIPTOR.name));
+    let workers = workers.map(|(id, row)| (id, &row.registration.address, Role::Worker));
+    let nodes = members.chain(workers).map(|(id, address, role)| {
+        let (rack, is_draining) = (placement.rack(id).to_owned(), placement.is_draining(id));
+        (id, NodeInfo { address: address.clone(), rack, role, is_draining })
+    });
+    let knowledge = match () {
+        () if !placement.table.nodes.is_empty() => Knowledge::All,
+        () if has_level => Knowledge::Members,
+        () => Knowledge::OldBuilds,
+    };
+    Topology { nodes: nodes.collect(), knowledge }
+}
