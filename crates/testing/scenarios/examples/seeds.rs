@@ -79,6 +79,7 @@ fn run(scenario: &str, seed: u64, nodes: Option<u64>) -> Result<Summary, Box<Rep
         chain::divergence::NAME => chain::divergence::run(seed, &options),
         divergence::NAME => divergence::run(seed, &options),
         files::NAME => files::run(seed, &options),
+        files::WORKERS => files::run_with_workers(seed, &options),
         kv::NAME => kv::run(seed, &options),
         jobs::NAME => jobs::run(seed, &options),
         raft::NAME => raft::run_over(nodes, seed, &options),

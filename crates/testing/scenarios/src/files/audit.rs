@@ -101,6 +101,6 @@ pub(super) fn tidiness(site: &mut Deployment, observer: NodeId) -> Result<(), St
     if health.loading || health.census.under_replicated + health.census.damaged > 0 {
         return Err(format!("{:?}", health.census));
     }
-    let rotten = site.world.ids().into_iter().find(|node| !damaged(site, *node).is_empty());
+    let rotten = site.ids().into_iter().find(|node| !damaged(site, *node).is_empty());
     rotten.map_or(Ok(()), |node| Err(format!("{node} has a damaged replica")))
 }

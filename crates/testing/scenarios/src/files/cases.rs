@@ -5,7 +5,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_contracts::NodeId;
 use quorate_files::{
-    BLOCK_BYTES, Config, Counters, Error, HEADER_BYTES, Health, Liveness, Request, file_name,
+    BLOCK_BYTES, Config, Counters, Error, HEADER_BYTES, Health, Liveness, Request, Topology,
+    file_name,
 };
 use quorate_namespace::{CallId, Change, ChunkId, Done, ErrorKind};
 use quorate_raft::Members;
@@ -19,11 +20,11 @@ use super::model::noise;
 use super::operation::{Ending, Operation, create};
 use crate::RunOptions;
 
-const DONE: Ending = Ending::Written(Ok(Done::Bool(true)));
-const N1: NodeId = NodeId(1);
+pub(super) const DONE: Ending = Ending::Written(Ok(Done::Bool(true)));
+pub(super) const N1: NodeId = NodeId(1);
 
-struct Case {
-    site: Deployment,
+pub(super) struct Case {
+    pub(super) site: Deployment,
     last_id: u64,
 }
 
@@ -31,7 +32,10 @@ impl Case {
     /// Creates a cluster with one node per element of `disks`. Each element is that node's number
     /// of disks.
     fn with(disks: &[u64], config: &Config) -> Self {
-        let hosts = disks.iter().map(|disks| Host::new(config.clone(), *disks)).collect();
+        Self::of(disks.iter().map(|disks| Host::new(config.clone(), *disks)).collect())
+    }
+
+    pub(super) fn of(hosts: Vec<Host>) -> Self {
         let mut case =
             Self { site: Deployment::new(1, WorldOptions::default(), hosts), last_id: 0 };
         case.wait(3_000);
@@ -43,7 +47,7 @@ impl Case {
     }
 
     /// Advances operations until all have ended or the time is up.
-    fn drive(&mut self, operations: &mut [Operation], ms: u64) -> Vec<Ending> {
+    pub(super) fn drive(&mut self, operations: &mut [Operation], ms: u64) -> Vec<Ending> {
         let (end, mut endings) = (self.site.world.now() + Duration::from_millis(ms), Vec::new());
         while self.site.world.now() < end && endings.len() < operations.len().max(1) {
             self.site.run_until(end).unwrap();
@@ -57,23 +61,29 @@ impl Case {
         endings
     }
 
-    fn wait(&mut self, ms: u64) {
+    pub(super) fn wait(&mut self, ms: u64) {
         self.drive(&mut [], ms);
     }
 
-    fn begin(&mut self, node: u64, path: &str, change: Change, body: Bytes) -> Operation {
+    pub(super) fn begin(
+        &mut self,
+        node: u64,
+        path: &str,
+        change: Change,
+        body: Bytes,
+    ) -> Operation {
         self.last_id += 1;
         let mut operation = Operation::new(self.last_id, NodeId(node));
         operation.write(&mut self.site, path, change, body);
         operation
     }
 
-    fn write(&mut self, node: u64, path: &str, change: Change, length: usize) -> Ending {
+    pub(super) fn write(&mut self, node: u64, path: &str, change: Change, length: usize) -> Ending {
         let operation = self.begin(node, path, change, noise(length));
         self.drive(&mut [operation], 60_000).remove(0)
     }
 
-    fn put(&mut self, path: &str, length: usize) {
+    pub(super) fn put(&mut self, path: &str, length: usize) {
         assert_eq!(self.write(1, path, create(true), length), DONE);
     }
 
@@ -84,7 +94,7 @@ impl Case {
         self.drive(&mut [operation], 60_000).remove(0)
     }
 
-    fn has(&mut self, path: &str, length: usize) -> bool {
+    pub(super) fn has(&mut self, path: &str, length: usize) -> bool {
         self.get(path) == Ending::Read(noise(length).into())
     }
 
@@ -92,7 +102,7 @@ impl Case {
         self.site.host(NodeId(node)).volumes[0].rot(&file_name(ChunkId(1)), position);
     }
 
-    fn total(&self, counter: fn(Counters) -> u64) -> u64 {
+    pub(super) fn total(&self, counter: fn(Counters) -> u64) -> u64 {
         self.site
             .hosts
             .values()
@@ -101,7 +111,7 @@ impl Case {
             .sum()
     }
 
-    fn health(&self) -> Health {
+    pub(super) fn health(&self) -> Health {
         self.site.health(N1).unwrap()
     }
 
@@ -110,15 +120,15 @@ impl Case {
     }
 
     /// How many chunks have exactly this many replicas on running nodes.
-    fn chunks_with(&self, replicas: usize) -> usize {
+    pub(super) fn chunks_with(&self, replicas: usize) -> usize {
         let holders =
             audit::committed(&self.site).into_iter().map(|it| audit::holders(&self.site, it));
         holders
-            .filter(|on| on.iter().filter(|it| self.site.world.is_up(**it)).count() == replicas)
+            .filter(|on| on.iter().filter(|it| self.site.is_up(**it)).count() == replicas)
             .count()
     }
 
-    fn settle(&mut self) {
+    pub(super) fn settle(&mut self) {
         self.wait(15_000);
         assert_eq!(audit::tidiness(&mut self.site, N1), Ok(()));
     }
@@ -332,8 +342,9 @@ fn removed_members_do_not_count_towards_the_replicas_of_a_write() {
 fn a_removed_member_is_not_heard_until_it_is_added_again() {
     let mut case = Case::new(3);
     for (last, liveness) in [(2, Liveness::Dead), (3, Liveness::Live)] {
-        let members = (1..=last).map(NodeId).map(|node| (node, address(node))).collect();
-        case.site.drive(N1, |driver, _| driver.set_members(members));
+        let mut topology = Topology::clone(&case.site.topology);
+        topology.nodes.retain(|node, _| node.0 <= last);
+        case.site.drive(N1, |driver, _| driver.set_topology(topology.into()));
         case.wait(5_000);
         assert_eq!(case.health().servers[2].liveness, liveness);
     }
@@ -344,8 +355,9 @@ fn a_node_dials_the_new_address_of_a_member() {
     let mut case = Case::new(2);
     for (dialled, liveness) in [("elsewhere".into(), Liveness::Dead), (address(N1), Liveness::Live)]
     {
-        let members = [(N1, dialled), (NodeId(2), address(NodeId(2)))].into();
-        case.site.drive(NodeId(2), |driver, _| driver.set_members(members));
+        let mut topology = Topology::clone(&case.site.topology);
+        topology.nodes.entry(N1).and_modify(|info| info.address = dialled);
+        case.site.drive(NodeId(2), |driver, _| driver.set_topology(topology.into()));
         case.wait(5_000);
         assert_eq!(case.health().servers[1].liveness, liveness);
     }

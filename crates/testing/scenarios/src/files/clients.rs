@@ -73,9 +73,10 @@ impl Clients {
     }
 
     pub(super) fn tick(&mut self, site: &mut Deployment) -> Result<(), Failure> {
-        let (world, now) = (&site.world, site.world.now());
+        let now = site.world.now();
         let is_cut = |it: &Running| {
-            !world.is_up(it.operation.node) || world.generation(it.operation.node) != it.generation
+            !site.is_up(it.operation.node)
+                || site.hosts[&it.operation.node].generation != it.generation
         };
         while let Some(at) = self.running.iter().position(is_cut) {
             self.finish(now, at, Ending::Failed(Error::Unknown))?;
@@ -83,7 +84,7 @@ impl Clients {
         let node = self.gateways[self.random.below(self.gateways.len() as u64) as usize];
         let load = self.running.iter().filter(|running| running.operation.node == node).count();
         if load < CLIENTS_PER_NODE
-            && world.is_up(node)
+            && site.is_up(node)
             && let Some(task) = self.backlog.pop().or_else(|| self.draw(now))
         {
             self.start(site, node, task);
@@ -128,7 +129,7 @@ impl Clients {
                 operation.write(site, &write.file.path(), change, write.body.clone());
             }
         }
-        let (generation, began) = (site.world.generation(node), site.world.now());
+        let (generation, began) = (site.hosts[&node].generation, site.world.now());
         self.running.push(Running { task, operation, generation, began });
     }
 

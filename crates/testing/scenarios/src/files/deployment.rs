@@ -1,27 +1,30 @@
 //! Runs the masters as a simulated Raft group. Each master shares a machine with a data node, so a
-//! crash, pause or partition affects both of them.
+//! crash, pause or partition affects both of them. Workers have only a data node.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_contracts::{NodeId, Random, RequestId, Time};
 use quorate_files::{
-    Config, DataDriver, DataNode, Health, Input, Master, Message, Request, State, Ticket,
+    Config, DataDriver, DataNode, Health, Input, Knowledge, Master, Message, NodeInfo, Reply,
+    Request, Role, State, Ticket, Topology,
 };
 use quorate_namespace::Namespace;
 use quorate_sim::{World, WorldOptions};
 
 use super::host::Host;
 use super::io::{Connection, Effect, Reader, Response, SimIo};
+use super::links::{Link, LinkEvent, Traffic};
 use super::model::require;
 use crate::Failure;
 
 /// How long a driver may take to start a round. Inputs that arrive meanwhile share the round.
 const ROUND_DELAY_MICROS_MAX: u64 = 200;
 
-enum Event {
+pub(super) enum Event {
     Accept(Rc<Connection>),
     Arrive(Rc<Connection>, Message),
     /// A late or duplicate message, which arrives even if its connection has ended.
@@ -29,6 +32,9 @@ enum Event {
     ReaderClosed(Rc<Connection>),
     WriterClosed(Rc<Connection>),
     Master(Request),
+    Link(LinkEvent),
+    /// The node learns the current topology.
+    Topology,
     Disk(u64),
     Round,
 }
@@ -39,13 +45,23 @@ pub(super) struct Deployment {
     /// The probability that a data message is lost. The same probability applies to duplication,
     /// long delays and bit flips.
     pub(super) message_fault_ppm: u32,
+    /// The probability that a message breaks its link.
+    pub(super) link_fault_ppm: u32,
+    pub(super) topology: Arc<Topology>,
+    /// The latest link of each worker and voter.
+    pub(super) links: BTreeMap<(NodeId, NodeId), Rc<Link>>,
+    pub(super) control: Traffic,
+    /// The bytes that voters have sent to workers on data connections.
+    pub(super) relayed_bytes: usize,
     /// Pending notifications for clients, each with its operation's id.
     pub(super) news: Vec<(u64, Response)>,
     /// The nodes that have crashed since this list was last cleared.
     pub(super) crashed: Vec<NodeId>,
     /// A warning about a disk or a replica whose cause is a shortage of memory or descriptors.
     false_alarm: Option<String>,
-    random: Random,
+    pub(super) random: Random,
+    /// The workers that have yet to start for the first time.
+    unstarted: Vec<NodeId>,
     /// Scheduled events, each with its target node and that node's process generation.
     events: BTreeMap<(Time, u64), (NodeId, u64, Event)>,
     serial: u64,
@@ -55,6 +71,11 @@ pub(super) struct Deployment {
 
 pub(super) fn address(node: NodeId) -> String {
     format!("host{}", node.0)
+}
+
+pub(super) fn describe(node: NodeId, host: &Host) -> NodeInfo {
+    let role = if host.is_worker { Role::Worker } else { Role::Voter };
+    NodeInfo { address: address(node), rack: host.config.rack.clone(), role, is_draining: false }
 }
 
 /// Returns a configuration with small sizes and short timers, so that even a short run involves
@@ -75,20 +96,35 @@ pub(super) fn quick_config() -> Config {
         timeout: ms(5_000),
         collect_after: ms(2_000),
         scrub_pause: ms(3_000),
+        idle_after: ms(1_000),
         ..Config::default()
     }
 }
 
 impl Deployment {
+    /// The workers must come last among the hosts.
     pub(super) fn new(seed: u64, options: WorldOptions, hosts: Vec<Host>) -> Self {
         let configs: Vec<Config> = hosts.iter().map(|host| host.config.clone()).collect();
-        let options = WorldOptions { nodes: hosts.len() as u64, ..options };
+        let nodes = hosts.iter().filter(|host| !host.is_worker).count() as u64;
+        let options = WorldOptions { nodes, ..options };
         let world = World::new(seed, options, move |node, seed| {
             let config = configs[node.0 as usize - 1].clone();
             (State::default(), Master::new(node, config, RequestId(seed & !0xffff_ffff)))
         });
+        let hosts: BTreeMap<NodeId, Host> = (1..).map(NodeId).zip(hosts).collect();
+        let nodes = hosts.iter().map(|(node, host)| (*node, describe(*node, host))).collect();
         Self {
-            hosts: world.ids().into_iter().zip(hosts).collect(),
+            topology: Arc::new(Topology { nodes, knowledge: Knowledge::All }),
+            unstarted: hosts
+                .iter()
+                .filter(|(_, host)| host.is_worker)
+                .map(|(node, _)| *node)
+                .collect(),
+            hosts,
+            link_fault_ppm: 0,
+            links: BTreeMap::new(),
+            control: Traffic::default(),
+            relayed_bytes: 0,
             world,
             message_fault_ppm: 0,
             news: Vec::new(),
@@ -103,6 +139,47 @@ impl Deployment {
 
     pub(super) fn host(&mut self, node: NodeId) -> &mut Host {
         self.hosts.get_mut(&node).expect("every node has a host")
+    }
+
+    pub(super) fn ids(&self) -> Vec<NodeId> {
+        self.hosts.keys().copied().collect()
+    }
+
+    pub(super) fn is_up(&self, node: NodeId) -> bool {
+        let host = &self.hosts[&node];
+        if host.is_worker { host.driver.is_some() } else { self.world.is_up(node) }
+    }
+
+    pub(super) fn crash(&mut self, node: NodeId) {
+        if self.hosts[&node].is_worker {
+            return self.stop(node);
+        }
+        self.world.crash(node, true);
+        self.follow_masters();
+    }
+
+    /// Starts a node, unless it is running.
+    pub(super) fn restart(&mut self, node: NodeId) {
+        if !self.hosts[&node].is_worker {
+            self.world.restart(node);
+            self.follow_masters();
+        } else if !self.is_up(node) {
+            self.start(node, self.hosts[&node].generation + 1);
+        }
+    }
+
+    /// Changes the topology. Each node learns of that at its own time.
+    pub(super) fn change_topology(&mut self, change: impl FnOnce(&mut Topology)) {
+        change(Arc::make_mut(&mut self.topology));
+        for node in self.ids() {
+            let at = self.after(200);
+            self.schedule(at, node, Event::Topology);
+        }
+    }
+
+    pub(super) fn ask_master(&mut self, node: NodeId, request: Request) -> Result<(), Failure> {
+        assert!(self.world.request(node, request)?, "{node} is awake");
+        Ok(())
     }
 
     /// Returns the namespace of a running master that has applied every committed entry, if there
@@ -160,7 +237,7 @@ impl Deployment {
         self.schedule(at, connection.from, Event::WriterClosed(connection));
     }
 
-    fn schedule(&mut self, at: Time, node: NodeId, event: Event) {
+    pub(super) fn schedule(&mut self, at: Time, node: NodeId, event: Event) {
         self.serial += 1;
         self.events.insert((at, self.serial), (node, self.hosts[&node].generation, event));
     }
@@ -189,19 +266,25 @@ impl Deployment {
     /// starts the data node on the same machine.
     pub(super) fn follow_masters(&mut self) {
         for (node, reply) in self.world.take_replies() {
-            self.drive(node, |driver, io| driver.master_replied(reply, io));
+            match reply {
+                Reply::Worker(worker, message) => self.send_to_worker(node, worker, &message),
+                reply => _ = self.drive(node, |driver, io| driver.master_replied(reply, io)),
+            }
         }
         let generation = |node| self.world.is_up(node).then(|| self.world.generation(node));
-        let changed = self
-            .hosts
-            .iter()
+        let members = self.hosts.iter().take_while(|(_, host)| !host.is_worker);
+        let changed = members
             .filter(|(id, it)| it.driver.as_ref().map(|_| it.generation) != generation(**id));
-        for node in changed.map(|(node, _)| *node).collect::<Vec<_>>() {
-            self.reboot(node);
+        for (node, generation) in
+            changed.map(|(node, _)| (*node, generation(*node))).collect::<Vec<_>>()
+        {
+            self.stop(node);
+            generation.into_iter().for_each(|generation| self.start(node, generation));
         }
+        std::mem::take(&mut self.unstarted).into_iter().for_each(|worker| self.restart(worker));
     }
 
-    fn reboot(&mut self, node: NodeId) {
+    fn stop(&mut self, node: NodeId) {
         let mut random = Random::new(self.random.next_u64());
         if self.host(node).driver.is_some() {
             let connections = self.connections(node);
@@ -210,15 +293,27 @@ impl Deployment {
             for connection in connections.into_iter().filter(|_| random.chance_ppm(500_000)) {
                 self.reset(connection, true);
             }
+            self.links_of(node).into_iter().for_each(|link| self.break_link(link));
         }
-        if self.world.is_up(node) {
-            let (generation, host) = (self.world.generation(node), self.host(node));
-            let data =
-                DataNode::new(node, host.config.clone(), host.volumes.len(), random.next_u64());
-            (host.generation, host.driver) = (generation, Some(DataDriver::new(data)));
-            let members = self.hosts.keys().map(|member| (*member, address(*member))).collect();
-            self.drive(node, |driver, _| driver.set_members(members));
+    }
+
+    fn start(&mut self, node: NodeId, generation: u64) {
+        let (seed, topology) = (self.random.next_u64(), self.topology.clone());
+        let host = self.host(node);
+        let data = DataNode::new(node, host.config.clone(), host.volumes.len(), seed);
+        let driver =
+            if host.is_worker { DataDriver::on_worker(data) } else { DataDriver::new(data) };
+        (host.generation, host.driver) = (generation, Some(driver));
+        if host.is_worker {
+            self.dial_voters(node);
+        } else {
+            self.schedule(
+                self.world.now(),
+                node,
+                Event::Master(Request::Topology(topology.clone())),
+            );
         }
+        self.drive(node, |driver, _| driver.set_topology(topology));
     }
 
     fn happen(&mut self, node: NodeId, generation: u64, event: Event) -> Result<(), Failure> {
@@ -227,8 +322,14 @@ impl Deployment {
         match event {
             _ if host.driver.is_none() || host.generation != generation => {}
             _ if now < resumes => self.schedule(resumes, node, event),
-            Event::Master(request) => {
-                assert!(self.world.request(node, request)?, "{node} is awake")
+            Event::Master(request) => self.ask_master(node, request)?,
+            Event::Link(event) => self.on_link(node, event)?,
+            Event::Topology => {
+                let (is_worker, topology) = (host.is_worker, self.topology.clone());
+                self.drive(node, |driver, _| driver.set_topology(topology.clone()));
+                if !is_worker {
+                    self.ask_master(node, Request::Topology(topology))?;
+                }
             }
             Event::Accept(it) => {
                 self.drive(node, |driver, _| driver.accept(it.from, || Reader::new(it)));
@@ -249,8 +350,11 @@ impl Deployment {
             Event::ReaderClosed(_) | Event::WriterClosed(_) | Event::Round => {}
             Event::Disk(id) => {
                 let job = host.jobs.remove(&id).expect("a job completes once");
-                let volume = &mut host.volumes[job.disk()];
-                let done = job.run(volume);
+                let (disk, stock) = (job.disk(), host.stock.as_mut());
+                let done = match stock {
+                    Some(stock) => job.run(stock),
+                    None => job.run(&mut host.volumes[disk]),
+                };
                 self.input(node, Input::Disk(done));
             }
         }
@@ -271,6 +375,7 @@ impl Deployment {
                 let now = self.world.now();
                 batch.into_iter().for_each(|it| self.schedule(now, node, Event::Master(it)));
             }
+            Effect::Voter(voter, message) => self.send_to_voter(node, voter, &message),
             Effect::Disk(job) => {
                 let end = self.after(if job.is_read() { 2 } else { 30 });
                 let (id, stalled) = (self.serial, self.host(node).disks_stalled_until);
@@ -287,21 +392,25 @@ impl Deployment {
         }
     }
 
-    fn after(&mut self, ms_max: u64) -> Time {
+    pub(super) fn after(&mut self, ms_max: u64) -> Time {
         self.world.now() + Duration::from_micros(self.random.between(50, ms_max * 1_000))
     }
 
-    fn is_cut(&mut self, from: NodeId, to: NodeId) -> bool {
+    pub(super) fn is_cut(&mut self, from: NodeId, to: NodeId) -> bool {
         let is_isolated = self.hosts[&from].is_isolated || self.hosts[&to].is_isolated;
-        is_isolated || self.world.network().is_cut(from, to)
+        let are_members = !self.hosts[&from].is_worker && !self.hosts[&to].is_worker;
+        is_isolated || (are_members && self.world.network().is_cut(from, to))
     }
 
     /// Opens a connection. If the other node cannot be reached, the attempt fails within a second.
     fn connect(&mut self, connection: Rc<Connection>, dialled: &str, delay: Duration) {
         let Connection { from, to, .. } = *connection;
-        self.connections.retain(|it| it.has_writer.get() || it.has_reader.get());
+        if self.connections.len() < 256 || self.connections.len() == self.connections.capacity() {
+            self.connections.retain(|it| it.has_writer.get() || it.has_reader.get());
+            self.connections.reserve(self.connections.len());
+        }
         self.connections.push(connection.clone());
-        let fails = self.is_cut(from, to) || !self.world.is_up(to) || dialled != address(to);
+        let fails = self.is_cut(from, to) || !self.is_up(to) || dialled != address(to);
         let at = self.after(if fails { 1_000 } else { 3 }) + delay;
         connection.last_arrival.set(at);
         if fails {
@@ -319,6 +428,11 @@ impl Deployment {
             return;
         }
         let (header, mut payload) = message.encode();
+        if message.is_control() {
+            self.control.count(header.len());
+        } else if !self.hosts[&from].is_worker && self.hosts[&to].is_worker {
+            self.relayed_bytes += payload.len();
+        }
         if let Some((last, rest)) = payload.split_last().filter(|_| is_garbled) {
             payload = [rest, &[last ^ 1]].concat().into();
         }

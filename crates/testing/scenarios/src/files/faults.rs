@@ -24,6 +24,9 @@ enum Fault {
     Reset,
     Congest,
     Starve,
+    Unlink,
+    Pause,
+    Kill,
 }
 
 /// The fault types, each with its maximum probability per tick in parts per million.
@@ -42,6 +45,10 @@ const FAULTS: [(Fault, u64); 12] = [
     (Fault::Starve, 8_000),
 ];
 
+/// The faults that need workers.
+const WORKER_FAULTS: [(Fault, u64); 3] =
+    [(Fault::Unlink, 200_000), (Fault::Pause, 10_000), (Fault::Kill, 10_000)];
+
 pub(super) struct Faults {
     random: Random,
     chances: Vec<(Fault, u32)>,
@@ -56,10 +63,18 @@ pub(super) struct Faults {
 }
 
 impl Faults {
-    pub(super) fn draw(mut random: Random, chunkservers: u64) -> Self {
+    pub(super) fn draw(mut random: Random, site: &Deployment) -> Self {
+        let servers = || site.hosts.iter().filter(|(_, host)| !host.volumes.is_empty());
+        let (chunkservers, has_workers) =
+            (servers().count() as u64, servers().any(|(_, it)| it.is_worker));
         let chance = |(fault, ppm_max)| (fault, (random.below(2) * random.below(ppm_max)) as u32);
-        let chances = FAULTS.map(chance).to_vec();
-        let leaver = (chunkservers > 3 && random.chance_ppm(400_000)).then_some(NodeId(2));
+        let chances = FAULTS
+            .into_iter()
+            .chain(WORKER_FAULTS.into_iter().filter(|_| has_workers))
+            .map(chance)
+            .collect();
+        let may_drain = chunkservers > 3 && random.chance_ppm(400_000);
+        let leaver = servers().nth(1).filter(|_| may_drain).map(|(node, _)| *node);
         let replicas_min = if chunkservers - u64::from(leaver.is_some()) >= 5 { 3 } else { 2 };
         Self { random, chances, leaver, replicas_min, wipes: 0, rotten: BTreeMap::new() }
     }
@@ -70,7 +85,12 @@ impl Faults {
             repair(site, node);
         }
         for (fault, ppm) in self.chances.clone() {
-            if self.random.chance_ppm(ppm) && !site.host(node).volumes.is_empty() {
+            let applies = match fault {
+                Fault::Unlink => true,
+                Fault::Pause | Fault::Kill => site.host(node).is_worker,
+                _ => !site.host(node).volumes.is_empty(),
+            };
+            if self.random.chance_ppm(ppm) && applies {
                 site.world.say(Some(node), || format!("data path: {fault:?}"));
                 self.inject(site, node, fault);
             }
@@ -79,7 +99,7 @@ impl Faults {
 
     fn inject(&mut self, site: &mut Deployment, node: NodeId, fault: Fault) {
         let (now, host) = (site.world.now(), site.host(node));
-        let disk = self.random.below(host.volumes.len() as u64) as usize;
+        let disk = self.random.below(host.volumes.len().max(1) as u64) as usize;
         match fault {
             Fault::Rot => self.rot(node, &mut host.volumes[disk]),
             Fault::Wipe => self.wipe(site, node),
@@ -88,6 +108,16 @@ impl Faults {
             Fault::Starve => host.volumes[disk].descriptors = Some(self.random.below(10)),
             Fault::Stall => {
                 host.disks_stalled_until = now + Duration::from_millis(self.random.below(3_000))
+            }
+            Fault::Pause => {
+                host.paused_until =
+                    host.paused_until.max(now + Duration::from_millis(self.random.below(5_000)))
+            }
+            Fault::Kill => site.crash(node),
+            Fault::Unlink => {
+                let links =
+                    site.links_of(node).into_iter().filter(|_| self.random.chance_ppm(500_000));
+                links.for_each(|link| site.break_link(link));
             }
             Fault::Isolate => host.is_isolated = true,
             Fault::Reboot => {
@@ -98,7 +128,14 @@ impl Faults {
                 site.world.say(Some(victim), || "data path: reboots".to_owned());
                 reboot(site, victim);
             }
-            Fault::Blackout => site.world.ids().into_iter().for_each(|node| reboot(site, node)),
+            Fault::Blackout => site.ids().into_iter().for_each(|node| reboot(site, node)),
+            Fault::Drain if host.is_worker && self.random.chance_ppm(500_000) => site
+                .change_topology(|topology| {
+                    self.leaver
+                        .and_then(|it| topology.nodes.get_mut(&it))
+                        .into_iter()
+                        .for_each(|it| it.is_draining = true);
+                }),
             Fault::Drain => self
                 .leaver
                 .into_iter()
@@ -141,20 +178,21 @@ impl Faults {
 
     pub(super) fn stop(&mut self, site: &mut Deployment) {
         self.chances.clear();
-        site.message_fault_ppm = 0;
-        site.world.ids().into_iter().for_each(|node| repair(site, node));
+        (site.message_fault_ppm, site.link_fault_ppm) = (0, 0);
+        site.ids().into_iter().for_each(|node| repair(site, node));
     }
 }
 
 pub(super) fn reboot(site: &mut Deployment, node: NodeId) {
-    site.world.crash(node, true);
-    site.follow_masters();
-    site.world.restart(node);
-    site.follow_masters();
+    site.crash(node);
+    site.restart(node);
 }
 
 fn repair(site: &mut Deployment, node: NodeId) {
     site.connections(node).iter().for_each(|connection| connection.is_congested.set(false));
+    if site.host(node).is_worker {
+        site.restart(node);
+    }
     let host = site.host(node);
     host.is_isolated = false;
     for volume in &mut host.volumes {

@@ -9,6 +9,7 @@ use quorate_files::{
 use quorate_namespace::{ChunkId, Extent};
 
 use super::io::SimIo;
+use super::stock::Stock;
 use super::volume::SimVolume;
 
 #[derive(Default)]
@@ -17,7 +18,10 @@ pub(super) struct Host {
     pub(super) driver: Option<DataDriver<SimIo>>,
     /// The generation of the process that `driver` belongs to.
     pub(super) generation: u64,
+    pub(super) is_worker: bool,
     pub(super) volumes: Vec<SimVolume>,
+    /// If set, it takes the place of the only volume.
+    pub(super) stock: Option<Stock>,
     /// The running disk jobs. A job takes effect when it completes, but it may be partly applied
     /// if the machine crashes first.
     pub(super) jobs: BTreeMap<u64, DiskJob>,
@@ -36,6 +40,10 @@ impl Host {
             volumes: (0..disks).map(|_| SimVolume::default()).collect(),
             ..Self::default()
         }
+    }
+
+    pub(super) fn worker(config: Config, disks: u64) -> Self {
+        Self { is_worker: true, ..Self::new(config, disks) }
     }
 
     /// Stops each running job at a random point. Most crashes also lose the page cache.

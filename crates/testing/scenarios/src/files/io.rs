@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_contracts::{NodeId, Time};
-use quorate_files::{DataIo, DiskJob, Error, Message, Output, Reply, Request};
+use quorate_files::{DataIo, DiskJob, Error, Message, Output, Reply, Request, ToVoter};
 use quorate_namespace::{Answer, Outcome};
 
 /// A response or progress notification for a client's operation.
@@ -62,6 +62,7 @@ pub(super) enum Effect {
     Write(Rc<Connection>, Message),
     Disk(DiskJob),
     Master(Vec<Request>),
+    Voter(NodeId, ToVoter),
     Respond(u64, Response),
     Warn(String),
 }
@@ -100,6 +101,10 @@ impl DataIo for SimIo {
 
     fn send_to_master(&mut self, batch: Vec<Request>) {
         self.effects.push(Effect::Master(batch));
+    }
+
+    fn send_to_voter(&mut self, voter: NodeId, message: ToVoter) {
+        self.effects.push(Effect::Voter(voter, message));
     }
 
     fn reply(&mut self, caller: u64, reply: Reply) {

@@ -5,11 +5,13 @@
 //! | file | what is in it |
 //! | --- | --- |
 //! | `deployment`, `host`, `io`, `volume` | masters and data drivers, with their network and disks |
+//! | `links` | the links between workers and voters |
 //! | `clients`, `operation` | the workload |
 //! | `model` | what reads may return |
 //! | `audit` | what the disks must hold |
 //! | `faults`, `run` | fault injection, and the phases of a run |
-//! | `cases` | tests of single behaviours |
+//! | `scale`, `stock` | a lost rack in a large cluster, and its disks |
+//! | `cases`, `worker_cases` | tests of single behaviours |
 
 mod audit;
 #[cfg(test)]
@@ -19,10 +21,15 @@ mod deployment;
 mod faults;
 mod host;
 mod io;
+mod links;
 mod model;
 mod operation;
 mod run;
+pub mod scale;
+mod stock;
 mod volume;
+#[cfg(test)]
+mod worker_cases;
 
 use quorate_contracts::Random;
 
@@ -33,8 +40,20 @@ use crate::{Report, RunOptions, Summary};
 /// The scenario's name.
 pub const NAME: &str = "files";
 
+/// The name of the scenario in which workers store the chunks and serve the clients.
+pub const WORKERS: &str = "files-workers";
+
 /// Runs the scenario with one seed. When a failure is shrunk, only Raft faults are removed.
 pub fn run(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
+    run_as(NAME, seed, options)
+}
+
+/// Runs the scenario with workers, whose links to the voters also fail.
+pub fn run_with_workers(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
+    run_as(WORKERS, seed, options)
+}
+
+fn run_as(name: &str, seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
     let profile = FaultProfile::draw(&mut Random::new(seed).derive("weather")).without_ledger();
-    script::run(Script::draw(NAME.to_string(), seed, profile), options, run::Run::new)
+    script::run(Script::draw(name.to_string(), seed, profile), options, run::Run::new)
 }

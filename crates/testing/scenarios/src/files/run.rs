@@ -1,10 +1,11 @@
 //! Runs the scenario. After the fault phase and the recovery phase, one chunkserver fails under
 //! load. The final checks follow.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_contracts::{NodeId, Random, Time};
-use quorate_files::Config;
+use quorate_files::{Config, Knowledge, Liveness};
 use quorate_sim::MessageFault;
 
 use super::audit;
@@ -48,10 +49,16 @@ impl Run {
     pub(super) fn new(script: Script, keep: Keep) -> Self {
         let mut random = Random::new(script.seed).derive("files");
         let (config, racks) = (draw_config(&mut random), 1 + random.below(3));
-        let chunkservers = script.profile.nodes.min(5 + random.below(2));
-        let hosts = (0..script.profile.nodes).map(|index| {
+        let members = script.profile.nodes;
+        let (chunkservers, workers) = match script.name == super::WORKERS {
+            true => (random.below(3), random.between(3, 6)),
+            false => (members.min(5 + random.below(2)), 0),
+        };
+        let hosts = (0..members + workers).map(|index| {
             let config = Config { rack: format!("r{}", index % racks), ..config.clone() };
-            Host::new(config, if index < chunkservers { 1 + random.below(2) } else { 0 })
+            let disks =
+                if index < chunkservers || index >= members { 1 + random.below(2) } else { 0 };
+            if index < members { Host::new(config, disks) } else { Host::worker(config, disks) }
         });
         let mut options = script.profile.world(keep.trace);
         // Use larger snapshot pieces than the ledger scenario does. Otherwise, sending a namespace
@@ -59,9 +66,16 @@ impl Run {
         options.limits.snapshot_piece_bytes *= 16;
         let mut site = Deployment::new(script.seed, options, hosts.collect());
         site.message_fault_ppm = (random.below(2) * random.below(30_000)) as u32;
+        let mut gateways = site.ids();
+        if workers > 0 {
+            site.link_fault_ppm = (random.below(3) * random.below(10_000)) as u32;
+            gateways.drain(1..members as usize);
+        } else if script.seed.is_multiple_of(2) {
+            Arc::make_mut(&mut site.topology).knowledge = Knowledge::OldBuilds;
+        }
         script.prepare(keep, &mut site.world);
-        let clients = Clients::new(random.derive("clients"), site.world.ids());
-        let faults = Faults::draw(random.derive("faults"), chunkservers);
+        let clients = Clients::new(random.derive("clients"), gateways);
+        let faults = Faults::draw(random.derive("faults"), &site);
         Self { script, site, clients, faults, ticks: 0 }
     }
 
@@ -111,7 +125,7 @@ impl Run {
                 return Err(Failure::liveness(property, what));
             }
             self.site.world.restore_refused();
-            self.site.world.ids().into_iter().for_each(|node| self.site.world.restart(node));
+            self.site.ids().into_iter().for_each(|node| self.site.restart(node));
             self.run_until(self.now() + Duration::from_millis(500))?;
         }
         Ok(())
@@ -129,7 +143,7 @@ impl Run {
         self.faults.stop(&mut self.site);
         self.finish_operations()?;
         self.wait_for("repair and cleanup finish", |run| {
-            run.site.world.ids().into_iter().try_for_each(|node| run.sees_all(node))?;
+            run.site.ids().into_iter().try_for_each(|node| run.sees_all(node))?;
             audit::tidiness(&mut run.site, OBSERVER)
         })
     }
@@ -137,24 +151,34 @@ impl Run {
     /// Checks that a master is up to date and considers every disk healthy.
     fn sees_all(&self, node: NodeId) -> Result<(), String> {
         let (world, host) = (&self.site.world, &self.site.hosts[&node]);
-        let is_current =
-            world.replica(node).is_some_and(|it| it.applied().index >= world.safety().committed());
+        let master = if host.is_worker { OBSERVER } else { node };
+        let is_current = world
+            .replica(master)
+            .is_some_and(|it| it.applied().index >= world.safety().committed());
         let is_running =
             host.paused_until.max(host.disks_stalled_until) + host.config.stale_after < self.now();
-        let health = self.site.health(node).filter(|it| is_current && is_running && !it.loading);
+        let health = self.site.health(master).filter(|it| is_current && is_running && !it.loading);
         let mut disks = health.iter().flat_map(|it| &it.servers).flat_map(|server| &server.disks);
-        let is_well = health.is_some() && disks.all(|disk| !disk.failed && !disk.full);
+        let servers = health.iter().flat_map(|it| &it.servers);
+        let live = servers.filter(|it| it.liveness == Liveness::Live).count();
+        let is_well = live == self.site.hosts.values().filter(|it| !it.volumes.is_empty()).count()
+            && disks.all(|disk| !disk.failed && !disk.full);
         is_well.then_some(()).ok_or(format!("{node} has not recovered"))
     }
 
     /// GFS-4: makes a chunkserver stop responding under load, and checks that clients of the other
     /// nodes see no errors. The failed node is never the leader, because a leader that receives no
-    /// heartbeats would expire all leases.
+    /// heartbeats would expire all leases. Before that, the workers' links break, which no client may notice.
     fn lose_a_chunkserver(&mut self) -> Result<(), Failure> {
         let victim = if self.site.world.leader() == Some(VICTIM) { NodeId(2) } else { VICTIM };
+        let worker = self.site.hosts.iter().rfind(|(_, host)| host.is_worker);
+        let victim = worker.map_or(victim, |(worker, _)| *worker);
         self.clients.gateways.retain(|node| *node != victim);
         (self.clients.is_strict, self.clients.start_ppm) = (true, 500_000);
-        self.run_until(self.now() + Duration::from_millis(500))?;
+        for voter in self.site.world.ids() {
+            self.run_until(self.now() + Duration::from_millis(100))?;
+            self.site.links_of(voter).into_iter().for_each(|link| self.site.break_link(link));
+        }
         self.site.host(victim).is_isolated = true;
         self.run_until(self.now() + Duration::from_secs(1))?;
         self.finish_operations()?;

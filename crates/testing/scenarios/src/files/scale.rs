@@ -1,0 +1,338 @@
+//! Three voters with many workers and chunks. A rack fails for good, the masters' leader crashes
+//! during the repair, and the repair must complete on all remaining workers.
+//!
+//! The timers are the defaults. One byte stands for one MiB, in chunks and in rates, so a copy takes
+//! as long as that of a full chunk. The network and the processors have no limits.
+
+use std::fmt;
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_contracts::{NodeId, Random, Time};
+use quorate_files::{Config, Health, Reply, Request, Volume, file_name};
+use quorate_namespace::{Caller, Change, ChunkId, Command, CreateOptions, Edit, Extent};
+use quorate_sim::WorldOptions;
+
+use super::deployment::Deployment;
+use super::host::Host;
+use super::links::Traffic;
+use super::model::{noise, require};
+use super::operation::{Operation, create};
+use super::stock::Stock;
+use crate::{Failure, guarded};
+
+const VOTERS: u64 = 3;
+const CHUNK_BYTES: u32 = 64;
+const CHUNKS_PER_FILE: u64 = 500;
+const IDLE: Duration = Duration::from_secs(16);
+const STEP_MAX: Duration = Duration::from_secs(3_600);
+/// The cost per worker may grow by this factor when the cluster is four times as large.
+const GROWTH_MAX: f64 = 1.25;
+
+/// The size of a cluster.
+#[derive(Clone, Copy, Debug)]
+pub struct Size {
+    /// The number of workers. It must be at least eight per rack.
+    pub workers: u64,
+    /// The number of racks, at least 2.
+    pub racks: u64,
+    /// The number of chunks. Each has three replicas.
+    pub chunks: u64,
+}
+
+/// The control messages that one worker sends and receives per second.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Rate {
+    /// Their number.
+    pub messages: f64,
+    /// Their size.
+    pub bytes: f64,
+}
+
+/// What a run has measured. Times are simulated.
+#[derive(Clone, Copy, Debug)]
+pub struct Figures {
+    /// The cluster.
+    pub size: Size,
+    /// The namespace's memory per chunk, as the master estimates it.
+    pub namespace_bytes: u64,
+    /// The memory for the locations of a chunk's replicas.
+    pub location_bytes: u64,
+    /// The time from the start until the leader has all reports and has counted all chunks.
+    pub loading: Duration,
+    /// The traffic while nothing happens.
+    pub idle: Rate,
+    /// The traffic from the first copy to the last.
+    pub repairing: Rate,
+    /// The replicas that the failed rack held.
+    pub lost: u64,
+    /// The time from the first copy to the last. The repair starts a minute after the failure.
+    pub repair: Duration,
+    /// The fewest and the most chunks that a worker has copied.
+    pub copies: (u64, u64),
+    /// The most data connections that a worker had at once.
+    pub connections: usize,
+}
+
+impl fmt::Display for Figures {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { size, namespace_bytes, location_bytes, lost, copies, connections, .. } = self;
+        writeln!(f, "{} workers in {} racks, {} chunks", size.workers, size.racks, size.chunks)?;
+        writeln!(
+            f,
+            "  a master's memory per chunk: {namespace_bytes} bytes of namespace, {location_bytes} of locations"
+        )?;
+        writeln!(f, "  all chunks reported and counted after {:.0} s", self.loading.as_secs_f64())?;
+        for (when, Rate { messages, bytes }) in [("idle", self.idle), ("repairing", self.repairing)]
+        {
+            writeln!(
+                f,
+                "  {when}, per worker and second: {messages:.1} control messages, {bytes:.0} bytes"
+            )?;
+        }
+        let seconds = self.repair.as_secs_f64();
+        writeln!(
+            f,
+            "  {lost} lost replicas copied in {seconds:.0} s, {} to {} by each worker",
+            copies.0, copies.1
+        )?;
+        write!(f, "  at most {connections} data connections on a worker")
+    }
+}
+
+/// Runs a cluster of a quarter of this size and one of this size. Fails unless both are repaired,
+/// and the control traffic per worker is about the same.
+pub fn run(seed: u64, size: Size) -> Result<[Figures; 2], Failure> {
+    let mut found = Vec::new();
+    for size in [Size { workers: size.workers / 4, chunks: size.chunks / 4, ..size }, size] {
+        guarded(|| measure(seed, size).map(|figures| found.push(figures)))?;
+    }
+    let [small, large] = [found[0], found[1]];
+    for (few, many) in [(small.idle, large.idle), (small.repairing, large.repairing)] {
+        let is_linear =
+            many.messages <= few.messages * GROWTH_MAX && many.bytes <= few.bytes * GROWTH_MAX;
+        require(is_linear, "control traffic grows linearly", || format!("\n{small}\n{large}"))?;
+    }
+    Ok([small, large])
+}
+
+fn config(rack: String) -> Config {
+    let usual = Config::default();
+    Config {
+        rack,
+        chunk_bytes: CHUNK_BYTES,
+        repair_rate: usual.repair_rate >> 20,
+        balance_rate: usual.balance_rate >> 20,
+        // A scrub read counts as a whole block.
+        scrub_rate: 4_096,
+        ..usual
+    }
+}
+
+/// The file of a chunk, as a chunkserver writes it.
+fn model_file() -> Result<Bytes, Failure> {
+    let mut site =
+        Deployment::new(0, WorldOptions::default(), vec![Host::new(Config::default(), 1)]);
+    site.run_until(Time::from_millis(3_000))?;
+    Operation::new(1, NodeId(1)).write(&mut site, "/a", create(true), noise(CHUNK_BYTES as usize));
+    site.run_until(Time::from_millis(6_000))?;
+    let volume = &mut site.host(NodeId(1)).volumes[0];
+    Ok(volume.read(&file_name(ChunkId(1)), 0, 1 << 20).expect("the upload has made a chunk"))
+}
+
+/// Worker `i` is in rack `i % racks`. A chunk has one replica in one rack, and two in another.
+fn hosts(size: Size, random: &mut Random) -> Result<Vec<Host>, Failure> {
+    let model = model_file()?;
+    let mut stocks: Vec<Stock> = (0..size.workers).map(|_| Stock::new(model.clone())).collect();
+    for chunk in 1..=size.chunks {
+        let first = chunk % size.workers;
+        let rack = (first + 1 + random.below(size.racks - 1)) % size.racks;
+        let count = (size.workers - rack).div_ceil(size.racks);
+        let second = random.below(count);
+        let third = (second + 1 + random.below(count - 1)) % count;
+        for worker in [first, rack + second * size.racks, rack + third * size.racks] {
+            stocks[worker as usize].chunks.insert(ChunkId(chunk));
+        }
+    }
+    let voters = (0..VOTERS).map(|_| Host::new(config(String::new()), 0));
+    let workers = (0..).zip(stocks).map(|(at, stock)| {
+        let mut host = Host::worker(config(format!("r{}", at % size.racks)), 1);
+        host.stock = Some(stock);
+        host
+    });
+    Ok(voters.chain(workers).collect())
+}
+
+/// Creates the files through the log, before any data path has started.
+fn create_files(site: &mut Deployment, chunks: u64) -> Result<(), Failure> {
+    site.world.run_until(Time::from_millis(3_000))?;
+    for first in (1..=chunks).step_by(CHUNKS_PER_FILE as usize) {
+        let ids: Vec<ChunkId> =
+            (first..=chunks).take(CHUNKS_PER_FILE as usize).map(ChunkId).collect();
+        let extents =
+            ids.iter().map(|&chunk| Extent { chunk, offset: 0, length: CHUNK_BYTES }).collect();
+        let change = Change::Create { options: CreateOptions::default(), extents };
+        let (caller, path) = (Caller::superuser("u"), format!("/{first}"));
+        apply(site, vec![Command::Allocate { replication: 3 }; ids.len()])?;
+        apply(site, vec![Edit { id: None, unix_ms: 0, caller, path, change }.into()])?;
+        apply(site, vec![Command::Seal { chunks: ids }])?;
+    }
+    Ok(())
+}
+
+fn apply(site: &mut Deployment, commands: Vec<Command>) -> Result<(), Failure> {
+    let (mut left, world) = (commands.len(), &mut site.world);
+    let leader = world.leader().unwrap_or(NodeId(1));
+    for command in commands {
+        world.request(leader, Request::Change(0, command))?;
+    }
+    while left > 0 {
+        world.run_until_reply(world.now() + STEP_MAX)?;
+        for (_, reply) in world.take_replies() {
+            require(matches!(reply, Reply::Changed(_, Ok(_))), "files are created", || {
+                format!("{reply:?}")
+            })?;
+            left -= 1;
+        }
+    }
+    Ok(())
+}
+
+struct Run {
+    site: Deployment,
+    connections: usize,
+}
+
+impl Run {
+    fn health(&self) -> Option<Health> {
+        self.site.health(self.site.world.leader()?).filter(|health| !health.loading)
+    }
+
+    fn workers(&self) -> impl Iterator<Item = &Host> {
+        self.site.hosts.values().filter(|host| host.is_worker && host.driver.is_some())
+    }
+
+    /// The number of chunks that each running worker has copied.
+    fn copies(&self) -> impl Iterator<Item = u64> {
+        let drivers = self.workers().flat_map(|host| &host.driver);
+        drivers.map(|driver| driver.counters().copied_bytes / u64::from(CHUNK_BYTES))
+    }
+
+    fn wait_for(&mut self, property: &str, holds: impl Fn(&Self) -> bool) -> Result<Time, Failure> {
+        let end = self.site.world.now() + STEP_MAX;
+        while !holds(self) {
+            let now = self.site.world.now();
+            if now >= end {
+                return Err(Failure::liveness(
+                    property,
+                    format!("{:?}", self.health().map(|it| it.census)),
+                ));
+            }
+            self.site.run_until(now + Duration::from_millis(500))?;
+            let counts =
+                self.workers().flat_map(|host| &host.driver).map(|it| it.connection_count());
+            self.connections = counts.fold(self.connections, usize::max);
+        }
+        Ok(self.site.world.now())
+    }
+
+    fn rate(&self, (began, before): (Time, Traffic)) -> Rate {
+        let seconds =
+            self.site.world.now().since(began).as_secs_f64() * self.workers().count() as f64;
+        let Traffic { messages, bytes } = self.site.control;
+        Rate {
+            messages: (messages - before.messages) as f64 / seconds,
+            bytes: (bytes - before.bytes) as f64 / seconds,
+        }
+    }
+
+    /// The chunks that lack a replica or a second rack, by the workers' disks.
+    fn unsafe_chunks(&self, chunks: u64) -> usize {
+        let racks_left =
+            self.workers().map(|host| &host.config.rack).collect::<std::collections::BTreeSet<_>>();
+        let mut found = vec![(0, None, racks_left.len() == 1); chunks as usize];
+        for host in self.workers() {
+            for chunk in host.stock.iter().flat_map(|stock| &stock.chunks) {
+                let (replicas, rack, is_spread) = &mut found[chunk.0 as usize - 1];
+                *replicas += 1;
+                *is_spread |= *rack.get_or_insert(&host.config.rack) != &host.config.rack;
+            }
+        }
+        found.iter().filter(|(replicas, _, is_spread)| *replicas < 3 || !is_spread).count()
+    }
+}
+
+fn measure(seed: u64, size: Size) -> Result<Figures, Failure> {
+    let hosts = hosts(size, &mut Random::new(seed).derive("stock"))?;
+    let mut run =
+        Run { site: Deployment::new(seed, WorldOptions::default(), hosts), connections: 0 };
+    create_files(&mut run.site, size.chunks)?;
+
+    let started = run.site.world.now();
+    let is_counted =
+        |health: Health| (health.census.chunks, health.census.under_replicated) == (size.chunks, 0);
+    let loaded =
+        run.wait_for("all chunks are reported", |run| run.health().is_some_and(is_counted))?;
+    let leader =
+        run.site.world.leader().and_then(|it| run.site.world.replica(it)).expect("it has counted");
+    let namespace_bytes = leader.machine().namespace().memory_bytes() / size.chunks;
+    let location_bytes = leader.service().location_bytes() / size.chunks;
+    let before = (
+        run.wait_for("time passes", |run| run.site.world.now() >= loaded + IDLE)?,
+        run.site.control,
+    );
+    run.wait_for("time passes", |run| run.site.world.now() >= before.0 + IDLE)?;
+    let idle = run.rate(before);
+
+    let mut lost = 0;
+    for worker in (VOTERS + 1..=VOTERS + size.workers).step_by(size.racks as usize).map(NodeId) {
+        lost += run.site.host(worker).stock.take().map_or(0, |stock| stock.chunks.len() as u64);
+        run.site.crash(worker);
+    }
+    let failed = run.site.world.now();
+    run.wait_for("time passes", |run| {
+        run.site.world.now() >= failed + Config::default().dead_after * 9 / 10
+    })?;
+    let earlier: u64 = run.copies().sum();
+    let has_copied = |count| move |run: &Run| run.copies().sum::<u64>() > earlier + count;
+    let before = (run.wait_for("repair starts", has_copied(0))?, run.site.control);
+    run.wait_for("repair goes on", has_copied(lost / 3))?;
+    let old_leader = run.site.world.leader().unwrap_or(NodeId(1));
+    run.site.crash(old_leader);
+    run.wait_for("a new leader is elected", |run| run.site.world.leader().is_some())?;
+    run.site.restart(old_leader);
+    let is_repaired = |run: &Run| has_copied(lost - 1)(run) && run.unsafe_chunks(size.chunks) == 0;
+    let repair = run.wait_for("repair completes", is_repaired)?.since(before.0);
+    let repairing = run.rate(before);
+    run.wait_for("the leader sees the repair", |run| run.health().is_some_and(is_counted))?;
+
+    let copies = (run.copies().min().unwrap_or(0), run.copies().max().unwrap_or(0));
+    let share = lost / run.workers().count() as u64;
+    require(copies.0 >= share / 4 && copies.1 <= share * 2 + 4, "all workers repair", || {
+        format!("each should copy about {share} chunks, and they have copied from {copies:?}")
+    })?;
+    let (loading, connections) = (loaded.since(started), run.connections);
+    Ok(Figures {
+        size,
+        namespace_bytes,
+        location_bytes,
+        loading,
+        idle,
+        repairing,
+        lost,
+        repair,
+        copies,
+        connections,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_lost_rack_is_repaired_with_traffic_that_grows_linearly() {
+        run(1, Size { workers: 48, racks: 4, chunks: 2_400 })
+            .unwrap_or_else(|failure| panic!("{}: {}", failure.property, failure.what));
+    }
+}
