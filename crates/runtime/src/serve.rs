@@ -206,14 +206,17 @@ fn start(
         disk: storage.as_ref().map(|storage| storage.disk().gauge()).unwrap_or_default(),
         views: ViewService::new(NodeId(config.node), &inbox),
         exports: Default::default(),
+        published: Default::default(),
         lanes: Lanes::default(),
         links: links.clone(),
         connector: connector.clone(),
     };
     let services = Services::start(opened.services, &mut context)?;
-    let StartContext { mut groups, views, mut lanes, .. } = context;
+    let StartContext { mut groups, views, mut lanes, published, .. } = context;
     let calls = Calls::new(calls, reporter.clone(), &links, incarnation);
-    let registration = registration(config, opened.own, catalog, opened.budgets.plan(), data_dir);
+    let mut registration =
+        registration(config, opened.own, catalog, opened.budgets.plan(), data_dir);
+    registration.published.extend(published);
     let refusals = calls.refusals.clone();
     groups.add(calls);
     if config.is_worker() {

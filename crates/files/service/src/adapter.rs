@@ -75,24 +75,32 @@ fn open_link(
 ) -> Link {
     let own = Rc::new(OnceCell::<Link>::new());
     let for_events = own.clone();
-    let link = node.open_link(GROUP, move |event| match (event, for_events.get()) {
-        (LinkEvent::Connected(worker), Some(link)) if shared.is_started() => {
-            _ = link.send(worker, &FromVoter::START)
-        }
-        (LinkEvent::Lost(worker), _) if shared.is_started() => {
-            queue.push(vec![Request::WorkerLost(worker)])
-        }
-        (LinkEvent::Message(worker, bytes), Some(link)) => match ToVoter::from_bytes(&bytes) {
-            Ok(message) => {
-                shared.needed.notify_one();
-                queue.push(vec![Request::Worker(worker, message)]);
+    let link = node.open_link(GROUP, move |event| {
+        let Some(link) = for_events.get() else { return };
+        match event {
+            LinkEvent::Connected(worker) => {
+                shared.redirects().linked.insert(worker);
+                if shared.is_started() {
+                    link.send(worker, &FromVoter::START);
+                }
             }
-            Err(error) => {
-                tracing::warn!(%worker, %error, "closed a worker's link after a message for files");
-                link.close(worker);
+            LinkEvent::Lost(worker) => {
+                shared.redirects().linked.remove(&worker);
+                if shared.is_started() {
+                    queue.push(vec![Request::WorkerLost(worker)]);
+                }
             }
-        },
-        _ => {}
+            LinkEvent::Message(worker, bytes) => match ToVoter::from_bytes(&bytes) {
+                Ok(message) => {
+                    shared.needed.notify_one();
+                    queue.push(vec![Request::Worker(worker, message)]);
+                }
+                Err(error) => {
+                    tracing::warn!(%worker, %error, "closed a worker's link after a message for files");
+                    link.close(worker);
+                }
+            },
+        }
     });
     own.get_or_init(|| link).clone()
 }
@@ -128,6 +136,15 @@ impl MasterAdapter {
             for_topology.set_topology(topology.clone());
             producer.push(vec![Request::Topology(topology)]);
         });
+        if config.redirect_to_workers {
+            let (mut placement, shared) = (node.placement.clone(), shared.clone());
+            placement.mark_changed();
+            tokio::task::spawn_local(async move {
+                while placement.changed().await.is_ok() {
+                    shared.redirects().follow(&placement.borrow_and_update());
+                }
+            });
+        }
         let link = open_link(node, shared.clone(), queue.clone());
         let (producer, workers) = (queue.clone(), link.clone());
         tokio::task::spawn_local(async move {

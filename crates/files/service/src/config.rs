@@ -21,6 +21,8 @@ use crate::budget::Limits;
 pub struct Config {
     /// The address that WebHDFS clients connect to.
     pub listen: Option<SocketAddr>,
+    /// Whether a voter redirects uploads and downloads to the workers.
+    pub redirect_to_workers: bool,
     /// Whether this node stores chunks.
     pub chunkserver: bool,
     /// The directories that store chunks, one per disk. By default, chunks are stored inside the
@@ -75,6 +77,7 @@ impl Default for Config {
         let (core, settings) = (quorate_files::Config::default(), Settings::default());
         Self {
             listen: None,
+            redirect_to_workers: true,
             chunkserver: true,
             directories: Vec::new(),
             rack: None,

@@ -19,6 +19,7 @@ use quorate_runtime::sync::lock;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 
 use super::buffers::Buffers;
+use super::http::redirects::Redirects;
 use super::io::Io;
 use super::status::{Activity, State};
 
@@ -50,6 +51,7 @@ pub(super) struct Shared {
     /// The topology, if the data thread has not taken it yet.
     topology: Mutex<Option<Arc<Topology>>>,
     is_started: AtomicBool,
+    redirects: Mutex<Redirects>,
     /// Wakes the data thread's event loop.
     pub(super) waker: Arc<Notify>,
     /// Starts the data thread.
@@ -61,9 +63,19 @@ pub(super) struct Shared {
 impl Shared {
     pub(super) fn new() -> (Arc<Self>, Commands) {
         let (commands, receiver) = mpsc::unbounded_channel();
-        let (activity, topology, is_started, waker, needed, closing) = Default::default();
+        let (activity, topology, is_started, redirects, waker, needed, closing) =
+            Default::default();
         (
-            Arc::new(Self { commands, activity, topology, is_started, waker, needed, closing }),
+            Arc::new(Self {
+                commands,
+                activity,
+                topology,
+                is_started,
+                redirects,
+                waker,
+                needed,
+                closing,
+            }),
             receiver,
         )
     }
@@ -97,6 +109,10 @@ impl Shared {
             () if is_used => State::Serving,
             () => State::Unused,
         }
+    }
+
+    pub(super) fn redirects(&self) -> MutexGuard<'_, Redirects> {
+        lock(&self.redirects)
     }
 
     pub(super) fn activity(&self) -> MutexGuard<'_, Activity> {

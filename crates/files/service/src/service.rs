@@ -31,7 +31,7 @@ use super::adapter::{GROUP, MasterAdapter, holdings, removal_guard};
 use super::budget::Budget;
 use super::data_path::{Command, Shared};
 use super::disks::Disks;
-use super::http::Access;
+use super::http::{Access, redirects};
 use super::thread::{Setup, start_on_first_use};
 use crate::file_system::FileSystem;
 use crate::{Config, Status, worker};
@@ -110,6 +110,10 @@ fn start(
         .map(|(listen, own)| reachable(&listen.to_string(), &own.member))
         .unwrap_or_default();
     if node.is_worker() {
+        if !address.is_empty() {
+            node.published
+                .insert(DESCRIPTOR.name.into(), redirects::url(&address, config.tls.is_some()));
+        }
         worker::start(node, address, shared.clone(), requests, file_system);
     } else {
         node.membership.add_guard(removal_guard(node.inbox.clone(), file_system.clone()));

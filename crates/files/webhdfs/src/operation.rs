@@ -31,7 +31,7 @@ pub struct Context<'a> {
     /// Whether the client uses HTTPS.
     pub tls: bool,
     /// The `Host` header, or else the socket's local address. Redirects use this address, because
-    /// the client has already reached the server through it.
+    /// the client has already reached the server through it. A voter may put a worker's address here.
     pub host: &'a str,
     /// The node's settings.
     pub settings: &'a Settings,

@@ -54,6 +54,16 @@ impl<'a> Request<'a> {
         }
     }
 
+    /// Whether this is the first step of a transfer, which is answered with a redirect.
+    pub fn is_redirected(&self) -> bool {
+        let is_transfer = |op: &str| {
+            ["CREATE", "APPEND", "OPEN", "GETFILECHECKSUM"]
+                .iter()
+                .any(|it| it.eq_ignore_ascii_case(op))
+        };
+        self.text("op").is_some_and(is_transfer) && matches!(self.flag("data", false), Ok(false))
+    }
+
     /// Appends the query string of the redirect URL used to transfer the data. The URL is
     /// stateless, so it can be used on any node and any number of times.
     pub(crate) fn push_data_query(&self, url: &mut String) {

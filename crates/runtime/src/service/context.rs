@@ -68,6 +68,8 @@ pub struct StartContext<'a> {
     pub(crate) views: ViewService,
     /// The handles that a service offers to the services that start after it, found by their type.
     pub exports: hyper::http::Extensions,
+    /// What the services add to this node's row in the placement table.
+    pub published: std::collections::BTreeMap<String, String>,
     pub(crate) lanes: Lanes,
     pub(crate) links: Links,
     pub(crate) connector: Connector,

@@ -60,6 +60,10 @@ impl Access {
         })
     }
 
+    pub(super) fn accepts_other_hosts(&self) -> bool {
+        self.authenticates || self.allows_anonymous
+    }
+
     /// Returns the user on whose behalf a request is made, or the reason for refusing the request.
     pub(super) fn identify(
         &self,
@@ -69,11 +73,7 @@ impl Access {
     ) -> Result<Caller, &'static str> {
         // If access is restricted only by the client's address, also guard against DNS rebinding,
         // which would bypass that restriction.
-        let guard = if self.authenticates || self.allows_anonymous {
-            cross_origin_error
-        } else {
-            cross_site_error
-        };
+        let guard = if self.accepts_other_hosts() { cross_origin_error } else { cross_site_error };
         guard(&head.headers, &self.host_names).map_or(Ok(()), Err)?;
         let token = request.token().map(str::to_owned).or_else(|| token_of(&head.headers));
         if let Some(caller) = self.authenticate(peer, token, &head.method)? {

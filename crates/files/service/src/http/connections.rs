@@ -19,6 +19,7 @@ use tokio::task::spawn_local;
 use super::access::Peer;
 use super::api::Api;
 use super::content::{Reply, buffered};
+use super::redirects::{self, Reach};
 use super::routing::execute;
 use super::upload::RequestBody;
 use crate::data_path::ToControl;
@@ -97,7 +98,11 @@ impl Connection {
         let mut body =
             RequestBody { ready: Bytes::new(), rest: Some(body), client: self.eviction.clone() };
         let user_agent = head.headers.get(header::USER_AGENT).map_or(&[][..], |it| it.as_bytes());
-        let reply = execute(&self.api, self.parse(&head), &mut body, user_agent).await;
+        let may_leave =
+            !self.peer.needs_grant && self.api.data_path.shared.redirects().has_workers();
+        let worker = if may_leave { Box::pin(self.worker_for(&head)).await } else { None };
+        let reply =
+            execute(&self.api, self.parse(&head, worker.as_deref()), &mut body, user_agent).await;
         let mut reply = reply.unwrap_or_else(|refusal| buffered(refusal, user_agent));
         if body.length() != Some(0) {
             if head.headers.contains_key(header::EXPECT) {
@@ -112,7 +117,20 @@ impl Connection {
         Ok(reply)
     }
 
-    fn parse(&self, head: &Parts) -> Operation {
+    /// The address of the worker that a request is redirected to, if any.
+    async fn worker_for(&self, head: &Parts) -> Option<String> {
+        Request::parse(head.method.as_str(), head.uri.path_and_query()?.as_str())
+            .is_redirected()
+            .then_some(())?;
+        let other_hosts = self.api.access.accepts_other_hosts();
+        let reach = Reach { has_tls: self.has_tls, loopback: self.peer.is_loopback, other_hosts };
+        let holders =
+            redirects::holders(&self.api, &self.parse(head, None)).await.unwrap_or_default();
+        let mut redirects = self.api.data_path.shared.redirects();
+        redirects.among(&holders, reach).or_else(|| redirects.next(reach))
+    }
+
+    fn parse(&self, head: &Parts, worker: Option<&str>) -> Operation {
         let target = head.uri.path_and_query().map_or("", |target| target.as_str());
         let request = Request::parse(head.method.as_str(), target);
         let host = head.headers.get(header::HOST).and_then(|host| host.to_str().ok());
@@ -121,7 +139,7 @@ impl Connection {
                 caller,
                 unix_ms: unix_ms().cast_signed(),
                 tls: self.has_tls,
-                host: host.unwrap_or(&self.address),
+                host: worker.or(host).unwrap_or(&self.address),
                 settings: &self.api.settings,
             }),
             Err(reason) => Operation::Respond(Response::unauthenticated(reason)),

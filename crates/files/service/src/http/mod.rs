@@ -6,6 +6,7 @@
 //! | `connections`, `local` | requests from the network, and from the node's other services |
 //! | `access` | authentication |
 //! | `routing` | executes an operation |
+//! | `redirects` | the worker that a voter sends a transfer to |
 //! | `api` | calls to the master |
 //! | `upload`, `download`, `content` | streams of bytes |
 //! | `reports` | health, `fsck` and the locations of chunks |
@@ -16,6 +17,7 @@ mod connections;
 mod content;
 mod download;
 mod local;
+pub(crate) mod redirects;
 mod reports;
 mod routing;
 mod upload;
