@@ -186,7 +186,11 @@ pub(super) enum Verb {
     },
     /// Show chunkservers and repair progress. Exits with 1 if any chunk is under-replicated or
     /// missing
-    Health,
+    Health {
+        /// List every chunkserver. By default, more than 12 are summarized by rack
+        #[arg(long)]
+        all: bool,
+    },
     /// Find files with under-replicated or missing chunks. Exits with 1 if any are found
     Fsck {
         /// Path to check recursively
@@ -281,7 +285,7 @@ impl Verb {
             Self::Chmod { .. } => "change permissions",
             Self::Snapshot(_) => "manage snapshots",
             Self::Quota { .. } => "manage quotas",
-            Self::Health | Self::Fsck { .. } => "check the file system",
+            Self::Health { .. } | Self::Fsck { .. } => "check the file system",
             Self::Drain { .. } => "drain the node",
         }
     }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorate_cli::admin;
-use quorate_cli::cluster::ClusterFile;
+use quorate_cli::cluster::{ClusterFile, Role};
 use quorate_cli::failure::{Failure, Kind};
 use quorate_cli::servers::{host_and_port, listed_address, next_step};
 use quorate_client::files::{Error, Files, Options};
@@ -47,9 +47,14 @@ fn default_servers() -> Result<Vec<String>, Failure> {
 }
 
 /// Returns the addresses of the `quorate up` cluster in the current directory. They differ from the
-/// defaults if the default ports were already in use.
+/// defaults if the default ports were already in use. Workers come first, so that data does not pass
+/// through a voter.
 fn local_cluster() -> Option<String> {
-    let nodes = ClusterFile::read(ClusterFile::locate(None)?).ok()?.nodes;
+    let mut nodes = ClusterFile::read(ClusterFile::locate(None)?).ok()?.nodes;
+    nodes.sort_by_key(|node| node.role != Role::Worker);
+    let workers = nodes.iter().filter(|node| node.role == Role::Worker).count();
+    // A chunk's first replica is on the node that receives it, so each run starts at another worker.
+    nodes[..workers].rotate_left(std::process::id() as usize % workers.max(1));
     let ports = nodes.iter().map(|node| Some(node.webhdfs?.to_string()));
     Some(ports.collect::<Option<Vec<_>>>()?.join(","))
 }

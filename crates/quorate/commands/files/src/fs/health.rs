@@ -5,10 +5,11 @@ use std::sync::mpsc::channel;
 use std::time::Duration;
 
 use quorate_cli::failure::{Done, say};
-use quorate_cli::terminal::{Cell, Table, Tone, bytes, colours, duration, left, right};
+use quorate_cli::terminal::{Tone, bytes, colours, duration};
 use quorate_client::files::{Files, Health, Problem, Result, Status};
 use serde_json::json;
 
+use super::chunkservers;
 use super::progress::{Progress, redraw};
 use super::session::{Session, invalid};
 use super::streams::{open, pump};
@@ -19,9 +20,9 @@ const POLL: Duration = Duration::from_millis(500);
 /// After this many polls without progress, `drain` prints a hint about the likely cause.
 const STALLED_POLLS: u32 = 30;
 
-pub(super) fn health(session: &Session) -> Result<Done> {
+pub(super) fn health(session: &Session, all: bool) -> Result<Done> {
     let health = session.files.health()?;
-    let mut lines = vec![servers(&health), String::new()];
+    let mut lines = vec![chunkservers::describe(&health.servers, all), String::new()];
     let (files, chunks) = (counted(health.files, "file"), counted(health.chunks, "chunk"));
     lines
         .push(format!("{files} in {chunks}: {}", verdict(health.under_replicated, health.missing)));
@@ -30,32 +31,6 @@ pub(super) fn health(session: &Session) -> Result<Done> {
     }
     session.print(&json!(health), &lines.join("\n"));
     Ok(if health.under_replicated + health.missing == 0 { Done::Yes } else { Done::No })
-}
-
-fn servers(health: &Health) -> String {
-    let [node, state, rack] = ["node", "state", "rack"].map(left);
-    let [chunks, used, free, failed] = ["chunks", "used", "free", "failed disks"].map(right);
-    let mut table = Table::new([node, state, rack, chunks, used, free, failed]);
-    for server in &health.servers {
-        let tone = match server.state.as_str() {
-            "live" => Tone::Good,
-            "dead" => Tone::Bad,
-            _ => Tone::Odd,
-        };
-        table.row([
-            format!("n{}", server.node).into(),
-            Cell::new(&server.state, tone),
-            if server.rack.is_empty() { "-" } else { server.rack.as_str() }.into(),
-            server.chunks.into(),
-            bytes(server.used).into(),
-            bytes(server.free).into(),
-            Cell::new(
-                server.failed_disks,
-                if server.failed_disks > 0 { Tone::Bad } else { Tone::Plain },
-            ),
-        ]);
-    }
-    table.text(colours())
 }
 
 fn verdict(under_replicated: u64, missing: u64) -> String {

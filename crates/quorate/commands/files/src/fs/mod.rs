@@ -2,6 +2,7 @@
 //! also used by `quorate hadoop fs`.
 
 mod arguments;
+mod chunkservers;
 mod connection;
 mod download;
 mod health;

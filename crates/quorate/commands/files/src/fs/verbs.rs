@@ -42,7 +42,7 @@ pub(super) fn run(session: &Session, verb: Verb) -> Result<Done> {
         Verb::Chmod { mode, paths, recursive } => chmod(session, &mode, &paths.list, recursive),
         Verb::Snapshot(verb) => snapshot(session, verb),
         Verb::Quota { path, names, space } => quota(session, &path, names, space),
-        Verb::Health => return health::health(session),
+        Verb::Health { all } => return health::health(session, all),
         Verb::Fsck { path, read } => return health::fsck(session, &path, read),
         Verb::Drain { node, cancel, no_wait } => health::drain(session, node, cancel, !no_wait),
     }?;
