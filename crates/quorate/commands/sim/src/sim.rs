@@ -3,6 +3,7 @@
 mod campaign;
 mod catalogue;
 mod files;
+mod scale;
 
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
@@ -48,6 +49,10 @@ pub enum Sim {
     Views(Storm),
     /// Test the file system under faults for consistency, durable replicas and eventual repair
     Files(Storm),
+    /// Test the file system on workers, whose links to the voters also fail
+    FilesWorkers(Storm),
+    /// Test the repair of a lost rack in a large cluster, and measure its control traffic
+    FilesScale(scale::Scale),
     /// Test chain replication under faults for linearizability, exactly-once writes and eventual
     /// repair
     Chain(Recorded),
@@ -159,6 +164,12 @@ impl Sim {
             Self::Files(storm) => {
                 storm.run(quorate_scenarios::files::NAME, None, &quorate_scenarios::files::run)
             }
+            Self::FilesWorkers(storm) => storm.run(
+                quorate_scenarios::files::WORKERS,
+                None,
+                &quorate_scenarios::files::run_with_workers,
+            ),
+            Self::FilesScale(scale) => scale.run(),
             Self::Views(storm) => storm.run(views::NAME, None, &views::run),
             Self::Chain(recorded) => recorded.run(chain::NAME, &chain::run),
             Self::ChainViews(recorded) => {
