@@ -29,4 +29,4 @@ pub(crate) use host::{Host, Inputs};
 pub use inbox::{Inbox, Incoming};
 pub use peers::Progress;
 pub(crate) use peers::{MembershipRequest, Peers};
-pub use remote::RemoteGroup;
+pub use remote::{RemoteGroup, name_voter};

@@ -3,8 +3,12 @@
 use bytes::Bytes;
 use quorate_contracts::{GroupId, Malformed, NodeId, Time};
 use quorate_node::{Event, Hosted};
+use quorate_roster::Placement;
 
 use super::{Administered, Shared};
+use crate::address::reachable;
+use crate::catalog::ADMIN;
+use crate::members::Link;
 use crate::query::PendingQuery;
 use crate::status::NodeStatus;
 
@@ -21,6 +25,20 @@ pub trait RemoteGroup {
     /// Whether a graceful shutdown must wait for unanswered requests.
     fn is_busy(&self) -> bool {
         false
+    }
+}
+
+/// Names a voter and its admin address, for a request that a worker refuses. It prefers a voter that
+/// is connected.
+pub fn name_voter(placement: &Placement, link: &Link) -> String {
+    let connected = link.peers();
+    let voters = placement.roster.members.iter().filter(|(_, member)| member.votes);
+    let Some((id, member)) = voters.min_by_key(|(id, _)| !connected.contains(id)) else {
+        return "a voter".into();
+    };
+    match member.published.get(ADMIN) {
+        Some(admin) => format!("a voter, such as {id} at {}", reachable(admin, &member.address)),
+        None => format!("a voter, such as {id}"),
     }
 }
 
