@@ -6,19 +6,26 @@
 //! | `record` | a guest's settings, and the view that names its primary and backup |
 //! | `registry` | the replicated state machine, which arbitrates between replicas |
 //! | `registrar` | the service in front of the registry |
+//! | `hosts`, `draining` | the nodes that host each guest; moves off nodes that are leaving |
+//! | `remote` | the protocol between voters and workers |
 //! | `control` | messages between a node and a guest's processes |
 //! | `codec` | the encoding of all these, and of the replicas' protocol |
 
 mod codec;
 mod control;
+mod draining;
+mod hosts;
 mod record;
 mod registrar;
 mod registry;
+mod remote;
 
 pub use codec::Leb128;
 pub use control::{
     CONTROL_BYTES_MAX, CONTROL_VERSION, Greeting, Order, Peer, ReplicaStats, Report,
 };
+pub use hosts::{Guests, Hosted, NodeInfo};
 pub use record::{EXITED_WELL, MODULE_BYTES_MAX, Record, Spec, check_name};
 pub use registrar::{Notice, Registrar, Request};
 pub use registry::{Action, Command, Registry, Rejection};
+pub use remote::{Excerpt, Follower};

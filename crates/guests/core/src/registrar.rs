@@ -1,5 +1,5 @@
-//! The service through which a node accesses the registry. It proposes the node's commands and
-//! notifies the node of every change.
+//! The service through which a member accesses the registry. It proposes the node's commands and
+//! notifies the node of every change. On the leader, it also informs the workers and drains nodes.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -8,20 +8,38 @@ use quorate_contracts::{
     NodeId, Proposal, RequestId, Service, ServiceInput, ServiceOutput, Time, WireFormat,
 };
 
-use crate::record::Record;
+use crate::draining::Drains;
+use crate::hosts::{Guests, Hosts, NodeInfo};
 use crate::registry::{Command, Registry, Rejection};
+use crate::remote::{Excerpt, Feeds};
 
-/// A command that is proposed once, without retries. If no outcome is reported, the command may or
-/// may not take effect.
-pub type Request = (RequestId, Command);
+type Outputs = Vec<ServiceOutput<Registrar>>;
+
+/// An input from the node. Its ids must not be small numbers, which the service uses itself.
+#[derive(Debug)]
+pub enum Request {
+    /// A command that is proposed once, without retries. If no outcome is reported, the command may
+    /// or may not take effect.
+    Propose(RequestId, Command),
+    /// Asks for an outcome once the node has been notified of every acknowledged change.
+    CatchUp(RequestId),
+    /// The roster or the placement table has changed.
+    Nodes(BTreeMap<NodeId, NodeInfo>),
+    /// The link to a worker is connected (true) or lost.
+    Linked(NodeId, bool),
+    /// A command from a worker's replica, which repeats it until the record changes.
+    Forwarded(Command),
+}
 
 /// A notification from the service to its node.
 #[derive(Debug)]
 pub enum Notice {
-    /// The records of all guests, sent after each change.
-    Records(BTreeMap<String, Record>),
+    /// All guests, sent after each change.
+    Guests(Guests),
     /// The result of a request.
     Outcome(RequestId, Result<(), Rejection>),
+    /// Send a message on the link to a worker.
+    Send(NodeId, Excerpt),
 }
 
 /// This node's registry service.
@@ -30,15 +48,55 @@ pub struct Registrar {
     node: NodeId,
     /// The time of the last applied entry, and the number of strings that were copied at that time.
     copied: (Time, usize),
+    hosts: Hosts,
+    feeds: Feeds,
+    drains: Drains,
+    /// Whether the nodes or the leader have changed. A batch of such changes is handled once.
+    has_news: bool,
 }
 
 /// Each change copies all records. After this many strings, the next entry waits for a later round.
 const COPIED_MAX: usize = 100_000;
+/// The id of the proposals whose outcome nobody awaits.
+const UNAWAITED: RequestId = RequestId(0);
 
 impl Registrar {
     /// Creates the service of a node.
     pub fn new(node: NodeId) -> Self {
-        Self { node, copied: (Time::ZERO, 0) }
+        let (copied, hosts, feeds, drains, has_news) = Default::default();
+        Self { node, copied, hosts, feeds, drains, has_news }
+    }
+
+    fn propose(&self, id: RequestId, command: &Command) -> ServiceOutput<Self> {
+        ServiceOutput::Propose(Proposal::encode(self.node, id, |data| data.raw(&command.encoded())))
+    }
+
+    fn request(&mut self, request: Request, out: &mut Outputs) {
+        match request {
+            Request::Propose(id, command) => return out.push(self.propose(id, &command)),
+            Request::Forwarded(command) => return out.push(self.propose(UNAWAITED, &command)),
+            Request::CatchUp(id) => return out.push(ServiceOutput::ReadBarrier { id }),
+            Request::Nodes(nodes) => self.hosts.set_nodes(nodes),
+            Request::Linked(node, is_linked) => {
+                self.hosts.set_linked(node, is_linked);
+                self.feeds.set_linked(node, is_linked);
+            }
+        }
+        self.has_news = true;
+    }
+
+    /// Brings the node, the workers and the drains up to date.
+    fn publish(&mut self, now: Time, registry: &Registry, out: &mut Outputs) {
+        self.has_news = false;
+        let guests = self.hosts.place(registry.records());
+        out.extend(self.feeds.take_barrier(now).map(|id| ServiceOutput::ReadBarrier { id }));
+        let excerpts = self.feeds.take_excerpts(&guests).into_iter();
+        out.extend(excerpts.map(|(to, excerpt)| ServiceOutput::Reply(Notice::Send(to, excerpt))));
+        if self.feeds.is_leader() {
+            let moves = self.drains.advance(now, &guests, &self.hosts);
+            out.extend(moves.iter().map(|command| self.propose(UNAWAITED, command)));
+        }
+        out.push(ServiceOutput::Reply(Notice::Guests(guests)));
     }
 }
 
@@ -58,7 +116,12 @@ impl Service for Registrar {
     }
 
     fn deadline(&self) -> Option<(Time, &'static str)> {
-        None
+        let deadlines = [
+            (self.has_news.then_some(Time::ZERO), "news of nodes"),
+            (self.feeds.deadline(), "first excerpts for workers"),
+            (self.drains.deadline(), "guests on draining nodes"),
+        ];
+        deadlines.into_iter().filter_map(|(at, why)| Some((at?, why))).min()
     }
 
     fn step(
@@ -66,25 +129,35 @@ impl Service for Registrar {
         now: Time,
         input: ServiceInput<'_, Self>,
         registry: &Registry,
-        out: &mut Vec<ServiceOutput<Self>>,
+        out: &mut Outputs,
     ) {
-        let records = || ServiceOutput::Reply(Notice::Records(registry.records().clone()));
         let answer = |id, outcome| ServiceOutput::Reply(Notice::Outcome(id, outcome));
         match input {
-            ServiceInput::Requested((id, command)) => {
-                let proposal = Proposal::encode(self.node, id, |data| data.raw(&command.encoded()));
-                out.push(ServiceOutput::Propose(proposal));
-            }
+            ServiceInput::Requested(request) => self.request(request, out),
             ServiceInput::Applied { id, outcome, .. } => {
                 let before = if self.copied.0 == now { self.copied.1 } else { 0 };
                 let strings = registry.records().values().map(|record| 1 + record.spec.words());
                 self.copied = (now, before + strings.sum::<usize>());
-                out.extend(outcome.is_ok().then(records));
+                if outcome.is_ok() {
+                    self.publish(now, registry, out);
+                }
                 out.extend(id.map(|id| answer(id, outcome)));
             }
-            ServiceInput::Refused { id, .. } => out.push(answer(id, Err(Rejection::Unavailable))),
-            ServiceInput::Restored | ServiceInput::Members { .. } => out.push(records()),
-            _ => {}
+            ServiceInput::Refused { id, .. } | ServiceInput::ReadRefused { id, .. } => {
+                out.push(answer(id, Err(Rejection::Unavailable)));
+            }
+            ServiceInput::ReadReady { id } => {
+                self.has_news |= self.feeds.confirm(id);
+                out.push(answer(id, Ok(())));
+            }
+            ServiceInput::Leader { leader, term } => {
+                self.feeds.change_leader((leader == Some(self.node)).then_some(term));
+                (self.drains, self.has_news) = (Drains::default(), true);
+            }
+            ServiceInput::Wake | ServiceInput::Restored | ServiceInput::Members { .. } => {
+                self.publish(now, registry, out);
+            }
+            ServiceInput::WallClock { .. } | ServiceInput::Received { .. } => {}
         }
     }
 }

@@ -1,77 +1,79 @@
-//! The front end of the registry's Raft group. It runs a supervisor for each guest, and answers API
-//! calls.
+//! The front end of the registry's Raft group. It passes changes on to the supervisors and to the
+//! workers, and answers API calls.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use quorate_contracts::RequestId;
-use quorate_guests::{Action, Notice, Record, Registrar, Rejection, Request};
+use quorate_contracts::{NodeId, RequestId};
+use quorate_guests::{Action, Guests, Notice, Registrar, Rejection, Request};
 use quorate_node::ClientAdapter;
 use quorate_raft::Replica;
-use quorate_roster::Roster;
+use quorate_runtime::event_loop::RequestQueue;
 use quorate_runtime::groups::Inspect;
-use quorate_runtime::query::{PendingQuery, Query};
+use quorate_runtime::members::{Link, LinkEvent};
+use quorate_runtime::query::PendingQuery;
 use quorate_runtime::status::{GroupStatus, NodeStatus};
 use serde_json::{Value, json};
 use tokio::sync::oneshot;
-use tokio::task::{JoinHandle, spawn_local};
+use tokio::task::spawn_local;
 
-use super::api::{Call, refusal};
-use super::local_guests::{Guest, LocalGuests};
-use super::modules;
-use super::status::Status;
-use super::supervisor::supervise;
+use super::api::{Call, refusal, take_call};
+use super::local_guests::LocalGuests;
+use super::supervisors::Supervisors;
+use super::{messages, modules};
 
 const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(4);
 
-type Waiting = Rc<RefCell<BTreeMap<RequestId, oneshot::Sender<Result<(), Rejection>>>>>;
+/// What the adapter shares with the calls in progress.
+#[derive(Default)]
+struct Shared {
+    guests: RefCell<Guests>,
+    waiting: RefCell<BTreeMap<RequestId, oneshot::Sender<Result<(), Rejection>>>>,
+}
+
+impl Shared {
+    async fn outcome(&self, id: RequestId) -> Result<Result<(), Rejection>, Value> {
+        let (sender, outcome) = oneshot::channel();
+        self.waiting.borrow_mut().insert(id, sender);
+        let outcome = tokio::time::timeout(PROPOSAL_TIMEOUT, outcome).await;
+        self.waiting.borrow_mut().remove(&id);
+        let outcome = outcome.ok().and_then(Result::ok);
+        outcome.ok_or_else(|| refusal(504, "no majority confirmed the change in time"))
+    }
+
+    fn replicas_on(&self, node: NodeId) -> usize {
+        let guests = self.guests.borrow();
+        let running = guests.values().filter(|guest| guest.record.ended.is_none());
+        running.flat_map(|it| &it.record.view.members).filter(|it| it.node == node).count()
+    }
+}
 
 pub(super) struct GuestsAdapter {
     local_guests: Rc<LocalGuests>,
+    link: Link,
+    link_events: RequestQueue<LinkEvent>,
     /// Whether guests may start. This is false while the node replays its log, because the log may
     /// mention guests that were removed long ago.
     is_open: bool,
-    records: BTreeMap<String, Record>,
-    supervisors: BTreeMap<String, JoinHandle<()>>,
-    waiting: Waiting,
+    supervisors: Supervisors,
+    shared: Rc<Shared>,
 }
 
 impl GuestsAdapter {
-    pub(super) fn new(local_guests: Rc<LocalGuests>) -> Self {
-        let (is_open, records, supervisors, waiting) = Default::default();
-        Self { local_guests, is_open, records, supervisors, waiting }
+    pub(super) fn new(
+        local_guests: Rc<LocalGuests>,
+        link: Link,
+        link_events: RequestQueue<LinkEvent>,
+    ) -> Self {
+        let (supervisors, shared) = (Supervisors::new(local_guests.clone()), Rc::default());
+        Self { local_guests, link, link_events, is_open: false, supervisors, shared }
     }
 
     fn follow(&mut self) {
-        let mut guests = self.local_guests.guests.borrow_mut();
-        let is_gone = |name: &String, guest: &mut Rc<Guest>| {
-            self.records.get(name).is_none_or(|record| record.spec != guest.record.borrow().spec)
-        };
-        for (name, guest) in guests.extract_if(.., is_gone) {
-            self.supervisors.remove(&name).iter().for_each(JoinHandle::abort);
-            modules::delete(guest.directory.clone());
-        }
-        for (name, record) in self.records.iter().filter(|_| self.is_open) {
-            let guest = guests.entry(name.clone()).or_insert_with(|| {
-                let directory = self.local_guests.directory_of(name, &record.spec);
-                let guest = Guest::new(name.clone(), directory, record.clone());
-                let supervisor = spawn_local(supervise(self.local_guests.clone(), guest.clone()));
-                self.supervisors.insert(name.clone(), supervisor);
-                guest
-            });
-            if guest.record.send_replace(record.clone()) != *record {
-                let it = guest.status();
-                tracing::info!(
-                    guest = name,
-                    epoch = it.epoch,
-                    primary = it.primary,
-                    backup = it.backup,
-                    ended = it.ended,
-                    "a guest has changed"
-                );
-            }
+        if self.is_open {
+            self.supervisors.follow(&self.shared.guests.borrow());
         }
     }
 }
@@ -79,17 +81,25 @@ impl GuestsAdapter {
 impl ClientAdapter<Registrar> for GuestsAdapter {
     fn requests(&mut self, requests: &mut Vec<Request>) {
         requests.extend(self.local_guests.queue.take());
+        requests.extend(self.link_events.take().into_iter().filter_map(|event| match event {
+            LinkEvent::Connected(worker) => Some(Request::Linked(worker, true)),
+            LinkEvent::Lost(worker) => Some(Request::Linked(worker, false)),
+            LinkEvent::Message(worker, body) => {
+                messages::decode(&self.link, worker, &body).map(Request::Forwarded)
+            }
+        }));
     }
 
     fn reply(&mut self, notice: Notice) {
         match notice {
-            Notice::Records(records) => {
-                self.records = records;
+            Notice::Guests(guests) => {
+                self.shared.guests.replace(guests);
                 self.follow();
             }
             Notice::Outcome(id, outcome) => {
-                _ = self.waiting.borrow_mut().remove(&id).map(|it| it.send(outcome))
+                _ = self.shared.waiting.borrow_mut().remove(&id).map(|it| it.send(outcome))
             }
+            Notice::Send(worker, excerpt) => messages::send(&self.link, worker, &excerpt),
         }
     }
 
@@ -97,36 +107,26 @@ impl ClientAdapter<Registrar> for GuestsAdapter {
         self.is_open = self.local_guests.config.listen.is_some();
         self.follow();
     }
-
-    fn members(&mut self, roster: &Roster) {
-        self.local_guests.set_members(roster);
-        self.follow();
-    }
 }
 
 impl Inspect<Registrar> for GuestsAdapter {
     fn report(&self, replica: &Replica<Registrar>, status: &mut NodeStatus) {
-        let all = self.local_guests.guests.borrow().values().map(|guest| guest.status()).collect();
-        status.services.set(Status { listen: self.local_guests.config.listen, all });
-        if !self.records.is_empty() {
+        status.services.set(self.local_guests.status());
+        if !self.shared.guests.borrow().is_empty() {
             status.groups.push(GroupStatus::new("guests", &replica.status()));
         }
     }
 
     fn query(&mut self, _: &Replica<Registrar>, mut pending: PendingQuery) {
-        let Query::Own(call) = std::mem::replace(&mut pending.query, Query::Clients) else {
-            return;
-        };
-        let Ok(call) = call.downcast::<(String, Call)>() else { return };
-        if !self.is_open {
+        let Some((name, call)) = take_call(&mut pending) else { return };
+        if !self.is_open && !matches!(call, Call::Holdings(_)) {
             return pending.answer(
                 self.local_guests.config.listen.map(|_| rejected(&Rejection::Unavailable)),
             );
         }
-        let (local_guests, waiting, (name, call)) =
-            (self.local_guests.clone(), self.waiting.clone(), *call);
+        let (local_guests, shared) = (self.local_guests.clone(), self.shared.clone());
         spawn_local(async move {
-            let (Ok(value) | Err(value)) = execute(&local_guests, &waiting, &name, call).await;
+            let (Ok(value) | Err(value)) = execute(&local_guests, &shared, &name, call).await;
             pending.answer(Some(value));
         });
     }
@@ -134,7 +134,7 @@ impl Inspect<Registrar> for GuestsAdapter {
 
 async fn execute(
     local_guests: &LocalGuests,
-    waiting: &Waiting,
+    shared: &Shared,
     name: &str,
     call: Call,
 ) -> Result<Value, Value> {
@@ -143,8 +143,14 @@ async fn execute(
     let action = match call {
         Call::Logs(offset) => {
             let guest = local_guests.guest(name).ok_or(rejected(&Rejection::Unknown))?;
-            let (text, next) = guest.printed(offset);
-            return Ok(json!({ "text": text, "next": next, "ended": guest.status().ended }));
+            return Ok(guest.logs(offset));
+        }
+        Call::Holdings(node) => {
+            shared
+                .outcome(local_guests.request(Request::CatchUp))
+                .await?
+                .map_err(|it| rejected(&it))?;
+            return Ok(shared.replicas_on(node).into());
         }
         Call::Memory(answer) => {
             _ = answer.send(local_guests.budget.modules.clone());
@@ -166,19 +172,15 @@ async fn execute(
             stored_in = Some(local_guests.directory_of(name, &spec));
             Action::Create(spec)
         }
-        Call::Act(Action::Move(Some(to))) if !local_guests.nodes().contains(&to) => {
-            return Err(refusal(409, &format!("{to} is not a member")));
+        Call::Act(Action::Move(Some(to))) if local_guests.address_of(to).is_none() => {
+            return Err(refusal(409, &format!("{to} is not a member or a worker")));
+        }
+        Call::Act(Action::Move(Some(to))) if local_guests.placement.borrow().is_draining(to) => {
+            return Err(refusal(409, &format!("{to} is draining")));
         }
         Call::Act(action) => action,
     };
-    let (id, (sender, outcome)) = (local_guests.propose(name, action), oneshot::channel());
-    waiting.borrow_mut().insert(id, sender);
-    let outcome = tokio::time::timeout(PROPOSAL_TIMEOUT, outcome).await;
-    waiting.borrow_mut().remove(&id);
-    let Ok(Ok(outcome)) = outcome else {
-        return Err(refusal(504, "no majority confirmed the change in time"));
-    };
-    if let Err(rejection) = outcome {
+    if let Err(rejection) = shared.outcome(local_guests.propose(name, action)).await? {
         // While the cluster is unavailable, an earlier attempt may still create the guest.
         let is_used = |it: &_| local_guests.guest(name).is_some_and(|guest| guest.directory == *it);
         let unused = stored_in.filter(|it| rejection != Rejection::Unavailable && !is_used(it));

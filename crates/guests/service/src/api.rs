@@ -6,6 +6,9 @@
 //! | `DELETE /guests/NAME` | stops it |
 //! | `POST /guests/NAME/move/NODE`, `DELETE /guests/NAME/move` | starts or cancels a move |
 //! | `GET /guests/NAME/logs/OFFSET` | reads its output |
+//!
+//! A worker serves only the output of the guests that it hosts. It refuses other requests with the
+//! status 421, and names a voter.
 
 use std::time::Duration;
 
@@ -20,7 +23,7 @@ use quorate_admin::{AdminHandle, Peer, discard_body, json_response};
 use quorate_contracts::{NodeId, WireFormat, WireReader};
 use quorate_guests::{Action, CONTROL_BYTES_MAX, MODULE_BYTES_MAX, Spec, check_name};
 use quorate_runtime::budget::{Meter, Taken};
-use quorate_runtime::query::Query;
+use quorate_runtime::query::{PendingQuery, Query};
 use serde_json::{Value, json};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
@@ -34,6 +37,16 @@ pub(super) enum Call {
     Run(Spec, Bytes, Taken),
     Act(Action),
     Logs(usize),
+    /// Asks how many replicas are on a node. It names no guest.
+    Holdings(NodeId),
+}
+
+/// Takes the guest's name and the request out of a query.
+pub(super) fn take_call(pending: &mut PendingQuery) -> Option<(String, Call)> {
+    let Query::Own(call) = std::mem::replace(&mut pending.query, Query::Clients) else {
+        return None;
+    };
+    call.downcast().ok().map(|call| *call)
 }
 
 /// Builds an error response with the given HTTP status. Status 504 is the only error after which

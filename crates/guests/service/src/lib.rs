@@ -5,7 +5,9 @@
 //! | --- | --- |
 //! | `service`, `config`, `status` | wiring, `[guests]`, status and metrics |
 //! | `api` | the routes of `quorate guest` |
-//! | `adapter` | follows the registry: starts and stops each guest's supervisor |
+//! | `adapter` | on a member: connects the registry to the routes, the supervisors and the links |
+//! | `remote`, `messages` | on a worker: follows the leader; the messages between the two |
+//! | `supervisors` | starts and stops each guest's supervisor |
 //! | `local_guests` | this node's guests, and their shared state |
 //! | `supervisor`, `process` | keep a guest's replica and edge running |
 //! | `links` | authenticated connections for those processes |
@@ -17,11 +19,14 @@ mod budget;
 mod config;
 mod links;
 mod local_guests;
+mod messages;
 mod modules;
 mod process;
+mod remote;
 mod service;
 mod status;
 mod supervisor;
+mod supervisors;
 
 pub use config::Config;
 pub use service::{DESCRIPTOR, WEB};

@@ -9,16 +9,16 @@ use std::time::{Duration, Instant};
 
 use quorate_contracts::{GroupId, NodeId, RequestId};
 use quorate_guests::{Action, Command, Greeting, Record, ReplicaStats, Request, Spec};
-use quorate_roster::Roster;
 use quorate_runtime::event_loop::RequestQueue;
-use quorate_runtime::members::Connector;
+use quorate_runtime::members::{Connector, PlacementWatch};
 use quorate_runtime::net::Channel;
+use serde_json::{Value, json};
 use tokio::sync::watch;
 
 use super::budget::Budget;
 use super::config::Config;
 use super::process::Process;
-use super::status::GuestStatus;
+use super::status::{GuestStatus, Status};
 
 /// The Raft group of the registry.
 pub(super) const GROUP: GroupId = GroupId(7);
@@ -34,7 +34,7 @@ pub(super) struct LocalGuests {
     pub(super) connector: Connector,
     pub(super) queue: RequestQueue<Request>,
     pub(super) last_request: Cell<RequestId>,
-    pub(super) members: RefCell<BTreeMap<NodeId, String>>,
+    pub(super) placement: PlacementWatch,
     pub(super) guests: RefCell<BTreeMap<String, Rc<Guest>>>,
 }
 
@@ -43,18 +43,13 @@ impl LocalGuests {
         self.connector.identity().node
     }
 
-    pub(super) fn nodes(&self) -> Vec<NodeId> {
-        self.members.borrow().keys().copied().collect()
+    pub(super) fn address_of(&self, node: NodeId) -> Option<String> {
+        self.placement.borrow().addresses().remove(&node)
     }
 
-    pub(super) fn set_members(&self, roster: &Roster) {
-        self.members
-            .replace(roster.members.iter().map(|(id, it)| (*id, it.address.clone())).collect());
-    }
-
-    /// Opens an authenticated connection to another member.
+    /// Opens an authenticated connection to another node.
     pub(super) async fn dial(&self, to: NodeId, greeting: &Greeting) -> io::Result<Channel> {
-        let address = self.members.borrow().get(&to).cloned().ok_or(io::ErrorKind::NotFound)?;
+        let address = self.address_of(to).ok_or(io::ErrorKind::NotFound)?;
         let channel =
             tokio::time::timeout(DIAL_TIMEOUT, self.connector.connect(to, &address)).await??;
         channel.write_all(&greeting.to_padded()).await?;
@@ -71,9 +66,18 @@ impl LocalGuests {
     }
 
     pub(super) fn propose(&self, name: &str, action: Action) -> RequestId {
+        self.request(|id| Request::Propose(id, Command { name: name.into(), action }))
+    }
+
+    pub(super) fn request(&self, request: impl FnOnce(RequestId) -> Request) -> RequestId {
         self.last_request.update(RequestId::next);
-        self.queue.push((self.last_request.get(), Command { name: name.into(), action }));
+        self.queue.push(request(self.last_request.get()));
         self.last_request.get()
+    }
+
+    pub(super) fn status(&self) -> Status {
+        let all = self.guests.borrow().values().map(|guest| guest.status()).collect();
+        Status { listen: self.config.listen, all }
     }
 }
 
@@ -82,6 +86,8 @@ pub(super) struct Guest {
     pub(super) name: String,
     pub(super) directory: PathBuf,
     pub(super) record: watch::Sender<Record>,
+    /// The nodes that run a replica or may be asked to. `record` announces their changes too.
+    pub(super) hosts: RefCell<Vec<NodeId>>,
     pub(super) replica: RefCell<Option<Rc<Process>>>,
     pub(super) stats: RefCell<ReplicaStats>,
     pub(super) address: RefCell<Option<String>>,
@@ -114,10 +120,11 @@ impl Guest {
 
     /// Returns the guest's output from `offset` onwards, along with the offset of the end of the
     /// output.
-    pub(super) fn printed(&self, offset: usize) -> (String, usize) {
+    pub(super) fn logs(&self, offset: usize) -> Value {
         let (start, console) = &*self.console.borrow();
         let bytes: Vec<u8> = console.iter().skip(offset.saturating_sub(*start)).copied().collect();
-        (String::from_utf8_lossy(&bytes).into(), start + console.len())
+        let (text, next) = (String::from_utf8_lossy(&bytes), start + console.len());
+        json!({ "text": text, "next": next, "ended": self.record.borrow().ended })
     }
 
     pub(super) fn status(&self) -> GuestStatus {

@@ -1,6 +1,7 @@
 //! Stores guest modules on disk. The registry holds only a module's hash, and nodes fetch the
 //! module itself from each other.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
@@ -62,7 +63,10 @@ pub(super) async fn obtain(local_guests: &LocalGuests, guest: &Guest) -> io::Res
     if load(&local_guests.budget, &guest.directory, hash).await.is_ok() {
         return Ok(path);
     }
-    for node in local_guests.nodes().into_iter().filter(|node| *node != local_guests.node()) {
+    // A member that is draining is no host, but it may have received the module.
+    let mut sources: BTreeSet<_> = guest.hosts.borrow().iter().copied().collect();
+    sources.extend(local_guests.placement.borrow().roster.members.keys());
+    for node in sources.into_iter().filter(|node| *node != local_guests.node()) {
         if let Ok((module, _taken)) = fetch(local_guests, node, hash).await {
             return store(guest.directory.clone(), hash, module).await.map(|()| path);
         }

@@ -5,22 +5,29 @@ use std::path::Path;
 use std::rc::Rc;
 
 use quorate_admin::{Page, Web};
-use quorate_guests::{Peer, Registrar, Registry};
+use quorate_contracts::NodeId;
+use quorate_guests::{NodeInfo, Peer, Registrar, Registry, Request};
+use quorate_roster::Role;
 use quorate_runtime::budget::Weights;
 use quorate_runtime::catalog::Descriptor;
 use quorate_runtime::config::{ConfigError, NodeConfig, units};
 use quorate_runtime::error::ServeError;
-use quorate_runtime::groups::first_request;
-use quorate_runtime::members::Lane;
+use quorate_runtime::event_loop::RequestQueue;
+use quorate_runtime::groups::{Inbox, first_request};
+use quorate_runtime::members::{Lane, PlacementWatch};
 use quorate_runtime::net::Port;
-use quorate_runtime::service::{NodeService, OpenContext, Running, Start, StartContext};
+use quorate_runtime::query::Query;
+use quorate_runtime::service::{
+    Holding, LocalFuture, NodeService, OpenContext, Running, Start, StartContext,
+};
 use quorate_runtime::views::shorten_election_timeout;
+use tokio::sync::Notify;
 use tokio::task::{JoinHandle, spawn_local};
 
 use super::adapter::GuestsAdapter;
 use super::budget::Budget;
 use super::local_guests::{GROUP, LocalGuests};
-use super::{api, links};
+use super::{api, links, remote};
 use crate::{Config, Status};
 
 const LANE: Lane = Lane(4);
@@ -29,6 +36,7 @@ const LANE: Lane = Lane(4);
 /// memory, like any other program.
 pub const DESCRIPTOR: Descriptor = Descriptor {
     weights: Weights { memory: 2, more_memory: 8, descriptors: 4, disk: 5 },
+    runs_on_workers: true,
     ..Descriptor::new::<Status>("guests")
 };
 
@@ -68,42 +76,86 @@ impl NodeService for Config {
     }
 }
 
-/// Starts the registry's group. A node votes in this group even if it does not host guests, so that
-/// it can act as a tie-breaker between two nodes that do.
 fn start(
     node: &mut StartContext<'_>,
     config: &Config,
     listener: Option<Port>,
 ) -> Result<Box<dyn Running>, ServeError> {
+    let waker = Rc::new(Notify::new());
+    let for_queue = waker.clone();
+    let queue = match node.is_worker() {
+        true => RequestQueue::new(move || for_queue.notify_one()),
+        false => node.inbox.requests(GROUP),
+    };
     let local_guests = Rc::new(LocalGuests {
         config: config.clone(),
         budget: Budget::new(node.budgets, DESCRIPTOR.name, config),
         directory: node.data_dir.path().join("guests"),
         connector: node.connector(LANE),
-        queue: node.inbox.requests(GROUP),
+        queue,
         last_request: Cell::new(first_request()?),
-        members: RefCell::default(),
+        placement: node.placement.clone(),
         guests: RefCell::default(),
     });
-    local_guests.set_members(node.roster);
-    let (parts, adapter) = (
-        (Registry::default(), Registrar::new(node.node())),
-        GuestsAdapter::new(local_guests.clone()),
-    );
-    node.groups.host_timed((GROUP, None), parts, adapter, shorten_election_timeout)?;
+    if node.is_worker() {
+        remote::start(node, local_guests.clone(), waker);
+    } else {
+        host(node, local_guests.clone())?;
+    }
     let edges = listener.map(|it| spawn_local(links::accept_edges(local_guests.clone(), it)));
     node.open_lane(LANE, move |member, channel| {
         if let Ok(channel) = channel.attach() {
             spawn_local(links::read_greeting(local_guests.clone(), Peer::Member(member), channel));
         }
     });
-    Ok(Box::new(RunningGuests(edges)))
+    Ok(Box::new(RunningGuests { edges, inbox: node.inbox.clone() }))
 }
 
-struct RunningGuests(Option<JoinHandle<()>>);
+/// Starts the registry's group. A node votes in this group even if it does not host guests, so that
+/// it can act as a tie-breaker between two nodes that do.
+fn host(node: &mut StartContext<'_>, local_guests: Rc<LocalGuests>) -> Result<(), ServeError> {
+    spawn_local(follow_placement(node.placement.clone(), local_guests.queue.clone()));
+    let link_events = node.inbox.requests(GROUP);
+    let for_link = link_events.clone();
+    let link = node.open_link(GROUP, move |event| for_link.push(event));
+    let parts = (Registry::default(), Registrar::new(node.node()));
+    let adapter = GuestsAdapter::new(local_guests, link, link_events);
+    Ok(node.groups.host_timed((GROUP, None), parts, adapter, shorten_election_timeout)?)
+}
+
+/// Keeps the registrar informed of the nodes.
+async fn follow_placement(mut changes: PlacementWatch, queue: RequestQueue<Request>) {
+    loop {
+        let placement = changes.borrow_and_update().clone();
+        let describe = |node: NodeId| NodeInfo {
+            is_worker: placement.role(node) == Some(Role::Worker),
+            runs_guests: (placement.table.nodes.get(&node))
+                .is_none_or(|row| row.registration.services.contains(DESCRIPTOR.name)),
+            is_draining: placement.is_draining(node),
+        };
+        let nodes = placement.addresses().into_keys();
+        queue.push(Request::Nodes(nodes.map(|node| (node, describe(node))).collect()));
+        if changes.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+struct RunningGuests {
+    edges: Option<JoinHandle<()>>,
+    inbox: Inbox,
+}
 
 impl Running for RunningGuests {
     fn close(&self) {
-        self.0.iter().for_each(JoinHandle::abort);
+        self.edges.iter().for_each(JoinHandle::abort);
+    }
+
+    fn holdings(&self, node: NodeId) -> LocalFuture<'_, Vec<Holding>> {
+        Box::pin(async move {
+            let query = Query::own((String::new(), api::Call::Holdings(node)));
+            let count = self.inbox.query(GROUP, query).await.and_then(|it| it.as_u64());
+            vec![Holding { what: "guest replicas", count }]
+        })
     }
 }

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 pub struct Status {
     /// The address that edges outside the cluster connect to, or `None` if the service is disabled.
     pub listen: Option<SocketAddr>,
-    /// All guests, sorted by name.
+    /// All guests, sorted by name. A worker lists only those that it hosts.
     pub all: Vec<GuestStatus>,
 }
 

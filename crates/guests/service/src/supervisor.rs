@@ -105,7 +105,10 @@ impl Supervisor<'_> {
     }
 
     fn update(&self) -> Order {
-        Order::Update(Box::new(self.guest.record.borrow().clone()), self.local_guests.nodes())
+        Order::Update(
+            Box::new(self.guest.record.borrow().clone()),
+            self.guest.hosts.borrow().clone(),
+        )
     }
 
     async fn run(&self) -> io::Result<()> {
@@ -160,8 +163,7 @@ impl Supervisor<'_> {
             Report::Printed(bytes) => guest.print(&bytes),
             Report::Problem(problem) => guest.complain(problem),
             Report::Listening => {
-                let members = local_guests.members.borrow();
-                let member = members.get(&local_guests.node()).cloned().unwrap_or_default();
+                let member = local_guests.address_of(local_guests.node()).unwrap_or_default();
                 guest.address.replace(self.address().ok().map(|it| reachable(&it, &member)));
             }
         }

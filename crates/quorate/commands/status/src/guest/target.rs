@@ -74,7 +74,12 @@ impl Target {
         request: Request<'_>,
         body: &[u8],
     ) -> Result<(Address, Value), Failure> {
-        let rows = self.nodes.ask::<ServicesStatus>(STATUS_TIMEOUT)?;
+        let mut rows = self.nodes.ask::<ServicesStatus>(STATUS_TIMEOUT)?;
+        // A worker only names a voter to ask.
+        let is_member = |row: &Row| row.status.as_ref().is_some_and(|it| !it.is_worker());
+        if rows.iter().any(is_member) {
+            rows.retain(is_member);
+        }
         let is_host = |row: &Row| row.status.as_ref().map(|it| it.services.guests.listen.is_some());
         let has_hosts = rows.iter().any(|row| is_host(row) == Some(true));
         let rows = rows.into_iter().filter(|row| is_host(row) == Some(has_hosts));
@@ -121,7 +126,7 @@ impl Target {
     }
 
     /// Polls the guest's status until `judge` returns a result. The second argument to `judge` is
-    /// true if the cluster has only one member.
+    /// true if the cluster has only one member, and no worker that runs guests.
     pub(super) fn wait<T>(
         &self,
         timeout: Duration,
@@ -131,7 +136,9 @@ impl Target {
         while began.elapsed() < timeout {
             let rows = self.nodes.ask::<ServicesStatus>(STATUS_TIMEOUT)?;
             let mut groups = rows.iter().flat_map(|row| &row.status).flat_map(|node| &node.groups);
-            let is_alone = groups.all(|group| group.voters.len() + group.learners.len() == 1);
+            let mut nodes = rows.iter().flat_map(|row| &row.status);
+            let is_alone = groups.all(|group| group.voters.len() + group.learners.len() == 1)
+                && !nodes.any(|it| it.is_worker() && it.services.guests.listen.is_some());
             if let Some(verdict) = survey(&rows).get(&*self.name).and_then(|it| judge(it, is_alone))
             {
                 return Ok(Some(verdict));

@@ -45,7 +45,11 @@ impl Survey<'_> {
         let is_down = |node| {
             let is_member =
                 groups().any(|it| it.voters.contains(&node) || it.learners.contains(&node));
-            !is_member || rows.iter().any(|row| row.id == Some(node) && row.status.is_none())
+            match rows.iter().find(|row| row.id == Some(node)).map(|row| &row.status) {
+                Some(Some(status)) => !is_member && !status.is_worker(),
+                Some(None) => true,
+                None => !is_member,
+            }
         };
         match (self.record.primary, self.record.backup) {
             _ if self.record.ended.is_some() => ("ended", Tone::Faint),
