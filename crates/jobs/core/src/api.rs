@@ -1,4 +1,4 @@
-//! The JSON bodies of the HTTP API, which every node serves on its admin port.
+//! The JSON bodies of the HTTP API, which every voter and learner serves on its admin port.
 //!
 //! | request | reply |
 //! | --- | --- |
@@ -10,7 +10,8 @@
 //! | `POST /jobs/ID/kill` | [`JobStatus`] |
 //!
 //! Errors have the body `{"error": "..."}`. A 4xx status means that the request was refused. A 503
-//! status means that the outcome is unknown, and the request can be retried on any node.
+//! status means that the outcome is unknown, and the request can be retried on any node. A
+//! worker refuses every request with the status 421, and names a voter.
 
 use std::collections::BTreeMap;
 
@@ -20,6 +21,12 @@ use crate::{AttemptId, JobId};
 
 /// Counter values by group and name.
 pub type Counters = BTreeMap<String, BTreeMap<String, i64>>;
+
+/// The group of the counters that the coordinator keeps itself.
+pub const JOB_COUNTERS: &str = "Job Counters";
+/// The counters of map attempts on a node that stores their split, in its rack, and elsewhere.
+pub const LOCALITY_COUNTERS: [&str; 3] =
+    ["Data-local map tasks", "Rack-local map tasks", "Other local map tasks"];
 
 /// A job to run.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -147,7 +154,8 @@ pub struct JobStatus {
     /// The total number of slots on live workers, reported while the job runs. If it is 0, the job
     /// waits.
     pub slots: u32,
-    /// The job's counters. Each task contributes the counters of one winning attempt.
+    /// The job's counters. Each task contributes the counters of one winning attempt, and the
+    /// coordinator adds [`LOCALITY_COUNTERS`].
     pub counters: Counters,
     /// The first 20 failed attempts, in order.
     pub failed: Vec<AttemptStatus>,

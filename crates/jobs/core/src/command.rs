@@ -34,6 +34,10 @@ pub(crate) enum Command {
 pub(crate) struct Start {
     pub(crate) id: AttemptId,
     pub(crate) worker: WorkerId,
+    /// Whether the split is on another node of the worker's rack. Racks are known only once all
+    /// members can read this field.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_rack_local: bool,
 }
 
 /// How an attempt ended on its worker.

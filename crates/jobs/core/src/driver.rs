@@ -1,10 +1,15 @@
 //! The messages that the service exchanges with its driver.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
+
+use quorate_contracts::NodeId;
 
 use crate::api::{AttemptStatus, JobSpec, JobStatus};
 use crate::command::{Ending, Rejection};
 use crate::ids::{AttemptId, JobId};
+use crate::remote::{LinkInput, Update, WorkerMessage};
+use crate::scheduler::NodeInfo;
 use crate::task::Assignment;
 
 /// An input from the driver.
@@ -16,6 +21,10 @@ pub enum Request {
     Event(AttemptId, Event),
     /// Limit the memory of all jobs to this many bytes. All members must be able to apply such a limit.
     LimitMemory(u64),
+    /// The placement table has changed.
+    Nodes(BTreeMap<u64, NodeInfo>),
+    /// An event on the link to a node without Raft state.
+    Link(NodeId, LinkInput<WorkerMessage>),
 }
 
 /// An output for the driver.
@@ -25,6 +34,8 @@ pub enum Reply {
     Answer(u64, Result<Answer, Rejection>),
     /// Work for this node.
     Action(Action),
+    /// Send a message on the link to a node without Raft state.
+    Send(NodeId, Box<Update>),
 }
 
 /// A client's request. Reads are linearizable.
@@ -40,6 +51,8 @@ pub enum Call {
     List,
     /// Lists a job's attempts.
     Attempts(JobId),
+    /// Counts what running jobs would lose with a node.
+    Holdings(u64),
 }
 
 /// The result of a call.
@@ -51,14 +64,21 @@ pub enum Answer {
     Jobs(Vec<JobStatus>),
     /// The answer to `Attempts`.
     Attempts(Vec<AttemptStatus>),
+    /// The answer to `Holdings`.
+    Holdings {
+        /// The node's running attempts.
+        attempts: u64,
+        /// Its map outputs that a reduce task may still need.
+        map_outputs: u64,
+    },
 }
 
 /// Work for the driver.
 #[derive(Debug)]
 pub enum Action {
     /// Fetch the reduce task's partition from each of these map outputs, in order. The driver must
-    /// respond with [`Event::Fetched`] within a bounded time, or with [`Event::Ended`] after a
-    /// local failure.
+    /// respond with [`Event::Fetched`] or [`Event::Deferred`] within a bounded time, or with
+    /// [`Event::Ended`] after a local failure.
     Fetch {
         /// The reduce attempt that needs the data.
         reduce: AttemptId,
@@ -84,6 +104,11 @@ pub enum Event {
         node: u64,
         /// The number of map outputs that were copied.
         count: usize,
+    },
+    /// A fetch has not begun, because the node is serving too many others.
+    Deferred {
+        /// The node that was asked.
+        node: u64,
     },
     /// The process has done this fraction of its work.
     Progress(f64),

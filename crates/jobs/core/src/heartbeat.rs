@@ -1,5 +1,5 @@
-//! While jobs run, every worker sends heartbeats to all nodes. This lets any node report progress,
-//! and lets a new leader start scheduling immediately.
+//! While jobs run, each member sends heartbeats to all members, and each other node sends them to the
+//! voters. This lets any member report progress, and lets a new leader start scheduling immediately.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -62,6 +62,24 @@ impl Workers {
         }
     }
 
+    /// Stops giving attempts to a node whose link is lost. It keeps those that it has until the
+    /// timeout, because it may only be connecting again.
+    pub(crate) fn disconnect(&mut self, now: Time, node: u64) {
+        self.heard.entry(node).and_modify(|(_, beat)| beat.slots = 0);
+        self.heard.retain(|_, (at, _)| now.since(*at) < self.timeout);
+    }
+
+    /// Whether a heartbeat offers slots that the scheduler does not know of.
+    pub(crate) fn is_news(&self, now: Time, beat: &Heartbeat) -> bool {
+        self.heard.get(&beat.worker.node).is_none_or(|(at, last)| {
+            (last.worker, last.slots) != (beat.worker, beat.slots) || !self.is_recent(now, *at)
+        })
+    }
+
+    fn is_recent(&self, now: Time, at: Time) -> bool {
+        now.since(at) < self.timeout / 2
+    }
+
     pub(crate) fn heard_at(&self, node: u64) -> Time {
         self.heard.get(&node).map_or(Time::ZERO, |(at, _)| *at)
     }
@@ -69,7 +87,7 @@ impl Workers {
     /// The workers that can be given new attempts. A worker is excluded if it has sent no heartbeat
     /// for half the worker timeout.
     pub(crate) fn live(&self, now: Time) -> impl Iterator<Item = &Heartbeat> {
-        let recent = self.heard.values().filter(move |(at, _)| now.since(*at) < self.timeout / 2);
+        let recent = self.heard.values().filter(move |(at, _)| self.is_recent(now, *at));
         recent.map(|(_, beat)| beat)
     }
 

@@ -1,4 +1,4 @@
-//! The MapReduce coordinator and worker (Dean and Ghemawat, 2004), as one Raft service that runs on every node.
+//! The MapReduce coordinator and worker (Dean and Ghemawat, 2004), as one Raft service that runs on every member.
 //!
 //! ```text
 //!   client ──Submit, Kill──▶            ◀──Start, LoseWorker── scheduler (on the leader)
@@ -8,7 +8,8 @@
 //!
 //! The scheduler and the workers do not send each other instructions. Each compares the replicated
 //! state with its local knowledge, and proposes commands to reconcile the two. Every command is
-//! idempotent, so no recovery is needed after a lost message or a leader change.
+//! idempotent, so no recovery is needed after a lost message or a leader change. A node without Raft
+//! state does the same with an excerpt of the state, which the leader sends it.
 //!
 //! A job's output is exact because of these invariants, which are asserted in release builds too:
 //!
@@ -24,10 +25,12 @@
 //! | `machine/` | jobs, tasks and attempts; which attempt wins (sections 3.2, 3.3 and 4.6 of the paper) |
 //! | `heartbeat` | which workers are alive, and the progress of their attempts |
 //! | `scheduler/` | placement and backup tasks (3.4, 3.6) |
-//! | `worker`, `shuffle` | runs a node's attempts, and fetches map output |
+//! | `agenda`, `worker`, `shuffle` | what a node must know; runs its attempts, and fetches map output |
+//! | `remote/` | the protocol between voters and nodes without Raft state |
 //! | `calls`, `status` | clients' requests |
 //! | `server`, `driver` | the service that combines them, and its inputs and outputs |
 
+mod agenda;
 pub mod api;
 mod command;
 mod driver;
@@ -36,6 +39,7 @@ mod ids;
 pub mod limits;
 mod machine;
 mod pending_calls;
+mod remote;
 mod scheduler;
 mod server;
 mod shuffle;
@@ -48,4 +52,6 @@ pub use driver::{Action, Answer, Call, Event, Reply, Request};
 pub use heartbeat::Heartbeat;
 pub use ids::{AttemptId, JobId, Kind};
 pub use machine::Jobs;
+pub use remote::{LinkInput, RemoteOutput, RemoteWorker, Update, WorkerMessage};
+pub use scheduler::NodeInfo;
 pub use server::{Config, Server};

@@ -25,6 +25,8 @@ pub const ATTEMPTS_MAX: usize = 100;
 pub const STDERR_BYTES_MAX: usize = 4 << 10;
 /// The maximum number of map outputs in one fetch.
 pub const FETCH_MAPS_MAX: usize = 1_024;
+/// The maximum number of concurrent fetches of one reduce attempt.
+pub const FETCHES_MAX: usize = 4;
 
 const NAME_BYTES_MAX: usize = 256;
 const TEXT_BYTES_MAX: usize = 4 << 10;

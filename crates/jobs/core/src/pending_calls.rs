@@ -64,6 +64,7 @@ impl Pending {
             (Stage::Confirmed, Call::Status(id, _)) => Ok(Answer::Job(Box::new(view.status(id)?))),
             (Stage::Confirmed, Call::List) => Ok(Answer::Jobs(view.list())),
             (Stage::Confirmed, Call::Attempts(id)) => view.jobs.attempts(id).map(Answer::Attempts),
+            (Stage::Confirmed, Call::Holdings(node)) => Ok(view.holdings(node)),
             _ => Err(Rejection::Unknown),
         }
     }

@@ -1,9 +1,11 @@
-//! The job service of one node. Inputs only update its state, and the work is done in one pass
+//! The job service of one member. Inputs only update its state, and the work is done in one pass
 //! after each batch of inputs. The service sets no timer while there are no jobs or calls.
 
 use std::time::Duration;
 
-use quorate_contracts::{NodeId, Proposal, RequestId, Service, ServiceInput, ServiceOutput, Time};
+use quorate_contracts::{
+    NodeId, Proposal, RequestId, Service, ServiceInput, ServiceOutput, Term, Time,
+};
 
 use crate::command::{Command, Ending, is_submission, stamp};
 use crate::driver::{Event, Reply, Request};
@@ -11,11 +13,16 @@ use crate::heartbeat::{self, Heartbeat, Workers};
 use crate::ids::WorkerId;
 use crate::machine::Jobs;
 use crate::pending_calls::{BACKOFF, Calls};
-use crate::scheduler::Scheduler;
+use crate::remote::{Body, Feeds, LinkInput, WorkerMessage};
+use crate::scheduler::{Scheduler, Topology};
 use crate::status::View;
 use crate::worker::{REPEAT, Worker};
 
 type Outputs = Vec<ServiceOutput<Server>>;
+
+/// A pass visits every running task and linked node, so the next one waits this long for each.
+/// That keeps a large cluster's passes from filling the control thread.
+const REST_PER_ITEM_US: u64 = 5;
 
 /// A node's settings.
 #[derive(Clone, Copy, Debug)]
@@ -30,11 +37,12 @@ pub struct Config {
     pub worker_timeout: Duration,
 }
 
-/// The job service of one node. It runs the worker and serves client calls. On the leader, it also
-/// runs the scheduler.
+/// The job service of one member. It runs the worker and serves client calls. On the leader, it also
+/// runs the scheduler, and informs the nodes without Raft state.
 pub struct Server {
     node: NodeId,
     members: Vec<NodeId>,
+    learners: Vec<NodeId>,
     is_leader: bool,
     /// A monotonic time and the corresponding wall-clock time.
     wall_clock: (Time, i64),
@@ -42,12 +50,16 @@ pub struct Server {
     calls: Calls,
     worker: Worker,
     workers: Workers,
+    feeds: Feeds,
+    topology: Topology,
     scheduler: Option<Scheduler>,
-    /// The scheduler's pending proposal and its timeout. Only one proposal is pending at a time,
-    /// because each decision depends on the result of the previous one.
+    /// The last proposal of the scheduler's pending decision, and its timeout. Only one decision is
+    /// pending at a time, because each depends on the result of the previous one.
     decision: Option<(RequestId, Time)>,
     heartbeat_at: Option<Time>,
     has_news: bool,
+    /// The earliest time at which news start another pass.
+    rested_at: Time,
     memory_limit: Option<u64>,
 }
 
@@ -57,16 +69,20 @@ impl Server {
         Self {
             node,
             members: Vec::new(),
+            learners: Vec::new(),
             is_leader: false,
             wall_clock: (Time::ZERO, 0),
             last_request: RequestId(session & !0xffff_ffff),
             calls: Calls::default(),
             worker: Worker::new(WorkerId { node: node.0, session }, slots),
             workers: Workers::new(worker_timeout),
+            feeds: Feeds::default(),
+            topology: Topology::default(),
             scheduler: None,
             decision: None,
             heartbeat_at: None,
             has_news: false,
+            rested_at: Time::ZERO,
             memory_limit: None,
         }
     }
@@ -91,8 +107,9 @@ impl Server {
         id
     }
 
-    fn change_leader(&mut self, now: Time, leader: Option<NodeId>) {
+    fn change_leader(&mut self, now: Time, leader: Option<NodeId>, term: Term) {
         (self.is_leader, self.scheduler, self.decision) = (leader == Some(self.node), None, None);
+        self.feeds.change_leader(self.is_leader.then_some(term));
         self.worker.report_again();
         self.calls.send_again(now);
     }
@@ -105,8 +122,8 @@ impl Server {
     }
 
     /// Makes a failure end its job if the records of failures have doubled the jobs' memory.
-    fn limit_retries(&self, event: &mut Event, jobs: &Jobs) {
-        if let Event::Ended(Ending::Failed(failure)) = event
+    fn limit_retries(&self, ending: &mut Ending, jobs: &Jobs) {
+        if let Ending::Failed(failure) = ending
             && self.memory_limit.is_some_and(|limit| jobs.active_memory_bytes() / 2 > limit)
         {
             let why = "not retried, because failed attempts fill `state_memory_bytes` of `[jobs]`";
@@ -115,9 +132,48 @@ impl Server {
         }
     }
 
+    fn link(
+        &mut self,
+        now: Time,
+        node: NodeId,
+        input: LinkInput<WorkerMessage>,
+        jobs: &Jobs,
+        out: &mut Outputs,
+    ) {
+        match input {
+            LinkInput::Connected => {
+                self.feeds.connect(node);
+                self.has_news |= self.is_leader;
+            }
+            LinkInput::Lost => {
+                self.feeds.disconnect(node);
+                self.workers.disconnect(now, node.0);
+            }
+            LinkInput::Message(WorkerMessage(Body::Received)) => {
+                self.has_news |= self.feeds.acknowledge(node);
+            }
+            LinkInput::Message(WorkerMessage(Body::Heartbeat(beat))) => {
+                self.has_news |= self.is_leader && self.workers.is_news(now, &beat);
+                // Learners have no links, and they too report progress.
+                let learners = self.learners.iter().filter(|_| self.is_leader);
+                out.extend(learners.map(|&to| ServiceOutput::Tell { to, message: beat.clone() }));
+                self.workers.receive(now, beat, jobs.applied());
+            }
+            LinkInput::Message(WorkerMessage(Body::Propose(mut command))) => {
+                if let Command::End(_, ending) = &mut command {
+                    self.limit_retries(ending, jobs);
+                }
+                self.propose(&command, out);
+            }
+        }
+    }
+
     fn act(&mut self, now: Time, jobs: &Jobs, out: &mut Outputs) {
         self.has_news = false;
+        let items = (jobs.running_tasks() + self.feeds.count()) as u64;
+        self.rested_at = now + Duration::from_millis(items * REST_PER_ITEM_US / 1_000);
         self.work(now, jobs, out);
+        self.send_updates(now, jobs, out);
         self.send_heartbeat(now, jobs, out);
         self.schedule(now, jobs, out);
         self.serve_calls(now, jobs, out);
@@ -131,12 +187,22 @@ impl Server {
         }
     }
 
+    fn send_updates(&mut self, now: Time, jobs: &Jobs, out: &mut Outputs) {
+        if self.feeds.deadline().is_some_and(|at| at <= now) {
+            let unused = self.next_request();
+            out.push(ServiceOutput::ReadBarrier { id: self.feeds.ask(now, unused) });
+        }
+        for (node, update) in self.feeds.take_updates(jobs) {
+            out.push(ServiceOutput::Reply(Reply::Send(node, Box::new(update))));
+        }
+    }
+
     fn send_heartbeat(&mut self, now: Time, jobs: &Jobs, out: &mut Outputs) {
         if jobs.unfinished() == 0 {
             self.heartbeat_at = None;
         } else if self.heartbeat_at.is_none_or(|at| at <= now) {
             self.heartbeat_at = Some(now + heartbeat::INTERVAL);
-            let beat = self.worker.heartbeat(now, jobs);
+            let beat = self.worker.heartbeat(now, jobs.applied());
             let others = self.members.iter().filter(|to| **to != self.node);
             out.extend(others.map(|&to| ServiceOutput::Tell { to, message: beat.clone() }));
             self.workers.receive(now, beat, jobs.applied());
@@ -150,10 +216,11 @@ impl Server {
         }
         let scheduler = self.scheduler.get_or_insert_with(|| Scheduler::new(now));
         scheduler.observe(now, &self.workers);
-        if self.decision.is_none_or(|(_, until)| until <= now)
-            && let Some(command) = scheduler.decide(now, jobs, &self.workers, self.members.len())
-        {
-            self.decision = Some((self.propose(&command, out), now + REPEAT));
+        if self.decision.is_none_or(|(_, until)| until <= now) {
+            let nodes = self.members.len() + self.feeds.count();
+            for command in scheduler.decide(now, jobs, (&self.workers, &self.topology), nodes) {
+                self.decision = Some((self.propose(&command, out), now + REPEAT));
+            }
         }
     }
 
@@ -186,7 +253,8 @@ impl Service for Server {
 
     fn deadline(&self) -> Option<(Time, &'static str)> {
         let deadlines = [
-            (self.has_news.then_some(Time::ZERO), "news of jobs"),
+            (self.has_news.then_some(self.rested_at), "news of jobs"),
+            (self.feeds.deadline(), "first updates of workers"),
             (self.heartbeat_at, "worker's heartbeat"),
             (self.scheduler.as_ref().and_then(Scheduler::deadline), "first attempts"),
             (self.calls.deadline(), "client's call"),
@@ -195,6 +263,9 @@ impl Service for Server {
     }
 
     fn step(&mut self, now: Time, input: ServiceInput<Self>, jobs: &Jobs, out: &mut Outputs) {
+        if let ServiceInput::Applied { events, .. } = &input {
+            self.feeds.record(events);
+        }
         match input {
             ServiceInput::Wake => return self.act(now, jobs, out),
             ServiceInput::WallClock { unix_ms } => return self.wall_clock = (now, unix_ms),
@@ -210,18 +281,28 @@ impl Service for Server {
                 self.calls.add(now, id, number, call);
             }
             ServiceInput::Requested(Request::Event(id, mut event)) => {
-                self.limit_retries(&mut event, jobs);
+                if let Event::Ended(ending) = &mut event {
+                    self.limit_retries(ending, jobs);
+                }
                 self.worker.handle(now, id, event)
             }
             ServiceInput::Requested(Request::LimitMemory(bytes)) => self.memory_limit = Some(bytes),
+            ServiceInput::Requested(Request::Nodes(nodes)) => self.topology = Topology::new(nodes),
+            ServiceInput::Requested(Request::Link(node, input)) => {
+                return self.link(now, node, input, jobs, out);
+            }
             ServiceInput::Applied { id: Some(id), outcome: Some(outcome), .. } => {
                 self.calls.applied(id, outcome)
             }
             ServiceInput::Applied { id, .. } => _ = self.decision.take_if(|it| Some(it.0) == id),
-            ServiceInput::ReadReady { id } => self.calls.confirm(id),
-            ServiceInput::Leader { leader, .. } => self.change_leader(now, leader),
+            ServiceInput::ReadReady { id } => {
+                self.calls.confirm(id);
+                self.feeds.confirm(id);
+            }
+            ServiceInput::Leader { leader, term } => self.change_leader(now, leader, term),
             ServiceInput::Members { voters, learners, .. } => {
-                self.members = [voters, learners].concat()
+                self.members = [voters, learners.clone()].concat();
+                self.learners = learners;
             }
             ServiceInput::Restored => {}
         }

@@ -1,26 +1,32 @@
 //! Plans the fetches of a reduce task. Each map task's output is fetched exactly once, from its
-//! current winning attempt. At most one fetch per source node runs at a time.
+//! current winning attempt.
+//!
+//! A reduce task fetches from a few nodes at a time, over one connection to each. Every reduce task
+//! visits the nodes in its own random order, so that they do not all begin at the same node.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use quorate_contracts::Time;
+use quorate_contracts::{Random, Time};
 
+use crate::agenda::Agenda;
 use crate::api::TaskFailure;
 use crate::driver::Action;
-use crate::ids::{AttemptId, Kind};
-use crate::limits::FETCH_MAPS_MAX;
-use crate::machine::Job;
+use crate::ids::AttemptId;
+use crate::limits::{FETCH_MAPS_MAX, FETCHES_MAX};
 
 const RETRY: Duration = Duration::from_millis(150);
 /// After this many consecutive failed fetches, the output is reported lost.
 const FAILURES_MAX: u32 = 3;
-/// If fetching fails for this many attempts of the same map task, the reduce attempt fails, because
-/// this node is probably at fault.
+/// If fetching fails for this many attempts of the same map task, and nothing arrives from other
+/// nodes meanwhile, the reduce attempt fails, because this node is probably at fault.
 const REPORTS_MAX: usize = 3;
 
 pub(crate) struct Shuffle {
-    /// The map tasks that still need to be fetched, excluding fetches in progress.
+    reduce: AttemptId,
+    /// The node that runs the reduce task.
+    node: u64,
+    /// The map tasks that still need to be fetched, and whose source is not known.
     missing: BTreeSet<u32>,
     /// The number of map outputs that the driver has copied.
     copied: usize,
@@ -30,44 +36,83 @@ pub(crate) struct Shuffle {
 
 #[derive(Default)]
 struct Source {
+    /// The map tasks for the next fetch. Their output may have moved since they were added.
+    queued: Vec<u32>,
     in_flight: Vec<AttemptId>,
     failures: u32,
     retry_at: Time,
 }
 
+impl Source {
+    fn is_done(&self) -> bool {
+        self.queued.is_empty() && self.in_flight.is_empty()
+    }
+}
+
 impl Shuffle {
-    pub(crate) fn new(maps: u32) -> Self {
+    pub(crate) fn new(reduce: AttemptId, node: u64, maps: u32) -> Self {
         let (sources, reported) = Default::default();
-        Self { missing: (0..maps).collect(), copied: 0, sources, reported }
+        Self { reduce, node, missing: (0..maps).collect(), copied: 0, sources, reported }
     }
 
     pub(crate) fn is_complete(&self) -> bool {
-        self.missing.is_empty() && self.sources.values().all(|source| source.in_flight.is_empty())
+        self.missing.is_empty() && self.sources.values().all(Source::is_done)
     }
 
     /// If a map's output were missing or repeated, the reduce task would write wrong output.
-    pub(crate) fn check_input(&self, reduce: AttemptId, maps: u32) {
-        let copied = self.copied;
+    pub(crate) fn check_input(&self, maps: u32) {
+        let Self { reduce, copied, .. } = self;
         assert!(
-            copied == maps as usize,
+            *copied == maps as usize,
             "Whole input: {reduce} needs {maps} map outputs, and has {copied}"
         );
     }
 
-    pub(crate) fn fetch(&mut self, now: Time, reduce: AttemptId, job: &Job, out: &mut Vec<Action>) {
-        let mut batches: BTreeMap<u64, Vec<AttemptId>> = BTreeMap::new();
-        for (map, worker) in self.missing.iter().filter_map(|map| job.winner(Kind::Map, *map)) {
-            let source = self.sources.entry(worker.node).or_default();
-            if source.in_flight.is_empty() && source.retry_at <= now {
-                batches.entry(worker.node).or_default().push(map);
+    pub(crate) fn fetch(&mut self, now: Time, jobs: &impl Agenda, out: &mut Vec<Action>) {
+        let busy = self.sources.values().filter(|source| !source.in_flight.is_empty()).count();
+        if busy >= FETCHES_MAX {
+            return;
+        }
+        self.missing.retain(|map| {
+            let Some((_, node)) = jobs.output(self.reduce.job, *map) else { return true };
+            self.sources.entry(node).or_default().queued.push(*map);
+            false
+        });
+        let ready = self.ready_sources(now).into_iter();
+        out.extend(ready.filter_map(|node| self.begin(node, jobs)).take(FETCHES_MAX - busy));
+    }
+
+    /// The nodes that can be asked, in this task's order. Those that have just failed come last.
+    fn ready_sources(&self, now: Time) -> Vec<u64> {
+        let is_ready =
+            |it: &Source| !it.queued.is_empty() && it.in_flight.is_empty() && it.retry_at <= now;
+        let rank = |node: u64| Random::new((u64::from(self.reduce.task) << 32) ^ node).next_u64();
+        let ready = self.sources.iter().filter(|(_, source)| is_ready(source));
+        let mut ranked: Vec<_> =
+            ready.map(|(node, it)| (it.failures, rank(*node), *node)).collect();
+        ranked.sort_unstable();
+        ranked.into_iter().map(|(.., node)| node).collect()
+    }
+
+    fn begin(&mut self, node: u64, jobs: &impl Agenda) -> Option<Action> {
+        let (reduce, source) = (self.reduce, self.sources.get_mut(&node)?);
+        for task in std::mem::take(&mut source.queued) {
+            match jobs.output(reduce.job, task).filter(|(_, holder)| *holder == node) {
+                Some((map, _)) if source.in_flight.len() < FETCH_MAPS_MAX => {
+                    source.in_flight.push(map)
+                }
+                _ => _ = self.missing.insert(task),
             }
         }
-        for (node, mut maps) in batches {
-            maps.truncate(FETCH_MAPS_MAX);
-            maps.iter().for_each(|map| _ = self.missing.remove(&map.task));
-            self.sources.entry(node).or_default().in_flight.clone_from(&maps);
-            out.push(Action::Fetch { reduce, node, maps });
-        }
+        let maps = source.in_flight.clone();
+        (!maps.is_empty()).then_some(Action::Fetch { reduce, node, maps })
+    }
+
+    /// Asks a busy node again later. That is not a failure.
+    pub(crate) fn defer(&mut self, now: Time, node: u64) {
+        let source = self.sources.entry(node).or_default();
+        self.missing.extend(source.in_flight.drain(..).map(|map| map.task));
+        source.retry_at = now + RETRY;
     }
 
     /// Marks the first `count` map outputs from `node` as fetched. Returns the maps to report as lost.
@@ -83,6 +128,7 @@ impl Shuffle {
         self.missing.extend(rest.iter().map(|map| map.task));
         if count > 0 {
             source.failures = 0;
+            self.reported.retain(|_| node == self.node);
             return Ok(Vec::new());
         }
         source.retry_at = now + RETRY;
@@ -111,10 +157,43 @@ mod tests {
     #[test]
     #[should_panic(expected = "Whole input: 1-reduce-0.0 needs 2 map outputs, and has 1")]
     fn a_reduce_without_all_map_output_panics() {
-        let mut shuffle = Shuffle::new(2);
+        let mut shuffle = Shuffle::new("1-reduce-0.0".parse().unwrap(), 1, 2);
         let in_flight = ["1-map-0.0", "1-map-1.0"].map(|id| id.parse().unwrap()).into();
         shuffle.sources.insert(1, Source { in_flight, ..Source::default() });
         shuffle.fetched(Time::ZERO, 1, 1).unwrap();
-        shuffle.check_input("1-reduce-0.0".parse().unwrap(), 2);
+        shuffle.check_input(2);
+    }
+
+    /// Map 0 loses three workers in a row, while map 1 arrives or does not.
+    #[test]
+    fn a_reduce_blames_its_own_node_only_if_it_reaches_no_other() {
+        for (other_source, is_blamed) in [(1, true), (9, false)] {
+            let mut shuffle = Shuffle::new("1-reduce-0.0".parse().unwrap(), 1, 2);
+            let mut fetch = |map: &str, node, count| {
+                shuffle.sources.entry(node).or_default().in_flight = vec![map.parse().unwrap()];
+                shuffle.fetched(Time::ZERO, node, count).is_err()
+            };
+            let mut has_failed = false;
+            for number in 0..3 {
+                if number == 1 {
+                    fetch("1-map-1.0", other_source, 1);
+                }
+                for _ in 0..FAILURES_MAX {
+                    has_failed = fetch(&format!("1-map-0.{number}"), 2 + number, 0);
+                }
+            }
+            assert_eq!(has_failed, is_blamed, "map 1 came from node {other_source}");
+        }
+    }
+
+    #[test]
+    fn reduce_tasks_begin_at_different_nodes() {
+        let mut firsts = BTreeMap::<u64, u32>::new();
+        for task in 0..300 {
+            let mut shuffle = Shuffle::new(format!("1-reduce-{task}.0").parse().unwrap(), 1, 0);
+            (1..=30).for_each(|node| shuffle.sources.entry(node).or_default().queued.push(0));
+            *firsts.entry(shuffle.ready_sources(Time::ZERO)[0]).or_default() += 1;
+        }
+        assert!(firsts.len() == 30 && firsts.values().all(|count| *count <= 20), "{firsts:?}");
     }
 }

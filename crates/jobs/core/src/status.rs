@@ -1,7 +1,11 @@
 //! Builds job status reports for clients from the replicated state and the heartbeats.
 
-use crate::api::{AttemptStatus, JobState, JobStatus, TaskCounts};
+use crate::agenda::Agenda;
+use crate::api::{
+    AttemptStatus, Counters, JOB_COUNTERS, JobState, JobStatus, LOCALITY_COUNTERS, TaskCounts,
+};
 use crate::command::Rejection;
+use crate::driver::Answer;
 use crate::heartbeat::Workers;
 use crate::ids::{AttemptId, JobId, Kind};
 use crate::machine::{Job, Jobs};
@@ -24,11 +28,19 @@ impl View<'_> {
     pub(crate) fn status(&self, id: JobId) -> Result<JobStatus, Rejection> {
         let job = self.jobs.job(id)?;
         Ok(JobStatus {
-            counters: job.counters.clone(),
+            counters: counters(job),
             failed: job.failed.iter().filter_map(|id| describe(job, *id)).collect(),
             cause: job.cause.and_then(|id| describe(job, id)),
             ..self.summary(job)
         })
+    }
+
+    pub(crate) fn holdings(&self, node: u64) -> Answer {
+        let attempts = self.jobs.running().filter(|(_, worker)| worker.node == node);
+        let shuffling = self.jobs.active().filter(|job| job.needs_map_output());
+        let maps = shuffling.flat_map(|job| job.winners(Kind::Map));
+        let map_outputs = maps.filter(|(_, worker)| worker.node == node).count() as u64;
+        Answer::Holdings { attempts: attempts.count() as u64, map_outputs }
     }
 
     fn summary(&self, job: &Job) -> JobStatus {
@@ -76,6 +88,15 @@ impl Jobs {
             tasks.flat_map(|next| (0..next.number).map(move |number| AttemptId { number, ..next }));
         Ok(ids.filter_map(|id| describe(job, id)).collect())
     }
+}
+
+fn counters(job: &Job) -> Counters {
+    let mut counters = job.counters.clone();
+    let counts = LOCALITY_COUNTERS.into_iter().zip(job.phase(Kind::Map).by_distance);
+    for (name, count) in counts.filter(|(_, count)| *count > 0) {
+        counters.entry(JOB_COUNTERS.into()).or_default().insert(name.into(), count.into());
+    }
+    counters
 }
 
 fn describe(job: &Job, id: AttemptId) -> Option<AttemptStatus> {

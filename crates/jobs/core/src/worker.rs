@@ -7,12 +7,11 @@ use std::time::Duration;
 
 use quorate_contracts::Time;
 
-use crate::api::AttemptState;
+use crate::agenda::Agenda;
 use crate::command::{Command, Ending};
 use crate::driver::{Action, Event};
 use crate::heartbeat::{Heartbeat, Pace};
 use crate::ids::{AttemptId, JobId, Kind, WorkerId};
-use crate::machine::{Job, Jobs};
 use crate::shuffle::Shuffle;
 
 /// How long to wait for a proposal to be applied before resending it.
@@ -82,10 +81,10 @@ impl Worker {
         busy.count() as u32
     }
 
-    pub(crate) fn heartbeat(&self, now: Time, jobs: &Jobs) -> Heartbeat {
+    pub(crate) fn heartbeat(&self, now: Time, applied: u64) -> Heartbeat {
         let paces = self.attempts.iter().filter_map(|(id, stage)| Some((*id, stage.pace(now)?)));
         let (worker, slots) = (self.id, self.slots);
-        Heartbeat { worker, slots, applied: jobs.applied(), attempts: paces.collect() }
+        Heartbeat { worker, slots, applied, attempts: paces.collect() }
     }
 
     /// Schedules all unapplied reports to be resent after a leader change.
@@ -119,13 +118,14 @@ impl Worker {
                     Err(failure) => self.handle(now, id, Event::Ended(Ending::Failed(failure))),
                 }
             }
+            (Event::Deferred { node }, Stage::Fetching(shuffle)) => shuffle.defer(now, node),
             _ => {}
         }
     }
 
-    pub(crate) fn reconcile(&mut self, now: Time, jobs: &Jobs) {
+    pub(crate) fn reconcile(&mut self, now: Time, jobs: &impl Agenda) {
         self.disown_earlier_sessions(now, jobs);
-        jobs.active().for_each(|job| self.adopt(job));
+        self.adopt(jobs);
         self.advance(now, jobs);
         self.report(now, jobs);
         self.release(jobs);
@@ -133,7 +133,7 @@ impl Worker {
 
     /// Reports this node's earlier sessions as lost, because their attempts and map output did not
     /// survive the restart.
-    fn disown_earlier_sessions(&mut self, now: Time, jobs: &Jobs) {
+    fn disown_earlier_sessions(&mut self, now: Time, jobs: &impl Agenda) {
         let is_earlier = |it: &WorkerId| it.node == self.id.node && *it != self.id;
         if self.disown_at <= now
             && let Some(earlier) = jobs.workers().into_iter().find(is_earlier)
@@ -143,40 +143,43 @@ impl Worker {
         }
     }
 
-    fn adopt(&mut self, job: &Job) {
-        for (id, _) in job.running().filter(|(_, worker)| *worker == self.id) {
-            self.held.insert(job.id);
+    fn adopt(&mut self, jobs: &impl Agenda) {
+        for (id, _) in jobs.running().filter(|(_, worker)| *worker == self.id) {
+            self.held.insert(id.job);
             self.attempts.entry(id).or_insert_with(|| match id.kind {
-                Kind::Reduce => Stage::Fetching(Shuffle::new(job.phase(Kind::Map).total())),
+                Kind::Reduce => Stage::Fetching(Shuffle::new(id, self.id.node, jobs.maps(id))),
                 _ => Stage::Queued,
             });
         }
     }
 
-    fn advance(&mut self, now: Time, jobs: &Jobs) {
+    fn advance(&mut self, now: Time, jobs: &impl Agenda) {
         let mut busy = self.busy_slots();
         for (&id, stage) in &mut self.attempts {
-            let Some(job) = awaiting(jobs, id).filter(|job| job.wants(id)) else {
+            if jobs.wants(id) != Some(true) {
                 stop(id, stage, &mut self.actions);
                 continue;
-            };
+            }
             if let Stage::Fetching(shuffle) = stage {
-                shuffle.fetch(now, id, job, &mut self.actions);
+                shuffle.fetch(now, jobs, &mut self.actions);
                 if shuffle.is_complete() {
-                    shuffle.check_input(id, job.phase(Kind::Map).total());
+                    shuffle.check_input(jobs.maps(id));
                     *stage = Stage::Queued;
                 }
             }
-            if matches!(stage, Stage::Queued) && (busy < self.slots || !id.kind.takes_slot()) {
+            if matches!(stage, Stage::Queued)
+                && (busy < self.slots || !id.kind.takes_slot())
+                && let Some(assignment) = jobs.assignment(id)
+            {
                 busy += u32::from(id.kind.takes_slot());
                 *stage = Stage::Running { since: now, progress: 0.0, advanced: now };
-                self.actions.push(Action::Run(Box::new(job.assignment(id))));
+                self.actions.push(Action::Run(Box::new(assignment)));
             }
         }
     }
 
-    fn report(&mut self, now: Time, jobs: &Jobs) {
-        self.attempts.retain(|id, stage| stage.has_process() || awaiting(jobs, *id).is_some());
+    fn report(&mut self, now: Time, jobs: &impl Agenda) {
+        self.attempts.retain(|id, stage| stage.has_process() || jobs.wants(*id).is_some());
         for (id, stage) in &mut self.attempts {
             if let Stage::Ended { ending, report_at } = stage
                 && *report_at <= now
@@ -187,17 +190,11 @@ impl Worker {
         }
     }
 
-    fn release(&mut self, jobs: &Jobs) {
-        let is_over = |job: &JobId| {
-            jobs.active_job(*job).is_none() && self.attempts.keys().all(|id| id.job != *job)
-        };
+    fn release(&mut self, jobs: &impl Agenda) {
+        let is_over =
+            |job: &JobId| !jobs.is_active(*job) && self.attempts.keys().all(|id| id.job != *job);
         self.actions.extend(self.held.extract_if(.., is_over).map(Action::Release));
     }
-}
-
-/// The attempt's job, if the log has not yet recorded the end of the attempt.
-fn awaiting(jobs: &Jobs, id: AttemptId) -> Option<&Job> {
-    jobs.active_job(id.job).filter(|job| job.is(id, AttemptState::Running))
 }
 
 fn stop(id: AttemptId, stage: &mut Stage, actions: &mut Vec<Action>) {

@@ -1,4 +1,4 @@
-//! Connects the coordinator's Raft group to the HTTP handlers and to the worker's thread.
+//! Connects the coordinator's Raft group to the HTTP handlers, the worker's thread and the links.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -8,15 +8,16 @@ use quorate_contracts::GroupId;
 use quorate_jobs::{Answer, Call, Rejection, Reply, Request, Server};
 use quorate_node::ClientAdapter;
 use quorate_raft::Replica;
-use quorate_roster::Roster;
 use quorate_runtime::budget::Meter;
 use quorate_runtime::event_loop::RequestQueue;
 use quorate_runtime::groups::Inspect;
+use quorate_runtime::members::{Link, LinkEvent};
 use quorate_runtime::query::{PendingQuery, Query};
 use quorate_runtime::status::{GroupStatus, NodeStatus};
 use tokio::sync::{Mutex, oneshot};
 
 use super::budget::Meters;
+use super::links::decode;
 use super::status::Status;
 use super::worker::{Command, LogRequest, WorkerThread};
 
@@ -25,7 +26,7 @@ pub(super) const GROUP: GroupId = GroupId(6);
 
 type Caller = oneshot::Sender<Result<Answer, Rejection>>;
 
-/// A query from an HTTP handler.
+/// A query from an HTTP handler, or about a draining node.
 pub(super) enum JobsQuery {
     Call(Call, Caller),
     Log(LogRequest),
@@ -43,6 +44,8 @@ pub(super) struct Room {
 
 pub(super) struct JobsAdapter {
     queue: RequestQueue<Request>,
+    link: Link,
+    link_events: RequestQueue<LinkEvent>,
     worker: Rc<WorkerThread>,
     slots: Option<u32>,
     callers: BTreeMap<u64, Caller>,
@@ -54,6 +57,7 @@ pub(super) struct JobsAdapter {
 impl JobsAdapter {
     pub(super) fn new(
         queue: RequestQueue<Request>,
+        (link, link_events): (Link, RequestQueue<LinkEvent>),
         worker: Rc<WorkerThread>,
         slots: Option<u32>,
         meters: Meters,
@@ -61,6 +65,8 @@ impl JobsAdapter {
         let room = Room { memory: meters.requests, listing: Arc::default() };
         Self {
             queue,
+            link,
+            link_events,
             worker,
             slots,
             callers: BTreeMap::new(),
@@ -74,6 +80,8 @@ impl JobsAdapter {
 impl ClientAdapter<Server> for JobsAdapter {
     fn requests(&mut self, requests: &mut Vec<Request>) {
         requests.extend(self.queue.take());
+        let inputs = self.link_events.take().into_iter().map(|event| decode(&self.link, event));
+        requests.extend(inputs.map(|(node, input)| Request::Link(node, input)));
     }
 
     fn reply(&mut self, reply: Reply) {
@@ -85,11 +93,8 @@ impl ClientAdapter<Server> for JobsAdapter {
                 _ = self.callers.remove(&call).map(|it| it.send(answer));
             }
             Reply::Action(action) => self.worker.send(Command::Act(action)),
+            Reply::Send(node, update) => _ = self.link.send(node, &*update),
         }
-    }
-
-    fn members(&mut self, roster: &Roster) {
-        self.worker.set_members(roster);
     }
 }
 
@@ -113,8 +118,9 @@ impl Inspect<Server> for JobsAdapter {
     fn query(&mut self, _: &Replica<Server>, pending: PendingQuery) {
         let Query::Own(query) = pending.query else { return };
         let Ok(query) = query.downcast::<JobsQuery>() else { return };
+        let is_internal = matches!(*query, JobsQuery::Call(Call::Holdings(_), _));
         match *query {
-            _ if self.slots.is_none() => {}
+            _ if self.slots.is_none() && !is_internal => {}
             JobsQuery::Call(call, caller) => {
                 self.calls += 1;
                 self.callers.insert(self.calls, caller);

@@ -7,6 +7,7 @@
 //! | `service` | starts the group |
 //! | `routes` | the HTTP API, and who may use it |
 //! | `adapter` | connects the routes and the worker to `quorate_jobs::Server` |
+//! | `remote`, `links` | the service on a node without Raft state; the links' messages |
 //! | `worker/` | task processes, their limits and files, and the transfer of map output |
 //! | `sandbox` | confinement of task processes |
 //! | `status` | status and metrics |
@@ -15,6 +16,8 @@
 mod adapter;
 mod budget;
 mod config;
+mod links;
+mod remote;
 mod routes;
 mod sandbox;
 mod service;

@@ -23,6 +23,7 @@ use quorate_runtime::config::{Caller, Role};
 use quorate_runtime::query::Query;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
+use serde_json::Value;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
@@ -116,7 +117,10 @@ impl Client {
         query: impl FnOnce(oneshot::Sender<T>) -> JobsQuery,
     ) -> Result<T, Error> {
         let (answer, answered) = oneshot::channel();
-        self.node.query(GROUP, Query::own(query(answer))).await.map_err(|_| Rejection::Unknown)?;
+        let refusal = self.node.query(GROUP, Query::own(query(answer))).await;
+        if let Some(Value::String(cause)) = refusal.map_err(|_| Rejection::Unknown)? {
+            return Err(Error(StatusCode::MISDIRECTED_REQUEST, cause));
+        }
         if let Ok(answer) = answered.await {
             return Ok(answer);
         }
@@ -159,6 +163,7 @@ impl Client {
             Answer::Job(job) => serde_json::to_string(&job),
             Answer::Jobs(jobs) => serde_json::to_string(&jobs),
             Answer::Attempts(attempts) => serde_json::to_string(&attempts),
+            Answer::Holdings { .. } => return Err(Rejection::Unknown.into()),
         };
         let json = json.unwrap_or_default();
         // A refusal would say that the write had no effect.
@@ -197,6 +202,7 @@ fn redact(answer: &mut Answer) {
         Answer::Attempts(all) => {
             all.iter_mut().for_each(|it| (it.input, it.failure) = Default::default())
         }
+        Answer::Holdings { .. } => {}
     }
 }
 

@@ -5,19 +5,26 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use quorate_admin::{Page, Web};
-use quorate_jobs::{Jobs, Request, Server};
+use quorate_contracts::NodeId;
+use quorate_jobs::{Answer, Call, Jobs, RemoteWorker, Request, Server};
 use quorate_runtime::budget::Weights;
 use quorate_runtime::catalog::Descriptor;
 use quorate_runtime::config::{ConfigError, NodeConfig, units};
 use quorate_runtime::error::ServeError;
+use quorate_runtime::groups::Inbox;
 use quorate_runtime::level::BOUNDED_WORK;
 use quorate_runtime::os::random_u64;
-use quorate_runtime::service::{NodeService, OpenContext, Running, Start, StartContext};
+use quorate_runtime::query::Query;
+use quorate_runtime::service::{
+    Holding, LocalFuture, NodeService, OpenContext, Running, Start, StartContext,
+};
+use tokio::sync::oneshot;
+use tokio::task::spawn_local;
 
-use super::adapter::{GROUP, JobsAdapter};
+use super::adapter::{GROUP, JobsAdapter, JobsQuery};
 use super::budget::{Limits, Meters, TASK_MEMORY_BYTES_MIN};
-use super::routes;
 use super::worker::{Command, LANE, Setup, WorkerThread};
+use super::{links, remote, routes};
 use crate::{Config, Status};
 
 const SLOTS_MAX: u32 = 1_024;
@@ -25,6 +32,7 @@ const SLOTS_MAX: u32 = 1_024;
 /// The fixed facts about the service.
 pub const DESCRIPTOR: Descriptor = Descriptor {
     weights: Weights { memory: 5, more_memory: 20, descriptors: 4, disk: 15 },
+    runs_on_workers: true,
     ..Descriptor::new::<Status>("jobs")
 };
 
@@ -76,7 +84,7 @@ impl NodeService for Config {
 }
 
 fn start(node: &mut StartContext<'_>, config: &Config) -> Result<Box<dyn Running>, ServeError> {
-    let (queue, session) = (node.inbox.requests(GROUP), random_u64()?);
+    let session = random_u64()?;
     let limits = Limits::new(config, node.budgets.share(DESCRIPTOR.name));
     let (slots, meters) = (limits.slots, Meters::new(node.budgets, DESCRIPTOR.name, &limits));
     if config.slots > Some(slots) {
@@ -85,26 +93,58 @@ fn start(node: &mut StartContext<'_>, config: &Config) -> Result<Box<dyn Running
             "not all `slots` of `[jobs]` fit in the service's share; see `[budget.jobs]`"
         );
     }
-    let (level, requests) = (node.level.clone(), queue.clone());
-    tokio::task::spawn_local(async move {
-        level.reached(BOUNDED_WORK).await;
-        requests.push(Request::LimitMemory(limits.state_memory_bytes));
-    });
     let setup = Setup::new(node, config.clone(), limits, &meters, session)?;
-    let worker = Rc::new(WorkerThread::new(setup, queue.clone()));
-    let for_lane = worker.clone();
-    node.open_lane(LANE, move |_, channel| for_lane.send(Command::Serve(Box::new(channel))));
     let worker_timeout = Duration::from_millis(config.worker_timeout_ms);
-    let server =
-        Server::new(quorate_jobs::Config { node: node.node(), session, slots, worker_timeout });
-    node.groups.host(
-        (GROUP, None),
-        (Jobs::default(), server),
-        JobsAdapter::new(queue, worker, config.slots.and(Some(slots)), meters),
-    )?;
-    Ok(Box::new(RunningJobs))
+    let settings = quorate_jobs::Config { node: node.node(), session, slots, worker_timeout };
+    let slots = config.slots.and(Some(slots));
+    let worker = if node.is_worker() {
+        remote::start(node, RemoteWorker::new(settings), setup, slots)
+    } else {
+        host(node, Server::new(settings), setup, slots, meters)?
+    };
+    node.open_lane(LANE, move |_, channel| worker.send(Command::Serve(Box::new(channel))));
+    Ok(Box::new(RunningJobs(node.inbox.clone())))
 }
 
-struct RunningJobs;
+/// Starts a member's replica of the coordinator.
+fn host(
+    node: &mut StartContext<'_>,
+    server: Server,
+    setup: Setup,
+    slots: Option<u32>,
+    meters: Meters,
+) -> Result<Rc<WorkerThread>, ServeError> {
+    let (queue, link_events) = (node.inbox.requests(GROUP), node.inbox.requests(GROUP));
+    let (level, requests, limit) = (node.level.clone(), queue.clone(), meters.state.limit());
+    spawn_local(async move {
+        level.reached(BOUNDED_WORK).await;
+        requests.push(Request::LimitMemory(limit));
+    });
+    spawn_local(links::follow_table(node.placement.clone(), queue.clone()));
+    let for_link = link_events.clone();
+    let link = node.open_link(GROUP, move |event| for_link.push(event));
+    let worker = Rc::new(WorkerThread::new(setup, queue.clone()));
+    let adapter = JobsAdapter::new(queue, (link, link_events), worker.clone(), slots, meters);
+    node.groups.host((GROUP, None), (Jobs::default(), server), adapter)?;
+    Ok(worker)
+}
 
-impl Running for RunningJobs {}
+struct RunningJobs(Inbox);
+
+impl Running for RunningJobs {
+    fn holdings(&self, node: NodeId) -> LocalFuture<'_, Vec<Holding>> {
+        Box::pin(async move {
+            let (caller, answer) = oneshot::channel();
+            self.0.query(GROUP, Query::own(JobsQuery::Call(Call::Holdings(node.0), caller))).await;
+            let counts = match answer.await {
+                Ok(Ok(Answer::Holdings { attempts, map_outputs })) => Some((attempts, map_outputs)),
+                _ => None,
+            };
+            let (attempts, map_outputs) = counts.unzip();
+            vec![
+                Holding { what: "task attempts", count: attempts },
+                Holding { what: "map outputs", count: map_outputs },
+            ]
+        })
+    }
+}

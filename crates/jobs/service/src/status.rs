@@ -11,7 +11,7 @@ pub struct Status {
     pub slots: Option<u32>,
     /// The number of slots that are running a task process.
     pub busy_slots: u32,
-    /// The number of unfinished jobs.
+    /// The number of unfinished jobs. A worker reports 0 for this and the following totals.
     pub running: u64,
     /// The total number of jobs submitted.
     pub submitted: u64,

@@ -82,6 +82,7 @@ fn run(scenario: &str, seed: u64, nodes: Option<u64>) -> Result<Summary, Box<Rep
         files::WORKERS => files::run_with_workers(seed, &options),
         kv::NAME => kv::run(seed, &options),
         jobs::NAME => jobs::run(seed, &options),
+        jobs::ON_WORKERS => jobs::run_on_workers(seed, &options),
         raft::NAME => raft::run_over(nodes, seed, &options),
         roster::NAME => roster::run(seed, &options),
         roster::UPGRADE => roster::run_upgrade(seed, &options),

@@ -33,6 +33,9 @@ pub(crate) struct Job {
     /// The tasks, grouped by kind. Snapshots store each task as a separate item.
     #[serde(skip)]
     pub(super) phases: [Phase; 4],
+    /// The map attempts that have won or lost their output in the command that is being applied.
+    #[serde(skip)]
+    pub(super) changed_outputs: Vec<AttemptId>,
 }
 
 impl Job {
@@ -100,6 +103,11 @@ impl Job {
         Kind::ALL.into_iter().flat_map(move |kind| {
             self.phase(kind).running.iter().flat_map(move |task| self.runs(kind, *task))
         })
+    }
+
+    /// Whether the job needs map output that is stored on its workers.
+    pub(crate) fn needs_map_output(&self) -> bool {
+        self.spec.reduces > 0 && self.state == JobState::Running
     }
 
     /// The kind of task that writes the job's output.

@@ -9,8 +9,7 @@ mod task;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::convert::Infallible;
+use std::collections::{BTreeMap, VecDeque};
 use std::io::Read;
 use std::rc::Rc;
 
@@ -18,7 +17,7 @@ use quorate_contracts::{BadSnapshot, LogIndex, PendingDigest, Progress, Random, 
 
 use crate::api::{JobSpec, JobState};
 use crate::command::{Command, Rejection};
-use crate::ids::{JobId, WorkerId};
+use crate::ids::{AttemptId, JobId};
 use crate::limits::{ACTIVE_MAX, HISTORY_JOBS_MAX, HISTORY_TASKS_MAX};
 pub(crate) use job::Job;
 use snapshot::{Reader, Totals, Writer};
@@ -32,6 +31,8 @@ pub struct Jobs {
     active: BTreeMap<JobId, Rc<Job>>,
     /// Finished jobs, in the order in which they ended.
     history: VecDeque<Rc<Job>>,
+    /// The events of the command that is being applied.
+    changed_outputs: Vec<AttemptId>,
     writer: Writer,
     reader: Reader,
 }
@@ -78,9 +79,9 @@ impl Jobs {
         self.all().find(|job| job.id == id).ok_or(Rejection::NoJob(id))
     }
 
-    /// The workers on which running jobs depend.
-    pub(crate) fn workers(&self) -> BTreeSet<WorkerId> {
-        self.active().flat_map(|job| &job.workers).copied().collect()
+    /// The number of tasks with a running attempt.
+    pub(crate) fn running_tasks(&self) -> usize {
+        self.active().flat_map(|job| &job.phases).map(|phase| phase.running.len()).sum()
     }
 
     fn execute(&mut self, now: i64, command: Command) -> Option<Result<JobId, Rejection>> {
@@ -136,6 +137,7 @@ impl Jobs {
         let job = Rc::make_mut(&mut shared);
         job.clock_ms = job.elapsed_ms(now);
         change(job);
+        self.changed_outputs.extend(std::mem::take(&mut job.changed_outputs));
         if job.state.has_ended() {
             job.spec.definition = String::new();
             self.totals.failed += u64::from(job.state == JobState::Failed);
@@ -163,12 +165,20 @@ impl Jobs {
 impl StateMachine for Jobs {
     /// The id of the job affected by a client's command.
     type Outcome = Option<Result<JobId, Rejection>>;
-    type Event = Infallible;
+    /// A map attempt that has won or has lost its output.
+    type Event = AttemptId;
 
-    fn apply(&mut self, at: LogIndex, command: &[u8], _: &mut Vec<Infallible>) -> Self::Outcome {
+    fn apply(
+        &mut self,
+        at: LogIndex,
+        command: &[u8],
+        events: &mut Vec<AttemptId>,
+    ) -> Self::Outcome {
         self.totals.applied = at.0;
         let (now, command) = Command::decode(command)?;
-        self.execute(now, command)
+        let outcome = self.execute(now, command);
+        events.append(&mut self.changed_outputs);
+        outcome
     }
 
     /// Hashes only a summary of each job, so the cost does not depend on the number of tasks.

@@ -19,6 +19,8 @@ pub(crate) struct Phase {
     pub(crate) won: u32,
     /// The total running time of the winning attempts.
     pub(crate) won_ms: u64,
+    /// The number of attempts on a node that stores their split, in its rack, and elsewhere.
+    pub(crate) by_distance: [u32; 3],
     /// The estimated memory of the tasks.
     pub(super) memory_bytes: u64,
 }
@@ -56,6 +58,7 @@ impl Phase {
     fn index(&mut self, number: u32) {
         let task = &self.tasks[number as usize];
         self.memory_bytes += task.memory_bytes();
+        task.distances().for_each(|distance| self.by_distance[distance] += 1);
         if task.is_pending() {
             self.pending.insert(number);
             self.local.extend(task.split.nodes.iter().map(|node| (*node, number)));
@@ -72,6 +75,7 @@ impl Phase {
     fn unindex(&mut self, number: u32) {
         let task = &self.tasks[number as usize];
         self.memory_bytes -= task.memory_bytes();
+        task.distances().for_each(|distance| self.by_distance[distance] -= 1);
         self.pending.remove(&number);
         self.running.remove(&number);
         for node in &task.split.nodes {

@@ -30,7 +30,7 @@ impl Job {
         job
     }
 
-    pub(super) fn start(&mut self, Start { id, worker }: Start) {
+    pub(super) fn start(&mut self, Start { id, worker, is_rack_local }: Start) {
         if !self.may_start(id) {
             return;
         }
@@ -42,6 +42,7 @@ impl Job {
                 worker,
                 state: AttemptState::Running,
                 is_backup: task.has(AttemptState::Running),
+                is_rack_local,
                 started_ms,
                 ended_ms: None,
                 ran_ms: 0,
@@ -171,6 +172,9 @@ impl Job {
             attempt.state = state;
             attempt.ended_ms.get_or_insert(now);
         });
+        if id.kind == Kind::Map && matches!(state, AttemptState::Won | AttemptState::OutputLost) {
+            self.changed_outputs.push(id);
+        }
     }
 
     fn node_of(&self, id: AttemptId) -> u64 {
@@ -203,7 +207,9 @@ mod tests {
         let mut job =
             Job::new(1, JobSpec { splits: vec![Split::default(); 2], ..JobSpec::default() }, 0);
         let worker = WorkerId { node: 1, session: 7 };
-        (0..2).for_each(|number| job.start(Start { id: job.name(Kind::Map, 0, number), worker }));
+        for number in 0..2 {
+            job.start(Start { id: job.name(Kind::Map, 0, number), worker, is_rack_local: false });
+        }
         job.win(job.name(Kind::Map, 0, 0), &Counters::new(), 5);
         job
     }

@@ -22,6 +22,9 @@ pub(crate) struct Attempt {
     pub(crate) worker: WorkerId,
     pub(crate) state: AttemptState,
     pub(crate) is_backup: bool,
+    /// Whether the split is on another node of the worker's rack.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_rack_local: bool,
     /// When the attempt started, in milliseconds after the job's submission.
     pub(crate) started_ms: u64,
     pub(crate) ended_ms: Option<u64>,
@@ -46,6 +49,16 @@ impl Task {
 
     pub(crate) fn is_pending(&self) -> bool {
         !self.has(AttemptState::Won) && !self.has(AttemptState::Running)
+    }
+
+    /// How far each attempt is from the task's split: 0 on a node that stores it, 1 in such a node's
+    /// rack, and 2 elsewhere. A split that no node stores has no distance.
+    pub(super) fn distances(&self) -> impl Iterator<Item = usize> {
+        let attempts = self.attempts.iter().filter(|_| !self.split.nodes.is_empty());
+        attempts.map(|it| match self.split.nodes.contains(&it.worker.node) {
+            true => 0,
+            false => 2 - usize::from(it.is_rack_local),
+        })
     }
 
     /// The number of times that the task failed or lost its output on a node.

@@ -6,7 +6,7 @@ use quorate_contracts::{NodeId, RequestId};
 use super::*;
 use crate::api::{Counters, Split, TaskFailure};
 use crate::command::{Ending, Start, is_submission, stamp};
-use crate::ids::{AttemptId, Kind};
+use crate::ids::{AttemptId, Kind, WorkerId};
 use crate::limits::{ATTEMPTS_MAX, COUNTERS_MAX, REDUCES_MAX, STDERR_BYTES_MAX};
 
 fn spec(name: &str, maps: usize, reduces: u32) -> JobSpec {
@@ -42,7 +42,8 @@ impl Jobs {
     }
 
     fn start(&mut self, id: &str, node: u64) {
-        self.log(Command::Start(vec![Start { id: id.parse().unwrap(), worker: worker(node) }]));
+        let (id, worker) = (id.parse().unwrap(), worker(node));
+        self.log(Command::Start(vec![Start { id, worker, is_rack_local: false }]));
     }
 
     fn end(&mut self, id: &str, ending: Ending) {
@@ -205,7 +206,7 @@ fn random_command(random: &mut Random) -> Command {
         8..12 => Command::End(id, Ending::BadSegment(AttemptId { kind: Kind::Map, ..id })),
         12..25 => Command::End(id, failed(Some(draw(2)))),
         25..60 => Command::End(id, done()),
-        _ => Command::Start(vec![Start { id, worker: worker(draw(3)) }]),
+        _ => Command::Start(vec![Start { id, worker: worker(draw(3)), is_rack_local: false }]),
     }
 }
 
@@ -230,6 +231,22 @@ fn a_snapshot_is_unaffected_by_commands_applied_after_it_starts() {
         );
         let cut = random.below(bytes.len() as u64) as usize;
         assert!(Jobs::restore(&mut &bytes[..cut]).is_err(), "seed {seed}");
+    }
+}
+
+/// The second attempt is in the format of level 3, which marks attempts in their split's rack.
+#[test]
+fn attempts_are_counted_by_their_distance_from_the_split() {
+    let mut jobs = Jobs::with(spec("a", 3, 0));
+    let json = r#"{"Start":[{"id":"1-map-0.0","worker":{"node":1,"session":7}},
+        {"id":"1-map-1.0","worker":{"node":2,"session":7},"is_rack_local":true},
+        {"id":"1-map-2.0","worker":{"node":3,"session":7}}]}"#;
+    jobs.apply(LogIndex(2), &[&[1][..], &[0; 8], json.as_bytes()].concat(), &mut Vec::new());
+    jobs.run("1-map-2.1", 1, done());
+    jobs.begin_snapshot();
+    let restored = Jobs::restore(&mut &jobs.finish_snapshot()[..]).unwrap();
+    for jobs in [jobs, restored] {
+        assert_eq!(jobs.job(1).unwrap().phase(Kind::Map).by_distance, [2, 1, 1]);
     }
 }
 

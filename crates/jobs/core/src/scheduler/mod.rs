@@ -3,18 +3,25 @@
 
 mod backups;
 mod placement;
+mod search;
+mod topology;
 
 use std::time::Duration;
 
 use quorate_contracts::Time;
 
+use crate::agenda::Agenda;
 use crate::command::Command;
 use crate::heartbeat::Workers;
 use crate::machine::Jobs;
+pub use topology::NodeInfo;
+pub(crate) use topology::Topology;
 
 /// How long the scheduler waits for heartbeats from all workers before starting the first attempts.
 /// Otherwise the first worker to report would get all map tasks, regardless of data locality.
 const GATHER: Duration = Duration::from_millis(30);
+/// The maximum number of workers that one decision declares lost. Each loss visits all map tasks.
+const LOSSES_MAX: usize = 16;
 
 /// The scheduler, which exists only while this node is the leader and jobs are running.
 pub(crate) struct Scheduler {
@@ -41,22 +48,22 @@ impl Scheduler {
         self.last_run = now;
     }
 
-    /// The next command, if there is anything to do.
+    /// The next commands, if there is anything to do. `nodes` is the number of nodes that may send
+    /// heartbeats.
     pub(crate) fn decide(
         &self,
         now: Time,
         jobs: &Jobs,
-        workers: &Workers,
-        members: usize,
-    ) -> Option<Command> {
+        (workers, topology): (&Workers, &Topology),
+        nodes: usize,
+    ) -> Vec<Command> {
         let is_silent = |node| now.since(workers.heard_at(node).max(self.since)) >= workers.timeout;
-        if let Some(lost) = jobs.workers().into_iter().find(|worker| is_silent(worker.node)) {
-            return Some(Command::LoseWorker(lost));
+        let lost = jobs.workers().into_iter().filter(|worker| is_silent(worker.node));
+        let lost: Vec<_> = lost.take(LOSSES_MAX).map(Command::LoseWorker).collect();
+        if !lost.is_empty() || (now < self.since + GATHER && workers.live(now).count() < nodes) {
+            return lost;
         }
-        if now < self.since + GATHER && workers.live(now).count() < members {
-            return None;
-        }
-        let starts = placement::place(now, jobs, workers);
-        (!starts.is_empty()).then_some(Command::Start(starts))
+        let starts = placement::place(now, jobs, workers, topology);
+        Vec::from_iter((!starts.is_empty()).then_some(Command::Start(starts)))
     }
 }

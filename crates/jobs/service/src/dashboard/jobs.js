@@ -8,6 +8,7 @@ import { byId, clock, draw, fillTable, make, say, span, whole } from "./dom.js";
  *   input: string, failure: { message: string, stderr: string } | null }} Attempt
  * @typedef {{ id: number, name: string, user: string, output: string, state: string, submitted_ms: number, elapsed_ms: number, maps: Tasks,
  *   reduces: Tasks, counters: Record<string, Record<string, number>>, cause: Attempt | null }} Job
+ * @typedef {{ rows: Attempt[][], setbacks: number, longest_ms: number }} NodeRows
  * @typedef {{ nodes: { jobs?: { slots: number | null, busy_slots: number, running: number, submitted: number } }[] }} Cluster
  */
 
@@ -17,7 +18,11 @@ const TONES = { succeeded: "good", failed: "bad", aborting: "warn", killed: "war
 const COLOURS = {
   map: "--t0", reduce: "--t2", "run again": "--line0", backup: "--line3", "output lost": "--t1", "failed or lost": "--bad", stopped: "--line", "commit, cleanup": "--soft",
 };
-const [WIDTH, LEFT, TOP, ROW] = [1100, 40, 30, 22];
+const [WIDTH, LEFT, TOP, ROW] = [1100, 48, 30, 22];
+/** A timeline with more rows shows only the nodes that need attention most. */
+const ROWS_MAX = 32;
+const SETBACKS = ["failed", "lost", "output_lost"];
+const LOCALITY = [["Data-local map tasks", "on a node with their input"], ["Rack-local map tasks", "in its rack"], ["Other local map tasks", "elsewhere"]];
 /** @type {[string, (job: Job) => string | Node, string?][]} */
 const COLUMNS = [
   ["Job", ({ id }) => make("a", { href: "#jobs", text: `Job ${id}`, click: () => choose(id) })],
@@ -27,8 +32,8 @@ const COLUMNS = [
   ["Submitted", (job) => clock(job.submitted_ms), "right"], ["Time", (job) => span(job.elapsed_ms), "right"], ["Output", ({ output }) => output],
 ];
 
-/** The selected job (0 means the newest), and the content currently shown. */
-const shown = { id: 0, list: "", job: "", nextLoad: 0 };
+/** The selected job (0 means the newest), whether to draw all nodes, and the content currently shown. */
+const shown = { id: 0, hasAllNodes: false, list: "", job: "", nextLoad: 0 };
 
 /** @param {Cluster} cluster */
 export function summarize({ nodes }) {
@@ -36,8 +41,8 @@ export function summarize({ nodes }) {
   if (on.length === 0) return { state: "off", text: "Jobs are off.", next: "Set slots in the [jobs] table of each node." };
   const slots = on.reduce((sum, node) => sum + (node.slots ?? 0), 0);
   const busy = on.reduce((sum, node) => sum + node.busy_slots, 0);
-  const running = Math.max(...on.map((node) => node.running));
-  if (on.every((node) => node.submitted === 0)) return { state: "unused", text: "No job has run yet.", next: "Start one with quorate mr run." };
+  const running = Math.max(...nodes.map(({ jobs }) => jobs?.running ?? 0));
+  if (nodes.every(({ jobs }) => !jobs?.submitted)) return { state: "unused", text: "No job has run yet.", next: "Start one with quorate mr run." };
   if (running === 0) return { state: "healthy", text: "No job is running." };
   if (slots === 0) return { state: "failing", text: "Jobs are waiting for a worker.", next: "Start a node that has slots." };
   return { state: "busy", text: `${running === 1 ? "One job uses" : `${running} jobs use`} ${busy} of ${slots} slots.` };
@@ -96,11 +101,37 @@ function showJob(attempts, job) {
   say(byId("jobs-facts"), `${fraction(job.maps)} maps and ${fraction(job.reduces)} reduces in ${span(job.elapsed_ms)}; ${job.state}. Each bar is an attempt, and links to its log.`);
   const failure = job.cause ? [make("p", { text: describe(job.cause) }), make("pre", { class: "scroll", text: job.cause.failure?.stderr ?? "" })] : [];
   byId("jobs-failure")?.replaceChildren(...failure);
-  byId("jobs-timeline")?.replaceChildren(timeline(job, attempts));
+  const nodes = nodesOf(job, attempts);
+  say(byId("jobs-spread"), spread(job, attempts, nodes.length));
+  showTimeline(job, nodes);
   const counters = Object.entries(job.counters).flatMap(([group, all]) => Object.entries(all).map(([name, value]) => [group, name, whole(value)]));
   /** @type {[string, (row: string[]) => string, string?][]} */
   const columns = [["Group", (row) => row[0]], ["Counter", (row) => row[1]], ["Value", (row) => row[2], "right"]];
   fillTable(byId("jobs-counters"), columns, counters, "There are no counters.");
+}
+
+/** Summarizes where the attempts ran, and how many went wrong. @param {Job} job @param {Attempt[]} attempts @param {number} nodes */
+function spread(job, attempts, nodes) {
+  const setbacks = SETBACKS.map((state) => /** @type {const} */ ([attempts.filter((it) => it.state === state).length, state.replace("_", " ")]));
+  const maps = LOCALITY.map(([name, where]) => /** @type {const} */ ([job.counters["Job Counters"]?.[name] ?? 0, where]));
+  const [wrong, near] = [setbacks, maps].map((counts) => counts.filter(([count]) => count > 0).map(([count, what]) => `${whole(count)} ${what}`).join(", "));
+  return `${whole(attempts.length)} attempts on ${nodes === 1 ? "one node" : `${whole(nodes)} nodes`}${wrong && `: ${wrong}`}.${near && ` Maps ran: ${near}.`}`;
+}
+
+/** @param {Job} job @param {NodeRows[]} nodes */
+function showTimeline(job, nodes) {
+  const ranked = [...nodes].sort((a, b) => b.setbacks - a.setbacks || b.longest_ms - a.longest_ms);
+  let room = ROWS_MAX;
+  const worst = ranked.filter(({ rows }, at) => (room -= rows.length) >= 0 || at === 0);
+  const toggle = () => {
+    shown.hasAllNodes = !shown.hasAllNodes;
+    showTimeline(job, nodes);
+  };
+  const note = shown.hasAllNodes ? "" : `${worst.length} of ${whole(nodes.length)} nodes: first those with failed or lost attempts, then those with the longest attempts. `;
+  const link = make("a", { href: "#jobs", text: shown.hasAllNodes ? "Show fewer nodes" : "Show all nodes", click: toggle });
+  const isPartial = worst.length < nodes.length;
+  byId("jobs-selection")?.replaceChildren(...(isPartial ? [note, link] : []));
+  byId("jobs-timeline")?.replaceChildren(timeline(job, (isPartial && !shown.hasAllNodes ? worst : nodes).flatMap(({ rows }) => rows)));
 }
 
 /** @param {Attempt} attempt */
@@ -117,16 +148,20 @@ function category({ id, state, is_backup }) {
   return kind in COLOURS ? kind : "commit, cleanup";
 }
 
-/** Puts each attempt into its node's first free row. @param {Attempt[]} attempts */
-function rowsOf(attempts) {
-  /** @type {Attempt[][]} */
-  const rows = [];
+/** Puts each attempt into its node's first free row. @param {Job} job @param {Attempt[]} attempts */
+function nodesOf(job, attempts) {
+  /** @type {Map<number, NodeRows>} */
+  const nodes = new Map();
   for (const attempt of [...attempts].sort((a, b) => a.node - b.node || a.started_ms - b.started_ms)) {
-    const free = rows.find((row) => row[0].node === attempt.node && (row.at(-1)?.ended_ms ?? Infinity) <= attempt.started_ms);
+    const node = nodes.get(attempt.node) ?? { rows: [], setbacks: 0, longest_ms: 0 };
+    const free = node.rows.find((row) => (row.at(-1)?.ended_ms ?? Infinity) <= attempt.started_ms);
     if (free) free.push(attempt);
-    else rows.push([attempt]);
+    else node.rows.push([attempt]);
+    node.setbacks += Number(SETBACKS.includes(attempt.state));
+    node.longest_ms = Math.max(node.longest_ms, (attempt.ended_ms ?? job.elapsed_ms) - attempt.started_ms);
+    nodes.set(attempt.node, node);
   }
-  return rows;
+  return [...nodes.values()];
 }
 
 /** @param {number} x @param {number} y @param {string} text */
@@ -134,9 +169,8 @@ function label(x, y, text, anchor = "start") {
   return draw("text", { x, y, text, fill: "var(--soft)", "font-size": 12, "text-anchor": anchor });
 }
 
-/** @param {Job} job @param {Attempt[]} attempts */
-function timeline(job, attempts) {
-  const rows = rowsOf(attempts);
+/** @param {Job} job @param {Attempt[][]} rows */
+function timeline(job, rows) {
   const [end, bottom] = [Math.max(job.elapsed_ms, 10), TOP + rows.length * ROW];
   const x = (/** @type {number} */ ms) => LEFT + (ms / end) * (WIDTH - 2 * LEFT);
   const picture = draw("svg", { viewBox: `0 0 ${WIDTH} ${bottom + 24}`, role: "group", "aria-label": "Attempts by node and time" });

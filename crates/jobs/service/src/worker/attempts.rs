@@ -75,6 +75,7 @@ impl Attempts {
         let mut segments = Vec::new();
         match fetch_segments(&self.setup, reduce, (node, maps), &mut segments).await {
             Err(FetchError::Here(cause)) => return self.report(reduce, failed(cause)),
+            Err(FetchError::Busy) => return self.report(reduce, Event::Deferred { node }),
             Err(FetchError::Source(error)) => {
                 tracing::info!(%reduce, node, %error, "cannot fetch map output")
             }

@@ -23,10 +23,9 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use quorate_jobs::{Action, AttemptId, Request};
-use quorate_roster::Roster;
 use quorate_runtime::event_loop::{RequestQueue, spawn_thread};
 use quorate_runtime::net::Detached;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::task::spawn_local;
 
 use attempts::Attempts;
@@ -59,10 +58,6 @@ pub(super) struct WorkerThread {
 impl WorkerThread {
     pub(super) fn new(setup: Setup, queue: RequestQueue<Request>) -> Self {
         Self { setup: Arc::new(setup), queue, commands: OnceCell::new() }
-    }
-
-    pub(super) fn set_members(&self, roster: &Roster) {
-        self.setup.roster.send_replace(roster.clone());
     }
 
     /// Sends a work item to the thread. If the thread could not be started, task attempts fail on
@@ -114,12 +109,13 @@ async fn work(
         );
     }
     let attempts = Rc::new(Attempts::new(setup.clone(), events));
+    let turns = Rc::new(Semaphore::new(transfer::SERVED_MAX));
     while let Some(command) = commands.recv().await {
-        let setup = setup.clone();
+        let (setup, turns) = (setup.clone(), turns.clone());
         match command {
             Command::Act(action) => attempts.act(action),
             Command::Serve(channel) => drop(spawn_local(async move {
-                if let Err(error) = transfer::serve(&setup, *channel).await {
+                if let Err(error) = transfer::serve(&setup, &turns, *channel).await {
                     tracing::debug!(%error, "did not send map output or a log");
                 }
             })),

@@ -4,13 +4,11 @@ use std::io;
 use std::sync::Arc;
 
 use quorate_contracts::NodeId;
-use quorate_roster::Roster;
 use quorate_runtime::error::ServeError;
-use quorate_runtime::members::{Connector, Lane};
+use quorate_runtime::members::{Connector, Lane, PlacementWatch};
 use quorate_runtime::net::Channel;
 use quorate_runtime::service::StartContext;
 use quorate_webhdfs::FileAccess;
-use tokio::sync::watch;
 
 use super::folders::Folders;
 use crate::budget::{Limits, Meters, TaskMemory};
@@ -31,7 +29,7 @@ pub(crate) struct Setup {
     /// before the Raft log starts refusing writes.
     pub(super) free_bytes_min: u64,
     pub(super) file_system: Option<Arc<dyn FileAccess>>,
-    pub(super) roster: watch::Sender<Roster>,
+    placement: PlacementWatch,
     connector: Connector,
 }
 
@@ -58,14 +56,14 @@ impl Setup {
             config,
             free_bytes_min: node.config.disk_reserve_bytes().saturating_add(120 << 20),
             file_system: node.exports.get().cloned(),
-            roster: watch::Sender::new(node.roster.clone()),
+            placement: node.placement.clone(),
             connector: node.connector(LANE),
         })
     }
 
     pub(super) async fn dial(&self, node: u64) -> io::Result<Channel> {
-        let address = self.roster.borrow().members.get(&NodeId(node)).map(|it| it.address.clone());
-        let address = address.ok_or_else(|| io::Error::other("it is not a member"))?;
+        let address = self.placement.borrow().addresses().remove(&NodeId(node));
+        let address = address.ok_or_else(|| io::Error::other("it is not in the cluster"))?;
         self.connector.connect(NodeId(node), &address).await
     }
 }

@@ -1,10 +1,11 @@
 //! Sends map output and logs between nodes, using one request per connection. The connections are
-//! authenticated and encrypted in the same way as all other connections between members. Map output
+//! authenticated and encrypted in the same way as all other connections between nodes. Map output
 //! carries its own checksums, which the reduce task verifies.
 //!
 //! ```text
 //! request   length 8 | JSON
 //! reply     (length 8 | bytes) for each item; the connection closes at the first that is missing
+//! busy      a length of all ones, in place of the reply
 //! ```
 
 use std::fs::{self, File};
@@ -18,6 +19,7 @@ use quorate_jobs::AttemptId;
 use quorate_jobs::task::Segment;
 use quorate_runtime::net::{Channel, Detached};
 use serde::{Deserialize, Serialize};
+use tokio::sync::Semaphore;
 use tokio::task::yield_now;
 use tokio::time::timeout;
 
@@ -29,10 +31,19 @@ const PIECE_BYTES: usize = 256 << 10;
 const MESSAGE_BYTES_MAX: u64 = 1 << 20;
 /// A transfer fails if it makes no progress for this long.
 const STALL: Duration = Duration::from_secs(5);
+/// The maximum number of reduce tasks to which a node sends map output at once.
+pub(super) const SERVED_MAX: usize = 16;
+const BUSY: u64 = u64::MAX;
 
 #[derive(Serialize, Deserialize)]
 enum TransferRequest {
-    Segments { partition: u32, maps: Vec<AttemptId> },
+    Segments {
+        partition: u32,
+        maps: Vec<AttemptId>,
+        /// Whether the sender understands the reply `BUSY`.
+        #[serde(default)]
+        may_defer: bool,
+    },
     Log(AttemptId),
 }
 
@@ -40,6 +51,8 @@ enum TransferRequest {
 pub(super) enum FetchError {
     Source(io::Error),
     Here(String),
+    /// The source is serving too many others.
+    Busy,
 }
 
 struct Connection {
@@ -105,11 +118,15 @@ fn pieces(length: u64) -> impl Iterator<Item = (u64, usize)> {
         .map(move |at| (at, (length - at).min(PIECE_BYTES as u64) as usize))
 }
 
-pub(super) async fn serve(setup: &Setup, channel: Detached) -> io::Result<()> {
+pub(super) async fn serve(setup: &Setup, turns: &Semaphore, channel: Detached) -> io::Result<()> {
     let mut connection = Connection { channel: channel.attach()?, buffer: BytesMut::new() };
     match serde_json::from_slice(&connection.read_message().await?)? {
         TransferRequest::Log(id) => connection.write_message(&setup.folders.read_log(id)?).await,
-        TransferRequest::Segments { partition, maps } => {
+        TransferRequest::Segments { partition, maps, may_defer } => {
+            let turn = turns.try_acquire();
+            if turn.is_err() && may_defer {
+                return connection.write(&BUSY.to_be_bytes()).await;
+            }
             let mut buffer = vec![0; PIECE_BYTES];
             for map in maps {
                 connection
@@ -136,7 +153,7 @@ pub(super) async fn fetch_segments(
     (node, maps): (u64, Vec<AttemptId>),
     out: &mut Vec<Segment>,
 ) -> Result<(), FetchError> {
-    use FetchError::{Here, Source};
+    use FetchError::{Busy, Here, Source};
     if node == setup.node {
         let mut found = maps.into_iter().map(|map| setup.folders.segment(map, reduce.task));
         return found.try_for_each(|segment| segment.map(|it| out.push(it))).map_err(Source);
@@ -146,10 +163,14 @@ pub(super) async fn fetch_segments(
     let path = folder.join(format!("from-{node}"));
     fs::create_dir_all(&folder).map_err(here)?;
     let mut file = File::options().create(true).append(true).open(&path).map_err(here)?;
-    let wanted = TransferRequest::Segments { partition: reduce.task, maps: maps.clone() };
+    let wanted =
+        TransferRequest::Segments { partition: reduce.task, maps: maps.clone(), may_defer: true };
     let mut connection = Connection::ask(setup, node, &wanted).await.map_err(Source)?;
     for map in maps {
         let length = connection.read(8).await.map_err(Source)?.get_u64();
+        if length == BUSY && out.is_empty() {
+            return Err(Busy);
+        }
         let offset = file.metadata().map_err(here)?.len();
         check_disk(setup, &folder, length).map_err(Here)?;
         for (at, count) in pieces(length) {

@@ -75,6 +75,8 @@ pub enum Sim {
     Together(Storm),
     /// Test that MapReduce jobs produce correct output and counters under faults
     Jobs(Storm),
+    /// Test the same with workers that hold no Raft state, and whose links and racks fail
+    JobsWorkers(Storm),
     /// Run the tests from MIT 6.824 lab 1 (MapReduce) and the experiments from the MapReduce paper
     JobsLab(Catalogue),
     /// Run the public tests from the MIT 6.824 Raft labs (2A to 2D) with their original limits
@@ -191,6 +193,7 @@ impl Sim {
             }
             Self::Together(storm) => storm.run(all_services::NAME, None, &all_services::run),
             Self::Jobs(storm) => storm.run(jobs::NAME, None, &jobs::run),
+            Self::JobsWorkers(storm) => storm.run(jobs::ON_WORKERS, None, &jobs::run_on_workers),
             Self::JobsLab(tests) => tests.run(jobs::labs::NAME, jobs::labs::CATALOGUE),
             Self::KvLab(tests) => tests.run(kv::labs::NAME, kv::labs::CATALOGUE),
             Self::Lab(tests) => tests.run(labs::NAME, labs::CATALOGUE),

@@ -7,11 +7,14 @@ use std::time::Duration;
 
 use quorate_contracts::{NodeId, Random, Time};
 use quorate_jobs::api::{AttemptState, AttemptStatus, JobSpec, JobState, JobStatus};
-use quorate_jobs::{Answer, Call, Config, JobId, Jobs, Kind, Rejection, Reply, Request, Server};
+use quorate_jobs::{
+    Answer, Call, Config, JobId, Jobs, Kind, NodeInfo, Rejection, Reply, Request, Server,
+};
 use quorate_sim::{World, WorldOptions};
 
 use super::hosts::{Host, Hosts};
 use super::program::Program;
+use super::workers::Workers;
 use crate::Failure;
 
 const TICK: Duration = Duration::from_millis(20);
@@ -31,27 +34,42 @@ struct Client {
 pub(super) struct Harness {
     pub(super) world: World<Server>,
     pub(super) hosts: Hosts,
+    pub(super) workers: Workers,
+    /// The number of nodes with slots or without, workers included.
+    nodes: u64,
+    /// The placement table, and the members that have yet to learn of its last change.
+    table: (BTreeMap<u64, NodeInfo>, BTreeSet<NodeId>),
+    /// The last answer about a node's attempts and map outputs.
+    pub(super) holdings: Option<(u64, u64)>,
     pub(super) random: Random,
     clients: Vec<Client>,
     generations: BTreeMap<NodeId, u64>,
 }
 
 impl Harness {
-    /// Creates a cluster with the given number of task slots on each node.
-    pub(super) fn new(seed: u64, options: WorldOptions, slots: Vec<u32>) -> Self {
+    /// Creates a cluster with the given number of task slots on each member, and on each worker.
+    pub(super) fn new(seed: u64, options: WorldOptions, slots: Vec<u32>, workers: &[u32]) -> Self {
         let options = WorldOptions { nodes: slots.len() as u64, wall_clock: true, ..options };
         let random = Random::new(seed).derive("jobs");
-        let hosts = Hosts::new(slots.clone(), random.derive("hosts"));
+        let hosts = Hosts::new([&slots, workers].concat(), random.derive("hosts"));
+        let nodes = (slots.len() + workers.len()) as u64;
+        let workers = Workers::new(slots.len() as u64, workers, random.derive("workers"));
         let world = World::new(seed, options, move |node, session| {
             let (slots, worker_timeout) = (slots[node.0 as usize - 1], Duration::from_secs(3));
             (Jobs::default(), Server::new(Config { node, session, slots, worker_timeout }))
         });
-        Self { world, hosts, random, clients: Vec::new(), generations: BTreeMap::new() }
+        let (table, holdings, clients, generations) = Default::default();
+        Self { world, hosts, workers, nodes, table, holdings, random, clients, generations }
+    }
+
+    /// Changes a node's row in the placement table.
+    pub(super) fn edit_table(&mut self, node: u64, edit: impl FnOnce(&mut NodeInfo)) {
+        edit(self.table.0.entry(node).or_default());
+        self.table.1.extend(self.world.ids());
     }
 
     pub(super) fn submit(&mut self, program: Program, call_at: Time, kill_at: Option<Time>) {
-        let spec =
-            program.spec(self.clients.len(), self.world.ids().len() as u64, &mut self.random);
+        let spec = program.spec(self.clients.len(), self.nodes, &mut self.random);
         self.hosts.programs.push(program);
         self.clients.push(Client { spec, call_at, kill_at, job: None, result: None });
     }
@@ -115,14 +133,21 @@ impl Harness {
     fn step(&mut self, end: Time) -> Result<(), Failure> {
         self.receive();
         self.world.ids().into_iter().try_for_each(|node| self.tend(node))?;
+        self.workers.step(&mut self.world, &mut self.hosts)?;
         (0..self.clients.len()).try_for_each(|client| self.call(client))?;
-        let next = self.hosts.deadline().unwrap_or(end).min(end).min(self.world.now() + TICK);
+        let deadlines = self.hosts.deadline().into_iter().chain(self.workers.deadline());
+        let next = deadlines.fold(end.min(self.world.now() + TICK), Time::min);
         self.world.run_until_reply(next)?;
         self.receive();
         Ok(())
     }
 
     fn tend(&mut self, node: NodeId) -> Result<(), Failure> {
+        if self.table.1.contains(&node)
+            && self.world.request(node, Request::Nodes(self.table.0.clone()))?
+        {
+            self.table.1.remove(&node);
+        }
         self.hosts.advance(self.world.now(), node.0);
         let events = &mut self.hosts.host(node.0).events;
         while let Some((id, event)) = events.front()
@@ -157,12 +182,17 @@ impl Harness {
                 || !self.world.is_up(node)
             {
                 self.hosts.nodes.remove(&node.0);
+                self.table.1.extend((!self.table.0.is_empty()).then_some(node));
             }
         }
         for (node, reply) in self.world.take_replies() {
             match reply {
                 _ if !self.world.is_up(node) => {}
                 Reply::Action(action) => self.hosts.act(self.world.now(), node.0, action),
+                Reply::Send(to, update) => self.workers.send(self.world.now(), node, to, *update),
+                Reply::Answer(_, Ok(Answer::Holdings { attempts, map_outputs })) => {
+                    self.holdings = Some((attempts, map_outputs));
+                }
                 Reply::Answer(client, Ok(Answer::Job(status))) => {
                     self.learn(client as usize, *status)
                 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use quorate_contracts::{Random, Time};
 use quorate_jobs::api::{Counters, TaskFailure};
+use quorate_jobs::limits::FETCHES_MAX;
 use quorate_jobs::task::Assignment;
 use quorate_jobs::{Action, AttemptId, Ending, Event, JobId, Kind};
 
@@ -64,6 +65,8 @@ pub(super) struct Hosts {
     /// The node, if any, that cannot fetch map output from other nodes.
     pub(super) walled: Option<u64>,
     pub(super) fetch_failure_ppm: u32,
+    /// The probability that a node is too busy to serve a fetch.
+    pub(super) deferral_ppm: u32,
     /// The peak number of concurrent processes of each kind.
     pub(super) peaks: BTreeMap<Kind, usize>,
     slots: Vec<u32>,
@@ -76,7 +79,7 @@ pub(super) struct Hosts {
 impl Hosts {
     pub(super) fn new(slots: Vec<u32>, random: Random) -> Self {
         let (nodes, programs, folders, peaks, started, contents) = Default::default();
-        let (slow, broken, walled, fetch_failure_ppm) = Default::default();
+        let (slow, broken, walled, fetch_failure_ppm, deferral_ppm) = Default::default();
         Self {
             nodes,
             programs,
@@ -85,6 +88,7 @@ impl Hosts {
             broken,
             walled,
             fetch_failure_ppm,
+            deferral_ppm,
             peaks,
             slots,
             started,
@@ -127,7 +131,9 @@ impl Hosts {
         match action {
             Action::Run(work) => self.start(now, node, *work),
             Action::Fetch { reduce, node: source, maps } => {
-                host.fetches.push(Fetch { ends: soon, reduce, source, maps })
+                host.fetches.push(Fetch { ends: soon, reduce, source, maps });
+                let open = host.fetches.iter().filter(|it| it.reduce == reduce).count();
+                assert!(open <= FETCHES_MAX, "fetches are limited: {reduce} has {open}");
             }
             Action::Release(job) => host.outputs.retain(|map| map.job != job),
             Action::Stop(id) => match host.processes.get_mut(&id) {
@@ -189,6 +195,9 @@ impl Hosts {
     }
 
     fn finish_fetch(&mut self, node: u64, Fetch { reduce, source, maps, .. }: Fetch) {
+        if self.deferral_ppm > 0 && self.random.chance_ppm(self.deferral_ppm) {
+            return self.host(node).events.push_back((reduce, Event::Deferred { node: source }));
+        }
         let is_reachable = source == node || self.walled != Some(node);
         let arrives = |map: &&AttemptId| {
             is_reachable

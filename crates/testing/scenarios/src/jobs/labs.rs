@@ -11,20 +11,30 @@ use quorate_sim::WorldOptions;
 
 use super::harness::Harness;
 use super::program::Program;
+use super::worker_labs as many;
 use crate::{Failure, Report, RunOptions, Summary, Test, guarded};
 
 /// The catalogue's name.
 pub const NAME: &str = "jobs-lab";
 
-type Outcome = Result<(), Failure>;
+pub(super) type Outcome = Result<(), Failure>;
 
-/// A test: its name, the number of task slots on each node, and its body. Node 1 is the initial
-/// leader.
-pub struct Lab(&'static str, &'static [u32], fn(&mut Harness) -> Outcome);
+/// A test: its name, its nodes, and its body. Node 1 is the initial leader.
+pub struct Lab(&'static str, Nodes, fn(&mut Harness) -> Outcome);
 
-const TWO: &[u32] = &[0, 1, 1];
-const THREE: &[u32] = &[1; 3];
-const NINE: &[u32] = &[1; 9];
+#[derive(Debug)]
+enum Nodes {
+    /// The number of task slots on each member.
+    Members(&'static [u32]),
+    /// Three members without slots, and this many workers with two slots each.
+    Workers(usize),
+}
+
+use Nodes::{Members, Workers};
+
+const TWO: Nodes = Members(&[0, 1, 1]);
+const THREE: Nodes = Members(&[1; 3]);
+const NINE: Nodes = Members(&[1; 9]);
 
 /// All tests.
 pub const CATALOGUE: &[Lab] = &[
@@ -34,20 +44,26 @@ pub const CATALOGUE: &[Lab] = &[
     }),
     Lab("map-parallelism", TWO, |harness| parallelism(harness, Kind::Map)),
     Lab("reduce-parallelism", TWO, |harness| parallelism(harness, Kind::Reduce)),
-    Lab("job-count", &[0, 1, 1, 1, 1], job_count),
+    Lab("job-count", Members(&[0, 1, 1, 1, 1]), job_count),
     Lab("early-exit", THREE, early_exit),
-    Lab("crash", &[0, 1, 1, 1, 1], crash),
+    Lab("crash", Members(&[0, 1, 1, 1, 1]), crash),
     Lab("locality", NINE, locality),
     Lab("killed-worker", NINE, killed_worker),
     Lab("slow-worker", NINE, slow_worker),
-    Lab("killed-leader", &[0, 2, 2], killed_leader),
+    Lab("killed-leader", Members(&[0, 2, 2]), killed_leader),
     Lab("paused-worker", THREE, paused_worker),
     Lab("photo-finish", THREE, photo_finish),
     Lab("lost-map-output", THREE, lost_map_output),
     Lab("failing-node", THREE, failing_node),
     Lab("blocked-shuffle", THREE, blocked_shuffle),
     Lab("fair-share", THREE, fair_share),
-    Lab("ten-thousand-maps", &[32; 3], ten_thousand_maps),
+    Lab("four-times-the-workers", Workers(16), many::speed_up),
+    Lab("rack-locality", Workers(30), many::rack_locality),
+    Lab("draining-worker", Workers(4), many::draining),
+    Lab("idle-workers", Workers(8), many::idle),
+    Lab("hundred-kills", Workers(30), many::hundred_kills),
+    Lab("thousand-workers", Workers(1_000), many::thousand_workers),
+    Lab("ten-thousand-maps", Members(&[32; 3]), ten_thousand_maps),
 ];
 
 impl Test for Lab {
@@ -56,15 +72,19 @@ impl Test for Lab {
     }
 
     fn run(&self, seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
-        let Self(name, slots, test) = self;
+        let Self(name, nodes, test) = self;
+        let (slots, workers) = match nodes {
+            Members(slots) => (slots.to_vec(), Vec::new()),
+            Workers(count) => (vec![0; 3], vec![2; *count]),
+        };
         let options = WorldOptions { trace: options.trace, ..WorldOptions::default() };
-        let mut harness = Harness::new(seed, options, slots.to_vec());
+        let mut harness = Harness::new(seed, options, slots, &workers);
         guarded(|| harness.let_first_lead().and_then(|()| test(&mut harness))).map_err(
             |failure| {
                 Report::of(
                     format!("{NAME} --name {name}"),
                     seed,
-                    format!("slots {slots:?}"),
+                    format!("{nodes:?}"),
                     failure,
                     &harness.world,
                 )
@@ -83,16 +103,16 @@ impl Harness {
         self.wait("the first node leads", |harness| harness.world.leader() == Some(NodeId(1)))
     }
 
-    fn begin(&mut self, program: Program) {
+    pub(super) fn begin(&mut self, program: Program) {
         self.submit(program, self.world.now(), None);
     }
 
-    fn job(&mut self, program: Program) -> Result<JobStatus, Failure> {
+    pub(super) fn job(&mut self, program: Program) -> Result<JobStatus, Failure> {
         self.begin(program);
         self.finish()
     }
 
-    fn reach(&mut self, kind: Kind) -> Outcome {
+    pub(super) fn reach(&mut self, kind: Kind) -> Outcome {
         self.wait("every job ends", |harness| harness.hosts.running(kind) > 0)
     }
 
@@ -104,18 +124,18 @@ impl Harness {
         Ok(())
     }
 
-    fn count(&self, job: &JobStatus, counts: impl Fn(&AttemptStatus) -> bool) -> u64 {
+    pub(super) fn count(&self, job: &JobStatus, counts: impl Fn(&AttemptStatus) -> bool) -> u64 {
         self.attempts(job.id).into_iter().filter(counts).count() as u64
     }
 
     /// Records a measurement in the trace, and fails if the property does not hold.
-    fn expect(&mut self, property: &str, holds: bool, figure: String) -> Outcome {
+    pub(super) fn expect(&mut self, property: &str, holds: bool, figure: String) -> Outcome {
         self.world.say(None, || format!("{property}: {figure}"));
         if holds { Ok(()) } else { Err(Failure::safety(property, figure)) }
     }
 
     /// Checks the percentage by which a job's duration exceeded `base_ms`.
-    fn expect_cost(
+    pub(super) fn expect_cost(
         &mut self,
         property: &str,
         job: &JobStatus,
@@ -130,7 +150,7 @@ impl Harness {
         )
     }
 
-    fn expect_single_attempts(&mut self, job: &JobStatus) -> Outcome {
+    pub(super) fn expect_single_attempts(&mut self, job: &JobStatus) -> Outcome {
         let again = self.count(job, |attempt| attempt.id.number > 0);
         self.expect("no task runs twice", again == 0, format!("{again} further attempts"))
     }
@@ -323,11 +343,11 @@ fn ten_thousand_maps(harness: &mut Harness) -> Outcome {
 mod tests {
     use super::*;
 
-    /// MR-6, MR-11: runs all tests in the catalogue except the last one, which is too large for a
+    /// MR-6, MR-11: runs all tests in the catalogue except the last three, which are too large for a
     /// debug build.
     #[test]
     fn the_lab_and_the_experiments_pass() {
-        for lab in &CATALOGUE[..CATALOGUE.len() - 1] {
+        for lab in &CATALOGUE[..CATALOGUE.len() - 3] {
             lab.run(1, &RunOptions::default()).unwrap_or_else(|report| panic!("\n{report}"));
         }
     }

@@ -9,6 +9,7 @@ use quorate_sim::MessageFault;
 
 use super::harness::Harness;
 use super::program::{Program, RECORDS};
+use super::worker_faults::WorkerFaults;
 use crate::raft::STORM;
 use crate::raft::fault_profile::FaultProfile;
 use crate::raft::plan::{Action, Planned};
@@ -17,19 +18,31 @@ use crate::{Failure, Report, RunOptions, Summary};
 
 /// The scenario's name.
 pub const NAME: &str = "jobs";
+/// The name of the same scenario with workers that hold no Raft state.
+pub const ON_WORKERS: &str = "jobs-workers";
 
 const JOBS: usize = 6;
 
 /// Runs the scenario with one seed. If the run fails and `options` enables shrinking, the failure
 /// is reduced to a smaller test case.
 pub fn run(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
+    run_named(NAME, seed, options)
+}
+
+/// Like [`run`], but most slots are on workers, which suffer faults of their own.
+pub fn run_on_workers(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
+    run_named(ON_WORKERS, seed, options)
+}
+
+fn run_named(name: &str, seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
     let profile = FaultProfile::draw(&mut Random::new(seed).derive("weather")).without_ledger();
-    script::run(Script::draw(NAME.to_string(), seed, profile), options, Storm::new)
+    script::run(Script::draw(name.to_string(), seed, profile), options, Storm::new)
 }
 
 struct Storm {
     script: Script,
     harness: Harness,
+    worker_faults: WorkerFaults,
 }
 
 /// Returns `ppm` with a probability of one in three, and 0 otherwise.
@@ -58,8 +71,15 @@ impl Storm {
     fn new(script: Script, keep: Keep) -> Self {
         let mut random = Random::new(script.seed).derive("programs");
         let slots = (0..script.profile.nodes).map(|at| random.between((at == 0).into(), 3) as u32);
+        let (mut slots, mut workers): (Vec<_>, _) = (slots.collect(), Vec::new());
+        if script.name == ON_WORKERS {
+            let on_members = random.below(2) as u32;
+            slots.iter_mut().for_each(|slots| *slots = on_members.min(*slots));
+            workers.extend((0..random.between(2, 9)).map(|_| random.between(1, 3) as u32));
+        }
         let mut harness =
-            Harness::new(script.seed, script.profile.world(keep.trace), slots.collect());
+            Harness::new(script.seed, script.profile.world(keep.trace), slots, &workers);
+        let worker_faults = WorkerFaults::draw(&mut harness);
         script.prepare(keep, &mut harness.world);
         harness.hosts.fetch_failure_ppm = sometimes(&mut random, 200_000);
         for _ in 0..JOBS {
@@ -68,7 +88,7 @@ impl Storm {
                 (random.below(5) == 0).then(|| at + Duration::from_millis(random.below(3_000)));
             harness.submit(draw_program(&mut random), at, kill_at);
         }
-        Self { script, harness }
+        Self { script, harness, worker_faults }
     }
 }
 
@@ -77,10 +97,11 @@ impl Scripted for Storm {
         let is_fault =
             |it: &Planned| !matches!(it.action, Action::Members { .. } | Action::Shrink { .. });
         for planned in self.script.plan.drain(..).filter(is_fault) {
-            self.harness.run_until(planned.at)?;
+            self.worker_faults.run_until(&mut self.harness, planned.at)?;
             planned.action.harm(&mut self.harness.world, &self.script.profile)?;
         }
-        self.harness.run_until(Time::ZERO + STORM)?;
+        self.worker_faults.run_until(&mut self.harness, Time::ZERO + STORM)?;
+        self.worker_faults.stop(&mut self.harness);
         self.harness.world.stop_faults();
         self.harness.wait("every job ends", |harness| {
             harness.world.restore_refused();
@@ -108,7 +129,13 @@ impl Scripted for Storm {
 
     fn report(&self, failure: Failure) -> Report {
         let setting = self.script.profile.to_string();
-        Report::of(NAME.into(), self.script.seed, setting, failure, &self.harness.world)
+        Report::of(
+            self.script.name.clone(),
+            self.script.seed,
+            setting,
+            failure,
+            &self.harness.world,
+        )
     }
 }
 
@@ -121,6 +148,13 @@ mod tests {
     fn every_job_ends_with_exact_output_or_none() {
         for seed in 1..=10 {
             run(seed, &RunOptions::default()).unwrap_or_else(|report| panic!("\n{report}"));
+        }
+    }
+
+    #[test]
+    fn the_same_holds_on_workers() {
+        for seed in 1..=10 {
+            run_on_workers(seed, &RunOptions::default()).unwrap_or_else(|it| panic!("\n{it}"));
         }
     }
 }

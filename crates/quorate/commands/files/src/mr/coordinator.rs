@@ -139,6 +139,8 @@ impl Coordinator {
                         self.current.set(Some(at));
                         return Ok(text);
                     }
+                    // A worker has no records of jobs.
+                    Ok((421, text)) => cause = format!("{node}: {}", explanation(421, &text)),
                     Ok((code @ 400..500, text)) => return Err(refusal(what, code, &text)),
                     Ok((code, text)) => {
                         (is_reached, cause) =

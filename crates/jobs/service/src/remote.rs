@@ -1,0 +1,117 @@
+//! The job service on a node without Raft state. It connects `quorate_jobs::RemoteWorker` to the
+//! links and to the worker's thread.
+
+use std::cell::Cell;
+use std::rc::Rc;
+use std::time::Duration;
+
+use quorate_contracts::Time;
+use quorate_jobs::{RemoteOutput, RemoteWorker, Request};
+use quorate_runtime::event_loop::RequestQueue;
+use quorate_runtime::groups::{RemoteGroup, name_voter};
+use quorate_runtime::members::{Link, LinkEvent, PlacementWatch};
+use quorate_runtime::query::PendingQuery;
+use quorate_runtime::service::StartContext;
+use quorate_runtime::status::NodeStatus;
+use tokio::sync::Notify;
+use tokio::task::spawn_local;
+use tokio::time::{Instant, timeout_at};
+
+use crate::Status;
+use crate::adapter::GROUP;
+use crate::links::decode;
+use crate::worker::{Command, Setup, WorkerThread};
+
+/// Starts to run the attempts that the leader assigns to this node. `slots` is `None` if the service
+/// is off.
+pub(super) fn start(
+    node: &mut StartContext<'_>,
+    service: RemoteWorker,
+    setup: Setup,
+    slots: Option<u32>,
+) -> Rc<WorkerThread> {
+    let waker = Rc::new(Notify::new());
+    let (events, link_events) = (queue(&waker), queue(&waker));
+    let worker = Rc::new(WorkerThread::new(setup, events.clone()));
+    let for_link = link_events.clone();
+    let link = node.open_link(GROUP, move |event| {
+        if slots.is_some() {
+            for_link.push(event);
+        }
+    });
+    let (busy_slots, placement) = (Rc::new(Cell::new(0)), node.placement.clone());
+    let remote =
+        RemoteJobs { slots, busy_slots: busy_slots.clone(), link: link.clone(), placement };
+    node.groups.add_remote(GROUP, remote);
+    let driver = Driver { service, link, link_events, events, worker: worker.clone(), busy_slots };
+    spawn_local(driver.run(waker));
+    worker
+}
+
+fn queue<T>(waker: &Rc<Notify>) -> RequestQueue<T> {
+    let waker = waker.clone();
+    RequestQueue::new(move || waker.notify_one())
+}
+
+struct Driver {
+    service: RemoteWorker,
+    link: Link,
+    link_events: RequestQueue<LinkEvent>,
+    events: RequestQueue<Request>,
+    worker: Rc<WorkerThread>,
+    busy_slots: Rc<Cell<u32>>,
+}
+
+impl Driver {
+    async fn run(mut self, waker: Rc<Notify>) {
+        let began = Instant::now();
+        loop {
+            self.step(Time::ZERO + began.elapsed());
+            match self.service.deadline().map(|at| began + Duration::from_nanos(at.as_nanos())) {
+                Some(deadline) => _ = timeout_at(deadline, waker.notified()).await,
+                None => waker.notified().await,
+            }
+        }
+    }
+
+    fn step(&mut self, now: Time) {
+        for event in self.link_events.take() {
+            let (voter, input) = decode(&self.link, event);
+            self.service.link(voter, input);
+        }
+        for request in self.events.take() {
+            if let Request::Event(id, event) = request {
+                self.service.handle(now, id, event);
+            }
+        }
+        if self.service.deadline().is_some_and(|at| at <= now) {
+            for output in self.service.poll(now) {
+                match output {
+                    RemoteOutput::Send(voter, message) => _ = self.link.send(voter, &message),
+                    RemoteOutput::Action(action) => self.worker.send(Command::Act(action)),
+                }
+            }
+            self.busy_slots.set(self.service.busy_slots());
+        }
+    }
+}
+
+struct RemoteJobs {
+    slots: Option<u32>,
+    busy_slots: Rc<Cell<u32>>,
+    link: Link,
+    placement: PlacementWatch,
+}
+
+impl RemoteGroup for RemoteJobs {
+    fn report(&self, status: &mut NodeStatus) {
+        let (slots, busy_slots) = (self.slots, self.busy_slots.get());
+        status.services.set(Status { slots, busy_slots, ..Status::default() });
+    }
+
+    fn query(&mut self, pending: PendingQuery) {
+        let voter = name_voter(&self.placement.borrow(), &self.link);
+        let cause = format!("this node is a worker, and holds no records of jobs; ask {voter}");
+        pending.answer(Some(cause.into()));
+    }
+}
