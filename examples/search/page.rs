@@ -176,9 +176,13 @@ impl Site {
     }
 }
 
-/// Splits text in the same way as the indexer.
+/// Splits a query as the indexer splits text. Other characters than letters, digits, spaces and
+/// punctuation are taken for combining marks, which belong to their word.
 fn words(text: &str) -> impl Iterator<Item = String> {
-    text.split(|c: char| !c.is_alphanumeric())
+    let is_punctuation = |c: char| {
+        matches!(c, ..='\u{ff}' | '،' | '؟' | '।' | '॥' | '\u{2010}'..='\u{303f}' | '\u{fe30}'..)
+    };
+    text.split(move |c: char| !c.is_alphanumeric() && (c.is_whitespace() || is_punctuation(c)))
         .filter(|word| !word.is_empty())
         .map(str::to_lowercase)
 }

@@ -18,9 +18,16 @@ use crate::parallel;
 use crate::storage::{Storage, if_found, name};
 
 /// Creates the staging folder, and returns its file id.
-pub(crate) fn prepare(job: &Job, storage: &dyn Storage) -> Result<u64> {
+pub(crate) fn prepare(job: &Job, omits_success_file: bool, storage: &dyn Storage) -> Result<u64> {
     let create = || -> io::Result<u64> {
-        storage.create(&format!("{}/_SUCCESS", job.staging()), None)?.finish()?;
+        if omits_success_file {
+            // Folders are created only with files, and only folders can be deleted.
+            let folder = format!("{}/empty", job.staging());
+            storage.create(&format!("{folder}/file"), None)?.finish()?;
+            storage.delete(&folder)?;
+        } else {
+            storage.create(&format!("{}/_SUCCESS", job.staging()), None)?.finish()?;
+        }
         Ok(storage.find(&job.staging())?.ok_or(ErrorKind::NotFound)?.id)
     };
     create().doing("create a folder beside", &job.output.path)

@@ -7,8 +7,10 @@ use std::sync::{Arc, Mutex};
 use quorate_jobs::api::Counters;
 use quorate_jobs::task::TaskOrder;
 
+use crate::definition::{Definition, Options};
 use crate::job::Job;
 use crate::storage::Storage;
+use crate::warnings::{self, Warning};
 
 /// Hadoop's name for the group of built-in counters.
 const FRAMEWORK: &str = "Map-Reduce Framework";
@@ -24,21 +26,38 @@ pub struct Host<'a> {
 
 pub(crate) struct Context<'a> {
     pub(crate) job: &'a Job,
+    pub(crate) options: &'a Options,
     pub(crate) order: &'a TaskOrder,
     pub(crate) host: Host<'a>,
     pub(crate) progress: Arc<Progress>,
     counters: Mutex<Counters>,
-    spills: AtomicU64,
+    spills: Arc<AtomicU64>,
 }
 
 impl<'a> Context<'a> {
     pub(crate) fn new(
-        job: &'a Job,
+        Definition { job, options }: &'a Definition,
         order: &'a TaskOrder,
         host: Host<'a>,
         progress: Arc<Progress>,
     ) -> Self {
-        Self { job, order, host, progress, counters: Mutex::default(), spills: AtomicU64::new(0) }
+        let (counters, spills) = Default::default();
+        Self { job, options, order, host, progress, counters, spills }
+    }
+
+    /// A context for repeating the attempt's work, whose log and counters are discarded.
+    pub(crate) fn quiet(&self) -> Self {
+        let (host, progress) = (Host { log: &|_| {}, ..self.host }, self.progress.clone());
+        Self { host, progress, counters: Mutex::default(), spills: self.spills.clone(), ..*self }
+    }
+
+    /// Reports a warning, unless the attempt has already reported it.
+    pub(crate) fn warn(&self, warning: Warning<'_>, details: &str) {
+        let (text, mut counters) =
+            (warning.text(), self.counters.lock().expect("counting does not panic"));
+        if counters.entry(warnings::GROUP.into()).or_default().insert(text.clone(), 1).is_none() {
+            (self.host.log)(format!("warning: {text}: {details}").as_bytes());
+        }
     }
 
     /// Adds to a built-in counter.

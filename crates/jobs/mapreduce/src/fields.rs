@@ -43,6 +43,34 @@ impl KeyFields {
         Ok(Self { separator: separator.into(), parts: parse_parts(options).ok_or_else(wrong)? })
     }
 
+    /// The highest field number that is named.
+    pub fn field_max(&self) -> usize {
+        self.parts.iter().map(|part| part.first.0.max(part.last.0)).max().unwrap_or(1)
+    }
+
+    pub(crate) fn are_all_in(&self, key: &[u8]) -> bool {
+        self.parts.iter().all(|part| field(key, self.separator.as_bytes(), part.first.0).is_some())
+    }
+
+    /// Returns a numeric field whose value a person would read differently, such as `1,200`, `1e6`
+    /// or `$5`. A unit after the number does no harm.
+    pub(crate) fn odd_number<'a>(&self, key: &'a [u8]) -> Option<&'a [u8]> {
+        let numeric = self.parts.iter().filter(|part| part.is_numeric);
+        numeric.map(|part| cut(self.select(part, key), &self.separator, 1).0.trim_ascii()).find(
+            |text| {
+                let digits =
+                    |text: &[u8]| text.iter().take_while(|byte| byte.is_ascii_digit()).count();
+                let unsigned = text.strip_prefix(b"-").unwrap_or(text);
+                let whole = digits(unsigned);
+                let fraction =
+                    unsigned[whole..].strip_prefix(b".").map_or(0, |rest| 1 + digits(rest));
+                let rest = &unsigned[whole + fraction..];
+                !text.is_empty()
+                    && (whole + fraction == 0 || rest.iter().take(4).any(u8::is_ascii_digit))
+            },
+        )
+    }
+
     /// Computes the same hash as Hadoop's `KeyFieldBasedPartitioner`.
     pub(crate) fn hash(&self, key: &[u8]) -> u32 {
         self.parts.iter().fold(0, |hash, part| java_hash(hash, self.select(part, key)))
@@ -94,16 +122,17 @@ fn parse_parts(options: &str) -> Option<Vec<Part>> {
 
 fn parse_part(text: &str, default_letters: &str) -> Option<Part> {
     const LETTERS: [char; 2] = ['n', 'r'];
-    let position = |text: &str, default_byte| {
+    let position = |text: &str, default_byte| -> Option<(usize, usize)> {
         let text = text.trim_end_matches(LETTERS);
         let (field, byte) = text.split_once('.').unwrap_or((text, default_byte));
         Some((field.parse().ok()?, byte.parse().ok()?))
     };
     let (first, last) = text.split_once(',').unwrap_or((text, "0"));
     let letters = if text.contains(LETTERS) { text } else { default_letters };
+    let first = position(first, "1").filter(|(field, byte)| *field > 0 && *byte > 0)?;
     Some(Part {
-        first: position(first, "1").filter(|(field, byte)| *field > 0 && *byte > 0)?,
-        last: position(last, "0")?,
+        first,
+        last: position(last, "0").filter(|(field, _)| *field == 0 || *field >= first.0)?,
         is_numeric: letters.contains('n'),
         is_reversed: letters.contains('r'),
     })

@@ -7,6 +7,8 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 pub use crate::compression::Compression;
+use crate::definition::unreadable;
+pub use crate::definition::{Csv, Options, Parts, Subfolders};
 use crate::error::{Error, Result};
 use crate::fields::KeyFields;
 
@@ -73,16 +75,14 @@ impl Default for Job {
 }
 
 impl Job {
-    /// Parses a definition.
+    /// Parses a definition that has no [`Options`].
     pub fn decode(text: &str) -> Result<Self> {
         let cause = match serde_json::from_str::<Self>(text) {
             Ok(job) if job.version == VERSION => return Ok(job),
             Ok(job) => format!("it has version {}", job.version),
             Err(error) => error.to_string(),
         };
-        Err(Error::Invalid(format!(
-            "this version of Quorate cannot read the job's definition: {cause}"
-        )))
+        Err(unreadable(cause))
     }
 
     pub(crate) fn encode(&self) -> String {
@@ -212,7 +212,7 @@ pub enum Partitioner {
 pub struct SideFile {
     /// Where the file is stored.
     pub path: String,
-    /// The file's name in the working folder.
+    /// The file's name in the working folder. It may be a relative path.
     pub name: String,
     /// Whether the file is an archive to unpack into a folder called `name`.
     pub is_archive: bool,

@@ -11,15 +11,17 @@
 //! | [`job`], [`standard`], [`hadoop`] | what a job does; the built-in jobs; Hadoop Streaming's options |
 //! | [`plan`] | prepares a job: uploads, splits, sampling |
 //! | [`task`], [`local`] | run one attempt, or a whole job in this process |
-//! | `input`, `output`, `steps` | file formats; mappers, combiners and reducers |
+//! | `input`, `output`, [`compression`] | file formats |
+//! | `steps`, [`warnings`] | mappers, combiners and reducers; what they report about odd input |
 //! | `sort` | external merge sort |
 //! | [`storage`] | the file operations that all of them need |
 //!
 //! The `jobs` crate handles scheduling and the transfer of map output.
 
 mod commit;
-mod compression;
+pub mod compression;
 mod context;
+mod definition;
 mod error;
 pub mod fields;
 pub mod hadoop;
@@ -41,6 +43,7 @@ mod steps;
 pub mod storage;
 mod table;
 pub mod task;
+pub mod warnings;
 mod zip;
 
 pub use error::Error;

@@ -12,18 +12,19 @@ use quorate_jobs::task::{Report, Segment, TaskOrder};
 use quorate_jobs::{AttemptId, Kind};
 
 use crate::context::{Context, Host, add_counter};
+use crate::definition::Definition;
 use crate::error::{Error, Result};
-use crate::job::Job;
 pub use crate::scratch::Scratch;
 use crate::{commit, parallel, side_files, task};
 
 /// Runs a planned job, `threads` tasks at a time. If a task fails, the returned status identifies
 /// that task.
 pub fn run(spec: &JobSpec, host: Host<'_>, threads: usize) -> Result<JobStatus> {
-    let (job, started) = (Job::decode(&spec.definition)?, Instant::now());
+    let (definition, started) = (Definition::decode(&spec.definition)?, Instant::now());
     let cause = OnceLock::new();
-    let result = Scratch::new(spec)
-        .and_then(|scratch| Runner { spec, host, scratch, cause: &cause }.run(&job, threads));
+    let result = Scratch::new(spec).and_then(|scratch| {
+        Runner { spec, host, scratch, cause: &cause }.run(&definition, threads)
+    });
     let mut status = JobStatus {
         name: spec.name.clone(),
         user: spec.user.clone(),
@@ -38,7 +39,7 @@ pub fn run(spec: &JobSpec, host: Host<'_>, threads: usize) -> Result<JobStatus> 
             (status.state, status.counters) = (JobState::Succeeded, counters);
         }
         Err(error) => {
-            commit::clean_up(&job, host.storage)?;
+            commit::clean_up(&definition.job, host.storage)?;
             (status.state, status.cause) =
                 (JobState::Failed, Some(cause.into_inner().ok_or(error)?));
         }
@@ -62,12 +63,12 @@ struct Winner {
 }
 
 impl Runner<'_> {
-    fn run(&self, job: &Job, threads: usize) -> Result<Counters> {
+    fn run(&self, definition: &Definition, threads: usize) -> Result<Counters> {
         // Fetch the side files before starting any threads. Otherwise a process forked by another
         // thread could inherit a descriptor that is open for writing, which would prevent the file
         // from being executed.
         let first = self.scratch.order(Kind::Map, 0, 0)?;
-        side_files::fetch_all(&Context::new(job, &first, self.host, Arc::default()))?;
+        side_files::fetch_all(&Context::new(definition, &first, self.host, Arc::default()))?;
 
         let maps =
             parallel::map(threads, self.spec.splits.len(), |at| self.task(Kind::Map, at, &[]))?;

@@ -8,10 +8,11 @@ use std::io::{self, BufReader};
 use std::os::unix::fs::{FileExt, OpenOptionsExt, symlink};
 use std::path::{Path, PathBuf};
 
+use crate::compression::Codec;
 use crate::context::Context;
 use crate::error::{Error, IoContext, Result};
-use crate::input::{Metered, stored_at};
-use crate::job::{Compression, SideFile};
+use crate::input::{Metered, peek, stored_at};
+use crate::job::SideFile;
 use crate::storage::{Entry, Reader, name};
 
 pub(crate) fn link(context: &Context<'_>) -> Result<()> {
@@ -20,8 +21,13 @@ pub(crate) fn link(context: &Context<'_>) -> Result<()> {
     }
     let cache = fetch_all(context)?;
     context.job.files.iter().try_for_each(|SideFile { name, .. }| {
-        symlink(cache.join(name), context.order.folder.join(name)).doing("link", name)
+        let link = context.order.folder.join(name);
+        create_parent(&link).and_then(|()| symlink(cache.join(name), link)).doing("link", name)
     })
+}
+
+fn create_parent(path: &Path) -> io::Result<()> {
+    path.parent().map_or(Ok(()), fs::create_dir_all)
 }
 
 /// Downloads the side files unless they are cached. Concurrent attempts each download their own
@@ -53,9 +59,11 @@ fn fetch(context: &Context<'_>, file: &SideFile, target: &Path) -> Result<()> {
         .find(&stored_at(context.job, &file.path))
         .doing("look up", &file.path)?;
     let entry = entry.ok_or_else(|| Error::Missing(file.path.clone()))?;
-    download(context, &entry, target).doing("download", &file.path)?;
+    create_parent(target)
+        .and_then(|()| download(context, &entry, target))
+        .doing("download", &file.path)?;
     if file.is_archive {
-        unpack(target).doing("unpack the zip or tar archive", &file.path)?;
+        unpack(context, target).doing("unpack the zip or tar archive", &file.path)?;
     }
     Ok(())
 }
@@ -80,15 +88,18 @@ fn download(context: &Context<'_>, entry: &Entry, target: &Path) -> io::Result<(
 }
 
 /// Replaces an archive with a folder of its contents. No entry is written outside that folder.
-fn unpack(path: &Path) -> io::Result<()> {
+fn unpack(context: &Context<'_>, path: &Path) -> io::Result<()> {
     let (archive, mut magic) = (File::open(path)?, [0; 3]);
     archive.read_exact_at(&mut magic, 0)?;
     fs::remove_file(path)?;
-    let tar: Reader = match &magic {
-        [b'P', b'K', 3 | 5] => return crate::zip::unpack(archive, path),
-        [0x1f, 0x8b, _] => Compression::Gzip.reader(Box::new(archive)),
-        b"BZh" => Compression::Bzip2.reader(Box::new(archive)),
-        _ => Box::new(archive),
+    if let [b'P', b'K', 3 | 5] = magic {
+        return crate::zip::unpack(archive, path, &context.progress);
+    }
+    let file = Metered { file: Box::new(archive), progress: context.progress.clone() };
+    let (head, file) = peek(Box::new(file), 16)?;
+    let tar: Reader = match Codec::of_content(&head) {
+        Some(codec) => codec.reader(file)?,
+        None => file,
     };
     tar::Archive::new(tar).unpack(path)
 }

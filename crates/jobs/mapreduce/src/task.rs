@@ -8,14 +8,16 @@ use quorate_jobs::task::{Report, TaskOrder};
 
 use crate::context::Context;
 pub use crate::context::{Host, Progress};
+use crate::definition::Definition;
 use crate::error::{Error, Result, excerpt};
 use crate::input::{self, Split};
-use crate::job::{Job, Step};
+use crate::job::Step;
 use crate::output::Part;
 use crate::record::{Sink, Source};
 use crate::skipping::{Selection, bisect};
 use crate::sort::{self, MapOutput, Merge, Run};
 use crate::steps::{self, Role};
+use crate::warnings::KeyCheck;
 use crate::{commit, side_files};
 
 /// Runs an attempt to completion, and returns its final report.
@@ -36,14 +38,14 @@ fn failure(error: &Error) -> TaskFailure {
 }
 
 fn attempt(order: &TaskOrder, host: Host<'_>, progress: Arc<Progress>) -> Result<Report> {
-    let job = Job::decode(&order.assignment.definition)?;
-    let context = Context::new(&job, order, host, progress);
+    let definition = Definition::decode(&order.assignment.definition)?;
+    let context = Context::new(&definition, order, host, progress);
     let (mut partitions, mut is_published) = (Vec::new(), false);
     match order.assignment.id.kind {
         Kind::Map => partitions = map(&context)?,
         Kind::Reduce => reduce(&context)?,
         Kind::Commit => commit::publish(&context)?,
-        Kind::Cleanup => is_published = commit::clean_up(&job, host.storage)?,
+        Kind::Cleanup => is_published = commit::clean_up(context.job, host.storage)?,
     }
     Ok(Report::Done { counters: context.into_counters(), partitions, is_published })
 }
@@ -59,11 +61,13 @@ fn map(context: &Context<'_>) -> Result<Vec<u64>> {
         context.count("Map output records", part.finish()?);
         return Ok(Vec::new());
     }
-    let (mut output, mut records) = (MapOutput::new(context), 0);
+    let (mut output, mut keys, mut records) = (MapOutput::new(context), KeyCheck::new(context), 0);
     work.run(&mut |key: &[u8], value: &[u8]| {
         records += 1;
+        keys.see(key);
         output.put(key, value)
     })?;
+    keys.finish();
     let partitions = output.finish()?;
     context.count("Map output records", records);
     context.count("Map output materialized bytes", partitions.iter().sum());
@@ -126,8 +130,7 @@ impl Work<'_, '_> {
     /// Looks for the record that causes a failure, and adds it to the error message if one is
     /// found.
     fn blame(&self, mut message: String, records: u64) -> Result<Error> {
-        let Context { job, order, host, progress, .. } = self.context;
-        let quiet = Context::new(job, order, Host { log: &|_| {}, ..*host }, progress.clone());
+        let (order, quiet) = (self.context.order, self.context.quiet());
         let select = |range| Ok(Selection::new((self.open)()?, &order.assignment, range));
         let fails = |range| {
             let mut input = select(range)?;

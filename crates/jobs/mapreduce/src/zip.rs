@@ -9,15 +9,18 @@ use std::path::{Component, Path};
 
 use rawzip::{CompressionMethod, ZipArchive, ZipFileHeaderRecord};
 
+use crate::context::Progress;
+
 /// Enough for the longest name, extra field and comment of an entry.
 const BUFFER_BYTES: usize = 256 << 10;
 
-pub(crate) fn unpack(archive: File, folder: &Path) -> io::Result<()> {
+pub(crate) fn unpack(archive: File, folder: &Path, progress: &Progress) -> io::Result<()> {
     let mut buffer = vec![0; BUFFER_BYTES];
     let archive = ZipArchive::from_file(archive, &mut buffer).map_err(damaged)?;
     fs::create_dir(folder)?;
     let mut entries = archive.entries(&mut buffer);
     while let Some(entry) = entries.next_entry().map_err(damaged)? {
+        progress.touch();
         // The upper bits of the attributes are the file type on Unix.
         if entry.flags().is_encrypted() || entry.external_attributes() >> 28 == 0xa {
             return Err(invalid("an entry is encrypted or a symbolic link: use tar instead"));

@@ -6,7 +6,7 @@ use crate::job::SideFile;
 use crate::storage::LOCAL;
 
 #[derive(Default)]
-pub(super) struct Options<'a> {
+pub(super) struct Arguments<'a> {
     pub(super) settings: Settings,
     pub(super) inputs: Vec<String>,
     pub(super) output: Option<&'a str>,
@@ -19,7 +19,7 @@ pub(super) struct Options<'a> {
     pub(super) is_background: bool,
 }
 
-impl<'a> Options<'a> {
+impl<'a> Arguments<'a> {
     pub(super) fn parse(arguments: &'a [String]) -> Result<Self> {
         let (mut options, mut words) = (Self::default(), arguments.iter().peekable());
         while let Some(word) = words.next() {
@@ -45,7 +45,27 @@ impl<'a> Options<'a> {
                 }
             }
         }
+        options.add_listed_settings();
         Ok(options)
+    }
+
+    /// Adds the inputs and files that are given as settings.
+    fn add_listed_settings(&mut self) {
+        let list = |name| -> Vec<String> {
+            listed(self.settings.text(name).unwrap_or_default())
+                .map(|path| path.trim().into())
+                .collect()
+        };
+        let inputs = list("mapreduce.input.fileinputformat.inputdir");
+        let files = [
+            (list("mapreduce.job.cache.files"), list("tmpfiles"), false),
+            (list("mapreduce.job.cache.archives"), list("tmparchives"), true),
+        ];
+        self.inputs.splice(0..0, inputs);
+        for (stored, local, is_archive) in files {
+            stored.iter().for_each(|path| self.ship(path, is_archive));
+            local.iter().for_each(|path| self.ship(&local_by_default(path), is_archive));
+        }
     }
 
     fn set(&mut self, name: &str, value: &'a str) -> Result<()> {
@@ -72,7 +92,9 @@ impl<'a> Options<'a> {
                 self.settings.set(&format!("mapreduce.job.{name}.class"), value)
             }
             "libjars" => {}
-            "io" if value == "text" => {}
+            "io" => ["map.input", "map.output", "reduce.input", "reduce.output"]
+                .iter()
+                .for_each(|pipe| self.settings.set(&format!("stream.{pipe}"), value)),
             _ => return Err(Error::Invalid(format!("the option -{name} is not supported"))),
         }
         Ok(())

@@ -1,8 +1,17 @@
 //! Reads the records of a split. If the job's input has no keys, the whole record is the value and
 //! the key is empty.
+//!
+//! ```text
+//! file -> decompress -> refuse what is not text -> convert to UTF-8 -> lines, rows or framed records
+//! ```
 
+mod csv;
+pub(crate) mod encoding;
+pub(crate) mod formats;
+mod rows;
 mod scanner;
 mod split;
+mod text;
 
 use std::io::{self, Read};
 use std::ops::Range;
@@ -14,37 +23,68 @@ pub(crate) use split::{Split, stored_at};
 use crate::context::{Context, Progress};
 use crate::error::{Error, IoContext, Result};
 use crate::fields::cut;
-use crate::job::{Compression, Format, Job};
+use crate::job::{Format, Job};
 use crate::record::Source;
 use crate::storage::{Reader, Records};
 
-pub(crate) fn open<'a>(context: &Context<'a>, split: &Split) -> Result<Box<dyn Source + 'a>> {
+const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
+
+pub(crate) fn open<'a>(context: &'a Context<'a>, split: &Split) -> Result<Box<dyn Source + 'a>> {
     context.progress.begin(split.length());
-    open_format(context, split.clone()).doing("read", &split.path)
+    let (job, path, is_first) = (context.job, split.path.clone(), split.range.start == 0);
+    let (mut file, range) = open_bytes(context, split).doing("read", &path)?;
+    if job.format == Format::Records {
+        return Ok(Box::new(Framed::new(context, path, file, range)?));
+    }
+    if is_first {
+        file = as_text(context, &path, file)?;
+    }
+    Ok(match &context.options.csv {
+        Some(settings) => Box::new(csv::Table::new(context, settings, path, file)?),
+        None => Box::new(text::Text::new(context, path, file, range, !is_first)?),
+    })
 }
 
-fn open_format<'a>(
-    context: &Context<'a>,
-    Split { path, range }: Split,
-) -> io::Result<Box<dyn Source + 'a>> {
-    let (job, storage) = (context.job, context.host.storage);
-    // Start one byte early to find out whether the split begins at the start of a line.
-    let start = range.start.saturating_sub((job.format != Format::Records).into());
-    let file = storage.open(&stored_at(job, &path), start..range.end)?;
-    let file: Reader = Box::new(Metered { file, progress: context.progress.clone() });
-    let (file, end) = match Compression::of(&path) {
-        Some(compression) => (compression.reader(file), u64::MAX),
-        None => (file, range.end),
-    };
-    if job.format == Format::Records {
-        let records = storage.records(file, start..end)?;
-        return Ok(Box::new(Framed { job, path, records, current: Vec::new() }));
+/// Opens and decompresses a split. Returns the reader's position and the end of the split.
+fn open_bytes(
+    context: &Context<'_>,
+    Split { path, range }: &Split,
+) -> io::Result<(Reader, Range<u64>)> {
+    let (job, options) = (context.job, context.options);
+    // Start one delimiter early to find out whether the split begins at the start of a record.
+    let delimiter = options.record_delimiter.as_ref().map_or(1, String::len) as u64;
+    let start =
+        range.start.saturating_sub(if job.format == Format::Records { 0 } else { delimiter });
+    let file = context.host.storage.open(&stored_at(job, path), start..range.end)?;
+    let mut file: Reader = Box::new(Metered { file, progress: context.progress.clone() });
+    if let Some(codec) = options.codec(path) {
+        file = codec.reader(file)?;
     }
-    let mut scanner = Scanner::new(file);
-    if range.start > 0 {
-        scanner.line()?;
+    Ok((file, start..if options.can_split(path) { range.end } else { u64::MAX }))
+}
+
+/// Refuses a file that is not text, and converts it to UTF-8 if its encoding is known.
+fn as_text(context: &Context<'_>, path: &str, file: Reader) -> Result<Reader> {
+    let (head, file) = peek(file, formats::HEAD_BYTES).doing("read", path)?;
+    let has_utf16_mark = matches!(head[..], [0xff, 0xfe, ..] | [0xfe, 0xff, ..])
+        && !head.starts_with(b"\xff\xfe\0\0");
+    // A table is never split, so one reader sees the mark and converts the whole file.
+    let marked = (has_utf16_mark && context.options.csv.is_some()).then_some("utf-16");
+    let label = context.options.encoding.as_deref().or(marked);
+    let problem = formats::binary_format(&head)
+        .or_else(|| formats::other_data(&head).filter(|_| label.is_none()));
+    match (problem, label) {
+        (Some(problem), _) => Err(Error::BadData(format!("{path} {problem}"))),
+        (None, Some(label)) => Ok(Box::new(encoding::Converted::new(file, encoding::find(label)?))),
+        (None, None) => Ok(file),
     }
-    Ok(Box::new(Text { job, path, scanner, range: start..end, line: 0..0, offset: String::new() }))
+}
+
+/// Returns the first bytes of a file, and a reader that still starts with them.
+pub(crate) fn peek(mut file: Reader, bytes: usize) -> io::Result<(Vec<u8>, Reader)> {
+    let mut head = Vec::with_capacity(bytes);
+    file.by_ref().take(bytes as u64).read_to_end(&mut head)?;
+    Ok((head.clone(), Box::new(io::Cursor::new(head).chain(file))))
 }
 
 pub(crate) struct Metered {
@@ -58,66 +98,26 @@ impl Read for Metered {
     }
 }
 
-struct Text<'a> {
-    job: &'a Job,
-    path: String,
-    scanner: Scanner<'static>,
-    range: Range<u64>,
-    line: Range<usize>,
-    /// The line's offset, for formats that use it as the key.
-    offset: String,
-}
-
-impl Text<'_> {
-    /// Strips any byte order mark, and rejects file formats that cannot be read as text.
-    fn check_first_line(&mut self) -> Result<()> {
-        let problem = match self.scanner.bytes()[self.line.clone()] {
-            [0xef, 0xbb, 0xbf, ..] => {
-                self.line.start += 3;
-                return Ok(());
-            }
-            [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => "is UTF-16 text: convert it to UTF-8",
-            [0xf5, 0x01, ..] => "holds framed records: use `--format records`",
-            [0x1f, 0x8b, 0x08, ..] => "is compressed with gzip: add .gz to its name",
-            [0x28, 0xb5, 0x2f, 0xfd, ..]
-            | [0xfd, b'7', b'z', b'X', b'Z', ..]
-            | [b'P', b'K', 3, 4, ..] => {
-                "is compressed with zstd, xz or zip: unpack it, or use gzip or bzip2"
-            }
-            _ => return Ok(()),
-        };
-        Err(Error::BadData(format!("{} {problem}", self.path)))
-    }
-}
-
-impl Source for Text<'_> {
-    fn advance(&mut self) -> Result<bool> {
-        let offset = self.range.start + self.scanner.position();
-        if offset >= self.range.end {
-            return Ok(false);
-        }
-        let Some(line) = self.scanner.line().doing("read", &self.path)? else { return Ok(false) };
-        self.line = line;
-        if offset == 0 {
-            self.check_first_line()?;
-        }
-        if let Format::NLines(_) = self.job.format {
-            self.offset = offset.to_string();
-        }
-        Ok(true)
-    }
-
-    fn record(&self) -> (&[u8], &[u8]) {
-        let line = &self.scanner.bytes()[self.line.clone()];
-        keyed(self.job, line).unwrap_or((self.offset.as_bytes(), line))
-    }
-}
-
 struct Framed<'a> {
     job: &'a Job,
     path: String,
     records: Records,
     current: Vec<u8>,
+}
+
+impl<'a> Framed<'a> {
+    fn new(context: &Context<'a>, path: String, file: Reader, range: Range<u64>) -> Result<Self> {
+        let (head, file) = peek(file, formats::HEAD_BYTES).doing("read", &path)?;
+        // The reader skips whatever is not a frame, so a text file would give no records.
+        let has_frame = memchr::memmem::find(&head, b"\xf5\x01").is_some();
+        if range.start == 0 && !has_frame && head.iter().any(|byte| *byte != 0) {
+            return Err(Error::BadData(format!(
+                "{path} does not start with a framed record: use `--format text`"
+            )));
+        }
+        let records = context.host.storage.records(file, range).doing("read", &path)?;
+        Ok(Self { job: context.job, path, records, current: Vec::new() })
+    }
 }
 
 impl Source for Framed<'_> {

@@ -53,6 +53,22 @@ impl<'a> Scanner<'a> {
         }
     }
 
+    /// The next text that ends with `delimiter` or with the stream, without the delimiter.
+    pub(crate) fn until(&mut self, delimiter: &[u8]) -> io::Result<Option<Range<usize>>> {
+        let mut searched = 0;
+        loop {
+            let rest = &self.buffer[self.unread.start + searched..self.unread.end];
+            if let Some(found) = memchr::memmem::find(rest, delimiter) {
+                return Ok(Some(self.take(searched + found, delimiter.len())));
+            }
+            let length = self.unread.len();
+            searched = length.saturating_sub(delimiter.len());
+            if !self.fill()? {
+                return Ok((length > 0).then(|| self.take(length, 0)));
+            }
+        }
+    }
+
     /// The next encoded record.
     #[inline]
     pub(crate) fn record(&mut self) -> io::Result<Option<Span>> {

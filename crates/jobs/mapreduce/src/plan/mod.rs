@@ -3,6 +3,7 @@
 //! The request is validated as far as possible before any file is created. Temporary files go into
 //! a hidden folder beside the output.
 
+mod features;
 mod sampling;
 mod splits;
 
@@ -14,9 +15,10 @@ use quorate_jobs::limits::REDUCES_MAX;
 pub use splits::Splitting;
 
 use crate::context::Host;
+use crate::definition::{Definition, Options};
 use crate::error::{Error, IoContext, Result};
-use crate::input::stored_at;
-use crate::job::{Builtin, Job, Partitioner, SideFile, Step};
+use crate::input::{encoding, stored_at};
+use crate::job::{Builtin, Format, Job, Partitioner, SideFile, Step};
 use crate::storage::{self, Entry, Storage};
 use crate::{commit, parallel, steps};
 
@@ -40,12 +42,30 @@ pub struct Request {
 
 /// Checks the request, uploads local files, and chooses splits and partitions.
 pub fn prepare(request: Request, user: &str, host: Host<'_>) -> Result<JobSpec> {
-    check(&request)?;
-    let (Request { mut job, inputs, reduces, splitting, policy }, storage) =
-        (request, host.storage);
+    prepare_with(request, Options::default(), user, host, &|| true)
+}
+
+/// Like [`prepare`], for a job with options. `is_upgraded` tells whether all workers can read
+/// definitions of version 2. It is called only if the job needs that version.
+pub fn prepare_with(
+    request: Request,
+    options: Options,
+    user: &str,
+    host: Host<'_>,
+    is_upgraded: &dyn Fn() -> bool,
+) -> Result<JobSpec> {
+    check(&request, &options)?;
+    let (Request { job, inputs, reduces, splitting, policy }, storage) = (request, host.storage);
     check_absent(storage, &job.output.path)?;
-    let files = splits::files(storage, &inputs)?;
+    let files = splits::files(storage, &inputs, options.subfolders)?;
     let side_files = find_side_files(storage, &job.files)?;
+    let mut definition = Definition { job, options };
+    features::select(&mut definition, &files)?;
+    if !definition.options.fit_version_1() && !is_upgraded() {
+        features::fall_back(&mut definition, host)?;
+    }
+    suggest_csv(&definition, &files, host);
+    let job = &mut definition.job;
     let bytes: u64 = files.iter().map(|file| file.length).sum();
     let mut spec = JobSpec {
         token: token(),
@@ -57,13 +77,13 @@ pub fn prepare(request: Request, user: &str, host: Host<'_>) -> Result<JobSpec> 
         ..JobSpec::default()
     };
     job.temporary = storage::sibling(&job.output.path, &format!("_quorate-{}", spec.token));
-    match upload(&job, storage, &[&files[..], &side_files].concat())
-        .and_then(|()| complete(&mut spec, &mut job, &files, splitting, host))
+    match upload(job, storage, &[&files[..], &side_files].concat())
+        .and_then(|()| complete(&mut spec, &mut definition, &files, splitting, host))
     {
         Ok(()) => Ok(spec),
         Err(error) => {
             // Ignore cleanup failures, so that the original error is reported.
-            let _ = storage.delete(&job.temporary);
+            let _ = storage.delete(&definition.job.temporary);
             Err(error)
         }
     }
@@ -71,7 +91,7 @@ pub fn prepare(request: Request, user: &str, host: Host<'_>) -> Result<JobSpec> 
 
 /// Removes the temporary files of a job that will not run.
 pub fn abandon(spec: &JobSpec, storage: &dyn Storage) -> Result<()> {
-    commit::clean_up(&Job::decode(&spec.definition)?, storage).map(drop)
+    commit::clean_up(&Definition::decode(&spec.definition)?.job, storage).map(drop)
 }
 
 /// Fails if a job's output exists.
@@ -89,42 +109,69 @@ pub fn token() -> String {
 
 fn complete(
     spec: &mut JobSpec,
-    job: &mut Job,
+    definition: &mut Definition,
     files: &[Entry],
     splitting: Splitting,
     host: Host<'_>,
 ) -> Result<()> {
-    spec.splits = splits::cut(job, host.storage, files, splitting)?;
-    if spec.reduces > 1 && matches!(job.partitioner, Partitioner::Ranges(_)) {
-        job.partitioner = Partitioner::Ranges(sampling::boundaries(spec, job, files, host)?);
+    spec.splits = splits::cut(definition, host.storage, files, splitting)?;
+    if spec.reduces > 1 && matches!(definition.job.partitioner, Partitioner::Ranges(_)) {
+        definition.job.partitioner =
+            Partitioner::Ranges(sampling::boundaries(spec, definition, files, host)?);
     }
-    job.staging_id = commit::prepare(job, host.storage)?;
-    spec.definition = job.encode();
+    let Definition { job, options } = definition;
+    job.staging_id = commit::prepare(job, options.omits_success_file, host.storage)?;
+    spec.definition = definition.encode();
     Ok(())
 }
 
-fn check(Request { job, reduces, .. }: &Request) -> Result<()> {
+fn check(Request { job, reduces, .. }: &Request, options: &Options) -> Result<()> {
     if reduces.is_some_and(|reduces| reduces > REDUCES_MAX) {
         return Err(Error::Invalid(format!("a job can have at most {REDUCES_MAX} reduces")));
     }
     if let Step::Builtin(Builtin::Grep(pattern)) = &job.mapper {
-        steps::Pattern::new(pattern)?;
+        steps::Pattern::new(pattern, true)?;
     }
+    options.encoding.as_deref().map(encoding::find).transpose()?;
+    let converts = options.csv.is_some() || options.encoding.is_some();
     let problem = match &job.reducer {
         Step::Builtin(Builtin::Top(_)) if *reduces != Some(1) => "`top` needs exactly one reduce",
         Step::Builtin(Builtin::Sum | Builtin::Index) | Step::Program(_) if *reduces == Some(0) => {
             "this job needs at least one reduce"
         }
+        _ if converts && job.format != Format::Text => {
+            "CSV and other encodings need the text format"
+        }
+        _ if options.record_delimiter.as_deref() == Some("") => "the record delimiter is empty",
         _ => return Ok(()),
     };
     Err(Error::Invalid(problem.into()))
 }
 
+/// Warns if the job selects fields from a CSV file that it reads as plain lines.
+fn suggest_csv(Definition { job, options }: &Definition, files: &[Entry], host: Host<'_>) {
+    let has_fields = match job.mapper {
+        Step::Builtin(Builtin::Words(field)) => field.is_some(),
+        Step::Builtin(_) => job.order.is_some(),
+        _ => false,
+    };
+    let table = files.iter().find(|file| file.path.to_ascii_lowercase().ends_with(".csv"));
+    if let Some(Entry { path, .. }) = table.filter(|_| has_fields && options.csv.is_none()) {
+        (host.log)(
+            format!(
+                "warning: {path:?} is read as plain lines; `--format csv` knows quotes and headers"
+            )
+            .as_bytes(),
+        );
+    }
+}
+
 fn find_side_files(storage: &dyn Storage, files: &[SideFile]) -> Result<Vec<Entry>> {
     let mut names = BTreeSet::new();
     let find = |SideFile { path, name, .. }: &SideFile| {
-        if matches!(name.as_str(), "" | "." | "..")
-            || name.contains('/')
+        let is_inside = |other: &SideFile| name.starts_with(&format!("{}/", other.name));
+        if name.split('/').any(|part| matches!(part, "" | "." | ".."))
+            || files.iter().any(is_inside)
             || !names.insert(name.clone())
         {
             return Err(Error::Invalid(format!(

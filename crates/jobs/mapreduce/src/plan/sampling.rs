@@ -11,9 +11,9 @@ use quorate_jobs::Kind;
 use quorate_jobs::api::JobSpec;
 
 use crate::context::{Context, Host};
+use crate::definition::{Definition, Options};
 use crate::error::{Error, Result};
 use crate::input::{self, Split};
-use crate::job::{Compression, Job};
 use crate::scratch::Scratch;
 use crate::skipping::Selection;
 use crate::steps::{self, Role};
@@ -27,18 +27,25 @@ const WINDOW_BYTES: u64 = 64 << 10;
 /// Returns the lower boundary key of every partition except the first.
 pub(super) fn boundaries(
     spec: &JobSpec,
-    job: &Job,
+    definition: &Definition,
     files: &[Entry],
     host: Host<'_>,
 ) -> Result<Vec<Vec<u8>>> {
-    let windows = windows(files, (8 * u64::from(spec.reduces)).clamp(32, 2048));
+    let windows =
+        windows(&definition.options, files, (8 * u64::from(spec.reduces)).clamp(32, 2048));
     let scratch = Scratch::new(spec)?;
     let first = scratch.order(Kind::Map, 0, 0)?;
-    side_files::fetch_all(&Context::new(job, &first, host, Arc::default()))?;
+    side_files::fetch_all(&Context::new(definition, &first, host, Arc::default()))?;
     let samples = parallel::map(parallel::REQUESTS, windows.len(), |at| {
         let mut order = scratch.order(Kind::Map, at as u32, 0)?;
         order.assignment.input = windows[at].to_string();
-        let context = Context::new(job, &order, host, Arc::default());
+        // A window is too small to judge the input, so the tasks report the warnings.
+        let log = |line: &[u8]| {
+            if !line.starts_with(b"warning: ") {
+                (host.log)(line);
+            }
+        };
+        let context = Context::new(definition, &order, Host { log: &log, ..host }, Arc::default());
         match sample(&context, &windows[at], KEYS_MAX / windows.len()) {
             Err(Error::Code { .. }) if spec.policy.map.skips_max > 0 => Ok(Vec::new()),
             keys => keys,
@@ -58,14 +65,15 @@ fn shortest_between(low: &[u8], high: &[u8]) -> Vec<u8> {
     high[..high.len().min(common + 1)].to_vec()
 }
 
-fn windows(files: &[Entry], count: u64) -> Vec<Split> {
+fn windows(options: &Options, files: &[Entry], count: u64) -> Vec<Split> {
     let stride = files.iter().map(|file| file.length).sum::<u64>().div_ceil(count);
     let (mut windows, mut start) = (Vec::new(), 0);
     for file in files {
         while start < file.length {
-            let range = match Compression::of(&file.path) {
-                Some(_) => 0..WINDOW_BYTES,
-                None => start..file.length.min(start + stride.min(WINDOW_BYTES)),
+            let range = if options.can_split(&file.path) {
+                start..file.length.min(start + stride.min(WINDOW_BYTES))
+            } else {
+                0..WINDOW_BYTES
             };
             windows.push(Split { path: file.path.clone(), range });
             start += stride;

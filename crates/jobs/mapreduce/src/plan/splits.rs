@@ -5,9 +5,10 @@ use std::io;
 use quorate_jobs::api;
 use quorate_jobs::limits::MAPS_MAX;
 
+use crate::definition::{Definition, Subfolders};
 use crate::error::{Error, IoContext, Result};
 use crate::input::{Scanner, Split, stored_at};
-use crate::job::{Builtin, Compression, Format, Job, Step};
+use crate::job::{Builtin, Format, Job, Step};
 use crate::parallel;
 use crate::storage::{Entry, Storage, name};
 
@@ -47,7 +48,11 @@ impl Splitting {
 
 /// Lists the input files. Names that start with `_` or `.` are skipped, unless they are specified
 /// explicitly.
-pub(super) fn files(storage: &dyn Storage, inputs: &[String]) -> Result<Vec<Entry>> {
+pub(super) fn files(
+    storage: &dyn Storage,
+    inputs: &[String],
+    subfolders: Subfolders,
+) -> Result<Vec<Entry>> {
     let is_visible = |entry: &Entry| !name(&entry.path).starts_with(['_', '.']);
     let mut files = Vec::new();
     for input in inputs {
@@ -59,8 +64,18 @@ pub(super) fn files(storage: &dyn Storage, inputs: &[String]) -> Result<Vec<Entr
         pending.reverse();
         while let Some(entry) = pending.pop() {
             if entry.is_folder {
-                let children = storage.list(&entry.path).doing("list", &entry.path)?;
-                pending.extend(children.into_iter().filter(is_visible).rev());
+                let mut children = storage.list(&entry.path).doing("list", &entry.path)?;
+                children.retain(|it| {
+                    is_visible(it) && !(it.is_folder && subfolders == Subfolders::Skip)
+                });
+                if subfolders == Subfolders::Refuse
+                    && let Some(Entry { path, .. }) = children.iter().find(|it| it.is_folder)
+                {
+                    return Err(Error::BadData(format!(
+                        "{path} is a folder, and the input is not recursive"
+                    )));
+                }
+                pending.extend(children.into_iter().rev());
             } else {
                 files.push(entry);
                 check_count(files.len() as u64)?;
@@ -71,15 +86,16 @@ pub(super) fn files(storage: &dyn Storage, inputs: &[String]) -> Result<Vec<Entr
 }
 
 pub(super) fn cut(
-    job: &Job,
+    definition: &Definition,
     storage: &dyn Storage,
     files: &[Entry],
     splitting: Splitting,
 ) -> Result<Vec<api::Split>> {
+    let job = &definition.job;
     let bytes = splitting.bytes(job, files.iter().map(|file| file.length).sum());
     let (mut bounds, mut count) = (Vec::new(), 0);
     for file in files {
-        let mut offsets = starts(job, storage, file, bytes)?;
+        let mut offsets = starts(definition, storage, file, bytes)?;
         count += offsets.len() as u64;
         check_count(count)?;
         offsets.push(file.length);
@@ -101,9 +117,14 @@ fn check_count(maps: u64) -> Result<()> {
 }
 
 /// The offsets at which a file's splits start.
-fn starts(job: &Job, storage: &dyn Storage, file: &Entry, bytes: u64) -> Result<Vec<u64>> {
-    if Compression::of(&file.path).is_some() {
-        // Skip an empty compressed file, because it has no valid header.
+fn starts(
+    Definition { job, options }: &Definition,
+    storage: &dyn Storage,
+    file: &Entry,
+    bytes: u64,
+) -> Result<Vec<u64>> {
+    if !options.can_split(&file.path) {
+        // Skip an empty file, because a decompressor would miss its header.
         return Ok(if file.length == 0 { Vec::new() } else { vec![0] });
     }
     if let Format::NLines(lines) = job.format {

@@ -1,5 +1,6 @@
 //! The environment variables of a command, under Hadoop's current and older names.
 
+use std::ffi::OsString;
 use std::process::Command;
 
 use quorate_jobs::Kind;
@@ -45,10 +46,32 @@ pub(super) fn set(command: &mut Command, context: &Context<'_>, role: Role) {
         command.env("QUORATE_FILES", address).env("QUORATE_FILES_TOKEN", &order.token);
         command.env("HADOOP_USER_NAME", &order.assignment.user);
     }
+    let (options, is_map) = (context.options, order.assignment.id.kind == Kind::Map);
+    for (name, value) in if is_map { &options.map_environment } else { &options.reduce_environment }
+    {
+        command.env(name, expand(value, command));
+    }
     command.envs(&context.job.environment).env(Role::VARIABLE, role.name());
     for (name, older_name, value) in task_settings(context) {
         command.env(name, &value).env(older_name, &value);
     }
+}
+
+/// Replaces `$NAME` and `${NAME}` with the values that the command would get.
+fn expand(text: &str, command: &Command) -> String {
+    let mut pieces = text.split('$');
+    let mut expanded = pieces.next().unwrap_or_default().to_owned();
+    for piece in pieces {
+        let end =
+            piece.find(|c: char| !c.is_ascii_alphanumeric() && c != '_').unwrap_or(piece.len());
+        let braced = piece.strip_prefix('{').and_then(|rest| rest.split_once('}'));
+        let (name, rest) = braced.unwrap_or(piece.split_at(end));
+        let set = command.get_envs().find(|(other, _)| *other == name).and_then(|(_, value)| value);
+        let value = set.map(OsString::from).or_else(|| std::env::var_os(name)).unwrap_or_default();
+        expanded += &if name.is_empty() { "$".into() } else { value.to_string_lossy() };
+        expanded += rest;
+    }
+    expanded
 }
 
 fn task_settings(context: &Context<'_>) -> Vec<(&'static str, &'static str, String)> {

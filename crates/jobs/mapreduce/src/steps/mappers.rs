@@ -1,96 +1,79 @@
 //! The built-in mappers.
 
-use memchr::memmem::Finder;
-use regex_automata::Input;
-use regex_automata::dfa::{Automaton, StartKind, dense};
-use regex_automata::nfa::thompson;
-use regex_automata::util::syntax;
-
+use super::pattern::Pattern;
 use super::reducers::put_number;
+use super::words::Words;
 use crate::context::Context;
-use crate::error::{Error, Result};
+use crate::error::{Result, excerpt};
 use crate::input::Split;
-use crate::job::Job;
 use crate::record::{Sink, Source, each};
 use crate::storage::LOCAL;
 use crate::table::Table;
-
-/// The maximum length of an indexed word. Longer words are skipped, because they are usually
-/// encoded data.
-const WORD_BYTES_MAX: usize = 100;
-
-const AUTOMATON_BYTES_MAX: Option<usize> = Some(16 << 20);
-
-/// A regular expression over bytes. Matching takes linear time.
-pub(crate) enum Pattern {
-    Literal(Box<Finder<'static>>),
-    Automaton(Box<dense::DFA<Vec<u32>>>),
-}
-
-impl Pattern {
-    pub(crate) fn new(text: &str) -> Result<Self> {
-        if !text.contains(|c| r"\.+*?()|[]{}^$".contains(c)) {
-            return Ok(Self::Literal(Box::new(Finder::new(text).into_owned())));
-        }
-        let limits = dense::Config::new()
-            .dfa_size_limit(AUTOMATON_BYTES_MAX)
-            .determinize_size_limit(AUTOMATON_BYTES_MAX);
-        let built = dense::Builder::new()
-            .configure(limits.start_kind(StartKind::Unanchored))
-            .syntax(syntax::Config::new().unicode(false).utf8(false))
-            .thompson(thompson::Config::new().utf8(false).nfa_size_limit(AUTOMATON_BYTES_MAX))
-            .build(text);
-        built.map(|automaton| Self::Automaton(Box::new(automaton))).map_err(|error| {
-            let mut cause: &dyn std::error::Error = &error;
-            while let Some(deeper) = cause.source() {
-                cause = deeper;
-            }
-            Error::Invalid(format!("the pattern `{text}` is invalid or too complex: {cause}"))
-        })
-    }
-
-    fn matches(&self, text: &[u8]) -> bool {
-        match self {
-            Self::Literal(finder) => finder.find(text).is_some(),
-            Self::Automaton(automaton) => {
-                let found = automaton.try_search_fwd(&Input::new(text).earliest(true));
-                found.expect("the automaton accepts every byte").is_some()
-            }
-        }
-    }
-}
+use crate::warnings::{Utf8Check, Warning};
 
 /// Emits the matching records. If the input has no keys, each record is emitted as a key.
 pub(super) fn lines(
-    job: &Job,
-    pattern: Option<&Pattern>,
+    context: &Context<'_>,
+    pattern: Option<&str>,
     input: &mut dyn Source,
     out: &mut dyn Sink,
 ) -> Result<()> {
-    let has_keys = job.has_input_keys();
-    each(input, |key, value| match pattern {
-        Some(pattern) if !pattern.matches(value) => Ok(()),
-        _ if has_keys => out.put(key, value),
-        _ => out.put(value, &[]),
+    let has_keys = context.job.has_input_keys();
+    let mut put =
+        |key: &[u8], value: &[u8]| if has_keys { out.put(key, value) } else { out.put(value, &[]) };
+    let Some(pattern) = pattern else { return each(input, put) };
+    let (mut pattern, mut utf8) =
+        (Pattern::new(pattern, context.options.is_unicode)?, Utf8Check::new(context));
+    each_text(context, input, |key, text| {
+        if pattern.matches(text, &mut utf8) { put(key, text) } else { Ok(()) }
     })
 }
 
+/// Visits each record, and warns if all their text was taken for keys.
+fn each_text(
+    context: &Context<'_>,
+    input: &mut dyn Source,
+    mut visit: impl FnMut(&[u8], &[u8]) -> Result<()>,
+) -> Result<()> {
+    let (mut has_keys, mut has_values) = (false, false);
+    each(input, |key, value| {
+        has_keys |= !key.is_empty();
+        has_values |= !value.is_empty();
+        visit(key, value)
+    })?;
+    if has_keys && !has_values {
+        context.warn(Warning::NoValues, &context.order.assignment.input);
+    }
+    Ok(())
+}
+
+/// Counts all words, or one field of each record. In a table, a field is a whole cell.
 pub(super) fn words(
+    context: &Context<'_>,
     field: Option<usize>,
     input: &mut dyn Source,
     out: &mut dyn Sink,
 ) -> Result<()> {
-    let mut counts = Counts { table: Table::new(), out };
-    each(input, |_, text| {
+    let mut counts = Counts::new(context, out);
+    let (is_table, mut has_text, mut has_field) = (context.options.csv.is_some(), false, false);
+    counts.are_words = !is_table || field.is_none();
+    each_text(context, input, |_, text| {
         let mut words =
             text.split(|byte| matches!(byte, b' ' | b'\t'..=b'\r')).filter(|word| !word.is_empty());
-        match field {
-            None => words.try_for_each(|word| counts.add(word)),
-            Some(field) => {
-                words.nth(field.saturating_sub(1)).map_or(Ok(()), |word| counts.add(word))
+        let found = match field.map(|field| field.saturating_sub(1)) {
+            None => return words.try_for_each(|word| counts.add(word)),
+            Some(at) if is_table => {
+                text.split(|byte| *byte == b'\t').nth(at).map(<[u8]>::trim_ascii)
             }
-        }
+            Some(at) => words.nth(at),
+        };
+        has_text |= !text.is_empty();
+        has_field |= found.is_some();
+        found.filter(|word| !word.is_empty()).map_or(Ok(()), |word| counts.add(word))
     })?;
+    if has_text && !has_field {
+        context.warn(Warning::NoSuchField, &context.order.assignment.input);
+    }
     counts.flush()
 }
 
@@ -103,36 +86,44 @@ pub(super) fn postings(
 ) -> Result<()> {
     let file = Split::parse(&context.order.assignment.input)?.path;
     let file = file.strip_prefix(LOCAL).unwrap_or(&file).as_bytes();
-    let (mut counts, mut posting) = (Counts { table: Table::new(), out }, Vec::new());
-    each(input, |key, text| {
+    let (mut counts, mut posting) = (Counts::new(context, out), Vec::new());
+    let (words, mut overlong) = (Words { is_unicode: context.options.is_unicode }, 0);
+    each_text(context, input, |key, text| {
         let document = if context.job.key_separator.is_some() { key } else { file };
-        let words =
-            text.utf8_chunks().flat_map(|text| text.valid().split(|c: char| !c.is_alphanumeric()));
-        words.filter(|word| (1..=WORD_BYTES_MAX).contains(&word.len())).try_for_each(|word| {
-            lower_case(word, &mut posting);
+        counts.utf8.see(text);
+        for word in text.utf8_chunks().flat_map(|text| words.split(text.valid())) {
+            if words.is_too_long(word) {
+                overlong += 1;
+                continue;
+            }
+            words.normalize(word, &mut posting);
             posting.push(b'\t');
             posting.extend_from_slice(document);
-            counts.add(&posting)
-        })
+            counts.add(&posting)?;
+        }
+        Ok(())
     })?;
+    if overlong > 0 {
+        context.count("Map overlong words", overlong);
+    }
     counts.flush()
 }
 
-fn lower_case(word: &str, out: &mut Vec<u8>) {
-    if word.is_ascii() {
-        word.as_bytes().clone_into(out);
-        out.make_ascii_lowercase();
-    } else {
-        word.to_lowercase().as_bytes().clone_into(out);
-    }
-}
-
 struct Counts<'a> {
+    context: &'a Context<'a>,
+    /// Whether the keys are words between ASCII spaces.
+    are_words: bool,
     table: Table<i64>,
+    /// Checking each distinct word is cheaper than checking the whole text.
+    utf8: Utf8Check<'a>,
     out: &'a mut dyn Sink,
 }
 
-impl Counts<'_> {
+impl<'a> Counts<'a> {
+    fn new(context: &'a Context<'a>, out: &'a mut dyn Sink) -> Self {
+        Self { context, are_words: false, table: Table::new(), utf8: Utf8Check::new(context), out }
+    }
+
     #[inline]
     fn add(&mut self, key: &[u8]) -> Result<()> {
         self.table.add(key, 1, |sum, one| *sum += one);
@@ -140,6 +131,16 @@ impl Counts<'_> {
     }
 
     fn flush(&mut self) -> Result<()> {
-        self.table.drain(|key, count| put_number(self.out, key, count))
+        self.table.drain(|key, count| {
+            self.utf8.see(key);
+            if self.are_words
+                && !key.is_ascii()
+                && String::from_utf8_lossy(key).contains(char::is_whitespace)
+            {
+                self.context.warn(Warning::OtherSpace, &excerpt(key));
+                self.are_words = false;
+            }
+            put_number(self.out, key, count)
+        })
     }
 }

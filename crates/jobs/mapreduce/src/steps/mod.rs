@@ -3,12 +3,16 @@
 mod aggregate;
 mod environment;
 mod mappers;
+mod pattern;
+mod pipeline;
 mod pipes;
 mod process;
 mod reducers;
+mod stdin;
+mod words;
 
 pub(crate) use environment::{INPUT_FILE, Role, variable_name};
-pub(crate) use mappers::Pattern;
+pub(crate) use pattern::Pattern;
 pub(crate) use pipes::GREETING;
 
 use crate::context::Context;
@@ -37,11 +41,9 @@ fn run_builtin(
     out: &mut dyn Sink,
 ) -> Result<()> {
     match builtin {
-        Builtin::Lines => mappers::lines(context.job, None, input, out),
-        Builtin::Grep(pattern) => {
-            mappers::lines(context.job, Some(&Pattern::new(pattern)?), input, out)
-        }
-        Builtin::Words(field) => mappers::words(*field, input, out),
+        Builtin::Lines => mappers::lines(context, None, input, out),
+        Builtin::Grep(pattern) => mappers::lines(context, Some(pattern), input, out),
+        Builtin::Words(field) => mappers::words(context, *field, input, out),
         Builtin::Postings => mappers::postings(context, input, out),
         Builtin::Identity => each(input, |key, value| out.put(key, value)),
         Builtin::Sum => reducers::sums(input, |key, sum| reducers::put_number(out, key, sum)),

@@ -6,6 +6,7 @@ use std::io::ErrorKind;
 use super::environment::Role;
 use super::process::Process;
 use crate::context::Context;
+use crate::definition::Parts;
 use crate::error::{IoContext, Result};
 use crate::fields::cut;
 use crate::job::Command;
@@ -22,13 +23,19 @@ pub(super) fn run_command(
     out: &mut dyn Sink,
 ) -> Result<()> {
     let Command { text, words, ignores_exit_code, .. } = command;
-    let has_keys = role != Role::Mapper || context.job.has_input_keys();
+    let parts = match role {
+        Role::Mapper if context.job.has_input_keys() => {
+            context.options.map_input.unwrap_or(Parts::Both)
+        }
+        Role::Mapper => context.options.map_input.unwrap_or(Parts::Value),
+        Role::Combiner | Role::Reducer => context.options.reduce_input.unwrap_or(Parts::Both),
+    };
     let format = |key: &[u8], value: &[u8], batch: &mut Vec<u8>| {
-        if has_keys {
+        if parts == Parts::Both {
             batch.extend_from_slice(key);
             command.input_separator.bytes().for_each(|byte| batch.push(byte));
         }
-        batch.extend_from_slice(value);
+        batch.extend_from_slice(if parts == Parts::Key { key } else { value });
         batch.push(b'\n');
     };
     let process = Process { context, role, text, words, ignores_exit_code: *ignores_exit_code };
@@ -36,7 +43,6 @@ pub(super) fn run_command(
         while let Some(line) = stdout.line().doing("read the output of", text)? {
             let (key, value) =
                 cut(&stdout.bytes()[line], &command.output_separator, command.key_fields);
-            context.progress.touch();
             out.put(key, value)?;
         }
         Ok(())
@@ -71,7 +77,6 @@ pub(super) fn run_program(
                 span => span.doing("read the output of", name)?,
             };
             let Some((key, value)) = span.map(|span| span.of(stdout.bytes())) else { break };
-            context.progress.touch();
             out.put(key, value)?;
         }
         is_complete = true;

@@ -2,19 +2,23 @@
 //! exited.
 
 use std::fs::File;
-use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
+use std::io::{self, BufRead, BufReader, ErrorKind, Read};
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, ChildStderr, ChildStdin, Command, ExitStatus, Stdio};
+use std::process::{Child, ChildStdin, Command, ExitStatus, Stdio};
+use std::sync::mpsc::{self, Receiver};
 use std::thread;
 
 use rustix::io::Errno;
 
 use super::environment::{self, Role};
-use crate::context::Context;
+use super::pipeline::{self, Pipelines};
+use super::stdin::Stdin;
+use crate::context::{Context, Progress};
 use crate::error::{Error, IoContext, Result};
 use crate::input::Scanner;
 use crate::record::{BATCH_BYTES, Source, each};
+use crate::warnings::Warning;
 
 /// The limit on counters per task. It is below the coordinator's limit, to leave room for the
 /// built-in counters.
@@ -40,7 +44,8 @@ impl Process<'_> {
         format: Format<'_>,
         read: &mut dyn FnMut(Scanner<'_>) -> Result<()>,
     ) -> Result<()> {
-        let mut child = self.start()?;
+        let (pipelines, exits) = (Pipelines::find(self.words), self.context.spill_path());
+        let mut child = self.start(pipelines.as_ref(), &exits)?;
         let (Some(stdin), Some(stdout), Some(stderr)) =
             (child.stdin.take(), child.stdout.take(), child.stderr.take())
         else {
@@ -50,16 +55,28 @@ impl Process<'_> {
         // also works.
         let _ = rustix::pipe::fcntl_setpipe_size(&stdin, 4 * BATCH_BYTES);
         let _ = rustix::pipe::fcntl_setpipe_size(&stdout, 4 * BATCH_BYTES);
-        let piped = thread::scope(|scope| {
+        let progress = &*self.context.progress;
+        let status = thread::scope(|scope| {
+            let (running, ended) = mpsc::channel();
             let threads = [
-                scope.spawn(|| self.feed(input, format, stdin)),
-                scope.spawn(|| self.listen(stderr)),
+                scope.spawn(move || self.feed(input, format, stdin, &ended)),
+                scope.spawn(|| self.listen(Active(stderr, progress))),
             ];
-            let output = read(Scanner::new(stdout)).inspect_err(|_| drop(child.kill()));
-            threads.into_iter().try_for_each(|thread| thread.join().expect("no panic")).and(output)
-        });
-        let status = child.wait().doing("wait for", self.text)?;
-        piped.and_then(|()| self.judge(status))
+            let output =
+                read(Scanner::new(Active(stdout, progress))).inspect_err(|_| drop(child.kill()));
+            let status = child.wait().doing("wait for", self.text);
+            drop(running);
+            threads
+                .into_iter()
+                .try_for_each(|thread| thread.join().expect("no panic"))
+                .and(output)
+                .and(status)
+        })?;
+        self.judge(status)?;
+        pipelines
+            .iter()
+            .flat_map(|it| it.failures(&exits))
+            .try_for_each(|it| self.judge_in_pipeline(it))
     }
 
     pub(super) fn failure(&self, what: &str) -> Error {
@@ -69,7 +86,7 @@ impl Process<'_> {
         }
     }
 
-    fn start(&self) -> Result<Child> {
+    fn start(&self, pipelines: Option<&Pipelines<'_>>, exits: &Path) -> Result<Child> {
         let (name, arguments) = self.words.split_first().ok_or_else(|| self.failure("is empty"))?;
         let folder = &self.context.order.folder;
         let program = Some(folder.join(name))
@@ -78,10 +95,15 @@ impl Process<'_> {
         if let Some(problem) = script_problem(&folder.join(name)) {
             return Err(Error::Invalid(self.failure(problem).to_string()));
         }
+        let mut arguments = arguments.to_vec();
+        if let Some(pipelines) = pipelines {
+            arguments[1] = pipelines.script();
+        }
         let spawn = |command: &mut Command| {
+            command.envs(pipelines.map(|_| (pipeline::VARIABLE, exits)));
             environment::set(command, self.context, self.role);
             command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-            command.args(arguments).current_dir(folder).spawn()
+            command.args(&arguments).current_dir(folder).spawn()
         };
         let started = match spawn(&mut Command::new(&program)) {
             // Use the shell to run a script that has no `#!` line.
@@ -101,26 +123,25 @@ impl Process<'_> {
         &self,
         input: &mut dyn Source,
         format: Format<'_>,
-        mut stdin: ChildStdin,
+        stdin: ChildStdin,
+        ended: &Receiver<()>,
     ) -> Result<()> {
-        let mut write = |batch: &[u8]| match stdin.write_all(batch) {
-            Err(error) if error.kind() == ErrorKind::BrokenPipe => Ok(()),
-            written => written.doing("write to", self.text),
-        };
+        let mut stdin = Stdin::new(stdin, &self.context.progress).doing("write to", self.text)?;
         let mut batch = Vec::new();
         each(input, |key, value| {
             format(key, value, &mut batch);
             if batch.len() >= BATCH_BYTES {
-                write(&batch)?;
+                stdin.write(&batch).doing("write to", self.text)?;
                 batch.clear();
-                self.context.progress.touch();
             }
             Ok(())
         })?;
-        write(&batch)
+        stdin.write(&batch).doing("write to", self.text)?;
+        stdin.close(ended);
+        Ok(())
     }
 
-    fn listen(&self, stderr: ChildStderr) -> Result<()> {
+    fn listen(&self, stderr: impl Read) -> Result<()> {
         let (mut stderr, mut line) = (BufReader::new(stderr), Vec::new());
         while stderr
             .by_ref()
@@ -137,10 +158,10 @@ impl Process<'_> {
 
     fn report(&self, line: &[u8]) -> Result<()> {
         let log = self.context.host.log;
-        if line.starts_with(b"reporter:") {
-            self.context.progress.touch();
-        }
-        match line.strip_prefix(b"reporter:counter:").map(parse_counter) {
+        let prefix = self.context.options.reporter_prefix.as_deref().unwrap_or("reporter:");
+        let counter =
+            line.strip_prefix(prefix.as_bytes()).and_then(|rest| rest.strip_prefix(b"counter:"));
+        match counter.map(parse_counter) {
             None => log(line),
             Some(None) => log(&[b"ignored, because it is not GROUP,NAME,AMOUNT: ", line].concat()),
             Some(Some((group, name, amount))) => {
@@ -154,6 +175,19 @@ impl Process<'_> {
         Ok(())
     }
 
+    fn judge_in_pipeline(&self, (command, code): (&str, u32)) -> Result<()> {
+        if self.context.options.pipefail {
+            return Err(
+                self.failure(&format!("failed, because `{command}` exited with code {code}"))
+            );
+        }
+        if !self.ignores_exit_code {
+            let details = "the output may be incomplete; --pipefail makes this an error";
+            self.context.warn(Warning::Pipeline(command, code), details);
+        }
+        Ok(())
+    }
+
     fn judge(&self, status: ExitStatus) -> Result<()> {
         match status.code() {
             Some(code) if code == 0 || self.ignores_exit_code => Ok(()),
@@ -161,6 +195,15 @@ impl Process<'_> {
             None => Err(self
                 .failure(&format!("was killed by signal {}", status.signal().unwrap_or_default()))),
         }
+    }
+}
+
+/// A command's stdout or stderr. Any output counts as progress, even without a line end.
+struct Active<'a, R>(R, &'a Progress);
+
+impl<R: Read> Read for Active<'_, R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.0.read(buffer).inspect(|_| self.1.touch())
     }
 }
 

@@ -63,7 +63,7 @@ fn exactly_the_bad_records_are_skipped_and_counted() {
         folder.run(streaming(&format!("-reducer {picky} -D mapreduce.reduce.skip.maxgroups=1")));
     assert_eq!((ran.text().as_str(), ran.counter("Reduce skipped groups")), ("a\t\nb\t\nc\t\n", 2));
 
-    mapping.policy.map.skips_max = 2;
+    mapping.request.policy.map.skips_max = 2;
     assert!(folder.attempt(mapping).message().ends_with("on the record \"bad2\""));
 }
 

@@ -5,22 +5,42 @@ use std::path::PathBuf;
 use std::sync::Mutex;
 
 use quorate_jobs::api::{JobSpec, JobStatus};
-use quorate_mapreduce::hadoop::Streaming;
+use quorate_mapreduce::hadoop::Translation;
+use quorate_mapreduce::job::Options;
 use quorate_mapreduce::plan::{self, Request};
 use quorate_mapreduce::storage::LocalDisk;
 use quorate_mapreduce::task::Host;
-use quorate_mapreduce::{Error, local};
+use quorate_mapreduce::{Error, local, warnings};
 
 pub(crate) const QUIET: Host<'static> = Host { storage: &LocalDisk, log: &|_| {} };
 
-/// Builds a job from Hadoop Streaming options.
-pub(crate) fn streaming(options: &str) -> Request {
-    try_streaming(options).unwrap()
+/// A job with its options.
+#[derive(Clone, Debug)]
+pub(crate) struct Work {
+    pub(crate) request: Request,
+    options: Options,
 }
 
-pub(crate) fn try_streaming(options: &str) -> Result<Request, Error> {
-    let words = shlex::split(&format!("-input in -output out {options}")).unwrap();
-    Ok(Streaming::parse(&words)?.request)
+impl From<Request> for Work {
+    fn from(request: Request) -> Self {
+        Self { request, options: Options::default() }
+    }
+}
+
+impl From<(Request, Options)> for Work {
+    fn from((request, options): (Request, Options)) -> Self {
+        Self { request, options }
+    }
+}
+
+/// Builds a job from Hadoop Streaming options.
+pub(crate) fn streaming(options: &str) -> Work {
+    let Translation { streaming, options, .. } = translate(options).unwrap();
+    Work { request: streaming.request, options }
+}
+
+pub(crate) fn translate(options: &str) -> Result<Translation, Error> {
+    Translation::parse(&shlex::split(&format!("-input in -output out {options}")).unwrap())
 }
 
 pub(crate) struct Folder(PathBuf);
@@ -49,27 +69,31 @@ impl Folder {
         names
     }
 
-    pub(crate) fn plan(&self, mut request: Request) -> Result<JobSpec, Error> {
+    pub(crate) fn plan(&self, work: impl Into<Work>) -> Result<JobSpec, Error> {
+        self.plan_for(work.into(), true)
+    }
+
+    pub(crate) fn plan_for(&self, work: Work, is_upgraded: bool) -> Result<JobSpec, Error> {
+        let Work { mut request, options } = work;
         let place =
             |name: &str| format!("file:{}", self.path(name.trim_start_matches("file:")).display());
         (request.inputs, request.job.output.path) = (vec![place("in")], place("out"));
         request.job.files.iter_mut().for_each(|file| file.path = place(&file.path));
-        plan::prepare(request, "tester", QUIET)
+        plan::prepare_with(request, options, "tester", QUIET, &|| is_upgraded)
     }
 
     /// Runs a job, which may fail.
-    pub(crate) fn attempt(&self, request: Request) -> Ran {
+    pub(crate) fn attempt(&self, work: impl Into<Work>) -> Ran {
         let _ = fs::remove_dir_all(self.path("out"));
         let lines = Mutex::new(String::new());
         let log =
             |line: &[u8]| *lines.lock().unwrap() += &format!("{}\n", String::from_utf8_lossy(line));
-        let status =
-            local::run(&self.plan(request).unwrap(), Host { log: &log, ..QUIET }, 2).unwrap();
+        let status = local::run(&self.plan(work).unwrap(), Host { log: &log, ..QUIET }, 2).unwrap();
         Ran { status, log: lines.into_inner().unwrap(), parts: self.parts() }
     }
 
-    pub(crate) fn run(&self, request: Request) -> Ran {
-        let ran = self.attempt(request);
+    pub(crate) fn run(&self, work: impl Into<Work>) -> Ran {
+        let ran = self.attempt(work);
         assert_eq!(ran.status.cause, None, "{}", ran.log);
         ran
     }
@@ -107,6 +131,11 @@ impl Ran {
 
     pub(crate) fn counter(&self, name: &str) -> i64 {
         self.status.counters.values().find_map(|group| group.get(name)).copied().unwrap_or(0)
+    }
+
+    pub(crate) fn warnings(&self) -> String {
+        let names = self.status.counters.get(warnings::GROUP).into_iter().flat_map(|it| it.keys());
+        names.cloned().collect::<Vec<_>>().join("\n")
     }
 
     pub(crate) fn message(&self) -> &str {

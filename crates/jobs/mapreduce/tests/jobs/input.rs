@@ -54,20 +54,6 @@ fn compressed_output_is_valid_input_unless_it_is_truncated() {
 }
 
 #[test]
-fn non_text_input_fails_with_an_error_that_names_its_format() {
-    for (bytes, cause) in [
-        (&b"\xff\xfea\0"[..], "UTF-16"),
-        (b"\x1f\x8b\x08", ".gz"),
-        (b"\xf5\x01", "--format records"),
-    ] {
-        assert!(
-            Folder::with_input(bytes).attempt(standard::sort()).message().contains(cause),
-            "{cause}"
-        );
-    }
-}
-
-#[test]
 fn n_lines_go_to_each_map_with_their_offsets() {
     let options = "-inputformat org.apache.hadoop.mapred.lib.NLineInputFormat -D mapred.line.input.format.linespermap=2 -reducer NONE";
     assert_eq!(

@@ -77,13 +77,13 @@ fn fields_sort_as_in_gnu_sort() {
 
 #[test]
 fn a_combiner_runs_at_spills_and_the_merge_and_may_reorder_its_output() {
-    let mut request = streaming(
+    let mut work = streaming(
         r#"-numReduceTasks 2 -combiner "awk '{n[\$1] += \$2} END {for (k in n) print k \"\t\" n[k]}'""#,
     );
-    request.job.sort_bytes = 6000;
+    work.request.job.sort_bytes = 6000;
     let ran =
         Folder::with_input((0..1000).map(|at| format!("{:02}\t1\n", at % 50)).collect::<String>())
-            .run(request);
+            .run(work);
     assert_eq!(ran.sorted_lines(), (0..50).map(|key| format!("{key:02}\t20")).collect::<Vec<_>>());
     assert!(ran.parts.iter().all(|part| part.lines().is_sorted()));
     assert!(ran.counter("Combine input records") > 1000);

@@ -82,3 +82,34 @@ fn index_names_documents_by_key_or_by_file() {
         format!("end\t1 {}", folder.path("in/a").display())
     );
 }
+
+#[test]
+fn index_keeps_the_words_of_all_scripts_whole() {
+    let long = "長".repeat(60);
+    let whole = ["हिन्दी", "தமிழ்", "বাংলা", "น้ำ", "עִבְרִית", "می\u{200c}خواهم", &long];
+    let changed =
+        [("Cafe\u{301}", "café"), ("Sil\u{ad}be", "silbe"), ("\u{200f}ΟΔΟΣ\u{200e}", "οδος")];
+    for (text, word) in whole.map(|word| (word, word)).into_iter().chain(changed) {
+        let mut request = standard::index();
+        request.job.key_separator = Some("\t".into());
+        let ran = Folder::with_input(format!("doc\t({text})। ❤\u{fe0f} {text}\n")).run(request);
+        assert_eq!(ran.text(), format!("{word}\t2 doc\n"));
+    }
+}
+
+#[test]
+fn grep_matches_characters_and_still_finds_bytes() {
+    let folder = Folder::with_input(["ОШИБКА\nя\nnaïve\n".as_bytes(), b"a\xe9z\n"].concat());
+    for (pattern, found) in [
+        ("(?i)ошибка", "ОШИБКА\n"),
+        ("^.$", "я\n"),
+        ("^[а-я]+$", "я\n"),
+        (r"^\w{5}$", "naïve\n"),
+        (r"\bve", ""),
+        (r"\p{Cyrillic}{2}", "ОШИБКА\n"),
+        ("^a.z", "a\u{fffd}z\n"),
+        (r"\xE9", "a\u{fffd}z\n"),
+    ] {
+        assert_eq!(folder.run(standard::grep(pattern)).text(), found, "{pattern}");
+    }
+}

@@ -1,6 +1,6 @@
 //! MR-1: any executable can act as a mapper or reducer, following the rules of Hadoop Streaming.
 
-use crate::harness::{Folder, streaming, try_streaming};
+use crate::harness::{Folder, streaming, translate};
 
 #[test]
 fn hadoop_streaming_options_produce_the_expected_output() {
@@ -59,13 +59,13 @@ fn unsupported_options_are_refused_by_name() {
         ("-mapper \"'\"", "unclosed quote"),
         ("-reducer", "needs a value"),
     ] {
-        assert!(try_streaming(options).unwrap_err().to_string().contains(name), "{options}");
+        assert!(translate(options).unwrap_err().to_string().contains(name), "{options}");
     }
 }
 
 #[test]
 fn commas_separate_inputs_except_in_braces() {
-    assert_eq!(streaming("-input a,b{c,d} e").inputs, ["in", "a", "b{c,d}", "e"]);
+    assert_eq!(streaming("-input a,b{c,d} e").request.inputs, ["in", "a", "b{c,d}", "e"]);
 }
 
 #[test]

@@ -1,0 +1,114 @@
+//! A table gives the same rows however it was saved, or an error that names the cause.
+
+use quorate_mapreduce::job::{Csv, Options};
+use quorate_mapreduce::plan::Request;
+use quorate_mapreduce::standard;
+
+use crate::harness::Folder;
+
+const CLEAN: &str = "name,city,n\nAnn,\"Zürich, CH\",2\n\"Bo \"\"B\"\"\",\"New\nYork\",10\n";
+const ROWS: &str = "Ann\tZürich, CH\t2\nBo \"B\"\tNew\\nYork\t10\n";
+
+fn table(mut request: Request, change: impl Fn(&mut Csv)) -> (Request, Options) {
+    let (mut csv, mut options) = (Csv::default(), Options::default());
+    change(&mut csv);
+    (request.splitting.bytes_max, options.csv) = (Some(7), Some(csv));
+    (request, options)
+}
+
+fn all_rows() -> (Request, Options) {
+    table(standard::grep(""), |_| {})
+}
+
+#[test]
+fn the_way_of_saving_does_not_change_the_rows() {
+    let with =
+        |delimiter: &str| CLEAN.replace(',', delimiter).replace(&format!("{delimiter} CH"), ", CH");
+    let texts = [
+        CLEAN.into(),
+        CLEAN.trim_end().into(),
+        CLEAN.replace('\n', "\r\n"),
+        CLEAN.replace('\n', "\r"),
+        format!("\u{feff}{CLEAN}\x1a"),
+        format!("\n{CLEAN}\n,,\n \n"),
+        format!("{CLEAN}\u{feff}name,city,n\n"),
+        CLEAN.replace(",n\n", ",n,,\n").replace("2\n", "2,,\n"),
+        with(";").replace("\"Zürich, CH\"", "Zürich, CH"),
+        with("\t"),
+        with("|"),
+        format!("sep=:\n{}", with(":")),
+    ];
+    let wide =
+        format!("\u{feff}{}", with("\t")).encode_utf16().flat_map(u16::to_le_bytes).collect();
+    for bytes in texts.map(String::into_bytes).into_iter().chain([wide]) {
+        let ran = Folder::with_input(&bytes).run(all_rows());
+        assert_eq!(
+            (ran.text().as_str(), ran.warnings().as_str()),
+            (ROWS, ""),
+            "{}",
+            bytes.escape_ascii()
+        );
+    }
+    assert_eq!(Folder::with_input("a, b\n1, 2\n").run(all_rows()).text(), "1\t2\n");
+    assert_eq!(Folder::with_input("\n").run(all_rows()).text(), "");
+}
+
+#[test]
+fn a_table_that_would_be_misread_fails_with_the_line() {
+    for (text, line, cause) in [
+        (format!("Report\n\n{CLEAN}"), 3, "--skip-lines"),
+        (format!("Report,,\n{CLEAN}"), 1, "title"),
+        (format!("{CLEAN}Total,12\n"), 5, "has 2 cells"),
+        (format!("{CLEAN}Cy,Bern, CH,3\n"), 5, "has 4 cells"),
+        (format!("{CLEAN}Cy,\"Bern,3\nDi,Rome,4\n"), 5, "not closed"),
+        ("a,b;c\n".into(), 1, "--delimiter"),
+    ] {
+        let ran = Folder::with_input(text).attempt(all_rows());
+        assert!(
+            ran.message().starts_with(&format!("line {line} ")) && ran.message().contains(cause),
+            "{}",
+            ran.message()
+        );
+    }
+}
+
+#[test]
+fn columns_are_found_by_name_in_each_file() {
+    let folder = Folder::with_input(CLEAN);
+    folder.write("in/b", " City ;name\nZürich, CH;Cy\n");
+    let columns = |names: &'static [&str]| {
+        move |csv: &mut Csv| csv.columns = names.iter().map(|it| (*it).into()).collect()
+    };
+    let ran = folder.run(table(standard::top(Some(1), 1), columns(&["city"])));
+    assert_eq!(ran.text(), "Zürich, CH\t2\n");
+    assert_eq!(
+        folder.run(table(standard::wordcount(None), columns(&["2"]))).text(),
+        "CH\t1\nCy\t1\nNew\t1\nYork\t1\nZürich,\t1\n"
+    );
+    assert!(
+        folder
+            .attempt(table(standard::sort(), columns(&["town"])))
+            .message()
+            .contains("has no column `town`")
+    );
+}
+
+#[test]
+fn a_title_can_be_skipped_and_a_header_can_be_absent() {
+    let titled = Folder::with_input(format!("Report \"7\n\n{CLEAN}"));
+    let sorted = Request { reduces: Some(2), ..standard::sort() };
+    assert_eq!(titled.run(table(sorted, |csv| csv.skipped_lines = 2)).text(), ROWS);
+    let bare = Folder::with_input(CLEAN.split_once('\n').unwrap().1);
+    assert_eq!(bare.run(table(standard::sort(), |csv| csv.has_no_header = true)).text(), ROWS);
+    assert!(bare.run(all_rows()).warnings().contains("--no-header"));
+}
+
+#[test]
+fn a_row_of_totals_gets_a_warning() {
+    assert!(
+        Folder::with_input(format!("{CLEAN}Total,,12\n"))
+            .run(all_rows())
+            .warnings()
+            .contains("a total")
+    );
+}

@@ -1,0 +1,72 @@
+//! Stored definitions keep their meaning, and an older worker never gets a job that it would misread.
+
+use quorate_mapreduce::job::{Csv, Job, Options};
+use quorate_mapreduce::{local, standard};
+
+use crate::harness::{Folder, QUIET, Work, streaming};
+
+#[test]
+fn before_all_nodes_are_upgraded_a_job_is_stored_as_version_1_or_refused() {
+    let mut table = Options::default();
+    table.csv = Some(Csv::default());
+    let cases: [(Work, &str, Option<&str>); 8] = [
+        (standard::wordcount(None).into(), "b.gz", None),
+        (standard::index().into(), "b", None),
+        (standard::grep(r"(?i)\w+").into(), "b", None),
+        (
+            streaming("-D mapreduce.map.memory.mb=4096 -D mapreduce.reduce.memory.mb=4096"),
+            "b",
+            None,
+        ),
+        (standard::wordcount(None).into(), "b.zst", Some("zstd")),
+        (standard::grep("(?i)я").into(), "b", Some("Unicode")),
+        ((standard::sort(), table).into(), "b", Some("CSV")),
+        (streaming("-D textinputformat.record.delimiter=|"), "b", Some("settings")),
+    ];
+    for (work, file, refusal) in cases {
+        let folder = Folder::with_input("");
+        folder.write(&format!("in/{file}"), "");
+        match (folder.plan_for(work, false), refusal) {
+            (Ok(spec), None) => assert!(Job::decode(&spec.definition).is_ok()),
+            (Err(error), Some(feature)) => {
+                assert!(
+                    error.to_string().contains(feature) && error.to_string().contains("level 3"),
+                    "{error}"
+                );
+                assert_eq!(folder.names(""), ["in"]);
+            }
+            (other, _) => panic!("{other:?} instead of {refusal:?}"),
+        }
+    }
+}
+
+#[test]
+fn version_1_matches_bytes_and_ends_words_at_marks() {
+    for (request, input, output) in [
+        (standard::grep("^.$"), "é\na\n", "a\n"),
+        (standard::index(), "a\u{301}b", "a\t1 F\nb\t1 F\n"),
+    ] {
+        let folder = Folder::with_input(input);
+        local::run(&folder.plan_for(request.into(), false).unwrap(), QUIET, 1).unwrap();
+        assert_eq!(
+            folder.parts().concat().replace(folder.path("in/a").to_str().unwrap(), "F"),
+            output
+        );
+    }
+}
+
+#[test]
+fn a_released_definition_of_version_2_runs() {
+    let folder = Folder::with_input(b"Title\nname;city\nAnn;Z\xfcrich\n");
+    let mut spec = folder.plan(standard::sort()).unwrap();
+    let planned: serde_json::Value = serde_json::from_str(&spec.definition).unwrap();
+    let mut stored: serde_json::Value =
+        serde_json::from_str(include_str!("../fixtures/definition-2.json")).unwrap();
+    for place in ["output", "temporary", "staging_id"] {
+        stored[place] = planned[place].clone();
+    }
+    spec.definition = stored.to_string();
+    assert!(Job::decode(&spec.definition).is_err(), "the reader of version 1 must refuse it");
+    local::run(&spec, QUIET, 1).unwrap();
+    assert_eq!(folder.parts(), ["Zürich\t1\n"]);
+}

@@ -1,0 +1,93 @@
+//! A job that succeeds with a doubtful result says so.
+
+use quorate_mapreduce::fields::KeyFields;
+use quorate_mapreduce::job::{Command, Options, Step};
+use quorate_mapreduce::plan::Request;
+use quorate_mapreduce::standard;
+
+use crate::harness::{Folder, streaming};
+
+fn shell(script: &str) -> Request {
+    let mut request = standard::grep("");
+    request.job.mapper = Step::Command(Command::shell(script).unwrap());
+    request
+}
+
+#[test]
+fn a_failure_before_a_pipe_is_a_warning_or_an_error() {
+    let folder = Folder::with_input("a\n");
+    for (script, output, warning) in [
+        ("(cat; exit 3) | cat", "a\n", "`(cat; exit 3)` in a pipeline exited with code 3"),
+        ("cat | no-such-program | cat", "", "`no-such-program` in a pipeline exited with code 127"),
+        (
+            "sh -c 'kill -9 $$' | wc -l",
+            "0\n",
+            "`sh -c 'kill -9 $$'` in a pipeline exited with code 137",
+        ),
+        (
+            "while read x; do false | echo $x; done 2>&1",
+            "a\n",
+            "`false` in a pipeline exited with code 1",
+        ),
+        ("grep x | wc -l", "0\n", ""),
+        ("yes | head -1", "y\n", ""),
+        ("x=1; echo \"$x|\" | tr '|' 2 && echo 3 | cat", "12\n3\n", ""),
+    ] {
+        let ran = folder.run(shell(script));
+        assert_eq!((ran.text().as_str(), ran.warnings().as_str()), (output, warning), "{script}");
+        let mut options = Options::default();
+        options.pipefail = true;
+        assert_eq!(
+            folder.attempt((shell(script), options)).status.cause.is_some(),
+            !warning.is_empty()
+        );
+    }
+    assert!(
+        folder.run(streaming("-mapper 'sh -c \"false | cat\"'")).warnings().contains("`false`")
+    );
+}
+
+#[test]
+fn keys_that_do_not_fit_the_order_get_a_warning() {
+    for (input, warning) in [
+        ("a;10\nb;2\n", "no key has the field"),
+        ("a,$10\n", "not a plain decimal"),
+        ("a,1e3\n", "not a plain decimal"),
+        ("a,1 200\n", "not a plain decimal"),
+        ("name,n\na,1\n", "not a plain decimal"),
+        ("a,-1.5,7\nb,20ms\nc\nd,\n", ""),
+    ] {
+        let mut request = standard::sort();
+        request.job.order = Some(KeyFields::parse("-k2n", ",").unwrap());
+        let found = Folder::with_input(input).run(request).warnings();
+        assert!(
+            found.contains(warning) && found.is_empty() == warning.is_empty(),
+            "{input}: {found}"
+        );
+    }
+    let after_the_key = "-D mapred.output.key.comparator.class=KeyFieldBasedComparator -D mapred.text.key.comparator.options=-k2,2nr";
+    assert!(
+        Folder::with_input("a\t1\n")
+            .run(streaming(after_the_key))
+            .warnings()
+            .contains("no key has")
+    );
+}
+
+#[test]
+fn a_field_or_key_that_no_record_has_gets_a_warning() {
+    let (folder, mut keyed) = (Folder::with_input("a,b,c\n"), standard::index());
+    keyed.job.key_separator = Some("\t".into());
+    assert!(folder.run(keyed).warnings().contains("--keyed"));
+    assert!(folder.run(standard::wordcount(Some(2))).warnings().contains("--field"));
+}
+
+#[test]
+fn a_no_break_space_in_a_word_gets_a_warning() {
+    assert!(
+        Folder::with_input("a\u{a0}b\n")
+            .run(standard::wordcount(None))
+            .warnings()
+            .contains("not ASCII")
+    );
+}
