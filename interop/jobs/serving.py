@@ -15,6 +15,17 @@ from job_cluster import JobNodes, Record, namespaces, wait_until
 # The test gives this address to its own network namespace, so that it can be a client that is not on loopback.
 OWN_ADDRESS = "192.0.2.1"
 
+# Runs its arguments under a filter that kills any process that calls seccomp(2).
+WITHOUT_SECCOMP = """
+import ctypes, os, struct, sys
+number = 317 if os.uname().machine == "x86_64" else 277
+load, skip_unless, kill, allow = (0x20, 0, 0, 0), (0x15, 0, 1, number), (6, 0, 0, 0x80000000), (6, 0, 0, 0x7FFF0000)
+program = ctypes.create_string_buffer(b"".join(struct.pack("HBBI", *it) for it in (load, skip_unless, kill, allow)))
+prctl = ctypes.CDLL(None).prctl
+assert prctl(38, 1, 0, 0, 0) == 0 and prctl(22, 2, struct.pack("HP", 4, ctypes.addressof(program))) == 0
+os.execv(sys.argv[1], sys.argv[1:])
+"""
+
 
 def submit(nodes: JobNodes, script: str, *more: str) -> int:
     return nodes.submit("--mapper", nodes.script(script), "--reduces", "0", "--input", "/in", "--attempts", "1", *more)
@@ -28,25 +39,39 @@ def unused_service(nodes: JobNodes) -> None:
 
 def confinement(nodes: JobNodes) -> None:
     identity = Path(nodes.directory(1)) / "identity.json"
-    assert identity.exists()
-    (Path(nodes.dir) / "link").symlink_to(identity)
+    before = identity.stat()
+    link = Path(nodes.dir) / "link"
+    link.unlink(missing_ok=True)
+    link.symlink_to(identity)
+
+    def python(statement: str) -> str:
+        return f'python3 -Sc "import os; {statement}"'
+
     allowed = [
         f"cat {nodes.dir}/n1.log", "mkdir a && touch b && mv b a && chmod 500 a", "rm $(mktemp -p /tmp)",
         "[ $(nice) -ge 10 ]", "[ $(cat /proc/self/oom_score_adj) = 1000 ]", "grep 'CapEff:.0*$' /proc/self/status",
+        "echo c > c && cp -p c d && tar cf t d && rm d && tar xpf t && touch -d 2001-01-01 d",
+        f"ln -s {identity} e && touch -h e", "exec 5< c; chmod 600 /dev/fd/5", python("os.truncate('c', 0)"), "sleep 60 & kill $!",
     ]
     refused = [
-        f"cat {identity}", f"cat {nodes.dir}/link", f"cat {nodes.config(1)}", f"cat {nodes.dir}/secret",
+        f"cat {identity}", f"cat {link}", f"cat {nodes.config(1)}", f"cat {nodes.dir}/secret",
         f"echo >> {identity}", f"touch {nodes.dir}/new", "printenv NODE_ONLY",
+        f"chmod 666 {identity}", "chmod 666 e", f"cd {identity.parent} && chmod 666 {identity.name}", f"chmod 777 {nodes.dir}",
+        f"chown $(id -u) {identity}", f"touch -c {identity}", f"kill -0 {nodes.pid(1)}",
+        python(f"os.truncate('{identity}', 0)"), python(f"os.open('{nodes.dir}/n1.log', os.O_TRUNC)"),
+        python(f"os.fchmod(os.open('{identity.parent}', 0), 0o777)"), python(f"os.setxattr('{identity}', 'user.a', b'b')"),
     ]
     script = "".join(f"if ({probe}) >/dev/null; then echo yes; else echo no; fi\n" for probe in allowed + refused)
     answers = nodes.parts(nodes.wait(submit(nodes, script)))[0].split()
     done = [probe for probe, answer in zip(allowed + refused, answers, strict=True) if answer == b"yes"]
-    assert done == allowed, done
+    assert done == allowed, set(done) ^ set(allowed)
+    assert identity.stat().st_ctime_ns == before.st_ctime_ns
 
 
 def limits(nodes: JobNodes) -> None:
     for script, more, cause in (
         ("dd if=/dev/zero bs=150M count=1 | sleep 600", [], "`task_memory_bytes` of `[jobs]` allows 128 MiB"),
+        ("dd if=/dev/zero bs=150M count=1 | sleep 600", ["--memory", "1G"], "`task_memory_bytes` of `[jobs]` allows 128 MiB"),
         ("head -c 9M /dev/zero > large; sleep 600", [], "`task_disk_bytes` of `[jobs]` allows 8 MiB"),
         ("sleep 600", ["--timeout", "1"], "no progress for 1s"),
     ):
@@ -116,6 +141,30 @@ def token_user(binary: str) -> None:
         assert subprocess.check_output([binary, "fs", "cat", "out/part-00000"], env=variables) == b"word\t2\n"
 
 
+def other_kernels(binary: str) -> None:
+    """strace makes this kernel answer as Linux 6.1 does. Then a filter forbids seccomp, as systemd can."""
+    with JobNodes(binary, [1]) as nodes:
+
+        def start(*wrapper: str) -> None:
+            nodes.wraps[1] = list(wrapper)
+            nodes.start_all()
+            nodes.wait_healthy()
+
+        (Path(nodes.dir) / "secret").write_text("a secret that the members of this test share")
+        config = Path(nodes.config(1))
+        config.write_text('member_secret_file = "secret"\n' + config.read_text())
+        call = "landlock_create_ruleset"
+        start("strace", "-D", "-f", "--seccomp-bpf", "-qq", "-o", "/dev/null", "-e", f"trace={call}", "-e", f"inject={call}:retval=2:when=1")
+        nodes.client().put("/in", b"line\n")
+        confinement(nodes)
+        nodes.stop(1)
+        start(sys.executable, "-c", WITHOUT_SECCOMP)
+        job = submit(nodes, "cat")
+        assert nodes.parts(nodes.wait(job)) == [b"line\n"]
+        for log in (nodes.request("GET", f"/jobs/{job}/logs/{job}-map-0.0")[1], Path(nodes.dir, "n1.log").read_bytes()):
+            assert b"tasks can change the modes" in log and b"SystemCallFilter" in log, log
+
+
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--quorate", required=True)
@@ -134,6 +183,7 @@ def main() -> int:
         for case in (unused_service, confinement, limits, log_and_kill, bad_requests, access, roles):
             record.case(case.__name__.replace("_", " "), case, nodes)
     record.case("the token decides the user", token_user, args.quorate)
+    record.case("other kernels", other_kernels, args.quorate)
     return int(record.close())
 
 

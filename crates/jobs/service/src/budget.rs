@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use quorate_jobs::limits::SPEC_BYTES_MAX;
 use quorate_runtime::budget::{Budgets, Meter, Share, Unit};
 use quorate_runtime::sync::{Mutex, lock};
+use tokio::sync::{Semaphore, SemaphorePermit};
 
 use crate::Config;
 
@@ -25,6 +26,8 @@ pub(crate) struct Limits {
     pub(crate) request_memory_bytes: u64,
     pub(crate) worker_memory_bytes: u64,
     pub(crate) task_memory_bytes: u64,
+    /// The most that tasks get together if their jobs ask for memory.
+    pub(crate) asked_memory_bytes: u64,
     pub(crate) worker_disk_bytes: Option<u64>,
     /// The space for the logs of jobs that have ended.
     pub(crate) log_disk_bytes: u64,
@@ -48,10 +51,18 @@ impl Limits {
             request_memory_bytes: config.request_memory_bytes.unwrap_or(requests),
             worker_memory_bytes: worker,
             task_memory_bytes: config.task_memory_bytes.unwrap_or(1 << 30).min(worker),
+            asked_memory_bytes: worker,
             worker_disk_bytes: share.disk_bytes,
             log_disk_bytes: share.disk_bytes.map_or(1 << 30, |bytes| bytes / 8),
             open_files: (descriptors / 4).min(256),
         }
+    }
+
+    /// Lets jobs that ask for memory borrow beyond the service's share, up to half of what the node
+    /// has beyond its first GiB. If the other services need it, the kernel kills tasks first.
+    pub(crate) fn with_borrowing(self, node_memory_bytes: u64) -> Self {
+        let spare = node_memory_bytes.saturating_sub(1024 * MIB) / 2;
+        Self { asked_memory_bytes: spare.max(self.worker_memory_bytes), ..self }
     }
 
     /// The memory that a task can use while all slots are busy.
@@ -87,18 +98,32 @@ impl Meters {
 pub(crate) struct TaskMemory {
     meter: Meter,
     by_process: Mutex<BTreeMap<u32, u64>>,
+    asked_bytes_max: u64,
+    /// One permit for each MiB of `asked_bytes_max` that no task has reserved.
+    unreserved: Semaphore,
 }
 
 impl TaskMemory {
-    pub(crate) fn new(meter: Meter) -> Self {
-        Self { meter, by_process: Mutex::default() }
+    pub(crate) fn new(meter: Meter, asked_bytes_max: u64) -> Self {
+        let unreserved = Semaphore::new((asked_bytes_max / MIB) as usize);
+        Self { meter, by_process: Mutex::default(), asked_bytes_max, unreserved }
+    }
+
+    /// Waits until the tasks that ask for more than a slot's memory fit together. Otherwise they
+    /// would start in all slots, and fail in turn.
+    pub(crate) async fn reserve(&self, bytes: Option<u64>) -> Option<SemaphorePermit<'_>> {
+        let permits = u32::try_from(bytes?.min(self.asked_bytes_max) / MIB).unwrap_or(u32::MAX);
+        self.unreserved.acquire_many(permits).await.ok()
     }
 
     /// Records a task's memory. If all tasks together use too much, the largest one gets an error.
     pub(crate) fn record(&self, process: u32, bytes: u64) -> Result<(), String> {
         let mut all = lock(&self.by_process);
         all.insert(process, bytes);
-        let (sum, limit) = (all.values().sum(), self.meter.limit());
+        let reserved =
+            (self.asked_bytes_max / MIB - self.unreserved.available_permits() as u64) * MIB;
+        let limit = self.meter.limit().saturating_add(reserved).min(self.asked_bytes_max);
+        let sum = all.values().sum();
         self.meter.set(sum);
         if sum <= limit || all.values().any(|other| *other > bytes) {
             return Ok(());
@@ -141,8 +166,23 @@ mod tests {
     }
 
     #[test]
+    fn tasks_that_ask_for_memory_borrow_it_one_after_the_other() {
+        let tasks = TaskMemory::new(Meter::unlisted("tasks", Unit::Bytes, 100 * MIB), 300 * MIB);
+        let try_reserve = || {
+            let mut context = std::task::Context::from_waker(std::task::Waker::noop());
+            std::pin::pin!(tasks.reserve(Some(200 * MIB))).poll(&mut context)
+        };
+        let first = try_reserve();
+        assert!(tasks.record(1, 200 * MIB).is_ok() && try_reserve().is_pending());
+        drop(first);
+        assert!(tasks.record(1, 200 * MIB).is_err() && try_reserve().is_ready());
+        let small = limits(25_000_000, 31);
+        assert_eq!(small.with_borrowing(500_000_000), small);
+    }
+
+    #[test]
     fn only_the_largest_task_fails_when_all_together_use_too_much() {
-        let tasks = TaskMemory::new(Meter::unlisted("tasks", Unit::Bytes, 100 * MIB));
+        let tasks = TaskMemory::new(Meter::unlisted("tasks", Unit::Bytes, 100 * MIB), 300 * MIB);
         assert_eq!((tasks.record(1, 70 * MIB), tasks.record(2, 40 * MIB)), (Ok(()), Ok(())));
         let error = tasks.record(1, 70 * MIB).unwrap_err();
         assert!(error.ends_with("`worker_memory_bytes` of `[jobs]` allows 100 MiB"), "{error}");

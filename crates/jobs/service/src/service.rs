@@ -85,7 +85,11 @@ impl NodeService for Config {
 
 fn start(node: &mut StartContext<'_>, config: &Config) -> Result<Box<dyn Running>, ServeError> {
     let session = random_u64()?;
-    let limits = Limits::new(config, node.budgets.share(DESCRIPTOR.name));
+    let mut limits = Limits::new(config, node.budgets.share(DESCRIPTOR.name));
+    let share = node.config.budget.share(DESCRIPTOR.name).memory_bytes;
+    if share.or(config.worker_memory_bytes).or(config.task_memory_bytes).is_none() {
+        limits = limits.with_borrowing(node.budgets.plan().resources.memory_bytes);
+    }
     let (slots, meters) = (limits.slots, Meters::new(node.budgets, DESCRIPTOR.name, &limits));
     if config.slots > Some(slots) {
         tracing::warn!(

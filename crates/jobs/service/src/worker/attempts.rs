@@ -15,6 +15,7 @@ use tokio::task::{JoinHandle, spawn_local};
 use super::process::Process;
 use super::setup::Setup;
 use super::transfer::{FetchError, fetch_segments};
+use super::usage::extra_memory;
 
 /// The segments that a reduce task has fetched, and its most recent fetch from each node.
 #[derive(Default)]
@@ -114,6 +115,8 @@ impl Attempts {
             () = stop.notified() => return Ok(Ending::Stopped),
         };
         segments.sort_by_key(|segment| segment.map);
+        let memory_bytes =
+            extra_memory(setup, &assignment).unwrap_or(setup.limits.slot_memory_bytes());
         let order = TaskOrder {
             assignment,
             file_system: format!("http://{}", grant.address),
@@ -122,7 +125,7 @@ impl Attempts {
             shared: setup.folders.job(id.job).join("shared"),
             map_output: setup.folders.attempt(id).join("output"),
             segments,
-            memory_bytes: setup.limits.slot_memory_bytes(),
+            memory_bytes,
         };
         Process::run(setup, &order, stop, &|share| self.report(id, Event::Progress(share))).await
     }

@@ -3,7 +3,10 @@
 
 use std::collections::VecDeque;
 use std::io;
+use std::os::unix::process::ExitStatusExt;
 use std::process::{ExitStatus, Stdio};
+use std::sync::Once;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use quorate_jobs::api::TaskFailure;
@@ -16,7 +19,8 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::setup::Setup;
-use super::usage::{check_disk, check_memory, check_space};
+use super::usage::{check_disk, check_memory, check_space, extra_memory};
+use crate::sandbox::{GAP, Instructions};
 
 /// The interval for checking limits and for forwarding progress and log output.
 const TICK: Duration = Duration::from_millis(200);
@@ -29,10 +33,16 @@ const START_TIMEOUT: Duration = Duration::from_secs(60);
 const LOG_BYTES_MAX: usize = 256 << 10;
 const REPORT_BYTES_MAX: u64 = 4 << 20;
 
+/// Whether the node runs under a filter, such as systemd's, that kills a caller of `seccomp`.
+static IS_SECCOMP_FATAL: AtomicBool = AtomicBool::new(false);
+static GAP_WARNING: Once = Once::new();
+
 pub(super) struct Process<'a> {
     setup: &'a Setup,
     order: &'a TaskOrder,
     pid: u32,
+    /// The memory that the job asks for, if that is more than the usual limit.
+    extra_memory: Option<u64>,
     started: Instant,
     reported: Instant,
     progress: f64,
@@ -48,8 +58,30 @@ impl<'a> Process<'a> {
         stop: &Notify,
         progress: &dyn Fn(f64),
     ) -> io::Result<Ending> {
+        let _reservation = tokio::select! {
+            reservation = setup.memory.reserve(extra_memory(setup, &order.assignment)) => reservation,
+            () = stop.notified() => return Ok(Ending::Stopped),
+        };
+        let may_filter = !IS_SECCOMP_FATAL.load(Relaxed);
+        let (ending, is_call_forbidden) =
+            Self::run_once(setup, order, may_filter, stop, progress).await?;
+        if !(may_filter && is_call_forbidden) {
+            return Ok(ending);
+        }
+        IS_SECCOMP_FATAL.store(true, Relaxed);
+        Ok(Self::run_once(setup, order, false, stop, progress).await?.0)
+    }
+
+    /// Also returns whether a forbidden system call killed the process before its first report.
+    async fn run_once(
+        setup: &'a Setup,
+        order: &'a TaskOrder,
+        may_filter: bool,
+        stop: &Notify,
+        progress: &dyn Fn(f64),
+    ) -> io::Result<(Ending, bool)> {
         let started = Instant::now();
-        let mut child = start(setup, order).await?;
+        let mut child = start(setup, order, may_filter).await?;
         let (Some(pid), Some(stdout), Some(mut stderr)) =
             (child.id(), child.stdout.take(), child.stderr.take())
         else {
@@ -59,6 +91,7 @@ impl<'a> Process<'a> {
             setup,
             order,
             pid,
+            extra_memory: extra_memory(setup, &order.assignment),
             started,
             reported: started,
             progress: 0.0,
@@ -76,7 +109,9 @@ impl<'a> Process<'a> {
         setup.memory.forget(pid);
         let status = child.wait().await?;
         _ = timeout(TICK, async { while process.read_log(&mut stderr).await {} }).await;
-        Ok(process.conclude(ending, status))
+        let is_call_forbidden =
+            status.signal() == Some(Signal::SYS.as_raw()) && process.reported == started;
+        Ok((process.conclude(ending, status), is_call_forbidden))
     }
 
     /// Monitors the running task. Returns `None` if the process ends without a result.
@@ -102,7 +137,7 @@ impl<'a> Process<'a> {
                 }
                 () = sleep_until(memory_tick), if is_tight => {
                     memory_tick = Instant::now() + MEMORY_TICK;
-                    check_memory(self.setup, self.pid).map(|()| None)
+                    check_memory(self.setup, self.pid, self.extra_memory).map(|()| None)
                 }
                 () = sleep_until(tick) => {
                     progress(self.progress);
@@ -123,6 +158,12 @@ impl<'a> Process<'a> {
 
     fn read_report(&mut self, line: &str) -> Result<Option<Ending>, String> {
         self.reported = Instant::now();
+        if let Some(gap) = line.strip_prefix(GAP) {
+            GAP_WARNING.call_once(|| tracing::warn!("{gap}"));
+            self.log.extend(format!("warning: {gap}\n").bytes());
+            self.is_log_saved = false;
+            return Ok(None);
+        }
         match serde_json::from_str(line)
             .map_err(|error| format!("the task's report is not valid: {error}"))?
         {
@@ -160,7 +201,7 @@ impl<'a> Process<'a> {
                 "the task made no progress for {limit:?}, which is the job's task timeout"
             ));
         }
-        check_memory(self.setup, self.pid)?;
+        check_memory(self.setup, self.pid, self.extra_memory)?;
         // Do not attribute a full disk to the current input record, because the record might then
         // be skipped as bad.
         check_disk(self.setup, &self.setup.folders.attempt(work.id), 0)
@@ -201,11 +242,12 @@ impl<'a> Process<'a> {
     }
 }
 
-async fn start(setup: &Setup, order: &TaskOrder) -> io::Result<Child> {
+async fn start(setup: &Setup, order: &TaskOrder, may_filter: bool) -> io::Result<Child> {
     let (id, mut sandbox) = (order.assignment.id, setup.sandbox.clone());
     sandbox.readable.push(setup.folders.job(id.job));
     sandbox.writable.extend([setup.folders.attempt(id), order.shared.clone()]);
-    let line = serde_json::to_string(&(sandbox, order))? + "\n";
+    let instructions: Instructions<_> = (sandbox, may_filter, order);
+    let line = serde_json::to_string(&instructions)? + "\n";
     std::fs::create_dir_all(&order.folder)?;
     std::fs::create_dir_all(&order.shared)?;
     let mut child = command(order).spawn()?;

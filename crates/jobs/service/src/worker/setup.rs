@@ -45,7 +45,7 @@ impl Setup {
         Ok(Self {
             node: node.config.node,
             limits,
-            memory: TaskMemory::new(meters.tasks.clone()),
+            memory: TaskMemory::new(meters.tasks.clone(), limits.asked_memory_bytes),
             folders: Folders::open(node.data_dir.path(), session, &limits, meters)?,
             sandbox: Sandbox {
                 hidden: private_paths(&config, node.config, node.settings),

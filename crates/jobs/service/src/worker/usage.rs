@@ -4,16 +4,54 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use quorate_jobs::Kind;
+use quorate_jobs::task::Assignment;
+use serde::Deserialize;
+
 use super::folders::{entries, size};
 use super::setup::Setup;
 
+/// The only part of a job's definition that the node reads.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Definition {
+    options: MemoryRequests,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct MemoryRequests {
+    map_memory_bytes: Option<u64>,
+    reduce_memory_bytes: Option<u64>,
+}
+
+/// The memory that an attempt gets if its job asks for more than a slot has. A configured
+/// `task_memory_bytes` is the node's limit.
+pub(super) fn extra_memory(setup: &Setup, work: &Assignment) -> Option<u64> {
+    let asked = serde_json::from_str::<Definition>(&work.definition).ok()?.options;
+    let asked = match work.id.kind {
+        Kind::Map => asked.map_memory_bytes?,
+        Kind::Reduce => asked.reduce_memory_bytes?,
+        Kind::Commit | Kind::Cleanup => return None,
+    };
+    let limit =
+        setup.config.task_memory_bytes.unwrap_or(u64::MAX).min(setup.limits.asked_memory_bytes);
+    Some(asked.min(limit)).filter(|bytes| *bytes > setup.limits.slot_memory_bytes())
+}
+
 /// Returns an error message if the processes exceed the memory limit.
-pub(super) fn check_memory(setup: &Setup, process: u32) -> Result<(), String> {
+pub(super) fn check_memory(setup: &Setup, process: u32, extra: Option<u64>) -> Result<(), String> {
     let (bytes, limits) = (memory_bytes(process), &setup.limits);
-    if limits.task_memory_bytes < limits.worker_memory_bytes
-        || setup.config.task_memory_bytes.is_some()
-    {
-        check("memory", bytes, limits.task_memory_bytes)?;
+    let limit = limits.task_memory_bytes.max(extra.unwrap_or(0));
+    if setup.config.task_memory_bytes.is_some() {
+        check("memory", bytes, limit)?;
+    } else if bytes > limit && limit < limits.asked_memory_bytes {
+        return Err(format!(
+            "the task needed {} MiB of memory, and has {} MiB; ask for more with --memory, \
+             mapreduce.map.memory.mb or mapreduce.reduce.memory.mb, or set `task_memory_bytes` of `[jobs]`",
+            bytes.div_ceil(1 << 20),
+            limit >> 20
+        ));
     }
     setup.memory.record(process, bytes)
 }

@@ -4,12 +4,20 @@
 //! Landlock rules grant access to whole directory trees and cannot exclude a path inside one. To
 //! hide a path, the sandbox therefore grants access only to that path's siblings and to the
 //! siblings of its ancestors.
+//!
+//! Landlock does not cover a file's mode, owner, times and attributes. It covers truncation only
+//! from Linux 6.2, and signals only from 6.12. A seccomp filter sends those system calls to a
+//! supervisor, which applies the same rules.
 
-use std::io;
+mod calls;
+mod filter;
+mod supervisor;
+
+use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use landlock::{
-    ABI, Access, AccessFs, Ruleset, RulesetAttr, RulesetCreatedAttr, RulesetError, RulesetStatus,
+    ABI, Access, AccessFs, LandlockStatus, Ruleset, RulesetAttr, RulesetCreatedAttr, RulesetError,
     Scope, path_beneath_rules,
 };
 use quorate_jobs::task::TaskOrder;
@@ -34,18 +42,25 @@ pub(super) struct Sandbox {
     pub(super) allow_unconfined: bool,
 }
 
+/// What the node sends to a task process: the rules, whether the process may call `seccomp`, and
+/// the work.
+pub(super) type Instructions<Order> = (Sandbox, bool, Order);
+
+/// Starts the line with which a task process tells the node what it cannot confine.
+pub(super) const GAP: &str = "not confined: ";
+
 /// Reads the task description from stdin and sandboxes this process. This function must be called
 /// before any thread is started. The process and its children are killed when the node dies.
 pub fn enter_task() -> io::Result<TaskOrder> {
     let mut line = String::new();
     io::stdin().read_line(&mut line)?;
-    let (sandbox, order): (Sandbox, TaskOrder) = serde_json::from_str(&line)?;
+    let (sandbox, may_filter, order): Instructions<TaskOrder> = serde_json::from_str(&line)?;
     // Ignore errors, because some containers forbid changing the OOM score. The node still enforces
     // the memory limit.
     _ = std::fs::write("/proc/self/oom_score_adj", "1000");
     setrlimit(Resource::Core, Rlimit { current: Some(0), maximum: Some(0) })?;
-    let status = sandbox.restrict().map_err(io::Error::other)?;
-    if status == RulesetStatus::NotEnforced && !sandbox.allow_unconfined {
+    let landlock = sandbox.restrict().map_err(io::Error::other)?;
+    if landlock == ABI::Unsupported && !sandbox.allow_unconfined {
         return Err(io::Error::other(
             "this kernel has no Landlock, so a task could read the node's data and secrets; \
              enable Landlock (Linux 5.19 or later), or set `allow_unconfined = true` in `[jobs]`",
@@ -53,7 +68,36 @@ pub fn enter_task() -> io::Result<TaskOrder> {
     }
     drop_capabilities()?;
     std::thread::Builder::new().spawn(die_with_node)?;
+    let filtered = if may_filter {
+        supervisor::start(&sandbox, landlock)
+    } else {
+        Err(io::Error::other(
+            "the service manager forbids it; add `seccomp` to the unit's `SystemCallFilter`",
+        ))
+    };
+    if let Some(gap) = gap(landlock, filtered.err()) {
+        writeln!(io::stdout(), "{GAP}{gap}")?;
+    }
     Ok(order)
+}
+
+/// Says what a task can do although it should not, and why.
+fn gap(landlock: ABI, filter_error: Option<io::Error>) -> Option<String> {
+    let open = match landlock {
+        ABI::Unsupported => {
+            return Some(
+                "this kernel has no Landlock, so tasks can read and change all the node's files"
+                    .into(),
+            );
+        }
+        ABI::V1 | ABI::V2 => ", truncate them, and send signals to the node",
+        ABI::V3 | ABI::V4 | ABI::V5 => ", and send signals to the node",
+        _ => "",
+    };
+    let error = filter_error?;
+    Some(format!(
+        "tasks can change the modes, times and attributes of the node's files{open}: seccomp is unavailable: {error}"
+    ))
 }
 
 /// Kills the task when stdin is closed. The node holds the other end of the pipe, so EOF means that
@@ -84,7 +128,8 @@ impl Sandbox {
         real(&self.writable).into_iter().filter(|folder| contains_any(folder, &hidden)).collect()
     }
 
-    fn restrict(&self) -> Result<RulesetStatus, RulesetError> {
+    /// Returns the version of Landlock that is in force.
+    fn restrict(&self) -> Result<ABI, RulesetError> {
         let (all, read) = (AccessFs::from_all(ABI::V5), AccessFs::from_read(ABI::V5));
         let create = AccessFs::MakeReg | AccessFs::WriteFile | AccessFs::Truncate;
         let hidden = [real(&self.hidden), vec!["/dev".into()]].concat();
@@ -98,7 +143,10 @@ impl Sandbox {
             .add_rules(path_beneath_rules(&self.readable, read))?
             .add_rules(path_beneath_rules(writable.chain(DEVICES.map(PathBuf::from)), all))?
             .add_rules(path_beneath_rules(self.exposed(), create))?;
-        Ok(rules.restrict_self()?.ruleset)
+        Ok(match rules.restrict_self()?.landlock {
+            LandlockStatus::Available { effective_abi, .. } => effective_abi,
+            _ => ABI::Unsupported,
+        })
     }
 }
 
