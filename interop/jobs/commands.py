@@ -32,6 +32,26 @@ def shell_commands(user: User) -> None:
     both_ways(user, f"quorate mr run --mapper cat --reducer 'cut -f$N' --env N=2 {secondary} --input ./scores", "1\n10\n9\n")
 
 
+def scripts(user: User) -> None:
+    user.run("mkdir -p jobs; echo 'print(1)' > one.py; printf '#!/bin/sh\\nsed s/1/2/\\n' > jobs/two")
+    both_ways(user, "quorate mr run --mapper 'python3 -u one.py | ./jobs/two' --input ./text", "2\n")
+
+
+def formats(user: User) -> None:
+    user.write("table.csv", 'name;n\r\n"a;b";10\r\nc;2\r\n')
+    both_ways(user, "quorate mr run sort --format csv --sort-by 2,2n --input ./table.csv", "c\t2\na;b\t10\n")
+    for codec in ("DefaultCodec", "BZip2Codec", "GzipCodec"):
+        options = f"-D mapred.output.compress=true -D mapred.output.compression.codec={codec} -input file:$PWD/text -output /{codec}"
+        assert user.run(f"mapred streaming {options}; hadoop fs -text '/{codec}/part-*'") == "not to be\t\nto be or\t\n"
+
+
+def warnings(user: User) -> None:
+    said = user.run("quorate mr run --mapper 'python3 add.py | cat' --input ./numbers --output /partial 2>&1 >/dev/null")
+    assert "warning: `python3 add.py` in a pipeline exited with code 1" in said, said
+    said = user.run("mapred streaming -D mapreduce.job.reduce=2 -input /partial -output /warned 2>&1")
+    assert "WARN streaming.StreamJob: the setting mapreduce.job.reduce has no effect" in said, said
+
+
 def rust_program(program: Path, user: User) -> None:
     both_ways(user, f"{program} --input ./text --total-order --reduces 2", COUNTS)
     assert user.ask(f"status {user.ask('list')[-1]['id']}")["counters"]["Words"] == {"distinct": 4}
@@ -93,7 +113,7 @@ def main() -> int:
     parser.add_argument("--program", type=Path, default="target/debug/examples/wordcount", help="the example `wordcount` of the crate quorate-mapreduce")
     options = parser.parse_args()
     rust = ("rust_program", partial(rust_program, options.program.resolve()))
-    cases = (local_files, shell_commands, framed_records, side_output, failing_mapper, mistakes, kill_and_interrupt, nothing_is_left)
+    cases = (local_files, shell_commands, scripts, formats, warnings, framed_records, side_output, failing_mapper, mistakes, kill_and_interrupt, nothing_is_left)
     with session(options.quorate) as user:
         for name, text in {"text": "to be or\r\nnot to be\n", "numbers": "1\ntwo\n3\nfour\nfive\n", "add.py": NUMBERS}.items():
             user.write(name, text)

@@ -64,7 +64,7 @@ def grep(user: User) -> None:
 def index(user: User) -> None:
     postings: dict[str, str] = defaultdict(str)
     for name, text in sorted(line.split("\t") for line in user.run("cat pages").splitlines()):
-        for word, count in Counter(word.lower() for word in re.findall(r"[^\W_]+", text) if len(word.encode()) <= 100).items():
+        for word, count in Counter(word.lower() for word in re.findall(r"[^\W_]+", text) if len(word) <= 100).items():
             postings[word] += f"\t{count} {name}"
     assert sorted(output(user, "index --keyed --input /pages --reduces 3")) == sorted(map("".join, postings.items()))
 

@@ -7,17 +7,17 @@ use std::{env, fs, io};
 use quorate_cli::failure::{Failure, say, tell};
 use quorate_jobs::api::{AttemptStatus, Counters, JobState, JobStatus};
 use quorate_mapreduce::Error;
-use quorate_mapreduce::hadoop::Streaming;
+use quorate_mapreduce::hadoop::{Streaming, Translation};
 use quorate_mapreduce::names::{JobName, uri};
 use quorate_mapreduce::storage::name;
 
-use crate::mr::text::{attempt_failure, percent};
+use crate::mr::text::{attempt_failure, percent, task_warnings};
 use crate::mr::{self, Coordinator, Places, Plain, Prepared};
 
 const USAGE: &str = "Usage: hadoop jar hadoop-streaming.jar -input PATH -output PATH [OPTIONS]
   -mapper COMMAND  -combiner COMMAND  -reducer COMMAND|NONE|aggregate  -numReduceTasks N
   -files PATH[#NAME],...  -archives PATH[#NAME],...  -cmdenv NAME=VALUE  -D NAME=VALUE
-  -partitioner CLASS  -inputformat CLASS  -outputformat CLASS  -lazyOutput  -background
+  -partitioner CLASS  -inputformat CLASS  -outputformat CLASS  -io text|keyonlytext  -lazyOutput  -background
 Quorate runs streaming jobs only. `quorate mr run` has built-in jobs such as wordcount, grep and sort.";
 
 /// Hadoop's exit codes.
@@ -67,12 +67,14 @@ pub(super) fn streaming(options: &[String]) -> u8 {
     code
 }
 
-fn stream(options: &[String]) -> Result<(), Exit> {
-    let Streaming { mut request, is_background } = Streaming::parse(options)?;
+fn stream(arguments: &[String]) -> Result<(), Exit> {
+    let Translation { streaming, options, warnings, .. } = Translation::parse(arguments)?;
+    let Streaming { mut request, is_background } = streaming;
+    warnings.into_iter().for_each(warn);
     let places = Places(crate::fs::client(&[], false, None)?);
     places.resolve(&mut request, Plain::Cluster, Plain::Cluster)?;
     let coordinator = Coordinator::find(&[])?;
-    let prepared = Prepared::new(&places, request, is_background)?;
+    let prepared = Prepared::new(&places, &coordinator, request, options, is_background)?;
     let status = prepared.submit(&coordinator)?;
     let job = JobName { submitted_ms: status.submitted_ms, id: status.id };
     say(&log_line("INFO impl.YarnClientImpl", &format!("Submitted application application_{job}")));
@@ -119,6 +121,7 @@ fn conclude(job: JobName, status: &JobStatus) -> Result<(), Exit> {
     }
     info(&format!("Job job_{job} completed successfully"));
     info(&counters(&status.counters));
+    task_warnings(status).for_each(warn);
     say(&log_line(
         "INFO streaming.StreamJob",
         &format!("Output directory: {}", uri(&status.output)),
@@ -157,6 +160,10 @@ fn report_failure(job: JobName, attempt: &AttemptStatus) {
 
 fn info(message: &str) {
     say(&log_line("INFO mapreduce.Job", message));
+}
+
+fn warn(message: String) {
+    say(&log_line("WARN streaming.StreamJob", &message));
 }
 
 fn log_line(level_and_logger: &str, message: &str) -> String {

@@ -1,11 +1,11 @@
 //! The `hadoop fs` commands that transfer file contents.
 
 use std::fs::{self, File};
-use std::io::{self, BufRead, BufReader, BufWriter, Write};
+use std::io::{self, BufWriter, Write};
 use std::num::NonZeroU8;
 
-use flate2::bufread::MultiGzDecoder;
 use quorate_client::files::{Delete, Result, Status, join};
+use quorate_mapreduce::compression::decompress;
 
 use super::call::Call;
 use crate::fs::session::{at, exists, invalid};
@@ -15,7 +15,6 @@ use crate::fs::{Download, Upload};
 
 /// The number of bytes that `head` and `tail` print.
 const EXCERPT_BYTES: u64 = 1024;
-const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
 
 pub(super) fn put(call: &Call) -> Result<()> {
     let (sources, destination) = call.route();
@@ -70,12 +69,13 @@ pub(super) fn append(call: &Call) -> Result<()> {
     })
 }
 
-/// Implements `cat` and `text`. The latter also decompresses gzip files.
+/// Implements `cat` and `text`. The latter also decompresses all that jobs can read.
 pub(super) fn cat(call: &Call) -> Result<()> {
     call.each(call.operands(), &|file, _| {
-        let mut content = BufReader::new(open(call.files(), &file, 0)?);
-        if call.name == "text" && content.fill_buf()?.starts_with(&GZIP_MAGIC) {
-            return print(&mut MultiGzDecoder::new(content)).map(drop);
+        let mut content = open(call.files(), &file, 0)?;
+        if call.name == "text" {
+            return print(&mut decompress(&file.path, Box::new(content)).map_err(at(&file.path))?)
+                .map(drop);
         }
         print(&mut content).map(drop)
     })

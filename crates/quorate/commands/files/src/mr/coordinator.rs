@@ -22,6 +22,10 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_PERIOD: Duration = Duration::from_secs(60);
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 const POLL_MS: u64 = 250;
+/// The cluster level from which all workers read job definitions of version 2.
+const OPTIONS_LEVEL: u64 = 3;
+/// How long a cluster that has just started may take to agree on its level.
+const LEVEL_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(crate) struct Coordinator {
     nodes: Vec<Address>,
@@ -54,6 +58,26 @@ impl Coordinator {
             "POST /jobs",
             &serde_json::to_vec(spec).expect("a job is valid JSON"),
         )
+    }
+
+    /// Whether all workers read a job's options. If no node answers, the submission reports the
+    /// failure. An older worker that still got such a job would refuse it.
+    pub(super) fn is_upgraded(&self) -> bool {
+        let started = Instant::now();
+        loop {
+            let Ok(status) = self.call("read the status", "GET /status", &[], LEVEL_TIMEOUT) else {
+                return true;
+            };
+            let status: Value = serde_json::from_str(&status).unwrap_or_default();
+            let has_level = |key| status[key].as_u64() >= Some(OPTIONS_LEVEL);
+            if has_level("cluster_level")
+                || !has_level("build_level")
+                || started.elapsed() > LEVEL_TIMEOUT
+            {
+                return has_level("cluster_level");
+            }
+            std::thread::sleep(RETRY_PAUSE);
+        }
     }
 
     pub(super) fn list(&self) -> Result<Vec<JobStatus>, Failure> {

@@ -38,6 +38,7 @@ pub(super) fn result(status: &JobStatus, json: bool) -> Result<Done, Failure> {
     } else if status.state != JobState::Failed {
         tell(&text::summary(status));
     }
+    text::task_warnings(status).for_each(|warning| say(&format!("warning: {warning}")));
     verdict(status)
 }
 

@@ -19,7 +19,8 @@ const LOG_PERIOD_MS: u64 = 10_000;
 pub(super) fn in_cluster(run: &Run, admin: &[String], json: bool) -> Result<Done, Failure> {
     let (places, request) = resolve(run, Plain::ByPrefix)?;
     let coordinator = Coordinator::find(admin)?;
-    let prepared = Prepared::new(&places, request, run.detach).map_err(failure)?;
+    let prepared = Prepared::new(&places, &coordinator, request, run.options(), run.detach)
+        .map_err(failure)?;
     let status = prepared.submit(&coordinator)?;
     if run.detach {
         tell(&if json { json!(status).to_string() } else { status.id.to_string() });
@@ -32,7 +33,8 @@ pub(super) fn locally(run: &Run, json: bool) -> Result<Done, Failure> {
     let (places, request) = resolve(run, Plain::Local)?;
     interrupt::catch();
     let threads = run.threads.or(std::thread::available_parallelism().ok()).map_or(1, usize::from);
-    let spec = plan::prepare(request, places.0.user(), places.host()).map_err(failure)?;
+    let spec = plan::prepare_with(request, run.options(), places.0.user(), places.host(), &|| true)
+        .map_err(failure)?;
     inspect::result(&local::run(&spec, places.host(), threads).map_err(failure)?, json)
 }
 

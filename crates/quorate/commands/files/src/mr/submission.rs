@@ -4,6 +4,7 @@ use quorate_cli::failure::{Failure, Kind};
 use quorate_client::files;
 use quorate_jobs::api::{JobSpec, JobState, JobStatus};
 use quorate_mapreduce::Error;
+use quorate_mapreduce::job::Options;
 use quorate_mapreduce::plan::{self, Request};
 use quorate_mapreduce::storage::{self, Entry, LOCAL, Storage};
 
@@ -23,7 +24,9 @@ pub(crate) struct Prepared<'a> {
 impl<'a> Prepared<'a> {
     pub(crate) fn new(
         places: &'a Places,
+        coordinator: &Coordinator,
         mut request: Request,
+        options: Options,
         is_detached: bool,
     ) -> Result<Self, Error> {
         interrupt::catch();
@@ -37,7 +40,10 @@ impl<'a> Prepared<'a> {
             plan::check_absent(places, &output)?;
             request.job.output.path = files::resolve(&format!(".output-{}", plan::token()), user);
         }
-        Ok(Self { places, spec: plan::prepare(request, user, places.host())?, output })
+        let spec = plan::prepare_with(request, options, user, places.host(), &|| {
+            coordinator.is_upgraded()
+        })?;
+        Ok(Self { places, spec, output })
     }
 
     pub(crate) fn submit(&self, coordinator: &Coordinator) -> Result<JobStatus, Failure> {

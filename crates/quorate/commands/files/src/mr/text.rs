@@ -4,6 +4,7 @@ use quorate_cli::failure::{Failure, Kind};
 use quorate_cli::terminal::{Cell, Table, colours, duration, left, right};
 use quorate_jobs::api::{AttemptStatus, JobState, JobStatus, TaskCounts};
 use quorate_mapreduce::storage::LOCAL;
+use quorate_mapreduce::warnings;
 
 use crate::fs::text::{counted, printable, second};
 
@@ -62,7 +63,7 @@ fn seconds(ms: u64) -> String {
 
 pub(super) fn summary(job: &JobStatus) -> String {
     let mut lines = Vec::new();
-    for (group, counters) in &job.counters {
+    for (group, counters) in job.counters.iter().filter(|(group, _)| *group != warnings::GROUP) {
         lines.push(printable(group));
         lines.extend(
             counters.iter().map(|(name, value)| format!("  {:32}{value:>14}", printable(name))),
@@ -84,6 +85,16 @@ pub(super) fn summary(job: &JobStatus) -> String {
         _ => progress(job),
     });
     lines.join("\n")
+}
+
+/// The warnings of a job's tasks. A job that ran in this process has already logged them.
+pub(crate) fn task_warnings(job: &JobStatus) -> impl Iterator<Item = String> {
+    job.counters.get(warnings::GROUP).filter(|_| job.id != 0).into_iter().flatten().map(
+        |(text, tasks)| {
+            let tasks = counted(tasks.cast_unsigned(), "task");
+            format!("{} ({tasks}; see `quorate mr logs {}`)", printable(text), job.id)
+        },
+    )
 }
 
 pub(super) fn job_failure(job: &JobStatus) -> Failure {
