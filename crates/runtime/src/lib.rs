@@ -7,7 +7,7 @@
 //! | modules | what they do |
 //! | --- | --- |
 //! | `serve`, `offline` | run a node; create and repair the data directory of a stopped node |
-//! | `chains` | hosts a chain replica in a child process |
+//! | `chains`, `roles` | hosts a chain replica in a child process; drains, removes and replaces nodes |
 //! | `service` | the interface between a node and its services |
 //! | `workers` | admits nodes without Raft state, and keeps the placement table on all nodes |
 //! | `views`, `membership`, `level`, `calls` | leases; changes to the member list; rolling upgrades; calls between members |
@@ -42,6 +42,7 @@ pub mod offline;
 pub mod os;
 mod permits;
 pub mod query;
+pub mod roles;
 pub mod serve;
 pub mod service;
 pub mod status;

@@ -32,11 +32,12 @@ use crate::members::{
 use crate::membership::{MembershipHandle, OwnAddress, Registry};
 use crate::net::{Limit, Port};
 use crate::os::{fit_allocator_to_limits, notify_service_manager, random_u64};
+use crate::roles::Roles;
 use crate::service::{NodeService, OpenContext, Services, Start, StartContext};
 use crate::threads::{ConnectionThread, LocalFuture};
 use crate::tls::{CertificateLoader, Certificates};
 use crate::views::ViewService;
-use crate::workers::{Admission, Uplinks, keep_registered, registration};
+use crate::workers::{Admission, Switch, Uplinks, keep_registered, registration};
 
 /// What a node runs. The caller has checked the configuration.
 pub struct Setup<'a> {
@@ -63,6 +64,8 @@ pub struct NodeHandle {
     pub reporter: Reporter,
     /// The running services.
     pub services: Services,
+    /// Drains, removes and demotes nodes.
+    pub roles: Rc<Roles>,
     /// The directory that holds the log and the snapshots.
     pub log: PathBuf,
 }
@@ -78,13 +81,23 @@ pub enum Stop {
     AtOnce,
 }
 
+/// Why a node has stopped running.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Ended {
+    /// It was told to stop.
+    Stopped,
+    /// Its role has changed, and it must be started again.
+    InOtherRole,
+}
+
 /// The time limit for a graceful shutdown.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(2_500);
 
-/// Runs a node until `stop` completes.
-pub fn serve(setup: &Setup<'_>, stop: LocalFuture<'_, Stop>) -> Result<(), ServeError> {
+/// Runs a node until `stop` completes or its role changes.
+pub fn serve(setup: &Setup<'_>, stop: LocalFuture<'_, Stop>) -> Result<Ended, ServeError> {
     fit_allocator_to_limits();
     let mut data_dir = DataDir::open(&setup.config.data_dir, NodeId(setup.config.node))?;
+    data_dir.discard_former_log()?;
     if setup.config.join || setup.config.is_worker() {
         data_dir.joins()?;
     }
@@ -98,18 +111,30 @@ async fn run(
     setup: &Setup<'_>,
     data_dir: &Rc<DataDir>,
     stop: LocalFuture<'_, Stop>,
-) -> Result<(), ServeError> {
+) -> Result<Ended, ServeError> {
     let opened = open_ports(setup)?;
     let threads = ConnectionThread::start_all(setup.config.connection_threads)?;
     let waker = Arc::new(Notify::new());
-    let (host, services) = start(setup, data_dir, opened, &threads, &waker)?;
+    let (host, services, switch) = start(setup, data_dir, opened, &threads, &waker)?;
     notify_service_manager("READY=1");
-    let (mut host, stop) = run_host(host, EventLoop::new(waker.clone()), stop).await?;
-    notify_service_manager("STOPPING=1");
+    let (is_worker, mut new_roster) = (!setup.config.is_worker(), None);
+    let stop = async {
+        tokio::select! {
+            stop = stop => return stop,
+            roster = switch.wait() => new_roster = Some(roster),
+        }
+        tracing::info!("restarting as a {}", if is_worker { "worker" } else { "member" });
+        Stop::InOrder
+    };
+    let (mut host, stop) = run_host(host, EventLoop::new(waker.clone()), Box::pin(stop)).await?;
+    notify_service_manager(if new_roster.is_some() { "RELOADING=1" } else { "STOPPING=1" });
     if stop == Stop::InOrder {
         shut_down(&services, &mut host, EventLoop::new(waker)).await;
     }
-    Ok(())
+    // A crash before this point leaves the old role, in which the node finds out again.
+    let Some(roster) = new_roster else { return Ok(Ended::Stopped) };
+    data_dir.switch(is_worker, &roster)?;
+    Ok(Ended::InOtherRole)
 }
 
 /// A node whose ports are open, and whose log has not been read yet.
@@ -161,7 +186,7 @@ fn start(
     opened: Opened<'_>,
     threads: &[ConnectionThread],
     waker: &Arc<Notify>,
-) -> Result<(Host, Services), ServeError> {
+) -> Result<(Host, Services, Switch), ServeError> {
     let roster = data_dir.roster()?.unwrap_or_else(|| catalog.roster(&config.members));
     let (inbox, events) = (Inbox::new(waker.clone()), Queue::new(waker.clone()));
     let (completions, buffers) = (Mailbox::new(waker.clone()), opened.budgets.buffers());
@@ -185,7 +210,7 @@ fn start(
     let level = ClusterLevel::start(data_dir, client.clone())?;
     compare_digests(config, level.clone(), inbox.clone());
     let membership = MembershipHandle::new(inbox.clone(), catalog)
-        .with_own_address(OwnAddress::new(opened.own, client));
+        .with_own_address(OwnAddress::new(opened.own, client.clone()));
     let connector = Connector::new(data_dir, opened.auth.clone());
 
     let links = Links::new();
@@ -213,7 +238,22 @@ fn start(
     };
     let services = Services::start(opened.services, &mut context)?;
     let StartContext { mut groups, views, mut lanes, published, .. } = context;
-    let calls = Calls::new(calls, reporter.clone(), &links, incarnation);
+    let roles = Roles::start(
+        config,
+        client,
+        membership.clone(),
+        services.clone(),
+        links.clone(),
+        level.clone(),
+    );
+    let calls = Calls::new(calls, reporter.clone(), roles.clone().handler(), &links, incarnation);
+    let switch = Switch {
+        is_worker: config.is_worker(),
+        known: known.clone(),
+        connector: connector.on_lane(Lane::LINK),
+        level: level.clone(),
+        configured: catalog.roster(&config.members),
+    };
     let mut registration =
         registration(config, opened.own, catalog, opened.budgets.plan(), data_dir);
     registration.published.extend(published);
@@ -267,12 +307,12 @@ fn start(
         traffic,
     };
     spawn_local(acceptor.accept(opened.member_port));
-    (opened.admin)(NodeHandle { reporter, services: services.clone(), log: data_dir.log() });
+    (opened.admin)(NodeHandle { reporter, services: services.clone(), roles, log: data_dir.log() });
 
     let node = Node::new(groups.into_hosted(), MembershipTracker::new(own, roster));
     let inputs = Inputs { inbox, events, completions };
     let shared = Shared::new(storage, members);
-    Ok((Host::new(own, catalog, opened.budgets, node, shared, peers, inputs), services))
+    Ok((Host::new(own, catalog, opened.budgets, node, shared, peers, inputs), services, switch))
 }
 
 /// Makes the groups compare their digests, once every member understands the messages.

@@ -5,7 +5,9 @@
 //! up, whereas etcd counts a new member towards the quorum immediately.
 //!
 //! Member ids are kept small, because operators have to type them into configuration files. A new
-//! member's id is one greater than the highest existing id.
+//! member's id is one greater than the highest id of any node.
+//!
+//! Workers are not listed, but promoting one makes it a learner and then a voter.
 //!
 //! [`MembershipHandle`]: quorate_runtime::membership::Enrolment
 
@@ -19,7 +21,9 @@ use quorate_etcd::grpc::Status;
 use quorate_etcd::messages::etcdserverpb as pb;
 use quorate_etcd::server::{Context, Request};
 use quorate_etcd::{Code, Refusal};
-use quorate_roster::{Change, Edit, List, Member, NotChanged, Roster};
+use quorate_roster::{
+    Change, Edit, List, Member, NotChanged, Promotion, RoleChange, Roster, Table,
+};
 use quorate_runtime::membership::Goal;
 
 use super::api::{Api, Schemes};
@@ -34,6 +38,9 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// How many times to try promoting a learner that is still catching up.
 const PROMOTE_ATTEMPTS: usize = 20;
 
+/// How many times to check whether a promoted worker votes. Its promotion continues after that.
+const WORKER_CHECKS: usize = 300;
+
 /// A requested membership change.
 enum MemberChange {
     Add { address: String, learner: bool },
@@ -45,7 +52,8 @@ enum MemberChange {
 /// The cluster state against which a change is validated.
 struct ClusterState<'a> {
     members: &'a List,
-    /// The connected members, including this node.
+    table: &'a Table,
+    /// The connected members and workers, including this node.
     alive: BTreeSet<NodeId>,
     learners_max: usize,
     catalog: Catalog,
@@ -61,7 +69,7 @@ impl ClusterState<'_> {
     }
 
     fn next_id(&self) -> NodeId {
-        NodeId(self.members.keys().next_back().map_or(0, |id| id.0) + 1)
+        NodeId(self.members.keys().chain(self.table.nodes.keys()).max().map_or(0, |id| id.0) + 1)
     }
 
     /// Fails if another member has this address.
@@ -104,7 +112,9 @@ impl ClusterState<'_> {
         match requested {
             MemberChange::Add { address, learner } => {
                 self.check_address(address, None)?;
-                let learners = self.members.len() - self.voters().count();
+                let candidates = self.table.promotion.iter().count();
+                let learners =
+                    (self.members.len() - self.voters().count()).saturating_sub(candidates);
                 if *learner && learners >= self.learners_max {
                     return Err(Refusal::TooManyLearners);
                 }
@@ -126,6 +136,15 @@ impl ClusterState<'_> {
                 let member = self.member(*id)?;
                 self.check_address(address, Some(*id))?;
                 Ok((joins(*id, self.catalog.moved(member, address)), Goal::Listed))
+            }
+            MemberChange::Promote(id)
+                if !self.members.contains_key(id) && self.table.nodes.contains_key(id) =>
+            {
+                if !self.alive.contains(id) {
+                    return Err(Refusal::LearnerNotReady);
+                }
+                let promotion = Promotion { candidate: *id, replaces: None };
+                Ok((Edit::Role(RoleChange::Begin(promotion)), Goal::Listed))
             }
             MemberChange::Promote(id) => {
                 let member = self.member(*id)?;
@@ -261,10 +280,29 @@ impl Api {
         context: &Context,
         request: pb::MemberPromoteRequest,
     ) -> Result<pb::MemberPromoteResponse, Status> {
-        let requested = MemberChange::Promote(NodeId(request.id));
-        let roster = self.change_members(context, &requested).await?;
-        let members = self.info.schemes.members(&roster);
-        Ok(pb::MemberPromoteResponse { header: self.cluster_header().await?, members })
+        let id = NodeId(request.id);
+        let mut roster = self.change_members(context, &MemberChange::Promote(id)).await?;
+        for _ in 0..WORKER_CHECKS {
+            if roster.members.get(&id).ok_or(Refusal::LearnerNotReady)?.votes {
+                let members = self.info.schemes.members(&roster);
+                return Ok(pb::MemberPromoteResponse {
+                    header: self.cluster_header().await?,
+                    members,
+                });
+            }
+            tokio::time::sleep(RETRY_DELAY).await;
+            roster = self.progress().await?.roster;
+        }
+        Err(Refusal::Timeout.into())
+    }
+
+    /// The workers that may be running. A learner has no links to them, and leaves it to the leader
+    /// to give up one that does not start.
+    async fn live_workers(&self, roster: &Roster, table: &Table) -> Result<Vec<NodeId>, Status> {
+        if roster.voters().contains(&self.info.node) {
+            return Ok(self.node_status().await?.0.links.into_iter().map(NodeId).collect());
+        }
+        Ok(table.nodes.keys().filter(|id| !roster.members.contains_key(id)).copied().collect())
     }
 
     /// Builds the header for a Cluster service response. These headers do not include a revision.
@@ -283,10 +321,16 @@ impl Api {
         for attempt in 0..ATTEMPTS {
             let may_get_ready = attempt < PROMOTE_ATTEMPTS;
             let now = self.progress().await?;
-            let Progress { roster, connected: mut alive, .. } = now;
+            let Progress { roster, connected: mut alive, table, .. } = now;
+            let candidate = table.promotion.map(|promotion| promotion.candidate);
+            if matches!(requested, MemberChange::Promote(id) if Some(*id) == candidate) {
+                return Ok(roster);
+            }
             alive.insert(self.info.node);
+            alive.extend(self.live_workers(&roster, &table).await?);
             let state = ClusterState {
                 members: &roster.members,
+                table: &table,
                 alive,
                 learners_max: self.info.learners_max,
                 catalog: self.info.catalog,
@@ -321,7 +365,7 @@ impl Api {
 mod tests {
     use super::*;
 
-    /// Parses a member list: `v` is a voter, `l` a learner, and a trailing `-` marks a member that
+    /// Parses a member list: `v` is a voter, `l` a learner, `w` a worker, and a trailing `-` marks a member that
     /// has not started.
     fn members(text: &str) -> List {
         let member = |(i, word): (usize, &str)| {
@@ -336,9 +380,14 @@ mod tests {
     }
 
     fn validate(text: &str, alive: &[u64], requested: &MemberChange) -> Result<Edit, Refusal> {
-        let members = members(text);
+        let (mut members, mut table) = (members(text), Table::default());
+        for (id, _) in (1..).zip(text.split_whitespace()).filter(|(_, word)| *word == "w") {
+            members.remove(&NodeId(id));
+            table.nodes.entry(NodeId(id)).or_default();
+        }
+        let (members, table) = (&members, &table);
         let alive = alive.iter().copied().map(NodeId).collect();
-        ClusterState { members: &members, alive, learners_max: 1, catalog: Catalog(&[]) }
+        ClusterState { members, table, alive, learners_max: 1, catalog: Catalog(&[]) }
             .validate(requested)
             .map(|(edit, _)| edit)
     }
@@ -377,12 +426,21 @@ mod tests {
             ("v v", &[1, 2], move_to(2, 1), Some(Refusal::PeerUrlExists)),
             ("v v", &[1, 2], move_to(3, 9), Some(Refusal::MemberNotFound)),
             ("v l", &[1, 2], promote(2), None),
+            ("v l w", &[1, 3], promote(3), None),
+            ("v w", &[1], promote(2), Some(Refusal::LearnerNotReady)),
+            ("v w", &[1, 2], remove(2), Some(Refusal::MemberNotFound)),
             ("v l", &[1, 2], promote(1), Some(Refusal::MemberNotLearner)),
             ("v l", &[1], promote(2), Some(Refusal::LearnerNotReady)),
             ("v l-", &[1], promote(2), Some(Refusal::LearnerNotReady)),
         ] {
             assert_eq!(validate(text, alive, &requested).err(), expected, "{text} {alive:?}");
         }
+    }
+
+    #[test]
+    fn a_new_member_does_not_get_a_workers_id() {
+        let member = Member { address: "h9:1".into(), ..Member::default() };
+        assert_eq!(validate("v w w", &[1], &add(9, true)), Ok(joins(NodeId(4), member)));
     }
 
     /// KV-9: a new member gets a fresh id, and has no name until it starts.

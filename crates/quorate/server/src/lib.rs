@@ -31,9 +31,10 @@ pub use quorate_runtime::net::Port;
 pub use quorate_runtime::net::http::cross_site_error;
 pub use quorate_runtime::offline::{
     Bootstrap, BootstrapError, ChainLog, LogEnd, OfflineError, RecoverError, Recovery, Survivor,
+    rejoin,
 };
 pub use quorate_runtime::os::{raise_open_files, random_u64, unix_ms};
-pub use quorate_runtime::serve::Stop;
+pub use quorate_runtime::serve::{Ended, Stop};
 pub use quorate_runtime::status::{
     DiskState, GroupStatus, Stats, ViewStatus, WritesStatus, seconds_between,
 };
@@ -48,10 +49,12 @@ pub type NodeStatus = quorate_runtime::status::NodeStatus<ServicesStatus>;
 /// The status of a cluster and its services.
 pub type ClusterStatus = quorate_runtime::calls::ClusterStatus<NodeStatus>;
 
-/// Runs a node until `stop` completes.
-pub fn serve(config: &ServeConfig, stop: impl Future<Output = Stop>) -> Result<(), ServeError> {
+/// Runs a node until `stop` completes or its role changes.
+pub fn serve(config: &ServeConfig, stop: impl Future<Output = Stop>) -> Result<Ended, ServeError> {
     config.check()?;
-    let config = &config.clone().with_one_rack();
+    let mut config = config.clone().with_one_rack();
+    config.take_stored_role();
+    let config = &config;
     let setup = Setup {
         config,
         settings: serde_json::to_value(config).unwrap_or_default(),

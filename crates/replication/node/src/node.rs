@@ -229,6 +229,15 @@ impl<G: ?Sized> Node<G> {
         groups.min().unwrap_or(Convergence::Complete)
     }
 
+    /// Whether this node has caught up in every group, and each has committed the roster's members.
+    /// A new voter may still be a learner there.
+    pub fn is_through<E>(&self) -> bool
+    where
+        G: Hosted<E>,
+    {
+        self.groups.iter().all(|group| group.is_through(self.tracker.roster()))
+    }
+
     /// Checks the groups' progress. Returns true if the caller must ask the system group to confirm
     /// that the roster is the newest. Pass the confirmed roster to [`take_step`](Self::take_step).
     pub fn follow<E>(&mut self, now: Time, environment: &mut E) -> bool

@@ -13,6 +13,7 @@ use thiserror::Error;
 
 use crate::list::{List, Roster, RosterVersion};
 use crate::placement::{Table, TableEdit};
+use crate::roles::RoleChange;
 
 /// The maximum number of members in a cluster. The number is limited because every voter takes part
 /// in every write.
@@ -60,13 +61,15 @@ pub enum Edit {
     },
     /// Changes the placement table, and leaves the roster as it is.
     Table(TableEdit),
+    /// Moves a node between the roster and the workers.
+    Role(RoleChange),
 }
 
 /// The initial members of each group that was added after the cluster was created.
 pub type InitialMembers = BTreeMap<GroupId, Bytes>;
 
 impl Edit {
-    /// The members that this edit removes.
+    /// The members that this edit removes from the cluster.
     pub fn removed(&self, members: &List) -> Vec<NodeId> {
         let Some(after) = edited(members.clone(), self.clone()) else { return Vec::new() };
         members.keys().filter(|id| !after.contains_key(id)).copied().collect()
@@ -130,6 +133,7 @@ wire_format!(enum Edit {
     3 => Publish { member, another, published },
     4 => Bootstrap { groups, members },
     5 => Table(edit),
+    6 => Role(change),
 });
 
 impl WireFormat for Command {
@@ -203,6 +207,33 @@ impl Registry {
         outcome.map_err(NotChanged::Refused)
     }
 
+    /// Returns the new members, and adjusts the table to them.
+    fn edit_roster(
+        &mut self,
+        at: LogIndex,
+        before: &List,
+        Change { from, edit }: Change,
+    ) -> Result<List, NotChanged> {
+        let mut table = Table::clone(&self.table);
+        let members = if let Edit::Role(change) = edit {
+            let mut members = before.clone();
+            change.apply(at, &mut members, &mut table).map_err(NotChanged::Refused)?;
+            Some(members).filter(is_valid).ok_or(NotChanged::InvalidMembership)?
+        } else {
+            // A survivor's log may end before the survivor's own promotion.
+            let is_recovery = from.is_none() && matches!(edit, Edit::Replace(_));
+            let members = edited(before.clone(), edit).ok_or(NotChanged::InvalidMembership)?;
+            if !is_recovery {
+                table.admits_members(before, &members).map_err(NotChanged::Refused)?;
+            }
+            table.remove_members(at, before, &members);
+            members
+        };
+        table.end_promotion(at, &members);
+        self.table = Arc::new(table);
+        Ok(members)
+    }
+
     fn change(&mut self, at: LogIndex, command: Command) -> Result<Roster, NotChanged> {
         if let (Some(roster), true) = (&self.roster, self.last == Some((command.by, command.nonce)))
         {
@@ -226,10 +257,8 @@ impl Registry {
             return Ok(current);
         }
         let stays = matches!(command.change.edit, Edit::Publish { another: false, .. });
-        let members =
-            edited(current.members, command.change.edit).ok_or(NotChanged::InvalidMembership)?;
+        let members = self.edit_roster(at, &current.members, command.change)?;
         let version = if stays { current.version } else { RosterVersion(at.0) };
-        Arc::make_mut(&mut self.table).follow_roster(at, &members);
         let roster = Roster { version, members };
         (self.roster, self.last) = (Some(roster.clone()), Some((command.by, command.nonce)));
         Ok(roster)
@@ -247,7 +276,7 @@ fn edited(mut members: List, edit: Edit) -> Option<List> {
         Edit::Publish { member, published, .. } => {
             members.get_mut(&member)?.published.extend(published);
         }
-        Edit::Bootstrap { .. } | Edit::Table(_) => {}
+        Edit::Bootstrap { .. } | Edit::Table(_) | Edit::Role(_) => {}
     }
     is_valid(&members).then_some(members)
 }

@@ -19,6 +19,7 @@
 //! | `list` | members and the versioned roster |
 //! | `change` | roster changes and the state machine |
 //! | `placement/` | the table of all nodes, including workers, and of all groups |
+//! | `roles/` | promotes workers, demotes members and replaces dead voters |
 //! | `registrar` | the service that proposes changes and reports new rosters |
 //! | `plan` | a group leader's next step towards the roster |
 //!
@@ -30,12 +31,14 @@ mod list;
 mod placement;
 mod plan;
 mod registrar;
+mod roles;
 
 pub use change::{Change, Edit, InitialMembers, NotChanged, Registry, replacement};
 pub use list::{List, Member, Roster, RosterVersion};
 pub use placement::{
-    GroupRow, NODES_MAX, NodeRow, Placement, Registration, Replicas, Role, Table, TableEdit,
-    TableUpdate,
+    GroupRow, NODES_MAX, NodeRow, Placement, REMOVED, Registration, Replicas, Role, Table,
+    TableEdit, TableUpdate,
 };
 pub use plan::{Convergence, GroupMembers, LeaderAction, View, convergence, next_act};
 pub use registrar::{Registrar, RegistrarReply, RegistrarRequest, Ticket};
+pub use roles::{Policy, Promotion, Replacer, Report, RoleChange, Silences, Survey};

@@ -200,6 +200,7 @@ mod tests {
         assert_eq!(needed(&Method::GET, "/health", WEB), None);
         assert_eq!(needed(&Method::GET, "/status", WEB), Some(Role::Viewer));
         assert_eq!(needed(&Method::GET, "/backup", WEB), Some(Role::Admin));
+        assert_eq!(needed(&Method::DELETE, "/drain/2", WEB), Some(Role::Admin));
         assert_eq!(needed(&Method::POST, "/lead/2", WEB), Some(Role::Admin));
         assert_eq!(needed(&Method::GET, "/commands/srst", WEB), Some(Role::Admin));
     }

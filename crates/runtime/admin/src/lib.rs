@@ -6,6 +6,7 @@
 //! | `/status` | JSON: [`NodeStatus`] |
 //! | `/cluster` | JSON: `ClusterStatus`, the status of every member and worker |
 //! | `POST /lead/ID` | transfers the leadership of every group to node ID; any node can be asked |
+//! | `/roles`, `/drain/ID`, `POST /remove/ID`, `POST /demote/ID` | nodes come and go (`nodes`) |
 //! | `/health` | 200 once the node serves the clients of every service, 503 before |
 //! | `/metrics` | Prometheus text |
 //! | `/backup` | a snapshot of every service's state as it is now (`backup`); on loopback, or to an admin |
@@ -20,6 +21,7 @@ mod backup;
 mod catch_up;
 mod connections;
 mod dashboard;
+mod nodes;
 
 use std::path::PathBuf;
 use std::rc::Rc;
@@ -193,7 +195,7 @@ fn router(
     let backup = if may_back_up { get(backup::give) } else { get(backup::refuse) };
     let of_services = web.iter().map(|web| (web.admin_routes)(may_back_up));
     of_services
-        .fold(Router::new(), Router::merge)
+        .fold(nodes::routes(), Router::merge)
         .route("/backup", backup)
         .route("/status", get(give_status))
         .route("/cluster", get(give_cluster))
@@ -201,7 +203,7 @@ fn router(
         .route("/health", get(give_health))
         .route("/metrics", get(give_metrics))
         .fallback(async || {
-            let cause = "there are / (the dashboard), /status, /cluster, /health, /metrics, /backup, /commands and POST /lead/ID";
+            let cause = "there are / (the dashboard), /status, /cluster, /health, /metrics, /backup, /commands, /roles, /drain/ID, POST /remove/ID, POST /demote/ID and POST /lead/ID";
 error_response(StatusCode::NOT_FOUND, cause)
         })
         .with_state(admin)

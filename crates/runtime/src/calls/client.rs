@@ -123,6 +123,9 @@ impl MemberClient {
     /// Transfers the leadership of every group to a member, and returns a message that describes
     /// the outcome.
     pub async fn lead(&self, to: NodeId) -> Result<String, String> {
+        if self.members.placement().is_draining(to) {
+            return Err(format!("{to} is draining"));
+        }
         let status = self.inbox.status().await.ok_or("the node is stopping")?;
         if status.is_worker() {
             return Err("this node is a worker; ask a voter".to_owned());

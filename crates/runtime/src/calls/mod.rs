@@ -29,6 +29,7 @@ use crate::groups::{Administered, Inbox, Incoming, Shared};
 use crate::members::{Link, LinkEvent, Links};
 use crate::query::Watched;
 use crate::status::NodeStatus;
+use crate::threads::LocalFuture;
 
 pub use client::{ClusterStatus, MemberClient, MemberListed};
 pub use reporter::{ClusterAnswers, ClusterQuery, Cursor, POINTS_MAX, Reporter};
@@ -54,9 +55,14 @@ pub(crate) enum MemberRequest {
     Watches(Watched),
     /// Returns the `host:port` that the receiver uses to connect to the given member.
     AddressOf(NodeId),
+    /// Carries a request of the module `roles`.
+    Roles(Bytes),
     /// Asks a voter to pass a request to a node that the caller has no connection to.
     Relay(NodeId, Bytes),
 }
+
+/// Answers [`MemberRequest::Roles`].
+pub(crate) type RolesHandler = Rc<dyn Fn(Bytes) -> LocalFuture<'static, Outcome>>;
 
 /// The result of a call.
 pub(crate) type CallResult = Result<Bytes, Failure>;
@@ -84,6 +90,7 @@ wire_format!(enum MemberRequest {
     5 => Ping,
     6 => Watches(watched),
     7 => AddressOf(member),
+    16 => Roles(request),
     20 => Relay(to, request),
 });
 wire_format!(struct Cursor { incarnation, through_ms });
@@ -93,7 +100,7 @@ impl MemberRequest {
     /// idempotent, because the old leader may have been elected again before the retry arrives.
     fn repeat(&self) -> Repeat {
         match self {
-            Self::Lead { .. } | Self::Relay(..) => Repeat::AtMostOnce,
+            Self::Lead { .. } | Self::Relay(..) | Self::Roles(_) => Repeat::AtMostOnce,
             _ => Repeat::Idempotent,
         }
     }
@@ -113,6 +120,7 @@ impl MemberRequest {
                 Ok(request) => reporter.client().pass_on(to, request).await,
                 Err(error) => Outcome::Failed(error.to_string()),
             },
+            Self::Roles(_) => Outcome::Failed("only another node can ask this".into()),
             Self::Ping => Outcome::Done(Bytes::new()),
             Self::Watches(watched) => in_json(reporter.watches(watched).await),
             Self::AddressOf(member) => {
@@ -164,6 +172,7 @@ pub(crate) async fn lead(inbox: &Inbox, group: GroupId, to: NodeId) -> Result<St
 pub(crate) struct Calls {
     queue: RequestQueue<CallInput>,
     reporter: Reporter,
+    roles: RolesHandler,
     link: Link,
     /// Why voters refuse this node, if it is a worker.
     pub(crate) refusals: Rc<RefCell<BTreeMap<NodeId, String>>>,
@@ -179,6 +188,7 @@ impl Calls {
     pub(crate) fn new(
         queue: RequestQueue<CallInput>,
         reporter: Reporter,
+        roles: RolesHandler,
         links: &Links,
         incarnation: u64,
     ) -> Self {
@@ -193,6 +203,7 @@ impl Calls {
             link,
             refusals: Rc::default(),
             reporter,
+            roles,
             caller: Caller::new(CallerId(incarnation)),
             callee: Callee::new(Incarnation(incarnation)),
             waiting: BTreeMap::new(),
@@ -244,8 +255,10 @@ impl Calls {
     fn run(&self, ticket: Ticket, body: &Bytes, timeout_ms: u32) {
         let (ask, reporter, queue) =
             (MemberRequest::from_bytes(body), self.reporter.clone(), self.queue.clone());
+        let roles = self.roles.clone();
         tokio::task::spawn_local(async move {
             let outcome = match ask {
+                Ok(MemberRequest::Roles(request)) => in_time(timeout_ms, roles(request)).await,
                 Ok(ask) => in_time(timeout_ms, ask.run(&reporter)).await,
                 Err(error) => Outcome::Failed(error.to_string()),
             };

@@ -2,6 +2,7 @@
 
 mod budget;
 mod members;
+mod replacement;
 mod tokens;
 pub mod units;
 
@@ -20,6 +21,7 @@ use crate::traces;
 
 pub use budget::{BudgetConfig, ShareConfig};
 pub use members::MemberAddress;
+pub use replacement::ReplaceDeadVoters;
 pub use tokens::{AdminAccess, Caller, Role, Tokens, token_line};
 
 const SECRET_BYTES_MIN: usize = 16;
@@ -40,9 +42,12 @@ pub struct NodeConfig {
     /// The node's failure domain. Replicas are spread over racks.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rack: Option<String>,
-    /// Whether this worker may replace a dead voter.
+    /// Whether this worker may be promoted, by an operator or to replace a dead voter.
     #[serde(skip_serializing_if = "is_true")]
     pub may_become_voter: bool,
+    /// Whether a worker takes the place of a dead voter, and when.
+    #[serde(skip_serializing_if = "ReplaceDeadVoters::is_off")]
+    pub replace_dead_voters: ReplaceDeadVoters,
     /// Mutual TLS between members.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub member_tls: Option<MemberTls>,
@@ -176,6 +181,7 @@ impl Default for NodeConfig {
             members: Vec::new(),
             rack: None,
             may_become_voter: true,
+            replace_dead_voters: ReplaceDeadVoters::Enabled(false),
             member_tls: None,
             member_secret_file: None,
             metrics: None,
@@ -324,6 +330,16 @@ impl NodeConfig {
     /// Whether this node runs without Raft state.
     pub fn is_worker(&self) -> bool {
         self.own_address().is_some_and(|own| own.worker)
+    }
+
+    /// Lets the role that the data directory has stored override `worker`. Call this after
+    /// [`Self::check`], which judges the settings as they were written.
+    pub fn take_stored_role(&mut self) {
+        let stored = DataDir::is_worker_at(&self.data_dir);
+        for own in self.members.iter_mut().filter(|member| member.id == self.node) {
+            own.worker = stored.unwrap_or(own.worker);
+            own.observer &= !own.worker;
+        }
     }
 
     /// The certificate that this node presents to other members.

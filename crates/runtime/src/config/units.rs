@@ -62,8 +62,10 @@ impl Setting {
 }
 
 /// The settings that are not specific to a service.
-pub(super) fn of_node(config: &NodeConfig) -> [Setting; 6] {
+pub(super) fn of_node(config: &NodeConfig) -> [Setting; 7] {
+    let delay_ms = config.replace_dead_voters.delay().map_or(0, |delay| delay.as_millis() as u64);
     [
+        ms("replace_dead_voters", delay_ms, 1_000).or_zero(),
         ms("heartbeat_ms", config.heartbeat_ms, 5),
         ms("hibernate_after_ms", config.hibernate_after_ms, 100).or_zero(),
         ms("digest_interval_ms", config.digest_interval_ms.unwrap_or(0), 100).or_zero(),

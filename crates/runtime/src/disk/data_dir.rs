@@ -2,7 +2,7 @@
 //! Only one process can use it at a time.
 //!
 //! ```text
-//! DIR/identity.json   cluster, node, incarnation, format; whether it joined a running cluster
+//! DIR/identity.json   cluster, node, incarnation, format; whether it joined a running cluster; its role
 //! DIR/lock            held while a process uses the directory; holds its pid
 //! DIR/peers.json      the incarnations of the other members, as first seen
 //! DIR/members.json    the list of members, once it was changed: where to find them at the next start
@@ -25,6 +25,7 @@ use quorate_storage::Identity;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+use super::Standing;
 use crate::os::random_u64;
 
 const FORMAT: u32 = 1;
@@ -40,8 +41,7 @@ pub struct DataDir {
     /// The directory that contains everything except the identity file and the lock file.
     home: PathBuf,
     identity: Identity,
-    /// Whether the node joined a running cluster, instead of being a founding member.
-    joined: bool,
+    standing: Standing,
     lock: File,
 }
 
@@ -93,9 +93,8 @@ struct IdentityFile {
     /// are directly in the data directory.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     home: String,
-    /// See [`DataDir::joins`].
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    joined: bool,
+    #[serde(flatten)]
+    standing: Standing,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -153,7 +152,7 @@ impl DataDir {
 
     /// Turns a prepared directory into a usable data directory.
     pub(crate) fn seal(path: &Path, identity: Identity) -> Result<(), DataDirError> {
-        Self::identify(path, identity, String::new(), false)
+        Self::identify(path, identity, String::new(), Standing::default())
     }
 
     /// Writes `identity.json`.
@@ -161,11 +160,11 @@ impl DataDir {
         path: &Path,
         identity: Identity,
         home: String,
-        joined: bool,
+        standing: Standing,
     ) -> Result<(), DataDirError> {
         let Identity { cluster, node, incarnation } = identity;
         let (cluster, node, incarnation) = (cluster.0, node.0, incarnation.0);
-        let identity = IdentityFile { format: FORMAT, cluster, node, incarnation, home, joined };
+        let identity = IdentityFile { format: FORMAT, cluster, node, incarnation, home, standing };
         let text = serde_json::to_vec_pretty(&identity).unwrap_or_default();
         write_atomically(&path.join("identity.json"), &text)
             .map_err(|error| DataDirError::Io { path: path.to_path_buf(), error })
@@ -206,12 +205,12 @@ impl DataDir {
         let path = &absolute(path);
         Self::look_into(path)?;
         let lock = Self::lock(path)?;
-        let (identity, home, joined) = Self::read_identity(path)?;
+        let (identity, home, standing) = Self::read_identity(path)?;
         if identity.node != node {
             let (found, wanted) = (identity.node.to_string(), node.to_string());
             return Err(DataDirError::Foreign { path: path.to_path_buf(), found, wanted });
         }
-        Ok(Self { path: path.to_path_buf(), home, identity, joined, lock })
+        Ok(Self { path: path.to_path_buf(), home, identity, standing, lock })
     }
 
     /// Returns a descriptor that keeps the directory locked while any process has it open.
@@ -224,19 +223,53 @@ impl DataDir {
     pub fn joins(&mut self) -> Result<(), DataDirError> {
         let io = |error| DataDirError::Io { path: self.log(), error };
         let is_new = fs::read_dir(self.log()).map_err(io)?.next().is_none();
-        if self.joined || !is_new {
+        if self.standing.joined || !is_new {
             return Ok(());
         }
+        self.standing = self.store(self.standing.joined())?;
+        Ok(())
+    }
+
+    /// Stores the node's other role for its next start, after the roster that gives it that role.
+    pub(crate) fn switch(&self, is_worker: bool, roster: &Roster) -> Result<(), DataDirError> {
+        let io = |error| DataDirError::Io { path: self.path.clone(), error };
+        self.remember_roster(roster).map_err(io)?;
+        let standing = if is_worker { Standing::worker() } else { Ok(self.standing.promoted()) };
+        self.store(standing.map_err(io)?).map(drop)
+    }
+
+    /// Deletes the log that the node had before it became a worker. A worker that is one only by its
+    /// configuration keeps any log, because the groups may still know its incarnation.
+    pub(crate) fn discard_former_log(&self) -> Result<(), DataDirError> {
+        if self.standing.worker != Some(true) {
+            return Ok(());
+        }
+        let discard = || {
+            for entry in fs::read_dir(self.log())? {
+                let entry = entry?;
+                if entry.file_type()?.is_file() {
+                    fs::remove_file(entry.path())?;
+                }
+            }
+            File::open(self.log())?.sync_all()
+        };
+        discard().map_err(|error| DataDirError::Io { path: self.log(), error })
+    }
+
+    /// Whether a directory's node is a worker, if its role has ever changed.
+    pub fn is_worker_at(path: &Path) -> Option<bool> {
+        Self::read_identity(path).ok()?.2.worker
+    }
+
+    fn store(&self, standing: Standing) -> Result<Standing, DataDirError> {
         let home = self.home.strip_prefix(&self.path).unwrap_or(Path::new(""));
         let home = home.to_string_lossy().into_owned();
-        Self::identify(&self.path, self.identity, home, true)?;
-        self.joined = true;
-        Ok(())
+        Self::identify(&self.path, self.identity, home, standing).map(|()| standing)
     }
 
     /// The incarnation by which the groups identify this node.
     pub fn incarnation(&self) -> Incarnation {
-        if self.joined { self.identity.incarnation } else { Incarnation::FOUNDER }
+        self.standing.raft_incarnation(self.identity.incarnation)
     }
 
     /// Reads a directory's identity without locking it.
@@ -244,9 +277,8 @@ impl DataDir {
         Self::read_identity(path).map(|(identity, ..)| identity)
     }
 
-    /// Returns the identity, the location of the files, and whether the node joined a running
-    /// cluster.
-    fn read_identity(path: &Path) -> Result<(Identity, PathBuf, bool), DataDirError> {
+    /// Returns the identity, the location of the files, and the node's standing.
+    fn read_identity(path: &Path) -> Result<(Identity, PathBuf, Standing), DataDirError> {
         Self::look_into(path)?;
         let file = path.join("identity.json");
         let text = fs::read(&file)
@@ -262,7 +294,7 @@ impl DataDir {
             incarnation: Incarnation(found.incarnation),
         };
         let home = if found.home.is_empty() { path.to_path_buf() } else { path.join(found.home) };
-        Ok((identity, home, found.joined))
+        Ok((identity, home, found.standing))
     }
 
     /// The path of the log inside a data directory.
@@ -302,7 +334,7 @@ impl DataDir {
 
     /// Whether this node joined a running cluster.
     pub(crate) fn has_joined(&self) -> bool {
-        self.joined
+        self.standing.joined
     }
 
     /// Whether `quorate recover` has given the directory a new cluster id.
@@ -344,11 +376,12 @@ impl DataDir {
         self,
         generation: &Generation,
         roster: &Roster,
+        standing: Standing,
     ) -> Result<(), DataDirError> {
         let io = |error| DataDirError::Io { path: self.path.clone(), error };
         write_roster(&generation.home, roster).map_err(io)?;
         File::open(&self.path).and_then(|directory| directory.sync_all()).map_err(io)?;
-        Self::identify(&self.path, generation.identity, generation.name.clone(), false)
+        Self::identify(&self.path, generation.identity, generation.name.clone(), standing)
     }
 
     /// This incarnation's files, which a recovery leaves in place for inspection.
@@ -382,14 +415,23 @@ impl DataDir {
 
     /// Returns the stored member list, or `None` if the membership has never changed.
     pub fn roster(&self) -> Result<Option<Roster>, DataDirError> {
-        let path = self.home.join("members.json");
-        match fs::read(&path) {
-            Ok(text) => serde_json::from_slice::<RosterFile>(&text)
-                .map(|file| Some(file.into()))
-                .map_err(|error| DataDirError::Unreadable { path, error }),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(DataDirError::Io { path, error }),
-        }
+        read_roster(&self.home)
+    }
+
+    /// Reads a directory's stored member list without locking it.
+    pub fn roster_at(path: &Path) -> Option<Roster> {
+        read_roster(&Self::read_identity(path).ok()?.1).ok()?
+    }
+}
+
+fn read_roster(home: &Path) -> Result<Option<Roster>, DataDirError> {
+    let path = home.join("members.json");
+    match fs::read(&path) {
+        Ok(text) => serde_json::from_slice::<RosterFile>(&text)
+            .map(|file| Some(file.into()))
+            .map_err(|error| DataDirError::Unreadable { path, error }),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(DataDirError::Io { path, error }),
     }
 }
 
@@ -485,6 +527,33 @@ mod tests {
         let mut before = DataDir::open(&another, NodeId(3)).unwrap();
         before.joins().unwrap();
         assert_eq!(before.incarnation(), Incarnation::FOUNDER);
+        fs::remove_dir_all(&path).unwrap();
+    }
+
+    /// RAFT-22: a founder that becomes a worker and then a member again has an empty log, so the
+    /// groups must know it by a new incarnation each time.
+    #[test]
+    fn a_discarded_log_comes_with_a_new_raft_incarnation() {
+        let path = std::env::temp_dir().join(format!("quorate-roles-{}", random_u64().unwrap()));
+        DataDir::format(&path, ClusterId(7), NodeId(2)).unwrap();
+        let start = || {
+            let data_dir = DataDir::open(&path, NodeId(2)).unwrap();
+            data_dir.discard_former_log().unwrap();
+            data_dir
+        };
+        let (identity, segment) = (start().identity(), path.join("log/000001.log"));
+        let mut known = vec![Incarnation::FOUNDER];
+        for _ in 0..2 {
+            fs::write(&segment, b"votes").unwrap();
+            assert!(known.contains(&start().incarnation()) && segment.exists());
+            start().switch(true, &Roster::default()).unwrap();
+            assert_eq!(DataDir::is_worker_at(&path), Some(true));
+            start().switch(false, &Roster::default()).unwrap();
+            assert_eq!(DataDir::is_worker_at(&path), Some(false));
+            assert!(!known.contains(&start().incarnation()) && !segment.exists());
+            known.push(start().incarnation());
+        }
+        assert_eq!(start().identity(), identity);
         fs::remove_dir_all(&path).unwrap();
     }
 

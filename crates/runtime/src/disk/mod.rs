@@ -3,6 +3,7 @@
 //! Dropping the disk handle blocks until all submitted operations have finished.
 
 mod data_dir;
+mod standing;
 mod zeroing;
 
 use std::collections::HashMap;
@@ -29,6 +30,7 @@ use zeroing::Zeroing;
 pub(crate) use data_dir::Generation;
 pub use data_dir::{DataDir, DataDirError, LockError, absolute, lock_file, write_atomically};
 pub use quorate_storage::is_shortage;
+pub(crate) use standing::Standing;
 
 /// A disk that is backed by a directory in the real file system.
 #[derive(Debug)]

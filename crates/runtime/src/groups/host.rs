@@ -216,6 +216,9 @@ impl Host {
             Incoming::Progress { version, stage, timeout, answer } => {
                 self.peers.wait(self.now, (version, stage), timeout, answer);
             }
+            Incoming::IsThrough(answer) => {
+                _ = answer.send((self.node.tracker().roster().version, self.node.is_through()));
+            }
             Incoming::Level(level) => self.cluster_level = level,
             Incoming::CompareDigests(interval) => {
                 let ids: Vec<GroupId> = self.node.groups().map(|group| group.id()).collect();

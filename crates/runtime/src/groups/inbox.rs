@@ -40,6 +40,8 @@ pub enum Incoming {
         timeout: Duration,
         answer: oneshot::Sender<Progress>,
     },
+    /// Report the roster's version, and whether this node has seen every group commit it.
+    IsThrough(oneshot::Sender<(RosterVersion, bool)>),
     /// The cluster has reached this level.
     Level(u32),
     /// Compare the groups' digests at this interval from now on.

@@ -39,6 +39,8 @@ pub struct Progress {
     pub convergence: Convergence,
     /// The other members to which this node has an open connection.
     pub connected: BTreeSet<NodeId>,
+    /// The placement table, which lists the workers too.
+    pub table: Arc<Table>,
 }
 
 /// A caller that is waiting for the groups to apply a member list.
@@ -139,7 +141,9 @@ impl Peers {
         let (version, count) = (roster.version.0, roster.members.len());
         tracing::info!(version, members = count, "the list of members has changed");
         if !tracker.is_member() {
-            tracing::warn!("this node was removed from the cluster; stop it");
+            tracing::warn!(
+                "this node has left the members; stop it, unless it restarts as a worker"
+            );
         }
         self.quiet_s = 0;
         let mut dialled = members.addresses();
@@ -189,7 +193,8 @@ impl Peers {
         };
         for waiting in self.waiting.extract_if(.., is_over) {
             let (roster, connected) = (tracker.roster().clone(), members.connected());
-            let _ = waiting.answer.send(Progress { roster, convergence, connected });
+            let table = self.known.placement().table;
+            let _ = waiting.answer.send(Progress { roster, convergence, connected, table });
         }
     }
 

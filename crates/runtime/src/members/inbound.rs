@@ -120,7 +120,8 @@ impl Acceptor {
         let ended = match handshake {
             Ok((channel, (member, Lane::CONTROL))) => {
                 let inbound = Rc::new(Inbound::new(member));
-                listen(&channel, inbound, &self.events, &self.traffic, self.silence).await
+                let frames = listen(&channel, inbound, &self.events, &self.traffic, self.silence);
+                self.members.hear(member, frames).await
             }
             Ok((channel, (member, lane))) => return self.lanes.hand_over(lane, member, channel),
             Err(reason) => Err(reason),

@@ -1,7 +1,7 @@
 //! This node's knowledge of the other nodes: where they are, and which of them may connect.
 
 use std::cell::RefCell;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -18,6 +18,8 @@ pub type PlacementWatch = watch::Receiver<Placement>;
 pub(crate) struct KnownMembers {
     allowed: Rc<RefCell<BTreeSet<NodeId>>>,
     placement: watch::Sender<Placement>,
+    /// The number of open control connections from each member.
+    inbound: Rc<RefCell<BTreeMap<NodeId, usize>>>,
 }
 
 impl KnownMembers {
@@ -29,6 +31,21 @@ impl KnownMembers {
 
     pub(crate) fn contains(&self, node: NodeId) -> bool {
         self.allowed.borrow().contains(&node)
+    }
+
+    /// Counts a member as heard while `listen` reads its control connection.
+    pub(super) async fn hear<T>(&self, member: NodeId, listen: impl Future<Output = T>) -> T {
+        *self.inbound.borrow_mut().entry(member).or_default() += 1;
+        let ended = listen.await;
+        let mut inbound = self.inbound.borrow_mut();
+        inbound.entry(member).and_modify(|count| *count -= 1);
+        inbound.retain(|_, count| *count > 0);
+        ended
+    }
+
+    /// The members whose messages arrive. A silent connection is closed after an election timeout.
+    pub(crate) fn heard(&self) -> BTreeSet<NodeId> {
+        self.inbound.borrow().keys().copied().collect()
     }
 
     /// Whether the table lists this data directory as a worker's.

@@ -94,7 +94,7 @@ impl MembershipHandle {
     }
 
     /// Changes the member list and waits for every group to apply it. The change is rolled back if
-    /// `goal` is not met in time.
+    /// `goal` is not met in time, unless it is a change of roles.
     pub async fn change(&self, change: Change, goal: Goal) -> Result<Roster, NotChanged> {
         let Progress { roster: before, convergence, .. } = self.now().await?;
         if convergence == Convergence::Unsettled {
@@ -109,10 +109,12 @@ impl MembershipHandle {
         }
         self.check_removal(edit.removed(&before.members)).await?;
         let before = self.correct_own_address(before).await?;
+        // A rollback would remove a candidate from the cluster. The leader gives it up instead.
+        let is_final = matches!(edit, Edit::Role(_));
         let roster = self.ask(before.version, edit).await?;
         let (stage, timeout, enough) = goal.terms();
         let reached = self.progress(Some(roster.version), stage, timeout).await?;
-        if reached.roster.version != roster.version || reached.convergence >= enough {
+        if is_final || reached.roster.version != roster.version || reached.convergence >= enough {
             return Ok(roster);
         }
         match self.ask(roster.version, Edit::Replace(before.members)).await {
@@ -125,6 +127,13 @@ impl MembershipHandle {
     /// level `level::WORKERS`.
     pub async fn edit_table(&self, edit: TableEdit) -> Result<(), NotChanged> {
         self.propose(Change { from: None, edit: Edit::Table(edit) }).await.map(drop)
+    }
+
+    /// Returns the roster's version, and whether this node has seen every group commit it.
+    pub(crate) async fn is_through(&self) -> Option<(RosterVersion, bool)> {
+        let (answer, is_through) = oneshot::channel();
+        self.inbox.push(Incoming::IsThrough(answer));
+        is_through.await.ok()
     }
 
     async fn check_removal(&self, removed: Vec<NodeId>) -> Result<(), NotChanged> {

@@ -29,9 +29,9 @@ use thiserror::Error;
 
 use crate::catalog::Catalog;
 use crate::config::NodeConfig;
-use crate::disk::{DataDir, DataDirError, Generation};
+use crate::disk::{DataDir, DataDirError, Generation, Standing};
 use crate::offline::log::{Offline, OfflineError};
-use crate::os::random_u64;
+use crate::offline::rejoin::successor;
 use crate::views;
 
 /// The chunk size in bytes for copying logs and snapshots.
@@ -55,6 +55,10 @@ pub enum RecoverError {
     OtherMembers { others: Vec<u64>, named: Vec<u64> },
     #[error("member {member} answers at {address}: it is not lost")]
     Answers { member: NodeId, address: String },
+    #[error("the node is a worker, which holds no log")]
+    Worker,
+    #[error("cluster {new:x} was not recovered from this node's cluster, {old:x}")]
+    Unrelated { old: u64, new: u64 },
 }
 
 fn names(ids: &[u64]) -> String {
@@ -98,6 +102,9 @@ impl Survivor {
     /// is left to repair it.
     pub fn open(config: &NodeConfig, catalog: Catalog) -> Result<Self, RecoverError> {
         let data_dir = DataDir::open(&config.data_dir, NodeId(config.node))?;
+        if config.is_worker() {
+            return Err(RecoverError::Worker);
+        }
         let options = StorageOptions { alone: true, ..config.storage() };
         let (old, mut groups) = Offline::open(&data_dir.log(), data_dir.identity(), options)?;
         for group in catalog.groups().map(|group| group.id).chain([GroupId::SYSTEM]) {
@@ -144,7 +151,7 @@ impl Survivor {
         self.check(given_up)?;
         let path = self.data_dir.log();
         let io = |error| RecoverError::Io { path: path.clone(), error };
-        let cluster = ClusterId(random_u64().map_err(io)?);
+        let cluster = successor(self.cluster()).map_err(io)?;
         let generation = self.data_dir.next_generation(cluster).map_err(io)?;
         let (mut new, _) =
             Offline::open(&generation.log(), generation.identity, StorageOptions::default())?;
@@ -161,7 +168,7 @@ impl Survivor {
         drop(new);
         let old_files = self.data_dir.files();
         let roster = Roster { version, members: self.alone() };
-        self.data_dir.turn_to(&generation, &roster)?;
+        self.data_dir.turn_to(&generation, &roster, Standing::survivor())?;
         Ok(Recovery { cluster, old_files })
     }
 

@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_contracts::{LogIndex, NodeId, WireFormat};
+use quorate_contracts::{Incarnation, LogIndex, NodeId, WireFormat};
 use quorate_roster::{Placement, Registration, TableEdit};
 use tokio::sync::Notify;
 use tokio::task::spawn_local;
@@ -41,6 +41,7 @@ pub(crate) struct Admission {
     known: KnownMembers,
     links: Links,
     level: ClusterLevel,
+    membership: MembershipHandle,
     /// The workers whose rows the table lacks.
     waiting: RefCell<Vec<Worker>>,
     admitted: RefCell<BTreeMap<NodeId, Worker>>,
@@ -55,8 +56,9 @@ impl Admission {
         membership: MembershipHandle,
     ) -> Rc<Self> {
         let (waiting, admitted, has_waiting) = Default::default();
-        let admission = Rc::new(Self { known, links, level, waiting, admitted, has_waiting });
-        spawn_local(admission.clone().register_waiting(membership));
+        let admission =
+            Rc::new(Self { known, links, level, membership, waiting, admitted, has_waiting });
+        spawn_local(admission.clone().register_waiting());
         spawn_local(admission.clone().follow_table());
         admission
     }
@@ -71,7 +73,7 @@ impl Admission {
         self.admitted.borrow_mut().retain(|_, worker| is_other(worker));
     }
 
-    fn receive(&self, connection: &Rc<Connection>, body: &Bytes) {
+    fn receive(self: &Rc<Self>, connection: &Rc<Connection>, body: &Bytes) {
         match Control::from_bytes(body) {
             _ if self.level.get() < WORKERS => refuse(
                 connection,
@@ -80,12 +82,25 @@ impl Admission {
             _ if body.len() > REGISTRATION_BYTES_MAX => {
                 refuse(connection, "its addresses and rack are longer than 8 KiB");
             }
+            Ok(Control::AskRelease(directory)) => {
+                spawn_local(self.clone().release(connection.clone(), directory));
+            }
             Ok(Control::Register { registration, version }) => {
                 let (connection, registration) = (connection.clone(), *registration);
                 self.decide(Worker { connection, registration, version }, &self.known.placement());
             }
             _ => refuse(connection, "its first message is not a registration"),
         }
+    }
+
+    /// Tells a former member if it may become a worker.
+    async fn release(self: Rc<Self>, connection: Rc<Connection>, directory: Incarnation) {
+        let (found, placement) = (self.membership.is_through().await, self.known.placement());
+        let is_through = found == Some((placement.roster.version, true));
+        if placement.releases(connection.peer, directory, is_through) {
+            connection.send(&Control::Released(placement.roster));
+        }
+        connection.close();
     }
 
     /// Refuses a worker, lets it wait for its row, or sends it what it lacks.
@@ -109,7 +124,7 @@ impl Admission {
         }
     }
 
-    async fn register_waiting(self: Rc<Self>, membership: MembershipHandle) {
+    async fn register_waiting(self: Rc<Self>) {
         loop {
             let row = |it: &Worker| (it.connection.peer, it.registration.clone());
             let rows: BTreeMap<_, _> =
@@ -118,7 +133,7 @@ impl Admission {
                 self.has_waiting.notified().await;
                 continue;
             }
-            _ = membership.edit_table(TableEdit::RegisterWorkers(rows)).await;
+            _ = self.membership.edit_table(TableEdit::RegisterWorkers(rows)).await;
             self.decide_waiting(&self.known.placement());
             tokio::time::sleep(INTERVAL).await;
         }

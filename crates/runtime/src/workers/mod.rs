@@ -13,21 +13,25 @@
 //! | `uplinks` | worker | keeps a link to each voter, and follows the table |
 //! | `admission` | voter | admits workers, and sends them the table's changes |
 //! | `registering` | voter, learner | keeps the member's own row up to date |
+//! | `switch` | all | finds out that the node's role has changed |
 
 mod admission;
 mod registering;
+mod switch;
 mod uplinks;
 
-use quorate_contracts::{LogIndex, wire_format};
+use quorate_contracts::{Incarnation, LogIndex, wire_format};
 use quorate_roster::{Registration, Roster, TableUpdate};
 
 use crate::budget::Plan;
 use crate::catalog::Catalog;
 use crate::config::{MemberAddress, NodeConfig};
 use crate::disk::DataDir;
+use crate::status::BUILD_LEVEL;
 
 pub(crate) use admission::Admission;
 pub(crate) use registering::keep_registered;
+pub(crate) use switch::Switch;
 pub(crate) use uplinks::Uplinks;
 
 /// A message about a link itself.
@@ -38,12 +42,18 @@ enum Control {
     Update { roster: Roster, table: Box<TableUpdate> },
     /// Why the voter does not admit the worker.
     Refused(String),
+    /// A member's only message: may the node with this data directory become a worker?
+    AskRelease(Incarnation),
+    /// It may, by this roster. Otherwise the connection just closes.
+    Released(Roster),
 }
 
 wire_format!(enum Control {
     1 => Register { registration, version },
     2 => Update { roster, table },
     3 => Refused(reason),
+    4 => AskRelease(directory),
+    5 => Released(roster),
 });
 
 /// Describes this node for the placement table.
@@ -63,5 +73,6 @@ pub(crate) fn registration(
         is_eligible: config.may_become_voter,
         memory_bytes: plan.resources.memory_bytes,
         disk_bytes: plan.resources.disk_bytes.unwrap_or(0),
+        build: format!("{}, level {BUILD_LEVEL}", env!("CARGO_PKG_VERSION")),
     }
 }

@@ -117,7 +117,7 @@ impl Uplinks {
                 self.links.admit(connection);
             }
             Ok(Control::Refused(reason)) => self.record_refusal(connection.peer, reason),
-            Ok(Control::Register { .. }) | Err(_) => connection.close(),
+            Ok(_) | Err(_) => connection.close(),
         }
     }
 

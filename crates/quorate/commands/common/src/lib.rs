@@ -5,6 +5,7 @@ pub mod cluster;
 pub mod data_dir;
 pub mod failure;
 pub mod nodes;
+pub mod operate;
 pub mod process;
 pub mod resp;
 pub mod servers;

@@ -1,8 +1,12 @@
 //! `quorate member`: lists and changes the members. All services share one member list. The command uses etcd's Cluster
 //! API, so it also works with etcd.
 
+use std::time::Duration;
+
 use clap::{Args, Subcommand};
+use quorate_cli::admin::text_of;
 use quorate_cli::failure::{Done, Failure, Kind, say, tell};
+use quorate_cli::operate::Subject;
 use quorate_client::kv::{Kv as Client, KvError};
 use quorate_etcd::Refusal;
 use quorate_etcd::messages::etcdserverpb as pb;
@@ -16,7 +20,8 @@ use crate::kv::Reach;
   quorate member list
   quorate member add 10.0.0.4:7400              votes once it has caught up
   quorate member add --learner 10.0.0.4:7400    replicates data but does not vote until promoted
-  quorate member promote 4
+  quorate member promote 4                      a learner or a worker becomes a voter
+  quorate member demote 3                       a voter or a learner becomes a worker
   quorate member move 4 10.0.0.9:7400           change a member's address
   quorate member remove 4
   quorate member --servers 10.0.0.1:2379,10.0.0.2:2379 list --json
@@ -26,7 +31,16 @@ pub struct Member {
     reach: Reach,
 
     #[command(subcommand)]
-    act: Action,
+    act: Command,
+}
+
+#[derive(Subcommand)]
+enum Command {
+    #[command(flatten)]
+    Etcd(Action),
+    /// Make a voter or a learner a worker, which keeps its chunks. Uses the admin port
+    #[command(after_help = "Example:\n  quorate member demote 3 --admin 10.0.0.1:8080")]
+    Demote(Subject),
 }
 
 #[derive(Subcommand)]
@@ -49,10 +63,11 @@ enum Action {
         /// Member ID, as shown by `quorate member list`
         id: u64,
     },
-    /// Make a learner a voting member. The learner must have caught up
+    /// Make a learner or a worker a voting member. A learner must have caught up; a worker restarts
+    /// as a learner first
     #[command(after_help = "Example:\n  quorate member promote 4")]
     Promote {
-        /// Member ID, as shown by `quorate member list`
+        /// Node ID, as shown by `quorate status`
         id: u64,
     },
     /// Change the address of a member
@@ -69,9 +84,50 @@ enum Action {
 impl Member {
     /// Runs the command.
     pub fn run(self) -> Result<Done, Failure> {
-        let (json, act) = (self.reach.json, self.act);
-        self.reach.with_client(async move |client| act.run(&client, json).await)
+        let json = self.reach.json;
+        match self.act {
+            Command::Etcd(act) => {
+                self.reach.with_client(async move |client| act.run(&client, json).await)
+            }
+            Command::Demote(node) => demote(&node, json),
+        }
     }
+}
+
+fn demote(node: &Subject, json: bool) -> Result<Done, Failure> {
+    let (id, help) = (node.id(), "nothing was changed");
+    let body = node.send(&format!("POST /demote/{id}"), &format!("demote member {id}"), help)?;
+    tell(&if json { json!({ "demoted": id }).to_string() } else { text_of(&body, "done") });
+    Ok(Done::Yes)
+}
+
+const METHOD: &str = "/etcdserverpb.Cluster/Member";
+
+async fn list(client: &Client) -> Result<Vec<pb::Member>, KvError> {
+    let request = pb::MemberListRequest { linearizable: true };
+    let reply: pb::MemberListResponse = client.once(&format!("{METHOD}List"), &request).await?;
+    Ok(reply.members)
+}
+
+/// Promotes a learner or a worker. A worker may take longer to catch up than a request lasts, and the
+/// cluster then finishes or gives up its promotion by itself.
+async fn promote(client: &Client, id: u64) -> Result<Vec<pb::Member>, KvError> {
+    let is_worker = list(client).await.is_ok_and(|all| all.iter().all(|member| member.id != id));
+    let request = pb::MemberPromoteRequest { id };
+    let error = match client.once(&format!("{METHOD}Promote"), &request).await {
+        Ok(pb::MemberPromoteResponse { members, .. }) => return Ok(members),
+        Err(error @ (KvError::Unknown | KvError::Refused(Refusal::Timeout))) if is_worker => error,
+        Err(error) => return Err(error),
+    };
+    say(&format!("waiting for node {id} to catch up"));
+    while let Ok(members) = list(client).await {
+        match members.iter().find(|member| member.id == id) {
+            Some(member) if member.is_learner => tokio::time::sleep(Duration::from_secs(1)).await,
+            Some(_) => return Ok(members),
+            None => break,
+        }
+    }
+    Err(error)
 }
 
 impl Action {
@@ -95,14 +151,8 @@ impl Action {
 
     /// Sends the request and returns the resulting member list.
     async fn ask(self, client: &Client, json: bool) -> Result<Vec<pb::Member>, KvError> {
-        const METHOD: &str = "/etcdserverpb.Cluster/Member";
         Ok(match self {
-            Self::List => {
-                let request = pb::MemberListRequest { linearizable: true };
-                let reply = client.once(&format!("{METHOD}List"), &request).await?;
-                let pb::MemberListResponse { members, .. } = reply;
-                members
-            }
+            Self::List => list(client).await?,
             Self::Add { address, learner } => {
                 let request =
                     pb::MemberAddRequest { peer_ur_ls: vec![url(&address)], is_learner: learner };
@@ -119,12 +169,7 @@ impl Action {
                 let pb::MemberRemoveResponse { members, .. } = reply;
                 members
             }
-            Self::Promote { id } => {
-                let request = pb::MemberPromoteRequest { id };
-                let reply = client.once(&format!("{METHOD}Promote"), &request).await?;
-                let pb::MemberPromoteResponse { members, .. } = reply;
-                members
-            }
+            Self::Promote { id } => promote(client, id).await?,
             Self::Move { id, address } => {
                 let request = pb::MemberUpdateRequest { id, peer_ur_ls: vec![url(&address)] };
                 let reply = client.once(&format!("{METHOD}Update"), &request).await?;
@@ -189,9 +234,10 @@ fn explain(what: &str, error: KvError) -> Failure {
         KvError::Refused(Refusal::TooManyLearners) => {
             (Kind::Refused, "promote a learner, or raise `learners_max` in `[etcd]`")
         }
-        KvError::Refused(Refusal::MemberNotFound) => {
-            (Kind::Refused, "`quorate member list` shows the ids")
-        }
+        KvError::Refused(Refusal::MemberNotFound) => (
+            Kind::Refused,
+            "`quorate member list` shows the ids; `quorate node remove` removes a worker",
+        ),
         _ => (Kind::Refused, "nothing was changed"),
     };
     Failure::new(kind, what, error, help)

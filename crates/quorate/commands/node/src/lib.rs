@@ -1,11 +1,13 @@
 //! `quorate serve`, `up` and the other commands that run, check or repair nodes.
 
 mod doctor;
+mod drain;
 mod local_config;
 mod log;
 mod node;
 mod playground;
 mod recover;
+mod restart;
 mod serve;
 mod up;
 

@@ -1,4 +1,4 @@
-//! `quorate node`: manages individual nodes of a local cluster.
+//! `quorate node`: manages individual nodes.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -14,19 +14,29 @@ use quorate_cli::failure::{Done, Failure, Kind, tell};
 use quorate_cli::process::is_alive;
 use quorate_server::ServicesStatus;
 
+use crate::drain::{Drain, Remove};
 use crate::up::{NotStarted, did_not_start, start};
 
-/// Manage individual nodes of a cluster created by `quorate up`
+/// Start, drain and remove individual nodes
 #[derive(Subcommand)]
 #[allow(private_interfaces, reason = "the binary only parses and runs it")]
 pub enum Node {
-    /// Restart a stopped node in the background and wait until it is ready
+    /// Restart a stopped node of `quorate up` in the background and wait until it is ready
     #[command(after_help = "Example:\n  quorate node start --dir quorate-data --id 2")]
     Start(Target),
     /// Transfer leadership of all Raft groups to a node, for example before stopping the current
     /// leader
     #[command(after_help = "Example:\n  quorate node lead --dir quorate-data --id 2")]
     Lead(Target),
+    /// Move data, work and leadership off a node, and wait until it can go
+    #[command(after_help = "Examples:
+  quorate node drain 4
+  quorate node drain --admin 10.0.0.1:8080 --id 4 --no-wait
+  quorate node drain 4 --cancel")]
+    Drain(Drain),
+    /// Remove a drained or dead worker from the cluster
+    #[command(after_help = "Example:\n  quorate node remove 4")]
+    Remove(Remove),
 }
 
 #[derive(Args)]
@@ -48,6 +58,8 @@ impl Node {
         match self {
             Self::Start(target) => target.start(),
             Self::Lead(target) => target.lead(),
+            Self::Drain(drain) => drain.run(),
+            Self::Remove(remove) => remove.run(),
         }
     }
 }

@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use clap::Args;
 use quorate_cli::data_dir::explain_data_dir;
 use quorate_cli::failure::{Done, Failure, Kind, print};
-use quorate_contracts::GroupId;
-use quorate_server::{LogEnd, RecoverError, Recovery, ServeConfig, Survivor};
+use quorate_contracts::{ClusterId, GroupId};
+use quorate_server::{LogEnd, RecoverError, Recovery, ServeConfig, Survivor, rejoin};
 use serde_json::{Value, json};
 
 use crate::serve::read_config;
@@ -16,12 +16,13 @@ use crate::serve::read_config;
 #[command(after_help = "Examples:
   quorate recover --config /etc/quorate/serve.toml                   preview the recovery (dry run)
   quorate recover --config /etc/quorate/serve.toml --give-up 2,3     perform the recovery
+  quorate recover --config /etc/quorate/serve.toml --join 5f3a09c1   on each worker, with the new cluster id
 
 Stop the node first. If several members survive, do a dry run on each, and recover the one with the most recent log
 (highest term, then highest index). Then add the others back as new members.
 Before you recover, check whether a backup has newer data than the surviving member.")]
 pub struct Recover {
-    /// Configuration file of the surviving member
+    /// Configuration file of the surviving member, or of the node that joins it
     #[arg(long, value_name = "FILE")]
     config: PathBuf,
 
@@ -29,6 +30,10 @@ pub struct Recover {
     /// is lost
     #[arg(long, value_name = "ID,ID", value_delimiter = ',')]
     give_up: Option<Vec<u64>>,
+
+    /// Make this stopped node a worker of the recovered cluster with this ID. It keeps its chunks
+    #[arg(long, value_name = "HEX", conflicts_with = "give_up", value_parser = cluster_id)]
+    join: Option<ClusterId>,
 
     /// Print JSON
     #[arg(long)]
@@ -38,12 +43,25 @@ pub struct Recover {
 impl Recover {
     /// Runs the command.
     pub fn run(self) -> Result<Done, Failure> {
-        let config = read_config(&self.config)?;
+        let mut config = read_config(&self.config)?;
         config.check().map_err(|error| {
             let what = format!("recover node {}", config.node);
             Failure::new(Kind::Config, what, error, "docs/running/configuration.md lists the keys")
         })?;
+        config.take_stored_role();
         let explained = |error| explain(&config, error);
+        if let Some(cluster) = self.join {
+            let done = rejoin(&config, quorate_server::CATALOG, cluster).map_err(explained)?;
+            let (node, cluster) = (config.node, format!("{:x}", cluster.0));
+            let value =
+                json!({ "node": node, "new_cluster": cluster, "old_files": done.old_files });
+            print(
+                self.json,
+                &value,
+                &format!("node {node} belongs to cluster {cluster}; start it"),
+            );
+            return Ok(Done::Yes);
+        }
         let survivor = Survivor::open(&config, quorate_server::CATALOG).map_err(explained)?;
         let mut plan = Plan::new(&self.config, &config, &survivor);
         if let Some(given_up) = &self.give_up {
@@ -52,6 +70,10 @@ impl Recover {
         print(self.json, &plan.json(), &plan.in_words());
         Ok(if plan.done.is_some() { Done::Yes } else { Done::No })
     }
+}
+
+fn cluster_id(text: &str) -> Result<ClusterId, std::num::ParseIntError> {
+    u64::from_str_radix(text, 16).map(ClusterId)
 }
 
 /// The planned or completed recovery.
@@ -113,7 +135,7 @@ impl Plan {
     tell how many there are. Writes that were never acknowledged may take effect.
   - node {node} becomes the only member of a cluster with ANOTHER id, which refuses the old members.
   - revisions of lost keys are used again for other keys: restart clients that cache keys by revision.
-  - the file system keeps its names, but only the chunks that are stored here; docs/running/backup.md says how to add others.
+  - the file system keeps its names, but only the chunks that are stored here, until other nodes join with theirs.
   - the old files stay beside the new ones; this needs free space for a second copy.
 
 Do this only if the other disks are lost for good. If the members can be started, start them instead. If a backup is
@@ -134,6 +156,7 @@ Nothing was changed. To do it:
 
 What to do next:
   quorate serve --config {config}
+  quorate recover --config FILE --join {cluster:x}    on each stopped worker, which keeps its chunks; then start it
   quorate member add HOST:PORT          for each new member; prints the next steps there. Move a lost member's
                                         directory away, and make a new one with `quorate format --cluster {cluster:x}`
   rm -r {files}    the old files, once everything works",
@@ -183,6 +206,14 @@ fn explain(config: &ServeConfig, error: RecoverError) -> Failure {
         RecoverError::OtherMembers { .. } => (
             Kind::Usage,
             "--give-up must name exactly the other members; they are then removed permanently",
+        ),
+        RecoverError::Worker => (
+            Kind::Usage,
+            "recover a voter or learner first, then run this command with --join and the new cluster id",
+        ),
+        RecoverError::Unrelated { .. } => (
+            Kind::Refused,
+            "nothing was changed: that cluster would delete this node's chunks. Use the id that `quorate recover` has printed; a restored cluster needs newly formatted workers",
         ),
         RecoverError::Answers { .. } => (
             Kind::Refused,

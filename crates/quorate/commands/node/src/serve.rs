@@ -1,15 +1,20 @@
 //! `quorate serve` and `quorate format`: run and initialize a production node.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use clap::Args;
 use quorate_cli::data_dir::{explain_data_dir, random_id};
 use quorate_cli::failure::{Done, Failure, Kind, tell};
 use quorate_contracts::{ClusterId, NodeId};
 use quorate_server::{
-    ConfigError, DataDir, ServeConfig, ServeError, Stop, ZooCfg, absolute, raise_open_files,
+    ConfigError, DataDir, Ended, ServeConfig, ServeError, Stop, ZooCfg, absolute, raise_open_files,
 };
+use signal_hook::consts::{SIGINT, SIGTERM};
 use tokio::signal::unix::{SignalKind, signal};
+
+use crate::restart::Restart;
 
 /// Run one node. On SIGTERM, the node transfers leadership and then stops. On SIGINT, it stops
 /// immediately
@@ -84,7 +89,13 @@ impl Serve {
         }
         let span = tracing::info_span!("node", n = config.node);
         let _entered = span.enter();
-        quorate_server::serve(&config, stop(parent)).map_err(|error| explain(&config, error))?;
+        let (restart, is_signalled) = (Restart::prepare(), Arc::new(AtomicBool::new(false)));
+        let ended = quorate_server::serve(&config, stop(parent, &is_signalled));
+        let ended = ended.map_err(|error| explain(&config, error))?;
+        if ended == Ended::InOtherRole && !is_signalled.load(Ordering::Relaxed) {
+            let what = format!("restart node {} in its new role", config.node);
+            return Err(Failure::new(Kind::Data, what, restart.execute(), "start it again"));
+        }
         Ok(Done::Yes)
     }
 }
@@ -160,13 +171,17 @@ fn end_with(parent: u32) {
     }
 }
 
-/// Returns on SIGTERM or SIGINT, or when `parent` has exited.
-async fn stop(parent: Option<u32>) -> Stop {
+/// Returns on SIGTERM or SIGINT, or when `parent` has exited. `is_signalled` also records a signal
+/// that arrives later, while the node stops to change its role.
+async fn stop(parent: Option<u32>, is_signalled: &Arc<AtomicBool>) -> Stop {
     let (Ok(mut terminate), Ok(mut interrupt)) =
         (signal(SignalKind::terminate()), signal(SignalKind::interrupt()))
     else {
         return std::future::pending().await;
     };
+    for signal in [SIGINT, SIGTERM] {
+        _ = signal_hook::flag::register(signal, is_signalled.clone());
+    }
     let orphaned = async {
         let Some(parent) = parent else { return std::future::pending().await };
         while quorate_cli::process::is_alive(parent) {

@@ -1,6 +1,7 @@
 //! `quorate up`: runs a cluster on this machine, with one child process per node.
 
 mod announce;
+mod roles;
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -19,6 +20,7 @@ use quorate_cli::cluster::{
 };
 use quorate_cli::data_dir::{create_private, explain_data_dir, random_id};
 use quorate_cli::failure::{Done, Failure, Kind, say, tell};
+use quorate_cli::operate::REMOVED;
 use quorate_cli::process::{Stop, interrupt, is_alive, send};
 use quorate_contracts::{ClusterId, NodeId};
 use quorate_server::{
@@ -273,11 +275,13 @@ impl Up {
                 Failure::new(Kind::Data, &what, error, "is the directory writable?")
             })?;
         }
+        // The configurations name the first roles, which the data directories override.
+        entries.iter_mut().zip(&stored.nodes).for_each(|(entry, old)| entry.role = old.role);
         Ok(ClusterFile { nodes: entries, up_pid: None, workers })
     }
 }
 
-/// Whether `up` has configured a node as a worker.
+/// Whether a node was first started as a worker.
 fn is_worker(directory: &Path, id: u64) -> bool {
     ServeConfig::read(&node_config(directory, id)).is_ok_and(|config| config.is_worker())
 }
@@ -355,7 +359,8 @@ pub(crate) fn start(directory: &Path, id: u64, lives_for: Option<u32>) -> Result
 
 /// Whether to announce a node, `waited` after its start.
 fn is_ready(status: &NodeStatus, waited: Duration) -> bool {
-    status.serves_all() && (status.leaderless().next().is_none() || waited > ELECTIONS_TIMEOUT)
+    let is_led = status.leaderless().next().is_none() || waited > ELECTIONS_TIMEOUT;
+    (status.serves_all() && is_led) || status.rejections.iter().any(|(_, why)| why == REMOVED)
 }
 
 /// The nodes that `up` started.
@@ -520,7 +525,7 @@ fn watch_over(
     })?;
     runtime.block_on(async {
         let mut tick = tokio::time::interval(Duration::from_millis(100));
-        let mut adopted = Adopted::default();
+        let (mut adopted, mut roles) = (Adopted::default(), roles::RoleWatch::default());
         while !stop.is_wanted() {
             tokio::select! {
                 Some(order) = next(playground) => {
@@ -534,6 +539,7 @@ fn watch_over(
                             quorate node start --dir {} --id {id}", announce::quoted(directory)));
                     }
                     adopted.look(directory, children);
+                    roles.refresh(directory);
                 }
             }
         }

@@ -123,12 +123,11 @@ fn every_key_is_documented_with_its_default() {
     let page = documented();
     assert_eq!(page.keys().collect::<Vec<_>>(), code.keys().collect::<Vec<_>>());
     for (name, mut keys) in code {
-        // A setting that is off by default is not serialized, but its documented default may be
-        // `false` or 0.
+        // A switch is not serialized while it has its default, and neither is a count of 0.
         for (key, default) in keys.iter_mut().filter(|(_, default)| *default == "none") {
-            let documented_default = page[&name]
-                .get(key)
-                .filter(|documented_default| ["false", "0"].contains(&documented_default.as_str()));
+            let documented_default = page[&name].get(key).filter(|documented_default| {
+                ["false", "true", "0"].contains(&documented_default.as_str())
+            });
             documented_default
                 .into_iter()
                 .for_each(|documented_default| default.clone_from(documented_default));

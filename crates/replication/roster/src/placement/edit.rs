@@ -6,6 +6,7 @@ use quorate_contracts::{GroupId, LogIndex, NodeId, wire_format};
 
 use super::{GroupRow, NodeRow, Registration, Removal, Table};
 use crate::list::List;
+use crate::roles::Promotion;
 
 /// The maximum number of nodes in the table.
 pub const NODES_MAX: usize = 2_000;
@@ -13,6 +14,9 @@ pub const NODES_MAX: usize = 2_000;
 const REMOVALS_MAX: usize = 2_000;
 const SETTINGS_MAX: usize = 256;
 
+/// Why a removed node cannot register.
+pub const REMOVED: &str =
+    "this node was removed from the cluster; to add it again, format a new data directory";
 const UNKNOWN_NODE: &str = "the cluster has no such node";
 
 /// A change to the table. Propose one only after every member runs a build that can read it.
@@ -31,8 +35,6 @@ pub enum TableEdit {
     },
     /// Starts or stops draining a node.
     Drain(NodeId, bool),
-    /// Sets [`NodeRow::may_work`] for a node of the roster.
-    MayWork(NodeId, bool),
     /// Removes a worker. Its data directory cannot register again.
     RemoveWorker(NodeId),
     /// Replaces a group's row, provided that it is still `from`.
@@ -61,8 +63,9 @@ impl Table {
         let is_same = known.is_some_and(|known| known.incarnation == new.incarnation);
         let rows = self.nodes.iter().map(|(id, row)| (id, &row.registration.address));
         let mut addresses = rows.chain(members.iter().map(|(id, it)| (id, &it.address)));
-        Err(if self.removed.get(&node).is_some_and(|it| it.incarnation == new.incarnation) {
-            "this node was removed from the cluster; to add it again, format a new data directory"
+        let removal = self.removed.get(&node).filter(|_| !is_same);
+        Err(if removal.is_some_and(|it| it.incarnation == new.incarnation) {
+            REMOVED
         } else if members.contains_key(&node) && !is_same {
             "a voter or learner has this node id; give this node another one"
         } else if !is_same && known.is_some_and(|known| known.address != new.address) {
@@ -91,9 +94,7 @@ impl Table {
                     }
                 }
             }
-            TableEdit::RegisterMember { node, .. } | TableEdit::MayWork(node, _)
-                if !members.contains_key(&node) =>
-            {
+            TableEdit::RegisterMember { node, .. } if !members.contains_key(&node) => {
                 return Err("the node is neither a voter nor a learner");
             }
             TableEdit::RegisterMember { node, registration, mut groups } => {
@@ -105,7 +106,6 @@ impl Table {
                 }
             }
             TableEdit::Drain(node, is_draining) => self.row(at, node)?.is_draining = is_draining,
-            TableEdit::MayWork(node, may_work) => self.row(at, node)?.may_work = may_work,
             TableEdit::RemoveWorker(node) if members.contains_key(&node) => {
                 return Err("the node is a voter or a learner; use `quorate member remove`");
             }
@@ -124,12 +124,36 @@ impl Table {
         Ok(())
     }
 
-    /// Removes the nodes that entry `at` has taken out of the roster, unless they stay as workers.
-    pub(crate) fn follow_roster(&mut self, at: LogIndex, members: &List) {
-        let is_gone = |(id, row): &(&NodeId, &NodeRow)| !row.may_work && !members.contains_key(id);
-        let gone: Vec<NodeId> = self.nodes.iter().filter(is_gone).map(|(id, _)| *id).collect();
-        for node in gone {
-            self.remove(at, node);
+    /// Checks that no new or moved member has a worker's id or address.
+    pub(crate) fn admits_members(&self, before: &List, after: &List) -> Result<(), &'static str> {
+        let mut workers = self.nodes.iter().filter(|(id, _)| !before.contains_key(id));
+        let is_taken = |(id, row): (&NodeId, &NodeRow)| {
+            after.contains_key(id)
+                || after.values().any(|it| it.address == row.registration.address)
+        };
+        match workers.any(is_taken) {
+            true => Err("a worker has this id or address; use `quorate member promote`, or first \
+                         `quorate node remove`"),
+            false => Ok(()),
+        }
+    }
+
+    /// Removes the members that entry `at` has taken out of the cluster.
+    pub(crate) fn remove_members(&mut self, at: LogIndex, before: &List, after: &List) {
+        for node in before.keys().filter(|id| !after.contains_key(id)) {
+            self.remove(at, *node);
+        }
+    }
+
+    pub(crate) fn set_promotion(&mut self, at: LogIndex, promotion: Option<Promotion>) {
+        (self.promotion, self.version) = (promotion, at);
+    }
+
+    /// Ends the promotion once its candidate is not a learner, for whatever reason.
+    pub(crate) fn end_promotion(&mut self, at: LogIndex, members: &List) {
+        let is_over = |it: Promotion| members.get(&it.candidate).is_none_or(|it| it.votes);
+        if self.promotion.is_some_and(is_over) {
+            self.set_promotion(at, None);
         }
     }
 
@@ -142,7 +166,7 @@ impl Table {
         }
     }
 
-    fn row(&mut self, at: LogIndex, node: NodeId) -> Result<&mut NodeRow, &'static str> {
+    pub(crate) fn row(&mut self, at: LogIndex, node: NodeId) -> Result<&mut NodeRow, &'static str> {
         let row = self.nodes.get_mut(&node).ok_or(UNKNOWN_NODE)?;
         (row.changed, self.version) = (at, at);
         Ok(row)
@@ -182,10 +206,9 @@ wire_format!(enum TableEdit {
     1 => RegisterWorkers(workers),
     2 => RegisterMember { node, registration, groups },
     3 => Drain(node, is_draining),
-    4 => MayWork(node, may_work),
-    5 => RemoveWorker(node),
-    6 => PlaceGroup { group, from, to },
-    7 => Set(key, value),
+    4 => RemoveWorker(node),
+    5 => PlaceGroup { group, from, to },
+    6 => Set(key, value),
 });
 
 #[cfg(test)]
@@ -243,16 +266,5 @@ pub(super) mod tests {
         let before = table.clone();
         table.apply(LogIndex(6), &members, worker(4)).unwrap();
         assert_eq!(table, before);
-    }
-
-    #[test]
-    fn a_member_that_leaves_the_roster_keeps_its_row_only_if_it_may_work() {
-        for may_work in [false, true] {
-            let (members, mut table) = cluster();
-            table.apply(LogIndex(5), &members, TableEdit::MayWork(NodeId(1), may_work)).unwrap();
-            table.follow_roster(LogIndex(6), &List::new());
-            assert_eq!(table.nodes.contains_key(&NodeId(1)), may_work);
-            assert!(table.nodes.contains_key(&NodeId(4)));
-        }
     }
 }

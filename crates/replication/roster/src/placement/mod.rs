@@ -19,8 +19,9 @@ use std::sync::Arc;
 use quorate_contracts::{GroupId, Incarnation, LogIndex, NodeId, wire_format};
 
 use crate::list::Roster;
+use crate::roles::Promotion;
 
-pub use edit::{NODES_MAX, TableEdit};
+pub use edit::{NODES_MAX, REMOVED, TableEdit};
 pub use update::TableUpdate;
 
 /// What a node holds.
@@ -64,6 +65,8 @@ pub struct Registration {
     pub memory_bytes: u64,
     /// The size of the disk that holds its data directory, or 0 if that is unknown.
     pub disk_bytes: u64,
+    /// The node's version and level. Builds differ during an upgrade.
+    pub build: String,
 }
 
 /// A node's row.
@@ -71,8 +74,7 @@ pub struct Registration {
 pub struct NodeRow {
     /// What the node says about itself.
     pub registration: Registration,
-    /// Whether the node keeps its row while it is not in the roster. Otherwise, its removal from the
-    /// roster removes it from the cluster.
+    /// Whether the node is a worker while it is not in the roster. It has been one, or was demoted.
     pub may_work: bool,
     /// Whether services must move their data and work to other nodes.
     pub is_draining: bool,
@@ -123,6 +125,8 @@ pub struct Table {
     pub groups: BTreeMap<GroupId, GroupRow>,
     /// The settings that apply to the whole cluster.
     pub settings: BTreeMap<String, String>,
+    /// The promotion that is under way.
+    pub promotion: Option<Promotion>,
     removed: BTreeMap<NodeId, Removal>,
     /// The newest removal that `removed` has dropped to stay small.
     forgotten: LogIndex,
@@ -172,10 +176,10 @@ impl Placement {
 }
 
 wire_format!(struct Registration {
-    incarnation, address, rack, services, published, is_eligible, memory_bytes, disk_bytes,
+    incarnation, address, rack, services, published, is_eligible, memory_bytes, disk_bytes, build,
 });
 wire_format!(struct NodeRow { registration, may_work, is_draining, changed });
 wire_format!(enum Replicas { 1 => Raft, 2 => Chain { length, nodes } });
 wire_format!(struct GroupRow { service, shard, replicas });
 wire_format!(struct Removal { incarnation, at });
-wire_format!(struct Table { version, nodes, groups, settings, removed, forgotten });
+wire_format!(struct Table { version, nodes, groups, settings, promotion, removed, forgotten });

@@ -5,7 +5,7 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::Path;
 
 use quorate_contracts::NodeId;
-use quorate_server::{ClientCertificate, DataDir, DataDirError, EtcdJwt, ServeConfig};
+use quorate_server::{CATALOG, ClientCertificate, DataDir, DataDirError, EtcdJwt, ServeConfig};
 
 use super::{AS_THE_NODE, Findings};
 
@@ -15,13 +15,15 @@ pub(super) fn examine(config: &ServeConfig) -> Findings {
         found.bad(error.to_string(), "docs/running/configuration.md lists the keys");
         return found;
     }
-    let voters = config.members.iter().filter(|member| !member.observer).count();
-    found.ok(format!(
-        "node {} of {} members, {voters} of them voting",
-        config.node,
-        config.members.len()
-    ));
-    if voters.is_multiple_of(2) {
+    let mut config = config.clone();
+    config.take_stored_role();
+    let config = &config;
+    let roster = DataDir::roster_at(&config.data_dir);
+    let roster = roster.unwrap_or_else(|| CATALOG.roster(&config.members));
+    let (members, voters) = (roster.members.len(), roster.voters().len());
+    let place = if config.is_worker() { "is a worker beside" } else { "of" };
+    found.ok(format!("node {} {place} {members} members, {voters} of them voting", config.node));
+    if voters > 0 && voters.is_multiple_of(2) && !config.is_worker() {
         let remedy =
             format!("add one, or make one an `observer`: {} survive as many failures", voters - 1);
         found.warn(
@@ -109,8 +111,8 @@ fn exposure(found: &mut Findings, config: &ServeConfig) {
         found.bad(what, "set `member_tls` or `member_secret_file`");
     }
     let plain = [
-        ("ZooKeeper clients", own.port(quorate_server::ZOOKEEPER_PORT)),
-        ("etcd clients", own.port(quorate_server::ETCD_PORT)),
+        ("ZooKeeper clients", own.port(quorate_server::ZOOKEEPER_PORT).filter(|_| !own.worker)),
+        ("etcd clients", own.port(quorate_server::ETCD_PORT).filter(|_| !own.worker)),
         ("administrators", Some(own.admin)),
     ];
     for (who, address) in plain {

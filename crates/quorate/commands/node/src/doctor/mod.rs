@@ -155,8 +155,10 @@ fn would_be(directory: &Path) -> Result<Vec<ServeConfig>, Failure> {
 }
 
 fn examine(config: &ServeConfig) -> Vec<Finding> {
+    let written = configuration::examine(config).all;
+    let mut config = config.clone();
+    config.take_stored_role();
     let checks = [
-        configuration::examine,
         disk::examine,
         ports::examine,
         limits::examine,
@@ -164,7 +166,7 @@ fn examine(config: &ServeConfig) -> Vec<Finding> {
         certificates::examine,
         clocks::examine,
     ];
-    checks.iter().flat_map(|check| check(config).all).collect()
+    written.into_iter().chain(checks.iter().flat_map(|check| check(&config).all)).collect()
 }
 
 /// Returns the node's pid if the node is running. The pid is read from the lock file and compared
@@ -199,6 +201,8 @@ fn in_words(findings: &[Finding]) -> String {
 
 #[cfg(test)]
 mod tests {
+    use quorate_server::MemberAddress;
+
     use super::*;
 
     #[test]
@@ -231,6 +235,18 @@ mod tests {
         let mut open = config;
         open.members[0].member = "0.0.0.0:7400".to_string();
         assert_eq!(level_of(&configuration::examine(&open), "beyond loopback"), Some(Level::Bad));
+    }
+
+    #[test]
+    fn a_worker_is_no_voter_and_has_no_ports_for_zookeeper() {
+        let mut config = would_be(Path::new("/nonexistent")).unwrap().remove(0);
+        let own = MemberAddress { id: 4, worker: true, ..config.members[0].clone() };
+        config.members.push(own);
+        config.node = 4;
+        let found = configuration::examine(&config);
+        assert_eq!(level_of(&found, "node 4 is a worker"), Some(Level::Ok), "{found:?}");
+        assert_eq!(level_of(&found, "for a majority"), None, "{found:?}");
+        assert_eq!(level_of(&ports::examine(&config), "ZooKeeper"), None);
     }
 
     #[test]

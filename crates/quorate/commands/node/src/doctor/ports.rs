@@ -36,10 +36,11 @@ pub(super) fn examine(config: &ServeConfig) -> Findings {
 fn own_ports(config: &ServeConfig, own: &MemberAddress) -> Vec<(&'static str, String)> {
     let member = own.member_listen.as_ref().unwrap_or(&own.member).clone();
     let mut ports = vec![("members", member), ("administrators", own.admin.to_string())];
+    let of_members = |key| own.port(key).filter(|_| !own.worker);
     let optional = [
-        ("ZooKeeper clients", own.port(ZOOKEEPER_PORT)),
-        ("ZooKeeper clients with TLS", own.port(ZOOKEEPER_TLS_PORT)),
-        ("etcd clients", own.port(ETCD_PORT)),
+        ("ZooKeeper clients", of_members(ZOOKEEPER_PORT)),
+        ("ZooKeeper clients with TLS", of_members(ZOOKEEPER_TLS_PORT)),
+        ("etcd clients", of_members(ETCD_PORT)),
         ("Redis clients", config.services.redis.listen),
         ("Sentinel clients", config.services.redis.sentinel_listen),
         ("WebHDFS clients", config.services.files.listen),

@@ -3,8 +3,8 @@
 use std::path::Path;
 
 use quorate_cli::admin;
-use quorate_cli::cluster::ClusterFile;
 use quorate_cli::cluster::ports::{Layout, joined};
+use quorate_cli::cluster::{ClusterFile, Role};
 
 pub(super) fn text(directory: &Path, cluster: &ClusterFile, layout: &Layout) -> String {
     let nodes = &cluster.nodes;
@@ -27,6 +27,14 @@ pub(super) fn text(directory: &Path, cluster: &ClusterFile, layout: &Layout) -> 
             nodes.len(),
             ports.join(" and ")
         );
+    }
+    let founders = nodes.len() - usize::from(cluster.workers);
+    for (index, node) in nodes.iter().enumerate() {
+        match (index < founders, node.role == Role::Worker) {
+            (true, true) => text += &format!("  n{} has become a worker\n", node.id),
+            (false, false) => text += &format!("  n{} has been promoted\n", node.id),
+            _ => {}
+        }
     }
     for (port, addresses) in layout.client_ports() {
         text += &format!("\nConnect any {} client to {}", port.name, joined(&addresses));

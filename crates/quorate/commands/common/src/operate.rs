@@ -1,0 +1,105 @@
+//! Sends an operation on a node, such as a drain, to an admin port of its cluster.
+
+use std::io;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::Args;
+use quorate_runtime::roles::Operation;
+pub use quorate_runtime::roles::{DrainProgress, REMOVED, RoleList};
+use serde::de::IgnoredAny;
+
+use crate::admin::{self, Address, local_addresses, text_of};
+use crate::cluster::{ClusterFile, Role, ask_status_within};
+use crate::failure::{Failure, Kind};
+use crate::servers::listed_address;
+
+const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A node, and where its cluster is.
+#[derive(Args)]
+pub struct Subject {
+    /// Node ID
+    #[arg(value_name = "ID", required_unless_present = "id")]
+    node: Option<u64>,
+
+    /// Node ID, as an option
+    #[arg(long, value_name = "ID", conflicts_with = "node")]
+    id: Option<u64>,
+
+    /// Cluster directory created by `quorate up` [default: quorate-data; if it does not exist, the
+    /// local admin ports are queried]
+    #[arg(long, value_name = "DIR", conflicts_with = "admin")]
+    dir: Option<PathBuf>,
+
+    /// Comma-separated admin addresses of any nodes
+    #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', value_parser = listed_address)]
+    admin: Vec<String>,
+}
+
+impl Subject {
+    /// The node's id.
+    pub fn id(&self) -> u64 {
+        self.node.or(self.id).unwrap_or_default()
+    }
+
+    /// Sends a request, and returns the body of the answer. `what` names the action for an error
+    /// message, and `help` is the advice after a refusal.
+    pub fn send(&self, request: &str, what: &str, help: &str) -> Result<String, Failure> {
+        let unknown = |cause: String| {
+            let help = "the change may have taken effect: check `quorate status`, and try again";
+            Failure::new(Kind::Unknown, what, cause, help)
+        };
+        let timeout = Operation::TIMEOUT + STATUS_TIMEOUT;
+        let read = |answer: quorate_http1::Response| Ok((answer.status, answer.text()?));
+        let answer: io::Result<_> =
+            admin::request(self.choose(what)?, request, timeout).and_then(read);
+        let (status, body) = answer.map_err(|error| unknown(error.to_string()))?;
+        let cause = text_of(&body, "error");
+        match status {
+            200 => Ok(body),
+            404 => {
+                Err(Failure::new(Kind::Refused, what, cause, "`quorate status` lists the nodes"))
+            }
+            401 | 403 => Err(Failure::new(Kind::Refused, what, cause, "see `quorate --help`")),
+            ..500 => Err(Failure::new(Kind::Refused, what, cause, help)),
+            _ => Err(unknown(cause)),
+        }
+    }
+
+    /// Chooses a node that is in touch with the cluster, and if possible not the subject, which may
+    /// be about to restart.
+    fn choose(&self, what: &str) -> Result<Address, Failure> {
+        let mut fallback = None;
+        for address in self.addresses()? {
+            let status = ask_status_within::<Services>(address.clone(), STATUS_TIMEOUT);
+            let Some(status) = status.ok().filter(|it| it.id != 0) else { continue };
+            let is_led = status.groups.iter().any(|group| group.leader.is_some());
+            if !is_led && status.links.is_empty() {
+                fallback.get_or_insert(address);
+            } else if status.id == self.id() {
+                fallback = Some(address);
+            } else {
+                return Ok(address);
+            }
+        }
+        let help = "is the cluster running? name it with --dir or --admin";
+        fallback.ok_or_else(|| Failure::new(Kind::Unreachable, what, "no node answers", help))
+    }
+
+    fn addresses(&self) -> Result<Vec<Address>, Failure> {
+        if !self.admin.is_empty() {
+            let given = self.admin.iter().filter(|admin| !admin.is_empty());
+            return given.map(|admin| Address::resolve(admin)).collect();
+        }
+        let Some(directory) = ClusterFile::locate(self.dir.as_deref()) else {
+            return Ok(local_addresses().into_iter().map(Address::from).collect());
+        };
+        let mut nodes = ClusterFile::read(directory)?.nodes;
+        nodes.sort_by_key(|node| node.role == Role::Worker);
+        Ok(nodes.iter().map(|node| node.admin.into()).collect())
+    }
+}
+
+/// The services' parts of a status, which do not matter here.
+type Services = std::collections::BTreeMap<String, IgnoredAny>;

@@ -1,0 +1,154 @@
+//! `quorate node drain` and `quorate node remove`: take a node out of a running cluster.
+
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use quorate_cli::admin::text_of;
+use quorate_cli::failure::{Done, Failure, Kind, print, say};
+use quorate_cli::operate::{DrainProgress, Subject};
+use serde_json::json;
+
+const POLL: Duration = Duration::from_millis(500);
+/// The shortest interval between two lines of progress.
+const SHOW_EVERY: Duration = Duration::from_secs(2);
+
+#[derive(Args)]
+pub(crate) struct Drain {
+    #[command(flatten)]
+    node: Subject,
+
+    /// Stop draining the node, so that it takes data and work again
+    #[arg(long, conflicts_with = "no_wait")]
+    cancel: bool,
+
+    /// Start the drain and show its state, without waiting for its end
+    #[arg(long)]
+    no_wait: bool,
+
+    /// Stop waiting if nothing has moved for this many seconds. The drain continues
+    #[arg(long, value_name = "S", default_value_t = 60)]
+    stall_timeout: u64,
+
+    /// Print JSON
+    #[arg(long)]
+    json: bool,
+}
+
+#[derive(Args)]
+pub(crate) struct Remove {
+    #[command(flatten)]
+    node: Subject,
+
+    /// Remove a running worker that has not been drained. Data that only it holds is lost
+    #[arg(long)]
+    force: bool,
+
+    /// Print JSON
+    #[arg(long)]
+    json: bool,
+}
+
+impl Drain {
+    pub(crate) fn run(self) -> Result<Done, Failure> {
+        let mut progress = self.ask(if self.cancel { "DELETE" } else { "POST" })?;
+        if !self.cancel && !self.no_wait {
+            progress = self.wait(progress)?;
+        }
+        print(self.json, &json!(progress), &state(&progress));
+        Ok(Done::Yes)
+    }
+
+    fn what(&self) -> String {
+        format!("{} node {}", if self.cancel { "stop draining" } else { "drain" }, self.node.id())
+    }
+
+    fn ask(&self, method: &str) -> Result<DrainProgress, Failure> {
+        let request = format!("{method} /drain/{}", self.node.id());
+        let body = self.node.send(&request, &self.what(), "nothing was changed")?;
+        serde_json::from_str(&body).map_err(|error| {
+            Failure::new(Kind::Unknown, self.what(), error, "is it a Quorate node?")
+        })
+    }
+
+    /// Polls until the node is drained. Nodes may restart and leaders may change in the meantime.
+    fn wait(&self, mut progress: DrainProgress) -> Result<DrainProgress, Failure> {
+        let (mut moved_at, mut shown) = (Instant::now(), None::<(Instant, String)>);
+        let mut error = None;
+        while !progress.drained {
+            let is_stalled = moved_at.elapsed().as_secs() >= self.stall_timeout;
+            if let Some(failure) = error.filter(|_| is_stalled) {
+                return Err(failure);
+            }
+            self.check(&progress, is_stalled)?;
+            let line = state(&progress);
+            if shown.as_ref().is_none_or(|(at, it)| *it != line && at.elapsed() >= SHOW_EVERY) {
+                say(&line);
+                shown = Some((Instant::now(), line));
+            }
+            std::thread::sleep(POLL);
+            let answer = self.ask("GET");
+            error = answer.as_ref().err().cloned();
+            if let Ok(new) = answer {
+                if has_moved(&progress, &new) {
+                    moved_at = Instant::now();
+                }
+                progress = new;
+            }
+        }
+        Ok(progress)
+    }
+
+    /// Fails if waiting is pointless.
+    fn check(&self, progress: &DrainProgress, is_stalled: bool) -> Result<(), Failure> {
+        let (node, left) = (progress.node, progress.left());
+        let stays = format!("the node stays draining until `quorate node drain {node} --cancel`");
+        let (kind, cause, help) = match &progress.obstacle {
+            _ if !progress.draining => {
+                (Kind::Refused, "the drain was cancelled".into(), "start it again".into())
+            }
+            Some(obstacle) => (Kind::Refused, obstacle.clone(), stays),
+            None if !is_stalled => return Ok(()),
+            None => {
+                let (seconds, others) = (self.stall_timeout, progress.other_nodes);
+                let down = if progress.up { "" } else { "; the node is down" };
+                let cause = format!("nothing has moved for {seconds} s; it holds {left}{down}");
+                let help = format!(
+                    "each replica needs another node that is up and has room, and {others} are not \
+                     draining: add a worker, or wait for running tasks; {stays}"
+                );
+                (Kind::Unknown, cause, help)
+            }
+        };
+        Err(Failure::new(kind, self.what(), cause, help))
+    }
+}
+
+fn has_moved(old: &DrainProgress, new: &DrainProgress) -> bool {
+    let before = |what| old.holdings.get(what).copied().flatten();
+    new.holdings.iter().any(|(what, count)| count.is_some() && *count < before(what))
+}
+
+fn state(progress: &DrainProgress) -> String {
+    let node = progress.node;
+    let command = if progress.role == "worker" { "node" } else { "member" };
+    match progress {
+        DrainProgress { draining: false, .. } => format!("node {node} is not draining"),
+        DrainProgress { drained: true, .. } => format!(
+            "node {node} is drained and can go: stop it, or remove it with `quorate {command} remove {node}`"
+        ),
+        _ => format!("node {node} is draining; it holds {}", progress.left()),
+    }
+}
+
+impl Remove {
+    pub(crate) fn run(self) -> Result<Done, Failure> {
+        let (id, query) = (self.node.id(), if self.force { "?force=true" } else { "" });
+        let help = format!(
+            "nothing was changed; `quorate node drain {id}` empties a node, and --force removes a worker with what it holds"
+        );
+        let what = format!("remove node {id}");
+        let body = self.node.send(&format!("POST /remove/{id}{query}"), &what, &help)?;
+        print(self.json, &json!({ "removed": id }), &text_of(&body, "done"));
+        Ok(Done::Yes)
+    }
+}

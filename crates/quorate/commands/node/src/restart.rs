@@ -1,0 +1,45 @@
+//! Starts a node's program again in the same process, so that supervisors see no exit.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::os::unix::process::CommandExt;
+use std::process::Command;
+
+use quorate_cli::process::kernel_pid;
+use rustix::process::{Signal, WaitOptions, kill_process, waitpid};
+
+/// What a restart needs to know about the time before the node ran.
+pub(crate) struct Restart {
+    /// The children that the node has not started, such as the logger of a shell that executed it.
+    inherited: BTreeSet<u32>,
+}
+
+impl Restart {
+    pub(crate) fn prepare() -> Self {
+        Self { inherited: children() }
+    }
+
+    /// Replaces this process with a new run of the same command. It returns only on failure.
+    pub(crate) fn execute(self) -> io::Error {
+        // The new program would neither supervise nor reap the old one's children.
+        for child in children().difference(&self.inherited).filter_map(|pid| kernel_pid(*pid)) {
+            _ = kill_process(child, Signal::KILL);
+            _ = waitpid(Some(child), WaitOptions::empty());
+        }
+        // The path keeps the process's name. The link works after an upgrade has replaced the file.
+        let path = std::env::current_exe().ok().filter(|path| path.exists());
+        let mut arguments = std::env::args_os();
+        Command::new(path.unwrap_or_else(|| "/proc/self/exe".into()))
+            .arg0(arguments.next().unwrap_or_default())
+            .args(arguments)
+            .exec()
+    }
+}
+
+/// The children of all threads. Without `CONFIG_PROC_CHILDREN` the kernel lists none; they then end
+/// by themselves when their connections to the node close.
+fn children() -> BTreeSet<u32> {
+    let threads = std::fs::read_dir("/proc/self/task").into_iter().flatten().flatten();
+    let lists = threads.filter_map(|it| std::fs::read_to_string(it.path().join("children")).ok());
+    lists.collect::<String>().split_whitespace().filter_map(|pid| pid.parse().ok()).collect()
+}

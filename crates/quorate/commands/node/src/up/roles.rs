@@ -1,0 +1,50 @@
+//! Keeps the roles in `cluster.json` up to date. Nodes store each new member list, so `up` asks a
+//! node only after a stored list has changed.
+
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use quorate_cli::cluster::{ClusterFile, ask_admin, node_directory};
+use quorate_cli::failure::say;
+use quorate_cli::operate::RoleList;
+use quorate_server::DataDir;
+
+const EVERY: Duration = Duration::from_millis(500);
+
+#[derive(Default)]
+pub(super) struct RoleWatch {
+    /// The version of the member list that the file reflects.
+    version: u64,
+    checked: Option<Instant>,
+}
+
+impl RoleWatch {
+    pub(super) fn refresh(&mut self, directory: &Path) -> Option<()> {
+        if self.checked.is_some_and(|at| at.elapsed() < EVERY) {
+            return None;
+        }
+        self.checked = Some(Instant::now());
+        let cluster = ClusterFile::read(directory).ok()?;
+        let stored = |id| DataDir::roster_at(&node_directory(directory, id));
+        let informed = cluster
+            .members()
+            .filter(|node| stored(node.id).is_some_and(|it| it.version.0 > self.version));
+        let lists = informed.filter_map(|node| {
+            let (_, body) = ask_admin(node.admin, "GET /roles", EVERY).ok()?;
+            serde_json::from_str::<RoleList>(&body).ok().filter(|list| list.table_version > 0)
+        });
+        let list = lists.max_by_key(|list| list.roster_version)?;
+        let update = |cluster: &mut ClusterFile| {
+            for node in &mut cluster.nodes {
+                let Some(name) = list.roles.get(&node.id) else { continue };
+                let role = serde_json::from_value(name.as_str().into()).unwrap_or(node.role);
+                if std::mem::replace(&mut node.role, role) != role {
+                    say(&format!("node {} is a {name}", node.id));
+                }
+            }
+        };
+        ClusterFile::update(directory, update).ok()?;
+        self.version = list.roster_version;
+        Some(())
+    }
+}

@@ -1,0 +1,63 @@
+//! The routes that drain, remove and demote nodes. They work on any node.
+
+use std::time::Duration;
+
+use axum::Router;
+use axum::extract::{Path, RawQuery, State};
+use axum::http::StatusCode;
+use axum::response::Response;
+use axum::routing::{get, post};
+use quorate_contracts::NodeId;
+use quorate_runtime::roles::{Operation, OperationError};
+
+use crate::{AdminHandle, TIMEOUT, Unavailable, error_response, json_response};
+
+type Answer = Result<Response, Unavailable>;
+
+pub(crate) fn routes() -> Router<AdminHandle> {
+    let on = |operation: fn(NodeId) -> Operation| {
+        move |State(admin): State<AdminHandle>, Path(id): Path<u64>| {
+            operate(admin, operation(NodeId(id)))
+        }
+    };
+    let drain = get(on(Operation::Progress))
+        .post(on(|node| Operation::Drain(node, true)))
+        .delete(on(|node| Operation::Drain(node, false)));
+    Router::new()
+        .route("/roles", get(roles))
+        .route("/drain/{id}", drain)
+        .route("/remove/{id}", post(remove))
+        .route("/demote/{id}", post(on(Operation::Demote)))
+}
+
+async fn roles(State(admin): State<AdminHandle>) -> Answer {
+    let list = admin.ask(TIMEOUT, async |node| node.roles.list()).await?;
+    Ok(json_response(StatusCode::OK, serde_json::json!(list)))
+}
+
+async fn remove(
+    State(admin): State<AdminHandle>,
+    Path(id): Path<u64>,
+    RawQuery(query): RawQuery,
+) -> Answer {
+    let force = match query.as_deref() {
+        None => false,
+        Some("force=true") => true,
+        Some(_) => {
+            return Ok(error_response(StatusCode::BAD_REQUEST, "the only option is force=true"));
+        }
+    };
+    operate(admin, Operation::Remove { node: NodeId(id), force }).await
+}
+
+async fn operate(admin: AdminHandle, operation: Operation) -> Answer {
+    let timeout = Operation::TIMEOUT + Duration::from_secs(1);
+    Ok(match admin.ask(timeout, async move |node| node.roles.operate(operation).await).await? {
+        Ok(answer) => json_response(StatusCode::OK, answer),
+        Err(OperationError::NotFound) => {
+            error_response(StatusCode::NOT_FOUND, "the cluster has no such node")
+        }
+        Err(OperationError::Refused(cause)) => error_response(StatusCode::CONFLICT, &cause),
+        Err(OperationError::Unknown(cause)) => error_response(StatusCode::GATEWAY_TIMEOUT, &cause),
+    })
+}
