@@ -85,6 +85,7 @@ fn run(scenario: &str, seed: u64, nodes: Option<u64>) -> Result<Summary, Box<Rep
         jobs::ON_WORKERS => jobs::run_on_workers(seed, &options),
         raft::NAME => raft::run_over(nodes, seed, &options),
         roster::NAME => roster::run(seed, &options),
+        roster::replacement::NAME => roster::replacement::run(seed, &options),
         roster::UPGRADE => roster::run_upgrade(seed, &options),
         all_services::NAME => all_services::run(seed, &options),
         views::NAME => views::run(seed, &options),

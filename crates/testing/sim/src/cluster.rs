@@ -284,8 +284,13 @@ impl Cluster {
     }
 
     /// Whether a server is up and not paused.
-    pub(crate) fn is_awake(&self, id: NodeId) -> bool {
+    pub fn is_awake(&self, id: NodeId) -> bool {
         self.env.machines.get(id).is_some_and(|machine| machine.is_awake(self.env.now))
+    }
+
+    /// Whether messages from one server to another are cut off.
+    pub fn is_cut(&self, from: NodeId, to: NodeId) -> bool {
+        self.env.network.is_cut(from, to)
     }
 
     /// Returns the group's leader. If several running servers claim to be the leader, returns the

@@ -53,6 +53,11 @@ impl Cluster {
         Some(self.nodes.get(id)?.as_ref()?.convergence())
     }
 
+    /// Whether a running server has caught up in every group, and each has committed its member list.
+    pub fn is_through(&self, id: NodeId) -> bool {
+        self.nodes.get(id).and_then(Option::as_ref).is_some_and(|node| node.is_through())
+    }
+
     /// Removes and returns the results of membership changes. Each result is paired with the server
     /// that reported it.
     pub fn take_changes(&mut self) -> Vec<(NodeId, Result<Roster, NotChanged>)> {
@@ -92,7 +97,7 @@ impl Cluster {
     }
 
     /// Stores a newer member list on a server. The list survives crashes.
-    fn take_roster(&mut self, id: NodeId, roster: Roster) -> Checked {
+    pub fn take_roster(&mut self, id: NodeId, roster: Roster) -> Checked {
         self.act(id, |node, now, env| {
             if node.take_roster(now, roster) != RosterComparison::Known {
                 env.machine().roster = Some(node.tracker().roster().clone());

@@ -34,6 +34,8 @@ pub enum Sim {
     Raft(Members),
     /// Test membership changes across multiple Raft groups under faults
     Roster(Storm),
+    /// Test the replacement of dead voters by workers under faults
+    Replacement(Storm),
     /// Test a rolling upgrade that adds a Raft group
     Upgrade(Storm),
     /// Test ZooKeeper's consistency guarantees under faults
@@ -159,6 +161,9 @@ impl Sim {
                 recorded.run(raft::NAME, &|seed, options| raft::run_over(nodes, seed, options))
             }
             Self::Roster(storm) => storm.run(roster::NAME, None, &roster::run),
+            Self::Replacement(storm) => {
+                storm.run(roster::replacement::NAME, None, &roster::replacement::run)
+            }
             Self::Upgrade(storm) => storm.run(roster::UPGRADE, None, &roster::run_upgrade),
             Self::Zk(recorded) => recorded.run(zk::NAME, &zk::run),
             Self::ReadyFile(recorded) => recorded.run(zk::READY_FILE, &zk::run_ready_file),

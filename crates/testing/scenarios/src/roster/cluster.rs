@@ -7,8 +7,8 @@ use std::time::Duration;
 use quorate_contracts::{GroupId, NodeId, Service, StateMachine, Time};
 use quorate_raft::Raft;
 use quorate_roster::{
-    Change, Convergence, GroupMembers, List, NotChanged, Registrar, RegistrarRequest, Roster,
-    Ticket, convergence,
+    Change, Convergence, GroupMembers, List, NotChanged, Placement, Registrar, RegistrarRequest,
+    Roster, Ticket, convergence,
 };
 use quorate_sim::{Groups, Handle, Violation, WorldOptions};
 
@@ -21,7 +21,7 @@ use crate::{Failure, Report, Summary};
 type Checked = Result<(), Violation>;
 
 pub(super) struct Cluster {
-    servers: quorate_sim::Cluster,
+    pub(super) servers: quorate_sim::Cluster,
     registry: Handle<Registrar>,
     ledgers: Vec<Handle<Clerk>>,
 }
@@ -70,6 +70,38 @@ impl Cluster {
     /// The latest member list known to the given server.
     pub(super) fn roster(&self, node: NodeId) -> Roster {
         self.servers.roster(node)
+    }
+
+    /// The roster and the table of a running server.
+    pub(super) fn placement(&self, node: NodeId) -> Option<Placement> {
+        let table = self.servers.replica(&self.registry, node)?.machine().table().clone();
+        Some(Placement { roster: self.roster(node), table })
+    }
+
+    pub(super) fn is_through(&self, node: NodeId) -> bool {
+        self.servers.is_through(node)
+    }
+
+    /// Whether a server believes that it leads the system group.
+    pub(super) fn leads(&self, node: NodeId) -> bool {
+        self.servers.raft(GroupId::SYSTEM, node).is_some_and(Raft::is_leader)
+    }
+
+    /// Whether a server has received committed entries in every group.
+    pub(super) fn has_every_log(&self, node: NodeId) -> bool {
+        let has_log = |group| self.servers.raft(group, node).is_some_and(|it| it.commit().0 > 0);
+        self.servers.group_ids().into_iter().all(has_log)
+    }
+
+    /// Finds a group whose most advanced running replicas all count a server's vote.
+    pub(super) fn group_that_counts(&self, node: NodeId) -> Option<GroupId> {
+        self.servers.group_ids().into_iter().find(|group| {
+            let rafts =
+                self.servers.ids().into_iter().filter_map(|id| self.servers.raft(*group, id));
+            let newest =
+                rafts.max_by_key(|raft| (raft.commit(), !raft.membership().is_voter(node)));
+            newest.is_some_and(|raft| raft.membership().is_voter(node))
+        })
     }
 
     pub(super) fn rosters(&self) -> impl Iterator<Item = Roster> {

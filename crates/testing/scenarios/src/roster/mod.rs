@@ -15,6 +15,8 @@
 //! communicate.
 
 mod cluster;
+mod nodes;
+pub mod replacement;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,0 +1,240 @@
+//! Tests the replacement of dead voters under faults (RAFT-22). Three voters and three workers suffer
+//! the usual crashes and partitions, and outages that last longer than the delay.
+//!
+//! The decisions are those of the `roster` crate, and `nodes` carries them out as the runtime does.
+//! Raft's properties, which exclude two majorities, must hold in every group after each step. Every
+//! roster must have three voters and at most one learner.
+//!
+//! After the faults, one voter dies, and sometimes the first candidate too. Three live voters must
+//! return by themselves. When the dead come back they must become workers, and no acknowledged write
+//! may be lost.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use quorate_contracts::{NodeId, Random, Time};
+use quorate_sim::MessageFault;
+
+use super::cluster::Cluster;
+use super::nodes::Nodes;
+use super::{CALM_MAX, FOUNDERS, LEDGERS, SERVERS, draw};
+use crate::ledger::{Ask, LedgerReply};
+use crate::raft::STORM;
+use crate::raft::plan::{Action, TICK};
+use crate::script::{self, Keep, Script, Scripted};
+use crate::{Failure, Report, RunOptions, Summary};
+
+/// The scenario's name.
+pub const NAME: &str = "replacement";
+
+/// Runs the scenario with one seed.
+pub fn run(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
+    script::run(draw(NAME, seed), options, Run::new)
+}
+
+struct Run {
+    script: Script,
+    cluster: Cluster,
+    nodes: Nodes,
+    random: Random,
+    /// The nodes that do not restart, and until when.
+    outages: BTreeMap<NodeId, Time>,
+    written: Vec<BTreeSet<u64>>,
+}
+
+impl Run {
+    fn new(script: Script, keep: Keep) -> Self {
+        let mut random = Random::new(script.seed).derive("outages");
+        let mut cluster = Cluster::new(script.seed, &script.profile, keep.trace, LEDGERS);
+        let nodes = Nodes::new(&mut cluster, Duration::from_millis(random.between(500, 3_000)));
+        let written = vec![BTreeSet::new(); LEDGERS as usize];
+        Self { script, cluster, nodes, random, outages: BTreeMap::new(), written }
+    }
+
+    fn tick(&mut self) -> Result<(), Failure> {
+        self.cluster.run_for(TICK)?;
+        self.cluster.take_outcomes();
+        for (ledger, reply) in self.cluster.take_ledger_replies() {
+            if let LedgerReply::Written { value, .. } = reply {
+                self.written[ledger].insert(value);
+            }
+        }
+        self.nodes.tick(&mut self.cluster)?;
+        let roster = self.cluster.newest();
+        if roster.voters().len() != FOUNDERS as usize || roster.observers().len() > 1 {
+            return Err(Failure::safety("one voter is replaced at a time", format!("{roster:?}")));
+        }
+        Ok(())
+    }
+
+    fn run_until(
+        &mut self,
+        property: &'static str,
+        mut holds: impl FnMut(&mut Self) -> Result<(), String>,
+    ) -> Result<(), Failure> {
+        let end = self.cluster.now() + CALM_MAX;
+        loop {
+            self.tick()?;
+            match holds(self) {
+                Ok(()) => return Ok(()),
+                Err(what) if self.cluster.now() >= end => {
+                    return Err(Failure::liveness(property, what));
+                }
+                Err(_) => {}
+            }
+        }
+    }
+
+    fn perform(&mut self, action: &Action) -> Result<(), Failure> {
+        match *action {
+            Action::Write { node, value } => self.write(node, value)?,
+            Action::Restart { node } if self.outages.contains_key(&node) => {}
+            Action::Restart { node } => self.nodes.restart(&mut self.cluster, node),
+            Action::Crash { node, .. } if self.nodes.is_worker(node) => {
+                self.nodes.crash(&mut self.cluster, node);
+            }
+            Action::Read { .. }
+            | Action::Members { .. }
+            | Action::Shrink { .. }
+            | Action::Rot { .. }
+            | Action::LoseSnapshot { .. }
+            | Action::LoseSegment { .. } => {}
+            _ => self.cluster.harm(action, &self.script.profile)?,
+        }
+        Ok(())
+    }
+
+    fn write(&mut self, node: NodeId, value: u64) -> Result<(), Failure> {
+        (0..self.written.len())
+            .try_for_each(|ledger| Ok(self.cluster.ask(ledger, node, Ask::Write(value))?))
+    }
+
+    /// Ends the outages that are over, and sometimes begins one.
+    fn cause_outages(&mut self) {
+        let now = self.cluster.now();
+        for (node, _) in self.outages.extract_if(.., |_, until| *until <= now) {
+            self.nodes.restart(&mut self.cluster, node);
+        }
+        if self.random.chance_ppm(if self.outages.is_empty() { 30_000 } else { 1_000 }) {
+            let node = self.any_member();
+            self.outages.insert(node, now + Duration::from_millis(self.random.between(500, 6_000)));
+            self.nodes.crash(&mut self.cluster, node);
+        }
+    }
+
+    fn any_member(&mut self) -> NodeId {
+        let members: Vec<NodeId> = self.cluster.newest().members.into_keys().collect();
+        members[self.random.below(members.len() as u64) as usize]
+    }
+
+    /// Checks that three voters run and agree, and that no promotion is under way.
+    fn is_whole(&mut self) -> Result<(), String> {
+        let learners = self.cluster.newest().observers();
+        if !learners.is_empty() {
+            return Err(format!("{learners:?} is still a learner"));
+        }
+        self.cluster.agreement()
+    }
+
+    /// Starts all nodes, and waits until those outside the roster are workers.
+    fn settle(&mut self) -> Result<(), Failure> {
+        for node in (1..=SERVERS).map(NodeId) {
+            self.nodes.restart(&mut self.cluster, node);
+        }
+        // Pauses and late proposals end within this time.
+        let quiet = self.cluster.now() + Duration::from_secs(12);
+        while self.cluster.now() < quiet {
+            self.tick()?;
+        }
+        self.run_until("every node has the role that the roster gives it", |run| {
+            run.is_whole()?;
+            let members = run.cluster.newest().members;
+            let is_wrong = |id: &NodeId| run.nodes.is_worker(*id) == members.contains_key(id);
+            let wrong = (1..=SERVERS).map(NodeId).find(is_wrong);
+            wrong.map_or(Ok(()), |id| Err(format!("{id} has the wrong role for {members:?}")))
+        })
+    }
+
+    /// Kills a voter, and in some runs the first candidate too.
+    fn lose_a_voter(&mut self) -> Result<(), Failure> {
+        let (voter, mut kills_candidate) = (self.any_member(), self.random.chance_ppm(300_000));
+        self.nodes.crash(&mut self.cluster, voter);
+        self.run_until("the number of voters returns", |run| {
+            let learner = run.cluster.newest().observers().first().copied();
+            if let Some(candidate) = learner.filter(|_| kills_candidate) {
+                kills_candidate = false;
+                run.nodes.crash(&mut run.cluster, candidate);
+            }
+            run.is_whole()
+        })
+    }
+
+    fn check_writes(&mut self) -> Result<(), Failure> {
+        const LAST: u64 = 1 << 40;
+        let member = self.any_member();
+        self.write(member, LAST)?;
+        self.run_until("progress", |run| {
+            let is_done = run.written.iter().all(|written| written.contains(&LAST));
+            is_done.then_some(()).ok_or_else(|| format!("{member} cannot write to every group"))
+        })?;
+        let mut ledgers = self.written.iter().enumerate();
+        ledgers.try_for_each(|(ledger, written)| self.cluster.holds(ledger, member, written))
+    }
+}
+
+impl Scripted for Run {
+    fn run(&mut self) -> Result<(), Failure> {
+        let mut plan = std::mem::take(&mut self.script.plan).into_iter().peekable();
+        while self.cluster.now() < Time::ZERO + STORM {
+            self.tick()?;
+            while let Some(planned) = plan.next_if(|planned| planned.at <= self.cluster.now()) {
+                self.perform(&planned.action)?;
+            }
+            if self.cluster.now() > Time::from_millis(2_000) {
+                self.cause_outages();
+            }
+        }
+        self.cluster.servers.stop_faults();
+        self.settle()?;
+        self.lose_a_voter()?;
+        self.settle()?;
+        self.check_writes()
+    }
+
+    fn now(&self) -> Time {
+        self.cluster.now()
+    }
+
+    /// Message faults are not recorded, because the recording does not distinguish between groups.
+    fn message_faults(&mut self) -> Vec<MessageFault> {
+        Vec::new()
+    }
+
+    fn history(&self) -> Option<String> {
+        None
+    }
+
+    fn summary(&self) -> Summary {
+        self.cluster.summary(self.script.seed)
+    }
+
+    fn report(&self, failure: Failure) -> Report {
+        let Script { name, seed, profile, .. } = &self.script;
+        self.cluster.report(name, *seed, profile.to_string(), failure)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// RAFT-22: runs a few seeds. Use `quorate sim replacement` to run thousands.
+    #[test]
+    fn dead_voters_are_replaced_under_random_faults() {
+        for seed in 1..=10 {
+            if let Err(report) = run(seed, &RunOptions::default()) {
+                panic!("\n{report}");
+            }
+        }
+    }
+}
