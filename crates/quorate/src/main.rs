@@ -148,7 +148,13 @@ fn main() -> ExitCode {
     let arguments = match Arguments::try_parse_from(files::command_line()) {
         Ok(arguments) => arguments,
         Err(error) => {
-            let _ = error.print();
+            // The message may quote an argument, such as a file name that a wildcard matched.
+            let mut words = std::env::args_os();
+            if error.use_stderr() && words.any(|word| word.to_string_lossy().contains(char::is_control)) {
+                quorate_cli::failure::say(error.to_string().trim_end());
+            } else {
+                let _ = error.print();
+            }
             return if error.use_stderr() {
                 ExitCode::from(Kind::Usage.code())
             } else {

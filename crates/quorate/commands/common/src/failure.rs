@@ -4,6 +4,8 @@
 use std::fmt::{self, Display, Formatter};
 use std::process::ExitCode;
 
+use crate::terminal::{colours, harmless, shows_colours};
+
 /// The exit codes, for `--help`.
 pub const EXIT_CODES: &str = "Exit codes:
    0  success
@@ -95,20 +97,22 @@ impl Failure {
 impl Display for Failure {
     fn fmt(&self, out: &mut Formatter<'_>) -> fmt::Result {
         let Self { what, cause, help, .. } = self;
+        let [what, cause, help] = [what, cause, help].map(|text| harmless(text, false));
         write!(out, "cannot {what}\n  cause: {cause}\n  help:  {help}")
     }
 }
 
-/// Prints a message to stderr. Ignores a closed pipe.
+/// Prints a message to stderr, made [`harmless`]. Ignores a closed pipe.
 pub fn say(text: &str) {
     use std::io::Write;
-    let _ = writeln!(std::io::stderr(), "{text}");
+    let colours = text.contains('\x1b') && shows_colours(&std::io::stderr());
+    let _ = writeln!(std::io::stderr(), "{}", harmless(text, colours));
 }
 
-/// Prints a result to stdout. Ignores a closed pipe.
+/// Prints a result to stdout, made [`harmless`]. Ignores a closed pipe.
 pub fn tell(text: &str) {
     use std::io::Write;
-    let _ = writeln!(std::io::stdout(), "{text}");
+    let _ = writeln!(std::io::stdout(), "{}", harmless(text, text.contains('\x1b') && colours()));
 }
 
 /// Prints a result to stdout, as JSON or as text.

@@ -14,7 +14,7 @@ use crossterm::event::{self, Event, KeyCode, KeyEvent, KeyEventKind, KeyModifier
 use crossterm::terminal::{self, Clear, ClearType};
 use crossterm::{cursor, execute, queue};
 
-use super::Tone;
+use super::{Tone, colours, harmless};
 use crate::failure::{Failure, Kind};
 use crate::process::Stop;
 
@@ -101,7 +101,7 @@ fn ask_in_turn<N: Send + 'static>(
 fn below_each_other<V: View>(mut view: V, news: &Receiver<V::Update>) -> io::Result<()> {
     for news in news {
         view.take(news);
-        writeln!(io::stdout(), "{}\n", view.text(super::colours(), LINES))?;
+        writeln!(io::stdout(), "{}\n", harmless(&view.text(colours(), LINES), colours()))?;
     }
     Ok(())
 }
@@ -165,9 +165,9 @@ impl Screen {
     fn draw<V: View>(&self, view: &V) -> io::Result<()> {
         let (_, height) = terminal::size()?;
         let room = usize::from(height).saturating_sub(2);
-        let (colours, mut out) = (super::colours(), io::stdout().lock());
+        let (colours, mut out) = (colours(), io::stdout().lock());
         queue!(out, terminal::BeginSynchronizedUpdate, cursor::MoveTo(0, 0))?;
-        for line in view.text(colours, room).lines().take(room) {
+        for line in harmless(&view.text(colours, room), colours).lines().take(room) {
             write!(out, "{line}")?;
             queue!(out, Clear(ClearType::UntilNewLine), cursor::MoveToNextLine(1))?;
         }

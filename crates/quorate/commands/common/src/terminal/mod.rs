@@ -1,10 +1,12 @@
-//! Terminal output: colours, tables (`table`) and live views (`live`).
+//! Terminal output: colours, escaping (`escape`), tables (`table`) and live views (`live`).
 
+mod escape;
 mod live;
 mod table;
 
-use std::io::IsTerminal;
+use std::io::{IsTerminal, Write};
 
+pub use escape::{harmless, printable};
 pub use live::{Pace, View, watch};
 pub use table::{Cell, Table, left, right};
 
@@ -53,6 +55,15 @@ pub fn shows_colours(stream: &impl IsTerminal) -> bool {
     stream.is_terminal()
         && set("NO_COLOR").is_none()
         && set("TERM").is_none_or(|term| term != "dumb")
+}
+
+/// Replaces the current line of stderr, if that is a terminal. Line wrapping is disabled during the
+/// write, so that a narrow window does not scroll.
+pub fn redraw(line: &str) {
+    if std::io::stderr().is_terminal() {
+        let codes = format!("\r\x1b[K\x1b[?7l{}\x1b[?7h", printable(line));
+        let _ = std::io::stderr().write_all(codes.as_bytes());
+    }
 }
 
 /// Formats a byte count with a binary unit, such as `1.5 K` or `20 M`.

@@ -1,6 +1,6 @@
 //! Text tables with automatically sized columns and right-aligned numbers.
 
-use super::Tone;
+use super::{Tone, printable};
 
 /// A column: its heading, and whether it holds numbers.
 #[derive(Clone, Copy)]
@@ -27,9 +27,9 @@ pub struct Cell {
 }
 
 impl Cell {
-    /// Creates a cell with a colour.
+    /// Creates a cell with a colour. Control characters in the text are escaped.
     pub fn new(text: impl ToString, tone: Tone) -> Self {
-        Self { text: text.to_string(), tone }
+        Self { text: printable(text.to_string()), tone }
     }
 
     /// The cell's colour.

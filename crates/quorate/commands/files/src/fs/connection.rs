@@ -6,6 +6,7 @@ use quorate_cli::admin;
 use quorate_cli::cluster::{ClusterFile, Role};
 use quorate_cli::failure::{Failure, Kind};
 use quorate_cli::servers::{host_and_port, listed_address, next_step};
+use quorate_cli::terminal::printable;
 use quorate_client::files::{Error, Files, Options};
 use quorate_client::is_distrust;
 
@@ -75,7 +76,7 @@ pub(crate) fn failure(what: &str, error: &Error) -> Failure {
         }
         Error::Local(_) => (Kind::Data, "check the local path, its permissions and the free space"),
     };
-    Failure::new(kind, what, error, help)
+    Failure::new(kind, what, printable(error.to_string()), help)
 }
 
 fn after_refusal(exception: &str) -> &'static str {

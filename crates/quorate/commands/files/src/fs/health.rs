@@ -61,12 +61,12 @@ pub(super) fn fsck(session: &Session, path: &str, read: bool) -> Result<Done> {
     let mut lines = Vec::new();
     for Problem { path, chunk, replicas, wanted, .. } in &found.problems {
         lines
-            .push(printable(&format!("{path}: chunk {chunk} has {replicas} of {wanted} replicas")));
+            .push(printable(format!("{path}: chunk {chunk} has {replicas} of {wanted} replicas")));
     }
     lines.extend(
         unreadable
             .iter()
-            .map(|(path, cause)| printable(&format!("{path}: cannot be read: {cause}"))),
+            .map(|(path, cause)| printable(format!("{path}: cannot be read: {cause}"))),
     );
     let (files, chunks) = (counted(found.files, "file"), counted(found.chunks, "chunk"));
     let verdict = verdict(found.under_replicated, found.missing);

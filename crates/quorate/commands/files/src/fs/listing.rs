@@ -72,7 +72,7 @@ fn attributes(entry: &Status, blocks: &[Block]) -> String {
     let mut lines = vec![
         format!("path      {}", printable(&entry.path)),
         format!("mode      {} ({:o})", letters(entry), entry.permission),
-        printable(&format!("owner     {}:{}", entry.owner, entry.group)),
+        printable(format!("owner     {}:{}", entry.owner, entry.group)),
         format!("modified  {} UTC", second(entry.modified_ms)),
     ];
     if !entry.is_directory {

@@ -1,11 +1,11 @@
 //! Processes files in parallel, and shows a progress bar if stderr is a terminal.
 
-use std::io::{IsTerminal, Write, stderr};
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
 
+pub(crate) use quorate_cli::terminal::redraw;
 use quorate_cli::terminal::{bytes, duration};
 use quorate_client::files::{Result, Status};
 
@@ -79,14 +79,6 @@ impl Progress {
         format!(
             "[{bar:BAR_WIDTH$}] {done} of {total}, {finished}/{files} files, {rate}/s, {left} left"
         )
-    }
-}
-
-/// Replaces the current line of a terminal. Line wrapping is disabled during the write, so that a
-/// narrow window does not scroll.
-pub(crate) fn redraw(line: &str) {
-    if stderr().is_terminal() {
-        let _ = stderr().write_all(format!("\r\x1b[K\x1b[?7l{line}\x1b[?7h").as_bytes());
     }
 }
 

@@ -1,5 +1,6 @@
 //! Parsing and formatting of sizes, and formatting of timestamps.
 
+pub(crate) use quorate_cli::terminal::printable;
 use time::OffsetDateTime;
 
 /// A quota, or `None` for no limit.
@@ -36,11 +37,6 @@ pub(crate) fn second(unix_ms: u64) -> String {
 /// Formats a count followed by a noun in the singular or plural.
 pub(crate) fn counted(count: u64, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
-}
-
-/// Replaces control characters, so that a file name cannot inject terminal escape sequences.
-pub(crate) fn printable(path: &str) -> String {
-    path.replace(char::is_control, "?")
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::str::FromStr;
 
 use quorate_cli::failure::say;
+use quorate_cli::terminal::printable;
 use quorate_client::files::{Error, Files, Result, Status, resolve};
 
 use crate::fs::session::{Session, invalid, missing};
@@ -158,9 +159,9 @@ impl Call {
     }
 
     /// Formats a path in the same style as the user's operand: as an absolute path, a relative path
-    /// or a URI.
+    /// or a URI. Control characters are escaped.
     pub(super) fn shown(&self, entry: &Status, operand: &str) -> String {
-        let path = entry.path.as_str();
+        let path = &printable(&entry.path);
         if let Some((scheme, rest)) = operand.split_once("://") {
             return format!("{scheme}://{}{path}", rest.split('/').next().unwrap_or_default());
         }
@@ -173,7 +174,7 @@ impl Call {
     }
 
     fn report(&self, error: &Error) {
-        say(&format!("{}: {error}", self.name));
+        say(&format!("{}: {}", self.name, printable(error.to_string())));
         if let Error::Unreachable(_) = error {
             say("Start a cluster with `quorate up`, or name its WebHDFS ports in QUORATE_FILES.");
         }

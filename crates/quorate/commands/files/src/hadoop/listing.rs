@@ -4,6 +4,7 @@
 use std::cmp::Reverse;
 
 use quorate_cli::failure::tell;
+use quorate_cli::terminal::printable;
 use quorate_client::files::{Result, Status};
 
 use super::call::Call;
@@ -45,6 +46,7 @@ fn print_entries(
     for entry @ Status { owner, group, .. } in &entries {
         let (mode, length, time) =
             (letters(entry), size(call, entry.length), minute(entry.modified_ms));
+        let (owner, group) = (printable(owner), printable(group));
         let copies =
             if entry.is_directory { "-".to_owned() } else { entry.replication.to_string() };
         let columns = format!(
@@ -144,11 +146,11 @@ fn field(entry: &Status, letter: char) -> String {
         'A' => letters(entry).split_off(1),
         'b' => entry.length.to_string(),
         'F' => if entry.is_directory { "directory" } else { "regular file" }.to_owned(),
-        'g' => entry.group.clone(),
-        'n' => entry.name().to_owned(),
+        'g' => printable(&entry.group),
+        'n' => printable(entry.name()),
         'o' => entry.block_size.to_string(),
         'r' => entry.replication.to_string(),
-        'u' => entry.owner.clone(),
+        'u' => printable(&entry.owner),
         'x' => second(entry.accessed_ms),
         'X' => entry.accessed_ms.to_string(),
         'y' => second(entry.modified_ms),

@@ -1,5 +1,7 @@
 //! `quorate mr run`: starts a job, and shows its progress on stderr.
 
+use std::io::Write;
+
 use quorate_cli::failure::{Done, Failure, say, tell};
 use quorate_cli::terminal::shows_colours;
 use quorate_jobs::api::JobStatus;
@@ -54,7 +56,8 @@ pub(super) fn watch(coordinator: &Coordinator, status: JobStatus) -> Result<JobS
         if is_live {
             // Disable line wrapping, so that the progress line occupies a single row even in a
             // narrow terminal.
-            say(&format!("{erase}\x1b[?7l{}\x1b[?7h", text::progress(status)));
+            let line = quorate_cli::terminal::printable(text::progress(status));
+            let _ = writeln!(std::io::stderr(), "{erase}\x1b[?7l{line}\x1b[?7h");
             erase = ERASE;
         } else if status.elapsed_ms >= next_ms {
             say(&text::progress(status));

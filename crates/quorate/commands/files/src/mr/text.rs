@@ -122,11 +122,11 @@ pub(crate) fn attempt_failure(
         text += &format!(", attempt {id} on n{node}");
     }
     if !input.is_empty() {
-        text += &format!("\n  input: {input}");
+        text += &format!("\n  input: {}", printable(input));
     }
     let lines: Vec<_> = failure.stderr.lines().collect();
     for line in &lines[lines.len().saturating_sub(STDERR_LINES)..] {
-        text += &format!("\n       | {}", printable(&line.replace('\t', "    ")));
+        text += &format!("\n       | {}", printable(line.replace('\t', "    ")));
     }
     text
 }

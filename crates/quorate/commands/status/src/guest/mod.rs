@@ -4,11 +4,12 @@ mod run;
 mod target;
 
 use std::ffi::OsString;
-use std::io::Write;
+use std::io::{IsTerminal, Write};
 use std::os::unix::process::CommandExt;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use quorate_cli::terminal::harmless;
 use quorate_cli::failure::{Done, Failure, Kind, say, tell};
 use quorate_cli::nodes::Nodes;
 use quorate_cli::terminal::colours;
@@ -139,6 +140,7 @@ fn logs(target: &Target, follow: bool) -> Result<(), Failure> {
     let (mut node, mut answer) = from_start()?;
     loop {
         let (mut out, text) = (std::io::stdout(), answer["text"].as_str().unwrap_or_default());
+        let text = if out.is_terminal() { harmless(text, false) } else { text.into() };
         let is_read = out.write_all(text.as_bytes()).and_then(|()| out.flush()).is_ok();
         let ended =
             answer["ended"].as_str().inspect(|it| say(&format!("{} has ended: {it}", target.name)));
