@@ -81,7 +81,9 @@ impl Backup {
             Duration::from_secs(10),
         );
         let files = status.ok().map(|status| status.services.files.files);
-        std::fs::rename(&aside, &self.to).map_err(|error| {
+        let directory = self.to.parent().filter(|parent| !parent.as_os_str().is_empty());
+        let sync = |()| std::fs::File::open(directory.unwrap_or(".".as_ref()))?.sync_all();
+        std::fs::rename(&aside, &self.to).and_then(sync).map_err(|error| {
             Failure::new(Kind::Data, &what, error, "is the directory writable?")
         })?;
         if self.json {
