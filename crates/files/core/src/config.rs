@@ -47,8 +47,7 @@ pub struct Config {
     pub lease: Duration,
     /// How long a request is retried without progress before it fails.
     pub timeout: Duration,
-    /// How long to keep the replicas of an unreferenced chunk, so that reads in progress can
-    /// finish.
+    /// How long to keep the replicas of an unreferenced chunk after the last read that needs it.
     pub collect_after: Duration,
     /// How many chunks one chunkserver copies at a time.
     pub copies_per_server: usize,

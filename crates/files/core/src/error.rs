@@ -31,7 +31,10 @@ pub enum Error {
         found: u8,
     },
     /// Too few chunkservers have free space.
-    #[error("no space left on the chunkservers' disks; delete files or add disks")]
+    #[error(
+        "no space left on the chunkservers' disks; add disks, or delete files and then empty the trash \
+         with `quorate fs trash --empty`. Snapshots also keep deleted files"
+    )]
     NoSpace,
     /// Writes to the replicas kept failing, or a chunk's lease expired before the write was
     /// committed.

@@ -93,6 +93,8 @@ pub struct DiskHealth {
 pub struct Replicas {
     /// The target number of replicas. This never exceeds the number of chunkservers.
     pub wanted: usize,
+    /// The committed length of the chunk.
+    pub length: u32,
     /// The live servers with a complete replica.
     pub intact: Vec<NodeId>,
     /// The live servers with a damaged or short replica.

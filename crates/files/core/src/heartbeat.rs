@@ -42,7 +42,7 @@ pub(crate) struct Heartbeat {
     pub(crate) changes: Vec<(ChunkId, Option<Holding>)>,
     /// Whether `changes` includes all pending changes.
     pub(crate) complete: bool,
-    /// The open chunks for which this node is the primary.
+    /// The open chunks for which this node is the primary, and the chunks that its clients are reading.
     pub(crate) leases: Vec<ChunkId>,
     pub(crate) copying: Vec<ChunkId>,
 }

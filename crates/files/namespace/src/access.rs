@@ -24,6 +24,11 @@ impl Caller {
         Ok(())
     }
 
+    /// Whether the caller may list this directory, and see its totals.
+    pub fn may_list(&self, directory: &Inode) -> bool {
+        self.superuser || self.is_granted(directory, READ | EXECUTE)
+    }
+
     pub(crate) fn check(&self, inode: &Inode, wanted: u8, path: &str) -> Result<()> {
         ensure!(
             self.superuser || self.is_granted(inode, wanted),

@@ -10,6 +10,7 @@ use crate::query::{Answer, Ask, Query};
 use crate::resolve::SNAPSHOTS;
 use crate::schema::DATA_TABLES;
 use crate::state::Namespace;
+use crate::xattrs::{self, XattrChange};
 
 /// A command is slow if it handles more path components, directory entries or extents than this.
 const QUICK_DEPTH: usize = 32;
@@ -35,6 +36,7 @@ fn threshold(change: &Change, limit: u64) -> u64 {
         | Change::SetReplication { .. }
         | Change::SetPermission { .. }
         | Change::SetQuota { .. }
+        | Change::Xattr { change: XattrChange::Remove, .. }
         | Change::AllowSnapshots { .. } => limit.saturating_add(limit / 4),
         _ => limit,
     }
@@ -47,10 +49,10 @@ impl Namespace {
         self.store.memory_bytes(DATA_TABLES)
     }
 
-    pub(crate) fn edit_within(&mut self, edit: &Edit, limit: u64) -> Outcome {
+    pub(crate) fn edit_within(&mut self, edit: &Edit, limit: u64, is_step: bool) -> Outcome {
         let used = if limit == u64::MAX { 0 } else { self.memory_bytes() };
         if used <= threshold(&edit.change, limit) {
-            return self.edit(edit);
+            return self.edit(edit, is_step);
         }
         self.repetition(edit).unwrap_or_else(|| {
             Err(error!(
@@ -75,7 +77,7 @@ impl Namespace {
 
     /// Whether a command may take tens of milliseconds, if it is applied to the current state.
     pub fn is_slow(&self, command: &Command) -> bool {
-        let Command::Edit(edit) = command else { return false };
+        let (Command::Edit(edit) | Command::Step(edit)) = command else { return false };
         let target = || {
             let (caller, path) = (edit.caller.clone(), edit.path.clone());
             self.find(&Query { caller, path, ask: Ask::Status }).ok().map(|(inode, _)| inode.kind)
@@ -116,7 +118,7 @@ impl Query {
 /// The approximate memory of a named inode in an answer, or of its JSON.
 pub(crate) fn entry_bytes(name: &str, inode: &Inode) -> usize {
     let acl: usize = inode.acl.iter().map(|entry| 48 + entry.name.len()).sum();
-    300 + name.len() + inode.owner.len() + inode.group.len() + acl
+    300 + name.len() + inode.owner.len() + inode.group.len() + acl + xattrs::bytes(&inode.xattrs)
 }
 
 impl Answer {

@@ -6,6 +6,7 @@ use crate::acl::AclChange;
 use crate::codec::Ordered;
 use crate::error::Error;
 use crate::extent::{ChunkId, Extent};
+use crate::xattrs::XattrChange;
 
 /// An authenticated user.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -55,10 +56,13 @@ pub enum Command {
     /// Skips 2^32 chunk ids and file ids. This is needed after recovering from an older state,
     /// because the next ids may already be in use.
     SkipIds,
+    /// Like `Edit`, for files with any number of extents. Repeat it for as long as it fails with
+    /// [`Unfinished`](crate::ErrorKind::Unfinished). All members must have cluster level 3.
+    Step(Box<Edit>),
 }
 wire_format!(Ordered: enum Command {
     1 => Edit(edit), 2 => Allocate { replication }, 3 => Seal { chunks }, 4 => Relocate { from, to },
-    5 => Collect { unix_ms }, 6 => SkipIds,
+    5 => Collect { unix_ms }, 6 => SkipIds, 7 => Step(edit),
 });
 
 impl From<Edit> for Command {
@@ -143,6 +147,8 @@ pub enum Change {
     RenameSnapshot { old: String, new: String },
     /// Deletes a snapshot.
     DeleteSnapshot { name: String },
+    /// Changes an extended attribute. All members must have cluster level 3.
+    Xattr { name: String, change: XattrChange },
 }
 wire_format!(Ordered: enum Change {
     1 => Create { options, extents }, 2 => Append { record, extents }, 3 => MakeDirectory { mode },
@@ -151,8 +157,22 @@ wire_format!(Ordered: enum Change {
     11 => SetReplication { replication }, 12 => SetOwner { owner, group }, 13 => SetPermission { permission },
     14 => SetTimes { modified_ms, accessed_ms }, 15 => SetAcl(change), 16 => SetQuota { names, space },
     17 => AllowSnapshots { allowed }, 18 => CreateSnapshot { name }, 19 => RenameSnapshot { old, new },
-    20 => DeleteSnapshot { name },
+    20 => DeleteSnapshot { name }, 21 => Xattr { name, change },
 });
+
+impl Change {
+    /// Whether the work grows with the extents of existing files, so that it may need
+    /// [`Command::Step`].
+    pub fn handles_extents(&self) -> bool {
+        matches!(
+            self,
+            Self::Concat { .. }
+                | Self::Truncate { .. }
+                | Self::Clone { .. }
+                | Self::SetReplication { .. }
+        )
+    }
+}
 
 /// The permission bits of a new file or directory.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

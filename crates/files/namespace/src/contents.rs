@@ -15,7 +15,7 @@ use crate::state::Namespace;
 
 /// The maximum number of extents that one command may copy. This limits how long a command can
 /// block the state machine.
-const COPIED_EXTENTS_MAX: usize = 32_768;
+pub(crate) const COPIED_EXTENTS_MAX: usize = 32_768;
 
 impl Namespace {
     /// Returns the extents that overlap a byte range of the file, trimmed to that range.

@@ -53,11 +53,13 @@ pub enum ErrorKind {
     Other,
     /// The namespace has used up its memory.
     MemoryFull,
+    /// A [`Command::Step`](crate::Command::Step) has made progress, and must be repeated.
+    Unfinished,
 }
 wire_format!(Ordered: enum ErrorKind {
     1 => NotFound, 2 => Exists, 3 => NotDirectory, 4 => NotEmpty, 5 => Denied, 6 => InvalidPath, 7 => InvalidArgument,
     8 => NameTooLong, 9 => NameQuota, 10 => SpaceQuota, 11 => Acl, 12 => Snapshot, 13 => ReadOnly, 14 => Fenced, 15 => Other,
-    16 => MemoryFull,
+    16 => MemoryFull, 17 => Unfinished,
 });
 
 impl fmt::Display for Error {

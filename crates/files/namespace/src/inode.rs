@@ -1,10 +1,11 @@
 //! The attributes of files and directories. There are no hard links, so an inode is stored in its directory entry.
 
-use quorate_contracts::wire_format;
+use quorate_contracts::{Malformed, WireFormat, WireReader, WireWriter, wire_format};
 use smol_str::SmolStr;
 
 use crate::acl::AclEntry;
 use crate::codec::Ordered;
+use crate::xattrs::Xattrs;
 
 /// A file or directory.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -28,8 +29,49 @@ pub struct Inode {
     pub accessed_ms: i64,
     /// The attributes that are specific to a file or to a directory.
     pub kind: Kind,
+    /// The extended attributes.
+    pub xattrs: Xattrs,
 }
-wire_format!(Ordered: struct Inode { born, id, owner, group, permission, acl, modified_ms, accessed_ms, kind });
+
+/// Stands in place of the kind's tag if extended attributes precede the kind.
+const XATTRS_TAG: u8 = 3;
+
+impl WireFormat<Ordered> for Inode {
+    fn encode(&self, out: &mut WireWriter) {
+        macro_rules! fields {
+            ($($field:ident),*) => { $(WireFormat::<Ordered>::encode(&self.$field, out);)* };
+        }
+        fields!(born, id, owner, group, permission, acl, modified_ms, accessed_ms);
+        if !self.xattrs.is_empty() {
+            out.u8(XATTRS_TAG);
+            fields!(xattrs);
+        }
+        fields!(kind);
+    }
+
+    fn decode(input: &mut WireReader<'_>) -> Result<Self, Malformed> {
+        Ok(Self {
+            born: field(input)?,
+            id: field(input)?,
+            owner: field(input)?,
+            group: field(input)?,
+            permission: field(input)?,
+            acl: field(input)?,
+            modified_ms: field(input)?,
+            accessed_ms: field(input)?,
+            xattrs: if input.clone().u8() == Ok(XATTRS_TAG) {
+                input.u8().and(field(input))?
+            } else {
+                Xattrs::new()
+            },
+            kind: field(input)?,
+        })
+    }
+}
+
+fn field<T: WireFormat<Ordered>>(input: &mut WireReader<'_>) -> Result<T, Malformed> {
+    T::decode(input)
+}
 
 /// The type of an inode.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -15,7 +15,7 @@
 //! | layer | files |
 //! | --- | --- |
 //! | interface | `command.rs`, `query.rs`, `error.rs`, `inode.rs`, `extent.rs`, `machine.rs` |
-//! | operations | `edits/`, `reading.rs`, `retries.rs`, `garbage.rs`, `budget.rs` |
+//! | operations | `edits/`, `xattrs.rs`, `drafts.rs`, `reading.rs`, `retries.rs`, `garbage.rs`, `budget.rs` |
 //! | paths and permissions | `resolve.rs`, `access.rs`, `acl.rs` |
 //! | directory entries, file contents, chunks | `versions.rs`, `contents.rs`, `chunks.rs` |
 //! | sorted tables of packed rows | `schema.rs`, `store/`, `codec.rs` |
@@ -27,6 +27,7 @@ mod chunks;
 mod codec;
 mod command;
 mod contents;
+mod drafts;
 mod edits;
 mod error;
 mod extent;
@@ -43,6 +44,7 @@ mod schema;
 mod state;
 mod store;
 mod versions;
+mod xattrs;
 
 pub use acl::{AclChange, AclEntry, AclTag, parse_rwx};
 pub use command::{
@@ -53,3 +55,4 @@ pub use extent::{Chunk, ChunkId, Extent};
 pub use inode::{Directory, File, Inode, Kind, Usage};
 pub use query::{Answer, Ask, Query, Slice, Trashed, WalkedFile};
 pub use state::Namespace;
+pub use xattrs::{XattrChange, Xattrs};

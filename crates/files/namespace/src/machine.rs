@@ -44,7 +44,8 @@ impl Namespace {
 
     fn execute_within(&mut self, command: &Command, limit: u64) -> Outcome {
         let outcome = match command {
-            Command::Edit(edit) => self.edit_once(edit, limit),
+            Command::Edit(edit) => self.edit_once(edit, limit, false),
+            Command::Step(edit) => self.edit_once(edit, limit, true),
             Command::Allocate { replication } => Ok(Done::Chunk(self.allocate(*replication))),
             Command::Seal { chunks } => {
                 chunks.iter().for_each(|&chunk| self.seal(chunk));

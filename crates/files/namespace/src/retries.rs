@@ -12,11 +12,12 @@ const CLIENTS_MAX: u64 = 65_536;
 const MESSAGE_BYTES_MAX: usize = 512;
 
 impl Namespace {
-    pub(crate) fn edit_once(&mut self, edit: &Edit, limit: u64) -> Outcome {
-        let Some(id) = edit.id else { return self.edit_within(edit, limit) };
+    pub(crate) fn edit_once(&mut self, edit: &Edit, limit: u64, is_step: bool) -> Outcome {
+        let Some(id) = edit.id else { return self.edit_within(edit, limit, is_step) };
         self.earlier_outcome(id).unwrap_or_else(|| {
-            let outcome = self.edit_within(edit, limit);
-            if !outcome.as_ref().is_err_and(|error| error.kind == ErrorKind::Fenced) {
+            let outcome = self.edit_within(edit, limit, is_step);
+            let kind = outcome.as_ref().err().map(|error| error.kind);
+            if !matches!(kind, Some(ErrorKind::Fenced | ErrorKind::Unfinished)) {
                 self.remember(id, outcome.clone());
             }
             outcome

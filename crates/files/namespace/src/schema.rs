@@ -6,6 +6,7 @@ use quorate_contracts::wire_format;
 
 use crate::codec::Ordered;
 use crate::command::Outcome;
+use crate::drafts::Draft;
 use crate::extent::{Chunk, ChunkId, Extent};
 use crate::inode::Inode;
 use crate::query::Trashed;
@@ -104,6 +105,16 @@ pub(crate) fn clients_by_age() -> Key<u64> {
 /// The outcome of a client's latest request.
 pub(crate) fn outcome(client: u64) -> Key<Outcome> {
     Key::table(OUTCOMES).number(client)
+}
+
+/// The drafts of unfinished edits, keyed by a hash of the edit.
+pub(crate) fn drafts() -> Key<Draft> {
+    Key::table(16)
+}
+
+/// The first field of each row of [`drafts`].
+pub(crate) fn draft_expiries() -> Key<i64> {
+    Key::table(16)
 }
 
 /// Rows that must be freed.

@@ -30,6 +30,7 @@ impl Default for Namespace {
             modified_ms: 0,
             accessed_ms: 0,
             kind: Kind::empty_directory(),
+            xattrs: Default::default(),
         };
         let mut store = Store::default();
         store.put(&schema::entries(ABOVE_ROOT).name(""), &root);

@@ -148,10 +148,10 @@ impl DataPath {
         self.driver.borrow_mut()
     }
 
-    /// Applies an edit once, retrying across elections.
-    pub(super) fn change(&self, edit: Edit) -> impl Call<Outcome> {
+    /// Applies a command once, retrying across elections.
+    pub(super) fn change(&self, command: quorate_namespace::Command) -> impl Call<Outcome> {
         let unpack = |reply| if let Reply::Changed(_, it) = reply { Some(it) } else { None };
-        self.call(|ticket| Request::Change(ticket, edit.into()), unpack)
+        self.call(|ticket| Request::Change(ticket, command), unpack)
     }
 
     /// Reads the namespace linearizably.
@@ -206,11 +206,22 @@ impl DataPath {
         Upload { transfer: TransferHandle::new(self), replication }
     }
 
+    /// Verifies one server's replica of a range.
+    pub(super) async fn check(self: &Rc<Self>, range: Extent, node: NodeId) -> Result<(), Error> {
+        let mut download = self.download(vec![range]);
+        download.only = Some(node);
+        while download.bytes_left > 0 {
+            download.next().await?;
+        }
+        Ok(())
+    }
+
     pub(super) fn download(self: &Rc<Self>, extents: Vec<Extent>) -> Download {
         Download {
             transfer: TransferHandle::new(self),
             bytes_left: Extent::total(&extents),
             extents,
+            only: None,
         }
     }
 }
@@ -251,14 +262,26 @@ pub(super) struct Download {
     transfer: TransferHandle,
     /// The list is emptied by the first read.
     extents: Vec<Extent>,
+    /// The server to read a single extent from, instead of the nearest one.
+    only: Option<NodeId>,
     pub(super) bytes_left: u64,
 }
 
 impl Download {
+    /// Sets the extents of a download that has not started.
+    pub(super) fn set(&mut self, extents: Vec<Extent>) {
+        (self.bytes_left, self.extents) = (Extent::total(&extents), extents);
+    }
+
     /// Returns the next verified bytes. There must be bytes left.
     pub(super) async fn next(&mut self) -> Result<Bytes, Error> {
         let extents = std::mem::take(&mut self.extents);
-        let read = |id| if extents.is_empty() { Input::Next(id) } else { Input::Read(id, extents) };
+        let only = self.only;
+        let read = |id| match (extents.first(), only) {
+            (None, _) => Input::Next(id),
+            (Some(range), Some(node)) => Input::Check(id, *range, node),
+            (Some(_), None) => Input::Read(id, extents),
+        };
         let Output::Data(_, bytes) = self.transfer.step(read).await else {
             unreachable!("a download gets only data")
         };

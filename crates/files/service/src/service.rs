@@ -142,6 +142,7 @@ fn start(
         budget,
         connector,
         seed: random_u64()?,
+        level: node.level.clone(),
         shared: shared.clone(),
         port,
         commands,

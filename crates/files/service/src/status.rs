@@ -170,7 +170,7 @@ impl ServiceStatus for Status {
         }
         if self.lacks_chunkservers {
             return Some(
-                "fewer than `min_replicas` chunkservers are up and have room; start them, delete files or add a disk",
+                "fewer than `min_replicas` chunkservers are up and have room; start them, add a disk, or delete files and run `quorate fs trash --empty`",
             );
         }
         self.namespace_full.then_some(

@@ -8,6 +8,7 @@ use std::time::Instant;
 use quorate_contracts::Time;
 use quorate_files::{DataDriver, DataNode};
 use quorate_runtime::event_loop::{EventLoop, spawn_thread};
+use quorate_runtime::level::ClusterLevel;
 use quorate_runtime::members::Connector;
 use quorate_runtime::net::Port;
 use tokio::sync::mpsc;
@@ -29,6 +30,7 @@ pub(super) struct Setup {
     pub(super) budget: Budget,
     pub(super) connector: Connector,
     pub(super) seed: u64,
+    pub(super) level: ClusterLevel,
     pub(super) shared: Arc<Shared>,
     pub(super) port: Option<Port>,
     pub(super) commands: Commands,
@@ -61,7 +63,7 @@ async fn run(setup: Setup, first_call: Option<FileCommand>) -> io::Result<()> {
     let node = DataNode::new(connector.identity().node, core, disks.count(), setup.seed);
     let driver = if setup.is_worker { DataDriver::on_worker(node) } else { DataDriver::new(node) };
     let data_path = DataPath::new(driver, setup.shared, setup.to_control);
-    let api = Api::new(data_path.clone(), setup.access, &config, setup.budget);
+    let api = Api::new(data_path.clone(), setup.access, &config, setup.budget, setup.level);
     if let Some(port) = setup.port {
         spawn_local(accept(api.clone(), port, false));
     }

@@ -14,6 +14,7 @@ mod response;
 mod routes;
 mod snapshot_name;
 mod url;
+mod xattrs;
 
 pub use access::{FileAccess, Grant};
 pub use checksum::Checksum;
@@ -22,6 +23,7 @@ pub use operation::{Context, EditReply, LocationsReply, Operation, QueryReply, S
 pub use replies::{Listing, opened};
 pub use request::Request;
 pub use response::Response;
+pub use xattrs::XattrsReply;
 
 /// The default user for requests that do not specify one.
 pub const ANONYMOUS: &str = "dr.who";

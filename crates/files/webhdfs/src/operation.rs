@@ -5,6 +5,7 @@ use quorate_contracts::NodeId;
 use quorate_namespace::{Caller, CreateOptions, Edit, Query};
 
 use crate::response::Response;
+use crate::xattrs::XattrsReply;
 
 /// The settings of a node that affect requests.
 #[derive(Clone, Debug)]
@@ -66,6 +67,8 @@ pub enum Operation {
     Capacity,
     /// Fetch all pages of the query, and report the under-replicated chunks.
     Fsck(Query),
+    /// Run the query, verify this node's replica of the slice's first chunk, and send the result.
+    CheckReplica(Query, NodeId),
     /// Start or stop draining a node. The caller is a superuser.
     Drain {
         /// The chunkserver.
@@ -86,6 +89,10 @@ pub enum QueryReply {
     Status,
     /// `DirectoryListing`.
     Batch,
+    /// `DirectoryListing`, with the `ContentSummary` of each directory that this user may list.
+    BatchWithTotals(Box<Caller>),
+    /// `XAttrs` or `XAttrNames`.
+    Xattrs(Box<XattrsReply>),
     /// `ContentSummary`.
     Summary,
     /// `QuotaUsage`.
@@ -103,6 +110,8 @@ pub enum EditReply {
     Empty,
     /// `boolean`.
     Boolean,
+    /// `boolean`, which is false if the path does not exist.
+    BooleanIfFound,
     /// Status 201 with this `Location` header.
     Created(String),
     /// The `Path` of a snapshot of this directory. If the client gave no name, one is derived from

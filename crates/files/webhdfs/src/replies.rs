@@ -1,6 +1,8 @@
 //! Formats answers and outcomes as JSON, with the same fields and field order as HDFS.
 
-use quorate_namespace::{Answer, Ask, Done, Error, Inode, Outcome, Query, Slice, Trashed};
+use quorate_namespace::{
+    Answer, Ask, Done, Error, ErrorKind, Inode, Outcome, Query, Slice, Trashed,
+};
 
 use crate::json::{Each, Json, json, reply};
 use crate::operation::{EditReply, QueryReply};
@@ -17,10 +19,22 @@ impl QueryReply {
             (Self::Status, Ok(Answer::Status(inode))) => {
                 reply!(r#"{"FileStatus":"# (Status("", &inode)) "}")
             }
-            (Self::Summary, Ok(Answer::Status(inode))) => summary(&inode),
+            (Self::Summary, Ok(Answer::Status(inode))) => {
+                reply!(r#"{"ContentSummary":"# (Summary(&inode)) "}")
+            }
             (Self::Quota, Ok(Answer::Status(inode))) => quota_usage(&inode),
             (Self::Acl, Ok(Answer::Status(inode))) => acl_status(&inode),
-            (Self::Batch, Ok(Answer::Listing { entries, remaining })) => batch(&entries, remaining),
+            (Self::Batch, Ok(Answer::Listing { entries, remaining })) => {
+                batch(statuses(&entries), remaining)
+            }
+            (Self::BatchWithTotals(caller), Ok(Answer::Listing { entries, remaining })) => {
+                let is_open = |inode: &Inode| inode.is_directory() && caller.may_list(inode);
+                let entries = entries
+                    .iter()
+                    .map(|(name, inode)| Totalled(Status(name, inode), is_open(inode)));
+                batch(Each(entries), remaining)
+            }
+            (Self::Xattrs(form), Ok(Answer::Status(inode))) => form.reply(&inode.xattrs),
             (Self::Trash, Ok(Answer::Trash(entries))) => {
                 reply!(r#"{"Trash":["# (Each(entries.iter())) "]}")
             }
@@ -33,9 +47,14 @@ impl EditReply {
     /// The response for an edit's outcome.
     pub fn reply(self, outcome: Outcome) -> Response {
         match (self, outcome) {
+            (Self::BooleanIfFound, Err(error)) if is_missing(&error) => {
+                reply!(r#"{"boolean":false}"#)
+            }
             (_, Err(error)) => error.into(),
             (Self::Empty, Ok(_)) => Response::empty(),
-            (Self::Boolean, Ok(Done::Bool(value))) => reply!(r#"{"boolean":"# (value) "}"),
+            (Self::Boolean | Self::BooleanIfFound, Ok(Done::Bool(value))) => {
+                reply!(r#"{"boolean":"# (value) "}")
+            }
             (Self::Created(location), Ok(_)) => Response::pointing(201, location),
             (Self::Snapshot(directory, name), Ok(Done::Snapshot(unix_ms))) => {
                 let name = name.unwrap_or_else(|| snapshot_name(unix_ms));
@@ -47,6 +66,12 @@ impl EditReply {
             _ => Response::bad_request("This request id was used for another operation."),
         }
     }
+}
+
+/// A rename into a missing directory stays an error, although HDFS replies false. opendal ignores
+/// that reply, and would lose the upload that it was renaming.
+fn is_missing(error: &Error) -> bool {
+    error.kind == ErrorKind::NotFound && !error.message.starts_with("Parent directory")
 }
 
 fn mismatch() -> Response {
@@ -103,9 +128,9 @@ impl Listing {
     }
 }
 
-fn batch(entries: &[(String, Inode)], remaining: u64) -> Response {
+fn batch(statuses: impl Json, remaining: u64) -> Response {
     reply!(r#"{"DirectoryListing":{"partialListing":{"FileStatuses":{"FileStatus":["#
-        (statuses(entries)) r#"]}},"remainingEntries":"# (remaining) "}}")
+        (statuses) r#"]}},"remainingEntries":"# (remaining) "}}")
 }
 
 fn statuses(entries: &[(String, Inode)]) -> impl Json {
@@ -140,6 +165,19 @@ impl Json for Status<'_> {
     }
 }
 
+/// A status, and whether to add the totals to it.
+struct Totalled<'a>(Status<'a>, bool);
+
+impl Json for Totalled<'_> {
+    fn write(&self, out: &mut Vec<u8>) {
+        self.0.write(out);
+        if self.1 {
+            out.pop();
+            json!(out => r#","ContentSummary":"# (Summary(self.0.1)) "}");
+        }
+    }
+}
+
 struct Octal(u16);
 
 impl Json for Octal {
@@ -167,14 +205,18 @@ fn quotas(inode: &Inode) -> [i64; 2] {
     [directory.name_quota, directory.space_quota].map(|quota| quota.map_or(-1, u64::cast_signed))
 }
 
-fn summary(inode: &Inode) -> Response {
-    let (usage, [names, space]) = (inode.usage(), quotas(inode));
-    reply!(r#"{"ContentSummary":{"directoryCount":"# (usage.directories)
-        r#","ecPolicy":"# (if inode.is_directory() { "" } else { "Replicated" })
-        r#","fileCount":"# (usage.files) r#","length":"# (usage.length) r#","quota":"# (names)
-        r#","snapshotDirectoryCount":0,"snapshotFileCount":0,"snapshotLength":0"#
-        r#","snapshotSpaceConsumed":0,"spaceConsumed":"# (usage.space)
-        r#","spaceQuota":"# (space) r#","typeQuota":{}}}"#)
+struct Summary<'a>(&'a Inode);
+
+impl Json for Summary<'_> {
+    fn write(&self, out: &mut Vec<u8>) {
+        let (usage, [names, space]) = (self.0.usage(), quotas(self.0));
+        json!(out => r#"{"directoryCount":"# (usage.directories)
+            r#","ecPolicy":"# (if self.0.is_directory() { "" } else { "Replicated" })
+            r#","fileCount":"# (usage.files) r#","length":"# (usage.length) r#","quota":"# (names)
+            r#","snapshotDirectoryCount":0,"snapshotFileCount":0,"snapshotLength":0"#
+            r#","snapshotSpaceConsumed":0,"spaceConsumed":"# (usage.space)
+            r#","spaceQuota":"# (space) r#","typeQuota":{}}"#);
+    }
 }
 
 fn quota_usage(inode: &Inode) -> Response {

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use std::ops::RangeInclusive;
 
 use crate::response::Response;
-use crate::url::{COMPONENT, decode_path, decode_value, encode};
+use crate::url::{COMPONENT, decode_path, decode_value, encode, normalized};
 
 pub(crate) const PREFIX: &str = "/webhdfs/v1";
 
@@ -83,6 +83,13 @@ impl<'a> Request<'a> {
         let (_, value) =
             self.parameters.iter().find(|(given, _)| given.eq_ignore_ascii_case(name))?;
         Some(&**value).filter(|value| !value.is_empty())
+    }
+
+    /// All values of a parameter that may be repeated.
+    pub(crate) fn texts(&self, name: &str) -> impl Iterator<Item = &str> {
+        let given =
+            self.parameters.iter().filter(move |(given, _)| given.eq_ignore_ascii_case(name));
+        given.map(|(_, value)| &**value).filter(|value| !value.is_empty())
     }
 
     pub(crate) fn owned(&self, name: &str) -> Option<String> {
@@ -169,7 +176,7 @@ impl<'a> Request<'a> {
     pub(crate) fn destination(&self) -> Result<String> {
         let path = self.required("destination")?;
         if path.starts_with('/') {
-            return Ok(path);
+            return Ok(normalized(&path));
         }
         let why =
             format!("Invalid parameter value: destination = \"{path}\" is not an absolute path.");

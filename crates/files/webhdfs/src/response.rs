@@ -48,6 +48,11 @@ impl Response {
         Self::exception(400, "java.lang.IllegalArgumentException", message)
     }
 
+    /// The request needs a part of HTTP that the server lacks, and had no effect.
+    pub fn not_implemented(message: &str) -> Self {
+        Self { status: 501, ..Self::unsupported(message) }
+    }
+
     /// The outcome is unknown, and the client should retry. The server adds `Retry-After`.
     pub fn unavailable(message: &str) -> Self {
         Self::exception(503, "org.apache.hadoop.ipc.RetriableException", message)
@@ -87,7 +92,7 @@ impl From<Error> for Response {
         let (status, class) = match kind {
             ErrorKind::NotFound => return Self::not_found(&message),
             ErrorKind::Other => return Self::refused(&message),
-            ErrorKind::Fenced => return Self::unavailable(&message),
+            ErrorKind::Fenced | ErrorKind::Unfinished => return Self::unavailable(&message),
             ErrorKind::InvalidPath => (400, "fs.InvalidPath"),
             ErrorKind::InvalidArgument => (400, "HadoopIllegalArgument"),
             ErrorKind::Exists => (403, "fs.FileAlreadyExists"),

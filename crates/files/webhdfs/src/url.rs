@@ -23,6 +23,26 @@ pub(crate) fn decode_value(text: &str) -> Cow<'_, str> {
     decode_path(text)
 }
 
+/// Joins each run of slashes into one, as HDFS does when it looks up a path.
+pub(crate) fn single_slashes(mut path: String) -> String {
+    let mut previous = '\0';
+    if path.contains("//") {
+        path.retain(|next| (std::mem::replace(&mut previous, next), next) != ('/', '/'));
+    }
+    path
+}
+
+/// Resolves `//`, `.` and `..` in an absolute path. A `..` above the root stays, and is refused later.
+pub(crate) fn normalized(path: &str) -> String {
+    let mut names = Vec::new();
+    for name in path.split('/').filter(|name| !matches!(*name, "" | ".")) {
+        if names.pop_if(|last| name == ".." && *last != "..").is_none() {
+            names.push(name);
+        }
+    }
+    format!("/{}", names.join("/"))
+}
+
 /// Appends text, escaping the characters in `escaped` and all that are not ASCII.
 pub(crate) fn encode(text: &str, escaped: &'static AsciiSet, out: &mut String) {
     out.extend(utf8_percent_encode(text, escaped));

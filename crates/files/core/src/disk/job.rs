@@ -1,6 +1,7 @@
 //! Units of disk work. This module determines the order of writes and syncs, so the simulator can
 //! interrupt a job at any step.
 
+use std::collections::BTreeMap;
 use std::io;
 
 use bytes::Bytes;
@@ -26,6 +27,10 @@ pub(crate) enum Work {
     /// Measures the free space. If the disk has failed, a test write is attempted first.
     Probe {
         test: bool,
+    },
+    /// Compares the directory with the id, serial and size of each expected replica.
+    Inventory {
+        replicas: Vec<(ChunkId, u64, u32)>,
     },
     /// Appends to a replica and syncs it.
     Append {
@@ -70,8 +75,14 @@ pub struct DiskDone {
 #[derive(Debug)]
 pub(crate) enum Done {
     Changed,
-    Measured { capacity: u64, free: u64, listing: Listing },
+    Measured {
+        capacity: u64,
+        free: u64,
+        listing: Listing,
+    },
     Read(Verified),
+    /// The id, serial and remaining size of each replica whose file is missing or too short.
+    Shrunken(Vec<(ChunkId, u64, u32)>),
 }
 
 #[derive(Debug, Default)]
@@ -89,7 +100,7 @@ impl DiskJob {
 
     /// Whether the job is read-only. Read-only jobs should not be queued behind syncs.
     pub fn is_read(&self) -> bool {
-        matches!(self.work, Work::Read { .. })
+        matches!(self.work, Work::Read { .. } | Work::Inventory { .. })
     }
 
     /// Runs the job on a volume.
@@ -114,6 +125,7 @@ impl Work {
             Self::Scan => scan(volume),
             Self::Probe { test: false } => measure(volume, Listing::default()),
             Self::Probe { test: true } => test(volume),
+            Self::Inventory { replicas } => inventory(volume, replicas),
             Self::Append { chunk, slot, pieces } => append(volume, *chunk, *slot, pieces),
             Self::Stage { chunk, name, piece, last } => {
                 layout::append(volume, (*chunk, name), 0, std::slice::from_ref(piece))?;
@@ -145,6 +157,15 @@ fn scan(volume: &mut dyn Volume) -> io::Result<Done> {
         Err(error) if error.kind() == io::ErrorKind::OutOfMemory => Err(error),
         _ => measure(volume, listing),
     }
+}
+
+fn inventory(volume: &mut dyn Volume, replicas: &[(ChunkId, u64, u32)]) -> io::Result<Done> {
+    let sizes = BTreeMap::from_iter(volume.list()?);
+    let shrunken = replicas.iter().filter_map(|&(chunk, serial, size)| {
+        let found = sizes.get(&file_name(chunk)).map_or(0, |it| it.saturating_sub(HEADER_BYTES));
+        (found < size.into()).then_some((chunk, serial, found as u32))
+    });
+    Ok(Done::Shrunken(shrunken.collect()))
 }
 
 fn test(volume: &mut dyn Volume) -> io::Result<Done> {

@@ -171,6 +171,7 @@ impl<'a> ChunkHealth<'a> {
         let damaged = self.short.iter().filter(|server| server.is_live());
         Replicas {
             wanted: self.wanted,
+            length: self.chunk.length,
             intact: sorted(self.intact()),
             damaged: sorted(damaged.copied()),
             unreachable: sorted(silent),

@@ -31,7 +31,7 @@ pub(super) struct Findings {
     pub(super) to_seal: Vec<ChunkId>,
     /// Sealed chunks that are mostly garbage.
     pub(super) sparse: Vec<ChunkId>,
-    /// When each unreferenced chunk was first seen.
+    /// When each unreferenced chunk was first seen, or last needed by a reader.
     orphans: BTreeMap<ChunkId, Time>,
     /// Whether another pass is needed even if nothing changes.
     unsettled: bool,
@@ -94,9 +94,12 @@ impl Sweep {
         !self.found.unsettled
     }
 
+    /// Renews the leases of open chunks, and the grace periods of freed chunks that are being read.
     pub(super) fn renew(&mut self, now: Time, leases: &[ChunkId]) {
         for chunk in leases {
-            self.leases.entry(*chunk).and_modify(|renewed| *renewed = now);
+            for times in [&mut self.leases, &mut self.found.orphans, &mut self.finding.orphans] {
+                times.entry(*chunk).and_modify(|renewed| *renewed = now);
+            }
         }
     }
 

@@ -11,6 +11,7 @@ use quorate_namespace::{ChunkId, Extent};
 
 use super::context::{Context, pace};
 use super::downloads::{Downloads, Sink};
+use super::fetches::Sources;
 use super::store::{Replica, Store};
 use crate::config::CHUNK_BYTES_MAX;
 use crate::disk::{Work, file_name, staged_name};
@@ -55,7 +56,12 @@ impl Copies {
         let Some(disk) = disk.filter(|_| is_needed && store.locked.insert(chunk)) else { return };
         let (name, due) = (staged_name(chunk, cx.serial()), Some(self.paid_until));
         self.all.insert(chunk, Incoming { disk, name, length, tail: Tail::default(), due });
-        downloads.add(cx, Sink::Copy(chunk), &[Extent { chunk, offset: 0, length }], Some(sources));
+        downloads.add(
+            cx,
+            Sink::Copy(chunk),
+            &[Extent { chunk, offset: 0, length }],
+            Sources::Among(sources),
+        );
     }
 
     pub(super) fn wake(&mut self, cx: &mut Context, store: &Store, downloads: &mut Downloads) {

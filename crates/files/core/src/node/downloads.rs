@@ -1,19 +1,21 @@
 //! Reads lists of extents in order, with bounded read-ahead.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
-use quorate_contracts::NodeId;
+use quorate_contracts::Time;
 use quorate_namespace::{ChunkId, Extent};
 
 use super::context::Context;
-use super::fetches::Fetches;
+use super::fetches::{Fetches, Sources};
 use super::io::Transfer;
 use super::store::Store;
 use crate::config::BLOCK_BYTES;
 use crate::error::Error;
 
 const PIECES_AHEAD: usize = 4;
+/// The most chunks that one heartbeat keeps for readers, enough for 1 TiB of unread data.
+const RENEWED_MAX: usize = 16_384;
 
 /// Identifies a download by its consumer.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -33,7 +35,7 @@ struct Part {
 struct Download {
     rest: VecDeque<Extent>,
     parts: VecDeque<Part>,
-    sources: Option<Vec<NodeId>>,
+    sources: Sources,
     /// How many parts the consumer has asked for and not received.
     credit: usize,
 }
@@ -60,19 +62,14 @@ pub(super) struct Downloads {
     all: BTreeMap<Sink, Download>,
     sinks: BTreeMap<u64, Sink>,
     cost: usize,
+    renew_at: Time,
     pub(super) fetches: Fetches,
     pub(super) delivered: VecDeque<(Sink, Result<Bytes, Error>)>,
 }
 
 impl Downloads {
     /// Registers a download. Fetching starts with the first call to [`next`](Self::next).
-    pub(super) fn add(
-        &mut self,
-        cx: &Context,
-        sink: Sink,
-        extents: &[Extent],
-        sources: Option<Vec<NodeId>>,
-    ) {
+    pub(super) fn add(&mut self, cx: &Context, sink: Sink, extents: &[Extent], sources: Sources) {
         if self.all.len() >= cx.config.transfers_max && matches!(sink, Sink::Client(_)) {
             return self.delivered.push_back((sink, Err(Error::Busy)));
         }
@@ -88,6 +85,23 @@ impl Downloads {
 
     pub(super) fn remove(&mut self, sink: Sink) {
         self.cost -= self.all.remove(&sink).map_or(0, |download| download.cost());
+    }
+
+    /// The chunks that clients have yet to read. Naming them in a heartbeat, several times per
+    /// `collect_after`, keeps them on disk even if their file is replaced.
+    pub(super) fn renewals(&mut self, cx: &Context) -> Vec<ChunkId> {
+        if cx.now < self.renew_at {
+            return Vec::new();
+        }
+        self.renew_at = cx.now + cx.config.collect_after / 6;
+        let mut chunks = BTreeSet::new();
+        let clients = self.all.iter().filter(|(sink, _)| matches!(sink, Sink::Client(_)));
+        for extent in clients.flat_map(|(_, download)| &download.rest) {
+            if chunks.insert(extent.chunk) && chunks.len() == RENEWED_MAX {
+                break;
+            }
+        }
+        Vec::from_iter(chunks)
     }
 
     /// Collects the results of finished fetches.

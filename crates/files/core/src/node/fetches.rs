@@ -17,6 +17,16 @@ use crate::message::Head;
 
 const CACHED_MAX: usize = 4096;
 
+/// The servers that a fetch may ask.
+#[derive(Clone)]
+pub(super) enum Sources {
+    Nearest,
+    /// The servers that the leader chose for a copy.
+    Among(Vec<NodeId>),
+    /// The server whose replica is being checked.
+    Only(NodeId),
+}
+
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Step {
     Locating,
@@ -31,8 +41,7 @@ struct Fetch {
     /// it.
     range: Extent,
     parts: Vec<Bytes>,
-    /// The sources that the leader chose for a copy.
-    sources: Option<Vec<NodeId>>,
+    sources: Sources,
     tried: Vec<NodeId>,
     step: Step,
     began: Time,
@@ -60,7 +69,7 @@ impl Fetches {
         cx: &mut Context,
         range: Extent,
         is_local: bool,
-        sources: Option<Vec<NodeId>>,
+        sources: Sources,
     ) -> u64 {
         let (key, parts, tried) = (cx.serial(), Vec::new(), Vec::new());
         let fetch = Fetch {
@@ -74,7 +83,7 @@ impl Fetches {
             was_declined: false,
         };
         let fetch = self.running.entry(key).or_insert(fetch);
-        if is_local {
+        if is_local && !matches!(fetch.sources, Sources::Only(_)) {
             fetch.ask(cx, key, cx.node)
         } else {
             self.advance(cx, key)
@@ -92,8 +101,9 @@ impl Fetches {
             None
         };
         let sources = match &fetch.sources {
-            None => self.locations.entry(chunk).or_insert_with(locate),
-            fixed => fixed,
+            Sources::Nearest => self.locations.entry(chunk).or_insert_with(locate).as_deref(),
+            Sources::Among(nodes) => Some(&nodes[..]),
+            Sources::Only(node) => Some(std::slice::from_ref(node)),
         };
         fetch.step = Step::Locating;
         let Some(sources) = sources else { return };
@@ -105,7 +115,11 @@ impl Fetches {
         fetch.tried.clear();
         fetch.step = Step::Pausing(cx.now + cx.tick() * 4);
         if cx.now.since(fetch.began) >= cx.config.timeout / 2 {
-            let error = if fetch.was_declined { Error::Shortage } else { Error::Unreadable(chunk) };
+            let error = match fetch.sources {
+                _ if fetch.was_declined => Error::Shortage,
+                Sources::Only(_) => Error::Interrupted,
+                _ => Error::Unreadable(chunk),
+            };
             self.ended.push((fetch.key, Err(error)));
             self.running.remove(&id);
         }
@@ -135,6 +149,9 @@ impl Fetches {
         };
         if (1..=fetch.range.length as usize).contains(&bytes.len()) {
             self.accept(cx, id, bytes);
+        } else if matches!(fetch.sources, Sources::Only(_)) && !fetch.was_declined {
+            self.ended.push((fetch.key, Err(Error::Unreadable(fetch.range.chunk))));
+            self.running.remove(&id);
         } else if fetch.is_asking(from) {
             let cached = self.locations.get_mut(&fetch.range.chunk).into_iter().flatten();
             cached.for_each(|sources| sources.sort_by_key(|node| *node == from));

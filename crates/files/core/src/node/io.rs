@@ -56,6 +56,9 @@ pub enum Input {
     },
     /// Starts a download and requests its first [`Output::Data`]. The download must not be empty.
     Read(Transfer, Vec<Extent>),
+    /// Like `Read`, but reads only the replica on this server. If that is damaged, the download
+    /// ends with [`Error::Unreadable`] and the server reports it for repair.
+    Check(Transfer, Extent, NodeId),
     /// Requests the next [`Output::Data`]. The download ends once its last byte has been delivered.
     Next(Transfer),
     /// Abandons a transfer. An upload has no effect unless it was committed.

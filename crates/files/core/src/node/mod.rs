@@ -2,7 +2,7 @@
 //!
 //! | role | parts |
 //! | --- | --- |
-//! | chunkserver | `store`, `appends`, `copies`, `scrub`, `reports` |
+//! | chunkserver | `store`, `appends`, `copies`, `scrub`, `inventory`, `reports` |
 //! | primary | `gateway` → `uploads` → `streams` → `stream`, `leases`, `compaction` |
 //! | reader | `downloads` → `fetches` |
 
@@ -13,6 +13,7 @@ mod copies;
 mod downloads;
 mod fetches;
 mod gateway;
+mod inventory;
 mod io;
 mod leases;
 mod reports;
@@ -29,7 +30,7 @@ use quorate_contracts::{NodeId, Random, Time};
 use quorate_namespace::{Extent, Outcome};
 
 use crate::config::{CHUNK_BYTES_MAX, Config, PIECE_BYTES_MAX};
-use crate::disk::{DiskDone, Purpose, Work};
+use crate::disk::{DiskDone, Done, Purpose, Work};
 use crate::error::Error;
 use crate::health::{Counters, DiskHealth};
 use crate::heartbeat::Orders;
@@ -41,7 +42,9 @@ use compaction::Compaction;
 use context::Context;
 use copies::Copies;
 use downloads::{Downloads, Sink};
+use fetches::Sources;
 use gateway::{Gateway, Write};
+use inventory::Inventory;
 pub use io::{Input, Output, Transfer};
 use reports::Reports;
 use scrub::Scrub;
@@ -55,6 +58,7 @@ pub struct DataNode {
     appends: Appends,
     copies: Copies,
     scrub: Scrub,
+    inventory: Inventory,
     reports: Reports,
     gateway: Gateway,
     uploads: Uploads,
@@ -77,6 +81,7 @@ impl DataNode {
             appends: Appends::default(),
             copies: Copies::default(),
             scrub: Scrub::default(),
+            inventory: Inventory::default(),
             reports: Reports::new(boot),
             gateway: Gateway::default(),
             uploads: Uploads::default(),
@@ -155,6 +160,10 @@ impl DataNode {
                 gateway.write(cx, uploads, Write { id, replication, bytes, edit: Some(edit) });
             }
             Input::Read(id, extents) => self.download(Sink::Client(id), &extents),
+            Input::Check(id, range, node) => {
+                downloads.add(cx, Sink::Client(id), &[range], Sources::Only(node));
+                downloads.next(cx, store, Sink::Client(id));
+            }
             Input::Next(id) => downloads.next(cx, store, Sink::Client(id)),
             Input::Abort(id) => {
                 gateway.abort(cx, uploads, id);
@@ -197,9 +206,11 @@ impl DataNode {
             self.probe_at = cx.now + cx.config.heartbeat * 2;
             cx.forget_failures();
             store.probe(cx);
+            self.inventory.wake(cx, store);
         }
         if self.reports.deadline(cx, store).is_some_and(|due| due <= cx.now) {
-            self.reports.send(cx, store, uploads.streams.leases.chunks(), self.copies.chunks());
+            let leases = [uploads.streams.leases.chunks(), downloads.renewals(cx)].concat();
+            self.reports.send(cx, store, leases, self.copies.chunks());
         }
     }
 
@@ -294,6 +305,11 @@ impl DataNode {
         let is_shortage = result.as_ref().is_err_and(|it| it.kind() == ErrorKind::OutOfMemory);
         match job.work {
             Work::Scan | Work::Probe { .. } => {}
+            Work::Inventory { .. } => {
+                let shrunken =
+                    if let Ok(Done::Shrunken(found)) = result { found } else { Vec::new() };
+                self.inventory.finished(cx, store, shrunken);
+            }
             Work::Remove { chunk, .. } => appends.unlock(store, chunk),
             Work::Append { chunk, pieces, .. } => {
                 let last = pieces.last().filter(|_| result.is_ok());
@@ -326,7 +342,7 @@ impl DataNode {
     }
 
     fn download(&mut self, sink: Sink, extents: &[Extent]) {
-        self.downloads.add(&self.cx, sink, extents, None);
+        self.downloads.add(&self.cx, sink, extents, Sources::Nearest);
         self.downloads.next(&mut self.cx, &self.store, sink);
     }
 

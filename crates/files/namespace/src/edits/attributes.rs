@@ -2,7 +2,7 @@
 
 use crate::access::WRITE;
 use crate::acl::AclChange;
-use crate::command::{DONE, Done, Outcome};
+use crate::command::{DONE, Done, Edit, Outcome};
 use crate::error::{Result, ensure, error};
 use crate::inode::{Directory, File, Inode, Kind};
 use crate::resolve::{NAME_BYTES_MAX, ResolvedPath};
@@ -93,17 +93,41 @@ impl Namespace {
         DONE
     }
 
-    pub(super) fn set_replication(&mut self, trail: ResolvedPath<'_>, replication: u16) -> Outcome {
+    pub(super) fn set_replication(
+        &mut self,
+        edit: &Edit,
+        trail: ResolvedPath<'_>,
+        replication: u16,
+        is_step: bool,
+    ) -> Outcome {
         check_replication(replication, trail.path())?;
         if trail.existing()?.is_directory() {
             return Ok(Done::Bool(false));
         }
         let file = File { replication, ..trail.file(WRITE)? };
         trail.check_quota(Kind::File(file).usage(), &[])?;
+        if self.needs_steps(&[file], is_step) {
+            return self.replicate_in_steps(edit, trail, file);
+        }
         let extents = self.all_extents(&[file])?;
         self.update(trail, |inode| inode.kind = Kind::File(file));
         self.replicate_content(file, &extents);
         DONE
+    }
+
+    /// The inode never shows a higher factor than its chunks have, even if the edit is abandoned.
+    fn replicate_in_steps(&mut self, edit: &Edit, trail: ResolvedPath<'_>, file: File) -> Outcome {
+        let is_lower = file.replication < trail.file(WRITE)?.replication;
+        let mut has_begun = false;
+        let finished = self.take_step(edit, &[file], |names, unused, extents| {
+            names.replicate_content(file, extents);
+            has_begun = true;
+            unused
+        });
+        if finished.is_ok() || (is_lower && has_begun) {
+            self.update(trail, |inode| inode.kind = Kind::File(file));
+        }
+        finished.and(DONE)
     }
 
     pub(super) fn set_quota(

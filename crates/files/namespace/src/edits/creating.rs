@@ -10,6 +10,7 @@ use crate::inode::{Directory, File, Inode, Kind, Usage};
 use crate::query::{Ask, Query};
 use crate::resolve::{ResolvedPath, open_file};
 use crate::state::Namespace;
+use crate::xattrs::Xattrs;
 
 /// The minimum block size, as in HDFS. It limits the number of block digests in a file checksum.
 const BLOCK_BYTES_MIN: u64 = 1 << 20;
@@ -63,7 +64,7 @@ impl Namespace {
         self.add_new(edit, trail, options.mode, Kind::File(file))
     }
 
-    pub(super) fn clone_file(&mut self, edit: &Edit, destination: &str) -> Outcome {
+    pub(super) fn clone_file(&mut self, edit: &Edit, destination: &str, is_step: bool) -> Outcome {
         let query =
             Query { caller: edit.caller.clone(), path: edit.path.clone(), ask: Ask::Status };
         let (source, _) = self.find(&query)?;
@@ -72,7 +73,7 @@ impl Namespace {
         let options = CreateOptions { mode, replication, block_size, ..CreateOptions::default() };
         let trail = self.trail(&edit.caller, destination)?;
         trail.check_create(options, file.length)?;
-        let file = self.new_content(file, &self.all_extents(&[file])?);
+        let file = self.copy_of(edit, &[file], is_step)?;
         self.add_new(edit, trail, mode, Kind::File(file))
     }
 
@@ -136,6 +137,7 @@ impl Namespace {
             modified_ms: edit.unix_ms,
             accessed_ms: if is_directory { 0 } else { edit.unix_ms },
             kind,
+            xattrs: Xattrs::new(),
         }
     }
 }

@@ -29,13 +29,8 @@ impl ResolvedPath<'_> {
         self.file(WRITE)
     }
 
-    fn check_growth(
-        &self,
-        file: File,
-        extents: &[Extent],
-        leaving: &[ResolvedPath<'_>],
-    ) -> Result<()> {
-        let length = file.length + Extent::total(extents);
+    fn check_growth(&self, file: File, bytes: u64, leaving: &[ResolvedPath<'_>]) -> Result<()> {
+        let length = file.length + bytes;
         self.check_quota(Kind::File(File { length, ..file }).usage(), leaving)
     }
 }
@@ -52,7 +47,7 @@ impl Namespace {
         if let Some(done) = record.and_then(|record| self.earlier_record(id, record)) {
             return Ok(done);
         }
-        trail.check_growth(file, extents, &[])?;
+        trail.check_growth(file, Extent::total(extents), &[])?;
         self.check_open(extents)?;
         if let Some(CallId { client, sequence }) = record {
             let latest = schema::LatestRecord { sequence, offset: file.length };
@@ -74,6 +69,7 @@ impl Namespace {
         edit: &Edit,
         trail: ResolvedPath<'_>,
         length: u64,
+        is_step: bool,
     ) -> Outcome {
         let file = trail.file(WRITE)?;
         ensure!(
@@ -83,7 +79,7 @@ impl Namespace {
             file.length
         );
         if length < file.length {
-            let shorter = self.new_content(file, &self.all_extents(&[File { length, ..file }])?);
+            let shorter = self.copy_of(edit, &[File { length, ..file }], is_step)?;
             self.set_content(edit, trail, shorter);
             self.release_content(file);
         }
@@ -95,13 +91,21 @@ impl Namespace {
         edit: &Edit,
         trail: ResolvedPath<'_>,
         paths: &[String],
+        is_step: bool,
     ) -> Outcome {
         let file = trail.file(WRITE)?;
         let (sources, files) = self.concat_sources(&edit.caller, trail.path(), paths)?;
-        let extents = self.all_extents(&files)?;
-        trail.check_growth(file, &extents, &sources)?;
-        let longer = self.extend_content(file, &extents);
-        self.set_content(edit, trail, longer);
+        if self.needs_steps(&files, is_step) {
+            trail.check_growth(file, files.iter().map(|file| file.length).sum(), &sources)?;
+            let longer = self.copy_of(edit, &[&[file], &files[..]].concat(), is_step)?;
+            self.set_content(edit, trail, longer);
+            self.release_content(file);
+        } else {
+            let extents = self.all_extents(&files)?;
+            trail.check_growth(file, Extent::total(&extents), &sources)?;
+            let longer = self.extend_content(file, &extents);
+            self.set_content(edit, trail, longer);
+        }
         for source in sources {
             self.overwrite(self.follow(source.caller, source.steps), None, edit.unix_ms);
         }

@@ -12,7 +12,7 @@ use crate::command::{Change, Edit, Outcome};
 use crate::state::Namespace;
 
 impl Namespace {
-    pub(crate) fn edit(&mut self, edit: &Edit) -> Outcome {
+    pub(crate) fn edit(&mut self, edit: &Edit, is_step: bool) -> Outcome {
         let caller = &edit.caller;
         attributes::check_principal(&caller.user)?;
         let trail = self.trail(caller, &edit.path);
@@ -28,10 +28,12 @@ impl Namespace {
                 self.undelete(edit, *id, destination.as_deref())
             }
             Change::Expunge => trail.and_then(|_| self.expunge(edit)),
-            Change::Concat { sources } => self.concat(edit, trail?, sources),
-            Change::Truncate { length } => self.truncate(edit, trail?, *length),
-            Change::Clone { destination } => self.clone_file(edit, destination),
-            Change::SetReplication { replication } => self.set_replication(trail?, *replication),
+            Change::Concat { sources } => self.concat(edit, trail?, sources, is_step),
+            Change::Truncate { length } => self.truncate(edit, trail?, *length, is_step),
+            Change::Clone { destination } => self.clone_file(edit, destination, is_step),
+            Change::SetReplication { replication } => {
+                self.set_replication(edit, trail?, *replication, is_step)
+            }
             Change::SetOwner { owner, group } => {
                 self.set_owner(trail?, owner.as_deref(), group.as_deref())
             }
@@ -45,6 +47,7 @@ impl Namespace {
             Change::CreateSnapshot { name } => self.create_snapshot(edit, trail?, name),
             Change::RenameSnapshot { old, new } => self.rename_snapshot(&trail?, old, new),
             Change::DeleteSnapshot { name } => self.delete_snapshot(trail?, name),
+            Change::Xattr { name, change } => self.change_xattr(trail?, name, change),
         }
     }
 }

@@ -15,7 +15,9 @@ pub(crate) use table::hash;
 
 use crate::codec::{Ordered, encode_number};
 
-const TABLES: usize = 16;
+const TABLES: usize = 17;
+/// Later tables count towards the digest only if they have rows, so older checksums stay valid.
+const FIRST_TABLES: usize = 16;
 
 /// The key of a row with a value of type `V`, or a prefix of such keys.
 pub(crate) struct Key<V> {
@@ -130,6 +132,7 @@ impl Store {
     /// A hash of all tables, except the one given.
     pub(crate) fn digest(&self, except: Option<usize>) -> u64 {
         let tables = self.tables.iter().enumerate().filter(|(at, _)| Some(*at) != except);
+        let tables = tables.filter(|(at, table)| *at < FIRST_TABLES || table.totals.rows > 0);
         tables.fold(0, |digest, (_, table)| hash(digest, &table.totals.digest.to_le_bytes()))
     }
 

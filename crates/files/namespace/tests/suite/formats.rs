@@ -3,7 +3,7 @@
 
 use quorate_contracts::{BadSnapshot, LogIndex, Random, StateMachine, WireReader};
 use quorate_namespace::{
-    AclChange, AclEntry, CallId, Change, Command, Edit, Namespace, RenameMode,
+    AclChange, AclEntry, CallId, Change, Command, Edit, Namespace, RenameMode, XattrChange,
 };
 
 use crate::support::{Files, TRASH, edit, saved};
@@ -60,6 +60,39 @@ fn the_log_and_the_snapshot_of_version_1_keep_their_meaning() {
     assert_eq!(restored.digest(), files.namespace.digest());
     files.namespace = restored;
     assert_eq!([files.read("/é"), files.read("/d/.snapshot/s/e/f")], ["first secondfir", "first"]);
+}
+
+/// A command that sets `user.a` of the root to `b`, and the root's row after it.
+#[test]
+fn extended_attributes_keep_their_encoding() {
+    const COMMAND: &[u8] =
+        b"\x01\0\0\0\x1b\x01\0\xf9\x13\x88\x04hdfs\0\x01\x01/\x15\x06user.a\x01\x01b\x01\0";
+    const ROW: &[u8] = b"\x0asupergroup\xf9\x01\xed\0\0\0\x03\x01\x06user.a\x01b\x02";
+    let change = XattrChange::Set { value: "b".into(), create: true, replace: false };
+    let command = Command::from(edit("/", Change::Xattr { name: "user.a".into(), change }));
+    assert_eq!(command.to_versioned(), COMMAND);
+    let mut namespace = Namespace::default();
+    let before = namespace.memory_bytes();
+    let refused = namespace.apply_within(COMMAND, before - 1);
+    assert_eq!(refused.unwrap_err().kind, quorate_namespace::ErrorKind::MemoryFull);
+    namespace.apply_within(COMMAND, before).unwrap();
+    assert!(namespace.memory_bytes() > before);
+    let bytes = saved(&mut namespace);
+    assert!(bytes.windows(ROW.len()).any(|window| window == ROW), "{}", bytes.escape_ascii());
+    assert_eq!(Namespace::restore(&mut &bytes[..]).unwrap().digest(), namespace.digest());
+}
+
+/// A step of a clone, and the row of its draft: the expiry time, the new extent list, and the
+/// source's extent list with the bytes that are done.
+#[test]
+fn steps_and_drafts_keep_their_encoding() {
+    const COMMAND: &[u8] = b"\x01\0\0\0\x13\x07\0\xf9\x13\x88\x04hdfs\0\x01\x02/f\x0a\x02/g";
+    const ROW: &[u8] = b"\xfa\x01\xe8\x48\xf9\x40\x04\x01\xf9\x40\x02\xf9\x80\0";
+    let step = Command::Step(Box::new(edit("/f", Change::Clone { destination: "/g".into() })));
+    assert_eq!(step.to_versioned(), COMMAND);
+    let (mut files, _) = crate::drafts::fragmented();
+    files.run(step).unwrap_err();
+    assert!(saved(&mut files.namespace).windows(ROW.len()).any(|window| window == ROW));
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 mod budget;
 mod chunks;
+mod drafts;
 mod formats;
 mod model;
 mod paging;

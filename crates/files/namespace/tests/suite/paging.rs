@@ -60,7 +60,7 @@ fn a_long_expunge_keeps_entries_trashed_after_it_started() {
 }
 
 #[test]
-fn a_fragmented_file_is_read_in_pages_and_too_large_to_clone() {
+fn a_fragmented_file_is_read_in_pages_and_too_large_for_one_command() {
     let mut files = Files::default();
     files.put("/f", "").unwrap();
     let chunk = files.upload(&"x-".repeat(33_000)).chunk;

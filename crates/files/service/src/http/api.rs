@@ -1,11 +1,14 @@
 //! The state shared by all request handlers, and the methods that they use to call the master.
 
+use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
 use quorate_files::{Error, Health};
-use quorate_namespace::{Answer, Ask, Edit, Outcome, Query};
+use quorate_namespace::{Answer, Ask, Change, Command, Edit, ErrorKind, Outcome, Query};
+use quorate_runtime::level::{ClusterLevel, WORKERS};
 use quorate_runtime::net::Reserved;
+use quorate_runtime::os::unix_ms;
 use quorate_webhdfs::{Response, Settings};
 
 use super::access::Access;
@@ -20,6 +23,11 @@ pub(super) const QUEUE_TIME_MAX: Duration = Duration::from_secs(10);
 /// How long a transfer that has begun may wait for memory.
 pub(super) const RESUME_TIME_MAX: Duration = Duration::from_secs(30);
 
+/// How long an edit waits for the cluster's level, which a new cluster learns just after its start.
+const LEVEL_TIME_MAX: Duration = Duration::from_secs(2);
+/// The most steps of one request. Only a source that keeps being replaced needs more.
+const STEPS_MAX: usize = 1_024;
+
 /// A handler's result. The error value is the HTTP response to send.
 pub(super) type HandlerResult<T> = Result<T, Response>;
 
@@ -28,6 +36,9 @@ pub(crate) struct Api {
     pub(super) access: Access,
     pub(super) settings: Settings,
     pub(super) budget: Budget,
+    level: ClusterLevel,
+    /// The extents that downloads hold beyond their first pages.
+    pub(super) extents_held: Cell<usize>,
 }
 
 impl Api {
@@ -36,8 +47,16 @@ impl Api {
         access: Access,
         config: &Config,
         budget: Budget,
+        level: ClusterLevel,
     ) -> Rc<Self> {
-        Rc::new(Self { data_path, access, settings: config.settings(), budget })
+        Rc::new(Self {
+            data_path,
+            access,
+            settings: config.settings(),
+            budget,
+            level,
+            extents_held: Cell::new(0),
+        })
     }
 
     /// Waits for the memory that a buffer needs.
@@ -101,7 +120,28 @@ impl Api {
     }
 
     pub(super) async fn edit(&self, edit: Edit) -> HandlerResult<Outcome> {
-        self.data_path.change(edit).await.map_err(error_response)
+        if edit.change.handles_extents() && self.level.get() >= WORKERS {
+            return Box::pin(self.edit_in_steps(edit)).await;
+        }
+        if matches!(edit.change, Change::Xattr { .. }) {
+            let reached =
+                Box::pin(tokio::time::timeout(LEVEL_TIME_MAX, self.level.reached(WORKERS)));
+            let why =
+                "extended attributes need all members to run this release; finish the upgrade";
+            reached.await.map_err(|_| Response::refused(why))?;
+        }
+        self.data_path.change(edit.into()).await.map_err(error_response)
+    }
+
+    async fn edit_in_steps(&self, edit: Edit) -> HandlerResult<Outcome> {
+        let mut steps = 1..STEPS_MAX;
+        loop {
+            let step = Box::new(Edit { unix_ms: unix_ms().cast_signed(), ..edit.clone() });
+            match self.data_path.change(Command::Step(step)).await.map_err(error_response)? {
+                Err(error) if error.kind == ErrorKind::Unfinished && steps.next().is_some() => {}
+                outcome => return Ok(outcome),
+            }
+        }
     }
 
     pub(super) async fn health(&self) -> HandlerResult<Health> {

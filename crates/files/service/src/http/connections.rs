@@ -19,6 +19,7 @@ use tokio::task::spawn_local;
 use super::access::Peer;
 use super::api::Api;
 use super::content::{Reply, buffered};
+use super::headers;
 use super::redirects::{self, Reach};
 use super::routing::execute;
 use super::upload::RequestBody;
@@ -134,7 +135,7 @@ impl Connection {
         let target = head.uri.path_and_query().map_or("", |target| target.as_str());
         let request = Request::parse(head.method.as_str(), target);
         let host = head.headers.get(header::HOST).and_then(|host| host.to_str().ok());
-        match self.api.access.identify(&self.peer, head, &request) {
+        let mut operation = match self.api.access.identify(&self.peer, head, &request) {
             Ok(caller) => request.operation(Context {
                 caller,
                 unix_ms: unix_ms().cast_signed(),
@@ -143,7 +144,9 @@ impl Connection {
                 settings: &self.api.settings,
             }),
             Err(reason) => Operation::Respond(Response::unauthenticated(reason)),
-        }
+        };
+        headers::apply(&head.headers, &mut operation)
+            .map_or_else(Operation::Respond, |()| operation)
     }
 }
 

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use futures_util::stream::{StreamExt, try_unfold};
 use hyper::header::{self, HeaderValue};
 use quorate_files::{BLOCK_BYTES, Error, PIECE_BYTES_MAX};
-use quorate_namespace::{Ask, ChunkId, Query, Slice};
+use quorate_namespace::{Answer, Ask, ChunkId, Extent, Query, Slice};
 use quorate_runtime::net::{Eviction, Reserved};
 use quorate_webhdfs::{Checksum, Listing, Response, opened};
 
@@ -16,7 +16,8 @@ use super::api::{Api, HandlerResult, QUEUE_TIME_MAX, RESUME_TIME_MAX, error_resp
 use super::content::{Content, Reply, buffered_until_read, until_read};
 use crate::data_path::Download;
 
-/// Reads a range of a file, one page of extents at a time.
+/// Reads a range of a file. All its extents are looked up at the start, so that the file can be
+/// renamed or replaced meanwhile. If they do not fit in memory, they are read page by page.
 struct Reader {
     api: Rc<Api>,
     query: Query,
@@ -26,15 +27,50 @@ struct Reader {
     client: Eviction,
     /// How long the next piece may wait for memory.
     wait_max: Duration,
+    /// This reader's part of [`Api::extents_held`].
+    extents_held: usize,
+}
+
+impl Drop for Reader {
+    fn drop(&mut self) {
+        self.api.extents_held.update(|held| held - self.extents_held);
+    }
 }
 
 impl Reader {
     async fn open(api: &Rc<Api>, query: Query, client: &Eviction) -> HandlerResult<(Self, Slice)> {
         let mut slice = opened(&query, api.query(query.clone()).await?)?;
-        let page = api.data_path.download(std::mem::take(&mut slice.extents));
+        let page = api.data_path.download(Vec::new());
         let unread = slice.offset..slice.offset + slice.length;
         let (api, client, wait_max) = (api.clone(), client.clone(), QUEUE_TIME_MAX);
-        Ok((Self { api, query, file_id: slice.file_id, unread, page, client, wait_max }, slice))
+        let file_id = slice.file_id;
+        let mut reader =
+            Self { api, query, file_id, unread, page, client, wait_max, extents_held: 0 };
+        let mut extents = std::mem::take(&mut slice.extents);
+        reader.add_pages(&mut extents).await?;
+        reader.page.set(extents);
+        Ok((reader, slice))
+    }
+
+    /// Extends the first page, for as long as all readers' extents take less than a quarter of the
+    /// buffers' budget.
+    async fn add_pages(&mut self, extents: &mut Vec<Extent>) -> HandlerResult<()> {
+        let held_max = self.api.budget.buffers.limit() as usize / 4 / size_of::<Extent>();
+        let mut offset = self.unread.start + Extent::total(extents);
+        while offset < self.unread.end && self.api.extents_held.get() < held_max {
+            let ask =
+                Ask::Read { offset, length: self.unread.end - offset, file_id: Some(self.file_id) };
+            match self.api.query(Query { ask, ..self.query.clone() }).await? {
+                Ok(Answer::Slice(more)) if !more.extents.is_empty() => {
+                    self.extents_held += more.extents.len();
+                    self.api.extents_held.update(|held| held + more.extents.len());
+                    offset += Extent::total(&more.extents);
+                    extents.extend(more.extents);
+                }
+                _ => break,
+            }
+        }
+        Ok(())
     }
 
     async fn next(&mut self) -> HandlerResult<Option<Bytes>> {

@@ -5,6 +5,7 @@
 //! | --- | --- |
 //! | `connections`, `local` | requests from the network, and from the node's other services |
 //! | `access` | authentication |
+//! | `headers` | ranges, conditions and codings of writes |
 //! | `routing` | executes an operation |
 //! | `redirects` | the worker that a voter sends a transfer to |
 //! | `api` | calls to the master |
@@ -16,6 +17,7 @@ mod api;
 mod connections;
 mod content;
 mod download;
+mod headers;
 mod local;
 pub(crate) mod redirects;
 mod reports;

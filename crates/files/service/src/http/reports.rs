@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_contracts::NodeId;
-use quorate_files::{DiskHealth, Liveness, Replicas, ServerHealth};
-use quorate_namespace::{Answer, Ask, ChunkId, Query};
-use quorate_webhdfs::{Location, LocationsReply, Response};
+use quorate_files::{DiskHealth, Error, Liveness, PIECE_BYTES_MAX, Replicas, ServerHealth};
+use quorate_namespace::{Answer, Ask, ChunkId, Extent, Query};
+use quorate_webhdfs::{Location, LocationsReply, Response, opened};
 use serde_json::{Value, json};
 
-use super::api::{Api, HandlerResult, error_response};
+use super::api::{Api, HandlerResult, QUEUE_TIME_MAX, error_response};
 
 const PROBLEMS_MAX: usize = 1_000;
 /// The maximum number of chunks to locate per request. The limit keeps the control thread from
@@ -105,6 +105,31 @@ pub(super) async fn fsck(api: &Api, query: Query) -> HandlerResult<Response> {
         "files": count, "bytes": bytes, "chunks": seen.len(),
         "underReplicated": under_replicated, "missing": missing, "problems": problems,
     }})))
+}
+
+/// Reads one replica of a chunk in full. A server that finds damage reports it, which starts the repair.
+pub(super) async fn check_replica(
+    api: &Api,
+    query: Query,
+    node: NodeId,
+) -> HandlerResult<Response> {
+    let slice = opened(&query, api.query(query.clone()).await?)?;
+    let chunk = slice.extents.first().ok_or_else(|| Response::refused("the file is empty"))?.chunk;
+    let replicas = async || {
+        Ok::<_, Response>(locate(api, [chunk].into()).await?.remove(&chunk).unwrap_or_default())
+    };
+    let _memory = api.reserve(PIECE_BYTES_MAX as usize, QUEUE_TIME_MAX).await?;
+    let range = Extent { chunk, offset: 0, length: replicas().await?.length };
+    let state = match api.data_path.check(range, node).await {
+        Ok(()) => "intact",
+        Err(Error::Unreadable(_)) => {
+            let Replicas { intact, damaged, .. } = replicas().await?;
+            if intact.contains(&node) || damaged.contains(&node) { "damaged" } else { "absent" }
+        }
+        Err(Error::Busy) => return Err(error_response(Error::Busy)),
+        Err(_) => "unreachable",
+    };
+    Ok(as_json(&json!({"Replica": {"chunk": chunk.0, "node": node.0, "state": state}})))
 }
 
 pub(super) async fn locations(

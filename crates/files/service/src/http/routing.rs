@@ -42,6 +42,9 @@ pub(super) async fn execute(
         Operation::Health => Box::pin(reports::health(api)).await?,
         Operation::Capacity => reports::capacity(api).await?,
         Operation::Fsck(query) => Box::pin(reports::fsck(api, query)).await?,
+        Operation::CheckReplica(query, node) => {
+            Box::pin(reports::check_replica(api, query, node)).await?
+        }
         Operation::Drain { node, cancel } => reports::drain(api, node, cancel).await?,
     };
     Ok(buffered(response, user_agent))

@@ -1,13 +1,15 @@
 //! Parses the parameters of operations that change metadata.
 
 use quorate_contracts::NodeId;
-use quorate_namespace::{AclChange, AclEntry, Change, Mode, RenameMode};
+use quorate_namespace::{AclChange, AclEntry, Change, Mode, RenameMode, XattrChange};
 
 use super::Call;
 use crate::operation::{EditReply, Operation};
 use crate::request::{Result, invalid};
 use crate::response::Response;
 use crate::snapshot_name::snapshot_name;
+use crate::url::single_slashes;
+use crate::xattrs::{parse_name, parse_value};
 
 const DIRECTORY_PERMISSION: u16 = 0o755;
 
@@ -36,7 +38,8 @@ pub(super) fn rename(call: Call<'_>) -> Result<Operation> {
         None if options.contains(&"OVERWRITE") => RenameMode::Overwrite,
         None => RenameMode::Exact,
     };
-    call.attempt(Change::Rename { destination: request.destination()?, mode })
+    let change = Change::Rename { destination: request.destination()?, mode };
+    if mode == RenameMode::Into { call.attempt_if_found(change) } else { call.attempt(change) }
 }
 
 pub(super) fn clone(call: Call<'_>) -> Result<Operation> {
@@ -52,12 +55,13 @@ pub(super) fn delete(call: Call<'_>) -> Result<Operation> {
 }
 
 pub(super) fn undelete(call: Call<'_>) -> Result<Operation> {
-    let (id, destination) = (call.request.id("id")?, call.request.owned("destination"));
+    let destination = call.request.text("destination").map(|_| call.request.destination());
+    let (id, destination) = (call.request.id("id")?, destination.transpose()?);
     call.attempt(Change::Undelete { id, destination })
 }
 
 pub(super) fn concat(call: Call<'_>) -> Result<Operation> {
-    let list = call.request.required("sources")?;
+    let list = single_slashes(call.request.required("sources")?);
     // Sources are absolute, so a comma that is not followed by a slash is part of a name.
     let mut sources: Vec<_> = list.split(",/").map(str::to_owned).collect();
     sources[1..].iter_mut().for_each(|source| source.insert(0, '/'));
@@ -72,7 +76,7 @@ pub(super) fn truncate(call: Call<'_>) -> Result<Operation> {
 
 pub(super) fn set_replication(call: Call<'_>) -> Result<Operation> {
     let replication = replication(&call)?;
-    call.attempt(Change::SetReplication { replication })
+    call.attempt_if_found(Change::SetReplication { replication })
 }
 
 pub(super) fn set_owner(call: Call<'_>) -> Result<Operation> {
@@ -112,6 +116,19 @@ pub(super) fn set_acl(
         AclEntry::parse(text, needs_bits).ok_or_else(|| invalid("aclspec", &why()))
     });
     call.change(Change::SetAcl(change(entries.collect::<Result<_>>()?)))
+}
+
+pub(super) fn set_xattr(call: Call<'_>) -> Result<Operation> {
+    call.request.required("flag")?;
+    let flags = call.request.keywords("flag", "XAttrSetFlag", &["CREATE", "REPLACE"])?;
+    let [create, replace] = ["CREATE", "REPLACE"].map(|flag| flags.contains(&flag));
+    let value = parse_value(call.request.text("xattr.value").unwrap_or_default())?.into();
+    change_xattr(call, XattrChange::Set { value, create, replace })
+}
+
+pub(super) fn change_xattr(call: Call<'_>, change: XattrChange) -> Result<Operation> {
+    let name = parse_name(&call.request.required("xattr.name")?)?;
+    call.change(Change::Xattr { name, change })
 }
 
 pub(super) fn create_snapshot(call: Call<'_>) -> Result<Operation> {

@@ -4,12 +4,13 @@ mod data;
 mod edits;
 mod queries;
 
-use quorate_namespace::{AclChange, Ask, CallId, Change, Edit, Query};
+use quorate_namespace::{AclChange, Ask, CallId, Change, Edit, Query, XattrChange};
 
 use crate::json::{json, reply};
 use crate::operation::{Context, EditReply, LocationsReply, Operation, QueryReply};
 use crate::request::{Request, Result, invalid};
 use crate::response::Response;
+use crate::url::single_slashes;
 
 /// An authenticated request.
 struct Call<'a> {
@@ -56,6 +57,10 @@ const ROUTES: &[(&str, &str, Handler)] = &[
     ("PUT", "REMOVEACLENTRIES", |call| edits::set_acl(call, AclChange::Remove, false)),
     ("PUT", "REMOVEDEFAULTACL", |call| call.change(Change::SetAcl(AclChange::RemoveDefault))),
     ("PUT", "REMOVEACL", |call| call.change(Change::SetAcl(AclChange::RemoveAll))),
+    ("GET", "GETXATTRS", queries::get_xattrs),
+    ("GET", "LISTXATTRS", queries::list_xattrs),
+    ("PUT", "SETXATTR", edits::set_xattr),
+    ("PUT", "REMOVEXATTR", |call| edits::change_xattr(call, XattrChange::Remove)),
     ("PUT", "ALLOWSNAPSHOT", |call| call.change(Change::AllowSnapshots { allowed: true })),
     ("PUT", "DISALLOWSNAPSHOT", |call| call.change(Change::AllowSnapshots { allowed: false })),
     ("PUT", "CREATESNAPSHOT", edits::create_snapshot),
@@ -70,6 +75,7 @@ const ROUTES: &[(&str, &str, Handler)] = &[
     ("DELETE", "EXPUNGE", |call| call.change(Change::Expunge)),
     ("GET", "GETHEALTH", |_| Ok(Operation::Health)),
     ("GET", "FSCK", |call| Ok(Operation::Fsck(call.query(Ask::Walk { after: String::new() })))),
+    ("GET", "CHECKREPLICA", queries::check_replica),
     ("PUT", "DRAIN", edits::drain),
 ];
 
@@ -82,6 +88,9 @@ impl Request<'_> {
     fn route(&self, context: Context<'_>) -> Result<Operation> {
         let path = self.path()?;
         self.check_user()?;
+        // HDFS refuses doubled slashes only in the path of a new file or directory.
+        let is_op = |name: &str| self.text("op").is_some_and(|op| op.eq_ignore_ascii_case(name));
+        let path = if is_op("CREATE") || is_op("MKDIRS") { path } else { single_slashes(path) };
         self.handler()?(Call { request: self, context, path })
     }
 
@@ -135,5 +144,10 @@ impl Call<'_> {
     /// An edit with a boolean reply.
     fn attempt(self, change: Change) -> Result<Operation> {
         Ok(Operation::Edit(self.edit(change)?, EditReply::Boolean))
+    }
+
+    /// An edit for which HDFS replies false if the path does not exist.
+    fn attempt_if_found(self, change: Change) -> Result<Operation> {
+        Ok(Operation::Edit(self.edit(change)?, EditReply::BooleanIfFound))
     }
 }

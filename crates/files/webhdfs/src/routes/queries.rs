@@ -1,5 +1,6 @@
 //! Parses the parameters of operations that read metadata.
 
+use quorate_contracts::NodeId;
 use quorate_namespace::{Ask, CreateOptions, parse_rwx};
 
 use super::Call;
@@ -7,6 +8,10 @@ use crate::json::{json, reply};
 use crate::operation::{LocationsReply, Operation, QueryReply};
 use crate::request::{Result, invalid};
 use crate::response::Response;
+use crate::xattrs::{XattrsReply, parse_name};
+
+/// The permission bit that allows reading.
+const READ: u8 = 4;
 
 pub(super) fn list(call: Call<'_>) -> Result<Operation> {
     Ok(Operation::List(call.query(Ask::List { after: String::new() })))
@@ -14,7 +19,31 @@ pub(super) fn list(call: Call<'_>) -> Result<Operation> {
 
 pub(super) fn list_batch(call: Call<'_>) -> Result<Operation> {
     let after = call.request.owned("startafter").unwrap_or_default();
-    call.ask(Ask::List { after }, QueryReply::Batch)
+    let caller = call.request.flag("totals", false)?.then(|| Box::new(call.context.caller.clone()));
+    call.ask(Ask::List { after }, caller.map_or(QueryReply::Batch, QueryReply::BatchWithTotals))
+}
+
+pub(super) fn get_xattrs(call: Call<'_>) -> Result<Operation> {
+    let encodings = call.request.keywords("encoding", "XAttrCodec", &["TEXT", "HEX", "BASE64"])?;
+    let encoding = Some(*encodings.first().ok_or_else(|| call.request.missing("encoding"))?);
+    let names: Vec<_> = call.request.texts("xattr.name").map(parse_name).collect::<Result<_>>()?;
+    let caller = call.context.caller.clone();
+    names.iter().try_for_each(|name| caller.check_xattr(name))?;
+    let reply = XattrsReply { caller, names, encoding };
+    call.ask(Ask::Access { bits: READ }, QueryReply::Xattrs(Box::new(reply)))
+}
+
+pub(super) fn list_xattrs(call: Call<'_>) -> Result<Operation> {
+    let reply =
+        XattrsReply { caller: call.context.caller.clone(), names: Vec::new(), encoding: None };
+    call.ask(Ask::Status, QueryReply::Xattrs(Box::new(reply)))
+}
+
+pub(super) fn check_replica(call: Call<'_>) -> Result<Operation> {
+    let node = NodeId(call.request.id("node")?.ok_or_else(|| call.request.missing("node"))?);
+    let (offset, file_id) =
+        (call.request.size("offset", 0)?.unwrap_or(0), call.request.id("fileid")?);
+    Ok(Operation::CheckReplica(call.query(Ask::Read { offset, length: 1, file_id }), node))
 }
 
 pub(super) fn check_access(call: Call<'_>) -> Result<Operation> {

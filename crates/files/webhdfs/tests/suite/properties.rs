@@ -108,3 +108,16 @@ fn checksums_equal_those_of_hdfs_at_the_boundaries_of_blocks() {
         assert_eq!(checksum, format!("0000020000000000{expected}00000000"), "{length}");
     }
 }
+
+#[test]
+fn extended_attributes_have_limits() {
+    for (bytes, fitting) in [(1, 32), (16_382, 1), (16_383, 0), (8_000, 4)] {
+        let (mut server, value) = (Server::default(), "v".repeat(bytes));
+        let mut set = |number| {
+            let target =
+                format!("/?op=SETXATTR&flag=CREATE&xattr.name=user.{number}&xattr.value={value}");
+            server.call("PUT", &target, b"").status
+        };
+        assert_eq!((10..50).take_while(|number| set(*number) == 200).count(), fitting, "{bytes}");
+    }
+}

@@ -185,6 +185,72 @@ fn a_chunk_is_readable_unless_the_same_block_is_corrupt_on_all_replicas() {
     assert_eq!(case.health().census.missing, 1);
 }
 
+/// A configuration in which the scrub finds nothing after its first pass.
+fn without_scrub() -> Config {
+    Config { scrub_pause: Duration::from_secs(3_600), ..quick_config() }
+}
+
+/// GFS-3
+#[test]
+fn deleted_and_truncated_chunk_files_are_noticed_without_a_read() {
+    use quorate_files::Volume;
+    let mut case = Case::with(&[1; 3], &without_scrub());
+    case.put("/a", 100_000);
+    case.wait(5_000);
+    let name = file_name(ChunkId(1));
+    case.site.host(NodeId(2)).volumes[0].remove(&name).unwrap();
+    case.site.host(NodeId(3)).volumes[0].create(&name).unwrap();
+    case.wait(3_000);
+    assert_eq!((case.total(|it| it.damaged_replicas), case.chunks_with(3)), (2, 1));
+    case.settle();
+}
+
+/// GFS-3
+#[test]
+fn a_check_reads_one_replica_and_starts_its_repair() {
+    let mut case = Case::with(&[1; 4], &without_scrub());
+    case.put("/a", 100_000);
+    case.wait(5_000);
+    let range = audit::committed(&case.site)[0];
+    let [intact, rotten, down] = audit::holders(&case.site, range)[..] else { panic!() };
+    case.rot(rotten.0, HEADER_BYTES + 99_999);
+    case.site.world.crash(down, true);
+    for (server, expected) in [
+        (intact, Ending::Read(noise(100_000).into())),
+        (rotten, Ending::Failed(Error::Unreadable(range.chunk))),
+        (down, Ending::Failed(Error::Interrupted)),
+    ] {
+        let mut check = Operation::new(100 + server.0, intact);
+        check.check(&mut case.site, range, server);
+        assert_eq!(case.drive(&mut [check], 10_000), [expected]);
+    }
+    case.site.world.restart(down);
+    case.settle();
+}
+
+/// GFS-6: the reader pauses for five times `collect_after`.
+#[test]
+fn a_slow_reader_finishes_a_file_that_was_replaced() {
+    let mut case = Case::new(3);
+    case.put("/a", 1_000_000);
+    let mut reader = Operation::new(100, NodeId(2));
+    reader.read(&mut case.site, "/a");
+    let next_news = |site: &mut Deployment| {
+        while site.news.is_empty() {
+            site.run_until(site.world.now() + Duration::from_secs(1)).unwrap();
+        }
+        site.news.remove(0).1
+    };
+    let slice = next_news(&mut case.site);
+    reader.receive(&mut case.site, slice);
+    let first_piece = next_news(&mut case.site);
+    case.put("/a", 0);
+    case.wait(10_000);
+    reader.receive(&mut case.site, first_piece);
+    assert!(case.drive(&mut [reader], 10_000) == [Ending::Read(noise(1_000_000).into())]);
+    case.settle();
+}
+
 /// GFS-4
 #[test]
 fn a_stalled_replica_holds_back_the_client_until_it_is_replaced() {

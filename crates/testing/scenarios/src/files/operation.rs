@@ -47,6 +47,19 @@ impl Operation {
         site.request(self.node, self.id, |ticket| Request::Query(ticket, query));
     }
 
+    /// Reads a range from one server's replica.
+    #[cfg(test)]
+    pub(super) fn check(
+        &mut self,
+        site: &mut Deployment,
+        range: quorate_namespace::Extent,
+        server: NodeId,
+    ) {
+        self.length = range.length.into();
+        self.begin_transfer(site);
+        self.input(site, |id| Input::Check(id, range, server));
+    }
+
     pub(super) fn write(&mut self, site: &mut Deployment, path: &str, change: Change, body: Bytes) {
         let (caller, path) = (Caller::superuser("u"), path.to_owned());
         self.edit = Some(Box::new(Edit { id: None, unix_ms: 0, caller, path, change }));

@@ -9,10 +9,10 @@ use std::os::unix::process::CommandExt;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use quorate_cli::terminal::harmless;
 use quorate_cli::failure::{Done, Failure, Kind, say, tell};
 use quorate_cli::nodes::Nodes;
 use quorate_cli::terminal::colours;
+use quorate_cli::terminal::harmless;
 use quorate_server::{GuestsConfig, ServicesStatus};
 use serde_json::{Value, json};
 

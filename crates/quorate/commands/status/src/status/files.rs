@@ -44,7 +44,7 @@ pub(super) fn remarks(rows: &[Row]) -> impl Iterator<Item = String> {
                 "has a failed disk for chunks: its log says which"
             }
             FilesStatus { full_disks: 1.., .. } => {
-                "has a full disk for chunks: delete files or add a disk"
+                "has a full disk for chunks: add a disk, or delete files and run `quorate fs trash --empty`"
             }
             _ => return None,
         };
