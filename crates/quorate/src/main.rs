@@ -150,7 +150,9 @@ fn main() -> ExitCode {
         Err(error) => {
             // The message may quote an argument, such as a file name that a wildcard matched.
             let mut words = std::env::args_os();
-            if error.use_stderr() && words.any(|word| word.to_string_lossy().contains(char::is_control)) {
+            if error.use_stderr()
+                && words.any(|word| word.to_string_lossy().contains(char::is_control))
+            {
                 quorate_cli::failure::say(error.to_string().trim_end());
             } else {
                 let _ = error.print();

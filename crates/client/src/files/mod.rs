@@ -19,6 +19,7 @@
 //! node. An [`Error`] indicates whether the change may have been applied. All paths must be
 //! absolute; use [`resolve`] to convert URIs and relative paths.
 
+mod attributes;
 mod error;
 mod glob;
 mod namespace;
@@ -39,6 +40,8 @@ pub use operations::Quota;
 pub use path::{join, parent, resolve};
 pub use reader::Reader;
 pub use records::{RECORD_BYTES_MAX, Record, RecordReader, RecordWriter};
-pub use replies::{Block, Chunkserver, Deleted, Fsck, Health, Problem, Status, Summary};
+pub use replies::{
+    Block, Chunkserver, Deleted, Fsck, Health, Problem, ReplicaState, Status, Summary,
+};
 pub use transport::{Files, Options};
 pub use writer::{APPEND_BYTES_MAX, Create, Writer};

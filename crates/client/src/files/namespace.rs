@@ -1,10 +1,12 @@
 //! Operations on the directory tree and on file attributes.
 
+use serde_json::Value;
+
 use super::error::{Error, Result};
 use super::path::join;
 use super::replies::{Block, Status, Summary};
 use super::request::Request;
-use super::transport::{Files, decode};
+use super::transport::{Files, decode, malformed};
 
 /// Options for a deletion.
 #[derive(Clone, Copy, Debug, Default)]
@@ -45,17 +47,46 @@ impl Files {
 
     /// Lists a directory, sorted by name. If the path is a file, returns only that file.
     pub fn list(&self, path: &str) -> Result<Vec<Status>> {
-        let mut entries: Vec<Status> = Vec::new();
+        self.list_pages(path, false, |status, _| status)
+    }
+
+    /// Like [`Files::list`], with the totals of each file and of each directory that the user may list.
+    pub fn list_with_totals(&self, path: &str) -> Result<Vec<(Status, Option<Summary>)>> {
+        self.list_pages(path, true, |status, totals| {
+            let Status { length, replication, .. } = status;
+            let space_consumed = length.saturating_mul(replication.into());
+            let of_file = Summary { files: 1, length, space_consumed, ..Summary::default() };
+            if status.is_directory { (status, totals) } else { (status, Some(of_file)) }
+        })
+    }
+
+    fn list_pages<T>(
+        &self,
+        path: &str,
+        totals: bool,
+        make: fn(Status, Option<Summary>) -> T,
+    ) -> Result<Vec<T>> {
+        let (mut entries, mut after) = (Vec::new(), None);
         loop {
-            let request = Request::new("GET", path, "LISTSTATUS_BATCH");
-            let request = request.with_some("startAfter", entries.last().map(Status::name));
-            let mut listing = self.query(request, "/DirectoryListing")?;
-            let batch = decode(&mut listing, "/partialListing/FileStatuses/FileStatus");
-            let batch: Vec<Status> = batch.map_err(Error::Unreachable)?;
-            let is_last = batch.is_empty() || listing["remainingEntries"] == 0;
-            let locate = |entry: Status| Status { path: join(path, &entry.path), ..entry };
-            entries.extend(batch.into_iter().map(locate));
-            if is_last {
+            let request =
+                Request::new("GET", path, "LISTSTATUS_BATCH").with_some("startAfter", after.take());
+            let mut listing: Value = self
+                .query(request.with_some("totals", totals.then_some(true)), "/DirectoryListing")?;
+            let batch =
+                listing.pointer_mut("/partialListing/FileStatuses/FileStatus").map(Value::take);
+            let Some(Value::Array(batch)) = batch else {
+                return Err(Error::Unreachable(malformed()));
+            };
+            for mut entry in batch {
+                let totals = entry
+                    .get("ContentSummary")
+                    .is_some()
+                    .then(|| decode(&mut entry, "/ContentSummary").ok());
+                let status: Status = decode(&mut entry, "").map_err(Error::Unreachable)?;
+                let located = join(path, after.insert(status.path.clone()).as_str());
+                entries.push(make(Status { path: located, ..status }, totals.flatten()));
+            }
+            if after.is_none() || listing["remainingEntries"] == 0 {
                 return Ok(entries);
             }
         }
@@ -101,6 +132,13 @@ impl Files {
     /// Creates a directory and any missing parents. Succeeds if the directory already exists.
     pub fn mkdirs(&self, path: &str) -> Result<()> {
         self.apply(Request::new("PUT", path, "MKDIRS"))
+    }
+
+    /// Like [`Files::mkdirs`], with these mode bits instead of `0o755`.
+    pub fn mkdirs_with(&self, path: &str, permission: u16) -> Result<()> {
+        self.apply(
+            Request::new("PUT", path, "MKDIRS").with("permission", format!("{permission:o}")),
+        )
     }
 
     /// Moves a file or tree to the path `to`, which must not exist.
@@ -163,7 +201,7 @@ impl Files {
 
     /// Sets the modification time, in milliseconds since the Unix epoch.
     pub fn set_modified(&self, path: &str, unix_ms: u64) -> Result<()> {
-        self.apply(Request::new("PUT", path, "SETTIMES").with("modificationtime", unix_ms))
+        self.set_times(path, unix_ms, None)
     }
 
     /// Applies a change that returns no value. WebHDFS reports some failures by replying `false`,

@@ -1,7 +1,7 @@
 //! Trash, snapshots, quotas and the state of the chunkservers.
 
 use super::error::{Error, Result};
-use super::replies::{Deleted, Fsck, Health};
+use super::replies::{Deleted, Fsck, Health, ReplicaState, Status};
 use super::request::Request;
 use super::transport::{Files, decode};
 
@@ -74,6 +74,12 @@ impl Files {
     /// Counts the replicas of each chunk in a directory tree. No chunk data is read.
     pub fn fsck(&self, path: &str) -> Result<Fsck> {
         self.query(Request::new("GET", path, "FSCK"), "/Fsck")
+    }
+
+    /// Verifies one node's replica of the chunk that holds a file's byte at `offset`.
+    pub fn check_replica(&self, file: &Status, offset: u64, node: u64) -> Result<ReplicaState> {
+        let request = Request::new("GET", &file.path, "CHECKREPLICA").with("fileid", file.id);
+        self.query(request.with("offset", offset).with("node", node), "/Replica/state")
     }
 
     /// Starts or cancels draining a node, which moves all of its replicas to other nodes.

@@ -37,6 +37,9 @@ pub struct Status {
     pub replication: u16,
     /// The maximum chunk size, in bytes.
     pub block_size: u64,
+    /// Whether [`Files::acl`](super::Files::acl) has entries.
+    #[serde(alias = "aclBit")]
+    pub has_acl: bool,
 }
 
 impl Status {
@@ -59,6 +62,23 @@ pub struct Block {
     pub hosts: Vec<String>,
     /// The member ids of the nodes that store the replicas.
     pub nodes: Vec<u64>,
+    /// The handle of the chunk that holds the range.
+    pub chunk: u64,
+}
+
+/// What reading a replica has found.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(rename_all = "lowercase")]
+#[non_exhaustive]
+pub enum ReplicaState {
+    /// Every byte matches its checksum.
+    Intact,
+    /// The replica is damaged or lost, and has been reported for repair.
+    Damaged,
+    /// The node is not meant to have a replica, for example because it has just been moved.
+    Absent,
+    /// The node did not deliver the replica in time.
+    Unreachable,
 }
 
 /// The usage totals and quotas of a directory tree.
@@ -113,6 +133,8 @@ pub struct Deleted {
 pub struct Health {
     /// The member id of the master that is currently the leader.
     pub leader: Option<u64>,
+    /// Whether a chunkserver has yet to report its chunks, so that the counts are incomplete.
+    pub loading: bool,
     /// The number of files.
     pub files: u64,
     /// The number of directories.

@@ -1,11 +1,12 @@
 //! The subcommands and flags of `quorate fs`.
 
+use std::ffi::OsString;
+
 use clap::{Args, Subcommand, value_parser};
 
 use super::mode::Mode;
 use super::text::{Limit, parse_limit, parse_size};
-use super::transfer::THREADS;
-use super::upload::Upload;
+use super::transfer::{THREADS, Upload};
 
 /// `quorate fs`
 #[derive(Args)]
@@ -19,6 +20,7 @@ Environment variables:
 
 Examples:
   quorate fs put photos /photos            run it again to resume an interrupted upload
+  quorate fs sync --delete photos /photos  copy what has changed since
   quorate fs cat '/logs/*.txt'
   ./service | quorate fs append /app.log   each line stays intact, even with concurrent writers
   quorate fs tail -f /app.log"
@@ -64,6 +66,10 @@ pub(super) enum Verb {
     /// Download files and directories. To resume an interrupted download, run the same command
     /// again
     Get(Copying),
+    /// Copy files and directories within the cluster. Copies share their chunks, and take no space
+    Cp(Copying),
+    /// Make a directory equal to another by copying only new and changed files
+    Sync(Syncing),
     /// List directory contents. Times are shown in UTC
     Ls {
         /// Directories or files
@@ -166,7 +172,17 @@ pub(super) enum Verb {
         #[command(flatten)]
         paths: Paths,
         /// Change permissions recursively
-        #[arg(short = 'R', long)]
+        #[arg(short = 'R', short_alias = 'r', long)]
+        recursive: bool,
+    },
+    /// Change owners and groups
+    Chown {
+        /// OWNER, OWNER:GROUP or :GROUP
+        owner: String,
+        #[command(flatten)]
+        paths: Paths,
+        /// Change owners recursively
+        #[arg(short = 'R', short_alias = 'r', long)]
         recursive: bool,
     },
     /// Create, list and delete copy-on-write snapshots. Each snapshot is readable at
@@ -196,7 +212,7 @@ pub(super) enum Verb {
         /// Path to check recursively
         #[arg(default_value = "/")]
         path: String,
-        /// Also read every file to verify checksums. Only one replica of each chunk is read
+        /// Also verify the checksums of every replica, and start the repair of damaged ones
         #[arg(long)]
         read: bool,
     },
@@ -258,11 +274,48 @@ pub(super) struct Route {
 
 #[derive(Args)]
 pub(super) struct Copying {
-    #[command(flatten)]
-    pub(super) route: Route,
+    /// Files or directories
+    #[arg(required = true)]
+    pub(super) sources: Vec<OsString>,
+    /// Destination path, or a directory to put the sources in
+    pub(super) destination: String,
+    /// Overwrite existing files. They keep their mode and owner
+    #[arg(short, long)]
+    pub(super) force: bool,
     /// Skip files that already exist at the destination
     #[arg(long, conflicts_with = "force")]
     pub(super) skip_existing: bool,
+    #[command(flatten)]
+    pub(super) flags: CopyFlags,
+}
+
+#[derive(Args)]
+pub(super) struct Syncing {
+    /// A local directory, or with --get a directory in the cluster
+    pub(super) source: String,
+    /// The directory that becomes its copy. A file has changed if its size or time differs
+    pub(super) destination: String,
+    /// Copy from the cluster to this machine. Implied by a source that starts with hdfs://
+    #[arg(long)]
+    pub(super) get: bool,
+    /// Delete what the source does not have. In the cluster, it goes to the trash
+    #[arg(long)]
+    pub(super) delete: bool,
+    /// Only list what would be copied and deleted
+    #[arg(short = 'n', long)]
+    pub(super) dry_run: bool,
+    #[command(flatten)]
+    pub(super) flags: CopyFlags,
+}
+
+#[derive(Args)]
+pub(super) struct CopyFlags {
+    /// Keep modes, times, extended attributes and ACLs, and owners and quotas where permitted
+    #[arg(short, short_alias = 'a', long)]
+    pub(super) preserve: bool,
+    /// Accepted for compatibility with cp. Directories are always copied recursively
+    #[arg(short = 'r', short_alias = 'R', long = "recursive")]
+    _recursive: bool,
     /// Number of files to transfer at once
     #[arg(long, value_name = "N", default_value_t = THREADS, value_parser = value_parser!(u8).range(1..))]
     pub(super) parallel: u8,
@@ -274,6 +327,8 @@ impl Verb {
         match self {
             Self::Put { .. } => "upload",
             Self::Get(_) => "download",
+            Self::Cp(_) => "copy",
+            Self::Sync(_) => "synchronize",
             Self::Ls { .. } | Self::Du { .. } | Self::Stat(_) => "list files",
             Self::Cat { .. } | Self::Tail { .. } => "read the file",
             Self::Append { .. } => "append",
@@ -283,6 +338,7 @@ impl Verb {
             Self::Trash { .. } => "access the trash",
             Self::Undelete { .. } => "restore from the trash",
             Self::Chmod { .. } => "change permissions",
+            Self::Chown { .. } => "change the owner",
             Self::Snapshot(_) => "manage snapshots",
             Self::Quota { .. } => "manage quotas",
             Self::Health { .. } | Self::Fsck { .. } => "check the file system",

@@ -85,7 +85,7 @@ fn after_refusal(exception: &str) -> &'static str {
             "`quorate fs ls` lists files, and `quorate fs trash` lists deleted ones"
         }
         "FileAlreadyExistsException" => {
-            "choose another name; put, get and mv overwrite files with --force"
+            "choose another name; put, get, cp and mv overwrite files with --force"
         }
         "PathIsNotEmptyDirectoryException" => {
             "`quorate fs rm -r` removes a directory with its contents"
@@ -94,6 +94,9 @@ fn after_refusal(exception: &str) -> &'static str {
         "SecurityException" => "set QUORATE_FILES_TOKEN to a token that the cluster accepts",
         "NSQuotaExceededException" | "DSQuotaExceededException" => {
             "remove files, or raise the limit with `quorate fs quota`"
+        }
+        "IllegalArgumentException" | "InvalidPathException" => {
+            "correct or rename what is named above; `quorate fs help` describes each command"
         }
         "IOException" => "`quorate fs health` shows the chunkservers and their disks",
         _ => "`quorate fs help` describes each command",

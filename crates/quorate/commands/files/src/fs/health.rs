@@ -1,39 +1,49 @@
-//! The administrative subcommands: `health`, `fsck` and `drain`.
+//! The subcommands about chunkservers: `health` and `drain`.
 
-use std::io;
-use std::sync::mpsc::channel;
 use std::time::Duration;
 
 use quorate_cli::failure::{Done, say};
-use quorate_cli::terminal::{Tone, bytes, colours, duration};
-use quorate_client::files::{Files, Health, Problem, Result, Status};
+use quorate_cli::terminal::{Tone, bytes, colours, duration, redraw};
+use quorate_client::files::{Files, Health, Result};
 use serde_json::json;
 
 use super::chunkservers;
-use super::progress::{Progress, redraw};
 use super::session::{Session, invalid};
-use super::streams::{open, pump};
-use super::text::{counted, printable};
-use super::transfer::THREADS;
+use super::text::counted;
 
 const POLL: Duration = Duration::from_millis(500);
+/// How often `health` asks again while chunkservers are still reporting their chunks.
+const LOADING_POLLS: u32 = 6;
 /// After this many polls without progress, `drain` prints a hint about the likely cause.
 const STALLED_POLLS: u32 = 30;
 
 pub(super) fn health(session: &Session, all: bool) -> Result<Done> {
-    let health = session.files.health()?;
+    let mut health = session.files.health()?;
+    for _ in 0..LOADING_POLLS {
+        if health.loading {
+            std::thread::sleep(POLL);
+            health = session.files.health()?;
+        }
+    }
     let mut lines = vec![chunkservers::describe(&health.servers, all), String::new()];
     let (files, chunks) = (counted(health.files, "file"), counted(health.chunks, "chunk"));
-    lines
-        .push(format!("{files} in {chunks}: {}", verdict(health.under_replicated, health.missing)));
+    let verdict = match health.loading {
+        true => Tone::Odd.paint("unknown until every chunkserver has reported", colours()),
+        false => verdict(health.under_replicated, health.missing),
+    };
+    lines.push(format!("{files} in {chunks}: {verdict}"));
     if health.repair_bytes_left > 0 {
         lines.push(format!("repair: {}", repair(&health)));
     }
     session.print(&json!(health), &lines.join("\n"));
-    Ok(if health.under_replicated + health.missing == 0 { Done::Yes } else { Done::No })
+    Ok(if health.under_replicated + health.missing == 0 && !health.loading {
+        Done::Yes
+    } else {
+        Done::No
+    })
 }
 
-fn verdict(under_replicated: u64, missing: u64) -> String {
+pub(super) fn verdict(under_replicated: u64, missing: u64) -> String {
     let lacking = format!("{under_replicated} under-replicated");
     match (under_replicated, missing) {
         (0, 0) => Tone::Good.paint("fully replicated", colours()),
@@ -52,50 +62,6 @@ fn repair(health: &Health) -> String {
         }
         None => format!("{left} to copy"),
     }
-}
-
-pub(super) fn fsck(session: &Session, path: &str, read: bool) -> Result<Done> {
-    let path = session.path(path)?;
-    let unreadable = if read { unreadable(&session.files, &path)? } else { Vec::new() };
-    let found = session.files.fsck(&path)?;
-    let mut lines = Vec::new();
-    for Problem { path, chunk, replicas, wanted, .. } in &found.problems {
-        lines
-            .push(printable(format!("{path}: chunk {chunk} has {replicas} of {wanted} replicas")));
-    }
-    lines.extend(
-        unreadable
-            .iter()
-            .map(|(path, cause)| printable(format!("{path}: cannot be read: {cause}"))),
-    );
-    let (files, chunks) = (counted(found.files, "file"), counted(found.chunks, "chunk"));
-    let verdict = verdict(found.under_replicated, found.missing);
-    lines.push(format!("{files}, {} in {chunks}: {verdict}", bytes(found.bytes)));
-    let mut json = json!(found);
-    json["unreadable"] = unreadable.iter().map(|(path, _)| path.as_str()).collect();
-    session.print(&json, &lines.join("\n"));
-    let is_sound = found.under_replicated + found.missing == 0 && unreadable.is_empty();
-    Ok(if is_sound { Done::Yes } else { Done::No })
-}
-
-/// Reads every file in a directory tree, and returns the path and error of each file that could not
-/// be read.
-fn unreadable(files: &Files, path: &str) -> Result<Vec<(String, String)>> {
-    let entries: Vec<Status> = files.walk(files.status(path)?).collect::<Result<_>>()?;
-    let entries: Vec<&Status> = entries.iter().filter(|entry| entry.length > 0).collect();
-    let (sender, failures) = channel();
-    Progress::run(&entries, THREADS, &|index, progress| {
-        let read = |mut reader| Ok(pump(&mut reader, &mut io::sink(), progress)?);
-        if let Err(error) = open(files, entries[index], 0).and_then(read)
-            && !error.is_not_found()
-        {
-            let _ = sender.send((entries[index].path.clone(), error.to_string()));
-        }
-        Ok(())
-    })?;
-    let mut failures: Vec<_> = failures.try_iter().collect();
-    failures.sort();
-    Ok(failures)
 }
 
 pub(super) fn drain(session: &Session, node: u64, cancel: bool, wait: bool) -> Result<()> {

@@ -11,10 +11,14 @@ use super::text::{minute, printable, second};
 
 pub(super) fn ls(session: &Session, paths: &[String], recursive: bool) -> Result<()> {
     let mut entries = Vec::new();
-    for top in session.existing(paths)? {
-        entries.extend(session.contents(top, recursive)?);
+    for top in session.available(paths)? {
+        entries.extend(
+            session.problems.value(session.contents(top, recursive))?.into_iter().flatten(),
+        );
     }
-    print_entries(session, &entries);
+    if !entries.is_empty() || session.problems.count() == 0 {
+        print_entries(session, &entries);
+    }
     Ok(())
 }
 
@@ -26,7 +30,7 @@ pub(super) fn print_entries(session: &Session, entries: &[Status]) {
         Table::new([left("mode"), left("owner"), right("size"), left("modified"), left("path")]);
     for entry in entries {
         let size = if entry.is_directory { "-".to_owned() } else { bytes(entry.length) };
-        let (owner, path) = (printable(&entry.owner), printable(&entry.path));
+        let (owner, path) = (entry.owner.clone(), entry.path.clone());
         table.row([letters(entry), owner, size, minute(entry.modified_ms), path].map(Cell::from));
     }
     if !entries.is_empty() {
@@ -38,19 +42,20 @@ pub(super) fn du(session: &Session, paths: &[String], summarize: bool) -> Result
     let mut table =
         Table::new([right("size"), right("with replicas"), right("files"), left("path")]);
     let mut rows = Vec::new();
-    for top in session.existing(paths)? {
-        for Status { path, .. } in
-            if summarize { vec![top] } else { session.contents(top, false)? }
+    for top in session.available(paths)? {
+        for (Status { path, .. }, sum) in
+            session.problems.value(session.totals(top, summarize))?.into_iter().flatten()
         {
-            let sum = session.files.summary(&path)?;
             let [size, space] = [sum.length, sum.space_consumed].map(bytes);
-            table.row([size, space, sum.files.to_string(), printable(&path)].map(Cell::from));
+            table.row([size, space, sum.files.to_string(), path.clone()].map(Cell::from));
             let mut row = json!(sum);
             row["path"] = path.into();
             rows.push(row);
         }
     }
-    session.print(&rows.into(), &table.text(colours()));
+    if !rows.is_empty() || session.problems.count() == 0 {
+        session.print(&rows.into(), &table.text(colours()));
+    }
     Ok(())
 }
 
@@ -93,7 +98,7 @@ pub(super) fn trash(session: &Session, path: &str) -> Result<()> {
         Table::new([right("id"), right("size"), left("deleted"), left("kept until"), left("path")]);
     for entry in &entries {
         let [deleted, expires] = [entry.deleted_ms, entry.expires_ms].map(minute);
-        let path = printable(&entry.path) + if entry.is_directory { "/" } else { "" };
+        let path = entry.path.clone() + if entry.is_directory { "/" } else { "" };
         table.row(
             [entry.id.to_string(), bytes(entry.length), deleted, expires, path].map(Cell::from),
         );

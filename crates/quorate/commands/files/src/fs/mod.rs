@@ -4,31 +4,50 @@
 mod arguments;
 mod chunkservers;
 mod connection;
-mod download;
+mod copying;
+mod fsck;
 mod health;
 mod listing;
 pub(crate) mod mode;
+mod problems;
 pub(crate) mod progress;
 pub(crate) mod session;
 pub(crate) mod streams;
 pub(crate) mod text;
 pub(crate) mod transfer;
-mod upload;
 mod verbs;
 
 pub use arguments::Fs;
 pub(crate) use connection::{client, failure};
-pub(crate) use download::Download;
-pub(crate) use upload::Upload;
 
-use quorate_cli::failure::{Done, Failure};
+use problems::reworded;
+use quorate_cli::failure::{Done, Failure, say};
+use quorate_cli::terminal::printable;
 
 impl Fs {
     /// Runs the command.
     pub fn run(self) -> Result<Done, Failure> {
         let files = client(&self.servers, self.tls, Some(self.timeout))?;
         let what = self.verb.action();
-        match verbs::run(&session::Session { files, json: self.json }, self.verb) {
+        let session = session::Session::new(files, self.json);
+        let done = verbs::run(&session, self.verb);
+        let problems = session.problems.take();
+        let count = problems.len();
+        // A single problem is the cause of the failure. Several get a line each.
+        if count > 1 || done.is_err() {
+            problems
+                .iter()
+                .for_each(|problem| say(&format!("quorate: {}", printable(problem.to_string()))));
+        }
+        let summary = |own| {
+            if count > 1 {
+                format!("the {count} entries above were left out or are incomplete")
+            } else {
+                own
+            }
+        };
+        let first = problems.into_iter().next().map(|first| reworded(first, summary));
+        match done.and_then(|done| first.map_or(Ok(done), Err)) {
             Err(error) if streams::is_broken_pipe(&error) => Ok(Done::Yes),
             done => done.map_err(|error| failure(what, &error)),
         }

@@ -36,7 +36,6 @@ impl Progress {
             while let Some(index) = Some(next.fetch_add(1, Relaxed)).filter(|&at| at < files.len())
             {
                 work(index, &progress).inspect_err(|_| next.store(files.len(), Relaxed))?;
-                progress.files.fetch_add(1, Relaxed);
             }
             Ok(())
         };
@@ -58,6 +57,10 @@ impl Progress {
             }
         });
         outcome.map(|()| progress)
+    }
+
+    pub(super) fn count_file(&self) {
+        self.files.fetch_add(1, Relaxed);
     }
 
     pub(super) fn advance(&self, count: usize) {

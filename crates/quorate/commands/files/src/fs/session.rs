@@ -4,16 +4,23 @@
 use std::io;
 
 use quorate_cli::failure::tell;
-use quorate_client::files::{Delete, Error, Files, Result, Status, join, resolve};
+use quorate_client::files::{Delete, Error, Files, Result, Status, Summary, join, resolve};
 use serde_json::Value;
+
+use super::problems::Problems;
 
 /// The state of one invocation of a file command.
 pub(crate) struct Session {
     pub(crate) files: Files,
     pub(crate) json: bool,
+    pub(crate) problems: Problems,
 }
 
 impl Session {
+    pub(crate) fn new(files: Files, json: bool) -> Self {
+        Self { files, json, problems: Problems::default() }
+    }
+
     /// Converts an argument to an absolute path. An empty argument is rejected rather than treated
     /// as the home directory, because it probably comes from an unset shell variable.
     pub(crate) fn path(&self, argument: &str) -> Result<String> {
@@ -56,14 +63,41 @@ impl Session {
         Ok(all)
     }
 
-    /// Visits `top` and, if `recursive` is set, everything below it.
+    /// Like [`existing`](Self::existing), but an argument without a match is only a problem.
+    pub(crate) fn available(&self, arguments: &[String]) -> Result<Vec<Status>> {
+        let mut all = Vec::new();
+        for argument in arguments {
+            all.extend(
+                self.problems
+                    .value(self.existing(std::slice::from_ref(argument)))?
+                    .into_iter()
+                    .flatten(),
+            );
+        }
+        Ok(all)
+    }
+
+    /// Returns the totals of `top`, or of each entry in it. A listing has most of them already.
+    pub(crate) fn totals(&self, top: Status, summarize: bool) -> Result<Vec<(Status, Summary)>> {
+        let is_single = summarize || !top.is_directory;
+        let entries =
+            if is_single { vec![(top, None)] } else { self.files.list_with_totals(&top.path)? };
+        let complete = |(entry, known): (Status, Option<Summary>)| {
+            let summary = known.map_or_else(|| self.files.summary(&entry.path), Ok);
+            self.problems.value(summary.map(|summary| (entry, summary))).transpose()
+        };
+        entries.into_iter().filter_map(complete).collect()
+    }
+
+    /// Visits `top` and, if `recursive` is set, everything below it. An entry that fails is a problem.
     pub(crate) fn visit(
         &self,
         top: Status,
         recursive: bool,
         act: &mut dyn FnMut(Status) -> Result<()>,
     ) -> Result<()> {
-        if recursive { self.files.walk(top).try_for_each(|entry| act(entry?)) } else { act(top) }
+        let mut entries = self.files.walk(top).take(if recursive { usize::MAX } else { 1 });
+        entries.try_for_each(|entry| self.problems.tolerate(entry.and_then(&mut *act)))
     }
 
     /// Returns the entries of `top` if it is a directory, or `top` itself if it is a file.
@@ -71,7 +105,10 @@ impl Session {
         match (top.is_directory, recursive) {
             (false, _) => Ok(vec![top]),
             (true, false) => self.files.list(&top.path),
-            (true, true) => self.files.walk(top).skip(1).collect(),
+            (true, true) => {
+                let below = self.files.walk(top).skip(1);
+                below.filter_map(|entry| self.problems.value(entry).transpose()).collect()
+            }
         }
     }
 

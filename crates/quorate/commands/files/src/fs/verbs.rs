@@ -1,31 +1,26 @@
 //! Runs the subcommands of `quorate fs`. Most subcommands that modify files print nothing by
 //! default. With `--json`, they print the paths that changed.
 
-use std::time::Instant;
-
 use quorate_cli::failure::Done;
-use quorate_cli::terminal::bytes;
-use quorate_client::files::{Delete, Quota, Result, join};
+use quorate_client::files::{Delete, Files, Quota, Result, Status, join};
 use serde_json::json;
 
-use super::arguments::{Copying, Route, Snapshot, Verb};
-use super::download::Download;
-use super::mode::Mode;
-use super::progress::Progress;
-use super::session::Session;
-use super::text::{Limit, counted};
-use super::transfer::{Existing, Transfer};
-use super::upload::Upload;
-use super::{health, listing, streams};
+use super::arguments::{Route, Snapshot, Verb};
+use super::session::{Session, invalid};
+use super::text::Limit;
+use super::transfer::Upload;
+use super::{copying, fsck, health, listing, streams};
 
 pub(super) fn run(session: &Session, verb: Verb) -> Result<Done> {
     match verb {
-        Verb::Put { copy, replication, part_size } => put(
+        Verb::Put { copy, replication, part_size } => copying::put(
             session,
             &Upload { files: &session.files, replication, part_bytes: part_size },
             &copy,
         ),
-        Verb::Get(copy) => get(session, &copy),
+        Verb::Get(copy) => copying::get(session, &copy),
+        Verb::Cp(copy) => copying::cp(session, &copy),
+        Verb::Sync(sync) => copying::sync(session, &sync),
         Verb::Ls { paths, recursive } => listing::ls(session, &paths, recursive),
         Verb::Cat { paths, records } => cat(session, &paths.list, records),
         Verb::Tail { path, lines, follow } => tail(session, &path, lines, follow),
@@ -39,68 +34,41 @@ pub(super) fn run(session: &Session, verb: Verb) -> Result<Done> {
         Verb::Undelete { path, id, to } => undelete(session, &path, id, to),
         Verb::Du { paths, summarize } => listing::du(session, &paths, summarize),
         Verb::Stat(paths) => listing::stat(session, &paths.list),
-        Verb::Chmod { mode, paths, recursive } => chmod(session, &mode, &paths.list, recursive),
+        Verb::Chmod { mode, paths, recursive } => {
+            change_all(session, &paths.list, recursive, &|entry| {
+                session.files.set_permission(&entry.path, mode.applied_to(entry))
+            })
+        }
+        Verb::Chown { owner, paths, recursive } => chown(session, &owner, &paths.list, recursive),
         Verb::Snapshot(verb) => snapshot(session, verb),
         Verb::Quota { path, names, space } => quota(session, &path, names, space),
         Verb::Health { all } => return health::health(session, all),
-        Verb::Fsck { path, read } => return health::fsck(session, &path, read),
+        Verb::Fsck { path, read } => return fsck::fsck(session, &path, read),
         Verb::Drain { node, cancel, no_wait } => health::drain(session, node, cancel, !no_wait),
     }?;
     Ok(Done::Yes)
 }
 
-fn put(session: &Session, upload: &Upload<'_>, copy: &Copying) -> Result<()> {
-    let Route { sources, destination, force } = &copy.route;
-    let (to, started) = (session.path(destination)?, Instant::now());
-    let progress = if sources == &["-"] {
-        upload.stdin(&to, *force)?
-    } else {
-        let transfer =
-            Transfer { direction: upload, existing: existing(copy), threads: copy.parallel };
-        transfer.run(Upload::sources(sources)?, &to, destination)?
-    };
-    report_transfer(session, progress, started);
-    Ok(())
-}
-
-fn get(session: &Session, copy: &Copying) -> Result<()> {
-    let (sources, started) = (session.existing(&copy.route.sources)?, Instant::now());
-    let (download, to) = (Download(&session.files), &copy.route.destination);
-    report_transfer(session, download.run(sources, to, existing(copy), copy.parallel)?, started);
-    Ok(())
-}
-
-fn existing(copy: &Copying) -> Existing {
-    match (copy.route.force, copy.skip_existing) {
-        (true, _) => Existing::Overwrite,
-        (_, true) => Existing::Skip,
-        _ => Existing::Refuse,
-    }
-}
-
-fn report_transfer(session: &Session, progress: Progress, started: Instant) {
-    let counts = [progress.files, progress.moved, progress.skipped];
-    let [files, moved, skipped] = counts.map(|count| count.into_inner());
-    let seconds = started.elapsed().as_secs_f64();
-    let (count, rate) = (counted(files, "file"), bytes((moved as f64 / seconds) as u64));
-    let mut text = format!("{count}, {} in {seconds:.2} s ({rate}/s)", bytes(moved));
-    if skipped > 0 {
-        text += &format!("; {} were there already", bytes(skipped));
-    }
-    let json =
-        json!({"files": files, "bytes": moved, "skipped_bytes": skipped, "seconds": seconds});
-    session.print(&json, &text);
-}
-
 fn report_changed(session: &Session, paths: &[String]) {
-    session.print(&json!({ "changed": paths }), "");
+    if !paths.is_empty() || session.problems.count() == 0 {
+        session.print(&json!({ "changed": paths }), "");
+    }
+}
+
+/// Makes each change, and reports the paths of those that succeed.
+fn change_each(session: &Session, changes: impl Iterator<Item = Result<String>>) -> Result<()> {
+    let changed = changes.filter_map(|change| session.problems.value(change).transpose());
+    report_changed(session, &changed.collect::<Result<Vec<_>>>()?);
+    Ok(())
 }
 
 fn cat(session: &Session, paths: &[String], records: bool) -> Result<()> {
-    session.existing(paths)?.iter().try_for_each(|file| match records {
+    let print = |file| match records {
         true => streams::print_records(&session.files, file),
         false => streams::print(&mut streams::open(&session.files, file, 0)?).map(drop),
-    })
+    };
+    let files = session.available(paths)?;
+    files.iter().try_for_each(|file| session.problems.tolerate(print(file)))
 }
 
 fn tail(session: &Session, path: &str, lines: usize, follow: bool) -> Result<()> {
@@ -122,22 +90,16 @@ fn append(session: &Session, path: &str, from: Option<String>, records: bool) ->
 
 fn mkdir(session: &Session, paths: &[String]) -> Result<()> {
     let paths: Vec<String> = paths.iter().map(|path| session.path(path)).collect::<Result<_>>()?;
-    paths.iter().try_for_each(|path| session.files.mkdirs(path))?;
-    report_changed(session, &paths);
-    Ok(())
+    change_each(session, paths.into_iter().map(|path| session.files.mkdirs(&path).map(|()| path)))
 }
 
 fn mv(session: &Session, route: &Route) -> Result<()> {
-    let mut changed = Vec::new();
-    for (source, to) in session.targets(&route.sources, &route.destination)? {
-        match route.force {
-            true => session.files.replace(&source.path, &to)?,
-            false => session.files.rename(&source.path, &to)?,
-        }
-        changed.push(to);
-    }
-    report_changed(session, &changed);
-    Ok(())
+    let rename = if route.force { Files::replace } else { Files::rename };
+    let pairs = session.targets(&route.sources, &route.destination)?.into_iter();
+    change_each(
+        session,
+        pairs.map(|(source, to)| rename(&session.files, &source.path, &to).map(|()| to)),
+    )
 }
 
 fn rm(session: &Session, paths: &[String], force: bool, how: Delete) -> Result<()> {
@@ -145,12 +107,12 @@ fn rm(session: &Session, paths: &[String], force: bool, how: Delete) -> Result<(
         true => {
             paths.iter().map(|path| session.matches(path)).collect::<Result<Vec<_>>>()?.concat()
         }
-        false => session.existing(paths)?,
+        false => session.available(paths)?,
     };
-    let paths: Vec<String> = found.into_iter().map(|entry| entry.path).collect();
-    paths.iter().try_for_each(|path| session.remove(path, how))?;
-    report_changed(session, &paths);
-    Ok(())
+    change_each(
+        session,
+        found.into_iter().map(|it| session.remove(&it.path, how).map(|()| it.path)),
+    )
 }
 
 fn trash(session: &Session, path: &str, empty: bool) -> Result<()> {
@@ -168,11 +130,25 @@ fn undelete(session: &Session, path: &str, id: Option<u64>, to: Option<String>) 
     Ok(())
 }
 
-fn chmod(session: &Session, mode: &Mode, paths: &[String], recursive: bool) -> Result<()> {
+fn chown(session: &Session, names: &str, paths: &[String], recursive: bool) -> Result<()> {
+    let (owner, group) = names.split_once(':').unwrap_or((names, ""));
+    let [owner, group] = [owner, group].map(|name| Some(name).filter(|name| !name.is_empty()));
+    owner.or(group).ok_or_else(|| invalid(names, "Names neither an owner nor a group"))?;
+    change_all(session, paths, recursive, &|entry| {
+        session.files.set_owner(&entry.path, owner, group)
+    })
+}
+
+fn change_all(
+    session: &Session,
+    paths: &[String],
+    recursive: bool,
+    change: &dyn Fn(&Status) -> Result<()>,
+) -> Result<()> {
     let mut changed = Vec::new();
-    for top in session.existing(paths)? {
+    for top in session.available(paths)? {
         session.visit(top, recursive, &mut |entry| {
-            session.files.set_permission(&entry.path, mode.applied_to(&entry))?;
+            change(&entry)?;
             changed.push(entry.path);
             Ok(())
         })?;

@@ -92,7 +92,9 @@ impl Call {
 
     /// Runs the command and returns its exit code.
     pub(super) fn run(&self, command: fn(&Self) -> Result<()>) -> u8 {
-        match command(self) {
+        let done = command(self);
+        self.session.problems.take().iter().for_each(|problem| self.report(problem));
+        match done {
             Err(error) if !is_broken_pipe(&error) => self.report(&error),
             _ => {}
         }

@@ -66,8 +66,7 @@ pub(super) fn du(call: &Call) -> Result<()> {
     let summarize = call.has("-s") || call.name == "dus";
     call.each(call.operands(), &|top, operand| {
         let mut rows = Vec::new();
-        for entry in if summarize { vec![top] } else { call.session.contents(top, false)? } {
-            let sum = call.files().summary(&entry.path)?;
+        for (entry, sum) in call.session.totals(top, summarize)? {
             rows.push([
                 size(call, sum.length),
                 size(call, sum.space_consumed),

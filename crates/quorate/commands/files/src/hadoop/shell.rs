@@ -14,8 +14,8 @@ const BAD_USAGE: u8 = 255;
 
 type Command = (&'static str, &'static str, fn(&Call) -> Result<()>);
 
-const PUT: &str = "[-f] [-d] [-t=threads] <localsrc>... [<dst>]";
-const GET: &str = "[-f] [-ignoreCrc] [-t=threads] <src>... [<localdst>]";
+const PUT: &str = "[-f] [-p] [-d] [-t=threads] <localsrc>... [<dst>]";
+const GET: &str = "[-f] [-p] [-ignoreCrc] [-t=threads] <src>... [<localdst>]";
 
 /// The supported commands. The parser derives each command's flags and number of operands from its
 /// usage string.
@@ -30,7 +30,7 @@ const COMMANDS: &[Command] = &[
     ("copyFromLocal", PUT, transfer::put),
     ("copyToLocal", GET, transfer::get),
     ("count", "[-q] [-h] [-v] <path>...", listing::count),
-    ("cp", "[-f] [-d] <src>... <dst>", transfer::cp),
+    ("cp", "[-f] [-p] [-d] <src>... <dst>", transfer::cp),
     ("createSnapshot", "<snapshotDir> [<snapshotName>]", changing::create_snapshot),
     ("deleteSnapshot", "<snapshotDir> <snapshotName>", changing::delete_snapshot),
     ("df", "[-h] [<path>...]", listing::df),
@@ -83,7 +83,7 @@ pub(super) fn run(arguments: &[String]) -> u8 {
         }
     };
     match crate::fs::client(&servers, false, None) {
-        Ok(files) => Call::new(name, words, Session { files, json: false }).run(run),
+        Ok(files) => Call::new(name, words, Session::new(files, false)).run(run),
         Err(failure) => {
             say(&format!("{name}: {failure}"));
             1

@@ -4,14 +4,13 @@ use std::fs::{self, File};
 use std::io::{self, BufWriter, Write};
 use std::num::NonZeroU8;
 
-use quorate_client::files::{Delete, Result, Status, join};
+use quorate_client::files::{Result, Status};
 use quorate_mapreduce::compression::decompress;
 
 use super::call::Call;
-use crate::fs::session::{at, exists, invalid};
+use crate::fs::session::at;
 use crate::fs::streams::{self, open, print};
-use crate::fs::transfer::{Existing, THREADS, Transfer, staging_path};
-use crate::fs::{Download, Upload};
+use crate::fs::transfer::{self, Cloning, Download, Existing, Options, THREADS, Transfer, Upload};
 
 /// The number of bytes that `head` and `tail` print.
 const EXCERPT_BYTES: u64 = 1024;
@@ -23,24 +22,31 @@ pub(super) fn put(call: &Call) -> Result<()> {
     if sources == ["-"] {
         return upload.stdin(&to, call.has("-f")).map(drop);
     }
-    let transfer =
-        Transfer { direction: &upload, existing: existing(call), threads: threads(call)? };
-    transfer.run(local_sources(sources)?, &to, destination).map(drop)
+    let options = Options { plain_modes: true, ..options(call)? };
+    Transfer::new(&upload, options, &call.session.problems)
+        .run(local_sources(call, sources)?, &to, destination)
+        .map(drop)
 }
 
 pub(super) fn move_from_local(call: &Call) -> Result<()> {
-    let sources = local_sources(call.route().0)?;
     put(call)?;
-    sources.iter().try_for_each(|Status { path, is_directory, .. }| {
-        if *is_directory { fs::remove_dir_all(path) } else { fs::remove_file(path) }
-            .map_err(at(path))
-    })
+    // Nothing is deleted unless everything was copied.
+    if call.session.problems.count() > 0 || call.route().0 == ["-"] {
+        return Ok(());
+    }
+    local_sources(call, call.route().0)?.iter().try_for_each(
+        |Status { path, is_directory, .. }| {
+            if *is_directory { fs::remove_dir_all(path) } else { fs::remove_file(path) }
+                .map_err(at(path))
+        },
+    )
 }
 
 pub(super) fn get(call: &Call) -> Result<()> {
     let (sources, to) = call.route();
-    let sources = call.session.existing(sources)?;
-    Download(call.files()).run(sources, local(to), existing(call), threads(call)?).map(drop)
+    let (sources, download) = (call.session.available(sources)?, Download(call.files()));
+    let transfer = Transfer::new(&download, options(call)?, &call.session.problems);
+    transfer.run(sources, &transfer::absolute(local(to))?, local(to)).map(drop)
 }
 
 pub(super) fn merge(call: &Call) -> Result<()> {
@@ -55,7 +61,8 @@ pub(super) fn merge(call: &Call) -> Result<()> {
             io::copy(&mut open(call.files(), part, 0)?, &mut merged)?;
             merged.write_all(if call.has("-nl") { b"\n" } else { b"" })?;
         }
-        merged.flush()
+        merged.flush()?;
+        if merged.get_ref().metadata()?.is_file() { merged.get_ref().sync_all() } else { Ok(()) }
     };
     write().map_err(at(to))
 }
@@ -95,49 +102,24 @@ pub(super) fn tail(call: &Call) -> Result<()> {
     })
 }
 
-/// Copies files within the cluster. No data is transferred, because a copy shares its chunks with
-/// the original.
 pub(super) fn cp(call: &Call) -> Result<()> {
     let (sources, to) = call.route();
-    for (top, target) in call.session.targets(sources, to)? {
-        if format!("{target}/").starts_with(&format!("{}/", top.path.trim_end_matches('/'))) {
-            return Err(invalid(&top.path, "Cannot be copied into itself"));
-        }
-        let prefix = top.path.len();
-        call.session.visit(top, true, &mut |entry| {
-            let to = join(&target, entry.path[prefix..].trim_start_matches('/'));
-            call.tolerate(copy_entry(call, &entry, &to))
-        })?;
-    }
-    Ok(())
-}
-
-fn copy_entry(call: &Call, entry: &Status, to: &str) -> Result<()> {
-    let files = call.files();
-    match if entry.is_directory { files.mkdirs(to) } else { files.copy(&entry.path, to) } {
-        Err(error) if error.is_already_exists() && call.has("-f") && !entry.is_directory => {
-            let staged = staging_path(to);
-            files.delete(&staged, Delete::FOR_GOOD)?;
-            files.copy(&entry.path, &staged)?;
-            files.replace(&staged, to)
-        }
-        Err(error) if error.is_already_exists() => Err(exists(to)),
-        copied => copied,
-    }
+    let (pairs, cloning) = (call.session.targets(sources, to)?, Cloning(call.files()));
+    Cloning::check(&pairs)?;
+    Transfer::new(&cloning, options(call)?, &call.session.problems).run_exactly(pairs).map(drop)
 }
 
 fn local(operand: &str) -> &str {
     operand.strip_prefix("file://").unwrap_or(operand)
 }
 
-fn local_sources(operands: &[String]) -> Result<Vec<Status>> {
-    Upload::sources(&operands.iter().map(|operand| local(operand).to_owned()).collect::<Vec<_>>())
+fn local_sources(call: &Call, operands: &[String]) -> Result<Vec<Status>> {
+    let paths: Vec<&str> = operands.iter().map(|operand| local(operand)).collect();
+    transfer::local_sources(&paths, &call.session.problems)
 }
 
-fn existing(call: &Call) -> Existing {
-    if call.has("-f") { Existing::Overwrite } else { Existing::Refuse }
-}
-
-fn threads(call: &Call) -> Result<u8> {
-    Ok(call.option("-t")?.map_or(THREADS, NonZeroU8::get))
+fn options(call: &Call) -> Result<Options> {
+    let existing = if call.has("-f") { Existing::Overwrite } else { Existing::Refuse };
+    let threads = call.option("-t")?.map_or(THREADS, NonZeroU8::get);
+    Ok(Options { existing, threads, preserve: call.has("-p"), ..Options::default() })
 }

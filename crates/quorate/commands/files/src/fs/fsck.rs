@@ -1,0 +1,165 @@
+//! `quorate fs fsck`: compares the replicas that the masters know of with those that are wanted,
+//! and with `--read` verifies each of them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::sync::Mutex;
+
+use quorate_cli::failure::Done;
+use quorate_cli::terminal::{Tone, bytes, colours, printable};
+use quorate_client::files::{Problem, ReplicaState, Result, Status};
+use serde_json::json;
+
+use super::health::verdict;
+use super::problems::is_fatal;
+use super::progress::Progress;
+use super::session::Session;
+use super::streams::{open, pump};
+use super::text::counted;
+
+/// How many replicas are read at once. Each must be read within the client's timeout.
+const THREADS: u8 = 4;
+
+/// What reading the replicas has found.
+#[derive(Default)]
+struct Findings {
+    /// The state of each replica that was read, by chunk and node.
+    replicas: BTreeMap<(u64, u64), Option<ReplicaState>>,
+    /// The files that use each chunk.
+    users: BTreeMap<u64, BTreeSet<String>>,
+    /// The cause for each file that cannot be read.
+    unreadable: BTreeMap<String, String>,
+}
+
+pub(super) fn fsck(session: &Session, path: &str, read: bool) -> Result<Done> {
+    let path = session.path(path)?;
+    let findings = if read { read_replicas(session, &path)? } else { Findings::default() };
+    let (found, faults) = (session.files.fsck(&path)?, findings.faults());
+    let mut lines = Vec::new();
+    for Problem { path, chunk, replicas, wanted, .. } in &found.problems {
+        lines.push(format!("{path}: chunk {chunk} has {replicas} of {wanted} replicas"));
+    }
+    for (path, chunk, node, state) in &faults {
+        lines.push(format!("{path}: the replica of chunk {chunk} on n{node} is {state}"));
+    }
+    lines.extend(
+        findings.unreadable.iter().map(|(path, cause)| format!("{path}: cannot be read: {cause}")),
+    );
+    let mut lines: Vec<String> = lines.iter().map(printable).collect();
+    let (files, chunks) = (counted(found.files, "file"), counted(found.chunks, "chunk"));
+    let verdict = findings.verdict().unwrap_or(verdict(found.under_replicated, found.missing));
+    lines.push(format!("{files}, {} in {chunks}: {verdict}", bytes(found.bytes)));
+    let mut json = json!(found);
+    json["unreadable"] = findings.unreadable.keys().cloned().collect();
+    let fault = |(path, chunk, node, state): &(_, _, _, _)| json!({"path": path, "chunk": chunk, "node": node, "state": state});
+    json["bad_replicas"] = faults.iter().map(fault).collect();
+    session.print(&json, &lines.join("\n"));
+    let is_sound = found.under_replicated + found.missing == 0 && findings.verdict().is_none();
+    Ok(if is_sound { Done::Yes } else { Done::No })
+}
+
+impl Findings {
+    /// The path, chunk, node and state of each replica that is not known to be intact.
+    fn faults(&self) -> Vec<(&str, u64, u64, &'static str)> {
+        let mut faults = Vec::new();
+        for (&(chunk, node), state) in &self.replicas {
+            let state = match state {
+                Some(ReplicaState::Damaged) => "damaged",
+                Some(ReplicaState::Unreachable) => "unreachable",
+                _ => continue,
+            };
+            faults
+                .extend(self.users[&chunk].iter().map(|path| (path.as_str(), chunk, node, state)));
+        }
+        faults.sort_unstable();
+        faults
+    }
+
+    fn verdict(&self) -> Option<String> {
+        let count = |state| self.replicas.values().filter(|it| **it == Some(state)).count();
+        let parts = [
+            (self.unreadable.len(), "file", "cannot be read"),
+            (count(ReplicaState::Damaged), "replica", "damaged and reported for repair"),
+            (count(ReplicaState::Unreachable), "replica", "unreachable"),
+        ];
+        let parts = parts.iter().filter(|part| part.0 > 0);
+        let parts: Vec<String> = parts
+            .map(|(count, noun, what)| format!("{} {what}", counted(*count as u64, noun)))
+            .collect();
+        (!parts.is_empty()).then(|| Tone::Bad.paint(&parts.join(", "), colours()))
+    }
+
+    /// Returns whether the caller is the first to read a replica.
+    fn claim(&mut self, replica: (u64, u64)) -> bool {
+        !self.replicas.contains_key(&replica) && self.replicas.insert(replica, None).is_none()
+    }
+
+    fn has_intact_replica(&self, chunk: u64) -> bool {
+        self.replicas
+            .range((chunk, 0)..=(chunk, u64::MAX))
+            .any(|(_, state)| *state == Some(ReplicaState::Intact))
+    }
+}
+
+fn read_replicas(session: &Session, path: &str) -> Result<Findings> {
+    let entries = session.contents(session.files.status(path)?, true)?;
+    let files: Vec<&Status> = entries.iter().filter(|entry| entry.length > 0).collect();
+    let findings = Mutex::new(Findings::default());
+    for_each(&files, &findings, &|file, progress| check_file(session, file, &findings, progress))?;
+    // A chunk without an intact replica is still readable if each block is intact somewhere.
+    let doubtful: BTreeSet<String> = {
+        let findings = findings.lock().expect("no thread has panicked");
+        let lacking =
+            findings.users.iter().filter(|(chunk, _)| !findings.has_intact_replica(**chunk));
+        lacking.flat_map(|(_, paths)| paths.iter().cloned()).collect()
+    };
+    let files: Vec<&Status> =
+        files.into_iter().filter(|file| doubtful.contains(&file.path)).collect();
+    for_each(&files, &findings, &|file, progress| {
+        Ok(pump(&mut open(&session.files, file, 0)?, &mut io::sink(), progress).map(drop)?)
+    })?;
+    Ok(findings.into_inner().expect("no thread has panicked"))
+}
+
+/// Works on each file. One that fails is unreadable, unless it has been deleted meanwhile.
+fn for_each(
+    files: &[&Status],
+    findings: &Mutex<Findings>,
+    work: &(dyn Fn(&Status, &Progress) -> Result<()> + Sync),
+) -> Result<()> {
+    let done = Progress::run(files, THREADS, &|index, progress| {
+        match work(files[index], progress) {
+            Err(error) if is_fatal(&error) => return Err(error),
+            Err(error) if !error.is_not_found() => {
+                let mut findings = findings.lock().expect("no thread has panicked");
+                findings.unreadable.insert(files[index].path.clone(), error.to_string());
+            }
+            _ => {}
+        }
+        progress.count_file();
+        Ok(())
+    });
+    done.map(drop)
+}
+
+/// Reads those replicas of a file's chunks that no other file has led to.
+fn check_file(
+    session: &Session,
+    file: &Status,
+    findings: &Mutex<Findings>,
+    progress: &Progress,
+) -> Result<()> {
+    let findings = || findings.lock().expect("no thread has panicked");
+    for block in session.files.blocks(&file.path)? {
+        findings().users.entry(block.chunk).or_default().insert(file.path.clone());
+        for key in block.nodes.iter().map(|node| (block.chunk, *node)) {
+            if findings().claim(key) {
+                let state = session.files.check_replica(file, block.offset, key.1);
+                let state = state.inspect_err(|_| _ = findings().replicas.remove(&key))?;
+                findings().replicas.insert(key, Some(state));
+            }
+        }
+        progress.advance(block.length as usize);
+    }
+    Ok(())
+}
