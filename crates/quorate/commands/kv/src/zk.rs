@@ -253,7 +253,8 @@ impl Command {
                 let (data, stat) = connection.get(path, false)?;
                 let text =
                     String::from_utf8_lossy(data.as_deref().unwrap_or_default()).into_owned();
-                print(json, &json!({"path": path, "data": text, "stat": stat_json(&stat)}), &text);
+                let value = json!({"path": path, "data": text, "stat": stat_json(&stat)});
+                if json { print(json, &value, "") } else { crate::tell_value(&text) }
             }
             Self::Set { path, data, version } => {
                 let stat = connection.set(path, data.as_bytes(), *version)?;
