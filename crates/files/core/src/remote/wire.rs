@@ -119,14 +119,15 @@ wire_format!(struct ServerHealth { node, rack, liveness, draining, chunks, copyi
 
 impl WireFormat for Replicas {
     fn encode(&self, out: &mut WireWriter) {
-        let Self { wanted, intact, damaged, unreachable } = self;
+        let Self { wanted, length, intact, damaged, unreachable } = self;
         out.u32(*wanted as u32);
+        out.u32(*length);
         [intact, damaged, unreachable].into_iter().for_each(|nodes| out.put(nodes));
     }
 
     fn decode(input: &mut WireReader<'_>) -> Result<Self, Malformed> {
-        let wanted = input.u32()? as usize;
-        Ok(Self { wanted, intact: input.get()?, damaged: input.get()?, unreachable: input.get()? })
+        let (wanted, length) = (input.u32()? as usize, input.u32()?);
+        Ok(Self { wanted, length, intact: input.get()?, damaged: input.get()?, unreachable: input.get()? })
     }
 }
 
