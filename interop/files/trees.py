@@ -123,7 +123,7 @@ def private_files_stay_private(_: FileNodes) -> None:
         os.chmod(f"keys/{name}", 0o600)
     fs("put", "-r", "keys", "/keys")
     fs("chown", "ann:staff", "/keys/secret")
-    for words in (["put", "keys/open"], ["put", "keys/large", "--part-size", "300K"], ["put", "-"], ["cp", "/keys/open"]):
+    for words in (["put", "keys/open"], ["put", "--part-size", "300K", "keys/large"], ["put", "-"], ["cp", "/keys/open"]):
         fs(*words, "/keys/secret", "--force")
         assert [ask("stat", "/keys/secret")[0][key] for key in ("permission", "owner", "group")] == [0o600, "ann", "staff"], words
     fs("get", "--force", "/keys/open", "keys/old")
@@ -274,12 +274,16 @@ QUICK = [
     a_backup_restores_owners_acls_and_quotas,
     sync_copies_only_changes,
     fsck_reads_every_replica,
-    a_file_of_many_extents_is_copied_and_truncated,
     du_needs_no_request_for_each_entry,
     names_do_not_act_on_the_terminal,
     a_partial_or_encoded_upload_is_refused,
 ]
-LONG = [get_saves_the_files_beside_a_damaged_one, a_slow_reader_finishes_a_replaced_file, usr_share_differs_only_in_the_named_entries]
+LONG = [
+    get_saves_the_files_beside_a_damaged_one,
+    a_file_of_many_extents_is_copied_and_truncated,
+    a_slow_reader_finishes_a_replaced_file,
+    usr_share_differs_only_in_the_named_entries,
+]
 
 
 def main() -> int:

@@ -100,7 +100,8 @@ fn describe_child(path: &Path) -> Result<Status> {
 }
 
 fn xattrs(path: &str) -> io::Result<BTreeMap<String, Vec<u8>>> {
-    if matches!(listxattr(path, &mut [0_u8; 0]), Ok(0) | Err(Errno::NOTSUP)) {
+    // Most files have none. Any name is too long for this buffer.
+    if matches!(listxattr(path, &mut [0_u8; 1]), Ok(0) | Err(Errno::NOTSUP)) {
         return Ok(BTreeMap::new());
     }
     let (mut names, mut value) = (vec![0; XATTR_BYTES_MAX], vec![0; XATTR_BYTES_MAX]);
