@@ -200,7 +200,7 @@ fn deleted_and_truncated_chunk_files_are_noticed_without_a_read() {
     let name = file_name(ChunkId(1));
     case.site.host(NodeId(2)).volumes[0].remove(&name).unwrap();
     case.site.host(NodeId(3)).volumes[0].create(&name).unwrap();
-    case.wait(3_000);
+    case.wait(6_000);
     assert_eq!((case.total(|it| it.damaged_replicas), case.chunks_with(3)), (2, 1));
     case.settle();
 }

@@ -147,7 +147,7 @@ pub(super) fn jobs(jobs: &[JobStatus]) -> String {
         left("output"),
     ]);
     for job in jobs {
-        let [name, user, output] = [&job.name, &job.user, &job.output].map(|text| printable(text));
+        let [name, user, output] = [&job.name, &job.user, &job.output].map(printable);
         let (started, time) = (second(job.submitted_ms.cast_unsigned()), seconds(job.elapsed_ms));
         let (id, state) = (job.id.to_string(), job.state.name().to_owned());
         table.row(
