@@ -217,7 +217,8 @@ impl RemoteMaster {
 
     fn launch(&mut self) {
         let Some(mut flight) = self.queue.pop_front() else { return };
-        if let Question::Change(Versioned(Command::Edit(edit) | Command::Step(edit))) = &mut flight.question
+        if let Question::Change(Versioned(Command::Edit(edit) | Command::Step(edit))) =
+            &mut flight.question
             && edit.id.is_none()
         {
             let fresh = || CallId { client: self.random.next_u64(), sequence: 0 };

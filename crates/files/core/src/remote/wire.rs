@@ -127,7 +127,13 @@ impl WireFormat for Replicas {
 
     fn decode(input: &mut WireReader<'_>) -> Result<Self, Malformed> {
         let (wanted, length) = (input.u32()? as usize, input.u32()?);
-        Ok(Self { wanted, length, intact: input.get()?, damaged: input.get()?, unreachable: input.get()? })
+        Ok(Self {
+            wanted,
+            length,
+            intact: input.get()?,
+            damaged: input.get()?,
+            unreachable: input.get()?,
+        })
     }
 }
 
