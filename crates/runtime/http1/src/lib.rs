@@ -12,7 +12,6 @@ use std::net::{TcpStream, ToSocketAddrs};
 use std::time::Duration;
 
 const HEAD_BYTES_MAX: usize = 256 << 10;
-const HEADERS_MAX: usize = 100;
 /// A body up to this size is sent in the same write as the request headers.
 const INLINE_BYTES_MAX: usize = 32 << 10;
 
@@ -135,9 +134,17 @@ impl Connection {
                 return Err(malformed());
             }
             self.read_to_empty_line(&mut text)?;
-            let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
+            let lines = text[start..].iter().filter(|byte| **byte == b'\n').count();
+            let mut headers = vec![httparse::EMPTY_HEADER; lines];
             let mut head = httparse::Response::new(&mut headers);
-            head.parse(&text[start..]).map_err(|_| malformed())?;
+            // A client must accept folded lines (5.2). Browsers also accept the other faults.
+            httparse::ParserConfig::default()
+                .allow_obsolete_multiline_headers_in_responses(true)
+                .allow_spaces_after_header_name_in_responses(true)
+                .allow_multiple_spaces_in_response_status_delimiters(true)
+                .ignore_invalid_headers_in_responses(true)
+                .parse_response(&mut head, &text[start..])
+                .map_err(|_| malformed())?;
             match head.code.ok_or_else(malformed)? {
                 100..200 => {}
                 status => return Response::new(self, status, head.headers),
@@ -190,18 +197,15 @@ pub struct Response {
 
 impl Response {
     fn new(connection: Connection, status: u16, head: &[httparse::Header]) -> io::Result<Self> {
-        let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
+        let text = |bytes| String::from_utf8_lossy(bytes).replace(['\r', '\n'], " ");
         let headers: Vec<_> = head.iter().map(|it| (it.name.to_owned(), text(it.value))).collect();
-        let has =
-            |name, value| find(&headers, name).is_some_and(|it| it.eq_ignore_ascii_case(value));
-        let (framing, left) = match find(&headers, "content-length").map(str::parse) {
-            _ if matches!(status, 204 | 304) => (Framing::Length(0), 0),
-            _ if has("transfer-encoding", "chunked") => (Framing::Chunked, 0),
-            Some(Ok(length)) => (Framing::Length(length), length),
-            Some(Err(_)) => return Err(malformed()),
-            None => (Framing::Close, u64::MAX),
+        let (framing, left) = match framing(status, &headers)? {
+            framing @ Framing::Length(length) => (framing, length),
+            Framing::Chunked => (Framing::Chunked, 0),
+            Framing::Close => (Framing::Close, u64::MAX),
         };
-        let (has_more_chunks, closes) = (framing == Framing::Chunked, has("connection", "close"));
+        let has_more_chunks = framing == Framing::Chunked;
+        let closes = items(&headers, "connection").any(|it| it.eq_ignore_ascii_case("close"));
         Ok(Self { status, framing, headers, connection, left, has_more_chunks, closes })
     }
 
@@ -213,6 +217,11 @@ impl Response {
     /// The value of the first header with this name.
     pub fn header(&self, name: &str) -> Option<&str> {
         find(&self.headers, name)
+    }
+
+    /// The names and values of all headers.
+    pub fn headers(&self) -> &[(String, String)] {
+        &self.headers
     }
 
     /// Reads the whole body as text.
@@ -262,6 +271,28 @@ impl Read for Response {
         self.left -= count as u64;
         if count == 0 && self.framing != Framing::Close { Err(closed()) } else { Ok(count) }
     }
+}
+
+/// Decides how the body ends (6.3).
+fn framing(status: u16, headers: &[(String, String)]) -> io::Result<Framing> {
+    let mut lengths = items(headers, "content-length").map(|it| it.parse().ok());
+    let codings =
+        items(headers, "transfer-encoding").filter(|it| !it.eq_ignore_ascii_case("identity"));
+    match (codings.last(), lengths.next()) {
+        _ if matches!(status, 204 | 304) => Ok(Framing::Length(0)),
+        (Some(last), _) if last.eq_ignore_ascii_case("chunked") => Ok(Framing::Chunked),
+        (Some(_), _) | (None, None) => Ok(Framing::Close),
+        (None, Some(Some(length))) if lengths.all(|it| it == Some(length)) => {
+            Ok(Framing::Length(length))
+        }
+        (None, Some(_)) => Err(malformed()),
+    }
+}
+
+/// The comma-separated items of all headers with this name.
+fn items<'a>(headers: &'a [(String, String)], name: &'a str) -> impl Iterator<Item = &'a str> {
+    let named = headers.iter().filter(move |(other, _)| other.eq_ignore_ascii_case(name));
+    named.flat_map(|(_, value)| value.split(',')).map(str::trim)
 }
 
 fn find<'a>(headers: &'a [(String, String)], name: &str) -> Option<&'a str> {

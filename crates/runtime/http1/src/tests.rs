@@ -42,6 +42,22 @@ fn a_body_ends_by_its_length_its_last_chunk_or_the_connection() {
 }
 
 #[test]
+fn unusual_heads_are_read_as_browsers_read_them() {
+    let many = "Set-Cookie: a=b\r\n".repeat(300) + "Content-Length: 5";
+    for (fields, body) in [
+        ("Content-Length: 5, 5\r\nContent-Length: 5", "hello!"),
+        ("Link: <a>,\r\n <b>\r\nContent-Length : 5", "hello!"),
+        ("no colon\r\nContent-Length: 5", "hello!"),
+        (&many, "hello!"),
+        ("Transfer-Encoding: gzip, Chunked", "5\r\nhello\r\n0\r\n\r\n"),
+        ("Transfer-Encoding: gzip\r\nContent-Length: 1", "hello"),
+    ] {
+        let response = get(&format!("HTTP/1.1 200 OK\r\n{fields}\r\n\r\n{body}")).unwrap();
+        assert_eq!(response.text().unwrap(), "hello", "{fields:.60}");
+    }
+}
+
+#[test]
 fn a_truncated_response_is_an_error() {
     for reply in [SIZED, CHUNKED] {
         for cut in 0..reply.len() {
@@ -67,7 +83,8 @@ fn other_protocols_and_endless_heads_are_malformed() {
     let tls_alert = "\x15\x03\x03\x00\x02\x02\x32";
     let endless = "HTTP/1.1 100 Continue\r\n\r\n".repeat(HEAD_BYTES_MAX / 16);
     let bad_length = "HTTP/1.1 200 OK\r\nContent-Length: many\r\n\r\n";
-    for reply in [tls_alert, "-ERR unknown command\r\n", &endless, bad_length] {
+    let two_lengths = "HTTP/1.1 200 OK\r\nContent-Length: 1\r\nContent-Length: 2\r\n\r\n";
+    for reply in [tls_alert, "-ERR unknown command\r\n", &endless, bad_length, two_lengths] {
         assert!(is_malformed(&get(reply).unwrap_err()), "{reply:.40}");
     }
 }
