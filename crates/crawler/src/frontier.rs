@@ -3,232 +3,271 @@
 //! | znode | content |
 //! | --- | --- |
 //! | the root | the crawl's settings |
-//! | `seen/HASH` | a URL that has been queued; it is finished once it is not in the queue |
-//! | `queue/DEPTH-NUMBER` | a URL to visit |
-//! | `claims/DEPTH-NUMBER` | ephemeral: a worker is visiting it |
-//! | `hosts/HASH` | when the host may get its next request |
+//! | `seen/HASH` | a URL that has been queued, and the URL to which it redirects |
+//! | `queue/DEPTH-NUMBER` | a task |
+//! | `deferred/REASON/DEPTH-NUMBER` | a task that waits for a later run or a higher limit |
+//! | `resumed/DEPTH-NUMBER` | a task that was deferred. It stays out of `queue`, whose sequence numbers count the URLs |
+//! | `claims/DEPTH-NUMBER` | ephemeral: a worker is doing the task |
+//! | `hosts/HASH`, `pauses/HASH` | see `pacing` |
 //!
-//! A worker loses a claim only when its session ends, at which point the worker can no longer
-//! modify the shared state. Every request is idempotent.
+//! A task is in exactly one of the three folders until it is finished. A worker loses a claim only
+//! when its session ends, at which point the worker can no longer modify the shared state.
 
 use std::collections::BTreeSet;
-use std::time::{Duration, SystemTime};
+use std::fmt;
 
-use quorate_client::CreateMode::{Ephemeral, Persistent, PersistentSequential};
-use quorate_client::{Acl, Cause, Client, ErrorCode, Failure, Multi, Refusal};
-use ring::digest::{SHA256, digest};
+use quorate_client::CreateMode::{Ephemeral, PersistentSequential};
+use quorate_client::{Acl, Failure, Multi};
 use url::Url;
 
-/// The parent znode of all crawls.
-const CRAWLS: &str = "/crawls";
+use crate::settings::{Limits, Terms};
+use crate::task::{Link, Task};
+use crate::znodes::{CRAWLS, MALFORMED, Znodes, create, is_lost, repeat};
 
-/// Identifies a record, so that appending the same record twice stores it only once.
-#[derive(Clone, Copy, Debug)]
-pub struct RecordId {
-    /// The writer's random id.
-    pub writer: u64,
-    /// The record's sequence number. Each writer starts at 1.
-    pub sequence: u64,
-}
-
-/// The position of a URL in the queue.
+/// The position of a task in the queue.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Place {
     pub(crate) depth: u16,
     /// The number of URLs that were queued before this one.
     pub(crate) number: u32,
+    /// `queue` or `resumed`.
+    folder: &'static str,
 }
 
-/// A URL in the queue.
-pub(crate) struct Visit {
-    pub(crate) url: Url,
-    /// The number of consecutive redirects that led to this URL.
-    pub(crate) redirects: u8,
-    /// The id of the page's output record. It is set once a worker has started to store the page.
-    pub(crate) record: Option<RecordId>,
+impl Place {
+    fn name(self) -> String {
+        format!("{}-{:010}", self.depth, self.number)
+    }
 }
 
-impl Visit {
-    fn encode(&self) -> Vec<u8> {
-        let record = self.record.map(|id| format!(" {} {}", id.writer, id.sequence));
-        format!("{} {}{}", self.url, self.redirects, record.unwrap_or_default()).into()
+/// Why a task is deferred. A limit has the value that it had then.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Reason {
+    Unavailable,
+    Depth(u16),
+    Pages(u32),
+    PageBytes(u32),
+}
+
+impl Reason {
+    fn parse(name: &str) -> Option<Self> {
+        Some(match name.rsplit_once('-') {
+            Some(("depth", limit)) => Self::Depth(limit.parse().ok()?),
+            Some(("pages", limit)) => Self::Pages(limit.parse().ok()?),
+            Some(("page-bytes", limit)) => Self::PageBytes(limit.parse().ok()?),
+            _ => (name == "unavailable").then_some(Self::Unavailable)?,
+        })
     }
 
-    fn decode(data: &[u8]) -> Option<Self> {
-        let mut words = str::from_utf8(data).ok()?.split(' ');
-        let (url, redirects) = (words.next()?.parse().ok()?, words.next()?.parse().ok()?);
-        let mut numbers = words.flat_map(str::parse);
-        let record = numbers.next().zip(numbers.next());
-        Some(Self {
-            url,
-            redirects,
-            record: record.map(|(writer, sequence)| RecordId { writer, sequence }),
-        })
+    /// Whether this is a limit that has been raised since.
+    pub(crate) fn is_lifted_by(self, limits: Limits) -> bool {
+        match self {
+            Self::Unavailable => false,
+            Self::Depth(limit) => limit < limits.depth,
+            Self::Pages(limit) => limit < limits.pages,
+            Self::PageBytes(limit) => limit < limits.page_bytes,
+        }
+    }
+}
+
+impl fmt::Display for Reason {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Unavailable => write!(out, "unavailable"),
+            Self::Depth(limit) => write!(out, "depth-{limit}"),
+            Self::Pages(limit) => write!(out, "pages-{limit}"),
+            Self::PageBytes(limit) => write!(out, "page-bytes-{limit}"),
+        }
     }
 }
 
 /// A worker's handle to the shared state of the crawl.
 pub(crate) struct Frontier {
-    client: Client,
-    root: String,
-    worker: [u8; 8],
+    pub(crate) znodes: Znodes,
+    /// The worker's random id.
+    pub(crate) worker: u64,
 }
 
 impl Frontier {
-    pub(crate) fn new(client: Client, name: &str, worker: u64) -> Self {
-        Self { client, root: format!("{CRAWLS}/{name}"), worker: worker.to_be_bytes() }
+    /// Creates the crawl if it does not exist yet, and adds the folders that format 1 lacks.
+    pub(crate) async fn create(&self, terms: &Terms, start: &Url) -> Result<(), Failure> {
+        let znodes = &self.znodes;
+        znodes.ensure(CRAWLS).await?;
+        let first = Task::new(Link { url: start.clone(), is_sitemap: false }, 0);
+        let crawl = || {
+            let root = create(Multi::new(), &znodes.root, &terms.encode());
+            let folders = ["seen", "queue", "claims", "hosts"].map(|it| znodes.folder(it));
+            self.with_task(folders.iter().fold(root, |multi, it| create(multi, it, b"")), 0, &first)
+        };
+        znodes.commit(crawl).await?;
+        for folder in ["deferred", "resumed", "pauses"] {
+            znodes.ensure(&znodes.folder(folder)).await?;
+        }
+        Ok(())
     }
 
-    /// Creates the crawl if it does not exist yet. Returns the settings with which the crawl was
-    /// originally created.
-    pub(crate) async fn join(&self, settings: &str, start: &Url) -> Result<String, Failure> {
-        let create = |multi: Multi, path: &str| multi.create(path, b"", Persistent, Acl::open());
-        self.commit(|| create(Multi::new(), CRAWLS)).await?;
-        let first = Visit { url: start.clone(), redirects: 0, record: None };
-        self.commit(|| {
-            let root =
-                Multi::new().create(&self.root, settings.as_bytes(), Persistent, Acl::open());
-            let folders = ["seen", "queue", "claims", "hosts"].map(|it| self.folder(it));
-            self.with_visit(folders.iter().fold(root, |multi, it| create(multi, it)), 0, &first)
-        })
-        .await?;
-        let (settings, _) = repeat(|| self.client.get_data(&self.root)).await?;
-        Ok(String::from_utf8_lossy(&settings).into())
+    /// Returns the crawl's current terms, and their version.
+    pub(crate) async fn terms(&self) -> Result<(Terms, i32), Failure> {
+        let (data, stat) = repeat(|| self.znodes.client.get_data(&self.znodes.root)).await?;
+        Ok((Terms::decode(&data).ok_or(MALFORMED)?, stat.version))
+    }
+
+    /// Replaces the terms, unless they have changed since `version`.
+    pub(crate) async fn set_terms(&self, terms: &Terms, version: i32) -> Result<(), Failure> {
+        let replace = || Multi::new().set_data(&self.znodes.root, &terms.encode(), version);
+        self.znodes.commit(replace).await.map(drop)
     }
 
     /// Queues a URL unless it has been queued before.
-    pub(crate) async fn add(&self, depth: u16, visit: &Visit) -> Result<(), Failure> {
-        self.commit(|| self.with_visit(Multi::new(), depth, visit)).await.map(drop)
+    pub(crate) async fn add(&self, depth: u16, task: &Task) -> Result<(), Failure> {
+        self.znodes.commit(|| self.with_task(Multi::new(), depth, task)).await.map(drop)
     }
 
-    fn with_visit(&self, multi: Multi, depth: u16, visit: &Visit) -> Multi {
-        let (url, queued) = (visit.url.as_str(), format!("{}/{depth}-", self.folder("queue")));
-        multi.create(&self.hashed("seen", url), url.as_bytes(), Persistent, Acl::open()).create(
-            &queued,
-            &visit.encode(),
-            PersistentSequential,
-            Acl::open(),
-        )
+    fn with_task(&self, multi: Multi, depth: u16, task: &Task) -> Multi {
+        let (url, queued) = (&task.link.url, format!("{}/{depth}-", self.znodes.folder("queue")));
+        let multi = create(multi, &self.seen_path(url), url.as_str().as_bytes());
+        multi.create(&queued, &task.encode(), PersistentSequential, Acl::open())
     }
 
     /// How many URLs have been queued.
     pub(crate) async fn seen(&self) -> Result<u32, Failure> {
-        let (_, stat) = repeat(|| self.client.get_data(&self.folder("seen"))).await?;
-        Ok(stat.num_children.cast_unsigned())
+        self.znodes.count("seen").await
     }
 
-    /// Returns the unclaimed queue entries at the lowest depth, or `None` if the crawl is finished.
-    /// Workers finish all URLs at one depth before they start on the next, so that the depth of a
-    /// page does not depend on timing.
+    pub(crate) async fn has_seen(&self, url: &Url) -> Result<bool, Failure> {
+        Ok(self.znodes.read(&self.seen_path(url)).await?.is_some())
+    }
+
+    /// Records a redirect, and returns whether it closes a loop of at most `length_max` redirects.
+    /// Each worker writes before it reads, so the last one sees the whole loop.
+    pub(crate) async fn add_redirect(
+        &self,
+        from: &Url,
+        to: &Url,
+        length_max: u8,
+    ) -> Result<bool, Failure> {
+        self.znodes.write(&self.seen_path(from), format!("{from} {to}").as_bytes()).await?;
+        let mut next = Some(to.clone());
+        for _ in 0..=length_max {
+            let Some(url) = next.take_if(|url| url != from) else { break };
+            let data = self.znodes.read(&self.seen_path(&url)).await?.unwrap_or_default().0;
+            next = str::from_utf8(&data).ok().and_then(|it| it.split_once(' ')?.1.parse().ok());
+        }
+        Ok(next.as_ref() == Some(from))
+    }
+
+    /// Returns the unclaimed tasks at the lowest depth, or `None` if there are no tasks. Workers
+    /// finish all URLs at one depth before they start on the next, so that the depth of a page does
+    /// not depend on timing.
     pub(crate) async fn unclaimed(&self) -> Result<Option<Vec<Place>>, Failure> {
-        let (queue, claims) = (self.places("queue").await?, self.places("claims").await?);
-        Ok(queue.first().map(|first| {
-            queue.difference(&claims).take_while(|it| it.depth == first.depth).copied().collect()
+        // A resumed task can add to the queue before it ends, so the queue is listed later.
+        let mut places = self.places("resumed").await?;
+        places.append(&mut self.places("queue").await?);
+        let claims: BTreeSet<String> = self.znodes.list("claims").await?.into_iter().collect();
+        Ok(places.first().map(|first| {
+            let lowest = places.iter().take_while(|it| it.depth == first.depth);
+            lowest.filter(|it| !claims.contains(&it.name())).copied().collect()
         }))
     }
 
-    async fn places(&self, folder: &str) -> Result<BTreeSet<Place>, Failure> {
-        let (names, _) = repeat(|| self.client.children(&self.folder(folder))).await?;
+    async fn places(&self, folder: &'static str) -> Result<BTreeSet<Place>, Failure> {
         let place = |name: &String| {
             let (depth, number) = name.split_once('-')?;
-            Some(Place { depth: depth.parse().ok()?, number: number.parse().ok()? })
+            Some(Place { depth: depth.parse().ok()?, number: number.parse().ok()?, folder })
         };
-        Ok(names.iter().filter_map(place).collect())
+        Ok(self.znodes.list(folder).await?.iter().filter_map(place).collect())
     }
 
-    /// Claims a queue entry. Returns `None` if another worker has claimed or finished it.
-    pub(crate) async fn claim(&self, place: Place) -> Result<Option<Visit>, Failure> {
-        let (queued, claim) = (self.path("queue", place), self.path("claims", place));
+    /// Claims a task. Returns `None` if another worker has claimed or finished it.
+    pub(crate) async fn claim(&self, place: Place) -> Result<Option<Task>, Failure> {
+        let (queued, claim) = (self.path(place.folder, place), self.path("claims", place));
+        let owner = self.worker.to_be_bytes();
         let multi =
-            || Multi::new().check(&queued, -1).create(&claim, &self.worker, Ephemeral, Acl::open());
-        // Check who owns a conflicting claim. This worker may have created it in an earlier attempt
-        // whose reply was lost.
-        if !self.commit(multi).await?
-            && self.read(&claim).await?.is_none_or(|(owner, _)| owner != self.worker)
-        {
+            || Multi::new().check(&queued, -1).create(&claim, &owner, Ephemeral, Acl::open());
+        // This worker may have created a conflicting claim in an attempt whose reply was lost.
+        if !self.znodes.commit(multi).await? && !self.has_claimed(place).await? {
             return Ok(None);
         }
-        let (data, _) = repeat(|| self.client.get_data(&queued)).await?;
-        Visit::decode(&data).map(Some).ok_or(Failure::Unknown(Cause::MalformedAnswer))
+        let (data, _) = repeat(|| self.znodes.client.get_data(&queued)).await?;
+        Task::decode(&data).map(Some).ok_or(MALFORMED)
     }
 
-    /// Saves the progress of a visit, so that another worker can resume it if necessary.
-    pub(crate) async fn save(&self, place: Place, visit: &Visit) -> Result<(), Failure> {
-        let queued = self.path("queue", place);
-        repeat(|| self.client.set_data(&queued, &visit.encode(), -1)).await.map(drop)
+    async fn has_claimed(&self, place: Place) -> Result<bool, Failure> {
+        let claim = self.znodes.read(&self.path("claims", place)).await?;
+        Ok(claim.is_some_and(|(owner, _)| owner == self.worker.to_be_bytes()))
+    }
+
+    /// Saves the progress of a task, so that another worker can resume it if necessary.
+    pub(crate) async fn save(&self, place: Place, task: &Task) -> Result<(), Failure> {
+        self.znodes.write(&self.path(place.folder, place), &task.encode()).await
+    }
+
+    /// Leaves a task in the queue, for another attempt.
+    pub(crate) async fn release(&self, place: Place) -> Result<(), Failure> {
+        self.unclaim(place, Multi::new).await
     }
 
     pub(crate) async fn finish(&self, place: Place) -> Result<(), Failure> {
-        let (queued, claim) = (self.path("queue", place), self.path("claims", place));
-        self.commit(|| Multi::new().delete(&queued, -1).delete(&claim, -1)).await.map(drop)
+        self.unclaim(place, || Multi::new().delete(&self.path(place.folder, place), -1)).await
     }
 
-    /// Reserves the next time slot for a request to the host, and sleeps until that slot begins.
-    pub(crate) async fn wait_for_turn(
+    /// Takes a task out of the queue, and keeps what remains of it.
+    pub(crate) async fn defer(
         &self,
-        host: &str,
-        interval: Duration,
+        place: Place,
+        reason: Reason,
+        rest: &Task,
     ) -> Result<(), Failure> {
-        let path = self.hashed("hosts", host);
-        let now = || SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+        let folder = format!("deferred/{reason}");
+        self.znodes.ensure(&self.znodes.folder(&folder)).await?;
+        let (from, to) = (self.path(place.folder, place), self.path(&folder, place));
+        self.unclaim(place, || create(Multi::new().delete(&from, -1), &to, &rest.encode())).await
+    }
+
+    /// Deletes the claim in a transaction. A blind retry could delete the next worker's claim.
+    async fn unclaim(&self, place: Place, multi: impl Fn() -> Multi) -> Result<(), Failure> {
         loop {
-            let last = self.read(&path).await?;
-            let micros =
-                last.as_ref().and_then(|(data, _)| str::from_utf8(data).ok()?.parse().ok());
-            let turn = now().max(Duration::from_micros(micros.unwrap_or(0)));
-            let next = (turn + interval).as_micros().to_string();
-            let reserve = || match last {
-                Some((_, version)) => Multi::new().set_data(&path, next.as_bytes(), version),
-                None => Multi::new().create(&path, next.as_bytes(), Persistent, Acl::open()),
-            };
-            if self.commit(reserve).await? {
-                tokio::time::sleep(turn.saturating_sub(now())).await;
-                return Ok(());
+            match self.znodes.attempt(multi().delete(&self.path("claims", place), -1)).await {
+                Err(failure) if is_lost(&failure) => {
+                    repeat(|| self.znodes.client.sync(&self.znodes.root)).await?;
+                    if !self.has_claimed(place).await? {
+                        return Ok(());
+                    }
+                }
+                known => return known.map(drop),
             }
         }
     }
 
-    /// Returns a znode's data and version, or `None` if the znode does not exist.
-    async fn read(&self, path: &str) -> Result<Option<(Vec<u8>, i32)>, Failure> {
-        match repeat(|| self.client.get_data(path)).await {
-            Err(failure) if failure.is(ErrorCode::NoNode) => Ok(None),
-            read => read.map(|(data, stat)| Some((data.into(), stat.version))),
+    /// Counts the deferred tasks for each reason that has any.
+    pub(crate) async fn deferred(&self) -> Result<Vec<(Reason, u32)>, Failure> {
+        repeat(|| self.znodes.client.sync(&self.znodes.root)).await?;
+        let mut counts = Vec::new();
+        for name in self.znodes.list("deferred").await? {
+            let count = self.znodes.count(&format!("deferred/{name}")).await?;
+            counts.extend(Reason::parse(&name).filter(|_| count > 0).map(|it| (it, count)));
         }
+        Ok(counts)
     }
 
-    /// Runs a transaction and returns false if there is a conflict. An earlier attempt at the same
-    /// transaction can also cause a conflict.
-    async fn commit(&self, multi: impl Fn() -> Multi) -> Result<bool, Failure> {
-        let Err(refused) = repeat(|| self.client.multi(multi())).await? else { return Ok(true) };
-        let failure = Failure::Refused(Refusal::Answered(refused.error));
-        let conflicts = [ErrorCode::NodeExists, ErrorCode::NoNode, ErrorCode::BadVersion];
-        if conflicts.into_iter().any(|code| failure.is(code)) { Ok(false) } else { Err(failure) }
-    }
-
-    fn folder(&self, name: &str) -> String {
-        format!("{}/{name}", self.root)
-    }
-
-    fn path(&self, folder: &str, Place { depth, number }: Place) -> String {
-        format!("{}/{depth}-{number:010}", self.folder(folder))
-    }
-
-    fn hashed(&self, folder: &str, key: &str) -> String {
-        let hash = digest(&SHA256, key.as_bytes());
-        let half = hash.as_ref().first_chunk().expect("SHA-256 has 32 bytes");
-        format!("{}/{:032x}", self.folder(folder), u128::from_be_bytes(*half))
-    }
-}
-
-/// Retries a request until its outcome is known. The client gives up if it cannot reach any server.
-async fn repeat<T, F>(request: impl Fn() -> F) -> Result<T, Failure>
-where
-    F: Future<Output = Result<T, Failure>>,
-{
-    loop {
-        match request().await {
-            Err(Failure::Unknown(Cause::ConnectionLost | Cause::Server(_))) => {}
-            known => return known,
+    /// Returns the tasks that were deferred for a reason to the workers.
+    pub(crate) async fn resume(&self, reason: Reason) -> Result<(), Failure> {
+        let folder = format!("deferred/{reason}");
+        for name in self.znodes.list(&folder).await? {
+            let [from, to] =
+                [&*folder, "resumed"].map(|it| format!("{}/{name}", self.znodes.folder(it)));
+            if let Some((data, _)) = self.znodes.read(&from).await? {
+                self.znodes.commit(|| create(Multi::new().delete(&from, -1), &to, &data)).await?;
+            }
         }
+        Ok(())
+    }
+
+    fn path(&self, folder: &str, place: Place) -> String {
+        format!("{}/{}", self.znodes.folder(folder), place.name())
+    }
+
+    fn seen_path(&self, url: &Url) -> String {
+        self.znodes.hashed("seen", url.as_str())
     }
 }

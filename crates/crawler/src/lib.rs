@@ -3,28 +3,36 @@
 //!
 //! | file | what it does |
 //! | --- | --- |
-//! | `worker` | claims a URL, fetches it, stores the page and queues its links |
-//! | `frontier` | the shared state, as znodes |
+//! | `crawl`, `settings` | joins a crawl, runs the workers and sums up |
+//! | `worker` | claims a task, stores the page and queues its links |
+//! | `frontier`, `task`, `znodes` | the shared queue, as znodes |
+//! | `sites`, `pacing`, `backoff` | when a request may be sent, and sent again |
 //! | `scope` | which hosts and addresses may be visited |
 //! | `robots` | `robots.txt` (RFC 9309) |
-//! | `fetch` | one HTTP request, within limits |
-//! | `page` | the title, text and links of a page |
+//! | `fetch` | one HTTP request |
+//! | `content` | decodes and parses pages and sitemaps |
 #![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "a crawler has sockets")]
 
+mod backoff;
+mod content;
+mod crawl;
 mod fetch;
 mod frontier;
-mod page;
+mod pacing;
 mod robots;
 mod scope;
 mod settings;
+mod sites;
+mod task;
 mod worker;
+mod znodes;
 
+pub use crawl::{Crawl, CrawlError, Outcome, Output, Summary};
 pub use fetch::links_of;
-pub use frontier::RecordId;
 pub use scope::Scope;
-pub use settings::Settings;
+pub use settings::{Limits, Settings};
+pub use task::RecordId;
 pub use url::{Host, Url};
-pub use worker::{Crawl, CrawlError, Outcome, Output};
 
 /// The crawler's name in `robots.txt` and in robots meta tags.
 const AGENT: &str = "quorate";

@@ -1,206 +1,190 @@
-//! The crawl workers that run in one process. Each worker claims a URL, fetches and stores the
-//! page, and queues the page's links.
+//! A worker claims a task, fetches and stores the page, and queues the page's links.
+//!
+//! No URL is dropped in silence: a task ends with a report, returns to the queue, or is deferred.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
-use std::io;
-use std::rc::Rc;
-use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use quorate_client::{Client, ConnectError, Failure, Options, Refusal};
+use quorate_client::Failure;
 use serde_json::json;
-use thiserror::Error;
-use tokio::sync::OnceCell;
-use tokio::task::{JoinSet, LocalSet};
-use tokio::time::sleep;
+use tokio::task::spawn_blocking;
 use url::Url;
 
-use crate::Settings;
-use crate::fetch::{Response, fetch};
-use crate::frontier::{Frontier, Place, RecordId, Visit};
-use crate::page::Page;
-use crate::robots::Robots;
+use crate::backoff::Backoff;
+use crate::content::{Content, Download, Page, Wanted};
+use crate::crawl::random;
+use crate::fetch::Response;
+use crate::frontier::{Frontier, Place, Reason};
+use crate::sites::{Miss, REDIRECTS_MAX, Sites};
+use crate::task::{Link, Links, Task, Work};
+use crate::{Crawl, CrawlError, Limits, Outcome, RecordId};
 
-const REDIRECTS_MAX: u8 = 10;
-/// The size limit for `robots.txt`. RFC 9309 requires crawlers to read at least this much.
-const ROBOTS_BYTES_MAX: usize = 500 << 10;
-/// The delay before each retry when a request fails or the server is unavailable.
-const RETRY_PAUSES: [Duration; 2] = [Duration::from_millis(500), Duration::from_secs(2)];
-const RETRY_PAUSE_MAX: Duration = Duration::from_secs(60);
 /// How often an idle worker looks for work.
 const POLL: Duration = Duration::from_millis(100);
+/// The limit on the deferred links of one page. Beyond it, a resumed crawl fetches the page again.
+const DEFERRED_BYTES_MAX: usize = 256 << 10;
+/// The same limit for all pages that one process visits.
+const ALL_DEFERRED_BYTES_MAX: usize = 16 << 20;
 
-/// The destination for the results of a crawl.
-pub trait Output: Send + Sync {
-    /// Appends a line durably, unless a line with the same id has already been appended. This
-    /// method may block.
-    fn append(&self, id: RecordId, record: &[u8]) -> io::Result<()>;
-
-    /// Reports the outcome of a URL that this process has visited.
-    fn report(&self, url: &Url, outcome: Outcome);
+/// What the workers of one process share.
+pub(crate) struct Shared {
+    pub(crate) crawl: Crawl,
+    sites: Sites,
+    /// A cache of URLs that have been queued. Most links point to one of these.
+    queued: RefCell<BTreeSet<Url>>,
+    /// The links that this process has deferred, and their size.
+    deferred: RefCell<BTreeSet<Url>>,
+    deferred_bytes: Cell<usize>,
+    /// The tasks that wait for another attempt.
+    backoffs: RefCell<BTreeMap<Place, Backoff>>,
 }
 
-/// The result of a visit.
-#[derive(Debug)]
-pub enum Outcome {
-    /// The page was written to the output.
-    Stored,
-    /// The URL redirects to another one, which has been queued.
-    Redirected,
-    /// The page was skipped because of a rule or a limit. The string gives the reason.
-    Skipped(String),
-    /// The page could not be fetched. The string gives the reason.
+impl Shared {
+    pub(crate) fn new(crawl: Crawl) -> Self {
+        let (sites, queued, deferred, deferred_bytes, backoffs) = Default::default();
+        Self { crawl, sites, queued, deferred, deferred_bytes, backoffs }
+    }
+
+    fn is_due(&self, place: &Place) -> bool {
+        self.backoffs.borrow().get(place).is_none_or(|backoff| backoff.due <= Instant::now())
+    }
+}
+
+/// How a visit ends.
+enum End {
+    /// The URL is done, except for its links.
+    Done(Outcome),
+    /// The whole task must wait.
+    Deferred(Reason, Outcome),
+    /// The attempt failed for this temporary cause.
     Failed(String),
 }
 
-/// An error that stops this process from crawling. The other processes continue, and this process
-/// can rejoin later.
-#[derive(Debug, Error)]
-pub enum CrawlError {
-    /// None of the coordination servers could be reached.
-    #[error(transparent)]
-    Connect(#[from] ConnectError),
-    /// The shared state cannot be read or changed.
-    #[error(transparent)]
-    Coordination(#[from] Failure),
-    /// A page cannot be stored.
-    #[error(transparent)]
-    Output(#[from] io::Error),
-    /// The crawl already exists with different settings. The string describes the existing
-    /// settings.
-    #[error("the crawl into this file was started as: {0}")]
-    OtherSettings(String),
-}
-
-/// The parameters that a process needs to take part in a crawl.
-pub struct Crawl {
-    /// The crawl's name, which must be a valid znode name. Processes that use the same name share
-    /// the work.
-    pub name: String,
-    /// What to crawl.
-    pub settings: Settings,
-    /// The coordination servers.
-    pub servers: Vec<String>,
-    /// The client settings for the coordination servers. A dead worker's claim expires after the
-    /// session timeout.
-    pub options: Options,
-    /// The destination for fetched pages.
-    pub output: Arc<dyn Output>,
-}
-
-impl Crawl {
-    /// Runs the given number of workers until the whole crawl is finished.
-    pub fn run(self, workers: usize) -> Result<(), CrawlError> {
-        let shared =
-            Rc::new(Shared { crawl: self, robots: RefCell::default(), queued: RefCell::default() });
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        LocalSet::new().block_on(&runtime, async {
-            let mut running = JoinSet::new();
-            for _ in 0..workers {
-                running.spawn_local(work(shared.clone()));
-            }
-            while let Some(ended) = running.join_next().await {
-                ended.expect("a worker does not panic")?;
-            }
-            Ok(())
-        })
-    }
-}
-
-/// A site's `robots.txt` rules, or the error that occurred while fetching them.
-type Rules = io::Result<Robots>;
-
-struct Shared {
-    crawl: Crawl,
-    /// Each site's rules, keyed by the URL of its `robots.txt`.
-    robots: RefCell<BTreeMap<Url, Rc<OnceCell<Rules>>>>,
-    /// A local cache of URLs that have already been queued. Most links point to one of these URLs.
-    queued: RefCell<BTreeSet<Url>>,
-}
-
-/// Runs one worker. If the session expires, the worker restarts with a new id.
-async fn work(shared: Rc<Shared>) -> Result<(), CrawlError> {
-    let Crawl { name, settings, servers, options, .. } = &shared.crawl;
-    loop {
-        let (client, writer) = (Client::connect(servers, options.clone()).await?, random()?);
-        let frontier = Frontier::new(client.clone(), name, writer);
-        let last_record = RecordId { writer, sequence: 0 };
-        let ended = Worker { shared: &shared, settings, frontier, last_record }.run().await;
-        // Ignore errors, because a session that is not closed eventually expires.
-        let _ = client.close().await;
-        if !matches!(
-            ended,
-            Err(CrawlError::Coordination(Failure::Refused(Refusal::SessionExpired)))
-        ) {
-            return ended;
-        }
-    }
-}
-
-fn random() -> io::Result<u64> {
-    getrandom::u64().map_err(io::Error::other)
-}
-
-struct Worker<'a> {
+/// One worker, for the length of its session.
+pub(crate) struct Worker<'a> {
     shared: &'a Shared,
-    settings: &'a Settings,
-    frontier: Frontier,
+    frontier: &'a Frontier,
+    limits: Limits,
     last_record: RecordId,
 }
 
-impl Worker<'_> {
-    async fn run(&mut self) -> Result<(), CrawlError> {
-        let own = self.settings.describe();
-        let first = self.frontier.join(&own, &self.settings.scope.start).await?;
-        if first != own {
-            return Err(CrawlError::OtherSettings(first));
-        }
-        while let Some(places) = self.frontier.unclaimed().await? {
+impl<'a> Worker<'a> {
+    pub(crate) fn new(shared: &'a Shared, frontier: &'a Frontier) -> Self {
+        let last_record = RecordId { writer: frontier.worker, sequence: 0 };
+        Self { shared, frontier, limits: shared.crawl.settings.limits, last_record }
+    }
+
+    /// Works until no task is left.
+    pub(crate) async fn run(mut self) -> Result<(), CrawlError> {
+        while let Some(mut places) = self.frontier.unclaimed().await? {
+            self.limits = self.frontier.terms().await?.0.limits;
+            places.retain(|place| self.shared.is_due(place));
             let Some(from) = (random()? as usize).checked_rem(places.len()) else {
-                sleep(POLL).await;
+                tokio::time::sleep(POLL).await;
                 continue;
             };
-            // Each worker starts at a random entry and continues until a claim fails, so it rarely
+            // Each worker starts at a random task and continues until a claim fails, so it rarely
             // needs to list the queue.
             for &place in &places[from..] {
-                let Some(mut visit) = self.frontier.claim(place).await? else { break };
-                let outcome = self.visit(place, &mut visit).await?;
-                self.frontier.finish(place).await?;
-                self.shared.crawl.output.report(&visit.url, outcome);
+                if !self.shared.is_due(&place) {
+                    break;
+                }
+                let Some(task) = self.frontier.claim(place).await? else { break };
+                self.perform(place, task).await?;
             }
         }
         Ok(())
     }
 
-    async fn visit(&mut self, place: Place, visit: &mut Visit) -> Result<Outcome, CrawlError> {
-        if place.number >= self.settings.urls_max {
-            return Ok(Outcome::Skipped("beyond --pages".into()));
+    async fn perform(&mut self, place: Place, mut task: Task) -> Result<(), CrawlError> {
+        if let Work::Queue(links) = &task.work {
+            return Ok(self.follow(place, &task, links.clone(), false).await?);
         }
-        let response = match self.get_if_allowed(&visit.url).await? {
-            Ok(response) => response,
-            Err(outcome) => return Ok(outcome),
+        let mut links = Links::new();
+        let end = self.visit(place, &mut task, &mut links).await?;
+        let backoff = self.shared.backoffs.borrow_mut().remove(&place);
+        let outcome = match end {
+            End::Done(outcome) => self.follow(place, &task, links, true).await.map(|()| outcome),
+            End::Deferred(reason, outcome) => {
+                self.frontier.defer(place, reason, &task).await.map(|()| outcome)
+            }
+            End::Failed(cause) => self.retry(place, &task, backoff, cause).await,
+        }?;
+        self.shared.crawl.output.report(&task.link.url, outcome);
+        Ok(())
+    }
+
+    /// Returns a task to the queue, so that other URLs are fetched while it waits.
+    async fn retry(
+        &self,
+        place: Place,
+        task: &Task,
+        earlier: Option<Backoff>,
+        cause: String,
+    ) -> Result<Outcome, Failure> {
+        let retry_time = self.shared.crawl.settings.retry_time;
+        let Some(backoff) = Backoff::after(earlier, Instant::now(), retry_time) else {
+            self.frontier.defer(place, Reason::Unavailable, task).await?;
+            return Ok(Outcome::Unavailable(cause));
         };
-        if let Some(target) = response.redirect {
-            return Ok(self.redirect(place, visit, target).await?);
+        self.shared.backoffs.borrow_mut().insert(place, backoff);
+        self.frontier.release(place).await?;
+        Ok(Outcome::Retrying(cause))
+    }
+
+    /// Fetches and stores a page, and adds its links to `links`.
+    async fn visit(
+        &mut self,
+        place: Place,
+        task: &mut Task,
+        links: &mut Links,
+    ) -> Result<End, CrawlError> {
+        if place.number >= self.limits.pages {
+            return Ok(self.beyond_pages("beyond --pages"));
         }
-        if let Some(outcome) = objection(&response) {
-            return Ok(outcome);
-        }
-        let page = Page::parse(&visit.url, &response.content_type, &response.body);
-        if place.depth < self.settings.depth_max {
-            self.queue(page.links, place.depth + 1, 0).await?;
-        }
-        if page.no_index {
-            return Ok(Outcome::Skipped("marked noindex".into()));
-        }
-        let record = if self.settings.stores_text {
-            format!("{}\t{}\t{}\n", visit.url, page.title, page.text)
-        } else {
-            format!("{}\n", json!({ "url": visit.url.as_str(), "source": response.body }))
+        let (Shared { crawl, sites, .. }, url) = (self.shared, &task.link.url);
+        let wanted = Wanted {
+            page_bytes_max: self.limits.page_bytes as usize,
+            may_be_sitemap: task.link.is_sitemap || place.depth == 0,
         };
-        self.store(place, visit, record).await?;
-        Ok(Outcome::Stored)
+        let response =
+            match sites.visitor(crawl, &self.frontier.znodes, url).get(url, wanted, links).await? {
+                Ok(response) => response,
+                Err(Miss::Forbidden(cause)) => return Ok(End::Done(Outcome::Skipped(cause))),
+                Err(Miss::Unsupported(cause)) => return Ok(End::Done(Outcome::Failed(cause))),
+                Err(Miss::Temporary(cause)) => return Ok(End::Failed(cause)),
+                Err(Miss::Lasting(cause)) => {
+                    return Ok(End::Deferred(Reason::Unavailable, Outcome::Unavailable(cause)));
+                }
+            };
+        if let Some(target) = response.redirect(url) {
+            return Ok(self.redirect(place, task, target).await?);
+        }
+        Ok(End::Done(match parse(url, response).await {
+            Content::Page(mut page) => {
+                links.extend(
+                    std::mem::take(&mut page.links)
+                        .into_iter()
+                        .map(|url| Link { url, is_sitemap: false }),
+                );
+                self.store(place, task, page).await?
+            }
+            Content::Sitemap(listed, damage) => {
+                links.extend(listed);
+                damage.map_or(Outcome::Followed, Outcome::Failed)
+            }
+            Content::Other(kind) => Outcome::Skipped(format!("not text, but {kind}")),
+            Content::Unreadable(cause) => Outcome::Failed(cause),
+            Content::TooLarge => {
+                let outcome = Outcome::Skipped("larger than --page-bytes".into());
+                return Ok(End::Deferred(Reason::PageBytes(self.limits.page_bytes), outcome));
+            }
+        }))
+    }
+
+    fn beyond_pages(&self, cause: &str) -> End {
+        End::Deferred(Reason::Pages(self.limits.pages), Outcome::Skipped(cause.into()))
     }
 
     /// Stores a page. The record id is saved before the record is appended. If another worker takes
@@ -208,113 +192,127 @@ impl Worker<'_> {
     async fn store(
         &mut self,
         place: Place,
-        visit: &mut Visit,
-        record: String,
-    ) -> Result<(), CrawlError> {
-        let id = *visit.record.get_or_insert_with(|| {
+        task: &mut Task,
+        page: Page,
+    ) -> Result<Outcome, CrawlError> {
+        let url = task.link.url.as_str();
+        let record = match self.shared.crawl.settings.stores_text {
+            _ if task.work == Work::Revisit => return Ok(Outcome::Followed),
+            _ if page.directives.no_index => return Ok(Outcome::Skipped("marked noindex".into())),
+            true => format!("{url}\t{}\t{}\n", page.title, page.text),
+            false => format!("{}\n", json!({ "url": url, "source": page.source })),
+        };
+        let id = *task.record.get_or_insert_with(|| {
             self.last_record.sequence += 1;
             self.last_record
         });
-        self.frontier.save(place, visit).await?;
+        self.frontier.save(place, task).await?;
         let output = self.shared.crawl.output.clone();
-        let appended = tokio::task::spawn_blocking(move || output.append(id, record.as_bytes()));
-        Ok(appended.await.expect("an append does not panic")?)
+        let appended = spawn_blocking(move || output.append(id, record.as_bytes()));
+        appended.await.expect("an append does not panic")?;
+        Ok(Outcome::Stored)
     }
 
     /// Handles a redirect by queueing its target like an ordinary link. The target is therefore
     /// fetched only once, and the usual rules apply to it.
-    async fn redirect(&self, place: Place, visit: &Visit, target: Url) -> Result<Outcome, Failure> {
-        if !self.settings.scope.contains(&target) {
-            return Ok(Outcome::Skipped(format!("redirects to {target}, outside the crawl")));
-        }
-        if visit.redirects >= REDIRECTS_MAX || target == visit.url {
-            return Ok(Outcome::Failed("too many redirects".into()));
-        }
-        self.queue([target].into(), place.depth, visit.redirects + 1).await?;
-        Ok(Outcome::Redirected)
+    async fn redirect(&self, place: Place, task: &Task, target: Url) -> Result<End, Failure> {
+        let outcome = if !self.shared.crawl.settings.scope.contains(&target) {
+            Outcome::Skipped(format!("redirects to {target}, outside the crawl"))
+        } else if self.frontier.add_redirect(&task.link.url, &target, REDIRECTS_MAX).await? {
+            Outcome::Failed(format!("redirect loop through {target}"))
+        } else if task.redirects >= REDIRECTS_MAX {
+            Outcome::Failed("too many redirects".into())
+        } else {
+            let link = Link { url: target, is_sitemap: task.link.is_sitemap };
+            if !self.queue([link].into(), Some(place.depth), task.redirects + 1).await?.is_empty() {
+                return Ok(self.beyond_pages("redirects to a URL beyond --pages"));
+            }
+            Outcome::Followed
+        };
+        Ok(End::Done(outcome))
     }
 
-    async fn queue(&self, links: BTreeSet<Url>, depth: u16, redirects: u8) -> Result<(), Failure> {
-        let queued = &self.shared.queued;
-        let is_new =
-            |url: &Url| self.settings.scope.contains(url) && !queued.borrow().contains(url);
-        for url in links.into_iter().filter(is_new) {
-            // Concurrent workers can exceed the limit by one URL each. `visit` skips the extra
-            // URLs.
-            if self.frontier.seen().await? >= self.settings.urls_max {
-                break;
-            }
-            let visit = Visit { url, redirects, record: None };
-            self.frontier.add(depth, &visit).await?;
-            queued.borrow_mut().insert(visit.url);
+    /// Queues a page's links and finishes its task. Links beyond a limit stay in a deferred task.
+    /// `are_new` is false if the links come from such a task.
+    async fn follow(
+        &self,
+        place: Place,
+        task: &Task,
+        links: Links,
+        are_new: bool,
+    ) -> Result<(), Failure> {
+        let Shared { deferred, deferred_bytes, .. } = self.shared;
+        let depth = (place.depth < self.limits.depth).then(|| place.depth + 1);
+        let mut rest = self.queue(links, depth, 0).await?;
+        rest.retain(|link| !are_new || !deferred.borrow().contains(&link.url));
+        if rest.is_empty() {
+            return self.frontier.finish(place).await;
         }
+        let reason =
+            depth.map_or(Reason::Depth(self.limits.depth), |_| Reason::Pages(self.limits.pages));
+        let bytes = rest.iter().map(|link| link.url.as_str().len()).sum::<usize>();
+        if are_new && (bytes > DEFERRED_BYTES_MAX || deferred_bytes.get() > ALL_DEFERRED_BYTES_MAX)
+        {
+            return self
+                .frontier
+                .defer(place, reason, &Task { work: Work::Revisit, ..task.clone() })
+                .await;
+        }
+        self.frontier
+            .defer(place, reason, &Task { work: Work::Queue(rest.clone()), ..task.clone() })
+            .await?;
+        deferred_bytes.update(|all| all + bytes);
+        deferred.borrow_mut().extend(rest.into_iter().map(|link| link.url));
         Ok(())
     }
 
-    async fn get_if_allowed(&self, url: &Url) -> Result<Result<Response, Outcome>, Failure> {
-        let file = url.join("/robots.txt").expect("an HTTP URL can be a base");
-        let rules = self.shared.robots.borrow_mut().entry(file.clone()).or_default().clone();
-        Ok(match rules.get_or_try_init(|| self.get_rules(file)).await? {
-            Ok(robots) if robots.allows(url) => {
-                let response = self.get(url, self.settings.page_bytes_max, robots.delay).await?;
-                response.map_err(|error| Outcome::Failed(error.to_string()))
-            }
-            Ok(_) => Err(Outcome::Skipped("disallowed by robots.txt".into())),
-            Err(error) if is_forbidden(error) => Err(Outcome::Skipped(error.to_string())),
-            Err(error) => Err(Outcome::Failed(format!("cannot read robots.txt: {error}"))),
-        })
-    }
-
-    /// Fetches a site's `robots.txt`. If the file does not exist, all pages may be crawled. If it
-    /// is unreachable, no pages may be crawled.
-    async fn get_rules(&self, mut url: Url) -> Result<Rules, Failure> {
-        for _ in 0..REDIRECTS_MAX {
-            url = match self.get(&url, ROBOTS_BYTES_MAX, Duration::ZERO).await? {
-                Ok(Response { redirect: Some(target), .. }) => target,
-                Ok(it) if it.status.is_success() => return Ok(Ok(Robots::parse(&it.body))),
-                Ok(it) if it.is_unavailable() => {
-                    return Ok(Err(io::Error::other(it.status.to_string())));
-                }
-                Ok(_) => break,
-                Err(error) => return Ok(Err(error)),
-            };
-        }
-        Ok(Ok(Robots::default()))
-    }
-
-    /// Fetches a URL, respecting the host's rate limit and retrying after temporary failures.
-    async fn get(
+    /// Queues the new links in the scope, and returns those that a limit keeps out. `depth` is `None`
+    /// beyond the limit on depth.
+    async fn queue(
         &self,
-        url: &Url,
-        bytes_max: usize,
-        delay: Duration,
-    ) -> Result<io::Result<Response>, Failure> {
-        let (interval, mut pauses) = (self.settings.interval.max(delay), RETRY_PAUSES.into_iter());
-        loop {
-            if !interval.is_zero() {
-                self.frontier.wait_for_turn(url.host_str().unwrap_or_default(), interval).await?;
+        links: Links,
+        mut depth: Option<u16>,
+        redirects: u8,
+    ) -> Result<Links, Failure> {
+        let Shared { crawl, queued, .. } = self.shared;
+        let is_new = |it: &Link| {
+            crawl.settings.scope.contains(&it.url) && !queued.borrow().contains(&it.url)
+        };
+        let mut rest = Links::new();
+        for link in links.into_iter().filter(is_new) {
+            // Concurrent workers can exceed the limit by one URL each. `visit` defers those.
+            if depth.is_some() && self.frontier.seen().await? >= self.limits.pages {
+                depth = None;
             }
-            let pause = match (fetch(&self.settings.scope, url, bytes_max).await, pauses.next()) {
-                (Ok(it), Some(pause)) if it.is_unavailable() => it.retry_after.unwrap_or(pause),
-                (Err(error), Some(pause)) if !is_forbidden(&error) => pause,
-                (last, _) => return Ok(last),
-            };
-            sleep(pause.min(RETRY_PAUSE_MAX)).await;
+            match depth {
+                Some(depth) => {
+                    self.frontier.add(depth, &Task::new(link.clone(), redirects)).await?
+                }
+                None if rest.is_empty() && self.frontier.has_seen(&link.url).await? => {}
+                // One new link shows that the limit matters, so the others need no check.
+                None => {
+                    rest.insert(link);
+                    continue;
+                }
+            }
+            queued.borrow_mut().insert(link.url);
         }
+        Ok(rest)
     }
 }
 
-fn is_forbidden(error: &io::Error) -> bool {
-    error.kind() == io::ErrorKind::PermissionDenied
-}
-
-/// Returns the reason why a response must not be stored, or `None` if it can be stored.
-fn objection(Response { status, content_type, is_cut, .. }: &Response) -> Option<Outcome> {
-    if !status.is_success() {
-        Some(Outcome::Failed(status.to_string()))
-    } else if !content_type.starts_with("text/") && !content_type.contains("html") {
-        Some(Outcome::Skipped(format!("not text, but {}", content_type.escape_debug())))
-    } else {
-        is_cut.then(|| Outcome::Skipped("larger than --page-bytes".into()))
-    }
+/// Parses a response on another thread, so that the sessions stay alive.
+async fn parse(url: &Url, Response { status, headers, body }: Response<Download>) -> Content {
+    let Some(body) = body else {
+        return match status.as_u16() {
+            204 | 205 => Content::Other(status.to_string()),
+            300..=303 | 307 | 308 => {
+                Content::Unreadable(format!("{status} without a valid Location"))
+            }
+            _ => Content::Unreadable(status.to_string()),
+        };
+    };
+    let url = url.clone();
+    let parsed = spawn_blocking(move || body.parse(&url, &headers)).await;
+    parsed.unwrap_or_else(|error| Content::Unreadable(format!("the parser failed: {error}")))
 }

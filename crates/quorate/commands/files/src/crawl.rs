@@ -9,7 +9,9 @@ use quorate_cli::failure::{Done, Failure, Kind, say, tell};
 use quorate_cli::servers::{Servers, listed_address, unreached};
 use quorate_client::Options;
 use quorate_client::files::{self, Files};
-use quorate_crawler::{CrawlError, Host, Outcome, Output, RecordId, Scope, Settings, Url};
+use quorate_crawler::{
+    CrawlError, Host, Limits, Outcome, Output, RecordId, Scope, Settings, Summary, Url,
+};
 
 use crate::fs;
 use crate::fs::progress::redraw;
@@ -23,10 +25,11 @@ const PAGES_MAX: i64 = 300_000;
 /// `quorate crawl`
 #[derive(Args)]
 #[command(
-    after_help = "Run the same command on several machines to share the work, or run it again to resume."
+    after_help = "Run the same command on several machines to share the work, or run it again to resume. \
+                  A resumed crawl fetches the URLs that were unavailable, and may have higher limits."
 )]
 pub struct Crawl {
-    /// URL to start crawling from
+    /// URL of the page or sitemap to start from
     #[arg(value_parser = start_url)]
     url: Url,
 
@@ -54,6 +57,10 @@ pub struct Crawl {
     #[arg(long = "rate", default_value = "5", value_name = "N", value_parser = interval)]
     interval: Duration,
 
+    /// Retry a URL for this long after a network error or a server error
+    #[arg(long, default_value_t = 30, value_name = "SECONDS")]
+    retry_for: u32,
+
     /// Number of concurrent requests in this process
     #[arg(long, default_value_t = 8, value_name = "N", value_parser = value_parser!(u8).range(1..=50))]
     workers: u8,
@@ -66,7 +73,7 @@ pub struct Crawl {
     #[arg(long)]
     any_host: bool,
 
-    /// Print each skipped URL with the reason
+    /// Print each skipped or retried URL with the reason
     #[arg(long, short)]
     verbose: bool,
 
@@ -97,7 +104,7 @@ impl Crawl {
         let (endpoints, settings) = (self.servers.zookeeper()?, self.settings());
         let files = fs::client(&self.files, endpoints.tls.is_some(), None)?;
         let usual = format!("/crawls/{}", self.url.authority().replace(':', "-"));
-        let path = files::resolve(&self.output.unwrap_or(usual), files.user());
+        let path = files::resolve(self.output.as_ref().unwrap_or(&usual), files.user());
         let unwritable = |error| fs::failure(&format!("store pages in {path}"), &error);
         let file = files
             .create_if_missing(&path)
@@ -118,10 +125,29 @@ impl Crawl {
             quorate_crawler::Crawl { name, settings, servers, options, output: pages.clone() };
         let ended = crawl.run(self.workers.into());
         redraw("");
-        ended.map_err(|error| failure(&path, error))?;
+        let summary = ended.map_err(|error| failure(&path, error))?;
         let length = files.status(&path).map_err(unwritable)?.length;
         tell(&format!("finished: {path} has {length} bytes; this process {}", pages.summary()));
-        Ok(if length > 0 { Done::Yes } else { Done::No })
+        self.remarks(summary).for_each(|remark| say(&remark));
+        Ok(if length > 0 && summary.unavailable == 0 { Done::Yes } else { Done::No })
+    }
+
+    /// Says what the crawl has left undone, and how to continue.
+    fn remarks(&self, summary: Summary) -> impl Iterator<Item = String> {
+        let Summary { unavailable, too_large, is_cut_by_pages, is_cut_by_depth } = summary;
+        let cut = |flag, value| {
+            format!(
+                "the limit {flag} {value} ended the crawl; to continue, run the command with a higher {flag}"
+            )
+        };
+        [
+            is_cut_by_pages.then(|| cut("--pages", self.pages)),
+            is_cut_by_depth.then(|| cut("--depth", self.depth.into())),
+            (too_large > 0).then(|| format!("pages larger than the limit --page-bytes {}: {too_large}", self.page_bytes)),
+            (unavailable > 0).then(|| format!("incomplete: {unavailable} of the URLs could not be fetched; run the same command to try them again")),
+        ]
+        .into_iter()
+        .flatten()
     }
 
     fn settings(&self) -> Settings {
@@ -131,9 +157,8 @@ impl Crawl {
                 any_host: self.any_host,
                 ..Scope::of(self.url.clone())
             },
-            depth_max: self.depth,
-            urls_max: self.pages,
-            page_bytes_max: self.page_bytes as usize,
+            limits: Limits { depth: self.depth, pages: self.pages, page_bytes: self.page_bytes },
+            retry_time: Duration::from_secs(self.retry_for.into()),
             interval: self.interval,
             stores_text: self.text,
         }
@@ -150,7 +175,7 @@ fn failure(path: &str, error: CrawlError) -> Failure {
             let help = "check `quorate status`, then run the same command to resume";
             Failure::new(Kind::Unreachable, "continue the crawl", error, help)
         }
-        CrawlError::OtherSettings(_) => {
+        CrawlError::OtherSettings(_) | CrawlError::FixedLimits(_) => {
             let help = format!("use those settings, choose another --output, or remove {path}");
             Failure::new(Kind::Refused, "join the crawl", error, help)
         }
@@ -170,11 +195,12 @@ struct Counts {
     stored: u32,
     skipped: u32,
     failed: u32,
+    retries: u32,
 }
 
 impl Pages {
     fn summary(&self) -> String {
-        let Counts { stored, skipped, failed } = *self.counts.lock().expect("no worker panics");
+        let Counts { stored, skipped, failed, .. } = *self.counts.lock().expect("no worker panics");
         format!("stored {stored} pages, skipped {skipped} and failed on {failed}")
     }
 }
@@ -189,7 +215,13 @@ impl Output for Pages {
         redraw("");
         match outcome {
             Outcome::Stored => counts.stored += 1,
-            Outcome::Redirected => {}
+            Outcome::Followed => {}
+            Outcome::Retrying(reason) => {
+                counts.retries += 1;
+                if self.is_verbose || counts.retries == 1 {
+                    say(&format!("will retry {url}: {reason}"));
+                }
+            }
             Outcome::Skipped(reason) => {
                 counts.skipped += 1;
                 // Report skipped pages until one is stored, so that the user can see why a crawl
@@ -198,12 +230,17 @@ impl Output for Pages {
                     say(&format!("skipped {url}: {reason}"));
                 }
             }
-            Outcome::Failed(reason) => {
+            Outcome::Failed(reason) | Outcome::Unavailable(reason) => {
                 counts.failed += 1;
                 say(&format!("failed {url}: {reason}"));
             }
         }
         drop(counts);
         redraw(&self.summary());
+    }
+
+    fn announce(&self, text: &str) {
+        redraw("");
+        say(text);
     }
 }
