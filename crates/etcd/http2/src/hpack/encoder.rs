@@ -14,8 +14,8 @@ const CACHED_BYTES: usize = 15;
 /// The encoding state for one direction of a connection.
 pub(crate) struct Encoder {
     table: Table,
-    /// Whether the next block must announce a new table size.
-    resized: bool,
+    /// The smallest table size since the last block, if the size has changed.
+    smallest: Option<usize>,
     /// The cached encodings of constant field lists. They are valid until the dynamic table
     /// changes.
     cache: Recent<CachedBlock, CACHED_MAX>,
@@ -30,22 +30,28 @@ struct CachedBlock {
 
 impl Encoder {
     pub(crate) fn new() -> Self {
-        Self { table: Table::new(TABLE_BYTES), resized: false, cache: Recent::default() }
+        Self { table: Table::new(TABLE_BYTES), smallest: None, cache: Recent::default() }
     }
 
     /// Applies the peer's limit on the table size. The table never grows beyond the default size,
     /// even if the peer allows more.
     pub(crate) fn table_bytes_max(&mut self, bytes: usize) {
         let bytes = bytes.min(TABLE_BYTES);
-        self.resized |= bytes != self.table.cost_max();
+        if bytes != self.table.cost_max() {
+            self.smallest = Some(bytes.min(self.smallest.unwrap_or(bytes)));
+        }
         self.table.resize(bytes);
         self.cache.clear();
     }
 
     /// Encodes the fields as a header block and appends it to `out`.
     pub(crate) fn encode(&mut self, fields: FieldList<'_>, out: &mut Vec<u8>) {
-        if std::mem::take(&mut self.resized) {
-            number(5, 0x20, self.table.cost_max(), out);
+        // The peer must evict as much as this table did, so the smallest size comes first (4.2).
+        if let Some(smallest) = self.smallest.take() {
+            number(5, 0x20, smallest, out);
+            if smallest < self.table.cost_max() {
+                number(5, 0x20, self.table.cost_max(), out);
+            }
         }
         let FieldList::Fixed(fixed) = fields else {
             for field in fields.get() {

@@ -117,6 +117,23 @@ mod tests {
         assert_eq!(again, block[1..], "nothing was kept");
     }
 
+    /// Section 4.2: after several changes, the smallest size and the final size are announced.
+    #[test]
+    fn a_table_that_shrinks_and_grows_announces_both_sizes() {
+        for (sizes, announced) in [
+            (&[0, 4096][..], &[0x20, 0x3f, 0xe1, 0x1f][..]),
+            (&[20, 5, 65_536, 10], &[0x25, 0x2a]),
+            (&[20, 10, 10], &[0x2a]),
+            (&[65_536], &[]),
+        ] {
+            let (mut encoder, mut block) = (Encoder::new(), Vec::new());
+            sizes.iter().for_each(|size| encoder.table_bytes_max(*size));
+            encoder.encode((&[Field::new(":status", b"200")]).into(), &mut block);
+            assert_eq!(block, [announced, &[0x88]].concat(), "{sizes:?}");
+            assert_eq!(decoded(&mut Decoder::new(), &block), Ok(pairs(&[(":status", "200")])));
+        }
+    }
+
     /// Sections 2.3.3, 5.1 and 6.3: invalid indexes, integers and table sizes are rejected.
     #[test]
     fn malformed_header_blocks_are_rejected() {
