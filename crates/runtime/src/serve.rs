@@ -157,7 +157,8 @@ fn open_ports<'a>(setup: &Setup<'a>) -> Result<Opened<'a>, ServeError> {
     let secret = config.member_secret()?.map(|secret| Secret::new(&secret));
     let tls = config.member_tls.as_ref().map(|tls| loader.members(tls));
     let auth = MemberAuth { secret, tls: tls.transpose().map_err(ConfigError::from)? };
-    let mut member_port = Port::bind(own.member_listen.as_ref().unwrap_or(&own.member), "members")?;
+    let listen = own.member_listen.as_ref().unwrap_or(&own.member);
+    let mut member_port = Port::bind_families(listen, config.is_dual_stack, "members")?;
     setup.plan.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
     let budgets = Budgets::new(setup.plan.clone());
     spawn_local(budgets.clone().watch());

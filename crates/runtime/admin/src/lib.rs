@@ -96,9 +96,9 @@ pub fn open(
     let (tls, metrics_tls) =
         (load("admin_tls", &config.admin_tls)?, load("metrics_tls", &config.metrics_tls)?);
     let access = Access::new(config.admin_access.as_ref())?;
-    let port = Port::bind(node.own.admin, "administrators")?;
-    let metrics =
-        config.metrics.map(|address| Port::bind(address, "scrapers of metrics")).transpose()?;
+    let bind = |address, who| Port::bind_families(address, config.is_dual_stack, who);
+    let port = bind(node.own.admin, "administrators")?;
+    let metrics = config.metrics.map(|address| bind(address, "scrapers of metrics")).transpose()?;
     if !access.is_guarded() {
         port.warn_if_open(
             "the admin port is open beyond loopback without authentication: see `admin_access`",

@@ -48,6 +48,9 @@ pub struct NodeConfig {
     /// Whether a worker takes the place of a dead voter, and when.
     #[serde(skip_serializing_if = "ReplaceDeadVoters::is_off")]
     pub replace_dead_voters: ReplaceDeadVoters,
+    /// Whether the wildcard `0.0.0.0` includes IPv6, as it does in a `zoo.cfg`. This has no key.
+    #[serde(skip)]
+    pub is_dual_stack: bool,
     /// Mutual TLS between members.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub member_tls: Option<MemberTls>,
@@ -182,6 +185,7 @@ impl Default for NodeConfig {
             rack: None,
             may_become_voter: true,
             replace_dead_voters: ReplaceDeadVoters::Enabled(false),
+            is_dual_stack: false,
             member_tls: None,
             member_secret_file: None,
             metrics: None,

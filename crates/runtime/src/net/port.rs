@@ -2,13 +2,13 @@
 
 use std::fmt::Display;
 use std::io::{self, Write};
-use std::net::{SocketAddr, TcpListener, TcpStream, ToSocketAddrs};
+use std::net::{Ipv6Addr, SocketAddr, TcpListener, TcpStream, ToSocketAddrs};
 use std::os::fd::{AsFd, OwnedFd};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use rustix::net::sockopt;
+use rustix::net::{AddressFamily, SocketFlags, SocketType, sockopt};
 use rustls::ServerConfig;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::Semaphore;
@@ -92,6 +92,24 @@ impl Port {
         bound.map_err(|error| ServeError::Listen { address: address.to_string(), what: who, error })
     }
 
+    /// Like [`Self::bind`]. If `is_dual_stack`, a wildcard address covers both IPv4 and IPv6, as far
+    /// as the host has them.
+    pub fn bind_families(
+        address: impl ToSocketAddrs + Display,
+        is_dual_stack: bool,
+        who: &'static str,
+    ) -> Result<Self, ServeError> {
+        let parsed = address.to_string().parse::<SocketAddr>().ok();
+        let wildcard = parsed.filter(|it| is_dual_stack && it.ip().is_unspecified());
+        match wildcard.map(|it| bind_dual_stack(it.port()).and_then(|it| Self::new(it, who))) {
+            Some(Ok(port)) => Ok(port),
+            Some(Err(error)) if error.kind() == io::ErrorKind::AddrInUse => {
+                Err(ServeError::Listen { address: address.to_string(), what: who, error })
+            }
+            Some(Err(_)) | None => Self::bind(address, who),
+        }
+    }
+
     /// Takes over a bound listener.
     pub fn new(listener: TcpListener, who: &'static str) -> io::Result<Self> {
         rustix::net::listen(&listener, BACKLOG)?;
@@ -150,7 +168,7 @@ impl Port {
         loop {
             let accepted = listener.accept().await;
             let (socket, peer) = match accepted.and_then(|(it, peer)| Ok((it.into_std()?, peer))) {
-                Ok(accepted) => accepted,
+                Ok((socket, peer)) => (socket, canonical(peer)),
                 Err(error) => {
                     tracing::warn!(%error, "cannot accept a connection on the port for {who}");
                     sleep(RETRY_DELAY).await;
@@ -172,6 +190,25 @@ impl Port {
             serve(accepted);
         }
     }
+}
+
+fn bind_dual_stack(port: u16) -> io::Result<TcpListener> {
+    let socket = rustix::net::socket_with(
+        AddressFamily::INET6,
+        SocketType::STREAM,
+        SocketFlags::CLOEXEC,
+        None,
+    )?;
+    sockopt::set_socket_reuseaddr(&socket, true)?;
+    sockopt::set_ipv6_v6only(&socket, false)?;
+    rustix::net::bind(&socket, &SocketAddr::from((Ipv6Addr::UNSPECIFIED, port)))?;
+    Ok(socket.into())
+}
+
+/// Gives an IPv4 client of an IPv6 socket its IPv4 address, which ACLs and limits expect.
+fn canonical(mut peer: SocketAddr) -> SocketAddr {
+    peer.set_ip(peer.ip().to_canonical());
+    peer
 }
 
 fn log_refusal(logged: &mut LogRateLimit<()>, who: &str, peer: SocketAddr, limit: &Limit) {
@@ -285,6 +322,19 @@ mod tests {
         let knock = |_| TcpStream::connect_timeout(&address, timeout).unwrap();
         let waiting: Vec<TcpStream> = (0..CLIENTS).map(knock).collect();
         assert_eq!(waiting.len(), CLIENTS);
+    }
+
+    #[tokio::test]
+    async fn a_dual_stack_port_sees_each_client_in_its_own_family() {
+        let has_ipv6 = TcpListener::bind("[::1]:0").is_ok();
+        let port = Port::bind_families("0.0.0.0:0", true, "clients").unwrap();
+        let number = port.listener.local_addr().unwrap().port();
+        let (sender, mut accepted) = unbounded_channel();
+        tokio::spawn(port.accept(move |connection| drop(sender.send(connection))));
+        for host in ["127.0.0.1"].into_iter().chain(has_ipv6.then_some("::1")) {
+            let client = TcpStream::connect((host, number)).unwrap();
+            assert_eq!(accepted.recv().await.unwrap().peer, client.local_addr().unwrap());
+        }
     }
 
     /// Opens a port with room for one connection, and connects twice. Returns the second client,

@@ -98,18 +98,17 @@ impl NodeService for Config {
             _ => Limit::metered_waiting(meter),
         });
         let options = PortOptions { limit, send_buffer_bytes, ..PortOptions::default() };
-        let mut ports = Vec::new();
+        let (mut ports, is_dual_stack) = (Vec::new(), node.config.is_dual_stack);
+        let bind = |address, who| Port::bind_families(address, is_dual_stack, who);
         if let Some(address) = node.own.port(PORT) {
-            ports.push(
-                Port::bind(address, "ZooKeeper clients")?.with(options.clone()).warn_unless(false),
-            );
+            ports
+                .push(bind(address, "ZooKeeper clients")?.with(options.clone()).warn_unless(false));
         }
         if let (Some(address), Some(tls)) = (node.own.port(TLS_PORT), &self.tls) {
             let tls =
                 Some(node.loader.acceptor("client_tls", tls, |_| ()).map_err(ConfigError::from)?);
             ports.push(
-                Port::bind(address, "ZooKeeper clients with TLS")?
-                    .with(PortOptions { tls, ..options }),
+                bind(address, "ZooKeeper clients with TLS")?.with(PortOptions { tls, ..options }),
             );
         }
         let config = self.clone();

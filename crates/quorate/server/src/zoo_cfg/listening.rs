@@ -30,7 +30,7 @@ impl Listening {
         servers: &[Server],
         warnings: &mut Vec<String>,
     ) -> Result<Self, ConfigError> {
-        // If servers use IPv6, their clients probably do too. `::` accepts both address families.
+        // Both wildcards accept both address families. This decides only how they are written.
         let everywhere = match servers.iter().any(Server::is_ipv6) {
             true => Ipv6Addr::UNSPECIFIED.into(),
             false => Ipv4Addr::UNSPECIFIED.into(),

@@ -102,6 +102,7 @@ struct Reader {
 impl Reader {
     fn read_config(&mut self, servers: Vec<Server>) -> Result<ServeConfig, ConfigError> {
         let own = NodeConfig {
+            is_dual_stack: true,
             node: self.node,
             data_dir: self.data_dir.clone(),
             ..NodeConfig::default()

@@ -1,5 +1,6 @@
 //! Tests `quorate serve --zoo-cfg` with ZooKeeper's own configuration files.
 
+use std::io::Write;
 use std::net::TcpStream;
 use std::process::{Child, Command, Stdio};
 
@@ -46,6 +47,33 @@ fn only_the_configured_ports_are_open() {
     assert!(is_open(admin) && !is_open(plain));
     let config = place.run(&["doctor", "--zoo-cfg", &file]);
     assert!(!config.stdout.contains(&plain.to_string()), "{config:?}");
+}
+
+/// ZK-18: without a client address, the port accepts IPv4 and IPv6. An IPv4 client keeps its address.
+#[test]
+fn a_port_without_an_address_accepts_both_families() {
+    let (place, offset) = (Directory::new(), free_offset(1));
+    let [port, admin, member] = [2181, 8080, 7400].map(|port: u16| port + offset);
+    let (data, file) = (place.path.join("data"), place.path.join("zoo.cfg").display().to_string());
+    let text = format!(
+        "dataDir={}\nserver.1=localhost:{member}:1\nclientPort={port}\nadmin.serverPort={admin}\n4lw.commands.whitelist=*\n",
+        data.display()
+    );
+    std::fs::write(&file, text).unwrap();
+    assert_eq!(place.run(&["format", "--zoo-cfg", &file]).code, 0);
+    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    let _node =
+        Node(command.args(["serve", "--zoo-cfg", &file]).stdout(Stdio::null()).spawn().unwrap());
+    let ask = |host: &str, word: &[u8]| {
+        let mut socket = TcpStream::connect((host, port)).ok()?;
+        socket.write_all(word).ok()?;
+        std::io::read_to_string(socket).ok()
+    };
+    until("the client being listed", || {
+        ask("127.0.0.1", b"cons").is_some_and(|it| it.contains("/127.0.0.1:"))
+    });
+    let has_ipv6 = std::net::TcpListener::bind("[::1]:0").is_ok();
+    assert_eq!(ask("::1", b"ruok").as_deref(), has_ipv6.then_some("imok"));
 }
 
 /// If a security setting cannot be honoured, the node refuses to start and says what to do.
