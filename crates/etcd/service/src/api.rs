@@ -22,6 +22,7 @@ use super::counters::Counters;
 use super::goaway::Http2Connections;
 use super::group_handle::GroupHandle;
 use super::reply_limit::ReplyPermits;
+use super::stopping::Stopping;
 
 /// The most memory for requests that the group is working on. When it is used up, new requests wait.
 const ROOM_KIB_MAX: u64 = 128 << 10;
@@ -44,6 +45,7 @@ pub(crate) struct Api {
     /// The open connections.
     pub(super) connected: Rc<Connections>,
     pub(super) http2_connections: Http2Connections,
+    pub(super) stopping: Stopping,
 }
 
 /// The limits and the connection count that are shared by all threads.
@@ -79,7 +81,7 @@ impl Api {
     /// Creates the state of one thread.
     pub(super) fn new(group_handle: GroupHandle, info: NodeInfo, shared: Shared) -> Rc<Self> {
         let Shared { room, large, snapshots, conversions, memory, connections } = shared;
-        let (counts, http2_connections) = Default::default();
+        let (counts, http2_connections, stopping) = Default::default();
         let connected = Rc::new(Connections::new(connections));
         Rc::new(Self {
             group_handle,
@@ -92,6 +94,7 @@ impl Api {
             counts,
             connected,
             http2_connections,
+            stopping,
         })
     }
 

@@ -70,9 +70,8 @@ impl Sender {
 }
 
 /// Creates the channel for a stream of JSON lines.
-pub(super) fn lines() -> (Sender, Messages) {
-    let (out, messages) = mpsc::channel(MESSAGES_AHEAD);
-    (Sender::JsonLines(out), messages)
+pub(super) fn lines() -> (mpsc::Sender<Result<Bytes, Status>>, Messages) {
+    mpsc::channel(MESSAGES_AHEAD)
 }
 
 /// The output format of a stream.

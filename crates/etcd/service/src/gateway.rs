@@ -16,12 +16,13 @@ use quorate_etcd::{Buffers, Code, Refusal};
 use serde_json::json;
 
 use super::api::Api;
-use super::body::{self, Body, Encoding, Written, lines};
+use super::body::{self, Body, Encoding, Sender, Written, lines};
 use super::grpc::context;
 use super::json::{describe, parse, write};
 use super::methods::{Kind, ROUTES};
 use super::outgoing::Reply;
 use super::reply_limit::in_place;
+use super::stopping::OpenResponse;
 use super::streams;
 use super::upload::{JsonMessages, Requests, Upload};
 
@@ -65,7 +66,7 @@ pub(super) async fn answer(
     method: &'static str,
     request: Request<Upload>,
 ) -> Response<Body> {
-    let (head, body) = request.into_parts();
+    let ((head, body), _open) = (request.into_parts(), api.stopping.open_response());
     match call(api, method, &head.headers, body).await {
         Ok(response) => response,
         Err(status) => refused(&status),
@@ -94,7 +95,11 @@ async fn call(
     let text = upload.whole(text_bytes_max(&api), requests).await?;
     let message = requests.hold(0).attach(parse(&text, &described.input(), requests)?);
     drop(text);
-    let Reply { framed, place, .. } = api.unary(method, &context, message).await?;
+    let reply = api.unary(method, &context, message);
+    let Reply { framed, place, .. } = match method.rsplit('/').next() {
+        Some("Lock" | "Campaign") => api.stopping.unless_stopped(reply).await??,
+        _ => reply.await?,
+    };
     let message = only_message(&framed).unwrap_or_default();
     let text = to_json(&api, described.output(), message).await?;
     Ok(body::json(StatusCode::OK, Body::text(in_place(text, place))))
@@ -132,10 +137,20 @@ async fn stream(
         text_bytes_max(&api),
         api.memory.requests.clone(),
     );
-    let encoding = Box::new(JsonLines(described.output(), api.memory.events.clone()));
+    let encoding = Box::new(JsonLines {
+        kind: described.output(),
+        memory: api.memory.events.clone(),
+        _open: api.stopping.open_response(),
+    });
     let (out, messages) = lines();
     let requests = Requests::Json(requests);
-    tokio::task::spawn_local(streams::serve(api, kind, context, requests, out));
+    tokio::task::spawn_local(async move {
+        let served =
+            streams::serve(api.clone(), kind, context, requests, Sender::JsonLines(out.clone()));
+        if let Err(stopped) = api.stopping.unless_stopped(served).await {
+            let _ = out.send(Err(stopped)).await; // the client may have gone
+        }
+    });
     let written = Written::begin(messages, encoding).await?;
     Ok(body::json(StatusCode::OK, Body::Stream(written)))
 }
@@ -155,12 +170,16 @@ fn metadata(headers: &HeaderMap) -> impl Iterator<Item = (&[u8], &[u8])> {
 }
 
 /// Encodes a stream as JSON lines, and counts their memory until they are sent.
-struct JsonLines(MessageDescriptor, Buffers);
+struct JsonLines {
+    kind: MessageDescriptor,
+    memory: Buffers,
+    _open: OpenResponse,
+}
 
 impl Encoding for JsonLines {
     fn message(&self, message: Bytes) -> Bytes {
-        match write(&self.0, message) {
-            Ok(result) => self.1.hold(0).attach(format!("{{\"result\":{result}}}\n").into()),
+        match write(&self.kind, message) {
+            Ok(result) => self.memory.hold(0).attach(format!("{{\"result\":{result}}}\n").into()),
             Err(status) => error(&status),
         }
     }

@@ -7,6 +7,7 @@ use std::rc::{Rc, Weak};
 use std::time::Duration;
 
 use super::connection_state::ConnectionState;
+use super::stopping::Stopping;
 
 /// The time limit for the final flush. A slow reader may lose the last messages.
 const TIMEOUT: Duration = Duration::from_millis(500);
@@ -38,10 +39,12 @@ impl Http2Connections {
         self.wires().iter().for_each(|wire| wire.output().leave());
     }
 
-    /// Waits until all pending output is written, or the time limit passes.
-    pub(super) async fn flush(&self) {
+    /// Waits until all responses have ended and all output is written, or the time limit passes.
+    pub(super) async fn flush(&self, stopping: &Stopping) {
         let sent = async {
-            while self.wires().iter().any(|wire| !wire.state().pending().is_empty()) {
+            while stopping.has_open_responses()
+                || self.wires().iter().any(|wire| !wire.state().pending().is_empty())
+            {
                 tokio::time::sleep(POLL).await;
             }
         };

@@ -25,6 +25,7 @@ use tokio::sync::Notify;
 use super::api::Api;
 use super::body::Body;
 use super::connections::Client;
+use super::stopping::OpenResponse;
 use super::upload::Upload;
 use super::websocket::{self, Upgrade};
 use super::{gateway, pages};
@@ -79,7 +80,7 @@ async fn answer(
 ) -> Response<Answer> {
     client.record_activity();
     let _call = client.begin_call("HTTP", false);
-    let (head, body) = request.into_parts();
+    let ((head, body), open) = (request.into_parts(), api.stopping.open_response());
     let upload = match &answered {
         Some(answered) => answered.whole(Upload::Http1(body), api).await,
         None => Ok(Upload::Http1(body)),
@@ -88,7 +89,7 @@ async fn answer(
         Ok(upload) => respond(api, upgrade, Request::from_parts(head, upload)).await,
         Err(status) => gateway::refused(&status),
     };
-    response.map(|body| Answer { body, _answered: answered })
+    response.map(|body| Answer { body, _answered: answered, _open: open })
 }
 
 async fn respond(
@@ -158,6 +159,7 @@ impl Drop for ResponseGuard {
 struct Answer {
     body: Body,
     _answered: Option<ResponseGuard>,
+    _open: OpenResponse,
 }
 
 impl http_body::Body for Answer {
@@ -308,6 +310,42 @@ mod tests {
         let mut response = String::new();
         client.read_to_string(&mut response).await.unwrap();
         response
+    }
+
+    /// KV-8: when the node stops, a call that waits gets an error and a complete response.
+    #[tokio::test]
+    async fn a_graceful_shutdown_ends_waiting_calls_with_an_error() {
+        async fn response(path: &str, body: &str) -> String {
+            let (api, _queue) = api();
+            let connection = api.connected.register("10.0.0.7:4711".parse().unwrap());
+            let (mut client, socket) = tokio::io::duplex(4096);
+            let request =
+                format!("POST /v3/{path} HTTP/1.1\r\nContent-Length: {}\r\n\r\n{body}", body.len());
+            let served =
+                spawn_local(serve(api.clone(), connection.client(), request.into(), socket));
+            while !api.stopping.has_open_responses() {
+                yield_now().await;
+            }
+            api.stopping.stop();
+            api.http2_connections.flush(&api.stopping).await;
+            served.abort();
+            let mut response = String::new();
+            client.read_to_string(&mut response).await.unwrap();
+            response
+        }
+        for (path, body) in [
+            ("watch", r#"{"create_request":{"key":"YQ=="}}"#),
+            ("lease/keepalive", r#"{"ID":1}"#),
+            ("lock/lock", r#"{"name":"YQ==","lease":1}"#),
+            ("election/campaign", r#"{"name":"YQ==","lease":1}"#),
+            ("election/observe", r#"{"name":"YQ=="}"#),
+        ] {
+            let response = LocalSet::new().run_until(response(path, body)).await;
+            assert!(
+                response.ends_with(r#""message":"etcdserver: server stopped"}"#),
+                "{path}: {response:?}"
+            );
+        }
     }
 
     /// KV-8: after a half-close, calls are still answered unless they can wait indefinitely.

@@ -30,7 +30,7 @@
 //! | `direct_reply`, `watcher` | fast paths: replies and watch events written directly to a connection |
 //! | `upload`, `incoming`, `json` | request bodies; JSON encoding |
 //! | `body`, `outgoing`, `reply_limit` | responses; the limit on large ones |
-//! | `connection_state`, `goaway` | shared HTTP/2 connection state; graceful shutdown |
+//! | `connection_state`, `goaway`, `stopping` | shared HTTP/2 connection state; graceful shutdown |
 //! | `budget` | the limits that follow from the node's resources, and their meters |
 //! | `counters`, `connections`, `methods` | statistics by method and by connection; the method table |
 //!
@@ -76,6 +76,7 @@ mod reply_limit;
 mod service;
 mod snapshots;
 mod status;
+mod stopping;
 mod streams;
 mod unary;
 mod upload;

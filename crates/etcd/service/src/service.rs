@@ -247,7 +247,8 @@ impl Running for RunningEtcd {
         Box::pin(ask_all(&self.apis, |api| async move {
             // Yield so that the last replies reach their connections before the flush.
             tokio::task::yield_now().await;
-            api.http2_connections.flush().await;
+            api.stopping.stop();
+            api.http2_connections.flush(&api.stopping).await;
         }))
     }
 
