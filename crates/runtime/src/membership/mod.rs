@@ -126,7 +126,10 @@ impl MembershipHandle {
     /// Changes the placement table. Call this only on a member, and only once the cluster has the
     /// level `level::WORKERS`.
     pub async fn edit_table(&self, edit: TableEdit) -> Result<(), NotChanged> {
-        self.propose(Change { from: None, edit: Edit::Table(edit) }).await.map(drop)
+        self.propose(Change { from: None, edit: Edit::Table(edit) }).await?;
+        // The new table is still in the inbox. The caller sees it once a later question is answered.
+        self.is_through().await;
+        Ok(())
     }
 
     /// Returns the roster's version, and whether this node has seen every group commit it.

@@ -145,7 +145,12 @@ fn speed(found: &mut Findings, config: &ServeConfig, times: &[Duration]) {
         times.len()
     );
     let timeout = Duration::from_millis(config.election_timeout_min_ms);
-    if worst > timeout / 2 {
+    if config.is_worker() && worst > SLOW {
+        found.warn(
+            what,
+            "a worker has no Raft log, but its replicas and a promotion need a faster disk",
+        );
+    } else if worst > timeout / 2 {
         let remedy = "followers will consider such a leader dead: use another disk, or raise `election_timeout_min_ms` and `_max_ms`";
         found.bad(what, remedy);
     } else if worst > SLOW {
