@@ -64,7 +64,8 @@ def becomes(cluster, i, role):
     wait_until(f"node {i} as a {role}", has_role, 60)
     assert get(cluster, i, "/status")["pid"] == cluster.pid(i)
     if role == "worker":
-        assert not list((directory(cluster, i) / "log").iterdir()), "a worker has a log"
+        home = json.loads((directory(cluster, i) / "identity.json").read_text()).get("home", "")
+        assert not list((directory(cluster, i) / home / "log").iterdir()), "a worker has a log"
 
 
 def fs(cluster, *words):
