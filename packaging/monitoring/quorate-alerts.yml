@@ -157,6 +157,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} does not serve Redis"
           description: "The replica is joining, has no lease or keeps failing. `quorate status` and the node's log say which."
+      - alert: QuorateRedisReplicaMissing
+        expr: max by (job) (quorate_chain_replicas_missing) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} of the Redis replicas do not serve"
+          description: "A replica is down and no node can replace it, or a copy takes long. `quorate status` names the node."
       - alert: QuorateRedisFilling
         expr: quorate_budget_used{service="redis",budget="data"} / quorate_budget_limit > 0.8 unless on (job) rate(redis_evicted_keys_total[1h]) > 0
         for: 10m

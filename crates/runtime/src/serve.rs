@@ -261,13 +261,14 @@ fn start(
     let refusals = calls.refusals.clone();
     groups.add(calls);
     if config.is_worker() {
+        views.connect(&mut groups, &links);
         let (connector, known, data_dir) =
             (connector.on_lane(Lane::LINK), known.clone(), data_dir.clone());
         spawn_local(Uplinks { registration, connector, known, links, data_dir, refusals }.run());
     } else {
         groups.service = "system";
         host_own_groups(config, catalog, &membership, &mut groups)?;
-        views.host(own, &mut groups)?;
+        views.host(&mut groups, &links)?;
         let admission = Admission::start(known.clone(), links, level.clone(), membership.clone());
         lanes.open(Lane::LINK, move |worker, channel| {
             if let Ok(channel) = channel.attach() {

@@ -1,17 +1,25 @@
-//! Runs the configuration service (`quorate_views`) as a Raft group on every node. Until a service
-//! creates the first view, the group hibernates and is omitted from the node's status.
+//! Runs the configuration service (`quorate_views`) as a Raft group on every member. Until a service
+//! creates the first view, the group hibernates and is omitted from the node's status. A worker
+//! sends its replicas' requests to all voters, and the leader answers on its link.
 
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::io;
 use std::rc::Rc;
+use std::time::Duration;
 
-use quorate_contracts::{GroupId, NodeId, Time};
-use quorate_node::ClientAdapter;
+use bytes::Bytes;
+use quorate_contracts::{GroupId, LogIndex, Malformed, NodeId, Time, WireFormat};
+use quorate_node::{ClientAdapter, Event, Hosted};
 use quorate_raft::{Replica, Timing};
-use quorate_views::{LeaseTerms, SharedLease, ViewServer, ViewServerRequest, ViewUpdate, Views};
+use quorate_views::{
+    LeaseTerms, Message, SharedLease, View, ViewServer, ViewServerInput, ViewServerRequest,
+    ViewUpdate, Views,
+};
 
 use crate::event_loop::RequestQueue;
-use crate::groups::{GroupBuilder, Inbox, Inspect, first_request};
+use crate::groups::{Administered, GroupBuilder, Inbox, Inspect, Shared, first_request};
+use crate::members::{Link, LinkEvent, Links};
 use crate::os::since_boot;
 use crate::status::{GroupStatus, NodeStatus, ViewStatus};
 
@@ -19,23 +27,101 @@ pub(crate) const GROUP: GroupId = GroupId(3);
 
 type Listener = Box<dyn Fn(ViewUpdate)>;
 
-/// The group's client adapter, which also serves as the handle for sending requests to the group.
+/// The replicas' access to the group.
 #[derive(Clone)]
 pub(crate) struct ViewService {
-    queue: RequestQueue<ViewServerRequest>,
+    node: NodeId,
+    queue: RequestQueue<ViewServerInput>,
     lease: Rc<RefCell<SharedLease>>,
     replicas: Rc<RefCell<Vec<Listener>>>,
+    latest: Rc<RefCell<Latest>>,
+}
+
+/// The newest views that this node has seen.
+#[derive(Default)]
+struct Latest {
+    as_of: LogIndex,
+    views: BTreeMap<String, View>,
+    /// Whether this node's replica of the group had caught up and knew a leader, a second ago.
+    is_current: bool,
+}
+
+impl Latest {
+    fn take(&mut self, as_of: LogIndex, views: &BTreeMap<String, View>) {
+        if as_of > self.as_of {
+            (self.as_of, self.views) = (as_of, views.clone());
+        }
+    }
+}
+
+/// The group's client adapter on a member, and what stands for the group on a worker.
+struct Adapter {
+    views: ViewService,
+    link: Link,
 }
 
 impl ViewService {
     pub(crate) fn new(node: NodeId, inbox: &Inbox) -> Self {
         let lease = Rc::new(RefCell::new(SharedLease::new(node, LeaseTerms::default())));
-        Self { queue: inbox.requests(GROUP), lease, replicas: Rc::default() }
+        let (replicas, latest) = Default::default();
+        Self { node, queue: inbox.requests(GROUP), lease, replicas, latest }
     }
 
-    pub(crate) fn host(self, node: NodeId, groups: &mut GroupBuilder<'_>) -> io::Result<()> {
-        let keeper = ViewServer::new(node, LeaseTerms::default(), first_request()?);
-        groups.host_timed((GROUP, None), (Views::default(), keeper), self, shorten_election_timeout)
+    /// Runs the group on a member.
+    pub(crate) fn host(self, groups: &mut GroupBuilder<'_>, links: &Links) -> io::Result<()> {
+        let (server, queue) = (
+            ViewServer::new(self.node, LeaseTerms::default(), first_request()?),
+            self.queue.clone(),
+        );
+        let link = links.open(GROUP, move |event| match event {
+            LinkEvent::Message(worker, body) => {
+                let message = Message::from_bytes(&body).into_iter();
+                message.for_each(|message| queue.push(ViewServerInput::Worker(worker, message)));
+            }
+            LinkEvent::Lost(worker) => queue.push(ViewServerInput::WorkerLost(worker)),
+            LinkEvent::Connected(_) => {}
+        });
+        let adapter = Adapter { views: self, link };
+        groups.host_timed(
+            (GROUP, None),
+            (Views::default(), server),
+            adapter,
+            shorten_election_timeout,
+        )
+    }
+
+    /// Connects a worker to the group.
+    pub(crate) fn connect(self, groups: &mut GroupBuilder<'_>, links: &Links) {
+        let views = self.clone();
+        let link = links.open(GROUP, move |event| {
+            if let LinkEvent::Message(_, body) = event
+                && let Ok(Message::News(update)) = Message::from_bytes(&body)
+            {
+                views.receive(&update);
+            }
+        });
+        groups.add(Adapter { views: self, link });
+    }
+
+    /// A view as this node knows it. On a member, that is at most a second behind its log.
+    pub(crate) fn latest(&self, name: &str) -> Option<View> {
+        self.latest.borrow().views.get(name).cloned()
+    }
+
+    /// Whether this node is a member that follows the group's leader.
+    pub(crate) fn is_current(&self) -> bool {
+        self.latest.borrow().is_current
+    }
+
+    fn push(&self, request: ViewServerRequest) {
+        self.queue.push(ViewServerInput::Local(request));
+    }
+
+    fn receive(&self, update: &ViewUpdate) {
+        self.latest.borrow_mut().take(update.as_of, &update.views);
+        let requests = self.lease.borrow_mut().receive(now(), update);
+        requests.into_iter().for_each(|request| self.push(request));
+        self.replicas.borrow().iter().for_each(|listener| listener(update.clone()));
     }
 
     /// Passes every update to a replica.
@@ -45,17 +131,17 @@ impl ViewService {
 
     /// Takes a request from the replica of the view `name`.
     pub(crate) fn forward(&self, name: &str, request: ViewServerRequest) {
-        self.queue.push(self.lease.borrow_mut().forward(now(), name, request));
+        self.push(self.lease.borrow_mut().forward(now(), name, request));
     }
 
     /// Renews the node's lease for a replica that is too busy to ask.
     pub(crate) fn busy(&self, name: &str) {
-        self.queue.push(self.lease.borrow_mut().busy(now(), name));
+        self.push(self.lease.borrow_mut().busy(now(), name));
     }
 
     /// Records that a replica's process has been reaped.
     pub(crate) fn ended(&self, name: &str) {
-        self.lease.borrow_mut().ended(now(), name).into_iter().for_each(|it| self.queue.push(it));
+        self.lease.borrow_mut().ended(now(), name).into_iter().for_each(|it| self.push(it));
     }
 }
 
@@ -72,19 +158,27 @@ pub fn shorten_election_timeout(timing: &mut Timing) {
     timing.election_max = timing.election_min * 3 / 2;
 }
 
-impl ClientAdapter<ViewServer> for ViewService {
-    fn requests(&mut self, requests: &mut Vec<ViewServerRequest>) {
-        requests.extend(self.queue.take());
+impl ClientAdapter<ViewServer> for Adapter {
+    fn requests(&mut self, requests: &mut Vec<ViewServerInput>) {
+        requests.extend(self.views.queue.take());
     }
 
-    fn reply(&mut self, update: ViewUpdate) {
-        let requests = self.lease.borrow_mut().receive(now(), &update);
-        requests.into_iter().for_each(|request| self.queue.push(request));
-        self.replicas.borrow().iter().for_each(|listener| listener(update.clone()));
+    fn reply(&mut self, (to, update): (NodeId, ViewUpdate)) {
+        match to == self.views.node {
+            true => self.views.receive(&update),
+            false => _ = self.link.send(to, &Message::News(update)),
+        }
+    }
+
+    fn facts(&self, replica: &Replica<ViewServer>, _: Duration) -> Option<ViewServerInput> {
+        let (mut latest, status) = (self.views.latest.borrow_mut(), replica.status());
+        latest.take(replica.machine().as_of(), replica.machine().all());
+        latest.is_current = status.serving && status.leader.is_some();
+        None
     }
 }
 
-impl Inspect<ViewServer> for ViewService {
+impl Inspect<ViewServer> for Adapter {
     fn report(&self, replica: &Replica<ViewServer>, status: &mut NodeStatus) {
         let views = replica.machine().all();
         status.views = views.iter().map(|(name, view)| ViewStatus::new(name, view)).collect();
@@ -92,4 +186,33 @@ impl Inspect<ViewServer> for ViewService {
             status.groups.push(GroupStatus::new("views", &replica.status()));
         }
     }
+}
+
+/// A worker's requests pass through its event loop, which keeps them in order with its replicas'
+/// notices.
+impl Hosted<Shared> for Adapter {
+    fn id(&self) -> GroupId {
+        GROUP
+    }
+
+    fn deadline(&self) -> Option<Time> {
+        None
+    }
+
+    fn step(&mut self, _: Time, _: Event, _: &mut Shared) {
+        for input in self.views.queue.take() {
+            if let ViewServerInput::Local(request) = input {
+                let message = Message::from(request);
+                self.link.peers().into_iter().for_each(|voter| _ = self.link.send(voter, &message));
+            }
+        }
+    }
+
+    fn received(&mut self, _: Time, _: NodeId, _: &Bytes, _: &mut Shared) -> Result<(), Malformed> {
+        Ok(())
+    }
+}
+
+impl Administered for Adapter {
+    fn report(&self, _: &mut NodeStatus) {}
 }

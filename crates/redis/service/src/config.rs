@@ -24,8 +24,14 @@ pub struct Config {
     pub advertise_host: Option<String>,
     /// The durability level, which determines the failures that an acknowledged write can survive.
     pub durability: Durability,
+    /// The number of replicas to keep. The largest value of all nodes applies. If none sets it, the
+    /// chain keeps its length, which is 3 for a new one.
+    pub replicas: Option<u32>,
+    /// Another node replaces a replica that has been out of the chain for this long. The default is
+    /// 60.
+    pub replace_after_seconds: Option<u64>,
     /// Writes are refused if fewer than this many replicas are serving. The default is 2, or 1 if
-    /// the node starts as the only member.
+    /// `replicas` is 1 or the cluster has only one member when the node starts.
     pub min_replicas: Option<usize>,
     /// The most memory for keys and values, in bytes. `CONFIG SET maxmemory` can only lower it. The
     /// default is 40 % of the service's share.
@@ -46,6 +52,14 @@ pub struct Config {
 impl Config {
     pub(super) fn busy_max(&self) -> Duration {
         Duration::from_secs(self.max_busy_seconds.unwrap_or(120))
+    }
+
+    pub(super) fn replace_after(&self) -> Duration {
+        Duration::from_secs(self.replace_after_seconds.unwrap_or(60))
+    }
+
+    pub(super) fn replicas_min(&self, members: usize) -> usize {
+        self.min_replicas.unwrap_or(if self.replicas == Some(1) { 1 } else { members.min(2) })
     }
 
     /// Reads the password, stripping any byte order mark or line ending that an editor added.

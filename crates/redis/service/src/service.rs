@@ -6,19 +6,19 @@ use std::net::SocketAddr;
 use std::path::Path;
 
 use quorate_admin::{Page, Web};
-use quorate_contracts::GroupId;
+use quorate_contracts::{GroupId, NodeId};
 use quorate_redis::Port as PortKind;
 use quorate_runtime::address::reachable;
 use quorate_runtime::budget::Weights;
 use quorate_runtime::catalog::Descriptor;
-use quorate_runtime::chains::{Chain, ChainName, ChainSetup, Durability};
+use quorate_runtime::chains::{Chain, ChainName, ChainSetup, Durability, LENGTH_MAX};
 use quorate_runtime::config::units::{self, KIB};
 use quorate_runtime::config::{ConfigError, NodeConfig};
 use quorate_runtime::error::ServeError;
 use quorate_runtime::members::Lane;
 use quorate_runtime::net::Port;
 use quorate_runtime::service::{
-    LocalFuture, NodeService, OpenContext, Running, Start, StartContext,
+    Holding, LocalFuture, NodeService, OpenContext, Running, Start, StartContext,
 };
 use quorate_runtime::status::NodeStatus;
 use quorate_runtime::tls::{ClientCertificate, ClientTls};
@@ -32,9 +32,13 @@ use crate::{Config, Status};
 /// The chain that holds the keyspace.
 pub const CHAIN: ChainName = ChainName { name: "redis", group: GroupId(4), lane: Lane(1) };
 
+const BACKUP_LANE: Lane = Lane(9);
+const YEAR_SECONDS: u64 = 365 * 86_400;
+
 /// The fixed facts about the service.
 pub const DESCRIPTOR: Descriptor = Descriptor {
     weights: Weights { memory: 34, more_memory: 26, descriptors: 24, disk: 20 },
+    runs_on_workers: true,
     ..Descriptor::new::<Status>("redis")
 };
 
@@ -103,6 +107,17 @@ impl NodeService for Config {
                 "`max_busy_seconds` of `[redis]` must be at least 1"
             }
             Self { min_replicas: Some(0), .. } => "`min_replicas` of `[redis]` must be at least 1",
+            Self { replicas: Some(count), .. } if !(1..=LENGTH_MAX).contains(count) => {
+                "`replicas` of `[redis]` must be between 1 and 15"
+            }
+            Self { replicas: Some(count), min_replicas: Some(min), .. }
+                if *min > *count as usize =>
+            {
+                "`min_replicas` of `[redis]` must not exceed `replicas`"
+            }
+            Self { replace_after_seconds: Some(0 | YEAR_SECONDS..), .. } => {
+                "`replace_after_seconds` of `[redis]` must be at least 1, and less than a year"
+            }
             Self { listen: None, sentinel_listen: Some(_), .. } => {
                 "`sentinel_listen` of `[redis]` needs `listen`"
             }
@@ -150,13 +165,16 @@ fn chain_setup(
     config: &Config,
     settings: Settings,
 ) -> io::Result<(ChainSetup, Observer)> {
-    let replicas_min = config.min_replicas.unwrap_or(node.roster.members.len().min(2));
+    let replicas_min = config.replicas_min(node.roster.members.len());
     let settings = Settings { replicas_min, ..settings };
     let setup = ChainSetup {
         name: CHAIN,
         command: "redis-replica",
         durability: config.durability,
         replicas_min,
+        length: config.replicas,
+        replace_after: config.replace_after(),
+        backup_lane: BACKUP_LANE,
         memory_bytes: settings.limits.memory_bytes,
         descriptors: settings.limits.descriptors(),
         busy_max: config.busy_max(),
@@ -180,5 +198,10 @@ impl Running for RunningRedis {
 
     fn back_up<'a>(&'a self, status: &'a NodeStatus) -> LocalFuture<'a, io::Result<Option<File>>> {
         Box::pin(self.0.back_up(status))
+    }
+
+    fn holdings(&self, node: NodeId) -> LocalFuture<'_, Vec<Holding>> {
+        let count = self.0.replicas_on(node);
+        Box::pin(async move { vec![Holding { what: "Redis replicas", count }] })
     }
 }

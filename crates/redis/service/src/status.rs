@@ -7,7 +7,7 @@ use quorate_chain::Replica;
 use quorate_contracts::Time;
 use quorate_redis::Server;
 use quorate_runtime::budget::{Budgets, Meter, Unit};
-use quorate_runtime::chains::{ChainObserver, Durability, ProcessStatus};
+use quorate_runtime::chains::{ChainObserver, Durability, ProcessStatus, RowStatus};
 use quorate_runtime::status::{DigestStatus, Metrics, NodeStatus, ServiceStatus};
 use serde::{Deserialize, Serialize};
 
@@ -31,6 +31,10 @@ pub enum State {
     Serving,
     /// The replica's process has ended, and the node is about to restart it.
     Failed,
+    /// The node has no replica, and serves its clients through those of other nodes.
+    Gateway,
+    /// The replica is placed on another node. It keeps its files until the chain has its length.
+    Leaving,
 }
 
 /// The status of this node's replica. It is at most 250 ms out of date.
@@ -68,6 +72,9 @@ pub struct Status {
     /// The replica's process.
     #[serde(flatten)]
     pub process: ProcessStatus,
+    /// The chain's length, and the nodes that must run a replica.
+    #[serde(flatten)]
+    pub row: RowStatus,
     #[serde(skip)]
     details: Details,
 }
@@ -211,18 +218,25 @@ impl ChainObserver for Observer {
         self.last.take();
     }
 
-    fn report(&self, process: &ProcessStatus, node: &mut NodeStatus) {
-        let status = self.last.borrow().clone().unwrap_or_else(|| {
+    fn report(&self, process: &ProcessStatus, row: &RowStatus, node: &mut NodeStatus) {
+        let is_elsewhere = !row.placed.is_empty() && !row.placed.contains(&node.id);
+        let mut status = self.last.borrow().clone().unwrap_or_else(|| {
             let (state, writes_refused) = match (process.pid, &process.last_end) {
                 (Some(_), _) => (State::Joining, Some("the Redis process is starting".into())),
                 (None, Some(end)) => {
                     (State::Failed, Some(format!("the Redis process is down: {end}")))
                 }
-                (None, None) => (State::Unused, None),
+                (None, None) if is_elsewhere => (State::Gateway, None),
+                (None, None) if row.placed.is_empty() => (State::Unused, None),
+                (None, None) => (State::Joining, Some("the Redis process is starting".into())),
             };
             Status { state, writes_refused, ..Status::default() }
         });
+        if is_elsewhere && status.state == State::Joining {
+            (status.state, status.writes_refused) = (State::Leaving, None);
+        }
         node.services.set(Status {
+            row: row.clone(),
             address: self.address.clone(),
             durability: self.durability,
             min_replicas: self.min_replicas,
@@ -259,7 +273,7 @@ impl ServiceStatus for Status {
     }
 
     fn digests(&self) -> Option<(&str, &DigestStatus)> {
-        (self.state != State::Off).then_some(("redis", &self.digests))
+        (!matches!(self.state, State::Off | State::Gateway)).then_some(("redis", &self.digests))
     }
 
     fn writes_refused(&self) -> Option<&str> {
@@ -271,7 +285,9 @@ impl ServiceStatus for Status {
             return;
         }
         let details = &self.details;
-        let is_up = matches!(self.state, State::Serving | State::Unused);
+        let missing = self.row.missing.len() as u64;
+        let is_up =
+            matches!(self.state, State::Serving | State::Unused | State::Gateway | State::Leaving);
         for (name, help, value) in [
             ("redis_up", "Whether this node serves Redis clients.", is_up.into()),
             ("redis_uptime_in_seconds", "Age of the replica.", details.uptime_s),
@@ -281,6 +297,7 @@ impl ServiceStatus for Status {
             ("redis_memory_max_bytes", "The setting maxmemory.", details.memory_max_bytes),
             ("redis_slowlog_length", "Entries in the slow log.", details.slow_log_len),
             ("quorate_chain_epoch", "The epoch of the chain's view.", self.epoch),
+            ("quorate_chain_replicas_missing", "Placed replicas that do not serve.", missing),
             ("quorate_chain_entries_in_flight", "Uncommitted entries.", self.in_flight),
         ] {
             metrics.gauge(name, help, value);

@@ -23,6 +23,7 @@
 //! | `dirty` | objects with uncommitted writes | CRAQ 2.3 |
 //! | `view_change` | adopts a new view | 2004, section 3.2 |
 //! | `plan`, `reason` | which view a replica proposes next, and why | 2004, section 3.2 |
+//! | `placement` | which nodes run a replica, and when one may leave for good | |
 //! | `rejoining`, `outline` | a newcomer keeps its log, and fetches the rest | |
 //! | `state_transfer`, `copy_stream` | a newcomer copies the tail's state | 2004, section 3.2 |
 //! | `snapshots` | takes and loads snapshots, and replays the log | |
@@ -62,6 +63,7 @@ mod link;
 mod log;
 mod message;
 mod outline;
+mod placement;
 mod plan;
 mod proposing;
 mod reading;
@@ -78,6 +80,9 @@ pub use config::Config;
 pub use driver::{ChainEnvironment, Driver, DriverConfig, Durability, End, LogDirectory, Notice};
 pub use message::{Body, Message};
 pub use outline::Outline;
+pub use placement::{
+    Assignment, ChainKey, LENGTH_DEFAULT, LENGTH_MAX, Planner, Published, StoredReplica,
+};
 pub use reason::{CopyCause, Reason, Transfer};
 pub use replica::Replica;
 pub use request::{ChainReply, ChainRequest, LeasedView, Status};

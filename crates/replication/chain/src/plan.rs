@@ -67,7 +67,8 @@ impl<S: Service> Replica<S> {
             // Leave if the disk has failed or is low on space. A stuck newcomer would prevent other
             // replicas from joining, and would stop the commits once it has almost caught up.
             ReplicaState::Copying(_) | ReplicaState::Following => {
-                self.disk_fault().map(|reason| self.left(reason))
+                let moved = (!self.is_placed()).then_some(Reason::Moved);
+                self.disk_fault().or(moved).map(|reason| self.left(reason))
             }
             ReplicaState::Serving => None,
         }
@@ -76,7 +77,8 @@ impl<S: Service> Replica<S> {
     /// Returns this replica's membership record for a new chain, or `None` if it may not create
     /// one.
     pub(crate) fn founder(&self) -> Option<Member> {
-        let may_found = self.config.joins && self.files.is_usable();
+        let may_create = self.assignment.as_ref().is_none_or(|it| it.may_create);
+        let may_found = may_create && self.config.joins && self.files.is_usable();
         may_found.then(|| self.as_member(Role::Serving))
     }
 
@@ -97,7 +99,7 @@ impl<S: Service> Replica<S> {
         let is_listed = members.len() < view.members.len();
         let is_free = members.iter().all(|member| member.role == Role::Serving);
         let may_join = self.config.joins && now >= join_at && !self.is_slow(now);
-        if is_free && may_join {
+        if is_free && may_join && self.is_placed() {
             members.push(self.as_member(Role::Joining));
         } else if !is_listed {
             return None;
@@ -154,16 +156,19 @@ impl<S: Service> Replica<S> {
 
     /// Counts the other replicas that recently confirmed that they are serving.
     fn present(&self, now: Time) -> usize {
+        self.roll.keys().filter(|node| self.is_present(now, **node)).count()
+    }
+
+    pub(crate) fn is_present(&self, now: Time, node: NodeId) -> bool {
         let recent = 4 * self.config.retry_interval;
-        let serves = |it: &&Answer| it.serving && now.since(it.at) <= recent;
-        self.roll.values().filter(serves).count()
+        self.roll.get(&node).is_some_and(|it| it.serving && now.since(it.at) <= recent)
     }
 
     /// Asks the other members whether they are serving, if this replica has restarted or needs to
     /// leave the chain.
     pub(crate) fn poll_members(&self, now: Time, out: &mut Vec<Output<Self>>) {
         let restarted = matches!(self.replica_state, ReplicaState::Restarted { .. });
-        if restarted || (self.is_serving() && self.is_slow(now)) {
+        if restarted || (self.is_serving() && (self.is_slow(now) || !self.is_placed())) {
             let others = self.leased_view.view.serving().filter(|m| m.node != self.config.node);
             others.for_each(|member| self.send(member.node, Body::RollCall, out));
         }

@@ -14,6 +14,7 @@ pub enum Reason {
     Joins,
     CaughtUp(NodeId),
     Stops,
+    Moved,
     Requested(NodeId),
     NoLease(NodeId),
     Unresponsive(NodeId),
@@ -30,8 +31,11 @@ pub enum Reason {
 impl Reason {
     /// Whether the change is caused by a fault that an operator should look into.
     pub fn is_fault(self) -> bool {
-        use Reason::{CaughtUp, Creates, Joins, Requested, Restarted, Restores, Stops};
-        !matches!(self, Creates | Restores | Restarted | Joins | CaughtUp(_) | Stops | Requested(_))
+        use Reason::{CaughtUp, Creates, Joins, Moved, Requested, Restarted, Restores, Stops};
+        !matches!(
+            self,
+            Creates | Restores | Restarted | Joins | CaughtUp(_) | Stops | Moved | Requested(_)
+        )
     }
 }
 
@@ -49,6 +53,7 @@ impl fmt::Display for Reason {
             Self::Joins => write!(f, "this replica joins at the tail"),
             Self::CaughtUp(node) => write!(f, "{node} has caught up and becomes the tail"),
             Self::Stops => write!(f, "this replica leaves because it is shutting down"),
+            Self::Moved => write!(f, "this replica leaves because it is placed on another node"),
             Self::Requested(node) => write!(f, "{node} leaves on request"),
             Self::NoLease(node) => write!(
                 f,

@@ -25,7 +25,7 @@ use crate::rejoining::Joins;
 use crate::replication::Predecessor;
 use crate::snapshots::Files;
 use crate::view_change::{Place, ReplicaState};
-use crate::{Body, ChainReply, ChainRequest, Config, LeasedView, Message, Status};
+use crate::{Assignment, Body, ChainReply, ChainRequest, Config, LeasedView, Message, Status};
 
 /// A replica.
 pub struct Replica<S: Service> {
@@ -33,6 +33,7 @@ pub struct Replica<S: Service> {
     pub(crate) machine: S::Machine,
     pub(crate) service: S,
     pub(crate) leased_view: LeasedView,
+    pub(crate) assignment: Option<Assignment>,
     pub(crate) replica_state: ReplicaState,
     pub(crate) place: Place,
     pub(crate) log: Log,
@@ -112,6 +113,7 @@ impl<S: Service> Process for Replica<S> {
             }
             Input::Requested(ChainRequest::Busy(member)) => self.member_is_busy(now, member),
             Input::Requested(ChainRequest::Upgrade) => self.is_upgraded = true,
+            Input::Requested(ChainRequest::Assign(assignment)) => self.assignment = assignment,
             Input::Persisted { mark } => self.persisted(mark, out),
             Input::Snapshot(news) => self.snapshot_news(now, news, out),
             Input::Room(room) => self.room = room,
@@ -139,6 +141,7 @@ impl<S: Service> Replica<S> {
             machine,
             service,
             leased_view: LeasedView::default(),
+            assignment: None,
             replica_state: ReplicaState::restarted(),
             place: Place::default(),
             log,
@@ -447,7 +450,7 @@ impl<S: Service> Replica<S> {
     fn waits_for_something(&self) -> bool {
         let has_view = self.epoch() > Epoch(0);
         let is_settled = if self.is_serving() {
-            self.leased_view.silent.is_empty()
+            self.leased_view.silent.is_empty() && self.is_placed()
         } else {
             !self.config.joins && self.place.head.is_none()
         };

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use quorate_contracts::{EntryId, NodeId, Time};
 use quorate_views::{Epoch, Member, View};
 
-use crate::{Reason, Transfer};
+use crate::{Assignment, Reason, Transfer};
 
 /// The latest view and lease that a node has received from the configuration service.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -29,6 +29,8 @@ pub enum ChainRequest<R> {
     Busy(NodeId),
     /// Every member of the cluster understands all messages of this build.
     Upgrade,
+    /// What the placement table says about the chain, or `None` if the chain has no row.
+    Assign(Option<Assignment>),
 }
 
 /// An output of a replica.

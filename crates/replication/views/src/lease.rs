@@ -75,6 +75,16 @@ impl Leases {
         self.holders.get(&node).is_some_and(|holding| holding.seen >= entry)
     }
 
+    /// Forgets a node if its lease has expired, and returns whether it did. All inherited leases
+    /// have expired before that.
+    pub(crate) fn forget_expired(&mut self, now: Time, node: NodeId) -> bool {
+        let has_expired = self.end(node) <= now;
+        if has_expired {
+            self.holders.remove(&node);
+        }
+        has_expired
+    }
+
     /// Returns all nodes that have been granted a lease, including those with an expired lease.
     pub(crate) fn holders(&self) -> impl Iterator<Item = NodeId> {
         self.holders.keys().copied()

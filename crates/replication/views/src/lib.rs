@@ -10,6 +10,9 @@
 //!                                    └──▶ log ──▶ Views, the same on every replica
 //! ```
 //!
+//! A worker has no view server. It sends each request to all voters, and only the leader answers. The
+//! leader treats the worker like any other holder, so the same rules cover it.
+//!
 //! These rules make leases safe. Each is enforced in one place:
 //!
 //! 1. A view is *settled* once every member that lost its role has either acknowledged the change
@@ -59,4 +62,4 @@ pub use lease::LeaseTerms;
 pub use message::{Ask, Message, Nonce, ViewUpdate};
 pub use shared_lease::SharedLease;
 pub use view::{Epoch, Member, Role, View};
-pub use view_server::{ViewServer, ViewServerRequest};
+pub use view_server::{ViewServer, ViewServerInput, ViewServerRequest};

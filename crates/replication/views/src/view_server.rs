@@ -24,6 +24,26 @@ pub enum ViewServerRequest {
     Change(Change),
 }
 
+impl From<ViewServerRequest> for Message {
+    fn from(request: ViewServerRequest) -> Self {
+        match request {
+            ViewServerRequest::Ask(ask) => Self::Ask(ask),
+            ViewServerRequest::Change(change) => Self::Change(change),
+        }
+    }
+}
+
+/// An input of a view server, other than a message from another one.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum ViewServerInput {
+    /// A request from this node.
+    Local(ViewServerRequest),
+    /// A message from a worker.
+    Worker(NodeId, Message),
+    /// The link to a worker has ended.
+    WorkerLost(NodeId),
+}
+
 /// One node's instance of the view service.
 #[derive(Debug)]
 pub struct ViewServer {
@@ -34,6 +54,8 @@ pub struct ViewServer {
     /// The newest lease request of each holder on this node, by the upper half of its nonces. When
     /// the leader changes, they are resent immediately, so that the leases can be renewed in time.
     last_asks: BTreeMap<u64, Ask>,
+    /// The newest lease request of each connected worker, in case this node becomes the leader.
+    worker_asks: BTreeMap<NodeId, Ask>,
     /// The leader's state, or `None` if this node is not the leader.
     leader_state: Option<LeaderState>,
 }
@@ -45,6 +67,8 @@ struct LeaderState {
     /// The lease requests that are waiting for this node's leadership to be confirmed, keyed by the
     /// id of their read barrier.
     asked: BTreeMap<RequestId, (NodeId, Ask)>,
+    /// The holders that are reached through a link.
+    workers: BTreeSet<NodeId>,
     /// The nodes that must stop serving a view, keyed by view name and node id.
     leaving: BTreeMap<(String, NodeId), Leaving>,
     /// The state last announced to the nodes.
@@ -77,6 +101,7 @@ impl ViewServer {
             leader: None,
             next: first,
             last_asks: BTreeMap::new(),
+            worker_asks: BTreeMap::new(),
             leader_state: None,
         }
     }
@@ -111,9 +136,44 @@ impl ViewServer {
         }
     }
 
+    fn request(&mut self, input: ViewServerInput, out: &mut Outputs) {
+        match input {
+            ViewServerInput::Local(request) => {
+                if let ViewServerRequest::Ask(ask) = request {
+                    self.last_asks.insert(ask.nonce.0 >> 32, ask);
+                }
+                self.ask(self.node, request.into(), out);
+            }
+            ViewServerInput::Worker(worker, message) => {
+                if let Message::Ask(ask) = message {
+                    self.worker_asks.insert(worker, ask);
+                }
+                self.ask_for_worker(worker, message, out);
+            }
+            // The worker keeps its lease, and may renew it through another link.
+            ViewServerInput::WorkerLost(worker) => _ = self.worker_asks.remove(&worker),
+        }
+    }
+
+    fn ask_for_worker(&mut self, worker: NodeId, message: Message, out: &mut Outputs) {
+        self.leader_state.iter_mut().for_each(|state| _ = state.workers.insert(worker));
+        self.ask(worker, message, out);
+    }
+
+    /// Passes the newest lease requests to a new leader.
+    fn ask_again(&mut self, out: &mut Outputs) {
+        while let Some((_, ask)) = self.leader.and_then(|_| self.last_asks.pop_first()) {
+            self.ask(self.node, Message::Ask(ask), out);
+        }
+        while let Some((worker, ask)) = self.leader.and_then(|_| self.worker_asks.pop_first()) {
+            self.ask_for_worker(worker, Message::Ask(ask), out);
+        }
+    }
+
     fn tell(&self, to: NodeId, update: ViewUpdate, out: &mut Outputs) {
-        out.push(if to == self.node {
-            ServiceOutput::Reply(update)
+        let is_worker = self.leader_state.as_ref().is_some_and(|it| it.workers.contains(&to));
+        out.push(if to == self.node || is_worker {
+            ServiceOutput::Reply((to, update))
         } else {
             ServiceOutput::Tell { to, message: Message::News(update) }
         });
@@ -136,6 +196,7 @@ impl ViewServer {
     fn go_on(&mut self, now: Time, views: &Views, out: &mut Outputs) {
         let Some(leader_state) = &mut self.leader_state else { return };
         leader_state.watch(views);
+        leader_state.forget_idle_workers(now);
         let (left, update) = (leader_state.take_left(now), leader_state.take_update(now, views));
         leader_state.wake_at = leader_state.next_end(now, views);
         let holders: Vec<NodeId> = leader_state.leases.holders().collect();
@@ -153,6 +214,7 @@ impl ViewServer {
         self.leader_state = (leader == Some(self.node)).then(|| LeaderState {
             leases,
             asked: BTreeMap::new(),
+            workers: BTreeSet::new(),
             leaving: BTreeMap::new(),
             announced: Default::default(),
             wake_at: Some(now),
@@ -173,6 +235,13 @@ impl LeaderState {
             let end = self.leases.end(key.1);
             self.leaving.entry(key).or_insert(Leaving { since, end, propose_at: Time::ZERO });
         }
+    }
+
+    /// Stops announcing changes to workers that have let their leases expire, so that the leader's
+    /// work does not grow with the workers that once had a replica.
+    fn forget_idle_workers(&mut self, now: Time) {
+        let is_waiting = |worker: NodeId| self.asked.values().any(|(from, _)| *from == worker);
+        self.workers.retain(|it| is_waiting(*it) || !self.leases.forget_expired(now, *it));
     }
 
     /// A view settles without waiting for leases granted after a removal, so each of those grants
@@ -231,8 +300,9 @@ impl LeaderState {
 impl Service for ViewServer {
     type Machine = Views;
     type Message = Message;
-    type Request = ViewServerRequest;
-    type Reply = ViewUpdate;
+    type Request = ViewServerInput;
+    /// An update, and the node that must get it: this one or a worker.
+    type Reply = (NodeId, ViewUpdate);
 
     fn deadline(&self) -> Option<(Time, &'static str)> {
         let wake_at = self.leader_state.as_ref().and_then(|leader_state| leader_state.wake_at);
@@ -241,23 +311,19 @@ impl Service for ViewServer {
 
     fn step(&mut self, now: Time, input: ServiceInput<'_, Self>, views: &Views, out: &mut Outputs) {
         match input {
-            ServiceInput::Requested(ViewServerRequest::Ask(ask)) => {
-                self.last_asks.insert(ask.nonce.0 >> 32, ask);
-                self.ask(self.node, Message::Ask(ask), out);
-            }
-            ServiceInput::Requested(ViewServerRequest::Change(change)) => {
-                self.ask(self.node, Message::Change(change), out);
-            }
+            ServiceInput::Requested(input) => self.request(input, out),
             ServiceInput::Received { message: Message::News(update), .. } => {
-                out.push(ServiceOutput::Reply(update));
+                out.push(ServiceOutput::Reply((self.node, update)));
             }
-            ServiceInput::Received { from, message } => self.ask(from, message, out),
+            ServiceInput::Received { from, message } => {
+                // The sender is a member, although it may have been a worker before.
+                self.leader_state.iter_mut().for_each(|state| _ = state.workers.remove(&from));
+                self.ask(from, message, out);
+            }
             ServiceInput::ReadReady { id } => self.grant(now, id, views, out),
             ServiceInput::Leader { leader, .. } => {
                 self.lead(now, leader);
-                while let Some((_, ask)) = leader.and_then(|_| self.last_asks.pop_first()) {
-                    self.ask(self.node, Message::Ask(ask), out);
-                }
+                self.ask_again(out);
             }
             ServiceInput::Wake | ServiceInput::Applied { .. } | ServiceInput::Restored => {
                 self.go_on(now, views, out);
@@ -288,7 +354,7 @@ mod tests {
     fn a_new_leader_gets_the_last_lease_request_at_once() {
         let (mut fixture, mut out) = (Fixture::new(), Vec::new());
         let ask = Ask { nonce: Nonce(5), seen: LogIndex(0) };
-        fixture.step(ServiceInput::Requested(ViewServerRequest::Ask(ask)));
+        fixture.step(ServiceInput::Requested(ViewServerInput::Local(ViewServerRequest::Ask(ask))));
         for leader in [None, Some(NodeId(2))] {
             let input = ServiceInput::Leader { leader, term: Term(2) };
             fixture.view_server.step(fixture.now, input, &fixture.views, &mut out);
@@ -331,10 +397,11 @@ mod tests {
                 match output {
                     ServiceOutput::Propose(proposal) => self.apply(&proposal),
                     ServiceOutput::ReadBarrier { id } => self.step(ServiceInput::ReadReady { id }),
-                    ServiceOutput::Tell { to, message: Message::News(update) } => {
+                    ServiceOutput::Tell { to, message: Message::News(update) }
+                    | ServiceOutput::Reply((to, update)) => {
                         self.announced.push((to, update));
                     }
-                    ServiceOutput::Tell { .. } | ServiceOutput::Reply(_) => {}
+                    ServiceOutput::Tell { .. } => {}
                 }
             }
         }
@@ -457,6 +524,40 @@ mod tests {
         let silent: Vec<_> =
             fixture.announced.iter().map(|(to, update)| (*to, &update.silent)).collect();
         assert_eq!(silent, [(NodeId(2), &BTreeSet::from([NodeId(3)]))]);
+    }
+
+    fn worker_asks(fixture: &mut Fixture, worker: u64) {
+        let ask = Message::Ask(Ask { nonce: Nonce(5), seen: LogIndex(0) });
+        fixture.step(ServiceInput::Requested(ViewServerInput::Worker(NodeId(worker), ask)));
+    }
+
+    #[test]
+    fn only_the_leader_answers_a_worker_and_a_new_leader_does_so_at_once() {
+        let mut fixture = Fixture::new();
+        fixture.elect(2);
+        worker_asks(&mut fixture, 7);
+        worker_asks(&mut fixture, 8);
+        fixture.step(ServiceInput::Requested(ViewServerInput::WorkerLost(NodeId(8))));
+        assert_eq!(fixture.announced, []);
+        fixture.elect(1);
+        let grants: Vec<_> = fixture.announced.iter().map(|(to, it)| (to.0, it.granted)).collect();
+        assert_eq!(grants, [(7, Some(Nonce(5)))]);
+    }
+
+    #[test]
+    fn a_worker_keeps_its_lease_without_its_link_and_is_forgotten_when_that_expires() {
+        let mut fixture = Fixture::new();
+        fixture.change(0, &[2, 7]);
+        fixture.run_until(5_000);
+        worker_asks(&mut fixture, 7);
+        fixture.step(ServiceInput::Requested(ViewServerInput::WorkerLost(NodeId(7))));
+        fixture.change(1, &[2]);
+        fixture.run_until(5_999);
+        assert!(!fixture.is_settled());
+        fixture.announced.clear();
+        fixture.run_until(6_001);
+        assert!(fixture.is_settled());
+        assert_eq!(fixture.announced, []);
     }
 
     /// A view server without views sets no timer.

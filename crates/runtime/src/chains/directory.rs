@@ -8,6 +8,7 @@ use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
+use quorate_chain::StoredReplica;
 use quorate_contracts::{ClusterId, Incarnation};
 use quorate_storage::Identity;
 use serde::{Deserialize, Serialize};
@@ -26,6 +27,9 @@ pub struct Directory(PathBuf);
 struct IdentityFile {
     cluster: u64,
     incarnation: u64,
+    /// Builds that run a replica on every member do not write this field.
+    #[serde(default)]
+    is_placed: bool,
 }
 
 impl Directory {
@@ -36,6 +40,13 @@ impl Directory {
 
     pub(crate) fn exists(&self) -> bool {
         self.0.exists()
+    }
+
+    /// Says what kind of build has created the directory, if it exists.
+    pub(super) fn stored(&self) -> Option<StoredReplica> {
+        let file: IdentityFile =
+            serde_json::from_slice(&fs::read(self.identity_path()).ok()?).ok()?;
+        Some(if file.is_placed { StoredReplica::Placed } else { StoredReplica::Inherited })
     }
 
     /// The directory that holds the segments and snapshots.
@@ -53,7 +64,8 @@ impl Directory {
             Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
             _ => return Ok(None),
         };
-        let IdentityFile { cluster, incarnation } = file.map_err(|error| self.locate(&error))?;
+        let IdentityFile { cluster, incarnation, .. } =
+            file.map_err(|error| self.locate(&error))?;
         Ok(Some(Identity {
             cluster: ClusterId(cluster),
             incarnation: Incarnation(incarnation),
@@ -70,7 +82,8 @@ impl Directory {
     }
 
     fn create(&self, node: Identity) -> io::Result<Identity> {
-        let file = IdentityFile { cluster: node.cluster.0, incarnation: random_u64()? };
+        let file =
+            IdentityFile { cluster: node.cluster.0, incarnation: random_u64()?, is_placed: true };
         fs::create_dir_all(&self.0)?;
         write_atomically(&self.identity_path(), &serde_json::to_vec(&file)?)?;
         fs::create_dir_all(self.log())?;
@@ -94,5 +107,75 @@ impl Directory {
             fs::remove_dir_all(&aside)?;
         }
         fs::rename(&self.0, aside)
+    }
+
+    /// Deletes the replica's files. They are renamed first, so a crash leaves all of them or none.
+    pub(super) fn delete(&self) -> io::Result<()> {
+        self.finish_deleting()?;
+        fs::rename(&self.0, self.0.with_extension("deleted"))?;
+        self.finish_deleting()
+    }
+
+    pub(super) fn is_being_deleted(&self) -> bool {
+        self.0.with_extension("deleted").exists()
+    }
+
+    /// Removes what an interrupted deletion has left. Large files are freed in small steps.
+    pub(super) fn finish_deleting(&self) -> io::Result<()> {
+        if !self.is_being_deleted() {
+            return Ok(());
+        }
+        let deleted = self.0.with_extension("deleted");
+        File::open(self.data_dir())?.sync_all()?;
+        for entry in fs::read_dir(deleted.join("log")).into_iter().flatten().flatten() {
+            if let Ok(file) = File::options().write(true).open(entry.path()) {
+                fs::remove_file(entry.path())?;
+                // A backup may still be reading a snapshot.
+                if entry.path().extension().is_some_and(|it| it == "log") {
+                    quorate_bulk::free_deleted(file);
+                }
+            }
+        }
+        fs::remove_dir_all(deleted)
+    }
+
+    /// Creates a file without a name on the disk of the data directory.
+    pub(super) fn create_unnamed(&self) -> io::Result<File> {
+        let path = self.0.with_extension("fetched");
+        let file =
+            File::options().read(true).write(true).create(true).truncate(true).open(&path)?;
+        fs::remove_file(path)?;
+        Ok(file)
+    }
+
+    fn data_dir(&self) -> &Path {
+        self.0.parent().unwrap_or(&self.0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_contracts::NodeId;
+
+    use super::*;
+
+    #[test]
+    fn both_formats_of_the_identity_open_and_tell_who_wrote_them() {
+        let root = std::env::temp_dir().join(format!("quorate-chain-{}", std::process::id()));
+        let directory = Directory(root.join("chain"));
+        let node = Identity { cluster: ClusterId(1), node: NodeId(1), incarnation: Incarnation(1) };
+        for (text, stored) in [
+            (r#"{"cluster":7,"incarnation":9}"#, StoredReplica::Inherited),
+            (r#"{"cluster":7,"incarnation":9,"is_placed":true}"#, StoredReplica::Placed),
+        ] {
+            fs::create_dir_all(directory.log()).unwrap();
+            fs::write(directory.identity_path(), text).unwrap();
+            fs::write(directory.log().join("1.log"), "entries").unwrap();
+            assert_eq!(directory.open(node).unwrap().incarnation, Incarnation(9));
+            assert_eq!(directory.stored(), Some(stored));
+            directory.delete().unwrap();
+            assert_eq!((directory.stored(), fs::read_dir(&root).unwrap().count()), (None, 0));
+        }
+        fs::remove_dir(root).unwrap();
     }
 }

@@ -124,8 +124,12 @@ async fn run<F: ChainAdapter>(
         start,
     };
     let mut process = ReplicaProcess::new(Driver::start(config, env)?, commands, receiver)?;
-    while EventLoop::new(waker.clone()).run(&mut process).await? == End::Ahead {
-        process = process.start_over()?;
+    loop {
+        match EventLoop::new(waker.clone()).run(&mut process).await? {
+            End::Ahead => process = process.start_over()?,
+            End::Retired => break process.driver.env().node.send(&Report::Retired, Vec::new()),
+            End::Stopped => break,
+        }
     }
     // The kernel frees the state much faster.
     std::mem::forget(process);
@@ -268,6 +272,7 @@ struct ReplicaProcess<F: ChainAdapter> {
     level: u32,
     fatal: Vec<Operation>,
     is_stopping: bool,
+    is_drained: bool,
     started: Duration,
     /// The time of the last round.
     now: Time,
@@ -289,6 +294,7 @@ impl<F: ChainAdapter> ReplicaProcess<F> {
             level: 0,
             fatal: Vec::new(),
             is_stopping: false,
+            is_drained: false,
             started: since_boot(),
             now: Time::ZERO,
         })
@@ -305,12 +311,12 @@ impl<F: ChainAdapter> ReplicaProcess<F> {
             NodeMessage::Members(addresses) => self.driver.env().members.dial(addresses),
             NodeMessage::Connection(member) => _ = fd.map(|socket| self.listen(member, socket)),
             NodeMessage::Gateway => {
-                if let Some(Ok(channel)) = fd.filter(|_| !self.is_stopping).map(into_channel) {
+                if let Some(Ok(channel)) = fd.filter(|_| !self.is_drained).map(into_channel) {
                     self.driver.env_mut().adapter.serve_gateway(channel);
                 }
             }
             NodeMessage::Accept(accepts) => {
-                self.driver.env_mut().adapter.set_accepting(accepts && !self.is_stopping);
+                self.driver.env_mut().adapter.set_accepting(accepts && !self.is_drained);
             }
             NodeMessage::Level(level) => self.reach_level(level),
             NodeMessage::MemberIsBusy(member) => {
@@ -321,13 +327,21 @@ impl<F: ChainAdapter> ReplicaProcess<F> {
                 self.fatal.push(operation);
                 self.driver.env_mut().adapter.refuse(operation);
             }
+            NodeMessage::Assign(assignment) => self.driver.assign(now, assignment),
             NodeMessage::BackUp(number) => self.back_up(number),
             NodeMessage::Stop if !self.is_stopping => {
                 self.is_stopping = true;
-                self.driver.env_mut().adapter.drain();
+                self.drain();
                 self.driver.stop(now);
             }
             NodeMessage::Stop | NodeMessage::Start(_) | NodeMessage::Certificates(_) => {}
+        }
+    }
+
+    fn drain(&mut self) {
+        if !std::mem::replace(&mut self.is_drained, true) {
+            self.driver.env_mut().adapter.drain();
+            self.commands.waker.notify_one();
         }
     }
 
@@ -408,6 +422,9 @@ impl<F: ChainAdapter> event_loop::Driver for ReplicaProcess<F> {
     fn round(&mut self) -> Next<Self::End> {
         self.watchdog.begin_round();
         let end = self.run_round();
+        if self.driver.is_moving() {
+            self.drain();
+        }
         self.watchdog.end_round();
         end.transpose().map_or(Next::Wait, Next::End)
     }

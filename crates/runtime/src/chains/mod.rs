@@ -5,16 +5,19 @@
 //! The node binds the ports, authenticates members' incoming connections, and passes both to the
 //! process. It holds the lease for the replica, and restarts the process when it ends.
 //!
-//! A chain consumes no resources until it is used. A node starts its replica when the first client
-//! connects. That replica then connects to the other nodes, which makes them start their own
-//! replicas.
+//! A chain consumes no resources until it is used. When the first client connects, a voter gives the
+//! chain a row in the placement table. The nodes of that row then start their replicas.
 //!
 //! | file | process | what it does |
 //! | --- | --- | --- |
-//! | `mod` | node | the interface for services; messages about replicas between members |
+//! | `mod` | node | the interface for services |
 //! | `supervisor` | node | starts, watches and restarts the process |
 //! | `route` | node | where the node sends its clients |
 //! | `gateways` | node | who accepts clients; connections from nodes without a replica |
+//! | `placing` | node | follows the placement table, and runs the planner |
+//! | `proxy` | node | the replica's place in the node's event loop; notices between nodes |
+//! | `holdings` | node | whether the chain still needs a node |
+//! | `backups` | node | takes a snapshot, or fetches one |
 //! | `protocol` | both | the messages between the two |
 //! | `certificates` | both | passes certificates to the process |
 //! | `marker` | both | shared memory that says which operation the process died of |
@@ -24,61 +27,68 @@
 //! | `memory` | child | the memory limit |
 //! | `directory` | child | the replica's directory, and the handling of damaged files |
 
+mod backups;
 mod certificates;
 mod directory;
 mod driver;
 mod environment;
 mod gateways;
+mod holdings;
 mod marker;
 mod memory;
+mod placing;
 mod protocol;
+mod proxy;
 mod route;
 mod supervisor;
 mod watchdog;
 
-use std::fs::File;
 use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
-use bytes::Bytes;
-use quorate_chain::Replica;
-use quorate_contracts::{GroupId, Malformed, NodeId, Service, Time, WireFormat};
-use quorate_node::Event;
+use quorate_chain::{ChainKey, Published, Replica};
+use quorate_contracts::{GroupId, Service, Time};
 use rustls::ServerConfig;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, oneshot, watch};
 use tokio::task::spawn_local;
 
 use crate::child::descriptor;
-use crate::groups::{Administered, Shared};
-use crate::level::BOUNDED_WORK;
-use crate::members::Lane;
+use crate::members::{Connector, Lane};
 use crate::net::{Channel, Port};
 use crate::service::StartContext;
 use crate::status::NodeStatus;
 use crate::tls::{ClientTls, Reloadable};
 use certificates::Peers;
-use protocol::{MemberNotice, NodeMessage, Start};
-use supervisor::Supervisor;
+use placing::Placing;
+use protocol::{NodeMessage, Start};
+use proxy::Proxy;
+use supervisor::{Supervisor, Task};
 
 pub use directory::Directory;
 pub use driver::{ReplicaContext, run_replica};
 pub use marker::{Marker, Operation};
-pub use quorate_chain::Durability;
+pub use quorate_chain::{Durability, LENGTH_MAX};
 pub use route::ChainRoute;
 
 /// A chain's identifiers, which must not change between versions.
 #[derive(Clone, Copy, Debug)]
 pub struct ChainName {
-    /// The name of the chain's view and of its directory.
+    /// The name of the chain's service, view and directory.
     pub name: &'static str,
     /// The chain's id in logs, backups and messages. No Raft group uses the same id.
     pub group: GroupId,
     /// The connections between its replicas.
     pub lane: Lane,
+}
+
+impl ChainName {
+    fn key(self) -> ChainKey {
+        ChainKey { service: self.name, group: self.group }
+    }
 }
 
 /// The adapter between a chain's service and its clients. It runs in the replica's process.
@@ -137,7 +147,7 @@ pub trait ChainObserver {
     fn reset(&self);
 
     /// Adds the service's status to the node's.
-    fn report(&self, process: &ProcessStatus, status: &mut NodeStatus);
+    fn report(&self, process: &ProcessStatus, row: &RowStatus, status: &mut NodeStatus);
 }
 
 /// What the node knows about its replica's process.
@@ -156,6 +166,18 @@ pub struct ProcessStatus {
     pub last_end: Option<String>,
 }
 
+/// A chain's row in the placement table, as this node knows it. It is empty until the chain has one.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RowStatus {
+    /// The number of replicas to keep.
+    pub replicas: u32,
+    /// The nodes that must run a replica.
+    pub placed: Vec<u64>,
+    /// Those of them that do not serve. A worker without a replica does not know that.
+    pub missing: Vec<u64>,
+}
+
 /// How to run a chain's replica.
 pub struct ChainSetup {
     /// The chain.
@@ -166,6 +188,12 @@ pub struct ChainSetup {
     pub durability: Durability,
     /// Writes are refused while fewer replicas are serving.
     pub replicas_min: usize,
+    /// The chain's length, if this node's configuration sets one.
+    pub length: Option<u32>,
+    /// Another node replaces a replica that has been out of the chain for this long.
+    pub replace_after: Duration,
+    /// The connections on which nodes without a replica fetch snapshots.
+    pub backup_lane: Lane,
     /// The memory of the process. The chain's buffers are sized to fit.
     pub memory_bytes: u64,
     /// The process's limit of open files.
@@ -207,12 +235,12 @@ impl ChainSetup {
 /// A handle to a chain's replica.
 #[derive(Clone)]
 pub struct Chain {
-    directory: Directory,
     supervisor: Rc<Supervisor>,
+    backups: Connector,
 }
 
 impl Chain {
-    /// Hosts a replica. Its process starts when the chain is first used.
+    /// Hosts a replica. Its process starts once the chain is used and is placed on this node.
     pub fn start(
         node: &mut StartContext<'_>,
         setup: ChainSetup,
@@ -226,25 +254,36 @@ impl Chain {
             lock: Rc::new(node.data_dir.share_lock()?),
             busy_max: setup.busy_max,
             views: node.views.clone(),
-            notices: node.inbox.requests(name.group),
+            directory: Directory::new(node.data_dir.path(), name),
+            is_worker: node.is_worker(),
+            tasks: node.inbox.requests(name.group),
             observer: Box::new(observer),
-            used: Notify::new(),
+            changed: Notify::new(),
             stopped: Notify::new(),
             route: watch::Sender::new(ChainRoute { is_local: true, replicas: Vec::new() }),
             state: Default::default(),
         });
         let listeners = setup.ports.into_iter().map(|port| Rc::new(port.into_descriptor()));
         supervisor.state.borrow_mut().listeners = listeners.collect();
-        let chain = Self { directory: Directory::new(node.data_dir.path(), name), supervisor };
+        let (length_min, stored) = (setup.replicas_min as u32, supervisor.directory.stored());
+        node.published.extend(name.key().publish(Published {
+            length: setup.length,
+            length_min,
+            stored,
+        }));
+        let backups = backups::open_lane(node, setup.backup_lane, supervisor.clone());
+        let chain = Self { supervisor, backups };
         if let Some((tls, loaded)) = setup.tls {
             chain.share_certificates(Peers::clients(&tls), tls, loaded)?;
         }
         if let Some((tls, loaded)) = node.config.member_tls.as_ref().zip(node.connector.tls()) {
             chain.share_certificates(Peers::Members, tls.as_server(), loaded)?;
         }
+        chain.add_proxy(node, setup.replace_after);
+        chain.guard_removals(node);
         chain.connect(node);
         chain.follow_route();
-        spawn_local(chain.supervisor.clone().supervise(chain.directory.exists()));
+        spawn_local(chain.supervisor.clone().supervise());
         Ok(chain)
     }
 
@@ -255,7 +294,7 @@ impl Chain {
 
     /// Tells the cluster that a client has arrived at this node, so that the replicas start.
     pub fn mark_used(&self) {
-        self.supervisor.used.notify_one();
+        self.supervisor.tasks.push(Task::MarkUsed);
     }
 
     /// Passes members' connections and messages, views and the cluster's level to the replica.
@@ -266,7 +305,7 @@ impl Chain {
             Err(error) => tracing::warn!(%member, %error, "closed a member's data connection"),
         });
         let supervisor = self.supervisor.clone();
-        node.views.listen(move |update| supervisor.offer(&NodeMessage::Update(update)));
+        node.views.listen(move |update| supervisor.pass_update(update));
         let (supervisor, level) = (self.supervisor.clone(), node.level.clone());
         supervisor.state.borrow_mut().level = level.get();
         spawn_local(async move {
@@ -275,9 +314,25 @@ impl Chain {
                 level.reached(known + 1).await;
                 supervisor.state.borrow_mut().level = level.get();
                 supervisor.send(&NodeMessage::Level(level.get()));
+                supervisor.tasks.push(Task::Refresh);
             }
         });
-        node.groups.add(Proxy { supervisor: self.supervisor.clone(), is_stopping: false });
+    }
+
+    /// Passes the table's changes and the workers' notices to the node's event loop.
+    fn add_proxy(&self, node: &mut StartContext<'_>, replace_after: Duration) {
+        let supervisor = self.supervisor.clone();
+        let (tasks, mut placement) = (supervisor.tasks.clone(), node.placement.clone());
+        spawn_local(async move {
+            while placement.changed().await.is_ok() {
+                tasks.push(Task::Refresh);
+            }
+        });
+        let tasks = supervisor.tasks.clone();
+        let link =
+            node.open_link(supervisor.name.group, move |event| tasks.push(Task::Link(event)));
+        let placing = Placing::new(node, supervisor.clone(), replace_after);
+        node.groups.add(Proxy { supervisor, placing, link, is_stopping: false });
     }
 
     /// Passes certificates to the replica, now and whenever the node has reloaded them.
@@ -301,90 +356,5 @@ impl Chain {
             }
         });
         Ok(())
-    }
-
-    /// Returns a snapshot that contains every acknowledged write, or `None` if the chain was never
-    /// used.
-    pub async fn back_up(&self, status: &NodeStatus) -> io::Result<Option<File>> {
-        let name = self.supervisor.name.name;
-        if !self.directory.exists() && status.views.iter().all(|view| view.name != name) {
-            return Ok(None);
-        }
-        let (answer, file) = oneshot::channel();
-        self.supervisor.back_up(answer);
-        let ended = |_| io::Error::other(format!("the process of {name} ended on this node"));
-        file.await.map_err(ended)?.map(Some)
-    }
-}
-
-/// Stands for the replica among the node's groups. It exchanges notices with the other members, and
-/// delays a graceful shutdown until the process has exited.
-struct Proxy {
-    supervisor: Rc<Supervisor>,
-    is_stopping: bool,
-}
-
-impl Proxy {
-    fn send_notices(&self, shared: &Shared) {
-        let is_understood = self.supervisor.state.borrow().level >= BOUNDED_WORK;
-        let notices = self.supervisor.notices.take().into_iter().flatten();
-        for notice in notices.filter(|_| is_understood) {
-            for member in shared.members.connected() {
-                shared.members.push(member, self.supervisor.name.group, &notice);
-            }
-        }
-    }
-}
-
-impl quorate_node::Hosted<Shared> for Proxy {
-    fn id(&self) -> GroupId {
-        self.supervisor.name.group
-    }
-
-    fn deadline(&self) -> Option<Time> {
-        None
-    }
-
-    fn step(&mut self, _: Time, event: Event, shared: &mut Shared) {
-        let supervisor = &self.supervisor;
-        match event {
-            Event::Second { .. } => {
-                let members = shared.members.addresses();
-                if supervisor.state.borrow().members != members {
-                    supervisor.send(&NodeMessage::Members(members.clone()));
-                    supervisor.state.borrow_mut().members = members;
-                }
-            }
-            Event::Requests => self.send_notices(shared),
-            Event::HandOver => {
-                supervisor.stop();
-                self.is_stopping = true;
-            }
-            _ => {}
-        }
-    }
-
-    fn received(
-        &mut self,
-        _: Time,
-        from: NodeId,
-        body: &Bytes,
-        _: &mut Shared,
-    ) -> Result<(), Malformed> {
-        match MemberNotice::from_bytes(body)? {
-            MemberNotice::Busy => self.supervisor.offer(&NodeMessage::MemberIsBusy(from)),
-            MemberNotice::Fatal(operation) => self.supervisor.pass_fatal(operation),
-        }
-        Ok(())
-    }
-
-    fn is_busy(&self) -> bool {
-        self.is_stopping && self.supervisor.has_process()
-    }
-}
-
-impl Administered for Proxy {
-    fn report(&self, status: &mut NodeStatus) {
-        self.supervisor.report(status);
     }
 }

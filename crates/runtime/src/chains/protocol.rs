@@ -6,7 +6,7 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
-use quorate_chain::Durability;
+use quorate_chain::{Assignment, Durability};
 use quorate_contracts::{NodeId, wire_format};
 use quorate_views::{Ask, Change, ViewServerRequest, ViewUpdate};
 
@@ -36,6 +36,8 @@ pub(super) enum NodeMessage {
     Fatal(Operation),
     /// Asks for a snapshot with every acknowledged write. The answer has the same number.
     BackUp(u64),
+    /// What the placement table says about the chain.
+    Assign(Option<Assignment>),
     /// Answer pending requests, leave the chain if enough replicas remain, and exit.
     Stop,
 }
@@ -44,7 +46,7 @@ wire_format!(enum NodeMessage {
     20 => Gateway, 21 => Accept(accepts),
     1 => Start(start), 2 => Certificates(peers), 3 => Update(update), 4 => Members(addresses),
     5 => Connection(member), 6 => Level(level), 7 => MemberIsBusy(member), 8 => Fatal(operation),
-    9 => BackUp(number), 10 => Stop,
+    9 => BackUp(number), 10 => Stop, 11 => Assign(assignment),
 });
 
 /// The settings of a replica's process.
@@ -114,11 +116,14 @@ pub(super) enum Report {
     },
     /// The process exits for this reason.
     Failed(String),
+    /// The process exits because its replica has left for good. The node deletes its files.
+    Retired,
 }
 
 wire_format!(enum Report {
     1 => Ask(ask), 2 => Change(change), 3 => Status { memory_limit, status },
     4 => LongRound { millis, is_working }, 5 => Backup { number, error }, 6 => Failed(reason),
+    7 => Retired,
 });
 
 impl From<ViewServerRequest> for Report {
@@ -130,17 +135,21 @@ impl From<ViewServerRequest> for Report {
     }
 }
 
-/// What a node tells the other members about its replica, on the control connection. Only members
-/// of the level `BOUNDED_WORK` understand it.
+/// What a node tells the others about its replica, on the control connection or on a link. Members
+/// understand the first two from the level `BOUNDED_WORK` on, and the others from `WORKERS` on.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum MemberNotice {
     /// The replica is working on something slow.
     Busy,
     /// The replica's process has died while it executed this operation.
     Fatal(Operation),
+    /// A client has arrived, and the chain has no row.
+    Used,
+    /// A voter passes on this node's `Busy`.
+    BusyAt(NodeId),
 }
 
-wire_format!(enum MemberNotice { 1 => Busy, 2 => Fatal(operation) });
+wire_format!(enum MemberNotice { 1 => Busy, 2 => Fatal(operation), 3 => Used, 4 => BusyAt(node) });
 
 #[cfg(test)]
 mod tests {
@@ -152,6 +161,8 @@ mod tests {
     fn notices_keep_their_encoding() {
         let fatal = MemberNotice::Fatal(Operation([1, 2, 3, 4]));
         assert_eq!(hex(&MemberNotice::Busy.to_bytes()), "01");
+        assert_eq!(hex(&MemberNotice::Used.to_bytes()), "03");
+        assert_eq!(hex(&MemberNotice::BusyAt(NodeId(7)).to_bytes()), "040000000000000007");
         assert_eq!(hex(&fatal.to_bytes()), format!("02{:016x}{:016x}{:016x}{:016x}", 1, 2, 3, 4));
         assert_eq!(MemberNotice::from_bytes(&fatal.to_bytes()), Ok(fatal));
     }

@@ -1,4 +1,5 @@
-//! Starts a replica's process on first use, passes its messages on, and restarts it when it ends.
+//! Runs a replica's process while the replica is placed on this node or has files here. Passes its
+//! messages on, restarts it when it ends, and deletes its files once it has left for good.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
@@ -10,19 +11,22 @@ use std::process::ExitStatus;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
+use quorate_chain::Assignment;
 use quorate_contracts::NodeId;
-use quorate_views::ViewServerRequest;
+use quorate_views::{Epoch, View, ViewServerRequest, ViewUpdate};
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, waitid};
 use tokio::process::{Child, Command};
 use tokio::sync::{Notify, oneshot, watch};
-use tokio::task::JoinSet;
+use tokio::task::{JoinSet, spawn_blocking};
 
 use super::certificates::Peers;
 use super::marker::{MarkerFile, Operation};
 use super::protocol::{MemberNotice, NodeMessage, Report, Start};
-use super::{ChainName, ChainObserver, ChainRoute, ProcessStatus};
+use super::{ChainName, ChainObserver, ChainRoute, Directory, ProcessStatus, RowStatus};
 use crate::child::{Link, socket_pair};
 use crate::event_loop::RequestQueue;
+use crate::level::WORKERS;
+use crate::members::LinkEvent;
 use crate::net::Port;
 use crate::os::{MemoryUse, cpu_ms_of};
 use crate::status::NodeStatus;
@@ -38,6 +42,16 @@ const LONG_DELAY: Duration = Duration::from_secs(1);
 /// The number of fatal operations that a new process is told.
 const FATAL_MAX: usize = 16;
 
+/// Work for the node's event loop.
+pub(super) enum Task {
+    /// Tell the other nodes.
+    Announce(MemberNotice),
+    MarkUsed,
+    /// The table, the view, the cluster's level or the process has changed.
+    Refresh,
+    Link(LinkEvent),
+}
+
 pub(super) struct Supervisor {
     pub(super) name: ChainName,
     pub(super) arguments: Vec<String>,
@@ -46,11 +60,12 @@ pub(super) struct Supervisor {
     /// A process that stays in one round for longer is killed.
     pub(super) busy_max: Duration,
     pub(super) views: ViewService,
-    /// What to tell the other members. Adding `None` only wakes the node's event loop.
-    pub(super) notices: RequestQueue<Option<MemberNotice>>,
+    pub(super) directory: Directory,
+    pub(super) is_worker: bool,
+    pub(super) tasks: RequestQueue<Task>,
     pub(super) observer: Box<dyn ChainObserver>,
-    /// Signalled when the chain is used, and when the node stops.
-    pub(super) used: Notify,
+    /// Signalled when a replica must start, and when the node stops.
+    pub(super) changed: Notify,
     pub(super) stopped: Notify,
     pub(super) route: watch::Sender<ChainRoute>,
     pub(super) state: RefCell<State>,
@@ -60,7 +75,13 @@ pub(super) struct Supervisor {
 #[derive(Default)]
 pub(super) struct State {
     pub(super) listeners: Vec<Rc<OwnedFd>>,
+    /// The nodes that the replica connects to.
     pub(super) members: BTreeMap<NodeId, String>,
+    pub(super) assignment: Option<Assignment>,
+    /// Whether a replica must run even if it has no files.
+    must_run: bool,
+    /// The epoch in the last update.
+    epoch: Option<Epoch>,
     pub(super) level: u32,
     certificates: BTreeMap<Peers, Vec<Rc<OwnedFd>>>,
     fatal: VecDeque<Operation>,
@@ -80,6 +101,7 @@ struct Ended {
     reason: String,
     /// Whether it had been asked to stop.
     is_graceful: bool,
+    has_retired: bool,
     operation: Option<Operation>,
 }
 
@@ -97,9 +119,11 @@ impl Supervisor {
         let mut state = self.state.borrow_mut();
         match &state.link {
             Some(link) => link.offer(&NodeMessage::Connection(member), vec![Rc::new(socket)]),
+            // The member dials again, in case its table is newer than this node's.
+            None if state.assignment.is_some() && !state.must_run => {}
             None => _ = state.connections.insert(member, Rc::new(socket)),
         }
-        self.used.notify_one();
+        self.tasks.push(Task::MarkUsed);
     }
 
     pub(super) fn pass_gateway(&self, socket: Rc<OwnedFd>) {
@@ -117,7 +141,52 @@ impl Supervisor {
         state.certificates.insert(peers, copies);
     }
 
+    pub(super) fn pass_update(&self, update: ViewUpdate) {
+        let epoch = update.views.get(self.name.name).map(|view| view.epoch);
+        if std::mem::replace(&mut self.state.borrow_mut().epoch, epoch) != epoch {
+            self.tasks.push(Task::Refresh);
+        }
+        self.offer(&NodeMessage::Update(update));
+    }
+
+    /// Adopts what follows from the placement table and the view.
+    pub(super) fn follow(
+        &self,
+        assignment: Option<Assignment>,
+        must_run: bool,
+        members: BTreeMap<NodeId, String>,
+    ) {
+        if self.state.borrow().members != members {
+            self.send(&NodeMessage::Members(members.clone()));
+        }
+        if self.state.borrow().assignment != assignment {
+            self.send(&NodeMessage::Assign(assignment.clone()));
+        }
+        let mut state = self.state.borrow_mut();
+        if must_run {
+            self.changed.notify_one();
+        } else if assignment.is_some() && state.link.is_none() {
+            (state.connections, state.backups) = Default::default();
+        }
+        (state.assignment, state.must_run, state.members) = (assignment, must_run, members);
+    }
+
+    /// Whether the cluster is too old for placement, so that every member runs a replica.
+    pub(super) fn runs_everywhere(&self) -> bool {
+        let state = self.state.borrow();
+        !self.is_worker && state.level < WORKERS && state.assignment.is_none()
+    }
+
+    /// Whether this node has a replica, or starts one when the chain is used.
+    pub(super) fn has_replica(&self) -> bool {
+        self.state.borrow().must_run || self.runs_everywhere() || self.directory.exists()
+    }
+
     pub(super) fn pass_fatal(&self, operation: Operation) {
+        // Each voter passes on a worker's notice.
+        if self.state.borrow().fatal.contains(&operation) {
+            return;
+        }
         self.send(&NodeMessage::Fatal(operation));
         let fatal = &mut self.state.borrow_mut().fatal;
         if fatal.len() == FATAL_MAX {
@@ -133,7 +202,7 @@ impl Supervisor {
         let number = state.last_backup;
         state.link.iter().for_each(|link| link.send(&NodeMessage::BackUp(number), Vec::new()));
         state.backups.insert(number, answer);
-        self.used.notify_one();
+        self.tasks.push(Task::MarkUsed);
     }
 
     /// Closes the ports, and tells the process to leave the chain and exit.
@@ -148,31 +217,49 @@ impl Supervisor {
         self.state.borrow().link.is_some()
     }
 
+    /// The chain's view, if this node follows it. A worker does so only while its replica runs.
+    pub(super) fn view(&self) -> Option<View> {
+        self.views.latest(self.name.name).filter(|_| !self.is_worker || self.has_process())
+    }
+
     /// Adds the service's status, and the process's use of resources to that of the node.
     pub(super) fn report(&self, status: &mut NodeStatus) {
-        let mut state = self.state.borrow_mut();
+        let (view, mut state) = (self.view(), self.state.borrow_mut());
         if let Some(pid) = state.process.pid {
             state.cpu_ms.1 = state.cpu_ms.1.max(cpu_ms_of(pid));
             state.process.resident_bytes = MemoryUse::of(pid).anonymous;
         }
         status.cpu_ms += state.cpu_ms.0 + state.cpu_ms.1;
         status.resident_bytes += state.process.resident_bytes;
-        self.observer.report(&state.process, status);
+        let is_missing = |node: &&NodeId| {
+            view.as_ref().is_some_and(|it| it.serving().all(|it| it.node != **node))
+        };
+        let row = state.assignment.as_ref().map(|Assignment { nodes, length, .. }| RowStatus {
+            replicas: *length,
+            placed: nodes.iter().map(|node| node.0).collect(),
+            missing: nodes.iter().filter(is_missing).map(|node| node.0).collect(),
+        });
+        self.observer.report(&state.process, &row.unwrap_or_default(), status);
     }
 
-    /// Keeps a process running from the chain's first use until the node stops.
-    pub(super) async fn supervise(self: Rc<Self>, is_used: bool) {
-        if !is_used {
-            self.wait_for_use().await;
+    /// Keeps a process running whenever one is needed, until the node stops.
+    pub(super) async fn supervise(self: Rc<Self>) {
+        if self.directory.is_being_deleted() {
+            self.delete_files(Directory::finish_deleting).await;
         }
         let mut next_delay = Duration::ZERO;
-        while !self.state.borrow().is_stopping {
+        while self.wait_until_needed().await {
             let began = Instant::now();
             let ended = self.run_process().await.unwrap_or_else(|error| Ended {
                 reason: format!("it could not be started: {error}"),
                 is_graceful: false,
+                has_retired: false,
                 operation: None,
             });
+            if ended.has_retired {
+                self.retire().await;
+                continue;
+            }
             let has_served = self.state.borrow().process.memory_limit_bytes.is_some();
             let is_healthy = ended.is_graceful || (has_served && began.elapsed() >= HEALTHY_AFTER);
             let delay = if is_healthy { Duration::ZERO } else { next_delay };
@@ -188,15 +275,25 @@ impl Supervisor {
         self.state.borrow().listeners.iter().map(port).collect()
     }
 
-    async fn wait_for_use(&self) {
+    /// Waits until a process must run, and reports the first client meanwhile. Returns false if the
+    /// node stops.
+    async fn wait_until_needed(&self) -> bool {
         let mut clients = JoinSet::new();
-        for port in self.ports() {
-            clients.spawn_local(async { port?.wait_for_client().await });
+        if self.state.borrow().assignment.is_none() && !self.directory.exists() {
+            for port in self.ports() {
+                clients.spawn_local(async { port?.wait_for_client().await });
+            }
         }
-        tokio::select! {
-            Some(_) = clients.join_next() => {}
-            () = self.used.notified() => {}
-            () = self.stopped.notified() => {}
+        loop {
+            let State { is_stopping, must_run, .. } = *self.state.borrow();
+            if is_stopping || must_run || self.directory.exists() {
+                return !is_stopping;
+            }
+            tokio::select! {
+                Some(_) = clients.join_next() => self.tasks.push(Task::MarkUsed),
+                () = self.changed.notified() => {}
+                () = self.stopped.notified() => {}
+            }
         }
     }
 
@@ -225,8 +322,9 @@ impl Supervisor {
         // The command holds the child's end of the socket.
         drop(command);
         self.introduce(link.clone(), memory, child.0.id());
-        let mut reason = None;
+        let (mut reason, mut has_retired) = (None, false);
         while let Some((report, mut fds)) = link.receive().await {
+            has_retired |= matches!(report, Report::Retired);
             if let Some(failure) = self.handle(report, fds.pop()) {
                 reason.get_or_insert(failure);
                 _ = child.0.start_kill();
@@ -235,7 +333,7 @@ impl Supervisor {
         _ = child.0.start_kill();
         let status = child.0.wait().await?;
         let reason = reason.unwrap_or_else(|| self.explain(status));
-        Ok(Ended { reason, is_graceful: status.success(), operation: marker.read() })
+        Ok(Ended { reason, is_graceful: status.success(), has_retired, operation: marker.read() })
     }
 
     /// Tells a new process all that it needs.
@@ -246,7 +344,11 @@ impl Supervisor {
         }
         let fds = [self.lock.clone(), marker].into_iter().chain(state.listeners.iter().cloned());
         link.send(&NodeMessage::Start(Box::new(self.start.clone())), fds.collect());
-        let known = [NodeMessage::Members(state.members.clone()), NodeMessage::Level(state.level)];
+        let known = [
+            NodeMessage::Members(state.members.clone()),
+            NodeMessage::Level(state.level),
+            NodeMessage::Assign(state.assignment.clone()),
+        ];
         let fatal = state.fatal.iter().copied().map(NodeMessage::Fatal);
         let backups = state.backups.keys().copied().map(NodeMessage::BackUp);
         let orders = known.into_iter().chain(fatal).chain(backups);
@@ -276,9 +378,9 @@ impl Supervisor {
             }
             Report::LongRound { is_working: true, .. } => {
                 self.views.busy(name);
-                self.notices.push(Some(MemberNotice::Busy));
+                self.tasks.push(Task::Announce(MemberNotice::Busy));
             }
-            Report::LongRound { .. } => {}
+            Report::LongRound { .. } | Report::Retired => {}
             Report::Backup { number, error } => {
                 let error = error.unwrap_or_else(|| "the node has too many open files".into());
                 let file = fd.map(File::from).ok_or_else(|| io::Error::other(error));
@@ -304,7 +406,7 @@ impl Supervisor {
         }
     }
 
-    fn record_end(&self, Ended { reason, is_graceful, operation }: Ended, delay: Duration) {
+    fn record_end(&self, Ended { reason, is_graceful, operation, .. }: Ended, delay: Duration) {
         let (service, mut state) = (self.name.name, self.state.borrow_mut());
         let (pid, delay_ms) = (state.process.pid, delay.as_millis());
         if !state.is_stopping {
@@ -320,17 +422,43 @@ impl Supervisor {
         }
         let restarts = state.process.restarts + 1;
         state.process = ProcessStatus { restarts, last_end: Some(reason), ..Default::default() };
-        (state.link, state.cpu_ms) = (None, (state.cpu_ms.0 + state.cpu_ms.1, 0));
-        state.backups.clear();
         drop(state);
         if let Some(operation) = operation {
             tracing::error!(service, operation = ?operation.0, "the process ended during a command, which will not be retried");
             self.pass_fatal(operation);
         }
         // The members learn of a fatal operation first, since the removal makes one of them the head.
-        self.notices.push(operation.map(MemberNotice::Fatal));
-        self.views.ended(service);
+        operation
+            .into_iter()
+            .for_each(|it| self.tasks.push(Task::Announce(MemberNotice::Fatal(it))));
+        self.forget_process();
+    }
+
+    fn forget_process(&self) {
+        let mut state = self.state.borrow_mut();
+        (state.link, state.cpu_ms) = (None, (state.cpu_ms.0 + state.cpu_ms.1, 0));
+        state.backups.clear();
+        drop(state);
+        self.tasks.push(Task::Refresh);
+        self.views.ended(self.name.name);
         self.observer.reset();
+    }
+
+    async fn retire(&self) {
+        let service = self.name.name;
+        tracing::info!(service, "the replica has moved to another node; deleting its files");
+        let restarts = self.state.borrow().process.restarts;
+        self.state.borrow_mut().process = ProcessStatus { restarts, ..Default::default() };
+        self.forget_process();
+        self.delete_files(Directory::delete).await;
+    }
+
+    async fn delete_files(&self, delete: fn(&Directory) -> io::Result<()>) {
+        let (service, directory) = (self.name.name, self.directory.clone());
+        if let Ok(Err(error)) = spawn_blocking(move || delete(&directory)).await {
+            tracing::error!(service, %error, "cannot delete the files of a replica that has moved");
+            self.pause(DELAY_MAX).await;
+        }
     }
 }
 

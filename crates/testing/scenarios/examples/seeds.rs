@@ -75,6 +75,7 @@ fn run(scenario: &str, seed: u64, nodes: Option<u64>) -> Result<Summary, Box<Rep
         chain::redis::GATEWAY_NAME => chain::redis::run_with_gateways(seed, &options),
         chain::on_views::NAME => chain::on_views::run(seed, &options),
         chain::durability::NAME => chain::durability::run(seed, &options),
+        chain::placed::NAME => chain::placed::run(seed, &options),
         chain::shared_lease::NAME => chain::shared_lease::run(seed, &options),
         chain::divergence::NAME => chain::divergence::run(seed, &options),
         divergence::NAME => divergence::run(seed, &options),

@@ -12,8 +12,8 @@ use std::time::Duration;
 use quorate_contracts::{Incarnation, NodeId, Random, RequestId, Time};
 use quorate_sim::{MessageFault, World};
 use quorate_views::{
-    Change, Epoch, Holder, LeaseTerms, Member, Nonce, Role, View, ViewServer, ViewServerRequest,
-    Views,
+    Change, Epoch, Holder, LeaseTerms, Member, Nonce, Role, View, ViewServer, ViewServerInput,
+    ViewServerRequest, Views,
 };
 
 use crate::raft::STORM;
@@ -86,14 +86,14 @@ impl Run {
                 (*known, *holder) = new();
             }
             if let Some(ask) = holder.wake(now) {
-                self.world.request(node, ViewServerRequest::Ask(ask))?;
+                self.world.request(node, ViewServerInput::Local(ViewServerRequest::Ask(ask)))?;
             }
         }
         Ok(())
     }
 
     fn receive(&mut self) {
-        for (node, news) in self.world.take_replies() {
+        for (_, (node, news)) in self.world.take_replies() {
             let generation = self.world.generation(node);
             let holder = self.holders.get_mut(&node).filter(|(known, _)| *known == generation);
             holder.into_iter().for_each(|(_, holder)| holder.receive(news.clone()));
@@ -116,7 +116,7 @@ impl Run {
         if self.random.chance_ppm(self.change_ppm) {
             let from = self.known(node).map_or(Epoch(0), |view| view.epoch);
             let change = Change { name: VIEW.to_owned(), from, members };
-            self.world.request(node, ViewServerRequest::Change(change))?;
+            self.world.request(node, ViewServerInput::Local(ViewServerRequest::Change(change)))?;
         }
         Ok(())
     }

@@ -61,6 +61,8 @@ pub enum Sim {
     /// Test chain replication together with the Raft group that grants its leases, on the same
     /// hosts
     ChainViews(Recorded),
+    /// Test a chain whose replicas move between voters and workers, and replace dead ones
+    ChainPlacement(Recorded),
     /// Test what a chain promises in each durability mode, after graceful shutdowns and in backups
     ChainDurability(Storm),
     /// Test that a Raft group notices and rebuilds replicas whose state changes silently
@@ -181,6 +183,9 @@ impl Sim {
             Self::Chain(recorded) => recorded.run(chain::NAME, &chain::run),
             Self::ChainViews(recorded) => {
                 recorded.run(chain::on_views::NAME, &chain::on_views::run)
+            }
+            Self::ChainPlacement(recorded) => {
+                recorded.run(chain::placed::NAME, &chain::placed::run)
             }
             Self::ChainDurability(storm) => {
                 storm.run(chain::durability::NAME, None, &chain::durability::run)

@@ -4,15 +4,16 @@ import { byId, bytes, fillTable, make, say, whole } from "./dom.js";
 
 /**
  * @typedef {"epoch" | "min_replicas" | "applied" | "in_flight" | "version_queries" | "keys" | "memory_bytes" | "connections"} Figure
- * @typedef {Record<Figure, number> & { state: string, address: string, durability: string }} Replica
+ * @typedef {Record<Figure, number> & { state: string, address: string, durability: string, placed?: number[] }} Replica
  * @typedef {{ name: string, epoch: number, serving: number[], joining: number[], leaving: number[] }} View
  * @typedef {{ id: number, redis?: Replica, views?: View[], isDown?: boolean }} Member
  */
 
 /** @type {Record<string, string>} */
-const TONES = { serving: "good", joining: "warn", no_lease: "bad", failed: "bad", down: "bad" };
+const TONES = { serving: "good", joining: "warn", leaving: "warn", no_lease: "bad", failed: "bad", down: "bad" };
 /** @type {Record<string, string>} */
 const DUTIES = { head: "orders writes", middle: "passes writes on", tail: "commits writes", "head and tail": "has the only copy", joining: "copies the data" };
+const WITHOUT_REPLICA = ["off", "unused", "gateway"];
 /** @type {[string, Figure, (value: number) => string][]} */
 const FIGURES = [
   ["Epoch", "epoch", whole], ["Applied", "applied", whole], ["In flight", "in_flight", whole], ["Version queries", "version_queries", whole],
@@ -21,24 +22,40 @@ const FIGURES = [
 
 /** @param {{ nodes: Member[], unreachable: number[] }} cluster */
 export function updatePage({ nodes, unreachable }) {
-  const view = nodes.flatMap((node) => node.views ?? []).filter(({ name }) => name === "redis").sort((a, b) => a.epoch - b.epoch).at(-1);
-  const members = [...nodes, ...unreachable.map((id) => ({ id, isDown: true }))].sort((a, b) => a.id - b.id);
+  const view = newestView(nodes);
   const order = view ? [...view.serving, ...view.joining] : [];
+  const members = holders(nodes, unreachable);
   say(byId("redis-note"), summary(nodes, view));
   byId("redis-chain")?.replaceChildren(...order.map((id) => box(members.find((member) => member.id === id) ?? { id }, role(id, view))));
-  fillTable(byId("redis-replicas"), columns(view), members, "No node answers.");
+  fillTable(byId("redis-replicas"), columns(view), members, nodes.length ? "No node has a replica yet." : "No node answers.");
+}
+
+/** @param {Member[]} nodes */
+function newestView(nodes) {
+  return nodes.flatMap((node) => node.views ?? []).filter(({ name }) => name === "redis").sort((a, b) => a.epoch - b.epoch).at(-1);
+}
+
+/** The nodes that have a replica, or must have one. @param {Member[]} nodes @param {number[]} unreachable @returns {Member[]} */
+function holders(nodes, unreachable) {
+  const view = newestView(nodes);
+  const running = nodes.filter(({ redis }) => redis && !WITHOUT_REPLICA.includes(redis.state));
+  // A chain without a row has a replica on every member.
+  const placed = [...running, ...nodes].find(({ redis }) => redis?.placed?.length)?.redis?.placed ?? (view ? unreachable : []);
+  const ids = new Set([...placed, ...running.map(({ id }) => id), ...view?.serving ?? [], ...view?.joining ?? []]);
+  return [...ids].sort((a, b) => a - b).map((id) => nodes.find((node) => node.id === id) ?? { id, isDown: true });
 }
 
 /** @param {{ nodes: Member[], unreachable: number[] }} cluster */
 export function summarize({ nodes, unreachable }) {
-  const replicas = nodes.flatMap(({ redis }) => (redis && redis.state !== "off" ? [redis] : []));
-  if (!replicas.length) return { state: "off", text: "It is off in the configuration." };
-  if (!nodes.some(({ views }) => views?.some(({ name }) => name === "redis"))) return { state: "unused", text: "No client has connected yet." };
+  if (!nodes.some(({ redis }) => redis && redis.state !== "off")) return { state: "off", text: "It is off in the configuration." };
+  if (!newestView(nodes)) return { state: "unused", text: "No client has connected yet." };
+  const members = holders(nodes, unreachable).filter(({ redis }) => redis?.state !== "leaving");
+  const replicas = members.flatMap(({ redis }) => redis ?? []);
   const serving = replicas.filter(({ state }) => state === "serving");
-  const text = `${serving.length} of ${replicas.length + unreachable.length} replicas serve.`;
+  const text = `${serving.length} of ${members.length} replicas serve.`;
   if (!serving.length || serving.length < serving[0].min_replicas) return { state: "failing", text, next: "Writes are refused. Start the other nodes." };
   if (serving.length && replicas.some(({ state }) => state === "joining")) return { state: "repairing", text };
-  if (serving.length < replicas.length + unreachable.length) return { state: "degraded", text };
+  if (serving.length < members.length) return { state: "degraded", text };
   return { state: serving.some((it) => it.in_flight) ? "busy" : "healthy", text: `Keys: ${whole(serving[0].keys)}, in ${bytes(serving[0].memory_bytes)}.` };
 }
 
@@ -47,7 +64,9 @@ function summary(nodes, view) {
   const replica = nodes.find(({ redis }) => redis && redis.state !== "off")?.redis;
   if (!replica) return "Redis is off. To turn it on, set listen in the [redis] table of each node.";
   if (!view) return `The chain forms when the first client connects, for example to ${replica.address}.`;
-  return `Epoch ${view.epoch}, durability “${replica.durability}”. Every serving replica answers reads.`;
+  const gateways = nodes.filter(({ redis }) => redis?.state === "gateway").length;
+  const others = gateways ? ` Nodes without a replica, which pass their clients on: ${gateways}.` : "";
+  return `Epoch ${view.epoch}, durability “${replica.durability}”. Every serving replica answers reads.${others}`;
 }
 
 /** @param {number} id @param {View} [view] */

@@ -8,6 +8,7 @@
 mod durability;
 mod early;
 mod environment;
+mod moving;
 mod repeats;
 
 use std::io;
@@ -66,6 +67,8 @@ pub enum End {
     Stopped,
     /// The replica has writes that the chain has lost, or a state that a majority contradicts. Call [`Driver::start_over`].
     Ahead,
+    /// The replica is placed on another node and has left the chain. Delete its files.
+    Retired,
 }
 
 /// A replica, its log and its lease.
@@ -80,10 +83,11 @@ pub struct Driver<E: ChainEnvironment> {
     /// Pending backups, each with the log index that its snapshot must cover.
     backups: Vec<(LogIndex, E::Backup)>,
     stopping: Option<Stopping>,
+    moving: Option<Stopping>,
     early: EarlyMessages<<E::Service as Service>::Message>,
 }
 
-/// A graceful shutdown.
+/// A graceful shutdown, or a graceful move to another node.
 #[derive(Clone, Copy)]
 struct Stopping {
     deadline: Time,
@@ -119,6 +123,7 @@ impl<E: ChainEnvironment> Driver<E> {
             alarm: Alarm::Off,
             backups: Vec::new(),
             stopping: None,
+            moving: None,
             early: EarlyMessages::default(),
         })
     }
@@ -129,11 +134,14 @@ impl<E: ChainEnvironment> Driver<E> {
             true => "a majority of the replicas has another state",
             false => "it has writes that the chain lost when all its replicas stopped",
         };
-        let Self { config, process, sink: Sink { log, mut env, .. }, .. } = self;
+        let assignment = self.replica().assignment.clone();
+        let Self { config, process, moving, sink: Sink { log, mut env, .. }, .. } = self;
         // Close the files before they move, and free the old state before the new one is built.
         drop((process, log));
         env.quarantine(reason)?;
-        Self::start(config, env)
+        let mut driver = Self { moving, ..Self::start(config, env)? };
+        driver.assign(Time::ZERO, assignment);
+        Ok(driver)
     }
 
     /// The replica.
@@ -227,6 +235,7 @@ impl<E: ChainEnvironment> Driver<E> {
             self.step(Input::Requested(LeasedRequest::Replica(ChainRequest::Client(request))));
         }
         self.leave();
+        self.move_out();
         for _ in 0..WAKES_MAX {
             if self.process.process().deadline().is_none_or(|(at, _)| at > now) {
                 break;
@@ -343,7 +352,8 @@ impl<E: ChainEnvironment> Driver<E> {
     fn end(&self) -> Option<End> {
         let Some(Stopping { deadline, .. }) = self.stopping else {
             let is_useless = self.replica().status().ahead || self.replica().has_diverged();
-            return is_useless.then_some(End::Ahead);
+            let has_retired = self.replica().has_retired(self.now);
+            return has_retired.then_some(End::Retired).or(is_useless.then_some(End::Ahead));
         };
         let has_left = !self.can_leave() && self.replica().view().is_settled();
         let is_done = (has_left && !E::is_busy(self.replica().service())) || deadline <= self.now;

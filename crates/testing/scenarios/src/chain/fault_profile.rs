@@ -15,6 +15,10 @@ use super::server::{Setting, ViewStore};
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Weather {
     pub(super) nodes: u64,
+    /// How many of the nodes are workers. With workers, planners place the replicas.
+    pub(super) workers: u64,
+    /// Whether a worker may die for good.
+    pub(super) has_death: bool,
     /// The number of chains on each node.
     pub(super) chains: usize,
     pub(super) durability: Durability,
@@ -74,6 +78,8 @@ impl Weather {
         let (slow_disk_ppm, full_disk_ppm, remove_ppm) = (some(10_000), some(10_000), some(20_000));
         Self {
             nodes: [3, 3, 3, 2, 4, 5][random.below(6) as usize],
+            workers: 0,
+            has_death: false,
             chains: 1,
             durability: Durability::Always,
             view_store: ViewStore::SingleServer,
@@ -114,10 +120,35 @@ impl Weather {
         }
     }
 
+    /// Creates settings for three voters and two to four workers.
+    pub(super) fn with_workers(seed: u64) -> Self {
+        let mut random = Random::new(seed).derive("workers");
+        let (workers, has_death) = (random.between(2, 4), random.chance_ppm(600_000));
+        let view_store = ViewStore::RaftGroup;
+        let mut profile =
+            Self { nodes: 3 + workers, workers, has_death, view_store, ..Self::of_seed(seed) };
+        // Replicas move only while the chain works, so half of the runs have rarer faults.
+        if random.chance_ppm(500_000) {
+            let Self { crash_ppm, blackout_ppm, pause_ppm, partition_ppm, one_way_ppm, .. } =
+                &mut profile;
+            for ppm in [crash_ppm, blackout_ppm, pause_ppm, partition_ppm, one_way_ppm] {
+                *ppm /= 4;
+            }
+        }
+        profile
+    }
+
+    /// Whether a replica may be lost for good.
+    pub(super) fn loses_nodes(&self) -> bool {
+        self.disk_loss_ppm > 0 || self.has_death
+    }
+
     /// Creates settings for a run without faults or clients.
     pub(super) fn quiet(nodes: u64, lease: Duration) -> Self {
         Self {
             nodes,
+            workers: 0,
+            has_death: false,
             chains: 1,
             durability: Durability::Always,
             view_store: ViewStore::SingleServer,
@@ -176,6 +207,7 @@ impl Weather {
             durability: self.durability,
             is_upgraded: self.is_upgraded,
             nodes: self.nodes,
+            workers: self.workers,
             view_store: self.view_store,
         }
     }

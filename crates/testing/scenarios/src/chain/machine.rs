@@ -22,6 +22,9 @@ const LANES: [Lane; 2] = [Lane::Log, Lane::Aside];
 pub(super) struct Volume {
     pub(super) disk: SimDisk,
     pub(super) incarnation: Incarnation,
+    /// Whether a replica has created the directory, and whether one has deleted it after it left.
+    pub(super) has_files: bool,
+    pub(super) has_retired: bool,
     /// Extra latency for each sync.
     pub(super) slower_by: Duration,
     /// The number of syncs of the log.
@@ -42,6 +45,8 @@ impl Volume {
         Rc::new(RefCell::new(Self {
             disk: SimDisk::new(DiskFaults::default(), random.derive("disk")),
             incarnation: Incarnation::FOUNDER,
+            has_files: false,
+            has_retired: false,
             slower_by: Duration::ZERO,
             syncs: 0,
             reasons: Vec::new(),
@@ -56,6 +61,7 @@ impl Volume {
     pub(super) fn wipe(&mut self) {
         self.disk = SimDisk::new(DiskFaults::default(), Random::new(self.random.next_u64()));
         self.incarnation.0 += 1;
+        self.has_files = false;
     }
 
     /// On a full disk, no file can grow.
@@ -149,7 +155,8 @@ impl<W: Workload> ChainEnvironment for Machine<W> {
 
     fn open_directory(&mut self) -> io::Result<LogDirectory<SimDisk>> {
         (self.busy_until, self.completions) = Default::default();
-        let (volume, node) = (self.volume.borrow(), self.config.node);
+        let (mut volume, node) = (self.volume.borrow_mut(), self.config.node);
+        volume.has_files = true;
         let identity = Identity { cluster: ClusterId(1), node, incarnation: volume.incarnation };
         Ok(LogDirectory { disk: volume.disk.clone(), identity, path: node.to_string() })
     }

@@ -15,6 +15,8 @@
 //! | `machine` | the production driver's environment: a simulated disk |
 //! | `views_group` | the production `views` Raft group, which can replace that server |
 //! | [`on_views`] | the scenario that runs on that group |
+//! | [`placed`] | the scenario with workers, in which planners place the replicas |
+//! | `table` | its placement table |
 //! | `workload` | the interface that a service implements to run in this scenario |
 //! | `clients` | the registers' workload and its history |
 //! | [`redis`] | the Redis server's workload |
@@ -40,11 +42,13 @@ mod fixture;
 mod machine;
 mod node;
 pub mod on_views;
+pub mod placed;
 pub mod redis;
 mod register;
 mod run;
 mod server;
 pub mod shared_lease;
+mod table;
 mod traces;
 mod views_group;
 mod workload;

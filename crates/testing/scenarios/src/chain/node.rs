@@ -3,9 +3,11 @@
 
 use std::io;
 
-use quorate_chain::{Driver, End, Replica};
+use quorate_chain::{Assignment, Driver, End, Replica};
 use quorate_contracts::{Input, NodeId, Output, Time, When};
-use quorate_views::{Message as ViewsMessage, SharedLease, ViewServerRequest, ViewUpdate};
+use quorate_views::{
+    Message as ViewsMessage, SharedLease, ViewServerInput, ViewServerRequest, ViewUpdate,
+};
 
 use super::machine::{Effect, Machine, SharedVolume};
 use super::server::{
@@ -29,6 +31,8 @@ pub(super) enum Command<R> {
     Busy,
     /// A member says that its replica is in a long round.
     MemberIsBusy(NodeId),
+    /// Says what the placement table assigns to the node.
+    Assign(Option<Assignment>),
     /// Sets what the replica is kept from.
     Hold(Hold),
 }
@@ -48,6 +52,7 @@ pub(super) struct Node<W: Workload> {
     setting: Setting,
     lease: SharedLease,
     slots: Vec<Slot<W>>,
+    assignment: Option<Assignment>,
 }
 
 /// A replica and its pending inputs.
@@ -67,8 +72,12 @@ impl<W: Workload> Slot<W> {
         let config = setting.driver(id, chain);
         let machine = Machine::new(config.replica, chain, volume.clone());
         let driver = Driver::start(config, machine).map_err(Some);
+        Self { driver, ..Self::idle(volume) }
+    }
+
+    fn idle(volume: SharedVolume) -> Self {
         let (updates, messages) = Default::default();
-        Self { volume, driver, hold: Hold::Nothing, updates, messages, is_woken: true }
+        Self { volume, driver: Err(None), hold: Hold::Nothing, updates, messages, is_woken: true }
     }
 
     fn deadline(&self) -> Option<Time> {
@@ -80,9 +89,12 @@ impl<W: Workload> Slot<W> {
 
 impl<W: Workload> Node<W> {
     pub(super) fn start(setting: Setting, id: NodeId, volumes: &[SharedVolume]) -> Self {
-        let start = |(chain, volume)| Slot::start(&setting, id, chain, volume);
+        let start = |(chain, volume)| match setting.workers {
+            0 => Slot::start(&setting, id, chain, volume),
+            _ => Slot::idle(volume),
+        };
         let slots = volumes.iter().cloned().enumerate().map(start).collect();
-        Self { id, setting, lease: SharedLease::new(id, setting.terms), slots }
+        Self { id, setting, lease: SharedLease::new(id, setting.terms), slots, assignment: None }
     }
 
     /// A chain's replica, unless it has ended.
@@ -101,8 +113,14 @@ impl<W: Workload> Node<W> {
 
     pub(super) fn step(&mut self, now: Time, input: Input<Server<W>>, out: &mut Outputs<W>) {
         match input {
+            Input::Requested(Request::News(to, update)) if to != self.id => {
+                return out.push(send(to, Message::Views(ViewsMessage::News(update))));
+            }
             Input::Received { message: Message::Views(ViewsMessage::News(update)), .. }
-            | Input::Requested(Request::News(update)) => self.receive_update(now, &update, out),
+            | Input::Requested(Request::News(_, update)) => self.receive_update(now, &update, out),
+            Input::Received { from, message: Message::Views(message) } => {
+                return out.push(reply(Reply::Views(ViewServerInput::Worker(from, message))));
+            }
             Input::Received { from, message: Message::Chain(chain, message) } => {
                 let slot = &mut self.slots[chain];
                 slot.messages.push((from, message));
@@ -146,8 +164,16 @@ impl<W: Workload> Node<W> {
         match (command, &mut slot.driver) {
             (Command::Start, Err(_)) => {
                 *slot = Slot::start(&self.setting, self.id, chain, slot.volume.clone());
+                if let (Ok(driver), Some(_)) = (&mut slot.driver, &self.assignment) {
+                    driver.assign(now, self.assignment.clone());
+                }
+            }
+            (Command::Assign(assignment), driver) => {
+                driver.iter_mut().for_each(|driver| driver.assign(now, assignment.clone()));
+                self.assignment = assignment;
             }
             (Command::Start, Ok(_)) | (_, Err(_)) => {}
+            (Command::Client(_), Ok(driver)) if driver.is_moving() => {}
             (Command::Client(request), Ok(driver)) => driver.env_mut().requests.push(request),
             (Command::Remove(node), Ok(driver)) => driver.remove(now, node),
             (Command::BackUp, Ok(driver)) => {
@@ -196,6 +222,12 @@ impl<W: Workload> Node<W> {
                     .and_then(|it| it.start_over().map_err(Some));
             }
             Ok(Some(End::Stopped)) => self.end(now, chain, None, out),
+            Ok(Some(End::Retired)) => {
+                self.end(now, chain, None, out);
+                let mut volume = self.slots[chain].volume.borrow_mut();
+                volume.wipe();
+                volume.has_retired = true;
+            }
             Err(error) => self.end(now, chain, Some(error), out),
         }
     }
@@ -207,14 +239,14 @@ impl<W: Workload> Node<W> {
     }
 
     fn ask_views(&self, request: ViewServerRequest, out: &mut Outputs<W>) {
-        let message = match request {
-            _ if self.setting.view_store == ViewStore::RaftGroup => {
-                return out.push(reply(Reply::Views(request)));
+        match self.setting.view_store {
+            ViewStore::SingleServer => out.push(send(VIEW_SERVER, Message::Views(request.into()))),
+            ViewStore::RaftGroup if self.setting.is_worker(self.id) => {
+                let message = || Message::Views(request.clone().into());
+                out.extend(self.setting.voters().map(|voter| send(voter, message())));
             }
-            ViewServerRequest::Ask(ask) => ViewsMessage::Ask(ask),
-            ViewServerRequest::Change(change) => ViewsMessage::Change(change),
-        };
-        out.push(send(VIEW_SERVER, Message::Views(message)));
+            ViewStore::RaftGroup => out.push(reply(Reply::Views(ViewServerInput::Local(request)))),
+        }
     }
 }
 

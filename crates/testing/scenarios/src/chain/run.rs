@@ -1,6 +1,7 @@
 //! Runs the fault phase, the recovery phase and the checks.
 
 mod faults;
+mod placement;
 
 use std::cell::{Cell, RefMut};
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,6 +24,9 @@ use super::traces;
 use super::views_group::{CHANNEL_DELAY_MAX, ViewsGroup};
 use super::workload::{ReplyOf, RequestOf, Workload};
 use crate::{Failure, check_history};
+use placement::Placing;
+#[cfg(test)]
+pub(super) use placement::{DELETES_FILES, DIES_FOR_GOOD};
 
 const TICK: Duration = Duration::from_millis(5);
 /// The length of the fault phase.
@@ -40,6 +44,8 @@ pub(super) struct Run<W: Workload = Clients> {
     pub(super) peers: Peers<Server<W>>,
     /// The Raft group that stores the views, if the run has one.
     pub(super) group: Option<ViewsGroup>,
+    /// The table and its planners, if the run has workers.
+    placing: Option<Placing>,
     pub(super) clients: W,
     pub(super) replies: Vec<ReplyOf<W>>,
     /// The state that the newest backup restores.
@@ -91,6 +97,7 @@ impl<W: Workload> Run<W> {
             setting,
             peers,
             group: has_group.then(|| ViewsGroup::new(seed, &profile)),
+            placing: (setting.workers > 0).then(|| Placing::new(&setting, random.derive("table"))),
             clients,
             replies: Vec::new(),
             backup: None,
@@ -128,6 +135,7 @@ impl<W: Workload> Run<W> {
             self.tick()?;
             self.harm();
             self.fail_views_leader()?;
+            self.disturb_placement()?;
         }
         self.calm()?;
         check_history::linearizable(&Kv::default(), self.clients.history(), checker_steps)
@@ -156,13 +164,15 @@ impl<W: Workload> Run<W> {
     /// Advances by one tick and checks the results.
     pub(super) fn tick(&mut self) -> Result<(), Failure> {
         for (node, request) in self.clients.act(self.peers.now()) {
+            let node = self.route(node);
             self.command(node, Command::Client(request));
         }
         self.step(TICK)?;
         for reply in std::mem::take(&mut self.replies) {
             self.clients.receive(self.peers.now(), reply)?;
         }
-        self.setting.members().try_for_each(|id| self.exit_if_ended(id))
+        self.setting.members().try_for_each(|id| self.exit_if_ended(id))?;
+        self.place()
     }
 
     /// Takes a node down if its replica has ended. Only a failed sync may end it with an error.
@@ -175,6 +185,8 @@ impl<W: Workload> Run<W> {
                 return Err(Failure::safety("the log survives", error));
             }
             self.say(id, error);
+        } else if self.placing.is_some() && !self.stopping.contains(&id) {
+            return Ok(());
         }
         self.crash(id);
         Ok(())
@@ -207,8 +219,8 @@ impl<W: Workload> Run<W> {
     fn advance_group(&mut self) -> Result<(), Failure> {
         let Some(group) = &mut self.group else { return Ok(()) };
         group.world.run_until(self.peers.now())?;
-        for (node, news) in group.world.take_replies() {
-            self.peers.request(node, Request::News(news));
+        for (node, (to, news)) in group.world.take_replies() {
+            self.peers.request(node, Request::News(to, news));
         }
         if let Some((leader, term)) = group.take_new_leader() {
             let note = if group.is_reconfiguring(leader) { DURING_VIEW_CHANGE } else { "" };
@@ -366,6 +378,7 @@ impl<W: Workload> Run<W> {
     /// reply.
     pub(super) fn calm(&mut self) -> Result<(), Failure> {
         self.end_stranding();
+        self.calm_placement();
         self.peers.network().options = Default::default();
         self.group.iter_mut().for_each(|group| group.world.stop_faults());
         for id in self.setting.servers() {
@@ -395,10 +408,16 @@ impl<W: Workload> Run<W> {
         if W::DIVERGES { Ok(()) } else { self.are_equal() }
     }
 
-    /// Whether all nodes are serving and have the same view.
+    /// The nodes that must serve once the faults have stopped.
+    fn expected(&self) -> Vec<NodeId> {
+        self.placing.as_ref().map_or_else(|| self.setting.members().collect(), Placing::row)
+    }
+
+    /// Whether all those nodes are serving and have the same view.
     pub(super) fn is_whole(&self) -> bool {
-        let mut statuses = self.setting.members().map(|id| self.status(id));
+        let mut statuses = self.expected().into_iter().map(|id| self.status(id));
         statuses.all(|status| status.is_some_and(|it| it.serving && it.epoch == self.epochs))
+            && self.is_placed()
     }
 
     /// Whether all replicas have applied the same entries, and no head has executed a part of more.
@@ -412,7 +431,7 @@ impl<W: Workload> Run<W> {
 
     fn are_equal(&self) -> Result<(), Failure> {
         let digest = |id| self.replica(id).map(|replica| replica.machine().digest());
-        let digests: Vec<_> = self.setting.members().map(digest).collect();
+        let digests: Vec<_> = self.setting.members().filter_map(digest).collect();
         if digests.iter().all(|digest| *digest == digests[0]) {
             return Ok(());
         }
@@ -421,6 +440,7 @@ impl<W: Workload> Run<W> {
 
     fn describe(&self) -> String {
         let status = |id| format!("{id}: {:?}", self.status(id));
-        self.setting.members().map(status).collect::<Vec<_>>().join("; ")
+        let statuses = self.setting.members().map(status).collect::<Vec<_>>().join("; ");
+        format!("{:?} must serve; {statuses}", self.expected())
     }
 }

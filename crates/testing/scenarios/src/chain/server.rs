@@ -15,7 +15,7 @@ use quorate_contracts::{
     Service, ServiceInput, ServiceOutput, StateMachine, Term, Time, When, WriteMark,
 };
 use quorate_sim::DiskOptions;
-use quorate_views::{LeaseTerms, View, ViewServer, ViewServerRequest, ViewUpdate, Views};
+use quorate_views::{LeaseTerms, View, ViewServer, ViewServerInput, ViewUpdate, Views};
 
 use super::machine::Backup;
 use super::node::{Command, Node};
@@ -31,7 +31,7 @@ pub(super) const MAIN: usize = 0;
 pub(super) enum ViewStore {
     /// On the server [`VIEW_SERVER`], which hosts no chain replica.
     SingleServer,
-    /// In a Raft group with a member on every node.
+    /// In a Raft group with a member on every node that is not a worker.
     RaftGroup,
 }
 
@@ -49,8 +49,8 @@ pub(super) enum Request<R> {
     Replica(usize, Command<R>),
     /// The time of day, in milliseconds.
     WallClock(i64),
-    /// An update from this host's member of the `views` group.
-    News(ViewUpdate),
+    /// An update from this host's member of the `views` group, for this node or for a worker.
+    News(NodeId, ViewUpdate),
 }
 
 /// A reply from a server.
@@ -58,7 +58,7 @@ pub(super) enum Reply<R> {
     Client(R),
     Backup(Backup),
     /// A request to this host's member of the `views` group.
-    Views(ViewServerRequest),
+    Views(ViewServerInput),
 }
 
 pub(super) enum Server<W: Workload> {
@@ -88,6 +88,8 @@ pub(super) struct Setting {
     pub(super) durability: Durability,
     pub(super) is_upgraded: bool,
     pub(super) nodes: u64,
+    /// How many of the nodes are workers. They have the highest ids.
+    pub(super) workers: u64,
     pub(super) view_store: ViewStore,
 }
 
@@ -105,6 +107,15 @@ impl Setting {
     pub(super) fn members(&self) -> impl Iterator<Item = NodeId> + use<> {
         let setting = *self;
         self.servers().filter(move |id| !setting.is_view_server(*id))
+    }
+
+    /// The members of the `views` group, if the run has one.
+    pub(super) fn voters(&self) -> impl Iterator<Item = NodeId> + use<> {
+        (1..=self.nodes - self.workers).map(NodeId)
+    }
+
+    pub(super) fn is_worker(&self, id: NodeId) -> bool {
+        id.0 > self.server_count() - self.workers
     }
 
     pub(super) fn any_member(&self, random: &mut Random) -> NodeId {

@@ -55,7 +55,7 @@ impl ViewsGroup {
         let mut random = Random::new(seed).derive("views group");
         let terms = profile.setting().terms;
         let options = WorldOptions {
-            nodes: profile.nodes,
+            nodes: profile.nodes - profile.workers,
             network: profile.network(),
             timing: timing(terms.length, random.chance_ppm(500_000)),
             limits: Limits {
@@ -138,7 +138,7 @@ impl ViewsGroup {
         self.view_at(raft.node()).filter(|_| is_stable)
     }
 
-    fn view_at(&self, node: NodeId) -> Option<&View> {
+    pub(super) fn view_at(&self, node: NodeId) -> Option<&View> {
         self.world.replica(node)?.machine().all().get(CHAINS[MAIN])
     }
 }

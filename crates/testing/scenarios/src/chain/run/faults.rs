@@ -12,7 +12,7 @@ use super::Run;
 use crate::Failure;
 use crate::chain::node::{Command, Hold};
 use crate::chain::server::{Server, VIEW_SERVER};
-use crate::chain::views_group::LeaderFault;
+use crate::chain::views_group::{LeaderFault, ViewsGroup};
 use crate::chain::workload::Workload;
 
 impl<W: Workload> Run<W> {
@@ -22,6 +22,11 @@ impl<W: Workload> Run<W> {
 
     fn any_server(&mut self) -> NodeId {
         NodeId(1 + self.random.below(self.setting.server_count()))
+    }
+
+    /// The `views` group, if the node is a member of one.
+    fn group_of(&mut self, node: NodeId) -> impl Iterator<Item = &mut ViewsGroup> {
+        self.group.as_mut().filter(|_| !self.setting.is_worker(node)).into_iter()
     }
 
     pub(in crate::chain) fn harm(&mut self) {
@@ -52,7 +57,7 @@ impl<W: Workload> Run<W> {
         if pause {
             self.say(server, "stands still".to_owned());
             self.peers.pause(server);
-            self.group.iter_mut().for_each(|group| group.pause(server));
+            self.group_of(server).for_each(|group| group.pause(server));
         }
         if resume {
             self.peers.resume(server);
@@ -63,7 +68,7 @@ impl<W: Workload> Run<W> {
         if heal && self.stranded_until.is_none() && std::mem::take(&mut self.is_cut) {
             self.heal();
         }
-        if remove && (profile.disk_loss_ppm == 0 || self.others_serve(node)) {
+        if remove && (!profile.loses_nodes() || self.others_serve(node)) {
             self.say(other, format!("is told to take {node} out of the chain"));
             self.command(other, Command::Remove(node));
         }
@@ -108,7 +113,7 @@ impl<W: Workload> Run<W> {
     fn operate(&mut self, node: NodeId) {
         if self.operator.chance_ppm(self.profile.stop_ppm)
             && self.replica(node).is_some()
-            && (self.profile.disk_loss_ppm == 0 || self.others_serve(node))
+            && (!self.profile.loses_nodes() || self.others_serve(node))
         {
             self.say(node, "is told to stop".to_owned());
             self.stopping.insert(node);
@@ -143,17 +148,19 @@ impl<W: Workload> Run<W> {
                 let disk = &volume.borrow().disk;
                 if loses_power { disk.crash() } else { disk.kill() }
             }
-            self.group.iter_mut().for_each(|group| group.crash(node));
+            self.group_of(node).for_each(|group| group.crash(node));
+            self.placing.iter_mut().for_each(|placing| placing.crash(node));
             self.clients.set_running(node, false);
         }
     }
 
     pub(in crate::chain) fn restart(&mut self, node: NodeId) {
-        if self.peers.process(node).is_none() {
+        let stays_down = self.placing.as_ref().is_some_and(|placing| placing.stays_down(node));
+        if self.peers.process(node).is_none() && !stays_down {
             self.down_since.remove(&node);
             self.tell(TraceEventKind::Restarted { node });
             self.peers.restart(node);
-            self.group.iter_mut().for_each(|group| group.world.restart(node));
+            self.group_of(node).for_each(|group| group.world.restart(node));
             self.announce_start(node);
         }
     }
@@ -162,7 +169,7 @@ impl<W: Workload> Run<W> {
         if self.random.chance_ppm(self.profile.slow_disk_ppm) {
             let by = Duration::from_millis(self.random.below(1_500));
             self.volume(node).slower_by = by;
-            self.group.iter_mut().for_each(|group| group.slow_disk(node, by));
+            self.group_of(node).for_each(|group| group.slow_disk(node, by));
         }
         if self.random.chance_ppm(self.profile.full_disk_ppm) {
             let is_full = self.random.chance_ppm(400_000);
@@ -170,17 +177,21 @@ impl<W: Workload> Run<W> {
         }
     }
 
-    /// Occasionally wipes a crashed node's disk. The chain can survive this as long as one other
-    /// replica is serving. The node must also have been down long enough for earlier view proposals
-    /// to arrive, because one of those proposals could make the node the only member.
+    /// Occasionally wipes a crashed node's disk.
     fn lose_disk(&mut self, node: NodeId) {
-        const ARRIVED: Duration = Duration::from_millis(1_200);
-        let down = self.down_since.get(&node).map(|since| self.peers.now().since(*since));
-        let may_lose = down.is_some_and(|down| down > ARRIVED) && self.others_serve(node);
-        if self.random.chance_ppm(self.profile.disk_loss_ppm) && may_lose {
+        if self.random.chance_ppm(self.profile.disk_loss_ppm) && self.may_lose_disk(node) {
             self.say(node, "loses its disk".to_owned());
             self.volume(node).wipe();
         }
+    }
+
+    /// The chain survives the loss of a disk as long as one other replica is serving. The node must
+    /// also have been down long enough for earlier view proposals to arrive, because one of those
+    /// proposals could make the node the only member.
+    pub(super) fn may_lose_disk(&self, node: NodeId) -> bool {
+        const ARRIVED: Duration = Duration::from_millis(1_200);
+        let down = self.down_since.get(&node).map(|since| self.peers.now().since(*since));
+        down.is_some_and(|down| down > ARRIVED) && self.others_serve(node)
     }
 
     /// Whether another replica is serving in the current view.
@@ -193,7 +204,7 @@ impl<W: Workload> Run<W> {
         view.serving().any(serves)
     }
 
-    fn committed_view(&self) -> Option<&View> {
+    pub(super) fn committed_view(&self) -> Option<&View> {
         match (&self.group, self.peers.process(VIEW_SERVER)) {
             (Some(group), _) => group.stable_view(),
             (None, Some(Server::Keeper(view_server))) => view_server.view(),
@@ -225,7 +236,9 @@ impl<W: Workload> Run<W> {
         self.is_cut = true;
         self.tell(TraceEventKind::Link { from, to, cut: true });
         self.peers.network().cut_one_way(from, to);
-        self.group.iter_mut().for_each(|group| group.world.cut_one_way(from, to));
+        if !self.setting.is_worker(from) {
+            self.group_of(to).for_each(|group| group.world.cut_one_way(from, to));
+        }
     }
 
     pub(super) fn heal(&mut self) {

@@ -1,0 +1,36 @@
+//! Decides when a replica that is not placed may leave the chain, and when its files may go.
+
+use quorate_contracts::{NodeId, Service, Time};
+
+use crate::Replica;
+
+impl<S: Service> Replica<S> {
+    /// Whether the chain's row names this node. Without a row, every replica is placed.
+    pub fn is_placed(&self) -> bool {
+        self.assignment.as_ref().is_none_or(|it| it.nodes.contains(&self.config.node))
+    }
+
+    /// Whether this replica serves, and enough placed ones have confirmed that they serve too.
+    pub(crate) fn may_leave(&self, now: Time) -> bool {
+        self.is_serving() && self.is_replaced(now, |node| self.is_present(now, node))
+    }
+
+    /// Whether this replica has left, and the chain has its length without it. It can enter a view
+    /// only by joining, so its files are of no use.
+    pub(crate) fn has_retired(&self, now: Time) -> bool {
+        let view = self.view();
+        self.is_replaced(now, |_| true)
+            && view.is_settled()
+            && view.members.iter().all(|member| member.node != self.config.node)
+    }
+
+    fn is_replaced(&self, now: Time, is_confirmed: impl Fn(NodeId) -> bool) -> bool {
+        let Some(row) = self.assignment.as_ref().filter(|_| !self.is_placed()) else {
+            return false;
+        };
+        let placed = self.view().serving().map(|it| it.node).filter(|it| row.nodes.contains(it));
+        let alive = placed.filter(|it| !self.leased_view.silent.contains(it) && is_confirmed(*it));
+        let needed = row.nodes.len().min(row.length as usize).max(1);
+        self.has_lease(now) && alive.count() >= needed
+    }
+}

@@ -1,0 +1,142 @@
+//! Gets a chain's snapshot for a backup. A node without a replica fetches it from one that has one.
+//!
+//! ```text
+//! answer   is a snapshot 1 | bytes 8 | the snapshot's file, or the text of an error
+//! ```
+
+use std::fs::File;
+use std::io::{self, Write};
+use std::os::unix::fs::FileExt;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_contracts::NodeId;
+use tokio::sync::{Semaphore, oneshot};
+use tokio::task::{spawn_blocking, spawn_local};
+use tokio::time::timeout;
+
+use super::Chain;
+use super::supervisor::Supervisor;
+use crate::members::{Connector, Lane};
+use crate::net::Channel;
+use crate::service::StartContext;
+use crate::status::NodeStatus;
+
+const PIECE_BYTES: u64 = 256 << 10;
+const ERROR_BYTES_MAX: u64 = 4 << 10;
+/// The time limit for one piece. The admin port limits the wait for the snapshot.
+const PIECE_TIMEOUT: Duration = Duration::from_secs(30);
+/// The number of snapshots that a node sends at once. Further connections are closed.
+const SENDS_MAX: usize = 4;
+
+impl Chain {
+    /// Returns a snapshot that contains every acknowledged write, or `None` if the chain was never
+    /// used.
+    pub async fn back_up(&self, status: &NodeStatus) -> io::Result<Option<File>> {
+        let supervisor = &self.supervisor;
+        let name = supervisor.name.name;
+        if !supervisor.directory.exists() && status.views.iter().all(|view| view.name != name) {
+            return Ok(None);
+        }
+        let route = supervisor.route.borrow().clone();
+        if supervisor.has_replica() && (route.is_local || route.replicas.is_empty()) {
+            return take_snapshot(supervisor).await.map(Some);
+        }
+        let mut message =
+            format!("this node has no replica of {name}, and got no snapshot from one");
+        for node in route.replicas {
+            match self.fetch(node).await {
+                Ok(file) => return Ok(Some(file)),
+                Err(error) => message += &format!("; {node}: {error}"),
+            }
+        }
+        Err(io::Error::other(message))
+    }
+
+    async fn fetch(&self, node: NodeId) -> io::Result<File> {
+        let address = self.supervisor.state.borrow().members.get(&node).cloned();
+        let channel = self.backups.connect(node, &address.ok_or(io::ErrorKind::NotFound)?).await?;
+        let (mut is_snapshot, mut length) = ([0], [0; 8]);
+        channel.read_exact(&mut is_snapshot).await?;
+        channel.read_exact(&mut length).await?;
+        let length = u64::from_be_bytes(length);
+        if is_snapshot != [1] {
+            let text = read(&channel, length.min(ERROR_BYTES_MAX)).await?;
+            return Err(io::Error::other(String::from_utf8_lossy(&text)));
+        }
+        let file = Arc::new(self.supervisor.directory.create_unnamed()?);
+        for offset in (0..length).step_by(PIECE_BYTES as usize) {
+            let (piece, file) =
+                (read(&channel, PIECE_BYTES.min(length - offset)).await?, file.clone());
+            spawn_blocking(move || {
+                file.write_all_at(&piece, offset)?;
+                quorate_bulk::sync_behind(&file, offset..offset + piece.len() as u64)
+            })
+            .await??;
+        }
+        file.try_clone()
+    }
+}
+
+/// Sends a snapshot to each node that connects on `lane`.
+pub(super) fn open_lane(
+    node: &mut StartContext<'_>,
+    lane: Lane,
+    supervisor: Rc<Supervisor>,
+) -> Connector {
+    let sends = Arc::new(Semaphore::new(SENDS_MAX));
+    node.open_lane(lane, move |peer, channel| {
+        let (Ok(permit), Ok(channel)) = (sends.clone().try_acquire_owned(), channel.attach())
+        else {
+            return;
+        };
+        let supervisor = supervisor.clone();
+        spawn_local(async move {
+            if let Err(error) = send(&channel, take_snapshot(&supervisor).await).await {
+                tracing::warn!(%peer, %error, "could not send a snapshot for a backup");
+            }
+            drop(permit);
+        });
+    })
+}
+
+async fn take_snapshot(supervisor: &Supervisor) -> io::Result<File> {
+    let (name, (answer, file)) = (supervisor.name.name, oneshot::channel());
+    if !supervisor.has_replica() {
+        return Err(io::Error::other(format!("this node has no replica of {name}")));
+    }
+    supervisor.back_up(answer);
+    file.await.map_err(|_| io::Error::other(format!("the process of {name} ended on this node")))?
+}
+
+async fn send(channel: &Channel, snapshot: io::Result<File>) -> io::Result<()> {
+    let header =
+        |is_snapshot: u8, length: u64| [&[is_snapshot][..], &length.to_be_bytes()].concat();
+    let file = match snapshot {
+        Ok(file) => Arc::new(file),
+        Err(error) => {
+            let mut answer = header(0, error.to_string().len() as u64);
+            write!(answer, "{error}")?;
+            return write(channel, &answer).await;
+        }
+    };
+    let length = file.metadata()?.len();
+    write(channel, &header(1, length)).await?;
+    for offset in (0..length).step_by(PIECE_BYTES as usize) {
+        let (mut piece, file) = (vec![0; PIECE_BYTES.min(length - offset) as usize], file.clone());
+        let read = spawn_blocking(move || file.read_exact_at(&mut piece, offset).map(|()| piece));
+        write(channel, &read.await??).await?;
+    }
+    Ok(())
+}
+
+async fn write(channel: &Channel, bytes: &[u8]) -> io::Result<()> {
+    timeout(PIECE_TIMEOUT, channel.write_all(bytes)).await?
+}
+
+async fn read(channel: &Channel, length: u64) -> io::Result<Vec<u8>> {
+    let mut bytes = vec![0; length as usize];
+    timeout(PIECE_TIMEOUT, channel.read_exact(&mut bytes)).await??;
+    Ok(bytes)
+}
