@@ -21,7 +21,7 @@ def upgrade(layout: Layout, binary: str, acknowledged: set[int]) -> None:
         layout.nodes.stop(i)
         layout.use_build(binary)
         layout.start(i)
-        layout.wait_for_chain(ALL)
+        layout.wait_for_chain(lambda chain: chain == ALL)
         layout.wait_until_strict()
     wait_until("the row on every node", lambda: all(layout.status(i)["redis"]["placed"] for i in ALL))
     assert [(it["replicas"], it["placed"]) for it in (layout.status(i)["redis"] for i in ALL)] == [(5, ALL)] * 5
@@ -32,15 +32,13 @@ def restart(layout: Layout, acknowledged: set[int]) -> None:
     for i in ALL:
         layout.nodes.kill(i)
     layout.start(*ALL)
-    layout.wait_for_chain(ALL)
+    layout.wait_for_chain(lambda chain: chain == ALL)
     layout.check(acknowledged, ALL)
 
 
 def shorten(layout: Layout, acknowledged: set[int]) -> None:
-    layout.settings[5] = "replicas = 3"
-    layout.nodes.stop(5)
-    layout.start(5)
-    layout.wait_for_chain([1, 2, 3])
+    layout.restart(5, "replicas = 3")
+    layout.wait_for_chain(lambda chain: len(chain) == 3)
     layout.wait_until_strict()
     layout.check(acknowledged, ALL)
 
@@ -54,7 +52,7 @@ def main() -> int:
     with layout.nodes:
         layout.start(*ALL)
         with layout.writing(ALL) as acknowledged:
-            layout.wait_for_chain(ALL)
+            layout.wait_for_chain(lambda chain: chain == ALL)
             record.case("a rolling upgrade keeps five replicas", upgrade, layout, options.quorate, acknowledged)
             record.case("a restart of all nodes keeps them too", restart, layout, acknowledged)
             record.case("`replicas = 3` shortens the chain", shorten, layout, acknowledged)

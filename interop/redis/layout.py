@@ -1,10 +1,11 @@
 """Voters and workers that serve Redis, each with its own build, rack and settings, and a client that counts its writes."""
 
 import contextlib
+import functools
 import json
 import os
 import threading
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
@@ -21,10 +22,10 @@ from nodes import ADMIN, MEMBER, Nodes  # isort: skip
 class Layout:
     """`racks` has a letter for each node, or `-` for no rack. The nodes after the first `voters` are workers."""
 
-    def __init__(self, binary: str, voters: int, racks: str, settings: str = "") -> None:
+    def __init__(self, binary: str, voters: int, racks: str) -> None:
         self.ids, self.voters, self.racks = list(range(1, len(racks) + 1)), voters, racks
         self.nodes: Any = Nodes(binary, self.ids)
-        self.settings = dict.fromkeys(self.ids, settings)
+        self.settings = dict.fromkeys(self.ids, "")
 
     def start(self, *ids: int) -> None:
         for i in ids:
@@ -58,21 +59,28 @@ class Layout:
     def has_files(self, i: int) -> bool:
         return any(Path(self.nodes.directory(i)).glob("redis*"))
 
-    def wait_for_chain(self, expected: list[int]) -> None:
-        """Waits until exactly these nodes serve, and no other running node has the files of a replica."""
+    def wait_for_chain(self, is_expected: Callable[[list[int]], bool]) -> list[int]:
+        """Waits until the placed nodes are as expected and serve, and no other running node has the files of a replica. Returns them."""
 
-        def is_reached() -> bool:
+        def chain() -> list[int] | None:
             statuses = {i: self.status(i) for i in self.nodes.processes}
             if not all(statuses.values()):
-                return False
-            views = [sorted(view["serving"]) for i, status in statuses.items() if i <= self.voters for view in status["views"]]
+                return None
             serving = sorted(i for i, status in statuses.items() if status["redis"]["state"] == "serving")
-            return all(view == expected for view in views) and serving == expected == sorted(filter(self.has_files, statuses))
+            lists = [sorted(view["serving"]) for status in statuses.values() for view in status["views"]]
+            lists += [status["redis"].get("placed") or serving for status in statuses.values()]
+            lists += [sorted(filter(self.has_files, statuses))]
+            return serving if all(it == serving for it in lists) and is_expected(serving) else None
 
         try:
-            wait_until(f"a chain of {expected}", is_reached, 90, 0.1)
+            return list(wait_until("the expected chain", chain, 90, 0.1))
         except AssertionError as error:
-            raise AssertionError("\n".join(f"n{i}:\n{self.nodes.log(i)[-1500:]}" for i in self.ids)) from error
+            raise AssertionError("\n".join(f"n{i}:\n{self.nodes.log(i)[-1500:]}" for i in self.nodes.processes)) from error
+
+    def restart(self, i: int, settings: str) -> None:
+        self.settings[i] = settings
+        self.nodes.stop(i)
+        self.start(i)
 
     def wait_until_strict(self) -> None:
         admins = ",".join(map(self.nodes.admin, self.ids))
@@ -112,5 +120,9 @@ class Layout:
         wait_until("further writes", lambda: len(acknowledged) > count + 3, 60)
         for i in at:
             expected = acknowledged.copy()
-            lost = expected - set(map(int, self.client(i).smembers("numbers")))
+            lost = expected - set(map(int, wait_until(f"a read at n{i}", functools.partial(self.read, i), 60)))
             assert not lost, f"n{i} lacks {sorted(lost)}"
+
+    def read(self, i: int) -> Any:
+        with contextlib.suppress(redis.RedisError):
+            return self.client(i).smembers("numbers")

@@ -14,7 +14,6 @@ from layout import Layout
 
 # Voters 1 and 2 share a rack, so one replica goes to a worker.
 RACKS = "aabccd"
-SETTINGS = "replace_after_seconds = 3\n"
 
 
 def the_first_client_places_three_replicas_across_racks(layout: Layout) -> None:
@@ -22,7 +21,7 @@ def the_first_client_places_three_replicas_across_racks(layout: Layout) -> None:
     assert not any(map(layout.has_files, layout.ids))
     assert {layout.status(i)["redis"]["state"] for i in layout.ids} == {"unused"}
     assert layout.client(4).ping()
-    layout.wait_for_chain([1, 3, 4])
+    layout.wait_for_chain(lambda chain: chain == [1, 3, 4])
     assert [layout.status(i)["redis"]["state"] for i in (2, 5, 6)] == ["gateway"] * 3
     layout.wait_until_strict()
 
@@ -35,39 +34,36 @@ def a_voter_without_a_replica_makes_a_backup(layout: Layout) -> None:
 
 
 def a_dead_replica_is_replaced_and_deleted_when_it_returns(layout: Layout, acknowledged: set[int]) -> None:
+    layout.restart(2, "replace_after_seconds = 2")
     layout.nodes.kill(4)
-    layout.wait_for_chain([1, 3, 5])
+    layout.wait_for_chain(lambda chain: len(chain) == 3)
+    layout.restart(2, "")
     layout.start(4)
-    layout.wait_for_chain([1, 3, 5])
-    layout.check(acknowledged, [1, 3, 5])
+    layout.check(acknowledged, layout.wait_for_chain(lambda chain: len(chain) == 3 and 4 not in chain))
 
 
-def a_drain_moves_the_replica_without_shortening_the_chain(layout: Layout, acknowledged: set[int]) -> None:
-    layout.nodes.quorate("node", "drain", "3", "--admin", layout.nodes.admin(1))
-    assert sorted(layout.status(1)["views"][0]["serving"]) == [1, 5, 6]
-    layout.wait_for_chain([1, 5, 6])
-    layout.check(acknowledged, [1, 5, 6])
+def a_drain_moves_the_replica(layout: Layout, acknowledged: set[int]) -> None:
+    drained = layout.wait_for_chain(lambda chain: len(chain) == 3)[-1]
+    layout.nodes.quorate("node", "drain", str(drained), "--admin", layout.nodes.admin(1), timeout=120)
+    assert drained not in layout.status(1)["redis"]["placed"]
+    layout.check(acknowledged, layout.wait_for_chain(lambda chain: len(chain) == 3 and drained not in chain))
 
 
-def after_a_total_outage_the_chain_waits_for_its_last_member(layout: Layout, acknowledged: set[int]) -> None:
-    for i in layout.ids[::-1]:
+def after_a_total_outage_only_a_former_replica_restores_the_chain(layout: Layout, acknowledged: set[int]) -> None:
+    replicas = layout.wait_for_chain(lambda chain: len(chain) == 3)
+    for i in layout.ids:
         layout.nodes.kill(i)
-    layout.start(2, 3, 4)
-    wait_until("three replacement delays", lambda: layout.status(2)["uptime_ms"] > 9_000)
-    assert not any(map(layout.has_files, (2, 3, 4)))
-    layout.start(5, 6, 1)
-    wait_until("three replicas", lambda: (state := layout.status(2)["redis"])["placed"] and not state["missing"], 90)
-    layout.check(acknowledged, layout.status(2)["redis"]["placed"])
+    layout.start(*(others := [i for i in layout.ids if i not in replicas]))
+    assert not any(map(layout.has_files, others))
+    layout.start(*replicas[::-1])
+    layout.check(acknowledged, layout.wait_for_chain(lambda chain: chain == replicas))
 
 
 def the_chain_follows_a_changed_length(layout: Layout, acknowledged: set[int]) -> None:
-    for length in (5, 2):
-        layout.settings[2] = f"{SETTINGS}replicas = {length}"
-        layout.nodes.stop(2)
-        layout.start(2)
-        wait_until(f"{length} replicas", lambda length=length: len(layout.status(1)["redis"]["placed"]) == length, 90)
-        layout.wait_for_chain(placed := layout.status(1)["redis"]["placed"])
-        layout.check(acknowledged, placed)
+    layout.restart(2, "replicas = 5")
+    layout.check(acknowledged, layout.wait_for_chain(lambda chain: len(chain) == 5))
+    layout.restart(2, "replicas = 2")
+    layout.check(acknowledged, layout.wait_for_chain(lambda chain: len(chain) == 2))
 
 
 def a_restored_cluster_keeps_three_replicas(binary: str, backup: str) -> None:
@@ -75,12 +71,11 @@ def a_restored_cluster_keeps_three_replicas(binary: str, backup: str) -> None:
     try:
         layout.nodes.quorate("restore", "--from", backup, "--to", *map(layout.nodes.directory, layout.ids[:5]))
         layout.start(*layout.ids[:5])
-        wait_until("the row", lambda: layout.status(1)["redis"]["placed"])
-        layout.wait_for_chain(placed := layout.status(1)["redis"]["placed"])
+        layout.wait_for_chain(lambda chain: len(chain) == 3)
         layout.nodes.format([6, 7], layout.status(1)["cluster"])
         layout.start(6, 7)
-        layout.wait_for_chain([placed[0], 6, 7])
-        assert len(placed) == 3 and layout.client(7).get("large") == bytes(range(256)) * 4_000
+        layout.wait_for_chain(lambda chain: chain[1:] == [6, 7])
+        assert layout.client(7).get("large") == bytes(range(256)) * 4_000
     finally:
         layout.nodes.__exit__(sys.exc_info()[0])
 
@@ -90,9 +85,9 @@ def main() -> int:
     parser.add_argument("--quorate", required=True)
     parser.add_argument("--long", action="store_true")
     options, record = parser.parse_args(), Record()
-    layout = Layout(options.quorate, 3, RACKS, SETTINGS)
-    under_load = [a_dead_replica_is_replaced_and_deleted_when_it_returns, a_drain_moves_the_replica_without_shortening_the_chain]
-    under_load += [after_a_total_outage_the_chain_waits_for_its_last_member, the_chain_follows_a_changed_length] * options.long
+    layout = Layout(options.quorate, 3, RACKS)
+    under_load = [a_dead_replica_is_replaced_and_deleted_when_it_returns, a_drain_moves_the_replica]
+    under_load += [after_a_total_outage_only_a_former_replica_restores_the_chain, the_chain_follows_a_changed_length] * options.long
     with layout.nodes:
         layout.start(*layout.ids)
         for case in (the_first_client_places_three_replicas_across_racks, a_voter_without_a_replica_makes_a_backup):
