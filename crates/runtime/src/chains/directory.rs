@@ -35,7 +35,11 @@ struct IdentityFile {
 impl Directory {
     /// Locates a chain's directory inside a node's data directory.
     pub fn new(data_dir: &Path, chain: ChainName) -> Self {
-        Self(data_dir.join(chain.name))
+        Self::of_service(data_dir, chain.name)
+    }
+
+    pub(crate) fn of_service(data_dir: &Path, service: &str) -> Self {
+        Self(data_dir.join(service))
     }
 
     pub(crate) fn exists(&self) -> bool {

@@ -81,6 +81,19 @@ impl ChainLog {
     }
 }
 
+/// Marks all entries of a replica's log as written offline, if the directory holds one. The replica
+/// then gets a copy of the state when it joins.
+pub(super) fn distrust_entries(directory: &Directory, node: Identity) -> Result<(), OfflineError> {
+    let path = directory.log();
+    let identity = directory.identity(node).map_err(|error| io_error(&path, error))?;
+    let Some(identity) = identity else { return Ok(()) };
+    let (mut log, groups) = Offline::open(&path, identity, options())?;
+    groups.into_iter().try_for_each(|(group, found)| {
+        let hard_state = Some(HardState { term: Term(found.last.index.0), voted_for: None });
+        log.persist(group, found.mark.next(), Record { hard_state, ..Record::default() })
+    })
+}
+
 fn options() -> StorageOptions {
     // A reserve is left as it is, because its configured size is not known here.
     let (segment_bytes, reserve_bytes) = (1 << 20, 0);

@@ -9,8 +9,10 @@ use std::io;
 use quorate_contracts::{ClusterId, NodeId};
 use quorate_roster::RosterVersion;
 
+use super::chain_log::distrust_entries;
 use super::{RecoverError, Recovery};
 use crate::catalog::Catalog;
+use crate::chains::Directory;
 use crate::config::NodeConfig;
 use crate::disk::{DataDir, Standing};
 use crate::os::random_u64;
@@ -39,6 +41,13 @@ pub fn rejoin(
     }
     if with_checksum(cluster, old) != cluster {
         return Err(RecoverError::Unrelated { old: old.0, new: cluster.0 });
+    }
+    // A recovery starts the epochs of chains again, so equal ids no longer mean equal entries.
+    for service in catalog.services() {
+        distrust_entries(
+            &Directory::of_service(data_dir.path(), service.name),
+            data_dir.identity(),
+        )?;
     }
     // Any former member may be the survivor, and its roster may have a lower version.
     let mut roster = catalog.roster(&config.members);
