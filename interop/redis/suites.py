@@ -1,6 +1,6 @@
 """Runs the test suite of Redis or of redis-py against Quorate, or against Redis for comparison.
 
-    suites.py tcl      --quorate target/release/quorate [--node 2] [UNIT ...]
+    suites.py tcl      --quorate target/release/quorate [--node 2 | --gateway] [UNIT ...]
     suites.py redis-py --quorate target/release/quorate [--protocol 2] [UNIT ...]
     suites.py tcl      --redis-server /usr/bin/redis-server
 
@@ -27,6 +27,7 @@ sys.path.append(str(Path(__file__).resolve().parents[1] / "harness"))
 
 import namespaces
 from cluster import QuorateCluster, is_free, wait_until
+from gateway import find_gateway
 
 HERE = Path(__file__).resolve().parent
 UNITS = {
@@ -80,6 +81,7 @@ def parse_arguments() -> argparse.Namespace:
     server.add_argument("--quorate", metavar="BINARY", help="test a three-node cluster of this binary")
     server.add_argument("--redis-server", metavar="BINARY", help="test this Redis, and report every failure")
     parser.add_argument("--node", type=int, choices=(1, 2, 3), default=1, help="the node that the tests connect to")
+    parser.add_argument("--gateway", action="store_true", help="add a worker, and connect to the node that has no replica")
     parser.add_argument("--protocol", choices=("2", "3"), default="3", help="the RESP version that redis-py uses")
     parser.add_argument("--timeout-s", type=int, default=600, help="the time limit of one test")
     return parser.parse_intermixed_args()
@@ -88,19 +90,19 @@ def parse_arguments() -> argparse.Namespace:
 def run_unit(args: argparse.Namespace, place: Path, unit: str) -> Results:
     log = place / "logs" / ("quorate" if args.quorate else "redis") / args.suite / f"{unit}.txt"
     log.parent.mkdir(parents=True, exist_ok=True)
-    with quorate(args.quorate, args.node, log.with_suffix(".server.txt")) if args.quorate else redis(args.redis_server) as port:
+    with quorate(args.quorate, None if args.gateway else args.node, log.with_suffix(".server.txt")) if args.quorate else redis(args.redis_server) as port:
         if args.suite == "tcl":
             return run_tcl(place, unit, port, args.timeout_s, log)
         return run_redis_py(place, unit, port, args.protocol, args.timeout_s, log)
 
 
 @contextlib.contextmanager
-def quorate(binary: str, node: int, log: Path) -> Iterator[int]:
-    """Runs a cluster on the default ports, yields the Redis port of `node`, and saves the cluster's output in `log`."""
-    cluster = QuorateCluster(binary)
+def quorate(binary: str, node: int | None, log: Path) -> Iterator[int]:
+    """Runs a cluster on the default ports, yields the Redis port of `node` or else of a gateway, and saves the cluster's output in `log`."""
+    cluster = QuorateCluster(binary, more=[] if node else ["--workers", "1"])
     cluster.offset = 0
     with cluster:
-        yield int(cluster.members()[node]["redis"].rsplit(":", 1)[1])
+        yield int(cluster.members()[node or find_gateway(cluster)]["redis"].rsplit(":", 1)[1])
         log.write_text(cluster.said())
 
 
