@@ -147,7 +147,7 @@ class QuorateCluster:
         if self.up.poll() is not None:
             raise AssertionError("`quorate up` ended with %s:\n%s" % (self.up.returncode, self.tail()))
         # Before it says so itself it takes a node that dies for one that did not start.
-        return "nodes serve" in self.said() and all(ruok(self.host(i)) for i in self.ids)
+        return "nodes serve" in self.said() and all(ruok(node["zookeeper"]) for node in self.members().values() if node.get("role") != "worker")
 
     def said(self):
         """What `quorate up` said since it was started last."""

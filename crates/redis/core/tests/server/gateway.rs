@@ -63,6 +63,15 @@ fn a_queued_transaction_survives_and_runs_once() {
 }
 
 #[test]
+fn a_transaction_may_follow_an_empty_request() {
+    run("3a> PING; *0
+         3a> MULTI; INCR n
+         cut
+         3a> EXEC
+         3a< +PONG +OK +QUEUED *1 :1");
+}
+
+#[test]
 fn a_watch_that_is_lost_fails_the_transaction_unless_that_has_run() {
     run("3a> WATCH k; MULTI; INCR k
          cut

@@ -183,7 +183,9 @@ impl Turn<'_> {
         }
         let answered = relay.unanswered.front().copied().unwrap_or(consumed);
         let is_queuing = is_queuing || relay.is_executing;
-        let needed_from = if is_queuing { relay.transaction_from } else { answered };
+        // The gateway may have dropped empty lines that came before the transaction.
+        let transaction_from = relay.transaction_from.max(relay.checkpoint.needed_from);
+        let needed_from = if is_queuing { transaction_from } else { answered };
         let published = backlog.applied;
         relay.checkpoint = Checkpoint { answered, needed_from, published };
         relay.room_until = relay.room_until.max(if is_full { 0 } else { end + room });
