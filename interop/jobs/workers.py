@@ -14,6 +14,9 @@ from pathlib import Path
 
 from job_cluster import JobNodes, Json, Record, namespaces, records, wait_until
 
+# isort: split
+from nodes import Nodes
+
 VOTERS = [1, 2, 3]
 RACKS = 3
 COUNT = 6000
@@ -32,7 +35,7 @@ class WorkerNodes(JobNodes):
         super().write_config(i, sorted({*VOTERS, i}), join)
 
     def wait_serving(self, ids: list[int], seconds: float = 60) -> None:
-        super().wait_serving([i for i in ids if i in VOTERS], seconds)
+        Nodes.wait_serving(self, [i for i in ids if i in VOTERS], seconds)
 
     def sort(self, command: str, maps: int, reduces: int) -> int:
         """Starts a sort whose tasks run this shell command first."""
@@ -100,7 +103,8 @@ def speed_up(nodes: WorkerNodes) -> str:
 
 
 def a_sort_outlasts_kills_and_the_loss_of_a_rack(nodes: WorkerNodes, kills: int) -> str:
-    choose, alive, jobs = random.Random(kills).choice, list(nodes.workers), []
+    choose, alive = random.Random(kills).choice, list(nodes.workers)
+    jobs: list[int] = []
     for kill in range(kills):
         if not jobs or nodes.get(f"/jobs/{jobs[-1]}")["state"] != "running":
             jobs.append(nodes.sort("sleep 1", 2 * len(nodes.workers), len(nodes.workers)))
