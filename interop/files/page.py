@@ -21,6 +21,14 @@ def follow(page: Page, text: str) -> None:
     page.run(f"{link}.click()")
 
 
+def show_a_hundred_servers(page: Page) -> None:
+    """Replaces the health report that the page fetches."""
+    disk = {"capacity": 9, "free": 8, "full": False, "failed": False}
+    servers = [{"node": n, "rack": f"r{n % 5}", "state": "dead" if n % 50 == 7 else "live", "chunks": 1, "used": 1, "disks": [disk]} for n in range(100)]
+    reply = json.dumps(json.dumps({"Health": {"servers": servers}}))
+    page.run(f"(real => {{ window.fetch = async (url, options) => url.includes('GETHEALTH') ? new Response({reply}) : real(url, options) }})(window.fetch)")
+
+
 def browsing(binary: str) -> None:
     """the page shows files, replicas and a lost chunkserver"""
     with FileNodes(binary) as nodes, Browser() as browser, browser.page() as page:
@@ -46,6 +54,14 @@ def browsing(binary: str) -> None:
         nodes.kill(3)
         expect(page, "servers", "stale")
         expect(page, "note", "2 of 3 chunkservers serve")
+
+        show_a_hundred_servers(page)
+        expect(page, "attention", "2 of 100 chunkservers need attention")
+        expect(page, "racks", "18 of 20")
+        rows = "document.querySelectorAll('#files-servers tbody tr').length"
+        assert page.run(rows) == 2
+        page.run("document.getElementById('files-all').click()")
+        page.wait("all servers", f"{rows} === 100")
 
 
 run_cases(__doc__, browsing)
