@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use quorate_contracts::{NodeId, Random, Time};
-use quorate_namespace::{Ask, CallId, ChunkId, Command};
+use quorate_namespace::{Ask, CallId, ChunkId, Command, ErrorKind};
 
 use super::wire::{Question, Response, ToVoter, Up, Versioned};
 use crate::config::Config;
@@ -258,6 +258,12 @@ impl RemoteMaster {
         let retry_at = now + self.pause();
         let Some(flight) = self.flights.get_mut(&id) else { return };
         match result {
+            // An unanswered attempt may still take the last step, so the next steps keep its id.
+            Ok(Response::Changed(Err(Versioned(ref refusal))))
+                if refusal.kind == ErrorKind::Unfinished && flight.in_doubt =>
+            {
+                (flight.voter, flight.retry_at) = (None, now);
+            }
             Ok(_) => self.finish(id, result),
             Err(_) if flight.voter != Some(from) => {}
             Err(error @ (Error::NoLeader | Error::Unknown)) => {
@@ -392,6 +398,17 @@ mod tests {
             client.answered(Time::ZERO, voter, id, Err(Error::NoSpace));
             assert!(matches!(client.replies[..], [Reply::Failed(0, error)] if error == expected));
         }
+    }
+
+    #[test]
+    fn the_steps_after_an_unanswered_attempt_keep_its_id() {
+        let mut client = client();
+        let (first, id, call) = sent(&mut client, Time::ZERO);
+        client.lost(first);
+        let (second, ..) = sent(&mut client, Time::ZERO);
+        let more = quorate_namespace::Error { kind: ErrorKind::Unfinished, message: String::new() };
+        client.answered(Time::ZERO, second, id, Ok(Response::changed(Err(more))));
+        assert_eq!(sent(&mut client, Time::ZERO).2, call);
     }
 
     #[test]
