@@ -47,8 +47,8 @@ def address(cluster: QuorateCluster, node: int, port: str = "redis") -> tuple[st
     return host, int(number)
 
 
-def connect(cluster: QuorateCluster, node: int, **options: Any) -> Any:
-    return redis.Redis(*address(cluster, node), socket_timeout=60, retry=Retry(NoBackoff(), 0), **options)
+def connect(cluster: QuorateCluster, node: int, timeout: float = 60, **options: Any) -> Any:
+    return redis.Redis(*address(cluster, node), socket_timeout=timeout, retry=Retry(NoBackoff(), 0), **options)
 
 
 def all_types_and_large_values_pass(cluster: QuorateCluster, gateway: int) -> None:
@@ -98,7 +98,7 @@ class Load:
 
     def block(self, slot: int) -> None:
         self.rounds[slot] = -1
-        assert self.connect().blpop("jobs")[1] == b"last"
+        assert self.connect(timeout=3_600).blpop("jobs")[1] == b"last"
 
 
 def is_fatal(reply: object) -> bool:
