@@ -16,13 +16,14 @@ import subprocess
 import sys
 import tempfile
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
 sys.path.append(str(Path(__file__).resolve().parents[1] / "harness"))
 import namespaces
 from browser import Browser
-from cluster import Record, wait_until
+from cluster import Record, alive, wait_until
 
 PACKAGED_CONFIG = Path(__file__).resolve().parents[2] / "packaging/serve.toml"
 UP = "up --dir data"
@@ -193,6 +194,41 @@ def the_dashboard_shows_what_matters(shell: Shell) -> None:
         assert not page.problems, page.problems
 
 
+def nodes_started_at_once_keep_their_pids(shell: Shell) -> None:
+    """The first node starts without a majority, so its command is still waiting when the others run."""
+    def recorded() -> list[int]:
+        return [node["pid"] for node in json.loads(Path("data/cluster.json").read_text())["nodes"]]
+
+    with shell.running(UP), ThreadPoolExecutor() as pool:
+        before = recorded()
+        for pid in before:
+            os.kill(pid, signal.SIGKILL)
+        wait_until("all nodes to end", lambda: not any(map(alive, before)))
+        first = pool.submit(shell.attempt, "node start --dir data --id 1")
+        wait_until("the first node's pid", lambda: recorded()[0] != before[0])
+        others = pool.map(shell.attempt, [f"node start --dir data --id {i}" for i in (2, 3, 3)])
+        assert sorted(code == 0 for code, _ in [first.result(), *others]) == [False, True, True, True]
+        assert sorted(recorded()) == sorted(node["pid"] for node in shell.nodes())
+
+
+def workers_are_summarized_on_every_node(shell: Shell) -> None:
+    with shell.running(f"{UP} --workers 2"):
+        pass
+    with shell.running(f"{UP} --workers 12 --racks 3"), Browser() as browser, browser.page() as page:
+        nodes = json.loads(Path("data/cluster.json").read_text())["nodes"]
+        assert [node["role"] for node in nodes] == ["voter"] * 3 + ["worker"] * 12
+        assert "\nworker " not in shell.expect("status --dir data --strict", "Workers: 12 of 12 serve, in 3 racks")
+        os.kill(nodes[7]["pid"], signal.SIGKILL)
+        for admin in (nodes[0]["admin"], nodes[3]["admin"]):
+            wait_until("the worker to be down", lambda at=admin: "11 of 12 serve" in shell.attempt(f"status --via {at}")[1])
+            page.go(f"http://{admin}/")
+            page.wait("the dead worker", "document.querySelector('#headline').textContent === 'Worker n8 does not answer.'")
+            assert page.run("document.querySelectorAll('#workers tbody tr').length") == 1
+        shell.expect("status --dir data --strict", "n8      down   r2", code=1)
+        shell.expect("top --dir data --rounds 1", "11 of 12 workers answer")
+        assert not page.problems, page.problems
+
+
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__.split("\n")[0])
     parser.add_argument("--quorate", metavar="BINARY", required=True)
@@ -214,6 +250,8 @@ def main() -> int:
         a_lost_majority_is_logged_and_named,
         a_rejected_node_says_why,
         the_dashboard_shows_what_matters,
+        nodes_started_at_once_keep_their_pids,
+        workers_are_summarized_on_every_node,
     ):
         record.case(case.__name__.replace("_", " "), case, Shell(binary))
     return int(record.close())
