@@ -33,7 +33,7 @@ from file_cluster import MIB, UNKNOWN, WebHdfs
 from job_cluster import records
 from workload import Workload
 
-CONFIG = "[files]\ndead_after_ms = 10000\n[redis]\nreplace_after_ms = 10000\n"
+CONFIG = "[files]\ndead_after_ms = 10000\n[redis]\nreplace_after_seconds = 10\n"
 VOTERS = [1, 2, 3]
 SORTED_LINES = 40_000
 

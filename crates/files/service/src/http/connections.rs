@@ -120,6 +120,10 @@ impl Connection {
 
     /// The address of the worker that a request is redirected to, if any.
     async fn worker_for(&self, head: &Parts) -> Option<String> {
+        // HTTP clients drop this header when they follow a redirect to another host.
+        if head.headers.contains_key(header::AUTHORIZATION) {
+            return None;
+        }
         Request::parse(head.method.as_str(), head.uri.path_and_query()?.as_str())
             .is_redirected()
             .then_some(())?;
