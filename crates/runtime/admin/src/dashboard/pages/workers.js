@@ -50,7 +50,7 @@ export function workerTroubles(cluster) {
 /** @param {Cluster} cluster */
 export function showWorkers(cluster) {
   const all = workersOf(cluster);
-  byId("workers-card").hidden = !all.length;
+  byId("workers-card")?.toggleAttribute("hidden", !all.length);
   if (!all.length) return;
   const count = (/** @type {Worker[]} */ workers, /** @type {string} */ state) => String(workers.filter((it) => it.state === state).length);
   const racks = [...new Set(all.map(({ rack }) => rack))].sort((a, b) => a.localeCompare(b, "en", { numeric: true }));
@@ -63,7 +63,7 @@ export function showWorkers(cluster) {
   const here = all.some(({ id }) => Number(id) === cluster.by) ? " This node is a worker: open a voter's dashboard for the services' data." : "";
   const hidden = odd.length > ROWS_MAX ? ` ${odd.length} need attention; \`quorate status --workers\` lists them all.` : "";
   say(byId("workers-note"), `${all.filter(({ status }) => status).length} of ${all.length} workers answer.${hidden}${here}`);
-  byId("workers").hidden = !odd.length;
+  byId("workers")?.toggleAttribute("hidden", !odd.length);
   fillTable(byId("workers"), [
     ["Worker", (/** @type {Worker} */ { id }) => `n${id}`],
     ["State", (/** @type {Worker} */ { state }) => make("span", { class: `pill ${TONES[state]}`, text: state })],
