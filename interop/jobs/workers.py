@@ -61,6 +61,7 @@ def gated(nodes: WorkerNodes) -> tuple[Path, int]:
 
 
 def a_sort_uses_all_workers_and_outlasts_the_leader(nodes: WorkerNodes) -> None:
+    racks = {i % RACKS for i in nodes.workers if nodes.chunk_files(i)}
     gate, job = gated(nodes)
     nodes.lead(2)
     nodes.kill(2)
@@ -69,9 +70,9 @@ def a_sort_uses_all_workers_and_outlasts_the_leader(nodes: WorkerNodes) -> None:
     nodes.start_all([2])
     maps = nodes.attempts(job, "map")
     assert all(it["id"].endswith(".0") for it in nodes.attempts(job)), nodes.attempts(job)
-    # Each rack has a replica of the input.
-    local = sum(it["is_local"] for it in maps)
-    assert counters == {"Data-local map tasks": local, "Rack-local map tasks": len(maps) - local}, counters
+    local, far = sum(it["is_local"] for it in maps), sum(it["node"] % RACKS not in racks for it in maps)
+    expected = {"Data-local map tasks": local, "Rack-local map tasks": len(maps) - local - far, "Other local map tasks": far}
+    assert counters == {name: count for name, count in expected.items() if count}, counters
 
 
 def a_worker_names_a_voter(nodes: WorkerNodes) -> None:
