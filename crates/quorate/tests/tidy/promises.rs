@@ -10,7 +10,7 @@ use super::{Source, Workspace};
 const PLACES: [&str; 7] = [".ci", "bench", "crates", "docs", "interop", "mutants", "packaging"];
 
 /// Prefixes that look like promise ids but are not: `SHA-256`, `UTF-8`, and ZooKeeper's issues.
-const OTHER_NAMES: [&str; 3] = ["SHA", "UTF", "ZOOKEEPER"];
+const OTHER_NAMES: [&str; 4] = ["PDF", "SHA", "UTF", "ZOOKEEPER"];
 
 /// How many lines after a comment to search for its test.
 const LINES_TO_TEST: usize = 24;

@@ -33,11 +33,8 @@ const TRIPS_EVERY: Duration = Duration::from_millis(500);
 const INTERVAL_PER_WORKER: Duration = Duration::from_millis(20);
 
 /// The status fields that the dashboard uses. No other fields are sent to the browser.
-const USED: [&str; 20] = [
+const USED: [&str; 17] = [
     "id",
-    "node_role",
-    "rack",
-    "draining",
     "version",
     "rejections",
     "resident_bytes",
