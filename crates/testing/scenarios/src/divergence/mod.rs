@@ -168,26 +168,21 @@ impl Run {
         self.world.up().map(|replica| replica.machine().error()).collect()
     }
 
-    /// Whether a majority still has one state. If the majority that has stopped a replica diverges
-    /// too, no state is fit to be copied, and the replica stays stopped.
-    fn has_majority(&self) -> bool {
-        let serving = self.world.up().filter(|replica| !replica.raft().is_quarantined());
-        let errors: Vec<u64> = serving.map(|replica| replica.machine().error()).collect();
-        let count = |error| errors.iter().filter(|other| *other == error).count();
-        errors.iter().any(|error| count(error) > self.world.ids().len() / 2)
-    }
-
-    /// Whether every replica has compared its current state, and the alarms show the truth.
+    /// Whether every replica has compared its current state, and the alarms show the truth. A stopped
+    /// replica counts for no majority. If the others have none, no state is fit to be copied, and it
+    /// stays stopped.
     fn is_settled(&self) -> bool {
         let Some(last) = self.world.leading(GROUP).map(|raft| raft.last()) else { return false };
-        let errors = self.errors();
+        let error = |replica: &Replica<TallyServer>| match replica.raft().is_quarantined() {
+            true => !replica.raft().node().0,
+            false => replica.machine().error(),
+        };
+        let errors: Vec<u64> = self.world.up().map(error).collect();
         let is_settled = |replica: &Replica<TallyServer>| {
-            if replica.raft().is_quarantined() {
-                return !self.has_majority();
-            }
-            replica.is_serving()
-                && replica.applied() == last
-                && tally::is_settled(replica.findings(), last.index, &errors)
+            replica.raft().is_quarantined()
+                || replica.is_serving()
+                    && replica.applied() == last
+                    && tally::is_settled(replica.findings(), last.index, &errors)
         };
         errors.len() == self.world.ids().len() && self.world.up().all(is_settled)
     }
