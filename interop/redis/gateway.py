@@ -150,7 +150,7 @@ def tls_and_passwords_guard_a_gateway(binary: str) -> None:
         (place / "config.toml").write_text(f'[redis]\npassword_file = "{place}/password"\ntls = {{ {tls} }}\n')
         with QuorateCluster(binary, config=str(place / "config.toml"), ports_for=4, more=["--workers", "1"]) as cluster:
             gateway, trust = find_gateway(cluster), {"ssl": True, "ssl_ca_certs": f"{place}/ca.pem"}
-            certified = {**trust, "ssl_certfile": f"{place}/client.pem", "ssl_keyfile": f"{place}/client.key"}
+            certified: dict[str, Any] = {**trust, "ssl_certfile": f"{place}/client.pem", "ssl_keyfile": f"{place}/client.key"}
             assert connect(cluster, gateway, password="secret", **certified).incr("n") == 1
             for options in (certified, {**certified, "password": "wrong"}, {**trust, "password": "secret"}, {"password": "secret"}):
                 try:
