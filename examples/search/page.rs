@@ -180,8 +180,9 @@ impl Site {
 /// punctuation are taken for combining marks, which belong to their word.
 fn words(text: &str) -> impl Iterator<Item = String> {
     let is_stop = |c: char| "،؟।॥".contains(c);
-    let is_punctuation =
-        |c: char| is_stop(c) || matches!(c, ..='\u{ff}' | '\u{2010}'..='\u{303f}' | '\u{fe30}'..);
+    let is_punctuation = |c: char| {
+        is_stop(c) || matches!(c, '\0'..='\u{ff}' | '\u{2010}'..='\u{303f}' | '\u{fe30}'..)
+    };
     text.split(move |c: char| !c.is_alphanumeric() && (c.is_whitespace() || is_punctuation(c)))
         .filter(|word| !word.is_empty())
         .map(str::to_lowercase)
