@@ -179,13 +179,14 @@ impl Site {
 /// Splits a query as the indexer splits text. Other characters than letters, digits, spaces and
 /// punctuation are taken for combining marks, which belong to their word.
 fn words(text: &str) -> impl Iterator<Item = String> {
-    let is_stop = |c: char| "،؟।॥".contains(c);
-    let is_punctuation = |c: char| {
-        is_stop(c) || matches!(c, '\0'..='\u{ff}' | '\u{2010}'..='\u{303f}' | '\u{fe30}'..)
-    };
-    text.split(move |c: char| !c.is_alphanumeric() && (c.is_whitespace() || is_punctuation(c)))
+    text.split(|c: char| !c.is_alphanumeric() && (c.is_whitespace() || is_punctuation(c)))
         .filter(|word| !word.is_empty())
         .map(str::to_lowercase)
+}
+
+fn is_punctuation(c: char) -> bool {
+    let in_blocks = matches!(c, '\0'..='\u{ff}' | '\u{2010}'..='\u{303f}' | '\u{fe30}'..);
+    in_blocks || "،؟।॥".contains(c)
 }
 
 fn item(url: &str, title: &str) -> String {

@@ -40,7 +40,7 @@ PAGES = {
     "figures": "document.querySelectorAll('#plots .curve').length >= 3 && document.querySelector('#plots .curve[d^=M]')",
     "znodes": "document.querySelectorAll('#znode-tree [role=treeitem]').length > 2",
     "keys": "document.querySelectorAll('#keys tbody button').length > 0",
-    "redis": "document.querySelector('#redis-replicas .pill')?.textContent === 'unused'",
+    "redis": "document.querySelector('#redis-replicas .empty')?.textContent === 'No node has a replica yet.'",
     "guests": "document.querySelector('#guests-note').textContent.startsWith('No guest')",
     "clients": "document.querySelectorAll('#clients tbody code').length > 0",
 }
