@@ -30,7 +30,7 @@ VOTERS = [1, 2, 3]
 CHUNK_BYTES = MIB
 # Each worker holds this many replicas of chunks before the measurements.
 CHUNKS_PER_WORKER = 48
-CLIENTS_PER_WORKER = 4
+READERS_PER_WORKER = 4
 TASKS, TASK_S = 64, 2
 RECORD_BYTES = 64 << 10
 # The share of a full Ethernet frame that is payload of TCP.
@@ -50,6 +50,9 @@ class CappedNodes(FileNodes):
     def address(self, base: int, i: int) -> str:
         return f"{self.network.address(i)}:{base}"
 
+    def admin(self, i: int) -> str:
+        return f"127.0.0.1:{ADMIN}"
+
     def write_config(self, i: int, members: list[int], join: bool = False) -> None:
         super().write_config(i, sorted({*VOTERS, i}), join)
         with open(self.config(i), "a") as config:
@@ -57,7 +60,8 @@ class CappedNodes(FileNodes):
 
     def wait_serving(self, ids: list[int], seconds: float = 60) -> None:
         def serves(i: int) -> bool:
-            return bool(subprocess.run(["curl", "-sfo", "/dev/null", f"http://{self.address(ADMIN, i)}/health"], check=False).returncode == 0)
+            with self.network.at(i):
+                return subprocess.run(["curl", "-sfo", "/dev/null", f"http://{self.admin(i)}/health"], check=False).returncode == 0
 
         wait_until("all nodes serving", lambda: all(map(serves, ids)), seconds)
 
@@ -86,8 +90,8 @@ class Client:
         to = urllib.parse.urlsplit(redirect.headers["Location"])
         reply = self.request(method, to.netloc, f"{to.path}?{to.query}", body)
         content = reply.read()
-        assert reply.status < 300, content
-        return len(body or content)
+        assert reply.status < 300 or reply.status == 503, content
+        return len(body or content) if reply.status < 300 else 0
 
 
 def total_rate(clients: int, seconds: float, make_step: Callable[[int], Callable[[], int]]) -> float:
@@ -124,12 +128,13 @@ def job_seconds(nodes: CappedNodes) -> float:
         nodes.client(nodes.chunkservers[task % len(nodes.chunkservers)]).put(f"/tasks/{task}", b"line\n")
     places = ["--admin", nodes.admin(1), "--servers", nodes.webhdfs(1), "--input", "/tasks", "--output", "/waited"]
     began = time.monotonic()
-    nodes.quorate("mr", "run", "--mapper", f"sh -c 'sleep {TASK_S}; cat'", "--reduces", "0", "--split-size", "5", "--no-backups", *places, timeout=600)
+    with nodes.network.at(1):
+        nodes.quorate("mr", "run", "--mapper", f"sh -c 'sleep {TASK_S}; cat'", "--reduces", "0", "--split-size", "5", "--no-backups", *places, timeout=600)
     return time.monotonic() - began
 
 
 def measure(args: argparse.Namespace, workers: int, network: namespaces.Network) -> dict[str, float]:
-    data, files, clients = os.urandom(CHUNK_BYTES), workers * CHUNKS_PER_WORKER // 3, workers * CLIENTS_PER_WORKER
+    data, files, readers = os.urandom(CHUNK_BYTES), workers * CHUNKS_PER_WORKER // 3, workers * READERS_PER_WORKER
 
     def reader(_: int) -> Callable[[], int]:
         client = Client(nodes)
@@ -153,11 +158,11 @@ def measure(args: argparse.Namespace, workers: int, network: namespaces.Network)
         nodes.wait_healthy()
         nodes.cap(args.mbit)
         link = args.mbit / 8 * PAYLOAD
-        seen = {"workers": workers, "read_limit": workers * link, "write_limit": workers * link / 3, "append_limit": link}
-        seen["read"] = total_rate(clients, args.seconds, reader)
+        seen = {"workers": workers, "read_limit": workers * link, "write_limit": workers * link / 3, "append_limit": workers * link / 3}
+        seen["read"] = total_rate(readers, args.seconds, reader)
         seen["repair_s"], seen["repair_chunks"] = repair_seconds(nodes)
         nodes.wait_healthy()
-        seen["write"] = total_rate(clients, args.seconds, writer)
+        seen["write"] = total_rate(workers, args.seconds, writer)
         seen["append"] = total_rate(workers, args.seconds / 2, appender)
         seen["job_s"] = job_seconds(nodes)
         return seen

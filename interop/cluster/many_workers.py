@@ -72,9 +72,9 @@ class Grown:
 
 
 @contextmanager
-def grown(binary: str, workers: int) -> Iterator[Grown]:
+def grown(binary: str, workers: int, more: str = "") -> Iterator[Grown]:
     with NamedTemporaryFile("w", suffix=".toml") as config:
-        print(CONFIG, file=config, flush=True)
+        print(CONFIG + more, file=config, flush=True)
         with QuorateCluster(binary, config=config.name, ports_for=3 + workers, more=["--workers", str(workers), "--racks", "3"]) as cluster:
             yield Grown(cluster)
 
@@ -211,7 +211,7 @@ def footprints(nodes: Grown, ids: list[int]) -> tuple[int, int]:
 
 
 def growth(args: argparse.Namespace) -> str:
-    with grown(args.quorate, 2) as nodes:
+    with grown(args.quorate, 2, "[budget]\nnodes_per_host = 1") as nodes:
         # The workers' buffers and threads exist before the first measurement.
         create_empty_files(nodes, min(args.entries, 5_000))
         before, voter_before = footprints(nodes, nodes.workers), footprints(nodes, VOTERS)
