@@ -115,7 +115,12 @@ def repair_seconds(nodes: CappedNodes) -> tuple[float, int]:
     victim = min(nodes.chunkservers, key=lambda i: abs(len(nodes.chunk_files(i)) - CHUNKS_PER_WORKER))
     chunks, voter = len(nodes.chunk_files(victim)), nodes.client(1)
     nodes.kill(victim)
-    wait_until("the worker's death", lambda: any(it["state"] == "dead" for it in voter.ask("GETHEALTH")["servers"]), 60, 0.05)
+
+    def is_dead() -> bool:
+        health = voter.ask("GETHEALTH")
+        return health["underReplicated"] > 0 and any(it["state"] == "dead" for it in health["servers"])
+
+    wait_until("the worker's death", is_dead, 60, 0.05)
     began = time.monotonic()
     wait_until("the repair", lambda: not voter.ask("GETHEALTH")["underReplicated"], 300, 0.1)
     seconds = time.monotonic() - began
