@@ -16,6 +16,7 @@ import re
 import subprocess
 import sys
 import time
+import unicodedata
 import urllib.request
 from pathlib import Path
 
@@ -85,10 +86,10 @@ class Search:
 
     def the_index_equals_that_of_a_sequential_program(self):
         # Perl knows the Unicode property that defines letters here, and Python does not.
-        program = r'($url, $text) = split /\t/, $_, 2; print join "\t", $url, $text =~ /[\p{Alphabetic}\p{N}]+/g'
+        program = r'($url, $text) = split /\t/, $_, 2; print join "\t", $url, $text =~ /[\p{Alphabetic}\p{N}][\p{Alphabetic}\p{N}\p{M}]*/g'
         for line in output("perl", "-CS", "-lne", program, input=output("quorate", "fs", "cat", "/alone")).splitlines():
             url, *words = line.split("\t")
-            for word, count in collections.Counter(word.lower() for word in words if len(word.encode()) <= 100).items():
+            for word, count in collections.Counter(unicodedata.normalize("NFC", word.lower()) for word in words if len(word) <= 100).items():
                 self.expected[word][url] = count
         expected = [(word, *(f"{count} {url}" for url, count in sorted(pages.items()))) for word, pages in self.expected.items()]
         found = list(map(tuple, rows("/search/index/part-*")))
