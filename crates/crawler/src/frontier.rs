@@ -6,7 +6,7 @@
 //! | `seen/HASH` | a URL that has been queued, and the URL to which it redirects |
 //! | `queue/DEPTH-NUMBER` | a task |
 //! | `deferred/REASON/DEPTH-NUMBER` | a task that waits for a later run or a higher limit |
-//! | `resumed/DEPTH-NUMBER` | a task that was deferred. It stays out of `queue`, whose sequence numbers count the URLs |
+//! | `resumed/DEPTH-NUMBER` | a deferred task. It is not in `queue`, because the sequence numbers there count the URLs |
 //! | `claims/DEPTH-NUMBER` | ephemeral: a worker is doing the task |
 //! | `hosts/HASH`, `pauses/HASH` | see `pacing` |
 //!

@@ -1,7 +1,7 @@
 //! Extended attributes: named byte strings that are stored in an inode, so they follow it through
 //! renames, snapshots and the trash.
 //!
-//! | prefix | who may use it | for |
+//! | prefix | access | purpose |
 //! | --- | --- | --- |
 //! | `user.` | whoever may read or write the inode | users' own data, such as an object's `x-amz-meta-*` headers |
 //! | `trusted.` | superusers | operators' data |

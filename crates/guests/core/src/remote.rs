@@ -70,7 +70,7 @@ impl Feeds {
         self.ask_at.take_if(|_| self.term == Some(Term(id.0))).is_some()
     }
 
-    /// Returns an excerpt for each worker whose guests have changed.
+    /// Returns the changed guest records, grouped by the worker that needs them.
     pub(crate) fn take_excerpts(&mut self, all: &Guests) -> Vec<(NodeId, Excerpt)> {
         let Some(Term(term)) = self.term.filter(|_| self.ask_at.is_none()) else {
             return Vec::new();

@@ -8,7 +8,7 @@ use crate::error::excerpt;
 use crate::fields::KeyFields;
 use crate::job::Partitioner;
 
-/// The group of counters whose names are warnings.
+/// The counter group for warnings. Each counter's name is a warning's text.
 pub const GROUP: &str = "Warnings";
 
 #[derive(Clone, Copy)]

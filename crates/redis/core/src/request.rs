@@ -43,7 +43,7 @@ pub(crate) struct Requests {
 }
 
 impl Requests {
-    /// Continues a connection whose input from `offset` on begins with `bytes`.
+    /// Resumes parsing at `offset` of a connection's input. `bytes` is the input from there on.
     pub(crate) fn starting_at(offset: u64, bytes: &[u8]) -> Self {
         Self { buffer: bytes.to_vec(), consumed: offset, ..Self::default() }
     }

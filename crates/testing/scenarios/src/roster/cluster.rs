@@ -93,7 +93,7 @@ impl Cluster {
         self.servers.group_ids().into_iter().all(has_log)
     }
 
-    /// Finds a group whose most advanced running replicas all count a server's vote.
+    /// Finds a group that still has `node` as a voter on all its most up-to-date running replicas.
     pub(super) fn group_that_counts(&self, node: NodeId) -> Option<GroupId> {
         self.servers.group_ids().into_iter().find(|group| {
             let rafts =

@@ -20,7 +20,7 @@ pub(super) struct Published {
 
 #[derive(Default)]
 pub(in crate::server) struct Backlog {
-    /// The last entry whose messages have been given to the subscribers.
+    /// Subscribers have received the messages of all entries up to this one.
     pub(super) applied: LogIndex,
     /// The messages of all entries after this one are kept.
     complete_after: Option<LogIndex>,

@@ -106,7 +106,7 @@ impl Side for Files {
     }
 }
 
-/// A user who cannot give a file away may still be able to set its group.
+/// Changing the owner needs a superuser. Changing only the group may still succeed.
 fn set_owner(files: &Files, now: &Status, control: &Control) -> Result<()> {
     let owner = control.owner.as_deref().filter(|owner| *owner != now.owner);
     let group = control.group.as_deref().filter(|group| *group != now.group);
