@@ -243,7 +243,8 @@ def watched(ctl, words, changes, lines):
 
 def watches(judge, ctls):
     changes = [["put", "w/1", "one"], ["put", "w/2", "two"], ["del", "w/1"], ["put", "other", "x"], ["put", "w/3", "three"]]
-    for words, lines in [(["--prefix", "w/"], 11), (["--prefix", "w/", "--prev-kv"], 13), (["w/2"], 3), (["w/1", "w/3"], 8)]:
+    # An event has three lines, and two more with a previous value.
+    for words, lines in [(["--prefix", "w/"], 12), (["--prefix", "w/", "--prev-kv"], 18), (["w/2"], 3), (["w/1", "w/3"], 9)]:
         ours, theirs = [watched(ctl, words, changes, lines) for ctl in ctls]
         judge.tell("watch %s" % " ".join(words), ours == theirs and ours, "  ours   %r\n  etcd's %r" % (ours, theirs))
     revisions = [json.loads(ctl.run(["get", "w/3", "-w", "json"])[0])["header"]["revision"] for ctl in ctls]
