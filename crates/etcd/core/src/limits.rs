@@ -5,13 +5,15 @@
 //! entry without limits is never refused for its cost.
 //!
 //! ```text
-//! 2 | quota 8 | data memory 8 | reply memory 8 | keys 8 | a command
+//! 2 or 3 | quota 8 | data memory 8 | reply memory 8 | keys 8 | a command
 //! ```
 
 use quorate_contracts::WireWriter;
 
 /// The first byte of an entry with limits. A plain command starts with 1.
 const MARK: u8 = 2;
+/// The first byte of an entry whose limits do not count the keys of a plain deletion.
+const MARK_ANY_DELETION: u8 = 3;
 
 /// Limits on the size of the store and on the cost of one request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -25,6 +27,9 @@ pub struct Limits {
     /// The number of keys that one request may examine. Writing or deleting a key counts four
     /// times, and each KiB that is copied counts once.
     pub request_keys_max: u64,
+    /// Whether a deletion may have any number of keys, if it is outside of a transaction and does
+    /// not return them.
+    pub allows_any_deletion: bool,
 }
 
 impl Default for Limits {
@@ -34,6 +39,7 @@ impl Default for Limits {
             data_memory_bytes: 8 << 30,
             reply_memory_bytes: 1 << 30,
             request_keys_max: 1_000_000,
+            allows_any_deletion: true,
         }
     }
 }
@@ -41,7 +47,7 @@ impl Default for Limits {
 impl Limits {
     /// Appends the limits to `out`. The command must follow.
     pub fn encode(&self, out: &mut WireWriter) {
-        out.u8(MARK);
+        out.u8(if self.allows_any_deletion { MARK_ANY_DELETION } else { MARK });
         out.u64(self.quota_bytes);
         out.u64(self.data_memory_bytes);
         out.u64(self.reply_memory_bytes);
@@ -50,7 +56,9 @@ impl Limits {
 
     /// Splits an entry into its limits and its command.
     pub fn split(entry: &[u8]) -> (Option<Self>, &[u8]) {
-        let Some(([MARK, numbers @ ..], command)) = entry.split_first_chunk::<33>() else {
+        let Some(([mark @ (MARK | MARK_ANY_DELETION), numbers @ ..], command)) =
+            entry.split_first_chunk::<33>()
+        else {
             return (None, entry);
         };
         let number = |at: usize| u64::from_be_bytes(numbers.as_chunks().0[at]);
@@ -59,6 +67,7 @@ impl Limits {
             data_memory_bytes: number(1),
             reply_memory_bytes: number(2),
             request_keys_max: number(3),
+            allows_any_deletion: *mark == MARK_ANY_DELETION,
         };
         (Some(limits), command)
     }

@@ -178,7 +178,7 @@ refusals! {
     113 RequestsFull ResourceExhausted "quorate: open streams and requests fill request_memory_bytes; try again later";
     114 WatchesFull ResourceExhausted "quorate: watches fill watch_memory_bytes; cancel some";
     115 EventsFull ResourceExhausted "quorate: watch responses that clients have not read fill event_memory_bytes";
-    116 RevisionTooLarge ResourceExhausted "quorate: the events of one revision exceed reply_memory_bytes; read the keys and watch again";
+    116 RevisionTooLarge ResourceExhausted "quorate: the events of one revision exceed reply_memory_bytes or request_keys_max; read the keys and watch again";
     117 LeaseTooLarge ResourceExhausted "quorate: the lease has as many keys as request_keys_max allows to delete at once; use another lease";
     118 TooManyLeases ResourceExhausted "quorate: there are as many leases as request_keys_max allows; revoke some";
     119 TooManyUsers ResourceExhausted "quorate: there are as many users, roles and permissions as request_keys_max allows; delete some";

@@ -40,7 +40,6 @@ impl Budget {
         let on_disk = share.disk_bytes.map_or(u64::MAX, |bytes| bytes / 4);
         let quota_bytes = Limits::default().quota_bytes.min(data_memory_bytes).min(on_disk);
         let quota_bytes = config.quota_bytes.unwrap_or(quota_bytes);
-        // A store that is small enough can be emptied with one request.
         let keys_max = (data_memory_bytes / 56).clamp(200_000, Limits::default().request_keys_max);
         let (descriptors, files) =
             (share.descriptors as u64, SNAPSHOT_FILES + quota_bytes / HISTORY_FILE_BYTES);
@@ -52,6 +51,7 @@ impl Budget {
                 data_memory_bytes,
                 reply_memory_bytes: config.reply_memory_bytes.unwrap_or(part(6).max(one_message)),
                 request_keys_max: config.request_keys_max.unwrap_or(keys_max),
+                allows_any_deletion: false,
             },
             request_memory_bytes: config.request_memory_bytes.unwrap_or(part(8).max(one_message)),
             watch_memory_bytes: config.watch_memory_bytes.unwrap_or(part(12)),

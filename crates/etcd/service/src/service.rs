@@ -19,7 +19,7 @@ use quorate_runtime::edits::{Author, PendingEdit};
 use quorate_runtime::error::ServeError;
 use quorate_runtime::event_loop::RequestQueue;
 use quorate_runtime::groups::first_request;
-use quorate_runtime::level::BOUNDED_WORK;
+use quorate_runtime::level::{BOUNDED_WORK, WORKERS};
 use quorate_runtime::net::Port;
 use quorate_runtime::os::random_u64;
 use quorate_runtime::service::{
@@ -161,6 +161,8 @@ fn start(
     tokio::task::spawn_local(async move {
         level.reached(BOUNDED_WORK).await;
         requests.push(GroupMessage::Asked(ClientRequest::LogLimits));
+        level.reached(WORKERS).await;
+        requests.push(GroupMessage::Asked(ClientRequest::AllowAnyDeletion));
     });
     let store = Store::with_archive(Arc::new(FileArchive::start(node.data_dir.log())?));
     node.groups.host((GroupId::KEY_VALUE, Some("kv")), (store, server), adapter)?;

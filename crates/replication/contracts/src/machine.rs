@@ -33,6 +33,18 @@ pub trait StateMachine: Default {
         events: &mut Vec<Self::Event>,
     ) -> Self::Outcome;
 
+    /// Like [`apply`](Self::apply), but returns `None` after a bounded part of the work. A Raft replica
+    /// then repeats the call with the same arguments. Until there is an outcome, it only continues a
+    /// snapshot in progress, and [`digest`](Self::digest) must describe the state before the command.
+    fn apply_slice(
+        &mut self,
+        at: LogIndex,
+        command: &[u8],
+        events: &mut Vec<Self::Event>,
+    ) -> Option<Self::Outcome> {
+        Some(self.apply(at, command, events))
+    }
+
     /// A hash of the whole state. Equal states have equal digests on every replica, regardless of
     /// the commands that produced them.
     fn digest(&self) -> u64;

@@ -25,6 +25,7 @@
 //! | not in the paper: adding a group to an existing cluster | `bootstrap` |
 //! | FAST '18: repairing a damaged log from the leader, and reporting when that is impossible | `log_repair` |
 //! | not in the paper: rebuilding a replica whose state has diverged | `quarantine` |
+//! | not in the paper: entries that take several steps to apply | `long_entry` |
 //! | not in the paper: behaviour on a full disk | `room` |
 //!
 //! **Durability is encoded in the types.** Every disk write is tagged with an increasing number,
@@ -71,6 +72,7 @@ mod log;
 #[cfg(test)]
 mod log_model;
 mod log_repair;
+mod long_entry;
 mod membership;
 mod message;
 mod node;

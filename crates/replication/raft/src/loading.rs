@@ -70,7 +70,12 @@ impl<S: Service> Replica<S> {
         (self.applied, self.machine) = (meta.last, std::mem::take(machine));
         self.reading = false;
         self.snapshot_progress.forget();
+        let long_entry = self.long_entry.take();
+        self.events.clear();
         self.resume_after_loading(now);
+        if let Some(long_entry) = long_entry {
+            self.serve_deferred(now, long_entry);
+        }
     }
 
     /// Starts reading a snapshot that the disk has opened.

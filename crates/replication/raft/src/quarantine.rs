@@ -216,7 +216,7 @@ impl<S: Service> Replica<S> {
 
     /// Advances the comparison of digests, and acts on its verdict.
     pub(crate) fn compare_digests(&mut self, now: Time, out: &mut Vec<Output<Self>>) {
-        let state = Some((self.applied, &self.machine));
+        let state = self.long_entry.is_none().then_some((self.applied, &self.machine));
         for (to, message) in self.digests.advance(now, state, &self.raft) {
             out.push(Output::Send {
                 when: When::Now,
@@ -235,6 +235,7 @@ impl<S: Service> Replica<S> {
     fn set_snapshot_aside(&mut self, now: Time, out: &mut Vec<Output<Self>>) {
         let is_free = self.snapshot_progress.is_idle()
             && !self.loading.is_on()
+            && self.long_entry.is_none()
             && !self.raft.is_receiving_snapshot();
         let Some(quarantine) = &mut self.raft.quarantine else { return };
         if quarantine.stage == Stage::Entered && is_free {

@@ -25,6 +25,7 @@ use quorate_digests::{Comparison, DigestMessage};
 
 use crate::disk_full::LeaderFull;
 use crate::loading::Loading;
+use crate::long_entry::LongEntry;
 use crate::snapshot_create::SnapshotProgress;
 use crate::{
     Body, ChangeOutcome, Config, Members, Membership, Message, Missing, Raft, Reply, Request,
@@ -111,6 +112,8 @@ pub struct Replica<S: Service> {
     pub(crate) applied: EntryId,
     /// The progress of loading a snapshot. No entries are applied until loading has finished.
     pub(crate) loading: Loading<S::Machine>,
+    /// The entry after `applied`, if it is partly applied.
+    pub(crate) long_entry: Option<LongEntry<S>>,
     /// Whether committed entries are being read from disk.
     pub(crate) reading: bool,
     /// Whether the last step used up its budget before it had applied all committed entries.
@@ -136,7 +139,7 @@ pub struct Replica<S: Service> {
     service_out: Vec<ServiceOutput<S>>,
     /// A reusable buffer that collects new service outputs while earlier ones are processed.
     spare: Vec<ServiceOutput<S>>,
-    events: Vec<<S::Machine as StateMachine>::Event>,
+    pub(crate) events: Vec<<S::Machine as StateMachine>::Event>,
 }
 
 /// A replica's status.
@@ -183,7 +186,8 @@ impl<S: Service> Process for Replica<S> {
         let service = if self.is_usable() { self.service.deadline() } else { None };
         let question = self.leader_full.map(|full| (full.ask_at, "probe the leader's disk space"));
         let rest = self.has_more_to_do().then_some((self.go_on_at, "resume applying or loading"));
-        [self.raft.deadline(), service, question, rest, self.digests_deadline()]
+        let slice = self.long_entry.as_ref().map(|it| (it.resume_at, "apply the next slice"));
+        [self.raft.deadline(), service, question, rest, slice, self.digests_deadline()]
             .into_iter()
             .flatten()
             .min()
@@ -249,6 +253,7 @@ impl<S: Service> Replica<S> {
             service,
             applied: EntryId::ZERO,
             loading,
+            long_entry: None,
             reading: false,
             more_to_apply: false,
             go_on_at: Time::ZERO,
@@ -311,7 +316,7 @@ impl<S: Service> Replica<S> {
 
     /// Whether the state machine may be read and modified.
     fn is_usable(&self) -> bool {
-        !self.loading.is_on() && !self.raft.is_quarantined()
+        !self.loading.is_on() && !self.raft.is_quarantined() && self.long_entry.is_none()
     }
 
     /// Whether at least one entry has been applied, and the state machine is usable.
@@ -343,7 +348,9 @@ impl<S: Service> Replica<S> {
     }
 
     pub(crate) fn serve(&mut self, now: Time, input: ServiceInput<'_, S>) {
-        if !self.raft.is_quarantined() {
+        if let Some(long_entry) = &mut self.long_entry {
+            long_entry.defer(now, input);
+        } else if !self.raft.is_quarantined() {
             self.service.step(now, input, &self.machine, &mut self.service_out);
         } else if let Some(input) = self.withhold(input) {
             self.service.step(now, input, &self.machine, &mut self.service_out);
@@ -507,24 +514,29 @@ impl<S: Service> Replica<S> {
         }
     }
 
-    fn tell_leader(&mut self, now: Time) {
+    pub(crate) fn tell_leader(&mut self, now: Time) {
         let current = (self.raft.leader(), self.raft.term());
         if current != self.told {
-            self.told = current;
             // Drop the queued proposals, because they would overtake those already sent to the old
             // leader. The service proposes all of them again when it is notified of the change
             // below.
             self.forward.clear();
             self.leader_full = None;
-            let (leader, term) = current;
-            self.serve(now, ServiceInput::Leader { leader, term });
+            if self.long_entry.is_none() {
+                self.told = current;
+                let (leader, term) = current;
+                self.serve(now, ServiceInput::Leader { leader, term });
+            } else {
+                self.told = (None, Term(0));
+            }
         }
     }
 
     /// Reports the applied membership to the service. Joint memberships are skipped.
     fn tell_members(&mut self, now: Time) {
         let since = self.raft.memberships.since(self.applied.index);
-        if self.loading.is_on() || self.announced_members == Some(since) {
+        let is_between_entries = !self.loading.is_on() && self.long_entry.is_none();
+        if !is_between_entries || self.announced_members == Some(since) {
             return;
         }
         self.announced_members = Some(since);
@@ -539,6 +551,10 @@ impl<S: Service> Replica<S> {
     /// Applies committed entries, up to the budget for one step.
     fn apply_committed(&mut self, now: Time, out: &mut Vec<Output<Self>>) {
         self.more_to_apply = false;
+        if let Some(due) = self.long_entry.as_ref().filter(|it| it.resume_at <= now) {
+            self.apply(now, &due.entry.clone());
+            self.execute(now, out);
+        }
         let mut budget = self.raft.config.limits.apply_bytes;
         while self.is_usable() && self.applied.index < self.raft.commit() {
             if budget == 0 || self.service.has_applied_enough(now) {
@@ -570,21 +586,35 @@ impl<S: Service> Replica<S> {
 
     fn apply(&mut self, now: Time, entry: &Entry) {
         assert_eq!(entry.id.index, self.applied.index.next(), "entries are applied in order");
-        self.applied = entry.id;
-        self.snapshot_progress.count_applied(crate::log::cost(entry) as u64);
         if entry.kind != EntryKind::Command {
-            return self.digests.executed(entry.id, &self.machine);
+            return self.mark_applied(entry);
         }
         let proposal = Proposal::from_data(entry.data.clone())
             .unwrap_or_else(|| panic!("entry {} is shorter than a proposal's header", entry.id));
         let mut events = std::mem::take(&mut self.events);
-        let outcome = self.machine.apply(entry.id.index, proposal.command(), &mut events);
-        self.digests.executed(entry.id, &self.machine);
+        let outcome = self.machine.apply_slice(entry.id.index, proposal.command(), &mut events);
+        let Some(outcome) = outcome else {
+            self.events = events;
+            self.long_entry.get_or_insert_with(|| LongEntry::new(entry.clone())).resume_at =
+                now.next();
+            return;
+        };
+        let long_entry = self.long_entry.take();
+        self.mark_applied(entry);
         let own = proposal.origin() == self.raft.node();
         let id = own.then(|| proposal.id());
         self.serve(now, ServiceInput::Applied { at: entry.id, id, outcome, events: &events });
         events.clear();
         self.events = events;
+        if let Some(long_entry) = long_entry {
+            self.serve_deferred(now, long_entry);
+        }
+    }
+
+    fn mark_applied(&mut self, entry: &Entry) {
+        self.applied = entry.id;
+        self.snapshot_progress.count_applied(crate::log::cost(entry) as u64);
+        self.digests.executed(entry.id, &self.machine);
     }
 
     /// Asks the disk for committed entries that are not in memory, for example after a restart.

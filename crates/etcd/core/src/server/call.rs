@@ -192,6 +192,8 @@ pub enum ClientRequest {
     },
     /// All members can apply entries with [`Limits`].
     LogLimits,
+    /// All members know [`Limits::allows_any_deletion`].
+    AllowAnyDeletion,
     /// The driver has finished verifying a password.
     PasswordChecked {
         /// The call.

@@ -352,6 +352,7 @@ impl Server {
                 self.forget_keep_alives(stream);
             }
             ClientRequest::LogLimits => self.config.logs_limits = true,
+            ClientRequest::AllowAnyDeletion => self.config.limits.allows_any_deletion = true,
             ClientRequest::PasswordChecked { call, token } => {
                 self.password_checked(call, token, step);
             }

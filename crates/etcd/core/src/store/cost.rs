@@ -166,6 +166,7 @@ impl<'a> Cost<'a> {
         let store = self.store;
         match body {
             Body::Put(put) => drop(self.put(put)?),
+            Body::DeleteRange(request) if self.limits.allows_any_deletion && !request.prev_kv => {}
             Body::DeleteRange(request) => self.delete(request)?,
             Body::Txn(txn) => self.txn(txn)?,
             Body::LeaseGrant(_) if store.leases().len() as u64 >= self.limits.request_keys_max => {

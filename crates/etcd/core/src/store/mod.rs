@@ -6,12 +6,14 @@
 //! | `archive` | old versions that were moved out of memory |
 //! | `index` | each key's latest version, and range counts |
 //! | `mvcc` | history and compaction |
+//! | `bulk_deletions` | finds a watch's keys in a large deletion without a scan |
 //! | `range` | reads |
 //! | `txn` | writes and transactions |
+//! | `unfinished` | commands that run in slices |
 //! | `cost` | what a request will cost, and the store's memory |
 //! | `lease` | leases and their keys |
 //! | `auth`, `permits` | users, roles and permission checks |
-//! | `clients`, `short` | the duplicate table, and summaries of large replies |
+//! | `clients`, `reply_summary` | the duplicate table, and summaries of large replies |
 //! | `snapshot`, `sliced` | the snapshot format, and maps with incremental snapshots |
 //! | `builder` | a store built from imported data |
 //!
@@ -23,6 +25,7 @@
 mod archive;
 mod auth;
 mod builder;
+mod bulk_deletions;
 mod clients;
 mod cost;
 mod index;
@@ -34,6 +37,7 @@ mod reply_summary;
 mod sliced;
 mod snapshot;
 mod txn;
+mod unfinished;
 mod version;
 mod versions;
 
@@ -67,6 +71,7 @@ use crate::{KeyRange, LeaseId, Limits, Refusal, Revision};
 use clients::{Admission, Clients};
 use lease::{Lease, Leases};
 use txn::Transaction;
+use unfinished::{Performed, Unfinished, Work};
 
 /// The number of compacted versions to free each time a command is applied.
 const GARBAGE_PER_COMMAND: usize = 256;
@@ -90,6 +95,10 @@ pub struct Store {
     restoring: Option<VersionReader>,
     /// The work that the last command took, in keys.
     last_work: u64,
+    /// The command that is partly applied, and the digest from before it.
+    unfinished: Option<(Box<Unfinished>, u64)>,
+    /// The number of keys in a slice, unless it is the default.
+    slice_keys: Option<usize>,
 }
 
 impl Store {
@@ -98,6 +107,12 @@ impl Store {
         let mut store = Self::default();
         store.mvcc.versions.pages.archive = Some(archive);
         store
+    }
+
+    /// Sets how many keys a command deletes in one step. Tests use this to pause small commands.
+    #[must_use]
+    pub fn with_slices_of(self, keys: usize) -> Self {
+        Self { slice_keys: Some(keys.max(1)), ..self }
     }
 
     /// The newest revision.
@@ -214,14 +229,28 @@ impl StateMachine for Store {
     type Event = Event;
 
     fn apply(&mut self, at: LogIndex, command: &[u8], events: &mut Vec<Event>) -> Outcome {
-        let (limits, command) = Limits::split(command);
-        let command = Command::decode(command)
-            .unwrap_or_else(|error| panic!("entry {at} is no command of ours: {error}"));
+        loop {
+            if let Some(outcome) = self.apply_slice(at, command, events) {
+                return outcome;
+            }
+        }
+    }
+
+    fn apply_slice(
+        &mut self,
+        at: LogIndex,
+        command: &[u8],
+        events: &mut Vec<Event>,
+    ) -> Option<Outcome> {
         let (before, history) = (self.mvcc.current, self.mvcc.history_len());
         self.last_work = 0;
-        let outcome = match &command.tag {
-            Some(tag) => self.once(at, tag, &command, limits.as_ref(), events),
-            None => self.outcome(at, &command, limits.as_ref(), events),
+        let outcome = match self.unfinished.take() {
+            Some((unfinished, digest)) => {
+                let Unfinished { command, work } = *unfinished;
+                let performed = self.resume(&command.body, work, events);
+                self.conclude(command, Ok(performed), digest)?
+            }
+            None => self.begin(at, command, events)?,
         };
         let written = self.mvcc.history_len();
         self.mvcc.collect_garbage(GARBAGE_PER_COMMAND);
@@ -230,10 +259,13 @@ impl StateMachine for Store {
         if self.mvcc.current > before {
             events.push(Event::Written);
         }
-        outcome
+        Some(outcome)
     }
 
     fn digest(&self) -> u64 {
+        if let Some((_, digest)) = self.unfinished {
+            return digest;
+        }
         let Mvcc { versions, floor, current, compacted, .. } = &self.mvcc;
         let numbers =
             [current.0, compacted.0, floor.revision.0, floor.sub.into(), self.reign.0 as i64];
@@ -245,7 +277,11 @@ impl StateMachine for Store {
     }
 
     fn blank(&self) -> Self {
-        self.mvcc.versions.pages.archive.clone().map_or_else(Self::default, Self::with_archive)
+        let archive = self.mvcc.versions.pages.archive.clone();
+        Self {
+            slice_keys: self.slice_keys,
+            ..archive.map_or_else(Self::default, Self::with_archive)
+        }
     }
 
     fn begin_snapshot(&mut self) {
@@ -272,46 +308,65 @@ impl StateMachine for Store {
 }
 
 impl Store {
-    /// Executes a call that has a sequence number. If the call is a duplicate, returns the cached
-    /// outcome instead.
-    fn once(
+    /// Decodes and admits a command, and does the first slice of its work.
+    fn begin(&mut self, at: LogIndex, entry: &[u8], events: &mut Vec<Event>) -> Option<Outcome> {
+        let (limits, command) = Limits::split(entry);
+        let command = Command::decode(command)
+            .unwrap_or_else(|error| panic!("entry {at} is no command of ours: {error}"));
+        let (caller, body) = (command.caller.as_ref(), &command.body);
+        let digest = if matches!(body, Body::Put(_)) { 0 } else { self.digest() };
+        if let Some(tag) = &command.tag {
+            if let Some(outcome) = self.deduplicate(at, tag, body, limits.as_ref()) {
+                return Some(outcome);
+            }
+            events.push(Event::ClientUsed(tag.client));
+        }
+        let admitted = self.admit(caller, body, limits.as_ref());
+        let performed = admitted.and_then(|()| self.perform(at, caller, body, events));
+        self.conclude(command, performed, digest)
+    }
+
+    /// Caches the outcome of a complete command, or keeps an incomplete one for the next slice.
+    fn conclude(
+        &mut self,
+        command: Command,
+        performed: Result<Performed, Refusal>,
+        digest_before: u64,
+    ) -> Option<Outcome> {
+        let outcome = self.with_revision(match performed {
+            Ok(Performed::Partly(work)) => {
+                self.unfinished = Some((Box::new(Unfinished { command, work }), digest_before));
+                return None;
+            }
+            Ok(Performed::Done(reply)) => Ok(reply),
+            Err(refusal) => Err(refusal),
+        });
+        if let Some(tag) = &command.tag {
+            self.clients.keep(tag, &outcome);
+        }
+        Some(outcome)
+    }
+
+    /// Returns the outcome of a call with a sequence number, if the call must not be executed.
+    fn deduplicate(
         &mut self,
         at: LogIndex,
         tag: &Tag,
-        command: &Command,
+        body: &Body,
         limits: Option<&Limits>,
-        events: &mut Vec<Event>,
-    ) -> Outcome {
+    ) -> Option<Outcome> {
         // A client's oldest call is always admitted, because it replaces the client's cached replies.
         if tag.sequence > tag.unacknowledged
             && limits.is_some_and(|it| self.client_memory_bytes() > it.client_memory_bytes())
-            && self.clients.done(tag, &command.body).is_none()
+            && self.clients.done(tag, body).is_none()
         {
-            return self.with_revision(Err(Refusal::CachedRepliesFull));
+            return Some(self.with_revision(Err(Refusal::CachedRepliesFull)));
         }
-        match self.clients.admit(at, tag, &command.body) {
-            Admission::New => {
-                events.push(Event::ClientUsed(tag.client));
-                let outcome = self.outcome(at, command, limits, events);
-                self.clients.keep(tag, &outcome);
-                outcome
-            }
-            Admission::Done(outcome) => outcome,
-            Admission::Refused(refusal) => self.with_revision(Err(refusal)),
+        match self.clients.admit(at, tag, body) {
+            Admission::New => None,
+            Admission::Done(outcome) => Some(outcome),
+            Admission::Refused(refusal) => Some(self.with_revision(Err(refusal))),
         }
-    }
-
-    fn outcome(
-        &mut self,
-        at: LogIndex,
-        command: &Command,
-        limits: Option<&Limits>,
-        events: &mut Vec<Event>,
-    ) -> Outcome {
-        let (caller, body) = (command.caller.as_ref(), &command.body);
-        let result = self.admit(caller, body, limits);
-        let result = result.and_then(|()| self.perform(at, caller, body, events));
-        self.with_revision(result)
     }
 
     /// Checks the caller's permissions, the alarms and the limits.
@@ -340,16 +395,49 @@ impl Store {
         caller: Option<&Caller>,
         body: &Body,
         events: &mut Vec<Event>,
+    ) -> Result<Performed, Refusal> {
+        let write = |reply, path| Work::Write { reply, path, written: 0 };
+        let end_lease = |lease, keys| Work::EndLease { lease, keys, written: 0 };
+        let work = match body {
+            Body::DeleteRange(_) => write(Reply::DeleteRange(Default::default()), Vec::new()),
+            Body::Txn(txn) => {
+                let path = Transaction::begin(&mut self.mvcc, &mut self.leases).prepare(txn)?;
+                write(Reply::Txn(Default::default()), path)
+            }
+            Body::LeaseRevoke(request) => {
+                end_lease(LeaseId(request.id), self.leases.revoke(LeaseId(request.id))?)
+            }
+            // The lease may already have been revoked. Commands from deposed leaders are ignored.
+            Body::ExpireLease { lease, reign } if *reign == self.reign => {
+                let Ok(keys) = self.leases.revoke(*lease) else {
+                    return Ok(Performed::Done(Reply::Done));
+                };
+                end_lease(*lease, keys)
+            }
+            Body::FinishCompaction if !self.mvcc.has_garbage() => {
+                Work::FinishCompaction { visited: 0 }
+            }
+            body => return self.perform_at_once(at, caller, body, events).map(Performed::Done),
+        };
+        Ok(self.resume(body, work, events))
+    }
+
+    fn perform_at_once(
+        &mut self,
+        at: LogIndex,
+        caller: Option<&Caller>,
+        body: &Body,
+        events: &mut Vec<Event>,
     ) -> Result<Reply, Refusal> {
         match body {
-            Body::Put(put) => self.write(|txn| txn.put(put).map(Reply::Put)),
-            Body::DeleteRange(request) => {
-                self.write(|txn| Ok(Reply::DeleteRange(txn.delete_range(request))))
+            Body::Put(put) => {
+                let mut transaction = Transaction::begin(&mut self.mvcc, &mut self.leases);
+                let reply = transaction.put(put)?;
+                transaction.commit();
+                Ok(Reply::Put(reply))
             }
-            Body::Txn(txn) => self.write(|writer| writer.txn(txn).map(Reply::Txn)),
             Body::Compact(request) => self.compact(Revision(request.revision), events),
             Body::LeaseGrant(request) => self.grant(request, events),
-            Body::LeaseRevoke(request) => self.end_lease(LeaseId(request.id), events),
             Body::Alarm(request) => Ok(Reply::Alarm(self.alarm(request))),
             Body::Auth(change) => {
                 self.auth.change(caller, change)?;
@@ -374,16 +462,6 @@ impl Store {
         }
     }
 
-    fn write(
-        &mut self,
-        write: impl FnOnce(&mut Transaction<'_>) -> Result<Reply, Refusal>,
-    ) -> Result<Reply, Refusal> {
-        let mut transaction = Transaction::begin(&mut self.mvcc, &mut self.leases);
-        let reply = write(&mut transaction)?;
-        transaction.commit();
-        Ok(reply)
-    }
-
     /// Applies a leader's takeover or expiry command. Commands from deposed leaders are ignored.
     fn leader_says(&mut self, body: &Body, events: &mut Vec<Event>) {
         match body {
@@ -391,20 +469,12 @@ impl Store {
                 self.reign = *term;
                 events.push(Event::Reign(*term));
             }
-            // Ignore any error, because the lease may already have been revoked.
-            Body::ExpireLease { lease, reign } if *reign == self.reign => {
-                drop(self.end_lease(*lease, events))
-            }
             Body::ExpireClient { client, last_used, reign }
                 if *reign == self.reign && self.clients.expire(*client, *last_used) =>
             {
                 events.push(Event::ClientEnded(*client));
             }
             Body::CollectGarbage => self.mvcc.collect_garbage(GARBAGE_PER_COLLECTION),
-            Body::FinishCompaction if !self.mvcc.has_garbage() => {
-                self.last_work = self.mvcc.finish_compaction() as u64 * cost::WRITE_WORK;
-                events.push(Event::CompactionFinished);
-            }
             _ => {}
         }
     }
@@ -423,17 +493,6 @@ impl Store {
         let ttl = self.leases.grant(LeaseId(request.id), request.ttl)?;
         events.push(Event::LeaseGranted(LeaseId(request.id)));
         Ok(Reply::LeaseGrant(pb::LeaseGrantResponse { id: request.id, ttl, ..Default::default() }))
-    }
-
-    /// Revokes a lease and deletes its keys in a single revision.
-    fn end_lease(&mut self, id: LeaseId, events: &mut Vec<Event>) -> Result<Reply, Refusal> {
-        let keys = self.leases.revoke(id)?;
-        self.write(|txn| {
-            keys.iter().for_each(|key| txn.delete(key));
-            Ok(Reply::Done)
-        })?;
-        events.push(Event::LeaseEnded(id));
-        Ok(Reply::Done)
     }
 
     fn alarm(&mut self, request: &pb::AlarmRequest) -> pb::AlarmResponse {

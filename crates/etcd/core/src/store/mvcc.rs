@@ -9,10 +9,11 @@
 //! versions that the compaction revision has replaced are freed last, by a command of its own.
 
 use std::collections::VecDeque;
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, Range};
 
 use bytes::Bytes;
 
+use super::bulk_deletions::BulkDeletions;
 use super::index::{Index, Order, Walk};
 use super::version::{Encoded, Position, Version};
 use super::versions::{VersionId, Versions};
@@ -24,7 +25,8 @@ use crate::{KeyRange, LeaseId, Refusal, Revision};
 pub(crate) struct Mvcc {
     pub(super) versions: Versions,
     index: Index,
-    history: VecDeque<VersionId>,
+    pub(super) history: VecDeque<VersionId>,
+    pub(super) bulk_deletions: BulkDeletions,
     /// The lower bound of the history, which contains all versions after this position and no
     /// others.
     pub(super) floor: Position,
@@ -48,6 +50,7 @@ impl Default for Mvcc {
             versions: Versions::default(),
             index: Index::default(),
             history: VecDeque::new(),
+            bulk_deletions: BulkDeletions::default(),
             floor: Position::default(),
             current: Revision::FIRST,
             compacted: Revision(-1),
@@ -72,6 +75,7 @@ impl Mvcc {
     fn write(&mut self, version: &Version<'_>) {
         let id = self.versions.add(version);
         self.make_newest(id);
+        self.bulk_deletions.record(&self.versions, self.history.back().copied(), id, version.at);
         self.history.push_back(id);
     }
 
@@ -195,8 +199,17 @@ impl Mvcc {
 
     /// All versions written at or after `from`, in order. `from` must not have been compacted.
     pub(crate) fn written_since(&self, from: Revision) -> impl ExactSizeIterator<Item = VersionId> {
-        let skip = self.history.partition_point(|id| self.versions.position(*id).revision < from);
-        self.history.range(skip..).copied()
+        self.history.range(self.start_of(from)..).copied()
+    }
+
+    /// The place in the history at which a revision begins.
+    pub(super) fn start_of(&self, revision: Revision) -> usize {
+        self.history.partition_point(|id| self.versions.position(*id).revision < revision)
+    }
+
+    /// The part of the history that a revision has written.
+    pub(super) fn span(&self, revision: Revision) -> Range<usize> {
+        self.start_of(revision)..self.start_of(revision.next())
     }
 
     /// Converts a version to its API message.
@@ -240,6 +253,7 @@ impl Mvcc {
             return Err(Refusal::FutureRevision);
         }
         self.compacted = revision;
+        self.bulk_deletions.forget_before(revision);
         Ok(())
     }
 
@@ -262,9 +276,8 @@ impl Mvcc {
     }
 
     /// The versions that were written at the compaction revision.
-    fn at_compaction(&self) -> impl Iterator<Item = VersionId> {
-        let since = self.written_since(self.compacted);
-        since.take_while(|id| self.versions.position(*id).revision == self.compacted)
+    fn at_compaction(&self) -> impl ExactSizeIterator<Item = VersionId> {
+        self.history.range(self.span(self.compacted)).copied()
     }
 
     /// The values that the compaction revision has replaced or deleted, and that are not freed yet.
@@ -278,10 +291,12 @@ impl Mvcc {
     }
 
     /// Frees what the compaction revision has replaced or deleted. Otherwise, a full store would stay
-    /// full after its keys were deleted and compacted. There must be no other garbage. Returns the
-    /// number of keys that it visited.
-    pub(super) fn finish_compaction(&mut self) -> usize {
-        let written: Vec<_> = self.at_compaction().collect();
+    /// full after its keys were deleted and compacted. There must be no other garbage. Skips the
+    /// revision's first `skip` keys, visits up to `keys_max`, and returns their number.
+    pub(super) fn finish_compaction(&mut self, skip: usize, keys_max: usize) -> usize {
+        let Range { start, end } = self.span(self.compacted);
+        let written: Vec<_> =
+            self.history.range(start + skip..end).take(keys_max).copied().collect();
         let at = Position { revision: self.compacted, sub: 0 };
         for id in &written {
             if let Some(newest) = self.index.get(&self.versions, self.versions.key(*id)) {
@@ -324,13 +339,11 @@ impl Mvcc {
 
     /// The number of versions that [`hash`](Self::hash) visits.
     pub(super) fn versions_to_hash(&self, revision: Revision) -> usize {
-        self.written_since(revision.next()).len()
-            + self.garbage_len()
-            + self.at_compaction().count()
+        self.written_since(revision.next()).len() + self.garbage_len() + self.at_compaction().len()
     }
 
     fn garbage_len(&self) -> usize {
-        self.history.partition_point(|id| self.versions.position(*id).revision < self.compacted)
+        self.start_of(self.compacted)
     }
 
     /// The compacted versions that have not been freed yet.
@@ -371,6 +384,7 @@ impl Mvcc {
         self.live = Live { keys: live.count() as u64, key_bytes };
         all.retain(|id| self.versions.position(*id) > self.floor);
         all.sort_by_cached_key(|id| self.versions.position(*id));
+        self.bulk_deletions = BulkDeletions::of(&self.versions, &all);
         self.history = all.into();
     }
 

@@ -146,6 +146,7 @@ impl Store {
             None => {
                 let (mut store, versions) = VersionReader::begin(reader)?;
                 store.mvcc.versions.pages.archive = self.mvcc.versions.pages.archive.take();
+                store.slice_keys = self.slice_keys;
                 *self = store;
                 versions
             }

@@ -8,6 +8,7 @@ use std::ops::ControlFlow;
 use std::slice::Iter;
 
 use bytes::Bytes;
+use quorate_contracts::Progress;
 
 use super::index::Order;
 use super::lease::Leases;
@@ -22,7 +23,7 @@ use crate::{KeyRange, LeaseId, Refusal, Revision};
 
 /// Records whether the comparisons succeeded, first for a transaction and then for each transaction
 /// nested in its chosen branch.
-type Path = Vec<bool>;
+pub(super) type Path = Vec<bool>;
 
 /// A transaction that writes.
 pub(super) struct Transaction<'a> {
@@ -32,12 +33,27 @@ pub(super) struct Transaction<'a> {
     revision: Revision,
     /// The number of writes so far.
     written: u32,
+    /// The number of keys that may be deleted before the transaction pauses.
+    deletions_left: usize,
 }
 
 impl<'a> Transaction<'a> {
     pub(super) fn begin(mvcc: &'a mut Mvcc, leases: &'a mut Leases) -> Self {
+        Self::resume(mvcc, leases, 0)
+    }
+
+    /// Continues a transaction that has paused after a number of writes.
+    pub(super) fn resume(mvcc: &'a mut Mvcc, leases: &'a mut Leases, written: u32) -> Self {
         let revision = mvcc.current.next();
-        Self { mvcc, leases, revision, written: 0 }
+        Self { mvcc, leases, revision, written, deletions_left: usize::MAX }
+    }
+
+    pub(super) fn pause_after(&mut self, deletions: usize) {
+        self.deletions_left = deletions;
+    }
+
+    pub(super) fn written(&self) -> u32 {
+        self.written
     }
 
     /// Advances the store's revision if the transaction wrote anything.
@@ -54,11 +70,22 @@ impl<'a> Transaction<'a> {
         Some(pb::ResponseHeader { revision: self.seen().0, ..Default::default() })
     }
 
-    pub(super) fn txn(&mut self, txn: &pb::TxnRequest) -> Result<pb::TxnResponse, Refusal> {
+    /// Chooses a transaction's branches, and checks their operations.
+    pub(super) fn prepare(&self, txn: &pb::TxnRequest) -> Result<Path, Refusal> {
         let mut path = Path::new();
         choose(self.mvcc, txn, &mut path);
         self.check(txn, &mut path.iter())?;
-        Ok(self.perform(txn, &mut path.iter()))
+        Ok(path)
+    }
+
+    /// Performs the operations whose responses `reply` lacks.
+    pub(super) fn txn(
+        &mut self,
+        txn: &pb::TxnRequest,
+        path: &Path,
+        reply: &mut pb::TxnResponse,
+    ) -> Progress {
+        self.perform(txn, &mut path.iter(), reply)
     }
 
     pub(super) fn put(&mut self, put: &pb::PutRequest) -> Result<pb::PutResponse, Refusal> {
@@ -66,21 +93,36 @@ impl<'a> Transaction<'a> {
         Ok(self.perform_put(put))
     }
 
+    /// Deletes the keys that remain in a range. The reply gets its header once it is complete.
     pub(super) fn delete_range(
         &mut self,
         request: &pb::DeleteRangeRequest,
-    ) -> pb::DeleteRangeResponse {
+        reply: &mut pb::DeleteRangeResponse,
+    ) -> Progress {
+        if reply.header.is_some() {
+            return Progress::Done;
+        }
         let keys = KeyRange::of(&request.key, &request.range_end);
-        let mut found = Vec::new();
+        let (mut found, mut progress) = (Vec::new(), Progress::Done);
         self.mvcc.walk(keys, None, Order::Ascending, |id| {
+            if found.len() == self.deletions_left {
+                progress = Progress::More;
+                return ControlFlow::Break(());
+            }
             found.push(id);
             ControlFlow::Continue(())
         });
-        let kept = if request.prev_kv { &found[..] } else { &[] };
-        let prev_kvs = kept.iter().map(|id| self.mvcc.key_value(*id)).collect();
+        if request.prev_kv {
+            reply.prev_kvs.extend(found.iter().map(|id| self.mvcc.key_value(*id)));
+        }
         let keys = found.iter().map(|id| Bytes::copy_from_slice(self.mvcc.get(*id).key));
         keys.collect::<Vec<_>>().iter().for_each(|key| self.delete(key));
-        pb::DeleteRangeResponse { header: self.header(), deleted: found.len() as i64, prev_kvs }
+        self.deletions_left -= found.len();
+        reply.deleted += found.len() as i64;
+        if progress == Progress::Done {
+            reply.header = self.header();
+        }
+        progress
     }
 
     /// Deletes an existing key.
@@ -122,28 +164,46 @@ impl<'a> Transaction<'a> {
         Ok(())
     }
 
-    fn perform(&mut self, txn: &pb::TxnRequest, path: &mut Iter<'_, bool>) -> pb::TxnResponse {
+    fn perform(
+        &mut self,
+        txn: &pb::TxnRequest,
+        path: &mut Iter<'_, bool>,
+        reply: &mut pb::TxnResponse,
+    ) -> Progress {
         let (succeeded, branch) = branch(txn, path);
-        let responses = branch
-            .iter()
-            .map(|op| pb::ResponseOp { response: self.perform_op(op, path) })
-            .collect();
-        pb::TxnResponse { header: self.header(), succeeded, responses }
+        reply.succeeded = succeeded;
+        reply.responses.reserve_exact(branch.len() - reply.responses.len());
+        for (at, op) in branch.iter().enumerate() {
+            if at == reply.responses.len() {
+                reply.responses.push(pb::ResponseOp { response: self.begin_op(op) });
+            }
+            let progress = match (&op.request, &mut reply.responses[at].response) {
+                (
+                    Some(Request::RequestDeleteRange(request)),
+                    Some(Response::ResponseDeleteRange(reply)),
+                ) => self.delete_range(request, reply),
+                (Some(Request::RequestTxn(nested)), Some(Response::ResponseTxn(reply))) => {
+                    self.perform(nested, path, reply)
+                }
+                _ => Progress::Done,
+            };
+            if progress == Progress::More {
+                return progress;
+            }
+        }
+        reply.header = reply.header.or(self.header());
+        Progress::Done
     }
 
-    fn perform_op(&mut self, op: &pb::RequestOp, path: &mut Iter<'_, bool>) -> Option<Response> {
+    /// Performs a read or a put. Operations that can pause get an empty response.
+    fn begin_op(&mut self, op: &pb::RequestOp) -> Option<Response> {
         Some(match op.request.as_ref()? {
             Request::RequestRange(request) => {
                 Response::ResponseRange(range(self.mvcc, request, self.seen()))
             }
             Request::RequestPut(put) => Response::ResponsePut(self.perform_put(put)),
-            Request::RequestDeleteRange(request) => {
-                Response::ResponseDeleteRange(self.delete_range(request))
-            }
-            Request::RequestTxn(nested) => {
-                // Use a trait object so that the iterator type does not grow with each recursion.
-                Response::ResponseTxn(self.perform(nested, path))
-            }
+            Request::RequestDeleteRange(_) => Response::ResponseDeleteRange(Default::default()),
+            Request::RequestTxn(_) => Response::ResponseTxn(Default::default()),
         })
     }
 

@@ -46,7 +46,12 @@ pub(crate) fn service(seed: u64) -> impl FnMut(NodeId, u64) -> (Store, Server) +
     move |node, seed| {
         let mut config = ServerConfig::new(node, RequestId(seed & !0xffff_ffff));
         config.client_idle_ms = client_idle_ms;
-        (Store::with_archive(Arc::new(EagerArchive)), Server::new(config, seed))
+        // On half of the servers, each deleted key takes a step of its own.
+        let slice_keys = if seed.is_multiple_of(2) { 1 } else { 100 };
+        (
+            Store::with_archive(Arc::new(EagerArchive)).with_slices_of(slice_keys),
+            Server::new(config, seed),
+        )
     }
 }
 

@@ -23,6 +23,8 @@ use crate::Failure;
 const TIMEOUT: Duration = Duration::from_secs(10_000);
 const REGISTERS: u64 = 3;
 const ACCOUNTS: u64 = 4;
+/// The number of keys that are put together, and deleted together in several slices.
+const BATCH_KEYS: i64 = 12;
 
 /// The outcomes of one Clerk's appends, which are numbered from 1.
 #[derive(Debug, Default)]
@@ -56,6 +58,7 @@ enum PendingOperation {
     ReadAccounts { asked: Time },
     Transfer { asked: Time, transfer: Transfer },
     GrantLease,
+    CountBatch,
     Other,
 }
 
@@ -151,7 +154,28 @@ impl Work {
                     }),
                 )
             }
-            _ => (PendingOperation::Other, Request::LeaseLeases(pb::LeaseLeasesRequest {})),
+            96 => (PendingOperation::Other, Request::LeaseLeases(pb::LeaseLeasesRequest {})),
+            _ => self.draw_batch(),
+        }
+    }
+
+    fn draw_batch(&mut self) -> (PendingOperation, Request) {
+        let (key, range_end) = ("batch/".into(), "batch0".into());
+        match self.random.below(4) {
+            0 => {
+                let success = (0..BATCH_KEYS).map(|n| put_op(&format!("batch/{n}"), "x")).collect();
+                let request = pb::TxnRequest { success, ..Default::default() };
+                (PendingOperation::Other, Request::Txn(request))
+            }
+            1 => {
+                let request = pb::DeleteRangeRequest { key, range_end, prev_kv: false };
+                (PendingOperation::Other, Request::DeleteRange(request))
+            }
+            _ => {
+                let request =
+                    pb::RangeRequest { key, range_end, serializable: true, ..Default::default() };
+                (PendingOperation::CountBatch, Request::Range(request))
+            }
         }
     }
 
@@ -231,6 +255,12 @@ impl Work {
                 if txn.succeeded =>
             {
                 self.accounts.transferred(Span { who, asked, told: now }, &transfer);
+            }
+            (PendingOperation::CountBatch, Response::Range(read))
+                if read.count % BATCH_KEYS != 0 =>
+            {
+                let what = format!("{} of the {BATCH_KEYS} keys of a deletion", read.count);
+                return Err(Failure::safety("transactions are seen whole", what));
             }
             (PendingOperation::GrantLease, Response::LeaseGrant(lease)) => {
                 let key = format!("leased/{}", lease.id);

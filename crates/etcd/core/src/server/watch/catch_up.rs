@@ -20,6 +20,7 @@ const VERSIONS_PER_STEP: usize = 4_000;
 const RESPONSE_BYTES: usize = 256 << 10;
 
 /// A watch's events from one slice of history.
+#[derive(Default)]
 struct Slice {
     events: Vec<Event>,
     /// The first revision that was not scanned.
@@ -27,6 +28,8 @@ struct Slice {
     looked_at: usize,
     /// The memory of the events.
     memory_bytes: u64,
+    /// Whether the events of the first revision exceed a limit.
+    is_too_large: bool,
 }
 
 impl Server {
@@ -64,9 +67,10 @@ impl Server {
             self.end_watch(to, pb::WatchResponse { compact_revision, ..Default::default() }, step);
             return 0;
         }
-        let slice = slice(watch, step.store.mvcc(), budget, self.replies.limit());
+        let events_max = self.config.limits.request_keys_max as usize / 4;
+        let slice = slice(watch, step.store.mvcc(), budget, (self.replies.limit(), events_max));
         self.watch_registry.catching_up.add(step.now, slice.memory_bytes / 256);
-        if slice.memory_bytes > self.replies.limit() {
+        if slice.is_too_large {
             self.replies.count_refusal();
             let cancel_reason = status_text(Refusal::RevisionTooLarge);
             self.end_watch(to, pb::WatchResponse { cancel_reason, ..Default::default() }, step);
@@ -126,12 +130,17 @@ impl super::WatchRegistry {
 
 /// Collects a watch's events from the next slice of history. The slice ends at a revision boundary,
 /// so that a revision is never split across responses. If the events of one revision take more than
-/// `memory_max`, the slice is left incomplete.
-fn slice(watch: &Watch, mvcc: &Mvcc, budget: usize, memory_max: u64) -> Slice {
-    let mut slice = Slice { events: Vec::new(), next: watch.next, looked_at: 0, memory_bytes: 0 };
+/// `memory_max`, or are more than `events_max`, the slice is left incomplete.
+fn slice(
+    watch: &Watch,
+    mvcc: &Mvcc,
+    budget: usize,
+    (memory_max, events_max): (u64, usize),
+) -> Slice {
+    let mut slice = Slice { next: watch.next, ..Slice::default() };
     // The number of events, and their memory, before the revision that is being read.
     let (mut bytes, mut earlier) = (0, (0, 0));
-    for id in mvcc.written_since(watch.next) {
+    for id in mvcc.written_since_near(watch.next, (!watch.no_delete).then(|| watch.keys())) {
         let (key, at) = mvcc.key_and_position(id);
         if at.revision >= slice.next {
             if slice.looked_at >= budget || bytes >= RESPONSE_BYTES {
@@ -148,7 +157,8 @@ fn slice(watch: &Watch, mvcc: &Mvcc, budget: usize, memory_max: u64) -> Slice {
             slice.memory_bytes += event_bytes(&event);
             slice.events.push(event);
         }
-        if slice.memory_bytes > memory_max {
+        if slice.memory_bytes > memory_max || slice.events.len() - earlier.0 > events_max {
+            slice.is_too_large = earlier.0 == 0;
             if earlier.0 > 0 {
                 slice.events.truncate(earlier.0);
                 (slice.next, slice.memory_bytes) = (at.revision, earlier.1);

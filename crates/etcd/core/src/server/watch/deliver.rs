@@ -133,15 +133,12 @@ impl WatchRegistry {
     /// Makes the watches on keys that were written since `first` catch up. Returns the work that
     /// this took, which grows with the sum of keys and watches and not with their product.
     fn fall_behind(&mut self, first: Revision, mvcc: &Mvcc) -> usize {
-        let keys: BTreeSet<_> =
-            mvcc.written_since(first).map(|id| mvcc.key_and_position(id).0).collect();
-        let of_ranges = self.by_range.iter().filter(|((start, end), _)| {
-            let next = keys.range::<&[u8], _>(&start[..]..).next();
-            next.is_some_and(|key| KeyRange::of(start, end).contains(key))
-        });
-        let of_keys = keys.iter().filter_map(|key| self.by_key.get(*key));
-        let mut work = keys.len() + self.by_range.len();
-        for (to, id) in of_ranges.map(|(_, watches)| watches).chain(of_keys).flatten() {
+        let (mut work, watches) = if first == self.delivered && mvcc.is_bulk_deletion(first) {
+            self.touched_by_deletion(first, mvcc)
+        } else {
+            self.touched_since(first, mvcc)
+        };
+        for (to, id) in &watches {
             work += 1;
             let Some(stream) = self.streams.get_mut(to) else { continue };
             if let Some(watch) = stream.watches.get_mut(id).filter(|it| it.next <= self.delivered)
@@ -154,6 +151,30 @@ impl WatchRegistry {
             }
         }
         work
+    }
+
+    /// The work of finding the watches on keys that were written since `first`, and those watches.
+    fn touched_since(&self, first: Revision, mvcc: &Mvcc) -> (usize, Vec<WatchRef>) {
+        let keys: BTreeSet<_> =
+            mvcc.written_since(first).map(|id| mvcc.key_and_position(id).0).collect();
+        let of_ranges = self.by_range.iter().filter(|((start, end), _)| {
+            let next = keys.range::<&[u8], _>(&start[..]..).next();
+            next.is_some_and(|key| KeyRange::of(start, end).contains(key))
+        });
+        let of_keys = keys.iter().filter_map(|key| self.by_key.get(*key));
+        let watches = of_ranges.map(|(_, watches)| watches).chain(of_keys).flatten();
+        (keys.len() + self.by_range.len(), watches.copied().collect())
+    }
+
+    /// Like [`touched_since`](Self::touched_since), but the work does not grow with the keys.
+    fn touched_by_deletion(&self, revision: Revision, mvcc: &Mvcc) -> (usize, Vec<WatchRef>) {
+        let touches = mvcc.deleted_in(revision);
+        let ranges =
+            self.by_range.iter().map(|((start, end), all)| (KeyRange::of(start, end), all));
+        let keys = self.by_key.iter().map(|(key, all)| (KeyRange::of(key, &[]), all));
+        let watches =
+            ranges.chain(keys).filter(|(keys, _)| touches(*keys)).flat_map(|(_, all)| all);
+        (self.by_range.len() + self.by_key.len(), watches.copied().collect())
     }
 
     fn watching(&self, key: &[u8]) -> impl Iterator<Item = WatchRef> {

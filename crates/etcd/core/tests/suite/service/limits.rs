@@ -127,17 +127,20 @@ fn the_leaders_limits_replace_the_proposers() {
 fn limits_are_logged_only_once_all_members_know_them() {
     let mut fixture = Fixture::with(|config| {
         (config.logs_limits, config.limits.request_keys_max) = (false, 100);
+        config.limits.allows_any_deletion = false;
     });
     fill(&mut fixture, 200, 1);
     fixture.lost = Some(Vec::new());
     fixture.ask(Context::default(), delete("k", "k0100", false));
     fixture.step(quorate_contracts::ServiceInput::Requested(ClientRequest::LogLimits));
     let call = fixture.ask(Context::default(), delete("k", "l", false));
+    fixture.step(quorate_contracts::ServiceInput::Requested(ClientRequest::AllowAnyDeletion));
+    fixture.ask(Context::default(), delete("k", "k0190", false));
     let proposals = fixture.lost.take().expect("it was set");
-    assert_eq!(proposals.iter().map(|it| it.command()[0]).collect::<Vec<_>>(), [1, 2]);
+    assert_eq!(proposals.iter().map(|it| it.command()[0]).collect::<Vec<_>>(), [1, 2, 3]);
     proposals.iter().for_each(|proposal| fixture.commit(proposal));
     assert_eq!(fixture.answer(call), Some(Err(Refusal::TooManyKeys)));
-    assert_eq!(fixture.store.keys(), 100);
+    assert_eq!(fixture.store.keys(), 10);
 }
 
 /// These numbers decide the results of stored entries.
@@ -148,6 +151,7 @@ fn the_encoding_of_limits_and_the_memory_estimate_never_change() {
         data_memory_bytes: 2_000,
         reply_memory_bytes: 3,
         request_keys_max: 4,
+        allows_any_deletion: false,
     };
     let mut entry = WireWriter::default();
     limits.encode(&mut entry);
@@ -205,7 +209,7 @@ fn a_request_that_examines_too_many_keys_is_refused_and_changes_nothing() {
     let of_own = pb::RangeRequest { key: "n".into(), range_end: "o".into(), ..Default::default() };
     let before = fixture.store.digest();
     for request in [
-        delete("k", "l", false),
+        delete("k", "l", true),
         Request::Txn(txn([write(), range(), range()])),
         Request::Txn(txn([range(), range()])),
         Request::Txn(txn([
@@ -223,10 +227,104 @@ fn a_request_that_examines_too_many_keys_is_refused_and_changes_nothing() {
     fixture
         .call(Request::Range(pb::RangeRequest { count_only: true, ..all() }))
         .expect("it is cheap");
-    for (from, to) in [("k", "k0200"), ("k", "k0400"), ("k", "l")] {
-        fixture.call(delete(from, to, false)).expect("a part can be deleted");
-    }
+    fixture.call(delete("k", "l", false)).expect("a plain deletion has no limit");
     assert_eq!(fixture.store.keys(), 0);
+}
+
+#[test]
+fn the_size_of_a_slice_changes_no_result() {
+    let remove = |from: &'static str, to: &'static str| {
+        Op::RequestDeleteRange(pb::DeleteRangeRequest {
+            key: from.into(),
+            range_end: to.into(),
+            prev_kv: true,
+        })
+    };
+    let nested =
+        txn([remove("k05", "k10"), Op::RequestPut(put("k00", "new")), remove("k20", "k23")]);
+    let ops = [
+        remove("k01", "k05"),
+        Op::RequestTxn(nested),
+        Op::RequestRange(all()),
+        remove("k24", "k28"),
+    ];
+    let mut bodies = vec![Body::LeaseGrant(pb::LeaseGrantRequest { id: 7, ttl: 100 })];
+    bodies.extend(
+        (0..40).map(|n| {
+            Body::Put(pb::PutRequest { lease: n % 2 * 7, ..put(&format!("k{n:02}"), "v") })
+        }),
+    );
+    bodies.extend([
+        Body::Txn(txn(ops)),
+        Body::LeaseRevoke(pb::LeaseRevokeRequest { id: 7 }),
+        Body::DeleteRange(pb::DeleteRangeRequest {
+            key: "k".into(),
+            range_end: "l".into(),
+            prev_kv: true,
+        }),
+        Body::Compact(pb::CompactionRequest { revision: 44, physical: false }),
+        Body::FinishCompaction,
+    ]);
+    let run = |slice_keys| {
+        let (mut store, mut seen, mut pauses) =
+            (Store::default().with_slices_of(slice_keys), Vec::new(), 0);
+        for (at, body) in (1..).zip(&bodies) {
+            let (mut entry, mut events, before) =
+                (WireWriter::default(), Vec::new(), store.digest());
+            Command::of_server(body.clone()).encode(&mut entry);
+            let entry = entry.finish();
+            let outcome = loop {
+                match store.apply_slice(LogIndex(at), &entry, &mut events) {
+                    Some(outcome) => break outcome,
+                    None => pauses += 1,
+                }
+                assert_eq!(store.digest(), before);
+            };
+            assert!(outcome.result.is_ok(), "{body:?}");
+            seen.push((outcome, events, store.digest(), store.memory_bytes()));
+        }
+        (seen, pauses)
+    };
+    let (whole, pauses) = run(1_000);
+    assert_eq!(pauses, 0);
+    for slice_keys in 1..6 {
+        let (sliced, pauses) = run(slice_keys);
+        assert_eq!(sliced, whole, "slices of {slice_keys}");
+        assert!(pauses >= 4);
+    }
+}
+
+#[test]
+fn a_watch_gets_its_part_of_a_large_deletion_or_is_told_that_it_is_too_large() {
+    for starts_late in [false, true] {
+        let mut fixture = Fixture::with(|config| {
+            (config.limits.request_keys_max, config.event_memory_bytes) = (2_000, 100_000);
+        });
+        fill(&mut fixture, 3_000, 1);
+        let start_revision = fixture.store.revision().0 + 1;
+        let write = |fixture: &mut Fixture| {
+            fixture.call(delete("k", "l", false)).expect("a plain deletion has no limit");
+            fixture.put("k1234", "again");
+        };
+        if starts_late {
+            write(&mut fixture);
+        }
+        let watches = [("k12", 101), ("k1234", 2), ("k2999", 1), ("j", 0), ("l", 0), ("k", 0)];
+        for (stream, (start, _)) in (1..).zip(watches) {
+            fixture.open_watches(stream, Context::default());
+            fixture.watch(stream, pb::WatchCreateRequest { start_revision, ..prefix(start) });
+        }
+        if !starts_late {
+            write(&mut fixture);
+        }
+        for (stream, (start, events)) in (1..).zip(watches) {
+            fixture.pass(Duration::from_secs(1));
+            let told = fixture.told(stream);
+            assert_eq!(told.iter().map(|it| it.events.len()).sum::<usize>(), events, "{start}");
+            let is_cancelled = told.iter().any(|it| it.cancel_reason.contains("request_keys_max"));
+            assert_eq!(is_cancelled, start == "k", "{start}");
+        }
+    }
 }
 
 #[test]

@@ -1,0 +1,68 @@
+//! Entries that take several steps to apply, so that Raft and the other groups continue meanwhile.
+//!
+//! Invariant: neither the service, nor a snapshot, nor a digest sees a half-applied entry. The
+//! service's inputs wait until the entry is complete, or until a snapshot has replaced the state.
+
+use quorate_contracts::{Entry, NodeId, Refusal, RequestId, Service, ServiceInput, Time};
+
+use crate::Replica;
+
+/// An entry that is partly applied.
+pub(crate) struct LongEntry<S: Service> {
+    pub(crate) entry: Entry,
+    /// When the next slice is due.
+    pub(crate) resume_at: Time,
+    deferred: Vec<Deferred<S>>,
+}
+
+/// The inputs of a service that can arrive in the middle of an entry.
+enum Deferred<S: Service> {
+    Requested(S::Request),
+    Received(NodeId, S::Message),
+    Refused(RequestId, Refusal),
+    ReadRefused(RequestId, Refusal),
+    WallClock(i64, Time),
+}
+
+impl<S: Service> LongEntry<S> {
+    pub(crate) fn new(entry: Entry) -> Self {
+        Self { entry, resume_at: Time::ZERO, deferred: Vec::new() }
+    }
+
+    pub(crate) fn defer(&mut self, now: Time, input: ServiceInput<'_, S>) {
+        self.deferred.push(match input {
+            ServiceInput::Requested(request) => Deferred::Requested(request),
+            ServiceInput::Received { from, message } => Deferred::Received(from, message),
+            ServiceInput::Refused { id, reason } => Deferred::Refused(id, reason),
+            ServiceInput::ReadRefused { id, reason } => Deferred::ReadRefused(id, reason),
+            ServiceInput::WallClock { unix_ms } => Deferred::WallClock(unix_ms, now),
+            // The service's deadline stays due.
+            ServiceInput::Wake => return,
+            ServiceInput::Applied { .. }
+            | ServiceInput::Restored
+            | ServiceInput::ReadReady { .. }
+            | ServiceInput::Leader { .. }
+            | ServiceInput::Members { .. } => unreachable!("this is reported between entries"),
+        });
+    }
+}
+
+impl<S: Service> Replica<S> {
+    /// Passes the inputs that have waited for an entry to the service. A new leader is reported
+    /// first, so that the service repeats its old proposals before it makes new ones.
+    pub(crate) fn serve_deferred(&mut self, now: Time, long_entry: LongEntry<S>) {
+        self.tell_leader(now);
+        for deferred in long_entry.deferred {
+            let input = match deferred {
+                Deferred::Requested(request) => ServiceInput::Requested(request),
+                Deferred::Received(from, message) => ServiceInput::Received { from, message },
+                Deferred::Refused(id, reason) => ServiceInput::Refused { id, reason },
+                Deferred::ReadRefused(id, reason) => ServiceInput::ReadRefused { id, reason },
+                Deferred::WallClock(unix_ms, at) => {
+                    ServiceInput::WallClock { unix_ms: unix_ms + now.since(at).as_millis() as i64 }
+                }
+            };
+            self.serve(now, input);
+        }
+    }
+}
