@@ -178,11 +178,12 @@ refusals! {
     113 RequestsFull ResourceExhausted "quorate: open streams and requests fill request_memory_bytes; try again later";
     114 WatchesFull ResourceExhausted "quorate: watches fill watch_memory_bytes; cancel some";
     115 EventsFull ResourceExhausted "quorate: watch responses that clients have not read fill event_memory_bytes";
-    116 RevisionTooLarge ResourceExhausted "quorate: the events of one revision exceed reply_memory_bytes or request_keys_max; read the keys and watch again";
+    116 RevisionTooLarge ResourceExhausted "quorate: the events of one revision exceed reply_memory_bytes; read the keys and watch again";
     117 LeaseTooLarge ResourceExhausted "quorate: the lease has as many keys as request_keys_max allows to delete at once; use another lease";
     118 TooManyLeases ResourceExhausted "quorate: there are as many leases as request_keys_max allows; revoke some";
     119 TooManyUsers ResourceExhausted "quorate: there are as many users, roles and permissions as request_keys_max allows; delete some";
     120 TooManyAlarms ResourceExhausted "quorate: 256 alarms are raised, which is the limit; disarm some";
     121 ClientsFull ResourceExhausted "quorate: client ids fill their quarter of data_memory_bytes; idle ones expire after client_idle_ms";
     122 CachedRepliesFull Unavailable "quorate: cached replies fill their quarter of data_memory_bytes; earlier calls must be acknowledged first";
+    123 TooManyEvents ResourceExhausted "quorate: one revision has more events than request_keys_max allows; read the keys and watch again";
 }

@@ -28,8 +28,8 @@ struct Slice {
     looked_at: usize,
     /// The memory of the events.
     memory_bytes: u64,
-    /// Whether the events of the first revision exceed a limit.
-    is_too_large: bool,
+    /// The limit that the events of the first revision exceed.
+    refusal: Option<Refusal>,
 }
 
 impl Server {
@@ -70,9 +70,9 @@ impl Server {
         let events_max = self.config.limits.request_keys_max as usize / 4;
         let slice = slice(watch, step.store.mvcc(), budget, (self.replies.limit(), events_max));
         self.watch_registry.catching_up.add(step.now, slice.memory_bytes / 256);
-        if slice.is_too_large {
+        if let Some(refusal) = slice.refusal {
             self.replies.count_refusal();
-            let cancel_reason = status_text(Refusal::RevisionTooLarge);
+            let cancel_reason = status_text(refusal);
             self.end_watch(to, pb::WatchResponse { cancel_reason, ..Default::default() }, step);
             return slice.looked_at;
         }
@@ -158,10 +158,13 @@ fn slice(
             slice.events.push(event);
         }
         if slice.memory_bytes > memory_max || slice.events.len() - earlier.0 > events_max {
-            slice.is_too_large = earlier.0 == 0;
             if earlier.0 > 0 {
                 slice.events.truncate(earlier.0);
                 (slice.next, slice.memory_bytes) = (at.revision, earlier.1);
+            } else if slice.memory_bytes > memory_max {
+                slice.refusal = Some(Refusal::RevisionTooLarge);
+            } else {
+                slice.refusal = Some(Refusal::TooManyEvents);
             }
             return slice;
         }
