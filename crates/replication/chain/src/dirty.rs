@@ -1,41 +1,57 @@
 //! Tracks the objects that have uncommitted writes. CRAQ calls such objects dirty.
 
 use quorate_contracts::Object;
-use rustc_hash::FxHashMap;
+
+/// Objects share this many counters, as a power of two. An object whose counter another one has
+/// raised counts as dirty, which costs its readers a version query. Unlike a map, the table costs a
+/// write no search.
+const COUNTER_BITS: u32 = 16;
 
 /// Counts of uncommitted writes.
 #[derive(Debug, Default)]
 pub(crate) struct Dirty {
-    objects: FxHashMap<Object, usize>,
+    /// Empty until the first write.
+    counters: Vec<u32>,
+    /// The sum of the counters.
+    writes: usize,
     /// The number of uncommitted writes that could change any object.
     any: usize,
 }
 
 impl Dirty {
+    #[inline]
     pub(crate) fn add(&mut self, changed: Option<Object>) {
-        match changed {
-            Some(object) => *self.objects.entry(object).or_default() += 1,
-            None => self.any += 1,
+        let Some(object) = changed else {
+            self.any += 1;
+            return;
+        };
+        if self.counters.is_empty() {
+            self.counters = vec![0; 1 << COUNTER_BITS];
         }
+        self.counters[counter(object)] += 1;
+        self.writes += 1;
     }
 
+    #[inline]
     pub(crate) fn remove(&mut self, changed: Option<Object>) {
         let Some(object) = changed else {
             self.any -= 1;
             return;
         };
-        let count = self.objects.get_mut(&object).expect("it was added");
-        *count -= 1;
-        if *count == 0 {
-            self.objects.remove(&object);
-        }
+        self.counters[counter(object)] -= 1;
+        self.writes -= 1;
     }
 
     /// Whether an object has no uncommitted writes. `None` stands for all objects.
     pub(crate) fn is_clean(&self, read: Option<Object>) -> bool {
-        let is_object_clean = |object| !self.objects.contains_key(&object);
-        self.any == 0 && read.map_or(self.objects.is_empty(), is_object_clean)
+        let is_object_clean = |object| self.counters[counter(object)] == 0;
+        self.any == 0 && (self.writes == 0 || read.is_some_and(is_object_clean))
     }
+}
+
+/// Fibonacci hashing (Knuth, volume 3, 6.4).
+fn counter(object: Object) -> usize {
+    (object.0.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> (64 - COUNTER_BITS)) as usize
 }
 
 #[cfg(test)]
