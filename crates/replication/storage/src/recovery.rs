@@ -394,7 +394,9 @@ fn read_tail<D: Disk>(
 ) -> Result<Vec<Entry>, OpenError> {
     let (mut tail, mut bytes) = (Vec::new(), 0);
     let mut last = index.last.index;
-    'runs: while let Some((first, location)) = index.run_before(last) {
+    'runs: while last > index.base.index
+        && let Some((first, location)) = index.run_before(last)
+    {
         for entry in read_run(disk, identity, group, first, location)?.into_iter().rev() {
             if entry.id.index > last {
                 continue;

@@ -246,3 +246,21 @@ fn a_corrupt_membership_entry_is_fatal_unless_a_snapshot_covers_it() {
     assert!(found[&G1].is_whole() && !next.storage.damage().is_empty());
     assert_eq!(shape(&found[&G1]), "4@1 5@1");
 }
+
+/// RAFT-16: a snapshot covers the damaged entry, and the rest of its batch is still needed.
+#[test]
+fn damage_to_an_entry_before_the_logs_base_loses_nothing() {
+    let mut bench = Bench::new(LARGE);
+    let mut record = append(1..=3, 1);
+    record.entries[0] = Entry::new(id(1, 1), EntryKind::Command, Bytes::from_static(b"rotten"));
+    bench.write(G1, 1, record);
+    snapshot(&mut bench, G1, id(1, 1), &["state"]);
+    bench.write(G1, 2, Record { base: Some(id(1, 1)), ..append(4..=4, 1) });
+    let mut files = bench.disk.found();
+    let (_, log) = files.iter_mut().find(|(name, _)| name.ends_with(".log")).expect("a segment");
+    let at = log.windows(6).position(|bytes| bytes == b"rotten").expect("the entry");
+    log[at] ^= 1;
+    let (_, found) = Bench::open(files, LARGE).expect("it opens");
+    assert!(found[&G1].is_whole());
+    assert_eq!(shape(&found[&G1]), "2@1 3@1 4@1");
+}
