@@ -77,6 +77,9 @@ pub struct Limits {
     /// The maximum number of bytes that one step applies from the log or loads from a snapshot. The
     /// limit keeps a step from blocking other work.
     pub apply_bytes: usize,
+    /// The time between two slices of a long entry. The simulator raises it, because its steps take
+    /// no time.
+    pub slice_pause: Duration,
     /// The maximum number of entries that a learner can be behind and still be promoted.
     pub promotion_lag: u64,
     /// The maximum number of local reads that can be waiting for the leader. Further reads are
@@ -98,6 +101,7 @@ impl Default for Limits {
             snapshot_entries: u64::MAX,
             trailing_entries: 10_000,
             apply_bytes: 64 << 10,
+            slice_pause: Duration::from_nanos(1),
             promotion_lag: 4_096,
             reads: 1 << 16,
         }

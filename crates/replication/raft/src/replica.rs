@@ -596,7 +596,7 @@ impl<S: Service> Replica<S> {
         let Some(outcome) = outcome else {
             self.events = events;
             self.long_entry.get_or_insert_with(|| LongEntry::new(entry.clone())).resume_at =
-                now.next();
+                now + self.raft.config.limits.slice_pause;
             return;
         };
         let long_entry = self.long_entry.take();

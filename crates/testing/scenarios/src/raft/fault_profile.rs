@@ -170,6 +170,7 @@ impl FaultProfile {
             snapshot_piece_bytes: self.snapshot_piece_bytes,
             feed_bytes: 2_000,
             apply_bytes: 2_000,
+            slice_pause: Duration::from_millis(5),
             promotion_lag: self.promotion_lag,
             ..Limits::default()
         };
