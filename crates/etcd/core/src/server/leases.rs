@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_contracts::{NodeId, ServiceOutput, Time};
+use quorate_contracts::{NodeId, RequestId, ServiceOutput, Time};
 
 use super::barrier::{Waiting, Work};
 use super::call::{CallId, ClientReply, Context, Response, StreamId};
@@ -36,10 +36,18 @@ enum Who {
 }
 
 /// Lease queries waiting for the leader's response.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Asked {
     by_ticket: BTreeMap<u64, Asking>,
     next_ticket: u64,
+}
+
+impl Asked {
+    /// Tickets differ after each restart. Otherwise, a late answer about one lease could be taken
+    /// for the answer about another.
+    pub(super) fn new(first: RequestId) -> Self {
+        Self { by_ticket: BTreeMap::new(), next_ticket: first.0 }
+    }
 }
 
 impl Server {

@@ -138,7 +138,7 @@ impl Server {
             applying: Round::default(),
             compacting: Vec::new(),
             is_compaction_unfinished: false,
-            asked: Asked::default(),
+            asked: Asked::new(config.first_request),
             clock: Clock::default(),
             passwords: Passwords::default(),
             leader: None,

@@ -126,10 +126,11 @@ mod tests {
     /// Runs seeds that exposed bugs in the past. With seed 1034, a server combined snapshot pieces
     /// from two leaders that stored the versions in different orders. With seeds 34, 88 and 120, a
     /// transfer with an unknown outcome was treated as never written, even though a client had
-    /// observed it.
+    /// observed it. With seed 122, a restarted server took a late answer about one lease for the
+    /// answer about another.
     #[test]
     fn regression_seeds_pass() {
-        for seed in [1034, 34, 88, 120] {
+        for seed in [1034, 34, 88, 120, 122] {
             if let Err(report) = run(seed, &RunOptions::default()) {
                 panic!("\n{report}");
             }
