@@ -157,7 +157,7 @@ fn listing_the_keys_of_a_lease_waits_for_a_read_barrier() {
     let acknowledged = fixture.lost.take().expect("they are kept");
     fixture.commit(&acknowledged[0]);
     fixture.step(ServiceInput::ReadReady { id: barriers[0] });
-    let message = ServerMessage::Answer { ticket: 0, ttl: 9, granted: 10 };
+    let message = ServerMessage::Answer { ticket: 1 << 32, ttl: 9, granted: 10 };
     fixture.step(ServiceInput::Received { from: leader, message });
     match fixture.answer(call) {
         Some(Ok(Response::LeaseTimeToLive(reply))) => assert_eq!(reply.keys, ["a"]),
