@@ -22,6 +22,9 @@ const FIRST: u32 = 1;
 pub const BOUNDED_WORK: u32 = 2;
 /// The system group holds the placement table, and workers can join.
 pub const WORKERS: u32 = 3;
+/// The system group holds users, tokens and settings, files can be S3 objects, and Redis has the
+/// commands of version 7.4.
+pub const USERS_AND_OBJECTS: u32 = 4;
 
 /// The first and the longest delay between two rounds of questions.
 const ASK_AFTER: Duration = Duration::from_millis(20);
