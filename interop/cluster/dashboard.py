@@ -13,6 +13,7 @@ import contextlib
 import hashlib
 import json
 import os
+import re
 import select
 import socket
 import subprocess
@@ -36,7 +37,8 @@ from etcd_kill import Gateway, b64
 from reconfigure import MEMBER, Growing
 
 PAGES = {
-    "cluster": "document.querySelectorAll('#picture circle.body').length === 3 && document.querySelector('#picture .crown')",
+    "cluster": "document.querySelectorAll('#nodes .pill').length === 3 && document.querySelector('#capacity meter')",
+    "raft": "document.querySelectorAll('#picture circle.body').length === 3 && document.querySelector('#picture .crown')",
     "figures": "document.querySelectorAll('#plots .curve').length >= 3 && document.querySelector('#plots .curve[d^=M]')",
     "znodes": "document.querySelectorAll('#znode-tree [role=treeitem]').length > 2",
     "keys": "document.querySelectorAll('#keys tbody button').length > 0",
@@ -90,7 +92,7 @@ READ = [
      ["bad: writes refused: Writes are refused: the disk of n1 is full, with 4.0\u2009KiB free."]),
     ("look({}, { room: 'reserve', disk_free_bytes: 0 })", ["warn: disk full: The disk of n2 is full, with 0\u2009B free."]),
     ("look({ kv: { serving: true, alarms: [[2, 1]] } })",
-     ["bad: writes refused: Writes to the key/value store are refused: n2 raised the alarm NOSPACE."]),
+     ["bad: writes refused: Writes to etcd are refused: n2 raised the alarm NOSPACE."]),
     ("look({}, { certificates: [{ table: 'client_tls', until_unix_s: 1e9 + 5.5 * 86400 }] }, { serving: false })",
      ["warn: 2 of 3 members: n3 is catching up.", "warn: certificate expires: n2: the certificate of client_tls expires in 5 days."]),
     ("look({ certificates: [{ table: 'etcd_tls', until_unix_s: 1e9 - 1 }] })", ["bad: certificate expired: n1: the certificate of etcd_tls has expired."]),
@@ -99,6 +101,10 @@ READ = [
     ("services.withServices([], services.summarizeAll([{ title: 'Redis', summarize: () => ({ state: 'repairing' }) }], "
      "{ nodes: [{ id: 1 }, { id: 2, writes: [{ service: 'redis', refused: 'no room' }] }] })).map((it) => `${it.kind}: ${it.text}`)",
      ["bad: Redis: Writes fail on n2: no room."]),
+    # A store is as full as its fullest budget on any node.
+    ("capacity.capacityTroubles({ nodes: [50, 85].map((used, i) => ({ id: i + 1, budgets: [{ service: 'etcd', name: 'quota', used, limit: 100 }, "
+     "{ service: 'etcd', name: 'data_memory', used: 1, limit: 100 }, { service: 'redis', name: 'data', used: 79, limit: 100 }] })) }).map((it) => it.text)",
+     ["etcd data has reached 85% of its limit on n2."]),
     # Observers that are down keep nobody from deciding.
     ("look({}, { serving: false, observes: true }, { serving: false, observes: true })", ["warn: 1 of 3 members: n2 and n3 are catching up."]),
 ]
@@ -123,7 +129,7 @@ class Dashboard:
         with urllib.request.urlopen(self.url(i, path), timeout=5) as answer:
             return json.load(answer)
 
-    def open(self, i, page="cluster", **kind):
+    def open(self, i, page="raft", **kind):
         opened = self.browser.page(**kind)
         opened.go(self.url(i, "/#" + page))
         opened.wait("page " + page, "document.body && %s" % PAGES[page])
@@ -140,13 +146,24 @@ class Dashboard:
                 assert not page.run(FAINT), "%s: %s" % (name, page.run(FAINT))
                 assert not page.problems, page.problems
 
+    def overview(self):
+        """The first page names the services as users do, counts their data, and lists every service's addresses."""
+        with self.browser.page() as page:
+            page.go(self.url(1))
+            page.wait("a healthy cluster", "document.querySelector('#headline').textContent === 'Nothing needs attention.' && %s" % PAGES["cluster"])
+            text = page.run("document.querySelector('main').innerText")
+            assert re.search(r"Znodes: [1-9].*Keys: [1-9]", text, re.S), text
+            assert not re.search(r"coordination|matchIndex", text), text
+            for port in ("zookeeper", "etcd", "redis", "webhdfs"):
+                assert ",".join(member[port] for member in self.cluster.members().values()) in text, (port, text)
+
     def modules(self):
         with self.open(1) as page:
             lines = json.dumps("\n".join(json.dumps(event) for event in TRACE))
             page.run("(async () => { window.traces = await import('/dashboard/trace.js'); window.figures = await import('/dashboard/figures.js'); "
                      "window.news = await import('/dashboard/news.js'); window.health = await import('/dashboard/health.js'); "
                      "window.edits = await import('/dashboard/edits.js'); window.services = await import('/dashboard/services.js'); "
-                     "window.look = %s; window.trace = traces.readTrace(%s); })()" % (LOOK, lines))
+                     "window.capacity = await import('/dashboard/capacity.js'); window.look = %s; window.trace = traces.readTrace(%s); })()" % (LOOK, lines))
             for expression, expected in READ:
                 came_to = page.run(expression)
                 assert came_to == expected, "%s: %s, not %s" % (expression, came_to, expected)
@@ -159,7 +176,7 @@ class Dashboard:
             page.wait("another picture", "document.querySelector('#picture svg') !== picture")
             assert page.run("document.activeElement === reached"), "the focus was lost"
             page.run("reached.click()")
-            page.wait("the other group", "reached.getAttribute('aria-pressed') === 'true' && document.querySelector('#groups .group').id === 'group-' + reached.textContent")
+            page.wait("the other group", "reached.getAttribute('aria-pressed') === 'true' && document.querySelector('#groups .group').id === 'group-' + reached.value")
 
     def policy(self):
         with urllib.request.urlopen(self.url(1), timeout=5) as answer:
@@ -317,8 +334,8 @@ class Dashboard:
         """Neither the page nor the node is told: only the silence says so."""
         cable = Cable(self.cluster.members()[1]["admin"])
         with self.browser.page() as page:
-            page.go("http://%s/" % cable.address)
-            page.wait("the page", "document.body && %s" % PAGES["cluster"])
+            page.go("http://%s/#raft" % cable.address)
+            page.wait("the page", "document.body && %s" % PAGES["raft"])
             cable.cuts += 1
             time.sleep(1)  # for what was on its way
             page.run("window.picture = document.querySelector('#picture svg'); null")
@@ -491,7 +508,7 @@ def with_passwords(quorate, browser):
 def members_come_and_go(quorate):
     """One is added, which has not started; it starts; it is removed. The page and `quorate status` say so."""
     with Growing(quorate, 4) as cluster, Browser() as browser, browser.page() as page:
-        page.go("http://%s/" % cluster.members()[1]["admin"])
+        page.go("http://%s/#raft" % cluster.members()[1]["admin"])
         roles = "[...document.querySelectorAll('#picture .role')].map((e) => e.textContent).join(' ')"
         page.wait("three members", "%s.split(' ').sort().join(' ') === 'follower follower leader'" % roles)
         cluster.member("add", cluster.address(MEMBER, 4))
@@ -549,6 +566,7 @@ def main():
         dashboard = Dashboard(cluster, browser, args.within_s)
         record.case("pages at desktop width, light", dashboard.pages, 1280, False)
         record.case("pages at phone width, dark", dashboard.pages, 390, True)
+        record.case("the first page is for operators", dashboard.overview)
         record.case("traces and figures are read as they are meant", dashboard.modules)
         record.case("the keyboard's focus stays", dashboard.keyboard)
         record.case("pages have a strict policy, other sites are refused", dashboard.policy)

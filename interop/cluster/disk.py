@@ -202,7 +202,7 @@ class Story:
             if word == "writes refused":
                 said = page.run("document.querySelector('#headline.bad').textContent")
                 assert "are refused: the disk" in said, said
-            assert page.run("document.querySelectorAll('#members .bad').length") > 1
+            assert page.run("document.querySelectorAll('#nodes .bad').length") > 1
             assert not page.problems, page.problems
 
     def elections_and_restarts_go_on(self):

@@ -144,7 +144,7 @@ def changes(binary, browser):
     with QuorateCluster(binary, more=["--edit"]) as cluster, browser.page() as page:
         url = "http://%s/" % cluster.members()[2]["admin"]
         page.go(url)
-        page.wait("the page", "document.querySelector('#picture .crown')")
+        page.wait("the page", "document.querySelector('#nodes .pill')")
         editing = Editing(cluster, page)
         editing.znodes()
         editing.keys()

@@ -84,9 +84,11 @@ def cluster_and_editing(binary, browser, out, seconds):
                     for i in (1, 2)]
         with browser.page() as page:
             page.go("http://%s/" % cluster.members()[cluster.leader()]["admin"])
-            page.wait("the page", "document.querySelector('#picture .crown')")
+            page.wait("the page", "document.querySelector('#nodes .pill')")
             time.sleep(seconds)
             take(page, out, "dashboard")
+            page.run("location.hash = '#raft'")
+            take(page, out, "raft")
             page.run("location.hash = '#figures'")
             take(page, out, "figures")
             page.run("location.hash = '#clients'")

@@ -10,7 +10,7 @@ use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
 use quorate_cli::failure::{self, Done, Failure, Kind};
-use quorate_cli::{admin, terminal};
+use quorate_cli::{admin, target, terminal};
 use quorate_cli_bench as bench;
 use quorate_cli_certs as certs;
 use quorate_cli_data as data;
@@ -28,6 +28,11 @@ use quorate_cli_verify as verify;
 struct Arguments {
     #[command(subcommand)]
     verb: Verb,
+
+    /// The cluster to use: any node's admin address, a user's folder, or the directory of
+    /// `quorate up` [default: QUORATE_CLUSTER]
+    #[arg(long, global = true, value_name = "HOST[:PORT]|DIR")]
+    cluster: Option<String>,
 
     /// Log format. `serve` logs to stdout, and all other commands log to stderr
     #[arg(long, global = true, value_enum, value_name = "FORMAT", default_value = "text")]
@@ -58,7 +63,7 @@ const EXAMPLES: &str = "Examples:
   quorate status             show their state
   quorate sim raft --seed 7  simulate a cluster; the same seed gives the same run";
 
-const ADDRESSES: &str = "Addresses are HOST:PORT, with a host name or an IP address:
+const ADDRESSES: &str = "With --cluster, a command finds all ports by itself. These flags name single ports instead, as HOST:PORT:
   --servers   client ports of the nodes (zk, kv, fs, mr, member, bench, verify)
   --admin     admin ports of the nodes (status, top, view, mr, guest), or of one node (backup, export)
   --via       admin port of one node, used to query the others (status)";
@@ -79,6 +84,9 @@ enum Verb {
     Node(node::Node),
     /// List, add and remove members of a running cluster
     Member(kv::Member),
+    /// Restart the nodes one by one, to load a new binary or new settings
+    #[command(visible_alias = "restart")]
+    Upgrade(status::Upgrade),
     /// Show the state of each node
     Status(status::Status),
     /// Show which nodes serve each replication chain
@@ -144,6 +152,24 @@ enum Verb {
     Man(shell::Man),
 }
 
+impl Verb {
+    /// Whether the command works without a running cluster, or only with the processes and files of
+    /// this machine.
+    fn is_local(&self) -> bool {
+        match self {
+            Self::Node(node) => node.is_local(),
+            Self::Bench(bench) => bench.is_local(),
+            Self::Verify(verify) => verify.is_local(),
+            Self::Up(_) | Self::Serve(_) | Self::Format(_) | Self::Log(_) | Self::Doctor(_) => true,
+            Self::MrTask | Self::RedisReplica | Self::Certs(_) | Self::Token(_) => true,
+            Self::Restore(_) | Self::Recover(_) | Self::Import(_) => true,
+            Self::Sim(_) | Self::Trace(_) | Self::Check(_) => true,
+            Self::Completions(_) | Self::Man(_) => true,
+            _ => false,
+        }
+    }
+}
+
 fn main() -> ExitCode {
     let arguments = match Arguments::try_parse_from(files::command_line()) {
         Ok(arguments) => arguments,
@@ -170,6 +196,13 @@ fn main() -> ExitCode {
         Verb::Serve(_) | Verb::RedisReplica => start_log(arguments.log_format, std::io::stdout),
         _ => start_log(arguments.log_format, std::io::stderr),
     }
+    // `format` has a flag of the same name, for the cluster's id.
+    if !arguments.verb.is_local() {
+        target::select(arguments.cluster);
+    } else if arguments.cluster.is_some() && !matches!(arguments.verb, Verb::Format(_)) {
+        let cause = "this command does not connect to a named cluster";
+        return Failure::new(Kind::Usage, "use --cluster", cause, "leave it out").report();
+    }
     let done: Result<Done, Failure> = match arguments.verb {
         Verb::Up(up) => up.run(),
         Verb::Serve(serve) => serve.run(arguments.log_format.arguments()),
@@ -180,6 +213,7 @@ fn main() -> ExitCode {
         Verb::Node(node) => node.run(),
         Verb::Member(member) => member.run(),
         Verb::Status(status) => status.run(),
+        Verb::Upgrade(upgrade) => upgrade.run(),
         Verb::Top(top) => top.run(),
         Verb::Doctor(doctor) => doctor.run(),
         Verb::Zk(zk) => zk.run(),

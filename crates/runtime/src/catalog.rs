@@ -33,6 +33,8 @@ pub struct Descriptor {
     pub secret_keys: &'static [&'static str],
     /// The keys that the service adds to each entry of `members`.
     pub member_keys: &'static [MemberKey],
+    /// Fields of the service's status that its dashboard page needs, besides the client statistics.
+    pub dashboard_fields: &'static [&'static str],
     /// The Raft groups whose state every backup includes.
     pub groups: &'static [ServiceGroup],
     /// Returns a command for `quorate recover` to append to a group's log on the given survivor. At
@@ -58,6 +60,7 @@ impl Descriptor {
             aliases: &[],
             secret_keys: &[],
             member_keys: &[],
+            dashboard_fields: &[],
             groups: &[],
             recovery_entry: |_, _| None,
             published: |_| None,

@@ -2,6 +2,7 @@
 //! to stop.
 
 use crate::level::ClusterLevel;
+use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
 use std::rc::Rc;
@@ -34,6 +35,7 @@ use crate::net::{Limit, Port};
 use crate::os::{fit_allocator_to_limits, notify_service_manager, random_u64};
 use crate::roles::Roles;
 use crate::service::{NodeService, OpenContext, Services, Start, StartContext};
+use crate::status::ClientPort;
 use crate::threads::{ConnectionThread, LocalFuture};
 use crate::tls::{CertificateLoader, Certificates};
 use crate::views::ViewService;
@@ -66,6 +68,8 @@ pub struct NodeHandle {
     pub services: Services,
     /// Drains, removes and demotes nodes.
     pub roles: Rc<Roles>,
+    /// A notification makes the node stop in order, and start its program again.
+    pub restart: Rc<Notify>,
     /// The directory that holds the log and the snapshots.
     pub log: PathBuf,
 }
@@ -88,6 +92,8 @@ pub enum Ended {
     Stopped,
     /// Its role has changed, and it must be started again.
     InOtherRole,
+    /// An operator has asked it to start again, with the program that is installed.
+    ToRestart,
 }
 
 /// The time limit for a graceful shutdown.
@@ -115,26 +121,49 @@ async fn run(
     let opened = open_ports(setup)?;
     let threads = ConnectionThread::start_all(setup.config.connection_threads)?;
     let waker = Arc::new(Notify::new());
-    let (host, services, switch) = start(setup, data_dir, opened, &threads, &waker)?;
+    let (restart, mut restarts) = (opened.restart.clone(), false);
+    let (mut host, services, switch) = start(setup, data_dir, opened, &threads, &waker)?;
+    host.ports = client_ports(setup);
     notify_service_manager("READY=1");
     let (is_worker, mut new_roster) = (!setup.config.is_worker(), None);
     let stop = async {
         tokio::select! {
-            stop = stop => return stop,
-            roster = switch.wait() => new_roster = Some(roster),
+                   stop = stop => return stop,
+                   () = restart.notified() => {
+        restarts = true;
+        return Stop::InOrder;
         }
+                   roster = switch.wait() => new_roster = Some(roster),
+               }
         tracing::info!("restarting as a {}", if is_worker { "worker" } else { "member" });
         Stop::InOrder
     };
     let (mut host, stop) = run_host(host, EventLoop::new(waker.clone()), Box::pin(stop)).await?;
-    notify_service_manager(if new_roster.is_some() { "RELOADING=1" } else { "STOPPING=1" });
+    notify_service_manager(if restarts || new_roster.is_some() {
+        "RELOADING=1"
+    } else {
+        "STOPPING=1"
+    });
     if stop == Stop::InOrder {
         shut_down(&services, &mut host, EventLoop::new(waker)).await;
+    }
+    if restarts {
+        return Ok(Ended::ToRestart);
     }
     // A crash before this point leaves the old role, in which the node finds out again.
     let Some(roster) = new_roster else { return Ok(Ended::Stopped) };
     data_dir.switch(is_worker, &roster)?;
     Ok(Ended::InOtherRole)
+}
+
+/// The ports of the services that run on this node.
+fn client_ports(
+    &Setup { config, catalog, services, .. }: &Setup<'_>,
+) -> BTreeMap<String, ClientPort> {
+    let running = catalog.services().zip(services);
+    let running = running.filter(|(service, _)| service.runs_on_workers || !config.is_worker());
+    let ports = running.filter_map(|(_, service)| Some(service.ports(config.own_address()?)));
+    ports.flatten().filter_map(|(name, port)| Some((name.to_owned(), port?))).collect()
 }
 
 /// A node whose ports are open, and whose log has not been read yet.
@@ -146,6 +175,7 @@ struct Opened<'a> {
     services: Vec<(&'static str, Start)>,
     certificates: Certificates,
     budgets: Budgets,
+    restart: Rc<Notify>,
 }
 
 fn open_ports<'a>(setup: &Setup<'a>) -> Result<Opened<'a>, ServeError> {
@@ -177,7 +207,16 @@ fn open_ports<'a>(setup: &Setup<'a>) -> Result<Opened<'a>, ServeError> {
     }
     let certificates = loader.certificates();
     spawn_local(loader.watch());
-    Ok(Opened { own, member_port, auth, admin, services, certificates, budgets })
+    Ok(Opened {
+        own,
+        member_port,
+        auth,
+        admin,
+        services,
+        certificates,
+        budgets,
+        restart: Rc::default(),
+    })
 }
 
 /// Opens the log, starts the services and their groups, and accepts members and administrators.
@@ -309,7 +348,13 @@ fn start(
         traffic,
     };
     spawn_local(acceptor.accept(opened.member_port));
-    (opened.admin)(NodeHandle { reporter, services: services.clone(), roles, log: data_dir.log() });
+    (opened.admin)(NodeHandle {
+        reporter,
+        services: services.clone(),
+        roles,
+        restart: opened.restart,
+        log: data_dir.log(),
+    });
 
     let node = Node::new(groups.into_hosted(), MembershipTracker::new(own, roster));
     let inputs = Inputs { inbox, events, completions };

@@ -22,7 +22,7 @@
 //! | `ranges`, `snapshots` | large ranges in chunks; the state as a database file |
 //! | `locks`, `lock_queue` | server-side locks and elections, and their queue |
 //! | `maintenance`, `cluster` | member status and leadership transfer; membership changes |
-//! | `dashboard`, `status` | the Keys page; `/status` |
+//! | `dashboard`, `status` | the dashboard's page; `/status` |
 //! | `api`, `group_handle` | the handlers' shared state, and their handle to the group |
 //! | `config`, `passwords`, `jwt` | the `[etcd]` table; password hashing; self-contained tokens |
 //! | `archive` | old versions of keys in temporary files |

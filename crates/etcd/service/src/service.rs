@@ -25,6 +25,7 @@ use quorate_runtime::os::random_u64;
 use quorate_runtime::service::{
     LocalFuture, NodeService, OpenContext, Running, Start, StartContext,
 };
+use quorate_runtime::status::ClientPort;
 use quorate_runtime::threads::{ConnectionThread, Remote, ask_all};
 use quorate_runtime::tls::{ClientCertificate, ClientTls};
 use serde_json::Value;
@@ -52,6 +53,7 @@ pub const DESCRIPTOR: Descriptor = Descriptor {
     ],
     groups: &GROUPS,
     published,
+    dashboard_fields: &["keys", "leases"],
     ..Descriptor::new::<Status>("etcd")
 };
 
@@ -95,6 +97,11 @@ impl NodeService for Config {
         // A member without an etcd port still replicates the data.
         let port = node.own.port(PORT).map(open).transpose()?;
         Ok(Some(Box::new(move |node| start(node, &config, &budget, port, signed))))
+    }
+
+    fn ports(&self, own: &MemberAddress) -> Vec<(&'static str, Option<ClientPort>)> {
+        let port = own.port(PORT).and(published(own));
+        vec![(PORT, port.map(|address| ClientPort { address, tls: self.tls.is_some() }))]
     }
 
     fn check(&self, _: &NodeConfig) -> Result<(), ConfigError> {

@@ -13,7 +13,7 @@ use quorate_files::Master;
 use quorate_runtime::address::reachable;
 use quorate_runtime::budget::Weights;
 use quorate_runtime::catalog::Descriptor;
-use quorate_runtime::config::{ConfigError, NodeConfig};
+use quorate_runtime::config::{ConfigError, MemberAddress, NodeConfig};
 use quorate_runtime::error::ServeError;
 use quorate_runtime::groups::{Inbox, first_request};
 use quorate_runtime::members::Lane;
@@ -22,7 +22,7 @@ use quorate_runtime::os::random_u64;
 use quorate_runtime::service::{
     Holding, LocalFuture, NodeService, OpenContext, Running, Start, StartContext,
 };
-use quorate_runtime::status::{Metrics, NodeStatus};
+use quorate_runtime::status::{ClientPort, Metrics, NodeStatus};
 use quorate_runtime::tls::ClientTls;
 use quorate_webhdfs::FileAccess;
 use tokio::sync::mpsc;
@@ -76,6 +76,10 @@ impl NodeService for Config {
         let port = config.listen.map(|address| Port::bind(address, CLIENTS)).transpose()?;
         let port = port.map(|port| port.with(options).warn_unless(!is_exposed));
         Ok(Some(Box::new(move |node| start(node, &config, port))))
+    }
+
+    fn ports(&self, own: &MemberAddress) -> Vec<(&'static str, Option<ClientPort>)> {
+        vec![("webhdfs", ClientPort::at(self.listen, own, self.tls.is_some()))]
     }
 
     fn check(&self, _: &NodeConfig) -> Result<(), ConfigError> {

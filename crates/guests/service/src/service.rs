@@ -10,7 +10,7 @@ use quorate_guests::{NodeInfo, Peer, Registrar, Registry, Request};
 use quorate_roster::Role;
 use quorate_runtime::budget::Weights;
 use quorate_runtime::catalog::Descriptor;
-use quorate_runtime::config::{ConfigError, NodeConfig, units};
+use quorate_runtime::config::{ConfigError, MemberAddress, NodeConfig, units};
 use quorate_runtime::error::ServeError;
 use quorate_runtime::event_loop::RequestQueue;
 use quorate_runtime::groups::{Inbox, first_request};
@@ -20,6 +20,7 @@ use quorate_runtime::query::Query;
 use quorate_runtime::service::{
     Holding, LocalFuture, NodeService, OpenContext, Running, Start, StartContext,
 };
+use quorate_runtime::status::ClientPort;
 use quorate_runtime::views::shorten_election_timeout;
 use tokio::sync::Notify;
 use tokio::task::{JoinHandle, spawn_local};
@@ -61,6 +62,10 @@ impl NodeService for Config {
         let listener = address.map(|it| Port::bind(it, "the edges of guests")).transpose()?;
         let config = self.clone();
         Ok(Some(Box::new(move |node| start(node, &config, listener))))
+    }
+
+    fn ports(&self, own: &MemberAddress) -> Vec<(&'static str, Option<ClientPort>)> {
+        vec![("guests", ClientPort::at(self.listen, own, false))]
     }
 
     fn check(&self, _: &NodeConfig) -> Result<(), ConfigError> {

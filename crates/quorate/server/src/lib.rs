@@ -18,6 +18,7 @@ pub use quorate_redis_service::{
     CHAIN as REDIS_CHAIN, State as RedisState, Status as RedisStatus,
     run_replica as run_redis_replica,
 };
+pub use quorate_runtime::address::host_of;
 pub use quorate_runtime::budget::{MeterStatus, Plan, Unit as MeterUnit};
 pub use quorate_runtime::calls::MemberListed;
 pub use quorate_runtime::chains::Directory as ChainDirectory;

@@ -13,14 +13,14 @@ use quorate_runtime::budget::Weights;
 use quorate_runtime::catalog::Descriptor;
 use quorate_runtime::chains::{Chain, ChainName, ChainSetup, Durability, LENGTH_MAX};
 use quorate_runtime::config::units::{self, KIB};
-use quorate_runtime::config::{ConfigError, NodeConfig};
+use quorate_runtime::config::{ConfigError, MemberAddress, NodeConfig};
 use quorate_runtime::error::ServeError;
 use quorate_runtime::members::Lane;
 use quorate_runtime::net::Port;
 use quorate_runtime::service::{
     Holding, LocalFuture, NodeService, OpenContext, Running, Start, StartContext,
 };
-use quorate_runtime::status::NodeStatus;
+use quorate_runtime::status::{ClientPort, NodeStatus};
 use quorate_runtime::tls::{ClientCertificate, ClientTls};
 
 use super::gateway::{GatewayHandle, GatewaySetup};
@@ -97,6 +97,14 @@ impl NodeService for Config {
         })))
     }
 
+    fn ports(&self, own: &MemberAddress) -> Vec<(&'static str, Option<ClientPort>)> {
+        let port = |listen: Option<SocketAddr>| {
+            let address = advertised(self, listen?, own);
+            Some(ClientPort { address, tls: self.tls.is_some() })
+        };
+        vec![("redis", port(self.listen)), ("sentinel", port(self.sentinel_listen))]
+    }
+
     fn check(&self, _: &NodeConfig) -> Result<(), ConfigError> {
         let sizes = [("maxmemory", self.maxmemory), ("max_reply_bytes", self.max_reply_bytes)];
         units::check(
@@ -136,11 +144,16 @@ impl NodeService for Config {
     }
 }
 
+/// The address at which clients reach one of this node's ports.
+fn advertised(config: &Config, listen: SocketAddr, own: &MemberAddress) -> String {
+    match &config.advertise_host {
+        Some(host) => format!("{host}:{}", listen.port()),
+        None => reachable(&listen.to_string(), &own.member),
+    }
+}
+
 fn settings(node: &OpenContext<'_>, config: &Config) -> Result<Settings, ConfigError> {
-    let advertise = |address: SocketAddr| match &config.advertise_host {
-        Some(host) => format!("{host}:{}", address.port()),
-        None => reachable(&address.to_string(), &node.own.member),
-    };
+    let advertise = |address| advertised(config, address, node.own);
     let [client_address, sentinel_address] =
         [config.listen, config.sentinel_listen].map(|it| it.map(advertise).unwrap_or_default());
     let needs_certificate = |tls: &ClientTls| tls.client_certificate == ClientCertificate::Need;

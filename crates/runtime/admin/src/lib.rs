@@ -6,7 +6,7 @@
 //! | `/status` | JSON: [`NodeStatus`] |
 //! | `/cluster` | JSON: `ClusterStatus`, the status of every member and worker |
 //! | `POST /lead/ID` | transfers the leadership of every group to node ID; any node can be asked |
-//! | `/roles`, `/drain/ID`, `POST /remove/ID`, `POST /demote/ID` | nodes come and go (`nodes`) |
+//! | `/roles`, `/drain/ID`, `POST /remove/ID`, `POST /demote/ID`, `POST /restart/ID` | nodes come and go (`nodes`) |
 //! | `/health` | 200 once the node serves the clients of every service, 503 before |
 //! | `/metrics` | Prometheus text |
 //! | `/backup` | a snapshot of every service's state as it is now (`backup`); on loopback, or to an admin |

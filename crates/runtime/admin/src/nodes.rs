@@ -1,5 +1,7 @@
-//! The routes that drain, remove and demote nodes. They work on any node.
+//! The routes that drain, remove and demote nodes, which work on any node, and the route that
+//! restarts this node.
 
+use std::rc::Rc;
 use std::time::Duration;
 
 use axum::Router;
@@ -9,10 +11,14 @@ use axum::response::Response;
 use axum::routing::{get, post};
 use quorate_contracts::NodeId;
 use quorate_runtime::roles::{Operation, OperationError};
+use quorate_runtime::serve::NodeHandle;
 
 use crate::{AdminHandle, TIMEOUT, Unavailable, error_response, json_response};
 
 type Answer = Result<Response, Unavailable>;
+
+/// Leaves time to send the response before the node stops.
+const RESTART_DELAY: Duration = Duration::from_millis(200);
 
 pub(crate) fn routes() -> Router<AdminHandle> {
     let on = |operation: fn(NodeId) -> Operation| {
@@ -27,12 +33,31 @@ pub(crate) fn routes() -> Router<AdminHandle> {
         .route("/roles", get(roles))
         .route("/drain/{id}", drain)
         .route("/remove/{id}", post(remove))
+        .route("/restart/{id}", post(restart))
         .route("/demote/{id}", post(on(Operation::Demote)))
 }
 
 async fn roles(State(admin): State<AdminHandle>) -> Answer {
     let list = admin.ask(TIMEOUT, async |node| node.roles.list()).await?;
     Ok(json_response(StatusCode::OK, serde_json::json!(list)))
+}
+
+/// The id guards against an address that leads to another node than the caller believes.
+async fn restart(State(admin): State<AdminHandle>, Path(id): Path<u64>) -> Answer {
+    let own = admin.status().await?.id;
+    if own != id {
+        let cause = format!("this is n{own}, and a node restarts only itself");
+        return Ok(error_response(StatusCode::CONFLICT, &cause));
+    }
+    let schedule = async |node: Rc<NodeHandle>| {
+        tracing::info!("restarting at an operator's request");
+        tokio::task::spawn_local(async move {
+            tokio::time::sleep(RESTART_DELAY).await;
+            node.restart.notify_one();
+        });
+    };
+    admin.ask(TIMEOUT, schedule).await?;
+    Ok(json_response(StatusCode::OK, serde_json::json!({ "done": format!("n{id} restarts") })))
 }
 
 async fn remove(

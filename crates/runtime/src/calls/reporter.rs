@@ -33,8 +33,11 @@ const TRIPS_EVERY: Duration = Duration::from_millis(500);
 const INTERVAL_PER_WORKER: Duration = Duration::from_millis(20);
 
 /// The status fields that the dashboard uses. No other fields are sent to the browser.
-const USED: [&str; 17] = [
+const USED: [&str; 20] = [
     "id",
+    "rack",
+    "draining",
+    "ports",
     "version",
     "rejections",
     "resident_bytes",
@@ -52,8 +55,8 @@ const USED: [&str; 17] = [
     "groups",
     "views",
 ];
-/// If a service's status has a `serving` field, only these fields are sent to the browser.
-/// Otherwise, the whole status is sent.
+/// If a service's status has a `serving` field, only these fields and its `dashboard_fields` are sent
+/// to the browser. Otherwise, the whole status is sent.
 const USED_OF_SERVICES: [&str; 3] = ["serving", "connections", "alarms"];
 
 /// The newest data point that the caller has already received from a node.
@@ -299,7 +302,8 @@ impl Reporter {
 
 /// Removes the status fields that the dashboard does not use.
 fn used(mut value: Value, catalog: Catalog) -> Value {
-    let is_used = |key: &str| USED_OF_SERVICES.contains(&key);
+    let is_counted = |key: &str| catalog.services().any(|it| it.dashboard_fields.contains(&key));
+    let is_used = |key: &str| USED_OF_SERVICES.contains(&key) || is_counted(key);
     let is_service = |key: &str| catalog.services().any(|service| service.name == key);
     if let Some(status) = value.as_object_mut() {
         // A service's fields are either in a nested object or at the top level of the node's
@@ -387,7 +391,8 @@ mod tests {
         let shown = used(status, CATALOG);
         assert!(
             USED.iter().all(|key| !shown[*key].is_null()
-                || matches!(*key, "certificates" | "disk_free_bytes" | "rejections")),
+                || matches!(*key, "certificates" | "disk_free_bytes" | "rejections")
+                || matches!(*key, "rack" | "draining" | "ports")),
             "{shown}"
         );
         assert!(shown["answers_us"].is_null() && shown["zxid"].is_null(), "{shown}");

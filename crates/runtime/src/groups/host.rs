@@ -9,6 +9,7 @@
 //!
 //! The groups decode their own messages, and `quorate_node` tracks their deadlines.
 
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use quorate_contracts::{DiskSpace, GroupId, NodeId, SnapshotInput, Time};
@@ -24,7 +25,7 @@ use crate::event_loop::{Driver, EventLoop, Mailbox, Next};
 use crate::groups::{Administered, Inbox, Incoming, Peers, Shared};
 use crate::members::{MemberEvent, MemberEvents};
 use crate::os::{cpu_ms, resident_bytes, unix_ms};
-use crate::status::{DiskState, NodeStatus};
+use crate::status::{ClientPort, DiskState, NodeStatus};
 
 /// The maximum number of times that one round checks for expired timers. The limit prevents timers
 /// from starving the sockets.
@@ -52,6 +53,8 @@ pub(crate) struct Host {
     inputs: Inputs,
     catalog: Catalog,
     budgets: Budgets,
+    /// Where the node serves clients.
+    pub(crate) ports: BTreeMap<String, ClientPort>,
     start: Instant,
     now: Time,
     second_at: Time,
@@ -151,6 +154,7 @@ impl Host {
             now,
             second_at,
             answers: 0,
+            ports: BTreeMap::new(),
             cluster_level: 0,
             failure: None,
         }
@@ -300,6 +304,7 @@ impl Host {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             build_level: crate::status::BUILD_LEVEL,
             cluster_level: self.cluster_level,
+            ports: self.ports.clone(),
             rejections: self.shared.members.rejections(),
             unix_ms: unix_ms(),
             uptime_ms: self.start.elapsed().as_millis() as u64,

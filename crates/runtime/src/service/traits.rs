@@ -9,10 +9,10 @@ use quorate_contracts::NodeId;
 use serde_json::Value;
 
 use super::{LocalFuture, OpenContext, Start};
-use crate::config::{ConfigError, NodeConfig};
+use crate::config::{ConfigError, MemberAddress, NodeConfig};
 use crate::edits::{Author, PendingEdit};
 use crate::error::ServeError;
-use crate::status::{Metrics, NodeStatus};
+use crate::status::{ClientPort, Metrics, NodeStatus};
 use crate::tls::ClientTls;
 
 /// A configured service. The type of the service's configuration table implements this trait.
@@ -23,6 +23,11 @@ pub trait NodeService {
     /// Whether the service is enabled on this node. If not, the others divide its share.
     fn is_enabled(&self) -> bool {
         true
+    }
+
+    /// The service's client ports on this node, by protocol. Commands find them in the status.
+    fn ports(&self, _own: &MemberAddress) -> Vec<(&'static str, Option<ClientPort>)> {
+        Vec::new()
     }
 
     /// Validates the settings.

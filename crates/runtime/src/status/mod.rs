@@ -5,12 +5,17 @@ mod metrics;
 mod sections;
 mod stats;
 
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+
 use quorate_contracts::{DiskSpace, GroupId, NodeId, Time};
 use quorate_raft::{FollowerView, Raft, RoleName, Status};
 use quorate_views::{Role, View};
 use serde::{Deserialize, Serialize};
 
+use crate::address::reachable;
 use crate::budget::MeterStatus;
+use crate::config::MemberAddress;
 use crate::members::MemberTraffic;
 use crate::tls::CertificateStatus;
 use crate::traces::SpanCounts;
@@ -45,6 +50,9 @@ pub struct NodeStatus<S = Sections> {
     /// The node's rack, if it names one.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub rack: String,
+    /// Where the node serves clients, by protocol. Older builds leave it empty.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub ports: BTreeMap<String, ClientPort>,
     /// Whether the node's data and work are being moved to other nodes.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub draining: bool,
@@ -120,6 +128,23 @@ pub struct NodeStatus<S = Sections> {
     pub groups: Vec<GroupStatus>,
     /// The latest views that this node has applied.
     pub views: Vec<ViewStatus>,
+}
+
+/// A port at which a node serves clients.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ClientPort {
+    /// The `host:port` that clients connect to.
+    pub address: String,
+    /// Whether the port speaks TLS.
+    pub tls: bool,
+}
+
+impl ClientPort {
+    /// Describes the port of a node that listens on `listen`, if it does.
+    pub fn at(listen: Option<SocketAddr>, own: &MemberAddress, tls: bool) -> Option<Self> {
+        Some(Self { address: reachable(&listen?.to_string(), &own.member), tls })
+    }
 }
 
 /// Whether a service accepts writes on one node.

@@ -11,7 +11,7 @@
 //! | `status`, `metrics` | `/status` and Prometheus metrics |
 //! | `admin`, `commands` | the commands of ZooKeeper's AdminServer |
 //! | `conf` | the configuration under ZooKeeper's key names |
-//! | `dashboard` | the Znodes page and the client list |
+//! | `dashboard` | the dashboard's page and the client list |
 //!
 //! `quorate_zk` implements the semantics of the requests.
 

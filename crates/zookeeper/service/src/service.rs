@@ -18,7 +18,7 @@ use quorate_runtime::net::{Limit, Port, PortOptions};
 use quorate_runtime::service::{
     LocalFuture, NodeService, OpenContext, Running, Start, StartContext,
 };
-use quorate_runtime::status::{Metrics, NodeStatus};
+use quorate_runtime::status::{ClientPort, Metrics, NodeStatus};
 use quorate_runtime::threads::{ConnectionThread, Remote, ask_all};
 use quorate_runtime::tls::ClientTls;
 use quorate_zk::server::Server;
@@ -47,6 +47,7 @@ pub const DESCRIPTOR: Descriptor = Descriptor {
     ],
     groups: &GROUPS,
     published,
+    dashboard_fields: &["znodes", "sessions"],
     moved,
     // Clients can change the membership with `reconfig`.
     clients_edit_members: true,
@@ -113,6 +114,11 @@ impl NodeService for Config {
         }
         let config = self.clone();
         Ok(Some(Box::new(move |node| start(node, &config, &budget, ports))))
+    }
+
+    fn ports(&self, own: &MemberAddress) -> Vec<(&'static str, Option<ClientPort>)> {
+        let port = |key, tls| (key, ClientPort::at(own.port(key), own, tls));
+        vec![port(PORT, false), port(TLS_PORT, true)]
     }
 
     fn check(&self, node: &NodeConfig) -> Result<(), ConfigError> {

@@ -1,4 +1,4 @@
-// The Keys page: keys by prefix at any revision, leases, watches, and edits if they are allowed.
+// The etcd page: keys by prefix at any revision, leases, watches, and edits if they are allowed.
 
 import { byId, bytes, fillTable, make, say, whole } from "./dom.js";
 import { pack, showData, unpack } from "./data.js";
@@ -13,8 +13,6 @@ let turned = [{ from: null, before: 0 }];
 let first = null;
 /** Counts requests for a value, so that a late response does not replace a newer one, or a form opened on it. */
 let requests = 0;
-
-export const SERVICE = "etcd";
 
 /** @param {{ nodes: { kv?: { keys: number, leases: number, alarms?: unknown[] } }[] }} cluster */
 export function summarize(cluster) {

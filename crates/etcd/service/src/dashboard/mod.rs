@@ -1,4 +1,4 @@
-//! The dashboard's Keys page and its routes.
+//! The dashboard's etcd page and its routes.
 //!
 //! | path | response |
 //! | --- | --- |
@@ -26,10 +26,10 @@ use serde_json::Value;
 pub(super) use clients::clients;
 pub(super) use edits::edit;
 
-/// The dashboard's Keys page.
+/// The dashboard's etcd page.
 pub(super) const PAGE: Page = Page {
     name: "keys",
-    title: "Keys",
+    title: "etcd",
     html: include_str!("keys.html"),
     script: include_str!("keys.js"),
 };

@@ -48,6 +48,11 @@ pub enum Bench {
 }
 
 impl Bench {
+    /// Whether the benchmark starts or kills the processes of a cluster on this machine.
+    pub fn is_local(&self) -> bool {
+        matches!(self, Self::Sessions(_) | Self::Groups(_))
+    }
+
     /// Runs the command.
     pub fn run(self) -> Result<Done, Failure> {
         // Raise the open-file limit, because each client needs its own connection.

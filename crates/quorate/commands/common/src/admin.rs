@@ -1,6 +1,6 @@
-//! Requests to the nodes' admin ports. TLS settings and credentials are read from environment
-//! variables, so that all commands share them. The client commands also use these variables when
-//! `--tls` is given:
+//! Requests to the nodes' admin ports. TLS settings and credentials come from the user's
+//! folder that `--cluster` names, or else from environment variables, so that all commands share
+//! them. The client commands use them too, on ports with TLS:
 //!
 //! | variable | what it names |
 //! | --- | --- |
@@ -16,7 +16,7 @@ mod address;
 use std::env;
 use std::ffi::OsStr;
 use std::io::{self, ErrorKind};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Once, OnceLock};
 use std::time::Duration;
 
@@ -26,6 +26,7 @@ use quorate_runtime::tls::dialler;
 use rustls::pki_types::ServerName;
 
 use crate::failure::{Failure, Kind, say};
+use crate::target::Target;
 
 pub(crate) use address::local_addresses;
 pub use address::{Address, INSTALLED_CONFIG};
@@ -37,7 +38,7 @@ const NAME: &str = "QUORATE_ADMIN_NAME";
 const TOKEN_FILE: &str = "QUORATE_ADMIN_TOKEN_FILE";
 
 /// The `--help` section about the environment variables.
-pub const HELP: &str = "Environment variables for TLS and authentication on the admin port:
+pub const HELP: &str = "Environment variables for TLS and authentication, if --cluster is not a user's folder:
   QUORATE_ADMIN_CA            CA certificate used to verify the nodes (enables TLS)
   QUORATE_ADMIN_TOKEN_FILE    file containing an access token (see `quorate token`)
   QUORATE_ADMIN_CERTIFICATE   client certificate, with its key in QUORATE_ADMIN_KEY
@@ -61,15 +62,18 @@ impl ConnectOptions {
     }
 
     fn read() -> Result<Self, String> {
-        let path =
-            |name| env::var_os(name).filter(|text| text != OsStr::new("")).map(PathBuf::from);
+        let target = Target::selected().map_err(|failure| failure.cause().to_owned())?;
+        if target.is_some_and(|target| target.needs_tls) && path(CA).is_none() {
+            return Err(format!("an https:// address needs {CA}"));
+        }
         let own = match (path(CERTIFICATE), path(KEY)) {
             (Some(certificate), Some(key)) => Some((certificate, key)),
             (None, None) => None,
             _ => return Err(format!("{CERTIFICATE} and {KEY} must be set together")),
         };
         let own = own.as_ref().map(|(certificate, key)| (certificate.as_path(), key.as_path()));
-        let config = path(CA).map(|ca| dialler(&ca, own).map_err(|error| format!("{CA}: {error}")));
+        let config = path(CA)
+            .map(|ca| dialler(&ca, own).map_err(|error| format!("{}: {error}", source(CA))));
         let name = env::var(NAME).ok().filter(|name| !name.is_empty());
         let name =
             name.map(|name| ServerName::try_from(name).map_err(|error| format!("{NAME}: {error}")));
@@ -77,18 +81,49 @@ impl ConnectOptions {
         let tls = config.transpose()?.map(|config| Tls { config, name });
         let token = path(TOKEN_FILE).map(|path| {
             let text = std::fs::read_to_string(&path);
-            let text =
-                text.map_err(|error| format!("{TOKEN_FILE}: {}: {error}", path.display()))?;
+            let text = text
+                .map_err(|error| format!("{}: {}: {error}", source(TOKEN_FILE), path.display()))?;
             let token = text.trim().to_owned();
             let fits = !token.is_empty() && token.bytes().all(|byte| byte.is_ascii_graphic());
             if fits {
                 Ok(token)
             } else {
-                Err(format!("{TOKEN_FILE}: {} does not contain a token", path.display()))
+                Err(format!("{}: {} does not contain a token", source(TOKEN_FILE), path.display()))
             }
         });
         Ok(Self { tls, token: token.transpose()? })
     }
+}
+
+/// The user's folder, if `--cluster` names one.
+fn folder() -> Option<&'static Path> {
+    Target::selected().ok()??.folder.as_deref()
+}
+
+/// The file that a variable names. A user's folder replaces all these variables, so that a command
+/// never mixes the credentials of two users.
+fn path(variable: &str) -> Option<PathBuf> {
+    let Some(folder) = folder() else {
+        return env::var_os(variable).filter(|text| text != OsStr::new("")).map(PathBuf::from);
+    };
+    let file = match variable {
+        CA => return Some(folder.join("ca.pem")),
+        CERTIFICATE => "user.pem",
+        KEY => "user.key",
+        _ => "token",
+    };
+    Some(folder.join(file)).filter(|path| path.exists())
+}
+
+/// Where the file of a variable was named, for messages.
+fn source(variable: &str) -> &str {
+    if folder().is_some() { "the user's folder" } else { variable }
+}
+
+/// The token in the user's folder, which is also the password for Redis and WebHDFS. Send it only
+/// over TLS.
+pub fn user_token() -> Option<&'static str> {
+    folder().and(ConnectOptions::of_environment().ok()?.token.as_deref())
 }
 
 /// Reads the TLS settings for client ports from the environment. Returns `None` if `wanted` is
@@ -114,12 +149,12 @@ pub fn tls(wanted: bool) -> Result<Option<Tls>, Failure> {
 
 /// Whether a token or a client certificate is configured.
 pub fn can_prove_itself() -> bool {
-    env::var_os(TOKEN_FILE).is_some() || env::var_os(CERTIFICATE).is_some()
+    path(TOKEN_FILE).is_some() || path(CERTIFICATE).is_some()
 }
 
 /// Whether admin requests use TLS.
 pub fn speaks_tls() -> bool {
-    env::var_os(CA).is_some()
+    path(CA).is_some()
 }
 
 /// Sends a request without a body, such as `GET /status`.
@@ -151,6 +186,9 @@ pub fn send(admin: Address, request: &str, body: &[u8], timeout: Duration) -> io
         answer => answer,
     };
     match &answer {
+        Ok(answer) if answer.status == 401 && folder().is_some() => tell_once(&format!(
+            "{admin} does not accept the user's folder: was the user removed, or its credentials rotated?"
+        )),
         Ok(answer) if answer.status == 401 => tell_once(&format!(
             "{admin} requires authentication: set {TOKEN_FILE} to a file with a token; `quorate token` makes one"
         )),

@@ -9,4 +9,5 @@ pub mod operate;
 pub mod process;
 pub mod resp;
 pub mod servers;
+pub mod target;
 pub mod terminal;

@@ -11,23 +11,24 @@ use serde::de::DeserializeOwned;
 
 use crate::admin::{Address, is_closed, local_addresses};
 use crate::cluster::ports::joined;
-use crate::cluster::{ClusterFile, DEFAULT_DIRECTORY, ask_status_within};
+use crate::cluster::{ClusterFile, DEFAULT_DIRECTORY, Role, ask_status_within};
 use crate::failure::{Failure, Kind};
 use crate::servers::listed_address;
+use crate::target::{Target, is_reachable};
 
 pub use listed::{with_all_members, worker_row};
 
 /// `--dir` or `--admin`.
 #[derive(Args, Clone, Debug, Default)]
 pub struct Nodes {
-    /// Cluster directory created by `quorate up` [default: quorate-data; if it does not exist, the
-    /// local admin ports are queried]
+    /// Cluster directory created by `quorate up` [default: --cluster, or quorate-data, or the
+    /// local admin ports]
     #[arg(long, value_name = "DIR", conflicts_with = "admin")]
-    dir: Option<PathBuf>,
+    pub(crate) dir: Option<PathBuf>,
 
     /// Comma-separated admin addresses of the nodes
     #[arg(long, alias = "servers", value_name = "HOST:PORT", value_delimiter = ',', value_parser = listed_address)]
-    admin: Vec<String>,
+    pub(crate) admin: Vec<String>,
 }
 
 /// A node and its status. `S` is the type of the services' parts.
@@ -67,6 +68,8 @@ impl Nodes {
             given
                 .map(|admin| Ok((None, Address::resolve(admin)?)))
                 .collect::<Result<_, Failure>>()?
+        } else if let Some(target) = self.target()? {
+            return named_cluster(target, timeout);
         } else if let Some(directory) = ClusterFile::locate(self.dir.as_deref()) {
             let nodes = ClusterFile::read(directory)?.nodes;
             nodes.iter().map(|node| (Some(node.id), node.admin.into())).collect()
@@ -75,6 +78,46 @@ impl Nodes {
         };
         Ok(listed::complete(ask_all(nodes, timeout)))
     }
+
+    /// The admin ports to try for a request that any node can answer. Members come first.
+    pub fn addresses(&self) -> Result<Vec<Address>, Failure> {
+        if !self.admin.is_empty() {
+            let given = self.admin.iter().filter(|admin| !admin.is_empty());
+            return given.map(|admin| Address::resolve(admin)).collect();
+        }
+        if let Some(target) = self.target()? {
+            return target.addresses();
+        }
+        let Some(directory) = ClusterFile::locate(self.dir.as_deref()) else {
+            return Ok(local_addresses().into_iter().map(Address::from).collect());
+        };
+        let mut nodes = ClusterFile::read(directory)?.nodes;
+        nodes.sort_by_key(|node| node.role == Role::Worker);
+        Ok(nodes.iter().map(|node| node.admin.into()).collect())
+    }
+
+    /// The cluster of `--cluster`, unless `--dir` names another.
+    fn target(&self) -> Result<Option<&'static Target>, Failure> {
+        if self.dir.is_some() { Ok(None) } else { Target::selected() }
+    }
+}
+
+/// Returns all nodes of the cluster that `--cluster` names.
+fn named_cluster<S: Default + DeserializeOwned + Send>(
+    target: &Target,
+    timeout: Duration,
+) -> Result<Vec<Row<S>>, Failure> {
+    let mut rows = ask_all(target.addresses()?.into_iter().map(|at| (None, at)).collect(), timeout);
+    let Some(via) = rows.iter().find_map(|row| row.status.as_ref().and(row.admin.clone())) else {
+        return Ok(rows);
+    };
+    // The member list names the nodes that are down.
+    rows.retain(|row| row.status.is_some());
+    let mut rows = with_all_members(rows);
+    for row in &mut rows {
+        row.admin.take_if(|admin| !is_reachable(&via, &admin.to_string()));
+    }
+    Ok(rows)
 }
 
 /// Queries the nodes in parallel.
@@ -118,7 +161,7 @@ fn local_cluster<S: Default + DeserializeOwned + Send>(
         let asked = joined(&local_addresses());
         let cause =
             format!("there is none in ./{DEFAULT_DIRECTORY}, and no node answers at {asked}");
-        let help = "start one with `quorate up`, or name one with --dir or --admin";
+        let help = "start one with `quorate up`, or name one with --cluster";
         return Err(Failure::new(Kind::Unreachable, "find a cluster", cause, help));
     }
     Ok(with_all_members(rows))

@@ -9,10 +9,12 @@ use quorate_runtime::roles::Operation;
 pub use quorate_runtime::roles::{DrainProgress, REMOVED, RoleList};
 use serde::de::IgnoredAny;
 
-use crate::admin::{self, Address, local_addresses, text_of};
-use crate::cluster::{ClusterFile, Role, ask_status_within};
+use crate::admin::{self, Address, text_of};
+use crate::cluster::ask_status_within;
 use crate::failure::{Failure, Kind};
+use crate::nodes::Nodes;
 use crate::servers::listed_address;
+use crate::target::Survey;
 
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -27,8 +29,8 @@ pub struct Subject {
     #[arg(long, value_name = "ID", conflicts_with = "node")]
     id: Option<u64>,
 
-    /// Cluster directory created by `quorate up` [default: quorate-data; if it does not exist, the
-    /// local admin ports are queried]
+    /// Cluster directory created by `quorate up` [default: --cluster, or quorate-data, or the
+    /// local admin ports]
     #[arg(long, value_name = "DIR", conflicts_with = "admin")]
     dir: Option<PathBuf>,
 
@@ -46,14 +48,28 @@ impl Subject {
     /// Sends a request, and returns the body of the answer. `what` names the action for an error
     /// message, and `help` is the advice after a refusal.
     pub fn send(&self, request: &str, what: &str, help: &str) -> Result<String, Failure> {
+        Self::send_to(self.choose(what)?, request, what, help)
+    }
+
+    /// Like [`Self::send`], for a request that a worker cannot answer.
+    pub fn send_to_member(&self, request: &str, what: &str, help: &str) -> Result<String, Failure> {
+        let survey: Survey = Survey::take(&self.addresses()?)?;
+        let asked = ask_status_within::<Services>(survey.via.clone(), STATUS_TIMEOUT);
+        let member = match asked.is_ok_and(|status| status.is_worker()) {
+            true => survey.cluster.nodes.iter().find_map(|node| survey.admin_of(node.id)),
+            false => None,
+        };
+        Self::send_to(member.unwrap_or(survey.via), request, what, help)
+    }
+
+    fn send_to(to: Address, request: &str, what: &str, help: &str) -> Result<String, Failure> {
         let unknown = |cause: String| {
             let help = "the change may have taken effect: check `quorate status`, and try again";
             Failure::new(Kind::Unknown, what, cause, help)
         };
         let timeout = Operation::TIMEOUT + STATUS_TIMEOUT;
         let read = |answer: quorate_http1::Response| Ok((answer.status, answer.text()?));
-        let answer: io::Result<_> =
-            admin::request(self.choose(what)?, request, timeout).and_then(read);
+        let answer: io::Result<_> = admin::request(to, request, timeout).and_then(read);
         let (status, body) = answer.map_err(|error| unknown(error.to_string()))?;
         let cause = text_of(&body, "error");
         match status {
@@ -65,6 +81,10 @@ impl Subject {
             ..500 => Err(Failure::new(Kind::Refused, what, cause, help)),
             _ => Err(unknown(cause)),
         }
+    }
+
+    fn addresses(&self) -> Result<Vec<Address>, Failure> {
+        Nodes { dir: self.dir.clone(), admin: self.admin.clone() }.addresses()
     }
 
     /// Chooses a node that is in touch with the cluster, and if possible not the subject, which may
@@ -83,23 +103,10 @@ impl Subject {
                 return Ok(address);
             }
         }
-        let help = "is the cluster running? name it with --dir or --admin";
+        let help = "is the cluster running? name it with --cluster";
         fallback.ok_or_else(|| Failure::new(Kind::Unreachable, what, "no node answers", help))
-    }
-
-    fn addresses(&self) -> Result<Vec<Address>, Failure> {
-        if !self.admin.is_empty() {
-            let given = self.admin.iter().filter(|admin| !admin.is_empty());
-            return given.map(|admin| Address::resolve(admin)).collect();
-        }
-        let Some(directory) = ClusterFile::locate(self.dir.as_deref()) else {
-            return Ok(local_addresses().into_iter().map(Address::from).collect());
-        };
-        let mut nodes = ClusterFile::read(directory)?.nodes;
-        nodes.sort_by_key(|node| node.role == Role::Worker);
-        Ok(nodes.iter().map(|node| node.admin.into()).collect())
     }
 }
 
 /// The services' parts of a status, which do not matter here.
-type Services = std::collections::BTreeMap<String, IgnoredAny>;
+pub type Services = std::collections::BTreeMap<String, IgnoredAny>;

@@ -77,12 +77,17 @@ pub struct Connection {
 
 impl Connection {
     /// Connects a client to its assigned server, and authenticates if a password is set in the
-    /// environment.
+    /// user's folder or the environment.
     pub async fn open(servers: &Endpoints, client: usize) -> io::Result<Self> {
         let (stream, output, input) =
             (servers.dial(client).await?, BytesMut::new(), BytesMut::new());
         let mut connection = Self { stream, output, input, parsed: 0 };
-        if let Ok(password) = std::env::var("REDISCLI_AUTH") {
+        if let Some(token) = servers.tls.as_ref().and(crate::admin::user_token()) {
+            connection
+                .call(&["AUTH", token].map(str::to_owned))
+                .await?
+                .map_err(io::Error::other)?;
+        } else if let Ok(password) = std::env::var("REDISCLI_AUTH") {
             let mut words = vec!["AUTH".to_owned()];
             words.extend(std::env::var("QUORATE_REDIS_USER"));
             words.push(password);

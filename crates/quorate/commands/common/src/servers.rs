@@ -8,6 +8,7 @@ use quorate_runtime::address::check_address;
 
 use crate::admin;
 use crate::failure::{Failure, Kind};
+use crate::target::{Api, Target};
 
 /// The default ZooKeeper addresses of a cluster started by `quorate up`.
 const ZOOKEEPER: [&str; 3] = ["127.0.0.1:2181", "127.0.0.1:2182", "127.0.0.1:2183"];
@@ -16,6 +17,10 @@ const ZOOKEEPER: [&str; 3] = ["127.0.0.1:2181", "127.0.0.1:2182", "127.0.0.1:218
 const ETCD: [&str; 3] = ["127.0.0.1:2379", "127.0.0.1:2380", "127.0.0.1:2381"];
 /// The default Redis addresses of a cluster started by `quorate up`.
 const REDIS: [&str; 3] = ["127.0.0.1:6379", "127.0.0.1:6380", "127.0.0.1:6381"];
+/// The default WebHDFS addresses of a cluster started by `quorate up`.
+pub const WEBHDFS: [&str; 3] = ["127.0.0.1:9870", "127.0.0.1:9871", "127.0.0.1:9872"];
+/// The default addresses for the edges of guests in a cluster started by `quorate up`.
+const GUESTS: [&str; 3] = ["127.0.0.1:7600", "127.0.0.1:7601", "127.0.0.1:7602"];
 
 /// The advice for a write that was refused because of a full disk.
 pub const IF_DISK_FULL: &str = "nothing was changed: `quorate status` shows which disk is full; writes resume once it has free space";
@@ -23,8 +28,8 @@ pub const IF_DISK_FULL: &str = "nothing was changed: `quorate status` shows whic
 /// `--servers` and `--tls`
 #[derive(Args, Clone, Debug)]
 pub struct Servers {
-    /// Comma-separated servers to connect to, with automatic failover [default: the `quorate up`
-    /// addresses]
+    /// Comma-separated servers to connect to, with automatic failover [default: those of --cluster,
+    /// or of `quorate up`]
     #[arg(long, value_delimiter = ',', value_name = "HOST:PORT", value_parser = listed_address)]
     servers: Vec<String>,
 
@@ -46,32 +51,51 @@ pub struct Endpoints {
 impl Servers {
     /// The endpoints for ZooKeeper's protocol.
     pub fn zookeeper(&self) -> Result<Endpoints, Failure> {
-        Ok(Endpoints { addresses: self.given_or(&ZOOKEEPER), tls: admin::tls(self.tls)? })
+        Endpoints::find(Api::ZooKeeper, &self.servers, self.tls)
     }
 
-    /// The endpoints for etcd's API. Addresses may be URLs, as in etcd's own tools.
+    /// The endpoints for etcd's API.
     pub fn etcd(&self) -> Result<Endpoints, Failure> {
-        let given = self.given_or(&ETCD);
-        let is_secured = given.iter().any(|server| server.starts_with("https://"));
-        let tls = admin::tls(self.tls || is_secured)?.map(|tls| tls.speaking(b"h2"));
-        Ok(Endpoints { addresses: given.iter().map(|server| host_and_port(server)).collect(), tls })
+        let Endpoints { addresses, tls } = Endpoints::find(Api::Etcd, &self.servers, self.tls)?;
+        let addresses = addresses.iter().map(|server| host_and_port(server)).collect();
+        Ok(Endpoints { addresses, tls: tls.map(|tls| tls.speaking(b"h2")) })
     }
 
     /// The endpoints for Redis' protocol.
     pub fn redis(&self) -> Result<Endpoints, Failure> {
-        Ok(Endpoints { addresses: self.given_or(&REDIS), tls: admin::tls(self.tls)? })
-    }
-
-    fn given_or(&self, usual: &[&str]) -> Vec<String> {
-        if self.servers.is_empty() {
-            usual.iter().map(ToString::to_string).collect()
-        } else {
-            self.servers.clone()
-        }
+        Endpoints::find(Api::Redis, &self.servers, self.tls)
     }
 }
 
 impl Endpoints {
+    /// Returns the given servers, or those of `--cluster`, or those of `quorate up`. Addresses of etcd
+    /// may be URLs, as in etcd's own tools.
+    pub fn find(api: Api, given: &[String], tls: bool) -> Result<Self, Failure> {
+        let usual: &[&str] = match api {
+            _ if !given.is_empty() => {
+                let is_url = api == Api::Etcd && given.iter().any(|it| it.starts_with("https://"));
+                return Ok(Self { addresses: given.to_vec(), tls: admin::tls(tls || is_url)? });
+            }
+            Api::ZooKeeper => &ZOOKEEPER,
+            Api::Etcd => &ETCD,
+            Api::Redis => &REDIS,
+            Api::WebHdfs => &WEBHDFS,
+            Api::Guests => &GUESTS,
+        };
+        match Target::selected()? {
+            Some(target) => target.endpoints(api)?.with_tls(tls),
+            None => {
+                let addresses = usual.iter().map(ToString::to_string).collect();
+                Ok(Self { addresses, tls: admin::tls(tls)? })
+            }
+        }
+    }
+
+    /// Turns TLS on if it is `wanted`, so that `--tls` never leads to a plain connection.
+    pub fn with_tls(self, wanted: bool) -> Result<Self, Failure> {
+        Ok(Self { tls: admin::tls(wanted || self.tls.is_some())?, ..self })
+    }
+
     /// The server for this client. Clients are assigned round-robin.
     pub fn address(&self, client: usize) -> &str {
         &self.addresses[client % self.addresses.len()]

@@ -30,9 +30,9 @@ reason, a node sends a backup only over loopback or to a user with the admin rol
 A backup does not include configuration files, certificates, the member list or the file system.
 To back up the file system, use `quorate fs get`.")]
 pub struct Backup {
-    /// Admin address of any running node
-    #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:8080")]
-    admin: String,
+    /// Admin address of any running node [default: one of --cluster, or 127.0.0.1:8080]
+    #[arg(long, value_name = "HOST:PORT")]
+    admin: Option<String>,
 
     /// File to write
     #[arg(long, value_name = "FILE")]
@@ -73,13 +73,12 @@ const TIMEOUT: Duration = Duration::from_secs(620);
 impl Backup {
     /// Runs the command.
     pub fn run(self) -> Result<Done, Failure> {
-        let what = format!("back up {}", self.admin);
+        let admin = quorate_cli::target::one_admin(self.admin.as_deref())?;
+        let what = format!("back up {admin}");
         let aside = self.to.with_extension("unfinished");
-        let backup = Contents::download(&self.admin, &aside)?;
-        let status = ask_status_within::<ServicesStatus>(
-            Address::resolve(&self.admin)?,
-            Duration::from_secs(10),
-        );
+        let backup = Contents::download(&admin, &aside)?;
+        let status =
+            ask_status_within::<ServicesStatus>(Address::resolve(&admin)?, Duration::from_secs(10));
         let files = status.ok().map(|status| status.services.files.files);
         let directory = self.to.parent().filter(|parent| !parent.as_os_str().is_empty());
         let sync = |()| std::fs::File::open(directory.unwrap_or(".".as_ref()))?.sync_all();

@@ -29,9 +29,9 @@ pub enum Export {
 Redis 7.0 or later can load the file. It contains all keys and function libraries, but no users or settings.
 Exporting from a running cluster takes a backup first, so it requires the same permissions as `quorate backup`.")]
 pub(crate) struct Redis {
-    /// Admin address of any running node
-    #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:8080")]
-    admin: String,
+    /// Admin address of any running node [default: one of --cluster, or 127.0.0.1:8080]
+    #[arg(long, value_name = "HOST:PORT")]
+    admin: Option<String>,
 
     /// Export from this `quorate backup` file instead of a running cluster
     #[arg(long, value_name = "FILE", conflicts_with = "admin")]
@@ -57,7 +57,7 @@ impl Export {
                 return Err(Failure::new(Kind::Usage, what, cause, "give another name with --to"));
             }
             Some(from) => Contents::read(&from)?,
-            None => Contents::download(&admin, &aside)?,
+            None => Contents::download(&quorate_cli::target::one_admin(admin.as_deref())?, &aside)?,
         };
         let store = backup.redis.unwrap_or_default();
         let bytes = write(&store, &aside, &to).map_err(|error| {

@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand};
 use quorate_cli::failure::{Done, Failure, Kind, print, say};
-use quorate_cli::servers::{IF_DISK_FULL, credentials, next_step};
+use quorate_cli::servers::{Endpoints, IF_DISK_FULL, credentials, next_step};
+use quorate_cli::target::Api;
 use quorate_client::{ClientError, Connection, CreateMode, ErrorCode, Stat, is_distrust};
 use serde_json::json;
 
@@ -25,14 +26,13 @@ use acl::Acl;
   quorate zk --user ann:secret create --acl auth::cdrwa /private hello
   quorate zk shell")]
 pub struct Zk {
-    /// Servers to connect to, tried in order
+    /// Servers to connect to, tried in order [default: those of --cluster, or of `quorate up`]
     #[arg(
         long,
         global = true,
         value_delimiter = ',',
         value_name = "HOST:PORT",
-        value_parser = quorate_cli::servers::listed_address,
-        default_value = "127.0.0.1:2181,127.0.0.1:2182,127.0.0.1:2183"
+        value_parser = quorate_cli::servers::listed_address
     )]
     servers: Vec<String>,
 
@@ -168,18 +168,18 @@ const SESSION_TIMEOUT: Duration = Duration::from_secs(10);
 impl Zk {
     /// Runs the command.
     pub fn run(self) -> Result<Done, Failure> {
-        let tls = quorate_cli::admin::tls(self.tls)?;
+        let Endpoints { addresses, tls } =
+            Endpoints::find(Api::ZooKeeper, &self.servers, self.tls)?;
         let user = credentials(self.user.as_deref(), "QUORATE_ZK_USER")?;
         let digest = user.map(|(name, password)| format!("{name}:{password}"));
-        let session = Session { servers: &self.servers, tls, digest };
+        let session = Session { servers: &addresses, tls, digest };
         match &self.act {
             Action::Lock(lock) => return lock.run(session),
             Action::Elect(elect) => return elect.run(session),
             _ => {}
         }
-        let mut connection =
-            Connection::connect(&self.servers, session.tls.as_ref(), SESSION_TIMEOUT)
-                .map_err(explain)?;
+        let mut connection = Connection::connect(&addresses, session.tls.as_ref(), SESSION_TIMEOUT)
+            .map_err(explain)?;
         if let Some(digest) = session.digest {
             connection.authenticate("digest", digest.as_bytes()).map_err(explain)?;
         }

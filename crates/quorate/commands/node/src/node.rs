@@ -7,10 +7,10 @@ use std::time::{Duration, Instant};
 use clap::{Args, Subcommand};
 use quorate_cli::admin::text_of;
 use quorate_cli::cluster::{
-    ClusterFile, DEFAULT_DIRECTORY, NodeEntry, Role, ask_admin, ask_status, node_config,
-    node_directory,
+    ClusterFile, DEFAULT_DIRECTORY, NodeEntry, Role, ask_status, node_config, node_directory,
 };
 use quorate_cli::failure::{Done, Failure, Kind, tell};
+use quorate_cli::operate::Subject;
 use quorate_cli::process::is_alive;
 use quorate_server::ServicesStatus;
 
@@ -26,8 +26,8 @@ pub enum Node {
     Start(Target),
     /// Transfer leadership of all Raft groups to a node, for example before stopping the current
     /// leader
-    #[command(after_help = "Example:\n  quorate node lead --dir quorate-data --id 2")]
-    Lead(Target),
+    #[command(after_help = "Example:\n  quorate node lead 2")]
+    Lead(Subject),
     /// Move data, work and leadership off a node, and wait until it can go
     #[command(after_help = "Examples:
   quorate node drain 4
@@ -53,43 +53,35 @@ pub(crate) struct Target {
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 impl Node {
+    /// Whether the command starts a process on this machine.
+    pub fn is_local(&self) -> bool {
+        matches!(self, Self::Start(_))
+    }
+
     /// Runs the command.
     pub fn run(self) -> Result<Done, Failure> {
         match self {
             Self::Start(target) => target.start(),
-            Self::Lead(target) => target.lead(),
+            Self::Lead(node) => lead(&node),
             Self::Drain(drain) => drain.run(),
             Self::Remove(remove) => remove.run(),
         }
     }
 }
 
-impl Target {
-    /// Sends the request to the first node that responds, which forwards it to the leader.
-    fn lead(self) -> Result<Done, Failure> {
-        let what = format!("make node {} the leader", self.id);
-        let request = format!("POST /lead/{}", self.id);
-        let cluster = ClusterFile::read(&self.dir)?;
-        let asked = cluster
-            .nodes
-            .iter()
-            .find_map(|node| ask_admin(node.admin, &request, Duration::from_secs(6)).ok());
-        match asked {
-            Some((true, body)) => {
-                tell(&text_of(&body, "done"));
-                Ok(Done::Yes)
-            }
-            Some((false, body)) => {
-                let help = "`quorate status` shows who leads";
-                Err(Failure::new(Kind::Refused, what, text_of(&body, "error"), help))
-            }
-            None => {
-                let help = "is the cluster running? start it with `quorate up`";
-                Err(Failure::new(Kind::Unreachable, what, "no node answers", help))
-            }
-        }
-    }
+/// Any voter forwards the request to the leaders.
+fn lead(node: &Subject) -> Result<Done, Failure> {
+    let (id, help) = (node.id(), "`quorate status` shows who leads");
+    let body = node.send_to_member(
+        &format!("POST /lead/{id}"),
+        &format!("make node {id} the leader"),
+        help,
+    )?;
+    tell(&text_of(&body, "done"));
+    Ok(Done::Yes)
+}
 
+impl Target {
     fn start(self) -> Result<Done, Failure> {
         let what = format!("start node {}", self.id);
         let directory = self.dir.canonicalize().map_err(|error| {

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::os::unix::process::CommandExt;
+use std::path::PathBuf;
 use std::process::Command;
 
 use quorate_cli::process::kernel_pid;
@@ -12,22 +13,29 @@ use rustix::process::{Signal, WaitOptions, kill_process, waitpid};
 pub(crate) struct Restart {
     /// The children that the node has not started, such as the logger of a shell that executed it.
     inherited: BTreeSet<u32>,
+    /// The path by which the program was started. An upgrade puts a new program there.
+    installed: Option<PathBuf>,
 }
 
 impl Restart {
     pub(crate) fn prepare() -> Self {
-        Self { inherited: children() }
+        // The first argument comes first, because an upgrade may redirect a symbolic link.
+        let named = std::env::args_os().next().map(PathBuf::from);
+        let named = named.filter(|path| path.is_absolute() && path.exists());
+        Self { inherited: children(), installed: named.or_else(|| std::env::current_exe().ok()) }
     }
 
-    /// Replaces this process with a new run of the same command. It returns only on failure.
-    pub(crate) fn execute(self) -> io::Error {
+    /// Replaces this process with a new run of the same command. With `upgrades`, it runs the
+    /// program that is installed, and otherwise the one that is running. It returns only on failure.
+    pub(crate) fn execute(self, upgrades: bool) -> io::Error {
         // The new program would neither supervise nor reap the old one's children.
         for child in children().difference(&self.inherited).filter_map(|pid| kernel_pid(*pid)) {
             _ = kill_process(child, Signal::KILL);
             _ = waitpid(Some(child), WaitOptions::empty());
         }
         // The path keeps the process's name. The link works after an upgrade has replaced the file.
-        let path = std::env::current_exe().ok().filter(|path| path.exists());
+        let path = if upgrades { self.installed } else { std::env::current_exe().ok() };
+        let path = path.filter(|path| path.exists());
         let mut arguments = std::env::args_os();
         Command::new(path.unwrap_or_else(|| "/proc/self/exe".into()))
             .arg0(arguments.next().unwrap_or_default())

@@ -92,9 +92,10 @@ impl Serve {
         let (restart, is_signalled) = (Restart::prepare(), Arc::new(AtomicBool::new(false)));
         let ended = quorate_server::serve(&config, stop(parent, &is_signalled));
         let ended = ended.map_err(|error| explain(&config, error))?;
-        if ended == Ended::InOtherRole && !is_signalled.load(Ordering::Relaxed) {
-            let what = format!("restart node {} in its new role", config.node);
-            return Err(Failure::new(Kind::Data, what, restart.execute(), "start it again"));
+        if ended != Ended::Stopped && !is_signalled.load(Ordering::Relaxed) {
+            let what = format!("restart node {}", config.node);
+            let error = restart.execute(ended == Ended::ToRestart);
+            return Err(Failure::new(Kind::Data, what, error, "start it again"));
         }
         Ok(Done::Yes)
     }

@@ -3,11 +3,13 @@
 mod guest;
 mod status;
 mod top;
+mod upgrade;
 mod view;
 
 pub use guest::Guest;
 pub use status::Status;
 pub use top::Top;
+pub use upgrade::Upgrade;
 pub use view::View;
 
 /// A node and its status.

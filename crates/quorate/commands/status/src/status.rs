@@ -17,7 +17,7 @@ use quorate_cli::cluster::ask_cluster;
 use quorate_cli::failure::{Done, Failure, Kind, tell};
 use quorate_cli::nodes::{Nodes, with_all_members, worker_row};
 use quorate_cli::terminal::{Pace, View, colours, watch};
-use quorate_server::{NodeStatus, ServicesStatus};
+use quorate_server::{ClusterStatus, NodeStatus, ServicesStatus};
 use serde_json::{Value, json};
 
 use crate::Row;
@@ -129,6 +129,17 @@ fn is_redundant(rows: &[Row]) -> bool {
         && guests::survey(rows).values().all(is_safe)
 }
 
+/// Says why `--strict` fails, if it does. While it succeeds, any one node can stop.
+pub(crate) fn obstacle(rows: &[Row]) -> Option<String> {
+    if is_well(rows) && is_redundant(rows) {
+        return None;
+    }
+    let down = rows.iter().filter(|row| !row.removed && row.status.is_none());
+    let down = down.map(|row| format!("{} does not answer", row.name()));
+    let mut causes = down.chain(tables::remarks(rows)).chain(budgets::failing_writes(rows));
+    Some(causes.next().unwrap_or_else(|| "a Redis replica or a guest's backup is not ready".into()))
+}
+
 /// The live view for `--watch`.
 struct Live {
     rows: Result<Vec<Row>, Failure>,
@@ -160,6 +171,11 @@ fn rows_via(server: &str) -> Result<Vec<Row>, Failure> {
         let help = "is the node running, and is that its admin address?";
         Failure::new(Kind::Unreachable, format!("ask {server}"), error, help)
     })?;
+    Ok(rows_of(cluster))
+}
+
+/// One row for each node that the cluster lists.
+pub(crate) fn rows_of(cluster: ClusterStatus) -> Vec<Row> {
     let silent = cluster.unreachable.into_iter();
     let mut rows: Vec<Row> = silent.map(|id| Row { id: Some(id), ..Row::default() }).collect();
     rows.extend(cluster.nodes.into_iter().map(|node| Row {
@@ -170,7 +186,7 @@ fn rows_via(server: &str) -> Result<Vec<Row>, Failure> {
     }));
     rows.extend(cluster.workers.into_iter().map(worker_row));
     rows.sort_by_key(|row| row.id);
-    Ok(rows)
+    rows
 }
 
 fn as_json(rows: &[Row]) -> Value {

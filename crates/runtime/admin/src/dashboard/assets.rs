@@ -16,7 +16,7 @@ pub(super) struct Asset {
 pub struct Page {
     /// The page's name in the URL fragment. The script is `/dashboard/NAME.js`.
     pub name: &'static str,
-    /// The text of the link to the page.
+    /// The name by which users know the service. It is the text of the link to the page.
     pub title: &'static str,
     /// The page's initial HTML.
     pub html: &'static str,
@@ -74,7 +74,9 @@ const ASSETS: &[Asset] = &[
     asset!("services.js", "text/javascript"),
     asset!("workers.js", "text/javascript"),
     asset!("news.js", "text/javascript"),
-    asset!("cluster.js", "text/javascript"),
+    asset!("overview.js", "text/javascript"),
+    asset!("capacity.js", "text/javascript"),
+    asset!("raft.js", "text/javascript"),
     asset!("events.js", "text/javascript"),
     asset!("picture.js", "text/javascript"),
     asset!("logs.js", "text/javascript"),

@@ -1,4 +1,4 @@
-//! The dashboard's Znodes page and its routes.
+//! The dashboard's ZooKeeper page and its routes.
 //!
 //! | path | response |
 //! | --- | --- |
@@ -21,10 +21,10 @@ use serde_json::Value;
 
 pub(super) use edits::DashboardClient;
 
-/// The dashboard's Znodes page.
+/// The dashboard's ZooKeeper page.
 pub(super) const PAGE: Page = Page {
     name: "znodes",
-    title: "Znodes",
+    title: "ZooKeeper",
     html: include_str!("znodes.html"),
     script: include_str!("znodes.js"),
 };

@@ -1,4 +1,4 @@
-// The Znodes page: a lazily loaded tree, details of the selected znode, and edits if they are allowed.
+// The ZooKeeper page: a lazily loaded tree, details of the selected znode, and edits if they are allowed.
 
 import { byId, bytes, make, say, whole } from "./dom.js";
 import { pack, showData, unpack } from "./data.js";
@@ -9,8 +9,6 @@ import { askWatches } from "./watches.js";
 /** Counts requests for details, so that a late response does not replace a newer one, or a form opened on it. */
 let requests = 0;
 let root = null;
-
-export const SERVICE = "ZooKeeper";
 
 /** @param {{ nodes: { znodes: number, sessions: number }[] }} cluster */
 export function summarize(cluster) {

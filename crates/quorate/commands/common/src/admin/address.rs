@@ -21,7 +21,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 /// A resolved admin address.
 #[derive(Clone, Debug)]
 pub struct Address {
-    pub(super) socket: SocketAddr,
+    pub(crate) socket: SocketAddr,
     /// `HOST:PORT` as the user wrote it. TLS checks the certificate against this host.
     pub(super) written: String,
 }

@@ -26,8 +26,8 @@ Examples:
   quorate fs tail -f /app.log"
 )]
 pub struct Fs {
-    /// Comma-separated WebHDFS addresses to connect to, with automatic failover [default: the
-    /// `quorate up` addresses]
+    /// Comma-separated WebHDFS addresses to connect to, with automatic failover [default: those of
+    /// --cluster, or of `quorate up`]
     #[arg(long, global = true, value_delimiter = ',', value_name = "HOST:PORT", value_parser = quorate_cli::servers::listed_address)]
     pub(super) servers: Vec<String>,
 

@@ -2,33 +2,33 @@
 
 use std::time::Duration;
 
-use quorate_cli::admin;
+use quorate_cli::admin::{self, Address};
 use quorate_cli::cluster::{ClusterFile, Role};
 use quorate_cli::failure::{Failure, Kind};
-use quorate_cli::servers::{host_and_port, listed_address, next_step};
+use quorate_cli::servers::{Endpoints, WEBHDFS, host_and_port, listed_address, next_step};
+use quorate_cli::target::{Api, Survey, Target, service_variable};
 use quorate_cli::terminal::printable;
 use quorate_client::files::{Error, Files, Options};
 use quorate_client::is_distrust;
 
 const SERVERS: &str = "QUORATE_FILES";
 const TOKEN: &str = "QUORATE_FILES_TOKEN";
-/// The default WebHDFS addresses of a cluster started by `quorate up`.
-const USUAL: &str = "127.0.0.1:9870,127.0.0.1:9871,127.0.0.1:9872";
 
-/// Returns a client for these nodes. If the list is empty, the nodes are taken from the
-/// environment.
+/// Returns a client for these nodes. If the list is empty, the nodes are taken from the environment,
+/// from `--cluster`, or from the local cluster.
 pub(crate) fn client(
     servers: &[String],
     tls: bool,
     timeout_s: Option<u64>,
 ) -> Result<Files, Failure> {
-    let mut servers = if servers.is_empty() { default_servers()? } else { servers.to_vec() };
-    servers.retain(|server| !server.is_empty());
-    let tls = admin::tls(tls || servers.iter().any(|server| server.starts_with("https://")))?;
+    let Endpoints { mut addresses, tls } = endpoints(servers, tls)?;
+    addresses.retain(|server| !server.is_empty());
     let usual = Options::default();
     let timeout = timeout_s.map_or(usual.timeout, Duration::from_secs);
-    let servers: Vec<String> = servers.iter().map(|server| host_and_port(server)).collect();
-    let mut options = Options { tls, timeout, token: variable(TOKEN), ..usual };
+    let servers: Vec<String> = addresses.iter().map(|server| host_and_port(server)).collect();
+    let token =
+        tls.as_ref().and(admin::user_token()).map(str::to_owned).or_else(|| variable(TOKEN));
+    let mut options = Options { tls, timeout, token, ..usual };
     // An error can be ignored here, because the command's main request will report the same
     // problem.
     if (options.token.is_some() || options.tls.is_some())
@@ -39,10 +39,40 @@ pub(crate) fn client(
     Ok(Files::new(&servers, options))
 }
 
-fn default_servers() -> Result<Vec<String>, Failure> {
-    let list = variable(SERVERS).or_else(local_cluster).unwrap_or_else(|| USUAL.to_owned());
+/// Like [`client`], but if nothing names the file system, it is that of the cluster with the given
+/// admin ports.
+pub(crate) fn client_beside(
+    admins: &[Address],
+    servers: &[String],
+    tls: bool,
+) -> Result<Files, Failure> {
+    if admins.is_empty() || !servers.is_empty() || service_variable(SERVERS).is_some() {
+        return client(servers, tls, None);
+    }
+    let survey: Survey = Survey::take(admins)?;
+    if !survey.has_ports() {
+        return client(servers, tls, None);
+    }
+    let found = survey.endpoints(Api::WebHdfs)?;
+    client(&found.addresses, tls || found.tls.is_some(), None)
+}
+
+fn endpoints(given: &[String], tls: bool) -> Result<Endpoints, Failure> {
+    let addresses = match service_variable(SERVERS) {
+        _ if !given.is_empty() => given.to_vec(),
+        Some(list) => parse_variable(&list)?,
+        None => match local_cluster() {
+            Some(local) if Target::selected()?.is_none() => local,
+            _ => return Endpoints::find(Api::WebHdfs, &[], tls),
+        },
+    };
+    let tls = admin::tls(tls || addresses.iter().any(|server| server.starts_with("https://")))?;
+    Ok(Endpoints { addresses, tls })
+}
+
+fn parse_variable(list: &str) -> Result<Vec<String>, Failure> {
     list.split(',').map(listed_address).collect::<Result<_, _>>().map_err(|cause| {
-        let help = format!("set {SERVERS} to the WebHDFS ports, such as {USUAL}");
+        let help = format!("set {SERVERS} to the WebHDFS ports, such as {}", WEBHDFS.join(","));
         Failure::new(Kind::Usage, format!("use {SERVERS}={list}"), cause, help)
     })
 }
@@ -50,14 +80,13 @@ fn default_servers() -> Result<Vec<String>, Failure> {
 /// Returns the addresses of the `quorate up` cluster in the current directory. They differ from the
 /// defaults if the default ports were already in use. Workers come first, so that data does not pass
 /// through a voter.
-fn local_cluster() -> Option<String> {
+fn local_cluster() -> Option<Vec<String>> {
     let mut nodes = ClusterFile::read(ClusterFile::locate(None)?).ok()?.nodes;
     nodes.sort_by_key(|node| node.role != Role::Worker);
     let workers = nodes.iter().filter(|node| node.role == Role::Worker).count();
     // A chunk's first replica is on the node that receives it, so each run starts at another worker.
     nodes[..workers].rotate_left(std::process::id() as usize % workers.max(1));
-    let ports = nodes.iter().map(|node| Some(node.webhdfs?.to_string()));
-    Some(ports.collect::<Option<Vec<_>>>()?.join(","))
+    nodes.iter().map(|node| Some(node.webhdfs?.to_string())).collect()
 }
 
 fn variable(name: &str) -> Option<String> {

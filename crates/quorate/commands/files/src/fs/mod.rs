@@ -18,7 +18,7 @@ pub(crate) mod transfer;
 mod verbs;
 
 pub use arguments::Fs;
-pub(crate) use connection::{client, failure};
+pub(crate) use connection::{client, client_beside, failure};
 
 use problems::reworded;
 use quorate_cli::failure::{Done, Failure, say};

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::{env, fs, io};
 
 use quorate_cli::failure::{Failure, Kind, say, tell};
+use quorate_cli::target;
 
 use super::VERSION;
 
@@ -58,6 +59,7 @@ fn install(directory: &Path) -> io::Result<PathBuf> {
 
 fn script(home: &Path) -> io::Result<String> {
     let remembered = REMEMBERED.iter().filter_map(|&name| Some((name, env::var(name).ok()?)));
+    let remembered = remembered.chain(target::absolute_name().map(|name| (target::VARIABLE, name)));
     let mut script = HEADER.to_owned();
     for (name, value) in remembered.chain([("HADOOP_HOME", home.display().to_string())]) {
         script += &format!("[ -n \"${name}\" ] || export {name}={}\n", quoted(&value));

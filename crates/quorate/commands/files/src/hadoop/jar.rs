@@ -71,7 +71,7 @@ fn stream(arguments: &[String]) -> Result<(), Exit> {
     let Translation { streaming, options, warnings, .. } = Translation::parse(arguments)?;
     let Streaming { mut request, is_background } = streaming;
     warnings.into_iter().for_each(warn);
-    let places = Places(crate::fs::client(&[], false, None)?);
+    let places = Places(crate::fs::client_beside(&Coordinator::named(&[])?, &[], false)?);
     places.resolve(&mut request, Plain::Cluster, Plain::Cluster)?;
     let coordinator = Coordinator::find(&[])?;
     let prepared = Prepared::new(&places, &coordinator, request, options, is_background)?;

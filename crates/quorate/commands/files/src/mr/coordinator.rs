@@ -9,6 +9,7 @@ use quorate_cli::admin::{self, Address};
 use quorate_cli::cluster::Readiness;
 use quorate_cli::failure::{Failure, Kind};
 use quorate_cli::nodes::Nodes;
+use quorate_cli::target::{Survey, Target, service_variable};
 use quorate_jobs::api::{AttemptStatus, JobSpec, JobState, JobStatus};
 use quorate_jobs::{AttemptId, JobId};
 use serde::de::DeserializeOwned;
@@ -34,16 +35,25 @@ pub(crate) struct Coordinator {
 }
 
 impl Coordinator {
-    /// Creates a client for the given admin addresses. If none are given, falls back to the
-    /// addresses in the environment, and then to the local cluster.
-    pub(crate) fn find(given: &[String]) -> Result<Self, Failure> {
-        let list = if given.is_empty() {
-            std::env::var(VARIABLE).unwrap_or_default()
-        } else {
-            given.join(",")
+    /// The given admin addresses, or else those in the environment. The list may be empty.
+    pub(crate) fn named(given: &[String]) -> Result<Vec<Address>, Failure> {
+        let list = match given {
+            [] => service_variable(VARIABLE).unwrap_or_default(),
+            given => given.join(","),
         };
         let named = list.split(',').map(str::trim).filter(|address| !address.is_empty());
-        let mut nodes = named.map(Address::resolve).collect::<Result<Vec<_>, _>>()?;
+        named.map(Address::resolve).collect()
+    }
+
+    /// Creates a client for the [named](Self::named) addresses. If there are none, falls back to
+    /// `--cluster`, and then to the local cluster.
+    pub(crate) fn find(given: &[String]) -> Result<Self, Failure> {
+        let mut nodes = Self::named(given)?;
+        if nodes.is_empty()
+            && let Some(target) = Target::selected()?
+        {
+            nodes = <Survey>::take(&target.addresses()?)?.admins();
+        }
         if nodes.is_empty() {
             let mut rows = Nodes::default().ask::<Readiness>(Duration::from_secs(1))?;
             rows.sort_by_key(|row| row.status.is_none());

@@ -25,7 +25,7 @@ pub struct Mr {
     #[command(subcommand)]
     verb: Verb,
 
-    /// Comma-separated admin addresses of the nodes [default: QUORATE_JOBS, or the local cluster]
+    /// Comma-separated admin addresses of the nodes [default: those of --cluster, QUORATE_JOBS, or the local cluster]
     #[arg(long, global = true, value_name = "HOST:PORT", value_delimiter = ',', value_parser = listed_address)]
     admin: Vec<String>,
 

@@ -3,7 +3,9 @@
 use std::io::Write;
 
 use quorate_cli::failure::{Done, Failure, say, tell};
+use quorate_cli::servers::WEBHDFS;
 use quorate_cli::terminal::shows_colours;
+use quorate_client::files::{Files, Options};
 use quorate_jobs::api::JobStatus;
 use quorate_mapreduce::local;
 use quorate_mapreduce::plan::{self, Request};
@@ -14,12 +16,15 @@ use super::coordinator::Coordinator;
 use super::storage::{Places, Plain};
 use super::submission::{Prepared, failure};
 use super::{inspect, interrupt, text};
+use crate::fs;
 
 /// The interval between progress lines when the output is not a terminal.
 const LOG_PERIOD_MS: u64 = 10_000;
 
 pub(super) fn in_cluster(run: &Run, admin: &[String], json: bool) -> Result<Done, Failure> {
-    let (places, request) = resolve(run, Plain::ByPrefix)?;
+    let request = run.request().map_err(failure)?;
+    let files = fs::client_beside(&Coordinator::named(admin)?, &run.servers, run.tls)?;
+    let (places, request) = resolve(files, request, Plain::ByPrefix)?;
     let coordinator = Coordinator::find(admin)?;
     let prepared = Prepared::new(&places, &coordinator, request, run.options(), run.detach)
         .map_err(failure)?;
@@ -32,7 +37,17 @@ pub(super) fn in_cluster(run: &Run, admin: &[String], json: bool) -> Result<Done
 }
 
 pub(super) fn locally(run: &Run, json: bool) -> Result<Done, Failure> {
-    let (places, request) = resolve(run, Plain::Local)?;
+    let request = run.request().map_err(failure)?;
+    let side_files = request.job.files.iter().map(|file| &file.path);
+    let mut paths = request.inputs.iter().chain(side_files);
+    // A job on local files must not depend on the cluster that the environment names.
+    let files = match paths.any(|path| path.contains("hdfs:"))
+        || request.job.output.path.contains("hdfs:")
+    {
+        true => fs::client(&run.servers, run.tls, None)?,
+        false => Files::new(&WEBHDFS.map(str::to_owned), Options::default()),
+    };
+    let (places, request) = resolve(files, request, Plain::Local)?;
     interrupt::catch();
     let threads = run.threads.or(std::thread::available_parallelism().ok()).map_or(1, usize::from);
     let spec = plan::prepare_with(request, run.options(), places.0.user(), places.host(), &|| true)
@@ -40,9 +55,8 @@ pub(super) fn locally(run: &Run, json: bool) -> Result<Done, Failure> {
     inspect::result(&local::run(&spec, places.host(), threads).map_err(failure)?, json)
 }
 
-fn resolve(run: &Run, plain: Plain) -> Result<(Places, Request), Failure> {
-    let places = Places(crate::fs::client(&run.servers, run.tls, None)?);
-    let mut request = run.request().map_err(failure)?;
+fn resolve(files: Files, mut request: Request, plain: Plain) -> Result<(Places, Request), Failure> {
+    let places = Places(files);
     places.resolve(&mut request, plain, Plain::Local).map_err(failure)?;
     Ok((places, request))
 }

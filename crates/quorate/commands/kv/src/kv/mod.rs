@@ -14,6 +14,8 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use quorate_cli::failure::{Done, Failure, Kind};
+use quorate_cli::servers::Endpoints;
+use quorate_cli::target::Api;
 use quorate_client::kv::{Kv as Client, KvError, Options, Refusal};
 
 /// Read and write keys with exactly-once semantics
@@ -38,14 +40,13 @@ pub struct Kv {
 /// Connection and output options.
 #[derive(Args)]
 pub(crate) struct Reach {
-    /// Servers to connect to, tried in order
+    /// Servers to connect to, tried in order [default: those of --cluster, or of `quorate up`]
     #[arg(
         long,
         global = true,
         value_delimiter = ',',
         value_name = "HOST:PORT",
-        value_parser = quorate_cli::servers::listed_address,
-        default_value = "127.0.0.1:2379,127.0.0.1:2380,127.0.0.1:2381"
+        value_parser = quorate_cli::servers::listed_address
     )]
     servers: Vec<String>,
 
@@ -251,9 +252,8 @@ enum Lease {
 impl Kv {
     /// Runs the command.
     pub fn run(self) -> Result<Done, Failure> {
-        let (servers, json) = (self.reach.servers.clone(), self.reach.json);
-        let options = self.reach.options()?;
-        self.reach.with_client(async move |client| {
+        let ((servers, options), json) = (self.reach.find()?, self.reach.json);
+        Reach::connect((servers.clone(), options.clone()), async move |client| {
             self.act.run(&client, (&servers, &options), json).await
         })
     }
@@ -265,25 +265,31 @@ impl Reach {
         &self,
         act: impl AsyncFnOnce(Client) -> Result<Done, Failure>,
     ) -> Result<Done, Failure> {
+        Self::connect(self.find()?, act)
+    }
+
+    fn connect(
+        (servers, options): (Vec<String>, Options),
+        act: impl AsyncFnOnce(Client) -> Result<Done, Failure>,
+    ) -> Result<Done, Failure> {
         let runtime = quorate_cli::process::runtime();
         let failed = |error: std::io::Error| {
             Failure::new(Kind::Data, "start", error, "check the limit of open files")
         };
         runtime.map_err(failed)?.block_on(async {
-            let options = self.options()?;
-            match act(Client::new(&self.servers, options.clone()).map_err(failed)?).await {
-                Err(failure) => Err(diagnose::diagnose(failure, &self.servers, &options).await),
+            match act(Client::new(&servers, options.clone()).map_err(failed)?).await {
+                Err(failure) => Err(diagnose::diagnose(failure, &servers, &options).await),
                 done => done,
             }
         })
     }
 
-    fn options(&self) -> Result<Options, Failure> {
+    /// The servers, and how to talk to them.
+    fn find(&self) -> Result<(Vec<String>, Options), Failure> {
         let user = quorate_cli::servers::credentials(self.user.as_deref(), "QUORATE_KV_USER")?;
         let patience = Duration::from_secs(self.timeout);
-        let secured = self.servers.iter().any(|server| server.starts_with("https://"));
-        let tls = quorate_cli::admin::tls(self.tls || secured)?;
-        Ok(Options { user, patience, exactly_once: !self.plain, tls })
+        let Endpoints { addresses, tls } = Endpoints::find(Api::Etcd, &self.servers, self.tls)?;
+        Ok((addresses, Options { user, patience, exactly_once: !self.plain, tls }))
     }
 }
 

@@ -11,6 +11,8 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use quorate_cli::failure::{Done, Failure, Kind, say, tell};
 use quorate_cli::nodes::Nodes;
+use quorate_cli::servers::Endpoints;
+use quorate_cli::target::Api;
 use quorate_cli::terminal::colours;
 use quorate_cli::terminal::harmless;
 use quorate_server::{GuestsConfig, ServicesStatus};
@@ -70,8 +72,8 @@ pub enum Guest {
         #[arg(long, value_name = "IP:PORT")]
         listen: std::net::SocketAddr,
         /// Comma-separated addresses of all nodes, as set in the `[guests]` section of their
-        /// configuration
-        #[arg(long, value_name = "HOST:PORT", required = true, value_delimiter = ',', value_parser = quorate_cli::servers::listed_address)]
+        /// configuration [default: those of --cluster, or of `quorate up`]
+        #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', value_parser = quorate_cli::servers::listed_address)]
         nodes: Vec<String>,
     },
     /// Replay a recording, and show the guest's output and memory at any event
@@ -102,6 +104,7 @@ impl Guest {
             }
             Self::Move { target, to } => relocate(&target, to)?,
             Self::Edge { name, listen, nodes } => {
+                let nodes = Endpoints::find(Api::Guests, &nodes, false)?.addresses;
                 let arguments = [name, listen.to_string()].into_iter().chain(nodes);
                 return Err(delegate("edge", arguments.map(OsString::from).collect()));
             }

@@ -40,7 +40,7 @@ pub(super) fn no_node(what: &str) -> Failure {
         Kind::Unreachable,
         what,
         "no node answers",
-        "start the cluster, or name it with --dir or --admin",
+        "start the cluster, or name it with --cluster",
     )
 }
 

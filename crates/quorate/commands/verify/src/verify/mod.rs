@@ -105,6 +105,11 @@ enum FaultSource {
 }
 
 impl Verify {
+    /// Whether the test kills the processes of a cluster on this machine.
+    pub fn is_local(&self) -> bool {
+        self.faults == FaultSource::Local
+    }
+
     /// Runs the command.
     pub fn run(&self) -> Result<Done, Failure> {
         let faults = match self.faults {

@@ -1,13 +1,14 @@
 // The dashboard's entry point: reads the event stream, and shows the page named in the URL.
 
-import { byId, clock, make, say, span } from "./dom.js";
+import { byId, clock, make, say } from "./dom.js";
 import { Events } from "./events.js";
 import { History } from "./figures.js";
-import { showCluster, showEvents } from "./cluster.js";
-import { listed, troubles } from "./health.js";
-import { groupNames, leading, membersOf } from "./members.js";
+import { capacityTroubles } from "./capacity.js";
+import { troubles } from "./health.js";
 import { patched } from "./news.js";
+import { showOverview } from "./overview.js";
 import { showPlots, showTiles } from "./plots.js";
+import { showRaft } from "./raft.js";
 import { loadServices, showServices, summarizeAll, withServices } from "./services.js";
 import { showWorkers, workerTroubles } from "./workers.js";
 import { openClients, closeClients } from "./clients.js";
@@ -98,44 +99,27 @@ function pill(kind, text) {
 
 /** @param {object} cluster */
 function problems(cluster) {
-  return withServices([...troubles(cluster), ...workerTroubles(cluster)], summarizeAll(services, cluster));
+  return [...withServices([...troubles(cluster), ...workerTroubles(cluster)], summarizeAll(services, cluster)), ...capacityTroubles(cluster)];
 }
 
-/** Shows the problems, coloured by severity, and then the leaders. */
+/** Shows the problems, the worst as the headline. */
 function tellHealth(cluster) {
   const found = problems(cluster);
   const [worst, ...others] = found;
-  const members = cluster.nodes.length + cluster.unreachable.length;
-  const groups = groupNames(cluster).map((name) => ({ name, leader: leading(membersOf(cluster, name)) }));
-  const leads = `${whoLeads(groups)}.`;
+  const nodes = cluster.nodes.length + Object.keys(cluster.workers ?? {}).length;
   pill(worst?.kind ?? "good", worst?.word ?? "healthy");
   byId("health").title = found.map(({ text }) => text).join("\n");
   const headline = byId("headline");
   headline.className = worst?.kind ?? "";
-  say(headline, worst?.text ?? leads);
-  say(byId("since"), worst ? `${worst.next} ${leads}` : `All ${members} members serve${lately(groups)}.`);
+  say(headline, worst?.text ?? "Nothing needs attention.");
+  say(byId("since"), worst?.next ?? (nodes === 1 ? "The only node serves." : `All ${nodes} nodes serve.`));
   const list = byId("troubles");
   list.hidden = !others.length;
   const lines = others.map(({ kind, text, next }) => `${kind} ${text} ${next}`).join("\n");
   // Update only on change, or screen readers would announce it every second.
   if (list.dataset.lines !== lines) list.replaceChildren(...others.map(({ kind, text, next }) => make("li", { class: kind }, make("b", { text }), ` ${next}`)));
   list.dataset.lines = lines;
-  document.title = `${worst?.kind === "bad" ? worst.word : leads.slice(0, -1)} – Quorate`;
-}
-
-/** `n2 leads coordination and kv, n1 leads system`; a group without a leader comes first. */
-function whoLeads(groups) {
-  const ids = [...new Set(groups.map(({ leader }) => leader?.id ?? 0))].sort((a, b) => (a && b ? 0 : a - b));
-  return ids.map((id) => {
-    const led = groups.filter(({ leader }) => (leader?.id ?? 0) === id).map(({ name }) => name);
-    return `${id ? `n${id} leads` : "Nobody leads"} ${listed(led)}`;
-  }).join(", ");
-}
-
-/** How long the first group has had its leader. */
-function lately([first]) {
-  const since = first?.leader?.group.reigns.at(-1)?.[2];
-  return since ? `; n${first.leader.id} has led ${first.name} for ${span(Math.max(0, Date.now() - since))}` : "";
+  document.title = `${worst?.word ?? "healthy"} – Quorate`;
 }
 
 function render() {
@@ -144,9 +128,10 @@ function render() {
   if (current() === "cluster") {
     showServices(byId("services"), summarizeAll(services, latest));
     showTiles(byId("tiles"), history, latest);
-    showCluster(latest, history);
+    showOverview(latest, history, events.recent);
     showWorkers(latest);
-    showEvents(events.recent);
+  } else if (current() === "raft") {
+    showRaft(latest, history);
   } else if (current() === "figures") {
     showPlots(byId("plots"), history, latest);
   }

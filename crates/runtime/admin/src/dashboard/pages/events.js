@@ -1,6 +1,8 @@
 // Recent events. The nodes report elections and their start times; problems are recorded while the
 // page is open. This module does no I/O.
 
+import { serviceTitle } from "./members.js";
+
 /** @typedef {{ at: number, kind: string, text: string }} Entry `at` is in Unix milliseconds, `kind` is a CSS class. */
 /** @typedef {{ id: number, unix_ms?: number, uptime_ms: number, groups: { name: string, reigns: number[][] }[] }} NodeStatus */
 /** @typedef {{ kind: string, word: string, text: string }} Problem */
@@ -45,7 +47,7 @@ export class Events {
       for (const [term, leader, at] of reigns) {
         if (term <= (this.#terms.get(name) ?? 0)) continue;
         this.#terms.set(name, term);
-        this.recent.push({ at, kind: "", text: `n${leader} became leader of ${name} in term ${term}.` });
+        this.recent.push({ at, kind: "", text: `n${leader} became leader of ${serviceTitle(name)} in term ${term}.` });
       }
     }
   }

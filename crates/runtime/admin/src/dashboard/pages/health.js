@@ -1,7 +1,7 @@
 // Pure functions that describe the cluster's current and imminent problems.
 
 import { bytes } from "./dom.js";
-import { groupNames, leading, membersOf } from "./members.js";
+import { groupNames, leading, membersOf, serviceTitle } from "./members.js";
 
 const DAY_S = 86_400;
 /** Warn this many days before a certificate expires, as the alert rules do. */
@@ -43,7 +43,7 @@ function members(cluster) {
   const leaderless = groupNames(cluster).filter((name) => !leading(membersOf(cluster, name)));
   const told = [];
   if (voters.length && ready * 2 <= voters.length) told.push({ kind: "bad", word: "no majority", text: `Only ${ready} of ${voters.length} voting members serve: no write can commit.`, next: "Start the others." });
-  if (leaderless.length) told.push({ kind: "bad", word: "no leader", text: `Nobody leads ${listed(leaderless)}.`, next: "The members elect a leader once a majority is connected." });
+  if (leaderless.length) told.push({ kind: "bad", word: "no leader", text: `Nobody leads ${listed(leaderless.map(serviceTitle))}.`, next: "The members elect a leader once a majority is connected." });
   if (told.length || serving === all) return told;
   const { unreachable } = cluster;
   const late = cluster.nodes.filter((node) => !isServing(node));
@@ -61,7 +61,7 @@ function disks(cluster) {
   const groups = groupNames(cluster);
   const refused = groups.filter((name) => full.some((node) => node.id === leading(membersOf(cluster, name))?.id));
   if (!refused.length) return [{ kind: "warn", word: "disk full", text: text[0].toUpperCase() + text.slice(1), next: "The others accept writes. Free some space." }];
-  return [{ kind: "bad", word: "writes refused", text: `Writes${refused.length < groups.length ? ` to ${listed(refused)}` : ""} are refused: ${text}`, next: "Reads continue. Writes resume once you free some space." }];
+  return [{ kind: "bad", word: "writes refused", text: `Writes${refused.length < groups.length ? ` to ${listed(refused.map(serviceTitle))}` : ""} are refused: ${text}`, next: "Reads continue. Writes resume once you free some space." }];
 }
 
 /** @param {{ nodes: { id: number, rejections?: [number, string][] }[] }} cluster */
@@ -75,8 +75,8 @@ function alarms(cluster) {
   const by = (wanted) => [...raised.values()].filter(([, alarm]) => alarm === wanted).map(([member]) => member);
   const [full, corrupt] = [by(NO_SPACE), by(CORRUPT)];
   return [
-    full.length && { kind: "bad", word: "writes refused", text: `Writes to the key/value store are refused: ${names(full)} raised the alarm NOSPACE.`, next: "Delete keys and compact the history, then `quorate kv alarm disarm`." },
-    corrupt.length && { kind: "bad", word: "corrupt", text: `The key/value store of ${names(corrupt)} differs from the others': the alarm CORRUPT is raised.`, next: "Replace that member." },
+    full.length && { kind: "bad", word: "writes refused", text: `Writes to etcd are refused: ${names(full)} raised the alarm NOSPACE.`, next: "Delete keys and compact the history, then `quorate kv alarm disarm`." },
+    corrupt.length && { kind: "bad", word: "corrupt", text: `The etcd data of ${names(corrupt)} differs from the others': the alarm CORRUPT is raised.`, next: "Replace that member." },
   ].filter(Boolean);
 }
 
@@ -98,7 +98,7 @@ function differences(cluster) {
   return [...new Set(alarmed.map(({ name }) => name))].map((name) => {
     const stopped = alarmed.filter((replica) => replica.name === name && replica.digests.contradicted);
     const next = stopped.length ? `A majority contradicts ${names(stopped)}, which will be rebuilt.` : "A minority is rebuilt. Without a majority, replace the members that are wrong.";
-    return { kind: "bad", word: "diverged", text: `The replicas of ${name} differ.`, next };
+    return { kind: "bad", word: "diverged", text: `The replicas of ${serviceTitle(name)} differ.`, next };
   });
 }
 

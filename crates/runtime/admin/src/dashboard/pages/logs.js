@@ -1,14 +1,14 @@
 // Draws a group's logs: one strip per member on a common scale, coloured by term, with the newest entry on the right.
 
 import { clock, draw, make, say, span, termClass, whole } from "./dom.js";
-import { leading, membersOf } from "./members.js";
+import { leading, membersOf, serviceTitle } from "./members.js";
 
 const [CELL, GAP, ROW, LABEL, TOP] = [23, 2, 38, 54, 46];
 
 /** Creates an empty card for a group. */
 export function newGroup(name) {
   return make("div", { class: "card group", id: `group-${name}` },
-    make("div", { class: "group-head" }, make("h2", { text: `Log of ${name}` }), make("span", { class: "soft" })),
+    make("div", { class: "group-head" }, make("h2", { text: `Log of ${serviceTitle(name)}`, title: `The group "${name}" in metrics and in quorate status` }), make("span", { class: "soft" })),
     make("div", { class: "log" }), legend(), make("ol", { class: "reigns", "aria-label": "Who led" }));
 }
 

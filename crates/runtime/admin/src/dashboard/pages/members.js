@@ -1,5 +1,16 @@
 // Pure queries over the streamed state: groups, their members and their leaders.
 
+/** What users call the services, their ports and their Raft groups. */
+const TITLES = {
+  zookeeper: "ZooKeeper", zookeeper_tls: "ZooKeeper with TLS", coordination: "ZooKeeper", etcd: "etcd", kv: "etcd", redis: "Redis", sentinel: "Redis Sentinel", views: "Redis",
+  files: "Files", webhdfs: "WebHDFS", s3: "S3", jobs: "Jobs", guests: "Guests", system: "Membership", node: "Node",
+};
+
+/** The name that users know for a service, a port or a group. @param {string} name @returns {string} */
+export function serviceTitle(name) {
+  return TITLES[name] ?? name;
+}
+
 /** The names of the groups, in the order in which the nodes report them. */
 export function groupNames(cluster) {
   return [...new Set(cluster.nodes.flatMap((node) => node.groups.map((group) => group.name)))];

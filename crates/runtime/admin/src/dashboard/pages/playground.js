@@ -3,7 +3,7 @@
 
 import { byId, clock, make, say, whole } from "./dom.js";
 import { fillGroup, newGroup } from "./logs.js";
-import { groupNames, leading, membersOf } from "./members.js";
+import { groupNames, leading, membersOf, serviceTitle } from "./members.js";
 import { HEIGHT, WIDTH, drawMembers, positions } from "./picture.js";
 
 /** The polling interval. */
@@ -100,14 +100,14 @@ function wordsFor(id) {
 
 function showPicture(names) {
   const chooser = byId("groups-shown");
-  const button = (name) => make("button", { type: "button", text: name, click: () => { group = name; show(told); } });
+  const button = (name) => make("button", { type: "button", text: serviceTitle(name), value: name, click: () => { group = name; show(told); } });
   if (chooser.children.length !== names.length) chooser.replaceChildren(...names.map(button));
-  for (const one of chooser.children) one.setAttribute("aria-pressed", String(one.textContent === group));
+  for (const one of chooser.children) one.setAttribute("aria-pressed", String(one.value === group));
   const words = Object.fromEntries(Object.keys(told.processes).map((id) => [id, wordsFor(id)]));
   byId("picture").replaceChildren(drawMembers(told, group, { cuts: told.cuts, words }));
   const members = membersOf(told, group);
   const leader = leading(members);
-  say(byId("headline"), leader ? `n${leader.id} leads ${group}, term ${leader.group.term}` : `nobody leads ${group}`);
+  say(byId("headline"), leader ? `n${leader.id} leads ${serviceTitle(group)}, term ${leader.group.term}` : `nobody leads ${serviceTitle(group)}`);
   const pages = Object.entries(told.members).map(([id, { admin }]) => make("a", { href: `http://${admin}/`, target: "_blank", rel: "noopener", text: `n${id}` }));
   if (byId("dashboards").children.length !== pages.length) byId("dashboards").replaceChildren(...pages);
   showHandles(members);

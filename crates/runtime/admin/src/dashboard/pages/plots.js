@@ -14,11 +14,11 @@ const UNITS = { "µs": micros, B: bytes, "B/s": (v) => `${bytes(v)}/s`, "/s": (v
 let pointed = null;
 
 const TILES = [
-  { key: "ops", title: "requests", join: sum },
+  { key: "ops", title: "ZooKeeper, etcd calls", join: sum },
   { key: "p99", title: "latency p99", join: most },
   { key: "writes", title: "entries committed", join: most },
   { key: "fsync99", title: "fdatasync p99", join: most },
-  { key: "sessions", title: "sessions", join: most },
+  { key: "clients", title: "clients", join: sum },
   { key: "memory", title: "memory", join: sum },
 ];
 

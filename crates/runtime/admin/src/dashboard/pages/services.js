@@ -16,7 +16,7 @@ const TONES = { failing: "bad", degraded: "warn", repairing: "warn", busy: "good
 /** @param {HTMLAnchorElement[]} links @returns {Promise<Source[]>} */
 export function loadServices(links) {
   return Promise.all(links.flatMap(({ dataset: { script }, text, hash }) => (script
-    ? [import(script).then(({ SERVICE = text, summarize }) => ({ title: SERVICE, href: hash, summarize }))]
+    ? [import(script).then(({ summarize }) => ({ title: text, href: hash, summarize }))]
     : [])));
 }
 

@@ -1,4 +1,4 @@
-// The workers on the cluster page: one row for each rack, and then the workers that need attention.
+// The workers on the overview: one row for each rack, and then the workers that need attention.
 
 import { byId, bytes, fillTable, make, say, span } from "./dom.js";
 

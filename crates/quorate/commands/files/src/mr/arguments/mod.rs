@@ -79,7 +79,7 @@ pub(super) struct Run {
     /// Number of tasks to run in parallel with --local [default: the number of cores]
     #[arg(long, requires = "local", value_name = "N")]
     pub(super) threads: Option<NonZeroUsize>,
-    /// Comma-separated WebHDFS addresses [default: same as `quorate fs`]
+    /// Comma-separated WebHDFS addresses [default: those of the cluster that runs the job]
     #[arg(long, value_delimiter = ',', value_name = "HOST:PORT", value_parser = listed_address)]
     pub(super) servers: Vec<String>,
     /// Connect to WebHDFS over TLS

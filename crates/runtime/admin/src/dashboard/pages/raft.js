@@ -1,72 +1,36 @@
-// The cluster page: the picture, the groups' logs and each member's status.
+// The Raft page: who leads, the picture, the groups' logs and each member's progress.
 
-import { byId, bytes, clock, fillTable, make, micros, span, termClass, whole } from "./dom.js";
+import { byId, bytes, make, micros, say, span, termClass, whole } from "./dom.js";
+import { listed } from "./health.js";
 import { fillGroup, newGroup } from "./logs.js";
-import { activeGroup, groupNames, leading, membersOf } from "./members.js";
+import { activeGroup, groupNames, leading, membersOf, serviceTitle } from "./members.js";
 import { drawMembers, tripBetween } from "./picture.js";
 
 /** The group in the picture, and the one that the user clicked, if any. */
 let [chosen, clicked] = [null, null];
-/** The arguments of the last call to `showCluster`. */
+/** The arguments of the last call to `showRaft`. */
 let latest = [];
 
-/** Draws the cluster's current state. */
-export function showCluster(cluster, history) {
+/** Draws the groups' current state. */
+export function showRaft(cluster, history) {
   latest = [cluster, history];
   const names = groupNames(cluster);
   chosen = names.includes(clicked) ? clicked : activeGroup(cluster, chosen);
+  say(byId("leaders"), `${whoLeads(cluster)}.`);
   showChooser(names);
   byId("picture").querySelector("svg")?.remove();
   byId("picture").append(drawMembers(cluster, chosen));
   showMembers(cluster, history);
-  showAddresses(membersOf(cluster, chosen));
-  showBudgets(cluster.nodes);
   showGroups(byId("groups"), cluster, names.filter((name) => name === chosen));
   showGroups(byId("other-groups"), cluster, names.filter((name) => name !== chosen));
 }
 
-/** @param {import("./events.js").Entry[]} events */
-export function showEvents(events) {
-  const columns = [["Time", ({ at }) => clock(at)], ["Event", ({ kind, text }) => make("span", { class: kind, text })]];
-  updateTable("events", columns, events);
-}
-
-/** @param {{ id: number, node: { version: string } | null, listed: { clients: Record<string, string> } | null }[]} members */
-function showAddresses(members) {
-  const rows = members.map(({ id, node, listed }) => ({ Member: `n${id}`, Version: node?.version, ...listed?.clients }));
-  const titles = [...new Set(rows.flatMap(Object.keys))];
-  updateTable("addresses", titles.map((title) => [title, (row) => row[title] || "–"]), rows);
-}
-
-/**
- * Shows each budget on the node where it is fullest, with the refusals of all nodes.
- * @param {{ id: number, budgets?: { service: string, name: string, unit: string, used: number, limit: number, refusals: number }[] }[]} nodes
- */
-function showBudgets(nodes) {
-  const all = nodes.flatMap(({ id, budgets = [] }) => budgets.map((meter) => ({ ...meter, id, key: `${meter.service} ${meter.name}`, share: meter.used / (meter.limit || 1) })));
-  const rows = [...new Set(all.map(({ key }) => key))].map((wanted) => {
-    const meters = all.filter(({ key }) => key === wanted).sort((a, b) => b.share - a.share);
-    const { service, name, id, unit, used, limit, share } = meters[0];
-    const amount = unit === "bytes" ? bytes : whole;
-    return { service, name: name.replaceAll("_", " "), id, used: amount(used), limit: amount(limit), percent: Math.floor(100 * share), refusals: meters.reduce((sum, it) => sum + it.refusals, 0) };
-  });
-  const use = ({ percent }) => make("span", { class: percent >= 80 && "pill warn", text: `${percent}%` });
-  updateTable("budgets", [
-    ["Service", (row) => row.service], ["Budget", (row) => row.name], ["Fullest on", (row) => `n${row.id}`], ["Used", (row) => row.used, "right"],
-    ["Limit", (row) => row.limit, "right"], ["Use", use, "right"], ["Refusals", (row) => whole(row.refusals), "right"],
-  ], rows);
-}
-
-/**
- * Refills a table only if its rows have changed, so that the user can select and copy text.
- * @param {string} id
- * @param {unknown[][]} columns
- * @param {object[]} rows
- */
-function updateTable(id, columns, rows) {
-  const [table, state] = [byId(id), JSON.stringify(rows)];
-  if (table.dataset.state !== state) fillTable(table, columns, rows, "None yet.");
-  table.dataset.state = state;
+/** `n2 leads ZooKeeper and etcd, n1 leads Membership`; a group without a leader comes first. @param {object} cluster */
+function whoLeads(cluster) {
+  const groups = groupNames(cluster).map((name) => ({ name, id: leading(membersOf(cluster, name))?.id ?? 0 }));
+  const ids = [...new Set(groups.map(({ id }) => id))].sort((a, b) => (a && b ? 0 : a - b));
+  const led = (id) => listed(groups.filter((group) => group.id === id).map(({ name }) => serviceTitle(name)));
+  return ids.map((id) => `${id ? `n${id} leads` : "Nobody leads"} ${led(id)}`).join(", ");
 }
 
 /** Shows the cards of some groups. Cards that are already in place are not moved. */
@@ -79,9 +43,9 @@ function showGroups(place, cluster, names) {
 /** Reuses the buttons across redraws, so that they keep the keyboard focus. */
 function showChooser(names) {
   const chooser = byId("groups-shown");
-  const button = (name) => make("button", { text: name, type: "button", click: () => { clicked = name; showCluster(...latest); } });
+  const button = (name) => make("button", { text: serviceTitle(name), value: name, type: "button", click: () => { clicked = name; showRaft(...latest); } });
   if (chooser.children.length !== names.length) chooser.replaceChildren(...names.map(button));
-  for (const one of chooser.children) one.setAttribute("aria-pressed", String(one.textContent === chosen));
+  for (const one of chooser.children) one.setAttribute("aria-pressed", String(one.value === chosen));
 }
 
 const COLUMNS = [
@@ -93,13 +57,10 @@ const COLUMNS = [
   ["Match / next", (m, c) => matchCell(m, c), "right"],
   ["Heard", (m, c) => heardCell(m, c), "right"],
   ["Round trip", (m, c) => told(tripBetween(c.cluster, c.leader?.id, m.id), micros), "right"],
-  ["Clients", (m) => m.node && whole(m.node.connections + (m.node.kv?.connections ?? 0)), "right"],
   ["fdatasync p99", (m, c) => told(c.history.now("fsync99", m.id), micros), "right"],
   ["Log", (m) => m.node && `${m.node.segments} × ${bytes(m.node.segment_bytes / Math.max(1, m.node.segments))}`, "right"],
   ["Snapshots", (m) => m.node && (m.node.snapshots ? `${m.node.snapshots}, ${bytes(m.node.snapshot_bytes)}` : "none"), "right"],
   ["Disk free", (m) => diskCell(m), "right"],
-  ["Memory", (m) => m.node && bytes(m.node.resident_bytes), "right"],
-  ["Up", (m) => m.node && span(m.node.uptime_ms), "right"],
 ];
 
 function told(value, how) {

@@ -1,0 +1,202 @@
+//! Asks a cluster where its nodes serve clients.
+
+use std::io;
+use std::net::IpAddr;
+use std::time::Duration;
+
+use quorate_runtime::address::host_of;
+use quorate_runtime::calls::ClusterStatus;
+use quorate_runtime::status::{ClientPort, NodeStatus};
+use serde::de::DeserializeOwned;
+
+use super::Target;
+use crate::admin::{self, Address, text_of};
+use crate::failure::{Failure, Kind};
+use crate::operate::Services;
+use crate::servers::Endpoints;
+
+const TIMEOUT: Duration = Duration::from_secs(6);
+
+/// A protocol that commands speak.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[expect(missing_docs, reason = "the names say it")]
+pub enum Api {
+    ZooKeeper,
+    Etcd,
+    Redis,
+    WebHdfs,
+    Guests,
+}
+
+impl Api {
+    /// The keys of its ports in a node's status, the preferred one first.
+    fn ports(self) -> &'static [&'static str] {
+        match self {
+            Self::ZooKeeper if admin::speaks_tls() => &["zookeeper_tls", "zookeeper"],
+            Self::ZooKeeper => &["zookeeper", "zookeeper_tls"],
+            Self::Etcd => &["etcd"],
+            Self::Redis => &["redis"],
+            Self::WebHdfs => &["webhdfs"],
+            Self::Guests => &["guests"],
+        }
+    }
+}
+
+/// The status of a cluster, and the node that reported it. `S` is the type of the services' parts.
+pub struct Survey<S = Services> {
+    /// The admin port that answered.
+    pub via: Address,
+    /// Its answer.
+    pub cluster: ClusterStatus<NodeStatus<S>>,
+}
+
+impl Target {
+    /// The client ports of the nodes that are up.
+    pub fn endpoints(&self, api: Api) -> Result<Endpoints, Failure> {
+        Survey::<Services>::take(&self.addresses()?)?.endpoints(api)
+    }
+}
+
+impl<S: Default + DeserializeOwned> Survey<S> {
+    /// Asks the admin ports in turn, until one answers.
+    pub fn take(admins: &[Address]) -> Result<Self, Failure> {
+        let (mut kind, mut causes) = (Kind::Unreachable, Vec::new());
+        for via in admins {
+            match Self::ask(via) {
+                Ok(survey) => return Ok(survey),
+                Err(error) => {
+                    if error.kind() == io::ErrorKind::PermissionDenied {
+                        kind = Kind::Refused;
+                    }
+                    causes.push(format!("{via}: {error}"));
+                }
+            }
+        }
+        let help = "is that the admin port of a running node? a cluster that asks for credentials needs a user's folder in --cluster";
+        Err(Failure::new(kind, "reach the cluster", causes.join("; "), help))
+    }
+
+    fn ask(via: &Address) -> io::Result<Self> {
+        let answer = admin::request(via.clone(), "GET /cluster", TIMEOUT)?;
+        let (status, body) = (answer.status, answer.text()?);
+        let cluster = match status {
+            200 => serde_json::from_str(&body).ok(),
+            401 | 403 => {
+                return Err(io::Error::new(
+                    io::ErrorKind::PermissionDenied,
+                    text_of(&body, "error"),
+                ));
+            }
+            503 => return Err(io::Error::other(text_of(&body, "error"))),
+            _ => None,
+        };
+        let cluster = cluster.ok_or_else(|| io::Error::other("it is not a Quorate admin port"))?;
+        Ok(Self { via: via.clone(), cluster })
+    }
+}
+
+impl<S> Survey<S> {
+    /// The nodes that are up: the members, and then the workers.
+    pub fn nodes(&self) -> impl Iterator<Item = &NodeStatus<S>> {
+        let workers = self.cluster.workers.values().filter_map(|worker| worker.status.as_ref());
+        self.cluster.nodes.iter().chain(workers)
+    }
+
+    /// A node's admin port, if this machine can reach it.
+    pub fn admin_of(&self, id: u64) -> Option<Address> {
+        let member = self.cluster.members.get(&id).map(|member| &member.admin);
+        let admin = member.or(self.cluster.workers.get(&id).map(|worker| &worker.admin))?.as_ref();
+        Address::resolve(admin.filter(|admin| is_reachable(&self.via, admin))?).ok()
+    }
+
+    /// The admin port that answered, and then those of the other members.
+    pub fn admins(&self) -> Vec<Address> {
+        let others = self.cluster.members.keys().filter_map(|id| self.admin_of(*id));
+        let others = others.filter(|other| other.socket != self.via.socket);
+        std::iter::once(self.via.clone()).chain(others).collect()
+    }
+
+    /// Whether the nodes report their ports. Older builds do not.
+    pub fn has_ports(&self) -> bool {
+        self.nodes().any(|node| !node.ports.is_empty())
+    }
+
+    /// The client ports of the nodes that are up.
+    pub fn endpoints(&self, api: Api) -> Result<Endpoints, Failure> {
+        let ports = self.ports(api).map_err(|cause| {
+            let what = format!("find the {} ports of the cluster at {}", api.ports()[0], self.via);
+            Failure::new(Kind::Unreachable, what, cause, "name them with --servers")
+        })?;
+        let addresses = ports.iter().map(|port| port.address.clone()).collect();
+        Ok(Endpoints { addresses, tls: admin::tls(ports[0].tls)? })
+    }
+
+    /// Returns at least one port. All have TLS, or none has.
+    fn ports(&self, api: Api) -> Result<Vec<&ClientPort>, &'static str> {
+        let mut nodes: Vec<_> = self.nodes().collect();
+        // Workers come first, so that data does not pass through a voter. A chunk's first replica is
+        // on the node that receives it, so each run starts at another worker.
+        if api == Api::WebHdfs {
+            nodes.rotate_left(self.cluster.nodes.len());
+            let workers = nodes.len() - self.cluster.nodes.len();
+            nodes[..workers].rotate_left(std::process::id() as usize % workers.max(1));
+        }
+        let named = |name: &&str| nodes.iter().filter_map(|node| node.ports.get(*name)).collect();
+        let mut ports: Vec<_> =
+            match api.ports().iter().map(named).find(|it: &Vec<_>| !it.is_empty()) {
+                Some(ports) => ports,
+                None if self.has_ports() => return Err("no running node serves it"),
+                None => {
+                    return Err("the nodes run an older build, which does not report its ports");
+                }
+            };
+        ports.retain(|port| is_reachable(&self.via, &port.address));
+        let tls = ports.first().ok_or("the nodes serve it only on their loopback addresses")?.tls;
+        ports.retain(|port| port.tls == tls);
+        Ok(ports)
+    }
+}
+
+/// Whether an address that a node has reported means the same on this machine. The loopback address
+/// of another host does not: it could lead to a different cluster.
+pub(crate) fn is_reachable(via: &Address, reported: &str) -> bool {
+    let host = host_of(reported);
+    let is_loopback = host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
+    !is_loopback || via.socket.ip().is_loopback()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn found(via: &str, api: Api) -> Result<String, &'static str> {
+        let port = |address: &str, tls: bool| json!({ "address": address, "tls": tls });
+        let first = json!({ "etcd": port("a:1", true), "redis": port("127.0.0.1:2", false), "webhdfs": port("a:3", false) });
+        let second = json!({ "etcd": port("b:1", false), "zookeeper_tls": port("b:4", true) });
+        let worker = json!({ "id": 4, "ports": { "webhdfs": port("w:3", false) } });
+        let cluster = json!({
+            "nodes": [{ "id": 1, "ports": first }, { "id": 2, "ports": second }], "unreachable": [3],
+            "workers": { "4": { "address": "w:9", "rack": "", "draining": false, "status": worker } },
+        });
+        let via = Address::resolve(via).unwrap();
+        let survey: Survey = Survey { via, cluster: serde_json::from_value(cluster).unwrap() };
+        Ok(survey.ports(api)?.iter().map(|port| &*port.address).collect::<Vec<_>>().join(" "))
+    }
+
+    #[test]
+    fn only_ports_that_a_client_on_this_machine_can_use_together_are_found() {
+        let (here, there) = ("127.0.0.1:8080", "192.0.2.1:8080");
+        for (via, api, expected) in [
+            (there, Api::Etcd, Ok("a:1")),
+            (there, Api::ZooKeeper, Ok("b:4")),
+            (there, Api::WebHdfs, Ok("w:3 a:3")),
+            (here, Api::Redis, Ok("127.0.0.1:2")),
+            (there, Api::Redis, Err("the nodes serve it only on their loopback addresses")),
+            (here, Api::Guests, Err("no running node serves it")),
+        ] {
+            assert_eq!(found(via, api), expected.map(str::to_owned), "{api:?} via {via}");
+        }
+    }
+}
