@@ -8,6 +8,7 @@
 //! close (2)  node 8 | session 8
 //! expire (3)
 //! batch (4)  node 8 | session 8 | number 8 | touches any key 1 | key hashes, 4 each | operations
+//! upgrade (5)
 //! operation  kind 1 | count 4 | strings
 //! ```
 //!
@@ -64,6 +65,8 @@ pub(crate) enum Entry<'a> {
     /// Deletes expired keys, and frees some of the memory still held by flushed databases.
     Expire,
     Batch(Batch<'a>),
+    /// Switches the keyspace to the dialect of Redis 7.4.
+    Upgrade,
 }
 
 /// The operations that a node collected from its clients in one round.
@@ -181,6 +184,7 @@ impl<'a> Entry<'a> {
             }
             Self::Close { node, session } => begin(2, &[node.0, session.0]),
             Self::Expire => begin(3, &[]),
+            Self::Upgrade => begin(5, &[]),
             Self::Batch(batch) => {
                 begin(4, &[batch.node.0, batch.session.0, batch.number]);
                 out.bool(batch.touches_any);
@@ -210,6 +214,7 @@ impl<'a> Entry<'a> {
                 key_hashes: input.bytes()?,
                 operations: input.rest(),
             }),
+            5 => Self::Upgrade,
             _ => return Err(Malformed("unknown kind of entry")),
         };
         Ok((stamp, entry))

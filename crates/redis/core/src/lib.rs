@@ -34,8 +34,8 @@ pub use entry::Addresses;
 pub use frames::Guards;
 pub use gateway::{Gateway, GatewayAction, GatewayConfig};
 pub use server::{
-    Announcement, Config, ConnectionId, Counters, Limits, Message, Peer, Port, Position, Request,
-    Response, Server,
+    Announcement, Config, ConnectionId, Counters, Limits, Message, Peer, Port, Position,
+    ProcessUsage, Request, Response, SentinelAccess, SentinelConfig, Server,
 };
 pub use skipping::{EntryText, NotSkipped, describe_entry, skip_operations};
 pub use store::{Applied, Store};

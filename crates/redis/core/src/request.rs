@@ -10,7 +10,9 @@ use std::ops::Range;
 const LINE_BYTES_MAX: usize = 64 << 10;
 /// The maximum size of a request or transaction, each of which must fit in a single message between
 /// replicas.
-pub(crate) const REQUEST_BYTES_MAX: usize = 32 << 20;
+pub(crate) const REQUEST_BYTES_MAX: usize = 48 << 20;
+/// A short argument takes more room in the log than in a request, so their number is limited too.
+const ARGS_MAX: i64 = (32 << 20) / 6;
 const ANONYMOUS_ARGS_MAX: i64 = 10;
 const ANONYMOUS_BULK_BYTES_MAX: i64 = 16 << 10;
 /// The maximum buffer capacity that an idle connection retains.
@@ -20,6 +22,8 @@ const KEPT_BYTES: usize = 16 << 10;
 #[derive(Clone, Copy)]
 pub(crate) struct Limits {
     pub(crate) bulk_bytes: usize,
+    /// A larger request is discarded as it arrives.
+    pub(crate) request_bytes: usize,
     /// A client that has not authenticated may send only small requests.
     pub(crate) is_anonymous: bool,
 }
@@ -40,6 +44,18 @@ pub(crate) struct Requests {
     expected: Option<usize>,
     /// The total size of all earlier requests on the connection.
     consumed: u64,
+    /// Set while the first request is too large to be kept.
+    oversized: Option<Oversized>,
+}
+
+#[derive(Clone, Copy)]
+struct Oversized {
+    /// The bytes of the request that have left the buffer.
+    dropped: u64,
+    /// The bytes of the current argument that have yet to arrive.
+    bytes_left: usize,
+    /// The arguments that have yet to begin.
+    args_left: usize,
 }
 
 impl Requests {
@@ -55,7 +71,8 @@ impl Requests {
 
     /// Drops the requests before `offset`, which another server has accepted, and shows each to `visit`.
     pub(crate) fn skip_until(&mut self, offset: u64, mut visit: impl FnMut(&[&[u8]])) {
-        let limits = Limits { bulk_bytes: usize::MAX, is_anonymous: false };
+        let limits =
+            Limits { bulk_bytes: usize::MAX, request_bytes: usize::MAX, is_anonymous: false };
         while self.consumed < offset
             && self.parse(limits) == Ok(true)
             && self.end_of_first() <= offset
@@ -84,18 +101,35 @@ impl Requests {
 
     /// The stream offset at which the first request ends.
     pub(crate) fn end_of_first(&self) -> u64 {
-        self.consumed + self.parsed as u64
+        self.consumed + self.dropped() + self.parsed as u64
     }
 
     /// The stream offset at which the received bytes end.
     pub(crate) fn end(&self) -> u64 {
-        self.consumed + self.len() as u64
+        self.consumed + self.dropped() + self.len() as u64
+    }
+
+    fn dropped(&self) -> u64 {
+        self.oversized.map_or(0, |it| it.dropped)
+    }
+
+    /// Whether the first request has been discarded, and so has no arguments.
+    pub(crate) fn is_oversized(&self) -> bool {
+        self.oversized.is_some()
+    }
+
+    /// Whether any input is unanswered.
+    pub(crate) fn has_input(&self) -> bool {
+        self.len() > 0 || self.is_oversized()
     }
 
     /// Parses the input received so far, skipping empty requests. Returns whether the first request
     /// is complete.
     pub(crate) fn parse(&mut self, limits: Limits) -> Result<bool, ProtocolError> {
         loop {
+            if self.is_oversized() {
+                return self.discard(limits);
+            }
             let progressed = match (self.expected, self.rest().first()) {
                 (Some(0), _) => {
                     self.pop();
@@ -127,7 +161,8 @@ impl Requests {
 
     /// Drops the first request.
     pub(crate) fn pop(&mut self) {
-        self.consumed += self.parsed as u64;
+        self.consumed = self.end_of_first();
+        self.oversized = None;
         self.start += std::mem::take(&mut self.parsed);
         self.expected = None;
         self.args.clear();
@@ -153,7 +188,6 @@ impl Requests {
     }
 
     fn parse_count(&mut self, limits: Limits) -> Result<bool, ProtocolError> {
-        const ARGS_MAX: i64 = (REQUEST_BYTES_MAX / b"$0\r\n\r\n".len()) as i64;
         let Some(line) = self.line("mbulk count string")? else { return Ok(false) };
         let count = length(line).filter(|count| *count <= ARGS_MAX);
         let count = count.ok_or("invalid multibulk length")?;
@@ -165,8 +199,9 @@ impl Requests {
         Ok(true)
     }
 
-    fn parse_bulk(&mut self, limits: Limits) -> Result<bool, ProtocolError> {
-        let Some(line) = self.line("bulk count string")? else { return Ok(false) };
+    /// Returns the size of the next argument's header, and of the argument.
+    fn bulk_header(&self, limits: Limits) -> Result<Option<(usize, usize)>, ProtocolError> {
+        let Some(line) = self.line("bulk count string")? else { return Ok(None) };
         if line[0] != b'$' {
             return Err(format!("expected '$', got '{}'", line[0].escape_ascii()));
         }
@@ -175,11 +210,38 @@ impl Requests {
         if limits.is_anonymous && bytes > ANONYMOUS_BULK_BYTES_MAX {
             return Err("unauthenticated bulk length".into());
         }
-        let start = self.parsed + line.len();
-        let end = start + bytes as usize;
-        if end > REQUEST_BYTES_MAX {
-            let limit = REQUEST_BYTES_MAX >> 20;
-            return Err(format!("invalid bulk length: a request is limited to {limit} MiB"));
+        Ok(Some((line.len(), bytes as usize)))
+    }
+
+    /// Drops what has arrived of an oversized request. Returns whether that was all of it.
+    fn discard(&mut self, limits: Limits) -> Result<bool, ProtocolError> {
+        while let Some(mut it) = self.oversized {
+            let bytes = it.bytes_left.min(self.len());
+            self.start += bytes;
+            (it.dropped, it.bytes_left) = (it.dropped + bytes as u64, it.bytes_left - bytes);
+            self.oversized = Some(it);
+            if self.len() == 0 {
+                (self.start, self.buffer) = (0, Vec::new());
+            }
+            if it.bytes_left > 0 || it.args_left == 0 {
+                return Ok(it.bytes_left == 0);
+            }
+            let Some((header, bytes)) = self.bulk_header(limits)? else { break };
+            (it.bytes_left, it.args_left) = (header + bytes + 2, it.args_left - 1);
+            self.oversized = Some(it);
+        }
+        Ok(false)
+    }
+
+    fn parse_bulk(&mut self, limits: Limits) -> Result<bool, ProtocolError> {
+        let Some((header, bytes)) = self.bulk_header(limits)? else { return Ok(false) };
+        let start = self.parsed + header;
+        let end = start + bytes;
+        if end > limits.request_bytes {
+            let args_left = self.expected.unwrap_or_default() - self.args.len() - 1;
+            self.oversized = Some(Oversized { dropped: 0, bytes_left: end + 2, args_left });
+            (self.parsed, self.args) = (0, Vec::new());
+            return Ok(true);
         }
         if self.len() < end + 2 {
             return Ok(false);
@@ -275,6 +337,8 @@ mod tests {
 
     use super::*;
 
+    const LIMITS: Limits = Limits { bulk_bytes: 512 << 20, request_bytes: 30, is_anonymous: false };
+
     /// Parses `bytes` and formats each request as `arg|arg`. A parse error, if any, is appended to
     /// the list.
     fn parse(bytes: &[u8], piece_bytes: usize) -> Vec<String> {
@@ -282,7 +346,7 @@ mod tests {
         for piece in bytes.chunks(piece_bytes) {
             requests.push(piece);
             loop {
-                match requests.parse(Limits { bulk_bytes: 512 << 20, is_anonymous: false }) {
+                match requests.parse(LIMITS) {
                     Ok(true) => {}
                     Ok(false) => break,
                     Err(error) => return [found, vec![error]].concat(),
@@ -305,10 +369,14 @@ mod tests {
             ("*x\r\n", &["invalid multibulk length"]),
             ("*1\r\n$-1\r\n", &["invalid bulk length"]),
             ("*1\r\nfoo\r\n", &["expected '$', got 'f'"]),
-            ("*1\r\n$40000000\r\n", &["invalid bulk length: a request is limited to 32 MiB"]),
+            (
+                "*3\r\n$1\r\na\r\n$20\r\nDEL k\r\nDEL k\r\nDEL k\n\r\n$1\r\nb\r\nPING\n",
+                &["", "PING"],
+            ),
         ];
         for (input, expected) in table {
             assert_eq!(parse(input.as_bytes(), 100), expected, "{input:?}");
+            assert_eq!(parse(input.as_bytes(), 1), expected, "{input:?}");
         }
         assert_eq!(parse(&[b'a'; 70_000], 9_000), ["too big inline request"]);
     }

@@ -46,6 +46,7 @@ pub fn describe_entry(entry: &[u8]) -> Result<EntryText, Malformed> {
     let summary = match decoded {
         Entry::Open { node, .. } => format!("opens a session of {node}"),
         Entry::Close { node, .. } => format!("closes a session of {node}"),
+        Entry::Upgrade => "enables the commands of Redis 7.4".into(),
         Entry::Expire => "expires keys".into(),
         Entry::Batch(batch) => format!("batch {} of {}", batch.number, batch.node),
     };

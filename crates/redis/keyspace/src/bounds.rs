@@ -198,8 +198,7 @@ impl Keyspace {
         if self.bounds.ceiling().is_none() {
             return Ok(());
         }
-        let bytes: usize = args.iter().map(|arg| arg.len()).sum();
-        self.room().check(KEY_BYTES + bytes + args.len() * argument_overhead(command))
+        self.room().check(argument_bytes(args, argument_overhead(command)))
     }
 }
 
@@ -227,6 +226,11 @@ impl View<'_> {
 /// only item in a node of two trees.
 pub(crate) fn listener_bytes(count: usize, name_bytes: usize) -> usize {
     512 * count + 2 * name_bytes
+}
+
+/// The most that a new key takes if it stores these arguments, with `overhead` for each.
+pub(crate) fn argument_bytes(args: Args, overhead: usize) -> usize {
+    KEY_BYTES + args.iter().map(|arg| arg.len() + overhead).sum::<usize>()
 }
 
 /// The most that the command's type charges for each stored argument, apart from its bytes.

@@ -37,6 +37,8 @@ pub(crate) mod flag {
     pub(crate) const NO_MULTI: u32 = 1 << 9;
     /// Running the command does not count as an access to its keys.
     pub(crate) const NO_TOUCH: u32 = 1 << 10;
+    /// The command is missing from the first [`Dialect`](crate::Dialect).
+    pub(crate) const SINCE_7_4: u32 = 1 << 11;
 
     /// The flag names that COMMAND shows, indexed by bit position.
     pub(crate) const NAMES: [&str; 10] = [
@@ -276,12 +278,12 @@ impl Command {
     }
 
     /// Returns the access type if the command's options override the default. SET with the GET
-    /// option also reads the old value. BITFIELD is read-only unless it has a SET or INCRBY
+    /// option or a comparison also reads the old value. BITFIELD is read-only unless it has a SET or INCRBY
     /// operation.
     fn access_by_options(&self, args: Args) -> Option<Access> {
         let has = |first, word| args.iter().skip(first).any(|arg| crate::args::is(arg, word));
         match self.name {
-            "set" if has(3, "get") => Some(Access::ReadUpdate),
+            "set" if has(3, "get") || has(3, "ifeq") || has(3, "ifne") => Some(Access::ReadUpdate),
             "bitfield" if !has(2, "set") && !has(2, "incrby") => Some(Access::Read),
             _ => None,
         }

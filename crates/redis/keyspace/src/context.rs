@@ -14,7 +14,7 @@ use crate::settings::Limits;
 use crate::store::{Database, Entry, Loan};
 use crate::value::{Value, ValueRef, Variant};
 use crate::view::View;
-use crate::{Args, Block, Caller, Event, Keyspace, Reply};
+use crate::{Args, Block, Caller, ClientId, Event, Keyspace, Reply};
 
 pub(crate) struct Context<'a> {
     pub(crate) keyspace: &'a mut Keyspace,
@@ -187,9 +187,21 @@ impl<'a> Context<'a> {
         let emptied = self.close();
         self.keyspace.counters.changes.update(|count| count + 1);
         self.keyspace.watches.invalidate(self.caller.db, key);
+        self.report_change(
+            key,
+            self.keyspace.writer.filter(|_| !matches!(event, "hexpired" | "evicted")),
+        );
         self.notify(class, event, key);
         if emptied {
             self.notify(Class::Generic, "del", key);
+        }
+    }
+
+    /// Tells the clients that cache the key, if this replica has any.
+    #[inline]
+    pub(crate) fn report_change(&mut self, key: &[u8], writer: Option<ClientId>) {
+        if self.keyspace.reports_changes.get() {
+            self.events.push(Event::Changed { key: key.to_vec(), writer });
         }
     }
 
@@ -214,13 +226,32 @@ impl<'a> Context<'a> {
         Err(Error::Blocked(Box::new(Block { keys, timeout_ms, retry: None })))
     }
 
+    /// Deletes the key if it has expired, and otherwise its expired fields.
     pub(crate) fn delete_if_expired(&mut self, key: &[u8]) {
         if self.view().database().holds_expired(key, self.caller.now_ms) {
             self.remove(key);
             self.keyspace.counters.expired_keys.update(|count| count + 1);
             self.keyspace.watches.expire(self.caller.db, key);
+            self.report_change(key, None);
             self.notify(Class::Expired, "expired", key);
+        } else if self.view().database().has_expired_fields(self.caller.now_ms) {
+            self.delete_expired_fields(key, usize::MAX);
         }
+    }
+
+    /// Deletes up to `fields_max` expired fields, and returns how many. This is not an access.
+    pub(crate) fn delete_expired_fields(&mut self, key: &[u8], fields_max: usize) -> usize {
+        let now_ms = self.caller.now_ms;
+        let first_ms = self.view().database().expiring_hashes().get(key);
+        let due = first_ms.filter(|at_ms| *at_ms < now_ms).and_then(|_| self.find(key));
+        let Some(Value::Hash(hash)) = due.map(|position| self.open_untouched(position, false))
+        else {
+            return 0;
+        };
+        let deleted = hash.remove_expired(now_ms, fields_max);
+        self.keyspace.counters.expired_fields.update(|count| count + deleted as u64);
+        self.changed(Class::Hash, "hexpired", key);
+        deleted
     }
 
     /// Finishes an in-place change. Returns `true` if the key was deleted because the handler
@@ -262,6 +293,10 @@ impl<'a> Context<'a> {
         if !is_new {
             self.touch_at(position);
         }
+        self.open_untouched(position, is_new)
+    }
+
+    fn open_untouched(&mut self, position: usize, is_new: bool) -> &mut Value {
         let memory_before = self.database().at(position).memory();
         let journal_before = self.database().record_value(position);
         self.open = Some(Open { position, memory_before, journal_before, is_new });

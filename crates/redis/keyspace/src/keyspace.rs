@@ -17,7 +17,7 @@ use crate::subscriptions::Subscriptions;
 use crate::undo::Undo;
 use crate::view::{Overdue, View};
 use crate::watch::Watches;
-use crate::{Args, Bounds, Command, Reply};
+use crate::{Args, Bounds, ClientId, Command, Dialect, Reply};
 
 /// The number of databases.
 pub const DATABASES: usize = 16;
@@ -81,6 +81,13 @@ pub enum Event {
     },
     /// Databases were swapped or flushed, so all blocked clients must try again.
     Swapped,
+    /// A key has changed, in any database. See [`Keyspace::report_changes`].
+    Changed {
+        /// The key.
+        key: Vec<u8>,
+        /// The client that changed it. Expiry and eviction have none.
+        writer: Option<ClientId>,
+    },
     /// A published message or a keyspace notification.
     Message {
         /// The channel.
@@ -99,6 +106,8 @@ pub struct Stats {
     pub used_memory: u64,
     /// The number of keys deleted because they expired.
     pub expired_keys: u64,
+    /// The number of hash fields deleted because they expired.
+    pub expired_fields: u64,
     /// Keys deleted to free memory.
     pub evicted_keys: u64,
     /// Reads that found their key.
@@ -118,6 +127,7 @@ pub struct Stats {
 #[derive(Default)]
 pub(crate) struct Counters {
     pub(crate) expired_keys: Cell<u64>,
+    pub(crate) expired_fields: Cell<u64>,
     pub(crate) evicted_keys: Cell<u64>,
     pub(crate) changes: Cell<u64>,
     hits: Cell<u64>,
@@ -139,6 +149,7 @@ pub struct Keyspace {
     pub(crate) subscriptions: Subscriptions,
     pub(crate) users: Users,
     pub(crate) scripts: Scripts,
+    pub(crate) dialect: Dialect,
 
     /// This generator is reseeded for each log entry.
     pub(crate) random: RefCell<Random>,
@@ -154,6 +165,8 @@ pub struct Keyspace {
     pub(crate) snapshot: Option<Snapshot>,
     pub(crate) is_restoring: bool,
     pub(crate) undo: Option<Undo>,
+    pub(crate) reports_changes: Cell<bool>,
+    pub(crate) writer: Option<ClientId>,
 }
 
 impl Default for Keyspace {
@@ -174,6 +187,9 @@ impl Default for Keyspace {
             snapshot: None,
             is_restoring: false,
             undo: None,
+            dialect: Dialect::default(),
+            reports_changes: Cell::new(false),
+            writer: None,
         }
     }
 }
@@ -191,7 +207,7 @@ impl Keyspace {
         let Handler::Read(handler) = command.handler else { return Outcome::NeedsLog };
         let Counters { hits, misses, .. } = &self.counters;
         let (hits_before, misses_before) = (hits.get(), misses.get());
-        let start = reply.begin_command(self.bounds.reply_bytes);
+        let start = reply.begin_command(self.bounds.reply_bytes, self.dialect);
         let view = View { keyspace: self, caller, random: &self.local_random, counts: true };
         let result = view.check_repeats(command, args).and_then(|()| handler(view, args, reply));
         let must_notify =
@@ -216,7 +232,7 @@ impl Keyspace {
         reply: &mut Reply,
     ) -> Vec<(usize, Vec<u8>)> {
         if let Handler::Read(handler) = command.handler {
-            let start = reply.begin_command(self.bounds.reply_bytes);
+            let start = reply.begin_command(self.bounds.reply_bytes, self.dialect);
             let view = View { keyspace: self, caller, random: &self.local_random, counts: true };
             let result =
                 view.check_repeats(command, args).and_then(|()| handler(view, args, reply));
@@ -253,7 +269,7 @@ impl Keyspace {
         events: &mut Vec<Event>,
     ) -> Outcome {
         self.garbage.free(1);
-        let start = reply.begin_command(self.bounds.reply_bytes);
+        let start = reply.begin_command(self.bounds.reply_bytes, self.dialect);
         let mut context = Context::new(self, *caller, events);
         let result = context.dispatch(command, args, reply);
         caller.db = context.caller.db;
@@ -282,6 +298,16 @@ impl Keyspace {
         Outcome::Done
     }
 
+    /// Turns [`Event::Changed`] on or off at this replica.
+    pub fn report_changes(&self, is_wanted: bool) {
+        self.reports_changes.set(is_wanted);
+    }
+
+    /// Names the client of the commands that follow, for [`Event::Changed`].
+    pub fn set_writer(&mut self, client: ClientId) {
+        self.writer = Some(client);
+    }
+
     /// Prefetches these keys into the CPU cache. This has no other effect.
     pub fn prefetch(&self, db: usize, keys: &[&[u8]]) {
         self.databases[db].prefetch(keys);
@@ -293,15 +319,24 @@ impl Keyspace {
         self.random = Random::new(seed).into();
     }
 
-    /// The earliest time at which [`expire`](Self::expire) will have a key to delete.
+    /// The earliest time at which [`expire`](Self::expire) will have something to delete.
     pub fn next_expiry_ms(&self) -> Option<i64> {
-        let (deadline_ms, ..) =
-            self.first_to_expire().filter(|_| self.settings.expires_actively)?;
-        Some(deadline_ms.saturating_add(1))
+        let of_key = self.first_to_expire().map(|(at_ms, ..)| at_ms);
+        let of_field = self.first_field_to_expire().map(|(at_ms, ..)| at_ms);
+        let first_ms = of_key.into_iter().chain(of_field).min();
+        Some(first_ms.filter(|_| self.settings.expires_actively)?.saturating_add(1))
     }
 
-    /// Deletes up to `keys_max` expired keys, earliest deadline first.
+    /// Deletes up to `keys_max` expired keys and as many hash fields, earliest deadline first.
     pub fn expire(&mut self, now_ms: i64, keys_max: usize, events: &mut Vec<Event>) {
+        let mut fields_left = if self.settings.expires_actively { keys_max } else { 0 };
+        while fields_left > 0
+            && let Some((_, db, key)) = self.first_field_to_expire().filter(|it| it.0 < now_ms)
+        {
+            let key = key.to_vec();
+            let mut context = Context::new(self, Caller::internal(db, now_ms), events);
+            fields_left -= context.delete_expired_fields(&key, fields_left);
+        }
         for _ in 0..keys_max {
             let due = self
                 .first_to_expire()
@@ -310,6 +345,19 @@ impl Keyspace {
             let key = self.databases[db].at(position).key().to_vec();
             Context::new(self, Caller::internal(db, now_ms), events).delete_if_expired(&key);
         }
+    }
+
+    /// The earliest deadline of a hash field, with the database and the key of its hash.
+    fn first_field_to_expire(&self) -> Option<(i64, usize, &[u8])> {
+        let first = |db: usize| {
+            self.databases[db].expiring_hashes().first().map(|(at_ms, key)| (at_ms, db, key))
+        };
+        (0..DATABASES).filter_map(first).min()
+    }
+
+    /// The number of hashes in a database that have fields with deadlines.
+    pub fn expiring_hashes(&self, db: usize) -> usize {
+        self.databases[db].expiring_hashes().len()
     }
 
     /// The earliest deadline, with the database and position of its key.
@@ -356,6 +404,7 @@ impl Keyspace {
         Stats {
             used_memory: self.used_memory(),
             expired_keys: self.counters.expired_keys.get(),
+            expired_fields: self.counters.expired_fields.get(),
             evicted_keys: self.counters.evicted_keys.get(),
             hits: self.counters.hits.get(),
             misses: self.counters.misses.get(),
@@ -368,14 +417,21 @@ impl Keyspace {
 
     /// Resets the statistics counters, for CONFIG RESETSTAT.
     pub fn reset_stats(&self) {
-        let Counters { expired_keys, evicted_keys, hits, misses, changes: _ } = &self.counters;
-        [expired_keys, evicted_keys, hits, misses].iter().for_each(|counter| counter.set(0));
+        let Counters { expired_keys, expired_fields, evicted_keys, hits, misses, changes: _ } =
+            &self.counters;
+        [expired_keys, expired_fields, evicted_keys, hits, misses]
+            .iter()
+            .for_each(|counter| counter.set(0));
     }
 }
 
 impl Context<'_> {
     fn dispatch(&mut self, command: &Command, args: Args, reply: &mut Reply) -> Result {
-        if self.view().database().has_expired_keys(self.caller.now_ms) {
+        if !self.keyspace.dialect.has(command) {
+            return Err(Dialect::refusal(command).into());
+        }
+        let (database, now_ms) = (self.view().database(), self.caller.now_ms);
+        if database.has_expired_keys(now_ms) || database.has_expired_fields(now_ms) {
             command.for_each_key(args, |key| self.delete_if_expired(key));
         }
         self.view().check_repeats(command, args)?;

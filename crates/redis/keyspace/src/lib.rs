@@ -2,12 +2,13 @@
 //!
 //! Replication is command-based: every replica calls [`Keyspace::execute`] with the same arguments,
 //! time and seed. Scripts are the exception: one replica calls [`Keyspace::start_script`], and the
-//! others [`Keyspace::apply_effects`]. Three rules keep the replicas identical:
+//! others [`Keyspace::apply_effects`]. Four rules keep the replicas identical:
 //!
 //! - Snapshots include all state that clients can observe, such as iteration order, encodings and
 //!   access times.
 //! - Memory usage is computed from data lengths, never from buffer capacities or allocator
 //!   statistics.
+//! - A command's result changes only with the [`Dialect`], so that old logs replay as they ran.
 //! - [`Keyspace::read`] never changes replicated state. Expired keys are deleted only by log
 //!   entries.
 //!
@@ -22,6 +23,7 @@ mod bounds;
 mod command;
 mod commands;
 mod context;
+mod dialect;
 mod error;
 mod eviction;
 mod glob;
@@ -48,6 +50,7 @@ pub use acl::{Denial, Users};
 pub use args::Args;
 pub use bounds::Bounds;
 pub use command::{Command, Route};
+pub use dialect::Dialect;
 pub use glob::glob_matches;
 pub use keyspace::{Block, Caller, DATABASES, Event, Keyspace, Outcome, Stats};
 pub use reply::{Protocol, Reply};

@@ -31,6 +31,25 @@ pub(crate) fn format_double(value: f64) -> String {
     format_general(value, 17)
 }
 
+/// Formats a number with the fewest digits that identify it, as Redis does since 7.2.
+pub(crate) fn format_shortest(value: f64) -> String {
+    if !value.is_finite() || value == 0.0 {
+        return format_double(value);
+    }
+    if value.fract() == 0.0 && value.abs() <= (i64::MAX / 2) as f64 {
+        return (value as i64).to_string();
+    }
+    let scientific = format!("{value:e}");
+    let (mantissa, exponent) = scientific.split_once('e').unwrap_or_default();
+    let exponent: i32 = exponent.parse().unwrap_or_default();
+    let last_place = exponent + 1 - mantissa.bytes().filter(u8::is_ascii_digit).count() as i32;
+    match last_place {
+        -6..=7 => value.to_string(),
+        ..0 if exponent.abs() < 4 => value.to_string(),
+        _ => format!("{mantissa}e{exponent:+}"),
+    }
+}
+
 /// Formats a finite number like C's `%.{precision}g`.
 pub(crate) fn format_general(value: f64, precision: usize) -> String {
     let scientific = format!("{value:.*e}", precision - 1);

@@ -1,7 +1,8 @@
 //! Writes replies in RESP2 or RESP3. Handlers use RESP3's types, which are converted to the closest
 //! equivalent for RESP2 clients.
 
-use crate::number::format_double;
+use crate::Dialect;
+use crate::number::{format_double, format_shortest};
 
 /// A command may write this much whatever the limit, so that errors and counts always get through.
 pub(crate) const SMALL_REPLY_BYTES: usize = 1 << 10;
@@ -31,6 +32,7 @@ pub struct Reply {
     stop_at: usize,
     /// Whether a command's reply has been replaced with an error because of a limit.
     pub(crate) was_too_large: bool,
+    dialect: Dialect,
 }
 
 impl Default for Reply {
@@ -42,7 +44,8 @@ impl Default for Reply {
 /// Enforcing the limit.
 impl Reply {
     /// Starts a command's reply, which may take up to `bytes_max`. Returns its offset.
-    pub(crate) fn begin_command(&mut self, bytes_max: usize) -> usize {
+    pub(crate) fn begin_command(&mut self, bytes_max: usize, dialect: Dialect) -> usize {
+        self.dialect = dialect;
         let start = self.bytes.len();
         self.stop_at =
             self.limit.min(start.saturating_add(bytes_max)).max(start + SMALL_REPLY_BYTES);
@@ -121,6 +124,7 @@ impl Reply {
             limit: usize::MAX,
             stop_at: usize::MAX,
             was_too_large: false,
+            dialect: Dialect::Redis74,
         }
     }
 
@@ -223,7 +227,11 @@ impl Reply {
 
     /// Writes a floating-point number.
     pub fn double(&mut self, value: f64) {
-        self.formatted_double(&format_double(value));
+        self.formatted_double(&self.format_double(value));
+    }
+
+    pub(crate) fn format_double(&self, value: f64) -> String {
+        if self.dialect >= Dialect::Redis74 { format_shortest(value) } else { format_double(value) }
     }
 
     pub(crate) fn formatted_double(&mut self, text: &str) {

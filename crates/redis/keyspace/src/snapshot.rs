@@ -28,7 +28,9 @@ use crate::store::{Database, Deadline, Entry};
 use crate::value::Value;
 use crate::{DATABASES, Keyspace};
 
-const FORMAT: u32 = 1;
+/// The format says which dialect the keyspace has. Only the second has fields with deadlines.
+const FORMAT_OF_7_2: u32 = 1;
+const FORMAT: u32 = 2;
 const ENTRY: u8 = 1;
 const DEADLINE: u8 = 2;
 /// The target size of a frame. No more records are added once a frame exceeds this size.
@@ -56,7 +58,8 @@ impl Snapshot {
     fn of(keyspace: &Keyspace) -> Self {
         let mut state = WireWriter::default();
         keyspace.encode_header(&mut state);
-        let mut header = FORMAT.to_be_bytes().to_vec();
+        let format = if keyspace.speaks_7_4() { FORMAT } else { FORMAT_OF_7_2 };
+        let mut header = format.to_be_bytes().to_vec();
         write_frame(state, 0, &mut header);
         let mut chunks = VecDeque::new();
         for (db, (entries, deadlines)) in (0..).zip(keyspace.databases.iter().map(Database::freeze))
@@ -304,11 +307,11 @@ impl Keyspace {
 
     fn restore_header(&mut self, reader: &mut dyn Read) -> Result<(), BadSnapshot> {
         match u32::from_be_bytes(read_array(reader)?) {
-            FORMAT => self
-                .decode_header(&mut WireReader::from_slice(&read_frame(reader)?))
-                .map_err(damaged),
-            found => Err(BadSnapshot::Version { found, known: FORMAT }),
+            FORMAT_OF_7_2 => {}
+            FORMAT => self.upgrade(),
+            found => return Err(BadSnapshot::Version { found, known: FORMAT }),
         }
+        self.decode_header(&mut WireReader::from_slice(&read_frame(reader)?)).map_err(damaged)
     }
 
     fn restore_records(&mut self, mut frame: Vec<u8>) -> Result<(), Malformed> {

@@ -9,7 +9,7 @@ use crate::command::{Command, category, connection, flag, inspect};
 use crate::commands::FAMILIES;
 use crate::error::{Result, wrong_arity};
 use crate::view::View;
-use crate::{Args, Reply};
+use crate::{Args, Dialect, Reply};
 
 /// The ACL categories implied by command flags.
 const IMPLIED: [(u32, u32); 6] = [
@@ -105,6 +105,11 @@ pub(crate) fn resolve(args: Args) -> Result<&'static Command, String> {
     }
 }
 
+/// Like [`resolve`], but finds only the commands of a dialect.
+pub(crate) fn resolve_in(dialect: Dialect, args: Args) -> Result<&'static Command, String> {
+    resolve(args).and_then(|it| if dialect.has(it) { Ok(it) } else { Err(unknown_command(args)) })
+}
+
 /// Looks up a name such as `get` or `config|get`, ignoring case.
 pub(crate) fn named(name: &[u8]) -> Option<&'static Command> {
     let mut parts = name.splitn(2, |byte| *byte == b'|');
@@ -126,10 +131,11 @@ fn unknown_command(args: Args) -> String {
     format!("ERR unknown command '{name}', with args beginning with: {quoted}")
 }
 
-fn help(_: View, args: Args, reply: &mut Reply) -> Result {
+fn help(view: View, args: Args, reply: &mut Reply) -> Result {
     let container = resolve(&args[..1])?;
-    let mut names: Vec<_> =
-        TABLE.children[container.index].iter().map(|(name, _)| name.to_uppercase()).collect();
+    let children = TABLE.children[container.index].iter();
+    let known = children.filter(|(_, index)| view.keyspace.dialect.has(&TABLE.commands[*index]));
+    let mut names: Vec<_> = known.map(|(name, _)| name.to_uppercase()).collect();
     names.sort();
     reply.array(names.len() + 1);
     let container = container.name.to_uppercase();

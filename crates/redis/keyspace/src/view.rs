@@ -60,8 +60,20 @@ impl<'a> View<'a> {
         !expired
     }
 
+    /// Like [`check_deadline`](Self::check_deadline), for the fields of a hash. The entry is live
+    /// while any field is.
+    fn check_fields(self, entry: &Entry) -> bool {
+        let now_ms = self.caller.now_ms;
+        let Some(hash) = entry.expiring_hash().filter(|it| it.has_expired_fields(now_ms)) else {
+            return true;
+        };
+        self.keyspace.overdue.borrow_mut().add(self.caller.db, entry.key());
+        !hash.has_expired(now_ms)
+    }
+
     pub(crate) fn entry(self, key: &[u8]) -> Option<&'a Entry> {
-        let entry = self.database().get(key).filter(|entry| self.check_deadline(entry));
+        let entry = self.database().get(key);
+        let entry = entry.filter(|entry| self.check_deadline(entry) && self.check_fields(entry));
         if self.counts {
             self.keyspace.counters.count_lookup(entry.is_some());
         }

@@ -6,7 +6,7 @@ use quorate_chain::Replica;
 use quorate_contracts::Time;
 use quorate_redis::{Config, Request, Response, Server};
 use quorate_runtime::chains::{ChainAdapter, Operation};
-use quorate_runtime::level::BOUNDED_WORK;
+use quorate_runtime::level::{BOUNDED_WORK, USERS_AND_OBJECTS};
 use quorate_runtime::net::Channel;
 use tokio::sync::oneshot;
 use tokio::task::spawn_local;
@@ -47,6 +47,9 @@ impl ChainAdapter for RedisAdapter {
     fn reach_level(&mut self, level: u32) {
         if level >= BOUNDED_WORK {
             self.connections.sockets.push(Request::Upgrade);
+        }
+        if level >= USERS_AND_OBJECTS {
+            self.connections.sockets.push(Request::UpgradeDialect);
         }
     }
 

@@ -19,6 +19,15 @@ pub struct Config {
     pub listen: Option<SocketAddr>,
     /// The address that Sentinel clients connect to.
     pub sentinel_listen: Option<SocketAddr>,
+    /// The name by which Sentinel clients ask for the master. The default is `mymaster`.
+    pub sentinel_master_name: Option<String>,
+    /// A file with the Sentinel port's own password.
+    pub sentinel_password_file: Option<PathBuf>,
+    /// Whether Sentinel clients need no password. By default they need none, unless the table has a
+    /// password file.
+    pub sentinel_allow_anonymous: Option<bool>,
+    /// Whether `INFO` and `HELLO` call this node a replica while it is not the head.
+    pub report_replica_role: bool,
     /// The host to advertise to Sentinel clients. Set this if they cannot reach the node at its own
     /// address.
     pub advertise_host: Option<String>,
@@ -62,9 +71,13 @@ impl Config {
         self.min_replicas.unwrap_or(if self.replicas == Some(1) { 1 } else { members.min(2) })
     }
 
-    /// Reads the password, stripping any byte order mark or line ending that an editor added.
     pub(super) fn read_password(&self) -> Result<Option<Vec<u8>>, ConfigError> {
-        let Some(path) = &self.password_file else { return Ok(None) };
+        Self::read_secret(self.password_file.as_ref())
+    }
+
+    /// Reads a password, stripping any byte order mark or line ending that an editor added.
+    pub(super) fn read_secret(path: Option<&PathBuf>) -> Result<Option<Vec<u8>>, ConfigError> {
+        let Some(path) = path else { return Ok(None) };
         let text = std::fs::read_to_string(path)
             .map_err(|error| ConfigError::Unreadable { path: path.clone(), error })?;
         match text.trim_start_matches('\u{feff}').trim() {

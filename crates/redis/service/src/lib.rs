@@ -20,6 +20,7 @@ mod connections;
 mod gateway;
 mod limits;
 mod output;
+mod process;
 mod replica;
 mod service;
 mod sockets;

@@ -5,7 +5,10 @@ use std::sync::{Arc, LazyLock};
 use std::time::Instant;
 
 use quorate_contracts::NodeId;
-use quorate_redis::{Addresses, Config as ServerConfig, Guards, Port as PortKind, Position};
+use quorate_redis::{
+    Addresses, Config as ServerConfig, Guards, Port as PortKind, Position, SentinelAccess,
+    SentinelConfig,
+};
 use quorate_runtime::chains::{self, Marker, Operation, ReplicaContext};
 use quorate_runtime::net::{Limit, Port, PortOptions};
 use serde::{Deserialize, Serialize};
@@ -14,6 +17,7 @@ use super::CHAIN;
 use super::adapter::RedisAdapter;
 use super::connections::Connections;
 use super::limits::ProcessLimits;
+use super::process;
 use super::sockets::KEEPALIVE;
 
 /// The ports and their peers, in the order in which the node passes them.
@@ -26,6 +30,10 @@ pub(super) struct Settings {
     pub(super) node: u64,
     pub(super) client_address: String,
     pub(super) sentinel_address: String,
+    pub(super) master_name: Option<String>,
+    pub(super) sentinel_password: Option<Vec<u8>>,
+    pub(super) is_sentinel_open: bool,
+    pub(super) shows_replica_role: bool,
     pub(super) replicas_min: usize,
     pub(super) password: Option<Vec<u8>>,
     pub(super) allows_anonymous: bool,
@@ -66,7 +74,20 @@ fn start(context: ReplicaContext) -> io::Result<RedisAdapter> {
 
 fn server_config(settings: Settings, marker: Marker) -> ServerConfig {
     static STARTED: LazyLock<Instant> = LazyLock::new(Instant::now);
+    let access = match settings.sentinel_password {
+        Some(password) => SentinelAccess::Password(password),
+        None if settings.is_sentinel_open => SentinelAccess::Anonymous,
+        None => SentinelAccess::AsData,
+    };
+    let master_name = settings.master_name.unwrap_or(SentinelConfig::default().master_name);
     ServerConfig {
+        sentinel: SentinelConfig {
+            master_name,
+            access,
+            shows_replica_role: settings.shows_replica_role,
+        },
+        process_usage: process::usage,
+        secret_bytes: process::secret_bytes,
         addresses: Addresses {
             client: settings.client_address,
             sentinel: settings.sentinel_address,

@@ -129,6 +129,15 @@ impl NodeService for Config {
             Self { listen: None, sentinel_listen: Some(_), .. } => {
                 "`sentinel_listen` of `[redis]` needs `listen`"
             }
+            Self {
+                sentinel_password_file: Some(_), sentinel_allow_anonymous: Some(true), ..
+            } => "`sentinel_password_file` of `[redis]` contradicts `sentinel_allow_anonymous`",
+            Self { sentinel_master_name: Some(name), .. }
+                if name.is_empty()
+                    || !name.bytes().all(|it| it.is_ascii_graphic() && it != b',') =>
+            {
+                "`sentinel_master_name` of `[redis]` must be one word in ASCII, without commas"
+            }
             _ => return Ok(()),
         };
         Err(ConfigError::Invalid(mistake.into()))
@@ -137,6 +146,7 @@ impl NodeService for Config {
     fn resolve(&mut self, directory: &Path) {
         self.tls.iter_mut().for_each(|tls| tls.resolve(directory));
         self.password_file.iter_mut().for_each(|file| *file = directory.join(&file));
+        self.sentinel_password_file.iter_mut().for_each(|file| *file = directory.join(&file));
     }
 
     fn tls(&self) -> Option<(&'static str, &ClientTls)> {
@@ -161,6 +171,10 @@ fn settings(node: &OpenContext<'_>, config: &Config) -> Result<Settings, ConfigE
         node: node.config.node,
         client_address,
         sentinel_address,
+        master_name: config.sentinel_master_name.clone(),
+        sentinel_password: Config::read_secret(config.sentinel_password_file.as_ref())?,
+        is_sentinel_open: config.sentinel_allow_anonymous.unwrap_or(config.password_file.is_none()),
+        shows_replica_role: config.report_replica_role,
         replicas_min: 0,
         password: config.read_password()?,
         allows_anonymous: config.allow_anonymous

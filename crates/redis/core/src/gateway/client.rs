@@ -108,7 +108,9 @@ impl Client {
 
     /// Since when the client has needed a replica, if it does.
     pub(super) fn waits_since(&self) -> Option<Time> {
-        let waits = self.has_unanswered() || self.has_ended || !self.subscriptions.is_empty();
+        // A connection that cannot be resumed may cache keys, and must learn of the silence.
+        let listens = !self.subscriptions.is_empty() || self.state.is_provisional;
+        let waits = self.has_unanswered() || self.has_ended || listens;
         waits.then_some(self.asked_at)
     }
 

@@ -4,15 +4,19 @@
 //! that has died. When a key receives data, each node retries the commands of its own blocked
 //! clients, oldest first. Retries are proposed in small groups, called waves, so that a single
 //! element does not wake thousands of clients.
+//!
+//! A pipeline may add an element and then remove it. Its node therefore puts the retries of its own
+//! blocked clients between the two commands, without waiting for the result of the first.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use quorate_contracts::Time;
-use quorate_keyspace::{Block, Caller, Command, Reply, lookup};
+use quorate_keyspace::{Args, Block, Caller, Command, Reply, Route, lookup};
 
 use super::connection::{Connection, DEFAULT_USER, OwnedArgs, Wait, borrow};
-use super::executor::Turn;
+use super::executor::{Stop, Turn};
+use super::local::is;
 use super::pipeline::Pending;
 use super::{ConnectionId, Server};
 use crate::Store;
@@ -28,6 +32,9 @@ const TIMEOUT_MAX_MS: u64 = 1 << 40;
 type Key = (usize, Vec<u8>);
 /// A waiter's sequence number, assigned in order of arrival and starting at 1.
 type Ticket = u64;
+
+/// For each key, how many elements may have been added.
+pub(super) type FedKeys = BTreeMap<Key, usize>;
 
 /// A round of retries for the clients blocked on one key, starting with the ticket `from`.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -116,12 +123,16 @@ impl Waiters {
 
     /// Returns the waiters to wake, and the next wave if more remain. Stream readers do not count
     /// towards the wave's size, because they can all read the same entry.
-    fn split(&self, wave: &RetryRound) -> (Vec<ConnectionId>, Option<Box<RetryRound>>) {
+    fn split(
+        &self,
+        wave: &RetryRound,
+        size: usize,
+    ) -> (Vec<ConnectionId>, Option<Box<RetryRound>>) {
         let (mut woken, mut consumers) = (Vec::new(), 0);
         for (ticket, id) in
             self.by_key.get(&wave.key).into_iter().flat_map(|it| it.range(wave.from..))
         {
-            if consumers == WAVE_CLIENTS {
+            if consumers == size {
                 return (
                     woken,
                     Some(Box::new(RetryRound { key: wave.key.clone(), from: *ticket })),
@@ -166,7 +177,7 @@ impl Server {
             if !seen.insert(wave) || is_gone() {
                 continue;
             }
-            let (woken, mut next) = self.waiters.split(wave);
+            let (woken, mut next) = self.waiters.split(wave, WAVE_CLIENTS);
             for id in &woken {
                 self.retry(*id, next.take_if(|_| woken.last() == Some(id)));
                 has_retried = true;
@@ -203,7 +214,7 @@ impl Server {
         self.waiters.remove(id);
         let now = self.now;
         self.update(id, |connection| {
-            write(&mut connection.reply);
+            connection.write_reply(write);
             connection.active_at = now;
             connection.resume(Wait::Blocked);
         });
@@ -212,6 +223,51 @@ impl Server {
 }
 
 impl Turn<'_> {
+    /// Must be called before a command is proposed. If it could take or see what the connection's
+    /// unanswered commands add, the clients that are blocked on those keys go first.
+    pub(super) fn yield_to_waiters(
+        &mut self,
+        command: &Command,
+        args: Args<'_>,
+    ) -> Result<(), Stop> {
+        if self.server.waiters.by_key.is_empty() {
+            return Ok(());
+        }
+        let (db, mut awaited) = (self.connection.db, BTreeSet::new());
+        command.for_each_key(args, |key| {
+            let key = (db, key.to_vec());
+            awaited.extend(self.server.waiters.by_key.contains_key(&key).then_some(key));
+        });
+        if !only_adds(command, args) {
+            let is_any = matches!(command.route, Route::ReadAny | Route::WriteAny);
+            let fed = self.connection.fed_keys.iter().filter(|it| is_any || awaited.contains(it.0));
+            for (key, elements) in Vec::from_iter(fed.map(|(key, count)| (key.clone(), *count))) {
+                self.retry_waiters(key, elements, command)?;
+            }
+        }
+        if command.is_write() || command.runs_script() {
+            for key in awaited {
+                *self.connection.fed_keys.entry(key).or_default() += args.len() - 1;
+            }
+        }
+        Ok(())
+    }
+
+    /// An attempt in flight may have run before the elements came, so `next` must wait for its
+    /// result. A script does not, or a queue's producers would send one per round trip.
+    fn retry_waiters(&mut self, key: Key, elements: usize, next: &Command) -> Result<(), Stop> {
+        let Waiters { all, by_key, .. } = &self.server.waiters;
+        let mut oldest = by_key.get(&key).into_iter().flat_map(BTreeMap::values).take(elements);
+        if !next.runs_script() && oldest.any(|id| all.get(id).is_some_and(|it| it.is_trying)) {
+            self.require_answered()?;
+        }
+        self.connection.fed_keys.remove(&key);
+        let size = if next.runs_script() { 1 } else { elements };
+        let (woken, _) = self.server.waiters.split(&RetryRound { key, from: 0 }, size);
+        woken.into_iter().for_each(|id| self.server.retry(id, None));
+        Ok(())
+    }
+
     pub(super) fn finish_attempt(&mut self, reply: &[u8], ending: Ending) {
         let Server { waiters, statistics, now, .. } = self.server;
         let Some(waiter) = waiters.all.get(&self.connection.id) else { return };
@@ -231,6 +287,15 @@ impl Turn<'_> {
                 self.connection.resume(Wait::Blocked);
             }
         }
+    }
+}
+
+/// Whether a command neither removes elements nor shows them.
+fn only_adds(command: &Command, args: Args<'_>) -> bool {
+    match command.name {
+        "lpush" | "rpush" | "zadd" => true,
+        "xadd" => !args[2..].iter().take(2).any(|arg| is(arg, "maxlen") || is(arg, "minid")),
+        _ => false,
     }
 }
 

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use quorate_contracts::{NodeId, Time};
+use quorate_keyspace::Dialect;
 
 use super::{Outputs, Port, Server};
 use crate::Store;
@@ -28,6 +29,10 @@ pub(super) struct Chain {
     pub(super) is_head_full: bool,
     /// The session that this node is trying to open, and when to propose it again.
     opening: Option<(SessionId, Time)>,
+    /// Whether every member knows the newest dialect.
+    pub(super) may_upgrade: bool,
+    /// When to propose that dialect, while the keyspace lacks it.
+    upgrade_at: Option<Time>,
     expire_at: Option<Time>,
     expire_not_before: Time,
 }
@@ -38,7 +43,12 @@ impl Chain {
     }
 
     pub(super) fn deadline(&self) -> Option<Time> {
-        self.opening.map(|(_, at)| at).into_iter().chain(self.expire_at).min()
+        self.opening
+            .map(|(_, at)| at)
+            .into_iter()
+            .chain(self.expire_at)
+            .chain(self.upgrade_at)
+            .min()
     }
 
     /// Allows another expiry entry, once the previous one has been applied.
@@ -54,7 +64,20 @@ impl Server {
 
     pub(super) fn accepts_writes(&self) -> bool {
         let has_replicas = self.chain.serving.len() >= self.config.replicas_min;
-        self.is_serving() && has_replicas && self.pipeline.has_room()
+        self.is_serving() && has_replicas && self.pipeline.has_room() && !self.is_upgrading()
+    }
+
+    /// Whether the dialect is about to change. Writes wait for that, so that the first clients of a
+    /// new cluster get the newest.
+    pub(super) fn is_upgrading(&self) -> bool {
+        self.chain.upgrade_at.is_some()
+    }
+
+    pub(super) fn schedule_upgrade(&mut self, store: &Store) {
+        let is_due = self.chain.may_upgrade
+            && store.keyspace().dialect() < Dialect::Redis74
+            && self.is_serving();
+        self.chain.upgrade_at = is_due.then(|| self.chain.upgrade_at.unwrap_or(self.now));
     }
 
     /// Says why this node's clients cannot write, if they cannot.
@@ -149,6 +172,10 @@ impl Server {
             self.chain.opening = Some((session, now + REPEAT_AFTER));
             let (replaces, addresses) = (store.newest_session(node), self.config.addresses.clone());
             self.pipeline.propose_entry(&Entry::Open { node, session, replaces, addresses }, out);
+        }
+        if self.chain.upgrade_at.is_some_and(|at| at <= now) {
+            self.chain.upgrade_at = Some(now + REPEAT_AFTER);
+            self.pipeline.propose_entry(&Entry::Upgrade, out);
         }
         if self.chain.expire_at.take_if(|at| *at <= now).is_some() {
             self.pipeline.propose_entry(&Entry::Expire, out);

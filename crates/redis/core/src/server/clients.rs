@@ -1,11 +1,13 @@
 //! The `CLIENT` command, which can name, list and close this node's connections.
 
+use quorate_contracts::Time;
 use quorate_keyspace::{Args, Protocol, Reply};
 
 use super::ConnectionId;
 use super::connection::{Connection, Labels, Wait};
 use super::executor::Turn;
 use super::local::{Handled, SYNTAX, is, number};
+use super::tracking::Tracking;
 
 const LABEL_BYTES_MAX: usize = 1 << 10;
 
@@ -28,6 +30,8 @@ struct Filter<'a> {
     remote: Option<&'a [u8]>,
     local: Option<&'a [u8]>,
     user: Option<&'a [u8]>,
+    /// Only connections that are at least this many seconds old.
+    age_s: u64,
     includes_caller: bool,
 }
 
@@ -46,6 +50,10 @@ impl<'a> Filter<'a> {
                 b"type" => {
                     return Err(format!("ERR Unknown client type '{}'", value.escape_ascii()));
                 }
+                b"maxage" => {
+                    let age_s = number(value).ok().filter(|age| *age > 0);
+                    filter.age_s = age_s.ok_or("ERR maxage should be greater than 0")?;
+                }
                 b"addr" => filter.remote = Some(value),
                 b"laddr" => filter.local = Some(value),
                 b"user" => filter.user = Some(value),
@@ -58,9 +66,10 @@ impl<'a> Filter<'a> {
         Ok(filter)
     }
 
-    fn matches(&self, connection: &Connection) -> bool {
+    fn matches(&self, connection: &Connection, now: Time) -> bool {
         let kind = if connection.is_subscribed() { "pubsub" } else { "normal" };
         (self.ids.is_empty() || self.ids.contains(&connection.id.0))
+            && now.since(connection.opened_at).as_secs() >= self.age_s
             && self.kind.is_none_or(|it| is(it, kind))
             && self.remote.is_none_or(|it| is(it, &connection.peer.remote.to_string()))
             && self.local.is_none_or(|it| is(it, &connection.peer.local.to_string()))
@@ -90,8 +99,22 @@ impl Turn<'_> {
             // This option has no effect, because clients are never evicted for using too much
             // memory.
             ("no-evict", [value]) if is(value, "on") || is(value, "off") => reply.ok(),
-            ("no-evict", _) => return Err(SYNTAX.into()),
-            ("getredir", _) => reply.integer(-1),
+            ("no-touch", [value]) if is(value, "on") || is(value, "off") => {
+                reply.ok();
+                self.connection.leaves_keys_untouched = is(value, "on");
+            }
+            ("reply", [mode]) => self.set_replies(mode)?,
+            ("pause", _) => self.pause(args)?,
+            ("unpause", _) => {
+                reply.ok();
+                self.server.end_pause();
+            }
+            ("tracking", [switch, options @ ..]) => self.set_tracking(switch, options)?,
+            ("caching", [choice]) => self.choose_caching(choice)?,
+            ("trackinginfo", _) => self.describe_tracking(),
+            ("getredir", _) => {
+                reply.integer(Tracking::redirect_id(self.connection.tracking.as_deref()))
+            }
             ("info", _) => {
                 let ids = vec![id.0];
                 self.list(&Filter { ids, ..Filter::default() });
@@ -103,6 +126,7 @@ impl Turn<'_> {
             ("list", _) => self.list(&Filter::parse(args)?),
             ("kill", _) => self.kill(args)?,
             ("unblock", [id, how @ ..]) => self.unblock(ConnectionId(number(id)?), how)?,
+            ("no-evict" | "no-touch", _) => return Err(SYNTAX.into()),
             _ => return Err(format!("ERR Quorate does not support 'client|{verb}'")),
         }
         Ok(())
@@ -110,7 +134,8 @@ impl Turn<'_> {
 
     fn list(&mut self, filter: &Filter<'_>) {
         let all = self.server.connections.values().map(Box::as_ref).chain([&*self.connection]);
-        let mut listed: Vec<&Connection> = all.filter(|it| filter.matches(it)).collect();
+        let mut listed: Vec<&Connection> =
+            all.filter(|it| filter.matches(it, self.server.now)).collect();
         listed.sort_unstable_by_key(|connection| connection.id);
         let text: String = listed.into_iter().map(|connection| self.describe(connection)).collect();
         self.connection.reply.verbatim(&text);
@@ -118,7 +143,7 @@ impl Turn<'_> {
 
     /// Describes a connection with all the fields that Redis prints, because clients expect to
     /// parse them. Fields that describe Redis internals are reported as 0.
-    fn describe(&self, connection: &Connection) -> String {
+    pub(super) fn describe(&self, connection: &Connection) -> String {
         let Connection { id: ConnectionId(id), peer, db, user, transaction, .. } = connection;
         let Labels { name, library, library_version, last_command } = &connection.labels;
         let [age, idle] = [connection.opened_at, connection.active_at]
@@ -131,14 +156,17 @@ impl Turn<'_> {
             _ if transaction.is_some() => 'x',
             _ if connection.is_subscribed() => 'P',
             _ if self.server.monitors.contains(&connection.id) => 'O',
+            _ if connection.tracking.is_some() => 't',
+            _ if connection.leaves_keys_untouched => 'T',
             _ => 'N',
         };
+        let redirect = Tracking::redirect_id(connection.tracking.as_deref());
         let resp = if connection.reply.protocol == Protocol::Resp3 { 3 } else { 2 };
         let (input, command) = (connection.requests.len(), last_command.unwrap_or("NULL"));
         format!(
             "id={id} addr={} laddr={} fd=0 name={name} age={age} idle={idle} flags={flags} db={db} sub={sub} \
              psub={psub} ssub={ssub} multi={multi} qbuf={input} qbuf-free=0 argv-mem=0 multi-mem={queued} rbs=0 rbp=0 \
-             obl=0 oll=0 omem=0 tot-mem={} events=r cmd={command} user={user} redir=-1 resp={resp} \
+             obl=0 oll=0 omem=0 tot-mem={} events=r cmd={command} user={user} redir={redirect} resp={resp} \
              lib-name={library} lib-ver={library_version}\n",
             peer.remote,
             peer.local,
@@ -151,9 +179,10 @@ impl Turn<'_> {
             [remote] => Filter { remote: Some(remote), includes_caller: true, ..Filter::default() },
             _ => Filter::parse(args)?,
         };
-        let others = self.server.select(|it| !it.is_closing && filter.matches(it));
+        let others = self.server.select(|it| !it.is_closing && filter.matches(it, self.server.now));
         others.iter().for_each(|id| self.server.update(*id, Connection::close));
-        let kills_caller = filter.includes_caller && filter.matches(self.connection);
+        let kills_caller =
+            filter.includes_caller && filter.matches(self.connection, self.server.now);
         self.connection.is_closing |= kills_caller;
         match (args, others.len() + usize::from(kills_caller)) {
             ([_], 0) => return Err("ERR No such client".into()),

@@ -6,7 +6,11 @@ use std::time::Duration;
 use quorate_contracts::Time;
 use quorate_keyspace::{Args, Reply};
 
+use super::blocking::FedKeys;
+use super::modes::Replies;
 use super::relay::Relay;
+use super::saving::Download;
+use super::tracking::Tracking;
 use super::transaction::Transaction;
 use super::{ConnectionId, Peer};
 use crate::entry::Origin;
@@ -47,6 +51,8 @@ pub(super) enum Wait {
     OwnScript,
     /// Waits until the client's gateway has confirmed earlier output.
     Gateway,
+    /// Waits for the end of `CLIENT PAUSE`.
+    Pause,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -112,6 +118,15 @@ pub(super) struct Connection {
     pub(super) is_watching: bool,
     /// The subscribed channels and patterns of each kind, in the order of `SUBSCRIPTIONS`.
     pub(super) subscriptions: [BTreeSet<Vec<u8>>; 3],
+    pub(super) tracking: Option<Box<Tracking>>,
+    pub(super) replies: Replies,
+    /// The keys with blocked clients that unanswered commands may have added to. See `blocking`.
+    pub(super) fed_keys: FedKeys,
+    /// Whether `CLIENT NO-TOUCH` is on.
+    pub(super) leaves_keys_untouched: bool,
+    /// Whether the client has said that it wants only an RDB file from `SYNC`.
+    pub(super) wants_only_rdb: bool,
+    pub(super) export: Option<Box<Download>>,
     pub(super) labels: Labels,
     pub(super) opened_at: Time,
     /// When the connection last started or finished a command.
@@ -153,6 +168,12 @@ impl Connection {
             transaction: None,
             is_watching: false,
             subscriptions: Default::default(),
+            tracking: None,
+            replies: Replies::On,
+            fed_keys: FedKeys::new(),
+            leaves_keys_untouched: false,
+            wants_only_rdb: false,
+            export: None,
             labels: Labels::default(),
             opened_at: now,
             active_at: now,
@@ -189,7 +210,13 @@ impl Connection {
 
     /// Whether the connection is waiting for an action by another client.
     pub(super) fn is_listening(&self) -> bool {
-        self.is_subscribed() || self.wait == Wait::Blocked
+        self.is_subscribed() || self.wait == Wait::Blocked || self.tracking.is_some()
+    }
+
+    /// Whether the connection has no state beyond what a gateway's checkpoint holds.
+    pub(super) fn can_move(&self) -> bool {
+        let has_mode = self.replies != Replies::On || self.leaves_keys_untouched;
+        !self.is_provisional && !has_mode && self.tracking.is_none() && self.export.is_none()
     }
 
     pub(super) fn resume(&mut self, from: Wait) {

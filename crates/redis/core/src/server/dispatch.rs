@@ -4,23 +4,33 @@
 use std::time::Duration;
 
 use quorate_contracts::Object;
-use quorate_keyspace::{Args, Caller, Command, Outcome, Protocol, Route, lookup};
+use quorate_keyspace::{Args, Caller, Command, Dialect, Outcome, Protocol, Route, lookup};
 
 use super::Port;
 use super::connection::{Access, Wait, own};
 use super::executor::{Stop, Turn};
 use super::local::{is, number};
+use super::modes::Replies;
 use super::pipeline::Pending;
 use crate::entry::{Operation, key_hash};
+use crate::request::REQUEST_BYTES_MAX;
 
 const TAG_BYTES_MAX: usize = 128;
 
 impl Turn<'_> {
     /// Runs, proposes or rejects a command. Returns `Err` if the command has to wait.
     pub(super) fn dispatch(&mut self, args: Args<'_>) -> Result<(), Wait> {
+        if self.connection.replies == Replies::On && self.connection.tracking.is_none() {
+            return self.dispatch_plainly(args);
+        }
+        self.dispatch_in_mode(args)
+    }
+
+    pub(super) fn dispatch_plainly(&mut self, args: Args<'_>) -> Result<(), Wait> {
         let found = lookup(args);
         let command = found.as_ref().ok().copied();
         let result = match found {
+            _ if args.is_empty() => Err(self.too_large()),
             _ if self.connection.peer.port == Port::Sentinel => self.run_sentinel(command, args),
             Ok(command) => self.route(command, args),
             Err(_) if is(args[0], "quorate") => self.run_extension(args),
@@ -41,6 +51,13 @@ impl Turn<'_> {
         Ok(())
     }
 
+    /// The error for a request that the parser has discarded.
+    fn too_large(&self) -> Stop {
+        let limit = self.server.request_bytes_max();
+        let hint = if limit < REQUEST_BYTES_MAX { " (memory_bytes in [budget.redis])" } else { "" };
+        format!("ERR a request is limited to {limit} bytes{hint}").into()
+    }
+
     fn reject(&mut self, command: Option<&'static Command>, error: &str) {
         self.server.statistics.count_rejection(command, error);
         if !self.abort_transaction(command, error) {
@@ -52,6 +69,7 @@ impl Turn<'_> {
         self.connection.labels.last_command = Some(command.name);
         self.authorize(command, args)?;
         self.require_not_busy(command)?;
+        self.require_not_paused(command)?;
         if self.queues(command) {
             return self.enqueue(command, args);
         }
@@ -63,7 +81,9 @@ impl Turn<'_> {
             Route::ReadAny
                 if command.name == "function|stats" && self.describe_running_function()? => {}
             Route::Read | Route::ReadAny if !self.follows_writes() => self.read(command, args)?,
-            Route::Read | Route::ReadAny if self.may_reply_much(command, args) => {
+            Route::Read | Route::ReadAny
+                if self.connection.leaves_keys_untouched || self.may_reply_much(command, args) =>
+            {
                 self.require_answered()?;
                 self.read(command, args)?;
             }
@@ -78,7 +98,7 @@ impl Turn<'_> {
 
     pub(super) fn require_authenticated(&self) -> Result<(), Stop> {
         let is_open = || self.default_access() == Access::Authenticated;
-        if self.connection.access == Access::Authenticated || is_open() {
+        if self.connection.access == Access::Authenticated || is_open() || self.is_open_sentinel() {
             return Ok(());
         }
         Err("NOAUTH Authentication required.".into())
@@ -87,7 +107,13 @@ impl Turn<'_> {
     fn authorize(&mut self, command: &'static Command, args: Args<'_>) -> Result<(), Stop> {
         if !command.allows_no_auth() {
             self.require_authenticated()?;
-            self.store.keyspace().users().check(&self.connection.user, command, args)?;
+            self.check_permissions(command, args)?;
+        }
+        if !self.store.keyspace().dialect().has(command) {
+            if self.server.is_upgrading() {
+                self.require_writable()?;
+            }
+            return Err(Dialect::refusal(command).into());
         }
         let name = command.name;
         // An older build would refuse the parameter, and so diverge.
@@ -145,7 +171,9 @@ impl Turn<'_> {
             Outcome::NeedsLog | Outcome::Blocked(_) => return self.propose(command, args),
         }
         self.record(timer, command, args);
-        if keyspace.may_evict() && command.touches_keys() && self.server.accepts_writes() {
+        self.server.trackers.remember_read(self.connection, command, args);
+        let touches = command.touches_keys() && !self.connection.leaves_keys_untouched;
+        if keyspace.may_evict() && touches && self.server.accepts_writes() {
             self.touch(command, args, now_ms);
         }
         Ok(())
@@ -165,12 +193,14 @@ impl Turn<'_> {
 
     fn propose(&mut self, command: &'static Command, args: Args<'_>) -> Result<(), Stop> {
         self.require_writable()?;
+        self.yield_to_waiters(command, args)?;
         if command.is_blocking() {
             self.server.start_blocking(self.connection, command, own(args));
         } else {
             let batch = self.server.pipeline.add(self.connection, Pending::Reply(command));
             batch.push_command(command, args);
         }
+        self.track_when_applied(command, args);
         Ok(())
     }
 
@@ -214,7 +244,9 @@ impl Turn<'_> {
         }
         self.authorize(command, args)?;
         self.require_not_busy(command)?;
+        self.require_not_paused(command)?;
         self.require_writable()?;
+        self.yield_to_waiters(command, args)?;
         let batch = self.server.pipeline.add(self.connection, Pending::Reply(command));
         batch.touch_keys(command, args);
         batch.push(Operation::Tagged, tagged);

@@ -92,7 +92,10 @@ impl Turn<'_> {
 
     fn run_commands(&mut self, requests: &mut Requests) {
         self.input_end = requests.end();
-        while self.may_continue() && requests.len() > 0 {
+        while self.may_continue() && (requests.has_input() || self.connection.export.is_some()) {
+            if self.continue_export() {
+                continue;
+            }
             self.connection.active_at = self.server.now;
             match self.run_next(requests) {
                 Ok(true) => requests.pop(),
@@ -127,7 +130,9 @@ impl Turn<'_> {
         if is_anonymous {
             self.check_protected_mode()?;
         }
-        let limits = Limits { bulk_bytes: self.server.settings.bulk_bytes_max, is_anonymous };
+        let (bulk_bytes, request_bytes) =
+            (self.server.settings.bulk_bytes_max, self.server.request_bytes_max());
+        let limits = Limits { bulk_bytes, request_bytes, is_anonymous };
         if !requests.parse(limits).map_err(|error| format!("ERR Protocol error: {error}"))? {
             return Ok(false);
         }

@@ -32,6 +32,12 @@ pub struct Config {
     pub process_id: u32,
     /// A monotonic clock in microseconds, for statistics and for the slices of scripts.
     pub stopwatch_us: fn() -> u64,
+    /// Measures the process, for `INFO`.
+    pub process_usage: fn() -> Option<ProcessUsage>,
+    /// Returns secret random bytes, for `ACL GENPASS`.
+    pub secret_bytes: fn(usize) -> Option<Vec<u8>>,
+    /// What Sentinel clients are told, and how they log in.
+    pub sentinel: SentinelConfig,
     /// How much this node's clients may take.
     pub limits: Limits,
     /// Is told which operation the head is executing. If the process dies meanwhile, its node
@@ -42,6 +48,46 @@ pub struct Config {
     pub script_slice: usize,
     /// How long a script pauses between two slices. Only a simulated clock needs a pause.
     pub script_pause: Duration,
+}
+
+/// The settings for Sentinel clients.
+#[derive(Clone, Debug)]
+pub struct SentinelConfig {
+    /// The name by which clients ask for the master.
+    pub master_name: String,
+    /// Who may use the Sentinel port.
+    pub access: SentinelAccess,
+    /// Whether `INFO` and `HELLO` call a node other than the head a replica, as `ROLE` does.
+    pub shows_replica_role: bool,
+}
+
+impl Default for SentinelConfig {
+    fn default() -> Self {
+        let (master_name, access) = ("mymaster".into(), SentinelAccess::AsData);
+        Self { master_name, access, shows_replica_role: false }
+    }
+}
+
+/// Who may use the Sentinel port.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum SentinelAccess {
+    /// Whoever may use the data port, with the same passwords.
+    AsData,
+    /// Also clients without a password.
+    Anonymous,
+    /// Only clients with this password.
+    Password(Vec<u8>),
+}
+
+/// What the operating system reports about the server's process.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ProcessUsage {
+    /// The memory that is resident now.
+    pub resident_bytes: u64,
+    /// The processor time in the program.
+    pub user_time: Duration,
+    /// The processor time in the kernel.
+    pub system_time: Duration,
 }
 
 /// The limits of one node. For writes, the head's limits apply on all replicas.
@@ -98,6 +144,9 @@ impl Config {
             is_durable: true,
             process_id: 0,
             stopwatch_us: || 0,
+            process_usage: || None,
+            secret_bytes: |_| None,
+            sentinel: SentinelConfig::default(),
             limits: Limits::default(),
             executing: Arc::new(|_| {}),
             script_slice: 4_096,
@@ -154,6 +203,8 @@ pub enum Request {
     Drain,
     /// Every member of the cluster can apply entries that the head has executed.
     Upgrade,
+    /// Every member of the cluster knows the dialect of Redis 7.4.
+    UpgradeDialect,
     /// A head died while it executed this operation, so the next head must not execute it.
     Fatal(Position),
 }

@@ -9,7 +9,8 @@ use super::Port;
 use super::clients::label;
 use super::connection::{Access, DEFAULT_USER};
 use super::executor::{Stop, Turn, USERS};
-use super::info::REDIS_VERSION;
+use super::modes::Replies;
+use super::saving::NO_REPLICAS;
 use crate::request::integer;
 
 pub(super) const SYNTAX: &str = "ERR syntax error";
@@ -40,6 +41,7 @@ impl Turn<'_> {
             // Clients use `PING` as a health check, so it must fail on a node that cannot serve
             // reads.
             "ping" => self.require_fresh(|| Some(USERS))?,
+            "sync" | "save" | "bgsave" => self.require_whole_store()?,
             "exec" | "watch" | "subscribe" | "psubscribe" | "ssubscribe"
                 if self.connection.peer.port == Port::Data =>
             {
@@ -92,6 +94,9 @@ impl Turn<'_> {
             "sunsubscribe" => self.unsubscribe(Subscription::Shard, args),
             _ => match name.split_once('|') {
                 Some(("client", verb)) => self.client(verb, &args[1..])?,
+                Some(("latency", verb)) => self.latency(verb, &args[1..])?,
+                Some(("acl", "log")) => self.list_denials(&args[1..])?,
+                Some(("acl", "genpass")) => self.generate_password(&args[1..])?,
                 Some(("slowlog", verb)) => self.slow_log(verb, &args[1..])?,
                 _ => self.handle_node_command(name, args)?,
             },
@@ -103,9 +108,10 @@ impl Turn<'_> {
         match name {
             "info" => self.info(args),
             "lolwut" => {
+                let version = self.version();
                 self.connection
                     .reply
-                    .verbatim(&format!("Quorate, compatible with Redis ver. {REDIS_VERSION}\n"));
+                    .verbatim(&format!("Quorate, compatible with Redis ver. {version}\n"));
             }
             "role" => self.role(),
             "wait" | "waitaof" => self.wait(name, args)?,
@@ -118,9 +124,15 @@ impl Turn<'_> {
                 self.store.keyspace().reset_stats();
                 self.ok()?;
             }
-            "save" | "bgsave" | "bgrewriteaof" | "lastsave" | "sync" | "psync" => {
-                return Err("ERR Quorate keeps no RDB or AOF file; use `quorate backup` or `quorate export redis`".into());
+            "save" | "bgsave" => self.save(name, args)?,
+            "lastsave" => self.connection.reply.integer(self.last_save_s()),
+            "bgrewriteaof" => {
+                return Err("ERR Quorate keeps no AOF file, and compacts its log itself".into());
             }
+            "replconf" => self.configure_sync(args)?,
+            "sync" => self.start_export()?,
+            "psync" => return Err(NO_REPLICAS.into()),
+            "module|list" => self.connection.reply.array(0),
             // `REPLICAOF NO ONE` is a no-op, because every node already accepts writes.
             "replicaof" | "slaveof" if is(args[0], "no") && is(args[1], "one") => self.ok()?,
             "replicaof" | "slaveof" | "failover" => {
@@ -145,6 +157,8 @@ impl Turn<'_> {
     pub(super) fn reset(&mut self) {
         self.end_transaction();
         self.drop_subscriptions();
+        self.stop_tracking();
+        (self.connection.replies, self.connection.leaves_keys_untouched) = (Replies::On, false);
         self.server.waiters.remove(self.connection.id);
         self.server.monitors.remove(&self.connection.id);
         self.server.held_writers.remove(&self.connection.id);
@@ -204,6 +218,7 @@ impl Turn<'_> {
     pub(super) fn default_access(&self) -> Access {
         let is_open =
             self.server.config.password.is_none() && self.store.keyspace().users().is_open();
+        let is_open = is_open && self.sentinel_password().is_none();
         if is_open { Access::Authenticated } else { Access::Anonymous }
     }
 
@@ -223,11 +238,18 @@ impl Turn<'_> {
     fn log_in(&mut self, user: &[u8], password: &[u8]) -> Handled {
         let users = self.store.keyspace().users();
         let is_valid = match &self.server.config.password {
+            _ if self.sentinel_password().is_some() => {
+                let is_right = |own: &[u8]| own.ct_eq(password).into();
+                user == DEFAULT_USER.as_bytes() && self.sentinel_password().is_some_and(is_right)
+            }
             Some(configured) if user == DEFAULT_USER.as_bytes() && users.is_open() => {
                 configured.ct_eq(password).into()
             }
             _ => users.authenticate(user, password),
         };
+        if !is_valid {
+            self.log_denial("auth", b"AUTH", user);
+        }
         let user = str::from_utf8(user).ok().filter(|_| is_valid);
         self.connection.user =
             user.ok_or("WRONGPASS invalid username-password pair or user is disabled.")?.into();
@@ -273,15 +295,17 @@ impl Turn<'_> {
 
     fn describe_server(&mut self) {
         let (mode, id) = (self.mode(), self.connection.id.0.cast_signed());
+        let (release, role) =
+            (self.version(), if self.shows_as_replica() { "replica" } else { "master" });
         let reply = &mut self.connection.reply;
         let version = if reply.is_resp3() { 3 } else { 2 };
         reply.map(7);
         reply.field("server").bulk(b"redis");
-        reply.field("version").bulk(REDIS_VERSION.as_bytes());
+        reply.field("version").bulk(release.as_bytes());
         reply.field("proto").integer(version);
         reply.field("id").integer(id);
         reply.field("mode").bulk(mode.as_bytes());
-        reply.field("role").bulk(b"master");
+        reply.field("role").bulk(role.as_bytes());
         reply.field("modules").array(0);
     }
 }

@@ -24,27 +24,34 @@
 //! | `relay` | the clients of gateways |
 //! | `buffers` | limits the input and output of all clients together |
 //! | `transaction`, `blocking`, `pubsub` | `MULTI` and `WATCH`; blocking commands; subscriptions |
-//! | `local`, `clients`, `info`, `statistics`, `sentinel` | commands that are not replicated |
+//! | `tracking` | client-side caching |
+//! | `modes`, `saving` | `CLIENT REPLY` and `PAUSE`; `SYNC` and `SAVE` |
+//! | `local`, `clients`, `info`, `statistics`, `latency`, `denials`, `sentinel` | commands that are not replicated |
 
 mod blocking;
 mod buffers;
 mod chain;
 mod clients;
 mod connection;
+mod denials;
 mod dispatch;
 mod executor;
 mod head;
 mod info;
 mod interface;
+mod latency;
 mod local;
+mod modes;
 mod pipeline;
 mod pubsub;
 mod relay;
 mod results;
+mod saving;
 mod scripts;
 mod sentinel;
 mod settings;
 mod statistics;
+mod tracking;
 mod transaction;
 mod uncommitted;
 
@@ -62,7 +69,10 @@ use crate::entry::Entry;
 use crate::{Applied, Store};
 use connection::{Connection, Wait};
 use executor::Turn;
-pub use interface::{Config, ConnectionId, Limits, Peer, Port, Position, Request, Response};
+pub use interface::{
+    Config, ConnectionId, Limits, Peer, Port, Position, ProcessUsage, Request, Response,
+    SentinelAccess, SentinelConfig,
+};
 pub use scripts::{Announcement, Message};
 pub use statistics::Counters;
 
@@ -100,6 +110,10 @@ pub struct Server {
     waiters: blocking::Waiters,
     subscribers: pubsub::Subscribers,
     monitors: BTreeSet<ConnectionId>,
+    trackers: tracking::Trackers,
+    pause: Option<modes::Pause>,
+    denials: denials::Denials,
+    last_save: saving::LastSave,
     statistics: statistics::Statistics,
     settings: settings::Settings,
     sweep_at: Time,
@@ -148,6 +162,10 @@ impl Server {
             waiters: Default::default(),
             subscribers: Default::default(),
             monitors: BTreeSet::new(),
+            trackers: Default::default(),
+            pause: None,
+            denials: Default::default(),
+            last_save: Default::default(),
             statistics: Default::default(),
             settings: Default::default(),
             sweep_at: Time::ZERO,
@@ -219,6 +237,7 @@ impl Server {
                 self.close_links(out);
             }
             Request::Upgrade => self.is_upgraded = true,
+            Request::UpgradeDialect => self.chain.may_upgrade = true,
             Request::Fatal(position) => self.head.remember_fatal(position),
         }
     }
@@ -265,8 +284,10 @@ impl Server {
 
     fn wake(&mut self, store: &Store, out: &mut Outputs) {
         self.time_out_waiters();
+        self.end_pause_if_due();
         if self.sweep_at <= self.now {
             self.sweep(out);
+            self.statistics.sample_memory(store.keyspace().stats().used_memory);
         }
         self.run_script_timers(store, out);
         self.run_chain_timers(store, out);
@@ -285,6 +306,7 @@ impl Server {
         let waits_since = self.waits_since;
         let is_late = |it: &Connection| now.since(it.active_at.max(waits_since)) >= WRITE_TIMEOUT;
         self.close_where(|it| (it.awaits_commit() && is_late(it)) || it.is_idle_for(now, idle_max));
+        self.close_where(|it| it.has_stalled_export(now));
         for id in self.select(|it| it.wait == Wait::Pipeline && is_late(it)) {
             self.update(id, Connection::refuse_writes);
         }
@@ -300,6 +322,7 @@ impl Server {
             && let Some(id) = self.runnable.pop_front()
         {
             Turn::run(self, id, store, out);
+            self.limit_tracked_keys();
             while let Some(id) = self.largest_over_limit() {
                 let error = self.input_refusal();
                 Turn::with(self, id, store, out, |turn| turn.connection.fail_or_close(&error));
@@ -402,6 +425,7 @@ impl Service for Server {
             (self.chain.deadline(), "a session or an expiry must be proposed"),
             (self.scripts.deadline(), "a long script needs attention"),
             (self.gateways.deadline(), "gateways need a heartbeat"),
+            (self.pause.map(|pause| pause.until), "a pause of clients ends"),
             (self.next_round(), "connections are ready to run"),
             (self.waiters.deadline(), "a blocked client times out"),
             ((!self.connections.is_empty()).then_some(self.sweep_at), "connections are checked"),
@@ -449,10 +473,12 @@ impl Service for Server {
                 self.settings = Default::default();
                 self.settings.refresh(store.keyspace());
                 self.close_where(|it| !store.keyspace().users().exists(&it.user));
+                self.close_where(|it| it.tracking.is_some());
                 self.gateways.backlog.clear();
                 self.end_session(out);
             }
         }
+        self.schedule_upgrade(store);
         self.run_turns(store, out);
         self.gateways.flush(out);
     }

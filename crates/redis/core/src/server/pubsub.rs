@@ -73,7 +73,9 @@ fn message_writer(
             _ => &[word.as_bytes(), channel, payload],
         };
         let subscribe = [verb.as_bytes(), name];
-        if store.keyspace().users().check(&connection.user, command, &subscribe).is_err() {
+        let is_denied =
+            || store.keyspace().users().check(&connection.user, command, &subscribe).is_err();
+        if connection.peer.port == Port::Data && is_denied() {
             connection.close();
         } else if connection.peer.port == port {
             connection.reply.push(parts.len());

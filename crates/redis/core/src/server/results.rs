@@ -39,8 +39,11 @@ impl Server {
             let mut of_connection = std::iter::from_fn(|| all.next_if(|next| next.0 == id));
             Turn::with(self, id, store, out, |turn| {
                 for (_, pending, reply, ending) in &mut of_connection {
+                    let start = turn.connection.reply.bytes.len();
                     turn.finish(pending, reply, ending, took_us);
+                    turn.connection.mute_from(start);
                 }
+                turn.track_applied_reads();
             });
             // If the connection has closed, its results are discarded. Any wave of retries that was
             // waiting for one of them must still start.
@@ -57,12 +60,17 @@ impl Server {
         for event in events {
             match event {
                 Event::Ready { db, key } => self.waiters.start_wave(*db, key),
-                Event::Swapped => self.waiters.start_all_waves(),
+                Event::Swapped => {
+                    self.waiters.start_all_waves();
+                    self.invalidate_all();
+                }
+                Event::Changed { key, writer } => self.invalidate(key, *writer),
                 Event::Message { channel, payload, sharded } => {
                     self.publish(Port::Data, (channel, payload), *sharded, store);
                 }
             }
         }
+        self.send_broadcasts();
         if self.run_waves(store) {
             // In Redis, a pushed element goes to a blocked client before the pushing client can
             // read it. To get the same behavior, make the connections that were just answered run
@@ -102,6 +110,7 @@ impl Turn<'_> {
         self.connection.in_flight -= 1;
         if self.connection.in_flight == 0 {
             self.connection.resume(Wait::Results);
+            self.connection.fed_keys.clear();
         }
     }
 }

@@ -297,7 +297,7 @@ impl Server {
         self.script_has_ended();
         self.scripts.has_just_read = true;
         Turn::with(self, reading.connection, store, out, |turn| {
-            turn.connection.reply.bytes.extend_from_slice(&output.reply);
+            turn.connection.write_reply(|reply| reply.bytes.extend_from_slice(&output.reply));
             turn.connection.resume(Wait::OwnScript);
         });
         self.update(reading.connection, |connection| connection.active_at = now);
@@ -410,6 +410,7 @@ impl Turn<'_> {
         let engine = &mut server.scripts.engine;
         let mut script =
             keyspace.start_script(engine, &caller, command, args, protocol, seed, limits)?;
+        server.trackers.remember_read(connection, command, args);
         if let Some(text) = script.uncached_text().filter(|_| server.accepts_writes()) {
             let batch = server.pipeline.add(connection, Pending::Confirmation);
             // Mark an object as dirty, so that `EVALSHA_RO` waits for this batch.

@@ -8,15 +8,12 @@ use quorate_keyspace::{Args, Command, Reply};
 
 use super::executor::{Stop, Turn, USERS};
 use super::local::is;
-use super::{Port, Server};
+use super::{Port, SentinelAccess, Server};
 use crate::{Addresses, Store};
-
-/// The master name used in Sentinel's documentation and in most deployments.
-pub(super) const MASTER_NAME: &str = "mymaster";
 
 pub(super) const FAILOVER_CHANNEL: &[u8] = b"+switch-master";
 
-const COMMANDS: [&str; 16] = [
+const COMMANDS: [&str; 20] = [
     "auth",
     "hello",
     "ping",
@@ -33,6 +30,10 @@ const COMMANDS: [&str; 16] = [
     "client|getname",
     "client|setname",
     "client|setinfo",
+    "client|info",
+    "client|no-evict",
+    "client|no-touch",
+    "client|tracking",
 ];
 
 pub(super) fn host_and_port(address: &str) -> (&str, &str) {
@@ -53,7 +54,7 @@ impl Server {
 
     /// Returns a node and its client address. Falls back to this node if the requested node's
     /// address is not known yet.
-    fn locate(&self, node: Option<NodeId>, store: &Store) -> (NodeId, String) {
+    pub(super) fn locate(&self, node: Option<NodeId>, store: &Store) -> (NodeId, String) {
         let known = node.and_then(|node| Some((node, &store.sessions().get(&node)?.addresses)));
         let (node, addresses) = known.unwrap_or((self.config.node, &self.config.addresses));
         (node, addresses.client.clone())
@@ -72,11 +73,30 @@ impl Server {
     pub(super) fn failover_message(&self, old: NodeId, new: NodeId, store: &Store) -> String {
         let [(_, old), (_, new)] = [old, new].map(|node| self.locate(Some(node), store));
         let (old, new) = (host_and_port(&old), host_and_port(&new));
-        [MASTER_NAME, old.0, old.1, new.0, new.1].join(" ")
+        [&self.config.sentinel.master_name, old.0, old.1, new.0, new.1].join(" ")
     }
 }
 
 impl Turn<'_> {
+    fn sentinel_access(&self) -> Option<&SentinelAccess> {
+        (self.connection.peer.port == Port::Sentinel).then_some(&self.server.config.sentinel.access)
+    }
+
+    /// Whether the connection is to a Sentinel port that needs no password.
+    pub(super) fn is_open_sentinel(&self) -> bool {
+        self.sentinel_access() == Some(&SentinelAccess::Anonymous)
+    }
+
+    /// The password of the connection's port, if that is a Sentinel port with its own.
+    pub(super) fn sentinel_password(&self) -> Option<&[u8]> {
+        if let SentinelAccess::Password(own) = self.sentinel_access()? { Some(own) } else { None }
+    }
+
+    /// Whether the connection is to a Sentinel port to which the data's ACL does not apply.
+    pub(super) fn ignores_users(&self) -> bool {
+        self.sentinel_access().is_some_and(|access| *access != SentinelAccess::AsData)
+    }
+
     pub(super) fn run_sentinel(
         &mut self,
         command: Option<&'static Command>,
@@ -103,39 +123,49 @@ impl Turn<'_> {
         sentinels.retain(|(_, addresses)| !addresses.sentinel.is_empty());
         let [slaves, others] = [replicas.len(), sentinels.len()].map(|count| count.to_string());
         let counts = [("num-slaves", &*slaves), ("num-other-sentinels", &*others)];
+        let own_name = &server.config.sentinel.master_name;
         match (verb, args) {
-            (_, [name]) if *name != MASTER_NAME.as_bytes() => {
+            (b"get-master-addr-by-name", [name]) if *name != own_name.as_bytes() => {
+                reply.null_array()
+            }
+            (_, [name]) if *name != own_name.as_bytes() => {
                 return Err(format!(
-                    "ERR No such master with that name; Quorate's is '{MASTER_NAME}'"
+                    "ERR No such master with that name; Quorate's is '{own_name}'"
                 )
                 .into());
             }
+            (b"myid", []) => reply.bulk(format!("{:040x}", server.config.node.0).as_bytes()),
+            // The read barrier has passed, so this node's lease shows that a majority was reachable.
+            (b"ckquorum", [_]) => reply.status(&format!(
+                "OK {} usable Sentinels. Quorum and failover authorization can be reached",
+                sentinels.len() + 1
+            )),
             (b"get-master-addr-by-name", [_]) => {
                 let (host, port) = host_and_port(&address);
                 reply.bulks([host, port]);
             }
-            (b"master", [_]) => describe(reply, "master", (master, &address), &counts),
+            (b"master", [_]) => describe(reply, ("master", own_name), (master, &address), &counts),
             (b"masters", []) => {
                 reply.array(1);
-                describe(reply, "master", (master, &address), &counts);
+                describe(reply, ("master", own_name), (master, &address), &counts);
             }
             (b"replicas" | b"slaves", [_]) => {
                 let (host, port) = host_and_port(&address);
                 let link =
                     [("master-link-status", "ok"), ("master-host", host), ("master-port", port)];
                 reply.array(replicas.len());
-                replicas
-                    .iter()
-                    .for_each(|(node, at)| describe(reply, "slave", (*node, &at.client), &link));
+                replicas.iter().for_each(|(node, at)| {
+                    describe(reply, ("slave", &at.client), (*node, &at.client), &link)
+                });
             }
             (b"sentinels", [_]) => {
                 reply.array(sentinels.len());
-                sentinels
-                    .iter()
-                    .for_each(|(node, at)| describe(reply, "sentinel", (*node, &at.sentinel), &[]));
+                sentinels.iter().for_each(|(node, at)| {
+                    describe(reply, ("sentinel", &at.sentinel), (*node, &at.sentinel), &[])
+                });
             }
             _ => {
-                return Err("ERR use SENTINEL MASTERS, or GET-MASTER-ADDR-BY-NAME, MASTER, REPLICAS or SENTINELS \
+                return Err("ERR use SENTINEL MASTERS or MYID, or GET-MASTER-ADDR-BY-NAME, MASTER, REPLICAS, SENTINELS or CKQUORUM \
                             with the master's name".into());
             }
         }
@@ -143,9 +173,13 @@ impl Turn<'_> {
     }
 }
 
-fn describe(reply: &mut Reply, role: &str, (node, address): (NodeId, &str), more: &[(&str, &str)]) {
+fn describe(
+    reply: &mut Reply,
+    (role, name): (&str, &str),
+    (node, address): (NodeId, &str),
+    more: &[(&str, &str)],
+) {
     let ((host, port), id) = (host_and_port(address), format!("{:040x}", node.0));
-    let name = if role == "master" { MASTER_NAME } else { address };
     let fields = [
         ("name", name),
         ("ip", host),

@@ -19,6 +19,8 @@ pub(super) struct Settings {
     pub(super) script_timeout: Duration,
     pub(super) slow_us: u64,
     pub(super) slow_log_len: usize,
+    /// The duration from which a command counts for `LATENCY`.
+    pub(super) spike_us: u64,
 }
 
 impl Settings {
@@ -44,6 +46,7 @@ impl Settings {
             busy_after: milliseconds("busy-reply-threshold"),
             script_timeout: milliseconds("script-timeout"),
             slow_us: number("slowlog-log-slower-than"),
+            spike_us: milliseconds("latency-monitor-threshold").as_micros() as u64,
             slow_log_len: number("slowlog-max-len") as usize,
         };
     }

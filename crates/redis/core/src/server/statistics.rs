@@ -11,6 +11,7 @@ use quorate_keyspace::{Args, Command, commands};
 
 use super::connection::{Connection, OwnedArgs};
 use super::executor::Turn;
+use super::latency::{Histogram, Spikes};
 use super::local::{Handled, is, number};
 use super::{ConnectionId, Server};
 use crate::entry::{Entry, Operation, Origin};
@@ -45,8 +46,9 @@ pub struct Counters {
     pub buffered_bytes: usize,
 }
 
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Default)]
 pub(super) struct Calls {
+    pub(super) durations: Histogram,
     pub(super) count: u64,
     pub(super) total_us: u64,
     pub(super) rejected: u64,
@@ -63,6 +65,9 @@ pub(super) struct Statistics {
     slow: VecDeque<Slow>,
     slow_count: i64,
     last_sample: (Time, u64),
+    pub(super) spikes: Spikes,
+    /// The highest `used_memory` that has been seen.
+    pub(super) peak_bytes: u64,
 }
 
 struct Slow {
@@ -88,6 +93,7 @@ impl Statistics {
         let calls = self.calls_mut(command);
         calls.count += 1;
         calls.total_us += took_us;
+        calls.durations.add(took_us);
         if let Some(error) = error {
             calls.failed += 1;
             self.count_error(error);
@@ -119,8 +125,8 @@ impl Statistics {
     }
 
     /// Returns the statistics of each command that has been used.
-    pub(super) fn calls(&self) -> impl Iterator<Item = (&'static str, Calls)> {
-        let all = commands().filter_map(|it| Some((it.name, *self.calls.get(it.index())?)));
+    pub(super) fn calls(&self) -> impl Iterator<Item = (&'static str, &Calls)> {
+        let all = commands().filter_map(|it| Some((it.name, self.calls.get(it.index())?)));
         all.filter(|(_, calls)| calls.count + calls.rejected > 0)
     }
 
@@ -130,6 +136,10 @@ impl Statistics {
         let elapsed_ms = now.since(then).as_millis().max(1) as u64;
         self.counters.commands_per_second =
             self.counters.commands.saturating_sub(before) * 1_000 / elapsed_ms;
+    }
+
+    pub(super) fn sample_memory(&mut self, used_bytes: u64) {
+        self.peak_bytes = self.peak_bytes.max(used_bytes);
     }
 
     pub(super) fn reset(&mut self) {
@@ -155,7 +165,16 @@ impl Server {
         self.statistics.calls().map(|(name, calls)| (name, calls.count, calls.total_us))
     }
 
+    fn note_duration(&mut self, took_us: u64) {
+        if took_us >= self.settings.spike_us {
+            self.statistics
+                .spikes
+                .add(self.unix_ms(self.now) / 1_000, took_us.cast_signed() / 1_000);
+        }
+    }
+
     pub(super) fn log_slow_batch(&mut self, entry: &[u8], took_us: u64) {
+        self.note_duration(took_us);
         if took_us < self.settings.slow_us {
             return;
         }
@@ -206,6 +225,7 @@ impl Turn<'_> {
             took_us,
             &self.connection.reply.bytes[timer.reply_at..],
         );
+        self.server.note_duration(took_us);
         if took_us >= self.server.settings.slow_us {
             self.server.log_slow(args, took_us, identify(self.connection));
         }

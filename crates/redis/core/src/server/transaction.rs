@@ -112,6 +112,7 @@ impl Turn<'_> {
             || transaction.commands.iter().map(|(command, args)| (*command, borrow(args)));
         commands().for_each(|(command, args)| batch.push_command(command, &args));
         batch.push(Operation::Exec, &[]);
+        commands().for_each(|(command, args)| self.track_when_applied(command, &args));
         if !self.server.monitors.is_empty() {
             commands().for_each(|(command, args)| self.feed_monitors(command, &args));
         }

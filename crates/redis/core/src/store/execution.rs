@@ -171,6 +171,7 @@ impl Execution {
             let operation = Operation::decode(&mut input, &mut strings)?;
             if let (Operation::Origin, [numbers, user]) = (operation, &strings[..]) {
                 self.set_origin(Origin::decode(numbers, user)?);
+                store.keyspace.set_writer(self.client());
                 continue;
             }
             if let (Operation::Relay, [step]) = (operation, &strings[..]) {

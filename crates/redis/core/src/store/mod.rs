@@ -68,7 +68,7 @@ pub enum Applied {
     /// A batch was skipped because it was a duplicate, an earlier batch was missing, or its session
     /// was closed.
     Skipped,
-    /// A session may have opened or closed.
+    /// A session may have opened or closed, or the dialect may have changed.
     Session,
     /// Keys may have expired.
     Expiry,
@@ -142,6 +142,10 @@ impl Store {
                 self.keyspace.expire(stamp.now_ms, EXPIRED_KEYS_MAX, events);
                 self.keyspace.reclaim();
                 Applied::Expiry
+            }
+            Entry::Upgrade => {
+                self.keyspace.upgrade();
+                Applied::Session
             }
             Entry::Batch(batch) if self.admit(&batch) => {
                 self.has_old_batches |= !self.has_switched;

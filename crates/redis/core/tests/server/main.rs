@@ -3,8 +3,10 @@
 mod gateway;
 mod head;
 mod limits;
+mod modes;
 mod script;
 mod scripts;
+mod tracking;
 
 use script::{run, run_with};
 

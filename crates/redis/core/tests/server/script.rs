@@ -11,6 +11,7 @@
 //! | `lose`, `refuse` | drops the waiting proposals; fails the waiting barriers |
 //! | `pass` | passes the newest waiting barrier |
 //! | `mute`, `cut` | loses the output on the gateway's link; breaks the link, which only the gateway notices |
+//! | `old`, `upgrade` | as the first line, keeps the first dialect; tells node 2 that all members have the newest |
 //! | `view 2 1` | the serving nodes, head first |
 //! | `wait 100` | advances the clock by 100 ms |
 
@@ -71,7 +72,9 @@ pub(crate) fn run_with(configure: impl Fn(&mut Config), script: &str) {
     let (guards, input_bytes, reply_bytes) = (Guards::default(), usize::MAX, usize::MAX);
     let gateway = Gateway::new(GatewayConfig { guards, input_bytes, reply_bytes }, 0);
     cluster.gateway.insert(gateway).set_replicas(NODES.into());
-    for line in ["view 1 2"].into_iter().chain(script.trim().lines()) {
+    let start =
+        if script.starts_with("old") { &["view 1 2"][..] } else { &["view 1 2", "upgrade"] };
+    for line in start.iter().copied().chain(script.trim().lines()) {
         cluster.run_line(line.trim());
         cluster.settle();
     }
@@ -90,6 +93,10 @@ impl Cluster {
         match word {
             "hold" | "release" => self.is_held = word == "hold",
             "delay" | "commit" => self.is_delayed = word == "delay",
+            "old" => {}
+            "upgrade" => {
+                self.step(NODES[1], ServiceInput::Requested(vec![Request::UpgradeDialect]))
+            }
             "fatal" => self.die(),
             "lose" => self.proposals.clear(),
             "refuse" => {

@@ -109,6 +109,15 @@ impl Users {
             .any(|selector| selector.reads_any_key() && selector.denial(command, args).is_none())
     }
 
+    /// Whether the user's permissions cover reading every key.
+    pub fn may_read_all_keys(&self, user: &str) -> bool {
+        self.by_name
+            .get(user)
+            .into_iter()
+            .flat_map(User::all_selectors)
+            .any(Selector::reads_any_key)
+    }
+
     pub(crate) fn get(&self, name: &[u8]) -> Option<&User> {
         self.by_name.get(str::from_utf8(name).ok()?)
     }

@@ -6,9 +6,9 @@ use crate::command::flag::{ADMIN, NO_SCRIPT};
 use crate::command::{Command, category, connection, control, inspect};
 use crate::context::Context;
 use crate::error::Result;
-use crate::table::resolve;
+use crate::table::{named, resolve_in};
 use crate::view::View;
-use crate::{Args, Reply, commands, lookup};
+use crate::{Args, Dialect, Reply, commands, lookup};
 
 pub(super) const COMMANDS: &[Command] = &[
     control("acl|setuser", -3, setuser).flags(ADMIN | NO_SCRIPT),
@@ -26,8 +26,26 @@ pub(super) const COMMANDS: &[Command] = &[
 ];
 
 fn setuser(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
+    args[3..].iter().try_for_each(|rule| check_dialect(context.keyspace.dialect, rule))?;
     context.keyspace.users.set(args[2], &args[3..], context.keyspace.bounds)?;
     reply.ok();
+    Ok(())
+}
+
+/// Refuses a rule or a selector that names a command of a later dialect.
+fn check_dialect(dialect: Dialect, rule: &[u8]) -> Result {
+    let is_later = |name: &[u8]| named(name).is_some_and(|command| !dialect.has(command));
+    let mut words = rule.split(|byte| b" ()".contains(byte));
+    let names_later = words.any(|word| match word {
+        [b'+' | b'-', name @ ..] => {
+            is_later(name) || name.split(|it| *it == b'|').take(1).any(is_later)
+        }
+        _ => false,
+    });
+    if names_later {
+        let why = "Unknown command or category name in ACL";
+        return Err(format!("ERR Error in ACL SETUSER modifier '{}': {why}", shown(rule)).into());
+    }
     Ok(())
 }
 
@@ -78,7 +96,8 @@ fn dryrun(view: View, args: Args, reply: &mut Reply) -> Result {
     let (users, tried) = (&view.keyspace.users, &args[3..]);
     let user = str::from_utf8(args[2]).ok().filter(|user| users.exists(user));
     let user = user.ok_or_else(|| format!("ERR User '{}' not found", shown(args[2])))?;
-    resolve(tried).map_err(|_| format!("ERR Command '{}' not found", shown(tried[0])))?;
+    resolve_in(view.keyspace.dialect, tried)
+        .map_err(|_| format!("ERR Command '{}' not found", shown(tried[0])))?;
     match users.denial(user, lookup(tried)?, tried).map(Denial::parts) {
         None => reply.ok(),
         Some((kind, name)) => {
@@ -96,14 +115,15 @@ fn no_file(_: View, _: Args, _: &mut Reply) -> Result {
     Err("ERR This Redis instance is not configured to use an ACL file. Users are stored with the data.".into())
 }
 
-fn cat(_: View, args: Args, reply: &mut Reply) -> Result {
+fn cat(view: View, args: Args, reply: &mut Reply) -> Result {
     let Some(name) = last_optional(args, 2)? else {
         reply.bulks(category::NAMES);
         return Ok(());
     };
     let bit =
         category::named(name).ok_or_else(|| format!("ERR Unknown category '{}'", shown(name)))?;
-    let members = commands().filter(|command| command.categories & bit != 0);
+    let members = commands()
+        .filter(|command| command.categories & bit != 0 && view.keyspace.dialect.has(command));
     reply.bulks(members.map(|command| command.name).collect::<Vec<_>>());
     Ok(())
 }

@@ -27,6 +27,10 @@ pub(super) const COMMANDS: &[Command] = &[
 ];
 
 fn bitcount(view: View, args: Args, reply: &mut Reply) -> Result {
+    if view.keyspace.speaks_7_4() {
+        // The range is checked even if the key is missing.
+        if args.len() == 3 { Err(Error::SYNTAX) } else { Span::parse(&args[2..]) }?;
+    }
     let count = match (view.string(args[1])?, &args[2..]) {
         (None, _) => 0,
         (_, [_]) => return Err(Error::SYNTAX),
@@ -44,6 +48,9 @@ fn bitpos(view: View, args: Args, reply: &mut Reply) -> Result {
         bit @ (0 | 1) => bit == 1,
         _ => return Err("ERR The bit argument must be 1 or 0.".into()),
     };
+    if view.keyspace.speaks_7_4() {
+        Span::parse(&args[3..])?;
+    }
     let position = match view.string(args[1])? {
         None => (!wanted).then_some(0),
         Some(bytes) => {

@@ -2,6 +2,7 @@
 //! because scripts can call them.
 
 use super::databases::database_index;
+use crate::args::is;
 use crate::command::Access::Inspect;
 use crate::command::category::DANGEROUS;
 use crate::command::flag::{ADMIN, FAST, NO_AUTH, NO_MULTI, NO_SCRIPT};
@@ -53,7 +54,7 @@ pub(super) const TRANSACTIONS: &[Command] = &[
 
 pub(super) const SERVER: &[Command] = &[
     inspect("time", 1, time).route(Route::Connection).flags(FAST),
-    connection("info", -1).categories(DANGEROUS),
+    inspect("info", -1, info).route(Route::Connection).categories(DANGEROUS),
     connection("role", 1).flags(NO_SCRIPT | FAST).categories(DANGEROUS),
     connection("monitor", 1).flags(ADMIN | NO_SCRIPT),
     connection("lolwut", -1).flags(FAST),
@@ -106,5 +107,32 @@ fn select(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
 fn time(view: View, _: Args, reply: &mut Reply) -> Result {
     let now_ms = view.caller.now_ms;
     reply.bulks([now_ms / 1000, now_ms % 1000 * 1000].map(|part| part.to_string()));
+    Ok(())
+}
+
+/// INFO in a script. It has only the fields that are the same at every replica.
+fn info(view: View, args: Args, reply: &mut Reply) -> Result {
+    let keyspace = view.keyspace;
+    let setting = |name| keyspace.shown_setting(name).unwrap_or_default();
+    let (version, used) = (keyspace.dialect.version(), keyspace.used_memory());
+    let (limit, policy) = (setting("maxmemory"), setting("maxmemory-policy"));
+    let databases = keyspace.stats().databases.into_iter();
+    let sizes =
+        databases.map(|(db, keys, expires)| format!("db{db}:keys={keys},expires={expires}\r\n"));
+    let sections = [
+        ("Server", format!("redis_version:{version}\r\nredis_mode:standalone\r\n")),
+        (
+            "Memory",
+            format!("used_memory:{used}\r\nmaxmemory:{limit}\r\nmaxmemory_policy:{policy}\r\n"),
+        ),
+        ("Replication", "role:master\r\n".to_owned()),
+        ("Cluster", "cluster_enabled:0\r\n".to_owned()),
+        ("Keyspace", sizes.collect()),
+    ];
+    let names = |word| args[1..].iter().any(|arg| is(arg, word));
+    let wants_all = args.len() == 1 || ["default", "all", "everything"].into_iter().any(names);
+    let wanted = sections.iter().filter(|(name, _)| wants_all || names(name));
+    let texts: Vec<_> = wanted.map(|(name, fields)| format!("# {name}\r\n{fields}")).collect();
+    reply.verbatim(&texts.join("\r\n"));
     Ok(())
 }

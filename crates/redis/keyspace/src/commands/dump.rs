@@ -33,7 +33,12 @@ fn restore(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
         return Err("BUSYKEY Target key name already exists.".into());
     }
     let deadline_ms = options.deadline_ms(integer(args[2])?, now_ms)?;
-    let value = payload::to_value(args[3], context.limits(), context.keyspace.room())?;
+    let value = payload::to_value(
+        args[3],
+        context.limits(),
+        context.keyspace.room(),
+        context.keyspace.dialect,
+    )?;
     let entry = Entry::new(key, value);
     if deadline_ms.is_some_and(|deadline_ms| deadline_ms <= now_ms) {
         context.delete(key);

@@ -22,10 +22,10 @@ pub(super) const COMMANDS: &[Command] = &[
     read("pexpiretime", 2, ttl::<MILLISECONDS, ABSOLUTE>).key(1, Read).flags(FAST | NO_TOUCH),
 ];
 
-const SECONDS: i64 = 1000;
-const MILLISECONDS: i64 = 1;
-const RELATIVE: bool = true;
-const ABSOLUTE: bool = false;
+pub(super) const SECONDS: i64 = 1000;
+pub(super) const MILLISECONDS: i64 = 1;
+pub(super) const RELATIVE: bool = true;
+pub(super) const ABSOLUTE: bool = false;
 
 /// The format in which a client specifies a deadline.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -35,7 +35,7 @@ pub(super) struct TimeFormat {
 }
 
 impl TimeFormat {
-    const fn new(unit_ms: i64, is_relative: bool) -> Self {
+    pub(super) const fn new(unit_ms: i64, is_relative: bool) -> Self {
         Self { unit_ms, is_relative }
     }
 
@@ -55,7 +55,7 @@ impl TimeFormat {
         self.deadline(time, now_ms).filter(|_| time > 0).ok_or_else(|| invalid_time(command))
     }
 
-    fn deadline(self, time: i64, now_ms: i64) -> Option<i64> {
+    pub(super) fn deadline(self, time: i64, now_ms: i64) -> Option<i64> {
         time.checked_mul(self.unit_ms)?.checked_add(self.origin(now_ms))
     }
 
@@ -64,18 +64,18 @@ impl TimeFormat {
         (deadline_ms - self.origin(now_ms)).saturating_add(self.unit_ms / 2) / self.unit_ms
     }
 
-    fn origin(self, now_ms: i64) -> i64 {
+    pub(super) fn origin(self, now_ms: i64) -> i64 {
         if self.is_relative { now_ms } else { 0 }
     }
 }
 
-fn invalid_time(command: &[u8]) -> Error {
+pub(super) fn invalid_time(command: &[u8]) -> Error {
     format!("ERR invalid expire time in '{}' command", Keyword::new(command).as_str()).into()
 }
 
 /// The options of EXPIRE.
 #[derive(Default)]
-struct Conditions {
+pub(super) struct Conditions {
     nx: bool,
     xx: bool,
     gt: bool,
@@ -83,7 +83,7 @@ struct Conditions {
 }
 
 impl Conditions {
-    fn parse(args: Args) -> Result<Self> {
+    pub(super) fn parse(args: Args) -> Result<Self> {
         let mut given = Self::default();
         for arg in args {
             match Keyword::new(arg).as_str() {
@@ -105,7 +105,7 @@ impl Conditions {
         Ok(given)
     }
 
-    fn allow(&self, old: Option<i64>, new: i64) -> bool {
+    pub(super) fn allow(&self, old: Option<i64>, new: i64) -> bool {
         match old {
             None => !self.xx && !self.gt,
             Some(old) => !self.nx && (!self.gt || new > old) && (!self.lt || new < old),

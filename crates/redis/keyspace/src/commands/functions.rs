@@ -66,7 +66,7 @@ fn restore(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
                     .into(),
             ),
         };
-    let texts = payload::to_libraries(args[2], room)?;
+    let texts = payload::to_libraries(args[2], room, context.keyspace.dialect)?;
     let restored = Library::load_all(&texts, &mut scripts.engine, context.keyspace.bounds)?;
     if policy.as_str() == "replace" {
         for library in &restored {
@@ -92,7 +92,7 @@ impl Keyspace {
         let texts = match command.name {
             "function|load" => vec![args[args.len() - 1].to_vec()],
             "function|restore" => {
-                let texts = payload::to_libraries(args[2], self.scratch_room());
+                let texts = payload::to_libraries(args[2], self.scratch_room(), self.dialect);
                 texts.into_iter().flatten().map(|text| text.to_vec()).collect()
             }
             _ => return Ok(()),

@@ -1,5 +1,7 @@
 //! Commands on hashes.
 
+use std::borrow::Cow;
+
 use super::sampling::Sample;
 use super::scan::{self, Scan};
 use crate::args::{double, integer};
@@ -11,6 +13,7 @@ use crate::error::{Error, Result};
 use crate::notify::Class;
 use crate::number::{add_decimals, parse_double, parse_integer};
 use crate::types::Hash;
+use crate::value::Collection;
 use crate::view::View;
 use crate::{Args, Reply};
 
@@ -35,7 +38,7 @@ pub(super) const COMMANDS: &[Command] = &[
 
 /// Looks up the value for the arguments `key field`.
 fn field_value<'a>(view: View<'a>, args: Args) -> Result<Option<&'a [u8]>> {
-    Ok(view.get::<Hash>(args[1])?.and_then(|hash| hash.get(args[2])))
+    Ok(view.get::<Hash>(args[1])?.and_then(|hash| hash.get_live(args[2], view.caller.now_ms)))
 }
 
 fn hget(view: View, args: Args, reply: &mut Reply) -> Result {
@@ -46,7 +49,7 @@ fn hget(view: View, args: Args, reply: &mut Reply) -> Result {
 fn hmget(view: View, args: Args, reply: &mut Reply) -> Result {
     let hash = view.get_or_empty::<Hash>(args[1])?;
     reply.array(args.len() - 2);
-    args[2..].iter().for_each(|field| reply.bulk_or_null(hash.get(field)));
+    args[2..].iter().for_each(|field| reply.bulk_or_null(hash.get_live(field, view.caller.now_ms)));
     Ok(())
 }
 
@@ -61,39 +64,51 @@ fn hstrlen(view: View, args: Args, reply: &mut Reply) -> Result {
 }
 
 fn hlen(view: View, args: Args, reply: &mut Reply) -> Result {
-    reply.count(view.get(args[1])?.map_or(0, Hash::len));
+    reply.count(view.get::<Hash>(args[1])?.map_or(0, |hash| hash.live_len(view.caller.now_ms)));
     Ok(())
 }
 
 fn hgetall(view: View, args: Args, reply: &mut Reply) -> Result {
     let hash = view.get_or_empty::<Hash>(args[1])?;
-    reply.map(hash.len());
-    hash.iter().flat_map(|(field, value)| [field, value]).for_each(|item| reply.bulk(item));
+    reply.map(hash.live_len(view.caller.now_ms));
+    hash.iter_live(view.caller.now_ms)
+        .flat_map(|(field, value)| [field, value])
+        .for_each(|item| reply.bulk(item));
     Ok(())
 }
 
 fn hkeys(view: View, args: Args, reply: &mut Reply) -> Result {
     let hash = view.get_or_empty::<Hash>(args[1])?;
-    reply.array(hash.len());
-    hash.iter().for_each(|(field, _)| reply.bulk(field));
+    reply.array(hash.live_len(view.caller.now_ms));
+    hash.iter_live(view.caller.now_ms).for_each(|(field, _)| reply.bulk(field));
     Ok(())
 }
 
 fn hvals(view: View, args: Args, reply: &mut Reply) -> Result {
     let hash = view.get_or_empty::<Hash>(args[1])?;
-    reply.array(hash.len());
-    hash.iter().for_each(|(_, value)| reply.bulk(value));
+    reply.array(hash.live_len(view.caller.now_ms));
+    hash.iter_live(view.caller.now_ms).for_each(|(_, value)| reply.bulk(value));
     Ok(())
+}
+
+/// A hash without expired fields. Only a local read can meet any, and then makes a copy.
+fn live_hash<'a>(view: View<'a>, key: &[u8]) -> Result<Cow<'a, Hash>> {
+    let mut hash = view.get_or_empty::<Hash>(key)?;
+    if hash.has_expired_fields(view.caller.now_ms) {
+        view.keyspace.scratch_room().check(hash.memory())?;
+        hash.to_mut().remove_expired(view.caller.now_ms, usize::MAX);
+    }
+    Ok(hash)
 }
 
 fn hrandfield(view: View, args: Args, reply: &mut Reply) -> Result {
     if args.len() == 2 {
-        let hash = view.get::<Hash>(args[1])?;
-        reply.bulk_or_null(hash.map(|hash| hash.at(view.random_below(hash.len())).0));
+        let hash = Some(live_hash(view, args[1])?).filter(|hash| hash.len() > 0);
+        reply.bulk_or_null(hash.as_ref().map(|hash| hash.at(view.random_below(hash.len())).0));
         return Ok(());
     }
     let sample = Sample::parse(&args[2..], "withvalues")?;
-    let hash = view.get_or_empty::<Hash>(args[1])?;
+    let hash = live_hash(view, args[1])?;
     // Unpack a compact hash first, because it does not support random access.
     let unpacked: Vec<_> = hash.iter().take_while(|_| hash.is_compact()).collect();
     sample.answer(view, hash.len(), reply, |position, reply| {
@@ -108,20 +123,26 @@ fn hrandfield(view: View, args: Args, reply: &mut Reply) -> Result {
 fn hscan(view: View, args: Args, reply: &mut Reply) -> Result {
     let cursor = scan::cursor(args[2])?;
     let Some(hash) = view.get::<Hash>(args[1])? else { return scan::empty(reply) };
-    let scan = Scan::parse(cursor, &args[3..])?;
+    let scan = Scan::parse_for_hash(cursor, &args[3..], view.keyspace.speaks_7_4())?;
     let positions = scan.positions(hash.len(), hash.is_compact());
     view.keyspace.check_matching(scan.pattern, hash.range(positions.clone()).map(|pair| pair.0))?;
     scan::header(positions.start, reply);
     let pairs = hash.range(positions).filter(|(field, _)| scan.matches(field));
-    reply.bulks(pairs.flat_map(|(field, value)| [field, value]).collect::<Vec<_>>());
+    let pairs = pairs.filter(|(field, _)| hash.is_live(field, view.caller.now_ms));
+    let width = if scan.omits_values { 1 } else { 2 };
+    let items = pairs.flat_map(|(field, value)| [field, value].into_iter().take(width));
+    reply.bulks(items.collect::<Vec<_>>());
     Ok(())
 }
 
-/// Sets the given fields, and returns how many of them are new.
+/// Sets the given fields, and returns how many of them are new. An increment keeps the deadline.
 fn insert(context: &mut Context, key: &[u8], pairs: &[[&[u8]; 2]], event: &str) -> Result<usize> {
     let limits = context.limits();
     let hash = context.get_or_create::<Hash>(key)?;
     let added = pairs.iter().filter(|[field, value]| hash.insert(field, value, limits)).count();
+    if event == "hset" && hash.deadlines().is_some() {
+        pairs.iter().for_each(|[field, _]| hash.set_deadline(field, None));
+    }
     context.changed(Class::Hash, event, key);
     Ok(added)
 }

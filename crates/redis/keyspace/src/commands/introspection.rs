@@ -1,34 +1,33 @@
 //! COMMAND, which lets clients inspect the command table.
-//!
-//! COMMAND DOCS is not implemented, so `redis-cli` falls back to its built-in help.
 
 use crate::args::{Keyword, is};
 use crate::command::{Access, Command, Keys, category, flag, inspect};
 use crate::error::{Error, Result};
-use crate::table::{commands, named, resolve};
+use crate::table::{commands, named, resolve_in};
 use crate::view::View;
-use crate::{Args, Reply, glob_matches};
+use crate::{Args, Dialect, Reply, glob_matches};
 
 pub(super) const COMMANDS: &[Command] = &[
     inspect("command", -1, info),
     inspect("command|info", -2, info),
     inspect("command|count", 2, count),
+    inspect("command|docs", -2, super::docs::docs).flags(flag::SINCE_7_4),
     inspect("command|list", -2, list),
     inspect("command|getkeys", -3, getkeys),
     inspect("command|getkeysandflags", -3, getkeysandflags),
 ];
 
-fn top_level() -> impl Iterator<Item = &'static Command> {
-    commands().filter(|command| !command.name.contains('|'))
+pub(super) fn top_level(dialect: Dialect) -> impl Iterator<Item = &'static Command> {
+    commands().filter(move |command| !command.name.contains('|') && dialect.has(command))
 }
 
-fn count(_: View, _: Args, reply: &mut Reply) -> Result {
-    reply.count(top_level().count());
+fn count(view: View, _: Args, reply: &mut Reply) -> Result {
+    reply.count(top_level(view.keyspace.dialect).count());
     Ok(())
 }
 
-fn list(_: View, args: Args, reply: &mut Reply) -> Result {
-    let mut listed: Vec<_> = commands().collect();
+fn list(view: View, args: Args, reply: &mut Reply) -> Result {
+    let mut listed: Vec<_> = commands().filter(|it| view.keyspace.dialect.has(it)).collect();
     match args[2..] {
         [] => {}
         [word, filter, value] if is(word, "filterby") => {
@@ -50,22 +49,23 @@ fn apply_filter(listed: &mut Vec<&Command>, filter: &[u8], value: &[u8]) -> Resu
     Ok(())
 }
 
-fn info(_: View, args: Args, reply: &mut Reply) -> Result {
+fn info(view: View, args: Args, reply: &mut Reply) -> Result {
+    let dialect = view.keyspace.dialect;
     let listed: Vec<_> = match args.len() {
-        ..=2 => top_level().map(Some).collect(),
-        _ => args[2..].iter().map(|name| named(name)).collect(),
+        ..=2 => top_level(dialect).map(Some).collect(),
+        _ => args[2..].iter().map(|name| named(name).filter(|it| dialect.has(it))).collect(),
     };
     reply.array(listed.len());
     for command in listed {
         match command {
-            Some(command) => describe(command, reply),
+            Some(command) => describe(command, dialect, reply),
             None => reply.null(),
         }
     }
     Ok(())
 }
 
-fn describe(command: &Command, reply: &mut Reply) {
+fn describe(command: &Command, dialect: Dialect, reply: &mut Reply) {
     let specs = || command.key_specs.iter().flatten();
     let movable =
         specs().any(|(keys, _)| !matches!(keys, Keys::Fixed { .. })).then_some("movablekeys");
@@ -78,8 +78,9 @@ fn describe(command: &Command, reply: &mut Reply) {
     reply.set(0); // Tips for cluster proxies.
     reply.set(specs().count());
     specs().for_each(|(keys, access)| describe_keys(*keys, *access, reply));
-    reply.array(command.subcommands().len());
-    command.subcommands().for_each(|subcommand| describe(subcommand, reply));
+    let subcommands = || command.subcommands().filter(|it| dialect.has(it));
+    reply.array(subcommands().count());
+    subcommands().for_each(|subcommand| describe(subcommand, dialect, reply));
 }
 
 fn names_of(bits: u32, names: &[&'static str]) -> impl Iterator<Item = &'static str> + Clone {
@@ -149,8 +150,9 @@ fn describe_access(access: Access, reply: &mut Reply) {
     words(flags.split(' '), reply);
 }
 
-fn keys_of<'a>(args: Args<'a>) -> Result<Vec<(&'a [u8], Access)>> {
-    let command = resolve(args).or(Err("ERR Invalid command specified"))?;
+fn keys_of<'a>(view: View, args: Args<'a>) -> Result<Vec<(&'a [u8], Access)>> {
+    let command =
+        resolve_in(view.keyspace.dialect, args).or(Err("ERR Invalid command specified"))?;
     command.key_specs[0].ok_or("ERR The command has no key arguments")?;
     if !command.accepts(args.len()) {
         return Err("ERR Invalid number of arguments specified for command".into());
@@ -163,13 +165,13 @@ fn keys_of<'a>(args: Args<'a>) -> Result<Vec<(&'a [u8], Access)>> {
     Ok(keys)
 }
 
-fn getkeys(_: View, args: Args, reply: &mut Reply) -> Result {
-    reply.bulks(keys_of(&args[2..])?.iter().map(|(key, _)| key));
+fn getkeys(view: View, args: Args, reply: &mut Reply) -> Result {
+    reply.bulks(keys_of(view, &args[2..])?.iter().map(|(key, _)| key));
     Ok(())
 }
 
-fn getkeysandflags(_: View, args: Args, reply: &mut Reply) -> Result {
-    let keys = keys_of(&args[2..])?;
+fn getkeysandflags(view: View, args: Args, reply: &mut Reply) -> Result {
+    let keys = keys_of(view, &args[2..])?;
     reply.array(keys.len());
     for (key, access) in keys {
         reply.array(2);

@@ -6,8 +6,10 @@ mod bitmaps;
 mod config;
 mod connection;
 mod databases;
+mod docs;
 mod dump;
 mod expiry;
+mod field_expiry;
 mod functions;
 mod geo;
 mod hashes;
@@ -39,6 +41,7 @@ pub(crate) const FAMILIES: &[(u32, &[Command])] = &[
     (category::KEYSPACE, expiry::COMMANDS),
     (category::KEYSPACE, databases::COMMANDS),
     (category::HASH, hashes::COMMANDS),
+    (category::HASH, field_expiry::COMMANDS),
     (category::LIST, lists::COMMANDS),
     (category::LIST, list_pops::COMMANDS),
     (category::SET, sets::COMMANDS),

@@ -16,6 +16,7 @@ pub(crate) struct Scan<'a> {
     count: usize,
     pub(super) pattern: &'a [u8],
     type_name: Option<&'a [u8]>,
+    pub(super) omits_values: bool,
 }
 
 pub(crate) fn cursor(arg: &[u8]) -> Result<usize> {
@@ -46,10 +47,29 @@ impl<'a> Scan<'a> {
             .ok_or(Error::SYNTAX)
     }
 
+    pub(super) fn parse_for_hash(
+        cursor: usize,
+        args: Args<'a>,
+        has_novalues: bool,
+    ) -> Result<Self> {
+        Some(Self::parse_any(cursor, args, has_novalues)?)
+            .filter(|scan| scan.type_name.is_none())
+            .ok_or(Error::SYNTAX)
+    }
+
     pub(super) fn parse_with_type(cursor: usize, args: Args<'a>) -> Result<Self> {
-        let mut scan = Self { cursor, count: 10, pattern: b"*", type_name: None };
+        Self::parse_any(cursor, args, false)
+    }
+
+    fn parse_any(cursor: usize, args: Args<'a>, has_novalues: bool) -> Result<Self> {
+        let mut scan =
+            Self { cursor, count: 10, pattern: b"*", type_name: None, omits_values: false };
         let mut options = Options::new(args);
         while let Some(word) = options.keyword() {
+            if has_novalues && word.as_str() == "novalues" {
+                scan.omits_values = true;
+                continue;
+            }
             match (word.as_str(), options.value()?) {
                 ("count", count) if integer(count)? > 0 => scan.count = integer(count)? as usize,
                 ("match", pattern) => scan.pattern = pattern,

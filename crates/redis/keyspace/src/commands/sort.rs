@@ -285,7 +285,7 @@ impl<'a> Pattern<'a> {
             Self::Key { prefix, suffix, field } => {
                 match (view.value(&[prefix, element, suffix].concat())?, field) {
                     (ValueRef::String(value), None) => Some(value),
-                    (ValueRef::Hash(hash), Some(field)) => hash.get(field),
+                    (ValueRef::Hash(hash), Some(field)) => hash.get_live(field, view.caller.now_ms),
                     _ => None,
                 }
             }

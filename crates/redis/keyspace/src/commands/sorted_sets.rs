@@ -17,7 +17,6 @@ use crate::command::{Command, Keys, WriteHandler, read, write};
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::notify::Class;
-use crate::number::format_double;
 use crate::types::SortedSet;
 use crate::types::sorted_set::Scored;
 use crate::value::Collection;
@@ -137,7 +136,7 @@ fn zscan(view: View, args: Args, reply: &mut Reply) -> Result {
     reply.array(2 * found.len());
     for (member, score) in found {
         reply.bulk(member);
-        reply.bulk(format_double(score).as_bytes());
+        reply.bulk(reply.format_double(score).as_bytes());
     }
     Ok(())
 }

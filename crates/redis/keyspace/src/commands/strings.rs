@@ -3,9 +3,9 @@
 mod lcs;
 
 use super::expiry::TimeFormat;
-use crate::args::{Options, index_range, integer};
+use crate::args::{Options, index_range, integer, is};
 use crate::command::Access::{Insert, Inspect, Overwrite, Read, ReadUpdate, Take, Update};
-use crate::command::flag::{DENY_OOM, FAST};
+use crate::command::flag::{DENY_OOM, FAST, SINCE_7_4};
 use crate::command::{Command, Keys, read, write};
 use crate::context::Context;
 use crate::error::{Error, Result};
@@ -33,6 +33,8 @@ pub(super) const COMMANDS: &[Command] = &[
     write("msetnx", -3, msetnx).keys_at(PAIRS, Overwrite).flags(DENY_OOM),
     write("getset", 3, getset).key(1, ReadUpdate).flags(DENY_OOM | FAST),
     write("getdel", 2, getdel).key(1, Take).flags(FAST),
+    write("delex", -2, delex).key(1, Take).flags(FAST | SINCE_7_4),
+    write("delifeq", 3, delifeq).key(1, Take).flags(FAST | SINCE_7_4),
     write("getex", -2, getex).key(1, ReadUpdate).flags(FAST),
     write("append", 3, append).key(1, Insert).flags(DENY_OOM | FAST),
     write("setrange", 4, setrange).key(1, Update).flags(DENY_OOM),
@@ -76,19 +78,37 @@ fn getrange(view: View, args: Args, reply: &mut Reply) -> Result {
 struct SetOptions<'a> {
     /// NX or XX.
     must_exist: Option<bool>,
+    comparison: Option<Comparison<'a>>,
     get: bool,
     keep_ttl: bool,
     persist: bool,
     expiry: Option<(TimeFormat, &'a [u8])>,
 }
 
+/// IFEQ or IFNE.
+#[derive(Clone, Copy)]
+struct Comparison<'a> {
+    must_equal: bool,
+    value: &'a [u8],
+}
+
+impl Comparison<'_> {
+    fn holds(self, old: Option<&[u8]>) -> bool {
+        (old == Some(self.value)) == self.must_equal
+    }
+}
+
 impl<'a> SetOptions<'a> {
-    fn parse(args: Args<'a>) -> Result<Self> {
+    fn parse(args: Args<'a>, may_compare: bool) -> Result<Self> {
         let (mut parsed, mut options) = (Self::default(), Options::new(args));
         while let Some(word) = options.keyword() {
             match word.as_str() {
                 "nx" if parsed.must_exist != Some(true) => parsed.must_exist = Some(false),
                 "xx" if parsed.must_exist != Some(false) => parsed.must_exist = Some(true),
+                word @ ("ifeq" | "ifne") if may_compare && parsed.comparison.is_none() => {
+                    let (must_equal, value) = (word == "ifeq", options.value()?);
+                    parsed.comparison = Some(Comparison { must_equal, value });
+                }
                 "get" => parsed.get = true,
                 "keepttl" if parsed.expiry.is_none() => parsed.keep_ttl = true,
                 "persist" if parsed.expiry.is_none() => parsed.persist = true,
@@ -114,12 +134,15 @@ impl<'a> SetOptions<'a> {
 }
 
 fn set(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
-    let (key, options) = (args[1], SetOptions::parse(&args[3..])?);
-    if options.persist {
+    let (key, options) = (args[1], SetOptions::parse(&args[3..], context.keyspace.speaks_7_4())?);
+    if options.persist || (options.comparison.is_some() && options.must_exist.is_some()) {
         return Err(Error::SYNTAX);
     }
     let deadline_ms = options.deadline(context.caller.now_ms, args[0])?;
-    let applies = options.must_exist.is_none_or(|wanted| wanted == context.view().exists(key));
+    let applies = match options.comparison {
+        Some(comparison) => comparison.holds(context.view().string(key)?),
+        None => options.must_exist.is_none_or(|wanted| wanted == context.view().exists(key)),
+    };
     match (options.get, applies) {
         (true, _) => get(context.view(), args, reply)?,
         (false, true) => reply.ok(),
@@ -177,8 +200,32 @@ fn getdel(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
     Ok(())
 }
 
+fn delex(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
+    let applies = match args[1..] {
+        [_] => true,
+        [key, _, _] if !context.view().exists(key) => false,
+        [key, word, value] => {
+            let not_string = "ERR Key should be of string type if conditions are specified";
+            let old = context.view().string(key).or(Err(not_string))?;
+            if !is(word, "ifeq") && !is(word, "ifne") {
+                return Err("ERR Invalid condition. Use IFEQ or IFNE".into());
+            }
+            Comparison { must_equal: is(word, "ifeq"), value }.holds(old)
+        }
+        _ => return Err(Error::arity("delex")),
+    };
+    reply.integer((applies && context.delete(args[1])).into());
+    Ok(())
+}
+
+fn delifeq(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
+    let is_equal = context.view().string(args[1])? == Some(args[2]);
+    reply.integer((is_equal && context.delete(args[1])).into());
+    Ok(())
+}
+
 fn getex(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
-    let (key, options) = (args[1], SetOptions::parse(&args[2..])?);
+    let (key, options) = (args[1], SetOptions::parse(&args[2..], false)?);
     if options.must_exist.is_some() || options.get || options.keep_ttl {
         return Err(Error::SYNTAX);
     }

@@ -9,7 +9,7 @@ use sha1::{Digest, Sha1};
 use super::convert::{from_reply, tagged};
 use super::failure::error_reply;
 use super::native::{Call, Library, as_integer, as_number};
-use crate::number::format_double;
+use crate::number::{format_double, format_shortest};
 use crate::{Args, Protocol};
 
 /// The base cost of a command. Its arguments and its reply are charged separately.
@@ -132,7 +132,7 @@ fn words(call: &Call) -> Result<std::result::Result<Words, &'static str>> {
         let start = bytes.len();
         match (value, as_number(value)) {
             (Value::String(text), _) => call.run.append(&mut bytes, &text.as_bytes())?,
-            (_, Some(number)) => bytes.extend_from_slice(number_argument(number).as_bytes()),
+            (_, Some(number)) => bytes.extend_from_slice(number_argument(call, number).as_bytes()),
             _ => return Ok(Err("ERR Lua redis lib command arguments must be strings or integers")),
         }
         ranges.push(start..bytes.len());
@@ -142,8 +142,9 @@ fn words(call: &Call) -> Result<std::result::Result<Words, &'static str>> {
 
 /// Formats a number as a command argument. Lua's own conversion is unsuitable because it keeps only
 /// 14 digits.
-fn number_argument(number: f64) -> String {
-    as_integer(number).map_or_else(|| format_double(number), |integer| integer.to_string())
+fn number_argument(call: &Call, number: f64) -> String {
+    let format = if call.run.slices.is_some() { format_shortest } else { format_double };
+    as_integer(number).map_or_else(|| format(number), |integer| integer.to_string())
 }
 
 fn require(condition: bool, message: &str) -> Result<()> {

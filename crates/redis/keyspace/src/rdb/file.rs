@@ -1,33 +1,31 @@
-//! Reads and writes RDB files. A file consists of a header, a sequence of records and a checksum.
+//! Reads RDB files. A file consists of a header, a sequence of records and a checksum.
 //! Each record starts with an opcode or a value type.
 
-use std::io::{self, Read, Write};
+use std::io::Read;
 
 use crc::{Digest, Table};
 
 use super::input::Input;
-use super::output::Output;
 use super::{
-    CHECKSUM, LIBRARY, Problem, Result, VERSION_MAX, VERSION_WRITTEN, payload, require, values,
+    CHECKSUM, LIBRARY, Problem, Result, VERSION_OF_VALKEY, is_known, payload, require, values,
 };
-use crate::Keyspace;
 use crate::settings::Limits;
-use crate::store::{Database, Entry};
 
+/// A module's metadata for a key in Redis, and a slot migration in Valkey.
+const EXTENSION: u8 = 243;
 const SLOT_SIZES: u8 = 244;
 const PRERELEASE_FUNCTION: u8 = 246;
 const MODULE_STATE: u8 = 247;
 const IDLE_TIME: u8 = 248;
 const FREQUENCY: u8 = 249;
 const METADATA: u8 = 250;
-const DATABASE_SIZES: u8 = 251;
-const DEADLINE_MS: u8 = 252;
+pub(super) const DATABASE_SIZES: u8 = 251;
+pub(super) const DEADLINE_MS: u8 = 252;
 const DEADLINE_SECONDS: u8 = 253;
-const SELECT: u8 = 254;
-const END: u8 = 255;
+pub(super) const SELECT: u8 = 254;
+pub(super) const END: u8 = 255;
 
 const FIRST_VERSION_WITH_CHECKSUM: u16 = 5;
-const WRITE_BUFFER_BYTES: usize = 64 << 10;
 
 /// A record in an RDB file.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -45,6 +43,16 @@ pub enum Record {
     },
     /// The text of a function library, for FUNCTION LOAD.
     Library(Vec<u8>),
+    /// A key whose value only a module can read.
+    ModuleKey {
+        /// The key.
+        key: Vec<u8>,
+        /// The name of the module's type.
+        module: String,
+    },
+    /// The name of a module that has stored something apart from keys. Most do so whenever they are
+    /// loaded.
+    ModuleState(String),
 }
 
 /// Where and why reading failed.
@@ -136,9 +144,10 @@ impl Parser {
         let header = String::from_utf8_lossy(input.bytes(9)?);
         self.version = header
             .strip_prefix("REDIS")
+            .or(header.strip_prefix("VALKEY"))
             .and_then(|digits| digits.parse().ok())
             .ok_or(Problem::NotRdb)?;
-        if (1..=VERSION_MAX).contains(&self.version) {
+        if self.version > 0 && is_known(self.version) {
             Ok(())
         } else {
             Err(Problem::Version(self.version))
@@ -158,7 +167,11 @@ impl Parser {
             SLOT_SIZES => _ = (input.length()?, input.length()?, input.length()?),
             METADATA => _ = (input.string()?, input.string()?),
             END => self.end(input)?,
-            MODULE_STATE => return Err(Problem::Module(input.module_name()?)),
+            MODULE_STATE => return Ok(Some(Record::ModuleState(input.skip_module()?))),
+            EXTENSION if self.version == VERSION_OF_VALKEY => {
+                return Err(Problem::Unsupported("unfinished slot migrations"));
+            }
+            EXTENSION => return Err(Problem::Unsupported("keys with metadata of modules")),
             PRERELEASE_FUNCTION => {
                 return Err(Problem::Unsupported("functions from release candidates of Redis 7.0"));
             }
@@ -171,8 +184,11 @@ impl Parser {
     /// Reads a key and its value. Empty collections are skipped, as in Redis.
     fn key(&mut self, kind: u8, input: &mut Input) -> Result<Option<Record>> {
         let (key, deadline_ms) = (input.string()?, self.deadline_ms.take());
+        if kind == values::MODULE_2 {
+            return Ok(Some(Record::ModuleKey { key, module: input.skip_module()? }));
+        }
         let start = input.consumed.len();
-        let value = values::read(kind, input, self.limits)
+        let value = values::read((kind, self.version), input, self.limits)
             .inspect_err(|_| self.failed_key = Some(key.clone()))?;
         let payload = payload::seal([&[kind], &input.consumed[start..]].concat(), self.version);
         Ok((!value.borrowed().is_exhausted()).then_some(Record::Key {
@@ -194,53 +210,5 @@ impl Parser {
         computed.update(&[END]);
         let stored = u64::from_le_bytes(input.array()?);
         require(stored == 0 || stored == computed.finalize(), "wrong checksum")
-    }
-}
-
-/// Writes all keys and function libraries as an RDB file. Users, settings and scripts are omitted,
-/// because the format cannot store them.
-pub fn write(keyspace: &Keyspace, target: &mut dyn Write) -> io::Result<()> {
-    let mut out = Output::new(usize::MAX);
-    out.bytes(format!("REDIS{VERSION_WRITTEN:04}").as_bytes());
-    let mut writer = Writer { target, out, checksum: CHECKSUM.digest() };
-    writer.out.libraries(&keyspace.scripts.libraries);
-    for (db, database) in
-        keyspace.databases.iter().enumerate().filter(|(_, database)| database.len() > 0)
-    {
-        writer.database(db, database)?;
-    }
-    writer.out.byte(END);
-    writer.flush()?;
-    writer.target.write_all(&writer.checksum.finalize().to_le_bytes())
-}
-
-struct Writer<'a> {
-    target: &'a mut dyn Write,
-    out: Output,
-    checksum: Digest<'static, u64, Table<16>>,
-}
-
-impl Writer<'_> {
-    fn database(&mut self, db: usize, database: &Database) -> io::Result<()> {
-        self.out.byte(SELECT).count(db);
-        self.out.byte(DATABASE_SIZES).count(database.len());
-        self.out.count(database.volatile_len());
-        database.iter().try_for_each(|entry| self.key(entry, database.deadline(entry)))
-    }
-
-    fn key(&mut self, entry: &Entry, deadline_ms: Option<i64>) -> io::Result<()> {
-        if let Some(deadline_ms) = deadline_ms {
-            self.out.byte(DEADLINE_MS).time_ms(deadline_ms);
-        }
-        self.out.byte(values::kind_of(entry.value())).string(entry.key());
-        values::write(entry.value(), &mut self.out);
-        if self.out.bytes.len() >= WRITE_BUFFER_BYTES { self.flush() } else { Ok(()) }
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        self.checksum.update(&self.out.bytes);
-        self.target.write_all(&self.out.bytes)?;
-        self.out.bytes.clear();
-        Ok(())
     }
 }

@@ -126,6 +126,21 @@ impl<'a> Input<'a> {
             .collect())
     }
 
+    /// Skips a module's data, in which each item says what kind it is. Returns the module's name.
+    pub(super) fn skip_module(&mut self) -> Result<String> {
+        let name = self.module_name()?;
+        loop {
+            match self.length()? {
+                0 => return Ok(name),
+                1 | 2 => _ = self.length()?,
+                3 => _ = self.bytes(4)?,
+                4 => _ = self.bytes(8)?,
+                5 => _ = self.string()?,
+                _ => return Err(Problem::Damaged("unknown kind of module data")),
+            }
+        }
+    }
+
     fn length_from(&mut self, first: u8) -> Result<u64> {
         match first {
             ..0x40 => Ok(first.into()),

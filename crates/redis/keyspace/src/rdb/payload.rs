@@ -3,7 +3,10 @@
 
 use super::input::Input;
 use super::output::Output;
-use super::{CHECKSUM, LIBRARY, Problem, VERSION_MAX, VERSION_WRITTEN, values};
+use super::{
+    CHECKSUM, LIBRARY, Problem, VERSION_OF_7_4, VERSION_WRITTEN, expiring, is_known, values,
+};
+use crate::Dialect;
 use crate::bounds::Room;
 use crate::error::{Error, Result};
 use crate::scripts::Libraries;
@@ -16,14 +19,31 @@ const BAD_FOOTER: Error = Error::new("ERR DUMP payload version or checksum are w
 /// Returns `None` if the payload would be larger than `bytes_max`.
 pub(crate) fn from_value(value: ValueRef, bytes_max: usize) -> Option<Vec<u8>> {
     let mut out = Output::new(bytes_max);
-    values::write(value, out.byte(values::kind_of(value)));
-    (!out.has_overflowed()).then(|| seal(out.bytes, VERSION_WRITTEN))
+    let kind = values::kind_of(value);
+    values::write(value, out.byte(kind));
+    let version = if kind == expiring::TABLE { VERSION_OF_7_4 } else { VERSION_WRITTEN };
+    (!out.has_overflowed()).then(|| seal(out.bytes, version))
 }
 
-pub(crate) fn to_value(payload: &[u8], limits: Limits, room: Room) -> Result<Value> {
-    let (&kind, mut body) = unseal(payload).ok_or(BAD_FOOTER)?.split_first().ok_or(BAD_FORMAT)?;
+pub(crate) fn to_value(
+    payload: &[u8],
+    limits: Limits,
+    room: Room,
+    dialect: Dialect,
+) -> Result<Value> {
+    let (body, version) = unseal(payload, dialect).ok_or(BAD_FOOTER)?;
+    let (&kind, mut body) = body.split_first().ok_or(BAD_FORMAT)?;
     let mut input = Input::within(&mut body, room.after(payload.len())?.bytes);
-    let value = values::read(kind, &mut input, limits).map_err(|problem| refusal(problem, room))?;
+    match kind {
+        _ if dialect >= Dialect::Redis74 => {}
+        expiring::FIRST..=expiring::LISTPACK => {
+            return Err(refusal(Problem::Unsupported("hash fields that expire"), room));
+        }
+        values::STREAM_4.. => return Err(BAD_FORMAT),
+        _ => {}
+    }
+    let value = values::read((kind, version), &mut input, limits)
+        .map_err(|problem| refusal(problem, room))?;
     if value.borrowed().is_exhausted() || !body.is_empty() { Err(BAD_FORMAT) } else { Ok(value) }
 }
 
@@ -34,8 +54,12 @@ pub(crate) fn from_libraries(libraries: &Libraries) -> Vec<u8> {
 }
 
 /// Extracts the source code of each library from a payload.
-pub(crate) fn to_libraries(payload: &[u8], mut room: Room) -> Result<Vec<Vec<u8>>> {
-    let (mut body, mut texts) = (unseal(payload).ok_or(BAD_FOOTER)?, Vec::new());
+pub(crate) fn to_libraries(
+    payload: &[u8],
+    mut room: Room,
+    dialect: Dialect,
+) -> Result<Vec<Vec<u8>>> {
+    let (mut body, mut texts) = (unseal(payload, dialect).ok_or(BAD_FOOTER)?.0, Vec::new());
     while let Some(&kind) = body.split_off_first() {
         if kind != LIBRARY {
             return Err("ERR given type is not a function".into());
@@ -54,12 +78,15 @@ pub(super) fn seal(mut body: Vec<u8>, version: u16) -> Vec<u8> {
     body
 }
 
-fn unseal(payload: &[u8]) -> Option<&[u8]> {
+/// Returns the body and the version.
+fn unseal(payload: &[u8], dialect: Dialect) -> Option<(&[u8], u16)> {
     let (checked, checksum) = payload.split_last_chunk()?;
     let (body, version) = checked.split_last_chunk()?;
-    (u16::from_le_bytes(*version) <= VERSION_MAX
-        && CHECKSUM.checksum(checked) == u64::from_le_bytes(*checksum))
-    .then_some(body)
+    let version = u16::from_le_bytes(*version);
+    let is_readable =
+        version <= VERSION_OF_7_4 || (dialect >= Dialect::Redis74 && is_known(version));
+    (is_readable && CHECKSUM.checksum(checked) == u64::from_le_bytes(*checksum))
+        .then_some((body, version))
 }
 
 fn refusal(problem: Problem, room: Room) -> Error {

@@ -2,12 +2,14 @@
 //!
 //! `STREAM_2` (Redis 7.0) added the counters used to compute a group's lag. `STREAM_3` (7.2) added
 //! each consumer's time of last activity. That time is omitted from the RDB data that we write.
+//! `STREAM_4` (8.6) added idempotent producers, and `STREAM_5` (8.8) entries that XNACK has released.
+//! A stream that uses either is refused.
 
 use std::collections::BTreeMap;
 
 use super::input::Input;
 use super::output::Output;
-use super::values::{STREAM_2, STREAM_3};
+use super::values::{STREAM_2, STREAM_3, STREAM_4, STREAM_5};
 use super::{Problem, Result, require, stream_nodes};
 use crate::settings::Limits;
 use crate::types::stream::{
@@ -58,6 +60,13 @@ pub(super) fn read(kind: u8, input: &mut Input, limits: Limits) -> Result<Stream
         let (name, group) = (input.string()?, read_group(kind, input, &stream.entries)?);
         require(stream.add_group(&name, group), "a repeated consumer group")?;
     }
+    if kind >= STREAM_4 {
+        let _retention = (input.length()?, input.length()?);
+        if input.length()? > 0 {
+            return Err(Problem::Unsupported("streams with idempotent producers (XADD IDMP)"));
+        }
+        let _statistics = (input.length()?, input.length()?);
+    }
     Ok(stream)
 }
 
@@ -98,6 +107,9 @@ fn read_group(kind: u8, input: &mut Input, entries: &Entries) -> Result<Group> {
                 unowned.remove(&id).ok_or(Problem::Damaged("a consumer's entry is not pending"))?;
             group.deliver(id_from_bytes(id), &name, at_ms, count);
         }
+    }
+    if kind >= STREAM_5 && input.length()? > 0 {
+        return Err(Problem::Unsupported("stream entries that XNACK has released"));
     }
     require(unowned.is_empty(), "a pending entry has no consumer").map(|()| group)
 }

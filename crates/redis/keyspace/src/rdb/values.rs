@@ -4,7 +4,7 @@
 use super::compact::{intset, ziplist, zipmap};
 use super::input::Input;
 use super::output::Output;
-use super::{Items, Problem, Result, listpack, require, streams};
+use super::{Items, Problem, Result, VERSION_OF_VALKEY, expiring, listpack, require, streams};
 use crate::number::parse_double;
 use crate::settings::Limits;
 use crate::types::{Hash, List, Set, SortedSet};
@@ -17,7 +17,7 @@ const SORTED_SET_TEXT: u8 = 3;
 const HASH: u8 = 4;
 const SORTED_SET: u8 = 5;
 const MODULE_1: u8 = 6;
-const MODULE_2: u8 = 7;
+pub(super) const MODULE_2: u8 = 7;
 const HASH_ZIPMAP: u8 = 9;
 const LIST_ZIPLIST: u8 = 10;
 const SET_INTSET: u8 = 11;
@@ -31,8 +31,9 @@ const LIST_OF_NODES: u8 = 18;
 pub(super) const STREAM_2: u8 = 19;
 const SET_LISTPACK: u8 = 20;
 pub(super) const STREAM_3: u8 = 21;
-const EXPIRING_HASH_FIRST: u8 = 22;
-const EXPIRING_HASH_LAST: u8 = 25;
+pub(super) const STREAM_4: u8 = 26;
+pub(super) const STREAM_5: u8 = 27;
+const ARRAY: u8 = 28;
 
 /// The kinds of node in `LIST_OF_NODES`.
 const ONE_ITEM: u64 = 1;
@@ -43,6 +44,7 @@ pub(super) fn kind_of(value: ValueRef) -> u8 {
         ValueRef::String(_) => STRING,
         ValueRef::List(_) => LIST,
         ValueRef::Set(_) => SET,
+        ValueRef::Hash(hash) if hash.first_deadline().is_some() => expiring::TABLE,
         ValueRef::Hash(_) => HASH,
         ValueRef::SortedSet(_) => SORTED_SET,
         ValueRef::Stream(_) => STREAM_2,
@@ -54,7 +56,10 @@ pub(super) fn write(value: ValueRef, out: &mut Output) {
         ValueRef::String(text) => out.string(text),
         ValueRef::List(list) => write_items(list.len(), list.iter(), out),
         ValueRef::Set(set) => write_items(set.len(), set.iter(), out),
-        ValueRef::Hash(hash) => write_items(hash.len(), hash.iter().flat_map(<[_; 2]>::from), out),
+        ValueRef::Hash(hash) => match hash.first_deadline() {
+            Some(first_ms) => expiring::write(hash, first_ms, out),
+            None => write_items(hash.len(), hash.iter().flat_map(<[_; 2]>::from), out),
+        },
         ValueRef::SortedSet(set) => write_scored(set, out),
         ValueRef::Stream(stream) => streams::write(stream, out),
     }
@@ -73,8 +78,8 @@ fn write_scored(set: &SortedSet, out: &mut Output) {
     }
 }
 
-/// Reads a value of the given kind. The result may be an empty collection.
-pub(super) fn read(kind: u8, input: &mut Input, limits: Limits) -> Result<Value> {
+/// Reads a value of the given kind and RDB version. The result may be an empty collection.
+pub(super) fn read((kind, version): (u8, u16), input: &mut Input, limits: Limits) -> Result<Value> {
     match kind {
         STRING => input.string().map(Value::String),
         LIST | LIST_ZIPLIST | LIST_OF_ZIPLISTS | LIST_OF_NODES => Ok(list(&items(kind, input)?)),
@@ -85,9 +90,12 @@ pub(super) fn read(kind: u8, input: &mut Input, limits: Limits) -> Result<Value>
         }
         STREAM_1 | STREAM_2 | STREAM_3 => streams::read(kind, input, limits).map(Value::from),
         MODULE_1 | MODULE_2 => Err(Problem::Module(input.module_name()?)),
-        EXPIRING_HASH_FIRST..=EXPIRING_HASH_LAST => {
-            Err(Problem::Unsupported("hash fields that expire"))
+        expiring::FIRST..=expiring::LISTPACK => {
+            expiring::read((kind, version), input, limits).map(Value::from)
         }
+        _ if version == VERSION_OF_VALKEY => Err(Problem::Damaged("unknown kind of value")),
+        STREAM_4 | STREAM_5 => streams::read(kind, input, limits).map(Value::from),
+        ARRAY => Err(Problem::Unsupported("arrays")),
         _ => Err(Problem::Damaged("unknown kind of value")),
     }
 }

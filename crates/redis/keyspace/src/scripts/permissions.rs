@@ -6,7 +6,7 @@ use crate::args::{Keyword, Options, integer};
 use crate::command::flag::NO_SCRIPT;
 use crate::error::{OUT_OF_MEMORY, Result};
 use crate::number::parse_integer;
-use crate::table::resolve;
+use crate::table::resolve_in;
 use crate::{Args, Command, Keyspace};
 
 /// Commands that lack the `write` flag but are still forbidden in read-only scripts.
@@ -71,7 +71,7 @@ impl Permissions {
         user: &str,
         args: Args,
     ) -> Result<&'static Command, String> {
-        let command = callable(args)?;
+        let command = callable(keyspace, args)?;
         let writes = || command.is_write() || HIDDEN_WRITES.contains(&command.name);
         match keyspace.users.denial(user, command, args) {
             Some(denial) => Err(format!("ERR The user executing the script {}", reason(denial))),
@@ -91,19 +91,19 @@ impl Permissions {
 
 /// Whether the user may run a command, or `None` if there is no such command.
 pub(crate) fn may_call(keyspace: &Keyspace, user: &str, args: Args) -> Option<bool> {
-    Some(keyspace.users.denial(user, resolve(args).ok()?, args).is_none())
+    Some(keyspace.users.denial(user, resolve_in(keyspace.dialect, args).ok()?, args).is_none())
 }
 
 /// Looks up a command that scripts may call.
-fn callable(args: Args) -> Result<&'static Command, String> {
-    match resolve(args) {
+fn callable(keyspace: &Keyspace, args: Args) -> Result<&'static Command, String> {
+    const NOT_ALLOWED: &str = "ERR This Redis command is not allowed from script";
+    match resolve_in(keyspace.dialect, args) {
         Err(_) => Err("ERR Unknown Redis command called from script".into()),
         Ok(command) if !command.accepts(args.len()) => {
             Err("ERR Wrong number of args calling Redis command from script".into())
         }
-        Ok(command) if command.has(NO_SCRIPT) || !command.has_handler() => {
-            Err("ERR This Redis command is not allowed from script".into())
-        }
+        Ok(command) if command.has(NO_SCRIPT) || !command.has_handler() => Err(NOT_ALLOWED.into()),
+        Ok(Command { name: "info", .. }) if !keyspace.speaks_7_4() => Err(NOT_ALLOWED.into()),
         Ok(Command { name: name @ ("xread" | "xreadgroup"), .. }) if has_block_option(args) => {
             Err(format!("ERR {name} command is not allowed with BLOCK option from scripts"))
         }

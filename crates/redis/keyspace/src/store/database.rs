@@ -8,7 +8,7 @@ use quorate_contracts::{Malformed, WireFormat, WireReader, WireWriter};
 
 use self::journal::Journal;
 pub(crate) use self::journal::Loan;
-use super::{Chunks, Entry, Table};
+use super::{Chunks, Entry, Schedule, Table};
 use crate::eviction::Usage;
 use crate::value::Value;
 
@@ -28,6 +28,9 @@ pub(crate) struct Database {
     /// A binary min-heap of deadlines. Each deadline stores its entry's position, and each entry
     /// stores its deadline's heap slot.
     deadlines: Chunks<Deadline>,
+    /// The hashes with expiring fields, by their earliest deadlines. This follows from the entries,
+    /// so snapshots omit it.
+    hashes: Schedule,
     entry_bytes: usize,
     journal: Option<Box<Journal>>,
 }
@@ -38,7 +41,7 @@ impl Database {
     }
 
     pub(crate) fn memory(&self) -> usize {
-        self.entry_bytes + self.deadlines.len() * DEADLINE_BYTES
+        self.entry_bytes + self.deadlines.len() * DEADLINE_BYTES + self.hashes.memory()
     }
 
     pub(crate) fn find(&self, key: &[u8]) -> Option<usize> {
@@ -71,6 +74,9 @@ impl Database {
         self.save_entry(self.len());
         entry.set_deadline_slot(None);
         self.entry_bytes += entry.memory();
+        if let Some(hash) = entry.expiring_hash() {
+            self.hashes.set(entry.key(), hash.first_deadline());
+        }
         self.entries.push(entry)
     }
 
@@ -79,6 +85,7 @@ impl Database {
     pub(crate) fn replace(&mut self, position: usize, mut entry: Entry) -> Entry {
         self.entry_mut(position).swap_values(&mut entry);
         self.save_removed(&entry);
+        self.unschedule(&entry);
         self.account(position, entry.memory());
         entry
     }
@@ -89,6 +96,7 @@ impl Database {
         self.save_entry(self.len() - 1);
         let entry = self.entries.swap_remove(position);
         self.save_removed(&entry);
+        self.unschedule(&entry);
         if let Some(slot) = self.entries.items().get(position).and_then(Entry::deadline_slot) {
             self.save_deadline(slot);
             self.deadlines[slot].position = position;
@@ -104,7 +112,17 @@ impl Database {
     }
 
     pub(crate) fn account(&mut self, position: usize, memory_before: usize) {
-        self.entry_bytes = self.entry_bytes + self.at(position).memory() - memory_before;
+        let entry = self.entries.at(position);
+        self.entry_bytes = self.entry_bytes + entry.memory() - memory_before;
+        if let Some(hash) = entry.expiring_hash() {
+            self.hashes.set(entry.key(), hash.first_deadline());
+        }
+    }
+
+    fn unschedule(&mut self, removed: &Entry) {
+        if removed.expiring_hash().is_some() {
+            self.hashes.set(removed.key(), None);
+        }
     }
 
     pub(crate) fn set_usage(&mut self, position: usize, usage: Usage) {
@@ -133,6 +151,15 @@ impl Database {
 
     pub(crate) fn deadline(&self, entry: &Entry) -> Option<i64> {
         entry.deadline_slot().map(|slot| self.deadlines[slot].at_ms)
+    }
+
+    /// The keys of the hashes that have fields with deadlines.
+    pub(crate) fn expiring_hashes(&self) -> &Schedule {
+        &self.hashes
+    }
+
+    pub(crate) fn has_expired_fields(&self, now_ms: i64) -> bool {
+        self.hashes.len() > 0 && self.hashes.first().is_some_and(|(at_ms, _)| at_ms < now_ms)
     }
 
     pub(crate) fn has_expired_keys(&self, now_ms: i64) -> bool {

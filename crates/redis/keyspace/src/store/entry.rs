@@ -7,6 +7,7 @@ use quorate_contracts::{Malformed, WireReader, WireWriter};
 use super::Keyed;
 use crate::eviction::Usage;
 use crate::number::parse_integer;
+use crate::types::Hash;
 use crate::value::{STRING_TAG, Value, ValueRef};
 
 /// The maximum length of an inline string. Longer strings are stored in a separate buffer.
@@ -106,6 +107,14 @@ impl Entry {
         }
     }
 
+    /// The value, if it is a hash in which fields can expire.
+    #[inline]
+    pub(crate) fn expiring_hash(&self) -> Option<&Hash> {
+        let Data::Shared(shared) = &self.data else { return None };
+        let Value::Hash(hash) = &shared.1 else { return None };
+        hash.deadlines().map(|_| &**hash)
+    }
+
     /// Returns the value for modification. An inline string is first moved into a growable buffer.
     pub(super) fn value_mut(&mut self) -> &mut Value {
         match self.data {
@@ -138,7 +147,7 @@ impl Entry {
         }
     }
 
-    pub(super) fn deadline_slot(&self) -> Option<usize> {
+    pub(crate) fn deadline_slot(&self) -> Option<usize> {
         (self.deadline_slot != NO_DEADLINE).then_some(self.deadline_slot as usize)
     }
 

@@ -8,10 +8,12 @@ mod chunks;
 mod database;
 mod entry;
 mod images;
+mod schedule;
 mod table;
 
 pub(crate) use chunks::Chunks;
 pub(crate) use database::{Database, Deadline, Garbage, Loan};
 pub(crate) use entry::Entry;
 pub(crate) use images::Images;
+pub(crate) use schedule::{SCHEDULED_BYTES, Schedule};
 pub(crate) use table::{Keyed, Table};

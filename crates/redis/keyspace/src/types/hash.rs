@@ -1,15 +1,18 @@
 //! The hash type. A small hash is packed in insertion order, and is converted to a hash table when
 //! it exceeds the size limits.
 
+mod expiring;
+
 use std::ops::Range;
 
 use quorate_contracts::{Malformed, WireReader, WireWriter};
 
+use self::expiring::{EXPIRING_OVERHEAD, Expiring};
 use super::either;
 use super::packed::Packed;
 use crate::parts::{Frame, Parts};
 use crate::settings::Limits;
-use crate::store::{Images, Keyed, Table};
+use crate::store::{Images, Keyed, Schedule, Table};
 use crate::undo::Undoable;
 use crate::value::Collection;
 
@@ -17,8 +20,15 @@ const PACKED_OVERHEAD: usize = 56;
 const TABLE_OVERHEAD: usize = 320;
 const PAIR_OVERHEAD: usize = 48;
 
+/// The forms in a snapshot.
+const TABLE: u8 = 0;
+const PACKED: u8 = 1;
+const EXPIRING: u8 = 2;
+
 #[derive(Clone)]
 pub(crate) struct Hash(Form);
+
+const _: () = assert!(size_of::<Hash>() == size_of::<Packed>());
 
 #[derive(Clone)]
 enum Form {
@@ -29,6 +39,7 @@ enum Form {
         memory: usize,
         journal: Option<Box<Journal>>,
     },
+    Expiring(Box<Expiring>),
 }
 
 #[derive(Clone)]
@@ -89,17 +100,24 @@ impl Hash {
         match &self.0 {
             Form::Packed(packed) => packed.len() / 2,
             Form::Table { pairs, .. } => pairs.len(),
+            Form::Expiring(expiring) => expiring.plain.len(),
         }
     }
 
     pub(crate) fn is_compact(&self) -> bool {
-        matches!(self.0, Form::Packed(_))
+        matches!(self.plain(), Form::Packed(_))
+    }
+
+    /// The form that holds the fields and values.
+    fn plain(&self) -> &Form {
+        if let Form::Expiring(expiring) = &self.0 { &expiring.plain.0 } else { &self.0 }
     }
 
     pub(crate) fn get(&self, field: &[u8]) -> Option<&[u8]> {
         match &self.0 {
             Form::Packed(packed) => unpack(packed).find(|pair| pair.0 == field).map(|pair| pair.1),
             Form::Table { pairs, .. } => pairs.get(field).map(|pair| pair.parts().1),
+            Form::Expiring(expiring) => expiring.plain.get(field),
         }
     }
 
@@ -108,7 +126,8 @@ impl Hash {
     }
 
     pub(crate) fn range(&self, range: Range<usize>) -> impl Iterator<Item = (&[u8], &[u8])> {
-        match &self.0 {
+        match self.plain() {
+            Form::Expiring(_) => unreachable!("this form is never nested"),
             Form::Packed(packed) => {
                 either(Some(unpack(packed).take(range.end).skip(range.start)), None)
             }
@@ -122,8 +141,11 @@ impl Hash {
         self.range(position..position + 1).next().unwrap_or_default()
     }
 
-    /// Sets a field, and returns whether it is new.
+    /// Sets a field, and returns whether it is new. The field keeps its deadline.
     pub(crate) fn insert(&mut self, field: &[u8], value: &[u8], limits: Limits) -> bool {
+        if let Form::Expiring(expiring) = &mut self.0 {
+            return expiring.plain.insert(field, value, limits);
+        }
         let found = self.find(field);
         let length = self.len() + usize::from(found.is_none());
         if self.is_compact()
@@ -154,6 +176,10 @@ impl Hash {
                 }
                 *memory -= pairs.swap_remove(position).memory();
             }
+            Form::Expiring(expiring) => {
+                expiring.deadlines.set(expiring.plain.at(position).0, None);
+                expiring.plain.remove_at(position);
+            }
         }
     }
 
@@ -161,12 +187,14 @@ impl Hash {
         match &self.0 {
             Form::Packed(packed) => unpack(packed).position(|pair| pair.0 == field),
             Form::Table { pairs, .. } => pairs.find(field),
+            Form::Expiring(expiring) => expiring.plain.find(field),
         }
     }
 
     fn push(&mut self, field: &[u8], value: &[u8]) {
         match &mut self.0 {
             Form::Packed(packed) => [field, value].iter().for_each(|item| packed.push(item)),
+            Form::Expiring(expiring) => expiring.plain.push(field, value),
             Form::Table { pairs, memory, .. } => {
                 let position = pairs.push(Pair::new(field, value));
                 *memory += pairs.at(position).memory();
@@ -180,6 +208,7 @@ impl Hash {
                 packed.remove(2 * position + 1..2 * position + 2);
                 packed.insert(2 * position + 1, value);
             }
+            Form::Expiring(expiring) => expiring.plain.replace(position, field, value),
             Form::Table { pairs, memory, journal } => {
                 if let Some(journal) = journal {
                     journal.save(pairs, position);
@@ -203,6 +232,10 @@ impl Undoable for Hash {
     }
 
     fn record(&mut self) {
+        if let Form::Expiring(expiring) = &mut self.0 {
+            expiring.plain.record();
+            expiring.deadlines.record();
+        }
         if let Form::Table { pairs, memory, journal } = &mut self.0 {
             let pairs = Images::new(pairs.len());
             *journal = Some(Box::new(Journal { pairs, memory: *memory, saved_bytes: 0 }));
@@ -210,12 +243,24 @@ impl Undoable for Hash {
     }
 
     fn keep_changes(&mut self) {
+        if let Form::Expiring(expiring) = &mut self.0 {
+            expiring.plain.keep_changes();
+            expiring.deadlines.keep_changes();
+            expiring.is_tentative = false;
+        }
         if let Form::Table { journal, .. } = &mut self.0 {
             *journal = None;
         }
     }
 
     fn undo(&mut self) {
+        if let Form::Expiring(expiring) = &mut self.0 {
+            expiring.plain.undo();
+            expiring.deadlines.undo();
+            if expiring.is_tentative {
+                *self = std::mem::take(&mut expiring.plain);
+            }
+        }
         if let Form::Table { pairs, memory, journal } = &mut self.0
             && let Some(journal) = journal.take()
         {
@@ -225,20 +270,26 @@ impl Undoable for Hash {
     }
 
     fn journal_bytes(&self) -> usize {
-        let Form::Table { journal: Some(journal), .. } = &self.0 else { return 0 };
-        journal.pairs.bytes() + journal.saved_bytes
+        let Form::Table { journal: Some(journal), .. } = self.plain() else { return 0 };
+        let deadlines = self.deadlines().map_or(0, Schedule::journal_bytes);
+        journal.pairs.bytes() + journal.saved_bytes + deadlines
     }
 }
 
 impl Collection for Hash {
     fn encoding(&self) -> &'static str {
-        if self.is_compact() { "listpack" } else { "hashtable" }
+        match self.0 {
+            _ if !self.is_compact() => "hashtable",
+            Form::Expiring(_) => "listpackex",
+            _ => "listpack",
+        }
     }
 
     fn memory(&self) -> usize {
         match &self.0 {
             Form::Packed(packed) => PACKED_OVERHEAD + packed.size(),
             Form::Table { memory, .. } => *memory,
+            Form::Expiring(it) => EXPIRING_OVERHEAD + it.plain.memory() + it.deadlines.memory(),
         }
     }
 
@@ -249,22 +300,44 @@ impl Collection for Hash {
 
 impl Parts for Hash {
     fn encode_head(&self, out: &mut WireWriter) {
-        out.bool(self.is_compact());
+        if self.deadlines().is_some() {
+            out.u8(EXPIRING);
+        }
+        out.u8(if self.is_compact() { PACKED } else { TABLE });
     }
 
     fn encode_parts(&self, cursor: usize, frame: &mut Frame) -> Option<usize> {
         frame.fill((cursor..).zip(self.range(cursor..self.len())), |out, (field, value)| {
             out.bytes(field);
             out.bytes(value);
+            if let Some(deadlines) = self.deadlines() {
+                out.put(&deadlines.get(field).map(i64::cast_unsigned));
+            }
         })
     }
 
     fn decode_head(input: &mut WireReader) -> Result<Self, Malformed> {
-        Ok(if input.bool()? { Self::default() } else { Self::table() })
+        let plain = |form| match form {
+            PACKED => Ok(Self::default()),
+            TABLE => Ok(Self::table()),
+            _ => Err(Malformed("unknown form of hash")),
+        };
+        match input.u8()? {
+            EXPIRING => {
+                let (plain, deadlines) = (plain(input.u8()?)?, Schedule::default());
+                let expiring = Expiring { plain, deadlines, is_tentative: false };
+                Ok(Self(Form::Expiring(Box::new(expiring))))
+            }
+            form => plain(form),
+        }
     }
 
     fn decode_part(&mut self, input: &mut WireReader) -> Result<(), Malformed> {
-        self.push(input.bytes()?, input.bytes()?);
+        let field = input.bytes()?;
+        self.push(field, input.bytes()?);
+        if self.deadlines().is_some() {
+            self.set_deadline(field, input.get::<Option<u64>>()?.map(u64::cast_signed));
+        }
         Ok(())
     }
 }

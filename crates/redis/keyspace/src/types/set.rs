@@ -188,7 +188,8 @@ impl Parts for Set {
 
     fn decode_head(input: &mut WireReader) -> Result<Self, Malformed> {
         if input.bool()? {
-            Hash::decode_head(input).map(Self::Strings)
+            let members = Some(Hash::decode_head(input)?).filter(|it| it.deadlines().is_none());
+            members.map(Self::Strings).ok_or(Malformed("a set has deadlines"))
         } else {
             Ok(Self::default())
         }

@@ -40,6 +40,8 @@ fn import(file: &[u8]) -> Result<Session, String> {
     for record in Reader::new(file) {
         match record.map_err(|error| error.to_string())? {
             Record::Library(text) => drop(session.call(&["FUNCTION".into(), "LOAD".into(), text])),
+            Record::ModuleState(_) => {}
+            Record::ModuleKey { module, .. } => return Err(module),
             Record::Key { db, key, deadline_ms, payload } => {
                 let deadline = deadline_ms.map_or(0, |at_ms| at_ms.max(1)).to_string().into();
                 session.call(&split(&format!("SELECT {db}")));
@@ -106,7 +108,10 @@ fn encodings_of_other_versions_are_read() {
 fn import_errors_report_the_offset_and_the_cause() {
     for (file, expected) in [
         (b"*1\r\n$4\r\nPING\r\n".to_vec(), "byte 9: this is not an RDB file"),
-        (b"REDIS0013".to_vec(), "byte 9: RDB version 13 is not supported, only 1 to 12"),
+        (
+            b"REDIS0015".to_vec(),
+            "byte 9: RDB version 15 is not supported, only 1 to 14 and Valkey's 80",
+        ),
         (b"REDIS0010\xff12345678".to_vec(), "byte 18: the data is damaged: wrong checksum"),
         (
             file_of(b"\0\x01k\x81\xff\xff\xff\xff\xff\xff\xff\xff"),
@@ -116,11 +121,8 @@ fn import_errors_report_the_offset_and_the_cause() {
             file_of(b"\x02\x01k\x02\x01a\x01a"),
             "byte 17, key \"k\": the data is damaged: a repeated member",
         ),
-        (file_of(b"\x18\x01k"), "byte 12, key \"k\": hash fields that expire are not supported"),
-        (
-            file_of(b"\xf7\x81\x45\xe2\x52\x38\xdf\x91\x2c\x03"),
-            "byte 19: data of the Redis module type ReJSON-RL is not supported",
-        ),
+        (file_of(b"\x1c\x01k"), "byte 12, key \"k\": arrays are not supported"),
+        (file_of(b"\x07\x01k\x81\x45\xe2\x52\x38\xdf\x91\x2c\x03\x05\x02{}\0"), "ReJSON-RL"),
     ] {
         assert_eq!(import(&file).err().as_deref(), Some(expected));
     }

@@ -130,6 +130,7 @@ impl Run {
 fn describe(event: Event) -> String {
     match event {
         Event::Ready { db, key } => format!("  ready {db} {}", quote(&key)),
+        Event::Changed { key, .. } => format!("  changed {}", quote(&key)),
         Event::Swapped => "  swapped".to_owned(),
         Event::Message { channel, payload, sharded } => {
             let kind = if sharded { "smessage" } else { "message" };

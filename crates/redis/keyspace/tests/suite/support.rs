@@ -28,8 +28,10 @@ pub(crate) struct Session {
 
 impl Session {
     pub(crate) fn new() -> Self {
+        let mut keyspace = Keyspace::default();
+        keyspace.upgrade();
         Self {
-            keyspace: Keyspace::default(),
+            keyspace,
             caller: Caller { db: 0, user: "default", now_ms: 1_700_000_000_000, may_block: true },
             protocol: Protocol::Resp2,
             events: Vec::new(),

@@ -6,6 +6,7 @@ mod etcd_files;
 mod files;
 mod live;
 mod redis;
+mod redis_follow;
 mod redis_sync;
 mod report;
 

@@ -1,6 +1,7 @@
 //! `quorate import redis`: creates a new cluster from an RDB file, which can be downloaded from a
 //! running server.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{BufReader, Read};
 use std::path::{Path, PathBuf};
@@ -17,7 +18,7 @@ use quorate_server::unix_ms;
 use serde_json::json;
 
 use super::report::founded_line;
-use super::{found_cluster, redis_sync};
+use super::{found_cluster, redis_follow, redis_sync};
 
 /// Import an RDB file or a running Redis server into a new cluster
 #[derive(Args)]
@@ -25,8 +26,9 @@ use super::{found_cluster, redis_sync};
   quorate import redis --from /var/lib/redis/dump.rdb --to quorate-data/n1 quorate-data/n2 quorate-data/n3
   quorate up --dir quorate-data
   quorate import redis --live 10.0.0.1:6379 --to quorate-data/n1
+  quorate import redis --live 10.0.0.1:6379 --follow --to quorate-data/n1
 
-Stop all writers first. Each key keeps its database number and expiry time. Function libraries are imported, but users,
+Stop all writers first, or use --follow. Each key keeps its database number and expiry time. Function libraries are imported, but users,
 settings and cached scripts are not. Without --to nothing is written, and the report shows what would be imported.")]
 pub(crate) struct Redis {
     /// RDB file, as written by SAVE or `redis-cli --rdb`
@@ -37,6 +39,10 @@ pub(crate) struct Redis {
     /// QUORATE_REDIS_USER (user name)
     #[arg(long, value_name = "HOST:PORT", value_parser = address)]
     live: Option<String>,
+
+    /// Keep applying the --live server's writes. Stop its writers and press Enter to finish
+    #[arg(long, conflicts_with = "from")]
+    follow: bool,
 
     /// Connect to the --live server over TLS (see `quorate --help` for certificate settings)
     #[arg(long)]
@@ -62,6 +68,7 @@ impl Redis {
         if self.json {
             let report = json!({
                 "keys": count_keys(&data.store), "libraries": data.libraries, "expired": data.expired,
+                "ignored_modules": data.modules,
                 "cluster": cluster, "directories": self.to,
             });
             tell(&report.to_string());
@@ -78,13 +85,26 @@ impl Redis {
             tls: admin::tls(self.tls)?,
         };
         let what = format!("copy {}", server.address(0));
-        let source = redis_sync::start(&server).map_err(|error| {
+        let mut source = redis_sync::start(&server, self.follow).map_err(|error| {
             let help = "is the server running, and does it allow SYNC? put its password in REDISCLI_AUTH, and add --tls if it uses TLS";
             Failure::new(Kind::Unreachable, &what, &error, next_step(is_distrust(&error), help))
         })?;
-        RedisData::read(source, &what, Kind::Unreachable)
+        if !self.follow {
+            return RedisData::read(source, &what, Kind::Unreachable, unix_ms().cast_signed());
+        }
+        // The source says when a key expires. Until then, it may still extend the key's life.
+        let past_ms = unix_ms().cast_signed() - CLOCK_SKEW_MAX_MS;
+        let mut data = RedisData::read(&mut source, &what, Kind::Unreachable, past_ms)?;
+        redis_follow::follow(&server, source, &mut data)?;
+        data.drop_expired();
+        Ok(data)
     }
 }
+
+/// How far the source's clock may be behind this host's.
+const CLOCK_SKEW_MAX_MS: i64 = 3_600_000;
+/// How many keys of modules an error names.
+const NAMED_KEYS_MAX: usize = 20;
 
 /// Counts the keys in all databases.
 pub(crate) fn count_keys(store: &Store) -> usize {
@@ -97,7 +117,9 @@ pub(super) struct RedisData {
     pub(super) store: Store,
     libraries: usize,
     expired: usize,
-    now_ms: i64,
+    /// The modules that have stored something apart from keys.
+    modules: BTreeSet<String>,
+    pub(super) now_ms: i64,
 }
 
 impl RedisData {
@@ -112,7 +134,7 @@ impl RedisData {
             )
         })?;
         let mut file = BufReader::new(file);
-        let data = Self::read(&mut file, &what, Kind::Data)?;
+        let data = Self::read(&mut file, &what, Kind::Data, unix_ms().cast_signed())?;
         if file.bytes().next().is_some() {
             let help = "is it an append-only file? run SAVE and import dump.rdb, or use --live";
             return Err(Failure::new(Kind::BadInput, what, "more data follows its RDB part", help));
@@ -120,14 +142,32 @@ impl RedisData {
         Ok(data)
     }
 
-    fn read(source: impl Read, what: &str, if_unreadable: Kind) -> Result<Self, Failure> {
-        let mut data = Self { now_ms: unix_ms().cast_signed(), ..Self::default() };
+    fn read(
+        source: impl Read,
+        what: &str,
+        if_unreadable: Kind,
+        now_ms: i64,
+    ) -> Result<Self, Failure> {
+        let (mut data, mut refused) = (Self { now_ms, ..Self::default() }, Vec::new());
+        data.store.keyspace_mut().upgrade();
         for record in Reader::new(source) {
             let record = record.map_err(|error| explain(&error, what, if_unreadable))?;
-            data.add(record)
-                .map_err(|cause| Failure::new(Kind::BadInput, what, cause, IF_UNSUPPORTED))?;
+            refused.extend(data.add(record).err());
+            if refused.len() > NAMED_KEYS_MAX {
+                refused[NAMED_KEYS_MAX] = "and more".into();
+                break;
+            }
         }
-        Ok(data)
+        if refused.is_empty() {
+            return Ok(data);
+        }
+        Err(Failure::new(Kind::BadInput, what, refused.join("; "), IF_UNSUPPORTED))
+    }
+
+    fn drop_expired(&mut self) {
+        let before = count_keys(&self.store);
+        self.store.keyspace_mut().expire(unix_ms().cast_signed(), usize::MAX, &mut Vec::new());
+        self.expired += before - count_keys(&self.store);
     }
 
     fn add(&mut self, record: Record) -> Result<(), String> {
@@ -140,6 +180,10 @@ impl RedisData {
                 self.execute(db, &[b"RESTORE", &key, deadline.as_bytes(), &payload, b"ABSTTL"])
                     .map_err(|error| format!("key \"{}\": {error}", key.escape_ascii()))?;
             }
+            Record::ModuleKey { key, module } => {
+                return Err(format!("key \"{}\": {}", key.escape_ascii(), Problem::Module(module)));
+            }
+            Record::ModuleState(module) => _ = self.modules.insert(module),
             Record::Library(code) => {
                 self.execute(0, &[b"FUNCTION", b"LOAD", &code])
                     .map_err(|error| format!("a function library: {error}"))?;
@@ -149,7 +193,7 @@ impl RedisData {
         Ok(())
     }
 
-    fn execute(&mut self, db: usize, args: &[&[u8]]) -> Result<(), String> {
+    pub(super) fn execute(&mut self, db: usize, args: &[&[u8]]) -> Result<(), String> {
         if db >= DATABASES {
             return Err(format!(
                 "it is in database {db}, and Quorate has only 0 to {}",
@@ -173,13 +217,16 @@ impl RedisData {
 
     pub(super) fn report_line(&self) -> String {
         let (keys, libraries, expired) = (count_keys(&self.store), self.libraries, self.expired);
+        let modules =
+            self.modules.iter().map(|name| format!("; the state of module {name} dropped"));
         format!(
-            "redis     {keys} keys, {libraries} function libraries; {expired} expired keys dropped"
+            "redis     {keys} keys, {libraries} function libraries; {expired} expired keys dropped{}",
+            modules.collect::<String>()
         )
     }
 }
 
-const IF_UNSUPPORTED: &str =
+pub(super) const IF_UNSUPPORTED: &str =
     "change or delete this data in Redis, and try again; nothing was written";
 
 fn explain(error: &ReadError, what: &str, if_unreadable: Kind) -> Failure {

@@ -1,53 +1,158 @@
-//! Downloads an RDB file from a running Redis server by acting as a replica.
+//! Downloads an RDB file from a running Redis server by acting as a replica, and then receives its
+//! writes.
 
-use std::io::{self, BufRead, BufReader, Read};
-use std::time::Duration;
+use std::io::{self, BufRead, BufReader, ErrorKind, Read};
+use std::time::{Duration, Instant};
 
-use quorate_cli::resp::{Connection, encode};
+use quorate_cli::resp::{Connection, encode, number};
 use quorate_cli::servers::Endpoints;
 use tokio::runtime::Runtime;
 use tokio::time::timeout;
 
-/// The read timeout. Redis sends an empty line each second while it prepares the file.
+/// The read timeout. Redis sends an empty line each second while it prepares the file, and a `PING`
+/// every ten seconds after it.
 const TIMEOUT: Duration = Duration::from_secs(60);
+/// How long to wait for a command before the caller may do something else.
+const POLL: Duration = Duration::from_millis(20);
+/// Redis drops a replica that is silent for a minute.
+const ACKNOWLEDGE_EVERY: Duration = Duration::from_secs(1);
+
+/// A server's file, followed by its writes.
+pub(super) struct Source {
+    input: BufReader<Download>,
+    /// The length of the text that follows the file.
+    end_mark_bytes: usize,
+    /// The position in the server's stream of writes.
+    pub(super) offset: u64,
+}
 
 /// Starts the download and returns a reader positioned at the start of the RDB file. The length
 /// announced by the server is ignored, because the file has its own end marker.
-pub(super) fn start(server: &Endpoints) -> io::Result<impl Read> {
+pub(super) fn start(server: &Endpoints, follows: bool) -> io::Result<Source> {
     let runtime = quorate_cli::process::runtime()?;
-    let connection = wait(&runtime, request(server))?;
-    let mut source = BufReader::new(Download { connection, runtime });
-    let mut line = String::new();
-    while line.trim().is_empty() {
-        source.read_line(&mut line)?;
-    }
-    match line.trim() {
-        length if length.starts_with('$') => Ok(source),
-        error => Err(io::Error::other(error.trim_start_matches('-'))),
+    let connection = wait(&runtime, TIMEOUT, request(server, follows))?;
+    let download =
+        Download { connection, runtime, patience: TIMEOUT, heard_at: Instant::now(), report: None };
+    let (mut input, mut offset) = (BufReader::with_capacity(64 << 10, download), 0);
+    loop {
+        let mut line = String::new();
+        input.read_line(&mut line)?;
+        match line.split_whitespace().collect::<Vec<_>>()[..] {
+            [] => {}
+            ["+FULLRESYNC", _, start] => offset = start.parse().map_err(io::Error::other)?,
+            [length] if length.starts_with('$') => {
+                let end_mark_bytes = length.strip_prefix("$EOF:").map_or(0, str::len);
+                return Ok(Source { input, end_mark_bytes, offset });
+            }
+            _ => return Err(io::Error::other(line.trim().trim_start_matches('-'))),
+        }
     }
 }
 
-async fn request(server: &Endpoints) -> io::Result<Connection> {
+async fn request(server: &Endpoints, follows: bool) -> io::Result<Connection> {
     let mut connection = Connection::open(server, 0).await?;
     // These options spare the server from writing a file and buffering later writes. Error replies
     // are ignored, because old servers do not support the options.
     _ = connection.call(&["REPLCONF", "capa", "eof"]).await?;
-    _ = connection.call(&["REPLCONF", "rdb-only", "1"]).await?;
-    connection.output.extend(encode(&["SYNC"]));
+    // Valkey sends hash fields with deadlines only to a replica of version 9.
+    _ = connection.call(&["REPLCONF", "version", "9.0.0"]).await?;
+    if follows {
+        connection.output.extend(encode(&["PSYNC", "?", "-1"]));
+    } else {
+        _ = connection.call(&["REPLCONF", "rdb-only", "1"]).await?;
+        connection.output.extend(encode(&["SYNC"]));
+    }
     Ok(connection)
 }
 
-fn wait<T>(runtime: &Runtime, work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
-    runtime.block_on(async { timeout(TIMEOUT, work).await? })
+/// Asks a server for the position at which its stream of writes ends.
+pub(super) fn last_offset(server: &Endpoints) -> io::Result<u64> {
+    let ask = async { Connection::open(server, 0).await?.call(&["INFO", "replication"]).await };
+    let reply = wait(&quorate_cli::process::runtime()?, TIMEOUT, ask)?.map_err(io::Error::other)?;
+    let mut lines = reply.iter().flatten().flat_map(|text| text.lines());
+    let offset = lines.find_map(|line| line.strip_prefix("master_repl_offset:")?.parse().ok());
+    offset.ok_or_else(|| io::Error::other("INFO shows no master_repl_offset"))
+}
+
+fn wait<T>(
+    runtime: &Runtime,
+    patience: Duration,
+    work: impl Future<Output = io::Result<T>>,
+) -> io::Result<T> {
+    runtime.block_on(async { timeout(patience, work).await? })
+}
+
+impl Source {
+    /// Must be called after the file has been read, before the first command.
+    pub(super) fn end_file(&mut self) -> io::Result<()> {
+        self.input.read_exact(&mut vec![0; self.end_mark_bytes])?;
+        self.input.get_mut().report = Some((self.offset, Instant::now()));
+        Ok(())
+    }
+
+    /// Returns the next command, or `None` if none has begun to arrive after a short wait.
+    pub(super) fn next_command(&mut self) -> io::Result<Option<Vec<Vec<u8>>>> {
+        let download = self.input.get_mut();
+        download.report.iter_mut().for_each(|(offset, _)| *offset = self.offset);
+        download.patience = POLL;
+        let arrived = self.input.fill_buf().map(|bytes| bytes.first().copied());
+        let download = self.input.get_mut();
+        download.patience = TIMEOUT;
+        match arrived {
+            Err(error)
+                if error.kind() == ErrorKind::TimedOut && download.heard_at.elapsed() < TIMEOUT =>
+            {
+                return Ok(None);
+            }
+            Ok(Some(b'\n')) => {
+                self.input.consume(1);
+                return Ok(None);
+            }
+            other => _ = other?,
+        }
+        let count = self.header(b'*')?;
+        (0..count).map(|_| self.argument()).collect::<io::Result<_>>().map(Some)
+    }
+
+    fn header(&mut self, kind: u8) -> io::Result<usize> {
+        let mut line = Vec::new();
+        self.offset += (&mut self.input).take(32).read_until(b'\n', &mut line)? as u64;
+        let length = line.strip_prefix(&[kind]).and_then(|it| number(it.trim_ascii_end()));
+        length.ok_or_else(|| io::Error::other("the server has sent something other than a command"))
+    }
+
+    fn argument(&mut self) -> io::Result<Vec<u8>> {
+        let (length, mut bytes) = (self.header(b'$')?, Vec::new());
+        let mut rest = (&mut self.input).take((length as u64).saturating_add(2));
+        self.offset += rest.read_to_end(&mut bytes)? as u64;
+        bytes.truncate(length);
+        Ok(bytes)
+    }
+}
+
+impl Read for Source {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.input.read(buffer)
+    }
 }
 
 struct Download {
     connection: Connection,
     runtime: Runtime,
+    patience: Duration,
+    heard_at: Instant,
+    /// The offset to acknowledge, and when to do so next.
+    report: Option<(u64, Instant)>,
 }
 
 impl Read for Download {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        wait(&self.runtime, self.connection.read_raw(buffer))
+        if let Some((offset, at)) = self.report.as_mut().filter(|(_, at)| *at <= Instant::now()) {
+            self.connection.output.extend(encode(&["REPLCONF", "ACK", &offset.to_string()]));
+            *at = Instant::now() + ACKNOWLEDGE_EVERY;
+        }
+        let length = wait(&self.runtime, self.patience, self.connection.read_raw(buffer))?;
+        self.heard_at = Instant::now();
+        Ok(length)
     }
 }

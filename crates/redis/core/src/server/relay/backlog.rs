@@ -21,7 +21,7 @@ pub(super) struct Published {
 #[derive(Default)]
 pub(in crate::server) struct Backlog {
     /// Subscribers have received the messages of all entries up to this one.
-    pub(super) applied: LogIndex,
+    pub(in crate::server) applied: LogIndex,
     /// The messages of all entries after this one are kept.
     complete_after: Option<LogIndex>,
     messages: VecDeque<Published>,

@@ -206,7 +206,7 @@ impl Turn<'_> {
         State {
             ticket: relay.and_then(|relay| relay.ticket),
             user: (connection.access == Access::Authenticated).then(|| connection.user.clone()),
-            is_provisional: connection.is_provisional,
+            is_provisional: !connection.can_move(),
             db: connection.db as u8,
             is_resp3: connection.reply.protocol == Protocol::Resp3,
             labels: (labels.name.clone(), (labels.library.clone(), labels.library_version.clone())),

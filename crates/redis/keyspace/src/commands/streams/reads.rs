@@ -6,7 +6,7 @@ use super::groups::{find_group, no_key_or_group, update_group};
 use super::{
     count_or_all, parse_first, parse_id, parse_last, reply_each, reply_entry, reply_while_room,
 };
-use crate::args::{Keyword, Options};
+use crate::args::{Keyword, Options, is};
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::number::parse_integer;
@@ -17,13 +17,14 @@ use crate::{Args, Block, Caller, Reply};
 const NEW_WITHOUT_GROUP: Error = Error::new(
     "ERR The > ID can be specified only when calling XREADGROUP using the GROUP <group> <consumer> option.",
 );
-const LAST_WITH_GROUP: Error = Error::new(
-    "ERR The $ ID is meaningless in the context of XREADGROUP: you want to read the history of this consumer by \
-     specifying a proper ID, or use the > ID to get new messages. The $ ID would just return an empty result set.",
-);
-const UNBALANCED: Error = Error::new(
-    "ERR Unbalanced XREAD list of streams: for each stream key an ID or '$' must be specified.",
-);
+
+fn meaningless_with_group(id: char) -> Error {
+    format!(
+        "ERR The {id} ID is meaningless in the context of XREADGROUP: you want to read the history of this consumer by \
+         specifying a proper ID, or use the > ID to get new messages. The {id} ID would just return an empty result set."
+    )
+    .into()
+}
 
 pub(super) fn xlen(view: View, args: Args, reply: &mut Reply) -> Result {
     reply.count(view.get::<Stream>(args[1])?.map_or(0, |stream| stream.entries.len()));
@@ -48,7 +49,7 @@ pub(super) fn xrange<const REVERSE: bool>(view: View, args: Args, reply: &mut Re
 }
 
 pub(super) fn xread(view: View, args: Args, reply: &mut Reply) -> Result {
-    let request = Request::parse(args, view.caller.now_ms)?;
+    let request = Request::parse(view, args)?;
     if let Some(option) = request.reader.map(|_| "GROUP").or(request.no_ack.then_some("NOACK")) {
         return Err(format!(
             "ERR The {option} option is only supported by XREADGROUP. You called XREAD instead."
@@ -60,6 +61,7 @@ pub(super) fn xread(view: View, args: Args, reply: &mut Reply) -> Result {
         let entries = view.get::<Stream>(key)?.map(|stream| &stream.entries);
         let after = match id {
             b"$" => entries.map_or(StreamId::MIN, |entries| entries.last_id),
+            b"+" if view.keyspace.speaks_7_4() => entries.map_or(StreamId::MIN, before_last_entry),
             b">" => return Err(NEW_WITHOUT_GROUP),
             _ => parse_id(id)?,
         };
@@ -77,16 +79,23 @@ pub(super) fn xread(view: View, args: Args, reply: &mut Reply) -> Result {
     request.finish(served, view.caller, retry, reply)
 }
 
+/// An ID after which only the last entry follows. For an empty stream, `+` means the same as `$`.
+fn before_last_entry(entries: &Entries) -> StreamId {
+    let mut newest = entries.range(StreamId::MIN, StreamId::MAX).rev().map(|entry| entry.id);
+    newest.next().map_or(entries.last_id, |_| newest.next().unwrap_or(StreamId::MIN))
+}
+
 pub(super) fn xreadgroup(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
     let now_ms = context.caller.now_ms;
-    let request = Request::parse(args, now_ms)?;
+    let request = Request::parse(context.view(), args)?;
     let (name, consumer) = request.reader.ok_or("ERR Missing GROUP option for XREADGROUP")?;
     let mut positions = Vec::new();
     for (key, &id) in request.keys.iter().zip(request.ids) {
         find_group(context.view(), key, name)?
             .ok_or_else(|| no_key_or_group(key, name) + " in XREADGROUP with GROUP option")?;
         positions.push(match id {
-            b"$" => return Err(LAST_WITH_GROUP),
+            b"$" => return Err(meaningless_with_group('$')),
+            b"+" if context.keyspace.speaks_7_4() => return Err(meaningless_with_group('+')),
             b">" => None,
             _ => Some(parse_id(id)?),
         });
@@ -137,7 +146,8 @@ struct Request<'a> {
 }
 
 impl<'a> Request<'a> {
-    fn parse(args: Args<'a>, now_ms: i64) -> Result<Self> {
+    fn parse(view: View, args: Args<'a>) -> Result<Self> {
+        let now_ms = view.caller.now_ms;
         let (mut request, mut options) =
             (Self { count: usize::MAX, ..Self::default() }, Options::new(&args[1..]));
         loop {
@@ -151,7 +161,18 @@ impl<'a> Request<'a> {
             }
         }
         (request.keys, request.ids) = options.rest.split_at(options.rest.len() / 2);
-        if request.keys.len() == request.ids.len() { Ok(request) } else { Err(UNBALANCED) }
+        if request.keys.len() == request.ids.len() {
+            return Ok(request);
+        }
+        let (name, id) = match view.keyspace.speaks_7_4() {
+            true if is(args[0], "xread") => ("'xread'", '$'),
+            true => ("'xreadgroup'", '>'),
+            false => ("XREAD", '$'),
+        };
+        Err(format!(
+            "ERR Unbalanced {name} list of streams: for each stream key an ID or '{id}' must be specified."
+        )
+        .into())
     }
 
     /// Replies with the results collected from the streams. If there are no results, the request

@@ -85,6 +85,7 @@ impl Database {
 
     #[cold]
     pub(crate) fn record(&mut self, home: Option<usize>) {
+        self.hashes.record();
         self.journal = Some(Box::new(Journal {
             home,
             entries: Images::new(self.entries.len()),
@@ -99,6 +100,7 @@ impl Database {
 
     pub(crate) fn keep_changes(&mut self) {
         let Some(journal) = self.journal.take() else { return };
+        self.hashes.keep_changes();
         for (key, _) in journal.loans.iter().filter(|(_, loan)| loan.is_changed) {
             if let Some(position) = self.find(key) {
                 self.entries.at_mut(position).value_mut().keep_changes();
@@ -116,6 +118,7 @@ impl Database {
         let home = journal.home?;
         self.entries.undo(journal.entries);
         self.deadlines.undo(journal.deadlines);
+        self.hashes.undo();
         self.entry_bytes = journal.entry_bytes;
         Some(home)
     }
@@ -132,7 +135,7 @@ impl Database {
     pub(crate) fn journal_bytes(&self) -> usize {
         self.journal.as_ref().map_or(0, |journal| {
             let tables = journal.entries.bytes() + journal.deadlines.bytes();
-            journal.bytes + tables + journal.loans.allocation_size()
+            journal.bytes + tables + self.hashes.journal_bytes() + journal.loans.allocation_size()
         })
     }
 

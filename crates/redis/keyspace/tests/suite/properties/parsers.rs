@@ -56,18 +56,9 @@ fn written(value: f64) -> String {
 }
 
 #[test]
-fn doubles_have_seventeen_digits_and_read_back_exactly() {
-    for text in [
-        "3",
-        "-0",
-        "1.5",
-        "0.10000000000000001",
-        "0.0001",
-        "1.0000000000000001e-05",
-        "10000000000000000",
-        "1e+17",
-        "-inf",
-    ] {
+fn doubles_have_the_fewest_digits_and_read_back_exactly() {
+    for text in ["3", "-0", "1.5", "0.1", "0.0001", "1.5e-7", "10000000000000000", "1e+19", "-inf"]
+    {
         assert_eq!(written(text.parse().unwrap()), text);
     }
     for_seeds(2000, |random| {

@@ -62,6 +62,7 @@ impl Command {
             9 => Self::Push(list),
             10 => Self::Produce,
             11 => Self::Publish,
+            12 | 13 if some % 2 == 0 => Self::Unpredictable(command_of_7_4(some)),
             12 => Self::Unpredictable(format!("SET brief{} 1 PX {some}", some % 3)),
             13 => Self::Unpredictable(format!("GET brief{}", some % 3)),
             14 => Self::Unpredictable(format!("SADD set a{some} b{some}")),
@@ -127,6 +128,7 @@ impl Command {
                 "EVAL",
                 &format!(
                     "redis.call('SET', '{register}', -1) redis.call('RPUSH', '{list}', -1) \
+                     redis.pcall('HSETEX', 'hash', 'PX', 50, 'FIELDS', 1, 'f0', -1) \
                      redis.call('PUBLISH', 'news', -1) while true do end"
                 ),
             ),
@@ -147,6 +149,20 @@ impl Command {
             _ => return None,
         };
         Some(kv::Input::new(key, input))
+    }
+}
+
+/// A command that the first dialect refuses, or runs differently.
+fn command_of_7_4(some: u64) -> String {
+    let (field, small) = (format!("FIELDS 1 f{}", some % 3), some % 3);
+    match some / 2 % 8 {
+        0 | 1 => format!("HSETEX hash PX {some} {field} {some}"),
+        2 => format!("HPEXPIRE hash {some} {field}"),
+        3 => format!("HGETEX hash PERSIST {field}"),
+        4 => format!("HGETDEL hash {field}"),
+        5 => "HVALS hash".into(),
+        6 => format!("SET brief{small} 2 IFEQ 1"),
+        _ => format!("DELEX brief{small} IFEQ 2"),
     }
 }
 

@@ -276,6 +276,7 @@ impl<const RELAYS: bool> Workload for Clients<RELAYS> {
         if now >= self.upgrade_at {
             for node in std::mem::take(&mut self.not_upgraded) {
                 self.submit(node, Request::Upgrade);
+                self.submit(node, Request::UpgradeDialect);
             }
         }
         for client in 0..self.clients.len() {

@@ -1,0 +1,119 @@
+//! The upgrade of the dialect, the modes of connections, and what nodes say about themselves.
+
+use quorate_redis::SentinelAccess;
+
+use crate::script::{run, run_with};
+
+#[test]
+fn new_commands_and_replies_wait_for_the_upgrade() {
+    run("old
+         1a> HSETEX h FIELDS 1 f v
+         1a< -ERR 'hsetex' is available once all members run this version
+         1a> ZINCRBY z 0.1 m; SET k 1 IFNE 2; ACL SETUSER u +hexpire
+         1a< $19 0.10000000000000001 -ERR syntax error -ERR Error in ACL SETUSER modifier...
+         1a> EVAL \"return redis.pcall('DELEX', 'z')\" 0
+         1a< -ERR Unknown Redis command called from script
+         upgrade
+         1a> HSETEX h FIELDS 1 f v; ZSCORE z m; SET k 1 IFNE 2; ACL SETUSER u +hexpire
+         1a< :1 $3 0.1 +OK +OK");
+}
+
+#[test]
+fn the_head_deletes_expired_fields() {
+    run("2a> HSETEX h PX 50 FIELDS 1 f v; DBSIZE
+         wait 100
+         2a> DBSIZE
+         2a< :1 :1 :0");
+}
+
+#[test]
+fn replies_can_be_skipped_or_switched_off() {
+    run("2a> CLIENT REPLY SKIP; INCR n; INCR n; CLIENT REPLY OFF; INCR n; GET n; NONSENSE; BLPOP l 0.01
+         2a> CLIENT REPLY ON; GET n
+         2a< :2
+         wait 20
+         2a< +OK $1 3");
+}
+
+#[test]
+fn a_pause_holds_writes_until_it_ends() {
+    run("1a> CLIENT PAUSE 100 WRITE
+         1b> GET k; SET k 1
+         1b< $-1
+         wait 100
+         1b< +OK
+         1a> CLIENT PAUSE 100000 WRITE
+         1b> MULTI; DEL k; EXEC
+         1b< +OK
+         1a> CLIENT UNPAUSE
+         1b< +QUEUED *1 :1");
+}
+
+#[test]
+fn blocked_clients_are_served_before_the_rest_of_a_pipeline() {
+    run("2a> XREAD BLOCK 0 STREAMS s $
+         2b> XADD s MAXLEN 1 1-1 n 1; XADD s MAXLEN 1 2-1 n 2
+         2a< *1 *2 $1 s *1 *2 $3 1-1 *2 $1 n $1 1
+         2b< $3 1-1 $3 2-1
+         2a> BLPOP l 0
+         2c> BLPOP l 0
+         2b> RPUSH l x; LLEN l; RPUSH l y; DEL l
+         2a< *2 $1 l $1 x
+         2c< *2 $1 l $1 y
+         2b< :1 :0 :1 :0");
+}
+
+#[test]
+fn a_request_beyond_the_limit_gets_an_error_and_the_connection_continues() {
+    let value = "x".repeat(2_000);
+    run_with(
+        |config| config.limits.buffer_bytes = 1_600,
+        &format!(
+            "1a> MULTI
+             1a> *3; $3; SET; $1; k; $2000; {value}
+             1a< +OK -ERR a request is limited to 1400 bytes...
+             1a> EXEC
+             1a< -EXECABORT..."
+        ),
+    );
+}
+
+#[test]
+fn denials_are_logged() {
+    run("1a> ACL SETUSER u on nopass +get ~a
+         1b> AUTH u x; GET b; GET b
+         1a> ACL LOG
+         1a< +OK *1 *20 $5 count :2 $6 reason $3 key $7 context $8 toplevel $6 object $1 b...");
+}
+
+#[test]
+fn sentinel_has_its_own_name_and_password() {
+    run_with(
+        |config| {
+            config.sentinel.master_name = "cache".into();
+            config.sentinel.access = SentinelAccess::Password(b"own".into());
+        },
+        "2s> SENTINEL CKQUORUM cache; AUTH other
+         2s< -NOAUTH Authentication required. -WRONGPASS...
+         2s> AUTH own; SENTINEL GET-MASTER-ADDR-BY-NAME mymaster; SENTINEL GET-MASTER-ADDR-BY-NAME cache
+         2s< +OK *-1 *2 $2 n1 $4 6379
+         1a> ROLE
+         1a< *3 $6 master...
+         2a> ROLE
+         2a< *5 $5 slave $2 n1 :6379 $9 connected...",
+    );
+}
+
+#[test]
+fn an_open_sentinel_port_shows_nothing_of_the_data() {
+    run_with(
+        |config| config.sentinel.access = SentinelAccess::Anonymous,
+        "1s> HELLO 3; CLIENT TRACKING ON BCAST
+         1s< %7...
+         1a> SET k 1; CONFIG SET requirepass secret
+         1s> INFO keyspace; GET k
+         1s< =4 txt: -ERR unknown command: this is the Sentinel port
+         1b> GET k
+         1b< -NOAUTH Authentication required.",
+    );
+}

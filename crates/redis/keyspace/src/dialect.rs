@@ -1,0 +1,54 @@
+//! The version of Redis whose commands and replies the keyspace has.
+//!
+//! Logs hold commands, so a command must keep the result that it had when it was logged. A keyspace
+//! therefore begins with the dialect of the oldest logs, and a log entry upgrades it. Whatever
+//! changes a result or a reply must ask for the dialect first.
+
+use crate::command::flag::SINCE_7_4;
+use crate::{Command, Keyspace};
+
+/// A version of the commands and their replies. It is replicated, and never goes back.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
+pub enum Dialect {
+    /// The commands of Redis 7.2, with the replies of 7.0.
+    #[default]
+    Redis72,
+    /// Redis 7.4, and some commands of later versions.
+    Redis74,
+}
+
+impl Dialect {
+    /// The version that clients are told. They use it to decide which commands to send.
+    pub fn version(self) -> &'static str {
+        match self {
+            Self::Redis72 => "7.2.0",
+            Self::Redis74 => "7.4.0",
+        }
+    }
+
+    /// Whether the dialect has the command.
+    pub fn has(self, command: &Command) -> bool {
+        self >= Self::Redis74 || !command.has(SINCE_7_4)
+    }
+
+    /// The error for a command that the dialect lacks.
+    pub fn refusal(command: &Command) -> String {
+        format!("ERR '{}' is available once all members run this version", command.name)
+    }
+}
+
+impl Keyspace {
+    /// The current dialect.
+    pub fn dialect(&self) -> Dialect {
+        self.dialect
+    }
+
+    /// Switches to the newest dialect. Every replica must do so at the same place in the log.
+    pub fn upgrade(&mut self) {
+        self.dialect = Dialect::Redis74;
+    }
+
+    pub(crate) fn speaks_7_4(&self) -> bool {
+        self.dialect >= Dialect::Redis74
+    }
+}
