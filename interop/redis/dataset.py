@@ -3,12 +3,15 @@
 import socket
 import subprocess
 import sys
+import tempfile
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 sys.path.append(str(Path(__file__).resolve().parents[1] / "harness"))
 from cluster import QuorateCluster, Record, wait_until
 
-__all__ = ["QuorateCluster", "Record", "dataset", "quorate", "send", "wait_until"]
+__all__ = ["QuorateCluster", "Record", "dataset", "other_servers", "quorate", "real_redis", "send", "wait_until"]
 
 
 def dataset(prefix: str) -> tuple[list[str], list[str]]:
@@ -59,3 +62,23 @@ def quorate(binary: str, *words: str | Path, code: int = 0, env: dict[str, str] 
     done = subprocess.run([binary, *words], capture_output=True, text=True, timeout=120, env=env, check=False)
     assert done.returncode == code, done
     return done.stderr if code > 1 else done.stdout
+
+
+@contextmanager
+def real_redis(place: Path, *options: str, port_option: str = "--port", program: str = "redis-server") -> Iterator[str]:
+    """Starts Redis on the dump.rdb in `place`, and yields its address."""
+    with socket.create_server(("127.0.0.1", 0)) as probe:
+        port = probe.getsockname()[1]
+    command = [program, "--bind", "127.0.0.1", "--port", "0", port_option, str(port), "--save", "", "--repl-diskless-sync-delay", "0"]
+    with tempfile.NamedTemporaryFile() as log, subprocess.Popen([*command, *options], cwd=place, stdout=log) as server:
+        try:
+            wait_until("the start of Redis", lambda: "Ready to accept" in Path(log.name).read_text())
+            yield f"127.0.0.1:{port}"
+        finally:
+            server.kill()
+
+
+def other_servers() -> dict[str, str]:
+    """Installs current versions of Redis and Valkey, and returns their programs."""
+    place = Path(subprocess.check_output([Path(__file__).with_name("setup-servers")], text=True).strip())
+    return {name: str(place / name / f"bin/{name.split('-')[0]}-server") for name in ("redis-7.4", "redis-8.8", "valkey-9")}

@@ -8,33 +8,16 @@ Ends with `N passed, M failed`.
 import argparse
 import json
 import re
-import socket
 import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Iterator
-from contextlib import contextmanager
 from pathlib import Path
 
-from dataset import QuorateCluster, Record, dataset, quorate, send, wait_until
+from dataset import QuorateCluster, Record, dataset, quorate, real_redis, send
 
 WRITES, READS = dataset("moved_")
 KEYS = 17
-
-
-@contextmanager
-def real_redis(place: Path, *options: str, port_option: str = "--port") -> Iterator[str]:
-    """Starts Redis on the dump.rdb in `place`, and yields its address."""
-    with socket.create_server(("127.0.0.1", 0)) as probe:
-        port = probe.getsockname()[1]
-    command = ["redis-server", "--bind", "127.0.0.1", "--port", "0", port_option, str(port), "--save", "", "--repl-diskless-sync-delay", "0"]
-    with tempfile.NamedTemporaryFile() as log, subprocess.Popen([*command, *options], cwd=place, stdout=log) as server:
-        try:
-            wait_until("the start of Redis", lambda: "Ready to accept" in Path(log.name).read_text())
-            yield f"127.0.0.1:{port}"
-        finally:
-            server.kill()
 
 
 def save_dataset(place: Path) -> bytes:
@@ -59,6 +42,10 @@ def a_file_moves_in_and_out_again(binary: str, place: Path) -> None:
             quorate(binary, "export", "redis", *source, "--to", dump)
             with real_redis(place) as target:
                 assert send(target, [*READS, "GET added"]) == expected + b"$5\r\nlater\r\n"
+        send(nodes[1]["redis"], ["SETRANGE large 5000000 end"])
+        subprocess.run(["redis-cli", "-u", f"redis://{nodes[2]['redis']}", "--rdb", dump], check=True, capture_output=True, timeout=120)
+        with real_redis(place) as target:
+            assert send(target, [*READS, "STRLEN large"]) == expected + b":5000003\r\n"
 
 
 def a_running_server_is_copied_with_and_without_its_disk(binary: str, place: Path) -> None:
