@@ -72,6 +72,14 @@ const ADDRESSES: &str = "With --cluster, a command finds all ports by itself. Th
 enum Verb {
     /// Run a local cluster until interrupted
     Up(node::Up),
+    /// Create a production cluster on this host
+    Init(node::Init),
+    /// Add this host to a cluster
+    Join(node::Join),
+    /// Print a token with which further hosts join
+    Invite(node::Invite),
+    /// Show or replace the cluster's certificate authority
+    Authority(node::Authority),
     /// Run a production node
     Serve(node::Serve),
     /// Initialize a node's data directory
@@ -193,7 +201,9 @@ fn main() -> ExitCode {
     match arguments.verb {
         // A node logs to stdout, which it does not use for anything else. The service manager is
         // responsible for storing and rotating the log.
-        Verb::Serve(_) | Verb::RedisReplica => start_log(arguments.log_format, std::io::stdout),
+        Verb::Serve(_) | Verb::Init(_) | Verb::Join(_) | Verb::RedisReplica => {
+            start_log(arguments.log_format, std::io::stdout)
+        }
         _ => start_log(arguments.log_format, std::io::stderr),
     }
     // `format` has a flag of the same name, for the cluster's id.
@@ -206,6 +216,10 @@ fn main() -> ExitCode {
     let done: Result<Done, Failure> = match arguments.verb {
         Verb::Up(up) => up.run(),
         Verb::Serve(serve) => serve.run(arguments.log_format.arguments()),
+        Verb::Init(init) => init.run(arguments.log_format.arguments()),
+        Verb::Join(join) => join.run(arguments.log_format.arguments()),
+        Verb::Invite(invite) => invite.run(),
+        Verb::Authority(authority) => authority.run(),
         Verb::RedisReplica => node::run_redis_replica(),
         Verb::View(view) => view.run(),
         Verb::Format(format) => format.run(),

@@ -12,6 +12,7 @@ use quorate_roster::{Member, Roster, RosterVersion};
 use crate::address::{check_address, reachable};
 use crate::budget::Weights;
 use crate::config::MemberAddress;
+use crate::set_up::SetUp;
 use crate::status::{Sections, ServiceStatus, ServiceStatuses, WritesStatus};
 
 /// The key under which a member publishes its admin address.
@@ -47,6 +48,8 @@ pub struct Descriptor {
     /// Whether the service's clients can edit the published text. If so, nodes do not overwrite it,
     /// and each edit creates a new version of the member list.
     pub clients_edit_members: bool,
+    /// Returns the service's table in the configuration of a node that `init` or `join` creates.
+    pub set_up: fn(&mut SetUp) -> serde_json::Value,
 }
 
 impl Descriptor {
@@ -66,6 +69,7 @@ impl Descriptor {
             published: |_| None,
             moved: |_, _, _| {},
             clients_edit_members: false,
+            set_up: |_| serde_json::json!({}),
         }
     }
 }

@@ -55,6 +55,11 @@ impl ClusterLevel {
         Ok(Self(receiver))
     }
 
+    /// Gives a new cluster this build's level.
+    pub(crate) fn found(data_dir: &std::path::Path) -> io::Result<()> {
+        write_atomically(&data_dir.join("level"), format!("{BUILD_LEVEL}\n").as_bytes())
+    }
+
     /// The level.
     pub fn get(&self) -> u32 {
         *self.0.borrow()

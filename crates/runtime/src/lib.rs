@@ -7,9 +7,10 @@
 //! | modules | what they do |
 //! | --- | --- |
 //! | `serve`, `offline` | run a node; create and repair the data directory of a stopped node |
+//! | `enrolment` | invitations, joining, and the renewal of certificates |
 //! | `chains`, `roles` | hosts a chain replica in a child process; drains, removes and replaces nodes |
 //! | `service` | the interface between a node and its services |
-//! | `workers` | admits nodes without Raft state, and keeps the placement table on all nodes |
+//! | `workers`, `records` | admits nodes without Raft state, and keeps the placement table on all nodes; replicated users and settings |
 //! | `views`, `membership`, `level`, `calls` | leases; changes to the member list; rolling upgrades; calls between members |
 //! | `groups` | hosts all Raft groups on the control thread |
 //! | `catalog`, `status`, `query`, `edits` | what a node knows about its services, and reports to operators |
@@ -17,11 +18,13 @@
 //! | `net` | the accept loop, connections and the HTTP server |
 //! | `budget` | what the node has, the services' shares, and meters |
 //! | `error`, `config`, `traces` | a node's settings; OpenTelemetry traces of writes |
+//! | `authority`, `set_up` | the cluster's certificate authority; how a service configures a new node |
 //! | `threads`, `event_loop` | the event loop, and queues between tasks and threads |
 //! | `tls`, `disk` | certificates; the data directory, and file I/O on dedicated threads |
 //! | `os`, `address`, `sync`, `permits`, `log_rate_limit` | clocks, limits and small tools |
 
 pub mod address;
+pub mod authority;
 pub mod budget;
 pub mod calls;
 pub mod catalog;
@@ -30,6 +33,7 @@ pub mod child;
 pub mod config;
 pub mod disk;
 pub mod edits;
+pub mod enrolment;
 pub mod error;
 pub mod event_loop;
 pub mod groups;
@@ -42,9 +46,11 @@ pub mod offline;
 pub mod os;
 mod permits;
 pub mod query;
+pub mod records;
 pub mod roles;
 pub mod serve;
 pub mod service;
+pub mod set_up;
 pub mod status;
 pub mod sync;
 pub mod threads;

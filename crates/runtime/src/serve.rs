@@ -17,10 +17,11 @@ use tokio::sync::{Notify, oneshot};
 use tokio::task::spawn_local;
 
 use crate::budget::{Budgets, Buffers, OwnPort, Plan};
-use crate::calls::{CALLS, Calls, MemberClient, Reporter};
+use crate::calls::{CALLS, Calls, Handlers, MemberClient, Reporter};
 use crate::catalog::Catalog;
 use crate::config::{ConfigError, MemberAddress, NodeConfig};
 use crate::disk::{DataDir, RealDisk};
+use crate::enrolment::Enrolment;
 use crate::error::ServeError;
 use crate::event_loop::{EventLoop, Mailbox, Queue, local_runtime};
 use crate::groups::idle::{self, Closed, Idle};
@@ -28,11 +29,13 @@ use crate::groups::{
     AllRecovered, GroupBuilder, Host, Inbox, Inputs, Peers, Shared, first_request,
 };
 use crate::members::{
-    Acceptor, Connector, KnownMembers, Lane, Lanes, Links, MemberAuth, Members, Secret, Traffic,
+    Acceptor, Certified, Connector, KnownMembers, Lane, Lanes, Links, MemberAuth, Members, Secret,
+    Traffic,
 };
 use crate::membership::{MembershipHandle, OwnAddress, Registry};
 use crate::net::{Limit, Port};
 use crate::os::{fit_allocator_to_limits, notify_service_manager, random_u64};
+use crate::records::{self, ClusterRecords, Keeper};
 use crate::roles::Roles;
 use crate::service::{NodeService, OpenContext, Services, Start, StartContext};
 use crate::status::ClientPort;
@@ -70,6 +73,10 @@ pub struct NodeHandle {
     pub roles: Rc<Roles>,
     /// A notification makes the node stop in order, and start its program again.
     pub restart: Rc<Notify>,
+    /// The cluster's users and settings.
+    pub records: ClusterRecords,
+    /// Invites and admits nodes, if `quorate init` has created the cluster.
+    pub enrolment: Option<Rc<Enrolment>>,
     /// The directory that holds the log and the snapshots.
     pub log: PathBuf,
 }
@@ -118,7 +125,7 @@ async fn run(
     data_dir: &Rc<DataDir>,
     stop: LocalFuture<'_, Stop>,
 ) -> Result<Ended, ServeError> {
-    let opened = open_ports(setup)?;
+    let opened = open_ports(setup, data_dir)?;
     let threads = ConnectionThread::start_all(setup.config.connection_threads)?;
     let waker = Arc::new(Notify::new());
     let (restart, mut restarts) = (opened.restart.clone(), false);
@@ -176,9 +183,11 @@ struct Opened<'a> {
     certificates: Certificates,
     budgets: Budgets,
     restart: Rc<Notify>,
+    known: KnownMembers,
+    records: (ClusterRecords, records::Requests),
 }
 
-fn open_ports<'a>(setup: &Setup<'a>) -> Result<Opened<'a>, ServeError> {
+fn open_ports<'a>(setup: &Setup<'a>, data_dir: &DataDir) -> Result<Opened<'a>, ServeError> {
     let config = setup.config;
     let own = config.own_address().ok_or_else(|| {
         ConfigError::Invalid(format!("`members` has no entry with id = {}", config.node))
@@ -193,7 +202,12 @@ fn open_ports<'a>(setup: &Setup<'a>) -> Result<Opened<'a>, ServeError> {
     let budgets = Budgets::new(setup.plan.clone());
     spawn_local(budgets.clone().watch());
     member_port.options.limit = Some(Limit::evicting(budgets.own_port(OwnPort::Members)));
-    let mut node = OpenContext { config, own, budgets: &budgets, loader: &mut loader };
+    let known = KnownMembers::default();
+    known.offer_records(Arc::new(records::load(&data_dir.records(), own.worker)?));
+    spawn_local(records::keep_stored(data_dir.records(), known.watch_records()));
+    let records = ClusterRecords::new(known.watch_records());
+    let mut node =
+        OpenContext { config, own, budgets: &budgets, loader: &mut loader, records: &records.0 };
     let admin = (setup.open_admin)(&mut node)?;
     if auth.is_disabled() {
         let text = "the members' port is open beyond loopback, without `member_tls` or `member_secret_file`";
@@ -215,6 +229,8 @@ fn open_ports<'a>(setup: &Setup<'a>) -> Result<Opened<'a>, ServeError> {
         services,
         certificates,
         budgets,
+        known,
+        records,
         restart: Rc::default(),
     })
 }
@@ -234,8 +250,7 @@ fn start(
         .then(|| open_log(config, buffers, data_dir, &roster, completions.clone()));
     let (storage, recovered) = log.transpose()?.unzip();
 
-    let (own, known, incarnation) =
-        (NodeId(config.node), KnownMembers::default(), random_u64()? | 1);
+    let (own, known, incarnation) = (NodeId(config.node), opened.known, random_u64()? | 1);
     known.list(&roster);
     let calls = inbox.requests(CALLS);
     let client = MemberClient {
@@ -253,7 +268,14 @@ fn start(
         .with_own_address(OwnAddress::new(opened.own, client.clone()));
     let connector = Connector::new(data_dir, opened.auth.clone());
 
-    let links = Links::new();
+    let (links, (records, requests)) = (Links::new(), opened.records);
+    let keeper = Keeper {
+        client: client.clone(),
+        membership: membership.clone(),
+        links: links.clone(),
+        level: level.clone(),
+        is_worker: config.is_worker(),
+    };
 
     let mut context = StartContext {
         config,
@@ -267,6 +289,7 @@ fn start(
         inbox: &inbox,
         threads,
         membership: &membership,
+        records: records.clone(),
         level: level.clone(),
         disk: storage.as_ref().map(|storage| storage.disk().gauge()).unwrap_or_default(),
         views: ViewService::new(NodeId(config.node), &inbox),
@@ -286,7 +309,9 @@ fn start(
         links.clone(),
         level.clone(),
     );
-    let calls = Calls::new(calls, reporter.clone(), roles.clone().handler(), &links, incarnation);
+    let enrolment = Enrolment::start(config, data_dir, &reporter, &records, &roles);
+    let handlers = Handlers { roles: roles.clone().handler(), records: keeper.start(requests) };
+    let calls = Calls::new(calls, reporter.clone(), handlers, &links, incarnation);
     let switch = Switch {
         is_worker: config.is_worker(),
         known: known.clone(),
@@ -306,7 +331,7 @@ fn start(
         spawn_local(Uplinks { registration, connector, known, links, data_dir, refusals }.run());
     } else {
         groups.service = "system";
-        host_own_groups(config, catalog, &membership, &mut groups)?;
+        host_own_groups(config, catalog, Registry::new(&membership, known.clone()), &mut groups)?;
         views.host(&mut groups, &links)?;
         let admission = Admission::start(known.clone(), links, level.clone(), membership.clone());
         lanes.open(Lane::LINK, move |worker, channel| {
@@ -340,6 +365,7 @@ fn start(
     peers.begin(&roster, &members);
     let acceptor = Acceptor {
         data_dir: data_dir.clone(),
+        certified: config.managed.then(|| Certified::start(&known)),
         members: known,
         auth: opened.auth,
         events: events.clone(),
@@ -354,6 +380,8 @@ fn start(
         roles,
         restart: opened.restart,
         log: data_dir.log(),
+        records,
+        enrolment,
     });
 
     let node = Node::new(groups.into_hosted(), MembershipTracker::new(own, roster));
@@ -376,13 +404,13 @@ fn compare_digests(config: &NodeConfig, level: ClusterLevel, inbox: Inbox) {
 fn host_own_groups(
     config: &NodeConfig,
     catalog: Catalog,
-    membership: &MembershipHandle,
+    adapter: Registry,
     groups: &mut GroupBuilder<'_>,
 ) -> io::Result<()> {
     let members = catalog.roster(&config.members).members;
     let registrar = Registrar::new(NodeId(config.node), members, first_request()?);
     let machine = quorate_roster::Registry::default();
-    groups.host((GroupId::SYSTEM, None), (machine, registrar), Registry::new(membership))?;
+    groups.host((GroupId::SYSTEM, None), (machine, registrar), adapter)?;
     for number in 0..config.idle_groups {
         let id = GroupId(idle::FIRST_GROUP + number);
         groups.host((id, None), (NoState, Idle), Closed)?;

@@ -25,6 +25,7 @@ use quorate_runtime::os::random_u64;
 use quorate_runtime::service::{
     LocalFuture, NodeService, OpenContext, Running, Start, StartContext,
 };
+use quorate_runtime::set_up::SetUp;
 use quorate_runtime::status::ClientPort;
 use quorate_runtime::threads::{ConnectionThread, Remote, ask_all};
 use quorate_runtime::tls::{ClientCertificate, ClientTls};
@@ -54,8 +55,14 @@ pub const DESCRIPTOR: Descriptor = Descriptor {
     groups: &GROUPS,
     published,
     dashboard_fields: &["keys", "leases"],
+    set_up,
     ..Descriptor::new::<Status>("etcd")
 };
+
+fn set_up(node: &mut SetUp) -> serde_json::Value {
+    node.member.insert(PORT.into(), node.port(2379).to_string().into());
+    serde_json::json!({ "tls": node.tls("need") })
+}
 
 /// What the service adds to the admin port.
 pub const WEB: Web = Web { dashboard_routes: dashboard::routes, ..Web::new(dashboard::PAGE) };

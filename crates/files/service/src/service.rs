@@ -22,6 +22,7 @@ use quorate_runtime::os::random_u64;
 use quorate_runtime::service::{
     Holding, LocalFuture, NodeService, OpenContext, Running, Start, StartContext,
 };
+use quorate_runtime::set_up::SetUp;
 use quorate_runtime::status::{ClientPort, Metrics, NodeStatus};
 use quorate_runtime::tls::ClientTls;
 use quorate_webhdfs::FileAccess;
@@ -45,8 +46,18 @@ pub const DESCRIPTOR: Descriptor = Descriptor {
     weights: Weights { memory: 14, more_memory: 12, descriptors: 16, disk: 45 },
     runs_on_workers: true,
     recovery_entry: |group, node| (group == GROUP).then(|| quorate_files::recovery_entry(node)),
+    set_up,
     ..Descriptor::new::<Status>("files")
 };
+
+fn set_up(node: &mut SetUp) -> serde_json::Value {
+    serde_json::json!({
+        "listen": node.port(9870),
+        "min_replicas": node.min_replicas,
+        "superusers": ["admin"],
+        "tls": node.tls("need"),
+    })
+}
 
 /// What the service adds to the admin port.
 pub const WEB: Web = Web {

@@ -20,6 +20,7 @@ use quorate_runtime::query::Query;
 use quorate_runtime::service::{
     Holding, LocalFuture, NodeService, OpenContext, Running, Start, StartContext,
 };
+use quorate_runtime::set_up::SetUp;
 use quorate_runtime::status::ClientPort;
 use quorate_runtime::views::shorten_election_timeout;
 use tokio::sync::Notify;
@@ -38,8 +39,15 @@ const LANE: Lane = Lane(4);
 pub const DESCRIPTOR: Descriptor = Descriptor {
     weights: Weights { memory: 2, more_memory: 8, descriptors: 4, disk: 5 },
     runs_on_workers: true,
+    set_up,
     ..Descriptor::new::<Status>("guests")
 };
+
+/// The edge port and the guests' own ports have no TLS, so they begin on loopback.
+fn set_up(node: &mut SetUp) -> serde_json::Value {
+    let listen = format!("127.0.0.1:{}", node.port(7600).port());
+    serde_json::json!({ "listen": listen, "port_offset": node.port_offset })
+}
 
 /// What the service adds to the admin port.
 pub const WEB: Web = Web {

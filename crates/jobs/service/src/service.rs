@@ -18,6 +18,7 @@ use quorate_runtime::query::Query;
 use quorate_runtime::service::{
     Holding, LocalFuture, NodeService, OpenContext, Running, Start, StartContext,
 };
+use quorate_runtime::set_up::SetUp;
 use tokio::sync::oneshot;
 use tokio::task::spawn_local;
 
@@ -33,8 +34,14 @@ const SLOTS_MAX: u32 = 1_024;
 pub const DESCRIPTOR: Descriptor = Descriptor {
     weights: Weights { memory: 5, more_memory: 20, descriptors: 4, disk: 15 },
     runs_on_workers: true,
+    set_up,
     ..Descriptor::new::<Status>("jobs")
 };
+
+fn set_up(node: &mut SetUp) -> serde_json::Value {
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    serde_json::json!({ "slots": cores.min(SLOTS_MAX as usize), "hidden": [node.directory] })
+}
 
 /// What the service adds to the admin port.
 pub const WEB: Web = Web {

@@ -3,12 +3,14 @@
 
 mod config;
 mod config_file;
+mod managed;
 mod services;
 mod zoo_cfg;
 
 use quorate_runtime::serve::Setup;
 
 pub use config::ServeConfig;
+pub use managed::{NewNode, OFFSET_MAX};
 pub use quorate_admin::serve_router;
 pub use quorate_etcd_service::{EtcdJwt, PORT as ETCD_PORT, hash_password};
 pub use quorate_files_service::{State as FilesState, Status as FilesStatus};

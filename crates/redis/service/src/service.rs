@@ -20,6 +20,7 @@ use quorate_runtime::net::Port;
 use quorate_runtime::service::{
     Holding, LocalFuture, NodeService, OpenContext, Running, Start, StartContext,
 };
+use quorate_runtime::set_up::SetUp;
 use quorate_runtime::status::{ClientPort, NodeStatus};
 use quorate_runtime::tls::{ClientCertificate, ClientTls};
 
@@ -39,8 +40,18 @@ const YEAR_SECONDS: u64 = 365 * 86_400;
 pub const DESCRIPTOR: Descriptor = Descriptor {
     weights: Weights { memory: 34, more_memory: 26, descriptors: 24, disk: 20 },
     runs_on_workers: true,
+    set_up,
     ..Descriptor::new::<Status>("redis")
 };
+
+fn set_up(node: &mut SetUp) -> serde_json::Value {
+    serde_json::json!({
+        "listen": node.port(6379),
+        "sentinel_listen": node.port(26379),
+        "min_replicas": node.min_replicas,
+        "tls": node.tls("need"),
+    })
+}
 
 /// What the service adds to the admin port.
 pub const WEB: Web = Web::new(Page {

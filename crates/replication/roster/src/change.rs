@@ -13,6 +13,7 @@ use thiserror::Error;
 
 use crate::list::{List, Roster, RosterVersion};
 use crate::placement::{Table, TableEdit};
+use crate::records::{RecordEdit, Records};
 use crate::roles::RoleChange;
 
 /// The maximum number of members in a cluster. The number is limited because every voter takes part
@@ -63,6 +64,8 @@ pub enum Edit {
     Table(TableEdit),
     /// Moves a node between the roster and the workers.
     Role(RoleChange),
+    /// Changes records, and leaves the roster as it is.
+    Records(Vec<RecordEdit>),
 }
 
 /// The initial members of each group that was added after the cluster was created.
@@ -134,6 +137,7 @@ wire_format!(enum Edit {
     4 => Bootstrap { groups, members },
     5 => Table(edit),
     6 => Role(change),
+    7 => Records(edits),
 });
 
 impl WireFormat for Command {
@@ -167,7 +171,8 @@ pub struct Registry {
     last: Option<(NodeId, RequestId)>,
     initial_members: InitialMembers,
     table: Arc<Table>,
-    /// The proposer and nonce of recent table edits, and whether each was accepted.
+    records: Arc<Records>,
+    /// The proposer and nonce of recent edits of the table and the records, and whether each was accepted.
     recent_edits: Vec<((NodeId, RequestId), bool)>,
     /// The content of the snapshot in progress.
     aside: Option<Bytes>,
@@ -189,22 +194,31 @@ impl Registry {
         &self.table
     }
 
-    fn edit_table(
+    /// The state of a new cluster that begins with records.
+    pub fn of_records(records: Records) -> Self {
+        Self { records: Arc::new(records), ..Self::default() }
+    }
+
+    /// The records.
+    pub fn records(&self) -> &Arc<Records> {
+        &self.records
+    }
+
+    /// Applies an edit, unless it is a retry.
+    fn edit_once(
         &mut self,
-        at: LogIndex,
         id: (NodeId, RequestId),
-        members: &List,
-        edit: TableEdit,
+        edit: impl FnOnce(&mut Self) -> Result<(), NotChanged>,
     ) -> Result<(), NotChanged> {
         if let Some((_, accepted)) = self.recent_edits.iter().find(|(known, _)| *known == id) {
             return accepted.then_some(()).ok_or(NotChanged::OtherVersion);
         }
-        let outcome = Arc::make_mut(&mut self.table).apply(at, members, edit);
+        let outcome = edit(self);
         if self.recent_edits.len() == RECENT_EDITS {
             self.recent_edits.remove(0);
         }
         self.recent_edits.push((id, outcome.is_ok()));
-        outcome.map_err(NotChanged::Refused)
+        outcome
     }
 
     /// Returns the new members, and adjusts the table to them.
@@ -252,8 +266,16 @@ impl Registry {
             }
             return Ok(current);
         }
+        let id = (command.by, command.nonce);
+        if let Edit::Records(edits) = command.change.edit {
+            self.edit_once(id, |it| Arc::make_mut(&mut it.records).apply(edits))?;
+            return Ok(current);
+        }
         if let Edit::Table(edit) = command.change.edit {
-            self.edit_table(at, (command.by, command.nonce), &current.members, edit)?;
+            self.edit_once(id, |it| {
+                let table = Arc::make_mut(&mut it.table);
+                table.apply(at, &current.members, edit).map_err(NotChanged::Refused)
+            })?;
             return Ok(current);
         }
         let stays = matches!(command.change.edit, Edit::Publish { another: false, .. });
@@ -276,7 +298,7 @@ fn edited(mut members: List, edit: Edit) -> Option<List> {
         Edit::Publish { member, published, .. } => {
             members.get_mut(&member)?.published.extend(published);
         }
-        Edit::Bootstrap { .. } | Edit::Table(_) | Edit::Role(_) => {}
+        Edit::Bootstrap { .. } | Edit::Table(_) | Edit::Role(_) | Edit::Records(_) => {}
     }
     is_valid(&members).then_some(members)
 }
@@ -328,7 +350,8 @@ impl StateMachine for Registry {
 
     fn snapshot_bytes_estimate(&self) -> u64 {
         let members = self.roster.as_ref().map_or(0, |roster| roster.members.len());
-        200 * (members + self.table.nodes.len()) as u64 + 100 * self.initial_members.len() as u64
+        let rows = 200 * (members + self.table.nodes.len()) + 100 * self.initial_members.len();
+        (rows + self.records.bytes()) as u64
     }
 }
 
@@ -337,6 +360,7 @@ impl WireFormat for Registry {
         // Each version adds fields at the end. Write the oldest one that fits, so that older builds
         // can read the snapshot.
         let version = match () {
+            () if self.records.version() > 0 => 4,
             () if !self.recent_edits.is_empty() => 3,
             () if !self.initial_members.is_empty() => 2,
             () => 1,
@@ -351,18 +375,23 @@ impl WireFormat for Registry {
             out.put(&*self.table);
             out.put(&self.recent_edits);
         }
+        if version >= 4 {
+            out.put(&*self.records);
+        }
     }
 
     fn decode(input: &mut WireReader<'_>) -> Result<Self, Malformed> {
         let version = input.u8()?;
-        if !(1..=3).contains(&version) {
+        if !(1..=4).contains(&version) {
             return Err(Malformed("unknown version of the list of members"));
         }
         let (last, roster): (_, Option<Roster>) = input.get()?;
         let last = roster.is_some().then_some(last);
         let initial_members = if version == 1 { InitialMembers::new() } else { input.get()? };
         let (table, recent_edits) = if version < 3 { Default::default() } else { input.get()? };
+        let records = if version < 4 { Records::default() } else { input.get()? };
         Ok(Self {
+            records: Arc::new(records),
             roster,
             last,
             initial_members,
@@ -437,6 +466,19 @@ mod tests {
         assert_eq!(apply(&mut registry, (7, 1), None, set("old")), Ok(0));
         assert_eq!(registry.table().settings["key"], "new");
         assert_eq!(registry.roster(), None);
+    }
+
+    /// A record that was created and deleted has its first version again.
+    #[test]
+    fn a_retried_creation_does_not_bring_a_deleted_record_back() {
+        let mut registry = Registry::default();
+        let create = Edit::Records(vec![Records::default().put(crate::Section::USERS, "ann", "")]);
+        assert_eq!(apply(&mut registry, (5, 1), None, create.clone()), Ok(0));
+        let delete = Edit::Records(vec![registry.records().delete(crate::Section::USERS, "ann")]);
+        assert_eq!(apply(&mut registry, (6, 2), None, delete), Ok(0));
+        let mut registry = Registry::from_bytes(&registry.to_bytes()).unwrap();
+        assert_eq!(apply(&mut registry, (7, 1), None, create), Ok(0));
+        assert_eq!((registry.records().version(), registry.records().bytes()), (2, 0));
     }
 
     /// A proposal takes effect only once, even if it is repeated.

@@ -19,6 +19,7 @@
 //! | `list` | members and the versioned roster |
 //! | `change` | roster changes and the state machine |
 //! | `placement/` | the table of all nodes, including workers, and of all groups |
+//! | `records` | users, settings and other small values, with compare-and-set transactions |
 //! | `roles/` | promotes workers, demotes members and replaces dead voters |
 //! | `registrar` | the service that proposes changes and reports new rosters |
 //! | `plan` | a group leader's next step towards the roster |
@@ -30,6 +31,7 @@ mod change;
 mod list;
 mod placement;
 mod plan;
+mod records;
 mod registrar;
 mod roles;
 
@@ -40,5 +42,6 @@ pub use placement::{
     TableEdit, TableUpdate,
 };
 pub use plan::{Convergence, GroupMembers, LeaderAction, View, convergence, next_act};
+pub use records::{Record, RecordEdit, Records, RecordsUpdate, Section};
 pub use registrar::{Registrar, RegistrarReply, RegistrarRequest, Ticket};
 pub use roles::{Policy, Promotion, Replacer, Report, RoleChange, Silences, Survey};

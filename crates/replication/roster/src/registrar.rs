@@ -12,6 +12,7 @@ use quorate_contracts::{
 use crate::change::{Change, Command, InitialMembers, NotChanged, Registry};
 use crate::list::{List, Roster};
 use crate::placement::Table;
+use crate::records::Records;
 
 /// Identifies a change request from this node.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -46,6 +47,8 @@ pub enum RegistrarReply {
     News(Roster),
     /// The placement table has changed.
     Table(Arc<Table>),
+    /// The records have changed.
+    Records(Arc<Records>),
     /// A group was added. The value lists all groups added so far, including those that were
     /// reported earlier.
     Younger(InitialMembers),
@@ -81,6 +84,7 @@ pub struct Registrar {
     /// How many of the added groups have already been reported to the node.
     announced_initial_members: usize,
     announced_table: LogIndex,
+    announced_records: u64,
 }
 
 type Outputs = Vec<ServiceOutput<Registrar>>;
@@ -97,6 +101,7 @@ impl Registrar {
             announced: None,
             announced_initial_members: 0,
             announced_table: LogIndex(0),
+            announced_records: 0,
         }
     }
 
@@ -149,7 +154,7 @@ impl Registrar {
         }
     }
 
-    /// Notifies the node of a new roster, a new table or new groups.
+    /// Notifies the node of a new roster, a new table, new records or new groups.
     fn tell_news(&mut self, registry: &Registry, out: &mut Outputs) {
         if registry.roster() != self.announced.as_ref() {
             self.announced = registry.roster().cloned();
@@ -159,6 +164,10 @@ impl Registrar {
         if registry.table().version != self.announced_table {
             self.announced_table = registry.table().version;
             out.push(ServiceOutput::Reply(RegistrarReply::Table(registry.table().clone())));
+        }
+        if registry.records().version() != self.announced_records {
+            self.announced_records = registry.records().version();
+            out.push(ServiceOutput::Reply(RegistrarReply::Records(registry.records().clone())));
         }
         // Groups are never removed, so comparing the number of groups is enough to detect a change.
         if registry.initial_members().len() != self.announced_initial_members {

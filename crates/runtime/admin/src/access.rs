@@ -60,7 +60,9 @@ fn needed(method: &Method, path: &str, web: &[&Web]) -> Option<Role> {
     let resets = web.iter().any(|web| web.admin_only_paths.contains(&path));
     match path {
         "/health" => None,
-        "/backup" | "/dashboard/sign-in" => Some(Role::Admin),
+        // These requests carry their own proof, or get only what is public.
+        "/join" | "/renew" | "/authority" => None,
+        "/backup" | "/dashboard/sign-in" | "/invitations" => Some(Role::Admin),
         _ if changes || resets => Some(Role::Admin),
         _ => Some(Role::Viewer),
     }

@@ -7,6 +7,7 @@
 //! | `/cluster` | JSON: `ClusterStatus`, the status of every member and worker |
 //! | `POST /lead/ID` | transfers the leadership of every group to node ID; any node can be asked |
 //! | `/roles`, `/drain/ID`, `POST /remove/ID`, `POST /demote/ID`, `POST /restart/ID` | nodes come and go (`nodes`) |
+//! | `/join`, `/renew`, `/invitations`, `/authority` | nodes join, and renew their certificates (`enrolment`) |
 //! | `/health` | 200 once the node serves the clients of every service, 503 before |
 //! | `/metrics` | Prometheus text |
 //! | `/backup` | a snapshot of every service's state as it is now (`backup`); on loopback, or to an admin |
@@ -21,6 +22,7 @@ mod backup;
 mod catch_up;
 mod connections;
 mod dashboard;
+mod enrolment;
 mod nodes;
 
 use std::path::PathBuf;
@@ -43,6 +45,7 @@ use quorate_runtime::error::ServeError;
 use quorate_runtime::net::http::cross_site_error;
 use quorate_runtime::net::{Limit, Port, PortOptions};
 use quorate_runtime::query::Query;
+use quorate_runtime::records::ClusterRecords;
 use quorate_runtime::serve::{NodeHandle, StartAdmin};
 use quorate_runtime::service::OpenContext;
 use quorate_runtime::status::NodeStatus;
@@ -119,7 +122,8 @@ pub fn open(
     };
     Ok(Box::new(move |node| {
         let (catalog, log) = (node.reporter.client().catalog, node.log.clone());
-        let admin = AdminHandle { node: Remote::new(Rc::new(node)), catalog, log };
+        let records = node.records.clone();
+        let admin = AdminHandle { node: Remote::new(Rc::new(node)), catalog, log, records };
         if let Some(port) = metrics {
             // Any Host header is accepted, because scrapers may reach the node under any host name.
             let router =
@@ -140,6 +144,7 @@ pub struct AdminHandle {
     node: Remote<NodeHandle>,
     catalog: Catalog,
     log: PathBuf,
+    records: ClusterRecords,
 }
 
 /// The event loop did not answer, because the node is shutting down or overloaded.
@@ -166,6 +171,11 @@ impl AdminHandle {
     ) -> Result<Option<serde_json::Value>, Unavailable> {
         self.ask(TIMEOUT, async move |node| node.reporter.client().inbox.query(group, query).await)
             .await
+    }
+
+    /// The cluster's users and settings.
+    pub fn records(&self) -> &ClusterRecords {
+        &self.records
     }
 
     /// The directory that holds the log and the snapshots.
@@ -195,7 +205,7 @@ fn router(
     let backup = if may_back_up { get(backup::give) } else { get(backup::refuse) };
     let of_services = web.iter().map(|web| (web.admin_routes)(may_back_up));
     of_services
-        .fold(nodes::routes(), Router::merge)
+        .fold(nodes::routes().merge(enrolment::routes()), Router::merge)
         .route("/backup", backup)
         .route("/status", get(give_status))
         .route("/cluster", get(give_cluster))

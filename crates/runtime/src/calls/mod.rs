@@ -59,10 +59,19 @@ pub(crate) enum MemberRequest {
     Roles(Bytes),
     /// Asks a voter to pass a request to a node that the caller has no connection to.
     Relay(NodeId, Bytes),
+    /// Carries a worker's request of the module `records`.
+    Records(Bytes),
 }
 
-/// Answers [`MemberRequest::Roles`].
-pub(crate) type RolesHandler = Rc<dyn Fn(Bytes) -> LocalFuture<'static, Outcome>>;
+/// Answers the requests of another module.
+pub(crate) type Handler = Rc<dyn Fn(Bytes) -> LocalFuture<'static, Outcome>>;
+
+/// The modules that answer requests.
+#[derive(Clone)]
+pub(crate) struct Handlers {
+    pub(crate) roles: Handler,
+    pub(crate) records: Handler,
+}
 
 /// The result of a call.
 pub(crate) type CallResult = Result<Bytes, Failure>;
@@ -92,6 +101,7 @@ wire_format!(enum MemberRequest {
     7 => AddressOf(member),
     16 => Roles(request),
     20 => Relay(to, request),
+    21 => Records(request),
 });
 wire_format!(struct Cursor { incarnation, through_ms });
 
@@ -100,7 +110,9 @@ impl MemberRequest {
     /// idempotent, because the old leader may have been elected again before the retry arrives.
     fn repeat(&self) -> Repeat {
         match self {
-            Self::Lead { .. } | Self::Relay(..) | Self::Roles(_) => Repeat::AtMostOnce,
+            Self::Lead { .. } | Self::Relay(..) | Self::Roles(_) | Self::Records(_) => {
+                Repeat::AtMostOnce
+            }
             _ => Repeat::Idempotent,
         }
     }
@@ -120,7 +132,9 @@ impl MemberRequest {
                 Ok(request) => reporter.client().pass_on(to, request).await,
                 Err(error) => Outcome::Failed(error.to_string()),
             },
-            Self::Roles(_) => Outcome::Failed("only another node can ask this".into()),
+            Self::Roles(_) | Self::Records(_) => {
+                Outcome::Failed("only another node can ask this".into())
+            }
             Self::Ping => Outcome::Done(Bytes::new()),
             Self::Watches(watched) => in_json(reporter.watches(watched).await),
             Self::AddressOf(member) => {
@@ -172,7 +186,7 @@ pub(crate) async fn lead(inbox: &Inbox, group: GroupId, to: NodeId) -> Result<St
 pub(crate) struct Calls {
     queue: RequestQueue<CallInput>,
     reporter: Reporter,
-    roles: RolesHandler,
+    handlers: Handlers,
     link: Link,
     /// Why voters refuse this node, if it is a worker.
     pub(crate) refusals: Rc<RefCell<BTreeMap<NodeId, String>>>,
@@ -188,7 +202,7 @@ impl Calls {
     pub(crate) fn new(
         queue: RequestQueue<CallInput>,
         reporter: Reporter,
-        roles: RolesHandler,
+        handlers: Handlers,
         links: &Links,
         incarnation: u64,
     ) -> Self {
@@ -203,7 +217,7 @@ impl Calls {
             link,
             refusals: Rc::default(),
             reporter,
-            roles,
+            handlers,
             caller: Caller::new(CallerId(incarnation)),
             callee: Callee::new(Incarnation(incarnation)),
             waiting: BTreeMap::new(),
@@ -255,10 +269,11 @@ impl Calls {
     fn run(&self, ticket: Ticket, body: &Bytes, timeout_ms: u32) {
         let (ask, reporter, queue) =
             (MemberRequest::from_bytes(body), self.reporter.clone(), self.queue.clone());
-        let roles = self.roles.clone();
+        let Handlers { roles, records } = self.handlers.clone();
         tokio::task::spawn_local(async move {
             let outcome = match ask {
                 Ok(MemberRequest::Roles(request)) => in_time(timeout_ms, roles(request)).await,
+                Ok(MemberRequest::Records(request)) => in_time(timeout_ms, records(request)).await,
                 Ok(ask) => in_time(timeout_ms, ask.run(&reporter)).await,
                 Err(error) => Outcome::Failed(error.to_string()),
             };

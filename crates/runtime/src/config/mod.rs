@@ -39,6 +39,10 @@ pub struct NodeConfig {
     pub data_dir: PathBuf,
     /// All members of the cluster, including this node.
     pub members: Vec<MemberAddress>,
+    /// Whether `quorate init` has created the cluster. If so, the node renews its own certificates,
+    /// and every port asks for a credential.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub managed: bool,
     /// The node's failure domain. Replicas are spread over racks.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rack: Option<String>,
@@ -182,6 +186,7 @@ impl Default for NodeConfig {
             node: 0,
             data_dir: PathBuf::new(),
             members: Vec::new(),
+            managed: false,
             rack: None,
             may_become_voter: true,
             replace_dead_voters: ReplaceDeadVoters::Enabled(false),
@@ -273,6 +278,9 @@ impl NodeConfig {
         ids.sort_unstable();
         if ids.windows(2).any(|pair| pair[0] == pair[1]) {
             return invalid("`members` names an id twice".to_string());
+        }
+        if self.managed && (self.member_tls.is_none() || self.admin_tls.is_none()) {
+            return invalid("`managed` needs `member_tls` and `admin_tls`".to_string());
         }
         if self.metrics_tls.is_some() && self.metrics.is_none() {
             return invalid("`metrics_tls` needs `metrics`, the address to listen on".to_string());

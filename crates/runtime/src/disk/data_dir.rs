@@ -6,16 +6,18 @@
 //! DIR/lock            held while a process uses the directory; holds its pid
 //! DIR/peers.json      the incarnations of the other members, as first seen
 //! DIR/members.json    the list of members, once it was changed: where to find them at the next start
+//! DIR/records         the newest known users, settings and certificate authority
 //! DIR/log/            segments and snapshots (docs/internals/storage.md)
 //! ```
 //!
-//! After `quorate recover`, the last three items are stored in `DIR/recovered-INCARNATION/`, and
+//! After `quorate recover`, the last four items are stored in `DIR/recovered-INCARNATION/`, and
 //! `identity.json` points to that subdirectory. Replacing `identity.json` therefore switches to the
 //! new incarnation atomically.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, Read, Seek, Write};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -352,6 +354,11 @@ impl DataDir {
         self.home.join("log")
     }
 
+    /// The file with the node's copy of the cluster's records.
+    pub(crate) fn records(&self) -> PathBuf {
+        self.home.join("records")
+    }
+
     /// Prepares a new incarnation of the directory with a different cluster id. The current
     /// incarnation stays valid until [`turn_to`](Self::turn_to) is called. Any files left by an
     /// interrupted attempt are removed.
@@ -386,7 +393,8 @@ impl DataDir {
 
     /// This incarnation's files, which a recovery leaves in place for inspection.
     pub fn files(&self) -> Vec<PathBuf> {
-        let names = ["log", "peers.json", "members.json"].map(|name| self.home.join(name));
+        let names =
+            ["log", "peers.json", "members.json", "records"].map(|name| self.home.join(name));
         let files = if self.was_recovered() { vec![self.home.clone()] } else { names.to_vec() };
         files.into_iter().filter(|file| file.exists()).collect()
     }
@@ -486,10 +494,20 @@ fn is_full(error: &io::Error) -> bool {
 
 /// Replaces a file atomically.
 pub fn write_atomically(path: &Path, text: &[u8]) -> io::Result<()> {
+    replace(path, text, 0o666)
+}
+
+/// Replaces a file atomically with one that only its owner can read.
+pub fn write_privately(path: &Path, text: &[u8]) -> io::Result<()> {
+    replace(path, text, 0o600)
+}
+
+fn replace(path: &Path, text: &[u8], mode: u32) -> io::Result<()> {
     let aside = path.with_extension(format!("{}.aside", std::process::id()));
     // Open the directory first, so that a shortage of descriptors leaves the old file in place.
     let directory = path.parent().map(File::open).transpose()?;
-    let mut file = File::create(&aside)?;
+    let mut file =
+        File::options().write(true).create(true).truncate(true).mode(mode).open(&aside)?;
     file.write_all(text)?;
     file.sync_all()?;
     fs::rename(&aside, path)?;

@@ -28,7 +28,9 @@ use crate::sync::lock;
 use zeroing::Zeroing;
 
 pub(crate) use data_dir::Generation;
-pub use data_dir::{DataDir, DataDirError, LockError, absolute, lock_file, write_atomically};
+pub use data_dir::{
+    DataDir, DataDirError, LockError, absolute, lock_file, write_atomically, write_privately,
+};
 pub use quorate_storage::is_shortage;
 pub(crate) use standing::Standing;
 

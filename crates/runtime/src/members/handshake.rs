@@ -28,7 +28,7 @@ use ring::hmac;
 use thiserror::Error;
 
 use super::rejection::Rejection;
-use super::{KnownMembers, Lane};
+use super::{Certified, KnownMembers, Lane};
 use crate::disk::DataDir;
 use crate::net::Channel;
 
@@ -129,6 +129,8 @@ pub(super) enum Refused {
         "{0} has come back with an empty or foreign data directory ({1}); it must be removed, added again, and started with `join = true`"
     )]
     Reborn(NodeId, Incarnation),
+    #[error("its certificate is revoked, or is not that of {0}")]
+    Revoked(NodeId),
     #[error("its message is damaged: {0}")]
     Malformed(&'static str),
     #[error("it sent nothing for {} ms", .0.as_millis())]
@@ -163,7 +165,7 @@ pub(super) async fn receive_hello(
     channel: &Channel,
     data_dir: &DataDir,
     members: &KnownMembers,
-    secret: Option<&Secret>,
+    (secret, certified): (Option<&Secret>, Option<&Certified>),
 ) -> Result<(NodeId, Lane), Refused> {
     let mut hello = [0; HELLO_BYTES];
     channel.read_exact(&mut hello).await.map_err(Refused::Silent)?;
@@ -175,11 +177,15 @@ pub(super) async fn receive_hello(
         (WITH_SECRET, Some(secret)) => exchange_proofs(channel, &hello, secret).await?,
         (other, _) => return Err(Refused::Version(other)),
     }
-    let checked = check_identity(&hello, joined, data_dir, members)
+    let from = NodeId(WireReader::from_slice(&hello[16..]).u64().unwrap_or_default());
+    let checked = certified
+        .map_or(Ok(()), |it| it.admit(from, channel))
+        .and_then(|()| check_identity(&hello, joined, data_dir, members))
         .map(|member| (member, Lane(hello[LANE_AT])));
     let rejection = match checked {
         Err(Refused::OtherCluster(_)) => Rejection::OtherCluster,
         Err(Refused::Reborn(..)) => Rejection::OtherDirectory,
+        Err(Refused::Revoked(_)) => Rejection::Revoked,
         Ok((_, Lane::LINK)) => {
             return channel.write_all(&[0]).await.map_err(Refused::Silent).and(checked);
         }
@@ -324,7 +330,7 @@ mod tests {
                     let channel = Channel::plain(stream);
                     let known = KnownMembers::default();
                     known.allow([NodeId(1), NodeId(2)]);
-                    receive_hello(&channel, &self.data_dir, &known, own.as_ref())
+                    receive_hello(&channel, &self.data_dir, &known, (own.as_ref(), None))
                         .await
                         .map(|(member, _)| member)
                 },

@@ -15,7 +15,8 @@ use tokio::sync::Notify;
 use super::handshake::{self, Refused};
 use super::keepalive::{Keepalive, now};
 use super::{
-    HELLO_TIMEOUT, KEEPALIVE_GROUP, KEEPALIVES, KnownMembers, Lane, Lanes, MemberAuth, Traffic,
+    Certified, HELLO_TIMEOUT, KEEPALIVE_GROUP, KEEPALIVES, KnownMembers, Lane, Lanes, MemberAuth,
+    Traffic,
 };
 use crate::disk::DataDir;
 use crate::event_loop::Queue;
@@ -94,6 +95,8 @@ pub(crate) struct Acceptor {
     pub(crate) data_dir: Rc<DataDir>,
     pub(crate) members: KnownMembers,
     pub(crate) auth: MemberAuth,
+    /// Set if the cluster's own authority issues the certificates.
+    pub(crate) certified: Option<Rc<Certified>>,
     pub(crate) events: MemberEvents,
     pub(crate) lanes: Lanes,
     /// A member is considered unreachable if it sends nothing for this long.
@@ -156,9 +159,9 @@ impl Acceptor {
                     Channel::accept(stream, tls.current()).await.map_err(Refused::Tls)?
                 }
             };
-            let secret = self.auth.secret.as_ref();
+            let checks = (self.auth.secret.as_ref(), self.certified.as_deref());
             let member =
-                handshake::receive_hello(&channel, &self.data_dir, &self.members, secret).await?;
+                handshake::receive_hello(&channel, &self.data_dir, &self.members, checks).await?;
             Ok((channel, member))
         };
         let heard = tokio::time::timeout(HELLO_TIMEOUT, hello).await;

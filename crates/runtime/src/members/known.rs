@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use quorate_contracts::{Incarnation, NodeId};
-use quorate_roster::{Placement, Role, Roster, Table};
+use quorate_roster::{Placement, Records, Role, Roster, Table};
 use tokio::sync::watch;
 
 /// The roster and the placement table, as far as this node knows them. Any thread can read them and
@@ -18,6 +18,7 @@ pub type PlacementWatch = watch::Receiver<Placement>;
 pub(crate) struct KnownMembers {
     allowed: Rc<RefCell<BTreeSet<NodeId>>>,
     placement: watch::Sender<Placement>,
+    records: watch::Sender<Arc<Records>>,
     /// The number of open control connections from each member.
     inbound: Rc<RefCell<BTreeMap<NodeId, usize>>>,
 }
@@ -64,6 +65,22 @@ impl KnownMembers {
     /// Replaces the placement table.
     pub(crate) fn place(&self, table: Arc<Table>) {
         self.placement.send_modify(|placement| placement.table = table);
+    }
+
+    /// Takes records, unless they are older than the known ones. That happens while a restarted
+    /// member replays its log. At the same version, a former worker gains the members' sections.
+    pub(crate) fn offer_records(&self, records: Arc<Records>) {
+        if records.version() >= self.records().version() {
+            self.records.send_replace(records);
+        }
+    }
+
+    pub(crate) fn records(&self) -> Arc<Records> {
+        self.records.borrow().clone()
+    }
+
+    pub(crate) fn watch_records(&self) -> watch::Receiver<Arc<Records>> {
+        self.records.subscribe()
     }
 
     /// The member list.

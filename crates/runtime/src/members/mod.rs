@@ -18,6 +18,7 @@
 //! | here | outgoing connections and their send queues |
 //! | `handshake` | the handshake: identity and shared secret |
 //! | `credentials` | what a child process needs to connect in its node's name |
+//! | `certified` | refuses revoked certificates, also on open connections |
 //! | `inbound` | incoming connections |
 //! | `keepalive` | timestamps for adaptive failure detection |
 //! | `rejection` | tells a node why its connection is rejected |
@@ -26,6 +27,7 @@
 //! | `known` | where the other nodes are, and which may connect |
 //! | `traffic` | byte counters |
 
+mod certified;
 mod credentials;
 mod handshake;
 mod inbound;
@@ -58,6 +60,7 @@ use handshake::LocalMember;
 use keepalive::Keepalive;
 use rejection::LastRejection;
 
+pub(crate) use certified::Certified;
 pub(crate) use credentials::Credentials;
 pub(crate) use handshake::Secret;
 pub(crate) use inbound::{Acceptor, Inbound, MemberEvent, MemberEvents};

@@ -28,11 +28,18 @@ pub(crate) enum Rejection {
          newly formatted directory with `join = true`"
     )]
     OtherDirectory = 2,
+    #[error(
+        "this node was removed from the cluster, or the authority of its certificate was retired. To add the host \
+         again, delete the node's directory and run `quorate join` with a new token"
+    )]
+    Revoked = 3,
 }
 
 impl Rejection {
     pub(crate) fn decode(byte: u8) -> Option<Self> {
-        [Self::OtherCluster, Self::OtherDirectory].into_iter().find(|known| *known as u8 == byte)
+        [Self::OtherCluster, Self::OtherDirectory, Self::Revoked]
+            .into_iter()
+            .find(|known| *known as u8 == byte)
     }
 }
 

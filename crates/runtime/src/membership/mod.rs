@@ -12,14 +12,15 @@ use quorate_contracts::{GroupId, NodeId};
 use quorate_node::ClientAdapter;
 use quorate_raft::Replica;
 use quorate_roster::{
-    Change, Convergence, Edit, NotChanged, Registrar, RegistrarReply, RegistrarRequest, Roster,
-    RosterVersion, TableEdit, Ticket,
+    Change, Convergence, Edit, NotChanged, RecordEdit, Registrar, RegistrarReply, RegistrarRequest,
+    Roster, RosterVersion, TableEdit, Ticket,
 };
 use tokio::sync::oneshot;
 
 use crate::catalog::Catalog;
 use crate::event_loop::RequestQueue;
 use crate::groups::{Inbox, Incoming, Inspect, MembershipRequest, Progress};
+use crate::members::KnownMembers;
 use crate::status::{GroupStatus, NodeStatus};
 use crate::threads::LocalFuture;
 use own_address::{Unknown, names_everywhere};
@@ -132,6 +133,11 @@ impl MembershipHandle {
         Ok(())
     }
 
+    /// Changes records. Call this only on a member, at the level `level::USERS_AND_OBJECTS`.
+    pub(crate) async fn edit_records(&self, edits: Vec<RecordEdit>) -> Result<(), NotChanged> {
+        self.propose(Change { from: None, edit: Edit::Records(edits) }).await.map(drop)
+    }
+
     /// Returns the roster's version, and whether this node has seen every group commit it.
     pub(crate) async fn is_through(&self) -> Option<(RosterVersion, bool)> {
         let (answer, is_through) = oneshot::channel();
@@ -195,14 +201,15 @@ impl MembershipHandle {
 pub struct Registry {
     queue: RequestQueue<MembershipRequest>,
     inbox: Inbox,
+    known: KnownMembers,
     asked: BTreeMap<Ticket, oneshot::Sender<Result<Roster, NotChanged>>>,
     next: u64,
 }
 
 impl Registry {
-    pub(crate) fn new(membership: &MembershipHandle) -> Self {
+    pub(crate) fn new(membership: &MembershipHandle, known: KnownMembers) -> Self {
         let (queue, inbox) = (membership.queue.clone(), membership.inbox.clone());
-        Self { queue, inbox, asked: BTreeMap::new(), next: 0 }
+        Self { queue, inbox, known, asked: BTreeMap::new(), next: 0 }
     }
 
     fn arrived(&mut self, arrival: MembershipRequest) -> RegistrarRequest {
@@ -227,6 +234,7 @@ impl ClientAdapter<Registrar> for Registry {
         match reply {
             RegistrarReply::News(roster) => self.inbox.push(Incoming::Roster(roster)),
             RegistrarReply::Table(table) => self.inbox.push(Incoming::Table(table)),
+            RegistrarReply::Records(records) => self.known.offer_records(records),
             RegistrarReply::Younger(younger) => self.inbox.push(Incoming::Younger(younger)),
             RegistrarReply::Confirmed(Some(roster)) => {
                 self.inbox.push(Incoming::Confirmed(roster));

@@ -78,7 +78,11 @@ pub(crate) fn names_everywhere(edit: &Edit, before: &List) -> bool {
     };
     match edit {
         Edit::Merge { joining: list, .. } | Edit::Replace(list) => list.iter().any(matters),
-        Edit::Publish { .. } | Edit::Bootstrap { .. } | Edit::Table(_) | Edit::Role(_) => false,
+        Edit::Publish { .. }
+        | Edit::Bootstrap { .. }
+        | Edit::Table(_)
+        | Edit::Role(_)
+        | Edit::Records(_) => false,
     }
 }
 

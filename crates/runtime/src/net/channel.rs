@@ -4,9 +4,10 @@
 //! When TLS is enabled, the channel passes data between the socket and the rustls state machine.
 //! TLS control messages (key updates) are sent with the next write or read.
 
-use std::cell::RefCell;
+use std::cell::{OnceCell, RefCell};
 use std::io::{self, ErrorKind, IoSlice, Read, Write};
-use std::sync::Arc;
+use std::os::fd::{AsFd, OwnedFd};
+use std::sync::{Arc, Weak};
 
 use bytes::BytesMut;
 use rustls::pki_types::{CertificateDer, ServerName};
@@ -25,12 +26,15 @@ const TLS_BUFFER_BYTES: usize = 64 << 10;
 pub struct Channel {
     stream: TcpStream,
     tls: Option<RefCell<Connection>>,
+    /// A second descriptor of the socket, which lives as long as the connection.
+    shared: OnceCell<Arc<OwnedFd>>,
 }
 
 /// A connection that is being moved to another thread.
 pub struct Detached {
     stream: std::net::TcpStream,
     tls: Option<RefCell<Connection>>,
+    shared: OnceCell<Arc<OwnedFd>>,
 }
 
 impl Detached {
@@ -41,7 +45,11 @@ impl Detached {
 
     /// Registers the connection with the current thread's runtime.
     pub fn attach(self) -> io::Result<Channel> {
-        Ok(Channel { stream: TcpStream::from_std(self.stream)?, tls: self.tls })
+        Ok(Channel {
+            stream: TcpStream::from_std(self.stream)?,
+            tls: self.tls,
+            shared: self.shared,
+        })
     }
 }
 
@@ -60,12 +68,12 @@ impl From<Stream> for Channel {
 impl Channel {
     /// Prepares the connection for a move to another thread.
     pub fn detach(self) -> io::Result<Detached> {
-        Ok(Detached { stream: self.stream.into_std()?, tls: self.tls })
+        Ok(Detached { stream: self.stream.into_std()?, tls: self.tls, shared: self.shared })
     }
 
     /// Creates a channel without TLS.
     pub fn plain(stream: TcpStream) -> Self {
-        Self { stream, tls: None }
+        Self { stream, tls: None, shared: OnceCell::new() }
     }
 
     /// Runs the server's side of the TLS handshake.
@@ -85,7 +93,7 @@ impl Channel {
 
     fn with_tls(stream: TcpStream, mut tls: Connection) -> Self {
         tls.set_buffer_limit(Some(TLS_BUFFER_BYTES));
-        Self { stream, tls: Some(RefCell::new(tls)) }
+        Self { stream, tls: Some(RefCell::new(tls)), shared: OnceCell::new() }
     }
 
     /// Whether data may be buffered even though the socket is not readable.
@@ -96,6 +104,12 @@ impl Channel {
     /// The underlying socket, for access to socket options.
     pub fn socket(&self) -> &TcpStream {
         &self.stream
+    }
+
+    /// Returns a handle with which the socket can be shut down, wherever the connection has moved.
+    pub(crate) fn share(&self) -> io::Result<Weak<OwnedFd>> {
+        let copy = self.stream.as_fd().try_clone_to_owned()?;
+        Ok(Arc::downgrade(self.shared.get_or_init(|| Arc::new(copy))))
     }
 
     /// The peer's verified certificate.

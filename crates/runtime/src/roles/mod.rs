@@ -5,10 +5,12 @@
 //! | --- | --- |
 //! | here | the calls between nodes, and each member's round once a second |
 //! | `operations` | what operators ask for; a worker forwards it to a voter |
+//! | `joining` | promotes a node that has joined, and removes the one that it replaces |
 //! | `draining` | a drain's progress; keeps leadership off a draining voter |
 //! | `replacing` | the system group's leader replaces dead voters and finishes promotions |
 
 mod draining;
+mod joining;
 mod operations;
 mod replacing;
 
@@ -24,7 +26,7 @@ use quorate_roster::{Placement, Replacer, Silences};
 use quorate_rpc::Outcome;
 use serde::Serialize;
 
-use crate::calls::{MemberClient, MemberRequest, RolesHandler};
+use crate::calls::{Handler, MemberClient, MemberRequest};
 use crate::config::NodeConfig;
 use crate::level::{ClusterLevel, WORKERS};
 use crate::members::Links;
@@ -120,7 +122,7 @@ impl Roles {
     }
 
     /// Returns the function that answers other nodes.
-    pub(crate) fn handler(self: Rc<Self>) -> RolesHandler {
+    pub(crate) fn handler(self: Rc<Self>) -> Handler {
         Rc::new(move |body| {
             let roles = self.clone();
             Box::pin(async move {

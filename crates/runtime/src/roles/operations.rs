@@ -15,7 +15,7 @@ use crate::membership::Goal;
 use OperationError::{NotFound, Refused, Unknown};
 
 /// A voter that has just started is not yet connected to every live worker.
-const RECONNECT: Duration = Duration::from_secs(2);
+pub(super) const RECONNECT: Duration = Duration::from_secs(2);
 
 /// An operation on a node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

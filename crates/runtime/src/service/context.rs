@@ -15,6 +15,7 @@ use crate::groups::{GroupBuilder, Inbox};
 use crate::members::{Connector, Lane, Lanes, Link, LinkEvent, Links, PlacementWatch};
 use crate::membership::MembershipHandle;
 use crate::net::Detached;
+use crate::records::ClusterRecords;
 use crate::threads::ConnectionThread;
 use crate::tls::CertificateLoader;
 use crate::views::ViewService;
@@ -33,6 +34,8 @@ pub struct OpenContext<'a> {
     pub budgets: &'a Budgets,
     /// Reads certificates and keys, and reloads them when they change.
     pub loader: &'a mut CertificateLoader,
+    /// The cluster's users and settings.
+    pub records: &'a ClusterRecords,
 }
 
 /// The context that a service needs to start.
@@ -60,6 +63,8 @@ pub struct StartContext<'a> {
     pub threads: &'a [ConnectionThread],
     /// Reads and changes the member list and the placement table. A worker cannot use it.
     pub membership: &'a MembershipHandle,
+    /// The cluster's users and settings.
+    pub records: ClusterRecords,
     /// Tells which messages and log entries all members understand.
     pub level: ClusterLevel,
     /// Statistics for the disk that holds the log.

@@ -54,6 +54,13 @@ impl CertificateUse {
         Ok(Validity { from, until })
     }
 
+    /// The common name of the CA that has signed the certificate.
+    pub(super) fn issuer(&self) -> Option<String> {
+        let chain = certificates(&self.certificate).ok()?;
+        let (_, own) = X509Certificate::from_der(chain.first()?).ok()?;
+        own.issuer().iter_common_name().next()?.as_str().ok().map(str::to_owned)
+    }
+
     /// Checks that the key matches the certificate, and that a peer would trust the certificate at
     /// the given time.
     pub fn verify(&self, at: SystemTime) -> Result<(), TlsError> {

@@ -174,7 +174,7 @@ pub fn dialler(ca: &Path, own: Option<(&Path, &Path)>) -> Result<Arc<ClientConfi
     Ok(Arc::new(builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(own)))))
 }
 
-fn provider() -> Arc<rustls::crypto::CryptoProvider> {
+pub(crate) fn provider() -> Arc<rustls::crypto::CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }
 

@@ -64,6 +64,9 @@ pub struct CertificateStatus {
     pub table: String,
     /// The time at which the current certificate expires, in Unix seconds.
     pub until_unix_s: u64,
+    /// The common name of the CA that has signed the current certificate.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub issuer: String,
     /// The number of reloads.
     pub renewed: u64,
     /// The reason why the files on disk could not be loaded, if the last reload failed.
@@ -176,6 +179,7 @@ impl CertificateLoader {
         let status = CertificateStatus {
             table: table.to_owned(),
             until_unix_s: until(&used),
+            issuer: used.issuer().unwrap_or_default(),
             ..CertificateStatus::default()
         };
         let mut statuses = lock(&self.certificates.statuses);
@@ -246,6 +250,7 @@ impl Source {
         let status = &mut lock(&certificates.statuses)[*at];
         if renewed.is_ok() {
             status.until_unix_s = until(used);
+            status.issuer = used.issuer().unwrap_or_default();
             status.renewed += 1;
         }
         status.refused = renewed.err();

@@ -12,8 +12,8 @@ use quorate_roster::{Placement, Registration, TableEdit};
 use tokio::sync::Notify;
 use tokio::task::spawn_local;
 
-use super::Control;
-use crate::level::{ClusterLevel, WORKERS};
+use super::{Control, level_of};
+use crate::level::{ClusterLevel, USERS_AND_OBJECTS, WORKERS};
 use crate::members::{Connection, KnownMembers, Links};
 use crate::membership::MembershipHandle;
 use crate::net::Channel;
@@ -34,6 +34,8 @@ struct Worker {
     registration: Registration,
     /// The version of its table.
     version: LogIndex,
+    /// The version of the records that this link has carried.
+    records: u64,
 }
 
 /// Admits workers to a member's links.
@@ -60,6 +62,7 @@ impl Admission {
             Rc::new(Self { known, links, level, membership, waiting, admitted, has_waiting });
         spawn_local(admission.clone().register_waiting());
         spawn_local(admission.clone().follow_table());
+        spawn_local(admission.clone().follow_records());
         admission
     }
 
@@ -87,7 +90,8 @@ impl Admission {
             }
             Ok(Control::Register { registration, version }) => {
                 let (connection, registration) = (connection.clone(), *registration);
-                self.decide(Worker { connection, registration, version }, &self.known.placement());
+                let worker = Worker { connection, registration, version, records: 0 };
+                self.decide(worker, &self.known.placement());
             }
             _ => refuse(connection, "its first message is not a registration"),
         }
@@ -108,6 +112,7 @@ impl Admission {
         let (connection, node) = (worker.connection.clone(), worker.connection.peer);
         let row = table.nodes.get(&node);
         if row.is_some_and(|row| row.registration == worker.registration) {
+            self.send_records(&mut worker);
             let (roster, update) = (roster.clone(), Box::new(table.since(worker.version)));
             connection.send(&Control::Update { roster, table: update });
             worker.version = worker.version.max(table.version);
@@ -121,6 +126,23 @@ impl Admission {
                 self.waiting.borrow_mut().push(worker);
                 self.has_waiting.notify_one();
             }
+        }
+    }
+
+    fn send_records(&self, worker: &mut Worker) {
+        let records = self.known.records();
+        if records.version() > worker.records && level_of(&worker.registration) >= USERS_AND_OBJECTS
+        {
+            worker.connection.send(&Control::Records(records.since(worker.records)));
+            worker.records = records.version();
+        }
+    }
+
+    async fn follow_records(self: Rc<Self>) {
+        let mut changes = self.known.watch_records();
+        while changes.changed().await.is_ok() {
+            self.admitted.borrow_mut().values_mut().for_each(|worker| self.send_records(worker));
+            tokio::time::sleep(INTERVAL).await;
         }
     }
 

@@ -21,7 +21,7 @@ mod switch;
 mod uplinks;
 
 use quorate_contracts::{Incarnation, LogIndex, wire_format};
-use quorate_roster::{Registration, Roster, TableUpdate};
+use quorate_roster::{RecordsUpdate, Registration, Roster, TableUpdate};
 
 use crate::budget::Plan;
 use crate::catalog::Catalog;
@@ -46,6 +46,8 @@ enum Control {
     AskRelease(Incarnation),
     /// It may, by this roster. Otherwise the connection just closes.
     Released(Roster),
+    /// The changes of the records.
+    Records(RecordsUpdate),
 }
 
 wire_format!(enum Control {
@@ -54,7 +56,13 @@ wire_format!(enum Control {
     3 => Refused(reason),
     4 => AskRelease(directory),
     5 => Released(roster),
+    6 => Records(update),
 });
+
+/// The level of the build that has made a registration.
+fn level_of(registration: &Registration) -> u32 {
+    registration.build.rsplit(' ').next().and_then(|level| level.parse().ok()).unwrap_or(0)
+}
 
 /// Describes this node for the placement table.
 pub(crate) fn registration(

@@ -116,6 +116,11 @@ impl Uplinks {
                 self.refusals.borrow_mut().remove(&connection.peer);
                 self.links.admit(connection);
             }
+            Ok(Control::Records(update)) => {
+                if let Some(records) = self.known.records().updated(update) {
+                    self.known.offer_records(Arc::new(records));
+                }
+            }
             Ok(Control::Refused(reason)) => self.record_refusal(connection.peer, reason),
             Ok(_) | Err(_) => connection.close(),
         }

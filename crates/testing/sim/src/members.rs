@@ -76,7 +76,9 @@ impl Cluster {
                     self.take_roster(id, roster.clone())?;
                     self.act(id, |node, now, env| node.take_step(now, &roster, env))?;
                 }
-                RegistrarReply::Confirmed(None) | RegistrarReply::Table(_) => {}
+                RegistrarReply::Confirmed(None)
+                | RegistrarReply::Table(_)
+                | RegistrarReply::Records(_) => {}
                 RegistrarReply::Younger(_) if !self.is_upgraded(id) => {
                     let what = format!("{id} cannot read how they begin");
                     let property = "Groups begin once all members know them";

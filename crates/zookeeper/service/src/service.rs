@@ -18,6 +18,7 @@ use quorate_runtime::net::{Limit, Port, PortOptions};
 use quorate_runtime::service::{
     LocalFuture, NodeService, OpenContext, Running, Start, StartContext,
 };
+use quorate_runtime::set_up::SetUp;
 use quorate_runtime::status::{ClientPort, Metrics, NodeStatus};
 use quorate_runtime::threads::{ConnectionThread, Remote, ask_all};
 use quorate_runtime::tls::ClientTls;
@@ -51,8 +52,14 @@ pub const DESCRIPTOR: Descriptor = Descriptor {
     moved,
     // Clients can change the membership with `reconfig`.
     clients_edit_members: true,
+    set_up,
     ..Descriptor::new::<Status>("zookeeper")
 };
+
+fn set_up(node: &mut SetUp) -> serde_json::Value {
+    node.member.insert(TLS_PORT.into(), node.port(2281).to_string().into());
+    serde_json::json!({ "tls": node.tls("need") })
+}
 
 /// What the service adds to the admin port.
 pub const WEB: Web = Web {
@@ -128,7 +135,7 @@ impl NodeService for Config {
         let serves = own.is_some_and(|own| own.port(PORT).or(own.port(TLS_PORT)).is_some());
         let wrong = if self.tls.is_some() != listens {
             "set both `[zookeeper.tls]` and this member's `zookeeper_tls`, or neither"
-        } else if !serves {
+        } else if !serves && !node.managed {
             "this member's entry in `members` needs `zookeeper`, `zookeeper_tls` or both"
         } else if self.session_timeout_min_ms > self.session_timeout_max_ms {
             "`session_timeout_min_ms` is above `session_timeout_max_ms`"

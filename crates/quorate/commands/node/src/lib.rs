@@ -2,6 +2,7 @@
 
 mod doctor;
 mod drain;
+mod enrol;
 mod local_config;
 mod log;
 mod node;
@@ -12,6 +13,7 @@ mod serve;
 mod up;
 
 pub use doctor::Doctor;
+pub use enrol::{Authority, Init, Invite, Join};
 pub use log::Log;
 pub use node::Node;
 pub use recover::Recover;

@@ -73,6 +73,12 @@ pub struct Format {
 }
 
 impl Serve {
+    /// The command with only a configuration file.
+    pub(crate) fn of(config: PathBuf) -> Self {
+        let config = Some(config);
+        Self { config, zoo_cfg: None, join: false, die_with: None, disk_delay_file: None }
+    }
+
     /// Runs the command. The node's child processes get `log_arguments`.
     pub fn run(self, log_arguments: &[&str]) -> Result<Done, Failure> {
         let mut config = match (&self.config, &self.zoo_cfg) {

@@ -132,6 +132,13 @@ pub struct Table {
     forgotten: LogIndex,
 }
 
+impl Table {
+    /// Whether a node has registered once and was removed since.
+    pub fn has_removed(&self, node: NodeId) -> bool {
+        self.removed.contains_key(&node) && !self.nodes.contains_key(&node)
+    }
+}
+
 /// The roster and the table, as one node knows them. Both may be out of date.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Placement {

@@ -1,0 +1,150 @@
+//! `quorate init` creates a cluster of one node.
+
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, TcpStream, ToSocketAddrs};
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::Args;
+use clap::builder::PossibleValuesParser;
+use quorate_cli::data_dir::unwritable;
+use quorate_cli::failure::{Done, Failure, Kind, tell};
+use quorate_runtime::authority::{Authority, Signer};
+use quorate_runtime::enrolment::{Founding, JoinRole, Shape, Terms, Token};
+use quorate_runtime::records::Records;
+use quorate_server::CATALOG;
+
+use super::directory::{ADMIN, Unfinished, create_private};
+use super::host::{Host, own_address};
+use super::manage::OwnCa;
+use super::{administrator, duration, read_secret};
+
+const PEER_TIMEOUT: Duration = Duration::from_secs(3);
+const TOKEN_VALID_S: u64 = 86_400;
+
+/// Create a cluster on this host, and print the command for the next hosts
+#[derive(Args)]
+#[command(after_help = "Examples:
+  sudo quorate init                                    with the package: starts the systemd unit
+  quorate init --dir /data --advertise a.example.com   runs the node in the foreground
+  quorate init --services etcd,redis
+
+Every port uses TLS and asks for a credential. Repeating the command starts the same node.")]
+pub struct Init {
+    #[command(flatten)]
+    host: Host,
+
+    /// The services of all nodes [default: all]
+    #[arg(long, value_name = "NAME", value_delimiter = ',', value_parser = PossibleValuesParser::new(CATALOG.services().map(|it| it.name)))]
+    services: Option<Vec<String>>,
+
+    /// The number of nodes that become voters. With 1, a write needs only one copy
+    #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=7))]
+    voters: u8,
+
+    /// Admin addresses of the other hosts. If one of them runs a node, no cluster is created
+    #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', value_parser = quorate_cli::servers::address)]
+    peers: Vec<String>,
+
+    /// Print no token, and admit every host that has the random secret in this file
+    #[arg(long, value_name = "FILE")]
+    secret_file: Option<PathBuf>,
+
+    /// How long the nodes' certificates last. They are renewed after half of that time
+    #[arg(long, value_name = "TIME", default_value = "90d", value_parser = lifetime)]
+    certificate_lifetime: Duration,
+
+    #[command(flatten)]
+    own: OwnCa,
+}
+
+fn lifetime(text: &str) -> Result<Duration, &'static str> {
+    let is_sound = |it: &Duration| (20..=3_650 * 86_400).contains(&it.as_secs());
+    Some(duration(text)?).filter(is_sound).ok_or("it must be between 20s and 3650d")
+}
+
+/// What the options refer to.
+struct Input {
+    address: IpAddr,
+    secret: Option<Token>,
+    ca: Option<Signer>,
+}
+
+impl Init {
+    /// Runs the command. The node's child processes get `log_arguments`.
+    pub fn run(self, log_arguments: &[&str]) -> Result<Done, Failure> {
+        self.host.run(
+            log_arguments,
+            || self.read(),
+            |input, directory| {
+                let created = self.create(input, directory);
+                created.map(|text| tell(&text)).map_err(|error| unwritable(&directory.path, error))
+            },
+        )
+    }
+
+    fn read(&self) -> Result<Input, Failure> {
+        let what = "create a cluster";
+        // A host listens only once it belongs to a cluster.
+        let listens = |peer: &&String| {
+            let mut found = peer.to_socket_addrs().into_iter().flatten();
+            found.any(|at| TcpStream::connect_timeout(&at, PEER_TIMEOUT).is_ok())
+        };
+        if let Some(peer) = self.peers.iter().find(listens) {
+            let cause = format!("the peer {peer} answers, so it belongs to a cluster");
+            return Err(Failure::new(Kind::Refused, what, cause, "use `quorate join`"));
+        }
+        let has = |name: &str| self.services.iter().flatten().any(|it| it == name);
+        if let Some(name) = ["jobs", "s3"].into_iter().find(|it| has(it) && !has("files")) {
+            let cause = format!("the service {name} needs the service files");
+            return Err(Failure::new(Kind::Usage, what, cause, "add it to --services"));
+        }
+        let unused = self.host.advertise.as_ref().map(|_| Ipv4Addr::UNSPECIFIED);
+        let address = unused.or_else(own_address).ok_or_else(|| {
+            let cause = "it is not clear by which address others reach this host";
+            Failure::new(Kind::Usage, what, cause, "name it with --advertise")
+        })?;
+        let import = |(chain, key): (String, String)| {
+            let help = "--ca takes a CA's certificate in PEM, and --ca-key its key";
+            Signer::import(&chain, &key).map_err(|it| Failure::new(Kind::BadInput, what, it, help))
+        };
+        Ok(Input {
+            address: address.into(),
+            secret: self.secret_file.as_deref().map(read_secret).transpose()?,
+            ca: self.own.read()?.map(import).transpose()?,
+        })
+    }
+
+    /// Writes the node's directory, and returns the message for the operator.
+    fn create(&self, input: Input, directory: &Unfinished) -> io::Result<String> {
+        let applicant = self.host.applicant(&directory.tls().key()?, input.address);
+        let authority = Authority::create(input.ca, self.certificate_lifetime)?;
+        let shape = Shape { voters: self.voters.into(), services: self.services.clone() };
+        let mut cluster = Founding::new(Records::default(), &authority, shape, applicant.clone())?;
+        let (admin, folder) = (self.host.admin_address(&applicant), directory.path.join(ADMIN));
+        create_private(&folder)?;
+        administrator::create(&mut cluster.records, &folder, &admin)?;
+
+        let (role, others) = (JoinRole::Auto, u32::from(self.voters) - 1);
+        let next = match input.secret {
+            Some(secret) => {
+                cluster.accept(&secret, Terms { role, uses: None, valid_s: None })?;
+                "Hosts join with the same --secret-file.".to_owned()
+            }
+            None if others == 0 => "`quorate invite` prints a token for a further host.".to_owned(),
+            None => {
+                let terms = Terms { role, uses: Some(others), valid_s: Some(TOKEN_VALID_S) };
+                let token = cluster.invite(admin, terms)?.text();
+                format!(
+                    "Within a day, run this on {others} more hosts:\n\n  quorate join {token}\n"
+                )
+            }
+        };
+        cluster.write(&directory.data(), |_| Ok(()))?;
+        self.host.finish(directory, &applicant, &cluster.welcome)?;
+        let (host, folder) = (&applicant.hosts[0], folder.display());
+        Ok(format!(
+            "{host} is node 1 of a new cluster. {next}\nThe administrator's folder is {folder}"
+        ))
+    }
+}

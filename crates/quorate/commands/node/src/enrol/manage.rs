@@ -1,0 +1,185 @@
+//! `quorate invite` and `quorate authority`, which ask a voter's admin port.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use quorate_cli::admin::{self, Address, text_of};
+use quorate_cli::failure::{Done, Failure, Kind, print};
+use quorate_cli::terminal;
+use quorate_server::unix_ms;
+use serde_json::{Value, json};
+
+use super::{duration, read};
+
+const TIMEOUT: Duration = Duration::from_secs(40);
+
+#[derive(Args)]
+struct Voter {
+    /// Admin address of a voter
+    #[arg(long, value_name = "HOST:PORT", global = true)]
+    admin: Option<String>,
+
+    /// Print JSON
+    #[arg(long, global = true)]
+    json: bool,
+}
+
+impl Voter {
+    fn ask(&self, what: &str, request: &str, body: Option<Value>) -> Result<Value, Failure> {
+        let address = Address::resolve(self.admin.as_deref().unwrap_or("127.0.0.1:8080"))?;
+        let body = body.map(|it| it.to_string()).unwrap_or_default();
+        let answer = admin::send(address, request, body.as_bytes(), TIMEOUT);
+        let (status, text) =
+            answer.and_then(|it| Ok((it.status, it.text()?))).map_err(|error| {
+                Failure::new(Kind::Unreachable, what, error, "is the node running?")
+            })?;
+        let (kind, help) = match status {
+            200 => return Ok(serde_json::from_str(&text).unwrap_or_default()),
+            500.. => (Kind::Unknown, "`quorate status` shows whether a majority is running"),
+            _ => (Kind::Refused, "nothing was changed"),
+        };
+        Err(Failure::new(kind, what, text_of(&text, "error"), help))
+    }
+}
+
+/// Print a token with which further hosts join, or list and revoke tokens
+#[derive(Args)]
+#[command(after_help = "Examples:
+  quorate invite                                       for one host, within a day
+  quorate invite --role worker --uses 50 --expires 1h
+  quorate invite --list
+  quorate invite --revoke 3f09c1a4be72")]
+pub struct Invite {
+    /// What the hosts become. `auto` is a voter while the cluster has too few, and else a worker
+    #[arg(long, default_value = "auto", value_parser = ["auto", "voter", "worker"])]
+    role: String,
+
+    /// How many hosts may use the token
+    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
+    uses: u32,
+
+    /// How long the token is valid
+    #[arg(long, value_name = "TIME", default_value = "24h", value_parser = duration)]
+    expires: Duration,
+
+    /// List the tokens that can still be used
+    #[arg(long, conflicts_with_all = ["role", "uses", "expires", "revoke"])]
+    list: bool,
+
+    /// Revoke a token, given by its id or in full
+    #[arg(long, value_name = "ID", value_parser = token_id, conflicts_with_all = ["role", "uses", "expires"])]
+    revoke: Option<String>,
+
+    #[command(flatten)]
+    voter: Voter,
+}
+
+fn token_id(text: &str) -> Result<String, &'static str> {
+    if !text.is_empty() && text.chars().all(|it| it.is_ascii_hexdigit()) {
+        return Ok(text.to_owned());
+    }
+    Ok(text.parse::<quorate_runtime::enrolment::Token>()?.id())
+}
+
+impl Invite {
+    /// Runs the command.
+    pub fn run(self) -> Result<Done, Failure> {
+        let Self { role, uses, expires, voter, .. } = &self;
+        if let Some(id) = &self.revoke {
+            let answer =
+                voter.ask("revoke the token", &format!("DELETE /invitations/{id}"), None)?;
+            print(voter.json, &answer, &format!("token {id} is revoked"));
+        } else if self.list {
+            let all = voter.ask("list the tokens", "GET /invitations", None)?;
+            let rows: String = all.as_array().into_iter().flatten().map(row).collect();
+            print(voter.json, &all, &format!("id            role    uses  expires in{rows}"));
+        } else {
+            let terms = json!({ "role": role, "uses": uses, "valid_s": expires.as_secs() });
+            let answer = voter.ask("create a token", "POST /invitations", Some(terms))?;
+            print(voter.json, &answer, answer["token"].as_str().unwrap_or_default());
+        }
+        Ok(Done::Yes)
+    }
+}
+
+fn row(token: &Value) -> String {
+    let [id, role] = ["id", "role"].map(|key| token[key].as_str().unwrap_or_default());
+    let uses = token["uses"].as_u64().map_or("any".into(), |uses| uses.to_string());
+    let left = |at: u64| terminal::duration(at.saturating_mul(1_000).saturating_sub(unix_ms()));
+    let expires = token["expires_unix_s"].as_u64().map_or("never".into(), left);
+    format!("\n{id:<13} {role:<7} {uses:<5} {expires}")
+}
+
+/// An operator's CA.
+#[derive(Args)]
+pub(super) struct OwnCa {
+    /// Your own CA for the client ports: its certificate, followed by those above it (PEM)
+    #[arg(long, value_name = "FILE", requires = "ca_key")]
+    ca: Option<PathBuf>,
+
+    /// That CA's private key (PKCS #8 in PEM). The voters keep it
+    #[arg(long, value_name = "FILE", requires = "ca")]
+    ca_key: Option<PathBuf>,
+}
+
+impl OwnCa {
+    pub(super) fn read(&self) -> Result<Option<(String, String)>, Failure> {
+        let files = self.ca.as_ref().zip(self.ca_key.as_ref());
+        files.map(|(ca, key)| Ok((read(ca)?, read(key)?))).transpose()
+    }
+}
+
+/// Show or replace the certificate authority of a cluster that `init` has created
+#[derive(Args)]
+#[command(after_help = "Example:
+  quorate authority rotate     new certificates come from a new authority; the old ones keep working
+  quorate authority retire     once every user has a new folder")]
+pub struct Authority {
+    #[command(subcommand)]
+    step: Step,
+
+    #[command(flatten)]
+    voter: Voter,
+}
+
+#[derive(Subcommand)]
+enum Step {
+    /// Print the CAs that clients should trust (PEM)
+    Show,
+    /// Create a new authority. The nodes renew their certificates, and nobody is locked out
+    Rotate(OwnCa),
+    /// Stop trusting the former authority, and what it has signed
+    Retire {
+        /// Do so even if that locks out nodes or users
+        #[arg(long)]
+        force: bool,
+    },
+}
+
+impl Authority {
+    /// Runs the command.
+    pub fn run(self) -> Result<Done, Failure> {
+        let voter = &self.voter;
+        match self.step {
+            Step::Show => {
+                let answer = voter.ask("read the authority", "GET /authority", None)?;
+                let parts = ["ca", "parents"].map(|key| answer[key].as_str().unwrap_or_default());
+                print(voter.json, &answer, parts.concat().trim_end());
+            }
+            Step::Rotate(own) => {
+                let body = Some(json!({ "own": own.read()? }));
+                let answer = voter.ask("replace the authority", "POST /authority/rotate", body)?;
+                let next = "A new authority signs from now on. Give each user a new folder with \
+                            `quorate user rotate`, and then run `quorate authority retire`.";
+                print(voter.json, &answer, next);
+            }
+            Step::Retire { force } => {
+                let body = Some(json!({ "force": force }));
+                let answer = voter.ask("retire the authority", "POST /authority/retire", body)?;
+                print(voter.json, &answer, "The former authority is retired.");
+            }
+        }
+        Ok(Done::Yes)
+    }
+}

@@ -1,0 +1,52 @@
+//! `quorate init`, `join`, `invite` and `authority`: a cluster that sets itself up.
+//!
+//! | file | what it does |
+//! | --- | --- |
+//! | `init`, `join` | create a node, and run it |
+//! | `host` | their common options: the node's address, and how it is started |
+//! | `directory` | the node's directory, which is complete once it has a configuration |
+//! | `package` | the Debian package's user and systemd unit |
+//! | `administrator` | the first user's folder |
+//! | `manage` | tokens and the authority of a running cluster |
+
+mod administrator;
+mod directory;
+mod host;
+mod init;
+mod join;
+mod manage;
+mod package;
+
+use std::path::Path;
+use std::time::Duration;
+
+use quorate_cli::failure::{Failure, Kind};
+use quorate_runtime::enrolment::Token;
+
+pub use init::Init;
+pub use join::Join;
+pub use manage::{Authority, Invite};
+
+/// Parses a number with one of the units `s`, `m`, `h` and `d`.
+fn duration(text: &str) -> Result<Duration, &'static str> {
+    let parse = |(unit, seconds): (char, u64)| {
+        let number: u32 = text.strip_suffix(unit)?.parse().ok().filter(|it| *it > 0)?;
+        Some(Duration::from_secs(u64::from(number) * seconds))
+    };
+    let units = [('s', 1), ('m', 60), ('h', 3_600), ('d', 86_400)];
+    units.into_iter().find_map(parse).ok_or("write a number and a unit, as in 90s, 10m, 24h or 7d")
+}
+
+fn read(path: &Path) -> Result<String, Failure> {
+    std::fs::read_to_string(path).map_err(|error| {
+        let help = "does the file exist, and can this user read it?";
+        Failure::new(Kind::Data, format!("read {}", path.display()), error, help)
+    })
+}
+
+fn read_secret(path: &Path) -> Result<Token, Failure> {
+    Token::shared(read(path)?.trim()).map_err(|cause| {
+        let help = "create one with `head -c 32 /dev/urandom | base64`";
+        Failure::new(Kind::BadInput, format!("use {}", path.display()), cause, help)
+    })
+}

@@ -1,0 +1,79 @@
+//! Who accepts which certificate, before, during and after a replacement of the authority.
+
+use std::sync::Arc;
+
+use rustls::RootCertStore;
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, UnixTime};
+use rustls::server::WebPkiClientVerifier;
+
+use super::*;
+
+const HOUR: Duration = Duration::from_secs(3_600);
+
+fn accepts(ca: &str, client: &str) -> bool {
+    let parse = |text: &str| -> Vec<_> {
+        CertificateDer::pem_slice_iter(text.as_bytes()).map(Result::unwrap).collect()
+    };
+    let (mut roots, chain) = (RootCertStore::empty(), parse(client));
+    roots.add_parsable_certificates(parse(ca));
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let verifier = WebPkiClientVerifier::builder_with_provider(roots.into(), provider);
+    verifier.build().unwrap().verify_client_cert(&chain[0], &chain[1..], UnixTime::now()).is_ok()
+}
+
+fn node(authority: &Authority) -> NodeCertificates {
+    let key = KeyPair::generate().unwrap().public_key_pem();
+    authority.issue_node(NodeId(1), &key, &["10.0.0.1".into()]).unwrap()
+}
+
+#[test]
+fn a_user_is_no_member_and_a_node_is_no_user() {
+    let authority = Authority::create(None, HOUR).unwrap();
+    let (user, node) = (authority.issue_user("node 1", HOUR).unwrap(), node(&authority));
+    let Trust { clients, members, .. } = &authority.trust;
+    let accepted = [&user.certificate, &node.member, &node.server]
+        .map(|certificate| (accepts(clients, certificate), accepts(members, certificate)));
+    assert_eq!(accepted, [(true, false), (false, true), (false, false)]);
+}
+
+#[test]
+fn a_replacement_locks_out_only_what_the_retired_authority_has_signed() {
+    let old = Authority::create(None, HOUR).unwrap();
+    let both = old.rotated(None).unwrap();
+    let steps = [old, both.clone(), both.retired()];
+    // A row for each signer, and a column for each verifier.
+    let expected = [[true, true, false], [true, true, true], [false, true, true]];
+    for (signer, expected) in steps.iter().zip(expected) {
+        let (user, node) = (signer.issue_user("ann", HOUR).unwrap(), node(signer));
+        let verifiers = steps.each_ref();
+        assert_eq!(verifiers.map(|it| accepts(&it.trust.clients, &user.certificate)), expected);
+        assert_eq!(verifiers.map(|it| accepts(&it.trust.members, &node.member)), expected);
+    }
+    assert!(both.rotated(None).is_err() && both.retired().rotated(None).is_ok());
+}
+
+#[test]
+fn an_operators_ca_is_checked_and_can_take_over() {
+    let (key, other) = (KeyPair::generate().unwrap(), KeyPair::generate().unwrap());
+    let mut params = rcgen::CertificateParams::default();
+    let leaf = params.self_signed(&key).unwrap().pem();
+    params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Constrained(0));
+    let country = rcgen::DnValue::PrintableString("NL".try_into().unwrap());
+    params.distinguished_name.push(rcgen::DnType::CountryName, country);
+    let ca = params.self_signed(&key).unwrap().pem();
+    for (certificate, key, cause) in [
+        (&*leaf, key.serialize_pem(), "not a CA"),
+        (&*ca, other.serialize_pem(), "does not belong"),
+        (&*ca, "text".into(), "PKCS #8"),
+        ("text", key.serialize_pem(), "not a certificate"),
+    ] {
+        let error = Signer::import(certificate, &key).err().unwrap().to_string();
+        assert!(error.contains(cause), "{error}");
+    }
+    let old = Authority::create(None, HOUR).unwrap();
+    let new = old.rotated(Some(Signer::import(&ca, &key.serialize_pem()).unwrap())).unwrap();
+    let user = new.issue_user("ann", HOUR).unwrap().certificate;
+    assert!(accepts(&ca, &user) && accepts(&old.trust.clients, &user));
+    assert!(new.retired().rotated(None).err().unwrap().to_string().contains("pathlen:0"));
+}

@@ -1,0 +1,133 @@
+//! What the cluster knows about a token, and the operations on tokens.
+
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::token::{id_of, key_of, prove};
+use super::{EnrolError, Enrolment, Token, unix_s};
+use crate::authority::{Trust, put, read};
+use crate::records::{RecordEdit, RecordError, Records, Section};
+
+/// How long a spent or expired token is kept, so that a refusal can name the cause.
+const KEPT_S: u64 = 86_400;
+/// The number of old tokens that each new one deletes.
+const PRUNED_MAX: usize = 32;
+/// The number of voters that a token names.
+const ADDRESSES_MAX: usize = 3;
+
+/// What a node becomes after it has joined.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum JoinRole {
+    /// A voter while the cluster has too few, and a worker otherwise.
+    Auto,
+    /// A voter.
+    Voter,
+    /// A worker.
+    Worker,
+}
+
+/// What a token allows.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Terms {
+    /// The role of the nodes that use it.
+    pub role: JoinRole,
+    /// How many more nodes may use it, or `None` for any number.
+    pub uses: Option<u32>,
+    /// For how many seconds it is valid, or `None` for ever.
+    pub valid_s: Option<u64>,
+}
+
+/// A token's record, under its id.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Invitation {
+    key: String,
+    pub(super) role: JoinRole,
+    uses: Option<u32>,
+    expires_unix_s: Option<u64>,
+}
+
+impl Invitation {
+    /// The edit that makes a token valid.
+    pub(super) fn create(records: &Records, token: &Token, terms: Terms, now_s: u64) -> RecordEdit {
+        let expires_unix_s = terms.valid_s.map(|it| now_s.saturating_add(it));
+        let Terms { role, uses, .. } = terms;
+        let new = Self { key: key_of(&token.secret), role, uses, expires_unix_s };
+        put(records, Section::TOKENS, &token.id(), &new)
+    }
+
+    /// Checks a secret, and returns the edit that counts one use.
+    pub(super) fn redeem(
+        records: &Records,
+        secret: &str,
+        now_s: u64,
+    ) -> Result<(Self, RecordEdit), EnrolError> {
+        let denied = |cause: &str| EnrolError::Denied(cause.to_owned());
+        let (key, id) = (key_of(secret), id_of(&key_of(secret)));
+        let found = read::<Self>(records, Section::TOKENS, &id).filter(|it| it.key == key);
+        let mut found = found.ok_or_else(|| denied("the token is revoked, or unknown here"))?;
+        if found.expires_unix_s.is_some_and(|it| it <= now_s) {
+            return Err(denied("the token has expired"));
+        }
+        if let Some(uses) = &mut found.uses {
+            *uses = uses.checked_sub(1).ok_or_else(|| denied("the token is used up"))?;
+        }
+        let edit = put(records, Section::TOKENS, &id, &found);
+        Ok((found, edit))
+    }
+
+    fn all(records: &Records) -> impl Iterator<Item = (&str, Self)> {
+        let all = records.list(Section::TOKENS);
+        all.filter_map(|(id, it)| Some((id, serde_json::from_slice(&it.value).ok()?)))
+    }
+
+    fn describe(&self, id: &str) -> Value {
+        json!({ "id": id, "role": self.role, "uses": self.uses, "expires_unix_s": self.expires_unix_s })
+    }
+}
+
+/// The answer to `GET /authority`: the CAs, and a proof for the holder of the token with this id.
+pub fn describe_authority(records: &Records, token: Option<&str>) -> Option<Value> {
+    let Trust { clients, parents, generation, .. } = Trust::read(records)?;
+    let invitation = token.and_then(|id| read::<Invitation>(records, Section::TOKENS, id));
+    let proof = invitation.map(|it| prove(&it.key, &clients));
+    Some(json!({ "ca": clients, "parents": parents, "generation": generation, "proof": proof }))
+}
+
+impl Enrolment {
+    /// Creates a token. Only this answer holds its text.
+    pub async fn invite(&self, terms: Terms) -> Result<Value, EnrolError> {
+        let ((_, authority), now_s) = (self.authority()?, unix_s());
+        let addresses = self.admin_addresses().into_iter().take(ADDRESSES_MAX).collect();
+        let token = Token::generate(authority.fingerprint(), addresses)?;
+        let plan = |records: &Records| {
+            let is_old = |it: &Invitation| {
+                it.expires_unix_s.map_or(it.uses == Some(0), |at| at < now_s - KEPT_S)
+            };
+            let old = Invitation::all(records).filter(|(_, it)| is_old(it)).take(PRUNED_MAX);
+            let pruned = old.map(|(id, _)| records.delete(Section::TOKENS, id));
+            Ok((pruned.chain([Invitation::create(records, &token, terms, now_s)]).collect(), ()))
+        };
+        self.records.update(plan).await?;
+        Ok(json!({ "token": token.text(), "id": token.id() }))
+    }
+
+    /// Lists the tokens that can still be used.
+    pub fn invitations(&self) -> Result<Value, EnrolError> {
+        let ((records, _), now_s) = (self.authority()?, unix_s());
+        let valid = Invitation::all(&records)
+            .filter(|(_, it)| it.uses != Some(0) && it.expires_unix_s.is_none_or(|at| at > now_s));
+        Ok(valid.map(|(id, it)| it.describe(id)).collect())
+    }
+
+    /// Revokes a token. The nodes that have used it stay.
+    pub async fn revoke_invitation(&self, id: &str) -> Result<Value, EnrolError> {
+        self.authority()?;
+        let plan = |records: &Records| match records.get(Section::TOKENS, id) {
+            Some(_) => Ok((vec![records.delete(Section::TOKENS, id)], ())),
+            None => Err(RecordError::Refused("the cluster has no token with this id".into())),
+        };
+        self.records.update(plan).await?;
+        Ok(json!({ "revoked": id }))
+    }
+}

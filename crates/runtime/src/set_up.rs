@@ -1,0 +1,36 @@
+//! What `quorate init` and `quorate join` tell a service, so that it can configure itself.
+
+use std::net::{IpAddr, SocketAddr};
+use std::path::PathBuf;
+
+use serde_json::{Map, Value, json};
+
+/// A new node. `Descriptor::set_up` turns its service on, behind TLS and authentication.
+pub struct SetUp {
+    /// The node's directory, which holds secrets.
+    pub directory: PathBuf,
+    /// The wildcard address to listen on.
+    pub listen: IpAddr,
+    /// What to add to each usual port.
+    pub port_offset: u16,
+    /// The number of copies that a write needs.
+    pub min_replicas: u8,
+    /// The node's server certificate, its key and the clients' CA, as a TLS table.
+    pub certificate: Value,
+    /// The node's entry in `members`.
+    pub member: Map<String, Value>,
+}
+
+impl SetUp {
+    /// The address to listen on for a usual port.
+    pub fn port(&self, usual: u16) -> SocketAddr {
+        SocketAddr::new(self.listen, usual + self.port_offset)
+    }
+
+    /// A TLS table. `client_certificate` is `need`, `want` or `none`.
+    pub fn tls(&self, client_certificate: &str) -> Value {
+        let mut table = self.certificate.clone();
+        table["client_certificate"] = json!(client_certificate);
+        table
+    }
+}
