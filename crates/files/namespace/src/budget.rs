@@ -6,6 +6,7 @@
 use crate::command::{Change, Command, DONE, Edit, Outcome};
 use crate::error::error;
 use crate::inode::{Inode, Kind};
+use crate::objects::ObjectAsk;
 use crate::query::{Answer, Ask, Query};
 use crate::resolve::SNAPSHOTS;
 use crate::schema::DATA_TABLES;
@@ -15,7 +16,7 @@ use crate::xattrs::{self, XattrChange};
 /// A command is slow if it handles more path components, directory entries or extents than this.
 const QUICK_DEPTH: usize = 32;
 const QUICK_ENTRIES: u64 = 1_000;
-const QUICK_EXTENTS: usize = 64;
+pub(crate) const QUICK_EXTENTS: usize = 64;
 /// The estimated time of a query that may scan far more rows than it returns, in microseconds.
 const SCAN_US: u64 = 20_000;
 
@@ -27,6 +28,7 @@ fn depth(path: &str) -> usize {
 /// than the limit, and permanent deletion is never refused.
 fn threshold(change: &Change, limit: u64) -> u64 {
     match change {
+        Change::Object(change) if change.deletes() => u64::MAX,
         Change::Delete { keep_ms: 0, .. }
         | Change::Truncate { length: 0 }
         | Change::Expunge
@@ -97,6 +99,9 @@ impl Namespace {
                     depth(destination) > QUICK_DEPTH || has_many_extents()
                 }
                 Change::Rename { destination, .. } => depth(destination) > QUICK_DEPTH,
+                Change::Object(change) => {
+                    depth(change.key()) > QUICK_DEPTH || self.copies_much(change)
+                }
                 _ => false,
             }
     }
@@ -108,6 +113,7 @@ impl Query {
         let scans = match self.ask {
             Ask::Trash | Ask::Walk { .. } => true,
             Ask::List { .. } => self.path.contains(SNAPSHOTS),
+            Ask::Object(ref ask) => matches!(**ask, ObjectAsk::List(_) | ObjectAsk::Uploads { .. }),
             _ => false,
         };
         let rows = depth(&self.path) + answer.map_or(0, Answer::memory_bytes) / 256;
@@ -133,6 +139,7 @@ impl Answer {
             Self::Walked { files, .. } => {
                 files.iter().map(|file| 64 + file.path.len() + 64 * file.chunks.len()).sum()
             }
+            Self::Object(answer) => answer.memory_bytes(),
             Self::Status(_) | Self::Admitted { .. } | Self::Repeated(_) => 0,
         }
     }

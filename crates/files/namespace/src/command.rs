@@ -6,6 +6,7 @@ use crate::acl::AclChange;
 use crate::codec::Ordered;
 use crate::error::Error;
 use crate::extent::{ChunkId, Extent};
+use crate::objects::ObjectChange;
 use crate::xattrs::XattrChange;
 
 /// An authenticated user.
@@ -88,10 +89,12 @@ pub struct Edit {
 wire_format!(Ordered: struct Edit { id, unix_ms, caller, path, change });
 
 impl Edit {
-    /// Sets the extents of a `Create` or an `Append`. Does nothing for other changes.
+    /// Sets the extents of a change that commits an upload. Does nothing for other changes.
     pub fn set_extents(&mut self, uploaded: Vec<Extent>) {
-        if let Change::Create { extents, .. } | Change::Append { extents, .. } = &mut self.change {
-            *extents = uploaded;
+        match &mut self.change {
+            Change::Create { extents, .. } | Change::Append { extents, .. } => *extents = uploaded,
+            Change::Object(change) => change.set_extents(uploaded),
+            _ => {}
         }
     }
 }
@@ -149,6 +152,8 @@ pub enum Change {
     DeleteSnapshot { name: String },
     /// Changes an extended attribute. All members must have cluster level 3.
     Xattr { name: String, change: XattrChange },
+    /// Changes a bucket or its objects. All members must have cluster level 4.
+    Object(Box<ObjectChange>),
 }
 wire_format!(Ordered: enum Change {
     1 => Create { options, extents }, 2 => Append { record, extents }, 3 => MakeDirectory { mode },
@@ -157,7 +162,7 @@ wire_format!(Ordered: enum Change {
     11 => SetReplication { replication }, 12 => SetOwner { owner, group }, 13 => SetPermission { permission },
     14 => SetTimes { modified_ms, accessed_ms }, 15 => SetAcl(change), 16 => SetQuota { names, space },
     17 => AllowSnapshots { allowed }, 18 => CreateSnapshot { name }, 19 => RenameSnapshot { old, new },
-    20 => DeleteSnapshot { name }, 21 => Xattr { name, change },
+    20 => DeleteSnapshot { name }, 21 => Xattr { name, change }, 22 => Object(change),
 });
 
 impl Change {
@@ -170,7 +175,7 @@ impl Change {
                 | Self::Truncate { .. }
                 | Self::Clone { .. }
                 | Self::SetReplication { .. }
-        )
+        ) || matches!(self, Self::Object(change) if change.copies())
     }
 }
 

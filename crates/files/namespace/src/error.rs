@@ -55,11 +55,19 @@ pub enum ErrorKind {
     MemoryFull,
     /// A [`Command::Step`](crate::Command::Step) has made progress, and must be repeated.
     Unfinished,
+    /// The bucket does not exist.
+    NoBucket,
+    /// The multipart upload does not exist.
+    NoUpload,
+    /// A condition does not hold for the object.
+    Precondition,
+    /// The source of a write has changed since the gateway read it.
+    Stale,
 }
 wire_format!(Ordered: enum ErrorKind {
     1 => NotFound, 2 => Exists, 3 => NotDirectory, 4 => NotEmpty, 5 => Denied, 6 => InvalidPath, 7 => InvalidArgument,
     8 => NameTooLong, 9 => NameQuota, 10 => SpaceQuota, 11 => Acl, 12 => Snapshot, 13 => ReadOnly, 14 => Fenced, 15 => Other,
-    16 => MemoryFull, 17 => Unfinished,
+    16 => MemoryFull, 17 => Unfinished, 18 => NoBucket, 19 => NoUpload, 20 => Precondition, 21 => Stale,
 });
 
 impl fmt::Display for Error {

@@ -16,6 +16,7 @@
 //! | --- | --- |
 //! | interface | `command.rs`, `query.rs`, `error.rs`, `inode.rs`, `extent.rs`, `machine.rs` |
 //! | operations | `edits/`, `xattrs.rs`, `drafts.rs`, `reading.rs`, `retries.rs`, `garbage.rs`, `budget.rs` |
+//! | buckets and objects of S3 | `objects/` |
 //! | paths and permissions | `resolve.rs`, `access.rs`, `acl.rs` |
 //! | directory entries, file contents, chunks | `versions.rs`, `contents.rs`, `chunks.rs` |
 //! | sorted tables of packed rows | `schema.rs`, `store/`, `codec.rs` |
@@ -36,6 +37,7 @@ mod inode;
 #[cfg(test)]
 mod invariant_tests;
 mod machine;
+pub mod objects;
 mod query;
 mod reading;
 mod resolve;

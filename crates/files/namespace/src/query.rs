@@ -6,6 +6,7 @@ use crate::codec::Ordered;
 use crate::command::{CallId, Caller, Change, Done, Edit};
 use crate::extent::{ChunkId, Extent};
 use crate::inode::Inode;
+use crate::objects::{ObjectAnswer, ObjectAsk};
 
 /// A user's query about a path.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -64,10 +65,12 @@ pub enum Ask {
     Walk { after: String },
     /// Returns [`Answer::Admitted`] or [`Answer::Repeated`]. See [`Query::admit`].
     Admit { id: Option<CallId>, change: Change },
+    /// Returns [`Answer::Object`]. All members must have cluster level 4.
+    Object(Box<ObjectAsk>),
 }
 wire_format!(Ordered: enum Ask {
     1 => Status, 2 => Summary, 3 => Access { bits }, 4 => List { after }, 5 => Read { offset, length, file_id },
-    6 => Trash, 7 => Walk { after }, 8 => Admit { id, change },
+    6 => Trash, 7 => Walk { after }, 8 => Admit { id, change }, 9 => Object(ask),
 });
 
 /// The answer to a query.
@@ -89,10 +92,12 @@ pub enum Answer {
     Admitted { replication: u16 },
     /// The request has been applied before, so nothing needs to be uploaded.
     Repeated(Done),
+    /// The answer about a bucket or its objects.
+    Object(ObjectAnswer),
 }
 wire_format!(Ordered: enum Answer {
     1 => Status(inode), 2 => Listing { entries, remaining }, 3 => Slice(slice), 4 => Trash(entries),
-    5 => Walked { files, next }, 6 => Admitted { replication }, 7 => Repeated(done),
+    5 => Walked { files, next }, 6 => Admitted { replication }, 7 => Repeated(done), 8 => Object(answer),
 });
 
 /// A range of bytes in a file.

@@ -34,6 +34,7 @@ impl Namespace {
             Ask::Trash => steps(path).map(|_| Answer::Trash(self.list_trash(caller, path))),
             Ask::Walk { after } => self.walk(query, after),
             Ask::Admit { id, change } => self.admit(query, *id, change),
+            Ask::Object(ask) => self.ask_objects(path, ask).map(Answer::Object),
         }
     }
 
@@ -119,11 +120,15 @@ impl Namespace {
         let file = open_file(&inode, &query.caller, READ, path)?;
         let same = file_id.is_none_or(|id| id == inode.id);
         ensure!(same, NotFound, "File {path} was replaced; the old file does not exist any more");
+        Ok(Answer::Slice(self.slice(inode.id, file, (offset, length))))
+    }
+
+    pub(crate) fn slice(&self, file_id: u64, file: File, (offset, length): (u64, u64)) -> Slice {
         let offset = offset.min(file.length);
         let length = length.min(file.length - offset);
         let extents = self.extents(file, offset..offset + length).take(PAGE_EXTENTS).collect();
-        let (file_id, file_length, block_size) = (inode.id, file.length, file.block_size);
-        Ok(Answer::Slice(Slice { file_id, file_length, block_size, offset, length, extents }))
+        let (file_length, block_size) = (file.length, file.block_size);
+        Slice { file_id, file_length, block_size, offset, length, extents }
     }
 
     /// Returns one page of a recursive walk. `after` is the last path visited, relative to the

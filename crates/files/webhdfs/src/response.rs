@@ -90,8 +90,12 @@ impl Response {
 impl From<Error> for Response {
     fn from(Error { kind, message }: Error) -> Self {
         let (status, class) = match kind {
-            ErrorKind::NotFound => return Self::not_found(&message),
-            ErrorKind::Other => return Self::refused(&message),
+            ErrorKind::NotFound | ErrorKind::NoBucket | ErrorKind::NoUpload => {
+                return Self::not_found(&message);
+            }
+            ErrorKind::Other | ErrorKind::Precondition | ErrorKind::Stale => {
+                return Self::refused(&message);
+            }
             ErrorKind::Fenced | ErrorKind::Unfinished => return Self::unavailable(&message),
             ErrorKind::InvalidPath => (400, "fs.InvalidPath"),
             ErrorKind::InvalidArgument => (400, "HadoopIllegalArgument"),

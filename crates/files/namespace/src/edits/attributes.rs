@@ -10,7 +10,7 @@ use crate::state::Namespace;
 
 const REPLICATION_MAX: u16 = 512;
 
-pub(super) fn check_replication(replication: u16, path: &str) -> Result<()> {
+pub(crate) fn check_replication(replication: u16, path: &str) -> Result<()> {
     ensure!(replication > 0, InvalidArgument, "The replication of {path} must be at least 1");
     ensure!(
         replication <= REPLICATION_MAX,

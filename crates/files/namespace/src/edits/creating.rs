@@ -108,8 +108,19 @@ impl Namespace {
         &mut self,
         edit: &Edit,
         trail: ResolvedPath<'_>,
-        mut inode: Inode,
+        inode: Inode,
         mode: Mode,
+    ) -> Outcome {
+        self.attach_marking(edit, trail, inode, (mode, &Xattrs::new()))
+    }
+
+    /// Like `attach`, but the missing parents also get extended attributes.
+    pub(crate) fn attach_marking(
+        &mut self,
+        edit: &Edit,
+        trail: ResolvedPath<'_>,
+        mut inode: Inode,
+        (mode, xattrs): (Mode, &Xattrs),
     ) -> Outcome {
         let [masked, unmasked] = [mode.masked, mode.unmasked].map(|bits| bits & 0o777 | 0o300);
         for step in trail.steps[trail.level() + 1..].iter().rev() {
@@ -117,13 +128,19 @@ impl Namespace {
             let kind = Kind::Directory(Directory { children: 1, usage, ..Directory::default() });
             let parent = self.new_inode(edit, trail.parent()?.0, Mode { masked, unmasked }, kind);
             self.set_entry(parent.id, step.name, Some(inode));
-            inode = parent;
+            inode = Inode { xattrs: xattrs.clone(), ..parent };
         }
         self.overwrite(trail, Some(inode), edit.unix_ms);
         DONE
     }
 
-    fn new_inode(&mut self, edit: &Edit, parent: &Inode, mode: Mode, kind: Kind) -> Inode {
+    pub(crate) fn new_inode(
+        &mut self,
+        edit: &Edit,
+        parent: &Inode,
+        mode: Mode,
+        kind: Kind,
+    ) -> Inode {
         let is_directory = matches!(kind, Kind::Directory(_));
         let inherited = acl::inherit(&parent.acl, mode.unmasked, is_directory);
         let (permission, acl) = inherited.unwrap_or((mode.masked, Vec::new()));

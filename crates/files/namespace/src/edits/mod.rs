@@ -8,6 +8,8 @@ mod renaming;
 mod snapshots;
 mod trash;
 
+pub(crate) use attributes::check_replication;
+
 use crate::command::{Change, Edit, Outcome};
 use crate::state::Namespace;
 
@@ -48,6 +50,7 @@ impl Namespace {
             Change::RenameSnapshot { old, new } => self.rename_snapshot(&trail?, old, new),
             Change::DeleteSnapshot { name } => self.delete_snapshot(trail?, name),
             Change::Xattr { name, change } => self.change_xattr(trail?, name, change),
+            Change::Object(change) => self.change_object(edit, change, is_step),
         }
     }
 }

@@ -11,7 +11,7 @@ use crate::state::Namespace;
 const SNAPSHOTS_MAX: u64 = 65_536;
 
 impl ResolvedPath<'_> {
-    pub(super) fn check_no_snapshots(&self) -> Result<()> {
+    pub(crate) fn check_no_snapshots(&self) -> Result<()> {
         let (count, path) = (Usage::of(self.target()).snapshots, self.path());
         ensure!(
             count == 0,

@@ -5,6 +5,7 @@ mod chunks;
 mod drafts;
 mod formats;
 mod model;
+mod objects;
 mod paging;
 mod random;
 mod support;

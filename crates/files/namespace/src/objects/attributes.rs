@@ -1,0 +1,201 @@
+//! What is stored with an object. User metadata is stored as `user.*` attributes, and the rest as
+//! one `system.s3` attribute.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use bytes::Bytes;
+use quorate_contracts::{WireFormat, hex, wire_format};
+
+use super::requests::Version;
+use crate::codec::{Ordered, encoded};
+use crate::error::{Result, ensure};
+use crate::inode::Inode;
+use crate::xattrs::{self, Xattrs};
+
+const SYSTEM: &str = "system.s3";
+const USER: &str = "user.";
+/// Leaves room for the lengths of 10,000 parts that all differ.
+const BYTES_MAX: usize = 128 << 10;
+
+/// Identifies an object's content.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Etag {
+    /// The MD5 of the content, if `parts` is 0.
+    pub hash: [u8; 16],
+    /// The number after the hyphen, which tells clients that the hash is not the content's MD5.
+    pub parts: u16,
+}
+wire_format!(Ordered: struct Etag { hash, parts });
+
+impl fmt::Display for Etag {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&hex(&self.hash))?;
+        if self.parts > 0 { write!(f, "-{}", self.parts) } else { Ok(()) }
+    }
+}
+
+impl Etag {
+    /// The ETag of a file that was not written through S3. Extent lists only grow, and their ids are
+    /// never reused, so it changes whenever the content does.
+    fn of(Version { content, length }: Version) -> Self {
+        Self { hash: (u128::from(content) << 64 | u128::from(length)).to_be_bytes(), parts: 1 }
+    }
+}
+
+/// A checksum algorithm of S3.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[expect(missing_docs, reason = "the names are those of the algorithms")]
+pub enum Algorithm {
+    Crc32,
+    Crc32c,
+    Crc64Nvme,
+    Sha1,
+    Sha256,
+}
+wire_format!(Ordered: enum Algorithm { 1 => Crc32, 2 => Crc32c, 3 => Crc64Nvme, 4 => Sha1, 5 => Sha256 });
+
+/// A checksum that the client asked for.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Checksum {
+    /// The algorithm.
+    pub algorithm: Algorithm,
+    /// Whether this is a checksum of the parts' checksums.
+    pub is_composite: bool,
+    /// The big-endian value. It is empty in an upload that is not complete.
+    pub value: Bytes,
+}
+wire_format!(Ordered: struct Checksum { algorithm, is_composite, value });
+
+/// The parts that an object was made from.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Parts {
+    /// The id of the upload, by which a repeated completion is recognized.
+    pub upload: String,
+    /// Runs of parts: how many there are, and the length of each.
+    pub runs: Vec<(u16, u64)>,
+    /// The parts' checksums, one after the other, or nothing if there are too many.
+    pub checksums: Bytes,
+}
+wire_format!(Ordered: struct Parts { upload, runs, checksums });
+
+impl Parts {
+    /// The length of each part.
+    pub fn lengths(&self) -> impl Iterator<Item = u64> {
+        self.runs.iter().flat_map(|&(count, length)| std::iter::repeat_n(length, count.into()))
+    }
+}
+
+/// The attributes that describe the content. They are dropped if the file is changed in place.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Digest {
+    /// The ETag.
+    pub etag: Etag,
+    /// The checksum, if there is one.
+    pub checksum: Option<Checksum>,
+    /// The parts, if the object comes from a multipart upload.
+    pub parts: Option<Parts>,
+}
+wire_format!(Ordered: struct Digest { etag, checksum, parts });
+
+/// Keys and values, sorted by key.
+pub type Tags = BTreeMap<String, String>;
+
+/// The attributes that a client chooses for an object.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Attributes {
+    /// Headers such as `content-type`, by lowercase name.
+    pub headers: BTreeMap<String, Bytes>,
+    /// The values of `x-amz-meta-*`, by the rest of the name.
+    pub metadata: BTreeMap<String, Bytes>,
+    /// The tags.
+    pub tags: Tags,
+    /// Whether anyone may read the object. By default, its bucket decides.
+    pub is_public: Option<bool>,
+}
+wire_format!(Ordered: struct Attributes { headers, metadata, tags, is_public });
+
+/// The value of `system.s3`.
+#[derive(Default)]
+pub(super) struct Stored {
+    pub(super) digest: Option<Digest>,
+    pub(super) headers: BTreeMap<String, Bytes>,
+    pub(super) tags: Tags,
+    pub(super) is_public: Option<bool>,
+}
+wire_format!(Ordered: struct Stored { digest, headers, tags, is_public });
+
+impl Stored {
+    pub(super) fn of(xattrs: &Xattrs) -> Self {
+        xattrs.get(SYSTEM).and_then(|bytes| Self::from_slice(bytes).ok()).unwrap_or_default()
+    }
+
+    pub(super) fn store(&self, xattrs: &mut Xattrs) -> Result<()> {
+        xattrs.insert(SYSTEM.into(), encoded(self).into());
+        let fits = xattrs::bytes(xattrs) <= BYTES_MAX;
+        ensure!(fits, InvalidArgument, "An object's attributes have at most {BYTES_MAX} bytes");
+        Ok(())
+    }
+}
+
+impl Attributes {
+    pub(super) fn of(xattrs: &Xattrs) -> (Self, Option<Digest>) {
+        let Stored { digest, headers, tags, is_public } = Stored::of(xattrs);
+        let of_user = |(name, value): (&String, &Bytes)| {
+            Some((name.strip_prefix(USER)?.to_owned(), value.clone()))
+        };
+        let metadata = xattrs.iter().filter_map(of_user).collect();
+        (Self { headers, metadata, tags, is_public }, digest)
+    }
+
+    pub(super) fn to_xattrs(&self, digest: Digest) -> Result<Xattrs> {
+        let Self { headers, metadata, tags, is_public } = self.clone();
+        let of_user = metadata.into_iter().map(|(name, value)| (format!("{USER}{name}"), value));
+        let mut xattrs = of_user.collect();
+        Stored { digest: Some(digest), headers, tags, is_public }.store(&mut xattrs)?;
+        Ok(xattrs)
+    }
+}
+
+/// Drops what describes the former content of a file.
+pub(crate) fn forget_digest(xattrs: &mut Xattrs) {
+    if xattrs.contains_key(SYSTEM) {
+        let stored = Stored { digest: None, ..Stored::of(xattrs) };
+        xattrs.insert(SYSTEM.into(), encoded(&stored).into());
+    }
+}
+
+/// An object, or a part of an upload.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Object {
+    /// The file id, which every write through S3 changes.
+    pub id: u64,
+    /// The content and its length.
+    pub version: Version,
+    /// When the content was last written.
+    pub modified_ms: i64,
+    /// The user who wrote it.
+    pub owner: String,
+    /// The ETag, the checksum and the parts. Listings leave out the parts.
+    pub digest: Digest,
+    /// What the client chose. Listings leave it out.
+    pub attributes: Attributes,
+}
+wire_format!(Ordered: struct Object { id, version, modified_ms, owner, digest, attributes });
+
+impl Object {
+    /// Returns `None` for a directory.
+    pub(super) fn of(inode: &Inode) -> Option<Self> {
+        let version = Version::of(inode.file()?);
+        let (attributes, digest) = Attributes::of(&inode.xattrs);
+        let digest = digest.unwrap_or(Digest { etag: Etag::of(version), ..Digest::default() });
+        let (id, modified_ms, owner) = (inode.id, inode.modified_ms, inode.owner.to_string());
+        Some(Self { id, version, modified_ms, owner, digest, attributes })
+    }
+
+    pub(super) fn listed(inode: &Inode) -> Option<Self> {
+        let object = Self::of(inode)?;
+        let digest = Digest { parts: None, ..object.digest };
+        Some(Self { digest, attributes: Attributes::default(), ..object })
+    }
+}

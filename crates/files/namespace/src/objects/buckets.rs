@@ -1,0 +1,121 @@
+//! Creates, configures, lists and deletes buckets.
+
+use bytes::Bytes;
+
+use super::keys::{UPLOADS, is_bucket_name};
+use super::requests::{Bucket, ObjectAnswer, Settings};
+use crate::command::{Caller, DONE, Edit, Outcome};
+use crate::error::{Result, ensure, error};
+use crate::inode::{Inode, Kind};
+use crate::resolve::{ResolvedPath, steps};
+use crate::state::Namespace;
+use crate::versions::CURRENT;
+use crate::xattrs::{self, Xattrs};
+
+const SETTING: &str = "system.s3.setting.";
+/// Every write in a bucket rewrites the bucket's inode.
+const SETTINGS_BYTES_MAX: usize = 32 << 10;
+const PAGE_NAMES: usize = 1_000;
+/// Other users of the file system cannot enter a new bucket.
+const MODE: u16 = 0o750;
+
+fn name_of(path: &str) -> Option<&str> {
+    path.strip_prefix('/').filter(|name| is_bucket_name(name))
+}
+
+pub(super) fn settings(inode: &Inode) -> Settings {
+    let all = inode.xattrs.iter();
+    all.filter_map(|(name, value)| Some((name.strip_prefix(SETTING)?.into(), value.clone())))
+        .collect()
+}
+
+pub(super) fn describe(name: &str, inode: &Inode) -> Bucket {
+    let created_ms = if inode.accessed_ms == 0 { inode.modified_ms } else { inode.accessed_ms };
+    let (name, owner) = (name.to_owned(), inode.owner.to_string());
+    Bucket { name, owner, created_ms, settings: settings(inode) }
+}
+
+fn with_settings(mut xattrs: Xattrs, settings: Settings) -> Result<Xattrs> {
+    xattrs.extend(settings.into_iter().map(|(name, value)| (format!("{SETTING}{name}"), value)));
+    let fits = xattrs::bytes(&xattrs) <= SETTINGS_BYTES_MAX;
+    ensure!(fits, InvalidArgument, "A bucket's settings have at most {SETTINGS_BYTES_MAX} bytes");
+    Ok(xattrs)
+}
+
+impl Namespace {
+    /// Resolves a path without checking permissions or names.
+    pub(super) fn at<'a>(&self, caller: &'a Caller, path: &'a str) -> Result<ResolvedPath<'a>> {
+        Ok(self.follow(caller, steps(path)?))
+    }
+
+    pub(super) fn entry(&self, directory: &Inode, name: &str) -> Option<Inode> {
+        self.child(directory.id, CURRENT, name).map(|(inode, _)| inode)
+    }
+
+    pub(super) fn bucket(&self, path: &str) -> Result<Inode> {
+        let inode = name_of(path).and_then(|name| self.entry(&self.root(), name));
+        inode
+            .filter(Inode::is_directory)
+            .ok_or_else(|| error!(NoBucket, "The bucket does not exist"))
+    }
+
+    pub(super) fn create_bucket(&mut self, edit: &Edit, settings: &Settings) -> Outcome {
+        ensure!(name_of(&edit.path).is_some(), InvalidPath, "The bucket's name is not valid");
+        let trail = self.at(&edit.caller, &edit.path)?;
+        if let Some(inode) = trail.target() {
+            ensure!(inode.is_directory(), Exists, "{} is a file", edit.path);
+            let xattrs = with_settings(inode.xattrs.clone(), settings.clone())?;
+            self.update(trail, |inode| inode.xattrs = xattrs);
+            return DONE;
+        }
+        let xattrs = with_settings(Xattrs::new(), settings.clone())?;
+        self.add_directory(edit, trail, MODE, xattrs)
+    }
+
+    /// Adds a directory whose access time is the time of its creation.
+    pub(super) fn add_directory(
+        &mut self,
+        edit: &Edit,
+        trail: ResolvedPath<'_>,
+        mode: u16,
+        xattrs: Xattrs,
+    ) -> Outcome {
+        trail.check_quota(Kind::empty_directory().usage(), &[])?;
+        let inode = self.new_inode(edit, trail.parent()?.0, mode.into(), Kind::empty_directory());
+        self.attach_implying(edit, trail, Inode { accessed_ms: edit.unix_ms, xattrs, ..inode })
+    }
+
+    pub(super) fn delete_bucket(&mut self, edit: &Edit) -> Outcome {
+        let bucket = self.bucket(&edit.path)?;
+        let uploads = self.entry(&bucket, UPLOADS).filter(Inode::is_directory);
+        let parts = uploads.map_or(0, |uploads| uploads.usage().files);
+        ensure!(bucket.usage().files == parts, NotEmpty, "The bucket is not empty");
+        let trail = self.at(&edit.caller, &edit.path)?;
+        trail.check_no_snapshots()?;
+        self.overwrite(trail, None, edit.unix_ms);
+        DONE
+    }
+
+    pub(super) fn configure(&mut self, edit: &Edit, name: &str, value: Option<Bytes>) -> Outcome {
+        let mut xattrs = self.bucket(&edit.path)?.xattrs;
+        xattrs.remove(&format!("{SETTING}{name}"));
+        let xattrs =
+            with_settings(xattrs, value.map(|it| (name.into(), it)).into_iter().collect())?;
+        self.update(self.at(&edit.caller, &edit.path)?, |inode| inode.xattrs = xattrs);
+        DONE
+    }
+
+    pub(super) fn buckets(&self, after: &str) -> ObjectAnswer {
+        let (mut buckets, mut next) = (Vec::new(), None);
+        let entries = self.children(self.root().id, CURRENT, after);
+        for (count, (name, (inode, _))) in (1..=PAGE_NAMES).zip(entries) {
+            if inode.is_directory() && is_bucket_name(name) {
+                let mut bucket = describe(name, &inode);
+                bucket.settings.values_mut().for_each(|value| *value = Bytes::new());
+                buckets.push(bucket);
+            }
+            next = (count == PAGE_NAMES).then(|| name.to_owned());
+        }
+        ObjectAnswer::Buckets { buckets, next }
+    }
+}

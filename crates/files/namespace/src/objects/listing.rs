@@ -1,0 +1,169 @@
+//! Lists keys in S3's order. Each entry of a page is found by one search for the least key at or
+//! after a bound, so the time does not depend on the size of the bucket.
+//!
+//! The keys in a directory `a` start with `a/`, and therefore follow `a-b` and `a.b`.
+
+use std::cell::Cell;
+
+use super::attributes::Object;
+use super::keys::{ESCAPED, KEY_BYTES_MAX, MARKER, escape, is_plain, past, unescape};
+use super::requests::{ObjectAnswer, Selection};
+use crate::error::{Result, ensure};
+use crate::inode::Inode;
+use crate::schema;
+use crate::state::Namespace;
+
+pub(super) const PAGE_ENTRIES: usize = 1_000;
+/// A page ends early once it has read this many rows.
+const PAGE_ROWS: usize = 50_000;
+/// A listing fails if it reads this many rows. Only entries that hold no key can cause that.
+const ROWS_MAX: usize = 300_000;
+
+impl Selection {
+    pub(super) fn limit(&self) -> usize {
+        usize::from(self.count).min(PAGE_ENTRIES)
+    }
+
+    /// The common prefix under which a key is listed, if any.
+    pub(super) fn group<'a>(&self, key: &'a str) -> Option<&'a str> {
+        let rest = key.strip_prefix(&self.prefix).filter(|_| !self.delimiter.is_empty())?;
+        Some(&key[..self.prefix.len() + rest.find(&self.delimiter)? + self.delimiter.len()])
+    }
+
+    /// The least key that can follow a key or its group.
+    fn bound_after(&self, key: &str) -> Option<String> {
+        self.group(key).map_or_else(|| Some(format!("{key}\0")), past)
+    }
+}
+
+/// A key relative to some directory, and its inode. A directory's key ends with a slash.
+type Found = Option<(String, Inode)>;
+
+struct Search<'a> {
+    names: &'a Namespace,
+    rows: Cell<usize>,
+}
+
+fn least(a: Found, b: Found) -> Found {
+    a.into_iter().chain(b).min_by(|a, b| a.0.cmp(&b.0))
+}
+
+/// The key of a plain entry, unless it holds no keys.
+fn keyed(name: &str, inode: Inode) -> Found {
+    let key = || format!("{name}{}", if inode.is_directory() { "/" } else { "" });
+    (is_plain(name) && inode.usage().files > 0).then(key).zip(Some(inode))
+}
+
+impl Search<'_> {
+    fn count_row(&self) -> bool {
+        self.rows.update(|rows| rows + 1);
+        self.rows.get() < ROWS_MAX
+    }
+
+    fn entry(&self, directory: &Inode, name: &str) -> Option<Inode> {
+        self.count_row().then(|| self.names.entry(directory, name))?
+    }
+
+    fn rows(&self, directory: &Inode, start: &str) -> impl Iterator<Item = (&str, Inode)> {
+        let rows = self.names.store.scan(schema::entries(directory.id), start.as_bytes());
+        rows.take_while(|_| self.count_row()).map(|row| (row.name(), row.value()))
+    }
+
+    /// The least key at or after `bound` below a directory that has at most `room` bytes.
+    fn seek(&self, directory: &Inode, bound: &str, room: usize) -> Found {
+        let mut bound = bound.to_owned();
+        if let Some((name, rest)) = bound.split_once('/').filter(|(name, _)| is_plain(name))
+            && let Some(child) = self.entry(directory, name).filter(Inode::is_directory)
+            && let Some(found) = self.descend(&bound[..=name.len()], &child, rest, room)
+        {
+            return Some(found);
+        }
+        loop {
+            let (key, inode) =
+                least(self.plain(directory, &bound), self.escaped(directory, &bound))?;
+            bound = format!("{key}\0");
+            let found = match inode.is_directory() {
+                true => self.descend(&key, &inode, "", room),
+                false => (key.len() <= room).then_some((key, inode)),
+            };
+            if found.is_some() {
+                return found;
+            }
+        }
+    }
+
+    fn descend(&self, prefix: &str, directory: &Inode, bound: &str, room: usize) -> Found {
+        let room = room.checked_sub(prefix.len())?;
+        let marker = bound.is_empty().then(|| self.entry(directory, MARKER)).flatten();
+        let marker = marker.filter(|it| !it.is_directory()).map(|it| (String::new(), it));
+        let (rest, inode) = marker.or_else(|| self.seek(directory, bound, room))?;
+        Some((format!("{prefix}{rest}"), inode))
+    }
+
+    /// The plain entry with the least key at or after `bound`.
+    fn plain(&self, directory: &Inode, bound: &str) -> Found {
+        let mut best = self.shorter_directory(directory, bound);
+        for (name, inode) in self.rows(directory, bound) {
+            if best.as_ref().is_some_and(|(key, _)| **key < *name) {
+                break;
+            }
+            // A name that the bound extends by a zero byte is found too, because of its terminator.
+            best = least(best, keyed(name, inode).filter(|(key, _)| **key >= *bound));
+        }
+        best
+    }
+
+    /// The first directory whose name is less than `bound`, but whose key is not.
+    fn shorter_directory(&self, directory: &Inode, bound: &str) -> Found {
+        let first = bound.split('/').next().unwrap_or_default();
+        let ends = first.rmatch_indices(|it| it < '/').map(|(end, _)| end);
+        let whole = (bound.len() == first.len() + 1).then_some(first.len());
+        let names = whole.into_iter().chain(ends).map(|end| &bound[..end]);
+        names
+            .filter(|name| is_plain(name))
+            .find_map(|name| keyed(name, self.entry(directory, name).filter(Inode::is_directory)?))
+    }
+
+    /// The escaped file with the least key at or after `bound`.
+    fn escaped(&self, directory: &Inode, bound: &str) -> Found {
+        let start = escape(bound);
+        let rows = self.rows(directory, &start).take_while(|(name, _)| name.starts_with(ESCAPED));
+        let mut files = rows.filter(|(_, inode)| !inode.is_directory());
+        files.find_map(|(name, inode)| Some((unescape(name)?, inode)))
+    }
+}
+
+impl Namespace {
+    pub(super) fn list_objects(
+        &self,
+        bucket: &Inode,
+        selection: &Selection,
+    ) -> Result<ObjectAnswer> {
+        let (search, mut entries) = (Search { names: self, rows: Cell::new(0) }, Vec::new());
+        let mut bound =
+            selection.bound_after(&selection.after).map(|it| it.max(selection.prefix.clone()));
+        let has_more = loop {
+            let found = bound.and_then(|bound| search.seek(bucket, &bound, KEY_BYTES_MAX));
+            let is_sure = search.rows.get() < ROWS_MAX;
+            ensure!(
+                is_sure,
+                Other,
+                "The listing passes too many directories without files; delete them"
+            );
+            let Some((key, inode)) = found.filter(|(key, _)| key.starts_with(&selection.prefix))
+            else {
+                break false;
+            };
+            let is_tired = search.rows.get() > PAGE_ROWS && !entries.is_empty();
+            if entries.len() == selection.limit() || is_tired {
+                break true;
+            }
+            bound = selection.bound_after(&key);
+            entries.push(match selection.group(&key) {
+                Some(group) => (group.to_owned(), None),
+                None => (key, Object::listed(&inode)),
+            });
+        };
+        Ok(ObjectAnswer::Objects { entries, has_more })
+    }
+}

@@ -1,0 +1,29 @@
+//! S3's view of the tree. A bucket is a directory in the root, and an object is a file below it.
+//!
+//! The [`Edit`](crate::Edit) or [`Query`](crate::Query) names the bucket's path. The gateway decides
+//! who may use a bucket, so permission bits are not checked here. Conditions are checked when the
+//! edit is applied, so only one of several racing writers wins. All members must have cluster level 4.
+//!
+//! | file | what it does |
+//! | --- | --- |
+//! | `requests`, `attributes` | changes and queries, and what is stored with an object |
+//! | `keys` | the path of each key |
+//! | `buckets`, `writing`, `uploads` | the edits |
+//! | `reading`, `listing` | the queries |
+
+mod attributes;
+mod buckets;
+mod keys;
+mod listing;
+mod reading;
+mod requests;
+mod uploads;
+mod writing;
+
+pub(crate) use attributes::forget_digest;
+pub use attributes::{Algorithm, Attributes, Checksum, Digest, Etag, Object, Parts, Tags};
+pub use keys::{KEY_BYTES_MAX, is_bucket_name};
+pub use requests::{
+    Bucket, Condition, Content, Listing, ObjectAnswer, ObjectAsk, ObjectChange, Opened, Selection,
+    Settings, Span, Target, Upload, Version, Write,
+};

@@ -1,0 +1,78 @@
+//! Answers queries about objects.
+
+use super::attributes::Object;
+use super::buckets;
+use super::requests::{ObjectAnswer, ObjectAsk, Opened, Span};
+use super::writing::new_file;
+use crate::error::{Result, error};
+use crate::state::Namespace;
+use crate::xattrs;
+
+impl Span {
+    /// The offset and the length, which may exceed the object.
+    fn within(self, object: &Object) -> (u64, u64) {
+        let whole = object.version.length;
+        match (self, &object.digest.parts) {
+            (Self::From { offset, length }, _) => (offset, length),
+            (Self::Last(length), _) => (whole.saturating_sub(length), length),
+            (Self::Part(number), Some(parts)) => {
+                let mut lengths = parts.lengths();
+                let before = lengths.by_ref().take(number.saturating_sub(1).into());
+                (before.fold(0, u64::saturating_add), lengths.next().unwrap_or(0))
+            }
+            (Self::Part(number), None) => (0, if number == 1 { whole } else { 0 }),
+        }
+    }
+}
+
+impl ObjectAnswer {
+    /// The approximate memory of the answer, or of the XML that is made from it.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        fn listed<T>(entries: &[(String, T)]) -> usize {
+            entries.iter().map(|(key, _)| 400 + 3 * key.len()).sum()
+        }
+        match self {
+            Self::Buckets { buckets, .. } => 300 * buckets.len(),
+            Self::Objects { entries, .. } => listed(entries),
+            Self::Uploads { entries, .. } => listed(entries),
+            Self::Parts { parts, .. } => 400 * parts.len(),
+            Self::Opened(opened) => {
+                32 * opened.slice.extents.len() + xattrs::bytes(&opened.settings)
+            }
+            Self::Bucket(_) | Self::Admitted => 0,
+        }
+    }
+}
+
+impl Namespace {
+    pub(crate) fn ask_objects(&self, path: &str, ask: &ObjectAsk) -> Result<ObjectAnswer> {
+        match ask {
+            ObjectAsk::Buckets { after } => Ok(self.buckets(after)),
+            ObjectAsk::Bucket => {
+                self.bucket(path).map(|it| ObjectAnswer::Bucket(buckets::describe(&path[1..], &it)))
+            }
+            ObjectAsk::Open { key, span } => self.open_object(path, key, *span),
+            ObjectAsk::List(selection) => self.list_objects(&self.bucket(path)?, selection),
+            ObjectAsk::Uploads { selection, after_upload } => {
+                Ok(self.uploads(&self.bucket(path)?, selection, after_upload.as_deref()))
+            }
+            ObjectAsk::Parts { key, upload, after, count } => {
+                self.parts(path, (key, upload), *after, *count)
+            }
+            ObjectAsk::Admit { key, target, length, replication } => {
+                let to = self.destination(path, key, target)?;
+                self.check_room(&to, new_file(*length, *replication), None)?;
+                Ok(ObjectAnswer::Admitted)
+            }
+        }
+    }
+
+    fn open_object(&self, bucket: &str, key: &str, span: Span) -> Result<ObjectAnswer> {
+        let settings = buckets::settings(&self.bucket(bucket)?);
+        let (path, inode) = self.object(bucket, key)?;
+        let found = Object::of(&inode).zip(inode.file());
+        let (object, file) = found.ok_or_else(|| error!(NotFound, "The key does not exist"))?;
+        let slice = self.slice(inode.id, file, span.within(&object));
+        Ok(ObjectAnswer::Opened(Box::new(Opened { object, path, slice, settings })))
+    }
+}

@@ -1,0 +1,350 @@
+//! Writes and deletes objects. A directory that only a key has *implied* is removed by the edit
+//! that deletes its last entry, so no cleanup ever races with a write.
+
+use bytes::Bytes;
+
+use super::attributes::{Attributes, Object, Stored};
+use super::keys::{Paths, escape, is_plain};
+use super::requests::{Condition, Content, ObjectChange, Target, Version, Write};
+use super::uploads::upload_path;
+use crate::budget::QUICK_EXTENTS;
+use crate::command::{Caller, CreateOptions, DONE, Done, Edit, Outcome};
+use crate::contents::COPIED_EXTENTS_MAX;
+use crate::edits::check_replication;
+use crate::error::{Result, ensure, error};
+use crate::extent::Extent;
+use crate::inode::{File, Inode, Kind};
+use crate::resolve::{ResolvedPath, Step};
+use crate::state::Namespace;
+use crate::xattrs::Xattrs;
+
+/// The attribute of an implied directory.
+const IMPLIED: &str = "system.s3.implied";
+
+/// Where a write puts its file.
+pub(super) struct Destination {
+    path: String,
+    /// Another file of the same key, which the write deletes.
+    twin: Option<String>,
+}
+
+fn check_conditions(conditions: &[Condition], object: Option<&Object>) -> Result<()> {
+    let Some(object) = object else {
+        let needs_none = conditions.iter().all(|it| matches!(it, Condition::MatchesNone(_)));
+        ensure!(needs_none, NotFound, "The key does not exist");
+        return Ok(());
+    };
+    let hold = conditions.iter().all(|condition| condition.holds(object));
+    ensure!(hold, Precondition, "At least one of the preconditions did not hold");
+    Ok(())
+}
+
+/// Whether a directory exists only for the one entry that it has.
+fn is_only_a_parent(inode: &Inode) -> bool {
+    let is_bare = inode.directory().is_some_and(|it| {
+        it.children == 1 && !it.snapshottable && it.name_quota.or(it.space_quota).is_none()
+    });
+    is_bare && inode.xattrs.keys().eq([IMPLIED])
+}
+
+/// The escaped name beside a path.
+fn aside(path: &str) -> String {
+    let (parent, name) = path.rsplit_once('/').unwrap_or_default();
+    format!("{parent}/{}", escape(name))
+}
+
+impl<'a> ResolvedPath<'a> {
+    /// If a file stands where the path needs a directory, forgets the file and returns its path.
+    fn skip_obstacle(&mut self) -> Option<&'a str> {
+        let is_ancestor = self.target().is_none();
+        self.inodes.pop_if(|last| is_ancestor && !last.is_directory())?;
+        Some(self.steps[self.inodes.len()].path)
+    }
+}
+
+impl ObjectChange {
+    /// The key that the change concerns, or an empty string.
+    pub fn key(&self) -> &str {
+        match self {
+            Self::CreateBucket { .. } | Self::DeleteBucket | Self::Configure { .. } => "",
+            Self::Write(write) => &write.key,
+            Self::Delete { key, .. }
+            | Self::SetTags { key, .. }
+            | Self::SetPublic { key, .. }
+            | Self::BeginUpload { key, .. }
+            | Self::AbortUpload { key, .. } => key,
+        }
+    }
+
+    /// Whether the change copies the extents of existing files.
+    pub(crate) fn copies(&self) -> bool {
+        matches!(self, Self::Write(write) if !matches!(write.content, Content::Uploaded(_)))
+    }
+
+    pub(crate) fn deletes(&self) -> bool {
+        matches!(self, Self::Delete { .. } | Self::AbortUpload { .. } | Self::DeleteBucket)
+    }
+
+    pub(crate) fn set_extents(&mut self, uploaded: Vec<Extent>) {
+        if let Self::Write(write) = self
+            && let Content::Uploaded(extents) = &mut write.content
+        {
+            *extents = uploaded;
+        }
+    }
+}
+
+impl Content {
+    fn length(&self) -> u64 {
+        match self {
+            Self::Uploaded(extents) => Extent::total(extents),
+            Self::Copied { length, .. } => *length,
+            Self::Parts { parts, .. } => {
+                parts.iter().fold(0, |sum, (_, part)| sum.saturating_add(part.length))
+            }
+        }
+    }
+}
+
+impl Namespace {
+    pub(crate) fn change_object(
+        &mut self,
+        edit: &Edit,
+        change: &ObjectChange,
+        is_step: bool,
+    ) -> Outcome {
+        match change {
+            ObjectChange::CreateBucket { settings } => self.create_bucket(edit, settings),
+            ObjectChange::DeleteBucket => self.delete_bucket(edit),
+            ObjectChange::Configure { name, value } => self.configure(edit, name, value.clone()),
+            ObjectChange::Write(write) => self.write_object(edit, write, is_step),
+            ObjectChange::Delete { key, conditions } => self.delete_object(edit, key, conditions),
+            ObjectChange::SetTags { key, tags } => {
+                self.amend(edit, key, |it| it.tags = tags.clone())
+            }
+            ObjectChange::SetPublic { key, is_public } => {
+                self.amend(edit, key, |it| it.is_public = Some(*is_public))
+            }
+            ObjectChange::BeginUpload { key, upload, attributes, checksum } => {
+                self.begin_upload(edit, (key, upload), attributes, checksum.clone())
+            }
+            ObjectChange::AbortUpload { key, upload } => self.abort_upload(edit, key, upload),
+        }
+    }
+
+    /// Whether a change may copy more extents than a quick command does.
+    pub(crate) fn copies_much(&self, change: &ObjectChange) -> bool {
+        let ObjectChange::Write(write) = change else { return false };
+        let Content::Copied { version, offset, length, .. } = write.content else {
+            return change.copies();
+        };
+        let source = File { content: version.content, ..new_file(version.length, 1) };
+        let offset = offset.min(u64::MAX - 1);
+        self.extents(source, offset..offset.saturating_add(length)).nth(QUICK_EXTENTS).is_some()
+    }
+
+    pub(super) fn inode_at(&self, path: &str) -> Option<Inode> {
+        self.at(&Caller::default(), path).ok()?.target().cloned()
+    }
+
+    /// The files of a key, with their paths. The first one is the object.
+    pub(super) fn files_at<'a>(
+        &self,
+        paths: &'a Paths,
+    ) -> impl Iterator<Item = (&'a String, Inode)> {
+        let found = paths.iter().filter_map(|path| Some((path, self.inode_at(path)?)));
+        found.filter(|(_, inode)| !inode.is_directory())
+    }
+
+    /// The path and the inode of an object, which must exist.
+    pub(super) fn object(&self, bucket: &str, key: &str) -> Result<(String, Inode)> {
+        let paths = Paths::of(bucket, key)?;
+        let found = self.files_at(&paths).next().map(|(path, inode)| (path.clone(), inode));
+        found.ok_or_else(|| error!(NotFound, "The key does not exist"))
+    }
+
+    /// Checks a write's bucket, and its conditions or its upload.
+    pub(super) fn destination(
+        &self,
+        bucket: &str,
+        key: &str,
+        target: &Target,
+    ) -> Result<Destination> {
+        let conditions = match target {
+            Target::Object { conditions, .. } => conditions,
+            Target::Part { upload, number } => {
+                return Ok(Destination {
+                    path: self.part_path(bucket, key, upload, *number)?,
+                    twin: None,
+                });
+            }
+        };
+        self.bucket(bucket)?;
+        let paths = Paths::of(bucket, key)?;
+        let files = Vec::from_iter(self.files_at(&paths));
+        check_conditions(conditions, files.first().and_then(|(_, it)| Object::of(it)).as_ref())?;
+        let is_free = |path: &&String| !self.inode_at(path).is_some_and(|it| it.is_directory());
+        let path = paths.iter().find(is_free);
+        let path = path.ok_or_else(|| error!(Other, "{} is a directory", paths.escaped))?.clone();
+        let twin = files.into_iter().map(|(path, _)| path.clone()).find(|other| *other != path);
+        Ok(Destination { path, twin })
+    }
+
+    /// Checks that there is room for a file, if the files at `leaving` are deleted.
+    pub(super) fn check_room(
+        &self,
+        to: &Destination,
+        file: File,
+        leaving: Option<&str>,
+    ) -> Result<()> {
+        let caller = Caller::default();
+        check_replication(file.replication, &to.path)?;
+        let mut trail = self.at(&caller, &to.path)?;
+        if let Some(beside) = trail.skip_obstacle().map(aside) {
+            let is_taken = self.inode_at(&beside).is_some_and(|it| it.is_directory());
+            ensure!(!is_taken, Other, "{beside} is a directory");
+        }
+        let leaving = to.twin.as_deref().into_iter().chain(leaving).map(|it| self.at(&caller, it));
+        trail.check_quota(Kind::File(file).usage(), &leaving.collect::<Result<Vec<_>>>()?)
+    }
+
+    fn write_object(&mut self, edit: &Edit, write: &Write, is_step: bool) -> Outcome {
+        let completed = match (&write.content, &write.target) {
+            (Content::Parts { upload, .. }, Target::Object { .. }) => {
+                self.upload(&edit.path, &write.key, upload)?;
+                Some(upload_path(&edit.path, upload))
+            }
+            (Content::Parts { .. }, _) => {
+                return Err(error!(InvalidArgument, "A part has no parts"));
+            }
+            _ => None,
+        };
+        let to = self.destination(&edit.path, &write.key, &write.target)?;
+        let xattrs = match &write.target {
+            Target::Object { attributes, .. } => attributes.to_xattrs(write.digest.clone())?,
+            Target::Part { .. } => Attributes::default().to_xattrs(write.digest.clone())?,
+        };
+        let like = new_file(write.content.length(), write.replication);
+        self.check_room(&to, like, completed.as_deref())?;
+        let file = self.gather(edit, write, like, is_step)?;
+        self.place(edit, &to.path, file, xattrs)?;
+        to.twin.iter().chain(&completed).try_for_each(|path| self.remove(edit, path))?;
+        DONE
+    }
+
+    /// Builds the extent list of a write.
+    fn gather(&mut self, edit: &Edit, write: &Write, like: File, is_step: bool) -> Result<File> {
+        let as_file = |Version { content, length }| File { content, length, ..like };
+        match &write.content {
+            Content::Uploaded(extents) => {
+                self.check_open(extents)?;
+                Ok(self.new_content(like, extents))
+            }
+            Content::Copied { path, key, version, offset, length } => {
+                let source = self.bucket(path).and_then(|_| self.object(path, key));
+                check_version(source.ok().map(|(_, inode)| inode), *version)?;
+                self.copy_range(edit, as_file(*version), (*offset, *length), is_step)
+            }
+            Content::Parts { upload, parts } => {
+                self.check_parts(&edit.path, (&write.key, upload), parts)?;
+                self.copy_of(edit, &Vec::from_iter(parts.iter().map(|it| as_file(it.1))), is_step)
+            }
+        }
+    }
+
+    fn copy_range(
+        &mut self,
+        edit: &Edit,
+        file: File,
+        (offset, length): (u64, u64),
+        is_step: bool,
+    ) -> Result<File> {
+        let end = offset.checked_add(length).filter(|end| *end <= file.length);
+        let end = end.ok_or_else(|| error!(InvalidArgument, "The range exceeds the source"))?;
+        if offset == 0 {
+            return self.copy_of(edit, &[File { length, ..file }], is_step);
+        }
+        let extents = Vec::from_iter(self.extents(file, offset..end).take(COPIED_EXTENTS_MAX + 1));
+        let fits = extents.len() <= COPIED_EXTENTS_MAX;
+        ensure!(
+            fits,
+            InvalidArgument,
+            "The range has over {COPIED_EXTENTS_MAX} extents; copy smaller parts"
+        );
+        Ok(self.new_content(file, &extents))
+    }
+
+    fn place(&mut self, edit: &Edit, path: &str, file: File, xattrs: Xattrs) -> Outcome {
+        let mut trail = self.at(&edit.caller, path)?;
+        if let Some(obstacle) = trail.skip_obstacle() {
+            self.move_file(edit, obstacle, &aside(obstacle))?;
+            trail = self.at(&edit.caller, path)?;
+        }
+        let inode = self.new_inode(edit, trail.parent()?.0, 0o644.into(), Kind::File(file));
+        self.attach_implying(edit, trail, Inode { xattrs, ..inode })
+    }
+
+    pub(super) fn attach_implying(
+        &mut self,
+        edit: &Edit,
+        trail: ResolvedPath<'_>,
+        inode: Inode,
+    ) -> Outcome {
+        let implied = (trail.missing_parents() > 0).then(|| (IMPLIED.to_owned(), Bytes::new()));
+        self.attach_marking(edit, trail, inode, (0o755.into(), &Xattrs::from_iter(implied)))
+    }
+
+    fn move_file(&mut self, edit: &Edit, from: &str, to: &str) -> Result<()> {
+        let inode = self.write(self.at(&edit.caller, from)?, None, edit.unix_ms);
+        self.overwrite(self.at(&edit.caller, to)?, inode, edit.unix_ms);
+        Ok(())
+    }
+
+    /// Deletes an entry, and the implied directories that it leaves empty. A file that such a
+    /// directory had displaced gets its name back.
+    pub(super) fn remove(&mut self, edit: &Edit, path: &str) -> Result<()> {
+        let mut trail = self.at(&edit.caller, path)?;
+        let below_bucket = trail.inodes[2..trail.level()].iter().rev();
+        let emptied = below_bucket.take_while(|it| is_only_a_parent(it)).count();
+        let depth = trail.steps.len() - emptied;
+        trail.steps.truncate(depth);
+        trail.inodes.truncate(depth);
+        let Step { name, path: top } = trail.last();
+        self.overwrite(trail, None, edit.unix_ms);
+        let displaced = (emptied > 0 && is_plain(name)).then(|| aside(top));
+        match displaced.filter(|it| self.inode_at(it).is_some_and(|it| !it.is_directory())) {
+            Some(displaced) => self.move_file(edit, &displaced, top),
+            None => Ok(()),
+        }
+    }
+
+    fn delete_object(&mut self, edit: &Edit, key: &str, conditions: &[Condition]) -> Outcome {
+        self.bucket(&edit.path)?;
+        let paths = Paths::of(&edit.path, key)?;
+        let files = Vec::from_iter(self.files_at(&paths));
+        let Some((_, inode)) = files.first() else { return Ok(Done::Bool(false)) };
+        check_conditions(conditions, Object::of(inode).as_ref())?;
+        files.iter().try_for_each(|(path, _)| self.remove(edit, path))?;
+        DONE
+    }
+
+    fn amend(&mut self, edit: &Edit, key: &str, change: impl FnOnce(&mut Stored)) -> Outcome {
+        self.bucket(&edit.path)?;
+        let (path, Inode { mut xattrs, .. }) = self.object(&edit.path, key)?;
+        let mut stored = Stored::of(&xattrs);
+        change(&mut stored);
+        stored.store(&mut xattrs)?;
+        self.update(self.at(&edit.caller, &path)?, |inode| inode.xattrs = xattrs);
+        DONE
+    }
+}
+
+pub(super) fn new_file(length: u64, replication: u16) -> File {
+    File { content: 0, length, replication, block_size: CreateOptions::default().block_size }
+}
+
+pub(super) fn check_version(inode: Option<Inode>, version: Version) -> Result<()> {
+    let is_same = inode.and_then(|inode| inode.file()).map(Version::of) == Some(version);
+    ensure!(is_same, Stale, "The source has changed; try again");
+    Ok(())
+}
