@@ -1,0 +1,147 @@
+//! The headers, tags and canned access control lists that clients give to objects and buckets.
+
+use bytes::Bytes;
+use quorate_namespace::objects::{Attributes, Settings, Tags};
+
+use crate::error::{Result, ensure, error};
+use crate::request::{Request, parse_pairs};
+use crate::routes::Access;
+use crate::xml::{Element, Xml, malformed};
+
+/// The headers that are stored with an object, and that `response-*` parameters can override.
+pub(crate) const STORED: [&str; 6] = [
+    "cache-control",
+    "content-disposition",
+    "content-encoding",
+    "content-language",
+    "content-type",
+    "expires",
+];
+pub(crate) const METADATA: &str = "x-amz-meta-";
+/// The name of the bucket's setting that holds its canned list.
+pub(crate) const ACL: &str = "acl";
+pub(crate) const OBJECT_TAGS_MAX: usize = 10;
+/// The limit on stored headers and metadata, which is that on a request's headers in S3.
+const BYTES_MAX: usize = 8 << 10;
+
+fn joined(request: &Request, name: &str) -> Bytes {
+    Vec::from_iter(request.headers.get_all(name).iter().map(|it| it.as_bytes())).join(&b',').into()
+}
+
+/// `aws-chunked` describes the request, and not the object.
+fn stored_header(request: &Request, name: &str) -> Option<(String, Bytes)> {
+    let mut value = joined(request, name);
+    if name == "content-encoding" {
+        let codings = value.split(|it| *it == b',').filter(|it| it.trim_ascii() != b"aws-chunked");
+        value = Bytes::copy_from_slice(Vec::from_iter(codings).join(&b',').trim_ascii());
+    }
+    (!value.is_empty()).then(|| (name.to_owned(), value))
+}
+
+pub(crate) fn of_request(request: &Request) -> Result<Attributes> {
+    let names = request.headers.keys().map(|name| name.as_str());
+    let attributes = Attributes {
+        headers: STORED.iter().filter_map(|name| stored_header(request, name)).collect(),
+        metadata: names
+            .filter_map(|it| Some((it.strip_prefix(METADATA)?.into(), joined(request, it))))
+            .collect(),
+        tags: checked_tags(
+            parse_pairs(request.header("x-amz-tagging").unwrap_or_default())?,
+            OBJECT_TAGS_MAX,
+        )?,
+        is_public: is_public(request)?,
+    };
+    let bytes: usize = attributes
+        .headers
+        .iter()
+        .chain(&attributes.metadata)
+        .map(|(name, value)| name.len() + value.len())
+        .sum();
+    ensure!(
+        bytes <= BYTES_MAX,
+        MetadataTooLarge,
+        "An object's headers and metadata have at most {BYTES_MAX} bytes"
+    );
+    Ok(attributes)
+}
+
+fn checked_tags(pairs: Vec<(String, String)>, count_max: usize) -> Result<Tags> {
+    let fits = |(key, value): &(String, String)| {
+        (1..=128).contains(&key.chars().count()) && value.chars().count() <= 256
+    };
+    ensure!(
+        pairs.iter().all(fits),
+        InvalidTag,
+        "A tag's key has 1 to 128 characters, and its value at most 256"
+    );
+    let (count, tags) = (pairs.len(), Tags::from_iter(pairs));
+    ensure!(
+        count <= count_max && count == tags.len(),
+        InvalidTag,
+        "There may be {count_max} tags, with different keys"
+    );
+    Ok(tags)
+}
+
+pub(crate) fn tag(element: &Element) -> Result<(String, String)> {
+    Ok((element.required("Key")?.to_owned(), element.required("Value")?.to_owned()))
+}
+
+pub(crate) fn parse_tags(document: &[u8], count_max: usize) -> Result<Tags> {
+    let root = Element::parse(document, "Tagging")?;
+    let set = root.child("TagSet").ok_or_else(|| malformed("Tagging lacks TagSet"))?;
+    checked_tags(set.all("Tag").map(tag).collect::<Result<_>>()?, count_max)
+}
+
+pub(crate) fn tags_document(tags: &Tags) -> Vec<u8> {
+    let tag = |xml: &mut Xml, key, value| {
+        [("Key", key), ("Value", value)].iter().for_each(|it| xml.leaf(it.0, it.1))
+    };
+    let all = |xml: &mut Xml| {
+        tags.iter().for_each(|(key, value)| xml.element("Tag", |xml| tag(xml, key, value)))
+    };
+    Xml::document("Tagging", |xml| xml.element("TagSet", all))
+}
+
+impl Access {
+    pub(crate) fn canned(name: &str) -> Result<Self> {
+        match name {
+            "private" | "bucket-owner-read" | "bucket-owner-full-control" => Ok(Self::Private),
+            "public-read" => Ok(Self::Read),
+            "public-read-write" => Ok(Self::Write),
+            _ => Err(error!(NotImplemented, "The canned ACL {name} is not supported")),
+        }
+    }
+
+    /// What anyone may do in a bucket.
+    pub(crate) fn of_bucket(settings: &Settings) -> Self {
+        let name = settings.get(ACL).and_then(|name| str::from_utf8(name).ok());
+        name.and_then(|name| Self::canned(name).ok()).unwrap_or(Self::Private)
+    }
+}
+
+/// Whether the request makes its object public, if it says so.
+pub(crate) fn is_public(request: &Request) -> Result<Option<bool>> {
+    let name = request
+        .header("x-amz-acl")
+        .filter(|name| !name.is_empty() && !name.starts_with("bucket-owner-"));
+    Ok(name.map(Access::canned).transpose()?.map(|access| access >= Access::Read))
+}
+
+pub(crate) fn acl_document(owner: &str, access: Access) -> Vec<u8> {
+    let everyone =
+        |xml: &mut Xml| xml.leaf("URI", "http://acs.amazonaws.com/groups/global/AllUsers");
+    let public =
+        [(Access::Read, "READ"), (Access::Write, "WRITE")].into_iter().filter(|it| access >= it.0);
+    Xml::document("AccessControlPolicy", |xml| {
+        xml.user("Owner", owner);
+        xml.element("AccessControlList", |xml| {
+            public.for_each(|(_, permission)| xml.grant("Group", everyone, permission));
+            xml.grant(
+                "CanonicalUser",
+                |xml| ["ID", "DisplayName"].iter().for_each(|it| xml.leaf(it, owner)),
+                "FULL_CONTROL",
+            );
+        });
+    })
+}

@@ -1,0 +1,225 @@
+//! AWS Signature Version 4.
+
+use http::request::Parts;
+use quorate_contracts::hex;
+use ring::digest::{SHA256, digest};
+use ring::hmac::{self, HMAC_SHA256, Key};
+
+use super::{Identity, SKEW_MS_MAX, Verifier, check_signature, is_amz};
+use crate::dates;
+use crate::error::{Result, ensure, error};
+use crate::request::{Request, decode, encode, encode_path, set_header};
+
+pub(super) const ALGORITHM: &str = "AWS4-HMAC-SHA256";
+const PAYLOAD: &str = "x-amz-content-sha256";
+const UNSIGNED: &str = "UNSIGNED-PAYLOAD";
+/// The longest life of a presigned URL: a week.
+const EXPIRES_MAX: i64 = 604_800;
+
+/// Signs with one secret, for one time and region.
+pub(crate) struct Signer {
+    key: Key,
+    /// The time and the scope, as two lines.
+    context: String,
+    /// The signature of the request or of the latest chunk.
+    previous: String,
+}
+
+fn sha256(bytes: &[u8]) -> String {
+    hex(digest(&SHA256, bytes).as_ref())
+}
+
+/// Splits `ID/DATE/REGION/s3/aws4_request` into the id and the scope.
+pub(super) fn split_credential(credential: &str) -> Option<(&str, &str)> {
+    let (at, _) = credential.rmatch_indices('/').nth(3)?;
+    credential.ends_with("/s3/aws4_request").then(|| (&credential[..at], &credential[at + 1..]))
+}
+
+impl Signer {
+    pub(super) fn new(secret: &str, time: &str, scope: &str) -> Self {
+        let derive =
+            |key, part: &str| Key::new(HMAC_SHA256, hmac::sign(&key, part.as_bytes()).as_ref());
+        let key = scope
+            .split('/')
+            .fold(Key::new(HMAC_SHA256, format!("AWS4{secret}").as_bytes()), derive);
+        Self { key, context: format!("{time}\n{scope}"), previous: String::new() }
+    }
+
+    pub(super) fn sign(&self, text: &str) -> String {
+        hex(hmac::sign(&self.key, text.as_bytes()).as_ref())
+    }
+
+    fn sign_request(&self, canonical: &[u8]) -> String {
+        self.sign(&format!("{ALGORITHM}\n{}\n{}", self.context, sha256(canonical)))
+    }
+
+    pub(crate) fn check_chunk(&mut self, hash: &[u8], signature: &str) -> Result<()> {
+        self.check_next("PAYLOAD", &format!("{}\n{}", sha256(b""), hex(hash)), signature)
+    }
+
+    pub(crate) fn check_trailer(&mut self, trailer: &str, signature: &str) -> Result<()> {
+        self.check_next("TRAILER", &sha256(trailer.as_bytes()), signature)
+    }
+
+    fn check_next(&mut self, kind: &str, hashes: &str, signature: &str) -> Result<()> {
+        self.previous = self
+            .sign(&format!("{ALGORITHM}-{kind}\n{}\n{}\n{hashes}", self.context, self.previous));
+        check_signature(signature, [self.previous.clone()])
+    }
+}
+
+fn canonical_query(request: &Request) -> String {
+    let signed = request.parameters.iter().filter(|(name, _)| name != "X-Amz-Signature");
+    let mut pairs = Vec::from_iter(signed.map(|(name, value)| [encode(name), encode(value)]));
+    pairs.sort();
+    Vec::from_iter(pairs.iter().map(|pair| pair.join("="))).join("&")
+}
+
+/// A header's line, with its values joined and their spaces collapsed.
+fn canonical_header(request: &Request, name: &str) -> Vec<u8> {
+    let collapse = |value: &[u8]| {
+        Vec::from_iter(value.split(u8::is_ascii_whitespace).filter(|it| !it.is_empty())).join(&b' ')
+    };
+    let values =
+        Vec::from_iter(request.headers.get_all(name).iter().map(|it| collapse(it.as_bytes())));
+    [name.as_bytes(), b":", &values.join(&b','), b"\n"].concat()
+}
+
+fn canonical_request(request: &Request, path: &str, headers: &str, payload: &str) -> Vec<u8> {
+    let mut text =
+        format!("{}\n{path}\n{}\n", request.method, canonical_query(request)).into_bytes();
+    text.extend(headers.split(';').flat_map(|name| canonical_header(request, name)));
+    text.extend(format!("\n{headers}\n{payload}").bytes());
+    text
+}
+
+/// Signs a request as a client does, without covering its body. It must have a `host` header.
+pub fn sign(head: &mut Parts, (id, secret): (&str, &str), unix_ms: i64) -> Result<()> {
+    let time = dates::compact(unix_ms);
+    set_header(&mut head.headers, "x-amz-date", &time)?;
+    let payload = head.headers.entry(PAYLOAD).or_insert(http::HeaderValue::from_static(UNSIGNED));
+    let payload = payload.to_str().unwrap_or_default().to_owned();
+    let request = Request::parse(head.clone(), &[])?;
+    let names =
+        std::collections::BTreeSet::from_iter(request.headers.keys().map(|name| name.as_str()));
+    let (names, scope) =
+        (Vec::from_iter(names).join(";"), format!("{}/us-east-1/s3/aws4_request", &time[..8]));
+    let signature = Signer::new(secret, &time, &scope).sign_request(&canonical_request(
+        &request,
+        &request.path,
+        &names,
+        &payload,
+    ));
+    let value = format!(
+        "{ALGORITHM} Credential={id}/{scope}, SignedHeaders={names}, Signature={signature}"
+    );
+    set_header(&mut head.headers, "authorization", &value)
+}
+
+/// What a client says about its signature.
+struct Claim<'a> {
+    id: &'a str,
+    scope: &'a str,
+    headers: &'a str,
+    signature: &'a str,
+}
+
+impl<'a> Claim<'a> {
+    fn of(field: impl Fn(&str) -> Option<&'a str>) -> Option<Self> {
+        let (id, scope) = split_credential(field("Credential")?)?;
+        Some(Self { id, scope, headers: field("SignedHeaders")?, signature: field("Signature")? })
+    }
+
+    /// Whoever holds a presigned URL must not be able to add headers that change its meaning.
+    fn check_coverage(&self, request: &Request) -> Result<()> {
+        let present = request.headers.keys().map(|name| name.as_str());
+        for name in present.filter(|name| is_amz(name) && *name != PAYLOAD).chain(["host"]) {
+            ensure!(
+                self.headers.split(';').any(|it| it == name),
+                AccessDenied,
+                "The header {name} is not signed"
+            );
+        }
+        let is_sorted = self.headers.split(';').is_sorted_by(|a, b| a < b);
+        ensure!(is_sorted, AuthorizationHeaderMalformed, "The signed headers are not sorted");
+        Ok(())
+    }
+}
+
+impl Verifier<'_> {
+    pub(super) fn v4_header(self, request: &Request, fields: &str) -> Result<Identity> {
+        let field = |name: &str| {
+            fields.split(',').find_map(|it| it.trim().strip_prefix(name)?.strip_prefix('='))
+        };
+        let claim = Claim::of(field).ok_or_else(|| {
+            error!(AuthorizationHeaderMalformed, "The authorization header is malformed")
+        })?;
+        let time = request.header("x-amz-date").or(request.header("date"));
+        let signed_ms = self.check_skew(
+            time.and_then(|it| dates::parse_iso(it).or_else(|| dates::parse_http(it))),
+        )?;
+        let payload = request
+            .header(PAYLOAD)
+            .ok_or_else(|| error!(InvalidRequest, "The header {PAYLOAD} is missing"))?;
+        self.v4(request, &claim, signed_ms, payload)
+    }
+
+    pub(super) fn v4_url(self, request: &mut Request) -> Result<Identity> {
+        let field = |name: &str| request.parameter(&format!("X-Amz-{name}"));
+        let life = field("Date")
+            .and_then(dates::parse_iso)
+            .zip(field("Expires").and_then(|it| it.parse::<i64>().ok()));
+        let Some((claim, (signed_ms, seconds))) =
+            Claim::of(field).zip(life).filter(|_| field("Algorithm") == Some(ALGORITHM))
+        else {
+            return Err(error!(
+                AuthorizationQueryParametersError,
+                "The URL's X-Amz-* parameters are malformed"
+            ));
+        };
+        ensure!(
+            (0..=EXPIRES_MAX).contains(&seconds),
+            AccessDenied,
+            "X-Amz-Expires must be at most a week"
+        );
+        let valid = signed_ms - SKEW_MS_MAX.cast_signed()..signed_ms + 1_000 * seconds;
+        ensure!(
+            valid.contains(&self.unix_ms),
+            AccessDenied,
+            "Request has expired, or is not valid yet"
+        );
+        let is_signed = claim.headers.split(';').any(|name| name == PAYLOAD);
+        let payload = field("Content-Sha256").or(request.header(PAYLOAD).filter(|_| is_signed));
+        let identity = self.v4(request, &claim, signed_ms, payload.unwrap_or(UNSIGNED))?;
+        // The JavaScript SDK signs the checksum of an empty body into each URL for an upload.
+        request.adopt_parameters(|name| is_amz(name) && !name.contains("checksum"))?;
+        Ok(identity)
+    }
+
+    /// Some clients sign the path as they send it, and not in its canonical encoding.
+    fn v4(
+        self,
+        request: &Request,
+        claim: &Claim<'_>,
+        signed_ms: i64,
+        payload: &str,
+    ) -> Result<Identity> {
+        let (key, time) = (self.key(claim.id)?, dates::compact(signed_ms));
+        ensure!(
+            claim.scope.starts_with(&time[..8]),
+            AuthorizationHeaderMalformed,
+            "The credential has another date"
+        );
+        claim.check_coverage(request)?;
+        let signer = Signer::new(&key.secret, &time, claim.scope);
+        let paths = [encode_path(&decode(&request.path)?), request.path.clone()];
+        let ours = paths.iter().map(|path| {
+            signer.sign_request(&canonical_request(request, path, claim.headers, payload))
+        });
+        check_signature(claim.signature, ours)?;
+        Ok(Identity {
+            key: Some(key),
+            signer: Some(Signer { previous: claim.signature.into(), ..signer }),
+        })
+    }
+}

@@ -1,0 +1,235 @@
+//! The hashes and checksums of bodies.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use bytes::Bytes;
+use crc::{CRC_64_NVME, Crc, Table};
+use md5::{Digest as _, Md5};
+use quorate_namespace::objects::{Algorithm, Checksum, Digest, Etag};
+use ring::digest::{Context, SHA1_FOR_LEGACY_USE_ONLY, SHA256};
+
+use crate::error::{Result, error};
+use crate::request::Request;
+use crate::response::{Response, WithHeaders};
+use crate::xml::Xml;
+
+static NVME: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_NVME);
+
+pub(crate) const ALGORITHMS: [Algorithm; 5] =
+    [Algorithm::Crc32, Algorithm::Crc32c, Algorithm::Crc64Nvme, Algorithm::Sha1, Algorithm::Sha256];
+
+pub(crate) fn base64(bytes: &[u8]) -> String {
+    BASE64.encode(bytes)
+}
+
+pub(crate) fn from_base64(text: &str) -> Option<Vec<u8>> {
+    BASE64.decode(text).ok()
+}
+
+pub(crate) fn md5(bytes: &[u8]) -> [u8; 16] {
+    Md5::digest(bytes).into()
+}
+
+pub(crate) fn name(algorithm: Algorithm) -> &'static str {
+    ["CRC32", "CRC32C", "CRC64NVME", "SHA1", "SHA256"][algorithm as usize]
+}
+
+pub(crate) fn header(algorithm: Algorithm) -> String {
+    format!("x-amz-checksum-{}", name(algorithm).to_ascii_lowercase())
+}
+
+pub(crate) fn element(algorithm: Algorithm) -> String {
+    format!("Checksum{}", name(algorithm))
+}
+
+pub(crate) fn kind(checksum: &Checksum) -> &'static str {
+    if checksum.is_composite { "COMPOSITE" } else { "FULL_OBJECT" }
+}
+
+pub(crate) fn parse(text: &str) -> Result<Algorithm> {
+    let found = ALGORITHMS.into_iter().find(|it| name(*it).eq_ignore_ascii_case(text));
+    found.ok_or_else(|| error!(NotImplemented, "The checksum algorithm {text} is not supported"))
+}
+
+/// The checksum that a request's headers state.
+pub(crate) fn stated(request: &Request) -> Result<Option<(Algorithm, String)>> {
+    let mut all =
+        ALGORITHMS.into_iter().filter_map(|it| Some((it, request.header(&header(it))?.to_owned())));
+    match (all.next(), all.next(), request.header("x-amz-checksum-md5")) {
+        (.., Some(_)) => {
+            Err(error!(NotImplemented, "Use Content-MD5 instead of x-amz-checksum-md5"))
+        }
+        (first, None, _) => Ok(first),
+        _ => Err(error!(InvalidRequest, "A request may have only one x-amz-checksum-* header")),
+    }
+}
+
+/// An object's checksum as clients see it. A composite one ends with the number of parts.
+pub(crate) fn text(digest: &Digest) -> Option<(Algorithm, String)> {
+    let Checksum { algorithm, is_composite, value } = digest.checksum.as_ref()?;
+    let count = if *is_composite { format!("-{}", digest.etag.parts) } else { String::new() };
+    Some((*algorithm, base64(value) + &count))
+}
+
+pub(crate) fn add_headers(response: Response, digest: &Digest) -> Response {
+    let Some((algorithm, text)) = text(digest) else { return response };
+    response
+        .with(&header(algorithm), text)
+        .with_some("x-amz-checksum-type", digest.checksum.as_ref().map(kind))
+}
+
+impl Xml {
+    pub(crate) fn checksum(&mut self, digest: &Digest) {
+        text(digest).into_iter().for_each(|(algorithm, text)| self.leaf(&element(algorithm), text));
+    }
+
+    pub(crate) fn checksum_kind(&mut self, checksum: Option<&Checksum>) {
+        self.optional("ChecksumAlgorithm", checksum.map(|it| name(it.algorithm)));
+        self.optional("ChecksumType", checksum.map(kind));
+    }
+}
+
+enum Summer {
+    Crc32(crc32fast::Hasher),
+    Crc32c(u32),
+    Crc64(crc::Digest<'static, u64, Table<16>>),
+    Sha(Box<Context>),
+}
+
+impl Summer {
+    fn new(algorithm: Algorithm) -> Self {
+        match algorithm {
+            Algorithm::Crc32 => Self::Crc32(crc32fast::Hasher::new()),
+            Algorithm::Crc32c => Self::Crc32c(0),
+            Algorithm::Crc64Nvme => Self::Crc64(NVME.digest()),
+            Algorithm::Sha1 => Self::Sha(Context::new(&SHA1_FOR_LEGACY_USE_ONLY).into()),
+            Algorithm::Sha256 => Self::Sha(Context::new(&SHA256).into()),
+        }
+    }
+
+    fn update(&mut self, bytes: &[u8]) {
+        match self {
+            Self::Crc32(hasher) => hasher.update(bytes),
+            Self::Crc32c(sum) => *sum = crc32c::crc32c_append(*sum, bytes),
+            Self::Crc64(digest) => digest.update(bytes),
+            Self::Sha(context) => context.update(bytes),
+        }
+    }
+
+    fn finish(self) -> Bytes {
+        match self {
+            Self::Crc32(hasher) => hasher.finalize().to_be_bytes().to_vec().into(),
+            Self::Crc32c(sum) => sum.to_be_bytes().to_vec().into(),
+            Self::Crc64(digest) => digest.finalize().to_be_bytes().to_vec().into(),
+            Self::Sha(context) => context.finish().as_ref().to_vec().into(),
+        }
+    }
+}
+
+/// Everything that is computed over a body. It can move to another thread.
+#[derive(Default)]
+pub struct Digests {
+    md5: Md5,
+    /// The hash that the signature covers.
+    sha256: Option<Summer>,
+    checksum: Option<(Algorithm, Summer)>,
+}
+
+impl Digests {
+    pub(crate) fn new(is_signed: bool, algorithm: Option<Algorithm>) -> Self {
+        let sha256 = is_signed.then(|| Summer::new(Algorithm::Sha256));
+        Self { md5: Md5::new(), sha256, checksum: algorithm.map(|it| (it, Summer::new(it))) }
+    }
+
+    /// Adds the next bytes.
+    pub fn update(&mut self, bytes: &[u8]) {
+        self.md5.update(bytes);
+        let summers = self.sha256.iter_mut().chain(self.checksum.iter_mut().map(|(_, it)| it));
+        summers.for_each(|summer| summer.update(bytes));
+    }
+
+    /// Returns what describes an object, and the signed hash.
+    pub(crate) fn finish(self) -> (Digest, Option<Bytes>) {
+        let checksum = self.checksum.map(|(algorithm, it)| Checksum {
+            algorithm,
+            is_composite: false,
+            value: it.finish(),
+        });
+        let etag = Etag { hash: self.md5.finalize().into(), parts: 0 };
+        (Digest { etag, checksum, parts: None }, self.sha256.map(Summer::finish))
+    }
+}
+
+pub(crate) fn sum(algorithm: Algorithm, bytes: &[u8]) -> Bytes {
+    let mut summer = Summer::new(algorithm);
+    summer.update(bytes);
+    summer.finish()
+}
+
+/// Arithmetic on polynomials modulo that of a CRC. The highest bit is the constant term.
+#[derive(Clone, Copy)]
+pub(crate) struct Field {
+    polynomial: u64,
+    bits: u32,
+}
+
+impl Field {
+    pub(crate) fn of(algorithm: Algorithm) -> Option<Self> {
+        match algorithm {
+            Algorithm::Crc32 => Some(Self { polynomial: 0xedb8_8320, bits: 32 }),
+            Algorithm::Crc32c => Some(Self { polynomial: 0x82f6_3b78, bits: 32 }),
+            Algorithm::Crc64Nvme => Some(Self { polynomial: 0x9a6c_9329_ac4b_c9b5, bits: 64 }),
+            Algorithm::Sha1 | Algorithm::Sha256 => None,
+        }
+    }
+
+    fn multiply(self, a: u64, mut b: u64) -> u64 {
+        (0..self.bits).rev().fold(0, |product, bit| {
+            let term = b * (a >> bit & 1);
+            b = (b >> 1) ^ (self.polynomial * (b & 1));
+            product ^ term
+        })
+    }
+
+    /// The factor by which appending this many bytes multiplies a CRC.
+    fn shift(self, bytes: u64) -> u64 {
+        let (one, byte) = (1 << (self.bits - 1), 1 << (self.bits - 9));
+        let step = |power, bit: u32| {
+            self.multiply(
+                self.multiply(power, power),
+                if bytes >> bit & 1 == 1 { byte } else { one },
+            )
+        };
+        (0..u64::BITS - bytes.leading_zeros()).rev().fold(one, step)
+    }
+
+    /// The CRC of a whole, from the CRC and the length of each part.
+    pub(crate) fn combine<'a>(self, parts: impl Iterator<Item = (&'a [u8], u64)>) -> Bytes {
+        let (mut whole, mut known) = (0, (0, self.shift(0)));
+        for (crc, length) in parts {
+            known = if known.0 == length { known } else { (length, self.shift(length)) };
+            whole = self.multiply(known.1, whole)
+                ^ crc.iter().fold(0, |sum, byte| sum << 8 | u64::from(*byte));
+        }
+        Bytes::copy_from_slice(&whole.to_be_bytes()[8 - self.bits as usize / 8..])
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn crcs_have_their_check_values_and_combine() {
+        for (algorithm, check) in
+            ALGORITHMS.into_iter().zip(["cbf43926", "e3069283", "ae8b14860a799888"])
+        {
+            assert_eq!(quorate_contracts::hex(&sum(algorithm, b"123456789")), check);
+            let parts = ["12", "34", "", "56789"]
+                .map(|it| (sum(algorithm, it.as_bytes()), it.len() as u64));
+            let combined =
+                Field::of(algorithm).unwrap().combine(parts.iter().map(|it| (&it.0[..], it.1)));
+            assert_eq!(quorate_contracts::hex(&combined), check);
+        }
+    }
+}

@@ -1,0 +1,53 @@
+//! The formats of times. A time is a number of milliseconds since 1970.
+
+use std::time::{Duration, UNIX_EPOCH};
+
+use time::{Date, Month, OffsetDateTime};
+
+pub(crate) const DAY_MS: i64 = 86_400_000;
+/// The end of the year 9999. A file's time can be set to any number.
+const LAST_MS: i64 = 253_402_300_799_999;
+
+/// Formats a time like `2026-01-31T12:00:00.000Z`. Headers have no fractions, so neither has this.
+pub(crate) fn iso(unix_ms: i64) -> String {
+    let at = OffsetDateTime::UNIX_EPOCH + since_1970(unix_ms);
+    let (month, (hour, minute, second)) = (u8::from(at.month()), at.to_hms());
+    format!("{}-{month:02}-{:02}T{hour:02}:{minute:02}:{second:02}.000Z", at.year(), at.day())
+}
+
+/// Formats a time like `20260131T120000Z`.
+pub(crate) fn compact(unix_ms: i64) -> String {
+    iso(unix_ms).replace(".000", "").replace(['-', ':'], "")
+}
+
+pub(crate) fn http(unix_ms: i64) -> String {
+    httpdate::fmt_http_date(UNIX_EPOCH + since_1970(unix_ms))
+}
+
+fn since_1970(unix_ms: i64) -> Duration {
+    Duration::from_millis(unix_ms.clamp(0, LAST_MS).cast_unsigned())
+}
+
+pub(crate) fn parse_http(text: &str) -> Option<i64> {
+    let time =
+        httpdate::parse_http_date(&text.replace("+0000", "GMT").replace("-0000", "GMT")).ok()?;
+    time.duration_since(UNIX_EPOCH).ok()?.as_millis().try_into().ok()
+}
+
+/// Parses the formats of [`iso`] and [`compact`], and drops fractions of a second.
+pub(crate) fn parse_iso(text: &str) -> Option<i64> {
+    let text = text.strip_suffix('Z').or(text.strip_suffix("+00:00"))?.replace(['-', ':'], "");
+    let (date, time) =
+        text.split('.').next()?.split_once('T').filter(|it| (it.0.len(), it.1.len()) == (8, 6))?;
+    let pair = |text: &str, at: usize| text.get(at..at + 2)?.parse::<u8>().ok();
+    let month = Month::try_from(pair(date, 4)?).ok()?;
+    let date =
+        Date::from_calendar_date(date.get(..4)?.parse().ok()?, month, pair(date, 6)?).ok()?;
+    Some(
+        date.with_hms(pair(time, 0)?, pair(time, 2)?, pair(time, 4)?)
+            .ok()?
+            .assume_utc()
+            .unix_timestamp()
+            * 1_000,
+    )
+}

@@ -1,0 +1,187 @@
+//! Copies share their source's chunks. The source is read first, and the write names its version.
+//! If the source changes in between, the copy starts over.
+
+use quorate_namespace::objects::{
+    Algorithm, Attributes, Content, Digest, Etag, ObjectAnswer, ObjectAsk, Opened, Span, Target,
+};
+
+use crate::call::{Call, denied};
+use crate::checksums::{self, Digests};
+use crate::conditions::{self, is_modified, parse_range};
+use crate::error::{Code, Result, ensure, error};
+use crate::host::{self, Exchange, answer, bucket_path};
+use crate::request::{Request, decode};
+use crate::response::{Download, Response, document, quoted};
+use crate::{attributes, dates};
+
+const ATTEMPTS_MAX: usize = 5;
+
+/// Repeats a write while its source keeps changing.
+pub(super) async fn until_fresh(attempt: impl AsyncFn() -> Result<Response>) -> Result<Response> {
+    let mut retries = 1..ATTEMPTS_MAX;
+    loop {
+        match attempt().await {
+            Err(error)
+                if error.code == Code::ConditionalRequestConflict && retries.next().is_some() => {}
+            result => return result,
+        }
+    }
+}
+
+struct Source {
+    bucket: String,
+    key: String,
+    opened: Opened,
+}
+
+impl Source {
+    fn content(&self) -> Content {
+        let Opened { object, slice, .. } = &self.opened;
+        let (path, key) = (bucket_path(&self.bucket), self.key.clone());
+        Content::Copied {
+            path,
+            key,
+            version: object.version,
+            offset: slice.offset,
+            length: slice.length,
+        }
+    }
+
+    fn is_whole(&self) -> bool {
+        self.opened.slice.length == self.opened.slice.file_length
+    }
+
+    /// The digest of a part. Its ETag tells it from other content, without reading the bytes.
+    fn part_digest(&self) -> Digest {
+        let Opened { object, slice, .. } = &self.opened;
+        let hash = checksums::md5(
+            format!("{} {} {}", object.digest.etag, slice.offset, slice.length).as_bytes(),
+        );
+        let is_same = self.is_whole() && object.digest.etag.parts == 0;
+        if is_same {
+            object.digest.clone()
+        } else {
+            Digest { etag: Etag { hash, parts: 0 }, ..Digest::default() }
+        }
+    }
+}
+
+fn source_of(request: &Request) -> Result<(String, String)> {
+    let text = request.header("x-amz-copy-source").unwrap_or_default();
+    let (path, version) = text.split_once("?versionId=").unwrap_or((text, "null"));
+    ensure!(version == "null", NotImplemented, "versionId can only be null");
+    let path = decode(path)?;
+    let names =
+        path.strip_prefix('/').unwrap_or(&path).split_once('/').filter(|(_, key)| !key.is_empty());
+    names
+        .map(|(bucket, key)| (bucket.into(), key.into()))
+        .ok_or_else(|| error!(InvalidArgument, "The source must be BUCKET/KEY"))
+}
+
+fn replaces(request: &Request, directive: &str) -> Result<bool> {
+    let value = request.header(directive).unwrap_or("COPY");
+    ensure!(
+        matches!(value, "COPY" | "REPLACE"),
+        InvalidArgument,
+        "{directive} must be COPY or REPLACE"
+    );
+    Ok(value == "REPLACE")
+}
+
+fn attributes_of_copy(request: &Request, source: &Attributes) -> Result<Attributes> {
+    let new = attributes::of_request(request)?;
+    let tags = if replaces(request, "x-amz-tagging-directive")? { &new.tags } else { &source.tags };
+    let rest = if replaces(request, "x-amz-metadata-directive")? { &new } else { source };
+    Ok(Attributes { tags: tags.clone(), is_public: new.is_public, ..rest.clone() })
+}
+
+fn range_of(request: &Request) -> Result<Option<(u64, u64)>> {
+    match request
+        .header("x-amz-copy-source-range")
+        .map(|it| parse_range(it).filter(|_| !it.ends_with('-')))
+    {
+        None => Ok(None),
+        Some(Some(Span::From { offset, length })) => Ok(Some((offset, length))),
+        Some(_) => Err(error!(InvalidArgument, "x-amz-copy-source-range must be bytes=FIRST-LAST")),
+    }
+}
+
+impl<E: Exchange> Call<'_, E> {
+    async fn open_source(&self, span: Span) -> Result<Source> {
+        let (bucket, key) = source_of(&self.request)?;
+        self.identity.key.as_ref().filter(|it| it.allows(&bucket)).ok_or_else(denied)?;
+        let open = ObjectAsk::Open { key: key.clone(), span };
+        answer!(ObjectAnswer::Opened(opened) = host::ask(&*self.exchange, &bucket, open).await?);
+        let holds = is_modified(&self.request, "x-amz-copy-source-", &opened.object)?;
+        ensure!(holds, PreconditionFailed, "At least one of the preconditions did not hold");
+        Ok(Source { bucket, key, opened: *opened })
+    }
+
+    /// Reads the source if the copy needs a checksum that `known` lacks.
+    async fn with_checksum_of(
+        &self,
+        source: &Source,
+        known: Digest,
+        wanted: Option<Algorithm>,
+    ) -> Result<Digest> {
+        if wanted.is_none() || wanted == known.checksum.as_ref().map(|it| it.algorithm) {
+            return Ok(known);
+        }
+        let download = Download::new(source.opened.path.clone(), source.opened.slice.clone());
+        Ok(self.exchange.digest(download, Digests::new(false, wanted)).await?.finish().0)
+    }
+
+    async fn copy(
+        &self,
+        root: &str,
+        target: Target,
+        source: &Source,
+        digest: Digest,
+    ) -> Result<Response> {
+        let edit = self.edit(self.write(target, source.content(), digest.clone()));
+        let response = document(root, |xml| {
+            xml.leaf("LastModified", dates::iso(edit.unix_ms));
+            xml.leaf("ETag", quoted(digest.etag));
+            xml.checksum(&digest);
+        });
+        self.exchange.edit(edit).await.map(|_| response)
+    }
+
+    pub(super) async fn copy_object(&self) -> Result<Response> {
+        let request = &self.request;
+        let wanted =
+            request.header("x-amz-checksum-algorithm").map(checksums::parse).transpose()?;
+        let is_same = source_of(request)? == (request.bucket.clone(), self.key());
+        let changes = wanted.is_some() || replaces(request, "x-amz-metadata-directive")?;
+        ensure!(
+            !is_same || changes,
+            InvalidRequest,
+            "A copy of an object to itself must replace its metadata"
+        );
+        until_fresh(async || {
+            let source = self.open_source(Span::ALL).await?;
+            let attributes = attributes_of_copy(request, &source.opened.object.attributes)?;
+            let target = Target::Object { attributes, conditions: conditions::of_write(request)? };
+            let digest =
+                self.with_checksum_of(&source, source.opened.object.digest.clone(), wanted).await?;
+            self.copy("CopyObjectResult", target, &source, digest).await
+        })
+        .await
+    }
+
+    pub(super) async fn copy_part(&self) -> Result<Response> {
+        let (range, (target, wanted)) = (range_of(&self.request)?, self.part_target().await?);
+        until_fresh(async || {
+            let source = self
+                .open_source(
+                    range.map_or(Span::ALL, |(offset, length)| Span::From { offset, length }),
+                )
+                .await?;
+            let fits = range.is_none_or(|(_, length)| length == source.opened.slice.length);
+            ensure!(fits, InvalidRange, "The range exceeds the source");
+            let digest = self.with_checksum_of(&source, source.part_digest(), wanted).await?;
+            self.copy("CopyPartResult", target.clone(), &source, digest).await
+        })
+        .await
+    }
+}

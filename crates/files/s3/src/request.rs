@@ -1,0 +1,125 @@
+//! Splits a request into bucket, key, parameters and headers. A key is never normalized.
+
+use std::str::FromStr;
+
+use http::request::Parts;
+use http::{HeaderMap, HeaderName, HeaderValue, Method};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
+
+use crate::error::{Result, error};
+
+const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+const RESERVED_IN_PATH: &AsciiSet = &RESERVED.remove(b'/');
+
+#[derive(Default)]
+pub(crate) struct Request {
+    pub(crate) method: Method,
+    /// The path as it was sent.
+    pub(crate) path: String,
+    /// Whether the host names the bucket.
+    pub(crate) is_virtual: bool,
+    pub(crate) bucket: String,
+    pub(crate) key: String,
+    pub(crate) parameters: Vec<(String, String)>,
+    pub(crate) headers: HeaderMap,
+}
+
+pub(crate) fn encode(text: &str) -> String {
+    utf8_percent_encode(text, RESERVED).to_string()
+}
+
+pub(crate) fn encode_path(text: &str) -> String {
+    utf8_percent_encode(text, RESERVED_IN_PATH).to_string()
+}
+
+pub(crate) fn decode(text: &str) -> Result<String> {
+    let decoded = percent_decode_str(text).decode_utf8();
+    decoded.map(Into::into).map_err(|_| error!(InvalidURI, "Couldn't parse the specified URI."))
+}
+
+pub(crate) fn parse_pairs(query: &str) -> Result<Vec<(String, String)>> {
+    let query = query.replace('+', " ");
+    let pairs = query
+        .split('&')
+        .filter(|it| !it.is_empty())
+        .map(|it| it.split_once('=').unwrap_or((it, "")));
+    pairs.map(|(name, value)| Ok((decode(name)?, decode(value)?))).collect()
+}
+
+/// The bucket that a host names. The longest domain decides.
+fn bucket_of_host<'a>(host: &'a str, domains: &[String]) -> Option<&'a str> {
+    let host = host.rsplit_once(':').map_or(host, |(name, _)| name);
+    let starts = domains.iter().filter_map(|domain| host.strip_suffix(domain.as_str()));
+    starts
+        .filter(|it| it.is_empty() || it.ends_with('.'))
+        .min_by_key(|it| it.len())?
+        .strip_suffix('.')
+}
+
+impl Request {
+    pub(crate) fn parse(head: Parts, domains: &[String]) -> Result<Self> {
+        let (path, parameters) =
+            (head.uri.path().to_owned(), parse_pairs(head.uri.query().unwrap_or_default())?);
+        let host = head.headers.get("host").and_then(|host| host.to_str().ok());
+        let of_host = host.and_then(|host| bucket_of_host(host, domains));
+        let rest = path.strip_prefix('/').unwrap_or_default();
+        let (bucket, key) =
+            of_host.map(|it| (it, rest)).or(rest.split_once('/')).unwrap_or((rest, ""));
+        let (is_virtual, bucket, key) = (of_host.is_some(), decode(bucket)?, decode(key)?);
+        Ok(Self {
+            method: head.method,
+            path,
+            is_virtual,
+            bucket,
+            key,
+            parameters,
+            headers: head.headers,
+        })
+    }
+
+    /// A header's value. One that is not UTF-8 reads as a replacement character, so it is not ignored.
+    pub(crate) fn header(&self, name: &str) -> Option<&str> {
+        self.headers.get(name).map(|value| str::from_utf8(value.as_bytes()).unwrap_or("\u{fffd}"))
+    }
+
+    pub(crate) fn parameter(&self, name: &str) -> Option<&str> {
+        self.parameters.iter().find(|(own, _)| own == name).map(|(_, value)| value.as_str())
+    }
+
+    pub(crate) fn text(&self, name: &str) -> String {
+        self.parameter(name).unwrap_or_default().to_owned()
+    }
+
+    pub(crate) fn number<T: FromStr>(&self, name: &str) -> Result<Option<T>> {
+        number(name, self.parameter(name))
+    }
+
+    pub(crate) fn header_number<T: FromStr>(&self, name: &str) -> Result<Option<T>> {
+        number(name, self.header(name))
+    }
+
+    /// The size of a page, which is at most 1,000.
+    pub(crate) fn page_size(&self, name: &str) -> Result<u16> {
+        Ok(self.number::<u32>(name)?.map_or(1_000, |count| count.min(1_000) as u16))
+    }
+
+    /// Treats the matching parameters of a presigned URL as headers.
+    pub(crate) fn adopt_parameters(&mut self, is_header: fn(&str) -> bool) -> Result<()> {
+        let all = self.parameters.iter().map(|(name, value)| (name.to_ascii_lowercase(), value));
+        all.filter(|(name, _)| is_header(name))
+            .try_for_each(|(name, value)| set_header(&mut self.headers, &name, value))
+    }
+}
+
+pub(crate) fn set_header(headers: &mut HeaderMap, name: &str, value: &str) -> Result<()> {
+    let pair = HeaderName::try_from(name).ok().zip(HeaderValue::from_bytes(value.as_bytes()).ok());
+    let inserted = pair.and_then(|(name, value)| headers.try_insert(name, value).ok());
+    inserted.map(drop).ok_or_else(|| error!(InvalidArgument, "{name} is not a valid header"))
+}
+
+fn number<T: FromStr>(name: &str, text: Option<&str>) -> Result<Option<T>> {
+    let parse = |text: &str| {
+        text.parse().map_err(|_| error!(InvalidArgument, "{name} is not a number in range"))
+    };
+    text.map(parse).transpose()
+}

@@ -1,0 +1,198 @@
+//! Reads small XML documents into trees, and writes responses.
+
+use std::fmt::{self, Display, Write};
+use std::str::FromStr;
+
+use quick_xml::Reader;
+use quick_xml::escape::unescape;
+use quick_xml::events::Event;
+
+use crate::error::{Error, Result, ensure, error};
+
+const DECLARATION: &str = "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n";
+const DEPTH_MAX: usize = 8;
+/// Enough for 10,000 parts with a checksum each.
+const ELEMENTS_MAX: usize = 50_000;
+
+#[derive(Default, Debug)]
+pub(crate) struct Element {
+    pub(crate) name: String,
+    pub(crate) text: String,
+    pub(crate) children: Vec<Element>,
+}
+
+pub(crate) fn malformed(why: impl Display) -> Error {
+    error!(MalformedXML, "The XML is not valid: {why}")
+}
+
+impl Element {
+    /// Parses a document whose root has this name.
+    pub(crate) fn parse(bytes: &[u8], root: &str) -> Result<Self> {
+        let mut reader = Reader::from_str(str::from_utf8(bytes).map_err(malformed)?);
+        reader.config_mut().expand_empty_elements = true;
+        let (mut open, mut count) = (vec![Self::default()], 0);
+        loop {
+            match reader.read_event().map_err(malformed)? {
+                Event::Start(start) => {
+                    count += 1;
+                    ensure!(
+                        count <= ELEMENTS_MAX && open.len() <= DEPTH_MAX,
+                        MalformedXML,
+                        "The XML has too many elements"
+                    );
+                    let name = start.name().0.rsplit(':').next().unwrap_or_default().to_owned();
+                    open.push(Self { name, ..Self::default() });
+                }
+                Event::End(_) => {
+                    let closed = open.pop();
+                    open.last_mut()
+                        .ok_or_else(|| malformed("an extra end tag"))?
+                        .children
+                        .extend(closed);
+                }
+                Event::Eof => break,
+                other => open.last_mut().map_or(Ok(()), |inner| inner.add_text(other))?,
+            }
+        }
+        let mut roots = open.pop().filter(|_| open.is_empty()).unwrap_or_default().children;
+        roots
+            .pop()
+            .filter(|it| it.name == root && roots.is_empty())
+            .ok_or_else(|| malformed(format_args!("expected one {root}")))
+    }
+
+    fn add_text(&mut self, event: Event<'_>) -> Result<()> {
+        match event {
+            Event::Text(text) => self.text.push_str(&text),
+            Event::CData(text) => self.text.push_str(&text),
+            Event::GeneralRef(name) => {
+                self.text.push_str(&unescape(&format!("&{};", &*name)).map_err(malformed)?)
+            }
+            Event::DocType(_) => return Err(malformed("it has a DOCTYPE")),
+            _ => {}
+        }
+        Ok(())
+    }
+
+    pub(crate) fn all(&self, name: &str) -> impl Iterator<Item = &Self> {
+        self.children.iter().filter(move |child| child.name == name)
+    }
+
+    pub(crate) fn child(&self, name: &str) -> Option<&Self> {
+        self.children.iter().find(|child| child.name == name)
+    }
+
+    pub(crate) fn text(&self, name: &str) -> Option<&str> {
+        self.child(name).map(|child| child.text.as_str())
+    }
+
+    pub(crate) fn texts(&self, name: &str) -> Vec<String> {
+        self.all(name).map(|child| child.text.clone()).collect()
+    }
+
+    pub(crate) fn required(&self, name: &str) -> Result<&str> {
+        self.text(name).ok_or_else(|| malformed(format_args!("{} lacks {name}", self.name)))
+    }
+
+    pub(crate) fn number<T: FromStr>(&self, name: &str) -> Result<Option<T>> {
+        let parse = |text: &str| {
+            text.trim().parse().map_err(|_| malformed(format_args!("{name} is out of range")))
+        };
+        self.text(name).map(parse).transpose()
+    }
+
+    /// Refuses children with other names.
+    pub(crate) fn only(&self, names: &[&str]) -> Result<&Self> {
+        match self.children.iter().find(|child| !names.contains(&child.name.as_str())) {
+            Some(other) => {
+                Err(error!(NotImplemented, "{} in {} is not supported", other.name, self.name))
+            }
+            None => Ok(self),
+        }
+    }
+
+    pub(crate) fn to_document(&self) -> Vec<u8> {
+        Xml::document(&self.name, |xml| self.write_children(xml))
+    }
+
+    fn write_children(&self, xml: &mut Xml) {
+        for child in &self.children {
+            match child.children.is_empty() {
+                true => xml.leaf(&child.name, &child.text),
+                false => xml.element(&child.name, |xml| child.write_children(xml)),
+            }
+        }
+    }
+}
+
+/// A document that is being written. Formatted text is escaped.
+pub(crate) struct Xml(String);
+
+impl Write for Xml {
+    fn write_str(&mut self, text: &str) -> fmt::Result {
+        for character in text.chars() {
+            match character {
+                '<' => self.0.push_str("&lt;"),
+                '>' => self.0.push_str("&gt;"),
+                '&' => self.0.push_str("&amp;"),
+                ..' ' => write!(self.0, "&#x{:x};", u32::from(character))?,
+                _ => self.0.push(character),
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Xml {
+    pub(crate) fn document(root: &str, content: impl FnOnce(&mut Self)) -> Vec<u8> {
+        let mut xml = Self(format!(
+            "{DECLARATION}<{root} xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\">"
+        ));
+        content(&mut xml);
+        xml.0.extend(["</", root, ">"]);
+        xml.0.into_bytes()
+    }
+
+    /// A document without a namespace.
+    pub(crate) fn bare(root: &str, content: impl FnOnce(&mut Self)) -> Vec<u8> {
+        let mut xml = Self(DECLARATION.into());
+        xml.element(root, content);
+        xml.0.into_bytes()
+    }
+
+    pub(crate) fn element(&mut self, name: &str, content: impl FnOnce(&mut Self)) {
+        self.0.extend(["<", name, ">"]);
+        content(self);
+        self.0.extend(["</", name, ">"]);
+    }
+
+    pub(crate) fn text(&mut self, text: impl Display) {
+        _ = write!(self, "{text}");
+    }
+
+    pub(crate) fn leaf(&mut self, name: &str, text: impl Display) {
+        self.element(name, |xml| xml.text(text));
+    }
+
+    pub(crate) fn optional(&mut self, name: &str, text: Option<impl Display>) {
+        text.into_iter().for_each(|text| self.leaf(name, text));
+    }
+
+    pub(crate) fn user(&mut self, name: &str, user: &str) {
+        self.element(name, |xml| ["ID", "DisplayName"].iter().for_each(|it| xml.leaf(it, user)));
+    }
+
+    /// Writes a grant of an access control list. `who` writes the grantee's content.
+    pub(crate) fn grant(&mut self, kind: &str, who: impl FnOnce(&mut Self), permission: &str) {
+        self.element("Grant", |xml| {
+            xml.0.extend([
+                "<Grantee xmlns:xsi=\"http://www.w3.org/2001/XMLSchema-instance\" xsi:type=\"",
+                kind,
+                "\">",
+            ]);
+            who(xml);
+            xml.0.push_str("</Grantee>");
+            xml.leaf("Permission", permission);
+        });
+    }
+}

@@ -1,0 +1,161 @@
+//! A server without I/O, which keeps all data in one chunk.
+
+use std::cell::{Cell, RefCell};
+
+use bytes::Bytes;
+use futures_util::FutureExt;
+use quorate_namespace::{Answer, ChunkId, Command, Done, Edit, Extent, Namespace, Query};
+use quorate_s3::{AccessKey, Body, Digests, Download, Exchange, ObjectStore, Result, Settings};
+
+const SECRET: &str = "secret";
+
+pub(crate) struct Server {
+    settings: Settings,
+    pub(crate) unix_ms: i64,
+    names: RefCell<Namespace>,
+    chunk: Vec<u8>,
+    /// Where the current upload starts in the chunk.
+    start: usize,
+    digests: Digests,
+    unread: Bytes,
+    last_random: Cell<u64>,
+}
+
+impl Server {
+    /// Has the bucket `one`. The key `all` may use any bucket, and `few` only that one.
+    pub(crate) fn new() -> Self {
+        let settings = Settings {
+            region: "us-east-1".into(),
+            domains: vec!["localhost".into()],
+            scheme: "http",
+            replication: 1,
+        };
+        let (names, chunk, start, digests, unread, last_random) = Default::default();
+        let mut server = Self {
+            settings,
+            unix_ms: 1_800_000_000_000,
+            names,
+            chunk,
+            start,
+            digests,
+            unread,
+            last_random,
+        };
+        server.names.get_mut().execute(&Command::Allocate { replication: 1 }).unwrap();
+        server.send("all PUT /one");
+        server
+    }
+
+    /// Sends `KEY METHOD TARGET|HEADER: VALUE|...||BODY`. The key `-` signs nothing. Returns the
+    /// status, the headers and the body, or `None` if HTTP cannot carry the request.
+    pub(crate) fn send(&mut self, text: &str) -> Option<String> {
+        let (head, body) = text.split_once("||").unwrap_or((text, ""));
+        let mut lines = head.split('|');
+        let [key, method, target] = Vec::from_iter(lines.next()?.split(' ')).try_into().ok()?;
+        let request = http::Request::builder()
+            .method(method)
+            .uri(target)
+            .header("content-length", body.len());
+        let request = lines
+            .filter_map(|it| it.split_once(": "))
+            .fold(request, |it, (name, value)| it.header(name, value));
+        let (mut head, ()) = request.body(()).ok()?.into_parts();
+        head.headers.entry("host").or_insert("localhost".try_into().unwrap());
+        if key != "-" {
+            quorate_s3::sign(&mut head, (key, SECRET), self.unix_ms).ok()?;
+        }
+        self.unread = Bytes::copy_from_slice(body.as_bytes());
+        let (head, body) = quorate_s3::serve(self, head).now_or_never().unwrap().0.into_parts();
+        let body = match body {
+            Body::Bytes(bytes) => bytes,
+            Body::Object(download) => self.read(&download),
+        };
+        Some(
+            format!(
+                "{} {:?} ||{}",
+                head.status.as_u16(),
+                head.headers,
+                String::from_utf8_lossy(&body)
+            )
+            .replace(['"', '\\'], ""),
+        )
+    }
+
+    fn read(&self, download: &Download) -> Vec<u8> {
+        download
+            .slice
+            .extents
+            .iter()
+            .flat_map(|it| &self.chunk[it.offset as usize..it.end() as usize])
+            .copied()
+            .collect()
+    }
+}
+
+impl ObjectStore for Server {
+    fn unix_ms(&self) -> i64 {
+        self.unix_ms
+    }
+
+    async fn query(&self, query: Query) -> Result<Answer> {
+        Ok(self.names.borrow().query(&query)?)
+    }
+
+    async fn edit(&self, edit: Edit) -> Result<Done> {
+        Ok(self.names.borrow_mut().execute(&edit.into())?)
+    }
+}
+
+impl Exchange for Server {
+    fn settings(&self) -> &Settings {
+        &self.settings
+    }
+
+    fn access_key(&self, id: &str) -> Option<AccessKey> {
+        let buckets = (id == "few").then(|| vec!["one".into()]);
+        ["all", "few"].contains(&id).then(|| AccessKey {
+            secret: SECRET.into(),
+            user: id.into(),
+            buckets,
+        })
+    }
+
+    fn random(&self) -> u64 {
+        self.last_random.replace(self.last_random.get() + 1)
+    }
+
+    /// Short bodies arrive in pieces of three bytes, which split every delimiter.
+    async fn receive(&mut self) -> Result<Option<Bytes>> {
+        let length = self.unread.len().min(3).max(self.unread.len().saturating_sub(1_000));
+        Ok((length > 0).then(|| self.unread.split_to(length)))
+    }
+
+    async fn reserve(&mut self, _: usize) -> Result<()> {
+        Ok(())
+    }
+
+    fn begin(&mut self, _: u64, digests: Digests) {
+        (self.start, self.digests) = (self.chunk.len(), digests);
+    }
+
+    async fn store(&mut self, bytes: Bytes) -> Result<()> {
+        self.digests.update(&bytes);
+        self.chunk.extend_from_slice(&bytes);
+        Ok(())
+    }
+
+    async fn finish(&mut self) -> Result<Digests> {
+        Ok(std::mem::take(&mut self.digests))
+    }
+
+    async fn commit(&mut self, mut edit: Edit) -> Result<Done> {
+        let (offset, length) = (self.start as u32, (self.chunk.len() - self.start) as u32);
+        edit.set_extents(vec![Extent { chunk: ChunkId(1), offset, length }]);
+        self.edit(edit).await
+    }
+
+    async fn digest(&self, download: Download, mut digests: Digests) -> Result<Digests> {
+        digests.update(&self.read(&download));
+        Ok(digests)
+    }
+}
