@@ -30,6 +30,7 @@ PLAYGROUND_BASES = (7450, 8070)
 METRICS_BASE = 7000
 REDIS_BASE = 6379
 WEBHDFS_BASE = 9870
+S3_BASE = 9000
 SENTINEL_BASE = 26379
 
 
@@ -37,7 +38,7 @@ def free_offset(nodes):
     """A port offset at which every port that `quorate up` may bind is free just now."""
     # All ports but Sentinel's stay below 32768, where the range for outgoing connections begins.
     start = 10000 + (os.getpid() * 97) % 12000
-    bases = PORT_BASES + PLAYGROUND_BASES + (METRICS_BASE, REDIS_BASE, WEBHDFS_BASE, SENTINEL_BASE)
+    bases = PORT_BASES + PLAYGROUND_BASES + (METRICS_BASE, REDIS_BASE, WEBHDFS_BASE, S3_BASE, SENTINEL_BASE)
     for offset in range(start, start + 10000, 10):
         if all(is_free(base + offset + i) for base in bases for i in range(nodes)):
             return offset

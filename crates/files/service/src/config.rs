@@ -13,8 +13,9 @@ use quorate_webhdfs::Settings;
 use serde::{Deserialize, Serialize};
 
 use crate::budget::Limits;
+use crate::s3_config::{S3Config, read_keys};
 
-/// This node's file system settings. If neither `listen` nor `directories` is set, the node only
+/// This node's file system settings. If no port and no `directories` are set, the node only
 /// replicates the namespace.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -70,6 +71,9 @@ pub struct Config {
     pub groups: BTreeMap<String, Vec<String>>,
     /// The HTTPS settings. The common name in a client's certificate is used as the user name.
     pub tls: Option<ClientTls>,
+    /// The S3 port.
+    #[serde(skip_serializing_if = "S3Config::is_default")]
+    pub s3: S3Config,
 }
 
 impl Default for Config {
@@ -99,13 +103,14 @@ impl Default for Config {
             superusers: Vec::new(),
             groups: BTreeMap::new(),
             tls: None,
+            s3: S3Config::default(),
         }
     }
 }
 
 impl Config {
     pub(super) fn is_on(&self) -> bool {
-        self.listen.is_some() || !self.directories.is_empty()
+        self.listen.or(self.s3.listen).is_some() || !self.directories.is_empty()
     }
 
     /// The directories in which the node stores chunks.
@@ -130,7 +135,9 @@ impl Config {
             return Err(ConfigError::Invalid(format!("in `[files]`, {rule}")));
         }
         self.tokens.as_deref().map(Tokens::open).transpose()?;
+        self.s3.keys.as_deref().map(read_keys).transpose()?;
         units::check([
+            ms("expiry_pause_ms", self.s3.expiry_pause_ms, 1_000),
             bytes("chunk_bytes", self.chunk_bytes.into(), KIB * KIB),
             bytes("reserve_bytes", self.reserve_bytes, 64 * KIB).or_zero(),
             bytes("repair_bytes_per_second", self.repair_bytes_per_second, 64 * KIB),
@@ -147,7 +154,7 @@ impl Config {
 
     pub(super) fn resolve(&mut self, directory: &Path) {
         self.tls.iter_mut().for_each(|tls| tls.resolve(directory));
-        for path in self.directories.iter_mut().chain(&mut self.tokens) {
+        for path in self.directories.iter_mut().chain(&mut self.tokens).chain(&mut self.s3.keys) {
             *path = directory.join(&path);
         }
     }

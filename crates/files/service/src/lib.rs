@@ -1,10 +1,10 @@
-//! The distributed file system, which clients access through WebHDFS. Its master is a Raft group on
+//! The distributed file system, which clients access through WebHDFS and S3. Its master is a Raft group on
 //! the control thread. Clients, chunks and data connections are handled on a separate thread, which
 //! starts on first use.
 //!
 //! | file | what it does |
 //! | --- | --- |
-//! | `config` | `[files]` in the configuration |
+//! | `config`, `s3_config` | `[files]` and `[files.s3]` in the configuration |
 //! | `budget` | the limits that follow from the service's share of the node |
 //! | `service`, `adapter` | open the port, host the master, and connect it to the data thread |
 //! | `worker` | connects the data thread to the voters, on a node without a master |
@@ -13,7 +13,7 @@
 //! | `io`, `data_path` | the I/O around `quorate_files::DataDriver`, and typed calls to it |
 //! | `links`, `frames` | connections to the other nodes |
 //! | `disks`, `volume`, `buffers` | chunk directories, chunk files and the buffer pool |
-//! | `http/` | WebHDFS |
+//! | `http/` | WebHDFS and S3 |
 //! | `status`, `dashboard/` | status, metrics and the dashboard's page |
 
 mod adapter;
@@ -28,6 +28,7 @@ mod frames;
 mod http;
 mod io;
 mod links;
+mod s3_config;
 mod service;
 mod status;
 mod thread;
@@ -36,5 +37,6 @@ mod volume;
 mod worker;
 
 pub use config::Config;
+pub use s3_config::S3Config;
 pub use service::{DESCRIPTOR, WEB};
 pub use status::{Activity, State, Status};

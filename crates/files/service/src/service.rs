@@ -32,6 +32,7 @@ use super::adapter::{GROUP, MasterAdapter, holdings, removal_guard};
 use super::budget::Budget;
 use super::data_path::{Command, Shared};
 use super::disks::Disks;
+use super::http::s3::Keyring;
 use super::http::{Access, redirects};
 use super::thread::{Setup, start_on_first_use};
 use crate::file_system::FileSystem;
@@ -84,9 +85,13 @@ impl NodeService for Config {
         let tls = tls.transpose().map_err(ConfigError::from)?;
         let is_exposed = tls.is_none() && (config.allow_anonymous || config.tokens.is_some());
         let options = PortOptions { tls, ..PortOptions::default() };
+        let s3_port =
+            config.s3.listen.map(|address| Port::bind(address, "S3 clients")).transpose()?;
+        let s3_port =
+            s3_port.map(|port| port.with(options.clone()).warn_unless(options.tls.is_some()));
         let port = config.listen.map(|address| Port::bind(address, CLIENTS)).transpose()?;
         let port = port.map(|port| port.with(options).warn_unless(!is_exposed));
-        Ok(Some(Box::new(move |node| start(node, &config, port))))
+        Ok(Some(Box::new(move |node| start(node, &config, port, s3_port))))
     }
 
     fn ports(&self, own: &MemberAddress) -> Vec<(&'static str, Option<ClientPort>)> {
@@ -110,6 +115,7 @@ fn start(
     node: &mut StartContext<'_>,
     config: &Config,
     port: Option<Port>,
+    s3_port: Option<Port>,
 ) -> Result<Box<dyn Running>, ServeError> {
     let (shared, commands) = Shared::new();
     let (file_system, calls) = FileSystem::new();
@@ -120,10 +126,11 @@ fn start(
 
     let disks = Disks::new(config, node.data_dir)?;
     let budget = Budget::new(config, node.budgets, disks.count());
-    let address = config.listen.zip(node.config.own_address());
-    let address = address
-        .map(|(listen, own)| reachable(&listen.to_string(), &own.member))
-        .unwrap_or_default();
+    let [address, s3_address] = [config.listen, config.s3.listen].map(|listen| {
+        let address = listen.zip(node.config.own_address());
+        address.map(|(listen, own)| reachable(&listen.to_string(), &own.member)).unwrap_or_default()
+    });
+    shared.activity().s3_address = s3_address;
     if node.is_worker() {
         if !address.is_empty() {
             node.published
@@ -160,6 +167,8 @@ fn start(
         level: node.level.clone(),
         shared: shared.clone(),
         port,
+        s3_port,
+        keys: Keyring::open(config.s3.keys.clone())?,
         commands,
         calls,
         to_control,

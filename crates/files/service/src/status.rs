@@ -29,6 +29,9 @@ pub struct Status {
     pub state: State,
     /// The address that WebHDFS clients connect to, if there is one.
     pub address: String,
+    /// The address that S3 clients connect to, if there is one.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub s3_address: String,
     /// The number of files, excluding those in snapshots and in the trash.
     pub files: u64,
     /// The number of directories, including the root. It is 0 while the file system is unused.
@@ -73,6 +76,8 @@ pub struct Activity {
     pub(super) replicas: u64,
     pub(super) disks: Vec<DiskHealth>,
     pub(super) data_connections: usize,
+    pub(super) s3_address: String,
+    pub(super) s3: crate::http::s3::metrics::Requests,
 }
 
 /// Whether fewer chunkservers can take a write than it needs.
@@ -131,7 +136,7 @@ impl Status {
             ("free_bytes", "free space on this node's disks", self.free_bytes),
             ("full_disks", "this node's full disks", self.full_disks),
             ("failed_disks", "this node's disks that are out of service", self.failed_disks),
-            ("connections", "WebHDFS connections", activity.connections as u64),
+            ("connections", "WebHDFS and S3 connections", activity.connections as u64),
             (
                 "data_connections",
                 "connections to and from other nodes",
@@ -143,6 +148,7 @@ impl Status {
         {
             metrics.gauge(&format!("quorate_fs_{name}"), help, value);
         }
+        activity.s3.add_metrics(metrics);
         let counters = activity.counters;
         for (name, help, value) in [
             ("requests", "WebHDFS requests", activity.requests),

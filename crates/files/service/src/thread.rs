@@ -3,7 +3,7 @@
 
 use std::io;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use quorate_contracts::Time;
 use quorate_files::{DataDriver, DataNode};
@@ -18,7 +18,8 @@ use super::budget::Budget;
 use super::config::Config;
 use super::data_path::{Commands, DataPath, Shared, ToControl};
 use super::disks::Disks;
-use super::http::{Access, Api, accept, serve_services};
+use super::http::s3::{Gateway, Keyring, expire_regularly};
+use super::http::{Access, Api, Protocol, accept, serve_services};
 use super::io::Io;
 use crate::file_system::FileCommand;
 
@@ -33,6 +34,8 @@ pub(super) struct Setup {
     pub(super) level: ClusterLevel,
     pub(super) shared: Arc<Shared>,
     pub(super) port: Option<Port>,
+    pub(super) s3_port: Option<Port>,
+    pub(super) keys: Keyring,
     pub(super) commands: Commands,
     pub(super) calls: mpsc::Receiver<FileCommand>,
     pub(super) to_control: mpsc::UnboundedSender<ToControl>,
@@ -44,6 +47,7 @@ pub(super) async fn start_on_first_use(mut setup: Setup) {
         () = async {}, if setup.disks.were_used() => None,
         () = setup.shared.needed.notified() => None,
         Some(_) = async { Some(setup.port.as_ref()?.wait_for_client().await) } => None,
+        Some(_) = async { Some(setup.s3_port.as_ref()?.wait_for_client().await) } => None,
         Some(call) = setup.calls.recv() => Some(call),
     };
     setup.shared.set_started();
@@ -65,8 +69,13 @@ async fn run(setup: Setup, first_call: Option<FileCommand>) -> io::Result<()> {
     let data_path = DataPath::new(driver, setup.shared, setup.to_control);
     let api = Api::new(data_path.clone(), setup.access, &config, setup.budget, setup.level);
     if let Some(port) = setup.port {
-        spawn_local(accept(api.clone(), port, false));
+        spawn_local(accept(api.clone(), port, Protocol::WebHdfs));
     }
+    if let Some(port) = setup.s3_port {
+        spawn_local(accept(api.clone(), port, Protocol::S3(Gateway::new(&config, setup.keys))));
+    }
+    let pause = Duration::from_millis(config.s3.expiry_pause_ms);
+    spawn_local(expire_regularly(api.clone(), connector.identity().node, pause));
     spawn_local(serve_services(api, first_call, setup.calls));
     let mut event_loop = EventLoop::new(data_path.shared.waker.clone());
     let (commands, started) = (setup.commands, Instant::now());

@@ -120,24 +120,32 @@ impl Api {
     }
 
     pub(super) async fn edit(&self, edit: Edit) -> HandlerResult<Outcome> {
+        if matches!(edit.change, Change::Xattr { .. }) && !self.reaches(WORKERS).await {
+            let why =
+                "extended attributes need all members to run this release; finish the upgrade";
+            return Err(Response::refused(why));
+        }
+        self.apply(edit).await.map_err(error_response)
+    }
+
+    /// Whether the cluster has a level, or gets it soon.
+    pub(super) async fn reaches(&self, level: u32) -> bool {
+        let wait = || Box::pin(tokio::time::timeout(LEVEL_TIME_MAX, self.level.reached(level)));
+        self.level.get() >= level || wait().await.is_ok()
+    }
+
+    pub(super) async fn apply(&self, edit: Edit) -> Result<Outcome, Error> {
         if edit.change.handles_extents() && self.level.get() >= WORKERS {
             return Box::pin(self.edit_in_steps(edit)).await;
         }
-        if matches!(edit.change, Change::Xattr { .. }) {
-            let reached =
-                Box::pin(tokio::time::timeout(LEVEL_TIME_MAX, self.level.reached(WORKERS)));
-            let why =
-                "extended attributes need all members to run this release; finish the upgrade";
-            reached.await.map_err(|_| Response::refused(why))?;
-        }
-        self.data_path.change(edit.into()).await.map_err(error_response)
+        self.data_path.change(edit.into()).await
     }
 
-    async fn edit_in_steps(&self, edit: Edit) -> HandlerResult<Outcome> {
+    async fn edit_in_steps(&self, edit: Edit) -> Result<Outcome, Error> {
         let mut steps = 1..STEPS_MAX;
         loop {
             let step = Box::new(Edit { unix_ms: unix_ms().cast_signed(), ..edit.clone() });
-            match self.data_path.change(Command::Step(step)).await.map_err(error_response)? {
+            match self.data_path.change(Command::Step(step)).await? {
                 Err(error) if error.kind == ErrorKind::Unfinished && steps.next().is_some() => {}
                 outcome => return Ok(outcome),
             }

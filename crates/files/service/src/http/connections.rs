@@ -22,6 +22,7 @@ use super::content::{Reply, buffered};
 use super::headers;
 use super::redirects::{self, Reach};
 use super::routing::execute;
+use super::s3::Gateway;
 use super::upload::RequestBody;
 use crate::data_path::ToControl;
 
@@ -37,15 +38,24 @@ const HTTP: HttpOptions = HttpOptions {
     title_case: true,
 };
 
-/// Accepts clients until the node shuts down. `needs_grant` says whether the port serves only the
-/// node's child processes.
-pub(crate) async fn accept(api: Rc<Api>, mut port: Port, needs_grant: bool) {
+/// What a port serves.
+#[derive(Clone)]
+pub(crate) enum Protocol {
+    WebHdfs,
+    /// WebHDFS for the node's child processes only.
+    Granted,
+    S3(Rc<Gateway>),
+}
+
+/// Accepts clients until the node shuts down.
+pub(crate) async fn accept(api: Rc<Api>, mut port: Port, protocol: Protocol) {
+    let needs_grant = matches!(protocol, Protocol::Granted);
     let limit = if needs_grant { &api.budget.task_connections } else { &api.budget.connections };
     (port.options.limit, port.options.user_timeout) = (Some(limit.clone()), Some(IDLE_MAX));
     port.options.send_buffer_bytes = api.budget.limits.send_buffer_bytes;
     let mut closing = api.data_path.shared.closing.subscribe();
     tokio::select! {
-        () = port.accept(|new| drop(spawn_local(Connection::new(&api, needs_grant).serve(new)))) => {}
+        () = port.accept(|new| drop(spawn_local(Connection::new(&api, &protocol).serve(new)))) => {}
         _ = closing.wait_for(|is_closing| *is_closing) => {}
     }
 }
@@ -53,6 +63,7 @@ pub(crate) async fn accept(api: Rc<Api>, mut port: Port, needs_grant: bool) {
 /// A client connection. It is counted as open until this value is dropped.
 struct Connection {
     api: Rc<Api>,
+    protocol: Protocol,
     has_tls: bool,
     peer: Peer,
     /// The server address that the client connected to.
@@ -61,11 +72,12 @@ struct Connection {
 }
 
 impl Connection {
-    fn new(api: &Rc<Api>, needs_grant: bool) -> Self {
+    fn new(api: &Rc<Api>, protocol: &Protocol) -> Self {
         api.data_path.shared.activity().connections += 1;
-        let peer = Peer { needs_grant, ..Peer::default() };
+        let peer = Peer { needs_grant: matches!(protocol, Protocol::Granted), ..Peer::default() };
         Self {
             api: api.clone(),
+            protocol: protocol.clone(),
             has_tls: false,
             peer,
             address: String::new(),
@@ -80,7 +92,9 @@ impl Connection {
         (self.address, self.has_tls) = (address.to_string(), matches!(stream, Stream::Tls(_)));
         self.peer.certificate_name = stream.peer_certificate().and_then(common_name);
         let buffer_bytes_max = Some(self.api.budget.limits.connection_bytes);
-        let options = HttpOptions { buffer_bytes_max, ..HTTP };
+        // S3's clients keep the case of the names of metadata.
+        let title_case = !matches!(self.protocol, Protocol::S3(_));
+        let options = HttpOptions { buffer_bytes_max, title_case, ..HTTP };
         let connection = http::serve(stream, options, service_fn(|request| self.respond(request)));
         let mut connection = std::pin::pin!(connection);
         let mut closing = self.api.data_path.shared.closing.subscribe();
@@ -98,15 +112,13 @@ impl Connection {
         let (head, body) = request.into_parts();
         let mut body =
             RequestBody { ready: Bytes::new(), rest: Some(body), client: self.eviction.clone() };
-        let user_agent = head.headers.get(header::USER_AGENT).map_or(&[][..], |it| it.as_bytes());
-        let may_leave =
-            !self.peer.needs_grant && self.api.data_path.shared.redirects().has_workers();
-        let worker = if may_leave { Box::pin(self.worker_for(&head)).await } else { None };
-        let reply =
-            execute(&self.api, self.parse(&head, worker.as_deref()), &mut body, user_agent).await;
-        let mut reply = reply.unwrap_or_else(|refusal| buffered(refusal, user_agent));
+        let expects = head.headers.contains_key(header::EXPECT);
+        let mut reply = match &self.protocol {
+            Protocol::S3(gateway) => Box::pin(gateway.respond(&self.api, head, &mut body)).await,
+            _ => self.respond_in_webhdfs(&head, &mut body).await,
+        };
         if body.length() != Some(0) {
-            if head.headers.contains_key(header::EXPECT) {
+            if expects {
                 // Close the connection. The client may or may not still send the body, so the
                 // server cannot tell where the next request starts.
                 reply
@@ -116,6 +128,15 @@ impl Connection {
             spawn_local(tokio::time::timeout(DISCARD_TIME_MAX, body.discard()));
         }
         Ok(reply)
+    }
+
+    async fn respond_in_webhdfs(&self, head: &Parts, body: &mut RequestBody) -> Reply {
+        let user_agent = head.headers.get(header::USER_AGENT).map_or(&[][..], |it| it.as_bytes());
+        let may_leave =
+            !self.peer.needs_grant && self.api.data_path.shared.redirects().has_workers();
+        let worker = if may_leave { Box::pin(self.worker_for(head)).await } else { None };
+        let reply = execute(&self.api, self.parse(head, worker.as_deref()), body, user_agent).await;
+        reply.unwrap_or_else(|refusal| buffered(refusal, user_agent))
     }
 
     /// The address of the worker that a request is redirected to, if any.

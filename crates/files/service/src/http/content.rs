@@ -76,7 +76,7 @@ impl Body for Content {
         let Some(rest) = &mut self.rest else { return Poll::Ready(None) };
         rest.poll_next_unpin(context).map_ok(Frame::data).map_err(|refusal| {
             let reason = String::from_utf8_lossy(&refusal.body);
-            tracing::warn!(%reason, "cut off a WebHDFS reply");
+            tracing::warn!(%reason, "cut off a reply");
             io::Error::other(reason)
         })
     }

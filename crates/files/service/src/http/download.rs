@@ -18,7 +18,7 @@ use crate::data_path::Download;
 
 /// Reads a range of a file. All its extents are looked up at the start, so that the file can be
 /// renamed or replaced meanwhile. If they do not fit in memory, they are read page by page.
-struct Reader {
+pub(super) struct Reader {
     api: Rc<Api>,
     query: Query,
     file_id: u64,
@@ -40,16 +40,27 @@ impl Drop for Reader {
 impl Reader {
     async fn open(api: &Rc<Api>, query: Query, client: &Eviction) -> HandlerResult<(Self, Slice)> {
         let mut slice = opened(&query, api.query(query.clone()).await?)?;
+        let extents = std::mem::take(&mut slice.extents);
+        Ok((Self::at(api, query, Slice { extents, ..slice }, client).await?, slice))
+    }
+
+    /// Reads a range whose first extents are known. `query` finds the range again.
+    pub(super) async fn at(
+        api: &Rc<Api>,
+        query: Query,
+        slice: Slice,
+        client: &Eviction,
+    ) -> HandlerResult<Self> {
         let page = api.data_path.download(Vec::new());
         let unread = slice.offset..slice.offset + slice.length;
         let (api, client, wait_max) = (api.clone(), client.clone(), QUEUE_TIME_MAX);
         let file_id = slice.file_id;
         let mut reader =
             Self { api, query, file_id, unread, page, client, wait_max, extents_held: 0 };
-        let mut extents = std::mem::take(&mut slice.extents);
+        let mut extents = slice.extents;
         reader.add_pages(&mut extents).await?;
         reader.page.set(extents);
-        Ok((reader, slice))
+        Ok(reader)
     }
 
     /// Extends the first page, for as long as all readers' extents take less than a quarter of the
@@ -73,7 +84,7 @@ impl Reader {
         Ok(())
     }
 
-    async fn next(&mut self) -> HandlerResult<Option<Bytes>> {
+    pub(super) async fn next(&mut self) -> HandlerResult<Option<Bytes>> {
         let most = (self.unread.end - self.unread.start).min(PIECE_BYTES_MAX.into()) as usize;
         let wait_max = std::mem::replace(&mut self.wait_max, RESUME_TIME_MAX);
         let mut reserved = self.api.reserve(most, wait_max).await?;
@@ -110,14 +121,18 @@ impl Reader {
     }
 }
 
-pub(super) async fn open(api: &Rc<Api>, query: Query, client: &Eviction) -> HandlerResult<Reply> {
-    let (mut reader, slice) = Reader::open(api, query, client).await?;
+pub(super) async fn content(mut reader: Reader) -> HandlerResult<Content> {
     let first = reader.next().await?.unwrap_or_default();
-    let rest = ((first.len() as u64) < slice.length).then(|| {
+    let rest = (!reader.unread.is_empty()).then(|| {
         try_unfold(reader, async |mut reader| Ok(reader.next().await?.map(|bytes| (bytes, reader))))
             .boxed_local()
     });
-    let mut reply = Reply::new(Content { first, rest });
+    Ok(Content { first, rest })
+}
+
+pub(super) async fn open(api: &Rc<Api>, query: Query, client: &Eviction) -> HandlerResult<Reply> {
+    let (reader, slice) = Reader::open(api, query, client).await?;
+    let mut reply = Reply::new(content(reader).await?);
     let headers = reply.headers_mut();
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));
     headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));

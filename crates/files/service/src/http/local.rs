@@ -15,7 +15,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::spawn_local;
 
 use super::api::Api;
-use super::connections::accept;
+use super::connections::{Protocol, accept};
 use super::content::buffered;
 use super::routing::execute;
 use super::upload::RequestBody;
@@ -78,7 +78,11 @@ async fn grant(api: Rc<Api>, user: String, port: &mut Option<SocketAddr>) -> io:
         None => {
             let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
             let address = listener.local_addr()?;
-            spawn_local(accept(api.clone(), Port::new(listener, "the tasks of jobs")?, true));
+            spawn_local(accept(
+                api.clone(),
+                Port::new(listener, "the tasks of jobs")?,
+                Protocol::Granted,
+            ));
             *port.insert(address)
         }
     };

@@ -11,6 +11,7 @@
 //! | `api` | calls to the master |
 //! | `upload`, `download`, `content` | streams of bytes |
 //! | `reports` | health, `fsck` and the locations of chunks |
+//! | `s3/` | the S3 port, which shares the connections, the calls and the streams |
 
 mod access;
 mod api;
@@ -22,9 +23,10 @@ mod local;
 pub(crate) mod redirects;
 mod reports;
 mod routing;
+pub(crate) mod s3;
 mod upload;
 
 pub(super) use access::Access;
 pub(super) use api::Api;
-pub(super) use connections::accept;
+pub(super) use connections::{Protocol, accept};
 pub(super) use local::serve_services;

@@ -41,7 +41,7 @@ impl RequestBody {
     }
 
     /// Waits until more data is available. Returns false at the end of the body.
-    async fn wait_for_bytes(&mut self) -> HandlerResult<bool> {
+    pub(super) async fn wait_for_bytes(&mut self) -> HandlerResult<bool> {
         while self.ready.is_empty() {
             let Some(rest) = self.rest.as_mut().filter(|rest| !rest.is_end_stream()) else {
                 return Ok(false);

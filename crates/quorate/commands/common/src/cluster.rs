@@ -77,6 +77,9 @@ pub struct NodeEntry {
     /// The WebHDFS port.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub webhdfs: Option<SocketAddr>,
+    /// The S3 port.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub s3: Option<SocketAddr>,
     /// The admin port.
     pub admin: SocketAddr,
     /// The address that the other members dial.
@@ -105,6 +108,7 @@ impl NodeEntry {
             redis: None,
             sentinel: None,
             webhdfs: None,
+            s3: None,
             admin: unset,
             member: unset,
             guests: None,

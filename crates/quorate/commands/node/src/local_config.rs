@@ -16,6 +16,7 @@ fn share_machine(config: &mut ServeConfig, directory: &Path, nodes: usize) {
     for disk in services.files.directories.iter().map(PathBuf::as_path).chain([directory]) {
         jobs.hidden.extend((1..=nodes as u64).map(|id| node_directory(disk, id)));
     }
+    jobs.hidden.push(crate::up::s3::environment_file(directory));
     jobs.hidden.extend(own.source.clone());
 }
 
@@ -50,6 +51,7 @@ pub(crate) fn local_config(
     base.services.redis.listen = entry.redis;
     base.services.redis.sentinel_listen = entry.sentinel;
     base.services.files.listen = entry.webhdfs;
+    base.services.files.s3.listen = entry.s3;
     for disk in &mut base.services.files.directories {
         *disk = node_directory(disk, entry.id);
     }

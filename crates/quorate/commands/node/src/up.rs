@@ -2,6 +2,7 @@
 
 mod announce;
 mod roles;
+pub(crate) mod s3;
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -255,6 +256,8 @@ impl Up {
             Ok(identity) => identity.cluster,
             Err(_) => ClusterId(random_id(&what)?),
         };
+        let mut base = base.clone();
+        base.services.files.s3.keys = Some(s3::prepare(directory, &base, &entries[0])?);
         for entry in &entries {
             let node = node_directory(directory, entry.id);
             // Opening the directory fails if the node is already running outside `quorate up`. This
@@ -265,7 +268,7 @@ impl Up {
                     false => DataDir::open(&node, NodeId(entry.id)).map(drop),
                 };
             usable.map_err(|error| explain_data_dir(&what, error))?;
-            let config = local_config(base, directory, entry, &entries);
+            let config = local_config(&base, directory, entry, &entries);
             config.check().map_err(|error| {
                 let help = "docs/running/configuration.md lists the keys";
                 Failure::new(Kind::Config, &what, error, help)

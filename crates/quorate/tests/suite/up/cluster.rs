@@ -15,7 +15,7 @@ use serde_json::Value;
 /// The timeout is generous, because test machines are shared and can be heavily loaded.
 const TIMEOUT: Duration = Duration::from_secs(120);
 /// The default ports of node 1; node i adds i - 1.
-const FIRST_PORTS: [u16; 8] = [2181, 2281, 2379, 6379, 7400, 7600, 8080, 9870];
+const FIRST_PORTS: [u16; 9] = [2181, 2281, 2379, 6379, 7400, 7600, 8080, 9000, 9870];
 
 /// The exit code and output of a command.
 #[derive(Debug)]

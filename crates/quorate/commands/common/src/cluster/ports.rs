@@ -57,6 +57,7 @@ impl Port {
 /// The default admin port of node 1.
 pub(crate) const ADMIN_PORT: u16 = 8080;
 const WEBHDFS_PORT: u16 = 9870;
+const S3_PORT: u16 = 9000;
 const SENTINEL_PORT: u16 = 26379;
 const MEMBER: &str = "member";
 const PLAYGROUND: &str = "playground";
@@ -82,6 +83,9 @@ const PORTS: &[Port] = &[
         .always_moving()
         .only_if(|shape| shape.has_room_for(WEBHDFS_PORT))
         .for_clients(|all| format!("quorate fs --servers {} ls /", joined(all))),
+    Port::new("S3", S3_PORT, |node, at| node.s3 = Some(at))
+        .always_moving()
+        .only_if(|shape| shape.has_room_for(S3_PORT)),
     Port::new("admin", ADMIN_PORT, |node, at| node.admin = at),
     Port::new(MEMBER, 7400, |node, at| node.member = at),
     Port::new("guest edge", 7600, |node, at| node.guests = Some(at)).always_moving(),
@@ -235,9 +239,9 @@ mod tests {
     #[test]
     fn with_an_offset_only_the_ports_of_newer_services_move() {
         let shape = Shape { offset: Some(0), ..three() };
-        for busy in [2182, 2379, 8080, 7402, 6379, 9871, 26381] {
+        for busy in [2182, 2379, 8080, 7402, 6379, 9001, 9871, 26381] {
             let layout = Layout::avoiding(&shape, |port| port == busy).unwrap();
-            let expected = if [6379, 9871, 26381].contains(&busy) {
+            let expected = if [6379, 9001, 9871, 26381].contains(&busy) {
                 (1, None)
             } else {
                 (0, Some(loopback(busy)))

@@ -44,6 +44,7 @@ fn own_ports(config: &ServeConfig, own: &MemberAddress) -> Vec<(&'static str, St
         ("Redis clients", config.services.redis.listen),
         ("Sentinel clients", config.services.redis.sentinel_listen),
         ("WebHDFS clients", config.services.files.listen),
+        ("S3 clients", config.services.files.s3.listen),
         ("scrapers of metrics", config.metrics),
     ];
     ports.extend(

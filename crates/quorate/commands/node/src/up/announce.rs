@@ -39,6 +39,10 @@ pub(super) fn text(directory: &Path, cluster: &ClusterFile, layout: &Layout) -> 
     for (port, addresses) in layout.client_ports() {
         text += &format!("\nConnect any {} client to {}", port.name, joined(&addresses));
     }
+    if let Some(address) = nodes[0].s3 {
+        let file = quoted(&super::s3::environment_file(directory));
+        text += &format!("\nConnect any S3 client to {address}, with the key in {file}");
+    }
     let commands = commands(directory, cluster, layout).join("\n  ");
     format!(
         "{text}\nTry this in another terminal:\n  {commands}\nCtrl-C stops the cluster; its data stays."
@@ -73,6 +77,6 @@ fn path_command() -> Option<String> {
 /// Quotes a path for the shell, if necessary.
 pub(super) fn quoted(path: &Path) -> String {
     let text = path.display().to_string();
-    let is_plain = text.chars().all(|letter| letter.is_alphanumeric() || "/._-".contains(letter));
+    let is_plain = text.chars().all(|letter| letter.is_alphanumeric() || "/._-:".contains(letter));
     if is_plain { text } else { format!("'{}'", text.replace('\'', r"'\''")) }
 }

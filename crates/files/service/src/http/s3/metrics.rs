@@ -1,0 +1,60 @@
+//! Counts S3 requests by operation and bucket.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use hyper::StatusCode;
+use quorate_runtime::status::Metrics;
+use quorate_s3::Served;
+
+/// Further buckets are counted under the empty name.
+const SERIES_MAX: usize = 1_000;
+
+const COUNTERS: [(&str, &str); 6] = [
+    ("requests", "S3 requests"),
+    ("client_errors", "S3 responses with a status of 400 to 499"),
+    ("server_errors", "S3 responses with a status of 500 or more"),
+    ("received_bytes", "bytes in the bodies of S3 requests"),
+    ("sent_bytes", "bytes in the bodies of S3 responses"),
+    ("request_seconds", "time until the S3 responses began"),
+];
+
+/// The values of [`COUNTERS`] for each operation and bucket.
+#[derive(Default)]
+pub(crate) struct Requests(BTreeMap<Served, [f64; COUNTERS.len()]>);
+
+impl Requests {
+    pub(super) fn count(
+        &mut self,
+        mut served: Served,
+        status: StatusCode,
+        (received, sent): (u64, u64),
+        took: Duration,
+    ) {
+        if self.0.len() >= SERIES_MAX && !self.0.contains_key(&served) {
+            served.bucket.clear();
+        }
+        let [of_client, of_server] =
+            [status.is_client_error(), status.is_server_error()].map(f64::from);
+        let values = [1.0, of_client, of_server, received as f64, sent as f64, took.as_secs_f64()];
+        self.0
+            .entry(served)
+            .or_default()
+            .iter_mut()
+            .zip(values)
+            .for_each(|(sum, value)| *sum += value);
+    }
+
+    pub(crate) fn add_metrics(&self, metrics: &mut Metrics) {
+        for (at, (name, help)) in COUNTERS.into_iter().enumerate().filter(|_| !self.0.is_empty()) {
+            let name = format!("quorate_s3_{name}_total");
+            metrics.head(&name, help, "counter");
+            for (Served { operation, bucket }, values) in &self.0 {
+                metrics.plain(
+                    &format!("{name}{{operation=\"{operation}\",bucket=\"{bucket}\"}}"),
+                    values[at],
+                );
+            }
+        }
+    }
+}

@@ -1,0 +1,96 @@
+//! S3 over HTTP/1.1. `quorate_s3` runs the protocol; this module gives it the node's I/O.
+//!
+//! | file | what it does |
+//! | --- | --- |
+//! | `keys` | looks up access keys |
+//! | `exchange` | one request's body, and its calls to the master and the chunkservers |
+//! | `expiry` | deletes expired objects |
+//! | `metrics` | counts requests |
+
+mod exchange;
+mod expiry;
+mod keys;
+pub(crate) mod metrics;
+
+use std::rc::Rc;
+use std::time::Instant;
+
+use exchange::{Connected, unavailable};
+pub(crate) use expiry::expire_regularly;
+use hyper::header::{self, HeaderValue};
+use hyper::http::request::Parts;
+pub(crate) use keys::Keyring;
+use quorate_s3::{Body, Settings};
+
+use super::api::Api;
+use super::content::{Content, Reply, until_read};
+use super::download::{Reader, content};
+use super::upload::RequestBody;
+use crate::Config;
+
+/// What the requests on the S3 port share.
+pub(crate) struct Gateway {
+    settings: Settings,
+    keys: Keyring,
+}
+
+impl Gateway {
+    pub(crate) fn new(config: &Config, keys: Keyring) -> Rc<Self> {
+        let (region, domains) = (config.s3.region.clone(), config.s3.domains.clone());
+        let scheme = if config.tls.is_some() { "https" } else { "http" };
+        Rc::new(Self {
+            settings: Settings { region, domains, scheme, replication: config.replication.into() },
+            keys,
+        })
+    }
+
+    pub(super) async fn respond(
+        &self,
+        api: &Rc<Api>,
+        head: Parts,
+        body: &mut RequestBody,
+    ) -> Reply {
+        let (began, client) = (Instant::now(), body.client.clone());
+        // hyper sends no `100 Continue` for an empty body, and boto3 then misreads its next response.
+        let must_close = head.headers.contains_key(header::EXPECT) && body.length() == Some(0);
+        let mut exchange = Connected::new(api, self, body);
+        let (response, served) = quorate_s3::serve(&mut exchange, head).await;
+        let (received, reserved) = exchange.end();
+        let (head, body) = response.into_parts();
+        let (sent, mut reply) = match body {
+            Body::Bytes(bytes) => {
+                let (length, first) =
+                    (bytes.len() as u64, until_read(bytes.into(), reserved, &client));
+                (length, Reply::from_parts(head, Content { first, rest: None }))
+            }
+            Body::Object(download) => {
+                drop(reserved);
+                let length = download.slice.length;
+                let open = async {
+                    content(Reader::at(api, download.query, download.slice, &client).await?).await
+                };
+                open.await.map_or_else(
+                    |refusal| (0, failure(&unavailable(refusal))),
+                    |it| (length, Reply::from_parts(head, it)),
+                )
+            }
+        };
+        if must_close {
+            reply.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+        }
+        api.data_path.shared.activity().s3.count(
+            served,
+            reply.status(),
+            (received, sent),
+            began.elapsed(),
+        );
+        reply
+    }
+}
+
+fn failure(error: &quorate_s3::Error) -> Reply {
+    let mut reply = Reply::new(Content { first: error.to_xml("").into(), rest: None });
+    *reply.status_mut() = error.code.status().try_into().expect("S3 has valid statuses");
+    reply.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/xml"));
+    reply
+}
