@@ -94,7 +94,12 @@ fn canonical_request(request: &Request, path: &str, headers: &str, payload: &str
 }
 
 /// Signs a request as a client does, without covering its body. It must have a `host` header.
-pub fn sign(head: &mut Parts, (id, secret): (&str, &str), unix_ms: i64) -> Result<()> {
+pub fn sign(
+    head: &mut Parts,
+    (id, secret): (&str, &str),
+    region: &str,
+    unix_ms: i64,
+) -> Result<()> {
     let time = dates::compact(unix_ms);
     set_header(&mut head.headers, "x-amz-date", &time)?;
     let payload = head.headers.entry(PAYLOAD).or_insert(http::HeaderValue::from_static(UNSIGNED));
@@ -103,7 +108,7 @@ pub fn sign(head: &mut Parts, (id, secret): (&str, &str), unix_ms: i64) -> Resul
     let names =
         std::collections::BTreeSet::from_iter(request.headers.keys().map(|name| name.as_str()));
     let (names, scope) =
-        (Vec::from_iter(names).join(";"), format!("{}/us-east-1/s3/aws4_request", &time[..8]));
+        (Vec::from_iter(names).join(";"), format!("{}/{region}/s3/aws4_request", &time[..8]));
     let signature = Signer::new(secret, &time, &scope).sign_request(&canonical_request(
         &request,
         &request.path,

@@ -62,7 +62,7 @@ impl Server {
         let (mut head, ()) = request.body(()).ok()?.into_parts();
         head.headers.entry("host").or_insert("localhost".try_into().unwrap());
         if key != "-" {
-            quorate_s3::sign(&mut head, (key, SECRET), self.unix_ms).ok()?;
+            quorate_s3::sign(&mut head, (key, SECRET), "us-east-1", self.unix_ms).ok()?;
         }
         self.unread = Bytes::copy_from_slice(body.as_bytes());
         let (head, body) = quorate_s3::serve(self, head).now_or_never().unwrap().0.into_parts();
