@@ -81,6 +81,7 @@ fn run(scenario: &str, seed: u64, nodes: Option<u64>) -> Result<Summary, Box<Rep
         divergence::NAME => divergence::run(seed, &options),
         files::NAME => files::run(seed, &options),
         files::WORKERS => files::run_with_workers(seed, &options),
+        files::OBJECTS => files::run_with_objects(seed, &options),
         kv::NAME => kv::run(seed, &options),
         jobs::NAME => jobs::run(seed, &options),
         jobs::ON_WORKERS => jobs::run_on_workers(seed, &options),

@@ -53,6 +53,8 @@ pub enum Sim {
     Files(Storm),
     /// Test the file system on workers, whose links to the voters also fail
     FilesWorkers(Storm),
+    /// Test that conditional writes, copies and listings of S3 objects are linearizable under faults
+    S3(Storm),
     /// Test the repair of a lost rack in a large cluster, and measure its control traffic
     FilesScale(scale::Scale),
     /// Test chain replication under faults for linearizability, exactly-once writes and eventual
@@ -177,6 +179,11 @@ impl Sim {
                 quorate_scenarios::files::WORKERS,
                 None,
                 &quorate_scenarios::files::run_with_workers,
+            ),
+            Self::S3(storm) => storm.run(
+                quorate_scenarios::files::OBJECTS,
+                None,
+                &quorate_scenarios::files::run_with_objects,
             ),
             Self::FilesScale(scale) => scale.run(),
             Self::Views(storm) => storm.run(views::NAME, None, &views::run),

@@ -7,6 +7,7 @@
 //! | `deployment`, `host`, `io`, `volume` | masters and data drivers, with their network and disks |
 //! | `links` | the links between workers and voters |
 //! | `clients`, `operation` | the workload |
+//! | `objects` | the workload of S3, and its history |
 //! | `model` | what reads may return |
 //! | `audit` | what the disks must hold |
 //! | `faults`, `run` | fault injection, and the phases of a run |
@@ -23,6 +24,7 @@ mod host;
 mod io;
 mod links;
 mod model;
+mod objects;
 mod operation;
 mod run;
 pub mod scale;
@@ -43,6 +45,9 @@ pub const NAME: &str = "files";
 /// The name of the scenario in which workers store the chunks and serve the clients.
 pub const WORKERS: &str = "files-workers";
 
+/// The name of the scenario that adds conditional writes of objects.
+pub const OBJECTS: &str = "s3";
+
 /// Runs the scenario with one seed. When a failure is shrunk, only Raft faults are removed.
 pub fn run(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
     run_as(NAME, seed, options)
@@ -51,6 +56,11 @@ pub fn run(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
 /// Runs the scenario with workers, whose links to the voters also fail.
 pub fn run_with_workers(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
     run_as(WORKERS, seed, options)
+}
+
+/// Runs the scenario with S3's clients too. Odd seeds use workers.
+pub fn run_with_objects(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
+    run_as(OBJECTS, seed, options)
 }
 
 fn run_as(name: &str, seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {

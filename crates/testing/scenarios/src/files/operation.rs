@@ -3,7 +3,8 @@
 use bytes::Bytes;
 use quorate_contracts::NodeId;
 use quorate_files::{Error, Input, Request, Transfer};
-use quorate_namespace::{Answer, Ask, Caller, Change, CreateOptions, Edit, Outcome, Query};
+use quorate_namespace::objects::ObjectAnswer;
+use quorate_namespace::{Answer, Ask, Caller, Change, CreateOptions, Edit, Outcome, Query, Slice};
 
 use super::deployment::Deployment;
 use super::io::Response;
@@ -20,6 +21,7 @@ pub(super) enum Ending {
     Written(Outcome),
     /// The content that was read. It is empty if the file does not exist.
     Read(Vec<u8>),
+    Answered(ObjectAnswer),
     Failed(Error),
 }
 
@@ -42,7 +44,28 @@ impl Operation {
     }
 
     pub(super) fn read(&self, site: &mut Deployment, path: &str) {
-        let ask = Ask::Read { offset: 0, length: u32::MAX.into(), file_id: None };
+        self.ask(site, path, Ask::Read { offset: 0, length: u32::MAX.into(), file_id: None });
+    }
+
+    /// Sends an edit that has no bytes.
+    pub(super) fn change(&self, site: &mut Deployment, path: &str, change: Change) {
+        let edit = Edit {
+            id: None,
+            unix_ms: 0,
+            caller: Caller::superuser("u"),
+            path: path.into(),
+            change,
+        };
+        site.request(self.node, self.id, |ticket| Request::Change(ticket, edit.into()));
+    }
+
+    pub(super) fn download(&mut self, site: &mut Deployment, slice: Slice) {
+        self.length = slice.length;
+        self.begin_transfer(site);
+        self.input(site, |id| Input::Read(id, slice.extents));
+    }
+
+    pub(super) fn ask(&self, site: &mut Deployment, path: &str, ask: Ask) {
         let query = Query { caller: Caller::superuser("u"), path: path.to_owned(), ask };
         site.request(self.node, self.id, |ticket| Request::Query(ticket, query));
     }
@@ -99,6 +122,7 @@ impl Operation {
         if let Some(id) = self.transfer(site) {
             site.drive(self.node, |driver, _| driver.end_transfer(id));
         }
+        self.transfer = None;
         Some(ending)
     }
 
@@ -108,9 +132,10 @@ impl Operation {
             Response::Written(outcome) => return Some(Ending::Written(outcome)),
             Response::Failed(error) => return Some(Ending::Failed(error)),
             Response::Answered(Ok(Answer::Slice(slice))) if slice.length > 0 => {
-                self.length = slice.length;
-                self.begin_transfer(site);
-                self.input(site, |id| Input::Read(id, slice.extents));
+                self.download(site, slice)
+            }
+            Response::Answered(Ok(Answer::Object(answer))) => {
+                return Some(Ending::Answered(answer));
             }
             Response::Answered(_) => return Some(Ending::Read(Vec::new())),
             Response::Data(bytes) => {

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_checker::models::Kv;
 use quorate_contracts::{NodeId, Random, Time};
 use quorate_files::{Config, Knowledge, Liveness};
 use quorate_sim::MessageFault;
@@ -13,10 +14,11 @@ use super::clients::Clients;
 use super::deployment::{Deployment, quick_config};
 use super::faults::Faults;
 use super::host::Host;
+use super::objects::Objects;
 use crate::raft::STORM;
 use crate::raft::plan::{Action, Planned, TICK};
 use crate::script::{Keep, Script, Scripted};
-use crate::{Failure, Report, Summary};
+use crate::{Failure, Report, Summary, check_history};
 
 /// How long each step of recovery may take.
 const CALM_MAX: Duration = Duration::from_secs(150);
@@ -29,6 +31,7 @@ pub(super) struct Run {
     script: Script,
     site: Deployment,
     clients: Clients,
+    objects: Option<Objects>,
     faults: Faults,
     ticks: u32,
 }
@@ -50,7 +53,9 @@ impl Run {
         let mut random = Random::new(script.seed).derive("files");
         let (config, racks) = (draw_config(&mut random), 1 + random.below(3));
         let members = script.profile.nodes;
-        let (chunkservers, workers) = match script.name == super::WORKERS {
+        let has_objects = script.name == super::OBJECTS;
+        let has_workers = script.name == super::WORKERS || (has_objects && script.seed % 2 == 1);
+        let (chunkservers, workers) = match has_workers {
             true => (random.below(3), random.between(3, 6)),
             false => (members.min(5 + random.below(2)), 0),
         };
@@ -70,19 +75,21 @@ impl Run {
         if workers > 0 {
             site.link_fault_ppm = (random.below(3) * random.below(10_000)) as u32;
             gateways.drain(1..members as usize);
-        } else if script.seed.is_multiple_of(2) {
+        } else if script.seed.is_multiple_of(2) && !has_objects {
             Arc::make_mut(&mut site.topology).knowledge = Knowledge::OldBuilds;
         }
         script.prepare(keep, &mut site.world);
         let clients = Clients::new(random.derive("clients"), gateways);
         let faults = Faults::draw(random.derive("faults"), &site);
-        Self { script, site, clients, faults, ticks: 0 }
+        let objects = has_objects.then(|| Objects::new(random.derive("objects")));
+        Self { script, site, clients, objects, faults, ticks: 0 }
     }
 
     fn run_until(&mut self, end: Time) -> Result<(), Failure> {
         while self.now() < end {
             let tick = Time::ZERO + TICK * self.ticks;
             self.site.run_until(end.min(tick))?;
+            self.objects.iter_mut().try_for_each(|it| it.receive(&mut self.site))?;
             self.clients.receive(&mut self.site)?;
             if self.now() >= tick {
                 self.tick()?;
@@ -98,6 +105,8 @@ impl Run {
         }
         self.faults.tick(&mut self.site);
         audit::check_crashed(&mut self.site, &self.faults)?;
+        let Clients { gateways, start_ppm, .. } = &self.clients;
+        self.objects.iter_mut().try_for_each(|it| it.tick(&mut self.site, gateways, *start_ppm))?;
         self.clients.tick(&mut self.site)
     }
 
@@ -134,7 +143,8 @@ impl Run {
     fn finish_operations(&mut self) -> Result<(), Failure> {
         self.clients.start_ppm = 0;
         self.wait_for("every request is answered", |run| {
-            run.clients.are_idle().then_some(()).ok_or("a client still waits".to_owned())
+            let are_idle = run.clients.are_idle() && run.objects.iter().all(Objects::are_idle);
+            are_idle.then_some(()).ok_or("a client still waits".to_owned())
         })
     }
 
@@ -197,7 +207,10 @@ impl Scripted for Run {
         self.lose_a_chunkserver()?;
         self.recover()?;
         self.clients.read_everything();
-        self.finish_operations()
+        self.objects.iter_mut().for_each(Objects::read_everything);
+        self.finish_operations()?;
+        let Some(Objects { history, .. }) = &self.objects else { return Ok(()) };
+        check_history::linearizable(&Kv::default(), history, self.script.checker_steps)
     }
 
     fn now(&self) -> Time {
