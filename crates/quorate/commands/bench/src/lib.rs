@@ -1,4 +1,4 @@
-//! `quorate bench`: load generators for any server that speaks the ZooKeeper, etcd or Redis
+//! `quorate bench`: load generators for any server that speaks the ZooKeeper, etcd, Redis or S3
 //! protocol.
 
 mod channel;
@@ -9,6 +9,7 @@ mod kv;
 mod kv_writer;
 mod load;
 mod redis;
+mod s3;
 mod sessions;
 mod watch;
 mod zk;
@@ -34,6 +35,8 @@ pub enum Bench {
     Kv(kv::Kv),
     /// Benchmark SET and GET on any Redis-compatible server
     Redis(redis::Redis),
+    /// Benchmark PUT and GET on any S3-compatible server
+    S3(s3::S3),
     /// Measure watch latency on any etcd-compatible server
     Watch(watch::Watch),
     /// Create znodes or keys in bulk and report throughput and memory per item
@@ -61,6 +64,7 @@ impl Bench {
             Self::Zk(load) => load.run(),
             Self::Kv(load) => load.run(),
             Self::Redis(load) => load.run(),
+            Self::S3(load) => load.run(),
             Self::Watch(watch) => watch.run(),
             Self::Create(create) => create.run(),
             Self::Failover(failover) => failover.run(),

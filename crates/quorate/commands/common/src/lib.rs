@@ -8,6 +8,7 @@ pub mod nodes;
 pub mod operate;
 pub mod process;
 pub mod resp;
+pub mod s3;
 pub mod servers;
 pub mod target;
 pub mod terminal;

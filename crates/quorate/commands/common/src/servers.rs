@@ -19,6 +19,8 @@ const ETCD: [&str; 3] = ["127.0.0.1:2379", "127.0.0.1:2380", "127.0.0.1:2381"];
 const REDIS: [&str; 3] = ["127.0.0.1:6379", "127.0.0.1:6380", "127.0.0.1:6381"];
 /// The default WebHDFS addresses of a cluster started by `quorate up`.
 pub const WEBHDFS: [&str; 3] = ["127.0.0.1:9870", "127.0.0.1:9871", "127.0.0.1:9872"];
+/// The default S3 addresses of a cluster started by `quorate up`.
+const S3: [&str; 3] = ["127.0.0.1:9000", "127.0.0.1:9001", "127.0.0.1:9002"];
 /// The default addresses for the edges of guests in a cluster started by `quorate up`.
 const GUESTS: [&str; 3] = ["127.0.0.1:7600", "127.0.0.1:7601", "127.0.0.1:7602"];
 
@@ -65,6 +67,13 @@ impl Servers {
     pub fn redis(&self) -> Result<Endpoints, Failure> {
         Endpoints::find(Api::Redis, &self.servers, self.tls)
     }
+
+    /// The endpoints for S3. Addresses may be URLs.
+    pub fn s3(&self) -> Result<Endpoints, Failure> {
+        let is_url = self.servers.iter().any(|server| server.starts_with("https://"));
+        let given: Vec<_> = self.servers.iter().map(|server| host_and_port(server)).collect();
+        Endpoints::find(Api::S3, &given, self.tls || is_url)
+    }
 }
 
 impl Endpoints {
@@ -80,6 +89,7 @@ impl Endpoints {
             Api::Etcd => &ETCD,
             Api::Redis => &REDIS,
             Api::WebHdfs => &WEBHDFS,
+            Api::S3 => &S3,
             Api::Guests => &GUESTS,
         };
         match Target::selected()? {

@@ -25,6 +25,7 @@ pub enum Api {
     Etcd,
     Redis,
     WebHdfs,
+    S3,
     Guests,
 }
 
@@ -37,6 +38,7 @@ impl Api {
             Self::Etcd => &["etcd"],
             Self::Redis => &["redis"],
             Self::WebHdfs => &["webhdfs"],
+            Self::S3 => &["s3"],
             Self::Guests => &["guests"],
         }
     }

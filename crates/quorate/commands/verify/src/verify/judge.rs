@@ -69,6 +69,7 @@ fn findings(api: Api, recorded: &Recorded, limits: &Limits<'_>) -> (Verdict, Vec
                 ),
             ]
         }
+        Api::S3 => vec![strict("GET, PUT and conditional PUT are linearizable")],
         Api::Redis => {
             vec![strict("GET, SET and compare-and-swap are linearizable"), transactions()]
         }

@@ -1,4 +1,4 @@
-//! The workload for etcd's API and Redis' protocol. Clients put unique values, read them, run
+//! The workload for etcd's API, Redis' protocol and S3. Clients put unique values, read them, run
 //! compare-and-swaps, and update several keys at once in transactions.
 
 use std::sync::Arc;
@@ -30,6 +30,8 @@ pub trait Client: 'static {
     /// Whether replies carry a revision. If so, the workload also issues serializable reads, which
     /// may be stale.
     const HAS_REVISIONS: bool;
+    /// Whether several keys can be read and written at once.
+    const HAS_TRANSACTIONS: bool = true;
 
     /// Creates a client that first connects to the server at index `first`.
     fn start_at(servers: &Endpoints, first: usize) -> Self;
@@ -94,7 +96,9 @@ pub(super) async fn look_at_the_end<C: Client>(
     for key in 0..workload.keys {
         worker.read(key, false).await;
     }
-    worker.transact(&worker.accounts(), &[]).await;
+    if C::HAS_TRANSACTIONS {
+        worker.transact(&worker.accounts(), &[]).await;
+    }
     if let Err(error) = worker.clear().await {
         say(&format!("cannot delete {}: {error}", worker.place));
     }
@@ -127,8 +131,8 @@ impl<C: Client> Worker<C> {
                 0..30 => self.read(key, false).await,
                 30..45 => self.read(key, C::HAS_REVISIONS).await,
                 45..65 => self.write(key).await,
-                65..80 => self.swap(key).await,
-                _ => self.move_something().await,
+                80.. if C::HAS_TRANSACTIONS => self.move_something().await,
+                _ => self.swap(key).await,
             };
             if refused {
                 tokio::time::sleep(REFUSED_REST).await;

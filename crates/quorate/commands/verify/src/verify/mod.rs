@@ -6,6 +6,7 @@ mod judge;
 pub(crate) mod keys;
 pub(crate) mod record;
 mod redis;
+mod s3;
 mod workload;
 mod zookeeper;
 
@@ -14,6 +15,7 @@ use std::time::{Duration, Instant};
 
 use clap::{Args, ValueEnum};
 use quorate_cli::failure::{Done, Failure, say};
+use quorate_cli::s3::Credentials;
 use quorate_cli::servers::Servers;
 
 use faults::Faults;
@@ -28,6 +30,7 @@ use workload::Workload;
   quorate verify --api etcd                       test the local cluster's etcd API
   quorate verify --api etcd --servers e1:2379     test any etcd (writes only quorate-verify-* keys)
   quorate verify --api redis                      test the Redis API (reads the password from REDISCLI_AUTH)
+  quorate verify --api s3                         test S3 in the bucket quorate-verify (reads the key from AWS_*)
   quorate verify --servers zk1:2281 --tls         see `quorate --help` for certificates
 
 Checks for ZooKeeper: reads after `sync`, writes and conditional writes are linearizable; sequential znode numbers increase; plain
@@ -35,6 +38,7 @@ reads meet ZooKeeper's guarantees (FIFO order, read your writes, monotonic reads
 Checks for etcd: reads, puts and compare-and-swap are linearizable; each response matches the state at its revision; transactions on several
 keys are strictly serializable; serializable reads return valid but possibly stale data.
 Checks for Redis: GET, SET and compare-and-swap with WATCH are linearizable; MULTI/EXEC is strictly serializable.
+Checks for S3: GET, PUT, and PUT with If-Match or If-None-Match are linearizable.
 Exit codes: 0 passed, 1 consistency violation, 2 undecided, 69 no server reachable.")]
 pub struct Verify {
     #[command(flatten)]
@@ -94,6 +98,8 @@ enum Api {
     Etcd,
     /// Redis protocol
     Redis,
+    /// S3 objects
+    S3,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
@@ -122,6 +128,7 @@ impl Verify {
                 Api::Zookeeper => self.servers.zookeeper()?,
                 Api::Etcd => self.servers.etcd()?,
                 Api::Redis => self.servers.redis()?,
+                Api::S3 => Credentials::from_environment().and_then(|_| self.servers.s3())?,
             },
             clients: self.clients,
             keys: self.keys,

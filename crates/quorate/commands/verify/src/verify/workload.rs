@@ -12,6 +12,7 @@ use super::faults::Faults;
 use super::grpc::KvClient;
 use super::record::{Recorded, Recorder};
 use super::redis::RedisClient;
+use super::s3::S3Client;
 use super::{Api, keys, zookeeper};
 
 /// The maximum random pause between a client's operations. Clients pause because this is not a load
@@ -51,6 +52,7 @@ impl Workload {
             Api::Zookeeper => zookeeper::work(self, recorder).await,
             Api::Etcd => keys::work::<KvClient>(self, recorder).await,
             Api::Redis => keys::work::<RedisClient>(self, recorder).await,
+            Api::S3 => keys::work::<S3Client>(self, recorder).await,
         }
     }
 
@@ -59,6 +61,7 @@ impl Workload {
             Api::Zookeeper => zookeeper::look_at_the_end(self, recorder).await,
             Api::Etcd => keys::look_at_the_end::<KvClient>(self, recorder).await,
             Api::Redis => keys::look_at_the_end::<RedisClient>(self, recorder).await,
+            Api::S3 => keys::look_at_the_end::<S3Client>(self, recorder).await,
         }
     }
 
