@@ -21,7 +21,7 @@ pub struct S3Config {
     pub keys: Option<PathBuf>,
     /// The region that buckets report.
     pub region: String,
-    /// The domains below which a host name is a bucket's name.
+    /// The domains below which a host name is a bucket's name, besides `localhost`.
     pub domains: Vec<String>,
     /// The pause between two searches for expired objects. The leader's value applies.
     pub expiry_pause_ms: u64,
@@ -29,7 +29,7 @@ pub struct S3Config {
 
 impl Default for S3Config {
     fn default() -> Self {
-        let (region, domains) = ("us-east-1".into(), vec!["localhost".into()]);
+        let (region, domains) = ("us-east-1".into(), Vec::new());
         Self { listen: None, keys: None, region, domains, expiry_pause_ms: 3_600_000 }
     }
 }

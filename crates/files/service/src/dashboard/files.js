@@ -8,7 +8,7 @@ import { leading, membersOf } from "./members.js";
 
 /**
  * @typedef {"files" | "bytes" | "missing" | "under_replicated" | "repair_bytes" | "chunkservers" | "live_chunkservers" | "full_disks" | "failed_disks"} Figure
- * @typedef {Record<Figure, number> & { state: string, address: string }} Status
+ * @typedef {Record<Figure, number> & { state: string, address: string, s3_address?: string }} Status
  * @typedef {{ nodes: { id: number, files?: Status }[] }} Cluster
  * @typedef {{ capacity: number, free: number, full: boolean, failed: boolean }} Disk
  * @typedef {{ node: number, rack: string, state: string, chunks: number, used: number, disks: Disk[] }} Server
@@ -25,6 +25,9 @@ const HEALTH_PAUSE_MS = 1000;
 /** More chunkservers than this are summarized by rack. */
 const LISTED_MAX = 12;
 
+const BUCKET = /^[a-z0-9][a-z0-9.-]{1,61}[a-z0-9]$/;
+/** @type {Record<string, string>} */
+const ESCAPES = { ".~-": ".", ".~~": "/", ";-": ":", ";;": ";" };
 /** @type {Record<string, string>} */
 const TONES = { live: "good", stale: "warn", draining: "warn", dead: "bad" };
 /** @type {Columns<Server>} */
@@ -56,6 +59,8 @@ const ATTRIBUTES = [
 /** The address that the browser shows or is loading. */
 let browsed = "";
 let isHealthDue = true;
+/** The address of an S3 port, if any node has one. */
+let s3Address = "";
 
 /** @param {Cluster} cluster @returns {{ state: string, text: string, next?: string }} */
 export function summarize(cluster) {
@@ -94,6 +99,7 @@ export function updatePage(cluster) {
   // Avoid sending requests to an unused service, because any request would start it.
   const isServing = cluster.nodes.some(({ files }) => files?.state === "serving");
   byId("files-browser")?.toggleAttribute("hidden", !isServing);
+  s3Address = cluster.nodes.map(({ files }) => files?.s3_address).find(Boolean) ?? "";
   if (isServing && isHealthDue) updateHealth();
   if (isServing && browsed !== location.hash) browse();
 }
@@ -149,6 +155,21 @@ async function browse() {
   const crumbs = names.flatMap((name, at) => [" / ", link(name, names.slice(0, at + 1).join("/"))]);
   byId("files-path")?.replaceChildren(link("Root", ""), ...crumbs);
   byId("files-content")?.replaceChildren(...content);
+  say(byId("files-s3"), s3Address && describeInS3(names));
+}
+
+/** Says what a path is to clients of S3. @param {string[]} names */
+function describeInS3([bucket, ...rest]) {
+  if (!bucket) return `The directories here are the buckets of S3 at ${s3Address}, if S3 allows their names.`;
+  if (!BUCKET.test(bucket) || rest.includes(".snapshot")) return "";
+  if (rest[0] === ".s3-uploads") return "These are the parts of unfinished multipart uploads.";
+  return `In S3: s3://${[bucket, ...rest.map(keyOf)].join("/")}`;
+}
+
+/** The part of a key that a name stands for. @param {string} name */
+function keyOf(name) {
+  if (name === ".s3-directory") return "";
+  return name.startsWith("~s3~") ? name.slice(4).replace(/\.~[-~]|;[-;]/g, (escape) => ESCAPES[escape] ?? escape) : name;
 }
 
 /** @param {string} path @param {string} after @returns {Promise<Node[]>} */

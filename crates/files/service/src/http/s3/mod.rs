@@ -36,7 +36,8 @@ pub(crate) struct Gateway {
 
 impl Gateway {
     pub(crate) fn new(config: &Config, keys: Keyring) -> Rc<Self> {
-        let (region, domains) = (config.s3.region.clone(), config.s3.domains.clone());
+        let region = config.s3.region.clone();
+        let domains = [&config.s3.domains[..], &["localhost".into()]].concat();
         let scheme = if config.tls.is_some() { "https" } else { "http" };
         Rc::new(Self {
             settings: Settings { region, domains, scheme, replication: config.replication.into() },
