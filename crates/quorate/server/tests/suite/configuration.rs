@@ -120,6 +120,8 @@ fn every_key_is_documented_with_its_default() {
         let defaults = defaults.as_table().expect("a service has a table");
         code.insert(format!("[{name}]"), taken_by_service(&name, defaults));
     }
+    let s3 = table(&Ok(ServicesConfig::default().files.s3));
+    code.insert("[files.s3]".to_owned(), taken_by_service("files.s3", &s3));
     let page = documented();
     assert_eq!(page.keys().collect::<Vec<_>>(), code.keys().collect::<Vec<_>>());
     for (name, mut keys) in code {
