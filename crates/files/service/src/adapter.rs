@@ -217,9 +217,7 @@ impl Inspect<Master> for MasterAdapter {
     fn report(&self, replica: &Replica<Master>, node: &mut NodeStatus) {
         let machine = replica.machine();
         let state = self.shared.state(self.is_on, machine.is_used());
-        let s3_address = self.shared.activity().s3_address.clone();
-        let mut status =
-            Status { state, address: self.address.clone(), s3_address, ..Status::default() };
+        let mut status = Status { state, address: self.address.clone(), ..Status::default() };
         if machine.is_used() {
             let health = replica.service().health(self.now.get(), machine);
             status.count(node.id, machine.namespace().usage(), &health);

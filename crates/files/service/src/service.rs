@@ -54,6 +54,7 @@ pub const DESCRIPTOR: Descriptor = Descriptor {
 fn set_up(node: &mut SetUp) -> serde_json::Value {
     serde_json::json!({
         "listen": node.port(9870),
+        "s3": { "listen": node.port(9000) },
         "min_replicas": node.min_replicas,
         "superusers": ["admin"],
         "tls": node.tls("need"),
@@ -95,7 +96,8 @@ impl NodeService for Config {
     }
 
     fn ports(&self, own: &MemberAddress) -> Vec<(&'static str, Option<ClientPort>)> {
-        vec![("webhdfs", ClientPort::at(self.listen, own, self.tls.is_some()))]
+        let at = |listen| ClientPort::at(listen, own, self.tls.is_some());
+        vec![("webhdfs", at(self.listen)), ("s3", at(self.s3.listen))]
     }
 
     fn check(&self, _: &NodeConfig) -> Result<(), ConfigError> {
@@ -126,11 +128,10 @@ fn start(
 
     let disks = Disks::new(config, node.data_dir)?;
     let budget = Budget::new(config, node.budgets, disks.count());
-    let [address, s3_address] = [config.listen, config.s3.listen].map(|listen| {
-        let address = listen.zip(node.config.own_address());
-        address.map(|(listen, own)| reachable(&listen.to_string(), &own.member)).unwrap_or_default()
-    });
-    shared.activity().s3_address = s3_address;
+    let address = config.listen.zip(node.config.own_address());
+    let address = address
+        .map(|(listen, own)| reachable(&listen.to_string(), &own.member))
+        .unwrap_or_default();
     if node.is_worker() {
         if !address.is_empty() {
             node.published

@@ -29,9 +29,6 @@ pub struct Status {
     pub state: State,
     /// The address that WebHDFS clients connect to, if there is one.
     pub address: String,
-    /// The address that S3 clients connect to, if there is one.
-    #[serde(skip_serializing_if = "String::is_empty")]
-    pub s3_address: String,
     /// The number of files, excluding those in snapshots and in the trash.
     pub files: u64,
     /// The number of directories, including the root. It is 0 while the file system is unused.
@@ -76,7 +73,6 @@ pub struct Activity {
     pub(super) replicas: u64,
     pub(super) disks: Vec<DiskHealth>,
     pub(super) data_connections: usize,
-    pub(super) s3_address: String,
     pub(super) s3: crate::http::s3::metrics::Requests,
 }
 

@@ -65,9 +65,7 @@ pub(super) fn start(
 impl RemoteGroup for Worker {
     fn report(&self, node: &mut NodeStatus) {
         let state = self.shared.state(true, self.shared.is_started());
-        let s3_address = self.shared.activity().s3_address.clone();
-        let mut status =
-            Status { state, address: self.address.clone(), s3_address, ..Status::default() };
+        let mut status = Status { state, address: self.address.clone(), ..Status::default() };
         status.count_own(&self.shared.activity());
         node.services.set(status);
     }

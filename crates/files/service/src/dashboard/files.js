@@ -8,8 +8,8 @@ import { leading, membersOf } from "./members.js";
 
 /**
  * @typedef {"files" | "bytes" | "missing" | "under_replicated" | "repair_bytes" | "chunkservers" | "live_chunkservers" | "full_disks" | "failed_disks"} Figure
- * @typedef {Record<Figure, number> & { state: string, address: string, s3_address?: string }} Status
- * @typedef {{ nodes: { id: number, files?: Status }[] }} Cluster
+ * @typedef {Record<Figure, number> & { state: string, address: string }} Status
+ * @typedef {{ nodes: { id: number, files?: Status, ports?: { s3?: { address: string } } }[] }} Cluster
  * @typedef {{ capacity: number, free: number, full: boolean, failed: boolean }} Disk
  * @typedef {{ node: number, rack: string, state: string, chunks: number, used: number, disks: Disk[] }} Server
  * @typedef {{ servers: Server[], repairBytesDone: number, repairBytesLeft: number, repairSecondsLeft: number | null }} Health
@@ -99,7 +99,7 @@ export function updatePage(cluster) {
   // Avoid sending requests to an unused service, because any request would start it.
   const isServing = cluster.nodes.some(({ files }) => files?.state === "serving");
   byId("files-browser")?.toggleAttribute("hidden", !isServing);
-  s3Address = cluster.nodes.map(({ files }) => files?.s3_address).find(Boolean) ?? "";
+  s3Address = cluster.nodes.map(({ ports }) => ports?.s3?.address).find(Boolean) ?? "";
   if (isServing && isHealthDue) updateHealth();
   if (isServing && browsed !== location.hash) browse();
 }
