@@ -1,6 +1,6 @@
-"""Real clients with their default settings, over HTTP and over TLS. `setup-clients` installs them.
+"""Real clients with their default settings, over HTTP or TLS. `setup-clients` installs them.
 
-    clients.py --quorate target/release/quorate [--large-mib 5120] [CLIENT...]
+    clients.py --quorate target/release/quorate [--tls] [--large-mib 5120] [CLIENT...]
 """
 
 import argparse
@@ -140,16 +140,16 @@ def main() -> int:
     cases = {case.__name__: case for case in [aws, rclone, restic, s5cmd, s3fs, deltalake, slatedb, opentofu]}
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--quorate", required=True)
+    parser.add_argument("--tls", action="store_true")
     parser.add_argument("--large-mib", type=int, default=9, help="the size of the file that the aws CLI copies in parts")
     parser.add_argument("clients", nargs="*", default=list(cases), help=", ".join(cases))
     args, record = parser.parse_args(), Record()
     place = subprocess.check_output([HERE / "setup-clients"], text=True).strip()
     os.environ["PATH"] = f"{place}/tools/bin:{os.environ['PATH']}"
     Shell.python = f"{place}/python/bin/python"
-    for has_tls in [False, True]:
-        with started(args.quorate, has_tls) as cluster:
-            for name in args.clients:
-                record.case(f"{name}, {'TLS' if has_tls else 'HTTP'}", cases[name], Shell(cluster, name, args.large_mib))
+    with started(args.quorate, args.tls) as cluster:
+        for name in args.clients:
+            record.case(name, cases[name], Shell(cluster, name, args.large_mib))
     return int(record.close())
 
 

@@ -18,6 +18,8 @@ pub(super) const PAGE_ENTRIES: usize = 1_000;
 const PAGE_ROWS: usize = 50_000;
 /// A listing fails if it reads this many rows. Only entries that hold no key can cause that.
 const ROWS_MAX: usize = 300_000;
+/// The least name after all escaped names.
+const PAST_ESCAPED: &str = "~s3\x7f";
 
 impl Selection {
     pub(super) fn limit(&self) -> usize {
@@ -103,7 +105,9 @@ impl Search<'_> {
     /// The plain entry with the least key at or after `bound`.
     fn plain(&self, directory: &Inode, bound: &str) -> Found {
         let mut best = self.shorter_directory(directory, bound);
-        for (name, inode) in self.rows(directory, bound) {
+        let before = self.rows(directory, bound).take_while(|(name, _)| *name < ESCAPED);
+        let after = std::iter::once_with(|| self.rows(directory, bound.max(PAST_ESCAPED)));
+        for (name, inode) in before.chain(after.flatten()) {
             if best.as_ref().is_some_and(|(key, _)| **key < *name) {
                 break;
             }

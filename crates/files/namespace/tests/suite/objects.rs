@@ -211,6 +211,16 @@ fn awkward_keys_list_like_a_sorted_map() {
     }
 }
 
+/// `keys` fails if a page ends early, which it does if its search reads too many rows.
+#[test]
+fn many_escaped_names_and_deep_keys_fill_their_pages() {
+    let (mut files, deep) = (Files::with_bucket(), "a/".repeat(512));
+    let keys = Vec::from_iter((0..400).map(|at| format!("{at:03}:x")).chain([deep, "é".into()]));
+    keys.iter().for_each(|key| _ = files.store(key, only_if(&[]), "x").unwrap());
+    let listed = files.keys(Selection { count: 1_000, ..Selection::default() });
+    assert_eq!(Vec::from_iter(listed.into_iter().map(|(key, _)| key)), keys);
+}
+
 #[test]
 fn conditions_are_checked_against_the_current_object() {
     let etag = |byte: &str| vec![byte.repeat(16)];

@@ -197,8 +197,10 @@ impl Verifier<'_> {
         let payload = field("Content-Sha256").or(request.header(PAYLOAD).filter(|_| is_signed));
         let identity = self.v4(request, &claim, signed_ms, payload.unwrap_or(UNSIGNED))?;
         // The JavaScript SDK signs the checksum of an empty body into each URL for an upload.
-        request.adopt_parameters(|name| is_amz(name) && !name.contains("checksum"))?;
-        Ok(identity)
+        request
+            .parameters
+            .retain(|(name, value)| name != "x-amz-checksum-crc32" || value != "AAAAAA==");
+        request.adopt_parameters(is_amz).map(|()| identity)
     }
 
     /// Some clients sign the path as they send it, and not in its canonical encoding.
