@@ -48,7 +48,7 @@ def main() -> int:
     tests = [f"{TESTS}::{name}" for name in selected((args.suite / TESTS).read_text())]
     with started(args.quorate) as cluster:
         environment = {name: value for name, value in cluster.environment.items() if name != "AWS_ENDPOINT_URL"} | {"S3TEST_CONF": str(configure(cluster))}
-        command = [sys.executable, "-m", "pytest", "-q", "-rfEs", "--tb=line", "--disable-warnings", "-p", "no:cacheprovider", *tests, *more]
+        command = [sys.executable, "-m", "pytest", "-q", "-rfEs", "--tb=line", "--show-capture=no", "--disable-warnings", "-p", "no:cacheprovider", *tests, *more]
         done = subprocess.run(command, cwd=args.suite, env=environment, stdout=subprocess.PIPE, text=True, check=False)
     print(done.stdout)
     unexpected = set(re.findall(r"^(?:FAILED|ERROR) \S+::(\w+)", done.stdout, re.MULTILINE)) - set(listed("fail"))

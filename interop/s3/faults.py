@@ -14,7 +14,7 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
-from botocore.exceptions import BotoCoreError, ClientError
+from botocore.exceptions import BotoCoreError, ClientError, EndpointConnectionError
 from s3_cluster import Record, S3Cluster, started, wait_until
 
 # isort: split
@@ -46,11 +46,11 @@ class Workload:
             status = error.response["ResponseMetadata"]["HTTPStatusCode"]
             assert status in (404, 412, 500, 503), error
             if status >= 500:
-                (self.history.unknown if status == 500 else self.history.refused)(operation)
+                self.history.keep(operation, "info" if status == 500 else "fail")
                 return None
             result = None if f == "read" else False
         except BotoCoreError as error:
-            (self.history.refused if "Could not connect" in str(error) else self.history.unknown)(operation)
+            self.history.keep(operation, "fail" if isinstance(error, EndpointConnectionError) else "info")
             self.stop.wait(0.05)
             return None
         self.history.returned(operation, result)

@@ -35,8 +35,8 @@ pub(crate) struct Call<'a, E> {
     pub(crate) exchange: &'a mut E,
     pub(crate) request: Request,
     pub(crate) identity: Identity,
-    /// What the bucket lets anyone do. It is looked up only for anonymous requests.
-    pub(crate) public: Access,
+    /// What the client may do in the bucket.
+    pub(crate) access: Access,
     operation: &'static str,
     cors: Option<Element>,
 }
@@ -49,7 +49,7 @@ pub async fn serve(exchange: &mut impl Exchange, head: Parts) -> (Response, Serv
         exchange,
         request,
         identity,
-        public: Access::Private,
+        access: Access::Private,
         operation: "Unknown",
         cors: None,
     };
@@ -88,15 +88,12 @@ impl<E: Exchange> Call<'_, E> {
 
     pub(crate) async fn authorize(&mut self, needs: Access) -> Result<()> {
         let is_for_service = self.request.bucket.is_empty() && self.request.key.is_empty();
-        let is_allowed = match &self.identity.key {
-            Some(key) => is_for_service || key.allows(&self.request.bucket),
-            None if needs == Access::Owner => false,
-            None => {
-                self.public = Access::of_bucket(&Box::pin(self.bucket()).await?.settings);
-                self.public >= needs
-            }
+        self.access = match &self.identity.key {
+            Some(key) if is_for_service || key.allows(&self.request.bucket) => Access::Owner,
+            _ if needs == Access::Owner => Access::Private,
+            _ => Box::pin(self.public_access()).await?,
         };
-        is_allowed.then_some(()).ok_or_else(denied)?;
+        (self.access >= needs).then_some(()).ok_or_else(denied)?;
         if let Some(owner) = self.request.header("x-amz-expected-bucket-owner") {
             ensure!(
                 Box::pin(self.bucket()).await?.owner == owner,
@@ -105,6 +102,16 @@ impl<E: Exchange> Call<'_, E> {
             );
         }
         Ok(())
+    }
+
+    /// What anyone may do in the bucket. A key is refused alike in all buckets outside its grant.
+    async fn public_access(&self) -> Result<Access> {
+        match self.bucket().await {
+            Err(error) if error.code == Code::NoSuchBucket && self.identity.key.is_some() => {
+                Err(denied())
+            }
+            bucket => Ok(Access::of_bucket(&bucket?.settings)),
+        }
     }
 
     fn served(&self, error: Option<&Error>) -> Served {

@@ -112,13 +112,13 @@ const MAY_BE_EMPTY: [&str; 10] = [
 const COMMON: [&str; 7] =
     ["x-id", "AWSAccessKeyId", "Signature", "Expires", "content-type", "content-md5", "versionId"];
 
-/// What anonymous clients need from the bucket's access control list.
+/// What a client may do in a bucket. Without a grant, the bucket's access control list decides.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum Access {
     Private,
     Read,
     Write,
-    /// No list grants this.
+    /// Everything. Only a key's grant allows this.
     Owner,
 }
 

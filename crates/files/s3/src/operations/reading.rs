@@ -100,13 +100,13 @@ impl<E: Exchange> Call<'_, E> {
         Ok(range.or(part.map(Span::Part)))
     }
 
-    /// An anonymous client learns that a key is missing only if it may list the bucket.
+    /// A client without a grant learns that a key is missing only if it may list the bucket.
     async fn open_for_client(&self, span: Option<Span>) -> Result<Opened> {
         let whole = if self.request.method == Method::HEAD { Span::NOTHING } else { Span::ALL };
         match self.open(span.unwrap_or(whole)).await {
-            result if self.identity.key.is_some() => result,
+            result if self.access == Access::Owner => result,
             Ok(opened) if !is_public(&opened) => Err(denied()),
-            Err(error) if error.code == Code::NoSuchKey && self.public < Access::Read => {
+            Err(error) if error.code == Code::NoSuchKey && self.access < Access::Read => {
                 Err(denied())
             }
             result => result,
@@ -229,10 +229,7 @@ impl<E: Exchange> Call<'_, E> {
             xml.optional("ETag", wants("ETag").then_some(digest.etag));
             if let Some(checksum) = digest.checksum.as_ref().filter(|_| wants("Checksum")) {
                 xml.element("Checksum", |xml| {
-                    xml.leaf(
-                        &checksums::element(checksum.algorithm),
-                        checksums::base64(&checksum.value),
-                    );
+                    xml.checksum(digest);
                     xml.leaf("ChecksumType", checksums::kind(checksum));
                 });
             }
