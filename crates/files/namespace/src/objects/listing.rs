@@ -41,6 +41,15 @@ impl Selection {
 /// A key relative to some directory, and its inode. A directory's key ends with a slash.
 type Found = Option<(String, Inode)>;
 
+/// A directory that a search is in.
+struct Level {
+    directory: Inode,
+    /// The length of the directory's key.
+    start: usize,
+    /// The least rest of a key that has not been ruled out.
+    bound: String,
+}
+
 struct Search<'a> {
     names: &'a Namespace,
     rows: Cell<usize>,
@@ -71,35 +80,45 @@ impl Search<'_> {
         rows.take_while(|_| self.count_row()).map(|row| (row.name(), row.value()))
     }
 
-    /// The least key at or after `bound` below a directory that has at most `room` bytes.
-    fn seek(&self, directory: &Inode, bound: &str, room: usize) -> Found {
-        let mut bound = bound.to_owned();
-        if let Some((name, rest)) = bound.split_once('/').filter(|(name, _)| is_plain(name))
-            && let Some(child) = self.entry(directory, name).filter(Inode::is_directory)
-            && let Some(found) = self.descend(&bound[..=name.len()], &child, rest, room)
-        {
-            return Some(found);
-        }
-        loop {
-            let (key, inode) =
-                least(self.plain(directory, &bound), self.escaped(directory, &bound))?;
-            bound = format!("{key}\0");
-            let found = match inode.is_directory() {
-                true => self.descend(&key, &inode, "", room),
-                false => (key.len() <= room).then_some((key, inode)),
+    /// The least key at or after `bound`. Keys can be too deep for recursion.
+    fn seek(&self, bucket: &Inode, bound: &str) -> Found {
+        let (mut stack, mut key) = (self.follow(bucket, bound), bound.to_owned());
+        while let Some(level) = stack.last_mut() {
+            let Some((rest, inode)) = self.next_in(level) else {
+                stack.pop();
+                continue;
             };
-            if found.is_some() {
-                return found;
+            key.replace_range(level.start.., &rest);
+            level.bound = rest + "\0";
+            match inode.is_directory() {
+                _ if key.len() > KEY_BYTES_MAX => {}
+                true => {
+                    stack.push(Level { directory: inode, start: key.len(), bound: String::new() })
+                }
+                false => return Some((key, inode)),
             }
         }
+        None
     }
 
-    fn descend(&self, prefix: &str, directory: &Inode, bound: &str, room: usize) -> Found {
-        let room = room.checked_sub(prefix.len())?;
-        let marker = bound.is_empty().then(|| self.entry(directory, MARKER)).flatten();
+    /// The directories that a bound leads through.
+    fn follow(&self, bucket: &Inode, bound: &str) -> Vec<Level> {
+        let (mut stack, mut directory, mut start) = (Vec::new(), bucket.clone(), 0);
+        while let Some((name, _)) = bound[start..].split_once('/').filter(|it| is_plain(it.0))
+            && let Some(child) = self.entry(&directory, name).filter(Inode::is_directory)
+        {
+            stack.push(Level { directory, start, bound: format!("{name}/\0") });
+            (directory, start) = (child, start + name.len() + 1);
+        }
+        stack.push(Level { directory, start, bound: bound[start..].to_owned() });
+        stack
+    }
+
+    fn next_in(&self, Level { directory, start, bound }: &Level) -> Found {
+        let marker =
+            (*start > 0 && bound.is_empty()).then(|| self.entry(directory, MARKER)).flatten();
         let marker = marker.filter(|it| !it.is_directory()).map(|it| (String::new(), it));
-        let (rest, inode) = marker.or_else(|| self.seek(directory, bound, room))?;
-        Some((format!("{prefix}{rest}"), inode))
+        marker.or_else(|| least(self.plain(directory, bound), self.escaped(directory, bound)))
     }
 
     /// The plain entry with the least key at or after `bound`.
@@ -147,7 +166,7 @@ impl Namespace {
         let mut bound =
             selection.bound_after(&selection.after).map(|it| it.max(selection.prefix.clone()));
         let has_more = loop {
-            let found = bound.and_then(|bound| search.seek(bucket, &bound, KEY_BYTES_MAX));
+            let found = bound.and_then(|bound| search.seek(bucket, &bound));
             let is_sure = search.rows.get() < ROWS_MAX;
             ensure!(
                 is_sure,
