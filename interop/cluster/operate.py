@@ -1,12 +1,14 @@
 """What an operator does to a running cluster: names it once, changes its settings, and restarts it node by node.
 
-    operate.py --quorate target/release/quorate
+    operate.py --quorate target/release/quorate [--restarts]
 """
 
 import argparse
+import contextlib
 import json
 import os
 import shutil
+import ssl
 import subprocess
 import sys
 import tempfile
@@ -14,7 +16,7 @@ import urllib.request
 from pathlib import Path
 
 sys.path.append(str(Path(__file__).resolve().parents[1] / "harness"))
-from cluster import QuorateCluster, Record, wait_until
+from cluster import QuorateCluster, Record, free_offset, wait_until
 
 
 class Operator:
@@ -78,6 +80,22 @@ class Operator:
         self.run("mr", "--admin", self.admin(1), "run", "wordcount", "--input", "/words", "--output", "/counts", QUORATE_CLUSTER="")
         assert "be\t2" in self.run("fs", "cat", "/counts/part-*")
 
+    def settings(self):
+        """A change goes through a worker, and is checked against the other values."""
+        self.run("config", "set", "files.replication", 2, "redis.replicas", 3, "--cluster", self.admin(4))
+        assert "must not exceed `replicas`" in self.run("config", "set", "files.trash_ms", 0, "redis.min_replicas", 4, code=1)
+        assert "did you mean `files.replication`" in self.run("config", "set", "replication", 1, code=64)
+        assert "value is missing" in self.run("config", "set", "files.replication", 1, "files.trash_ms", code=64)
+        self.run("config", "unset", "redis.replicas")
+        assert self.run("config", "get", "files.replication") == "2\nfiles.replication is 3 on n1 to n4 until `quorate restart`\n"
+        assert [key for key, it in json.loads(self.run("config", "get", "--json").splitlines()[0]).items() if it["source"] == "cluster"] == ["files.replication"]
+
+    def settings_apply(self):
+        assert self.run("config", "get", "files.replication") == "2\n"
+        for i in (1, 4):
+            self.run("fs", "put", "words", f"/through-{i}", "--servers", self.cluster.members()[i]["webhdfs"])
+            assert self.run("hadoop", "fs", "-stat", "%r", f"/through-{i}") == "2\n"
+
     def upgrade(self):
         """The nodes' binary is replaced, as a package manager does it."""
         new, before, leader = self.cluster.binary + ".new", self.started(), self.cluster.leader()
@@ -101,16 +119,58 @@ class Operator:
         assert self.restarted(before) == [3]
 
 
+def with_folder(binary):
+    """In a cluster of `quorate init`, the administrator's folder alone gives each command its ports, TLS and credentials."""
+    with tempfile.TemporaryDirectory() as place, contextlib.ExitStack() as nodes:
+        def start(name, *words):
+            options = ["--dir", name, "--advertise", "127.0.0.1", "--port-offset", str(free_offset(1))]
+            node = nodes.enter_context(subprocess.Popen([binary, *words, *options], cwd=place, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL))
+            nodes.callback(node.terminate)
+
+        def attempt(*words):
+            return subprocess.run([binary, *words, "--cluster", "first/admin"], cwd=place, capture_output=True, text=True, timeout=120, check=False)
+
+        def run(*words):
+            done = attempt(*words)
+            assert done.returncode == 0, done
+            return done.stdout.strip()
+
+        start("first", "init")
+        wait_until("the first node", lambda: attempt("status").returncode == 0, 90, 0.5)
+        Path(place, "words").write_text("hello\n")
+        for words in (["zk", "create", "/a", "b"], ["kv", "put", "a", "b"], ["fs", "put", "words", "words"], ["mr", "list"], ["backup", "--to", "backup"],
+                      ["bench", "redis", "--seconds", "1", "--clients", "1", "--reads", "100"], ["config", "set", "files.trash_ms", "0"]):
+            run(*words)
+        site, code = run("dashboard").split("/dashboard/login#link=")
+        browser = urllib.request.build_opener(urllib.request.HTTPSHandler(context=ssl.create_default_context(cafile=f"{place}/first/admin/ca.pem")),
+                                              urllib.request.HTTPCookieProcessor())
+        with browser.open(urllib.request.Request(site + "/dashboard/session", method="POST", headers={"X-Quorate-Link": code})) as answer:
+            assert "Secure" in answer.headers["Set-Cookie"]
+        start("second", "join", run("invite", "--role", "worker"))
+
+        def settings_of_worker():
+            with browser.open(site + "/cluster") as answer:
+                return [(worker["status"] or {}).get("settings", {}).get("from_cluster") for worker in json.load(answer).get("workers", {}).values()]
+        wait_until("a new node with the cluster's settings", lambda: settings_of_worker() == [{"files.trash_ms": 0}], 90, 0.5)
+        assert "--allow-downtime" in attempt("upgrade").stderr
+
+
 def main():
     parser = argparse.ArgumentParser(description=__doc__.split("\n")[0])
     parser.add_argument("--quorate", metavar="BINARY", required=True)
-    binary, record = os.path.abspath(parser.parse_args().quorate), Record()
+    parser.add_argument("--restarts", action="store_true", help="also restart the nodes, which takes half a minute")
+    args = parser.parse_args()
+    binary, record = os.path.abspath(args.quorate), Record()
     with tempfile.TemporaryDirectory() as place, QuorateCluster(shutil.copy(binary, place), ports_for=10, more=["--workers", "1"]) as cluster:
         operator = Operator(cluster, binary)
         record.case("every command finds its ports from one name", operator.one_name)
         record.case("flags and variables take precedence as documented", operator.precedence)
-        record.case("an upgrade restarts each node with the new binary", operator.upgrade)
-        record.case("an upgrade stops no node while another is missing", operator.upgrade_stops)
+        record.case("settings are checked and replicated", operator.settings)
+        if args.restarts:
+            record.case("an upgrade restarts each node with the new binary", operator.upgrade)
+            record.case("restarted nodes use the cluster's settings", operator.settings_apply)
+            record.case("an upgrade stops no node while another is missing", operator.upgrade_stops)
+    record.case("a user's folder names a cluster with TLS", with_folder, binary)
     return record.close()
 
 

@@ -92,6 +92,10 @@ enum Verb {
     Node(node::Node),
     /// List, add and remove members of a running cluster
     Member(kv::Member),
+    /// Show and change the settings that all nodes share
+    Config(status::Config),
+    /// Print a link that opens the dashboard and logs in
+    Dashboard(status::Dashboard),
     /// Restart the nodes one by one, to load a new binary or new settings
     #[command(visible_alias = "restart")]
     Upgrade(status::Upgrade),
@@ -172,7 +176,7 @@ impl Verb {
             Self::MrTask | Self::RedisReplica | Self::Certs(_) | Self::Token(_) => true,
             Self::Restore(_) | Self::Recover(_) | Self::Import(_) => true,
             Self::Sim(_) | Self::Trace(_) | Self::Check(_) => true,
-            Self::Completions(_) | Self::Man(_) => true,
+            Self::Init(_) | Self::Join(_) | Self::Completions(_) | Self::Man(_) => true,
             _ => false,
         }
     }
@@ -227,6 +231,8 @@ fn main() -> ExitCode {
         Verb::Node(node) => node.run(),
         Verb::Member(member) => member.run(),
         Verb::Status(status) => status.run(),
+        Verb::Config(config) => config.run(),
+        Verb::Dashboard(dashboard) => dashboard.run(),
         Verb::Upgrade(upgrade) => upgrade.run(),
         Verb::Top(top) => top.run(),
         Verb::Doctor(doctor) => doctor.run(),

@@ -9,6 +9,7 @@
 //! | `serve`, `offline` | run a node; create and repair the data directory of a stopped node |
 //! | `enrolment` | invitations, joining, and the renewal of certificates |
 //! | `chains`, `roles` | hosts a chain replica in a child process; drains, removes and replaces nodes |
+//! | `settings` | the settings that are set once for the whole cluster |
 //! | `service` | the interface between a node and its services |
 //! | `workers`, `records` | admits nodes without Raft state, and keeps the placement table on all nodes; replicated users and settings |
 //! | `views`, `membership`, `level`, `calls` | leases; changes to the member list; rolling upgrades; calls between members |
@@ -51,6 +52,7 @@ pub mod roles;
 pub mod serve;
 pub mod service;
 pub mod set_up;
+pub mod settings;
 pub mod status;
 pub mod sync;
 pub mod threads;

@@ -38,6 +38,7 @@ use crate::os::{fit_allocator_to_limits, notify_service_manager, random_u64};
 use crate::records::{self, ClusterRecords, Keeper};
 use crate::roles::Roles;
 use crate::service::{NodeService, OpenContext, Services, Start, StartContext};
+use crate::settings::{self, Settings};
 use crate::status::ClientPort;
 use crate::threads::{ConnectionThread, LocalFuture};
 use crate::tls::{CertificateLoader, Certificates};
@@ -56,6 +57,8 @@ pub struct Setup<'a> {
     pub services: &'a [&'a dyn NodeService],
     /// The services' shares of the node.
     pub plan: Plan,
+    /// The settings of the whole cluster, which `config` includes.
+    pub cluster_settings: Settings,
     /// Opens the admin port.
     pub open_admin: &'a dyn Fn(&mut OpenContext<'_>) -> Result<StartAdmin, ServeError>,
 }
@@ -71,6 +74,8 @@ pub struct NodeHandle {
     pub services: Services,
     /// Drains, removes and demotes nodes.
     pub roles: Rc<Roles>,
+    /// Changes the settings of the whole cluster.
+    pub settings: Settings,
     /// A notification makes the node stop in order, and start its program again.
     pub restart: Rc<Notify>,
     /// The cluster's users and settings.
@@ -129,8 +134,15 @@ async fn run(
     let threads = ConnectionThread::start_all(setup.config.connection_threads)?;
     let waker = Arc::new(Notify::new());
     let (restart, mut restarts) = (opened.restart.clone(), false);
+    if setup.config.managed && opened.records.0.current().version() == 0 {
+        spawn_local(settings::adopt_first(
+            opened.records.0.clone(),
+            data_dir.records(),
+            restart.clone(),
+        ));
+    }
     let (mut host, services, switch) = start(setup, data_dir, opened, &threads, &waker)?;
-    host.ports = client_ports(setup);
+    (host.ports, host.settings) = (client_ports(setup), setup.cluster_settings.status.clone());
     notify_service_manager("READY=1");
     let (is_worker, mut new_roster) = (!setup.config.is_worker(), None);
     let stop = async {
@@ -237,7 +249,7 @@ fn open_ports<'a>(setup: &Setup<'a>, data_dir: &DataDir) -> Result<Opened<'a>, S
 
 /// Opens the log, starts the services and their groups, and accepts members and administrators.
 fn start(
-    &Setup { config, catalog, ref settings, .. }: &Setup<'_>,
+    &Setup { config, catalog, ref settings, ref cluster_settings, .. }: &Setup<'_>,
     data_dir: &Rc<DataDir>,
     opened: Opened<'_>,
     threads: &[ConnectionThread],
@@ -378,6 +390,7 @@ fn start(
         reporter,
         services: services.clone(),
         roles,
+        settings: cluster_settings.clone(),
         restart: opened.restart,
         log: data_dir.log(),
         records,

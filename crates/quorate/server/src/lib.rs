@@ -5,6 +5,7 @@ mod config;
 mod config_file;
 mod managed;
 mod services;
+mod settings;
 mod zoo_cfg;
 
 use quorate_runtime::serve::Setup;
@@ -39,12 +40,13 @@ pub use quorate_runtime::offline::{
 pub use quorate_runtime::os::{raise_open_files, random_u64, unix_ms};
 pub use quorate_runtime::serve::{Ended, Stop};
 pub use quorate_runtime::status::{
-    DiskState, GroupStatus, Stats, ViewStatus, WritesStatus, seconds_between,
+    DiskState, GroupStatus, SettingsStatus, Stats, ViewStatus, WritesStatus, seconds_between,
 };
 pub use quorate_runtime::tls::{CertificateUse, ClientCertificate, ClientTls, MemberTls};
 pub use quorate_storage::SnapshotContent;
 pub use quorate_zookeeper_service::{PORT as ZOOKEEPER_PORT, TLS_PORT as ZOOKEEPER_TLS_PORT};
 pub use services::{CATALOG, ServicesConfig, ServicesStatus, WEB};
+pub use settings::{check_cluster_key, cluster_keys};
 pub use zoo_cfg::ZooCfg;
 
 /// The status of a node and its services.
@@ -55,7 +57,8 @@ pub type ClusterStatus = quorate_runtime::calls::ClusterStatus<NodeStatus>;
 /// Runs a node until `stop` completes or its role changes.
 pub fn serve(config: &ServeConfig, stop: impl Future<Output = Stop>) -> Result<Ended, ServeError> {
     config.check()?;
-    let mut config = config.clone().with_one_rack();
+    let (config, cluster_settings) = settings::apply_stored(config);
+    let mut config = config.with_one_rack();
     config.take_stored_role();
     let config = &config;
     let setup = Setup {
@@ -63,6 +66,7 @@ pub fn serve(config: &ServeConfig, stop: impl Future<Output = Stop>) -> Result<E
         settings: serde_json::to_value(config).unwrap_or_default(),
         catalog: CATALOG,
         services: &config.services.all(),
+        cluster_settings,
         plan: config.plan(None),
         open_admin: &|node| quorate_admin::open(node, WEB),
     };

@@ -63,6 +63,7 @@ fn needed(method: &Method, path: &str, web: &[&Web]) -> Option<Role> {
         // These requests carry their own proof, or get only what is public.
         "/join" | "/renew" | "/authority" => None,
         "/backup" | "/dashboard/sign-in" | "/invitations" => Some(Role::Admin),
+        "/dashboard/links" | "/dashboard/session" => Some(Role::Viewer),
         _ if changes || resets => Some(Role::Admin),
         _ => Some(Role::Viewer),
     }

@@ -8,6 +8,7 @@
 //! | `POST /lead/ID` | transfers the leadership of every group to node ID; any node can be asked |
 //! | `/roles`, `/drain/ID`, `POST /remove/ID`, `POST /demote/ID`, `POST /restart/ID` | nodes come and go (`nodes`) |
 //! | `/join`, `/renew`, `/invitations`, `/authority` | nodes join, and renew their certificates (`enrolment`) |
+//! | `/config` | the settings of the whole cluster (`settings`) |
 //! | `/health` | 200 once the node serves the clients of every service, 503 before |
 //! | `/metrics` | Prometheus text |
 //! | `/backup` | a snapshot of every service's state as it is now (`backup`); on loopback, or to an admin |
@@ -24,6 +25,7 @@ mod connections;
 mod dashboard;
 mod enrolment;
 mod nodes;
+mod settings;
 
 use std::path::PathBuf;
 use std::rc::Rc;
@@ -202,10 +204,12 @@ fn router(
     may_back_up: bool,
 ) -> Router {
     let dashboard = dashboard::router(admin.clone(), config, web, may_back_up);
+    let logins = dashboard::login::Logins::new(config);
     let backup = if may_back_up { get(backup::give) } else { get(backup::refuse) };
     let of_services = web.iter().map(|web| (web.admin_routes)(may_back_up));
     of_services
         .fold(nodes::routes().merge(enrolment::routes()), Router::merge)
+        .merge(settings::routes())
         .route("/backup", backup)
         .route("/status", get(give_status))
         .route("/cluster", get(give_cluster))
@@ -218,7 +222,10 @@ error_response(StatusCode::NOT_FOUND, cause)
         })
         .with_state(admin)
         .merge(dashboard)
+        .merge(logins.clone().routes())
         .layer(middleware::from_fn_with_state((access, web), access::authorize))
+        .merge(logins.clone().public_routes())
+        .layer(middleware::from_fn_with_state(logins, dashboard::login::with_session))
         .layer(middleware::from_fn_with_state(config.admin_names.clone(), refuse_other_sites))
 }
 

@@ -25,7 +25,7 @@ use crate::event_loop::{Driver, EventLoop, Mailbox, Next};
 use crate::groups::{Administered, Inbox, Incoming, Peers, Shared};
 use crate::members::{MemberEvent, MemberEvents};
 use crate::os::{cpu_ms, resident_bytes, unix_ms};
-use crate::status::{ClientPort, DiskState, NodeStatus};
+use crate::status::{ClientPort, DiskState, NodeStatus, SettingsStatus};
 
 /// The maximum number of times that one round checks for expired timers. The limit prevents timers
 /// from starving the sockets.
@@ -55,6 +55,8 @@ pub(crate) struct Host {
     budgets: Budgets,
     /// Where the node serves clients.
     pub(crate) ports: BTreeMap<String, ClientPort>,
+    /// The values that the node has started with.
+    pub(crate) settings: SettingsStatus,
     start: Instant,
     now: Time,
     second_at: Time,
@@ -155,6 +157,7 @@ impl Host {
             second_at,
             answers: 0,
             ports: BTreeMap::new(),
+            settings: SettingsStatus::default(),
             cluster_level: 0,
             failure: None,
         }
@@ -305,6 +308,7 @@ impl Host {
             build_level: crate::status::BUILD_LEVEL,
             cluster_level: self.cluster_level,
             ports: self.ports.clone(),
+            settings: self.settings.clone(),
             rejections: self.shared.members.rejections(),
             unix_ms: unix_ms(),
             uptime_ms: self.start.elapsed().as_millis() as u64,

@@ -53,6 +53,8 @@ pub struct NodeStatus<S = Sections> {
     /// Where the node serves clients, by protocol. Older builds leave it empty.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub ports: BTreeMap<String, ClientPort>,
+    /// The node's values of the settings that can be set for the whole cluster.
+    pub settings: SettingsStatus,
     /// Whether the node's data and work are being moved to other nodes.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub draining: bool,
@@ -128,6 +130,21 @@ pub struct NodeStatus<S = Sections> {
     pub groups: Vec<GroupStatus>,
     /// The latest views that this node has applied.
     pub views: Vec<ViewStatus>,
+}
+
+/// The values that a node has started with, by key. A key that is in neither map has its default.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct SettingsStatus {
+    /// The values of `quorate config set`.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub from_cluster: BTreeMap<String, serde_json::Value>,
+    /// The values in the node's file. Those of the cluster override them.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub from_file: BTreeMap<String, serde_json::Value>,
+    /// Why the node has started without the cluster's values, if it has.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub refused: Option<String>,
 }
 
 /// A port at which a node serves clients.

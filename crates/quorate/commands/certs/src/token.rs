@@ -18,7 +18,7 @@ use serde_json::json;
   quorate token --role viewer --name grafana --file admins.tokens > grafana.token
 
 The token is printed to stdout, and only its hash is saved in FILE. Copy FILE to every node (`tokens` in `[admin_access]` or `[files]`).
-Nodes reload the file when it changes. To revoke a token, delete its line. In a browser, enter any user name and the token as the password.")]
+Nodes reload the file when it changes. To revoke a token, delete its line. In a browser, enter the token on the dashboard's login page.")]
 pub struct Token {
     /// User role: viewer (read-only) or admin (read-write)
     #[arg(long, value_name = "viewer|admin")]

@@ -1,11 +1,16 @@
-//! `quorate status`, `top`, `view` and `guest`: commands that show the status of services.
+//! `quorate status`, `top`, `view`, `guest`, `dashboard`, `config` and `upgrade`: commands that show
+//! the status of services, or that act on it.
 
+mod config;
+mod dashboard;
 mod guest;
 mod status;
 mod top;
 mod upgrade;
 mod view;
 
+pub use config::Config;
+pub use dashboard::Dashboard;
 pub use guest::Guest;
 pub use status::Status;
 pub use top::Top;

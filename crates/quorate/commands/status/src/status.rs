@@ -6,7 +6,7 @@ mod digests;
 mod files;
 pub(crate) mod guests;
 pub(crate) mod tables;
-mod workers;
+pub(crate) mod workers;
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -11,7 +11,8 @@
 //! | `/dashboard/clients`, `/dashboard/clients/all` | JSON: sessions, and the clients of this node, or of all nodes |
 //! | others | service-specific data (`Web::dashboard_routes`) |
 //! | `/dashboard/me` | JSON: the user, and whether they can edit |
-//! | `/dashboard/sign-in` | makes the browser prompt for an admin's token, then redirects back |
+//! | `/dashboard/login`, `/dashboard/links`, `/dashboard/session` | the login (`login`) |
+//! | `/dashboard/sign-in` | redirects an admin to the dashboard, and other browsers to the login |
 //! | `POST /dashboard/edits` | edits a service's data, if `dashboard_edits` allows it |
 //!
 //! The dashboard shows only world-readable data, because its users have not authenticated with the
@@ -20,7 +21,9 @@
 
 mod assets;
 mod broadcast;
+pub(crate) mod login;
 mod player;
+mod sessions;
 mod state;
 
 use std::sync::Arc;
@@ -123,10 +126,11 @@ async fn give_all_clients(State(dashboard): State<Dashboard>) -> Result<Response
 async fn give_rights(
     State(dashboard): State<Dashboard>,
     Extension(caller): Extension<Caller>,
+    session: Option<Extension<login::InSession>>,
 ) -> Response {
     let (on, is_admin) = (dashboard.may_edit(), caller.role == Role::Admin);
     let rights = json!({
-        "name": caller.name, "role": caller.role,
+        "name": caller.name, "role": caller.role, "in_session": session.is_some(),
         "edits": on && is_admin, "sign_in": on && !is_admin,
         "is_known": !dashboard.guarded || is_admin,
     });

@@ -27,7 +27,7 @@ struct Voter {
 
 impl Voter {
     fn ask(&self, what: &str, request: &str, body: Option<Value>) -> Result<Value, Failure> {
-        let address = Address::resolve(self.admin.as_deref().unwrap_or("127.0.0.1:8080"))?;
+        let address = Address::resolve(&quorate_cli::target::one_admin(self.admin.as_deref())?)?;
         let body = body.map(|it| it.to_string()).unwrap_or_default();
         let answer = admin::send(address, request, body.as_bytes(), TIMEOUT);
         let (status, text) =

@@ -1,5 +1,6 @@
 // The dashboard's entry point: reads the event stream, and shows the page named in the URL.
 
+import { logInIfNeeded, showAccount } from "./account.js";
 import { byId, clock, make, say } from "./dom.js";
 import { Events } from "./events.js";
 import { History } from "./figures.js";
@@ -43,7 +44,10 @@ function connect() {
 
 /** Reconnects even after a response that makes the browser give up. */
 function lost() {
-  if (source.readyState === EventSource.CLOSED) setTimeout(connect, RETRY_MS);
+  if (source.readyState === EventSource.CLOSED) {
+    logInIfNeeded();
+    setTimeout(connect, RETRY_MS);
+  }
   setTimeout(watch, 0);
 }
 
@@ -164,3 +168,4 @@ document.addEventListener("visibilitychange", seenOrNot);
 setInterval(watch, 1000);
 connect();
 turnPage();
+showAccount(byId("account"));

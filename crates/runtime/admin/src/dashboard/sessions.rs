@@ -1,0 +1,89 @@
+//! The dashboard's sessions and login links. This module does no I/O, and the caller passes in the
+//! time and the secrets.
+
+use std::collections::VecDeque;
+use std::time::{Duration, Instant};
+
+/// The most entries of one user, and of all users. A new one displaces the oldest.
+const PER_USER_MAX: usize = 32;
+const ENTRIES_MAX: usize = 1024;
+
+/// The SHA-256 of a secret. Comparing digests takes a time that reveals nothing about the secrets.
+pub(super) type Digest = [u8; 32];
+
+/// Secrets that stand for a credential, `C`, for a while.
+pub(super) struct Sessions<C> {
+    lifetime: Duration,
+    /// The oldest first.
+    entries: VecDeque<Entry<C>>,
+}
+
+struct Entry<C> {
+    secret: Digest,
+    user: String,
+    credential: C,
+    until: Instant,
+}
+
+impl<C> Sessions<C> {
+    pub(super) fn new(lifetime: Duration) -> Self {
+        Self { lifetime, entries: VecDeque::new() }
+    }
+
+    pub(super) fn insert(&mut self, now: Instant, secret: Digest, user: &str, credential: C) {
+        self.entries.retain(|entry| now < entry.until);
+        let is_own = |entry: &Entry<C>| entry.user == user;
+        if self.entries.iter().filter(|entry| is_own(entry)).count() >= PER_USER_MAX {
+            self.entries.iter().position(is_own).and_then(|at| self.entries.remove(at));
+        } else if self.entries.len() >= ENTRIES_MAX {
+            self.entries.pop_front();
+        }
+        let (user, until) = (user.to_owned(), now + self.lifetime);
+        self.entries.push_back(Entry { secret, user, credential, until });
+    }
+
+    pub(super) fn get(&self, now: Instant, secret: Digest) -> Option<&C> {
+        Some(&self.entries[self.position(now, secret)?].credential)
+    }
+
+    pub(super) fn remove(&mut self, now: Instant, secret: Digest) -> Option<C> {
+        Some(self.entries.remove(self.position(now, secret)?)?.credential)
+    }
+
+    fn position(&self, now: Instant, secret: Digest) -> Option<usize> {
+        self.entries.iter().position(|entry| entry.secret == secret && now < entry.until)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MINUTE: Duration = Duration::from_secs(60);
+
+    fn secret(number: usize) -> Digest {
+        std::array::from_fn(|at| number.to_le_bytes()[at % 8])
+    }
+
+    #[test]
+    fn a_secret_works_until_it_expires_or_is_removed() {
+        let (now, mut sessions) = (Instant::now(), Sessions::new(MINUTE));
+        sessions.insert(now, secret(1), "ann", 'a');
+        assert_eq!(sessions.get(now + MINUTE / 2, secret(1)), Some(&'a'));
+        assert_eq!(sessions.get(now, secret(2)), None);
+        assert_eq!(sessions.remove(now + MINUTE, secret(1)), None);
+        assert_eq!(sessions.remove(now, secret(1)), Some('a'));
+        assert_eq!(sessions.remove(now, secret(1)), None);
+    }
+
+    #[test]
+    fn one_user_displaces_only_its_own_sessions_and_all_are_bounded() {
+        let (now, mut sessions) = (Instant::now(), Sessions::new(MINUTE));
+        sessions.insert(now, secret(0), "ann", ());
+        (1..=ENTRIES_MAX).for_each(|at| sessions.insert(now, secret(at), "bob", ()));
+        assert!(sessions.get(now, secret(0)).is_some());
+        assert_eq!(sessions.entries.len(), 1 + PER_USER_MAX);
+        (1..=ENTRIES_MAX).for_each(|at| sessions.insert(now, secret(at), &at.to_string(), ()));
+        assert_eq!(sessions.entries.len(), ENTRIES_MAX);
+    }
+}

@@ -1,0 +1,37 @@
+//! `/config`: reads and changes the settings that are set once for the whole cluster.
+
+use axum::Router;
+use axum::extract::State;
+use axum::http::StatusCode;
+use axum::response::Response;
+use axum::routing::get;
+use bytes::Bytes;
+use quorate_runtime::records::RecordError;
+use quorate_runtime::settings::{self, Values};
+use serde_json::json;
+
+use crate::{AdminHandle, TIMEOUT, Unavailable, error_response, json_response};
+
+pub(crate) fn routes() -> Router<AdminHandle> {
+    Router::new().route("/config", get(give).post(change))
+}
+
+async fn give(State(admin): State<AdminHandle>) -> Response {
+    json_response(StatusCode::OK, json!(settings::read(&admin.records().current())))
+}
+
+async fn change(State(admin): State<AdminHandle>, body: Bytes) -> Result<Response, Unavailable> {
+    let changes: Values = match serde_json::from_slice(&body) {
+        Ok(changes) => changes,
+        Err(error) => return Ok(error_response(StatusCode::BAD_REQUEST, &error.to_string())),
+    };
+    let settings = admin.ask(TIMEOUT, async |node| node.settings.clone()).await?;
+    Ok(match settings.change(admin.records(), &changes).await {
+        Ok(values) => {
+            tracing::info!(changes = %json!(changes), "changed the cluster's settings");
+            json_response(StatusCode::OK, json!(values))
+        }
+        Err(RecordError::Unknown(cause)) => error_response(StatusCode::GATEWAY_TIMEOUT, &cause),
+        Err(error) => error_response(StatusCode::CONFLICT, &error.to_string()),
+    })
+}
