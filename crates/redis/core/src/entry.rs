@@ -109,6 +109,11 @@ pub(crate) enum Operation {
     /// A step in the life of a connection at a gateway: its claim and the step, in one string. Only
     /// clusters with a placement table have gateways, and so this operation.
     Relay,
+    /// A piece of a large request: its offset, the size of all pieces, and its bytes. Without
+    /// arguments, it drops the node's pieces. Only logs in the dialect of Redis 7.4 have it.
+    Stage,
+    /// A command whose long arguments are in the pieces: their places, then the other arguments.
+    Staged,
 }
 
 /// The kinds of subscription, indexed by the number that represents them in the log.
@@ -229,7 +234,7 @@ impl Batch<'_> {
 }
 
 impl Operation {
-    const ALL: [Self; 13] = [
+    const ALL: [Self; 15] = [
         Self::Origin,
         Self::Command,
         Self::Multi,
@@ -243,6 +248,8 @@ impl Operation {
         Self::Effects,
         Self::CacheScript,
         Self::Relay,
+        Self::Stage,
+        Self::Staged,
     ];
 
     pub(crate) fn encode(self, strings: Args<'_>, out: &mut Vec<u8>) {

@@ -8,10 +8,7 @@ use std::ops::Range;
 
 /// The maximum size of an inline command, or of a line that declares a length.
 const LINE_BYTES_MAX: usize = 64 << 10;
-/// The maximum size of a request or transaction, each of which must fit in a single message between
-/// replicas.
-pub(crate) const REQUEST_BYTES_MAX: usize = 48 << 20;
-/// A short argument takes more room in the log than in a request, so their number is limited too.
+/// The maximum number of arguments in a request.
 const ARGS_MAX: i64 = (32 << 20) / 6;
 const ANONYMOUS_ARGS_MAX: i64 = 10;
 const ANONYMOUS_BULK_BYTES_MAX: i64 = 16 << 10;

@@ -82,6 +82,10 @@ fn spans(entry: &[u8]) -> Result<Vec<Span>, Malformed> {
             Operation::Multi => describe_transaction(&mut input)?,
             Operation::Command => printable(&strings),
             Operation::Watch if strings.is_empty() => "(skipped)".into(),
+            Operation::Stage => "(a piece of a large request)".into(),
+            Operation::Staged => {
+                format!("(staged) {}", printable(strings.get(1..).unwrap_or_default()))
+            }
             Operation::Tagged => format!("QUORATE ONCE {}", printable(&strings)),
             other => format!("({other:?}) {}", printable(&strings)),
         };

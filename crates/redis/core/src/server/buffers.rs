@@ -11,7 +11,6 @@ use super::executor::Turn;
 use super::local::Handled;
 use super::scripts::NEXT_ROUND;
 use super::{ConnectionId, Server};
-use crate::request::REQUEST_BYTES_MAX;
 
 /// The server stops reading from a waiting connection once its buffered input exceeds this size.
 const INPUT_BYTES_MAX: usize = 1 << 20;
@@ -58,11 +57,6 @@ impl Server {
     /// How much input a connection that waits may buffer.
     pub(super) fn input_bytes_max(&self) -> usize {
         if self.is_input_scarce() { SCARCE_INPUT_BYTES_MAX } else { INPUT_BYTES_MAX }
-    }
-
-    /// The size of one request. It leaves the other clients some room for theirs.
-    pub(super) fn request_bytes_max(&self) -> usize {
-        REQUEST_BYTES_MAX.min(self.config.limits.buffer_bytes / 8 * 7)
     }
 
     pub(super) fn is_input_scarce(&self) -> bool {

@@ -69,7 +69,7 @@ impl Server {
 
     /// Whether the dialect is about to change. Writes wait for that, so that the first clients of a
     /// new cluster get the newest.
-    pub(super) fn is_upgrading(&self) -> bool {
+    fn is_upgrading(&self) -> bool {
         self.chain.upgrade_at.is_some()
     }
 
@@ -131,6 +131,7 @@ impl Server {
         self.close_links(out);
         self.close_where(|it| it.peer.port == Port::Data && it.depends_on_session());
         self.pipeline.restart(None);
+        self.free_stage();
         let next = SessionId(self.random.next_u64() | 1);
         self.chain.opening = self.is_serving().then_some((next, self.now));
     }

@@ -53,6 +53,8 @@ pub(super) enum Wait {
     Gateway,
     /// Waits for the end of `CLIENT PAUSE`.
     Pause,
+    /// Waits until another connection has sent its large request.
+    Stage,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

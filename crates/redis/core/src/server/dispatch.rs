@@ -12,8 +12,8 @@ use super::executor::{Stop, Turn};
 use super::local::{is, number};
 use super::modes::Replies;
 use super::pipeline::Pending;
+use super::transaction::Transaction;
 use crate::entry::{Operation, key_hash};
-use crate::request::REQUEST_BYTES_MAX;
 
 const TAG_BYTES_MAX: usize = 128;
 
@@ -52,13 +52,18 @@ impl Turn<'_> {
     }
 
     /// The error for a request that the parser has discarded.
-    fn too_large(&self) -> Stop {
-        let limit = self.server.request_bytes_max();
-        let hint = if limit < REQUEST_BYTES_MAX { " (memory_bytes in [budget.redis])" } else { "" };
+    pub(super) fn too_large(&self) -> Stop {
+        let limit = self.server.request_bytes_max(self.store);
+        let hint = if limit >= self.server.config.limits.buffer_bytes / 8 * 7 {
+            " (memory_bytes in [budget.redis])"
+        } else {
+            ""
+        };
         format!("ERR a request is limited to {limit} bytes{hint}").into()
     }
 
     fn reject(&mut self, command: Option<&'static Command>, error: &str) {
+        self.release_stage();
         self.server.statistics.count_rejection(command, error);
         if !self.abort_transaction(command, error) {
             self.connection.reply.error(error);
@@ -110,7 +115,7 @@ impl Turn<'_> {
             self.check_permissions(command, args)?;
         }
         if !self.store.keyspace().dialect().has(command) {
-            if self.server.is_upgrading() {
+            if self.server.chain.may_upgrade {
                 self.require_writable()?;
             }
             return Err(Dialect::refusal(command).into());
@@ -193,6 +198,9 @@ impl Turn<'_> {
 
     fn propose(&mut self, command: &'static Command, args: Args<'_>) -> Result<(), Stop> {
         self.require_writable()?;
+        if self.exceeds_entry(args) {
+            return self.propose_staged(command, args);
+        }
         self.yield_to_waiters(command, args)?;
         if command.is_blocking() {
             self.server.start_blocking(self.connection, command, own(args));
@@ -202,6 +210,10 @@ impl Turn<'_> {
         }
         self.track_when_applied(command, args);
         Ok(())
+    }
+
+    fn exceeds_entry(&self, args: Args<'_>) -> bool {
+        Transaction::bytes_of(args) > self.server.config.entry_bytes
     }
 
     /// Handles `QUORATE ONCE client sequence command...` (CR-9) and
@@ -245,6 +257,10 @@ impl Turn<'_> {
         self.authorize(command, args)?;
         self.require_not_busy(command)?;
         self.require_not_paused(command)?;
+        if self.exceeds_entry(tagged) {
+            let limit = self.server.config.entry_bytes;
+            return Err(format!("ERR QUORATE ONCE is limited to {limit} bytes").into());
+        }
         self.require_writable()?;
         self.yield_to_waiters(command, args)?;
         let batch = self.server.pipeline.add(self.connection, Pending::Reply(command));

@@ -131,7 +131,7 @@ impl Turn<'_> {
             self.check_protected_mode()?;
         }
         let (bulk_bytes, request_bytes) =
-            (self.server.settings.bulk_bytes_max, self.server.request_bytes_max());
+            (self.server.settings.bulk_bytes_max, self.server.request_bytes_max(self.store));
         let limits = Limits { bulk_bytes, request_bytes, is_anonymous };
         if !requests.parse(limits).map_err(|error| format!("ERR Protocol error: {error}"))? {
             return Ok(false);

@@ -80,8 +80,12 @@ impl Turn<'_> {
     /// The Redis version that this server emulates. Clients use it to decide which features are
     /// available.
     pub(super) fn version(&self) -> &'static str {
-        if self.server.is_upgrading() { Dialect::Redis74 } else { self.store.keyspace().dialect() }
-            .version()
+        if self.server.chain.may_upgrade {
+            Dialect::Redis74
+        } else {
+            self.store.keyspace().dialect()
+        }
+        .version()
     }
 
     /// The address of the head, if Sentinel clients know this connection's address as a replica's.

@@ -9,6 +9,9 @@ use quorate_contracts::NodeId;
 
 use crate::Addresses;
 
+/// An entry must fit into one message between replicas, together with the effects of scripts.
+const ENTRY_BYTES: usize = 48 << 20;
+
 /// The settings of one node's server.
 #[derive(Clone)]
 pub struct Config {
@@ -32,6 +35,8 @@ pub struct Config {
     pub process_id: u32,
     /// A monotonic clock in microseconds, for statistics and for the slices of scripts.
     pub stopwatch_us: fn() -> u64,
+    /// The most bytes of one request or transaction in a log entry. A larger one is sent in pieces.
+    pub entry_bytes: usize,
     /// Measures the process, for `INFO`.
     pub process_usage: fn() -> Option<ProcessUsage>,
     /// Returns secret random bytes, for `ACL GENPASS`.
@@ -144,6 +149,7 @@ impl Config {
             is_durable: true,
             process_id: 0,
             stopwatch_us: || 0,
+            entry_bytes: ENTRY_BYTES,
             process_usage: || None,
             secret_bytes: |_| None,
             sentinel: SentinelConfig::default(),

@@ -49,6 +49,9 @@ impl Turn<'_> {
             }
             _ => {}
         }
+        if command.name == "exec" {
+            self.require_transaction_staged()?;
+        }
         let timer = self.start_timer();
         self.answer_local(command, args);
         self.record(timer, command, args);

@@ -17,6 +17,7 @@
 //! | `executor` | runs a connection's commands until one must wait |
 //! | `dispatch` | validates a command and decides where it runs |
 //! | `pipeline` | collects writes into batches, and retries them until they are applied |
+//! | `staging` | sends a large request in pieces |
 //! | `results` | turns applied batches into replies |
 //! | `chain` | this node's session, and the head's duties |
 //! | `head`, `uncommitted` | executes batches before they are logged; holds replies that depend on them |
@@ -50,6 +51,7 @@ mod saving;
 mod scripts;
 mod sentinel;
 mod settings;
+mod staging;
 mod statistics;
 mod tracking;
 mod transaction;
@@ -111,6 +113,7 @@ pub struct Server {
     subscribers: pubsub::Subscribers,
     monitors: BTreeSet<ConnectionId>,
     trackers: tracking::Trackers,
+    staging: Option<staging::Staging>,
     pause: Option<modes::Pause>,
     denials: denials::Denials,
     last_save: saving::LastSave,
@@ -163,6 +166,7 @@ impl Server {
             subscribers: Default::default(),
             monitors: BTreeSet::new(),
             trackers: Default::default(),
+            staging: None,
             pause: None,
             denials: Default::default(),
             last_save: Default::default(),

@@ -7,8 +7,8 @@ use super::connection::{OwnedArgs, Wait, borrow, own};
 use super::executor::{Stop, Turn};
 use super::local::Handled;
 use super::pipeline::Pending;
+use super::staging::Sizes;
 use crate::entry::Operation;
-use crate::request::REQUEST_BYTES_MAX;
 use crate::store::{Ending, Gap};
 
 /// An upper bound on the encoding overhead of one argument in the log.
@@ -18,11 +18,23 @@ const ARG_OVERHEAD_BYTES: usize = 12;
 pub(super) struct Transaction {
     pub(super) commands: Vec<(&'static Command, OwnedArgs)>,
     pub(super) bytes: usize,
+    /// The part of `bytes` that cannot be sent in pieces.
+    unstaged_bytes: usize,
     /// A command was rejected, so `EXEC` will fail.
     pub(super) is_aborted: bool,
 }
 
 impl Transaction {
+    pub(super) fn new(is_aborted: bool) -> Self {
+        Self { is_aborted, ..Self::default() }
+    }
+
+    pub(super) fn push(&mut self, sizes: Sizes, command: &'static Command, args: Args<'_>) {
+        self.bytes += Self::bytes_of(args);
+        self.unstaged_bytes += sizes.unstaged_bytes(command, args);
+        self.commands.push((command, own(args)));
+    }
+
     pub(super) fn bytes_of(args: Args<'_>) -> usize {
         args.iter().map(|arg| ARG_OVERHEAD_BYTES + arg.len()).sum()
     }
@@ -48,16 +60,31 @@ impl Turn<'_> {
         if command.denies_oom() && keyspace.is_out_of_memory() {
             return Err("OOM command not allowed when used memory > 'maxmemory'.".into());
         }
+        let (sizes, limit) = (self.server.sizes(), self.server.request_bytes_max(self.store));
         let transaction = self.connection.transaction.get_or_insert_default();
-        transaction.bytes += Transaction::bytes_of(args);
-        if transaction.bytes > REQUEST_BYTES_MAX {
-            return Err(
-                format!("ERR a transaction is limited to {} MiB", REQUEST_BYTES_MAX >> 20).into()
-            );
+        let limit = limit.max(sizes.entry);
+        if transaction.bytes + Transaction::bytes_of(args) > limit {
+            return Err(format!("ERR a transaction is limited to {limit} bytes").into());
         }
-        transaction.commands.push((command, own(args)));
+        if transaction.unstaged_bytes + sizes.unstaged_bytes(command, args) > sizes.entry {
+            return Err(sizes.refusal());
+        }
+        transaction.push(sizes, command, args);
         self.connection.reply.status("QUEUED");
         Ok(())
+    }
+
+    /// Succeeds once `EXEC` can be proposed in one entry.
+    pub(super) fn require_transaction_staged(&mut self) -> Result<(), Stop> {
+        let is_large =
+            |it: &mut Transaction| it.bytes > self.server.sizes().entry && !it.is_aborted;
+        let Some(transaction) = self.connection.transaction.take_if(is_large) else {
+            return Ok(());
+        };
+        let commands = transaction.commands.iter().map(|(command, args)| (*command, borrow(args)));
+        let result = self.require_staged(&Vec::from_iter(commands));
+        self.connection.transaction = Some(transaction);
+        result
     }
 
     /// Handles a rejected command. Returns true if the rejection ended a transaction, in which case
@@ -106,12 +133,19 @@ impl Turn<'_> {
             Route::Connection => (*command, args.clone()),
             _ => (*command, Vec::new()),
         });
+        let (sizes, mut offset) = (self.server.sizes(), 0);
         let batch = self.server.pipeline.add(self.connection, Pending::Transaction(kept.collect()));
         batch.push(Operation::Multi, &[]);
         let commands =
             || transaction.commands.iter().map(|(command, args)| (*command, borrow(args)));
-        commands().for_each(|(command, args)| batch.push_command(command, &args));
+        for (command, args) in commands() {
+            match transaction.bytes > sizes.entry {
+                true => sizes.push(batch, (command, &args), &mut offset),
+                false => batch.push_command(command, &args),
+            }
+        }
         batch.push(Operation::Exec, &[]);
+        self.release_stage();
         commands().for_each(|(command, args)| self.track_when_applied(command, &args));
         if !self.server.monitors.is_empty() {
             commands().for_each(|(command, args)| self.feed_monitors(command, &args));
@@ -163,6 +197,7 @@ impl Turn<'_> {
     /// Discards the queued commands and unwatches all keys.
     pub(super) fn end_transaction(&mut self) {
         self.connection.transaction = None;
+        self.release_stage();
         self.connection.relay.iter_mut().for_each(|relay| relay.has_lost_watch = false);
         if std::mem::take(&mut self.connection.is_watching) {
             self.server

@@ -11,7 +11,7 @@ use quorate_keyspace::{
     Args, Block, Caller, ClientId, Command, Event, Keyspace, Outcome, Reply, Route, lookup,
 };
 
-use super::{Claim, RelayStep, Store};
+use super::{Claim, RelayStep, Store, stages};
 use crate::entry::{Batch, Operation, Origin, SUBSCRIPTIONS, Stamp};
 use crate::frames::Ticket;
 use crate::request::integer;
@@ -189,6 +189,14 @@ impl Execution {
                     }
                     args = command;
                 }
+                (Operation::Staged, [places, others @ ..]) => {
+                    // The head's refusal depends on no argument of such a command.
+                    if hooks.refusal(&store.keyspace, find(others)?, others).is_none() {
+                        self.run_staged(store, events, places, others)?;
+                        continue;
+                    }
+                    args = others;
+                }
                 (Operation::Multi, []) => {
                     self.begin_transaction(store, &mut input)?;
                     continue;
@@ -199,7 +207,7 @@ impl Execution {
                 }
             }
             let command = find(args)?;
-            if !self.admit(store, command, args) {
+            if operation != Operation::Staged && !self.admit(store, command, args) {
                 self.end_operation(store, Ending::Done)?;
                 continue;
             }
@@ -348,6 +356,25 @@ impl Execution {
         Ok(())
     }
 
+    /// Runs a write whose long arguments are on its node's stage.
+    fn run_staged(
+        &mut self,
+        store: &mut Store,
+        events: &mut Vec<Event>,
+        places: &[u8],
+        others: Args<'_>,
+    ) -> Result<(), Malformed> {
+        let (command, stage) = (find(others)?, store.stages.get(self.node));
+        match stages::assemble(&stage, places, others) {
+            Some(args) if self.admit(store, command, &args) => {
+                self.execute(store, events, command, &args);
+            }
+            Some(_) => {}
+            None => self.reply.error("OOM too many large requests are in progress"),
+        }
+        self.end_operation(store, Ending::Done)
+    }
+
     /// Runs an operation that cannot be intercepted.
     fn run_operation(
         &mut self,
@@ -372,6 +399,11 @@ impl Execution {
                     store.tags.expire(now_ms);
                     self.tag = Some((name.to_vec(), sequence.to_vec()));
                 }
+            }
+            (Operation::Stage, []) => store.stages.clear(self.node),
+            (Operation::Stage, [range, piece]) => {
+                let mut range = WireReader::from_slice(range);
+                store.stages.add(self.node, (range.u64()?, range.u64()?), piece);
             }
             (Operation::CacheScript, [text]) => keyspace.cache_script(text),
             (Operation::Touch, args) => _ = self.execute(store, events, find(args)?, args),
@@ -449,6 +481,9 @@ impl Execution {
             match Operation::decode(&mut after, &mut args)? {
                 Operation::Exec => break,
                 Operation::Command if is_full => is_refused |= find(&args)?.denies_oom(),
+                Operation::Staged if is_full => {
+                    is_refused |= find(args.get(1..).unwrap_or_default())?.denies_oom();
+                }
                 _ => {}
             }
             count += 1;

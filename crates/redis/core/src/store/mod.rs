@@ -8,10 +8,12 @@
 //! snapshot   version 4 | length 4 | sessions and tags | the keyspace's snapshot
 //! ```
 //!
-//! Version 2 has the receipts after the tags. It is written only while there are any.
+//! Version 2 has the receipts after the tags. It is written only while there are any. Version 3 has
+//! the stages after the receipts, and is likewise written only while there are any.
 
 mod execution;
 mod receipts;
+mod stages;
 
 use std::collections::BTreeMap;
 use std::io::Read;
@@ -28,8 +30,11 @@ use crate::tags::Tags;
 pub(crate) use execution::{Ending, Execution, ExecutionHooks, Gap, Intercepted, Results};
 use receipts::Receipts;
 pub(crate) use receipts::{Claim, RelayStep};
+pub(crate) use stages::Place;
+use stages::Stages;
 
-const SNAPSHOT_VERSION: u32 = 2;
+const SNAPSHOT_VERSION: u32 = 3;
+const WITHOUT_STAGES: u32 = 2;
 const WITHOUT_RECEIPTS: u32 = 1;
 /// The maximum number of expired keys deleted by one log entry. The limit keeps expiry from
 /// delaying other work.
@@ -42,6 +47,7 @@ pub struct Store {
     sessions: BTreeMap<NodeId, Session>,
     tags: Tags,
     receipts: Receipts,
+    stages: Stages,
     /// The version and the encoded tables of the snapshot in progress. They are kept until the
     /// snapshot's first slice is written.
     unwritten_tables: Option<(u32, Bytes)>,
@@ -124,6 +130,7 @@ impl Store {
             Entry::Open { node, session: id, replaces, addresses } => {
                 if self.newest_session(node) == replaces {
                     self.keyspace.forget_node(node.0);
+                    self.stages.clear(node);
                     self.receipts.leave_all(node, stamp.now_ms);
                     self.sessions
                         .insert(node, Session { id, is_open: true, addresses, next_batch: 0 });
@@ -133,6 +140,7 @@ impl Store {
             Entry::Close { node, session } => {
                 if let Some(session) = self.open_session_mut(node, session) {
                     session.is_open = false;
+                    self.stages.clear(node);
                     self.receipts.leave_all(node, stamp.now_ms);
                     self.keyspace.forget_node(node.0);
                 }
@@ -155,6 +163,14 @@ impl Store {
         })
     }
 
+    fn snapshot_version(&self) -> u32 {
+        match (self.stages.is_empty(), self.has_relayed_clients()) {
+            (false, _) => SNAPSHOT_VERSION,
+            (true, true) => WITHOUT_STAGES,
+            (true, false) => WITHOUT_RECEIPTS,
+        }
+    }
+
     fn encode_tables(&self) -> Bytes {
         let mut out = WireWriter::default();
         out.u32(self.sessions.len() as u32);
@@ -164,8 +180,11 @@ impl Store {
             session.addresses.encode(&mut out);
         }
         self.tags.encode(&mut out);
-        if self.has_relayed_clients() {
+        if self.snapshot_version() >= WITHOUT_STAGES {
             out.put(&self.receipts);
+        }
+        if !self.stages.is_empty() {
+            out.put(&self.stages);
         }
         out.finish()
     }
@@ -180,6 +199,9 @@ impl Store {
         self.tags = Tags::decode(input)?;
         if !input.is_empty() {
             self.receipts = input.get()?;
+        }
+        if !input.is_empty() {
+            self.stages = input.get()?;
         }
         Ok(())
     }
@@ -223,8 +245,7 @@ impl StateMachine for Store {
 
     fn begin_snapshot(&mut self) {
         self.has_old_batches = false;
-        let version = if self.has_relayed_clients() { SNAPSHOT_VERSION } else { WITHOUT_RECEIPTS };
-        self.unwritten_tables = Some((version, self.encode_tables()));
+        self.unwritten_tables = Some((self.snapshot_version(), self.encode_tables()));
         self.keyspace.begin_snapshot();
     }
 

@@ -6,6 +6,7 @@ mod limits;
 mod modes;
 mod script;
 mod scripts;
+mod staging;
 mod tracking;
 
 use script::{run, run_with};

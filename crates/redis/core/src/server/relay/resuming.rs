@@ -12,7 +12,7 @@ use crate::Store;
 use crate::entry::SUBSCRIPTIONS;
 use crate::frames::{Guards, Open, Received, State};
 use crate::request::Requests;
-use crate::server::connection::{Access, Connection, Wait, own};
+use crate::server::connection::{Access, Connection, Wait};
 use crate::server::executor::Turn;
 use crate::server::pipeline::Pending;
 use crate::server::pubsub::write_if_subscribed;
@@ -115,8 +115,7 @@ impl Turn<'_> {
             bound_ms => Duration::from_millis(bound_ms),
         };
         self.server.monitors.extend(state.is_monitor.then_some(connection.id));
-        connection.transaction =
-            state.transaction.map(|is_aborted| Transaction { is_aborted, ..Default::default() });
+        connection.transaction = state.transaction.map(Transaction::new);
         self.queue_again(answered);
     }
 
@@ -127,8 +126,7 @@ impl Turn<'_> {
             if let Some(command) = lookup(args).ok().filter(|command| self.queues(command))
                 && let Some(transaction) = &mut self.connection.transaction
             {
-                transaction.bytes += Transaction::bytes_of(args);
-                transaction.commands.push((command, own(args)));
+                transaction.push(self.server.sizes(), command, args);
             }
         });
         self.connection.requests = requests;
