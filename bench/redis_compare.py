@@ -4,6 +4,7 @@ import argparse
 import contextlib
 import json
 import os
+import shutil
 import signal
 import subprocess
 import sys
@@ -19,6 +20,8 @@ import redis_report
 import systems
 from busy import busy_cores
 
+# Valkey is measured too if it is on the path. `interop/redis/setup-servers` installs it.
+VALKEY = "valkey-server"
 KEYS = 10_000
 PIPELINES = (1, 32)
 WRITE_RATES = (0, 1_000, 5_000, 20_000)
@@ -121,7 +124,7 @@ def quorate(options: argparse.Namespace, folder: Path, durability: str) -> Itera
 
 
 @contextlib.contextmanager
-def redis(options: argparse.Namespace, folder: Path, durability: str) -> Iterator[Servers]:
+def redis(options: argparse.Namespace, folder: Path, durability: str, program: str = "redis-server") -> Iterator[Servers]:
     first = systems.free([range(3)], 20_000)
     ports, pids = range(first, first + 3), []
     with contextlib.ExitStack() as stack:
@@ -131,9 +134,13 @@ def redis(options: argparse.Namespace, folder: Path, durability: str) -> Iterato
             flags = f"--bind 127.0.0.1 --port {port} --repl-diskless-sync-delay 0 --shutdown-on-sigint now force"
             flags += " --appendonly yes --appendfsync always" if durability == "always" else ""
             flags += f" --replicaof 127.0.0.1 {first}" if port != first else ""
-            pids.append(stack.enter_context(running(["redis-server", "--save", "", "--dir", str(home), *flags.split()], home / "log")))
+            pids.append(stack.enter_context(running([program, "--save", "", "--dir", str(home), *flags.split()], home / "log")))
         wait_for("Redis' replicas", lambda: output("redis-cli", "-p", str(first), "info").count("state=online") == len(ports) - 1)
         yield Servers(options, [f"127.0.0.1:{port}" for port in ports], pids, "--wait 2")
+
+
+def valkey(options: argparse.Namespace, folder: Path, durability: str) -> contextlib.AbstractContextManager[Servers]:
+    return redis(options, folder, durability, VALKEY)
 
 
 def read_capacity(servers: Servers, readers: list[str], write_rate: int) -> tuple[float, float]:
@@ -169,8 +176,9 @@ def measure_chain(servers: Servers, seen: Results) -> None:
 
 def measure_round(options: argparse.Namespace) -> Results:
     seen: Results = {}
+    rivals: list[tuple[str, Callable[..., contextlib.AbstractContextManager[Servers]]]] = [("redis", redis), *([("valkey", valkey)] if shutil.which(VALKEY) else [])]
     for durability in ("always", "memory"):
-        for name, start in (("quorate", quorate), ("redis", redis)):
+        for name, start in (("quorate", quorate), *rivals):
             with tempfile.TemporaryDirectory(dir=options.dir) as folder, start(options, Path(folder), durability) as servers:
                 servers.fill(KEYS)
                 for depth in PIPELINES:
@@ -189,8 +197,8 @@ def measure_round(options: argparse.Namespace) -> Results:
 
 def compare(options: argparse.Namespace) -> None:
     rounds = [measure_round(options) for _ in range(options.rounds)]
-    version = output("redis-server", "--version").split("v=")[1].split()[0]
-    page = redis_report.page(rounds, version, options)
+    versions = [output(it, "--version").split("v=")[1].split()[0] for it in ("redis-server", VALKEY) if shutil.which(it)]
+    page = redis_report.page(rounds, versions, options)
     Path(options.out).mkdir(parents=True, exist_ok=True)
     Path(options.out, "redis.md").write_text(page)
     Path(options.out, "redis.svg").write_text(redis_report.plot(rounds, WRITE_RATES))

@@ -21,15 +21,18 @@ def row(rounds: Rounds, title: str, first: str, second: str) -> str:
     return f"| {title} | {figures} | **{statistics.median(ratios):.2f}** ({ratios[0]:.2f} to {ratios[-1]:.2f}) |"
 
 
-def page(rounds: Rounds, version: str, options: argparse.Namespace) -> str:
+def page(rounds: Rounds, versions: list[str], options: argparse.Namespace) -> str:
     loads = (("SET/s, `always`", "always"), ("SET/s, `memory`", "memory"), ("GET/s at one node", "get"))
     titles = [(f"{title}, pipeline {depth}", f"{name} {depth}") for title, name in loads for depth in (1, 32)]
     titles.append((f"memory of the largest process in MiB, after loading {options.entries:,} keys", "resident"))
     rows = "\n".join(row(rounds, title, f"quorate {name}", f"redis {name}") for title, name in titles)
+    for version in versions[1:]:
+        rows += f"\n\n| load | Quorate | Valkey {version} | ratio |\n| --- | --: | --: | --: |\n"
+        rows += "\n".join(row(rounds, title, f"quorate {name}", f"valkey {name}") for title, name in titles)
     return f"""# Compared with Redis
 
 `bench/compare redis --seconds {options.seconds}` compares Quorate (profile `{Path(options.quorate).parent.name}`) \
-with a Redis {version} primary and two replicas. \
+with a Redis {versions[0]} primary and two replicas. \
 All servers and the load generator share {os.cpu_count()} cores ({report.cpu()}).
 The load uses 50 connections and 100-byte values. Figures are medians of {len(rounds)} alternating runs. Brackets show the range of each [ratio](README.md#ratios).
 

@@ -107,7 +107,7 @@ def main() -> int:
                 for difference in differences:
                     pattern = next((it for it in known if re.search(it, difference)), None)
                     seen.update([pattern] if pattern else [])
-                    unknown.update([] if pattern else [difference[:400]])
+                    unknown.update([] if pattern else [difference[:600]])
     print(*(f"known, {count} times: {pattern}" for pattern, count in seen.items()), *sorted(unknown), sep="\n")
     print(f"{passed} passed, {len(unknown)} failed")
     return int(bool(unknown))

@@ -7,6 +7,7 @@ import io.lettuce.core.RedisURI;
 import io.lettuce.core.api.sync.RedisCommands;
 import io.lettuce.core.codec.StringCodec;
 import io.lettuce.core.masterreplica.MasterReplica;
+import java.util.concurrent.CancellationException;
 import java.util.function.BooleanSupplier;
 
 public class LettuceFailover {
@@ -28,14 +29,17 @@ public class LettuceFailover {
     static void job(RedisCommands<String, String> redis, String expected) throws InterruptedException {
         eventually(() -> expected.equals(redis.get("shared")));
         eventually(() -> "OK".equals(redis.set("own", expected)));
-        if (!expected.equals(redis.get("own"))) throw new AssertionError("a replica gave a stale value");
+        eventually(() -> {
+            if (!expected.equals(redis.get("own"))) throw new AssertionError("a replica gave a stale value");
+            return true;
+        });
     }
 
     static void eventually(BooleanSupplier condition) throws InterruptedException {
         for (int tries = 0; tries < 600; tries++) {
             try {
                 if (condition.getAsBoolean()) return;
-            } catch (RedisException error) {
+            } catch (RedisException | CancellationException error) {
                 System.err.println(error.getMessage());
             }
             Thread.sleep(100);

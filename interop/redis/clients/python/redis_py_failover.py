@@ -9,7 +9,8 @@ from redis.cache import CacheConfig
 
 sentinel = Sentinel([(host, int(port)) for host, port in (it.rsplit(":", 1) for it in sys.argv[1:])])
 # redis-py does not keep a cache on a connection that Sentinel manages.
-cached = Redis(*sentinel.discover_slaves("mymaster")[0], protocol=3, cache_config=CacheConfig())
+host, port = sentinel.discover_slaves("mymaster")[0]
+cached = Redis(str(host), int(port), protocol=3, cache_config=CacheConfig())
 writer = sentinel.master_for("mymaster")
 
 
@@ -28,7 +29,8 @@ def job(expected: bytes) -> None:
     eventually(lambda: cached.get("shared") == expected)
     eventually(lambda: writer.set("own", "old"))
     eventually(lambda: cached.get("own") == b"old")
-    assert cached.get_cache().size > 0
+    cache = cached.get_cache()
+    assert cache and cache.size > 0
     writer.set("own", "new")
     eventually(lambda: cached.get("own") == b"new")
     assert writer.hsetex("hash", "field", "value", ex=100) == 1
