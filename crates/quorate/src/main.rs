@@ -130,6 +130,8 @@ enum Verb {
     /// Run WebAssembly servers that survive machine failures
     #[command(subcommand)]
     Guest(status::Guest),
+    /// Add users, and grant them access to services
+    User(certs::User),
     /// Generate CA, node and client certificates
     Certs(certs::Certs),
     /// Generate an access token for the admin port or WebHDFS
@@ -254,6 +256,7 @@ fn main() -> ExitCode {
         Verb::Check(check) => check.run(),
         Verb::Verify(verify) => verify.run(),
         Verb::Guest(guest) => guest.run(),
+        Verb::User(user) => user.run(),
         Verb::Certs(certs) => certs.run(),
         Verb::Token(token) => token.run(),
         Verb::Completions(completions) => completions.run(),

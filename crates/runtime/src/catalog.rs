@@ -16,7 +16,7 @@ use crate::set_up::SetUp;
 use crate::status::{Sections, ServiceStatus, ServiceStatuses, WritesStatus};
 
 /// The key under which a member publishes its admin address.
-pub(crate) const ADMIN: &str = "admin";
+pub const ADMIN: &str = "admin";
 
 /// The fixed facts about a service.
 pub struct Descriptor {

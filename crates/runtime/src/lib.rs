@@ -11,6 +11,7 @@
 //! | `chains`, `roles` | hosts a chain replica in a child process; drains, removes and replaces nodes |
 //! | `settings` | the settings that are set once for the whole cluster |
 //! | `service` | the interface between a node and its services |
+//! | `users` | the cluster's users, and the audit log |
 //! | `workers`, `records` | admits nodes without Raft state, and keeps the placement table on all nodes; replicated users and settings |
 //! | `views`, `membership`, `level`, `calls` | leases; changes to the member list; rolling upgrades; calls between members |
 //! | `groups` | hosts all Raft groups on the control thread |
@@ -58,5 +59,6 @@ pub mod sync;
 pub mod threads;
 pub mod tls;
 pub mod traces;
+pub mod users;
 pub mod views;
 mod workers;

@@ -42,6 +42,7 @@ use crate::settings::{self, Settings};
 use crate::status::ClientPort;
 use crate::threads::{ConnectionThread, LocalFuture};
 use crate::tls::{CertificateLoader, Certificates};
+use crate::users::UserWatch;
 use crate::views::ViewService;
 use crate::workers::{Admission, Switch, Uplinks, keep_registered, registration};
 
@@ -197,6 +198,7 @@ struct Opened<'a> {
     restart: Rc<Notify>,
     known: KnownMembers,
     records: (ClusterRecords, records::Requests),
+    users: UserWatch,
 }
 
 fn open_ports<'a>(setup: &Setup<'a>, data_dir: &DataDir) -> Result<Opened<'a>, ServeError> {
@@ -218,8 +220,15 @@ fn open_ports<'a>(setup: &Setup<'a>, data_dir: &DataDir) -> Result<Opened<'a>, S
     known.offer_records(Arc::new(records::load(&data_dir.records(), own.worker)?));
     spawn_local(records::keep_stored(data_dir.records(), known.watch_records()));
     let records = ClusterRecords::new(known.watch_records());
-    let mut node =
-        OpenContext { config, own, budgets: &budgets, loader: &mut loader, records: &records.0 };
+    let users = UserWatch::new(config, records.0.clone());
+    let mut node = OpenContext {
+        config,
+        own,
+        budgets: &budgets,
+        loader: &mut loader,
+        records: &records.0,
+        users: &users,
+    };
     let admin = (setup.open_admin)(&mut node)?;
     if auth.is_disabled() {
         let text = "the members' port is open beyond loopback, without `member_tls` or `member_secret_file`";
@@ -243,6 +252,7 @@ fn open_ports<'a>(setup: &Setup<'a>, data_dir: &DataDir) -> Result<Opened<'a>, S
         budgets,
         known,
         records,
+        users,
         restart: Rc::default(),
     })
 }
@@ -302,6 +312,7 @@ fn start(
         threads,
         membership: &membership,
         records: records.clone(),
+        users: opened.users,
         level: level.clone(),
         disk: storage.as_ref().map(|storage| storage.disk().gauge()).unwrap_or_default(),
         views: ViewService::new(NodeId(config.node), &inbox),

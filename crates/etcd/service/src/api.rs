@@ -135,6 +135,8 @@ pub(crate) struct NodeInfo {
     pub(super) names: Vec<String>,
     /// The directory that holds the snapshots.
     pub(super) log: PathBuf,
+    /// The cluster's users, if they are enforced.
+    pub(super) users: Option<quorate_runtime::users::UserWatch>,
 }
 
 impl NodeInfo {
@@ -159,6 +161,7 @@ impl NodeInfo {
             catalog: node.catalog,
             names: config.admin_names.clone(),
             log: node.data_dir.log(),
+            users: node.users.is_enforced().then(|| node.users.clone()),
         }
     }
 

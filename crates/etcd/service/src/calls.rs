@@ -207,7 +207,7 @@ impl Calls {
     fn identify_caller(&self, fields: &Fields) -> Result<Context, Refusal> {
         let certified = self.user.as_ref().map(|CertifiedUser(name)| name.to_string());
         let context = grpc::context(fields.iter())?;
-        let context = Context { certified, ..context };
+        let context = Context { certified, rights: self.client.rights.borrow().clone(), ..context };
         self.client.record_credentials(&context);
         Ok(context)
     }
@@ -227,7 +227,8 @@ impl Calls {
             let (context, api) = (self.identify_caller(&fields), self.api.clone());
             tokio::task::spawn_local(grpc::answer(api, context, fields, body, out, held));
         } else {
-            let page = serve_page(self.api.clone(), self.wire.clone(), stream, fields, body);
+            let (api, client) = (self.api.clone(), self.client.clone());
+            let page = serve_page(api, client, self.wire.clone(), stream, fields, body);
             let under_way = self.client.begin_call("HTTP", false);
             tokio::task::spawn_local(async move {
                 page.await;
@@ -248,6 +249,7 @@ fn is_grpc(fields: &Fields) -> bool {
 /// Answers a plain HTTP request.
 async fn serve_page(
     api: Rc<Api>,
+    client: Rc<Client>,
     wire: Rc<ConnectionState>,
     stream: StreamId,
     fields: Arc<Fields>,
@@ -257,7 +259,7 @@ async fn serve_page(
     let is_head = fields.text(":method") == Some("HEAD");
     let answered = async {
         match request(&fields, body) {
-            Ok(request) => pages::answer(api, request).await,
+            Ok(request) => pages::answer(api, client.confine(request)).await,
             Err(error) => pages::bad_request(&error),
         }
     };

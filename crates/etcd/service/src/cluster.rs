@@ -42,6 +42,7 @@ const PROMOTE_ATTEMPTS: usize = 20;
 const WORKER_CHECKS: usize = 300;
 
 /// A requested membership change.
+#[derive(Debug)]
 enum MemberChange {
     Add { address: String, learner: bool },
     Remove(NodeId),
@@ -317,7 +318,8 @@ impl Api {
         context: &Context,
         requested: &MemberChange,
     ) -> Result<Roster, Status> {
-        self.check_admin(context).await?;
+        self.check_grant(context, |user| user.may_change_members, &format!("member {requested:?}"))
+            .await?;
         for attempt in 0..ATTEMPTS {
             let may_get_ready = attempt < PROMOTE_ATTEMPTS;
             let now = self.progress().await?;

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use quorate_etcd::server::Context;
+use quorate_etcd::server::{Context, Rights};
 
 /// The open connections, oldest first.
 #[derive(Default)]
@@ -33,6 +33,8 @@ pub(super) struct Client {
     last: Cell<&'static str>,
     /// The credentials of the most recent call.
     context: RefCell<Context>,
+    /// What the cluster has granted the client, if it has users.
+    pub(super) rights: RefCell<Option<Arc<Rights>>>,
 }
 
 /// A guard that keeps a client in the list until the guard is dropped.
@@ -76,6 +78,7 @@ impl Connections {
             streams: Cell::default(),
             last: Cell::default(),
             context: RefCell::default(),
+            rights: RefCell::default(),
         });
         self.open.borrow_mut().insert(number, client.clone());
         self.total.fetch_add(1, Ordering::Relaxed);
@@ -107,6 +110,14 @@ impl Client {
     /// running.
     pub(super) fn under_way(&self) -> usize {
         self.outstanding.get() + self.streams.get()
+    }
+
+    /// Attaches the client's rights to a request for the gateway.
+    pub(super) fn confine<B>(&self, mut request: hyper::Request<B>) -> hyper::Request<B> {
+        if let Some(rights) = self.rights.borrow().clone() {
+            request.extensions_mut().insert(rights);
+        }
+        request
     }
 
     /// Resets the idle time.

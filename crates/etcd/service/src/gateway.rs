@@ -67,7 +67,7 @@ pub(super) async fn answer(
     request: Request<Upload>,
 ) -> Response<Body> {
     let ((head, body), _open) = (request.into_parts(), api.stopping.open_response());
-    match call(api, method, &head.headers, body).await {
+    match call(api, method, &head, body).await {
         Ok(response) => response,
         Err(status) => refused(&status),
     }
@@ -83,10 +83,14 @@ pub(super) fn refused(status: &Status) -> Response<Body> {
 async fn call(
     api: Rc<Api>,
     method: &'static str,
-    headers: &HeaderMap,
+    head: &hyper::http::request::Parts,
     upload: Upload,
 ) -> Result<Response<Body>, Status> {
-    let context = context(metadata(headers))?;
+    let context =
+        Context { rights: head.extensions.get().cloned(), ..context(metadata(&head.headers))? };
+    if context.rights.is_none() && api.info.users.is_some() {
+        return Err(Refusal::PermissionDenied.into());
+    }
     let described = describe(method)?;
     if let Some(kind) = Kind::of(method) {
         return stream(api, kind, context, &described, upload).await;

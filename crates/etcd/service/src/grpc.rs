@@ -97,5 +97,5 @@ pub(super) fn context<'a>(
         None => None,
         sequence => parse_tag(client, sequence)?,
     };
-    Ok(Context { token, certified: None, tag, requires_leader })
+    Ok(Context { token, certified: None, tag, requires_leader, rights: None })
 }

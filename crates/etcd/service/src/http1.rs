@@ -86,7 +86,9 @@ async fn answer(
         None => Ok(Upload::Http1(body)),
     };
     let response = match upload {
-        Ok(upload) => respond(api, upgrade, Request::from_parts(head, upload)).await,
+        Ok(upload) => {
+            respond(api, upgrade, client.confine(Request::from_parts(head, upload))).await
+        }
         Err(status) => gateway::refused(&status),
     };
     response.map(|body| Answer { body, _answered: answered, _open: open })

@@ -52,7 +52,13 @@ pub(super) async fn serve<S>(
     socket.take(first);
     let ended = std::future::poll_fn(|context| socket.poll(context)).await;
     tracing::debug!(ended = %ended, "an etcd client's connection ended");
-    socket.calls.end();
+}
+
+/// The connection's task may also be aborted.
+impl<S> Drop for Socket<S> {
+    fn drop(&mut self) {
+        self.calls.end();
+    }
 }
 
 struct Socket<S> {

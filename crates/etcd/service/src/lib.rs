@@ -23,6 +23,7 @@
 //! | `locks`, `lock_queue` | server-side locks and elections, and their queue |
 //! | `maintenance`, `cluster` | member status and leadership transfer; membership changes |
 //! | `dashboard`, `status` | the dashboard's page; `/status` |
+//! | `users` | the grants of the cluster's users |
 //! | `api`, `group_handle` | the handlers' shared state, and their handle to the group |
 //! | `config`, `passwords`, `jwt` | the `[etcd]` table; password hashing; self-contained tokens |
 //! | `archive` | old versions of keys in temporary files |
@@ -80,6 +81,7 @@ mod stopping;
 mod streams;
 mod unary;
 mod upload;
+mod users;
 mod watcher;
 mod websocket;
 

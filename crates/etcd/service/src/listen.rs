@@ -18,7 +18,7 @@ use super::api::Api;
 use super::calls::{Calls, CertifiedUser};
 use super::config::Config;
 use super::connection_state::READ_TIMEOUT;
-use super::{http1, http2};
+use super::{http1, http2, users};
 
 /// The number of bytes needed to distinguish the HTTP/2 preface from any HTTP/1.1 method.
 const METHOD_BYTES: usize = 3;
@@ -66,7 +66,16 @@ async fn set_up(api: Rc<Api>, accepted: Accepted, names_users: bool) {
     let peer = accepted.peer;
     let Some((stream, _slot)) = accepted.into_stream().await else { return };
     let name = stream.peer_certificate().filter(|_| names_users).and_then(common_name);
-    serve(api, stream, peer, name.map(|name| CertifiedUser(name.into()))).await;
+    let name = name.map(|name| CertifiedUser(name.into()));
+    let Some(users) = &api.info.users else { return serve(api, stream, peer, name, None).await };
+    let certificate = stream.peer_certificate().map(|der| &der[..]);
+    let Some((rights, revoked)) = users::admit(users, certificate, peer) else { return };
+    // In a task of its own, the connection does not poll for the revocation with each request.
+    let mut served = tokio::task::spawn_local(serve(api, stream, peer, name, Some(rights)));
+    tokio::select! {
+        _ = &mut served => {}
+        () = revoked => served.abort(),
+    }
 }
 
 /// Serves HTTP/2 if the connection starts with the HTTP/2 preface, and HTTP/1.1 otherwise.
@@ -75,11 +84,13 @@ pub(super) async fn serve<S>(
     mut stream: S,
     peer: SocketAddr,
     user: Option<CertifiedUser>,
+    rights: Option<std::sync::Arc<quorate_etcd::server::Rights>>,
 ) where
     S: AsyncRead + AsyncWrite + Unpin + 'static,
 {
     let connection = api.connected.register(peer);
     let client = connection.client();
+    client.rights.replace(rights);
     let mut first = BytesMut::with_capacity(FIRST_BYTES);
     // Wait without a timeout, because Go's client may keep a new connection in its pool before
     // sending the first request.

@@ -91,7 +91,7 @@ impl Api {
         context: &Context,
         request: pb::MoveLeaderRequest,
     ) -> Result<pb::MoveLeaderResponse, Status> {
-        self.check_admin(context).await?;
+        self.check_grant(context, |user| user.may_change_members, "move-leader").await?;
         let (status, group) = self.node_status().await?;
         if group.role != "leader" {
             return Err(Refusal::NotLeader.into());

@@ -158,6 +158,7 @@ pub(super) mod tests {
             catalog: quorate_runtime::catalog::Catalog(&[]),
             names: Vec::new(),
             log: PathBuf::new(),
+            users: None,
         };
         let queue = inbox.requests(GroupId::KEY_VALUE);
         (Api::new(GroupHandle::new(queue.clone()), info, Shared::new(Default::default(), 1)), queue)
@@ -285,7 +286,7 @@ pub(super) mod tests {
             }
             assert_eq!(places.available_permits(), REPLIES_MAX - 1);
         };
-        let served = listen::serve(api.clone(), socket, peer, None);
+        let served = listen::serve(api.clone(), socket, peer, None, None);
         let both = async { tokio::join!(served, answered) };
         timeout(Duration::from_secs(60), both).await.expect("the stalled client is dropped");
         assert_eq!(places.available_permits(), REPLIES_MAX);

@@ -65,7 +65,11 @@ fn set_up(node: &mut SetUp) -> serde_json::Value {
 }
 
 /// What the service adds to the admin port.
-pub const WEB: Web = Web { dashboard_routes: dashboard::routes, ..Web::new(dashboard::PAGE) };
+pub const WEB: Web = Web {
+    dashboard_routes: dashboard::routes,
+    grants: &[crate::users::GRANT],
+    ..Web::new(dashboard::PAGE)
+};
 
 /// The key of the client port in an entry of `members`.
 pub const PORT: &str = "etcd";

@@ -42,7 +42,7 @@ pub(super) async fn send(
     out: &Sender,
 ) -> Result<(), Status> {
     requests.only().await?;
-    api.check_admin(context).await?;
+    api.check_grant(context, |user| user.may_back_up, "snapshot").await?;
     let _place = tokio::select! {
         biased;
         () = out.closed() => return Ok(()),

@@ -136,7 +136,7 @@ pub(super) async fn serve<S>(
     let (pieces, upload) = mpsc::channel(1);
     let mut reading = pin!(read_messages(source, client, pieces));
     let sending = async {
-        let mut request = Request::new(Upload::WebSocket(upload));
+        let mut request = client.confine(Request::new(Upload::WebSocket(upload)));
         *request.headers_mut() = upgrade.headers;
         let response = gateway::answer(api, upgrade.method, request).await;
         tell(&mut sink, response.into_body()).await?;

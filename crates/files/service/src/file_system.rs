@@ -54,6 +54,33 @@ impl FileSystem {
         self.send(|answer| FileCommand::Call { user: user.into(), request, answer }).await
     }
 
+    /// Makes a directory that only `user` can enter, unless the path exists.
+    pub(crate) async fn make_directory_for(&self, user: &str, path: &str) -> io::Result<()> {
+        let escape = |byte: u8| if byte == b'/' { "/".into() } else { format!("%{byte:02X}") };
+        let send = async |method, path: &str, query: &str| {
+            let target =
+                format!("/webhdfs/v1{}?op={query}", path.bytes().map(escape).collect::<String>());
+            self.call("", method, &target, Bytes::new()).await
+        };
+        if send("GET", path, "GETFILESTATUS").await?.status == 200 {
+            return Ok(());
+        }
+        let parent = &path[..path.rfind('/').unwrap_or(0).max(1)];
+        let steps = [
+            (parent, "MKDIRS"),
+            (path, "MKDIRS&permission=750"),
+            (path, &format!("SETOWNER&owner={user}&group={user}")),
+        ];
+        for (path, query) in steps {
+            let reply = send("PUT", path, query).await?;
+            if reply.status != 200 {
+                let cause = String::from_utf8_lossy(&reply.body);
+                return Err(io::Error::other(format!("cannot make the directory {path}: {cause}")));
+            }
+        }
+        Ok(())
+    }
+
     /// Whether these nodes hold the only readable replica of any chunk.
     pub(crate) async fn would_lose_data(&self, nodes: Vec<NodeId>) -> io::Result<bool> {
         self.send(|answer| FileCommand::WouldLoseData { nodes, answer }).await

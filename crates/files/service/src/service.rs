@@ -7,7 +7,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use quorate_admin::{Page, Web};
+use quorate_admin::{Page, Rule, Web};
 use quorate_contracts::NodeId;
 use quorate_files::Master;
 use quorate_runtime::address::reachable;
@@ -25,6 +25,7 @@ use quorate_runtime::service::{
 use quorate_runtime::set_up::SetUp;
 use quorate_runtime::status::{ClientPort, Metrics, NodeStatus};
 use quorate_runtime::tls::ClientTls;
+use quorate_runtime::users::User;
 use quorate_webhdfs::FileAccess;
 use tokio::sync::mpsc;
 
@@ -33,7 +34,7 @@ use super::budget::Budget;
 use super::data_path::{Command, Shared};
 use super::disks::Disks;
 use super::http::s3::Keyring;
-use super::http::{Access, redirects};
+use super::http::{Access, redirects, scope};
 use super::thread::{Setup, start_on_first_use};
 use crate::file_system::FileSystem;
 use crate::{Config, Status, worker};
@@ -56,14 +57,16 @@ fn set_up(node: &mut SetUp) -> serde_json::Value {
         "listen": node.port(9870),
         "s3": { "listen": node.port(9000) },
         "min_replicas": node.min_replicas,
-        "superusers": ["admin"],
-        "tls": node.tls("need"),
+        "tls": node.tls("want"),
     })
 }
 
 /// What the service adds to the admin port.
 pub const WEB: Web = Web {
     dashboard_routes: crate::dashboard::routes,
+    // The handler shows only the health to those who are not admins.
+    rules: &[Rule::status("/dashboard/webhdfs/v1/")],
+    grants: &[scope::GRANT],
     ..Web::new(Page {
         name: "files",
         title: "Files",
@@ -121,6 +124,7 @@ fn start(
 ) -> Result<Box<dyn Running>, ServeError> {
     let (shared, commands) = Shared::new();
     let (file_system, calls) = FileSystem::new();
+    let files = config.is_on().then(|| file_system.clone());
     let (to_control, requests) = mpsc::unbounded_channel();
     if config.is_on() {
         node.exports.insert::<Arc<dyn FileAccess>>(Arc::new(file_system.clone()));
@@ -160,7 +164,7 @@ fn start(
     });
     tokio::task::spawn_local(start_on_first_use(Setup {
         config: config.clone(),
-        access: Access::new(config, &node.config.admin_names)?,
+        access: Access::new(config, &node.config.admin_names)?.with_users(&node.users),
         disks,
         budget,
         connector,
@@ -175,12 +179,13 @@ fn start(
         to_control,
         is_worker: node.is_worker(),
     }));
-    Ok(Box::new(RunningFiles { shared, inbox: node.inbox.clone() }))
+    Ok(Box::new(RunningFiles { shared, inbox: node.inbox.clone(), files }))
 }
 
 struct RunningFiles {
     shared: Arc<Shared>,
     inbox: Inbox,
+    files: Option<FileSystem>,
 }
 
 impl Running for RunningFiles {
@@ -191,6 +196,16 @@ impl Running for RunningFiles {
     fn holdings(&self, node: NodeId) -> LocalFuture<'_, Vec<Holding>> {
         Box::pin(async move {
             vec![Holding { what: "chunks", count: holdings(&self.inbox, node).await }]
+        })
+    }
+
+    fn prepare_for<'a>(&'a self, user: &'a User) -> LocalFuture<'a, std::io::Result<()>> {
+        Box::pin(async move {
+            let Some(files) = &self.files else { return Ok(()) };
+            for path in scope::directories(user) {
+                files.make_directory_for(&user.name, &path).await?;
+            }
+            Ok(())
         })
     }
 

@@ -38,6 +38,11 @@ impl Response {
         Self::exception(403, "java.io.IOException", message)
     }
 
+    /// The user may not do this.
+    pub fn denied(message: &str) -> Self {
+        Self::exception(403, "org.apache.hadoop.security.AccessControlException", message)
+    }
+
     /// The client has not proved its identity.
     pub fn unauthenticated(message: &str) -> Self {
         Self::exception(403, "java.lang.SecurityException", message)

@@ -4,7 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::path::Path;
 use std::rc::Rc;
 
-use quorate_admin::{Page, Web};
+use quorate_admin::{Need, Page, Rule, Web};
 use quorate_contracts::NodeId;
 use quorate_guests::{NodeInfo, Peer, Registrar, Registry, Request};
 use quorate_roster::Role;
@@ -52,6 +52,8 @@ fn set_up(node: &mut SetUp) -> serde_json::Value {
 /// What the service adds to the admin port.
 pub const WEB: Web = Web {
     admin_routes: api::routes,
+    rules: &[Rule::any("/guests/*", Need::Grant("guests"))],
+    grants: &[quorate_runtime::users::GrantKind::whole("guests")],
     ..Web::new(Page {
         name: "guests",
         title: "Guests",

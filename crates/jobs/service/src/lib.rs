@@ -25,6 +25,6 @@ mod status;
 mod worker;
 
 pub use config::Config;
-pub use sandbox::enter_task;
+pub use sandbox::{can_close_ports, enter_task};
 pub use service::{DESCRIPTOR, WEB};
 pub use status::Status;

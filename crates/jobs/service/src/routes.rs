@@ -1,9 +1,9 @@
 //! The HTTP API of `quorate_jobs::api`.
 //!
 //! A job can run an arbitrary program on every node, so only operators may submit jobs.
-//! Authenticated admins count as operators. If authentication is disabled, clients on the loopback
-//! interface count as operators instead. Other users can see the progress of jobs, but not their
-//! paths, counters or logs.
+//! These are admins, and users with the grant `jobs`. Such a user's jobs run as that user, and only
+//! admins can kill them too. Others can see the progress of jobs, but not their paths, counters or
+//! logs.
 
 use std::time::Duration;
 
@@ -14,13 +14,14 @@ use axum::http::request::Parts;
 use axum::http::{Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
-use quorate_admin::{AdminHandle, Peer, discard_body, error_response, json_response};
-use quorate_jobs::api::JobStatus;
+use quorate_admin::{AdminHandle, Need, Peer, Rule, discard_body, error_response, json_response};
+use quorate_jobs::api::{JobSpec, JobStatus};
 use quorate_jobs::limits::{MAPS_MAX, SPEC_BYTES_MAX};
 use quorate_jobs::{Answer, AttemptId, Call, JobId, Rejection};
 use quorate_runtime::budget::Taken;
 use quorate_runtime::config::{Caller, Role};
 use quorate_runtime::query::Query;
+use quorate_runtime::users::STATUS;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::Value;
@@ -35,6 +36,16 @@ use super::worker::LogRequest;
 const SMALL_BYTES: u64 = 32 << 10;
 /// How long a submission may take to arrive.
 const UPLOAD_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The grant that lets a user of the cluster run jobs.
+pub(super) const GRANT: &str = "jobs";
+
+/// What the routes need. [`Client`] decides who sees the progress of jobs.
+pub(super) const RULES: &[Rule] = &[
+    Rule::any("/jobs/{id}/logs/{attempt}", Need::Grant(GRANT)),
+    Rule::get("/jobs*", Need::User),
+    Rule::any("/jobs*", Need::Grant(GRANT)),
+];
 
 /// Whether the admin port authenticates its clients or listens on loopback.
 #[derive(Clone, Copy)]
@@ -81,13 +92,26 @@ impl From<Rejection> for Error {
 struct Client {
     node: AdminHandle,
     is_operator: bool,
+    /// The user whose jobs the client controls, unless it controls all.
+    only_of: Option<String>,
+    /// The name of a user of the cluster.
+    user: Option<String>,
 }
 
 impl FromRequestParts<AdminHandle> for Client {
     type Rejection = Error;
 
     async fn from_request_parts(request: &mut Parts, node: &AdminHandle) -> Result<Self, Error> {
-        let client = Self { node: node.clone(), is_operator: is_operator(request) };
+        let caller = request.extensions.get::<Caller>();
+        let Some(caller) = caller.filter(|caller| caller.has(GRANT) || caller.has(STATUS)) else {
+            return Err(Error(
+                StatusCode::FORBIDDEN,
+                "this needs the grant `jobs` or `status`".into(),
+            ));
+        };
+        let user = caller.user.as_ref().map(|user| user.name.clone());
+        let only_of = user.clone().filter(|_| caller.role != Role::Admin);
+        let client = Self { node: node.clone(), is_operator: is_operator(request), only_of, user };
         if request.method == Method::POST {
             client.require_operator()?;
             if ["origin", "sec-fetch-site"].iter().any(|it| request.headers.contains_key(*it)) {
@@ -102,7 +126,7 @@ impl FromRequestParts<AdminHandle> for Client {
 fn is_operator(Parts { extensions, .. }: &Parts) -> bool {
     let peer = extensions.get::<ConnectInfo<Peer>>();
     let is_local = peer.is_some_and(|peer| peer.0.address.ip().to_canonical().is_loopback());
-    extensions.get::<Caller>().is_some_and(|caller| caller.role == Role::Admin)
+    extensions.get::<Caller>().is_some_and(|caller| caller.has(GRANT))
         && (is_local || matches!(extensions.get(), Some(IsGuarded(true))))
 }
 
@@ -110,6 +134,24 @@ impl Client {
     fn require_operator(&self) -> Result<(), Error> {
         let cause = "jobs and their logs are for admins of `admin_access`, or for clients on loopback if that is not set";
         if self.is_operator { Ok(()) } else { Err(Error(StatusCode::FORBIDDEN, cause.into())) }
+    }
+
+    fn controls(&self, job: &JobStatus) -> bool {
+        self.is_operator && self.only_of.as_ref().is_none_or(|own| *own == job.user)
+    }
+
+    async fn controls_id(&self, id: JobId) -> Result<bool, Error> {
+        if !self.is_operator || self.only_of.is_none() {
+            return Ok(self.is_operator);
+        }
+        let answer = self.call(Call::Status(id, Duration::ZERO)).await?;
+        Ok(matches!(answer, Answer::Job(job) if self.controls(&job)))
+    }
+
+    async fn require_control(&self, id: JobId) -> Result<(), Error> {
+        self.require_operator()?;
+        let refusal = || Error(StatusCode::FORBIDDEN, format!("job {id} belongs to another user"));
+        self.controls_id(id).await?.then_some(()).ok_or_else(refusal)
     }
 
     async fn ask<T>(
@@ -155,10 +197,13 @@ impl Client {
             Call::Attempts(_) => Some(self.ask(JobsQuery::Room).await?.listing.lock_owned().await),
             _ => None,
         };
+        let shows_attempts = match call {
+            Call::Kill(id) => self.require_control(id).await.map(|()| true)?,
+            Call::Attempts(id) => self.controls_id(id).await?,
+            _ => false,
+        };
         let mut answer = self.call(call).await?;
-        if !self.is_operator {
-            redact(&mut answer);
-        }
+        redact(&mut answer, |job| self.controls(job), shows_attempts);
         let json = match answer {
             Answer::Job(job) => serde_json::to_string(&job),
             Answer::Jobs(jobs) => serde_json::to_string(&jobs),
@@ -191,18 +236,20 @@ struct Outline {
     splits: Vec<IgnoredAny>,
 }
 
-/// Removes anything that could reveal the names or contents of files.
-fn redact(answer: &mut Answer) {
+/// Removes anything that could reveal the names or contents of others' files.
+fn redact(answer: &mut Answer, shows: impl Fn(&JobStatus) -> bool, shows_attempts: bool) {
     let of_job = |it: &mut JobStatus| {
-        (it.name, it.output, it.counters, it.failed, it.cause) = Default::default()
+        if !shows(it) {
+            (it.name, it.output, it.counters, it.failed, it.cause) = Default::default();
+        }
     };
     match answer {
         Answer::Job(job) => of_job(job),
         Answer::Jobs(jobs) => jobs.iter_mut().for_each(of_job),
-        Answer::Attempts(all) => {
+        Answer::Attempts(all) if !shows_attempts => {
             all.iter_mut().for_each(|it| (it.input, it.failure) = Default::default())
         }
-        Answer::Holdings { .. } => {}
+        Answer::Attempts(_) | Answer::Holdings { .. } => {}
     }
 }
 
@@ -225,8 +272,10 @@ async fn submit(client: Client, body: Body) -> Result<Response, Error> {
         let cause = format!("the number of maps is {maps}, and must be from 0 to {MAPS_MAX}");
         return Err(Rejection::Invalid(cause).into());
     }
-    let spec = serde_json::from_slice(&body)
+    let mut spec: Box<JobSpec> = serde_json::from_slice(&body)
         .map_err(|error| Rejection::Invalid(format!("the body is not a job: {error}")))?;
+    // A job reads and writes files as its submitter, whatever it claims.
+    spec.user = client.user.clone().unwrap_or(spec.user);
     client.respond(Call::Submit(spec)).await
 }
 
@@ -242,7 +291,7 @@ async fn status(
 }
 
 async fn log(client: Client, Path((job, name)): Path<(JobId, String)>) -> Result<Response, Error> {
-    client.require_operator()?;
+    client.require_control(job).await?;
     let id: AttemptId = name.parse().map_err(Rejection::Invalid)?;
     let turn = client.ask(JobsQuery::Room).await?.listing.lock_owned().await;
     let attempt = match client.call(Call::Attempts(job)).await? {

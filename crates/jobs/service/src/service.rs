@@ -46,6 +46,8 @@ fn set_up(node: &mut SetUp) -> serde_json::Value {
 /// What the service adds to the admin port.
 pub const WEB: Web = Web {
     admin_routes: routes::router,
+    rules: routes::RULES,
+    grants: &[quorate_runtime::users::GrantKind::whole(routes::GRANT)],
     ..Web::new(Page {
         name: "jobs",
         title: "Jobs",
@@ -66,7 +68,12 @@ impl NodeService for Config {
         Ok(Some(Box::new(move |node| start(node, &config))))
     }
 
-    fn check(&self, _: &NodeConfig) -> Result<(), ConfigError> {
+    fn check(&self, node: &NodeConfig) -> Result<(), ConfigError> {
+        if node.managed && self.allow_unconfined {
+            let what =
+                "`allow_unconfined` of `[jobs]` would let any user's job read the cluster's keys";
+            return Err(ConfigError::Invalid(what.into()));
+        }
         let bounded = [
             ("slots", self.slots.unwrap_or(0), SLOTS_MAX),
             ("task_nice", self.task_nice.into(), 19),

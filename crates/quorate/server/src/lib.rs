@@ -16,7 +16,7 @@ pub use quorate_admin::serve_router;
 pub use quorate_etcd_service::{EtcdJwt, PORT as ETCD_PORT, hash_password};
 pub use quorate_files_service::{State as FilesState, Status as FilesStatus};
 pub use quorate_guests_service::{Config as GuestsConfig, GuestStatus};
-pub use quorate_jobs_service::enter_task;
+pub use quorate_jobs_service::{can_close_ports, enter_task};
 pub use quorate_redis_service::{
     CHAIN as REDIS_CHAIN, State as RedisState, Status as RedisStatus,
     run_replica as run_redis_replica,

@@ -59,7 +59,6 @@ impl NewNode<'_> {
             "member_tls": self.tls.member_table(),
             // A node that joins or renews has no certificate for this port.
             "admin_tls": set_up.tls("want"),
-            "admin_access": { "admins": ["CN=admin,O=Quorate"] },
         });
         if let Some(rack) = self.rack {
             file["rack"] = json!(rack);

@@ -33,8 +33,9 @@ mod tags;
 pub use entry::Addresses;
 pub use frames::Guards;
 pub use gateway::{Gateway, GatewayAction, GatewayConfig};
+pub use quorate_keyspace::Granted;
 pub use server::{
-    Announcement, Config, ConnectionId, Counters, Limits, Message, Peer, Port, Position,
+    Accounts, Announcement, Config, ConnectionId, Counters, Limits, Message, Peer, Port, Position,
     ProcessUsage, Request, Response, SentinelAccess, SentinelConfig, Server,
 };
 pub use skipping::{EntryText, NotSkipped, describe_entry, skip_operations};

@@ -46,7 +46,7 @@ mod value;
 mod view;
 mod watch;
 
-pub use acl::{Denial, Users};
+pub use acl::{Denial, Granted, Users};
 pub use args::Args;
 pub use bounds::Bounds;
 pub use command::{Command, Route};

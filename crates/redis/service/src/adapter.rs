@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 
 use quorate_chain::Replica;
 use quorate_contracts::Time;
-use quorate_redis::{Config, Request, Response, Server};
+use quorate_redis::{Accounts, Config, Request, Response, Server};
 use quorate_runtime::chains::{ChainAdapter, Operation};
 use quorate_runtime::level::{BOUNDED_WORK, USERS_AND_OBJECTS};
 use quorate_runtime::net::Channel;
+use quorate_runtime::users::{Credential, Users};
 use tokio::sync::oneshot;
 use tokio::task::spawn_local;
 
@@ -51,6 +52,17 @@ impl ChainAdapter for RedisAdapter {
         if level >= USERS_AND_OBJECTS {
             self.connections.sockets.push(Request::UpgradeDialect);
         }
+    }
+
+    fn set_users(&mut self, users: &Users) {
+        let mut accounts = Accounts::default();
+        for login in users.logins() {
+            let Some(scope) = login.user.scope(super::CHAIN.name) else { continue };
+            let Credential { id, token_sha256, .. } = login.credential();
+            accounts.add(&login.user.name, (id, token_sha256), scope.into_parts().as_deref());
+        }
+        self.config.accounts = Some(accounts.clone());
+        self.connections.sockets.push(Request::Accounts(Box::new(accounts)));
     }
 
     fn refuse(&mut self, operation: Operation) {

@@ -7,7 +7,7 @@ use std::path::Path;
 
 use quorate_admin::{Page, Web};
 use quorate_contracts::{GroupId, NodeId};
-use quorate_redis::Port as PortKind;
+use quorate_redis::{Granted, Port as PortKind};
 use quorate_runtime::address::reachable;
 use quorate_runtime::budget::Weights;
 use quorate_runtime::catalog::Descriptor;
@@ -23,6 +23,7 @@ use quorate_runtime::service::{
 use quorate_runtime::set_up::SetUp;
 use quorate_runtime::status::{ClientPort, NodeStatus};
 use quorate_runtime::tls::{ClientCertificate, ClientTls};
+use quorate_runtime::users::GrantKind;
 
 use super::gateway::{GatewayHandle, GatewaySetup};
 use super::limits::ProcessLimits;
@@ -49,17 +50,20 @@ fn set_up(node: &mut SetUp) -> serde_json::Value {
         "listen": node.port(6379),
         "sentinel_listen": node.port(26379),
         "min_replicas": node.min_replicas,
-        "tls": node.tls("need"),
+        "tls": node.tls("want"),
     })
 }
 
 /// What the service adds to the admin port.
-pub const WEB: Web = Web::new(Page {
-    name: "redis",
-    title: "Redis",
-    html: include_str!("dashboard/redis.html"),
-    script: include_str!("dashboard/redis.js"),
-});
+pub const WEB: Web = Web {
+    grants: &[GrantKind { name: CHAIN.name, check_scope: Some(Granted::check_pattern) }],
+    ..Web::new(Page {
+        name: "redis",
+        title: "Redis",
+        html: include_str!("dashboard/redis.html"),
+        script: include_str!("dashboard/redis.js"),
+    })
+};
 
 impl NodeService for Config {
     fn is_enabled(&self) -> bool {
@@ -184,10 +188,13 @@ fn settings(node: &OpenContext<'_>, config: &Config) -> Result<Settings, ConfigE
         sentinel_address,
         master_name: config.sentinel_master_name.clone(),
         sentinel_password: Config::read_secret(config.sentinel_password_file.as_ref())?,
-        is_sentinel_open: config.sentinel_allow_anonymous.unwrap_or(config.password_file.is_none()),
+        is_sentinel_open: config
+            .sentinel_allow_anonymous
+            .unwrap_or(config.password_file.is_none() && !node.users.is_enforced()),
         shows_replica_role: config.report_replica_role,
         replicas_min: 0,
         password: config.read_password()?,
+        has_users: node.users.is_enforced(),
         allows_anonymous: config.allow_anonymous
             || config.tls.as_ref().is_some_and(needs_certificate),
         needs_tls: config.tls.is_some(),

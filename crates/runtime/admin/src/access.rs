@@ -1,4 +1,10 @@
-//! Authorizes the requests on the admin port, by the rules of `[admin_access]`.
+//! Authenticates and authorizes the requests on the admin port. A node works in one of three ways:
+//!
+//! | configuration | a caller is known by | and may do |
+//! | --- | --- | --- |
+//! | `managed` | a user's token or certificate | what `rules` says about the user's grants |
+//! | `[admin_access]` | a token or a certificate's subject | what its role allows |
+//! | neither | the Unix user of its process | everything as the node's user or root, or else read the status |
 
 use std::sync::Arc;
 
@@ -6,36 +12,67 @@ use axum::extract::{ConnectInfo, Request, State};
 use axum::http::{HeaderMap, Method, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
-use quorate_runtime::config::{AdminAccess, Caller, ConfigError, Role, Tokens};
+use quorate_runtime::config::{AdminAccess, Caller, ConfigError, NodeConfig, Role, Tokens};
 use quorate_runtime::net::http::token_of;
+use quorate_runtime::users::{Login, UserWatch};
 
+use crate::audit::{self, until_revoked};
+use crate::connections::Origin;
+use crate::rules::{self, Need, is_read};
 use crate::{Peer, Web, error_response};
 
 /// The name of an anonymous user.
-const ANYBODY: &str = "anybody";
+pub(crate) const ANYBODY: &str = "anybody";
+
+const NOT_THE_OWNER: &str = "without `[admin_access]`, only the node's own Unix user and root may do this, on its host; \
+    `admin_trusts_everyone = true` in the node's configuration allows it for everyone";
 
 /// The access rules of the admin port.
 pub(crate) struct Access {
     rules: Option<AdminAccess>,
     tokens: Option<Tokens>,
+    /// The cluster's users, if they are enforced.
+    users: Option<UserWatch>,
+    trusts_everyone: bool,
+}
+
+fn anybody(role: Role) -> Caller {
+    Caller { role, name: ANYBODY.to_owned(), user: None }
+}
+
+fn caller_of(login: &Login) -> Caller {
+    let role = if login.user.is_admin() { Role::Admin } else { Role::Viewer };
+    Caller { role, name: login.user.name.clone(), user: Some(login.user.clone()) }
 }
 
 impl Access {
-    pub(crate) fn new(rules: Option<&AdminAccess>) -> Result<Arc<Self>, ConfigError> {
-        let tokens =
-            rules.and_then(|rules| rules.tokens.as_deref()).map(Tokens::open).transpose()?;
-        Ok(Arc::new(Self { rules: rules.cloned(), tokens }))
+    pub(crate) fn new(
+        config: &NodeConfig,
+        users: Option<UserWatch>,
+    ) -> Result<Arc<Self>, ConfigError> {
+        let (rules, trusts_everyone) = (config.admin_access.clone(), config.admin_trusts_everyone);
+        let tokens = rules.as_ref().and_then(|rules| rules.tokens.as_deref());
+        let tokens = tokens.map(Tokens::open).transpose()?;
+        Ok(Arc::new(Self { rules, tokens, users, trusts_everyone }))
     }
 
     /// Whether authentication is enabled.
     pub(crate) fn is_guarded(&self) -> bool {
-        self.rules.is_some()
+        self.rules.is_some() || self.users.is_some()
     }
 
-    /// Authenticates a request. Returns `None` if access must be denied.
+    /// Authenticates a user of the cluster. A token takes precedence over a certificate.
+    fn login(&self, headers: &HeaderMap, origin: Option<&Origin>) -> Option<Login> {
+        let users = self.users.as_ref()?.current();
+        match token_of(headers) {
+            Some(token) => users.by_token(&token),
+            None => users.by_certificate(origin?.certificate.as_ref()?),
+        }
+    }
+
+    /// Authenticates a request by `[admin_access]`. Returns `None` if access must be denied.
     fn caller(&self, headers: &HeaderMap, peer: Option<&Peer>) -> Option<Caller> {
-        let anybody = |role| Caller { role, name: ANYBODY.to_owned() };
-        let Some(rules) = &self.rules else { return Some(anybody(Role::Admin)) };
+        let rules = self.rules.as_ref()?;
         if let Some(token) = token_of(headers) {
             // Reject an invalid token instead of falling back to anonymous access.
             return self.tokens.as_ref()?.owner(&token);
@@ -43,7 +80,7 @@ impl Access {
         let subject = peer.and_then(|peer| peer.subject.as_deref());
         let named =
             |names: &[String]| subject.is_some_and(|own| names.iter().any(|name| name == own));
-        let certified = |role| Caller { role, name: subject.unwrap_or_default().to_owned() };
+        let certified = |role| Caller { name: subject.unwrap_or_default().into(), ..anybody(role) };
         match () {
             () if named(&rules.admins) => Some(certified(Role::Admin)),
             () if named(&rules.viewers) => Some(certified(Role::Viewer)),
@@ -51,22 +88,43 @@ impl Access {
             () => None,
         }
     }
+
+    /// The caller on a port without authentication. The search for its Unix user is skipped for the
+    /// requests that are frequent and the same for everyone.
+    async fn local_caller(&self, origin: Option<Arc<Origin>>, path: &str) -> Caller {
+        let matters = !matches!(path, "/status" | "/cluster" | "/metrics");
+        let is_admin = match origin {
+            _ if self.trusts_everyone => true,
+            Some(origin) if matters => origin.is_owner().await,
+            _ => false,
+        };
+        anybody(if is_admin { Role::Admin } else { Role::Viewer })
+    }
+
+    /// Says why a caller may not make a request, if so.
+    fn objection(&self, caller: &Caller, need: Need, role: Role) -> Option<String> {
+        let name = &caller.name;
+        if self.rules.is_some() && self.users.is_none() {
+            let own = caller.role;
+            return (own < role)
+                .then(|| format!("this needs the role `{role}`, and {name} is a `{own}`"));
+        }
+        match need {
+            Need::Grant(grant) if !caller.has(grant) && self.is_guarded() => {
+                Some(format!("this needs the grant `{grant}`, which {name} does not have"))
+            }
+            Need::Grant(grant) if !caller.has(grant) => Some(NOT_THE_OWNER.into()),
+            _ => None,
+        }
+    }
 }
 
-/// The role that a request requires. Health checks require no role, because probes cannot
-/// authenticate and the response reveals only whether the node is serving.
-fn needed(method: &Method, path: &str, web: &[&Web]) -> Option<Role> {
-    let changes = !(method == Method::GET || method == Method::HEAD);
+/// The role of `[admin_access]` that a request requires.
+fn needed_role(method: &Method, path: &str, web: &[&Web]) -> Role {
     let resets = web.iter().any(|web| web.admin_only_paths.contains(&path));
-    match path {
-        "/health" => None,
-        // These requests carry their own proof, or get only what is public.
-        "/join" | "/renew" | "/authority" => None,
-        "/backup" | "/dashboard/sign-in" | "/invitations" => Some(Role::Admin),
-        "/dashboard/links" | "/dashboard/session" => Some(Role::Viewer),
-        _ if changes || resets => Some(Role::Admin),
-        _ => Some(Role::Viewer),
-    }
+    let is_private = matches!(path, "/backup" | "/dashboard/sign-in" | "/invitations");
+    let changes = !is_read(method) && !matches!(path, "/dashboard/links" | "/dashboard/session");
+    if changes || resets || is_private { Role::Admin } else { Role::Viewer }
 }
 
 /// Middleware that authorizes a request, and passes the user on to the handler.
@@ -75,23 +133,43 @@ pub(crate) async fn authorize(
     mut request: Request,
     next: Next,
 ) -> Response {
+    let (method, path) = (request.method().clone(), request.uri().path().to_owned());
+    let need = rules::need(&method, &path, web);
+    let users = access.users.as_ref();
+    if need == Need::Nothing {
+        return audit::run(users, (ANYBODY, need), request, next).await;
+    }
+    let origin = request.extensions().get::<Arc<Origin>>().cloned();
     let peer = request.extensions().get::<ConnectInfo<Peer>>().map(|info| &info.0);
-    let caller = access.caller(request.headers(), peer);
-    let needed = needed(request.method(), request.uri().path(), web);
-    let Some(needed) = needed else { return next.run(request).await };
-    match caller {
-        Some(caller) if caller.role >= needed => {
-            request.extensions_mut().insert(caller);
-            next.run(request).await
+    let login = access.login(request.headers(), origin.as_deref());
+    let mut caller =
+        login.as_ref().map(caller_of).or_else(|| access.caller(request.headers(), peer));
+    if !access.is_guarded() {
+        caller = Some(access.local_caller(origin, &path).await);
+    }
+    let Some(caller) = caller else {
+        let text = if users.is_some() {
+            "authentication required: show a user's certificate, or send the user's token as a bearer token or as the password"
+        } else {
+            "authentication required: send a token from `quorate token` as a bearer token, or as the password with any user name"
+        };
+        return refuse(text, true);
+    };
+    if let Some(text) = access.objection(&caller, need, needed_role(&method, &path, web)) {
+        audit::refuse(users, (&caller.name, need), &request);
+        return refuse(&text, access.is_guarded() && caller.name == ANYBODY);
+    }
+    let name = caller.name.clone();
+    request.extensions_mut().insert(caller);
+    if let Some(login) = login.clone() {
+        request.extensions_mut().insert(login);
+    }
+    let response = audit::run(users, (&name, need), request, next).await;
+    match (users, login, need) {
+        (Some(users), Some(login), Need::Grant(grant)) if is_read(&method) => {
+            response.map(|body| until_revoked(body, users.clone(), login, grant))
         }
-        Some(Caller { role, name }) => {
-            let text = format!("this needs the role `{needed}`, and {name} is a `{role}`");
-            refuse(&text, name == ANYBODY)
-        }
-        None => {
-            let text = "authentication required: send a token from `quorate token` as a bearer token, or as the password with any user name";
-            refuse(text, true)
-        }
+        _ => response,
     }
 }
 
@@ -149,7 +227,8 @@ mod tests {
             viewers: vec!["CN=probe".into()],
             anyone_may_look: false,
         };
-        let access = Access::new(Some(&rules)).unwrap();
+        let config = NodeConfig { admin_access: Some(rules), ..NodeConfig::default() };
+        let access = Access::new(&config, None).unwrap();
         let peer = |subject: Option<&str>| Peer {
             address: "127.0.0.1:1".parse().unwrap(),
             subject: subject.map(Into::into),
@@ -200,11 +279,10 @@ mod tests {
             admin_only_paths: &["/commands/srst", "/commands/stat_reset"],
             ..Web::new(PAGE)
         }];
-        assert_eq!(needed(&Method::GET, "/health", WEB), None);
-        assert_eq!(needed(&Method::GET, "/status", WEB), Some(Role::Viewer));
-        assert_eq!(needed(&Method::GET, "/backup", WEB), Some(Role::Admin));
-        assert_eq!(needed(&Method::DELETE, "/drain/2", WEB), Some(Role::Admin));
-        assert_eq!(needed(&Method::POST, "/lead/2", WEB), Some(Role::Admin));
-        assert_eq!(needed(&Method::GET, "/commands/srst", WEB), Some(Role::Admin));
+        assert_eq!(needed_role(&Method::GET, "/status", WEB), Role::Viewer);
+        assert_eq!(needed_role(&Method::GET, "/backup", WEB), Role::Admin);
+        assert_eq!(needed_role(&Method::DELETE, "/drain/2", WEB), Role::Admin);
+        assert_eq!(needed_role(&Method::POST, "/lead/2", WEB), Role::Admin);
+        assert_eq!(needed_role(&Method::GET, "/commands/srst", WEB), Role::Admin);
     }
 }

@@ -30,6 +30,27 @@ pub struct Peer {
     pub subject: Option<Arc<str>>,
 }
 
+/// What else is known about a connection.
+pub(crate) struct Origin {
+    client: SocketAddr,
+    server: SocketAddr,
+    /// The client's certificate in DER.
+    pub(crate) certificate: Option<Vec<u8>>,
+    is_owner: tokio::sync::OnceCell<bool>,
+}
+
+impl Origin {
+    /// Whether the client is a process of the node's own Unix user, or of root.
+    pub(crate) async fn is_owner(&self) -> bool {
+        let (client, server) = (self.client, self.server);
+        let search = async || {
+            let found = tokio::task::spawn_blocking(move || crate::owner::is_owner(client, server));
+            found.await.unwrap_or(false)
+        };
+        *self.is_owner.get_or_init(search).await
+    }
+}
+
 /// Serves connections until the future is dropped. Handlers can extract `ConnectInfo<Peer>`.
 pub async fn serve_router(port: Port, router: Router) {
     port.accept(|accepted| {
@@ -44,9 +65,14 @@ async fn answer(accepted: Accepted, router: Router) {
     let Some((stream, _slot)) = accepted.into_stream().await else { return };
     let peer =
         Peer { address, subject: stream.peer_certificate().and_then(subject).map(Into::into) };
+    let Ok(server) = stream.socket().local_addr() else { return };
+    let certificate = stream.peer_certificate().map(|der| der.to_vec());
+    let origin =
+        Arc::new(Origin { client: address, server, certificate, is_owner: Default::default() });
     let router = TowerToHyperService::new(router);
     let service = service_fn(move |mut request: Request<Incoming>| {
         request.extensions_mut().insert(ConnectInfo(peer.clone()));
+        request.extensions_mut().insert(origin.clone());
         let (_busy, response) = (activity.busy(), router.call(request));
         async move { response.await.map(|it| it.map(|body| BusyBody { body, _busy })) }
     });

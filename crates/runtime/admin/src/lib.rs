@@ -12,20 +12,25 @@
 //! | `/health` | 200 once the node serves the clients of every service, 503 before |
 //! | `/metrics` | Prometheus text |
 //! | `/backup` | a snapshot of every service's state as it is now (`backup`); on loopback, or to an admin |
+//! | `/users` | the cluster's users (`users`) |
 //! | others | routes added by services ([`Web`]) |
 //!
 //! Handlers run their work on the control thread. While the node is shutting down, they respond
-//! with status 503. Dashboard edits are the only requests that change replicated data. The
-//! `connections` module accepts connections, and the `access` module authorizes requests.
+//! with status 503. `connections` accepts connections, `access` authorizes requests by `rules` or by
+//! the Unix user that `owner` finds, and `audit` records them.
 
 mod access;
+mod audit;
 mod backup;
 mod catch_up;
 mod connections;
 mod dashboard;
 mod enrolment;
 mod nodes;
+mod owner;
+mod rules;
 mod settings;
+mod users;
 
 use std::path::PathBuf;
 use std::rc::Rc;
@@ -56,9 +61,11 @@ use quorate_runtime::tls::ClientTls;
 
 use access::Access;
 
+pub use audit::AuditDetail;
 pub use backup::refuse as refuse_backup;
 pub use connections::{Peer, serve_router};
 pub use dashboard::{Dashboard, Page, dashboard_file, player_page};
+pub use rules::{Need, Rule};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -72,6 +79,10 @@ pub struct Web {
     pub admin_routes: fn(may_back_up: bool) -> Router<AdminHandle>,
     /// The paths at which even a `GET` changes something, and so needs the admin role.
     pub admin_only_paths: &'static [&'static str],
+    /// The service's routes that need less than the grant `admin`.
+    pub rules: &'static [Rule],
+    /// The grants that the service enforces.
+    pub grants: &'static [quorate_runtime::users::GrantKind],
 }
 
 impl Web {
@@ -82,6 +93,8 @@ impl Web {
             dashboard_routes: Router::new,
             admin_routes: |_| Router::new(),
             admin_only_paths: &[],
+            rules: &[],
+            grants: &[],
         }
     }
 }
@@ -100,7 +113,7 @@ pub fn open(
     };
     let (tls, metrics_tls) =
         (load("admin_tls", &config.admin_tls)?, load("metrics_tls", &config.metrics_tls)?);
-    let access = Access::new(config.admin_access.as_ref())?;
+    let access = Access::new(&config, config.managed.then(|| node.users.clone()))?;
     let bind = |address, who| Port::bind_families(address, config.is_dual_stack, who);
     let port = bind(node.own.admin, "administrators")?;
     let metrics = config.metrics.map(|address| bind(address, "scrapers of metrics")).transpose()?;
@@ -210,6 +223,7 @@ fn router(
     of_services
         .fold(nodes::routes().merge(enrolment::routes()), Router::merge)
         .merge(settings::routes())
+        .merge(users::routes(web, config.managed))
         .route("/backup", backup)
         .route("/status", get(give_status))
         .route("/cluster", get(give_cluster))

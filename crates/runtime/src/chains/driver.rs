@@ -318,6 +318,7 @@ impl<F: ChainAdapter> ReplicaProcess<F> {
             NodeMessage::Accept(accepts) => {
                 self.driver.env_mut().adapter.set_accepting(accepts && !self.is_drained);
             }
+            NodeMessage::Users => self.driver.env_mut().adapter.set_users(&super::users::read(fd)),
             NodeMessage::Level(level) => self.reach_level(level),
             NodeMessage::MemberIsBusy(member) => {
                 self.inbounds.get(&member).inspect(|inbound| inbound.record_arrival());

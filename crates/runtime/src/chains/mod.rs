@@ -19,7 +19,7 @@
 //! | `holdings` | node | whether the chain still needs a node |
 //! | `backups` | node | takes a snapshot, or fetches one |
 //! | `protocol` | both | the messages between the two |
-//! | `certificates` | both | passes certificates to the process |
+//! | `certificates`, `users` | both | pass certificates and users to the process |
 //! | `marker` | both | shared memory that says which operation the process died of |
 //! | `driver` | child | the main function and the event loop |
 //! | `environment` | child | sockets, files and a clock for `quorate_chain::Driver` |
@@ -41,6 +41,7 @@ mod protocol;
 mod proxy;
 mod route;
 mod supervisor;
+mod users;
 mod watchdog;
 
 use std::io;
@@ -101,6 +102,9 @@ pub trait ChainAdapter: 'static {
 
     /// Tells the service the cluster's level.
     fn reach_level(&mut self, level: u32);
+
+    /// Tells the service the cluster's users, if they are enforced.
+    fn set_users(&mut self, users: &crate::users::Users);
 
     /// Tells the service not to execute an operation, because a process has died of it.
     fn refuse(&mut self, operation: Operation);
@@ -306,6 +310,9 @@ impl Chain {
         });
         let supervisor = self.supervisor.clone();
         node.views.listen(move |update| supervisor.pass_update(update));
+        if node.users.is_enforced() {
+            spawn_local(users::share(node.users.clone(), self.supervisor.clone()));
+        }
         let (supervisor, level) = (self.supervisor.clone(), node.level.clone());
         supervisor.state.borrow_mut().level = level.get();
         spawn_local(async move {

@@ -38,12 +38,14 @@ pub(super) enum NodeMessage {
     BackUp(u64),
     /// What the placement table says about the chain.
     Assign(Option<Assignment>),
+    /// The descriptor is a file with the cluster's users, which may exceed a packet.
+    Users,
     /// Answer pending requests, leave the chain if enough replicas remain, and exit.
     Stop,
 }
 
 wire_format!(enum NodeMessage {
-    20 => Gateway, 21 => Accept(accepts),
+    20 => Gateway, 21 => Accept(accepts), 22 => Users,
     1 => Start(start), 2 => Certificates(peers), 3 => Update(update), 4 => Members(addresses),
     5 => Connection(member), 6 => Level(level), 7 => MemberIsBusy(member), 8 => Fatal(operation),
     9 => BackUp(number), 10 => Stop, 11 => Assign(assignment),

@@ -84,6 +84,7 @@ pub(super) struct State {
     epoch: Option<Epoch>,
     pub(super) level: u32,
     certificates: BTreeMap<Peers, Vec<Rc<OwnedFd>>>,
+    users: Option<Rc<OwnedFd>>,
     fatal: VecDeque<Operation>,
     /// Members' connections that wait for a process.
     connections: BTreeMap<NodeId, Rc<OwnedFd>>,
@@ -139,6 +140,12 @@ impl Supervisor {
             .iter()
             .for_each(|link| link.send(&NodeMessage::Certificates(peers), copies.clone()));
         state.certificates.insert(peers, copies);
+    }
+
+    pub(super) fn pass_users(&self, file: Rc<OwnedFd>) {
+        let mut state = self.state.borrow_mut();
+        state.link.iter().for_each(|link| link.send(&NodeMessage::Users, vec![file.clone()]));
+        state.users = Some(file);
     }
 
     pub(super) fn pass_update(&self, update: ViewUpdate) {
@@ -344,6 +351,7 @@ impl Supervisor {
         }
         let fds = [self.lock.clone(), marker].into_iter().chain(state.listeners.iter().cloned());
         link.send(&NodeMessage::Start(Box::new(self.start.clone())), fds.collect());
+        state.users.iter().for_each(|file| link.send(&NodeMessage::Users, vec![file.clone()]));
         let known = [
             NodeMessage::Members(state.members.clone()),
             NodeMessage::Level(state.level),

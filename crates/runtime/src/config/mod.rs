@@ -118,10 +118,13 @@ pub struct NodeConfig {
     /// TLS settings for the members' `admin` addresses.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub admin_tls: Option<ClientTls>,
-    /// Access control for the admin port. If it is not configured, anyone who can reach the port
-    /// has access.
+    /// Access control for the admin port. If it is not configured, only the node's own Unix user
+    /// and root can do more than read the status.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub admin_access: Option<AdminAccess>,
+    /// Without `admin_access`, treats everyone who can reach the admin port like the node's own user.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub admin_trusts_everyone: bool,
     /// Whether the dashboard shows the services' world-readable data.
     pub dashboard_data: bool,
     /// Who can edit data on the dashboard.
@@ -213,6 +216,7 @@ impl Default for NodeConfig {
             admin_names: Vec::new(),
             admin_tls: None,
             admin_access: None,
+            admin_trusts_everyone: false,
             dashboard_data: true,
             dashboard_edits: DashboardEdits::Off,
             disk_delay_file: None,
@@ -323,7 +327,10 @@ impl NodeConfig {
         }
         let is_local = self.own_address().is_some_and(|own| own.admin.ip().is_loopback());
         let wrong = match self.dashboard_edits {
-            DashboardEdits::Admins if self.admin_access.is_none() => {
+            _ if self.admin_trusts_everyone && self.admin_asks_for_credentials() => {
+                "`admin_trusts_everyone` cannot be combined with `admin_access` or `managed`"
+            }
+            DashboardEdits::Admins if !self.admin_asks_for_credentials() => {
                 "`dashboard_edits = \"admins\"` needs `admin_access`, which says who they are"
             }
             DashboardEdits::Everybody if !is_local => {
@@ -332,6 +339,16 @@ impl NodeConfig {
             _ => return Ok(()),
         };
         Err(ConfigError::Invalid(wrong.to_owned()))
+    }
+
+    /// Whether the admin port authenticates its clients by tokens and certificates.
+    pub fn admin_asks_for_credentials(&self) -> bool {
+        self.managed || self.admin_access.is_some()
+    }
+
+    /// Whether the admin port trusts the processes of the node's Unix user, and nobody else.
+    pub fn admin_trusts_owner(&self) -> bool {
+        !self.admin_asks_for_credentials() && !self.admin_trusts_everyone
     }
 
     /// The addresses on which this node listens.

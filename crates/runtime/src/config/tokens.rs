@@ -1,5 +1,5 @@
-//! Access control for the admin port. Without `[admin_access]`, anyone who can reach the port has
-//! access. If that table is present, users authenticate with a token or a certificate, and their
+//! Access control for the admin port. If `[admin_access]` is present,
+//! users authenticate with a token or a certificate, and their
 //! role determines what they can do.
 //!
 //! `quorate token` generates unguessable tokens. The node stores only their SHA-256 hashes, so
@@ -186,7 +186,7 @@ impl Tokens {
             0 => Some(known),
             _ => found,
         });
-        found.map(|token| Caller { role: token.role, name: token.name.clone() })
+        found.map(|token| Caller { role: token.role, name: token.name.clone(), user: None })
     }
 }
 
@@ -197,4 +197,16 @@ pub struct Caller {
     pub role: Role,
     /// The name of the token, or the subject of the certificate.
     pub name: String,
+    /// The record of a user of the cluster.
+    pub user: Option<Arc<quorate_users::User>>,
+}
+
+impl Caller {
+    /// Whether the caller has a grant without a scope. An admin has all of them.
+    pub fn has(&self, grant: &str) -> bool {
+        match &self.user {
+            Some(user) => user.has(grant),
+            None => self.role == Role::Admin || grant == quorate_users::STATUS,
+        }
+    }
 }

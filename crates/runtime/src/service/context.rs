@@ -18,6 +18,7 @@ use crate::net::Detached;
 use crate::records::ClusterRecords;
 use crate::threads::ConnectionThread;
 use crate::tls::CertificateLoader;
+use crate::users::UserWatch;
 use crate::views::ViewService;
 
 /// A function that starts a service after its ports have been opened. It adds the service's groups
@@ -36,6 +37,8 @@ pub struct OpenContext<'a> {
     pub loader: &'a mut CertificateLoader,
     /// The cluster's users and settings.
     pub records: &'a ClusterRecords,
+    /// Authenticates the cluster's users.
+    pub users: &'a UserWatch,
 }
 
 /// The context that a service needs to start.
@@ -65,6 +68,8 @@ pub struct StartContext<'a> {
     pub membership: &'a MembershipHandle,
     /// The cluster's users and settings.
     pub records: ClusterRecords,
+    /// Authenticates the cluster's users.
+    pub users: UserWatch,
     /// Tells which messages and log entries all members understand.
     pub level: ClusterLevel,
     /// Statistics for the disk that holds the log.

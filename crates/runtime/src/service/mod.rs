@@ -85,6 +85,14 @@ impl Services {
         holdings
     }
 
+    /// Creates what a user needs to use the granted services.
+    pub async fn prepare_for(&self, user: &crate::users::User) -> io::Result<()> {
+        for service in &*self.0 {
+            service.prepare_for(user).await?;
+        }
+        Ok(())
+    }
+
     /// Renders the metrics of the services and of the node.
     pub async fn metrics(&self, status: &NodeStatus) -> String {
         let mut metrics = Metrics::default();

@@ -88,6 +88,11 @@ pub trait Running {
         Box::pin(async { Vec::new() })
     }
 
+    /// Creates what a user needs to use the service, after the user has been given grants.
+    fn prepare_for<'a>(&'a self, _: &'a crate::users::User) -> LocalFuture<'a, io::Result<()>> {
+        Box::pin(async { Ok(()) })
+    }
+
     /// Adds the metrics that do not follow from the service's status alone.
     fn add_metrics<'a>(&'a self, _: &'a NodeStatus, _: &'a mut Metrics) -> LocalFuture<'a, ()> {
         Box::pin(async {})

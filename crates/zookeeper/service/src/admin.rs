@@ -6,9 +6,10 @@ use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
-use quorate_admin::{AdminHandle, Unavailable, json_response, refuse_backup};
+use quorate_admin::{AdminHandle, Need, Rule, Unavailable, json_response, refuse_backup};
 use quorate_contracts::GroupId;
 use quorate_runtime::query::Query;
+use quorate_runtime::users::BACKUP;
 use serde_json::json;
 
 use super::commands;
@@ -17,6 +18,23 @@ use crate::Status;
 /// The commands that reset statistics.
 pub(super) const RESETS: [&str; 4] =
     ["/commands/stat_reset", "/commands/srst", "/commands/connection_stat_reset", "/commands/crst"];
+
+macro_rules! rules {
+    ($($status:ident)*) => {
+        &[
+            Rule::any("/commands/snapshot", Need::Grant(BACKUP)),
+            Rule::status("/commands"),
+            $(Rule::status(concat!("/commands/", stringify!($status))),)*
+        ]
+    };
+}
+
+/// These commands are part of the status. The others name znodes, or reset statistics.
+pub(super) const RULES: &[Rule] = rules! {
+    configuration conf config connections cons dirs environment env envi hash initial_configuration
+    icfg is_read_only isro leader lead monitor mntr observers obsr ruok server_stats srvr stats stat
+    system_properties sysp voting_view watch_summary wchs zabstate last_snapshot lsnp
+};
 
 /// Builds the AdminServer routes. Taking a snapshot requires the same permission as taking a
 /// backup, because a snapshot contains all the data.

@@ -12,13 +12,17 @@ use quorate_runtime::event_loop::RequestQueue;
 use quorate_runtime::net::{Accepted, Channel, ClientMemory, Eviction, Outbox, Reserved};
 use quorate_runtime::threads::Remote;
 use quorate_runtime::tls::subject;
-use quorate_zk::server::{ClientRequest, ConnectionId};
+use quorate_runtime::users::{AuditEntry, Login, MEMBERS, UserWatch};
+use quorate_zk::server::{ClientRequest, ConnectionId, Rights};
 use quorate_zk::wire::framing::{Frame, Framer, LARGE_PACKET_BYTES};
+use quorate_zk::wire::opcode;
 use tokio::sync::{Notify, mpsc};
 
 use super::budget::Budget;
 use crate::{Config, DESCRIPTOR};
 
+/// The grant that admits a user of the cluster.
+pub(crate) const GRANT: &str = "zookeeper";
 /// The size of each read. A connection buffers at most this much input in addition to one packet.
 const READ_BYTES: usize = 16 << 10;
 /// How long a closing connection waits for the client to read pending output.
@@ -118,26 +122,36 @@ pub(crate) struct Dispatcher {
     /// The request queue of each thread.
     queues: Vec<Remote<RequestQueue<GroupMessage>>>,
     last_id: Cell<u64>,
+    users: Option<UserWatch>,
 }
 
 impl Dispatcher {
     pub(crate) fn new(
         limits: ClientLimits,
         queues: Vec<Remote<RequestQueue<GroupMessage>>>,
+        users: &UserWatch,
     ) -> Self {
-        Self { limits, queues, last_id: Cell::default() }
+        let users = users.is_enforced().then(|| users.clone());
+        Self { limits, queues, last_id: Cell::default(), users }
     }
 
     pub(crate) fn dispatch(&self, accepted: Accepted) {
         self.last_id.update(|id| id + 1);
         let (connection, limits) = (ConnectionId(self.last_id.get()), self.limits.clone());
+        let users = self.users.clone();
         self.queues[thread_of(connection, self.queues.len())].run(move |queue| {
-            let new = NewConnection { connection, limits, queue: queue.clone() };
+            let mut new = NewConnection { connection, limits, queue: queue.clone(), user: None };
             tokio::task::spawn_local(async move {
                 let peer = accepted.peer;
-                if let Some((channel, _slot)) = accepted.into_channel().await {
-                    new.serve(channel, peer).await;
+                let Some((channel, _slot)) = accepted.into_channel().await else { return };
+                if let Some(users) = users {
+                    let certificate = channel.peer_certificate();
+                    let Some(login) = users.admit(certificate.as_deref(), GRANT, peer) else {
+                        return;
+                    };
+                    new.user = Some(Box::new(Admitted { users, login, peer }));
                 }
+                new.serve(channel, peer).await;
             });
         });
     }
@@ -153,9 +167,46 @@ struct NewConnection {
     connection: ConnectionId,
     limits: ClientLimits,
     queue: Rc<RequestQueue<GroupMessage>>,
+    user: Option<Box<Admitted>>,
+}
+
+/// A client that is a user of the cluster.
+struct Admitted {
+    users: UserWatch,
+    login: Login,
+    peer: SocketAddr,
+}
+
+impl Admitted {
+    fn rights(&self) -> Rights {
+        let user = &self.login.user;
+        let subtrees = user.scope(GRANT).map_or(Some(Vec::new()), |scope| scope.into_parts());
+        Rights { subtrees, may_change_members: user.has(MEMBERS) }
+    }
+
+    /// Records a request to change the members.
+    fn audit(&self, packet: &[u8]) {
+        if packet.get(4..8) == Some(&opcode::RECONFIG.to_be_bytes()) && self.login.user.has(MEMBERS)
+        {
+            drop(self.users.audit().record(AuditEntry {
+                user: self.login.user.name.clone(),
+                from: Some(self.peer),
+                action: "ZooKeeper reconfig".into(),
+                outcome: "requested".into(),
+            }));
+        }
+    }
 }
 
 impl NewConnection {
+    /// Completes when the client's user has lost the rights that the connection has.
+    async fn revoked(&self) {
+        match &self.user {
+            Some(it) => Box::pin(it.users.revoked(&it.login, &[GRANT, MEMBERS])).await,
+            None => std::future::pending().await,
+        }
+    }
+
     async fn serve(&self, channel: Channel, peer: SocketAddr) {
         let mut secret = [0; 16];
         let Ok(()) = getrandom::fill(&mut secret) else { return };
@@ -170,11 +221,15 @@ impl NewConnection {
         let (peer, port) = (peer.ip(), peer.port());
         let opened = ClientRequest::Opened { connection, peer, port, secret, certificate };
         self.queue.push(GroupMessage::Request(opened));
+        if let Some(rights) = self.user.as_ref().map(|user| Box::new(user.rights())) {
+            self.queue.push(GroupMessage::Request(ClientRequest::Confined { connection, rights }));
+        }
 
         let eviction = Eviction::default();
         let end = tokio::select! {
             end = self.read(&channel, &switch, &eviction) => end,
             () = eviction.wait() => End::Broken,
+            () = self.revoked() => End::Broken,
             () = outbox.ended() => End::Broken,
         };
         if end == End::HalfClosed {
@@ -267,6 +322,7 @@ impl NewConnection {
                         packet = reserved.attach(packet);
                         *buffer = BytesMut::from(&buffer[..]);
                     }
+                    self.user.iter().for_each(|user| user.audit(&packet));
                     ClientRequest::Packet { connection, packet }
                 }
                 Ok(Some(Frame::FourLetterWord(word))) => {

@@ -22,6 +22,7 @@ use quorate_runtime::set_up::SetUp;
 use quorate_runtime::status::{ClientPort, Metrics, NodeStatus};
 use quorate_runtime::threads::{ConnectionThread, Remote, ask_all};
 use quorate_runtime::tls::ClientTls;
+use quorate_runtime::users::{GrantKind, Scope};
 use quorate_zk::server::Server;
 use quorate_zk::tree::Tree;
 use serde_json::Value;
@@ -31,7 +32,7 @@ use tokio::time::timeout;
 
 use super::adapter::{ZooKeeperAdapter, election_port};
 use super::budget::{Budget, Meters};
-use super::clients::{ClientLimits, Dispatcher, GroupMessage};
+use super::clients::{ClientLimits, Dispatcher, GRANT, GroupMessage};
 use super::dashboard::{self, DashboardClient};
 use super::relay::{Relay, Replies};
 use super::{admin, config, metrics};
@@ -67,6 +68,8 @@ pub const WEB: Web = Web {
     dashboard_routes: dashboard::routes,
     admin_routes: admin::routes,
     admin_only_paths: &admin::RESETS,
+    rules: admin::RULES,
+    grants: &[GrantKind { name: GRANT, check_scope: Some(Scope::check_path) }],
 };
 
 /// The key of the plaintext port in an entry of `members`. Without it, clients must use TLS.
@@ -176,7 +179,8 @@ fn start(
     let group = (GroupId::COORDINATION, Some("coordination"));
     node.groups.host(group, (Tree::new(), server), adapter)?;
 
-    let dispatcher = Dispatcher::new(ClientLimits::new(config, budget, node.budgets), queues);
+    let dispatcher =
+        Dispatcher::new(ClientLimits::new(config, budget, node.budgets), queues, &node.users);
     if config.read_only_mode {
         // Accept connections immediately, because read-only clients may connect before this node
         // has caught up. The service decides which clients to admit.

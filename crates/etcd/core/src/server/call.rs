@@ -28,6 +28,8 @@ pub struct Context {
     pub tag: Option<Tag>,
     /// Whether the call should fail if the server has no leader.
     pub requires_leader: bool,
+    /// What the cluster has granted the caller, if it has users.
+    pub rights: Option<std::sync::Arc<super::Rights>>,
 }
 
 /// An auth token presented by a client.

@@ -51,6 +51,7 @@ impl Server {
         step: &mut Step<'_>,
     ) {
         let permitted = self.caller(step.now, context, step.store).and_then(|caller| {
+            context.check(|user| user.has_lease(lease.0))?;
             step.store.auth().check_known(caller.as_ref())?;
             step.store.may_write_leased(caller.as_ref(), lease)
         });

@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | `call` | request and reply types |
 //! | `callers` | caller identity and admission checks |
+//! | `rights` | the prefixes that a user of the cluster may use |
 //! | `requests` | turns calls into proposals or reads |
 //! | `barrier` | read barriers for linearizable reads |
 //! | `reads` | answers from the local state |
@@ -29,6 +30,7 @@ mod pacing;
 mod passwords;
 mod reads;
 mod requests;
+mod rights;
 mod time;
 mod watch;
 
@@ -44,6 +46,7 @@ pub use call::{
     StreamId, Token,
 };
 pub use messages::ServerMessage;
+pub use rights::Rights;
 
 use crate::command::Command;
 use crate::store::Store;

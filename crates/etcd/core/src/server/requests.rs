@@ -75,6 +75,7 @@ impl Server {
         step: &mut Step<'_>,
     ) -> Result<(), Refusal> {
         check_request(&request)?;
+        context.check(|user| user.allows(&request))?;
         let caller = admit(self.caller(step.now, context, step.store)?, &request, step.store)?;
         if is_answered_locally(&request) {
             self.answer_read(call, caller, request, step);
@@ -90,7 +91,9 @@ impl Server {
             Request::Put(put) => Body::Put(put),
             Request::DeleteRange(request) => Body::DeleteRange(request),
             Request::Compact(request) => Body::Compact(request),
-            Request::LeaseGrant(request) => Body::LeaseGrant(self.with_id(request, step.store)),
+            Request::LeaseGrant(request) => {
+                Body::LeaseGrant(self.with_id(request, context, step.store))
+            }
             Request::LeaseRevoke(request) => Body::LeaseRevoke(request),
             Request::Alarm(request) if check::changes_alarms(&request) => Body::Alarm(request),
             Request::AuthChange(change) => match password_to_hash(&change) {
@@ -199,13 +202,15 @@ impl Server {
     fn with_id(
         &mut self,
         mut request: pb::LeaseGrantRequest,
+        context: &Context,
         store: &Store,
     ) -> pb::LeaseGrantRequest {
         while request.id == 0
             || (self.chosen_lease == request.id
                 && store.lease(crate::LeaseId(request.id)).is_some())
         {
-            request.id = (self.random.next_u64() >> 1) as i64;
+            let random = (self.random.next_u64() >> 1) as i64;
+            request.id = context.confined().map_or(random, |user| user.lease_id(random));
             self.chosen_lease = request.id;
         }
         request

@@ -1,8 +1,9 @@
 //! Authenticates requests by token or client certificate. If authentication is off, the server trusts `user.name`, as
-//! HDFS does, and accepts only local clients.
+//! HDFS does, and accepts only local clients. If the cluster has users, it admits only those.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
 
 use hyper::Method;
 use hyper::http::request::Parts;
@@ -10,8 +11,10 @@ use quorate_namespace::Caller;
 use quorate_runtime::config::{ConfigError, Role, Tokens};
 use quorate_runtime::net::http::{cross_origin_error, cross_site_error, token_of};
 use quorate_runtime::tls::ClientCertificate;
+use quorate_runtime::users::{Login, User, UserWatch, Users};
 use quorate_webhdfs::{ANONYMOUS, Request};
 
+use super::scope::GRANT;
 use crate::config::Config;
 
 /// The owner of files that the node's own services create.
@@ -19,6 +22,8 @@ const SYSTEM_USER: &str = "quorate";
 
 pub(crate) struct Access {
     tokens: Option<Tokens>,
+    /// The cluster's users, if they are enforced.
+    pub(super) users: Option<UserWatch>,
     authenticates: bool,
     allows_anonymous: bool,
     superusers: Vec<String>,
@@ -36,6 +41,10 @@ pub(super) struct Peer {
     pub(super) needs_grant: bool,
     /// The common name in the client's certificate.
     pub(super) certificate_name: Option<String>,
+    /// The certificate in DER, if the cluster has users.
+    pub(super) certificate: Option<Vec<u8>>,
+    /// The user who has made the latest request.
+    pub(super) login: RefCell<Option<Login>>,
 }
 
 impl Access {
@@ -51,6 +60,7 @@ impl Access {
         let own_name = rustix::system::uname().nodename().to_string_lossy().into_owned();
         Ok(Self {
             tokens: config.tokens.as_deref().map(Tokens::open).transpose()?,
+            users: None,
             authenticates: certifies || config.tokens.is_some(),
             allows_anonymous: config.allow_anonymous,
             superusers: config.superusers.clone(),
@@ -58,6 +68,50 @@ impl Access {
             host_names: [host_names, &[own_name]].concat(),
             grants: RefCell::default(),
         })
+    }
+
+    /// Admits only the cluster's users, if they are enforced.
+    pub(crate) fn with_users(self, users: &UserWatch) -> Self {
+        let users = users.is_enforced().then(|| users.clone());
+        Self { authenticates: self.authenticates || users.is_some(), users, ..self }
+    }
+
+    /// Like [`Self::identify`] for a cluster with users. Also returns the user, whose scope applies.
+    pub(super) fn identify_user(
+        &self,
+        users: &UserWatch,
+        (peer, head, request): (&Peer, &Parts, &Request),
+    ) -> Result<(Caller, Arc<User>), &'static str> {
+        cross_origin_error(&head.headers, &self.host_names).map_or(Ok(()), Err)?;
+        let token = request.token().map(str::to_owned).or_else(|| token_of(&head.headers));
+        let users = users.current();
+        let user = if peer.needs_grant {
+            token.and_then(|token| users.by_name(self.grants.borrow().get(&token)?).cloned())
+        } else {
+            let by_certificate = || users.by_certificate(peer.certificate.as_ref()?);
+            let login = token.map_or_else(by_certificate, |token| users.by_token(&token));
+            peer.login.replace(login.clone());
+            login.map(|login| login.user)
+        };
+        let user = user.ok_or("the token or the certificate of a current user is required")?;
+        user.scope(GRANT.name).ok_or("the user does not have the grant `files`")?;
+        let mut caller = self.caller(&user.name);
+        caller.superuser |= user.is_admin();
+        match request.doas() {
+            Some(other) if caller.superuser => Ok((self.caller(other), user)),
+            Some(other) if other != caller.user => Err("only a superuser may use `doas`"),
+            _ => Ok((caller, user)),
+        }
+    }
+
+    /// Completes when the user of a connection's latest request has lost that access, so that a
+    /// transfer does not outlast it.
+    pub(super) async fn revoked(&self, peer: &Peer) {
+        let Some(users) = &self.users else { return std::future::pending().await };
+        let has_ended = |users: &Arc<Users>| {
+            peer.login.borrow().as_ref().is_some_and(|it| !users.upholds(it, &[GRANT.name]))
+        };
+        Box::pin(users.wait_for(has_ended)).await;
     }
 
     pub(super) fn accepts_other_hosts(&self) -> bool {
@@ -156,7 +210,7 @@ mod tests {
         let (remote, local) = (Peer::default(), Peer { is_loopback: true, ..Peer::default() });
         let [ann, root] = ["ann", "root"]
             .map(|name| Peer { certificate_name: Some(name.into()), ..Peer::default() });
-        let task = Peer { is_loopback: true, needs_grant: true, certificate_name: None };
+        let task = Peer { is_loopback: true, needs_grant: true, ..Peer::default() };
         let mixed = format!("allow_anonymous = true\n{CERTIFICATES}");
         for (config, peer, query, expected) in [
             ("", &local, "user.name=ann", "superuser ann"),

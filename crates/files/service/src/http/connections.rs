@@ -91,6 +91,9 @@ impl Connection {
         let Ok(address) = stream.socket().local_addr() else { return };
         (self.address, self.has_tls) = (address.to_string(), matches!(stream, Stream::Tls(_)));
         self.peer.certificate_name = stream.peer_certificate().and_then(common_name);
+        if self.api.access.users.is_some() {
+            self.peer.certificate = stream.peer_certificate().map(|der| der.to_vec());
+        }
         let buffer_bytes_max = Some(self.api.budget.limits.connection_bytes);
         // S3's clients keep the case of the names of metadata.
         let title_case = !matches!(self.protocol, Protocol::S3(_));
@@ -102,6 +105,7 @@ impl Connection {
             biased;
             _ = connection.as_mut() => return,
             () = self.eviction.wait() => return,
+            () = self.api.access.revoked(&self.peer) => return,
             _ = closing.wait_for(|is_closing| *is_closing) => {}
         }
         connection.as_mut().graceful_shutdown();
@@ -160,16 +164,24 @@ impl Connection {
         let target = head.uri.path_and_query().map_or("", |target| target.as_str());
         let request = Request::parse(head.method.as_str(), target);
         let host = head.headers.get(header::HOST).and_then(|host| host.to_str().ok());
-        let mut operation = match self.api.access.identify(&self.peer, head, &request) {
-            Ok(caller) => request.operation(Context {
+        let as_caller = |caller| {
+            request.operation(Context {
                 caller,
                 unix_ms: unix_ms().cast_signed(),
                 tls: self.has_tls,
                 host: worker.or(host).unwrap_or(&self.address),
                 settings: &self.api.settings,
-            }),
-            Err(reason) => Operation::Respond(Response::unauthenticated(reason)),
+            })
         };
+        let access = &self.api.access;
+        let operation = match &access.users {
+            Some(users) => access
+                .identify_user(users, (&self.peer, head, &request))
+                .map(|(caller, user)| super::scope::confine(as_caller(caller), &user)),
+            None => access.identify(&self.peer, head, &request).map(as_caller),
+        };
+        let mut operation = operation
+            .unwrap_or_else(|reason| Operation::Respond(Response::unauthenticated(reason)));
         headers::apply(&head.headers, &mut operation)
             .map_or_else(Operation::Respond, |()| operation)
     }

@@ -24,6 +24,7 @@ pub(crate) mod redirects;
 mod reports;
 mod routing;
 pub(crate) mod s3;
+pub(crate) mod scope;
 mod upload;
 
 pub(super) use access::Access;

@@ -56,6 +56,24 @@ pub(super) fn rules(landlock: ABI) -> Vec<(c_long, Rule)> {
     rules
 }
 
+/// The ways to reach a TCP port that Landlock does not see: Multipath TCP, SMC and TCP Fast Open.
+pub(super) fn other_connections() -> [(c_long, Rule); 6] {
+    const AF_SMC: u32 = 43;
+    const IPPROTO_SMC: u32 = 256;
+    let socket =
+        |argument, value| (libc::SYS_socket, Rule::RefuseIf { argument, mask: u32::MAX, value });
+    let flag = libc::MSG_FASTOPEN as u32;
+    let send = |call, argument| (call, Rule::RefuseIf { argument, mask: flag, value: flag });
+    [
+        socket(0, AF_SMC),
+        socket(2, IPPROTO_SMC),
+        socket(2, libc::IPPROTO_MPTCP as u32),
+        send(libc::SYS_sendto, 3),
+        send(libc::SYS_sendmsg, 2),
+        send(libc::SYS_sendmmsg, 3),
+    ]
+}
+
 fn metadata() -> Vec<(c_long, Rule)> {
     use Target::{At, Descriptor, Link, Path};
     let asked = [

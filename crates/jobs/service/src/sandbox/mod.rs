@@ -11,6 +11,7 @@
 
 mod calls;
 mod filter;
+mod ports;
 mod supervisor;
 
 use std::io::{self, Write};
@@ -24,6 +25,9 @@ use quorate_jobs::task::TaskOrder;
 use rustix::process::{Resource, Rlimit, Signal, kill_process_group, setrlimit};
 use rustix::thread::{CapabilitySet, CapabilitySets, capabilities, set_capabilities};
 use serde::{Deserialize, Serialize};
+
+pub(crate) use ports::ClosedPorts;
+pub use ports::can_close_ports;
 
 /// Temporary directories that programs expect to be writable, regardless of TMPDIR. For example,
 /// `mrjob` keeps a lock file in `/tmp`.
@@ -40,6 +44,11 @@ pub(super) struct Sandbox {
     pub(super) readable: Vec<PathBuf>,
     pub(super) writable: Vec<PathBuf>,
     pub(super) allow_unconfined: bool,
+    /// Whether jobs come from users who must not gain the node's rights. No gap is tolerated then.
+    pub(super) is_strict: bool,
+    /// Whether the admin ports must be closed, and the inherited rules that do so.
+    pub(super) closes_ports: bool,
+    pub(super) port_rules: Option<std::os::fd::RawFd>,
 }
 
 /// What the node sends to a task process: the rules, whether the process may call `seccomp`, and
@@ -66,6 +75,7 @@ pub fn enter_task() -> io::Result<TaskOrder> {
              enable Landlock (Linux 5.19 or later), or set `allow_unconfined = true` in `[jobs]`",
         ));
     }
+    sandbox.port_rules.map(ports::close).transpose()?;
     drop_capabilities()?;
     std::thread::Builder::new().spawn(die_with_node)?;
     let filtered = if may_filter {
@@ -75,7 +85,14 @@ pub fn enter_task() -> io::Result<TaskOrder> {
             "the service manager forbids it; add `seccomp` to the unit's `SystemCallFilter`",
         ))
     };
-    if let Some(gap) = gap(landlock, filtered.err()) {
+    let open_ports =
+        (sandbox.closes_ports && sandbox.port_rules.is_none()).then(|| ports::GAP.into());
+    if let Some(gap) = gap(landlock, filtered.err()).or(open_ports) {
+        if sandbox.is_strict {
+            return Err(io::Error::other(format!(
+                "this cluster runs only confined tasks, but {gap}"
+            )));
+        }
         writeln!(io::stdout(), "{GAP}{gap}")?;
     }
     Ok(order)
@@ -124,6 +141,9 @@ impl Sandbox {
     /// The writable folders that contain a hidden path. A task can overwrite files in these
     /// folders, but cannot read the hidden files.
     pub(super) fn exposed(&self) -> Vec<PathBuf> {
+        if self.is_strict {
+            return Vec::new();
+        }
         let hidden = real(&self.hidden);
         real(&self.writable).into_iter().filter(|folder| contains_any(folder, &hidden)).collect()
     }

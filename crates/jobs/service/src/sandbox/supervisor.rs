@@ -38,7 +38,10 @@ pub(super) fn start(sandbox: &Sandbox, landlock: ABI) -> io::Result<()> {
     }
     // Orphans stay descendants of this process, which may then read their arguments.
     set_child_subreaper(Some(getpid()))?;
-    let rules = calls::rules(landlock);
+    let mut rules = calls::rules(landlock);
+    if sandbox.port_rules.is_some() {
+        rules.extend(calls::other_connections());
+    }
     let supervisor = Supervisor {
         rules: rules.clone(),
         writable: real(&sandbox.writable),

@@ -12,6 +12,7 @@ use std::time::Duration;
 use quorate_jobs::api::TaskFailure;
 use quorate_jobs::task::{Report, TaskOrder};
 use quorate_jobs::{Ending, Kind};
+use quorate_runtime::sync::lock;
 use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::process::{Child, ChildStderr, ChildStdout, Command};
@@ -20,7 +21,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 use super::setup::Setup;
 use super::usage::{check_disk, check_memory, check_space, extra_memory};
-use crate::sandbox::{GAP, Instructions};
+use crate::sandbox::{GAP, Instructions, Sandbox};
 
 /// The interval for checking limits and for forwarding progress and log output.
 const TICK: Duration = Duration::from_millis(200);
@@ -246,11 +247,12 @@ async fn start(setup: &Setup, order: &TaskOrder, may_filter: bool) -> io::Result
     let (id, mut sandbox) = (order.assignment.id, setup.sandbox.clone());
     sandbox.readable.push(setup.folders.job(id.job));
     sandbox.writable.extend([setup.folders.attempt(id), order.shared.clone()]);
-    let instructions: Instructions<_> = (sandbox, may_filter, order);
-    let line = serde_json::to_string(&instructions)? + "\n";
     std::fs::create_dir_all(&order.folder)?;
     std::fs::create_dir_all(&order.shared)?;
-    let mut child = command(order).spawn()?;
+    let (mut child, port_rules) =
+        lock(&setup.closed_ports).pass(setup.admin_ports(), || command(order).spawn())?;
+    let instructions: Instructions<_> = (Sandbox { port_rules, ..sandbox }, may_filter, order);
+    let line = serde_json::to_string(&instructions)? + "\n";
     if let Some(stdin) = &mut child.stdin {
         // Ignore write errors. If the process has died, its exit status and stderr are more
         // informative than a broken pipe error.

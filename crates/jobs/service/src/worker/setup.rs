@@ -1,9 +1,11 @@
 //! The node settings that the worker's thread needs.
 
+use std::collections::BTreeSet;
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use quorate_contracts::NodeId;
+use quorate_runtime::catalog::ADMIN;
 use quorate_runtime::error::ServeError;
 use quorate_runtime::members::{Connector, Lane, PlacementWatch};
 use quorate_runtime::net::Channel;
@@ -13,7 +15,7 @@ use quorate_webhdfs::FileAccess;
 use super::folders::Folders;
 use crate::budget::{Limits, Meters, TaskMemory};
 use crate::config::{Config, private_paths};
-use crate::sandbox::{Sandbox, TEMPORARY};
+use crate::sandbox::{ClosedPorts, Sandbox, TEMPORARY};
 
 pub(crate) const LANE: Lane = Lane(3);
 
@@ -29,6 +31,8 @@ pub(crate) struct Setup {
     /// before the Raft log starts refusing writes.
     pub(super) free_bytes_min: u64,
     pub(super) file_system: Option<Arc<dyn FileAccess>>,
+    pub(super) closed_ports: Mutex<ClosedPorts>,
+    configured_admin_ports: BTreeSet<u16>,
     placement: PlacementWatch,
     connector: Connector,
 }
@@ -52,13 +56,30 @@ impl Setup {
                 readable: Vec::new(),
                 writable,
                 allow_unconfined: config.allow_unconfined,
+                is_strict: node.config.managed,
+                closes_ports: node.config.admin_trusts_owner(),
+                port_rules: None,
             },
+            closed_ports: Mutex::default(),
+            configured_admin_ports: node.config.members.iter().map(|it| it.admin.port()).collect(),
             config,
             free_bytes_min: node.config.disk_reserve_bytes().saturating_add(120 << 20),
             file_system: node.exports.get().cloned(),
             placement: node.placement.clone(),
             connector: node.connector(LANE),
         })
+    }
+
+    /// The ports that tasks must not reach: the admin ports of all nodes, since any of them may run
+    /// on this host.
+    pub(super) fn admin_ports(&self) -> BTreeSet<u16> {
+        if !self.sandbox.closes_ports {
+            return BTreeSet::new();
+        }
+        let placement = self.placement.borrow();
+        let published = placement.table.nodes.values().map(|row| &row.registration.published);
+        let ports = published.filter_map(|it| it.get(ADMIN)?.rsplit(':').next()?.parse().ok());
+        ports.chain(self.configured_admin_ports.iter().copied()).collect()
     }
 
     pub(super) async fn dial(&self, node: u64) -> io::Result<Channel> {

@@ -12,3 +12,4 @@ pub mod s3;
 pub mod servers;
 pub mod target;
 pub mod terminal;
+pub mod user_folder;

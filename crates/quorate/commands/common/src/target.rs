@@ -62,7 +62,7 @@ pub struct Target {
     /// `HOST:PORT` of some admin ports. Never empty.
     admins: Vec<String>,
     /// The user's folder, if the name is one.
-    pub(crate) folder: Option<PathBuf>,
+    pub folder: Option<PathBuf>,
     /// Whether the name asks for TLS.
     pub(crate) needs_tls: bool,
 }

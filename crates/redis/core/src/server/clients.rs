@@ -73,7 +73,7 @@ impl<'a> Filter<'a> {
             && self.kind.is_none_or(|it| is(it, kind))
             && self.remote.is_none_or(|it| is(it, &connection.peer.remote.to_string()))
             && self.local.is_none_or(|it| is(it, &connection.peer.local.to_string()))
-            && self.user.is_none_or(|it| it == connection.user.as_bytes())
+            && self.user.is_none_or(|it| it == crate::Granted::name_of(&connection.user).as_bytes())
     }
 }
 
@@ -145,6 +145,7 @@ impl Turn<'_> {
     /// parse them. Fields that describe Redis internals are reported as 0.
     pub(super) fn describe(&self, connection: &Connection) -> String {
         let Connection { id: ConnectionId(id), peer, db, user, transaction, .. } = connection;
+        let user = crate::Granted::name_of(user);
         let Labels { name, library, library_version, last_command } = &connection.labels;
         let [age, idle] = [connection.opened_at, connection.active_at]
             .map(|at| self.server.now.since(at).as_secs());

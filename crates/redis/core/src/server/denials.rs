@@ -49,7 +49,8 @@ impl Turn<'_> {
         // A command that has to wait for earlier replies is checked again.
         if self.connection.in_flight == 0 {
             let (reason, object) = denial.parts();
-            self.log_denial(reason, object, self.connection.user.clone().as_bytes());
+            let user = crate::Granted::name_of(&self.connection.user).to_owned();
+            self.log_denial(reason, object, user.as_bytes());
         }
         users.check(&self.connection.user, command, args)
     }

@@ -23,6 +23,8 @@ pub struct Config {
     pub replicas_min: usize,
     /// The default user's password. A password set through ACL commands takes precedence.
     pub password: Option<Vec<u8>>,
+    /// The cluster's users, if it has any. They take the place of the ACL users.
+    pub accounts: Option<super::Accounts>,
     /// Whether clients from other hosts may connect while the default user has no password.
     pub allows_anonymous: bool,
     /// Whether the ports use TLS. A gateway must then use it too.
@@ -143,6 +145,7 @@ impl Config {
             addresses: Addresses::default(),
             replicas_min: 1,
             password: None,
+            accounts: None,
             allows_anonymous: false,
             needs_tls: false,
             needs_certificate: false,
@@ -211,6 +214,8 @@ pub enum Request {
     Upgrade,
     /// Every member of the cluster knows the dialect of Redis 7.4.
     UpgradeDialect,
+    /// The cluster's users have changed.
+    Accounts(Box<super::Accounts>),
     /// A head died while it executed this operation, so the next head must not execute it.
     Fatal(Position),
 }

@@ -72,7 +72,11 @@ impl Turn<'_> {
             "select" => self.select(args[0])?,
             "auth" => self.auth(args)?,
             "hello" => self.hello(args)?,
-            "acl|whoami" => self.connection.reply.bulk(self.connection.user.as_bytes()),
+            "acl|whoami" => {
+                self.connection
+                    .reply
+                    .bulk(crate::Granted::name_of(&self.connection.user).as_bytes());
+            }
             "quit" => {
                 self.connection.close();
                 self.ok()?;
@@ -221,7 +225,8 @@ impl Turn<'_> {
     pub(super) fn default_access(&self) -> Access {
         let is_open =
             self.server.config.password.is_none() && self.store.keyspace().users().is_open();
-        let is_open = is_open && self.sentinel_password().is_none();
+        let is_open =
+            is_open && self.sentinel_password().is_none() && self.server.config.accounts.is_none();
         if is_open { Access::Authenticated } else { Access::Anonymous }
     }
 
@@ -250,12 +255,16 @@ impl Turn<'_> {
             }
             _ => users.authenticate(user, password),
         };
-        if !is_valid {
+        let known = match &self.server.config.accounts {
+            Some(accounts) if self.sentinel_password().is_none() => accounts.log_in(user, password),
+            _ => str::from_utf8(user).ok().filter(|_| is_valid),
+        };
+        let known = known.map(str::to_owned);
+        if known.is_none() {
             self.log_denial("auth", b"AUTH", user);
         }
-        let user = str::from_utf8(user).ok().filter(|_| is_valid);
         self.connection.user =
-            user.ok_or("WRONGPASS invalid username-password pair or user is disabled.")?.into();
+            known.ok_or("WRONGPASS invalid username-password pair or user is disabled.")?;
         self.connection.access = Access::Authenticated;
         Ok(())
     }

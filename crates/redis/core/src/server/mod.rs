@@ -25,10 +25,12 @@
 //! | `relay` | the clients of gateways |
 //! | `buffers` | limits the input and output of all clients together |
 //! | `transaction`, `blocking`, `pubsub` | `MULTI` and `WATCH`; blocking commands; subscriptions |
+//! | `accounts` | logins of the cluster's users |
 //! | `tracking` | client-side caching |
 //! | `modes`, `saving` | `CLIENT REPLY` and `PAUSE`; `SYNC` and `SAVE` |
 //! | `local`, `clients`, `info`, `statistics`, `latency`, `denials`, `sentinel` | commands that are not replicated |
 
+mod accounts;
 mod blocking;
 mod buffers;
 mod chain;
@@ -69,6 +71,7 @@ use rustc_hash::FxHashMap;
 
 use crate::entry::Entry;
 use crate::{Applied, Store};
+pub use accounts::Accounts;
 use connection::{Connection, Wait};
 use executor::Turn;
 pub use interface::{
@@ -240,6 +243,7 @@ impl Server {
                 self.is_draining = true;
                 self.close_links(out);
             }
+            Request::Accounts(accounts) => self.set_accounts(*accounts),
             Request::Upgrade => self.is_upgraded = true,
             Request::UpgradeDialect => self.chain.may_upgrade = true,
             Request::Fatal(position) => self.head.remember_fatal(position),
@@ -476,7 +480,9 @@ impl Service for Server {
                 self.abandon_reading();
                 self.settings = Default::default();
                 self.settings.refresh(store.keyspace());
-                self.close_where(|it| !store.keyspace().users().exists(&it.user));
+                if self.config.accounts.is_none() {
+                    self.close_where(|it| !store.keyspace().users().exists(&it.user));
+                }
                 self.close_where(|it| it.tracking.is_some());
                 self.gateways.backlog.clear();
                 self.end_session(out);

@@ -94,7 +94,8 @@ impl Turn<'_> {
 
     /// Whether the connection is to a Sentinel port to which the data's ACL does not apply.
     pub(super) fn ignores_users(&self) -> bool {
-        self.sentinel_access().is_some_and(|access| *access != SentinelAccess::AsData)
+        let has_accounts = self.server.config.accounts.is_some();
+        self.sentinel_access().is_some_and(|it| has_accounts || *it != SentinelAccess::AsData)
     }
 
     pub(super) fn run_sentinel(

@@ -521,7 +521,7 @@ impl Execution {
     /// Client names are scoped to the user, so that no user can read another user's reply.
     fn tagged_as(&self, name: &[u8], sequence: &[u8]) -> Result<(Vec<u8>, i64), Malformed> {
         let sequence = integer(sequence).ok_or(Malformed("a sequence number is not a number"))?;
-        Ok(([self.user.as_bytes(), name].join(&b' '), sequence))
+        Ok(([crate::Granted::name_of(&self.user).as_bytes(), name].join(&b' '), sequence))
     }
 }
 

@@ -4,11 +4,13 @@
 //! LIST.
 
 mod command_rules;
+mod granted;
 mod selector;
 mod user;
 
 use std::collections::BTreeMap;
 
+pub use granted::Granted;
 use quorate_contracts::{Malformed, WireFormat, WireReader, WireWriter};
 pub(crate) use selector::Selector;
 pub(crate) use user::User;
@@ -97,7 +99,10 @@ impl Users {
         match self.by_name.get(user) {
             _ if command.allows_no_auth() => None,
             Some(user) => user.denial(command, args),
-            None => Some(Denial::Command(command.name)),
+            None => match Granted::parse(user) {
+                Some(granted) => granted.denial(command, args),
+                None => Some(Denial::Command(command.name)),
+            },
         }
     }
 
@@ -107,6 +112,7 @@ impl Users {
         let mut selectors = self.by_name.get(user).into_iter().flat_map(User::all_selectors);
         selectors
             .any(|selector| selector.reads_any_key() && selector.denial(command, args).is_none())
+            || Granted::parse(user).is_some_and(Granted::has_all)
     }
 
     /// Whether the user's permissions cover reading every key.
@@ -116,6 +122,7 @@ impl Users {
             .into_iter()
             .flat_map(User::all_selectors)
             .any(Selector::reads_any_key)
+            || Granted::parse(user).is_some_and(Granted::has_all)
     }
 
     pub(crate) fn get(&self, name: &[u8]) -> Option<&User> {

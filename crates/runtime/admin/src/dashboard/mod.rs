@@ -75,7 +75,7 @@ pub(crate) fn router(
 ) -> Router {
     let broadcaster = Broadcaster::start(admin.clone(), config.node);
     let (data, edits, guarded) =
-        (config.dashboard_data, config.dashboard_edits, config.admin_access.is_some());
+        (config.dashboard_data, config.dashboard_edits, config.admin_asks_for_credentials());
     let of_services = web.iter().map(|web| (web.dashboard_routes)());
     of_services
         .fold(Router::new(), Router::merge)

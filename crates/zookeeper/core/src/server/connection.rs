@@ -47,6 +47,8 @@ pub(super) struct Connection {
     pub(super) timeout_ms: u32,
     /// The client's authenticated identities.
     pub(super) identities: Vec<Identity>,
+    /// What the cluster has granted the client, if it has users.
+    pub(super) rights: Option<Box<super::Rights>>,
     /// The pending SASL challenge. The client has only one attempt to answer it.
     pub(super) sasl: Option<Exchange>,
     /// Packets received before the session was established.
@@ -158,6 +160,7 @@ impl Connection {
             stage: Stage::Fresh,
             timeout_ms: 0,
             identities: vec![ip],
+            rights: None,
             sasl: None,
             early: Vec::new(),
             waiting: VecDeque::new(),

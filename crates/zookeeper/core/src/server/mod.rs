@@ -15,6 +15,7 @@
 //! | `read_only` | read-only mode without a quorum |
 //! | `watches` | the watch tables |
 //! | `liveness` | session liveness and expiry |
+//! | `rights` | the subtrees that a user of the cluster may use |
 //! | `sasl` | SASL DIGEST-MD5 authentication |
 //! | `statistics` | counters and latencies |
 //! | `time_of_day` | command timestamps |
@@ -50,6 +51,7 @@ mod reads;
 mod reconfig;
 mod replies;
 mod requests;
+mod rights;
 mod sasl;
 mod statistics;
 mod time_of_day;
@@ -82,6 +84,7 @@ use liveness::Liveness;
 pub use messages::ServerMessage;
 use monitor::Precision;
 use replies::Replies;
+pub use rights::Rights;
 pub use statistics::Statistics;
 use time_of_day::{TimeOfDay, dated};
 pub use views::{ClientView, WatchView};
@@ -106,6 +109,13 @@ pub enum ClientRequest {
         secret: [u8; 16],
         /// The subject of the verified client certificate, in RFC 2253 format.
         certificate: Option<String>,
+    },
+    /// Confines a connection that has just been opened.
+    Confined {
+        /// The connection.
+        connection: ConnectionId,
+        /// What its user may do.
+        rights: Box<Rights>,
     },
     /// A packet, without its length prefix.
     Packet {
@@ -327,6 +337,8 @@ impl Step<'_> {
 /// One server's instance of the ZooKeeper service.
 #[derive(Debug)]
 pub struct Server {
+    /// Whether any connection has been confined. Otherwise, no request needs a check.
+    has_confined: bool,
     config: ServerConfig,
     connections: BTreeMap<ConnectionId, Connection>,
     /// The sessions that are attached to this server.
@@ -405,6 +417,7 @@ impl Server {
     pub fn new(config: ServerConfig) -> Self {
         let quorum = read_only::Quorum::new(config.read_only_mode);
         Self {
+            has_confined: false,
             next_request: config.first_request,
             config,
             connections: BTreeMap::new(),
@@ -713,6 +726,10 @@ impl Server {
                 opened.linearizable = self.config.linearizable_reads;
                 self.connections.insert(connection, opened);
             }
+            ClientRequest::Confined { connection, rights } => {
+                self.has_confined = true;
+                self.with(connection, |c| c.rights = Some(rights));
+            }
             ClientRequest::Packet { connection, packet } => {
                 self.handle_packet(connection, packet, step);
             }
@@ -721,6 +738,8 @@ impl Server {
                 self.with(connection, |c| c.statistics.received += 1);
                 let answer = if by_administrator {
                     self.answer_word(step.now, word, Precision::Microseconds, step.tree)
+                } else if !self.is_word_granted(connection, word) {
+                    "This command needs the grant `zookeeper` without a scope.\n".to_owned()
                 } else if self.exhausted() == Some(Limit::Work) {
                     self.count_refusal(Limit::Work);
                     "The server is busy (request_work_ms_max); try again.\n".to_owned()

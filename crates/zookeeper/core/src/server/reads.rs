@@ -59,6 +59,9 @@ impl Server {
         let Ok((header, request)) = Request::decode(packet_bytes) else {
             return self.close(connection, step);
         };
+        if !self.is_granted(connection, &request) {
+            return self.reply_error(connection, header, ErrorCode::NoAuth, step);
+        }
         if let Request::Reconfig(wanted) = &request {
             return self.reconfigure(connection, (header, arrived), wanted, step);
         }

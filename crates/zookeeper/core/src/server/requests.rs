@@ -88,6 +88,10 @@ impl Server {
             Request::Ping | Request::Auth { .. } | Request::Sasl { .. } => {
                 self.answer_at_once(connection, header, &request, step);
             }
+            // The refusal waits for its turn like a read.
+            _ if !self.is_granted(connection, &request) => {
+                self.read_in_turn(connection, (packet, Gate::Open), step);
+            }
             Request::Write(op) => self.propose(connection, (header, &packet), op, Vec::new(), step),
             Request::Multi(ops) => {
                 let (opcodes, ops) = ops.into_iter().unzip();

@@ -290,3 +290,23 @@ fn the_configured_x509_subject_is_the_superuser() {
         assert_eq!(bench.story(client), [told]);
     }
 }
+
+/// A refusal keeps its place among the replies, and the session's later writes go on.
+#[test]
+fn a_request_outside_the_users_scope_is_refused_in_order() {
+    use quorate_zk::server::{ClientRequest, Rights};
+    let mut bench = Bench::new(1);
+    let (user, _) = bench.client(0);
+    let rights =
+        Box::new(Rights { subtrees: Some(vec!["/app".into()]), may_change_members: false });
+    bench.tell(0, ClientRequest::Confined { connection: user.connection, rights });
+    for (xid, path) in [(1, "/app"), (2, "/apple"), (3, "/app/x")] {
+        let acl = vec![AclEntry { perms: perms::ALL, identity: anyone() }];
+        let op = Op::Create { path, data: None, acl, mode: CreateMode::Persistent };
+        bench.write(user, xid, opcode::CREATE, &op);
+    }
+    bench.read(user, 4, opcode::GET_CHILDREN, "/", true);
+    bench.settle();
+    assert_eq!(bench.story(user), ["1 ok", "2 error -102", "3 ok", "4 error -102"]);
+    assert!(bench.tree(0).znode("/apple").is_none());
+}

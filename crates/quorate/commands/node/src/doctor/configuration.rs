@@ -137,7 +137,8 @@ fn exposure(found: &mut Findings, config: &ServeConfig) {
 /// Returns the security measure that the admin port would still need if it were exposed, if any.
 fn lack_of_administrators(config: &ServeConfig) -> Option<&'static str> {
     let Some(tls) = &config.admin_tls else { return Some("without TLS") };
-    let asks = config.admin_access.is_some() || tls.client_certificate == ClientCertificate::Need;
+    let asks =
+        config.admin_asks_for_credentials() || tls.client_certificate == ClientCertificate::Need;
     if asks { None } else { Some("without authentication") }
 }
 

@@ -3,6 +3,7 @@
 //! | file | what it checks |
 //! | --- | --- |
 //! | `configuration` | the file, the data directory, exposed ports |
+//! | `access` | ports without authentication |
 //! | `disk` | sync latency and free space of the log's disk |
 //! | `ports` | whether the node's ports are free, and whether the other members answer |
 //! | `limits` | the open-file limit and other kernel limits |
@@ -13,6 +14,7 @@
 //! The command creates one temporary file next to the log and removes it afterwards. To check the
 //! health of the cluster, use `quorate status`.
 
+mod access;
 mod budgets;
 mod certificates;
 mod clocks;
@@ -159,6 +161,7 @@ fn examine(config: &ServeConfig) -> Vec<Finding> {
     let mut config = config.clone();
     config.take_stored_role();
     let checks = [
+        access::examine,
         disk::examine,
         ports::examine,
         limits::examine,

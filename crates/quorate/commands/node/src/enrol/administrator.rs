@@ -4,24 +4,30 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
+use quorate_cli::user_folder::{Ports, UserFolder};
 use quorate_runtime::authority::Authority;
-use quorate_runtime::disk::write_privately;
 use quorate_runtime::records::Records;
-use serde_json::json;
+use quorate_runtime::users::{ADMIN, Secrets, Users, new_user, put_user};
+use quorate_server::NewNode;
 
 const NAME: &str = "admin";
 const LIFETIME: Duration = Duration::from_secs(365 * 86_400);
+/// The usual client ports, by their names in a node's status. No node can report them yet.
+const PORTS: [(&str, u16); 5] =
+    [("zookeeper_tls", 2281), ("etcd", 2379), ("redis", 6379), ("s3", 9000), ("webhdfs", 9870)];
 
-/// Fills `folder`, which exists. `admin` is the address of the node's admin port.
+/// Adds the user to the records, and fills `folder`. `admin` is the node's admin port.
 pub(super) fn create(records: &mut Records, folder: &Path, admin: &str) -> io::Result<()> {
     let authority = Authority::read(records).ok_or_else(|| io::Error::other("no authority"))?;
-    let issued = authority.issue_user(NAME, LIFETIME)?;
-    let user = json!({ "format": 1, "name": NAME, "admin": [admin] }).to_string();
-    let files = [
-        ("ca.pem", issued.ca),
-        ("user.pem", issued.certificate),
-        ("user.key", issued.key),
-        ("user.json", user),
-    ];
-    files.iter().try_for_each(|(name, text)| write_privately(&folder.join(name), text.as_bytes()))
+    let (secrets, credential) = Secrets::generate(authority.issue_user(NAME, LIFETIME)?)?;
+    let mut user = new_user(NAME, credential, &Users::default())?;
+    user.grants.insert(ADMIN.into());
+    let edit = put_user(records, &user);
+    records.apply(vec![edit]).map_err(|error| io::Error::other(format!("{error:?}")))?;
+    let (host, port) = admin.rsplit_once(':').unwrap_or_default();
+    let offset = port.parse::<u16>().map_err(io::Error::other)? - NewNode::ADMIN_PORT;
+    let clients =
+        PORTS.map(|(name, port)| (name.into(), vec![format!("{host}:{}", port + offset)]));
+    let ports = Ports { admin: vec![admin.into()], clients: clients.into() };
+    UserFolder::create(folder, NAME, true)?.write(&secrets, &ports)
 }

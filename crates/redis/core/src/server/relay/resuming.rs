@@ -98,8 +98,7 @@ impl Server {
 impl Turn<'_> {
     fn restore(&mut self, state: State, answered: u64) {
         let connection = &mut *self.connection;
-        let users = self.store.keyspace().users();
-        let is_gone = state.user.as_ref().is_some_and(|user| !users.exists(user));
+        let is_gone = state.user.as_ref().is_some_and(|user| !self.server.knows(user, self.store));
         if is_gone || state.is_provisional || usize::from(state.db) >= DATABASES {
             return connection.close();
         }

@@ -1,0 +1,114 @@
+//! Confines a user of the cluster to the granted directories and the user's home. Permissions apply
+//! in addition. The namespace has no links, so a path's text says where it leads.
+
+use quorate_namespace::{Ask, Change, Edit};
+use quorate_runtime::users::{GrantKind, Scope, User, is_below};
+use quorate_webhdfs::{Operation, QueryReply, Response};
+
+/// The grant that admits a user. Its scopes are directories.
+pub(crate) const GRANT: GrantKind =
+    GrantKind { name: "files", check_scope: Some(Scope::check_path) };
+
+/// The directories that are made for a user. The home is also where jobs stage their files.
+pub(crate) fn directories(user: &User) -> Vec<String> {
+    let granted = user.grants.iter().filter(|grant| grant.name == GRANT.name);
+    let home = user.scope(GRANT.name).map(|_| format!("/user/{}", user.name));
+    home.into_iter().chain(granted.filter_map(|grant| grant.scope.clone())).collect()
+}
+
+/// Replaces an operation that leaves the user's directories by a refusal.
+pub(super) fn confine(operation: Operation, user: &User) -> Operation {
+    if user.has(GRANT.name) {
+        return operation;
+    }
+    let tops = directories(user);
+    if stays_in(&operation, &tops) {
+        return operation;
+    }
+    let text =
+        format!("Permission denied: the grants of {} cover only {}", user.name, tops.join(", "));
+    Operation::Respond(Response::denied(&text))
+}
+
+fn stays_in(operation: &Operation, tops: &[String]) -> bool {
+    let owns = |path: &String| tops.iter().any(|top| is_below(path, top));
+    match operation {
+        // Clients check that the ancestors of a path exist before they create it.
+        Operation::Query(query, QueryReply::Status) if query.ask == Ask::Status => {
+            owns(&query.path) || tops.iter().any(|top| is_below(top, &query.path))
+        }
+        Operation::Query(query, _)
+        | Operation::List(query)
+        | Operation::Open(query)
+        | Operation::Checksum(query)
+        | Operation::Locations(query, _)
+        | Operation::Fsck(query)
+        | Operation::CheckReplica(query, _) => owns(&query.path),
+        Operation::Edit(edit, _) | Operation::Upload(edit, _) | Operation::Record(edit, _) => {
+            owns(&edit.path) && other_paths(edit).is_some_and(|paths| paths.iter().all(owns))
+        }
+        Operation::Respond(_) | Operation::Health | Operation::Capacity => true,
+        Operation::Drain { .. } => false,
+    }
+}
+
+/// The paths that an edit touches besides its own, or `None` if they cannot be known beforehand.
+fn other_paths(edit: &Edit) -> Option<&[String]> {
+    match &edit.change {
+        Change::Rename { destination, .. } | Change::Clone { destination } => {
+            Some(std::slice::from_ref(destination))
+        }
+        Change::Concat { sources } => Some(sources),
+        Change::Undelete { id: Some(_), .. } | Change::Object(_) => None,
+        Change::Undelete { id: None, destination } => Some(destination.as_slice()),
+        Change::Create { .. }
+        | Change::Append { .. }
+        | Change::MakeDirectory { .. }
+        | Change::Delete { .. }
+        | Change::Expunge
+        | Change::Truncate { .. }
+        | Change::SetReplication { .. }
+        | Change::SetOwner { .. }
+        | Change::SetPermission { .. }
+        | Change::SetTimes { .. }
+        | Change::SetAcl(_)
+        | Change::SetQuota { .. }
+        | Change::AllowSnapshots { .. }
+        | Change::CreateSnapshot { .. }
+        | Change::RenameSnapshot { .. }
+        | Change::DeleteSnapshot { .. }
+        | Change::Xattr { .. } => Some(&[]),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_webhdfs::{Context, Request};
+
+    use super::*;
+
+    #[test]
+    fn every_path_of_an_operation_must_be_in_scope() {
+        for (method, target, expected) in [
+            ("GET", "/d/app/a?op=OPEN", true),
+            ("GET", "/d/apple?op=OPEN", false),
+            ("GET", "/d?op=GETFILESTATUS", true),
+            ("GET", "/d?op=LISTSTATUS", false),
+            ("GET", "/d?op=GETCONTENTSUMMARY", false),
+            ("GET", "/d/.snapshot/s/b?op=OPEN", false),
+            ("PUT", "/d/b?op=CREATE&data=true", false),
+            ("PUT", "/d/app/a?op=RENAME&destination=/d/app/b", true),
+            ("PUT", "/d/app/a?op=RENAME&destination=/d/b", false),
+            ("PUT", "/d/app/a?op=CLONE&destination=/d/b", false),
+            ("POST", "/d/app/a?op=CONCAT&sources=/d/app/b,/d/b", false),
+            ("PUT", "/d/app/a?op=UNDELETE", true),
+            ("PUT", "/d/app/a?op=UNDELETE&destination=/d/b", false),
+        ] {
+            let (caller, settings) = (Default::default(), &Default::default());
+            let context = Context { caller, unix_ms: 0, tls: true, host: "h", settings };
+            let operation =
+                Request::parse(method, &format!("/webhdfs/v1{target}")).operation(context);
+            assert_eq!(stays_in(&operation, &["/d/app".into()]), expected, "{target}");
+        }
+    }
+}

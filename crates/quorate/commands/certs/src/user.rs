@@ -1,0 +1,254 @@
+//! `quorate user`: manages the users of a cluster that `quorate init` has made.
+
+mod connection;
+
+use std::path::{Path, PathBuf};
+
+use clap::{Args, Subcommand};
+use quorate_cli::failure::{Done, Failure, Kind, print, say};
+use quorate_cli::terminal::{Table, left};
+use quorate_cli::user_folder::{Secrets, UserFolder};
+use quorate_runtime::os::unix_ms;
+use quorate_runtime::users::{ADMIN, Grant, check_name};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use connection::Connection;
+
+const HELP: &str = "Grants:
+  zookeeper[:PATH]   etcd[:PREFIX]   redis[:PATTERN]   files[:DIRECTORY]
+  jobs, guests       run jobs, which also need `files`; run guests
+  status             read metrics, and the dashboard without data
+  backup, members    take backups; add and remove nodes, and move leaders
+  admin              all of these, and manage users
+
+Examples:
+  quorate user add shop --grant 'redis:shop:*' --grant etcd:/shop/
+  quorate user rotate shop --cluster shop";
+
+/// Add users, and grant them access to services
+#[derive(Args)]
+#[command(after_help = HELP)]
+pub struct User {
+    #[command(subcommand)]
+    verb: Verb,
+
+    /// Print JSON
+    #[arg(long, global = true)]
+    json: bool,
+}
+
+#[derive(Subcommand)]
+enum Verb {
+    /// Add a user, and write a folder with the user's credentials
+    #[command(after_help = HELP)]
+    Add {
+        #[command(flatten)]
+        issue: Issue,
+        /// What the user may use; can be repeated
+        #[arg(long = "grant", value_name = "SERVICE[:SCOPE]")]
+        grants: Vec<String>,
+    },
+    /// List the users and their grants
+    List,
+    /// Give a user further grants
+    #[command(after_help = HELP)]
+    Grant(Grants),
+    /// Take grants from a user; a service without a scope means all its scopes
+    Revoke(Grants),
+    /// Replace a user's credentials; users can do this for themselves
+    Rotate {
+        #[command(flatten)]
+        issue: Issue,
+        /// Keep the previous credentials valid until --finish or the next rotation
+        #[arg(long)]
+        keep_old: bool,
+        /// Issue nothing, and end the credentials that --keep-old has kept
+        #[arg(long, conflicts_with_all = ["keep_old", "to", "days"])]
+        finish: bool,
+    },
+    /// Remove a user, and close the user's connections; the data stays
+    Remove {
+        /// User name
+        #[arg(value_parser = name)]
+        name: String,
+    },
+}
+
+#[derive(Args)]
+struct Issue {
+    /// User name
+    #[arg(value_parser = name)]
+    name: String,
+    /// Folder to write [default: ./NAME, or the user's folder in --cluster]
+    #[arg(long, value_name = "DIR")]
+    to: Option<PathBuf>,
+    /// Lifetime of the certificate
+    #[arg(long, default_value_t = 365)]
+    days: u64,
+}
+
+#[derive(Args)]
+struct Grants {
+    /// User name
+    #[arg(value_parser = name)]
+    name: String,
+    /// Grants
+    #[arg(value_name = "SERVICE[:SCOPE]", required = true)]
+    grants: Vec<String>,
+}
+
+fn name(text: &str) -> Result<String, String> {
+    check_name(text).map(|()| text.into())
+}
+
+/// A user, as the admin port describes one.
+#[derive(Default, Serialize, Deserialize)]
+struct Described {
+    name: String,
+    grants: Vec<Grant>,
+    /// Oldest first.
+    credentials: Vec<Validity>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Validity {
+    id: String,
+    expires_unix_s: u64,
+}
+
+#[derive(Deserialize)]
+struct Changed {
+    user: Option<Described>,
+    secrets: Option<Secrets>,
+    warning: Option<String>,
+}
+
+impl Described {
+    fn grants(&self) -> String {
+        let all: Vec<_> = self.grants.iter().map(Grant::to_string).collect();
+        if all.is_empty() { "none".into() } else { all.join(" ") }
+    }
+
+    fn certificate(&self) -> String {
+        let expires = self.credentials.last().map_or(0, |newest| newest.expires_unix_s);
+        let rotating =
+            if self.credentials.len() > 1 { ", old credentials still valid" } else { "" };
+        match expires.checked_sub(unix_ms() / 1000) {
+            Some(left) => format!("expires in {} days{rotating}", (left + 43_200) / 86_400),
+            None => format!("expired{rotating}"),
+        }
+    }
+}
+
+/// What a command prints, as JSON and as text.
+type Output = Result<(Value, String), Failure>;
+
+impl User {
+    /// Runs the command.
+    pub fn run(self) -> Result<Done, Failure> {
+        let cluster = Connection::open()?;
+        let (value, text) = match &self.verb {
+            Verb::Add { issue, grants } => issue.run(&cluster, Some(grants), false)?,
+            Verb::List => list(&cluster)?,
+            Verb::Grant(grants) => grants.run(&cluster, "grant")?,
+            Verb::Revoke(grants) => grants.run(&cluster, "revoke")?,
+            Verb::Rotate { issue, finish: true, .. } => keep(&cluster, &issue.name, "")?,
+            Verb::Rotate { issue, keep_old, .. } => issue.run(&cluster, None, !keep_old)?,
+            Verb::Remove { name } => {
+                change(
+                    &cluster,
+                    &format!("remove {name}"),
+                    &format!("DELETE /users/{name}"),
+                    json!({}),
+                )?;
+                (json!({ "removed": name }), format!("removed {name}"))
+            }
+        };
+        print(self.json, &value, text.trim_end());
+        Ok(Done::Yes)
+    }
+}
+
+fn change(
+    cluster: &Connection,
+    what: &str,
+    request: &str,
+    body: Value,
+) -> Result<Changed, Failure> {
+    let changed: Changed = cluster.send(what, request, &body)?;
+    changed.warning.iter().for_each(|warning| say(&format!("warning: {warning}")));
+    Ok(changed)
+}
+
+fn list(cluster: &Connection) -> Output {
+    let users: Vec<Described> = cluster.send("list the users", "GET /users", &json!({}))?;
+    let mut table = Table::new([left("user"), left("certificate"), left("grants")]);
+    for user in &users {
+        table.row([user.name.clone().into(), user.certificate().into(), user.grants().into()]);
+    }
+    Ok((json!(users), table.text(quorate_cli::terminal::colours())))
+}
+
+/// Ends all credentials but one. An empty `id` means the newest.
+fn keep(cluster: &Connection, name: &str, id: &str) -> Output {
+    let (what, request) =
+        (format!("end the old credentials of {name}"), format!("POST /users/{name}/keep"));
+    let user = change(cluster, &what, &request, json!({ "id": id }))?.user;
+    Ok((json!(user), format!("only the newest credentials of {name} are valid")))
+}
+
+impl Grants {
+    fn run(&self, cluster: &Connection, verb: &str) -> Output {
+        let Self { name, grants } = self;
+        let (what, request) =
+            (format!("change the grants of {name}"), format!("POST /users/{name}/{verb}"));
+        let user =
+            change(cluster, &what, &request, json!({ "grants": grants }))?.user.unwrap_or_default();
+        Ok((json!(user), format!("the grants of {name}: {}", user.grants())))
+    }
+}
+
+impl Issue {
+    /// Adds a user with these grants, or else rotates its credentials. The old ones end only once
+    /// the new ones are on disk.
+    fn run(&self, cluster: &Connection, grants: Option<&[String]>, ends_old: bool) -> Output {
+        let Self { name, days, .. } = self;
+        let own = cluster.folder().filter(|path| UserFolder::owner(path).as_ref() == Some(name));
+        let path =
+            self.to.as_deref().or(own.filter(|_| grants.is_none())).unwrap_or(Path::new(name));
+        let unwritten = |error: std::io::Error, help: &str| {
+            Failure::new(Kind::Data, format!("write {}", path.display()), error, help)
+        };
+        let is_new = !path.exists();
+        let folder = UserFolder::create(path, name, grants.is_none());
+        let folder = folder.map_err(|error| unwritten(error, "name another folder with --to"))?;
+        let (what, request) = match grants {
+            Some(_) => (format!("add {name}"), format!("POST /users/{name}")),
+            None => {
+                (format!("rotate the credentials of {name}"), format!("POST /users/{name}/rotate"))
+            }
+        };
+        let body = json!({ "grants": grants.unwrap_or_default(), "days": days });
+        let changed = change(cluster, &what, &request, body);
+        let changed = changed.inspect_err(|_| _ = is_new.then(|| std::fs::remove_dir(path)))?;
+        let again = "`quorate user rotate` issues new credentials";
+        let missing = || Failure::new(Kind::Unknown, &what, "the answer has no credentials", again);
+        let (mut user, secrets) = changed.user.zip(changed.secrets).ok_or_else(missing)?;
+        folder.write(&secrets, &cluster.ports).map_err(|error| unwritten(error, again))?;
+        if ends_old {
+            keep(cluster, name, &secrets.id)?;
+            user.credentials.retain(|credential| credential.id == secrets.id);
+        }
+        let is_granted =
+            |service: &str| user.grants.iter().any(|it| it.name == service || it.name == ADMIN);
+        let text = format!(
+            "{} has the credentials of {name} (grants: {}; the certificate {}).\n{}",
+            path.display(),
+            user.grants(),
+            user.certificate(),
+            folder.instructions(&cluster.ports, is_granted),
+        );
+        Ok((json!({ "user": user, "folder": folder.path().to_string_lossy() }), text))
+    }
+}

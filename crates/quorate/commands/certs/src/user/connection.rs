@@ -1,0 +1,69 @@
+//! Sends the requests of `quorate user` to a node that answers.
+
+use std::path::Path;
+use std::time::Duration;
+
+use quorate_cli::admin::{self, Address, text_of};
+use quorate_cli::failure::{Failure, Kind};
+use quorate_cli::target::{Survey, Target};
+use quorate_cli::user_folder::Ports;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+pub(super) struct Connection {
+    target: &'static Target,
+    via: Address,
+    pub(super) ports: Ports,
+}
+
+impl Connection {
+    pub(super) fn open() -> Result<Self, Failure> {
+        let help = "pass --cluster with an administrator's folder; `quorate init` has left one in DIR/admin";
+        let unnamed = || Failure::new(Kind::Usage, "manage users", "no cluster is named", help);
+        let target = Target::selected()?.ok_or_else(unnamed)?;
+        let survey: Survey = Survey::take(&target.addresses()?)?;
+        let members = survey.cluster.members.values();
+        let admin = members.filter_map(|member| member.admin.clone()).collect();
+        let mut ports = Ports { admin, ..Ports::default() };
+        for (name, port) in survey.cluster.nodes.iter().flat_map(|node| &node.ports) {
+            ports.clients.entry(name.clone()).or_default().push(port.address.clone());
+        }
+        Ok(Self { target, via: survey.via, ports })
+    }
+
+    /// The folder of the user who runs the command.
+    pub(super) fn folder(&self) -> Option<&Path> {
+        self.target.folder.as_deref()
+    }
+
+    /// Sends a request once. `what` names it in an error message.
+    pub(super) fn send<T: DeserializeOwned>(
+        &self,
+        what: &str,
+        request: &str,
+        body: &Value,
+    ) -> Result<T, Failure> {
+        let unknown = |cause: String| {
+            Failure::new(
+                Kind::Unknown,
+                what,
+                cause,
+                "it may have taken effect: see `quorate user list`",
+            )
+        };
+        let answer = admin::send(self.via.clone(), request, body.to_string().as_bytes(), TIMEOUT);
+        let answer = answer.and_then(|answer| Ok((answer.status, answer.text()?)));
+        match answer.map_err(|error| unknown(error.to_string()))? {
+            (200, text) => serde_json::from_str(&text).map_err(|error| unknown(error.to_string())),
+            (..500, text) => Err(Failure::new(
+                Kind::Refused,
+                what,
+                text_of(&text, "error"),
+                "see `quorate user --help`",
+            )),
+            (_, text) => Err(unknown(text_of(&text, "error"))),
+        }
+    }
+}

@@ -1,0 +1,179 @@
+//! Writes a user's folder, which has all that the user's clients need.
+
+use std::collections::BTreeMap;
+use std::fs::{self, DirBuilder, File, OpenOptions};
+use std::io::{self, Write};
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+
+pub use quorate_runtime::users::Secrets;
+use serde_json::{Value, json};
+
+/// The file that marks a user's folder.
+const MARKER: &str = "user.json";
+
+/// A user's folder.
+pub struct UserFolder {
+    path: PathBuf,
+    name: String,
+}
+
+/// Where a cluster serves its clients, as `HOST:PORT`.
+#[derive(Default)]
+pub struct Ports {
+    /// The admin ports.
+    pub admin: Vec<String>,
+    /// The services' ports, by their names in a node's status.
+    pub clients: BTreeMap<String, Vec<String>>,
+}
+
+/// Makes text one word for a shell.
+fn quoted(text: &str) -> String {
+    let is_plain = |it: char| it.is_ascii_alphanumeric() || "_-./:,@=".contains(it);
+    if text.chars().all(is_plain) {
+        text.into()
+    } else {
+        format!("'{}'", text.replace('\'', r"'\''"))
+    }
+}
+
+impl UserFolder {
+    /// The name of the user whose folder this is, if it is one.
+    pub fn owner(path: &Path) -> Option<String> {
+        let user: Value = serde_json::from_slice(&fs::read(path.join(MARKER)).ok()?).ok()?;
+        Some(user["name"].as_str()?.into())
+    }
+
+    /// Makes the folder. One that exists must be empty, or this user's if `may_replace`.
+    pub fn create(path: &Path, name: &str, may_replace: bool) -> io::Result<Self> {
+        DirBuilder::new().recursive(true).mode(0o700).create(path)?;
+        let is_own = may_replace && Self::owner(path).is_some_and(|owner| owner == name);
+        if !is_own && fs::read_dir(path)?.next().is_some() {
+            return Err(io::Error::other("the folder is not empty"));
+        }
+        Ok(Self { path: path.canonicalize()?, name: name.into() })
+    }
+
+    /// The folder's absolute path.
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// Writes all files. Each one is replaced in one step, and is on disk afterwards.
+    pub fn write(&self, secrets: &Secrets, ports: &Ports) -> io::Result<()> {
+        let Secrets { token, certificate, key, ca, .. } = secrets;
+        let user = json!({ "format": 1, "name": self.name, "admin": ports.admin });
+        let files = [
+            (MARKER, format!("{user:#}\n")),
+            ("ca.pem", ca.clone()),
+            ("user.pem", certificate.clone()),
+            ("user.key", key.clone()),
+            ("keystore.pem", format!("{key}{certificate}")),
+            ("token", format!("{token}\n")),
+            ("env", self.environment(ports)),
+            ("s3.env", self.s3_environment(secrets, ports)),
+            ("README.txt", self.instructions(ports, |_| true)),
+        ];
+        for (name, text) in files {
+            let (path, draft) = (self.path.join(name), self.path.join(format!(".{name}.new")));
+            _ = fs::remove_file(&draft);
+            let mut file =
+                OpenOptions::new().write(true).create_new(true).mode(0o600).open(&draft)?;
+            file.write_all(text.as_bytes())?;
+            file.sync_all()?;
+            fs::rename(draft, path)?;
+        }
+        File::open(&self.path)?.sync_all()
+    }
+
+    /// Shell code that finds the folder. In bash and zsh, that also works after it has been moved.
+    fn locate(&self) -> String {
+        format!(
+            "QUORATE_CLUSTER=$(cd \"$(dirname -- \"${{BASH_SOURCE:-$0}}\")\" >/dev/null && pwd)\n\
+             [ -f \"$QUORATE_CLUSTER/{MARKER}\" ] || QUORATE_CLUSTER={}\n\
+             export QUORATE_CLUSTER\n",
+            quoted(&self.path.to_string_lossy())
+        )
+    }
+
+    fn environment(&self, ports: &Ports) -> String {
+        let etcd = ports.clients.get("etcd").into_iter().flatten();
+        let endpoints: Vec<_> = etcd.map(|address| format!("https://{address}")).collect();
+        format!(
+            r#"{}export HADOOP_USER_NAME={}
+export ETCDCTL_ENDPOINTS={}
+export ETCDCTL_CACERT="$QUORATE_CLUSTER/ca.pem"
+export ETCDCTL_CERT="$QUORATE_CLUSTER/user.pem"
+export ETCDCTL_KEY="$QUORATE_CLUSTER/user.key"
+export REDISCLI_AUTH="$(cat "$QUORATE_CLUSTER/token")"
+export CLIENT_JVMFLAGS="-Dzookeeper.client.secure=true \
+-Dzookeeper.clientCnxnSocket=org.apache.zookeeper.ClientCnxnSocketNetty \
+-Dzookeeper.ssl.keyStore.location=$QUORATE_CLUSTER/keystore.pem \
+-Dzookeeper.ssl.trustStore.location=$QUORATE_CLUSTER/ca.pem"
+"#,
+            self.locate(),
+            quoted(&self.name),
+            quoted(&endpoints.join(",")),
+        )
+    }
+
+    fn s3_environment(&self, secrets: &Secrets, ports: &Ports) -> String {
+        let url = |address| {
+            format!("export AWS_ENDPOINT_URL={}\n", quoted(&format!("https://{address}")))
+        };
+        format!(
+            "{}export AWS_ACCESS_KEY_ID={}\nexport AWS_SECRET_ACCESS_KEY={}\n\
+             export AWS_CA_BUNDLE=\"$QUORATE_CLUSTER/ca.pem\"\n{}",
+            self.locate(),
+            quoted(&secrets.access_key),
+            quoted(&secrets.secret_key),
+            ports.clients.get("s3").and_then(|all| all.first()).map(url).unwrap_or_default(),
+        )
+    }
+
+    /// Says how to use the folder with the services for which `is_granted` holds, and how to renew it.
+    pub fn instructions(&self, ports: &Ports, is_granted: impl Fn(&str) -> bool) -> String {
+        let file = |name| quoted(&self.path.join(name).to_string_lossy());
+        let served = |grant, port: &str| ports.clients.get(port).filter(|_| is_granted(grant));
+        let mut lines = vec![format!(". {}", file("env")), "quorate status".into()];
+        lines.extend(served("etcd", "etcd").map(|_| "etcdctl endpoint health".into()));
+        lines.extend(served("redis", "redis").and_then(|all| {
+            let (host, port) = all.first()?.rsplit_once(':')?;
+            let (host, port) = (quoted(host.trim_matches(['[', ']'])), quoted(port));
+            Some(format!("redis-cli --tls --cacert {} -h {host} -p {port} ping", file("ca.pem")))
+        }));
+        let zookeeper = served("zookeeper", "zookeeper_tls");
+        lines.extend(zookeeper.map(|all| format!("zkCli.sh -server {}", quoted(&all.join(",")))));
+        lines.extend(served("files", "webhdfs").map(|_| "quorate fs ls".into()));
+        format!(
+            "Use it:\n  {}\nRenew it before its certificate expires:\n  quorate user rotate {}\n",
+            lines.join("\n  "),
+            quoted(&self.name)
+        )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_folder_with_an_odd_name_gives_a_shell_its_files() {
+        let top = std::env::temp_dir().join(format!("quorate-user-{}", std::process::id()));
+        let path = top.join("it's $(odd)");
+        let fields = ["id", "token", "access_key", "secret_key", "certificate", "key", "ca"];
+        let mut secrets: Value = fields.iter().map(|name| (*name, format!("a-{name}"))).collect();
+        secrets["expires_unix_s"] = 1.into();
+        let folder = UserFolder::create(&path, "ann", false).unwrap();
+        folder.write(&serde_json::from_value(secrets).unwrap(), &Ports::default()).unwrap();
+        let mut shell = std::process::Command::new("sh");
+        shell.args(["-c", r#". "$1/env"; echo "$REDISCLI_AUTH"; cat "$ETCDCTL_KEY""#, "sh"]);
+        assert_eq!(shell.arg(&path).output().unwrap().stdout, b"a-token\na-key");
+        let may_use = |name, may_replace| UserFolder::create(&path, name, may_replace).is_ok();
+        assert_eq!(
+            [may_use("ann", true), may_use("ann", false), may_use("bob", true)],
+            [true, false, false]
+        );
+        fs::remove_dir_all(top).unwrap();
+    }
+}

@@ -1,0 +1,124 @@
+//! Names every port that admits clients without authentication, and what tasks can reach.
+
+use std::net::SocketAddr;
+
+use quorate_server::{
+    ClientCertificate, ClientTls, ETCD_PORT, ServeConfig, ZOOKEEPER_PORT, ZOOKEEPER_TLS_PORT,
+    can_close_ports,
+};
+
+use super::Findings;
+
+/// A port, whether it admits clients without credentials, and the settings that change that.
+type Port = (&'static str, Option<SocketAddr>, bool, &'static str);
+
+pub(super) fn examine(config: &ServeConfig) -> Findings {
+    let mut found = Findings::about("access");
+    for (who, address, is_open, remedy) in ports(config) {
+        let Some(address) = address.filter(|_| is_open) else { continue };
+        let reach =
+            if address.ip().is_loopback() { "every local user and task" } else { "the network" };
+        found.warn(format!("{address} ({who}) is open to {reach} without authentication"), remedy);
+    }
+    if config.admin_trusts_owner() {
+        found.ok(
+            "only the node's Unix user and root can do more than read the status on the admin port",
+        );
+        if config.services.jobs.slots > Some(0) && !can_close_ports() {
+            let what =
+                "this kernel cannot keep tasks from the admin port, where they can read all data";
+            found.warn(what, "set `[admin_access]`, or use Linux 6.7 or later with Landlock");
+        }
+    }
+    if config.managed {
+        found.ok("the services and the admin port admit only the cluster's users");
+    }
+    found
+}
+
+fn asks(tls: Option<&ClientTls>) -> bool {
+    tls.is_some_and(|tls| tls.client_certificate == ClientCertificate::Need)
+}
+
+fn ports(config: &ServeConfig) -> Vec<Port> {
+    let Some(own) = config.own_address() else { return Vec::new() };
+    let (services, of_members) = (&config.services, |key| own.port(key).filter(|_| !own.worker));
+    let (etcd, redis, files) = (&services.etcd, &services.redis, &services.files);
+    let member = own.member_listen.as_ref().unwrap_or(&own.member);
+    let member =
+        std::net::ToSocketAddrs::to_socket_addrs(member).ok().and_then(|mut all| all.next());
+    let has_secret = config.member_tls.is_some() || config.member_secret_file.is_some();
+    let mut ports = vec![
+        ("members", member, !has_secret, "set `member_tls` or `member_secret_file`"),
+        (
+            "administrators",
+            Some(own.admin),
+            config.admin_trusts_everyone,
+            "remove `admin_trusts_everyone`",
+        ),
+        (
+            "metrics",
+            config.metrics,
+            !asks(config.metrics_tls.as_ref()),
+            "set `metrics_tls`, if metrics are confidential",
+        ),
+        (
+            "guests and their edge",
+            services.guests.listen,
+            true,
+            "let guests authenticate their clients, or use a firewall",
+        ),
+    ];
+    if config.managed {
+        return ports;
+    }
+    let redis_is_open = redis.password_file.is_none() && !asks(redis.tls.as_ref());
+    let certifies =
+        files.tls.as_ref().is_some_and(|it| it.client_certificate != ClientCertificate::None);
+    let password = "set `password_file` in `[redis]`, unless ACLs require a password";
+    ports.extend([
+        ("ZooKeeper", of_members(ZOOKEEPER_PORT), true, "protect znodes with ACLs, or use only `zookeeper_tls`"),
+        (
+            "ZooKeeper with TLS",
+            of_members(ZOOKEEPER_TLS_PORT),
+            !asks(services.zookeeper.tls.as_ref()),
+            "require client certificates in `[zookeeper.tls]`",
+        ),
+        (
+            "etcd",
+            of_members(ETCD_PORT),
+            etcd.also_plain || !asks(etcd.tls.as_ref()),
+            "require client certificates in `[etcd.tls]`, unless you have run `etcdctl auth enable`",
+        ),
+        ("Redis", redis.listen, redis_is_open, password),
+        ("Sentinel", redis.sentinel_listen, redis_is_open, password),
+        (
+            "WebHDFS",
+            files.listen,
+            !asks(files.tls.as_ref()) && (files.allow_anonymous || !certifies && files.tokens.is_none()),
+            "set `tokens` in `[files]`, without `allow_anonymous`",
+        ),
+    ]);
+    ports
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::would_be;
+    use super::*;
+
+    #[test]
+    fn every_port_without_authentication_is_named() {
+        let mut config = would_be(std::path::Path::new("/nonexistent")).unwrap().remove(0);
+        config.services.redis.listen = Some("127.0.0.1:6379".parse().unwrap());
+        let open = |config: &ServeConfig| {
+            let named = ports(config).into_iter().filter(|port| port.1.is_some() && port.2);
+            named.map(|port| port.0).collect::<Vec<_>>()
+        };
+        assert!(["ZooKeeper", "etcd", "Redis"].iter().all(|who| open(&config).contains(who)));
+        assert!(!open(&config).contains(&"administrators"));
+        config.admin_trusts_everyone = true;
+        config.services.redis.password_file = Some("password".into());
+        assert!(open(&config).contains(&"administrators") && !open(&config).contains(&"Redis"));
+    }
+}

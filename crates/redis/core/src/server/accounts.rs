@@ -1,0 +1,50 @@
+//! Logins of the cluster's users. If the cluster has users, nobody else can log in.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use quorate_contracts::hex;
+use quorate_keyspace::Granted;
+use sha2::{Digest, Sha256};
+
+use super::Server;
+use super::connection::DEFAULT_USER;
+use crate::Store;
+
+/// The users of the cluster who may use Redis.
+#[derive(Clone, Debug, Default)]
+pub struct Accounts {
+    /// Maps a password's SHA-256, in hexadecimal, to the text from [`Granted::describe`].
+    by_password: BTreeMap<String, String>,
+    users: BTreeSet<String>,
+}
+
+impl Accounts {
+    /// Adds one credential of a user. Without patterns, the user may use all keys.
+    pub fn add(&mut self, name: &str, (id, sha256): (&str, &str), patterns: Option<&[String]>) {
+        let user = Granted::describe(name, id, patterns);
+        self.users.insert(user.clone());
+        self.by_password.insert(sha256.into(), user);
+    }
+
+    /// Returns the password's owner. The name may be `default`, for clients that send none.
+    pub(super) fn log_in(&self, name: &[u8], password: &[u8]) -> Option<&str> {
+        let user = self.by_password.get(&hex(&Sha256::digest(password)))?;
+        [Granted::name_of(user), DEFAULT_USER].map(str::as_bytes).contains(&name).then_some(user)
+    }
+}
+
+impl Server {
+    /// Replaces the accounts, and closes the connections whose credential or patterns have changed.
+    pub(super) fn set_accounts(&mut self, accounts: Accounts) {
+        self.close_where(|it| it.user != DEFAULT_USER && !accounts.users.contains(&it.user));
+        self.config.accounts = Some(accounts);
+    }
+
+    /// Whether a connection may stay logged in as this user.
+    pub(super) fn knows(&self, user: &str, store: &Store) -> bool {
+        match &self.config.accounts {
+            Some(accounts) => accounts.users.contains(user),
+            None => store.keyspace().users().exists(user),
+        }
+    }
+}

@@ -1,0 +1,122 @@
+//! What each route of the admin port needs. A route without a rule needs the grant `admin`.
+
+use axum::http::Method;
+use quorate_runtime::users::{ADMIN, BACKUP, MEMBERS, STATUS};
+
+use crate::Web;
+
+/// What a request must prove.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Need {
+    /// Nothing: the answer is public, or the handler checks a proof of its own.
+    Nothing,
+    /// That it comes from any user.
+    User,
+    /// That its user has this grant.
+    Grant(&'static str),
+}
+
+/// Says what the requests for a path need. In the path, `{name}` stands for one segment, `{file}`
+/// for one with a dot, and a final `*` for any rest. The first rule that matches applies.
+#[derive(Clone, Copy, Debug)]
+pub struct Rule {
+    only_reads: bool,
+    path: &'static str,
+    need: Need,
+}
+
+impl Rule {
+    /// A rule for `GET` and `HEAD`.
+    pub const fn get(path: &'static str, need: Need) -> Self {
+        Self { only_reads: true, path, need }
+    }
+
+    /// A rule for all methods.
+    pub const fn any(path: &'static str, need: Need) -> Self {
+        Self { only_reads: false, path, need }
+    }
+
+    /// A rule for a page that shows no data of the services' clients.
+    pub const fn status(path: &'static str) -> Self {
+        Self::get(path, Need::Grant(STATUS))
+    }
+}
+
+const RULES: &[Rule] = &[
+    // Probes cannot authenticate, and learn only whether the node is serving.
+    Rule::get("/health", Need::Nothing),
+    // These requests carry their own proof, or get only what is public.
+    Rule::any("/join", Need::Nothing),
+    Rule::any("/renew", Need::Nothing),
+    Rule::get("/authority", Need::Nothing),
+    // Commands find the services' ports here.
+    Rule::get("/status", Need::User),
+    Rule::get("/cluster", Need::User),
+    Rule::get("/roles", Need::User),
+    Rule::status("/metrics"),
+    Rule::status("/"),
+    Rule::status("/dashboard"),
+    Rule::status("/dashboard/{file}"),
+    Rule::status("/dashboard/player"),
+    Rule::status("/dashboard/stream"),
+    Rule::status("/dashboard/clients"),
+    Rule::status("/dashboard/clients/all"),
+    Rule::status("/dashboard/me"),
+    Rule::any("/dashboard/links", Need::Grant(STATUS)),
+    Rule::any("/dashboard/session", Need::Grant(STATUS)),
+    Rule::status("/config"),
+    Rule::status("/drain/*"),
+    Rule::any("/backup", Need::Grant(BACKUP)),
+    Rule::any("/lead/*", Need::Grant(MEMBERS)),
+    Rule::any("/drain/*", Need::Grant(MEMBERS)),
+    Rule::any("/remove/*", Need::Grant(MEMBERS)),
+    Rule::any("/demote/*", Need::Grant(MEMBERS)),
+    Rule::any("/restart/*", Need::Grant(MEMBERS)),
+    Rule::any("/invitations*", Need::Grant(MEMBERS)),
+    // Users may renew their own credentials.
+    Rule::any("/users/{name}/rotate", Need::User),
+    Rule::any("/users/{name}/keep", Need::User),
+];
+
+pub(crate) fn is_read(method: &Method) -> bool {
+    method == Method::GET || method == Method::HEAD
+}
+
+fn matches(pattern: &str, path: &str) -> bool {
+    if let Some(start) = pattern.strip_suffix('*') {
+        return path.starts_with(start);
+    }
+    let fits = |(wanted, name): (&str, &str)| match wanted {
+        "{file}" => name.contains('.'),
+        _ => wanted == name || wanted.starts_with('{'),
+    };
+    let (wanted, names) = (pattern.split('/'), path.split('/'));
+    wanted.clone().count() == names.clone().count() && wanted.zip(names).all(fits)
+}
+
+/// What a request needs.
+pub(crate) fn need(method: &Method, path: &str, web: &[&Web]) -> Need {
+    let mut rules = RULES.iter().chain(web.iter().flat_map(|web| web.rules));
+    let rule = rules.find(|rule| (is_read(method) || !rule.only_reads) && matches(rule.path, path));
+    rule.map_or(Need::Grant(ADMIN), |rule| rule.need)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_route_without_a_rule_needs_the_grant_admin() {
+        for (method, path, expected) in [
+            (Method::GET, "/health", Need::Nothing),
+            (Method::GET, "/drain/2", Need::Grant(STATUS)),
+            (Method::POST, "/drain/2", Need::Grant(MEMBERS)),
+            (Method::GET, "/dashboard/a.js", Need::Grant(STATUS)),
+            (Method::GET, "/dashboard/sign-in", Need::Grant(ADMIN)),
+            (Method::POST, "/users/a/grant", Need::Grant(ADMIN)),
+            (Method::GET, "/new", Need::Grant(ADMIN)),
+        ] {
+            assert_eq!(need(&method, path, &[]), expected, "{method} {path}");
+        }
+    }
+}

@@ -1,0 +1,161 @@
+//! The cluster's users, as every service sees them. They are stored among the cluster's records.
+
+mod audit;
+
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex};
+use std::time::Instant;
+
+pub use audit::{Audit, AuditEntry};
+pub use quorate_users::*;
+
+use crate::config::NodeConfig;
+use crate::log_rate_limit::LogRateLimit;
+use crate::records::{ClusterRecords, RecordEdit, Records, Section};
+use crate::sync::lock;
+
+/// The current users. It works on every thread, and also without a quorum.
+#[derive(Clone)]
+pub struct UserWatch {
+    records: ClusterRecords,
+    is_enforced: bool,
+    /// The users, and the version of the section that they were read from.
+    parsed: Arc<Mutex<(u64, Arc<Users>)>>,
+    audit: Audit,
+    refusals: Arc<Mutex<LogRateLimit<()>>>,
+}
+
+impl UserWatch {
+    /// Follows the users among these records.
+    pub fn new(config: &NodeConfig, records: ClusterRecords) -> Self {
+        let audit = Audit::new(config.managed.then_some(&config.data_dir));
+        Self {
+            records,
+            is_enforced: config.managed,
+            parsed: Arc::default(),
+            audit,
+            refusals: Arc::default(),
+        }
+    }
+
+    /// Whether clients must be users. That is so in a cluster that `quorate init` has made.
+    pub fn is_enforced(&self) -> bool {
+        self.is_enforced
+    }
+
+    /// This node's audit log.
+    pub fn audit(&self) -> &Audit {
+        &self.audit
+    }
+
+    /// The users as far as this node knows them.
+    pub fn current(&self) -> Arc<Users> {
+        let (mut parsed, records) = (lock(&self.parsed), self.records.current());
+        let version = records.section_version(Section::USERS);
+        if parsed.0 != version {
+            *parsed = (version, Arc::new(read_users(&records)));
+        }
+        parsed.1.clone()
+    }
+
+    /// Admits a connection by its certificate in DER, if that is a user's with this grant. A refusal
+    /// is logged, because the client only sees its connection close.
+    pub fn admit(&self, der: Option<&[u8]>, grant: &str, peer: SocketAddr) -> Option<Login> {
+        let login = der.and_then(|der| self.current().by_certificate(der));
+        let cause = match &login {
+            Some(login) if login.user.scope(grant).is_some() => return Some(login.clone()),
+            Some(login) => format!("{} lacks the grant `{grant}`", login.user.name),
+            None => format!("`{grant}` needs the current certificate of a user"),
+        };
+        if let Some(more) = lock(&self.refusals).admit(Instant::now(), peer.ip(), ()) {
+            tracing::warn!(%peer, more = std::num::NonZero::new(more), "refused a client: {cause}");
+        }
+        None
+    }
+
+    /// Waits until the users satisfy a condition.
+    pub async fn wait_for(&self, is_met: impl Fn(&Arc<Users>) -> bool) {
+        let mut changes = self.records.watch();
+        while !is_met(&self.current()) {
+            if changes.changed().await.is_err() {
+                std::future::pending::<()>().await;
+            }
+        }
+    }
+
+    /// Completes when a login's credential has ceased to be valid, or one of these grants has
+    /// changed. A connection that has checked its client only once must end then.
+    pub async fn revoked(&self, login: &Login, grants: &[&str]) {
+        self.wait_for(|users| !users.upholds(login, grants)).await;
+    }
+}
+
+/// Reads all users. One whose record cannot be read has no access.
+pub fn read_users(records: &Records) -> Users {
+    let read = |(name, record): (&str, &crate::records::Record)| {
+        let user = serde_json::from_slice(&record.value).ok();
+        user.or_else(|| {
+            tracing::error!(name, "cannot read the record of a user, who is therefore refused");
+            None
+        })
+    };
+    records.list(Section::USERS).filter_map(read).collect()
+}
+
+/// The edit that stores a user.
+pub fn put_user(records: &Records, user: &User) -> RecordEdit {
+    records.put(Section::USERS, &user.name, serde_json::json!(user).to_string())
+}
+
+/// The secrets of a new credential. Only its user gets them, and only once.
+#[derive(Clone, serde::Serialize, serde::Deserialize)]
+#[expect(missing_docs, reason = "`Credential` and `Issued` describe them")]
+pub struct Secrets {
+    pub id: String,
+    pub token: String,
+    pub access_key: String,
+    pub secret_key: String,
+    pub certificate: String,
+    pub key: String,
+    pub ca: String,
+    pub expires_unix_s: u64,
+}
+
+impl Secrets {
+    /// Completes a certificate with random secrets. Also returns what the user's record keeps.
+    pub fn generate(issued: crate::authority::Issued) -> std::io::Result<(Self, Credential)> {
+        let crate::authority::Issued { certificate, key, ca, fingerprint, expires_unix_s } = issued;
+        let (id, token, secret_key) = (random_hex(8)?, random_hex(32)?, random_hex(20)?);
+        let access_key = format!("QK{}", random_hex(9)?.to_uppercase());
+        let credential = Credential {
+            id: id.clone(),
+            token_sha256: digest(token.as_bytes()),
+            certificate_sha256: fingerprint,
+            expires_unix_s,
+            access_key: access_key.clone(),
+            secret_key: secret_key.clone(),
+        };
+        Ok((
+            Self { id, token, access_key, secret_key, certificate, key, ca, expires_unix_s },
+            credential,
+        ))
+    }
+}
+
+fn random_hex(bytes: usize) -> std::io::Result<String> {
+    let mut random = vec![0; bytes];
+    getrandom::fill(&mut random).map_err(std::io::Error::other)?;
+    Ok(quorate_contracts::hex(&random))
+}
+
+/// Makes a user without grants, with a number that none of `others` has. The number is large, so
+/// that what it marks differs from the small ids that people choose.
+pub fn new_user(name: &str, credential: Credential, others: &Users) -> std::io::Result<User> {
+    loop {
+        let number = (crate::os::random_u64()? >> 34) as u32 | 1 << 30;
+        if others.iter().all(|other| other.number != number) {
+            let (grants, credentials) = (Default::default(), vec![credential]);
+            return Ok(User { name: name.into(), number, grants, credentials });
+        }
+    }
+}

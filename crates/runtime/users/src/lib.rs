@@ -1,0 +1,21 @@
+//! The users of a cluster. A user is a name with grants, and with credentials that prove the name to
+//! every service. This crate knows no service: each one declares its grant, and interprets its scopes.
+//!
+//! | file | what it holds |
+//! | --- | --- |
+//! | `grant` | grants, scopes, and the kinds of grant that exist |
+//! | `user` | a user's record, and the changes to it |
+//! | `table` | all users, indexed by their credentials |
+//!
+//! A credential is valid only while a record lists it. Removing a user and adding the name again
+//! therefore revives no certificate and no token.
+
+mod grant;
+mod table;
+#[cfg(test)]
+mod tests;
+mod user;
+
+pub use grant::{ADMIN, BACKUP, Grant, GrantKind, MEMBERS, STATUS, Scope, is_below};
+pub use table::{Login, Users};
+pub use user::{Credential, User, check_name, digest};

@@ -1,0 +1,132 @@
+//! A user's record. Its JSON is a stored format.
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use quorate_contracts::hex;
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
+
+use crate::grant::{ADMIN, Grant, GrantKind, Scope};
+
+const NAME_BYTES_MAX: usize = 32;
+const GRANTS_MAX: usize = 64;
+/// Names to which services or clients give a meaning of their own.
+const RESERVED: [&str; 3] = ["default", "quorate", "anybody"];
+
+/// A user of all services.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct User {
+    /// The name that every service sees.
+    pub name: String,
+    /// A random number of 31 bits that no other user has. Services mark the user's resources with it.
+    pub number: u32,
+    /// What the user may do.
+    pub grants: BTreeSet<Grant>,
+    /// The valid credentials, oldest first. There are two during a rotation.
+    pub credentials: Vec<Credential>,
+}
+
+/// The proofs of a user's name that were issued together.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Credential {
+    /// Tells the credential from all others. It is no secret.
+    pub id: String,
+    /// The [`digest`] of the token.
+    pub token_sha256: String,
+    /// The [`digest`] of the certificate in DER.
+    pub certificate_sha256: String,
+    /// When the certificate expires.
+    pub expires_unix_s: u64,
+    /// The public half of the key that signs requests.
+    pub access_key: String,
+    /// The secret half. It is stored, because checking a signature needs it.
+    pub secret_key: String,
+}
+
+impl fmt::Debug for Credential {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.debug_struct("Credential").field("id", &self.id).finish_non_exhaustive()
+    }
+}
+
+/// The SHA-256 in hexadecimal. A fast hash suffices, because tokens are random.
+pub fn digest(bytes: &[u8]) -> String {
+    hex(&Sha256::digest(bytes))
+}
+
+/// Checks a new user's name. It must be safe in paths, certificates and every protocol.
+pub fn check_name(name: &str) -> Result<(), String> {
+    let is_plain = |it: char| matches!(it, 'a'..='z' | '0'..='9' | '-' | '_');
+    let starts_well = name.starts_with(|it: char| it.is_ascii_lowercase());
+    if !starts_well || name.len() > NAME_BYTES_MAX || !name.chars().all(is_plain) {
+        return Err(format!(
+            "a name starts with a letter, and has at most {NAME_BYTES_MAX} of a-z, 0-9, `-` and `_`"
+        ));
+    }
+    if RESERVED.contains(&name) { Err(format!("the name `{name}` is reserved")) } else { Ok(()) }
+}
+
+impl User {
+    /// Whether the user may do everything.
+    pub fn is_admin(&self) -> bool {
+        self.grants.iter().any(|grant| grant.name == ADMIN)
+    }
+
+    /// Whether the user has this grant without a scope.
+    pub fn has(&self, name: &str) -> bool {
+        self.is_admin() || self.grants.iter().any(|it| it.name == name && it.scope.is_none())
+    }
+
+    /// The part of a service that the user may use, or `None` if the user may not enter it.
+    pub fn scope(&self, name: &str) -> Option<Scope> {
+        if self.has(name) {
+            return Some(Scope::All);
+        }
+        let own = self.grants.iter().filter(|grant| grant.name == name);
+        let parts: Vec<String> = own.filter_map(|grant| grant.scope.clone()).collect();
+        (!parts.is_empty()).then_some(Scope::Only(parts))
+    }
+
+    /// Adds grants. If one is refused, none is added.
+    pub fn grant(&mut self, grants: &[Grant], kinds: &[GrantKind]) -> Result<(), String> {
+        grants.iter().try_for_each(|grant| grant.check(kinds))?;
+        let all: BTreeSet<Grant> = self.grants.iter().chain(grants).cloned().collect();
+        if all.len() > GRANTS_MAX {
+            return Err(format!("a user can have at most {GRANTS_MAX} grants"));
+        }
+        self.grants = all;
+        Ok(())
+    }
+
+    /// Removes grants. A name without a scope removes that grant with all its scopes. Fails if the
+    /// user lacks one of them, since a mistyped revocation must not seem to have worked.
+    pub fn revoke(&mut self, grants: &[Grant]) -> Result<(), String> {
+        let covers = |asked: &Grant, held: &Grant| {
+            asked == held || asked.name == held.name && asked.scope.is_none()
+        };
+        let is_held = |asked: &&Grant| self.grants.iter().any(|held| covers(asked, held));
+        if let Some(missing) = grants.iter().find(|asked| !is_held(asked)) {
+            return Err(format!("{} does not have the grant {:?}", self.name, missing.to_string()));
+        }
+        self.grants.retain(|held| !grants.iter().any(|asked| covers(asked, held)));
+        Ok(())
+    }
+
+    /// Adds a credential, and keeps one older one: the one with the id `in_use`, or else the newest.
+    /// A user whose reply is lost can therefore try again.
+    pub fn rotate(&mut self, new: Credential, in_use: Option<&str>) {
+        let used = self.credentials.iter().find(|it| Some(it.id.as_str()) == in_use);
+        let kept = used.or(self.credentials.last()).cloned();
+        self.credentials = kept.into_iter().chain([new]).collect();
+    }
+
+    /// Ends a rotation: only the credential with this id stays valid.
+    pub fn keep_only(&mut self, id: &str) -> Result<(), String> {
+        if self.credentials.iter().all(|credential| credential.id != id) {
+            return Err(format!("the credential {id:?} of {} is not valid any more", self.name));
+        }
+        self.credentials.retain(|credential| credential.id == id);
+        Ok(())
+    }
+}
