@@ -162,7 +162,7 @@ class Dashboard:
             lines = json.dumps("\n".join(json.dumps(event) for event in TRACE))
             page.run("(async () => { window.traces = await import('/dashboard/trace.js'); window.figures = await import('/dashboard/figures.js'); "
                      "window.news = await import('/dashboard/news.js'); window.health = await import('/dashboard/health.js'); "
-                     "window.edits = await import('/dashboard/edits.js'); window.services = await import('/dashboard/services.js'); "
+                     "window.edits = await import('/dashboard/edits.js?unused'); window.services = await import('/dashboard/services.js'); "
                      "window.capacity = await import('/dashboard/capacity.js'); window.look = %s; window.trace = traces.readTrace(%s); })()" % (LOOK, lines))
             for expression, expected in READ:
                 came_to = page.run(expression)

@@ -137,8 +137,8 @@ function marks({ id, group }, view) {
 function legend() {
   const entry = (text, ...shapes) => make("span", {}, draw("svg", { viewBox: "0 0 15 13", "aria-hidden": "true" }, ...shapes), text);
   return make("div", { class: "legend log" },
-    entry("committed, in its term's colour", draw("rect", { class: "cell term0", x: 1, y: 1, width: 13, height: 11, rx: 3 })),
-    entry("not committed", draw("rect", { class: "cell open term0", x: 1, y: 1, width: 13, height: 11, rx: 3 })),
+    entry("committed, in its term's colour", draw("rect", { class: "cell term1", x: 1, y: 1, width: 13, height: 11, rx: 3 })),
+    entry("not committed", draw("rect", { class: "cell open term1", x: 1, y: 1, width: 13, height: 11, rx: 3 })),
     entry("applied", draw("rect", { class: "applied", x: 1, y: 6, width: 13, height: 2 })),
     entry("commit index", draw("line", { class: "commit", x1: 7, x2: 7, y1: 0, y2: 13 })),
     entry("matchIndex", draw("path", { class: "match", d: "M7 10 l-5 -7 h10 Z" })),
