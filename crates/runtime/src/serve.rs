@@ -367,7 +367,7 @@ fn start(
             (own, registration),
             rows,
             placement,
-            level,
+            (level, data_dir.has_joined()),
             membership.clone(),
         ));
     }

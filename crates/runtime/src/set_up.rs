@@ -7,8 +7,8 @@ use serde_json::{Map, Value, json};
 
 /// A new node. `Descriptor::set_up` turns its service on, behind TLS and authentication.
 pub struct SetUp {
-    /// The node's directory, which holds secrets.
-    pub directory: PathBuf,
+    /// The node's directory, and other paths that hold secrets.
+    pub secrets: Vec<PathBuf>,
     /// The wildcard address to listen on.
     pub listen: IpAddr,
     /// What to add to each usual port.

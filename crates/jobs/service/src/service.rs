@@ -40,7 +40,7 @@ pub const DESCRIPTOR: Descriptor = Descriptor {
 
 fn set_up(node: &mut SetUp) -> serde_json::Value {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    serde_json::json!({ "slots": cores.min(SLOTS_MAX as usize), "hidden": [node.directory] })
+    serde_json::json!({ "slots": cores.min(SLOTS_MAX as usize), "hidden": node.secrets })
 }
 
 /// What the service adds to the admin port.

@@ -16,6 +16,8 @@ pub const OFFSET_MAX: u16 = 30_000;
 pub struct NewNode<'a> {
     /// Its directory, as an absolute path.
     pub directory: &'a Path,
+    /// The file with the token or the secret by which it has joined.
+    pub secret_file: Option<&'a Path>,
     /// Its certificates.
     pub tls: &'a TlsFolder,
     /// Its address and names. The first name is the advertised one.
@@ -42,7 +44,12 @@ impl NewNode<'_> {
     pub fn configuration(&self) -> Result<String, toml::ser::Error> {
         let Welcome { node, shape, voters, .. } = self.welcome;
         let mut set_up = SetUp {
-            directory: self.directory.to_owned(),
+            secrets: self
+                .secret_file
+                .into_iter()
+                .chain([self.directory])
+                .map(Path::to_owned)
+                .collect(),
             listen: self.listen,
             port_offset: self.port_offset,
             min_replicas: shape.voters.min(2) as u8,

@@ -19,6 +19,7 @@ use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use http_body::{Frame, SizeHint};
 use quorate_contracts::GroupId;
+use quorate_runtime::records::for_backup;
 use quorate_storage::finished_name;
 use tokio::sync::mpsc;
 
@@ -48,6 +49,8 @@ pub(super) async fn give(State(admin): State<AdminHandle>) -> Result<Response, U
             return Ok(error_response(StatusCode::SERVICE_UNAVAILABLE, &error.to_string()));
         }
     };
+    let records = for_backup(&admin.records().current()).map_err(|_| Unavailable)?;
+    files.splice(..0, records);
     for snapshot in taken {
         files.push(snapshot.await.map_err(|_| Unavailable)??);
     }

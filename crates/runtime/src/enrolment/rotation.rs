@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 use super::EnrolError::Refused;
 use super::{EnrolError, Enrolment};
 use crate::authority::{Signer, revoked};
+use crate::records::Section;
 
 impl Enrolment {
     /// Creates new CAs, which sign from now on. An operator may bring the one for the client ports.
@@ -16,7 +17,7 @@ impl Enrolment {
         Ok(json!({ "generation": new.trust.generation, "fingerprint": new.fingerprint() }))
     }
 
-    /// Ends the trust in the former CAs. Without `force`, all nodes must have new certificates.
+    /// Ends the trust in the former CAs. Without `force`, nodes and users must have renewed.
     pub async fn retire(&self, force: bool) -> Result<Value, EnrolError> {
         let (records, authority) = self.authority()?;
         if !authority.is_rotating() {
@@ -26,6 +27,13 @@ impl Enrolment {
         if !behind.is_empty() && !force {
             let cause = format!("these nodes are down or have not renewed yet: {behind:?}");
             return Err(Refused(cause));
+        }
+        let rotated = records.section_version(Section::TRUST);
+        let stale = records.list(Section::USERS).filter(|(_, user)| user.version < rotated);
+        let stale: Vec<_> = stale.map(|(name, _)| name).collect();
+        if !stale.is_empty() && !force {
+            let names = stale.join(", ");
+            return Err(Refused(format!("these users still need `quorate user rotate`: {names}")));
         }
         let new = authority.retired();
         let revoked = revoked::former_authorities(&records, &authority.trust);

@@ -65,6 +65,8 @@ pub(crate) struct Peers {
     /// Whether the newest member list has yet to be written to the data directory.
     is_unsaved: bool,
     known: KnownMembers,
+    /// The wiped members that have been logged.
+    wiped: Vec<u64>,
 }
 
 impl Peers {
@@ -86,6 +88,7 @@ impl Peers {
             data_dir,
             is_unsaved: false,
             known,
+            wiped: Vec::new(),
         }
     }
 
@@ -110,6 +113,7 @@ impl Peers {
         };
         status.node_role = role.name().to_owned();
         status.rack = placement.rack(self.node).to_owned();
+        status.wiped = self.known.wiped();
         status.workers = placement.workers().count();
         status.draining = placement.is_draining(self.node);
     }
@@ -226,6 +230,14 @@ impl Peers {
     /// connecting to the others. This method is called once a second.
     pub(crate) fn second(&mut self, tracker: &MembershipTracker, members: &Members) {
         let (roster, convergence) = (tracker.roster(), tracker.convergence());
+        let wiped = self.known.wiped();
+        for member in wiped.iter().filter(|it| !self.wiped.contains(it)) {
+            tracing::warn!(
+                member,
+                "a voter has lost its data directory; remove it and add it again"
+            );
+        }
+        self.wiped = wiped;
         if self.is_unsaved {
             self.save(roster);
         }

@@ -268,6 +268,7 @@ fn check_identity(
         _ => {}
     }
     if joined {
+        members.record_directory(from, incarnation);
         return Ok(from);
     }
     match data_dir.knows_peer(from, incarnation) {

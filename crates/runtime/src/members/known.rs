@@ -19,6 +19,8 @@ pub(crate) struct KnownMembers {
     allowed: Rc<RefCell<BTreeSet<NodeId>>>,
     placement: watch::Sender<Placement>,
     records: watch::Sender<Arc<Records>>,
+    /// The data directory with which each member that has joined later last connected.
+    directories: Rc<RefCell<BTreeMap<NodeId, Incarnation>>>,
     /// The number of open control connections from each member.
     inbound: Rc<RefCell<BTreeMap<NodeId, usize>>>,
 }
@@ -47,6 +49,22 @@ impl KnownMembers {
     /// The members whose messages arrive. A silent connection is closed after an election timeout.
     pub(crate) fn heard(&self) -> BTreeSet<NodeId> {
         self.inbound.borrow().keys().copied().collect()
+    }
+
+    pub(super) fn record_directory(&self, member: NodeId, directory: Incarnation) {
+        self.directories.borrow_mut().insert(member, directory);
+    }
+
+    /// The members that run with another data directory than the table lists. They are not refused,
+    /// because this node's table may be the one that is out of date. No group counts their votes.
+    pub(crate) fn wiped(&self) -> Vec<u64> {
+        let (placement, directories) = (self.placement.borrow(), self.directories.borrow());
+        let is_wiped = |id: &NodeId| {
+            let both = placement.table.nodes.get(id).zip(directories.get(id));
+            placement.role(*id) == Some(Role::Voter)
+                && both.is_some_and(|(row, found)| row.registration.incarnation != *found)
+        };
+        self.heard().into_iter().filter(is_wiped).map(|id| id.0).collect()
     }
 
     /// Whether the table lists this data directory as a worker's.

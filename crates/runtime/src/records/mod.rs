@@ -4,8 +4,10 @@
 //! | --- | --- |
 //! | here | the handle that services use |
 //! | `keeper` | carries out changes on a member, or passes them from a worker to a voter |
+//! | `backup` | the records in a backup |
 //! | `stored` | the copy in the data directory, which serves until the node has caught up |
 
+mod backup;
 mod keeper;
 mod stored;
 
@@ -20,6 +22,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use crate::authority::Issued;
 use keeper::{Reply, Request};
 
+pub use backup::{for_backup, from_backup};
 pub(crate) use keeper::Keeper;
 pub use quorate_roster::{Record, RecordEdit, Records, Section};
 pub(crate) use stored::{keep_stored, load, store};

@@ -34,16 +34,20 @@ pub(crate) fn load(file: &Path, is_worker: bool) -> io::Result<Records> {
     Ok(records)
 }
 
-fn decode(bytes: &[u8]) -> Option<Records> {
+pub(super) fn decode(bytes: &[u8]) -> Option<Records> {
     let (content, checksum) = bytes.split_last_chunk()?;
     let is_intact = crc32c::crc32c(content) == u32::from_be_bytes(*checksum);
     let records = content.strip_prefix(&[VERSION]).filter(|_| is_intact)?;
     Records::from_bytes(&Bytes::copy_from_slice(records)).ok()
 }
 
-pub(crate) fn store(file: &Path, records: &Records) -> io::Result<()> {
+pub(super) fn encode(records: &Records) -> Vec<u8> {
     let content = [&[VERSION][..], &records.to_bytes()].concat();
-    write_privately(file, &[&content[..], &crc32c::crc32c(&content).to_be_bytes()].concat())
+    [&content[..], &crc32c::crc32c(&content).to_be_bytes()].concat()
+}
+
+pub(crate) fn store(file: &Path, records: &Records) -> io::Result<()> {
+    write_privately(file, &encode(records))
 }
 
 /// Stores the records after each change.

@@ -67,6 +67,9 @@ pub struct NodeStatus<S = Sections> {
     /// The id of each member that rejects this node's connections, with the reason.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub rejections: Vec<(u64, String)>,
+    /// The voters that have come back with another data directory, and so cannot catch up.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub wiped: Vec<u64>,
     /// Resident memory in bytes.
     pub resident_bytes: u64,
     /// The number of `fdatasync` calls on the log since startup.

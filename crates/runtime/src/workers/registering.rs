@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorate_contracts::{GroupId, NodeId};
-use quorate_roster::{GroupRow, Placement, Registration, TableEdit};
+use quorate_roster::{GroupRow, Placement, Registration, RosterVersion, TableEdit};
 
 use crate::level::{ClusterLevel, WORKERS};
 use crate::members::PlacementWatch;
@@ -18,10 +18,13 @@ pub(crate) async fn keep_registered(
     (node, mut registration): (NodeId, Registration),
     groups: BTreeMap<GroupId, GroupRow>,
     mut placement: PlacementWatch,
-    level: ClusterLevel,
+    (level, has_joined): (ClusterLevel, bool),
     membership: MembershipHandle,
 ) {
     level.reached(WORKERS).await;
+    // A node that has joined gets a roster from the log. One that has lost its data directory never
+    // does, and must not replace the row by which the others notice that.
+    _ = placement.wait_for(|it| !has_joined || it.roster.version > RosterVersion(0)).await;
     loop {
         let is_due = |Placement { roster, table }: &Placement| {
             let Some(member) = roster.members.get(&node) else { return false };

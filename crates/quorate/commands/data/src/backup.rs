@@ -13,7 +13,8 @@ use quorate_cli::data_dir::create_private;
 use quorate_cli::failure::{Done, Failure, Kind, say, tell};
 use quorate_contracts::{GroupId, StateMachine};
 use quorate_etcd::store::Store;
-use quorate_server::{REDIS_CHAIN, ServicesStatus, SnapshotContent};
+use quorate_runtime::records::{Records, from_backup};
+use quorate_server::{Bootstrap, BootstrapError, REDIS_CHAIN, ServicesStatus, SnapshotContent};
 use quorate_zk::tree::{StartPosition, Tree};
 use serde_json::json;
 
@@ -114,7 +115,9 @@ fn fetch(admin: Address, path: &Path) -> io::Result<()> {
 }
 
 /// The contents of a backup.
-pub(crate) struct Contents {
+pub struct Contents {
+    /// The cluster's users and settings, if it has any.
+    pub records: Option<Records>,
     tree: Tree,
     /// The key/value store, or `None` if the backup was written by an older build that did not save
     /// keys.
@@ -139,11 +142,21 @@ impl Contents {
 
     /// Reads a backup file and verifies its entire contents.
     pub(crate) fn read(path: &Path) -> Result<Self, Failure> {
+        Self::of(path, Self::open(path)?.1)
+    }
+
+    /// Opens a backup file, so that a thread with another user can read it.
+    pub fn open(path: &Path) -> Result<(PathBuf, File), Failure> {
+        File::open(path).map(|file| (path.to_owned(), file)).map_err(|error| {
+            let what = format!("read the backup {}", path.display());
+            Failure::new(Kind::Data, what, error, "give a file that `quorate backup` wrote")
+        })
+    }
+
+    /// Reads an open backup file.
+    pub fn of(path: &Path, file: File) -> Result<Self, Failure> {
         let what = format!("read the backup {}", path.display());
-        let opened = File::open(path).and_then(|file| Ok((file.metadata()?.len(), file)));
-        let (bytes, file) = opened.map_err(|error| {
-            Failure::new(Kind::Data, &what, error, "give a file that `quorate backup` wrote")
-        })?;
+        let bytes = file.metadata().map_or(0, |it| it.len());
         states(BufReader::with_capacity(1 << 18, file), bytes).map_err(|error| {
             let cause = match error.kind() {
                 io::ErrorKind::UnexpectedEof => "it ends early".to_string(),
@@ -152,6 +165,22 @@ impl Contents {
             let help = "the file is truncated, damaged or not a backup; nothing was changed";
             Failure::new(Kind::BadInput, &what, cause, help)
         })
+    }
+
+    /// Drops the sessions, restarts the leases, and returns where the new zxids begin.
+    fn begin_anew(&mut self) -> StartPosition {
+        let start_position = StartPosition::after(self.tree.last_zxid());
+        self.tree.begin_anew(start_position);
+        self.store.iter_mut().for_each(Store::begin_anew);
+        start_position
+    }
+
+    /// Writes the services' data as the first state of a new cluster.
+    pub fn restore(mut self, cluster: &mut Bootstrap) -> Result<(), BootstrapError> {
+        self.begin_anew();
+        cluster.add(GroupId::COORDINATION, &mut self.tree)?;
+        self.store.iter_mut().try_for_each(|store| cluster.add(GroupId::KEY_VALUE, store))?;
+        self.redis.iter_mut().try_for_each(|redis| cluster.add_chain(REDIS_CHAIN, redis))
     }
 
     fn text(&self) -> String {
@@ -180,7 +209,7 @@ impl Contents {
 /// Reads the state of every service. The znodes are stored last, so their absence reveals a
 /// truncated file.
 fn states(mut file: impl BufRead, bytes: u64) -> io::Result<Contents> {
-    let (mut store, mut redis) = (None, None);
+    let (records, mut store, mut redis) = (from_backup(&mut file)?, None, None);
     loop {
         let (group, _, content) = SnapshotContent::open(&mut file)?;
         match group {
@@ -189,7 +218,7 @@ fn states(mut file: impl BufRead, bytes: u64) -> io::Result<Contents> {
             GroupId::COORDINATION => {
                 let tree = whole(content)?;
                 return match file.fill_buf()? {
-                    [] => Ok(Contents { tree, store, redis, bytes }),
+                    [] => Ok(Contents { records, tree, store, redis, bytes }),
                     _ => Err(io::Error::other("it has extra data at its end")),
                 };
             }
@@ -216,9 +245,10 @@ impl Restore {
         let mut backup = Contents::read(&self.from)?;
         let (told, read) = (backup.json(), backup.text());
         let (sessions, ephemerals) = (backup.tree.sessions().len(), backup.tree.ephemerals());
-        let start_position = StartPosition::after(backup.tree.last_zxid());
-        backup.tree.begin_anew(start_position);
-        backup.store.iter_mut().for_each(Store::begin_anew);
+        let start_position = backup.begin_anew();
+        if backup.records.is_some() {
+            say("the cluster's users are left out; `quorate init --from` restores them too");
+        }
         let Contents { tree, store, redis, .. } = backup;
         let founded = Founded::create(&self.to, tree, start_position.zxid, store, redis)?;
         if self.json {

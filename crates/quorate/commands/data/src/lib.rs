@@ -4,6 +4,6 @@ mod backup;
 mod export;
 mod import;
 
-pub use backup::{Backup, Restore};
+pub use backup::{Backup, Contents as BackupContents, Restore};
 pub use export::Export;
 pub use import::Import;

@@ -17,7 +17,7 @@ use quorate_cli::data_dir::unwritable;
 use quorate_cli::failure::{Failure, Kind};
 use quorate_runtime::disk::write_atomically;
 use quorate_runtime::enrolment::TlsFolder;
-use quorate_server::{DataDir, LockError, NewNode, lock_file};
+use quorate_server::{DataDir, LockError, NewNode, ServeConfig, lock_file};
 
 pub(super) const CONFIG: &str = "quorate.toml";
 pub(super) const ADMIN: &str = "admin";
@@ -33,6 +33,21 @@ pub(super) struct Unfinished {
 /// Whether a directory holds a node that has joined.
 pub(super) fn is_complete(path: &Path) -> bool {
     path.join(CONFIG).exists()
+}
+
+/// Checks that a complete node still has the data directory that it was created with.
+pub(super) fn check_data(path: &Path) -> Result<(), Failure> {
+    let config = ServeConfig::read(&path.join(CONFIG)).ok();
+    let is_lost =
+        |it: &ServeConfig| matches!(it.data_dir.join("identity.json").try_exists(), Ok(false));
+    let Some(config) = config.filter(is_lost) else { return Ok(()) };
+    let (id, cause) =
+        (config.node, format!("{} is not a data directory", config.data_dir.display()));
+    let help = format!(
+        "is its disk mounted? If the data is lost, empty {} and run `quorate join TOKEN --replace {id}`",
+        path.display()
+    );
+    Err(Failure::new(Kind::Config, format!("run node {id}"), cause, help))
 }
 
 /// Records that a complete node may run, so that no later attempt deletes its data.

@@ -68,6 +68,7 @@ impl Host {
         let default = if package.is_some() { package::DIRECTORY } else { DEFAULT_DIRECTORY };
         let path = &absolute(self.dir.as_deref().unwrap_or(Path::new(default)));
         let input = if directory::is_complete(path) {
+            directory::check_data(path)?;
             say(&format!(
                 "{} holds a node already, so the other options are ignored",
                 path.display()
@@ -120,11 +121,13 @@ impl Host {
         directory: &Unfinished,
         applicant: &Applicant,
         welcome: &Welcome,
+        secret_file: Option<&Path>,
     ) -> std::io::Result<()> {
         let mut found = applicant.address.to_socket_addrs().into_iter().flatten();
         let is_v6 = found.any(|it| it.is_ipv6()) && TcpListener::bind("[::]:0").is_ok();
         directory.finish(&NewNode {
             directory: &directory.path,
+            secret_file: secret_file.map(absolute).as_deref(),
             tls: &directory.tls(),
             applicant,
             welcome,

@@ -1,5 +1,6 @@
 //! `quorate init` creates a cluster of one node.
 
+use std::fs::File;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, TcpStream, ToSocketAddrs};
 use std::path::PathBuf;
@@ -9,9 +10,9 @@ use clap::Args;
 use clap::builder::PossibleValuesParser;
 use quorate_cli::data_dir::unwritable;
 use quorate_cli::failure::{Done, Failure, Kind, tell};
+use quorate_cli_data::BackupContents;
 use quorate_runtime::authority::{Authority, Signer};
 use quorate_runtime::enrolment::{Founding, JoinRole, Shape, Terms, Token};
-use quorate_runtime::records::Records;
 use quorate_server::CATALOG;
 
 use super::directory::{ADMIN, Unfinished, create_private};
@@ -50,6 +51,10 @@ pub struct Init {
     #[arg(long, value_name = "FILE")]
     secret_file: Option<PathBuf>,
 
+    /// Begin with the data and the users in a file from `quorate backup`
+    #[arg(long, value_name = "FILE")]
+    from: Option<PathBuf>,
+
     /// How long the nodes' certificates last. They are renewed after half of that time
     #[arg(long, value_name = "TIME", default_value = "90d", value_parser = lifetime)]
     certificate_lifetime: Duration,
@@ -68,6 +73,7 @@ struct Input {
     address: IpAddr,
     secret: Option<Token>,
     ca: Option<Signer>,
+    backup: Option<(PathBuf, File)>,
 }
 
 impl Init {
@@ -76,8 +82,10 @@ impl Init {
         self.host.run(
             log_arguments,
             || self.read(),
-            |input, directory| {
-                let created = self.create(input, directory);
+            |mut input, directory| {
+                let backup =
+                    input.backup.take().map(|(path, file)| BackupContents::of(&path, file));
+                let created = self.create(input, backup.transpose()?, directory);
                 created.map(|text| tell(&text)).map_err(|error| unwritable(&directory.path, error))
             },
         )
@@ -110,17 +118,24 @@ impl Init {
         };
         Ok(Input {
             address: address.into(),
+            backup: self.from.as_deref().map(BackupContents::open).transpose()?,
             secret: self.secret_file.as_deref().map(read_secret).transpose()?,
             ca: self.own.read()?.map(import).transpose()?,
         })
     }
 
     /// Writes the node's directory, and returns the message for the operator.
-    fn create(&self, input: Input, directory: &Unfinished) -> io::Result<String> {
+    fn create(
+        &self,
+        input: Input,
+        mut backup: Option<BackupContents>,
+        directory: &Unfinished,
+    ) -> io::Result<String> {
         let applicant = self.host.applicant(&directory.tls().key()?, input.address);
         let authority = Authority::create(input.ca, self.certificate_lifetime)?;
+        let records = backup.as_mut().and_then(|it| it.records.take()).unwrap_or_default();
         let shape = Shape { voters: self.voters.into(), services: self.services.clone() };
-        let mut cluster = Founding::new(Records::default(), &authority, shape, applicant.clone())?;
+        let mut cluster = Founding::new(records, &authority, shape, applicant.clone())?;
         let (admin, folder) = (self.host.admin_address(&applicant), directory.path.join(ADMIN));
         create_private(&folder)?;
         administrator::create(&mut cluster.records, &folder, &admin)?;
@@ -140,8 +155,10 @@ impl Init {
                 )
             }
         };
-        cluster.write(&directory.data(), |_| Ok(()))?;
-        self.host.finish(directory, &applicant, &cluster.welcome)?;
+        cluster.write(&directory.data(), |new| {
+            backup.map_or(Ok(()), |backup| backup.restore(new).map_err(io::Error::other))
+        })?;
+        self.host.finish(directory, &applicant, &cluster.welcome, self.secret_file.as_deref())?;
         let (host, folder) = (&applicant.hosts[0], folder.display());
         Ok(format!(
             "{host} is node 1 of a new cluster. {next}\nThe administrator's folder is {folder}"

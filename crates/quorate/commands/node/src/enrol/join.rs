@@ -85,7 +85,8 @@ impl Join {
         let (applicant, welcome) = self.ask(token, &directory.tls().key().map_err(unwritable)?)?;
         DataDir::format(&directory.data(), ClusterId(welcome.cluster), NodeId(welcome.node))
             .map_err(|error| explain_data_dir(WHAT, error))?;
-        self.host.finish(directory, &applicant, &welcome).map_err(unwritable)?;
+        let secret_file = self.secret_file.as_deref().or(self.token_file.as_deref());
+        self.host.finish(directory, &applicant, &welcome, secret_file).map_err(unwritable)?;
         tell(&format!("{} has joined as node {}.", applicant.hosts[0], welcome.node));
         Ok(())
     }

@@ -1,22 +1,24 @@
 //! `quorate invite` and `quorate authority`, which ask a voter's admin port.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use quorate_cli::admin::{self, Address, text_of};
 use quorate_cli::failure::{Done, Failure, Kind, print};
-use quorate_cli::terminal;
+use quorate_cli::{target, terminal};
 use quorate_server::unix_ms;
 use serde_json::{Value, json};
 
-use super::{duration, read};
+use super::directory::ADMIN;
+use super::host::DEFAULT_DIRECTORY;
+use super::{duration, package, read};
 
 const TIMEOUT: Duration = Duration::from_secs(40);
 
 #[derive(Args)]
 struct Voter {
-    /// Admin address of a voter
+    /// Admin address of a voter [default: one of --cluster, or of the folder that `init` has left]
     #[arg(long, value_name = "HOST:PORT", global = true)]
     admin: Option<String>,
 
@@ -25,9 +27,17 @@ struct Voter {
     json: bool,
 }
 
+/// The first administrator's folder, if it is in its usual place.
+fn own_folder() -> Option<String> {
+    let folders = [DEFAULT_DIRECTORY, package::DIRECTORY].map(|it| format!("{it}/{ADMIN}"));
+    folders.into_iter().find(|folder| Path::new(folder).is_dir())
+}
+
 impl Voter {
     fn ask(&self, what: &str, request: &str, body: Option<Value>) -> Result<Value, Failure> {
-        let address = Address::resolve(&quorate_cli::target::one_admin(self.admin.as_deref())?)?;
+        // This has no effect if a cluster has been named.
+        target::select(own_folder().filter(|_| self.admin.is_none()));
+        let address = Address::resolve(&target::one_admin(self.admin.as_deref())?)?;
         let body = body.map(|it| it.to_string()).unwrap_or_default();
         let answer = admin::send(address, request, body.as_bytes(), TIMEOUT);
         let (status, text) =

@@ -193,6 +193,8 @@ pub(super) fn remarks(rows: &[Row]) -> Vec<String> {
         let why = "not serving: a node serves clients once it has caught up with the leader of every group";
         remarks.push(why.to_string());
     }
+    let wiped: std::collections::BTreeSet<_> = answers.clone().flat_map(|it| &it.wiped).collect();
+    remarks.extend(wiped.into_iter().map(explain_wiped));
     match strangers(rows) {
         Some(remark) => remarks.push(remark),
         None => remarks.extend(answers.clone().filter_map(rejected)),
@@ -221,6 +223,12 @@ fn strangers(rows: &[Row]) -> Option<String> {
     let each: Vec<String> = each.collect();
     let next = "they refuse each other. Make the directory of a new node with `quorate format --cluster ID` and the id of the others' cluster";
     differ.then(|| format!("{}: {next}", each.join(", ")))
+}
+
+fn explain_wiped(id: &u64) -> String {
+    format!(
+        "n{id} has lost its data directory, so it cannot catch up or vote: run `quorate member remove {id}`, and add it again with a new directory"
+    )
 }
 
 /// Explains why other members are rejecting a node's connections.
