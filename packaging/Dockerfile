@@ -4,6 +4,10 @@
 #   cargo build --release --manifest-path guest/Cargo.toml                # these two only for guests
 #   install --strip guest/target/release/quorate-guest target/image
 #   docker build -f packaging/Dockerfile -t quorate target/image
+# To create a cluster, and to join it on other hosts:
+#   docker run -v quorate-data:/var/lib/quorate --network host quorate init --dir /var/lib/quorate
+#   docker run -v quorate-data:/var/lib/quorate --network host quorate join --dir /var/lib/quorate TOKEN
+# With a configuration of your own:
 #   docker run -v ./etc:/etc/quorate:ro -v quorate-data:/var/lib/quorate --network host quorate
 # Before the first run, create the data directory: docker run -v quorate-data:/var/lib/quorate quorate format --dir /var/lib/quorate --node 1
 # Debian 13 has glibc 2.41: a binary built on a newer system may not start here.

@@ -1,6 +1,7 @@
-"""Follows `docs/running/deploy.md` literally: sets up three hosts with TLS, replaces one, and upgrades them.
+"""Follows the deployment guides in `docs/running/` literally: sets up three hosts with TLS, and replaces one.
 
-    deploy.py --quorate target/release/quorate
+    deploy.py --quorate target/release/quorate              deploy.md and joining.md
+    deploy.py --quorate target/release/quorate --by-hand    by-hand.md, which also upgrades the hosts
 
 Each host, including the workstation (`here`), has its own network and mount namespaces. A comment above each block selects its hosts:
 `<!-- at: 1 2 3 -->`. With `file: PATH`, the block is written to that file. `STAND_INS` replaces sudo, scp, apt and systemctl, and the package is
@@ -8,6 +9,7 @@ a tar file; `interop/cluster/debian.py` tests the real package. Root is not requ
 """
 
 import argparse
+import json
 import os
 import re
 import shutil
@@ -23,7 +25,7 @@ from cluster import Record, wait_until
 from documented import commands
 
 ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
-PAGE = os.path.join(ROOT, "docs", "running", "deploy.md")
+PAGES = Path(ROOT, "docs", "running")
 HOSTS, BIN, UNIT = "/run/hosts", "/run/stand-ins", os.path.join(ROOT, "packaging", "quorate.service")
 PORTS = {"members": 7400, "ZooKeeper's clients": 2281, "etcd's clients": 2379}
 # Matches the page's headings, code blocks and directives.
@@ -60,6 +62,7 @@ fi
 exec systemctl try-restart quorate
 """,
     "systemctl": """
+if [ "$1" = cat ]; then exec cat %(unit)s; fi
 running=/var/lib/quorate.pid
 if [ -e $running ]; then
   pid=$(cat $running)
@@ -98,7 +101,7 @@ class Host:
         """Runs a command that must succeed. `quorate status` is retried until the cluster is healthy."""
         if line.startswith("export "):
             self.exports += line + "\n"
-        wait = 60 if line.startswith("quorate status") else 0
+        wait = 60 if line.startswith(("quorate status", "sudo quorate status")) else 0
         end = time.monotonic() + wait
         while True:
             done = self.run(line)
@@ -140,6 +143,7 @@ class Reader:
     def __init__(self, hosts, record):
         self.hosts, self.record, self.section, self.typed = hosts, record, "", []
         self.living, self.cluster, self.config = ["1", "2", "3"], None, ""
+        self.token = ""
         self.ids = {name: name for name in self.living}
 
     def read(self, page):
@@ -167,7 +171,8 @@ class Reader:
                 self.record.case("host {}: {}".format(name, line.split("  ")[0]), self.one, self.hosts[name], line)
 
     def one(self, host, line):
-        said = host.type(line.replace("5f3a09c1", self.cluster or "5f3a09c1"))
+        said = host.type(line.replace("5f3a09c1", self.cluster or "5f3a09c1").replace("TOKEN", self.token))
+        self.token = next(iter(re.findall(r"qrt1_\S+", said)), self.token)
         if " format " in line and not self.cluster:
             self.cluster = said.split()[-1]
 
@@ -243,17 +248,33 @@ def nothing_is_lost(reader):
             assert "hello" in said, said
 
 
+def has_voters(hosts, voters):
+    def is_reached():
+        done = hosts["1"].run("quorate status --json --cluster /var/lib/quorate/admin")
+        groups = [group["voters"] for node in json.loads(done.stdout or "{}").get("nodes", []) for group in node.get("groups", [])]
+        return done.returncode == 0 and groups and all(found == voters for found in groups)
+    wait_until(f"the voters {voters}", is_reached, 120, 0.5)
+    assert "hello" in hosts["1"].type("quorate kv --cluster /var/lib/quorate/admin get greeting")
+
+
 def main():
     parser = argparse.ArgumentParser(description=__doc__.split("\n")[0])
     parser.add_argument("--quorate", metavar="BINARY", required=True)
+    parser.add_argument("--by-hand", action="store_true")
     args = parser.parse_args()
     shutil.copy(args.quorate, "/run/quorate")
     os.chmod("/run/quorate", 0o755)
     record = Record()
     hosts = arrange("/run/quorate")
     reader = Reader(hosts, record)
-    with open(PAGE) as page:
-        reader.read(page.read())
+    if not args.by_hand:
+        reader.read((PAGES / "deploy.md").read_text())
+        record.case("three hosts vote", has_voters, hosts, [1, 2, 3])
+        hosts["here"].type("scp target/debian/quorate_*.deb 10.0.0.4:")
+        reader.read((PAGES / "joining.md").read_text())
+        record.case("the new host votes in place of the dead one", has_voters, hosts, [1, 2, 4])
+        return record.close()
+    reader.read((PAGES / "by-hand.md").read_text())
     record.case("the firewall lets clients in, and only members to the members' port", firewall_keeps_to_the_page, hosts)
     record.case("every host serves what was written first", nothing_is_lost, reader)
     return record.close()

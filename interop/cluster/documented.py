@@ -1,4 +1,4 @@
-"""Runs every command in the README and docs/, except for `docs/running/deploy.md`, which `deploy.py` runs on several hosts.
+"""Runs every command in the README and docs/, except for the pages that `deploy.py` runs on several hosts.
 
     documented.py --quorate target/release/quorate [PAGE ...]
 
@@ -39,6 +39,7 @@ SHORTER = (
     (r"quorate (bench \w+|verify)(?!.*--seconds)", r"\g<0> --seconds 1"),
     (r"quorate (top|status --watch)(?!.*--rounds)", r"\g<0> --rounds 1"),
 )
+ON_SEVERAL_HOSTS = {"docs/running/deploy.md", "docs/running/joining.md", "docs/running/by-hand.md"}
 STAYS = ("quorate up", "quorate serve", "python3 -m http.server")
 LINEARIZABLE = (
     '{"client":1,"f":"write","key":"x","value":1,"call":100,"return":250}\n'
@@ -252,7 +253,7 @@ def main():
     args = parser.parse_args()
     arrange(args.quorate)
     record = Record()
-    pages = args.pages or ["README.md", *sorted(set(glob.glob("docs/**/*.md", root_dir=ROOT, recursive=True)) - {"docs/running/deploy.md"})]
+    pages = args.pages or ["README.md", *sorted(set(glob.glob("docs/**/*.md", root_dir=ROOT, recursive=True)) - ON_SEVERAL_HOSTS)]
     began = time.monotonic()
     for page in pages:
         with Typist(page) as typist:

@@ -237,7 +237,23 @@ def crc32c(data):
 def a_wiped_voter_is_replaced(hosts):
     old, token = re.search(r"joined as node (\d+)", log(3))[1], hosts.manage("invite")
     refused(hosts.prepare(4, "join", token, "--replace", old), "is running")
+    hosts.kill(3)
+    # Someone formats the directory by hand.
+    identity = json.loads(Path("/run/3/data/identity.json").read_text())
+    wait_until("an empty directory", lambda: shutil.rmtree("/run/3/data", ignore_errors=True) or not os.path.exists("/run/3/data"))
+    assert f"--replace {old}" in hosts.prepare(3, "join", token).stderr
+    hosts.ask("format", "--dir", "/run/3/data", "--node", old, "--cluster", f"{identity['cluster']:x}")
+    config = Path("/run/3/quorate.toml")
+    text = config.read_text().replace("worker = true", "")
+    second = f'[[members]]\nid = {5 - int(old)}\nmember = "{hosts.address(2)}:7400"\nadmin = "0.0.0.0:8080"\n'
+    config.write_text("join = true\n" + text + ("" if hosts.address(2) in text else second))
+    # A follower notices it too, so the new directory meets only one.
+    hosts.run("node", "lead", "--id", "1", "--cluster", str(ADMIN))
+    hosts.part(1, 3)
+    hosts.start(3)
+    wait_until("the diagnosis", lambda: f"n{old} has lost its data" in hosts.run("status", "--via", hosts.admin(2)).stdout, PATIENCE, 0.5)
     hosts.wipe(3)
+    hosts.join(1, 3)
     refused(hosts.prepare(3, "join", token), f"--replace {old}")
     wait_until("the replacement", lambda: hosts.prepare(3, "join", token, "--replace", old).returncode == 0, PATIENCE, 1)
     hosts.start(3, "join", "a node that has joined ignores its token")
@@ -262,6 +278,38 @@ def a_new_authority_locks_nobody_out(hosts):
         return "hello" in hosts.kv(i, "get", "greeting").stdout
     for i in (1, 2, 3):
         wait_until(f"new certificates on host {i}", lambda i=i: has_renewed(i), PATIENCE, 0.5)
+
+
+def the_old_authority_is_retired(hosts):
+    old = (shutil.copy("/run/2/tls/member.pem", "/run/old.pem"), "/run/2/tls/node.key")
+    node = json.loads(Path("/run/2/data/identity.json").read_text())["node"]
+    assert link(hosts, *old, node)[1] == b"\0"
+    a_new_authority_locks_nobody_out(hosts)
+    hosts.manage("backup", "--to", "/run/backup")
+    hosts.manage("authority", "retire", "--force")
+    wait_until("the refusal of the old certificate", lambda: link(hosts, *old, node)[1] != b"\0", PATIENCE)
+    for i in (1, 2, 3):
+        wait_until(f"host {i} without the old CA", lambda i=i: Path(f"/run/{i}/tls/generation").read_text() == "3\n", PATIENCE)
+        probe = ["curl", "-sf", "--cacert", "/run/new.pem", f"https://{hosts.admin(i)}/health"]
+        wait_until(f"host {i} serving", lambda probe=probe: subprocess.run(probe, check=False, capture_output=True).returncode == 0, PATIENCE, 0.5)
+
+
+def a_backup_begins_a_cluster_with_its_own_ca(hosts):
+    """The new cluster also has IPv6, other ports and fewer services."""
+    def openssl(*words):
+        subprocess.run(["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-addext",
+                        "keyUsage=critical,keyCertSign", *words], check=True, capture_output=True)
+    openssl("-subj", "/C=NL/CN=root", "-keyout", "/run/root.key", "-out", "/run/root.pem")
+    openssl("-subj", "/C=NL/CN=own", "-keyout", "/run/own.key", "-out", "/run/own.pem", "-CA", "/run/root.pem", "-CAkey", "/run/root.key")
+    Path("/run/chain.pem").write_text(Path("/run/own.pem").read_text() + Path("/run/root.pem").read_text())
+    hosts.wipe(5)
+    hosts.start(5, "init", "--from", "/run/backup", "--ca", "/run/chain.pem", "--ca-key", "/run/own.key", "--advertise", "::1", "--port-offset", "7",
+                "--services", "etcd", "--voters", "1")
+    with hosts.at(5):
+        wait_until("the restored key", lambda: "hello" in hosts.run("kv", "--cluster", "/run/5/admin", "get", "greeting").stdout, PATIENCE, 0.5)
+        trusting("/run/root.pem").wrap_socket(socket.create_connection(("::1", 8087), 30), server_hostname="::1").close()
+        listing = subprocess.run(["ss", "-Hltn"], check=True, capture_output=True, text=True).stdout
+    assert {line.split()[3].rsplit(":", 1)[1] for line in listing.splitlines()} == {"2386", "7407", "8087"}, listing
 
 
 def short_certificates_cause_no_error(hosts, minutes):
@@ -307,7 +355,8 @@ def main():
                  (the_cluster_returns_after_its_certificates_have_expired,)]
     else:
         cases = [(case,) for case in (three_commands, every_port_has_tls, bad_tokens_are_refused, an_impostor_learns_no_secret, an_interrupted_join_is_repeated,
-                                      a_removed_node_is_refused, a_wiped_voter_is_replaced, a_new_authority_locks_nobody_out)]
+                                      a_removed_node_is_refused, a_wiped_voter_is_replaced, the_old_authority_is_retired,
+                                      a_backup_begins_a_cluster_with_its_own_ca)]
     for case, *arguments in cases:
         record.case(case.__name__.replace("_", " "), case, hosts, *arguments)
         if record.failed:

@@ -2,11 +2,12 @@
 
     statefulset.py --quorate target/release/quorate
 
-Asserts that the three find each other and serve, and that one that is deleted comes back with its data. `interop/etcd/kubernetes.sh` has a real API server accept
+Asserts that the three find each other and serve, and that a deleted pod comes back, with or without its volume. `interop/etcd/kubernetes.sh` has a real API server accept
 the file. Needs no root where users may make namespaces.
 """
 
 import argparse
+import json
 import os
 import re
 import shutil
@@ -20,7 +21,7 @@ import namespaces
 from cluster import Record, wait_until
 
 MANIFEST = os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "..", "packaging", "kubernetes", "quorate.yaml")
-HOME = "/var/lib/quorate"
+HOME, SECRET = "/var/lib/quorate", "/etc/quorate-secret/secret"
 
 
 class Pods(namespaces.Network):
@@ -29,17 +30,17 @@ class Pods(namespaces.Network):
     def __init__(self, script: str) -> None:
         super().__init__([1, 2, 3])
         self.script, self.running = script, {}
-        names = "".join(f"{self.address(i)} quorate-{i - 1}.quorate\n" for i in self.hosts)
-        with open("/run/names", "w") as f:
-            f.write("127.0.0.1 localhost\n" + names)
+        names = "".join(f"{self.address(i)} quorate-{i - 1}.quorate.default.svc\n" for i in self.hosts)
+        Path("/run/names").write_text("127.0.0.1 localhost\n" + names)
+        subprocess.run(["mount", "--bind", "/run/names", "/etc/hosts"], check=True)
 
     def start(self, i: int) -> None:
         volume = f"/run/volumes/{i}"
         os.makedirs(volume, exist_ok=True)
-        mounts = f"mount --bind /run/names /etc/hosts; mkdir -p {HOME}; mount --bind {volume} {HOME}; exec sh {self.script}"
+        mounts = f"mkdir -p {HOME}; mount --bind {volume} {HOME}; exec sh {self.script}"
         with self.at(i), open(f"/run/log-{i}", "ab") as log:
             command = ["unshare", "--mount", "sh", "-ec", mounts]
-            self.running[i] = subprocess.Popen(command, env={**os.environ, "HOSTNAME": f"quorate-{i - 1}"}, stdout=log, stderr=log)
+            self.running[i] = subprocess.Popen(command, env={**os.environ, "HOSTNAME": f"quorate-{i - 1}", "NAMESPACE": "default"}, stdout=log, stderr=log)
 
     def stop(self, i: int) -> None:
         """As Kubernetes does."""
@@ -48,15 +49,23 @@ class Pods(namespaces.Network):
         assert process.wait(30) == 0, f"pod {i} ended with {process.returncode}"
 
     def is_ready(self, i: int) -> bool:
-        probe = ["curl", "-sf", "--max-time", "2", f"http://{self.address(i)}:2379/readyz"]
+        probe = ["curl", "-ksf", "--max-time", "2", f"https://{self.address(i)}:8080/health"]
         return subprocess.run(probe, check=False, capture_output=True).returncode == 0
 
     def are_ready(self) -> None:
         for i in self.hosts:
-            wait_until(f"pod {i}", lambda i=i: self.is_ready(i), 60)
+            wait_until(f"pod {i}", lambda i=i: self.is_ready(i), 120, 0.2)
+        if not os.path.exists("/run/admin"):
+            shutil.copytree("/run/volumes/1/node/admin", "/run/admin")
+        wait_until("three voters", self.all_vote, 120, 0.5)
+
+    def all_vote(self) -> bool:
+        done = subprocess.run(["quorate", "status", "--json", "--cluster", "/run/admin"], check=False, capture_output=True, text=True, timeout=30)
+        nodes = json.loads(done.stdout or "{}").get("nodes", [])
+        return done.returncode == 0 and len(nodes) == 3 and all(node.get("groups") and all(len(it["voters"]) == 3 for it in node["groups"]) for node in nodes)
 
     def kv(self, i: int, *words: str) -> str:
-        command = ["quorate", "kv", "--servers", f"{self.address(i)}:2379", *words]
+        command = ["quorate", "kv", "--cluster", "/run/admin", "--tls", "--servers", f"quorate-{i - 1}.quorate.default.svc:2379", *words]
         done = subprocess.run(command, check=False, capture_output=True, text=True, timeout=30)
         assert done.returncode == 0, done.stderr
         return done.stdout
@@ -85,6 +94,14 @@ def one_comes_back(pods: Pods) -> None:
     assert "again" in pods.kv(2, "get", "greeting")
 
 
+def the_first_loses_its_volume(pods: Pods) -> None:
+    pods.stop(1)
+    shutil.rmtree("/run/volumes/1")
+    pods.start(1)
+    pods.are_ready()
+    assert "again" in pods.kv(1, "get", "greeting")
+
+
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__.split("\n")[0])
     parser.add_argument("--quorate", metavar="BINARY", required=True)
@@ -93,11 +110,15 @@ def main() -> int:
     shutil.copy(args.quorate, "/run/bin/quorate")
     os.environ["PATH"] = "/run/bin:{}".format(os.environ["PATH"])
     namespaces.own("/var/lib")
+    namespaces.own("/etc")
+    os.makedirs(os.path.dirname(SECRET))
+    Path(SECRET).write_text(os.urandom(32).hex())
     with open(MANIFEST) as manifest, open("/run/start.sh", "w") as script:
         script.write(starting_script(manifest.read()))
     pods, record = Pods("/run/start.sh"), Record()
     record.case("three pods serve", all_serve, pods)
     record.case("a pod that was deleted comes back with its data", one_comes_back, pods)
+    record.case("the first pod joins again after it has lost its volume", the_first_loses_its_volume, pods)
     return record.close()
 
 

@@ -1,6 +1,7 @@
-# A three-node Quorate cluster. Set the image name (see packaging/Dockerfile), then run:
+# A Quorate cluster with three voters. Set the image name (see packaging/Dockerfile), then run:
+#   kubectl create secret generic quorate --from-literal=secret="$(head -c 32 /dev/urandom | base64)"
 #   kubectl apply -f quorate.yaml
-# Clients connect to quorate-clients:2181 (ZooKeeper) and quorate-clients:2379 (etcd).
+# Further replicas join as workers.
 apiVersion: v1
 kind: Service
 metadata:
@@ -8,10 +9,11 @@ metadata:
   labels: {app: quorate}
 spec:
   clusterIP: None
-  publishNotReadyAddresses: true         # members find each other before they serve
+  publishNotReadyAddresses: true         # nodes find each other before they serve
   selector: {app: quorate}
   ports:
     - {name: members, port: 7400}
+    - {name: admin, port: 8080}
 ---
 apiVersion: v1
 kind: Service
@@ -21,8 +23,11 @@ metadata:
 spec:
   selector: {app: quorate}
   ports:
-    - {name: zookeeper, port: 2181}
+    - {name: zookeeper, port: 2281}
     - {name: etcd, port: 2379}
+    - {name: redis, port: 6379}
+    - {name: admin, port: 8080}
+    - {name: webhdfs, port: 9870}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -41,23 +46,13 @@ metadata:
 data:
   start.sh: |
     set -eu
-    node=$((${HOSTNAME##*-} + 1)) data=/var/lib/quorate/data config=/var/lib/quorate/serve.toml
-    {
-      echo "node = $node"
-      echo "data_dir = \"$data\""
-      for id in 1 2 3; do
-        echo "[[members]]"
-        echo "id = $id"
-        echo "member = \"quorate-$((id - 1)).quorate:7400\""
-        [ "$id" != "$node" ] || echo "member_listen = \"0.0.0.0:7400\""
-        echo "zookeeper = \"0.0.0.0:2181\""
-        echo "etcd = \"0.0.0.0:2379\""
-        echo "admin = \"127.0.0.1:8080\""
-      done
-    } >"$config"
-    # The cluster id must be the same on all three nodes and unique to this cluster.
-    [ -e "$data/identity.json" ] || quorate format --dir "$data" --node "$node" --cluster 1
-    exec quorate serve --config "$config"
+    domain=quorate.$NAMESPACE.svc
+    peers=quorate-0.$domain:8080,quorate-1.$domain:8080,quorate-2.$domain:8080
+    node="--dir /var/lib/quorate/node --secret-file /etc/quorate-secret/secret --advertise $HOSTNAME.$domain"
+    node="$node --also-named quorate-clients,quorate-clients.$NAMESPACE.svc"
+    # `init` exits with 1 if a peer belongs to a cluster.
+    if [ "$HOSTNAME" = quorate-0 ]; then quorate init $node --peers "$peers" --no-start || [ $? = 1 ]; fi
+    exec quorate join $node --via "$peers" --replace-same-address
 ---
 apiVersion: apps/v1
 kind: StatefulSet
@@ -67,14 +62,14 @@ metadata:
 spec:
   serviceName: quorate
   replicas: 3
-  podManagementPolicy: Parallel          # a single pod has no quorum and would never become ready
+  podManagementPolicy: Parallel          # after an outage, a single pod has no quorum and would never become ready
   selector:
     matchLabels: {app: quorate}
   template:
     metadata:
       labels: {app: quorate}
     spec:
-      securityContext: {runAsNonRoot: true, runAsUser: 7400, runAsGroup: 7400, fsGroup: 7400}
+      securityContext: {runAsNonRoot: true, runAsUser: 7400, runAsGroup: 7400, fsGroup: 7400, fsGroupChangePolicy: OnRootMismatch}
       affinity:
         podAntiAffinity:
           preferredDuringSchedulingIgnoredDuringExecution:
@@ -83,28 +78,37 @@ spec:
                 topologyKey: kubernetes.io/hostname
                 labelSelector:
                   matchLabels: {app: quorate}
+      automountServiceAccountToken: false
       containers:
         - name: quorate
           image: registry.example/quorate:0.1
           command: [sh, /etc/quorate/start.sh]
+          env:
+            - name: NAMESPACE
+              valueFrom:
+                fieldRef: {fieldPath: metadata.namespace}
           ports:
             - {name: members, containerPort: 7400}
-            - {name: zookeeper, containerPort: 2181}
-            - {name: etcd, containerPort: 2379}
+            - {name: admin, containerPort: 8080}
           readinessProbe:
-            httpGet: {path: /readyz, port: etcd}
+            httpGet: {path: /health, port: admin, scheme: HTTPS}
+          startupProbe:
+            tcpSocket: {port: admin}
+            failureThreshold: 60         # a pod listens only once it has joined
           livenessProbe:
-            httpGet: {path: /livez, port: etcd}
-            initialDelaySeconds: 60      # a large log takes a while to read
+            tcpSocket: {port: admin}
             failureThreshold: 6
           resources:
             requests: {cpu: 500m, memory: 512Mi}
           volumeMounts:
             - {name: data, mountPath: /var/lib/quorate}
             - {name: start, mountPath: /etc/quorate}
+            - {name: secret, mountPath: /etc/quorate-secret}
       volumes:
         - name: start
           configMap: {name: quorate}
+        - name: secret
+          secret: {secretName: quorate}
   volumeClaimTemplates:
     - metadata:
         name: data
