@@ -10,7 +10,7 @@ use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
 use quorate_cli::failure::{self, Done, Failure, Kind};
-use quorate_cli::{admin, terminal};
+use quorate_cli::{admin, target, terminal};
 use quorate_cli_bench as bench;
 use quorate_cli_certs as certs;
 use quorate_cli_data as data;
@@ -28,6 +28,11 @@ use quorate_cli_verify as verify;
 struct Arguments {
     #[command(subcommand)]
     verb: Verb,
+
+    /// The cluster to use: any node's admin address, a user's folder, or the directory of
+    /// `quorate up` [default: QUORATE_CLUSTER]
+    #[arg(long, global = true, value_name = "HOST[:PORT]|DIR")]
+    cluster: Option<String>,
 
     /// Log format. `serve` logs to stdout, and all other commands log to stderr
     #[arg(long, global = true, value_enum, value_name = "FORMAT", default_value = "text")]
@@ -58,7 +63,7 @@ const EXAMPLES: &str = "Examples:
   quorate status             show their state
   quorate sim raft --seed 7  simulate a cluster; the same seed gives the same run";
 
-const ADDRESSES: &str = "Addresses are HOST:PORT, with a host name or an IP address:
+const ADDRESSES: &str = "With --cluster, a command finds all ports by itself. These flags name single ports instead, as HOST:PORT:
   --servers   client ports of the nodes (zk, kv, fs, mr, member, bench, verify)
   --admin     admin ports of the nodes (status, top, view, mr, guest), or of one node (backup, export)
   --via       admin port of one node, used to query the others (status)";
@@ -67,6 +72,14 @@ const ADDRESSES: &str = "Addresses are HOST:PORT, with a host name or an IP addr
 enum Verb {
     /// Run a local cluster until interrupted
     Up(node::Up),
+    /// Create a production cluster on this host
+    Init(node::Init),
+    /// Add this host to a cluster
+    Join(node::Join),
+    /// Print a token with which further hosts join
+    Invite(node::Invite),
+    /// Show or replace the cluster's certificate authority
+    Authority(node::Authority),
     /// Run a production node
     Serve(node::Serve),
     /// Initialize a node's data directory
@@ -79,6 +92,13 @@ enum Verb {
     Node(node::Node),
     /// List, add and remove members of a running cluster
     Member(kv::Member),
+    /// Show and change the settings that all nodes share
+    Config(status::Config),
+    /// Print a link that opens the dashboard and logs in
+    Dashboard(status::Dashboard),
+    /// Restart the nodes one by one, to load a new binary or new settings
+    #[command(visible_alias = "restart")]
+    Upgrade(status::Upgrade),
     /// Show the state of each node
     Status(status::Status),
     /// Show which nodes serve each replication chain
@@ -110,6 +130,8 @@ enum Verb {
     /// Run WebAssembly servers that survive machine failures
     #[command(subcommand)]
     Guest(status::Guest),
+    /// Add users, and grant them access to services
+    User(certs::User),
     /// Generate CA, node and client certificates
     Certs(certs::Certs),
     /// Generate an access token for the admin port or WebHDFS
@@ -144,6 +166,24 @@ enum Verb {
     Man(shell::Man),
 }
 
+impl Verb {
+    /// Whether the command works without a running cluster, or only with the processes and files of
+    /// this machine.
+    fn is_local(&self) -> bool {
+        match self {
+            Self::Node(node) => node.is_local(),
+            Self::Bench(bench) => bench.is_local(),
+            Self::Verify(verify) => verify.is_local(),
+            Self::Up(_) | Self::Serve(_) | Self::Format(_) | Self::Log(_) | Self::Doctor(_) => true,
+            Self::MrTask | Self::RedisReplica | Self::Certs(_) | Self::Token(_) => true,
+            Self::Restore(_) | Self::Recover(_) | Self::Import(_) => true,
+            Self::Sim(_) | Self::Trace(_) | Self::Check(_) => true,
+            Self::Init(_) | Self::Join(_) | Self::Completions(_) | Self::Man(_) => true,
+            _ => false,
+        }
+    }
+}
+
 fn main() -> ExitCode {
     let arguments = match Arguments::try_parse_from(files::command_line()) {
         Ok(arguments) => arguments,
@@ -167,12 +207,25 @@ fn main() -> ExitCode {
     match arguments.verb {
         // A node logs to stdout, which it does not use for anything else. The service manager is
         // responsible for storing and rotating the log.
-        Verb::Serve(_) | Verb::RedisReplica => start_log(arguments.log_format, std::io::stdout),
+        Verb::Serve(_) | Verb::Init(_) | Verb::Join(_) | Verb::RedisReplica => {
+            start_log(arguments.log_format, std::io::stdout)
+        }
         _ => start_log(arguments.log_format, std::io::stderr),
+    }
+    // `format` has a flag of the same name, for the cluster's id.
+    if !arguments.verb.is_local() {
+        target::select(arguments.cluster);
+    } else if arguments.cluster.is_some() && !matches!(arguments.verb, Verb::Format(_)) {
+        let cause = "this command does not connect to a named cluster";
+        return Failure::new(Kind::Usage, "use --cluster", cause, "leave it out").report();
     }
     let done: Result<Done, Failure> = match arguments.verb {
         Verb::Up(up) => up.run(),
         Verb::Serve(serve) => serve.run(arguments.log_format.arguments()),
+        Verb::Init(init) => init.run(arguments.log_format.arguments()),
+        Verb::Join(join) => join.run(arguments.log_format.arguments()),
+        Verb::Invite(invite) => invite.run(),
+        Verb::Authority(authority) => authority.run(),
         Verb::RedisReplica => node::run_redis_replica(),
         Verb::View(view) => view.run(),
         Verb::Format(format) => format.run(),
@@ -180,6 +233,9 @@ fn main() -> ExitCode {
         Verb::Node(node) => node.run(),
         Verb::Member(member) => member.run(),
         Verb::Status(status) => status.run(),
+        Verb::Config(config) => config.run(),
+        Verb::Dashboard(dashboard) => dashboard.run(),
+        Verb::Upgrade(upgrade) => upgrade.run(),
         Verb::Top(top) => top.run(),
         Verb::Doctor(doctor) => doctor.run(),
         Verb::Zk(zk) => zk.run(),
@@ -200,6 +256,7 @@ fn main() -> ExitCode {
         Verb::Check(check) => check.run(),
         Verb::Verify(verify) => verify.run(),
         Verb::Guest(guest) => guest.run(),
+        Verb::User(user) => user.run(),
         Verb::Certs(certs) => certs.run(),
         Verb::Token(token) => token.run(),
         Verb::Completions(completions) => completions.run(),

@@ -12,10 +12,11 @@ use quorate_roster::{Member, Roster, RosterVersion};
 use crate::address::{check_address, reachable};
 use crate::budget::Weights;
 use crate::config::MemberAddress;
+use crate::set_up::SetUp;
 use crate::status::{Sections, ServiceStatus, ServiceStatuses, WritesStatus};
 
 /// The key under which a member publishes its admin address.
-pub(crate) const ADMIN: &str = "admin";
+pub const ADMIN: &str = "admin";
 
 /// The fixed facts about a service.
 pub struct Descriptor {
@@ -33,6 +34,8 @@ pub struct Descriptor {
     pub secret_keys: &'static [&'static str],
     /// The keys that the service adds to each entry of `members`.
     pub member_keys: &'static [MemberKey],
+    /// Fields of the service's status that its dashboard page needs, besides the client statistics.
+    pub dashboard_fields: &'static [&'static str],
     /// The Raft groups whose state every backup includes.
     pub groups: &'static [ServiceGroup],
     /// Returns a command for `quorate recover` to append to a group's log on the given survivor. At
@@ -45,6 +48,8 @@ pub struct Descriptor {
     /// Whether the service's clients can edit the published text. If so, nodes do not overwrite it,
     /// and each edit creates a new version of the member list.
     pub clients_edit_members: bool,
+    /// Returns the service's table in the configuration of a node that `init` or `join` creates.
+    pub set_up: fn(&mut SetUp) -> serde_json::Value,
 }
 
 impl Descriptor {
@@ -58,11 +63,13 @@ impl Descriptor {
             aliases: &[],
             secret_keys: &[],
             member_keys: &[],
+            dashboard_fields: &[],
             groups: &[],
             recovery_entry: |_, _| None,
             published: |_| None,
             moved: |_, _, _| {},
             clients_edit_members: false,
+            set_up: |_| serde_json::json!({}),
         }
     }
 }

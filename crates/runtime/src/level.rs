@@ -22,6 +22,9 @@ const FIRST: u32 = 1;
 pub const BOUNDED_WORK: u32 = 2;
 /// The system group holds the placement table, and workers can join.
 pub const WORKERS: u32 = 3;
+/// The system group holds users, tokens and settings, files can be S3 objects, and Redis has the
+/// commands of version 7.4.
+pub const USERS_AND_OBJECTS: u32 = 4;
 
 /// The first and the longest delay between two rounds of questions.
 const ASK_AFTER: Duration = Duration::from_millis(20);
@@ -50,6 +53,11 @@ impl ClusterLevel {
         let (sender, receiver) = watch::channel(stored);
         tokio::task::spawn_local(raise(sender, client, file));
         Ok(Self(receiver))
+    }
+
+    /// Gives a new cluster this build's level.
+    pub(crate) fn found(data_dir: &std::path::Path) -> io::Result<()> {
+        write_atomically(&data_dir.join("level"), format!("{BUILD_LEVEL}\n").as_bytes())
     }
 
     /// The level.

@@ -2,6 +2,7 @@
 //! to stop.
 
 use crate::level::ClusterLevel;
+use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
 use std::rc::Rc;
@@ -16,10 +17,11 @@ use tokio::sync::{Notify, oneshot};
 use tokio::task::spawn_local;
 
 use crate::budget::{Budgets, Buffers, OwnPort, Plan};
-use crate::calls::{CALLS, Calls, MemberClient, Reporter};
+use crate::calls::{CALLS, Calls, Handlers, MemberClient, Reporter};
 use crate::catalog::Catalog;
 use crate::config::{ConfigError, MemberAddress, NodeConfig};
 use crate::disk::{DataDir, RealDisk};
+use crate::enrolment::Enrolment;
 use crate::error::ServeError;
 use crate::event_loop::{EventLoop, Mailbox, Queue, local_runtime};
 use crate::groups::idle::{self, Closed, Idle};
@@ -27,15 +29,20 @@ use crate::groups::{
     AllRecovered, GroupBuilder, Host, Inbox, Inputs, Peers, Shared, first_request,
 };
 use crate::members::{
-    Acceptor, Connector, KnownMembers, Lane, Lanes, Links, MemberAuth, Members, Secret, Traffic,
+    Acceptor, Certified, Connector, KnownMembers, Lane, Lanes, Links, MemberAuth, Members, Secret,
+    Traffic,
 };
 use crate::membership::{MembershipHandle, OwnAddress, Registry};
 use crate::net::{Limit, Port};
 use crate::os::{fit_allocator_to_limits, notify_service_manager, random_u64};
+use crate::records::{self, ClusterRecords, Keeper};
 use crate::roles::Roles;
 use crate::service::{NodeService, OpenContext, Services, Start, StartContext};
+use crate::settings::{self, Settings};
+use crate::status::ClientPort;
 use crate::threads::{ConnectionThread, LocalFuture};
 use crate::tls::{CertificateLoader, Certificates};
+use crate::users::UserWatch;
 use crate::views::ViewService;
 use crate::workers::{Admission, Switch, Uplinks, keep_registered, registration};
 
@@ -51,6 +58,8 @@ pub struct Setup<'a> {
     pub services: &'a [&'a dyn NodeService],
     /// The services' shares of the node.
     pub plan: Plan,
+    /// The settings of the whole cluster, which `config` includes.
+    pub cluster_settings: Settings,
     /// Opens the admin port.
     pub open_admin: &'a dyn Fn(&mut OpenContext<'_>) -> Result<StartAdmin, ServeError>,
 }
@@ -66,6 +75,14 @@ pub struct NodeHandle {
     pub services: Services,
     /// Drains, removes and demotes nodes.
     pub roles: Rc<Roles>,
+    /// Changes the settings of the whole cluster.
+    pub settings: Settings,
+    /// A notification makes the node stop in order, and start its program again.
+    pub restart: Rc<Notify>,
+    /// The cluster's users and settings.
+    pub records: ClusterRecords,
+    /// Invites and admits nodes, if `quorate init` has created the cluster.
+    pub enrolment: Option<Rc<Enrolment>>,
     /// The directory that holds the log and the snapshots.
     pub log: PathBuf,
 }
@@ -88,6 +105,8 @@ pub enum Ended {
     Stopped,
     /// Its role has changed, and it must be started again.
     InOtherRole,
+    /// An operator has asked it to start again, with the program that is installed.
+    ToRestart,
 }
 
 /// The time limit for a graceful shutdown.
@@ -112,29 +131,59 @@ async fn run(
     data_dir: &Rc<DataDir>,
     stop: LocalFuture<'_, Stop>,
 ) -> Result<Ended, ServeError> {
-    let opened = open_ports(setup)?;
+    let opened = open_ports(setup, data_dir)?;
     let threads = ConnectionThread::start_all(setup.config.connection_threads)?;
     let waker = Arc::new(Notify::new());
-    let (host, services, switch) = start(setup, data_dir, opened, &threads, &waker)?;
+    let (restart, mut restarts) = (opened.restart.clone(), false);
+    if setup.config.managed && opened.records.0.current().version() == 0 {
+        spawn_local(settings::adopt_first(
+            opened.records.0.clone(),
+            data_dir.records(),
+            restart.clone(),
+        ));
+    }
+    let (mut host, services, switch) = start(setup, data_dir, opened, &threads, &waker)?;
+    (host.ports, host.settings) = (client_ports(setup), setup.cluster_settings.status.clone());
     notify_service_manager("READY=1");
     let (is_worker, mut new_roster) = (!setup.config.is_worker(), None);
     let stop = async {
         tokio::select! {
-            stop = stop => return stop,
-            roster = switch.wait() => new_roster = Some(roster),
+                   stop = stop => return stop,
+                   () = restart.notified() => {
+        restarts = true;
+        return Stop::InOrder;
         }
+                   roster = switch.wait() => new_roster = Some(roster),
+               }
         tracing::info!("restarting as a {}", if is_worker { "worker" } else { "member" });
         Stop::InOrder
     };
     let (mut host, stop) = run_host(host, EventLoop::new(waker.clone()), Box::pin(stop)).await?;
-    notify_service_manager(if new_roster.is_some() { "RELOADING=1" } else { "STOPPING=1" });
+    notify_service_manager(if restarts || new_roster.is_some() {
+        "RELOADING=1"
+    } else {
+        "STOPPING=1"
+    });
     if stop == Stop::InOrder {
         shut_down(&services, &mut host, EventLoop::new(waker)).await;
+    }
+    if restarts {
+        return Ok(Ended::ToRestart);
     }
     // A crash before this point leaves the old role, in which the node finds out again.
     let Some(roster) = new_roster else { return Ok(Ended::Stopped) };
     data_dir.switch(is_worker, &roster)?;
     Ok(Ended::InOtherRole)
+}
+
+/// The ports of the services that run on this node.
+fn client_ports(
+    &Setup { config, catalog, services, .. }: &Setup<'_>,
+) -> BTreeMap<String, ClientPort> {
+    let running = catalog.services().zip(services);
+    let running = running.filter(|(service, _)| service.runs_on_workers || !config.is_worker());
+    let ports = running.filter_map(|(_, service)| Some(service.ports(config.own_address()?)));
+    ports.flatten().filter_map(|(name, port)| Some((name.to_owned(), port?))).collect()
 }
 
 /// A node whose ports are open, and whose log has not been read yet.
@@ -146,9 +195,13 @@ struct Opened<'a> {
     services: Vec<(&'static str, Start)>,
     certificates: Certificates,
     budgets: Budgets,
+    restart: Rc<Notify>,
+    known: KnownMembers,
+    records: (ClusterRecords, records::Requests),
+    users: UserWatch,
 }
 
-fn open_ports<'a>(setup: &Setup<'a>) -> Result<Opened<'a>, ServeError> {
+fn open_ports<'a>(setup: &Setup<'a>, data_dir: &DataDir) -> Result<Opened<'a>, ServeError> {
     let config = setup.config;
     let own = config.own_address().ok_or_else(|| {
         ConfigError::Invalid(format!("`members` has no entry with id = {}", config.node))
@@ -163,7 +216,19 @@ fn open_ports<'a>(setup: &Setup<'a>) -> Result<Opened<'a>, ServeError> {
     let budgets = Budgets::new(setup.plan.clone());
     spawn_local(budgets.clone().watch());
     member_port.options.limit = Some(Limit::evicting(budgets.own_port(OwnPort::Members)));
-    let mut node = OpenContext { config, own, budgets: &budgets, loader: &mut loader };
+    let known = KnownMembers::default();
+    known.offer_records(Arc::new(records::load(&data_dir.records(), own.worker)?));
+    spawn_local(records::keep_stored(data_dir.records(), known.watch_records()));
+    let records = ClusterRecords::new(known.watch_records());
+    let users = UserWatch::new(config, records.0.clone());
+    let mut node = OpenContext {
+        config,
+        own,
+        budgets: &budgets,
+        loader: &mut loader,
+        records: &records.0,
+        users: &users,
+    };
     let admin = (setup.open_admin)(&mut node)?;
     if auth.is_disabled() {
         let text = "the members' port is open beyond loopback, without `member_tls` or `member_secret_file`";
@@ -177,12 +242,24 @@ fn open_ports<'a>(setup: &Setup<'a>) -> Result<Opened<'a>, ServeError> {
     }
     let certificates = loader.certificates();
     spawn_local(loader.watch());
-    Ok(Opened { own, member_port, auth, admin, services, certificates, budgets })
+    Ok(Opened {
+        own,
+        member_port,
+        auth,
+        admin,
+        services,
+        certificates,
+        budgets,
+        known,
+        records,
+        users,
+        restart: Rc::default(),
+    })
 }
 
 /// Opens the log, starts the services and their groups, and accepts members and administrators.
 fn start(
-    &Setup { config, catalog, ref settings, .. }: &Setup<'_>,
+    &Setup { config, catalog, ref settings, ref cluster_settings, .. }: &Setup<'_>,
     data_dir: &Rc<DataDir>,
     opened: Opened<'_>,
     threads: &[ConnectionThread],
@@ -195,8 +272,7 @@ fn start(
         .then(|| open_log(config, buffers, data_dir, &roster, completions.clone()));
     let (storage, recovered) = log.transpose()?.unzip();
 
-    let (own, known, incarnation) =
-        (NodeId(config.node), KnownMembers::default(), random_u64()? | 1);
+    let (own, known, incarnation) = (NodeId(config.node), opened.known, random_u64()? | 1);
     known.list(&roster);
     let calls = inbox.requests(CALLS);
     let client = MemberClient {
@@ -214,7 +290,14 @@ fn start(
         .with_own_address(OwnAddress::new(opened.own, client.clone()));
     let connector = Connector::new(data_dir, opened.auth.clone());
 
-    let links = Links::new();
+    let (links, (records, requests)) = (Links::new(), opened.records);
+    let keeper = Keeper {
+        client: client.clone(),
+        membership: membership.clone(),
+        links: links.clone(),
+        level: level.clone(),
+        is_worker: config.is_worker(),
+    };
 
     let mut context = StartContext {
         config,
@@ -228,6 +311,8 @@ fn start(
         inbox: &inbox,
         threads,
         membership: &membership,
+        records: records.clone(),
+        users: opened.users,
         level: level.clone(),
         disk: storage.as_ref().map(|storage| storage.disk().gauge()).unwrap_or_default(),
         views: ViewService::new(NodeId(config.node), &inbox),
@@ -247,7 +332,9 @@ fn start(
         links.clone(),
         level.clone(),
     );
-    let calls = Calls::new(calls, reporter.clone(), roles.clone().handler(), &links, incarnation);
+    let enrolment = Enrolment::start(config, data_dir, &reporter, &records, &roles);
+    let handlers = Handlers { roles: roles.clone().handler(), records: keeper.start(requests) };
+    let calls = Calls::new(calls, reporter.clone(), handlers, &links, incarnation);
     let switch = Switch {
         is_worker: config.is_worker(),
         known: known.clone(),
@@ -267,7 +354,7 @@ fn start(
         spawn_local(Uplinks { registration, connector, known, links, data_dir, refusals }.run());
     } else {
         groups.service = "system";
-        host_own_groups(config, catalog, &membership, &mut groups)?;
+        host_own_groups(config, catalog, Registry::new(&membership, known.clone()), &mut groups)?;
         views.host(&mut groups, &links)?;
         let admission = Admission::start(known.clone(), links, level.clone(), membership.clone());
         lanes.open(Lane::LINK, move |worker, channel| {
@@ -280,7 +367,7 @@ fn start(
             (own, registration),
             rows,
             placement,
-            level,
+            (level, data_dir.has_joined()),
             membership.clone(),
         ));
     }
@@ -301,6 +388,7 @@ fn start(
     peers.begin(&roster, &members);
     let acceptor = Acceptor {
         data_dir: data_dir.clone(),
+        certified: config.managed.then(|| Certified::start(&known)),
         members: known,
         auth: opened.auth,
         events: events.clone(),
@@ -309,7 +397,16 @@ fn start(
         traffic,
     };
     spawn_local(acceptor.accept(opened.member_port));
-    (opened.admin)(NodeHandle { reporter, services: services.clone(), roles, log: data_dir.log() });
+    (opened.admin)(NodeHandle {
+        reporter,
+        services: services.clone(),
+        roles,
+        settings: cluster_settings.clone(),
+        restart: opened.restart,
+        log: data_dir.log(),
+        records,
+        enrolment,
+    });
 
     let node = Node::new(groups.into_hosted(), MembershipTracker::new(own, roster));
     let inputs = Inputs { inbox, events, completions };
@@ -331,13 +428,13 @@ fn compare_digests(config: &NodeConfig, level: ClusterLevel, inbox: Inbox) {
 fn host_own_groups(
     config: &NodeConfig,
     catalog: Catalog,
-    membership: &MembershipHandle,
+    adapter: Registry,
     groups: &mut GroupBuilder<'_>,
 ) -> io::Result<()> {
     let members = catalog.roster(&config.members).members;
     let registrar = Registrar::new(NodeId(config.node), members, first_request()?);
     let machine = quorate_roster::Registry::default();
-    groups.host((GroupId::SYSTEM, None), (machine, registrar), Registry::new(membership))?;
+    groups.host((GroupId::SYSTEM, None), (machine, registrar), adapter)?;
     for number in 0..config.idle_groups {
         let id = GroupId(idle::FIRST_GROUP + number);
         groups.host((id, None), (NoState, Idle), Closed)?;

@@ -25,6 +25,8 @@ use quorate_runtime::os::random_u64;
 use quorate_runtime::service::{
     LocalFuture, NodeService, OpenContext, Running, Start, StartContext,
 };
+use quorate_runtime::set_up::SetUp;
+use quorate_runtime::status::ClientPort;
 use quorate_runtime::threads::{ConnectionThread, Remote, ask_all};
 use quorate_runtime::tls::{ClientCertificate, ClientTls};
 use serde_json::Value;
@@ -52,11 +54,22 @@ pub const DESCRIPTOR: Descriptor = Descriptor {
     ],
     groups: &GROUPS,
     published,
+    dashboard_fields: &["keys", "leases"],
+    set_up,
     ..Descriptor::new::<Status>("etcd")
 };
 
+fn set_up(node: &mut SetUp) -> serde_json::Value {
+    node.member.insert(PORT.into(), node.port(2379).to_string().into());
+    serde_json::json!({ "tls": node.tls("need") })
+}
+
 /// What the service adds to the admin port.
-pub const WEB: Web = Web { dashboard_routes: dashboard::routes, ..Web::new(dashboard::PAGE) };
+pub const WEB: Web = Web {
+    dashboard_routes: dashboard::routes,
+    grants: &[crate::users::GRANT],
+    ..Web::new(dashboard::PAGE)
+};
 
 /// The key of the client port in an entry of `members`.
 pub const PORT: &str = "etcd";
@@ -95,6 +108,11 @@ impl NodeService for Config {
         // A member without an etcd port still replicates the data.
         let port = node.own.port(PORT).map(open).transpose()?;
         Ok(Some(Box::new(move |node| start(node, &config, &budget, port, signed))))
+    }
+
+    fn ports(&self, own: &MemberAddress) -> Vec<(&'static str, Option<ClientPort>)> {
+        let port = own.port(PORT).and(published(own));
+        vec![(PORT, port.map(|address| ClientPort { address, tls: self.tls.is_some() }))]
     }
 
     fn check(&self, _: &NodeConfig) -> Result<(), ConfigError> {

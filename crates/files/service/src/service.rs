@@ -7,13 +7,13 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use quorate_admin::{Page, Web};
+use quorate_admin::{Page, Rule, Web};
 use quorate_contracts::NodeId;
 use quorate_files::Master;
 use quorate_runtime::address::reachable;
 use quorate_runtime::budget::Weights;
 use quorate_runtime::catalog::Descriptor;
-use quorate_runtime::config::{ConfigError, NodeConfig};
+use quorate_runtime::config::{ConfigError, MemberAddress, NodeConfig};
 use quorate_runtime::error::ServeError;
 use quorate_runtime::groups::{Inbox, first_request};
 use quorate_runtime::members::Lane;
@@ -22,8 +22,10 @@ use quorate_runtime::os::random_u64;
 use quorate_runtime::service::{
     Holding, LocalFuture, NodeService, OpenContext, Running, Start, StartContext,
 };
-use quorate_runtime::status::{Metrics, NodeStatus};
+use quorate_runtime::set_up::SetUp;
+use quorate_runtime::status::{ClientPort, Metrics, NodeStatus};
 use quorate_runtime::tls::ClientTls;
+use quorate_runtime::users::User;
 use quorate_webhdfs::FileAccess;
 use tokio::sync::mpsc;
 
@@ -31,7 +33,8 @@ use super::adapter::{GROUP, MasterAdapter, holdings, removal_guard};
 use super::budget::Budget;
 use super::data_path::{Command, Shared};
 use super::disks::Disks;
-use super::http::{Access, redirects};
+use super::http::s3::Keyring;
+use super::http::{Access, redirects, scope};
 use super::thread::{Setup, start_on_first_use};
 use crate::file_system::FileSystem;
 use crate::{Config, Status, worker};
@@ -45,12 +48,25 @@ pub const DESCRIPTOR: Descriptor = Descriptor {
     weights: Weights { memory: 14, more_memory: 12, descriptors: 16, disk: 45 },
     runs_on_workers: true,
     recovery_entry: |group, node| (group == GROUP).then(|| quorate_files::recovery_entry(node)),
+    set_up,
     ..Descriptor::new::<Status>("files")
 };
+
+fn set_up(node: &mut SetUp) -> serde_json::Value {
+    serde_json::json!({
+        "listen": node.port(9870),
+        "s3": { "listen": node.port(9000) },
+        "min_replicas": node.min_replicas,
+        "tls": node.tls("want"),
+    })
+}
 
 /// What the service adds to the admin port.
 pub const WEB: Web = Web {
     dashboard_routes: crate::dashboard::routes,
+    // The handler shows only the health to those who are not admins.
+    rules: &[Rule::status("/dashboard/webhdfs/v1/")],
+    grants: &[scope::GRANT],
     ..Web::new(Page {
         name: "files",
         title: "Files",
@@ -73,9 +89,18 @@ impl NodeService for Config {
         let tls = tls.transpose().map_err(ConfigError::from)?;
         let is_exposed = tls.is_none() && (config.allow_anonymous || config.tokens.is_some());
         let options = PortOptions { tls, ..PortOptions::default() };
+        let s3_port =
+            config.s3.listen.map(|address| Port::bind(address, "S3 clients")).transpose()?;
+        let s3_port =
+            s3_port.map(|port| port.with(options.clone()).warn_unless(options.tls.is_some()));
         let port = config.listen.map(|address| Port::bind(address, CLIENTS)).transpose()?;
         let port = port.map(|port| port.with(options).warn_unless(!is_exposed));
-        Ok(Some(Box::new(move |node| start(node, &config, port))))
+        Ok(Some(Box::new(move |node| start(node, &config, port, s3_port))))
+    }
+
+    fn ports(&self, own: &MemberAddress) -> Vec<(&'static str, Option<ClientPort>)> {
+        let at = |listen| ClientPort::at(listen, own, self.tls.is_some());
+        vec![("webhdfs", at(self.listen)), ("s3", at(self.s3.listen))]
     }
 
     fn check(&self, _: &NodeConfig) -> Result<(), ConfigError> {
@@ -95,9 +120,11 @@ fn start(
     node: &mut StartContext<'_>,
     config: &Config,
     port: Option<Port>,
+    s3_port: Option<Port>,
 ) -> Result<Box<dyn Running>, ServeError> {
     let (shared, commands) = Shared::new();
     let (file_system, calls) = FileSystem::new();
+    let files = config.is_on().then(|| file_system.clone());
     let (to_control, requests) = mpsc::unbounded_channel();
     if config.is_on() {
         node.exports.insert::<Arc<dyn FileAccess>>(Arc::new(file_system.clone()));
@@ -137,7 +164,7 @@ fn start(
     });
     tokio::task::spawn_local(start_on_first_use(Setup {
         config: config.clone(),
-        access: Access::new(config, &node.config.admin_names)?,
+        access: Access::new(config, &node.config.admin_names)?.with_users(&node.users),
         disks,
         budget,
         connector,
@@ -145,17 +172,20 @@ fn start(
         level: node.level.clone(),
         shared: shared.clone(),
         port,
+        s3_port,
+        keys: Keyring::open(config.s3.keys.clone())?,
         commands,
         calls,
         to_control,
         is_worker: node.is_worker(),
     }));
-    Ok(Box::new(RunningFiles { shared, inbox: node.inbox.clone() }))
+    Ok(Box::new(RunningFiles { shared, inbox: node.inbox.clone(), files }))
 }
 
 struct RunningFiles {
     shared: Arc<Shared>,
     inbox: Inbox,
+    files: Option<FileSystem>,
 }
 
 impl Running for RunningFiles {
@@ -166,6 +196,16 @@ impl Running for RunningFiles {
     fn holdings(&self, node: NodeId) -> LocalFuture<'_, Vec<Holding>> {
         Box::pin(async move {
             vec![Holding { what: "chunks", count: holdings(&self.inbox, node).await }]
+        })
+    }
+
+    fn prepare_for<'a>(&'a self, user: &'a User) -> LocalFuture<'a, std::io::Result<()>> {
+        Box::pin(async move {
+            let Some(files) = &self.files else { return Ok(()) };
+            for path in scope::directories(user) {
+                files.make_directory_for(&user.name, &path).await?;
+            }
+            Ok(())
         })
     }
 

@@ -73,6 +73,7 @@ pub struct Activity {
     pub(super) replicas: u64,
     pub(super) disks: Vec<DiskHealth>,
     pub(super) data_connections: usize,
+    pub(super) s3: crate::http::s3::metrics::Requests,
 }
 
 /// Whether fewer chunkservers can take a write than it needs.
@@ -131,7 +132,7 @@ impl Status {
             ("free_bytes", "free space on this node's disks", self.free_bytes),
             ("full_disks", "this node's full disks", self.full_disks),
             ("failed_disks", "this node's disks that are out of service", self.failed_disks),
-            ("connections", "WebHDFS connections", activity.connections as u64),
+            ("connections", "WebHDFS and S3 connections", activity.connections as u64),
             (
                 "data_connections",
                 "connections to and from other nodes",
@@ -143,6 +144,7 @@ impl Status {
         {
             metrics.gauge(&format!("quorate_fs_{name}"), help, value);
         }
+        activity.s3.add_metrics(metrics);
         let counters = activity.counters;
         for (name, help, value) in [
             ("requests", "WebHDFS requests", activity.requests),

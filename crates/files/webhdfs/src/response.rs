@@ -38,6 +38,11 @@ impl Response {
         Self::exception(403, "java.io.IOException", message)
     }
 
+    /// The user may not do this.
+    pub fn denied(message: &str) -> Self {
+        Self::exception(403, "org.apache.hadoop.security.AccessControlException", message)
+    }
+
     /// The client has not proved its identity.
     pub fn unauthenticated(message: &str) -> Self {
         Self::exception(403, "java.lang.SecurityException", message)
@@ -90,8 +95,12 @@ impl Response {
 impl From<Error> for Response {
     fn from(Error { kind, message }: Error) -> Self {
         let (status, class) = match kind {
-            ErrorKind::NotFound => return Self::not_found(&message),
-            ErrorKind::Other => return Self::refused(&message),
+            ErrorKind::NotFound | ErrorKind::NoBucket | ErrorKind::NoUpload => {
+                return Self::not_found(&message);
+            }
+            ErrorKind::Other | ErrorKind::Precondition | ErrorKind::Stale => {
+                return Self::refused(&message);
+            }
             ErrorKind::Fenced | ErrorKind::Unfinished => return Self::unavailable(&message),
             ErrorKind::InvalidPath => (400, "fs.InvalidPath"),
             ErrorKind::InvalidArgument => (400, "HadoopIllegalArgument"),

@@ -4,13 +4,13 @@ use std::cell::{Cell, RefCell};
 use std::path::Path;
 use std::rc::Rc;
 
-use quorate_admin::{Page, Web};
+use quorate_admin::{Need, Page, Rule, Web};
 use quorate_contracts::NodeId;
 use quorate_guests::{NodeInfo, Peer, Registrar, Registry, Request};
 use quorate_roster::Role;
 use quorate_runtime::budget::Weights;
 use quorate_runtime::catalog::Descriptor;
-use quorate_runtime::config::{ConfigError, NodeConfig, units};
+use quorate_runtime::config::{ConfigError, MemberAddress, NodeConfig, units};
 use quorate_runtime::error::ServeError;
 use quorate_runtime::event_loop::RequestQueue;
 use quorate_runtime::groups::{Inbox, first_request};
@@ -20,6 +20,8 @@ use quorate_runtime::query::Query;
 use quorate_runtime::service::{
     Holding, LocalFuture, NodeService, OpenContext, Running, Start, StartContext,
 };
+use quorate_runtime::set_up::SetUp;
+use quorate_runtime::status::ClientPort;
 use quorate_runtime::views::shorten_election_timeout;
 use tokio::sync::Notify;
 use tokio::task::{JoinHandle, spawn_local};
@@ -37,12 +39,21 @@ const LANE: Lane = Lane(4);
 pub const DESCRIPTOR: Descriptor = Descriptor {
     weights: Weights { memory: 2, more_memory: 8, descriptors: 4, disk: 5 },
     runs_on_workers: true,
+    set_up,
     ..Descriptor::new::<Status>("guests")
 };
+
+/// The edge port and the guests' own ports have no TLS, so they begin on loopback.
+fn set_up(node: &mut SetUp) -> serde_json::Value {
+    let listen = format!("127.0.0.1:{}", node.port(7600).port());
+    serde_json::json!({ "listen": listen, "port_offset": node.port_offset })
+}
 
 /// What the service adds to the admin port.
 pub const WEB: Web = Web {
     admin_routes: api::routes,
+    rules: &[Rule::any("/guests/*", Need::Grant("guests"))],
+    grants: &[quorate_runtime::users::GrantKind::whole("guests")],
     ..Web::new(Page {
         name: "guests",
         title: "Guests",
@@ -61,6 +72,10 @@ impl NodeService for Config {
         let listener = address.map(|it| Port::bind(it, "the edges of guests")).transpose()?;
         let config = self.clone();
         Ok(Some(Box::new(move |node| start(node, &config, listener))))
+    }
+
+    fn ports(&self, own: &MemberAddress) -> Vec<(&'static str, Option<ClientPort>)> {
+        vec![("guests", ClientPort::at(self.listen, own, false))]
     }
 
     fn check(&self, _: &NodeConfig) -> Result<(), ConfigError> {

@@ -18,6 +18,7 @@ use quorate_runtime::query::Query;
 use quorate_runtime::service::{
     Holding, LocalFuture, NodeService, OpenContext, Running, Start, StartContext,
 };
+use quorate_runtime::set_up::SetUp;
 use tokio::sync::oneshot;
 use tokio::task::spawn_local;
 
@@ -33,12 +34,20 @@ const SLOTS_MAX: u32 = 1_024;
 pub const DESCRIPTOR: Descriptor = Descriptor {
     weights: Weights { memory: 5, more_memory: 20, descriptors: 4, disk: 15 },
     runs_on_workers: true,
+    set_up,
     ..Descriptor::new::<Status>("jobs")
 };
+
+fn set_up(node: &mut SetUp) -> serde_json::Value {
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    serde_json::json!({ "slots": cores.min(SLOTS_MAX as usize), "hidden": node.secrets })
+}
 
 /// What the service adds to the admin port.
 pub const WEB: Web = Web {
     admin_routes: routes::router,
+    rules: routes::RULES,
+    grants: &[quorate_runtime::users::GrantKind::whole(routes::GRANT)],
     ..Web::new(Page {
         name: "jobs",
         title: "Jobs",
@@ -59,7 +68,12 @@ impl NodeService for Config {
         Ok(Some(Box::new(move |node| start(node, &config))))
     }
 
-    fn check(&self, _: &NodeConfig) -> Result<(), ConfigError> {
+    fn check(&self, node: &NodeConfig) -> Result<(), ConfigError> {
+        if node.managed && self.allow_unconfined {
+            let what =
+                "`allow_unconfined` of `[jobs]` would let any user's job read the cluster's keys";
+            return Err(ConfigError::Invalid(what.into()));
+        }
         let bounded = [
             ("slots", self.slots.unwrap_or(0), SLOTS_MAX),
             ("task_nice", self.task_nice.into(), 19),

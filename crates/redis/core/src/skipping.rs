@@ -46,6 +46,7 @@ pub fn describe_entry(entry: &[u8]) -> Result<EntryText, Malformed> {
     let summary = match decoded {
         Entry::Open { node, .. } => format!("opens a session of {node}"),
         Entry::Close { node, .. } => format!("closes a session of {node}"),
+        Entry::Upgrade => "enables the commands of Redis 7.4".into(),
         Entry::Expire => "expires keys".into(),
         Entry::Batch(batch) => format!("batch {} of {}", batch.number, batch.node),
     };
@@ -81,6 +82,10 @@ fn spans(entry: &[u8]) -> Result<Vec<Span>, Malformed> {
             Operation::Multi => describe_transaction(&mut input)?,
             Operation::Command => printable(&strings),
             Operation::Watch if strings.is_empty() => "(skipped)".into(),
+            Operation::Stage => "(a piece of a large request)".into(),
+            Operation::Staged => {
+                format!("(staged) {}", printable(strings.get(1..).unwrap_or_default()))
+            }
             Operation::Tagged => format!("QUORATE ONCE {}", printable(&strings)),
             other => format!("({other:?}) {}", printable(&strings)),
         };

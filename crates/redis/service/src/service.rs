@@ -7,21 +7,23 @@ use std::path::Path;
 
 use quorate_admin::{Page, Web};
 use quorate_contracts::{GroupId, NodeId};
-use quorate_redis::Port as PortKind;
+use quorate_redis::{Granted, Port as PortKind};
 use quorate_runtime::address::reachable;
 use quorate_runtime::budget::Weights;
 use quorate_runtime::catalog::Descriptor;
 use quorate_runtime::chains::{Chain, ChainName, ChainSetup, Durability, LENGTH_MAX};
 use quorate_runtime::config::units::{self, KIB};
-use quorate_runtime::config::{ConfigError, NodeConfig};
+use quorate_runtime::config::{ConfigError, MemberAddress, NodeConfig};
 use quorate_runtime::error::ServeError;
 use quorate_runtime::members::Lane;
 use quorate_runtime::net::Port;
 use quorate_runtime::service::{
     Holding, LocalFuture, NodeService, OpenContext, Running, Start, StartContext,
 };
-use quorate_runtime::status::NodeStatus;
+use quorate_runtime::set_up::SetUp;
+use quorate_runtime::status::{ClientPort, NodeStatus};
 use quorate_runtime::tls::{ClientCertificate, ClientTls};
+use quorate_runtime::users::GrantKind;
 
 use super::gateway::{GatewayHandle, GatewaySetup};
 use super::limits::ProcessLimits;
@@ -39,16 +41,29 @@ const YEAR_SECONDS: u64 = 365 * 86_400;
 pub const DESCRIPTOR: Descriptor = Descriptor {
     weights: Weights { memory: 34, more_memory: 26, descriptors: 24, disk: 20 },
     runs_on_workers: true,
+    set_up,
     ..Descriptor::new::<Status>("redis")
 };
 
+fn set_up(node: &mut SetUp) -> serde_json::Value {
+    serde_json::json!({
+        "listen": node.port(6379),
+        "sentinel_listen": node.port(26379),
+        "min_replicas": node.min_replicas,
+        "tls": node.tls("want"),
+    })
+}
+
 /// What the service adds to the admin port.
-pub const WEB: Web = Web::new(Page {
-    name: "redis",
-    title: "Redis",
-    html: include_str!("dashboard/redis.html"),
-    script: include_str!("dashboard/redis.js"),
-});
+pub const WEB: Web = Web {
+    grants: &[GrantKind { name: CHAIN.name, check_scope: Some(Granted::check_pattern) }],
+    ..Web::new(Page {
+        name: "redis",
+        title: "Redis",
+        html: include_str!("dashboard/redis.html"),
+        script: include_str!("dashboard/redis.js"),
+    })
+};
 
 impl NodeService for Config {
     fn is_enabled(&self) -> bool {
@@ -97,6 +112,14 @@ impl NodeService for Config {
         })))
     }
 
+    fn ports(&self, own: &MemberAddress) -> Vec<(&'static str, Option<ClientPort>)> {
+        let port = |listen: Option<SocketAddr>| {
+            let address = advertised(self, listen?, own);
+            Some(ClientPort { address, tls: self.tls.is_some() })
+        };
+        vec![("redis", port(self.listen)), ("sentinel", port(self.sentinel_listen))]
+    }
+
     fn check(&self, _: &NodeConfig) -> Result<(), ConfigError> {
         let sizes = [("maxmemory", self.maxmemory), ("max_reply_bytes", self.max_reply_bytes)];
         units::check(
@@ -121,6 +144,15 @@ impl NodeService for Config {
             Self { listen: None, sentinel_listen: Some(_), .. } => {
                 "`sentinel_listen` of `[redis]` needs `listen`"
             }
+            Self {
+                sentinel_password_file: Some(_), sentinel_allow_anonymous: Some(true), ..
+            } => "`sentinel_password_file` of `[redis]` contradicts `sentinel_allow_anonymous`",
+            Self { sentinel_master_name: Some(name), .. }
+                if name.is_empty()
+                    || !name.bytes().all(|it| it.is_ascii_graphic() && it != b',') =>
+            {
+                "`sentinel_master_name` of `[redis]` must be one word in ASCII, without commas"
+            }
             _ => return Ok(()),
         };
         Err(ConfigError::Invalid(mistake.into()))
@@ -129,6 +161,7 @@ impl NodeService for Config {
     fn resolve(&mut self, directory: &Path) {
         self.tls.iter_mut().for_each(|tls| tls.resolve(directory));
         self.password_file.iter_mut().for_each(|file| *file = directory.join(&file));
+        self.sentinel_password_file.iter_mut().for_each(|file| *file = directory.join(&file));
     }
 
     fn tls(&self) -> Option<(&'static str, &ClientTls)> {
@@ -136,11 +169,16 @@ impl NodeService for Config {
     }
 }
 
+/// The address at which clients reach one of this node's ports.
+fn advertised(config: &Config, listen: SocketAddr, own: &MemberAddress) -> String {
+    match &config.advertise_host {
+        Some(host) => format!("{host}:{}", listen.port()),
+        None => reachable(&listen.to_string(), &own.member),
+    }
+}
+
 fn settings(node: &OpenContext<'_>, config: &Config) -> Result<Settings, ConfigError> {
-    let advertise = |address: SocketAddr| match &config.advertise_host {
-        Some(host) => format!("{host}:{}", address.port()),
-        None => reachable(&address.to_string(), &node.own.member),
-    };
+    let advertise = |address| advertised(config, address, node.own);
     let [client_address, sentinel_address] =
         [config.listen, config.sentinel_listen].map(|it| it.map(advertise).unwrap_or_default());
     let needs_certificate = |tls: &ClientTls| tls.client_certificate == ClientCertificate::Need;
@@ -148,8 +186,15 @@ fn settings(node: &OpenContext<'_>, config: &Config) -> Result<Settings, ConfigE
         node: node.config.node,
         client_address,
         sentinel_address,
+        master_name: config.sentinel_master_name.clone(),
+        sentinel_password: Config::read_secret(config.sentinel_password_file.as_ref())?,
+        is_sentinel_open: config
+            .sentinel_allow_anonymous
+            .unwrap_or(config.password_file.is_none() && !node.users.is_enforced()),
+        shows_replica_role: config.report_replica_role,
         replicas_min: 0,
         password: config.read_password()?,
+        has_users: node.users.is_enforced(),
         allows_anonymous: config.allow_anonymous
             || config.tls.as_ref().is_some_and(needs_certificate),
         needs_tls: config.tls.is_some(),

@@ -6,22 +6,31 @@
 //! | `/status` | JSON: [`NodeStatus`] |
 //! | `/cluster` | JSON: `ClusterStatus`, the status of every member and worker |
 //! | `POST /lead/ID` | transfers the leadership of every group to node ID; any node can be asked |
-//! | `/roles`, `/drain/ID`, `POST /remove/ID`, `POST /demote/ID` | nodes come and go (`nodes`) |
+//! | `/roles`, `/drain/ID`, `POST /remove/ID`, `POST /demote/ID`, `POST /restart/ID` | nodes come and go (`nodes`) |
+//! | `/join`, `/renew`, `/invitations`, `/authority` | nodes join, and renew their certificates (`enrolment`) |
+//! | `/config` | the settings of the whole cluster (`settings`) |
 //! | `/health` | 200 once the node serves the clients of every service, 503 before |
 //! | `/metrics` | Prometheus text |
 //! | `/backup` | a snapshot of every service's state as it is now (`backup`); on loopback, or to an admin |
+//! | `/users` | the cluster's users (`users`) |
 //! | others | routes added by services ([`Web`]) |
 //!
 //! Handlers run their work on the control thread. While the node is shutting down, they respond
-//! with status 503. Dashboard edits are the only requests that change replicated data. The
-//! `connections` module accepts connections, and the `access` module authorizes requests.
+//! with status 503. `connections` accepts connections, `access` authorizes requests by `rules` or by
+//! the Unix user that `owner` finds, and `audit` records them.
 
 mod access;
+mod audit;
 mod backup;
 mod catch_up;
 mod connections;
 mod dashboard;
+mod enrolment;
 mod nodes;
+mod owner;
+mod rules;
+mod settings;
+mod users;
 
 use std::path::PathBuf;
 use std::rc::Rc;
@@ -43,6 +52,7 @@ use quorate_runtime::error::ServeError;
 use quorate_runtime::net::http::cross_site_error;
 use quorate_runtime::net::{Limit, Port, PortOptions};
 use quorate_runtime::query::Query;
+use quorate_runtime::records::ClusterRecords;
 use quorate_runtime::serve::{NodeHandle, StartAdmin};
 use quorate_runtime::service::OpenContext;
 use quorate_runtime::status::NodeStatus;
@@ -51,9 +61,11 @@ use quorate_runtime::tls::ClientTls;
 
 use access::Access;
 
+pub use audit::AuditDetail;
 pub use backup::refuse as refuse_backup;
 pub use connections::{Peer, serve_router};
 pub use dashboard::{Dashboard, Page, dashboard_file, player_page};
+pub use rules::{Need, Rule};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -67,6 +79,10 @@ pub struct Web {
     pub admin_routes: fn(may_back_up: bool) -> Router<AdminHandle>,
     /// The paths at which even a `GET` changes something, and so needs the admin role.
     pub admin_only_paths: &'static [&'static str],
+    /// The service's routes that need less than the grant `admin`.
+    pub rules: &'static [Rule],
+    /// The grants that the service enforces.
+    pub grants: &'static [quorate_runtime::users::GrantKind],
 }
 
 impl Web {
@@ -77,6 +93,8 @@ impl Web {
             dashboard_routes: Router::new,
             admin_routes: |_| Router::new(),
             admin_only_paths: &[],
+            rules: &[],
+            grants: &[],
         }
     }
 }
@@ -95,7 +113,7 @@ pub fn open(
     };
     let (tls, metrics_tls) =
         (load("admin_tls", &config.admin_tls)?, load("metrics_tls", &config.metrics_tls)?);
-    let access = Access::new(config.admin_access.as_ref())?;
+    let access = Access::new(&config, config.managed.then(|| node.users.clone()))?;
     let bind = |address, who| Port::bind_families(address, config.is_dual_stack, who);
     let port = bind(node.own.admin, "administrators")?;
     let metrics = config.metrics.map(|address| bind(address, "scrapers of metrics")).transpose()?;
@@ -119,7 +137,8 @@ pub fn open(
     };
     Ok(Box::new(move |node| {
         let (catalog, log) = (node.reporter.client().catalog, node.log.clone());
-        let admin = AdminHandle { node: Remote::new(Rc::new(node)), catalog, log };
+        let records = node.records.clone();
+        let admin = AdminHandle { node: Remote::new(Rc::new(node)), catalog, log, records };
         if let Some(port) = metrics {
             // Any Host header is accepted, because scrapers may reach the node under any host name.
             let router =
@@ -140,6 +159,7 @@ pub struct AdminHandle {
     node: Remote<NodeHandle>,
     catalog: Catalog,
     log: PathBuf,
+    records: ClusterRecords,
 }
 
 /// The event loop did not answer, because the node is shutting down or overloaded.
@@ -168,6 +188,11 @@ impl AdminHandle {
             .await
     }
 
+    /// The cluster's users and settings.
+    pub fn records(&self) -> &ClusterRecords {
+        &self.records
+    }
+
     /// The directory that holds the log and the snapshots.
     pub fn log(&self) -> &std::path::Path {
         &self.log
@@ -192,10 +217,13 @@ fn router(
     may_back_up: bool,
 ) -> Router {
     let dashboard = dashboard::router(admin.clone(), config, web, may_back_up);
+    let logins = dashboard::login::Logins::new(config);
     let backup = if may_back_up { get(backup::give) } else { get(backup::refuse) };
     let of_services = web.iter().map(|web| (web.admin_routes)(may_back_up));
     of_services
-        .fold(nodes::routes(), Router::merge)
+        .fold(nodes::routes().merge(enrolment::routes()), Router::merge)
+        .merge(settings::routes())
+        .merge(users::routes(web, config.managed))
         .route("/backup", backup)
         .route("/status", get(give_status))
         .route("/cluster", get(give_cluster))
@@ -208,7 +236,10 @@ error_response(StatusCode::NOT_FOUND, cause)
         })
         .with_state(admin)
         .merge(dashboard)
+        .merge(logins.clone().routes())
         .layer(middleware::from_fn_with_state((access, web), access::authorize))
+        .merge(logins.clone().public_routes())
+        .layer(middleware::from_fn_with_state(logins, dashboard::login::with_session))
         .layer(middleware::from_fn_with_state(config.admin_names.clone(), refuse_other_sites))
 }
 

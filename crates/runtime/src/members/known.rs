@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use quorate_contracts::{Incarnation, NodeId};
-use quorate_roster::{Placement, Role, Roster, Table};
+use quorate_roster::{Placement, Records, Role, Roster, Table};
 use tokio::sync::watch;
 
 /// The roster and the placement table, as far as this node knows them. Any thread can read them and
@@ -18,6 +18,9 @@ pub type PlacementWatch = watch::Receiver<Placement>;
 pub(crate) struct KnownMembers {
     allowed: Rc<RefCell<BTreeSet<NodeId>>>,
     placement: watch::Sender<Placement>,
+    records: watch::Sender<Arc<Records>>,
+    /// The data directory with which each member that has joined later last connected.
+    directories: Rc<RefCell<BTreeMap<NodeId, Incarnation>>>,
     /// The number of open control connections from each member.
     inbound: Rc<RefCell<BTreeMap<NodeId, usize>>>,
 }
@@ -48,6 +51,22 @@ impl KnownMembers {
         self.inbound.borrow().keys().copied().collect()
     }
 
+    pub(super) fn record_directory(&self, member: NodeId, directory: Incarnation) {
+        self.directories.borrow_mut().insert(member, directory);
+    }
+
+    /// The members that run with another data directory than the table lists. They are not refused,
+    /// because this node's table may be the one that is out of date. No group counts their votes.
+    pub(crate) fn wiped(&self) -> Vec<u64> {
+        let (placement, directories) = (self.placement.borrow(), self.directories.borrow());
+        let is_wiped = |id: &NodeId| {
+            let both = placement.table.nodes.get(id).zip(directories.get(id));
+            placement.role(*id) == Some(Role::Voter)
+                && both.is_some_and(|(row, found)| row.registration.incarnation != *found)
+        };
+        self.heard().into_iter().filter(is_wiped).map(|id| id.0).collect()
+    }
+
     /// Whether the table lists this data directory as a worker's.
     pub(crate) fn is_worker(&self, node: NodeId, incarnation: Incarnation) -> bool {
         let placement = self.placement.borrow();
@@ -64,6 +83,22 @@ impl KnownMembers {
     /// Replaces the placement table.
     pub(crate) fn place(&self, table: Arc<Table>) {
         self.placement.send_modify(|placement| placement.table = table);
+    }
+
+    /// Takes records, unless they are older than the known ones. That happens while a restarted
+    /// member replays its log. At the same version, a former worker gains the members' sections.
+    pub(crate) fn offer_records(&self, records: Arc<Records>) {
+        if records.version() >= self.records().version() {
+            self.records.send_replace(records);
+        }
+    }
+
+    pub(crate) fn records(&self) -> Arc<Records> {
+        self.records.borrow().clone()
+    }
+
+    pub(crate) fn watch_records(&self) -> watch::Receiver<Arc<Records>> {
+        self.records.subscribe()
     }
 
     /// The member list.

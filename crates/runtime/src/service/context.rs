@@ -15,8 +15,10 @@ use crate::groups::{GroupBuilder, Inbox};
 use crate::members::{Connector, Lane, Lanes, Link, LinkEvent, Links, PlacementWatch};
 use crate::membership::MembershipHandle;
 use crate::net::Detached;
+use crate::records::ClusterRecords;
 use crate::threads::ConnectionThread;
 use crate::tls::CertificateLoader;
+use crate::users::UserWatch;
 use crate::views::ViewService;
 
 /// A function that starts a service after its ports have been opened. It adds the service's groups
@@ -33,6 +35,10 @@ pub struct OpenContext<'a> {
     pub budgets: &'a Budgets,
     /// Reads certificates and keys, and reloads them when they change.
     pub loader: &'a mut CertificateLoader,
+    /// The cluster's users and settings.
+    pub records: &'a ClusterRecords,
+    /// Authenticates the cluster's users.
+    pub users: &'a UserWatch,
 }
 
 /// The context that a service needs to start.
@@ -60,6 +66,10 @@ pub struct StartContext<'a> {
     pub threads: &'a [ConnectionThread],
     /// Reads and changes the member list and the placement table. A worker cannot use it.
     pub membership: &'a MembershipHandle,
+    /// The cluster's users and settings.
+    pub records: ClusterRecords,
+    /// Authenticates the cluster's users.
+    pub users: UserWatch,
     /// Tells which messages and log entries all members understand.
     pub level: ClusterLevel,
     /// Statistics for the disk that holds the log.

@@ -5,12 +5,17 @@ mod metrics;
 mod sections;
 mod stats;
 
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+
 use quorate_contracts::{DiskSpace, GroupId, NodeId, Time};
 use quorate_raft::{FollowerView, Raft, RoleName, Status};
 use quorate_views::{Role, View};
 use serde::{Deserialize, Serialize};
 
+use crate::address::reachable;
 use crate::budget::MeterStatus;
+use crate::config::MemberAddress;
 use crate::members::MemberTraffic;
 use crate::tls::CertificateStatus;
 use crate::traces::SpanCounts;
@@ -22,7 +27,7 @@ pub use sections::{Sections, ServiceStatus, ServiceStatuses};
 pub use stats::{Stats, seconds_between};
 
 /// The newest kind of messages and log entries that this build understands. See `level`.
-pub const BUILD_LEVEL: u32 = 3;
+pub const BUILD_LEVEL: u32 = 4;
 
 /// The status of a node. `S` holds the services' parts, which are opaque to the runtime.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -45,6 +50,11 @@ pub struct NodeStatus<S = Sections> {
     /// The node's rack, if it names one.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub rack: String,
+    /// Where the node serves clients, by protocol. Older builds leave it empty.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub ports: BTreeMap<String, ClientPort>,
+    /// The node's values of the settings that can be set for the whole cluster.
+    pub settings: SettingsStatus,
     /// Whether the node's data and work are being moved to other nodes.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub draining: bool,
@@ -57,6 +67,9 @@ pub struct NodeStatus<S = Sections> {
     /// The id of each member that rejects this node's connections, with the reason.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub rejections: Vec<(u64, String)>,
+    /// The voters that have come back with another data directory, and so cannot catch up.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub wiped: Vec<u64>,
     /// Resident memory in bytes.
     pub resident_bytes: u64,
     /// The number of `fdatasync` calls on the log since startup.
@@ -120,6 +133,38 @@ pub struct NodeStatus<S = Sections> {
     pub groups: Vec<GroupStatus>,
     /// The latest views that this node has applied.
     pub views: Vec<ViewStatus>,
+}
+
+/// The values that a node has started with, by key. A key that is in neither map has its default.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct SettingsStatus {
+    /// The values of `quorate config set`.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub from_cluster: BTreeMap<String, serde_json::Value>,
+    /// The values in the node's file. Those of the cluster override them.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub from_file: BTreeMap<String, serde_json::Value>,
+    /// Why the node has started without the cluster's values, if it has.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub refused: Option<String>,
+}
+
+/// A port at which a node serves clients.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ClientPort {
+    /// The `host:port` that clients connect to.
+    pub address: String,
+    /// Whether the port speaks TLS.
+    pub tls: bool,
+}
+
+impl ClientPort {
+    /// Describes the port of a node that listens on `listen`, if it does.
+    pub fn at(listen: Option<SocketAddr>, own: &MemberAddress, tls: bool) -> Option<Self> {
+        Some(Self { address: reachable(&listen?.to_string(), &own.member), tls })
+    }
 }
 
 /// Whether a service accepts writes on one node.

@@ -18,9 +18,11 @@ use quorate_runtime::net::{Limit, Port, PortOptions};
 use quorate_runtime::service::{
     LocalFuture, NodeService, OpenContext, Running, Start, StartContext,
 };
-use quorate_runtime::status::{Metrics, NodeStatus};
+use quorate_runtime::set_up::SetUp;
+use quorate_runtime::status::{ClientPort, Metrics, NodeStatus};
 use quorate_runtime::threads::{ConnectionThread, Remote, ask_all};
 use quorate_runtime::tls::ClientTls;
+use quorate_runtime::users::{GrantKind, Scope};
 use quorate_zk::server::Server;
 use quorate_zk::tree::Tree;
 use serde_json::Value;
@@ -30,7 +32,7 @@ use tokio::time::timeout;
 
 use super::adapter::{ZooKeeperAdapter, election_port};
 use super::budget::{Budget, Meters};
-use super::clients::{ClientLimits, Dispatcher, GroupMessage};
+use super::clients::{ClientLimits, Dispatcher, GRANT, GroupMessage};
 use super::dashboard::{self, DashboardClient};
 use super::relay::{Relay, Replies};
 use super::{admin, config, metrics};
@@ -47,11 +49,18 @@ pub const DESCRIPTOR: Descriptor = Descriptor {
     ],
     groups: &GROUPS,
     published,
+    dashboard_fields: &["znodes", "sessions"],
     moved,
     // Clients can change the membership with `reconfig`.
     clients_edit_members: true,
+    set_up,
     ..Descriptor::new::<Status>("zookeeper")
 };
+
+fn set_up(node: &mut SetUp) -> serde_json::Value {
+    node.member.insert(TLS_PORT.into(), node.port(2281).to_string().into());
+    serde_json::json!({ "tls": node.tls("need") })
+}
 
 /// What the service adds to the admin port.
 pub const WEB: Web = Web {
@@ -59,6 +68,8 @@ pub const WEB: Web = Web {
     dashboard_routes: dashboard::routes,
     admin_routes: admin::routes,
     admin_only_paths: &admin::RESETS,
+    rules: admin::RULES,
+    grants: &[GrantKind { name: GRANT, check_scope: Some(Scope::check_path) }],
 };
 
 /// The key of the plaintext port in an entry of `members`. Without it, clients must use TLS.
@@ -115,6 +126,11 @@ impl NodeService for Config {
         Ok(Some(Box::new(move |node| start(node, &config, &budget, ports))))
     }
 
+    fn ports(&self, own: &MemberAddress) -> Vec<(&'static str, Option<ClientPort>)> {
+        let port = |key, tls| (key, ClientPort::at(own.port(key), own, tls));
+        vec![port(PORT, false), port(TLS_PORT, true)]
+    }
+
     fn check(&self, node: &NodeConfig) -> Result<(), ConfigError> {
         units::check(self.sizes())?;
         let own = node.own_address();
@@ -122,7 +138,7 @@ impl NodeService for Config {
         let serves = own.is_some_and(|own| own.port(PORT).or(own.port(TLS_PORT)).is_some());
         let wrong = if self.tls.is_some() != listens {
             "set both `[zookeeper.tls]` and this member's `zookeeper_tls`, or neither"
-        } else if !serves {
+        } else if !serves && !node.managed {
             "this member's entry in `members` needs `zookeeper`, `zookeeper_tls` or both"
         } else if self.session_timeout_min_ms > self.session_timeout_max_ms {
             "`session_timeout_min_ms` is above `session_timeout_max_ms`"
@@ -163,7 +179,8 @@ fn start(
     let group = (GroupId::COORDINATION, Some("coordination"));
     node.groups.host(group, (Tree::new(), server), adapter)?;
 
-    let dispatcher = Dispatcher::new(ClientLimits::new(config, budget, node.budgets), queues);
+    let dispatcher =
+        Dispatcher::new(ClientLimits::new(config, budget, node.budgets), queues, &node.users);
     if config.read_only_mode {
         // Accept connections immediately, because read-only clients may connect before this node
         // has caught up. The service decides which clients to admit.

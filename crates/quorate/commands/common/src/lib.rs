@@ -8,5 +8,8 @@ pub mod nodes;
 pub mod operate;
 pub mod process;
 pub mod resp;
+pub mod s3;
 pub mod servers;
+pub mod target;
 pub mod terminal;
+pub mod user_folder;

@@ -73,6 +73,12 @@ pub struct Format {
 }
 
 impl Serve {
+    /// The command with only a configuration file.
+    pub(crate) fn of(config: PathBuf) -> Self {
+        let config = Some(config);
+        Self { config, zoo_cfg: None, join: false, die_with: None, disk_delay_file: None }
+    }
+
     /// Runs the command. The node's child processes get `log_arguments`.
     pub fn run(self, log_arguments: &[&str]) -> Result<Done, Failure> {
         let mut config = match (&self.config, &self.zoo_cfg) {
@@ -92,9 +98,10 @@ impl Serve {
         let (restart, is_signalled) = (Restart::prepare(), Arc::new(AtomicBool::new(false)));
         let ended = quorate_server::serve(&config, stop(parent, &is_signalled));
         let ended = ended.map_err(|error| explain(&config, error))?;
-        if ended == Ended::InOtherRole && !is_signalled.load(Ordering::Relaxed) {
-            let what = format!("restart node {} in its new role", config.node);
-            return Err(Failure::new(Kind::Data, what, restart.execute(), "start it again"));
+        if ended != Ended::Stopped && !is_signalled.load(Ordering::Relaxed) {
+            let what = format!("restart node {}", config.node);
+            let error = restart.execute(ended == Ended::ToRestart);
+            return Err(Failure::new(Kind::Data, what, error, "start it again"));
         }
         Ok(Done::Yes)
     }

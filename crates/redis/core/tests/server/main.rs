@@ -3,8 +3,11 @@
 mod gateway;
 mod head;
 mod limits;
+mod modes;
 mod script;
 mod scripts;
+mod staging;
+mod tracking;
 
 use script::{run, run_with};
 

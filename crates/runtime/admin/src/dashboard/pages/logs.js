@@ -1,14 +1,14 @@
 // Draws a group's logs: one strip per member on a common scale, coloured by term, with the newest entry on the right.
 
 import { clock, draw, make, say, span, termClass, whole } from "./dom.js";
-import { leading, membersOf } from "./members.js";
+import { leading, membersOf, serviceTitle } from "./members.js";
 
 const [CELL, GAP, ROW, LABEL, TOP] = [23, 2, 38, 54, 46];
 
 /** Creates an empty card for a group. */
 export function newGroup(name) {
   return make("div", { class: "card group", id: `group-${name}` },
-    make("div", { class: "group-head" }, make("h2", { text: `Log of ${name}` }), make("span", { class: "soft" })),
+    make("div", { class: "group-head" }, make("h2", { text: `Log of ${serviceTitle(name)}`, title: `The group "${name}" in metrics and in quorate status` }), make("span", { class: "soft" })),
     make("div", { class: "log" }), legend(), make("ol", { class: "reigns", "aria-label": "Who led" }));
 }
 
@@ -137,8 +137,8 @@ function marks({ id, group }, view) {
 function legend() {
   const entry = (text, ...shapes) => make("span", {}, draw("svg", { viewBox: "0 0 15 13", "aria-hidden": "true" }, ...shapes), text);
   return make("div", { class: "legend log" },
-    entry("committed, in its term's colour", draw("rect", { class: "cell term0", x: 1, y: 1, width: 13, height: 11, rx: 3 })),
-    entry("not committed", draw("rect", { class: "cell open term0", x: 1, y: 1, width: 13, height: 11, rx: 3 })),
+    entry("committed, in its term's colour", draw("rect", { class: "cell term1", x: 1, y: 1, width: 13, height: 11, rx: 3 })),
+    entry("not committed", draw("rect", { class: "cell open term1", x: 1, y: 1, width: 13, height: 11, rx: 3 })),
     entry("applied", draw("rect", { class: "applied", x: 1, y: 6, width: 13, height: 2 })),
     entry("commit index", draw("line", { class: "commit", x1: 7, x2: 7, y1: 0, y2: 13 })),
     entry("matchIndex", draw("path", { class: "match", d: "M7 10 l-5 -7 h10 Z" })),

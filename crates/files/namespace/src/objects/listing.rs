@@ -1,0 +1,192 @@
+//! Lists keys in S3's order. Each entry of a page is found by one search for the least key at or
+//! after a bound, so the time does not depend on the size of the bucket.
+//!
+//! The keys in a directory `a` start with `a/`, and therefore follow `a-b` and `a.b`.
+
+use std::cell::Cell;
+
+use super::attributes::Object;
+use super::keys::{ESCAPED, KEY_BYTES_MAX, MARKER, escape, is_plain, past, unescape};
+use super::requests::{ObjectAnswer, Selection};
+use crate::error::{Result, ensure};
+use crate::inode::Inode;
+use crate::schema;
+use crate::state::Namespace;
+
+pub(super) const PAGE_ENTRIES: usize = 1_000;
+/// A page ends early once it has read this many rows.
+const PAGE_ROWS: usize = 50_000;
+/// A listing fails if it reads this many rows. Only entries that hold no key can cause that.
+const ROWS_MAX: usize = 300_000;
+/// The least name after all escaped names.
+const PAST_ESCAPED: &str = "~s3\x7f";
+
+impl Selection {
+    pub(super) fn limit(&self) -> usize {
+        usize::from(self.count).min(PAGE_ENTRIES)
+    }
+
+    /// The common prefix under which a key is listed, if any.
+    pub(super) fn group<'a>(&self, key: &'a str) -> Option<&'a str> {
+        let rest = key.strip_prefix(&self.prefix).filter(|_| !self.delimiter.is_empty())?;
+        Some(&key[..self.prefix.len() + rest.find(&self.delimiter)? + self.delimiter.len()])
+    }
+
+    /// The least key that can follow a key or its group.
+    fn bound_after(&self, key: &str) -> Option<String> {
+        self.group(key).map_or_else(|| Some(format!("{key}\0")), past)
+    }
+}
+
+/// A key relative to some directory, and its inode. A directory's key ends with a slash.
+type Found = Option<(String, Inode)>;
+
+/// A directory that a search is in.
+struct Level {
+    directory: Inode,
+    /// The length of the directory's key.
+    start: usize,
+    /// The least rest of a key that has not been ruled out.
+    bound: String,
+}
+
+struct Search<'a> {
+    names: &'a Namespace,
+    rows: Cell<usize>,
+}
+
+fn least(a: Found, b: Found) -> Found {
+    a.into_iter().chain(b).min_by(|a, b| a.0.cmp(&b.0))
+}
+
+/// The key of a plain entry, unless it holds no keys.
+fn keyed(name: &str, inode: Inode) -> Found {
+    let key = || format!("{name}{}", if inode.is_directory() { "/" } else { "" });
+    (is_plain(name) && inode.usage().files > 0).then(key).zip(Some(inode))
+}
+
+impl Search<'_> {
+    fn count_row(&self) -> bool {
+        self.rows.update(|rows| rows + 1);
+        self.rows.get() < ROWS_MAX
+    }
+
+    fn entry(&self, directory: &Inode, name: &str) -> Option<Inode> {
+        self.count_row().then(|| self.names.entry(directory, name))?
+    }
+
+    fn rows(&self, directory: &Inode, start: &str) -> impl Iterator<Item = (&str, Inode)> {
+        let rows = self.names.store.scan(schema::entries(directory.id), start.as_bytes());
+        rows.take_while(|_| self.count_row()).map(|row| (row.name(), row.value()))
+    }
+
+    /// The least key at or after `bound`. Keys can be too deep for recursion.
+    fn seek(&self, bucket: &Inode, bound: &str) -> Found {
+        let (mut stack, mut key) = (self.follow(bucket, bound), bound.to_owned());
+        while let Some(level) = stack.last_mut() {
+            let Some((rest, inode)) = self.next_in(level) else {
+                stack.pop();
+                continue;
+            };
+            key.replace_range(level.start.., &rest);
+            level.bound = rest + "\0";
+            match inode.is_directory() {
+                _ if key.len() > KEY_BYTES_MAX => {}
+                true => {
+                    stack.push(Level { directory: inode, start: key.len(), bound: String::new() })
+                }
+                false => return Some((key, inode)),
+            }
+        }
+        None
+    }
+
+    /// The directories that a bound leads through.
+    fn follow(&self, bucket: &Inode, bound: &str) -> Vec<Level> {
+        let (mut stack, mut directory, mut start) = (Vec::new(), bucket.clone(), 0);
+        while let Some((name, _)) = bound[start..].split_once('/').filter(|it| is_plain(it.0))
+            && let Some(child) = self.entry(&directory, name).filter(Inode::is_directory)
+        {
+            stack.push(Level { directory, start, bound: format!("{name}/\0") });
+            (directory, start) = (child, start + name.len() + 1);
+        }
+        stack.push(Level { directory, start, bound: bound[start..].to_owned() });
+        stack
+    }
+
+    fn next_in(&self, Level { directory, start, bound }: &Level) -> Found {
+        let marker =
+            (*start > 0 && bound.is_empty()).then(|| self.entry(directory, MARKER)).flatten();
+        let marker = marker.filter(|it| !it.is_directory()).map(|it| (String::new(), it));
+        marker.or_else(|| least(self.plain(directory, bound), self.escaped(directory, bound)))
+    }
+
+    /// The plain entry with the least key at or after `bound`.
+    fn plain(&self, directory: &Inode, bound: &str) -> Found {
+        let mut best = self.shorter_directory(directory, bound);
+        let before = self.rows(directory, bound).take_while(|(name, _)| *name < ESCAPED);
+        let after = std::iter::once_with(|| self.rows(directory, bound.max(PAST_ESCAPED)));
+        for (name, inode) in before.chain(after.flatten()) {
+            if best.as_ref().is_some_and(|(key, _)| **key < *name) {
+                break;
+            }
+            // A name that the bound extends by a zero byte is found too, because of its terminator.
+            best = least(best, keyed(name, inode).filter(|(key, _)| **key >= *bound));
+        }
+        best
+    }
+
+    /// The first directory whose name is less than `bound`, but whose key is not.
+    fn shorter_directory(&self, directory: &Inode, bound: &str) -> Found {
+        let first = bound.split('/').next().unwrap_or_default();
+        let ends = first.rmatch_indices(|it| it < '/').map(|(end, _)| end);
+        let whole = (bound.len() == first.len() + 1).then_some(first.len());
+        let names = whole.into_iter().chain(ends).map(|end| &bound[..end]);
+        names
+            .filter(|name| is_plain(name))
+            .find_map(|name| keyed(name, self.entry(directory, name).filter(Inode::is_directory)?))
+    }
+
+    /// The escaped file with the least key at or after `bound`.
+    fn escaped(&self, directory: &Inode, bound: &str) -> Found {
+        let start = escape(bound);
+        let rows = self.rows(directory, &start).take_while(|(name, _)| name.starts_with(ESCAPED));
+        let mut files = rows.filter(|(_, inode)| !inode.is_directory());
+        files.find_map(|(name, inode)| Some((unescape(name)?, inode)))
+    }
+}
+
+impl Namespace {
+    pub(super) fn list_objects(
+        &self,
+        bucket: &Inode,
+        selection: &Selection,
+    ) -> Result<ObjectAnswer> {
+        let (search, mut entries) = (Search { names: self, rows: Cell::new(0) }, Vec::new());
+        let mut bound =
+            selection.bound_after(&selection.after).map(|it| it.max(selection.prefix.clone()));
+        let has_more = loop {
+            let found = bound.and_then(|bound| search.seek(bucket, &bound));
+            let is_sure = search.rows.get() < ROWS_MAX;
+            ensure!(
+                is_sure,
+                Other,
+                "The listing passes too many directories without files; delete them"
+            );
+            let Some((key, inode)) = found.filter(|(key, _)| key.starts_with(&selection.prefix))
+            else {
+                break false;
+            };
+            let is_tired = search.rows.get() > PAGE_ROWS && !entries.is_empty();
+            if entries.len() == selection.limit() || is_tired {
+                break true;
+            }
+            bound = selection.bound_after(&key);
+            entries.push(match selection.group(&key) {
+                Some(group) => (group.to_owned(), None),
+                None => (key, Object::listed(&inode)),
+            });
+        };
+        Ok(ObjectAnswer::Objects { entries, has_more })
+    }
+}
