@@ -232,6 +232,21 @@ def jobs_run_as_their_submitter(cluster: UserCluster, _: Clients) -> None:
     cluster.refused(bob, run.replace("/data/bob/out", "/data/ann/theirs"), "Permission denied")
 
 
+def s3_with_a_folder(cluster: UserCluster, _: Clients) -> None:
+    require("curl")
+
+    def status(name: str, method: str, path: str) -> str:
+        sign = '--aws-sigv4 aws:amz:us-east-1:s3 -u "$AWS_ACCESS_KEY_ID:$AWS_SECRET_ACCESS_KEY" -H x-amz-content-sha256:UNSIGNED-PAYLOAD'
+        curl = f'curl -s -o /dev/null -w "%{{http_code}}" --cacert "$AWS_CA_BUNDLE" {sign} -X {method} -H content-length:0'
+        return cluster.shell(cluster.dir / name, f'. "$1/s3.env"; {curl} "$AWS_ENDPOINT_URL{path}"')
+
+    cluster.add("sam", "s3:photos")
+    assert [status("sam", "PUT", path) for path in ("/photos", "/photos/a", "/photos2")] == ["200", "200", "403"]
+    assert [status(name, "GET", "/photos/a") for name in ("sam", "app", "removed")] == ["200", "403", "403"]
+    cluster.quorate("user", "remove", "sam")
+    assert status("sam", "GET", "/photos/a") == "403"
+
+
 def open_connections_end(cluster: UserCluster, _: Clients) -> None:
     for name, change in (("leaver", ["remove", "leaver"]), ("loser", ["revoke", "loser", "zookeeper", "etcd", "redis", "files", "status"])):
         proof = Proof.of(cluster.add(name, *SCOPED, "status"))
@@ -300,7 +315,7 @@ def actions_are_audited_without_secrets(cluster: UserCluster, _: Clients) -> Non
 
 CASES: list[Callable[[UserCluster, Clients], str | None]] = [
     the_table_is_complete, every_port, every_route, etcdctl_with_a_folder, redis_cli_with_a_folder, zkcli_with_a_folder,
-    jobs_run_as_their_submitter, open_connections_end, users_rotate_their_own_credentials, mistakes_are_refused_by_name,
+    jobs_run_as_their_submitter, s3_with_a_folder, open_connections_end, users_rotate_their_own_credentials, mistakes_are_refused_by_name,
     actions_are_audited_without_secrets,
 ]
 

@@ -66,7 +66,7 @@ pub const WEB: Web = Web {
     dashboard_routes: crate::dashboard::routes,
     // The handler shows only the health to those who are not admins.
     rules: &[Rule::status("/dashboard/webhdfs/v1/")],
-    grants: &[scope::GRANT],
+    grants: &[scope::GRANT, super::http::s3::GRANT],
     ..Web::new(Page {
         name: "files",
         title: "Files",
@@ -173,7 +173,7 @@ fn start(
         shared: shared.clone(),
         port,
         s3_port,
-        keys: Keyring::open(config.s3.keys.clone())?,
+        keys: Keyring::open(config.s3.keys.clone(), node.users.clone())?,
         commands,
         calls,
         to_control,

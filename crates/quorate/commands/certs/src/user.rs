@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use connection::Connection;
 
 const HELP: &str = "Grants:
-  zookeeper[:PATH]   etcd[:PREFIX]   redis[:PATTERN]   files[:DIRECTORY]
+  zookeeper[:PATH]   etcd[:PREFIX]   redis[:PATTERN]   files[:DIRECTORY]   s3[:BUCKET]
   jobs, guests       run jobs, which also need `files`; run guests
   status             read metrics, and the dashboard without data
   backup, members    take backups; add and remove nodes, and move leaders

@@ -145,6 +145,7 @@ export CLIENT_JVMFLAGS="-Dzookeeper.client.secure=true \
         let zookeeper = served("zookeeper", "zookeeper_tls");
         lines.extend(zookeeper.map(|all| format!("zkCli.sh -server {}", quoted(&all.join(",")))));
         lines.extend(served("files", "webhdfs").map(|_| "quorate fs ls".into()));
+        lines.extend(served("s3", "s3").map(|_| format!(". {} && aws s3 ls", file("s3.env"))));
         format!(
             "Use it:\n  {}\nRenew it before its certificate expires:\n  quorate user rotate {}\n",
             lines.join("\n  "),

@@ -19,7 +19,7 @@ use exchange::{Connected, unavailable};
 pub(crate) use expiry::expire_regularly;
 use hyper::header::{self, HeaderValue};
 use hyper::http::request::Parts;
-pub(crate) use keys::Keyring;
+pub(crate) use keys::{GRANT, Keyring};
 use quorate_s3::{Body, Settings};
 
 use super::api::Api;
