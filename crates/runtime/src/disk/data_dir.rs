@@ -27,7 +27,7 @@ use quorate_storage::Identity;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use super::Standing;
+use super::MemberState;
 use crate::os::random_u64;
 
 const FORMAT: u32 = 1;
@@ -43,7 +43,7 @@ pub struct DataDir {
     /// The directory that contains everything except the identity file and the lock file.
     home: PathBuf,
     identity: Identity,
-    standing: Standing,
+    member_state: MemberState,
     lock: File,
 }
 
@@ -96,7 +96,7 @@ struct IdentityFile {
     #[serde(default, skip_serializing_if = "String::is_empty")]
     home: String,
     #[serde(flatten)]
-    standing: Standing,
+    member_state: MemberState,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -154,7 +154,7 @@ impl DataDir {
 
     /// Turns a prepared directory into a usable data directory.
     pub(crate) fn seal(path: &Path, identity: Identity) -> Result<(), DataDirError> {
-        Self::identify(path, identity, String::new(), Standing::default())
+        Self::identify(path, identity, String::new(), MemberState::default())
     }
 
     /// Writes `identity.json`.
@@ -162,11 +162,12 @@ impl DataDir {
         path: &Path,
         identity: Identity,
         home: String,
-        standing: Standing,
+        member_state: MemberState,
     ) -> Result<(), DataDirError> {
         let Identity { cluster, node, incarnation } = identity;
         let (cluster, node, incarnation) = (cluster.0, node.0, incarnation.0);
-        let identity = IdentityFile { format: FORMAT, cluster, node, incarnation, home, standing };
+        let identity =
+            IdentityFile { format: FORMAT, cluster, node, incarnation, home, member_state };
         let text = serde_json::to_vec_pretty(&identity).unwrap_or_default();
         write_atomically(&path.join("identity.json"), &text)
             .map_err(|error| DataDirError::Io { path: path.to_path_buf(), error })
@@ -207,12 +208,12 @@ impl DataDir {
         let path = &absolute(path);
         Self::look_into(path)?;
         let lock = Self::lock(path)?;
-        let (identity, home, standing) = Self::read_identity(path)?;
+        let (identity, home, member_state) = Self::read_identity(path)?;
         if identity.node != node {
             let (found, wanted) = (identity.node.to_string(), node.to_string());
             return Err(DataDirError::Foreign { path: path.to_path_buf(), found, wanted });
         }
-        Ok(Self { path: path.to_path_buf(), home, identity, standing, lock })
+        Ok(Self { path: path.to_path_buf(), home, identity, member_state, lock })
     }
 
     /// Returns a descriptor that keeps the directory locked while any process has it open.
@@ -225,10 +226,10 @@ impl DataDir {
     pub fn joins(&mut self) -> Result<(), DataDirError> {
         let io = |error| DataDirError::Io { path: self.log(), error };
         let is_new = fs::read_dir(self.log()).map_err(io)?.next().is_none();
-        if self.standing.joined || !is_new {
+        if self.member_state.joined || !is_new {
             return Ok(());
         }
-        self.standing = self.store(self.standing.joined())?;
+        self.member_state = self.store(self.member_state.joined())?;
         Ok(())
     }
 
@@ -236,14 +237,15 @@ impl DataDir {
     pub(crate) fn switch(&self, is_worker: bool, roster: &Roster) -> Result<(), DataDirError> {
         let io = |error| DataDirError::Io { path: self.path.clone(), error };
         self.remember_roster(roster).map_err(io)?;
-        let standing = if is_worker { Standing::worker() } else { Ok(self.standing.promoted()) };
-        self.store(standing.map_err(io)?).map(drop)
+        let member_state =
+            if is_worker { MemberState::worker() } else { Ok(self.member_state.promoted()) };
+        self.store(member_state.map_err(io)?).map(drop)
     }
 
     /// Deletes the log that the node had before it became a worker. A worker that is one only by its
     /// configuration keeps any log, because the groups may still know its incarnation.
     pub(crate) fn discard_former_log(&self) -> Result<(), DataDirError> {
-        if self.standing.worker != Some(true) {
+        if self.member_state.worker != Some(true) {
             return Ok(());
         }
         let discard = || {
@@ -263,15 +265,15 @@ impl DataDir {
         Self::read_identity(path).ok()?.2.worker
     }
 
-    fn store(&self, standing: Standing) -> Result<Standing, DataDirError> {
+    fn store(&self, member_state: MemberState) -> Result<MemberState, DataDirError> {
         let home = self.home.strip_prefix(&self.path).unwrap_or(Path::new(""));
         let home = home.to_string_lossy().into_owned();
-        Self::identify(&self.path, self.identity, home, standing).map(|()| standing)
+        Self::identify(&self.path, self.identity, home, member_state).map(|()| member_state)
     }
 
     /// The incarnation by which the groups identify this node.
     pub fn incarnation(&self) -> Incarnation {
-        self.standing.raft_incarnation(self.identity.incarnation)
+        self.member_state.raft_incarnation(self.identity.incarnation)
     }
 
     /// Reads a directory's identity without locking it.
@@ -279,8 +281,8 @@ impl DataDir {
         Self::read_identity(path).map(|(identity, ..)| identity)
     }
 
-    /// Returns the identity, the location of the files, and the node's standing.
-    fn read_identity(path: &Path) -> Result<(Identity, PathBuf, Standing), DataDirError> {
+    /// Returns the identity, the location of the files, and the node's state as a member.
+    fn read_identity(path: &Path) -> Result<(Identity, PathBuf, MemberState), DataDirError> {
         Self::look_into(path)?;
         let file = path.join("identity.json");
         let text = fs::read(&file)
@@ -296,7 +298,7 @@ impl DataDir {
             incarnation: Incarnation(found.incarnation),
         };
         let home = if found.home.is_empty() { path.to_path_buf() } else { path.join(found.home) };
-        Ok((identity, home, found.standing))
+        Ok((identity, home, found.member_state))
     }
 
     /// The path of the log inside a data directory.
@@ -336,7 +338,7 @@ impl DataDir {
 
     /// Whether this node joined a running cluster.
     pub(crate) fn has_joined(&self) -> bool {
-        self.standing.joined
+        self.member_state.joined
     }
 
     /// Whether `quorate recover` has given the directory a new cluster id.
@@ -383,12 +385,12 @@ impl DataDir {
         self,
         generation: &Generation,
         roster: &Roster,
-        standing: Standing,
+        member_state: MemberState,
     ) -> Result<(), DataDirError> {
         let io = |error| DataDirError::Io { path: self.path.clone(), error };
         write_roster(&generation.home, roster).map_err(io)?;
         File::open(&self.path).and_then(|directory| directory.sync_all()).map_err(io)?;
-        Self::identify(&self.path, generation.identity, generation.name.clone(), standing)
+        Self::identify(&self.path, generation.identity, generation.name.clone(), member_state)
     }
 
     /// This incarnation's files, which a recovery leaves in place for inspection.

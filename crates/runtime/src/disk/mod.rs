@@ -3,7 +3,7 @@
 //! Dropping the disk handle blocks until all submitted operations have finished.
 
 mod data_dir;
-mod standing;
+mod member_state;
 mod zeroing;
 
 use std::collections::HashMap;
@@ -31,8 +31,8 @@ pub(crate) use data_dir::Generation;
 pub use data_dir::{
     DataDir, DataDirError, LockError, absolute, lock_file, write_atomically, write_privately,
 };
+pub(crate) use member_state::MemberState;
 pub use quorate_storage::is_shortage;
-pub(crate) use standing::Standing;
 
 /// A disk that is backed by a directory in the real file system.
 #[derive(Debug)]

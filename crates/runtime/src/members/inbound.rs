@@ -124,7 +124,7 @@ impl Acceptor {
             Ok((channel, (member, Lane::CONTROL))) => {
                 let inbound = Rc::new(Inbound::new(member));
                 let frames = listen(&channel, inbound, &self.events, &self.traffic, self.silence);
-                self.members.hear(member, frames).await
+                self.members.while_connected(member, frames).await
             }
             Ok((channel, (member, lane))) => return self.lanes.hand_over(lane, member, channel),
             Err(reason) => Err(reason),

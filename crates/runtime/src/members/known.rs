@@ -36,8 +36,12 @@ impl KnownMembers {
         self.allowed.borrow().contains(&node)
     }
 
-    /// Counts a member as heard while `listen` reads its control connection.
-    pub(super) async fn hear<T>(&self, member: NodeId, listen: impl Future<Output = T>) -> T {
+    /// Counts a member as connected while `listen` reads its control connection.
+    pub(super) async fn while_connected<T>(
+        &self,
+        member: NodeId,
+        listen: impl Future<Output = T>,
+    ) -> T {
         *self.inbound.borrow_mut().entry(member).or_default() += 1;
         let ended = listen.await;
         let mut inbound = self.inbound.borrow_mut();
@@ -47,7 +51,7 @@ impl KnownMembers {
     }
 
     /// The members whose messages arrive. A silent connection is closed after an election timeout.
-    pub(crate) fn heard(&self) -> BTreeSet<NodeId> {
+    pub(crate) fn connected(&self) -> BTreeSet<NodeId> {
         self.inbound.borrow().keys().copied().collect()
     }
 
@@ -64,7 +68,7 @@ impl KnownMembers {
             placement.role(*id) == Some(Role::Voter)
                 && both.is_some_and(|(row, found)| row.registration.incarnation != *found)
         };
-        self.heard().into_iter().filter(is_wiped).map(|id| id.0).collect()
+        self.connected().into_iter().filter(is_wiped).map(|id| id.0).collect()
     }
 
     /// Whether the table lists this data directory as a worker's.

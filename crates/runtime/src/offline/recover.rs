@@ -29,7 +29,7 @@ use thiserror::Error;
 
 use crate::catalog::Catalog;
 use crate::config::NodeConfig;
-use crate::disk::{DataDir, DataDirError, Generation, Standing};
+use crate::disk::{DataDir, DataDirError, Generation, MemberState};
 use crate::offline::log::{Offline, OfflineError};
 use crate::offline::rejoin::successor;
 use crate::views;
@@ -168,7 +168,7 @@ impl Survivor {
         drop(new);
         let old_files = self.data_dir.files();
         let roster = Roster { version, members: self.alone() };
-        self.data_dir.turn_to(&generation, &roster, Standing::survivor())?;
+        self.data_dir.turn_to(&generation, &roster, MemberState::survivor())?;
         Ok(Recovery { cluster, old_files })
     }
 

@@ -14,7 +14,7 @@ use super::{RecoverError, Recovery};
 use crate::catalog::Catalog;
 use crate::chains::Directory;
 use crate::config::NodeConfig;
-use crate::disk::{DataDir, Standing};
+use crate::disk::{DataDir, MemberState};
 use crate::os::random_u64;
 
 /// Draws the id for a cluster that is recovered from `old`.
@@ -59,7 +59,7 @@ pub fn rejoin(
     let io = |error| RecoverError::Io { path: config.data_dir.clone(), error };
     let (generation, old_files) =
         (data_dir.next_generation(cluster).map_err(io)?, data_dir.files());
-    data_dir.turn_to(&generation, &roster, Standing::worker().map_err(io)?)?;
+    data_dir.turn_to(&generation, &roster, MemberState::worker().map_err(io)?)?;
     Ok(Recovery { cluster, old_files })
 }
 

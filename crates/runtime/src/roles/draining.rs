@@ -97,7 +97,7 @@ impl Roles {
         counts.insert(LEADERSHIPS.into(), led.map(|count| count as u64));
         let is_up = node == self.client.own
             || self.links.peers().contains(&node)
-            || self.client.members.heard().contains(&node);
+            || self.client.members.connected().contains(&node);
         Holdings { is_up, is_draining, counts }
     }
 
@@ -105,8 +105,8 @@ impl Roles {
     pub(super) async fn progress(&self, node: NodeId) -> Option<DrainProgress> {
         let placement = self.placement();
         let (role, voters) = (placement.role(node)?, placement.roster.voters());
-        let (heard, request) = (self.client.members.heard(), Request::Holdings(node));
-        let others = self.ask(&voters & &heard, &request, TIMEOUT);
+        let (connected, request) = (self.client.members.connected(), Request::Holdings(node));
+        let others = self.ask(&voters & &connected, &request, TIMEOUT);
         let own = async {
             match voters.contains(&self.client.own) {
                 true => tokio::time::timeout(TIMEOUT, self.holdings(node)).await.ok(),
@@ -122,11 +122,13 @@ impl Roles {
     /// stands for election, because it may be the only voter that can win.
     pub(super) async fn give_up_leadership(&self) -> Option<()> {
         let placement = Some(self.placement()).filter(|it| it.is_draining(self.client.own))?;
-        let heard = self.client.members.heard();
+        let connected = self.client.members.connected();
         for group in self.client.inbox.status().await?.groups {
             let fit = group.followers.iter().filter(|it| {
                 let id = NodeId(it.id);
-                group.voters.contains(&it.id) && heard.contains(&id) && !placement.is_draining(id)
+                group.voters.contains(&it.id)
+                    && connected.contains(&id)
+                    && !placement.is_draining(id)
             });
             if let Some(successor) = fit.max_by_key(|it| it.matched) {
                 _ = lead(&self.client.inbox, GroupId(group.id), NodeId(successor.id)).await;

@@ -142,10 +142,11 @@ impl Roles {
 
     async fn demote(&self, node: NodeId) -> Outcome {
         let placement = self.placement();
-        let (mut staying, heard) = (placement.roster.voters(), self.client.members.heard());
+        let (mut staying, connected) = (placement.roster.voters(), self.client.members.connected());
         placement.role(node).ok_or(NotFound)?;
         staying.remove(&node);
-        let up = staying.iter().filter(|id| **id == self.client.own || heard.contains(id)).count();
+        let up =
+            staying.iter().filter(|id| **id == self.client.own || connected.contains(id)).count();
         if !staying.is_empty() && up <= staying.len() / 2 {
             return Err(Refused("a majority of the other voters is unreachable".into()));
         }

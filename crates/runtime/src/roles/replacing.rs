@@ -17,9 +17,9 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Roles {
     pub(super) fn record_silences(&self) {
-        let mut heard = self.client.members.heard();
-        heard.insert(self.client.own);
-        self.silences.borrow_mut().record(self.now(), &self.client.members.roster(), &heard);
+        let mut connected = self.client.members.connected();
+        connected.insert(self.client.own);
+        self.silences.borrow_mut().record(self.now(), &self.client.members.roster(), &connected);
     }
 
     pub(super) async fn report(&self) -> Option<Report> {
@@ -55,8 +55,8 @@ impl Roles {
         let disk_bytes = status.segment_bytes + 2 * status.snapshot_bytes + self.disk_reserve_bytes;
         let policy = Policy { delay, memory_bytes: status.resident_bytes, disk_bytes };
 
-        let (leader, heard) = (self.client.own, self.client.members.heard());
-        let members = heard.into_iter().filter(|id| placement.roster.members.contains_key(id));
+        let (leader, connected) = (self.client.own, self.client.members.connected());
+        let members = connected.into_iter().filter(|id| placement.roster.members.contains_key(id));
         let answers = self.ask(members, &Request::Report, TIMEOUT).await;
         let decode = |(id, body)| Some((id, Report::from_bytes(&body).ok()?));
         let own = (leader, self.report().await?);

@@ -66,10 +66,10 @@ impl Switch {
 
     fn to_ask(&self) -> BTreeMap<NodeId, String> {
         let own = self.connector.identity().node;
-        let (mut members, heard) = (self.known.roster().members, self.known.heard());
+        let (mut members, connected) = (self.known.roster().members, self.known.connected());
         let has_left = members.remove(&own).is_none();
-        members.retain(|id, _| has_left || !heard.contains(id));
-        let is_alone = heard.is_empty() && !members.is_empty();
+        members.retain(|id, _| has_left || !connected.contains(id));
+        let is_alone = connected.is_empty() && !members.is_empty();
         let configured = self.configured.members.iter().filter(|(id, _)| is_alone && **id != own);
         configured.chain(&members).map(|(id, member)| (*id, member.address.clone())).collect()
     }

@@ -109,7 +109,7 @@ impl Server {
                     link.clients.insert(client, new);
                     self.open_relayed(new, (id, client), *open, store, out);
                 }
-                (Some(Ok(message)), Some(known)) => self.obey(known, message, store, out),
+                (Some(Ok(message)), Some(known)) => self.handle_relayed(known, message, store, out),
                 (Some(Ok(_)), None) => {}
                 (None, _) => self.gateways.push(id, client, &ToGateway::Close),
                 (Some(Err(_)), _) => self.close_link(id, out),
@@ -117,7 +117,13 @@ impl Server {
         }
     }
 
-    fn obey(&mut self, id: ConnectionId, message: ToReplica, store: &Store, out: &mut Outputs) {
+    fn handle_relayed(
+        &mut self,
+        id: ConnectionId,
+        message: ToReplica,
+        store: &Store,
+        out: &mut Outputs,
+    ) {
         let request = match message {
             ToReplica::Input { received, bytes } => {
                 self.update(id, |connection| {

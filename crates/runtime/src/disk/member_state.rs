@@ -10,7 +10,7 @@ use crate::os::random_u64;
 /// A node's place in its cluster. By default, the node is a founding member.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Standing {
+pub(crate) struct MemberState {
     /// Whether the node joined a running cluster.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(super) joined: bool,
@@ -22,7 +22,7 @@ pub(crate) struct Standing {
     raft_incarnation: Option<u64>,
 }
 
-impl Standing {
+impl MemberState {
     /// A worker that may have been a member. It gets an incarnation that no group knows, so a vote
     /// after a later promotion cannot count as one of the discarded log.
     pub(crate) fn worker() -> io::Result<Self> {
