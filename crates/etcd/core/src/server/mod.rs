@@ -130,6 +130,7 @@ impl Server {
     pub fn new(config: ServerConfig, seed: u64) -> Self {
         Self {
             next_request: config.first_request,
+            asked: Asked::new(config.first_request),
             replies: Buffers::new(config.limits.reply_memory_bytes),
             watch_registry: WatchRegistry::new(Buffers::new(config.event_memory_bytes)),
             config,
@@ -141,7 +142,6 @@ impl Server {
             applying: Round::default(),
             compacting: Vec::new(),
             is_compaction_unfinished: false,
-            asked: Asked::new(config.first_request),
             clock: Clock::default(),
             passwords: Passwords::default(),
             leader: None,
