@@ -5,7 +5,7 @@ import sys
 from concurrent.futures import ThreadPoolExecutor
 
 
-def parquet(bucket):
+def parquet(bucket: str) -> None:
     import pandas as pd
     import s3fs
 
@@ -18,11 +18,11 @@ def parquet(bucket):
     assert sorted(pd.read_parquet(f"{bucket}/copy", filesystem=files)["value"]) == list(range(30_000))
 
 
-def delta(bucket):
+def delta(bucket: str) -> None:
     import pyarrow as pa
     from deltalake import CommitProperties, DeltaTable, write_deltalake
 
-    def append(writer):
+    def append(writer: int) -> None:
         for number in range(5):
             write_deltalake(url, pa.table({"row": [10 * writer + number]}), mode="append", commit_properties=CommitProperties(max_commit_retries=100))
 
@@ -35,10 +35,10 @@ def delta(bucket):
     assert sorted(table.to_pyarrow_table()["row"].to_pylist()) == [10 * writer + number for writer in range(5) for number in range(5)]
 
 
-def slate(bucket):
+def slate(bucket: str) -> None:
     from slatedb.uniffi import DbBuilder, Error, ObjectStore
 
-    async def run():
+    async def run() -> None:
         store = ObjectStore.resolve(f"s3://{bucket}")
         first = await DbBuilder("db", store).build()
         await first.put(b"key", b"first")
