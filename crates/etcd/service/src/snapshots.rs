@@ -21,6 +21,7 @@ use quorate_etcd::server::Context;
 use quorate_etcd::{Code, Refusal};
 use quorate_runtime::disk::create_unlinked;
 use quorate_runtime::groups::Incoming;
+use quorate_runtime::disk::open_pinned;
 use quorate_storage::{SnapshotContent, finished_name};
 use ring::digest;
 use serde::Serialize;
@@ -79,7 +80,7 @@ async fn take(api: &Api) -> Result<(File, EntryId), Status> {
         .run(|control| control.inbox.push(Incoming::TakeSnapshot(GroupId::KEY_VALUE, taken)));
     let last = last.await.map_err(|_| Refusal::Stopped)?;
     let path = api.info.log.join(finished_name(GroupId::KEY_VALUE, last));
-    Ok((File::open(path).map_err(|error| failed(&error))?, last))
+    Ok((open_pinned(&path).map_err(|error| failed(&error))?, last))
 }
 
 /// Converts a snapshot into an etcd database. Returns the file, positioned at its start, and the

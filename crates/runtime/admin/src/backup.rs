@@ -19,6 +19,7 @@ use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use http_body::{Frame, SizeHint};
 use quorate_contracts::GroupId;
+use quorate_runtime::disk::open_pinned;
 use quorate_runtime::records::for_backup;
 use quorate_storage::finished_name;
 use tokio::sync::mpsc;
@@ -61,8 +62,7 @@ pub(super) async fn give(State(admin): State<AdminHandle>) -> Result<Response, U
 impl AdminHandle {
     /// Takes a new snapshot of a group and opens the file.
     async fn snapshot(self, group: GroupId) -> Result<File, Unavailable> {
-        // An open file stays readable even if the next snapshot replaces it.
-        File::open(self.take_snapshot(group).await?).map_err(|_| Unavailable)
+        open_pinned(&self.take_snapshot(group).await?).map_err(|_| Unavailable)
     }
 
     /// Takes a snapshot of a group and returns its path. The snapshot file stays on disk.

@@ -5,10 +5,12 @@
 //! split both kinds of work into small steps.
 
 use std::fs::File;
+use std::fs::TryLockError::WouldBlock;
 use std::io;
 use std::num::NonZero;
 use std::ops::Range;
 use std::os::unix::fs::MetadataExt;
+use std::path::Path;
 
 use rustix::fs::{Advice, fadvise};
 
@@ -52,10 +54,23 @@ pub fn shrink(file: &File, to: u64) -> io::Result<()> {
     Ok(())
 }
 
-/// Frees the space of a deleted file in small steps. A file that still has a name is left alone.
-/// Errors are ignored, because closing the file frees the rest.
+/// Opens a file so that it stays whole until it is closed, even if it is deleted meanwhile.
+pub fn open_pinned(path: &Path) -> io::Result<File> {
+    let file = File::open(path)?;
+    if matches!(file.try_lock_shared(), Err(WouldBlock)) || is_deleted(&file) {
+        return Err(io::ErrorKind::NotFound.into());
+    }
+    Ok(file)
+}
+
+fn is_deleted(file: &File) -> bool {
+    file.metadata().is_ok_and(|found| found.nlink() == 0)
+}
+
+/// Frees the space of a deleted file in small steps. A file that still has a name, or a reader from
+/// [`open_pinned`], is left alone. Errors are ignored, because closing the file frees the rest.
 pub fn free_deleted(file: File) {
-    if file.metadata().is_ok_and(|found| found.nlink() == 0) {
+    if is_deleted(&file) && file.try_lock().is_ok() {
         _ = shrink(&file, 0);
     }
 }
@@ -77,6 +92,16 @@ mod tests {
         ] {
             assert_eq!(completed_steps(appended), completed);
         }
+    }
+
+    #[test]
+    fn a_pinned_file_stays_whole() {
+        let path = std::env::temp_dir().join(format!("quorate-pinned-{}", std::process::id()));
+        fs::write(&path, "whole").unwrap();
+        let (reader, writer) = (open_pinned(&path), File::options().write(true).open(&path));
+        fs::remove_file(path).unwrap();
+        free_deleted(writer.unwrap());
+        assert_eq!(io::read_to_string(reader.unwrap()).unwrap(), "whole");
     }
 
     #[test]

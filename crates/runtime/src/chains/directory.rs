@@ -134,10 +134,7 @@ impl Directory {
         for entry in fs::read_dir(deleted.join("log")).into_iter().flatten().flatten() {
             if let Ok(file) = File::options().write(true).open(entry.path()) {
                 fs::remove_file(entry.path())?;
-                // A backup may still be reading a snapshot.
-                if entry.path().extension().is_some_and(|it| it == "log") {
-                    quorate_bulk::free_deleted(file);
-                }
+                quorate_bulk::free_deleted(file);
             }
         }
         fs::remove_dir_all(deleted)

@@ -94,7 +94,7 @@ impl<F: ChainAdapter> ChainEnvironment for Environment<F> {
     }
 
     fn finish_backup(&mut self, answer: Self::Backup, file: &str) {
-        _ = answer.send(File::open(self.directory.log().join(file)));
+        _ = answer.send(quorate_bulk::open_pinned(&self.directory.log().join(file)));
     }
 
     fn unix_ms(&self, _: Time) -> i64 {

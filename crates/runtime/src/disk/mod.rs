@@ -18,6 +18,7 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+pub use quorate_bulk::open_pinned;
 use quorate_bulk::{free_deleted, shrink};
 use quorate_contracts::Histogram;
 use quorate_storage::{Completion, Disk, FileInfo, Operation, Ticket};
@@ -180,7 +181,7 @@ impl Disk for RealDisk {
     }
 
     fn open_at(&self, name: &str, offset: u64) -> io::Result<Box<dyn Read>> {
-        let mut file = File::open(self.directory.join(name))?;
+        let mut file = open_pinned(&self.directory.join(name))?;
         file.seek(SeekFrom::Start(offset))?;
         Ok(Box::new(BufReader::new(file)))
     }
