@@ -7,6 +7,7 @@ use std::time::Duration;
 use clap::{Args, value_parser};
 use quorate_cli::failure::{Done, Failure, Kind, say, tell};
 use quorate_cli::servers::{Servers, listed_address, unreached};
+use quorate_cli::terminal::redraw;
 use quorate_client::Options;
 use quorate_client::files::{self, Files};
 use quorate_crawler::{
@@ -14,7 +15,6 @@ use quorate_crawler::{
 };
 
 use crate::fs;
-use crate::fs::progress::redraw;
 
 /// The maximum page size. A page must fit in one record even if JSON escaping makes it six times
 /// larger.

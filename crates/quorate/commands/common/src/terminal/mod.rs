@@ -2,13 +2,17 @@
 
 mod escape;
 mod live;
+mod progress;
 mod table;
+mod text;
 
 use std::io::{IsTerminal, Write};
 
 pub use escape::{harmless, printable};
 pub use live::{Pace, View, watch};
+pub use progress::Progress;
 pub use table::{Cell, Table, left, right};
+pub use text::{counted, minute, parse_size, second};
 
 /// A semantic text style, which determines the colour.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]

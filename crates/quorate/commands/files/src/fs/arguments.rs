@@ -3,9 +3,9 @@
 use std::ffi::OsString;
 
 use clap::{Args, Subcommand, value_parser};
+use quorate_cli::terminal::parse_size;
 
 use super::mode::Mode;
-use super::text::{Limit, parse_limit, parse_size};
 use super::transfer::{THREADS, Upload};
 
 /// `quorate fs`
@@ -345,4 +345,12 @@ impl Verb {
             Self::Drain { .. } => "drain the node",
         }
     }
+}
+
+/// A quota, or `None` for no limit.
+#[derive(Clone, Copy)]
+pub(super) struct Limit(pub(super) Option<u64>);
+
+fn parse_limit(text: &str) -> Result<Limit, &'static str> {
+    Ok(Limit(if text == "none" { None } else { Some(parse_size(text)?) }))
 }

@@ -3,14 +3,12 @@
 use std::time::Instant;
 
 use quorate_cli::failure::tell;
-use quorate_cli::terminal::{bytes, printable};
+use quorate_cli::terminal::{Progress, bytes, counted, printable};
 use quorate_client::files::{Result, Status};
 use serde_json::json;
 
 use super::arguments::{Copying, Syncing};
-use super::progress::Progress;
 use super::session::{Session, invalid};
-use super::text::counted;
 use super::transfer::{
     Cloning, Direction, Download, Existing, Options, Transfer, Upload, absolute, local_sources,
 };

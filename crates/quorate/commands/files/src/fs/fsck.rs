@@ -6,16 +6,14 @@ use std::io;
 use std::sync::Mutex;
 
 use quorate_cli::failure::Done;
-use quorate_cli::terminal::{Tone, bytes, colours, printable};
+use quorate_cli::terminal::{Progress, Tone, bytes, colours, counted, printable};
 use quorate_client::files::{Problem, ReplicaState, Result, Status};
 use serde_json::json;
 
 use super::health::verdict;
 use super::problems::is_fatal;
-use super::progress::Progress;
 use super::session::Session;
 use super::streams::{open, pump};
-use super::text::counted;
 
 /// How many replicas are read at once. Each must be read within the client's timeout.
 const THREADS: u8 = 4;
@@ -127,7 +125,7 @@ fn for_each(
     findings: &Mutex<Findings>,
     work: &(dyn Fn(&Status, &Progress) -> Result<()> + Sync),
 ) -> Result<()> {
-    let done = Progress::run(files, THREADS, &|index, progress| {
+    let done = Progress::run(files.iter().map(|file| file.length), THREADS, &|index, progress| {
         match work(files[index], progress) {
             Err(error) if is_fatal(&error) => return Err(error),
             Err(error) if !error.is_not_found() => {

@@ -3,13 +3,12 @@
 use std::time::Duration;
 
 use quorate_cli::failure::{Done, say};
-use quorate_cli::terminal::{Tone, bytes, colours, duration, redraw};
+use quorate_cli::terminal::{Tone, bytes, colours, counted, duration, redraw};
 use quorate_client::files::{Files, Health, Result};
 use serde_json::json;
 
 use super::chunkservers;
 use super::session::{Session, invalid};
-use super::text::counted;
 
 const POLL: Duration = Duration::from_millis(500);
 /// How often `health` asks again while chunkservers are still reporting their chunks.

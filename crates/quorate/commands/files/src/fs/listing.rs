@@ -1,13 +1,12 @@
 //! The tables printed by `ls`, `du`, `stat`, `trash` and `quota`.
 
 use quorate_cli::failure::tell;
-use quorate_cli::terminal::{Cell, Table, bytes, colours, left, right};
+use quorate_cli::terminal::{Cell, Table, bytes, colours, left, minute, printable, right, second};
 use quorate_client::files::{Block, Result, Status};
 use serde_json::json;
 
 use super::mode::letters;
 use super::session::Session;
-use super::text::{minute, printable, second};
 
 pub(super) fn ls(session: &Session, paths: &[String], recursive: bool) -> Result<()> {
     let mut entries = Vec::new();

@@ -10,10 +10,8 @@ mod health;
 mod listing;
 pub(crate) mod mode;
 mod problems;
-pub(crate) mod progress;
 pub(crate) mod session;
 pub(crate) mod streams;
-pub(crate) mod text;
 pub(crate) mod transfer;
 mod verbs;
 

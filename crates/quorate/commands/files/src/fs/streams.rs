@@ -6,9 +6,9 @@ use std::os::fd::AsFd;
 use std::time::Duration;
 
 use quorate_cli::failure::say;
+use quorate_cli::terminal::Progress;
 use quorate_client::files::{APPEND_BYTES_MAX, Error, Files, Reader, Result, Status};
 
-use super::progress::Progress;
 use super::session::{at, invalid};
 
 const PIECE_BYTES: usize = 256 << 10;

@@ -5,9 +5,9 @@ use quorate_cli::failure::Done;
 use quorate_client::files::{Delete, Files, Quota, Result, Status, join};
 use serde_json::json;
 
+use super::arguments::Limit;
 use super::arguments::{Route, Snapshot, Verb};
 use super::session::{Session, invalid};
-use super::text::Limit;
 use super::transfer::Upload;
 use super::{copying, fsck, health, listing, streams};
 

@@ -167,6 +167,7 @@ fn warn(message: String) {
 }
 
 fn log_line(level_and_logger: &str, message: &str) -> String {
-    let now = crate::fs::text::second(UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64);
+    let now =
+        quorate_cli::terminal::second(UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64);
     format!("{} {level_and_logger}: {message}", now[2..].replace('-', "/"))
 }

@@ -4,13 +4,12 @@
 use std::cmp::Reverse;
 
 use quorate_cli::failure::tell;
-use quorate_cli::terminal::printable;
+use quorate_cli::terminal::{minute, printable, second};
 use quorate_client::files::{Result, Status};
 
 use super::call::Call;
 use crate::fs::mode::letters;
 use crate::fs::session::invalid;
-use crate::fs::text::{minute, second};
 
 pub(super) fn ls(call: &Call) -> Result<()> {
     let recursive = call.has("-R") || call.name == "lsr";

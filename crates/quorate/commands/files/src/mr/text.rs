@@ -1,12 +1,12 @@
 //! Formats jobs, their progress and their failures as text.
 
 use quorate_cli::failure::{Failure, Kind};
-use quorate_cli::terminal::{Cell, Table, colours, duration, left, right};
+use quorate_cli::terminal::{
+    Cell, Table, colours, counted, duration, left, printable, right, second,
+};
 use quorate_jobs::api::{AttemptStatus, JobState, JobStatus, TaskCounts};
 use quorate_mapreduce::storage::LOCAL;
 use quorate_mapreduce::warnings;
-
-use crate::fs::text::{counted, printable, second};
 
 /// How many lines of stderr to include in the error message for a failed attempt.
 const STDERR_LINES: usize = 20;

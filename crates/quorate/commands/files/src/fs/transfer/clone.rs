@@ -1,12 +1,12 @@
 //! Copies within the cluster. No data is transferred, because a copy shares its chunks with the
 //! original.
 
+use quorate_cli::terminal::Progress;
 use quorate_client::files::{Files, Result, Status};
 
 use super::side::Side;
 use super::staging::staging_path;
 use super::{Direction, NewFile};
-use crate::fs::progress::Progress;
 use crate::fs::session::invalid;
 
 /// A transfer within the cluster.

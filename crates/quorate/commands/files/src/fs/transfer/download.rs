@@ -5,6 +5,7 @@ use std::io::{self, Seek, SeekFrom};
 use std::os::unix::fs::OpenOptionsExt;
 use std::sync::LazyLock;
 
+use quorate_cli::terminal::Progress;
 use quorate_client::files::{Files, Result, Status, parent};
 use rustix::fs::OFlags;
 
@@ -13,7 +14,6 @@ use super::side::Side;
 use super::staging::{digest, fingerprint, staging_path};
 use super::{Direction, NewFile};
 use crate::fs::problems::is_fatal;
-use crate::fs::progress::Progress;
 use crate::fs::session::{at, invalid};
 use crate::fs::streams::pump;
 

@@ -24,10 +24,10 @@ use std::collections::BTreeSet;
 use std::sync::Mutex;
 
 use quorate_cli::failure::say;
+use quorate_cli::terminal::Progress;
 use quorate_client::files::{Result, Status, join, parent};
 
 use super::problems::{Problems, is_fatal, reworded};
-use super::progress::Progress;
 use super::session::{exists, invalid};
 pub(crate) use clone::Cloning;
 pub(crate) use download::Download;
@@ -169,15 +169,19 @@ impl<'a> Transfer<'a> {
         work: &(dyn Fn(&Item, &Progress) -> Result<()> + Sync),
     ) -> Result<Progress> {
         let sources: Vec<&Status> = items.iter().map(|item| &item.source).collect();
-        Progress::run(&sources, self.options.threads, &|index, progress| {
-            let item = &items[index];
-            if self.has_failed(parent(&item.to)) || self.has_failed(&item.to) {
-                item.source.is_directory.then(|| self.pass_over(&item.to));
-                return Ok(());
-            }
-            let explain = |error| reworded(error, |message| plan.explain(item, message));
-            self.problems.tolerate(work(item, progress).map_err(explain))
-        })
+        Progress::run(
+            sources.iter().map(|file| file.length),
+            self.options.threads,
+            &|index, progress| {
+                let item = &items[index];
+                if self.has_failed(parent(&item.to)) || self.has_failed(&item.to) {
+                    item.source.is_directory.then(|| self.pass_over(&item.to));
+                    return Ok(());
+                }
+                let explain = |error| reworded(error, |message| plan.explain(item, message));
+                self.problems.tolerate(work(item, progress).map_err(explain))
+            },
+        )
     }
 
     fn pass_over(&self, directory: &str) {

@@ -8,6 +8,7 @@ use std::ops::Range;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
+use quorate_cli::terminal::Progress;
 use quorate_client::files::{Create, Files, Result, Status, join, parent};
 use rustix::fs::OFlags;
 
@@ -17,7 +18,6 @@ use super::side::{Attributes, Side};
 use super::staging::{fingerprint, staging_path};
 use super::{Direction, NewFile};
 use crate::fs::problems::is_fatal;
-use crate::fs::progress::Progress;
 use crate::fs::session::{at, invalid};
 use crate::fs::streams::pump;
 

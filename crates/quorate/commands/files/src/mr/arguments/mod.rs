@@ -8,8 +8,7 @@ use std::num::{NonZeroU16, NonZeroU32, NonZeroUsize};
 
 use clap::{ArgGroup, Args, ValueEnum};
 use quorate_cli::servers::listed_address;
-
-use crate::fs::text::parse_size;
+use quorate_cli::terminal::parse_size;
 
 const EXAMPLES: &str = "Input and output paths refer to the cluster's file system. Paths that start with `./`, `../` or `file:` are local.
 

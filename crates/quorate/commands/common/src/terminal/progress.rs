@@ -5,44 +5,42 @@ use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
 
-pub(crate) use quorate_cli::terminal::redraw;
-use quorate_cli::terminal::{bytes, duration};
-use quorate_client::files::{Result, Status};
+use super::{bytes, duration, redraw};
 
 const REDRAW: Duration = Duration::from_millis(100);
 const BAR_WIDTH: usize = 16;
 
 /// How much of the work is done.
 #[derive(Default)]
-pub(crate) struct Progress {
-    pub(super) files: AtomicU64,
+pub struct Progress {
+    /// The number of files that are finished.
+    pub files: AtomicU64,
     /// The number of bytes transferred in this run.
-    pub(super) moved: AtomicU64,
+    pub moved: AtomicU64,
     /// The number of bytes skipped because they were already at the destination.
-    pub(super) skipped: AtomicU64,
+    pub skipped: AtomicU64,
 }
 
 impl Progress {
     /// Calls `work` with the index of each file, using several threads. After the first error, no
     /// more files are started.
-    pub(super) fn run(
-        files: &[&Status],
+    pub fn run<E: Send>(
+        lengths: impl ExactSizeIterator<Item = u64>,
         threads: u8,
-        work: &(dyn Fn(usize, &Self) -> Result<()> + Sync),
-    ) -> Result<Self> {
+        work: &(dyn Fn(usize, &Self) -> Result<(), E> + Sync),
+    ) -> Result<Self, E> {
         let (progress, next, started) = (Self::default(), AtomicUsize::new(0), Instant::now());
-        let total = (files.len(), files.iter().map(|file| file.length).sum());
+        let total @ (count, _) = (lengths.len(), lengths.sum());
         let worker = || {
-            while let Some(index) = Some(next.fetch_add(1, Relaxed)).filter(|&at| at < files.len())
-            {
-                work(index, &progress).inspect_err(|_| next.store(files.len(), Relaxed))?;
+            while let Some(index) = Some(next.fetch_add(1, Relaxed)).filter(|&at| at < count) {
+                work(index, &progress).inspect_err(|_| next.store(count, Relaxed))?;
             }
             Ok(())
         };
         let mut outcome = Ok(());
         std::thread::scope(|scope| {
             let (sender, results) = channel();
-            for sender in vec![sender; files.len().min(threads.into())] {
+            for sender in vec![sender; count.min(threads.into())] {
                 scope.spawn(move || sender.send(worker()));
             }
             loop {
@@ -59,15 +57,18 @@ impl Progress {
         outcome.map(|()| progress)
     }
 
-    pub(super) fn count_file(&self) {
+    /// Counts a finished file.
+    pub fn count_file(&self) {
         self.files.fetch_add(1, Relaxed);
     }
 
-    pub(super) fn advance(&self, count: usize) {
+    /// Counts transferred bytes.
+    pub fn advance(&self, count: usize) {
         self.moved.fetch_add(count as u64, Relaxed);
     }
 
-    pub(super) fn skip(&self, count: u64) {
+    /// Counts bytes that need no transfer.
+    pub fn skip(&self, count: u64) {
         self.skipped.fetch_add(count, Relaxed);
     }
 

@@ -1,18 +1,9 @@
 //! Parsing and formatting of sizes, and formatting of timestamps.
 
-pub(crate) use quorate_cli::terminal::printable;
 use time::OffsetDateTime;
 
-/// A quota, or `None` for no limit.
-#[derive(Clone, Copy)]
-pub(super) struct Limit(pub(super) Option<u64>);
-
-pub(super) fn parse_limit(text: &str) -> Result<Limit, &'static str> {
-    Ok(Limit(if text == "none" { None } else { Some(parse_size(text)?) }))
-}
-
 /// Parses a positive number with an optional binary unit.
-pub(crate) fn parse_size(text: &str) -> Result<u64, &'static str> {
+pub fn parse_size(text: &str) -> Result<u64, &'static str> {
     let text = text.to_ascii_uppercase();
     let (digits, unit) = text.split_at(text.bytes().take_while(u8::is_ascii_digit).count());
     let unit = unit.trim().trim_end_matches("IB").trim_end_matches('B');
@@ -23,19 +14,19 @@ pub(crate) fn parse_size(text: &str) -> Result<u64, &'static str> {
 }
 
 /// Formats a time in UTC as `2026-01-13 14:00`.
-pub(crate) fn minute(unix_ms: u64) -> String {
+pub fn minute(unix_ms: u64) -> String {
     let time = OffsetDateTime::from_unix_timestamp((unix_ms / 1_000) as i64);
     let time = time.unwrap_or(OffsetDateTime::UNIX_EPOCH);
     format!("{} {:02}:{:02}", time.date(), time.hour(), time.minute())
 }
 
 /// Formats a time in UTC as `2026-01-13 14:00:59`.
-pub(crate) fn second(unix_ms: u64) -> String {
+pub fn second(unix_ms: u64) -> String {
     format!("{}:{:02}", minute(unix_ms), unix_ms / 1_000 % 60)
 }
 
 /// Formats a count followed by a noun in the singular or plural.
-pub(crate) fn counted(count: u64, noun: &str) -> String {
+pub fn counted(count: u64, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
