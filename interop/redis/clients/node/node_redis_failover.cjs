@@ -16,7 +16,7 @@ async function eventually(condition) {
 
 async function main() {
   const sentinelRootNodes = process.argv.slice(2).map((it) => ({ host: it.split(":")[0], port: Number(it.split(":")[1]) }));
-  const options = { name: "mymaster", sentinelRootNodes, RESP: 3 };
+  const options = { name: "mymaster", sentinelRootNodes, RESP: /** @type {const} */ (3) };
   const clients = [createSentinel({ ...options, clientSideCache: {} }), createSentinel(options)];
   await Promise.all(clients.map((client) => client.on("error", () => {}).connect()));
   const [cached, writer] = clients;
@@ -26,7 +26,7 @@ async function main() {
     await eventually(async () => (await cached.get("shared")) === expected);
     await eventually(async () => (await writer.set("own", "old")) === "OK");
     await eventually(async () => (await cached.get("own")) === "old");
-    assert.ok(cached.clientSideCache.size() > 0);
+    assert.ok(cached.clientSideCache?.size());
     await writer.set("own", "new");
     await eventually(async () => (await cached.get("own")) === "new");
   }

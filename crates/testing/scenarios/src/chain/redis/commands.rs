@@ -70,7 +70,7 @@ impl Command {
             9 => Self::Push(list),
             10 => Self::Produce,
             11 => Self::Publish,
-            12 | 13 if some % 2 == 0 => Self::Unpredictable(command_of_7_4(some)),
+            12 | 13 if some.is_multiple_of(2) => Self::Unpredictable(command_of_7_4(some)),
             12 => Self::Unpredictable(format!("SET brief{} 1 PX {some}", some % 3)),
             13 => Self::Unpredictable(format!("GET brief{}", some % 3)),
             14 => Self::Unpredictable(format!("SADD set a{some} b{some}")),
