@@ -1,6 +1,7 @@
 """Runs Ceph's s3-tests from a checkout outside this repository, with a Python that has its requirements.
 
     ceph_suite.py --quorate target/release/quorate --suite ../s3-tests [PYTEST ARGUMENT...]
+    ceph_suite.py --rival ../shared/rivals/s3/minio.sh --suite ../s3-tests
 
 `ceph_suite.txt` lists the features that are left out, and each test that is expected to fail.
 """
@@ -9,9 +10,13 @@ import argparse
 import re
 import subprocess
 import sys
+import tempfile
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
-from s3_cluster import S3Cluster, error_code, started, wait_until
+from rivals import rival
+from s3_cluster import error_code, started, wait_until
 
 TESTS = "s3tests/functional/test_s3.py"
 OTHER_USERS = ["s3 alt", "s3 tenant", "iam", "iam root", "iam alt root"]
@@ -27,27 +32,37 @@ def selected(source: str) -> list[str]:
     return [test[1] for test in re.finditer(r"^(?:@.*\n)*def (test_\w+)", source, re.MULTILINE) if not left_out.search(test[0])]
 
 
-def configure(cluster: S3Cluster) -> Path:
-    """The other users' key has a grant for none of the suite's buckets."""
-    cluster.add_key("other 12345678 other no-such-bucket")
-    wait_until("the second key", lambda: error_code(cluster.client(key=("other", "12345678")).list_buckets) is None)
-    host, port = cluster.nodes.members()[1]["s3"].split(":")
+@contextmanager
+def ours(binary: str) -> Iterator[dict[str, str]]:
+    """The other users' key has a grant for none of the suite's buckets. A rival has one key for all users."""
+    with started(binary) as cluster:
+        cluster.add_key("other 12345678 other no-such-bucket")
+        wait_until("the second key", lambda: error_code(cluster.client(key=("other", "12345678")).list_buckets) is None)
+        yield cluster.environment
+
+
+def configuration(server: dict[str, str]) -> str:
+    host, port = server["AWS_ENDPOINT_URL"].removeprefix("http://").split(":")
+    own = server["AWS_ACCESS_KEY_ID"], server["AWS_SECRET_ACCESS_KEY"]
     text = f"[DEFAULT]\nhost = {host}\nport = {port}\nis_secure = False\nssl_verify = False\n[fixtures]\nbucket prefix = test-{{random}}-\n"
-    for section, user, key in [("s3 main", "quorate", cluster.key), *((section, "other", ("other", "12345678")) for section in OTHER_USERS)]:
+    other = own if "S3_ENDPOINTS" in server else ("other", "12345678")
+    for section, user, key in [("s3 main", "quorate", own), *((section, "other", other) for section in OTHER_USERS)]:
         text += f"[{section}]\ndisplay_name = {user}\nuser_id = {user}\nemail = {user}@example.com\ntenant = none\n"
         text += f"access_key = {key[0]}\nsecret_key = {key[1]}\n"
-    (cluster.place / "s3tests.conf").write_text(text)
-    return cluster.place / "s3tests.conf"
+    return text
 
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--quorate", required=True)
+    servers = parser.add_mutually_exclusive_group(required=True)
+    servers.add_argument("--quorate")
+    servers.add_argument("--rival", type=Path)
     parser.add_argument("--suite", required=True, type=Path)
     args, more = parser.parse_known_args()
     tests = [f"{TESTS}::{name}" for name in selected((args.suite / TESTS).read_text())]
-    with started(args.quorate) as cluster:
-        environment = {name: value for name, value in cluster.environment.items() if name != "AWS_ENDPOINT_URL"} | {"S3TEST_CONF": str(configure(cluster))}
+    with rival(args.rival) if args.rival else ours(args.quorate) as server, tempfile.NamedTemporaryFile() as config:
+        Path(config.name).write_text(configuration(server))
+        environment = {name: value for name, value in server.items() if name != "AWS_ENDPOINT_URL"} | {"S3TEST_CONF": config.name, "AWS_MAX_ATTEMPTS": "1"}
         command = [sys.executable, "-m", "pytest", "-q", "-rfEs", "--tb=line", "--show-capture=no", "--disable-warnings", "-p", "no:cacheprovider", *tests, *more]
         done = subprocess.run(command, cwd=args.suite, env=environment, stdout=subprocess.PIPE, text=True, check=False)
     print(done.stdout)
