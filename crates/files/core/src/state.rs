@@ -88,6 +88,12 @@ impl State {
         &self.namespace
     }
 
+    /// Prepares the snapshot of a backup for a new cluster.
+    pub fn begin_anew(&mut self, backup: u64) {
+        self.tables.servers.clear();
+        self.namespace.begin_anew(backup);
+    }
+
     /// Whether any command was ever applied.
     pub fn is_used(&self) -> bool {
         !self.tables.proposers.is_empty()

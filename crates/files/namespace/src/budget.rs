@@ -25,13 +25,14 @@ fn depth(path: &str) -> usize {
 }
 
 /// The memory above which a change is refused. Changes that prepare a deletion get a quarter more
-/// than the limit, and permanent deletion is never refused.
+/// than the limit, and permanent deletion and refilling are never refused.
 fn threshold(change: &Change, limit: u64) -> u64 {
     match change {
         Change::Object(change) if change.deletes() => u64::MAX,
         Change::Delete { keep_ms: 0, .. }
         | Change::Truncate { length: 0 }
         | Change::Expunge
+        | Change::Refill { .. }
         | Change::DeleteSnapshot { .. } => u64::MAX,
         Change::Delete { .. }
         | Change::Truncate { .. }

@@ -6,6 +6,7 @@ use crate::acl::AclChange;
 use crate::codec::Ordered;
 use crate::error::Error;
 use crate::extent::{ChunkId, Extent};
+use crate::inode::Inode;
 use crate::objects::ObjectChange;
 use crate::xattrs::XattrChange;
 
@@ -60,10 +61,15 @@ pub enum Command {
     /// Like `Edit`, for files with any number of extents. Repeat it for as long as it fails with
     /// [`Unfinished`](crate::ErrorKind::Unfinished). All members must have cluster level 3.
     Step(Box<Edit>),
+    /// Keeps the freed chunks with ids less than `below` on disk for a backup. 0 ends its lease.
+    Lease { backup: u64, until_ms: i64, below: ChunkId },
+    /// Records that a backup has taken its snapshot.
+    Mark { backup: u64 },
 }
 wire_format!(Ordered: enum Command {
     1 => Edit(edit), 2 => Allocate { replication }, 3 => Seal { chunks }, 4 => Relocate { from, to },
-    5 => Collect { unix_ms }, 6 => SkipIds, 7 => Step(edit),
+    5 => Collect { unix_ms }, 6 => SkipIds, 7 => Step(edit), 8 => Lease { backup, until_ms, below },
+    9 => Mark { backup },
 });
 
 impl From<Edit> for Command {
@@ -92,7 +98,10 @@ impl Edit {
     /// Sets the extents of a change that commits an upload. Does nothing for other changes.
     pub fn set_extents(&mut self, uploaded: Vec<Extent>) {
         match &mut self.change {
-            Change::Create { extents, .. } | Change::Append { extents, .. } => *extents = uploaded,
+            Change::Create { extents, .. }
+            | Change::Append { extents, .. }
+            | Change::Refill { extents, .. }
+            | Change::Import { extents, .. } => *extents = uploaded,
             Change::Object(change) => change.set_extents(uploaded),
             _ => {}
         }
@@ -154,6 +163,12 @@ pub enum Change {
     Xattr { name: String, change: XattrChange },
     /// Changes a bucket or its objects. All members must have cluster level 4.
     Object(Box<ObjectChange>),
+    /// Points a bounded number of the restored extents that start in `ranges` at `extents`, which
+    /// hold a copy of those ranges.
+    Refill { ranges: Vec<Extent>, extents: Vec<Extent> },
+    /// Creates a file or an empty directory with the attributes of `inode`, unless the path exists.
+    /// The parent's time stays as it is, and quotas are not checked.
+    Import { inode: Box<Inode>, extents: Vec<Extent> },
 }
 wire_format!(Ordered: enum Change {
     1 => Create { options, extents }, 2 => Append { record, extents }, 3 => MakeDirectory { mode },
@@ -163,6 +178,7 @@ wire_format!(Ordered: enum Change {
     14 => SetTimes { modified_ms, accessed_ms }, 15 => SetAcl(change), 16 => SetQuota { names, space },
     17 => AllowSnapshots { allowed }, 18 => CreateSnapshot { name }, 19 => RenameSnapshot { old, new },
     20 => DeleteSnapshot { name }, 21 => Xattr { name, change }, 22 => Object(change),
+    23 => Refill { ranges, extents }, 24 => Import { inode, extents },
 });
 
 impl Change {

@@ -19,7 +19,7 @@ pub(crate) const COPIED_EXTENTS_MAX: usize = 32_768;
 
 impl Namespace {
     /// Returns the extents that overlap a byte range of the file, trimmed to that range.
-    pub(crate) fn extents(&self, file: File, range: Range<u64>) -> impl Iterator<Item = Extent> {
+    pub fn extents(&self, file: File, range: Range<u64>) -> impl Iterator<Item = Extent> {
         let rows = self.store.scan(schema::extents(file.content), &encoded(&(range.start + 1)));
         rows.map_while(move |row| {
             let (end, extent) = (row.key::<u64>(), row.value());
@@ -78,7 +78,7 @@ impl Namespace {
         }
     }
 
-    fn put_extent(&mut self, place: Place, extent: Extent, replication: u16) {
+    pub(crate) fn put_extent(&mut self, place: Place, extent: Extent, replication: u16) {
         self.store.put(&schema::extents(place.content).number(place.end), &extent);
         self.add_use(place, extent, replication);
     }

@@ -56,6 +56,13 @@ impl Extent {
         self.offset.saturating_add(self.length)
     }
 
+    /// Removes up to `length` bytes from the start, and returns them.
+    pub fn take(&mut self, length: u32) -> Self {
+        let start = Self { length: length.min(self.length), ..*self };
+        (self.offset, self.length) = (start.end(), self.length - start.length);
+        start
+    }
+
     /// The total length of some extents.
     pub fn total(extents: &[Self]) -> u64 {
         extents.iter().map(|extent| u64::from(extent.length)).sum()

@@ -12,7 +12,8 @@ impl Namespace {
     /// garbage to collect.
     pub fn collect_due_ms(&self) -> Option<i64> {
         let waiting = self.store.count(&schema::garbage()) > 0;
-        let expiries = [self.next_expiry(), self.next_draft_expiry()].into_iter().flatten();
+        let expiries = [self.next_expiry(), self.next_draft_expiry(), self.next_lease_expiry()];
+        let expiries = expiries.into_iter().flatten();
         if waiting { Some(0) } else { expiries.map(|(expires_ms, _)| expires_ms).min() }
     }
 
@@ -35,13 +36,14 @@ impl Namespace {
     }
 
     /// Runs up to `steps` steps of garbage collection. If `unix_ms` is given, this also frees
-    /// expired trash and drafts.
+    /// expired trash, drafts and leases.
     pub(crate) fn collect(&mut self, steps: usize, unix_ms: Option<i64>) {
         for _ in 0..steps {
             match self.pop_garbage() {
                 Some(garbage) => _ = self.step(garbage),
                 None if unix_ms.and_then(|now| self.expire_one(now)).is_some() => {}
                 None if unix_ms.and_then(|now| self.expire_draft(now)).is_some() => {}
+                None if unix_ms.and_then(|now| self.expire_lease(now)).is_some() => {}
                 None => break,
             }
         }

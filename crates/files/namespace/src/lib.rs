@@ -17,12 +17,14 @@
 //! | interface | `command.rs`, `query.rs`, `error.rs`, `inode.rs`, `extent.rs`, `machine.rs` |
 //! | operations | `edits/`, `xattrs.rs`, `drafts.rs`, `reading.rs`, `retries.rs`, `garbage.rs`, `budget.rs` |
 //! | buckets and objects of S3 | `objects/` |
+//! | backups and restores | `backups/` |
 //! | paths and permissions | `resolve.rs`, `access.rs`, `acl.rs` |
 //! | directory entries, file contents, chunks | `versions.rs`, `contents.rs`, `chunks.rs` |
 //! | sorted tables of packed rows | `schema.rs`, `store/`, `codec.rs` |
 
 mod access;
 mod acl;
+mod backups;
 mod budget;
 mod chunks;
 mod codec;

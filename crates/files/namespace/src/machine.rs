@@ -52,6 +52,8 @@ impl Namespace {
                 DONE
             }
             Command::Relocate { from, to } => self.relocate(*from, *to),
+            Command::Lease { backup, until_ms, below } => self.lease(*backup, *until_ms, *below),
+            Command::Mark { backup } => self.mark(*backup),
             Command::SkipIds => {
                 self.counters.chunk += 1 << 32;
                 self.counters.id += 1 << 32;

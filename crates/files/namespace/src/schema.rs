@@ -117,6 +117,21 @@ pub(crate) fn draft_expiries() -> Key<i64> {
     Key::table(16)
 }
 
+/// The leases of running backups, keyed by backup: the expiry, and the first chunk id not covered.
+pub(crate) fn leases() -> Key<(i64, ChunkId)> {
+    Key::table(17)
+}
+
+/// The ids of recent backups, keyed by consecutive numbers.
+pub(crate) fn marks() -> Key<u64> {
+    Key::table(18)
+}
+
+/// The backup that the namespace was restored from, and its next chunk id.
+pub(crate) fn origin() -> Key<(u64, ChunkId)> {
+    Key::table(19).number(0)
+}
+
 /// Rows that must be freed.
 #[derive(Debug)]
 pub(crate) enum Garbage {

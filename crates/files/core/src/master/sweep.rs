@@ -157,11 +157,12 @@ impl Sweep {
         }
     }
 
-    /// Schedules a freed chunk's replicas for deletion after a grace period, or immediately if the
-    /// server needs the space (GFS-6).
+    /// Schedules a freed chunk's replicas for deletion after a grace period and any backup, or
+    /// immediately if the server needs the space (GFS-6).
     fn inspect_orphan(&mut self, cluster: &ClusterState<'_>, id: ChunkId) {
         let since = self.found.orphans.get(&id).copied().unwrap_or(cluster.now);
-        let is_due = cluster.now.since(since) >= cluster.config.collect_after;
+        let is_due = cluster.now.since(since) >= cluster.config.collect_after
+            && !cluster.names.is_leased(id);
         for (server, _) in cluster.servers.holders(id).filter(|(server, _)| server.is_live()) {
             if self.finding.orphans.len() < TRACKED_MAX {
                 self.finding.orphans.insert(id, since);

@@ -51,6 +51,8 @@ impl Namespace {
             Change::DeleteSnapshot { name } => self.delete_snapshot(trail?, name),
             Change::Xattr { name, change } => self.change_xattr(trail?, name, change),
             Change::Object(change) => self.change_object(edit, change, is_step),
+            Change::Refill { ranges, extents } => self.refill(edit, ranges, extents),
+            Change::Import { inode, extents } => self.import(trail?, inode, extents),
         }
     }
 }

@@ -165,6 +165,14 @@ pub(crate) fn forget_digest(xattrs: &mut Xattrs) {
     }
 }
 
+/// Stores a file's ETag, so that it stays the same if the content gets another id.
+pub(crate) fn keep_etag(inode: &mut Inode) {
+    if let Some(Object { digest, .. }) = Object::of(inode) {
+        let stored = Stored { digest: Some(digest), ..Stored::of(&inode.xattrs) };
+        inode.xattrs.insert(SYSTEM.into(), encoded(&stored).into());
+    }
+}
+
 /// An object, or a part of an upload.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Object {

@@ -20,8 +20,8 @@ mod requests;
 mod uploads;
 mod writing;
 
-pub(crate) use attributes::forget_digest;
 pub use attributes::{Algorithm, Attributes, Checksum, Digest, Etag, Object, Parts, Tags};
+pub(crate) use attributes::{forget_digest, keep_etag};
 pub use keys::{KEY_BYTES_MAX, is_bucket_name};
 pub use requests::{
     Bucket, Condition, Content, Listing, ObjectAnswer, ObjectAsk, ObjectChange, Opened, Selection,

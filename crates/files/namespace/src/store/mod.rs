@@ -15,7 +15,7 @@ pub(crate) use table::hash;
 
 use crate::codec::{Ordered, encode_number};
 
-const TABLES: usize = 17;
+const TABLES: usize = 20;
 /// Later tables count towards the digest only if they have rows, so older checksums stay valid.
 const FIRST_TABLES: usize = 16;
 

@@ -1,5 +1,6 @@
 //! Tests of the namespace. The golden scripts of `quorate-webhdfs` cover permissions, ACLs, quotas and messages.
 
+mod backups;
 mod budget;
 mod chunks;
 mod drafts;

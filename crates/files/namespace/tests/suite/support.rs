@@ -134,7 +134,7 @@ impl Files {
         extents.into_iter().map(|extent| self.bytes(extent)).collect()
     }
 
-    fn bytes(&self, extent: Extent) -> String {
+    pub(crate) fn bytes(&self, extent: Extent) -> String {
         self.chunks[&extent.chunk][extent.offset as usize..extent.end() as usize].to_owned()
     }
 }

@@ -78,6 +78,7 @@ fn other_paths(edit: &Edit) -> Option<&[String]> {
         | Change::RenameSnapshot { .. }
         | Change::DeleteSnapshot { .. }
         | Change::Xattr { .. } => Some(&[]),
+        Change::Refill { .. } | Change::Import { .. } => None,
     }
 }
 

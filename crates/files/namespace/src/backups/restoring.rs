@@ -1,0 +1,106 @@
+//! A restored namespace refers to chunks that no server has. *Refilling* points its extents at new
+//! copies of their bytes, so snapshots, the trash and shared extents all stay as they were.
+//! *Importing* adds a single file or directory of a backup to any namespace.
+
+use crate::chunks::Place;
+use crate::command::{Command, DONE, Edit, Outcome};
+use crate::contents::COPIED_EXTENTS_MAX;
+use crate::edits::check_replication;
+use crate::error::ensure;
+use crate::extent::{ChunkId, Extent};
+use crate::inode::{Directory, Inode, Kind};
+use crate::objects::keep_etag;
+use crate::resolve::ResolvedPath;
+use crate::schema;
+use crate::state::Namespace;
+
+impl Namespace {
+    /// Prepares the snapshot of a backup for a new cluster.
+    pub fn begin_anew(&mut self, backup: u64) {
+        while self.expire_lease(i64::MAX).is_some() {}
+        let chunks = self.chunks_from(ChunkId(0)).map(|(id, _)| id).collect();
+        self.store.put(&schema::origin(), &(backup, self.next_chunk_id()));
+        for command in [Command::Seal { chunks }, Command::SkipIds] {
+            self.execute(&command).expect("these commands cannot fail");
+        }
+    }
+
+    /// The backup that this namespace was restored from, and the first chunk id that it lacks.
+    pub fn origin(&self) -> Option<(u64, ChunkId)> {
+        self.store.get(&schema::origin())
+    }
+
+    pub(crate) fn refill(&mut self, edit: &Edit, ranges: &[Extent], copy: &[Extent]) -> Outcome {
+        edit.caller.check_superuser("restore")?;
+        self.check_open(copy)?;
+        let (_, first_new) = self.origin().unwrap_or_default();
+        let fits = ranges.iter().all(|range| range.chunk < first_new)
+            && Extent::total(ranges) == Extent::total(copy);
+        ensure!(fits, InvalidArgument, "The bytes do not belong to the restored backup");
+        let (mut copy, mut to, mut budget) = (copy.iter(), Extent::default(), COPIED_EXTENTS_MAX);
+        for mut range in ranges.iter().copied() {
+            while range.length > 0 {
+                if to.length == 0 {
+                    to = *copy.next().expect("the totals are equal");
+                }
+                let length = range.length.min(to.length);
+                budget -= self.move_starts(range.take(length), to.take(length), budget);
+            }
+        }
+        DONE
+    }
+
+    /// Moves up to `count` extents that start in `from`, and returns their number. The part of an
+    /// extent that lies beyond the range stays behind as an extent of its own.
+    fn move_starts(&mut self, from: Extent, to: Extent, count: usize) -> usize {
+        let replication = self.chunk(from.chunk).map_or(0, |chunk| chunk.replication);
+        let uses = self.uses(from.chunk, from.offset);
+        let moving = Vec::from_iter(uses.take_while(|(_, it)| it.offset < from.end()).take(count));
+        for &(place, old) in &moving {
+            let mut rest = old;
+            let length = rest.take(from.end() - old.offset).length;
+            let moved = Extent { offset: to.offset + (old.offset - from.offset), length, ..to };
+            let end = place.end - u64::from(rest.length);
+            self.put_extent(Place { end, ..place }, moved, replication);
+            if rest.length > 0 {
+                self.put_extent(place, rest, replication);
+            }
+            self.remove_use(place, old);
+        }
+        moving.len()
+    }
+
+    /// Names are not checked, because S3 stores some that no other edit can create.
+    pub(crate) fn import(
+        &mut self,
+        trail: ResolvedPath<'_>,
+        saved: &Inode,
+        extents: &[Extent],
+    ) -> Outcome {
+        trail.caller.check_superuser("restore")?;
+        trail.check_parent_exists()?;
+        let (parent, path) = trail.parent()?;
+        ensure!(parent.is_directory(), NotDirectory, "{path} (is not a directory)");
+        if trail.target().is_some() {
+            return DONE;
+        }
+        let (mut inode, parent_modified_ms) = (saved.clone(), parent.modified_ms);
+        keep_etag(&mut inode);
+        inode.kind = match saved.kind {
+            Kind::File(file) => {
+                check_replication(file.replication, trail.path())?;
+                let is_whole = file.length == Extent::total(extents);
+                ensure!(is_whole, InvalidArgument, "{} needs {} bytes", trail.path(), file.length);
+                self.check_open(extents)?;
+                Kind::File(self.new_content(file, extents))
+            }
+            Kind::Directory(directory) => {
+                let usage = Kind::empty_directory().usage();
+                Kind::Directory(Directory { children: 0, usage, ..directory })
+            }
+        };
+        inode.id = self.new_id();
+        self.write(trail, Some(inode), parent_modified_ms);
+        DONE
+    }
+}
