@@ -171,3 +171,10 @@ groups:
         annotations:
           summary: "Redis on {{ $labels.instance }} uses {{ $value | humanizePercentage }} of maxmemory, and evicts no keys"
           description: "Without an eviction policy, writes fail at 100%. Delete keys, set maxmemory-policy, or raise the limit."
+      - alert: QuorateBackupOld
+        expr: time() - max by (job) (quorate_backup_last_success_timestamp_seconds) > 26 * 3600 and max by (job) (quorate_backup_last_attempt_timestamp_seconds) > 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "No complete backup for more than a day"
+          description: "Run `quorate backup --repository` by hand, and read its output. Raise the limit if you back up less often."

@@ -4,9 +4,10 @@
 //! clients. These strings are replicated to all nodes.
 
 use std::collections::BTreeMap;
+use std::io;
 
 use bytes::Bytes;
-use quorate_contracts::{GroupId, NodeId};
+use quorate_contracts::{GroupId, NodeId, Progress, StateMachine};
 use quorate_roster::{Member, Roster, RosterVersion};
 
 use crate::address::{check_address, reachable};
@@ -36,11 +37,13 @@ pub struct Descriptor {
     pub member_keys: &'static [MemberKey],
     /// Fields of the service's status that its dashboard page needs, besides the client statistics.
     pub dashboard_fields: &'static [&'static str],
-    /// The Raft groups whose state every backup includes.
+    /// How a backup saves and restores the service.
+    pub backup: Backup,
+    /// The Raft groups that a backup in a single file includes.
     pub groups: &'static [ServiceGroup],
     /// Returns a command for `quorate recover` to append to a group's log on the given survivor. At
     /// that point, the log may be missing its most recent entries.
-    pub recovery_entry: fn(GroupId, NodeId) -> Option<Bytes>,
+    pub recovery_entry: fn(GroupId, NodeId, RevisionGap) -> Option<Bytes>,
     /// Returns the text to publish for a member. It is an address, or ends with `;` and an address.
     pub published: fn(&MemberAddress) -> Option<String>,
     /// Updates the published text when a member changes its address.
@@ -53,10 +56,11 @@ pub struct Descriptor {
 }
 
 impl Descriptor {
-    /// Describes a service that has only a name and a status.
-    pub const fn new<S: ServiceStatus + Default>(name: &'static str) -> Self {
+    /// Describes a service that has only what every service needs: a name, a status and a backup.
+    pub const fn new<S: ServiceStatus + Default>(name: &'static str, backup: Backup) -> Self {
         Self {
             name,
+            backup,
             status: || Box::new(S::default()),
             weights: Weights::DEFAULT,
             runs_on_workers: false,
@@ -65,12 +69,59 @@ impl Descriptor {
             member_keys: &[],
             dashboard_fields: &[],
             groups: &[],
-            recovery_entry: |_, _| None,
+            recovery_entry: |_, _, _| None,
             published: |_| None,
             moved: |_, _, _| {},
             clients_edit_members: false,
             set_up: |_| serde_json::json!({}),
         }
+    }
+}
+
+/// How a service is saved and restored. It has no default, so no service can be left out.
+#[derive(Clone, Copy)]
+pub enum Backup {
+    /// A snapshot of this Raft group, taken after the service has caught up.
+    Group(GroupId, Restore),
+    /// The snapshot that the running service takes of its chain, which has the service's name.
+    Chain(GroupId, Restore),
+    /// Named items. On the admin port, `GET /backup/SERVICE` lists them, and `GET` and `PUT` of
+    /// `/backup/SERVICE/NAME` save and restore one.
+    Items,
+}
+
+/// Reads a snapshot file, and prepares its state for a new cluster.
+pub type Restore = fn(&mut dyn io::Read, RestoreOptions) -> io::Result<Box<dyn FirstState>>;
+
+/// What a service needs to know about a restore.
+#[derive(Clone, Copy)]
+pub struct RestoreOptions {
+    /// The backup's id.
+    pub backup: u64,
+    /// The revisions to skip.
+    pub gap: RevisionGap,
+}
+
+/// How many revisions a service skips after it may have lost writes, so that its clients notice.
+#[derive(Clone, Copy)]
+pub struct RevisionGap(pub u64);
+
+/// A state that can be written as the first snapshot of a new cluster.
+pub trait FirstState {
+    /// Starts the snapshot.
+    fn begin(&mut self);
+
+    /// Appends about `bytes` of the snapshot.
+    fn slice(&mut self, bytes: usize, out: &mut Vec<u8>) -> Progress;
+}
+
+impl<S: StateMachine> FirstState for S {
+    fn begin(&mut self) {
+        self.begin_snapshot();
+    }
+
+    fn slice(&mut self, bytes: usize, out: &mut Vec<u8>) -> Progress {
+        self.snapshot_slice(bytes, out)
     }
 }
 

@@ -11,7 +11,9 @@
 
 use bytes::Bytes;
 use prost::Message;
-use quorate_contracts::{LogIndex, Malformed, Term, WireReader, WireWriter};
+use quorate_contracts::{
+    LogIndex, Malformed, NodeId, Proposal, RequestId, Term, WireReader, WireWriter,
+};
 
 use crate::messages::etcdserverpb as pb;
 use crate::{ClientId, LeaseId, Limits, Refusal, Revision, Sequence};
@@ -104,6 +106,8 @@ pub enum Body {
     /// Free the versions that the compaction revision itself has replaced or deleted. Only members
     /// that know [`Limits`] can apply this.
     FinishCompaction,
+    /// Skip this many revisions, and compact all earlier ones. Only a recovery logs this.
+    SkipRevisions(u64),
 }
 
 /// A change to users or roles.
@@ -233,6 +237,13 @@ mod kind {
     pub(super) const COLLECT_GARBAGE: u8 = 44;
     pub(super) const ISSUE_TOKEN: u8 = 45;
     pub(super) const FINISH_COMPACTION: u8 = 46;
+    pub(super) const SKIP_REVISIONS: u8 = 47;
+}
+
+/// The entry that ends the log of a recovered cluster, whose clients may have seen lost revisions.
+pub fn recovery_entry(node: NodeId, revisions: u64) -> Bytes {
+    let command = Command::of_server(Body::SkipRevisions(revisions));
+    Proposal::encode(node, RequestId(0), |out| command.encode(out)).into_data()
 }
 
 impl Command {
@@ -314,6 +325,10 @@ impl Body {
                 out.bytes(token.as_bytes());
             }
             Self::FinishCompaction => out.u8(kind::FINISH_COMPACTION),
+            Self::SkipRevisions(count) => {
+                out.u8(kind::SKIP_REVISIONS);
+                out.u64(*count);
+            }
             _ => out.u8(kind::COLLECT_GARBAGE),
         }
     }
@@ -339,6 +354,7 @@ impl Body {
             }
             kind::COLLECT_GARBAGE => Self::CollectGarbage,
             kind::FINISH_COMPACTION => Self::FinishCompaction,
+            kind::SKIP_REVISIONS => Self::SkipRevisions(input.u64()?),
             _ => return Err(Malformed("an unknown kind of command")),
         })
     }
@@ -399,6 +415,7 @@ mod tests {
             Body::ExpireClient { client, last_used: LogIndex(9), reign: Term(4) },
             Body::CollectGarbage,
             Body::FinishCompaction,
+            Body::SkipRevisions(7),
             Body::IssueToken { user: "bob".into(), token: "secret".into() },
         ];
         for body in bodies {

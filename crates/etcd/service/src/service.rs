@@ -12,7 +12,9 @@ use quorate_etcd::server::{ClientRequest, Context, Request, Server, ServerConfig
 use quorate_etcd::store::Store;
 use quorate_runtime::address::reachable;
 use quorate_runtime::budget::{Unit, Weights};
-use quorate_runtime::catalog::{Descriptor, MemberKey, ServiceGroup};
+use quorate_runtime::catalog::{
+    Backup, Descriptor, FirstState, MemberKey, RestoreOptions, ServiceGroup,
+};
 use quorate_runtime::config::units::{self, KIB, bytes, ms};
 use quorate_runtime::config::{ConfigError, MemberAddress, NodeConfig};
 use quorate_runtime::edits::{Author, PendingEdit};
@@ -21,6 +23,7 @@ use quorate_runtime::event_loop::RequestQueue;
 use quorate_runtime::groups::first_request;
 use quorate_runtime::level::{BOUNDED_WORK, WORKERS};
 use quorate_runtime::net::Port;
+use quorate_runtime::offline::read_snapshot;
 use quorate_runtime::os::random_u64;
 use quorate_runtime::service::{
     LocalFuture, NodeService, OpenContext, Running, Start, StartContext,
@@ -53,11 +56,25 @@ pub const DESCRIPTOR: Descriptor = Descriptor {
         MemberKey { name: ADVERTISE, is_port: false },
     ],
     groups: &GROUPS,
+    recovery_entry: |group, node, gap| {
+        (group == GroupId::KEY_VALUE && gap.0 > 0)
+            .then(|| quorate_etcd::command::recovery_entry(node, gap.0))
+    },
     published,
     dashboard_fields: &["keys", "leases"],
     set_up,
-    ..Descriptor::new::<Status>("etcd")
+    ..Descriptor::new::<Status>("etcd", Backup::Group(GroupId::KEY_VALUE, restore))
 };
+
+fn restore(
+    snapshot: &mut dyn std::io::Read,
+    options: RestoreOptions,
+) -> std::io::Result<Box<dyn FirstState>> {
+    let mut store: Store = read_snapshot(snapshot)?;
+    store.begin_anew();
+    store.skip_revisions(options.gap.0);
+    Ok(Box::new(store))
+}
 
 fn set_up(node: &mut SetUp) -> serde_json::Value {
     node.member.insert(PORT.into(), node.port(2379).to_string().into());

@@ -2,12 +2,14 @@
 //! event loop iteration.
 
 use std::cell::{Cell, OnceCell};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_contracts::{GroupId, NodeId, Time, WireFormat};
-use quorate_files::{FromVoter, Master, Reply, Request, ToVoter};
+use quorate_files::{FromVoter, Master, Reply, Request, Ticket, ToVoter};
+use quorate_namespace::{Ask, Caller};
 use quorate_node::ClientAdapter;
 use quorate_raft::Replica;
 use quorate_runtime::budget::Meter;
@@ -32,7 +34,13 @@ pub(super) const GROUP: GroupId = GroupId(5);
 pub(super) struct HandleRequest(pub(super) mpsc::Sender<FileSystem>);
 
 /// Asks whether any command was ever applied.
-struct IsUsed;
+pub(super) struct IsUsed;
+
+/// Asks for an answer after a read barrier.
+struct CatchUp;
+
+/// The tickets of [`CatchUp`] lie between those of the data path and those of other nodes.
+const FIRST_TICKET: Ticket = 2 << 62;
 
 /// Asks how many replicas keep a node in the cluster.
 struct Holdings(NodeId);
@@ -55,6 +63,11 @@ pub(super) fn removal_guard(inbox: Inbox, file_system: FileSystem) -> RemovalGua
 /// The number of replicas that keep a node in the cluster, or `None` if that is not known yet.
 pub(super) async fn holdings(inbox: &Inbox, node: NodeId) -> Option<u64> {
     ask(inbox, Holdings(node)).await.as_u64()
+}
+
+/// Waits until this master has every acknowledged write, without starting the data thread.
+pub(super) async fn catch_up(inbox: &Inbox) -> bool {
+    ask(inbox, CatchUp).await == true
 }
 
 fn ask<Q: Send + 'static>(
@@ -108,6 +121,7 @@ fn open_link(
 pub(super) struct MasterAdapter {
     queue: RequestQueue<Vec<Request>>,
     replies: Vec<Reply>,
+    catching_up: BTreeMap<Ticket, PendingQuery>,
     link: Link,
     shared: Arc<Shared>,
     file_system: FileSystem,
@@ -167,6 +181,7 @@ impl MasterAdapter {
         Self {
             queue,
             replies: Vec::new(),
+            catching_up: BTreeMap::new(),
             shared,
             file_system,
             is_on: config.is_on(),
@@ -187,6 +202,11 @@ impl ClientAdapter<Master> for MasterAdapter {
     fn reply(&mut self, reply: Reply) {
         match reply {
             Reply::Worker(worker, message) => _ = self.link.send(worker, &message),
+            Reply::Answered(ticket, _) | Reply::Failed(ticket, _) if ticket >= FIRST_TICKET => {
+                if let Some(pending) = self.catching_up.remove(&ticket) {
+                    pending.answer(Some(matches!(reply, Reply::Answered(..)).into()));
+                }
+            }
             reply => self.replies.push(reply),
         }
     }
@@ -236,6 +256,16 @@ impl Inspect<Master> for MasterAdapter {
         let Query::Own(own) = &pending.query else { return };
         if own.is::<IsUsed>() {
             pending.answer(Some(replica.machine().is_used().into()));
+        } else if own.is::<CatchUp>() {
+            let ticket =
+                self.catching_up.last_key_value().map_or(FIRST_TICKET, |(last, _)| last + 1);
+            self.catching_up.insert(ticket, pending);
+            let root = quorate_namespace::Query {
+                caller: Caller::default(),
+                path: "/".into(),
+                ask: Ask::Status,
+            };
+            self.queue.push(vec![Request::Query(ticket, root)]);
         } else if let Some(&Holdings(node)) = own.downcast_ref() {
             let count = replica.service().holdings(self.now.get(), replica.machine(), node);
             pending.answer(count.map(Into::into));

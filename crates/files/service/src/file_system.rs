@@ -4,9 +4,12 @@
 use std::io;
 use std::pin::Pin;
 
+use axum::body::Body;
+use axum::response::Response;
 use bytes::Bytes;
 use hyper::Request;
 use quorate_contracts::NodeId;
+use quorate_namespace::{Command, Extent};
 use quorate_webhdfs::{FileAccess, Grant};
 use tokio::sync::{mpsc, oneshot};
 
@@ -29,6 +32,14 @@ pub(crate) enum FileCommand {
     Call { user: String, request: Box<Request<Bytes>>, answer: Answer<FileReply> },
     Grant { user: String, answer: Answer<Grant> },
     WouldLoseData { nodes: Vec<NodeId>, answer: Answer<bool> },
+    Backup { call: BackupCall, answer: Answer<Response> },
+}
+
+/// What a backup or a restore asks for.
+pub(crate) enum BackupCall {
+    Change(Command),
+    Read(Vec<Extent>),
+    Write(Body),
 }
 
 type Answer<T> = oneshot::Sender<io::Result<T>>;
@@ -84,6 +95,10 @@ impl FileSystem {
     /// Whether these nodes hold the only readable replica of any chunk.
     pub(crate) async fn would_lose_data(&self, nodes: Vec<NodeId>) -> io::Result<bool> {
         self.send(|answer| FileCommand::WouldLoseData { nodes, answer }).await
+    }
+
+    pub(crate) async fn back_up(&self, call: BackupCall) -> io::Result<Response> {
+        self.send(|answer| FileCommand::Backup { call, answer }).await
     }
 
     async fn send<T>(&self, command: impl FnOnce(Answer<T>) -> FileCommand) -> io::Result<T> {

@@ -14,9 +14,11 @@
 //! | `links`, `frames` | connections to the other nodes |
 //! | `disks`, `volume`, `buffers` | chunk directories, chunk files and the buffer pool |
 //! | `http/` | WebHDFS and S3 |
+//! | `backup` | the routes for backups and restores |
 //! | `status`, `dashboard/` | status, metrics and the dashboard's page |
 
 mod adapter;
+mod backup;
 mod budget;
 mod buffers;
 mod config;

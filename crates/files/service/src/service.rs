@@ -1,23 +1,23 @@
 //! Plugs the file system into the node as a service.
 //!
 //! Every voter and learner hosts the master's group, which hibernates until it is used. This allows the service
-//! to be enabled on only some of the members. Backups omit the group, because the namespace is
-//! useless without its chunks.
+//! to be enabled on only some of the members.
 
 use std::path::Path;
 use std::sync::Arc;
 
-use quorate_admin::{Page, Rule, Web};
+use quorate_admin::{Need, Page, Rule, Web};
 use quorate_contracts::NodeId;
 use quorate_files::Master;
 use quorate_runtime::address::reachable;
 use quorate_runtime::budget::Weights;
-use quorate_runtime::catalog::Descriptor;
+use quorate_runtime::catalog::{Backup, Descriptor, FirstState, RestoreOptions};
 use quorate_runtime::config::{ConfigError, MemberAddress, NodeConfig};
 use quorate_runtime::error::ServeError;
 use quorate_runtime::groups::{Inbox, first_request};
 use quorate_runtime::members::Lane;
 use quorate_runtime::net::{Port, PortOptions};
+use quorate_runtime::offline::read_snapshot;
 use quorate_runtime::os::random_u64;
 use quorate_runtime::service::{
     Holding, LocalFuture, NodeService, OpenContext, Running, Start, StartContext,
@@ -25,11 +25,11 @@ use quorate_runtime::service::{
 use quorate_runtime::set_up::SetUp;
 use quorate_runtime::status::{ClientPort, Metrics, NodeStatus};
 use quorate_runtime::tls::ClientTls;
-use quorate_runtime::users::User;
+use quorate_runtime::users::{BACKUP, User};
 use quorate_webhdfs::FileAccess;
 use tokio::sync::mpsc;
 
-use super::adapter::{GROUP, MasterAdapter, holdings, removal_guard};
+use super::adapter::{GROUP, MasterAdapter, catch_up, holdings, removal_guard};
 use super::budget::Budget;
 use super::data_path::{Command, Shared};
 use super::disks::Disks;
@@ -47,10 +47,19 @@ const TLS_LABEL: &str = "files_tls";
 pub const DESCRIPTOR: Descriptor = Descriptor {
     weights: Weights { memory: 14, more_memory: 12, descriptors: 16, disk: 45 },
     runs_on_workers: true,
-    recovery_entry: |group, node| (group == GROUP).then(|| quorate_files::recovery_entry(node)),
+    recovery_entry: |group, node, _| (group == GROUP).then(|| quorate_files::recovery_entry(node)),
     set_up,
-    ..Descriptor::new::<Status>("files")
+    ..Descriptor::new::<Status>("files", Backup::Group(GROUP, restore))
 };
+
+fn restore(
+    snapshot: &mut dyn std::io::Read,
+    options: RestoreOptions,
+) -> std::io::Result<Box<dyn FirstState>> {
+    let mut state: quorate_files::State = read_snapshot(snapshot)?;
+    state.begin_anew(options.backup);
+    Ok(Box::new(state))
+}
 
 fn set_up(node: &mut SetUp) -> serde_json::Value {
     serde_json::json!({
@@ -64,8 +73,14 @@ fn set_up(node: &mut SetUp) -> serde_json::Value {
 /// What the service adds to the admin port.
 pub const WEB: Web = Web {
     dashboard_routes: crate::dashboard::routes,
-    // The handler shows only the health to those who are not admins.
-    rules: &[Rule::status("/dashboard/webhdfs/v1/")],
+    admin_routes: crate::backup::routes,
+    rules: &[
+        // The handler shows only the health to those who are not admins.
+        Rule::status("/dashboard/webhdfs/v1/"),
+        Rule::any("/backup/files/lease/*", Need::Grant(BACKUP)),
+        Rule::any("/backup/files/mark/*", Need::Grant(BACKUP)),
+        Rule::any("/backup/files/read", Need::Grant(BACKUP)),
+    ],
     grants: &[scope::GRANT, super::http::s3::GRANT],
     ..Web::new(Page {
         name: "files",
@@ -126,6 +141,7 @@ fn start(
     let (file_system, calls) = FileSystem::new();
     let files = config.is_on().then(|| file_system.clone());
     let (to_control, requests) = mpsc::unbounded_channel();
+    node.exports.insert(file_system.clone());
     if config.is_on() {
         node.exports.insert::<Arc<dyn FileAccess>>(Arc::new(file_system.clone()));
     }
@@ -191,6 +207,10 @@ struct RunningFiles {
 impl Running for RunningFiles {
     fn close(&self) {
         self.shared.closing.send_replace(true);
+    }
+
+    fn catch_up(&self) -> LocalFuture<'_, bool> {
+        Box::pin(catch_up(&self.inbox))
     }
 
     fn holdings(&self, node: NodeId) -> LocalFuture<'_, Vec<Holding>> {

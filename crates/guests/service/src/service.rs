@@ -9,7 +9,7 @@ use quorate_contracts::NodeId;
 use quorate_guests::{NodeInfo, Peer, Registrar, Registry, Request};
 use quorate_roster::Role;
 use quorate_runtime::budget::Weights;
-use quorate_runtime::catalog::Descriptor;
+use quorate_runtime::catalog::{Backup, Descriptor};
 use quorate_runtime::config::{ConfigError, MemberAddress, NodeConfig, units};
 use quorate_runtime::error::ServeError;
 use quorate_runtime::event_loop::RequestQueue;
@@ -40,7 +40,7 @@ pub const DESCRIPTOR: Descriptor = Descriptor {
     weights: Weights { memory: 2, more_memory: 8, descriptors: 4, disk: 5 },
     runs_on_workers: true,
     set_up,
-    ..Descriptor::new::<Status>("guests")
+    ..Descriptor::new::<Status>("guests", Backup::Items)
 };
 
 /// The edge port and the guests' own ports have no TLS, so they begin on loopback.

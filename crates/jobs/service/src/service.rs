@@ -8,11 +8,12 @@ use quorate_admin::{Page, Web};
 use quorate_contracts::NodeId;
 use quorate_jobs::{Answer, Call, Jobs, RemoteWorker, Request, Server};
 use quorate_runtime::budget::Weights;
-use quorate_runtime::catalog::Descriptor;
+use quorate_runtime::catalog::{Backup, Descriptor, FirstState, RestoreOptions};
 use quorate_runtime::config::{ConfigError, NodeConfig, units};
 use quorate_runtime::error::ServeError;
 use quorate_runtime::groups::Inbox;
 use quorate_runtime::level::BOUNDED_WORK;
+use quorate_runtime::offline::read_snapshot;
 use quorate_runtime::os::random_u64;
 use quorate_runtime::query::Query;
 use quorate_runtime::service::{
@@ -35,8 +36,17 @@ pub const DESCRIPTOR: Descriptor = Descriptor {
     weights: Weights { memory: 5, more_memory: 20, descriptors: 4, disk: 15 },
     runs_on_workers: true,
     set_up,
-    ..Descriptor::new::<Status>("jobs")
+    ..Descriptor::new::<Status>("jobs", Backup::Group(GROUP, restore))
 };
+
+fn restore(
+    snapshot: &mut dyn std::io::Read,
+    _: RestoreOptions,
+) -> std::io::Result<Box<dyn FirstState>> {
+    let mut jobs: Jobs = read_snapshot(snapshot)?;
+    jobs.begin_anew();
+    Ok(Box::new(jobs))
+}
 
 fn set_up(node: &mut SetUp) -> serde_json::Value {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
@@ -150,6 +160,11 @@ fn host(
 struct RunningJobs(Inbox);
 
 impl Running for RunningJobs {
+    /// Counting passes a read barrier, also on a node where the service is off.
+    fn catch_up(&self) -> LocalFuture<'_, bool> {
+        Box::pin(async { self.holdings(NodeId(0)).await.iter().all(|it| it.count.is_some()) })
+    }
+
     fn holdings(&self, node: NodeId) -> LocalFuture<'_, Vec<Holding>> {
         Box::pin(async move {
             let (caller, answer) = oneshot::channel();

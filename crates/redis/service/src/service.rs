@@ -10,13 +10,14 @@ use quorate_contracts::{GroupId, NodeId};
 use quorate_redis::{Granted, Port as PortKind};
 use quorate_runtime::address::reachable;
 use quorate_runtime::budget::Weights;
-use quorate_runtime::catalog::Descriptor;
+use quorate_runtime::catalog::{Backup, Descriptor, FirstState, RestoreOptions};
 use quorate_runtime::chains::{Chain, ChainName, ChainSetup, Durability, LENGTH_MAX};
 use quorate_runtime::config::units::{self, KIB};
 use quorate_runtime::config::{ConfigError, MemberAddress, NodeConfig};
 use quorate_runtime::error::ServeError;
 use quorate_runtime::members::Lane;
 use quorate_runtime::net::Port;
+use quorate_runtime::offline::read_snapshot;
 use quorate_runtime::service::{
     Holding, LocalFuture, NodeService, OpenContext, Running, Start, StartContext,
 };
@@ -42,8 +43,15 @@ pub const DESCRIPTOR: Descriptor = Descriptor {
     weights: Weights { memory: 34, more_memory: 26, descriptors: 24, disk: 20 },
     runs_on_workers: true,
     set_up,
-    ..Descriptor::new::<Status>("redis")
+    ..Descriptor::new::<Status>("redis", Backup::Chain(CHAIN.group, restore))
 };
+
+fn restore(
+    snapshot: &mut dyn std::io::Read,
+    _: RestoreOptions,
+) -> std::io::Result<Box<dyn FirstState>> {
+    Ok(Box::new(read_snapshot::<quorate_redis::Store>(snapshot)?))
+}
 
 fn set_up(node: &mut SetUp) -> serde_json::Value {
     serde_json::json!({

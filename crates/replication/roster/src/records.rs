@@ -32,6 +32,8 @@ impl Section {
     pub const REVOKED: Self = Self(3);
     /// The authority's certificates.
     pub const TRUST: Self = Self(4);
+    /// When the cluster was last backed up.
+    pub const BACKUPS: Self = Self(5);
     /// The authority's private keys.
     pub const KEYS: Self = Self(128);
     /// The tokens with which nodes join.

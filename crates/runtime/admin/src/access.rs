@@ -122,7 +122,8 @@ impl Access {
 /// The role of `[admin_access]` that a request requires.
 fn needed_role(method: &Method, path: &str, web: &[&Web]) -> Role {
     let resets = web.iter().any(|web| web.admin_only_paths.contains(&path));
-    let is_private = matches!(path, "/backup" | "/dashboard/sign-in" | "/invitations");
+    let is_private =
+        path.starts_with("/backup") || matches!(path, "/dashboard/sign-in" | "/invitations");
     let changes = !is_read(method) && !matches!(path, "/dashboard/links" | "/dashboard/session");
     if changes || resets || is_private { Role::Admin } else { Role::Viewer }
 }
@@ -281,6 +282,7 @@ mod tests {
         }];
         assert_eq!(needed_role(&Method::GET, "/status", WEB), Role::Viewer);
         assert_eq!(needed_role(&Method::GET, "/backup", WEB), Role::Admin);
+        assert_eq!(needed_role(&Method::GET, "/backup/services/a", WEB), Role::Admin);
         assert_eq!(needed_role(&Method::DELETE, "/drain/2", WEB), Role::Admin);
         assert_eq!(needed_role(&Method::POST, "/lead/2", WEB), Role::Admin);
         assert_eq!(needed_role(&Method::GET, "/commands/srst", WEB), Role::Admin);

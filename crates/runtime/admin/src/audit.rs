@@ -20,7 +20,13 @@ pub struct AuditDetail(pub String);
 
 /// The entry for a request that changes something or takes a backup.
 fn entry((user, need): (&str, Need), request: &Request) -> Option<AuditEntry> {
-    (!is_read(request.method()) || need == Need::Grant(BACKUP)).then(|| AuditEntry {
+    let is_change = !is_read(request.method());
+    let is_recorded = match need {
+        // One backup makes so many of these requests that they would displace all other entries.
+        Need::Grant(BACKUP) => !(is_change && request.uri().path().ends_with("/read")),
+        _ => is_change,
+    };
+    is_recorded.then(|| AuditEntry {
         user: user.into(),
         from: request.extensions().get::<ConnectInfo<Peer>>().map(|peer| peer.address),
         action: format!("{} {}", request.method(), request.uri().path()),

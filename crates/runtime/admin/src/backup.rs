@@ -1,7 +1,7 @@
 //! Online backups (ZK-19, KV-8). The node takes a snapshot of each service and sends the snapshot files, checksums
 //! included.
 //!
-//! The snapshots are ordered by service, starting with the service that was added to Quorate most
+//! A repository fetches each snapshot alone. In a single file, the snapshots are ordered by service, starting with the service that was added to Quorate most
 //! recently. This order makes it possible to tell a truncated backup from a complete one that an
 //! older build wrote.
 
@@ -9,18 +9,26 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::PathBuf;
 use std::pin::Pin;
+use std::rc::Rc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use axum::Router;
 use axum::body::{Body, HttpBody};
-use axum::extract::State;
+use axum::extract::{Path, Request, State};
 use axum::http::StatusCode;
+use axum::middleware::{Next, from_fn};
 use axum::response::{IntoResponse, Response};
+use axum::routing::{get, post};
 use bytes::Bytes;
 use http_body::{Frame, SizeHint};
 use quorate_contracts::GroupId;
+use quorate_runtime::catalog::Backup;
 use quorate_runtime::disk::open_pinned;
-use quorate_runtime::records::for_backup;
+use quorate_runtime::os::unix_ms;
+use quorate_runtime::records::{Records, Section, for_backup};
+use quorate_runtime::serve::NodeHandle;
+use quorate_runtime::status::Metrics;
 use quorate_storage::finished_name;
 use tokio::sync::mpsc;
 
@@ -29,14 +37,105 @@ use super::{AdminHandle, Unavailable, error_response};
 /// How long to wait for a snapshot. The timeout is long because snapshot writes are throttled to
 /// leave disk bandwidth for the log.
 const TIMEOUT: Duration = Duration::from_secs(600);
+/// The keys of the records with the times of the last backups.
+const BEGUN: &str = "begun";
+const FINISHED: &str = "finished";
 const PIECE_BYTES: usize = 256 << 10;
 /// How many chunks to read ahead when the client is slower than the disk.
 const PIECES_AHEAD: usize = 4;
 
-/// Takes a snapshot of each service and streams the snapshot files to the client.
-pub(super) async fn give(State(admin): State<AdminHandle>) -> Result<Response, Unavailable> {
-    if let Err(behind) = admin.catch_up().await? {
-        return Ok(behind.into_response());
+pub(super) fn routes(may_back_up: bool) -> Router<AdminHandle> {
+    let routes = Router::new()
+        .route("/backup", get(give))
+        .route("/backup/services/{name}", get(give_service))
+        .route("/backup/records", post(give_records))
+        .route("/backup/finished", post(finish));
+    refuse_unless(may_back_up, routes)
+}
+
+/// Makes routes refuse all requests, unless the port may serve backups.
+pub fn refuse_unless(may_back_up: bool, routes: Router<AdminHandle>) -> Router<AdminHandle> {
+    if may_back_up { routes } else { routes.route_layer(from_fn(|_: Request, _: Next| refuse())) }
+}
+
+/// Stores the current time under `key`. Afterwards, this node has all earlier records too.
+async fn record_time(admin: &AdminHandle, key: &str) -> Result<(), Response> {
+    let time = (unix_ms() / 1_000).to_string();
+    let stored =
+        admin.records().update(|it| Ok((vec![it.put(Section::BACKUPS, key, time.clone())], ())));
+    stored.await.map_err(|error| unavailable(&error))
+}
+
+fn unavailable(cause: &dyn std::fmt::Display) -> Response {
+    error_response(StatusCode::SERVICE_UNAVAILABLE, &cause.to_string())
+}
+
+/// Sends a file, or status 204 if there is nothing to save.
+fn send(file: io::Result<Option<File>>) -> Response {
+    match file.and_then(|file| file.map(|file| FileStream::begin(vec![file])).transpose()) {
+        Ok(Some(body)) => Body::new(body).into_response(),
+        Ok(None) => StatusCode::NO_CONTENT.into_response(),
+        Err(error) => unavailable(&error),
+    }
+}
+
+/// Begins a backup into a repository, and sends the users and settings.
+async fn give_records(State(admin): State<AdminHandle>) -> Result<Response, Response> {
+    record_time(&admin, BEGUN).await?;
+    Ok(send(for_backup(&admin.records().current())))
+}
+
+async fn finish(State(admin): State<AdminHandle>) -> Result<(), Response> {
+    record_time(&admin, FINISHED).await
+}
+
+/// The times of the last backups into a repository, or 0.
+pub(super) fn metrics(records: &Records) -> String {
+    let time = |key| str::from_utf8(&records.get(Section::BACKUPS, key)?.value).ok();
+    let mut metrics = Metrics::default();
+    for (name, help, key) in [
+        ("quorate_backup_last_attempt_timestamp_seconds", "When a backup last began.", BEGUN),
+        (
+            "quorate_backup_last_success_timestamp_seconds",
+            "When a backup was last completed.",
+            FINISHED,
+        ),
+    ] {
+        metrics.gauge(name, help, time(key).unwrap_or("0"));
+    }
+    metrics.to_string()
+}
+
+/// Sends a snapshot of one service.
+async fn give_service(
+    State(admin): State<AdminHandle>,
+    Path(name): Path<String>,
+) -> Result<Response, Unavailable> {
+    let service = admin.catalog.services().find(|service| service.name == name);
+    let status = admin.status().await?;
+    Ok(match service.map(|service| (service.name, service.backup)) {
+        Some((name, Backup::Group(group, _))) => match admin.catch_up(name).await? {
+            Ok(()) => send(Ok(Some(admin.snapshot(group).await?))),
+            Err(behind) => behind.into_response(),
+        },
+        Some((name, Backup::Chain(..))) => {
+            let take = async move |node: Rc<NodeHandle>| match node.services.get(name) {
+                Some(service) => service.back_up(&status).await,
+                None if status.views.iter().all(|view| view.name != name) => Ok(None),
+                None => Err(io::Error::other(format!("{name} is off on this node"))),
+            };
+            send(admin.ask(TIMEOUT, take).await?)
+        }
+        _ => error_response(StatusCode::NOT_FOUND, "no service of that name has a snapshot"),
+    })
+}
+
+/// Sends a backup in a single file.
+async fn give(State(admin): State<AdminHandle>) -> Result<Response, Unavailable> {
+    for service in admin.catalog.services().filter(|service| !service.groups.is_empty()) {
+        if let Err(behind) = admin.catch_up(service.name).await? {
+            return Ok(behind.into_response());
+        }
     }
     let status = admin.status().await?;
     let groups = admin.catalog.groups().map(|group| group.id).rev();
@@ -46,9 +145,7 @@ pub(super) async fn give(State(admin): State<AdminHandle>) -> Result<Response, U
     let client = admin.ask(TIMEOUT, async move |node| node.services.back_up(&status).await);
     let mut files = match client.await? {
         Ok(files) => files,
-        Err(error) => {
-            return Ok(error_response(StatusCode::SERVICE_UNAVAILABLE, &error.to_string()));
-        }
+        Err(error) => return Ok(unavailable(&error)),
     };
     let records = for_backup(&admin.records().current()).map_err(|_| Unavailable)?;
     files.splice(..0, records);

@@ -28,13 +28,17 @@ impl IntoResponse for NotCaughtUp {
 }
 
 impl AdminHandle {
-    /// Waits until this node has every write that was acknowledged before the call.
-    pub async fn catch_up(&self) -> Result<Result<(), NotCaughtUp>, Unavailable> {
-        let catch_up =
-            async |node: Rc<NodeHandle>| match timeout(TIMEOUT, node.services.catch_up()).await {
-                Ok(true) => Ok(()),
-                _ => Err(NotCaughtUp),
-            };
+    /// Waits until this node has every write to a service that was acknowledged before the call.
+    pub async fn catch_up(
+        &self,
+        service: &'static str,
+    ) -> Result<Result<(), NotCaughtUp>, Unavailable> {
+        let catch_up = async move |node: Rc<NodeHandle>| match node.services.get(service) {
+            Some(service) if timeout(TIMEOUT, service.catch_up()).await != Ok(true) => {
+                Err(NotCaughtUp)
+            }
+            _ => Ok(()),
+        };
         self.ask(TIMEOUT + Duration::from_secs(1), catch_up).await
     }
 }

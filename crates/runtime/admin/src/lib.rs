@@ -11,7 +11,7 @@
 //! | `/config` | the settings of the whole cluster (`settings`) |
 //! | `/health` | 200 once the node serves the clients of every service, 503 before |
 //! | `/metrics` | Prometheus text |
-//! | `/backup` | a snapshot of every service's state as it is now (`backup`); on loopback, or to an admin |
+//! | `/backup`, `/backup/...` | snapshots of the services (`backup`); on loopback, or to an admin |
 //! | `/users` | the cluster's users (`users`) |
 //! | others | routes added by services ([`Web`]) |
 //!
@@ -62,7 +62,7 @@ use quorate_runtime::tls::ClientTls;
 use access::Access;
 
 pub use audit::AuditDetail;
-pub use backup::refuse as refuse_backup;
+pub use backup::{refuse as refuse_backup, refuse_unless as refuse_backup_unless};
 pub use connections::{Peer, serve_router};
 pub use dashboard::{Dashboard, Page, dashboard_file, player_page};
 pub use rules::{Need, Rule};
@@ -188,6 +188,13 @@ impl AdminHandle {
             .await
     }
 
+    /// A handle that a running service has exported.
+    pub async fn export<T: Clone + Send + Sync + 'static>(&self) -> Result<T, Unavailable> {
+        self.ask(TIMEOUT, async |node| node.services.exports.get().cloned())
+            .await?
+            .ok_or(Unavailable)
+    }
+
     /// The cluster's users and settings.
     pub fn records(&self) -> &ClusterRecords {
         &self.records
@@ -218,13 +225,12 @@ fn router(
 ) -> Router {
     let dashboard = dashboard::router(admin.clone(), config, web, may_back_up);
     let logins = dashboard::login::Logins::new(config);
-    let backup = if may_back_up { get(backup::give) } else { get(backup::refuse) };
     let of_services = web.iter().map(|web| (web.admin_routes)(may_back_up));
     of_services
         .fold(nodes::routes().merge(enrolment::routes()), Router::merge)
         .merge(settings::routes())
         .merge(users::routes(web, config.managed))
-        .route("/backup", backup)
+        .merge(backup::routes(may_back_up))
         .route("/status", get(give_status))
         .route("/cluster", get(give_cluster))
         .route("/lead/{id}", post(give_lead))
@@ -280,6 +286,7 @@ async fn give_health(State(admin): State<AdminHandle>) -> Response {
 async fn give_metrics(State(admin): State<AdminHandle>) -> Result<Response, Unavailable> {
     let status = admin.status().await?;
     let text = admin.ask(TIMEOUT, async move |node| node.services.metrics(&status).await).await?;
+    let text = text + &backup::metrics(&admin.records().current());
     Ok(([(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], text).into_response())
 }
 

@@ -382,7 +382,10 @@ mod tests {
     /// dashboard does not use.
     #[test]
     fn the_dashboard_status_contains_only_the_fields_that_pages_use() {
-        const CATALOG: Catalog = Catalog(&[&Descriptor::new::<(&str, ClientsStatus)>("second")]);
+        const CATALOG: Catalog = Catalog(&[&Descriptor::new::<(&str, ClientsStatus)>(
+            "second",
+            crate::catalog::Backup::Items,
+        )]);
         let mut status = json!(<NodeStatus>::default());
         let clients =
             json!({ "serving": false, "connections": 0, "answers_us": [[8, 1]], "zxid": "0x1" });

@@ -3,16 +3,14 @@
 use std::io;
 use std::path::Path;
 
-use quorate_contracts::{ClusterId, GroupId, NodeId};
-use quorate_roster::Registry;
+use quorate_contracts::{ClusterId, NodeId};
 
 use super::admission::LAST_ID;
 use super::{Applicant, Enrolled, Invitation, Shape, Terms, Token, Welcome, unix_s};
 use crate::authority::{Authority, put};
-use crate::level::ClusterLevel;
 use crate::offline::Bootstrap;
 use crate::os::random_u64;
-use crate::records::{self, Records, Section};
+use crate::records::{Records, Section};
 
 const FIRST: NodeId = NodeId(1);
 
@@ -69,11 +67,8 @@ impl Founding {
         let directories = [(FIRST, data_dir.to_owned())];
         let mut bootstrap = Bootstrap::begin(ClusterId(self.welcome.cluster), &directories)
             .map_err(io::Error::other)?;
-        let mut registry = Registry::of_records(self.records.clone());
-        bootstrap.add(GroupId::SYSTEM, &mut registry).map_err(io::Error::other)?;
+        bootstrap.add_records(&self.records).map_err(io::Error::other)?;
         fill(&mut bootstrap)?;
-        records::store(&data_dir.join("records"), &self.records)?;
-        ClusterLevel::found(data_dir)?;
         bootstrap.seal().map_err(io::Error::other)
     }
 }

@@ -10,16 +10,21 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use quorate_contracts::{
-    ClusterId, EntryId, GroupId, HardState, LogIndex, NodeId, Progress, Record, SnapshotMeta,
-    StateMachine, Term, WireFormat, WriteMark,
+    ClusterId, EntryId, GroupId, HardState, LogIndex, NodeId, Progress, Record, SnapshotMeta, Term,
+    WireFormat, WriteMark,
 };
 use quorate_raft::Membership;
+use quorate_roster::Registry;
 use quorate_storage::{Identity, StorageOptions};
 use thiserror::Error;
 
+use crate::catalog::{Backup, Descriptor, FirstState};
 use crate::chains::{ChainName, Directory};
 use crate::disk::{DataDir, DataDirError};
+use crate::level::ClusterLevel;
+use crate::members::Lane;
 use crate::offline::log::{Offline, OfflineError};
+use crate::records::{self, Records};
 
 /// The reason why the cluster could not be created. It is safe to remove any unfinished
 /// directories.
@@ -63,7 +68,7 @@ impl Bootstrap {
     pub fn add(
         &mut self,
         group: GroupId,
-        state: &mut impl StateMachine,
+        state: &mut dyn FirstState,
     ) -> Result<(), BootstrapError> {
         Ok(write_state(&mut self.seeds, group, &self.meta, state)?)
     }
@@ -73,12 +78,39 @@ impl Bootstrap {
     pub fn add_chain(
         &mut self,
         chain: ChainName,
-        state: &mut impl StateMachine,
+        state: &mut dyn FirstState,
     ) -> Result<(), BootstrapError> {
         let mut seeds: Vec<Seed> =
             self.seeds.iter().map(|node| node.begin_chain(chain)).collect::<Result<_, _>>()?;
         let meta = SnapshotMeta { last: LAST, ..SnapshotMeta::default() };
         Ok(write_state(&mut seeds, chain.group, &meta, state)?)
+    }
+
+    /// Writes the state that a service has read from a backup.
+    pub fn add_service(
+        &mut self,
+        service: &Descriptor,
+        state: &mut dyn FirstState,
+    ) -> Result<(), BootstrapError> {
+        match service.backup {
+            Backup::Group(group, _) => self.add(group, state),
+            // A chain's files do not depend on its lane.
+            Backup::Chain(group, _) => {
+                self.add_chain(ChainName { name: service.name, group, lane: Lane(0) }, state)
+            }
+            Backup::Items => unreachable!("items are restored into a running cluster"),
+        }
+    }
+
+    /// Writes the cluster's first records, and the level that they need.
+    pub fn add_records(&mut self, records: &Records) -> Result<(), BootstrapError> {
+        self.add(GroupId::SYSTEM, &mut Registry::of_records(records.clone()))?;
+        for Seed { path, .. } in &self.seeds {
+            records::store(&path.join("records"), records)
+                .and_then(|()| ClusterLevel::found(path))
+                .map_err(|error| DataDirError::Io { path: path.clone(), error })?;
+        }
+        Ok(())
     }
 
     /// Marks the directories as usable data directories once all their contents are durable.
@@ -94,14 +126,14 @@ fn write_state(
     seeds: &mut [Seed],
     group: GroupId,
     meta: &SnapshotMeta,
-    state: &mut impl StateMachine,
+    state: &mut dyn FirstState,
 ) -> Result<(), OfflineError> {
     seeds.iter_mut().for_each(|seed| seed.offline.begin_snapshot(group, meta.clone()));
-    state.begin_snapshot();
+    state.begin();
     let mut done = false;
     while !done {
         let mut piece = Vec::new();
-        done = state.snapshot_slice(PIECE_BYTES, &mut piece) == Progress::Done;
+        done = state.slice(PIECE_BYTES, &mut piece) == Progress::Done;
         let piece = Bytes::from(piece);
         seeds.iter_mut().try_for_each(|seed| seed.offline.write_snapshot(group, piece.clone()))?;
     }

@@ -27,7 +27,7 @@ use quorate_roster::{List, Member, Roster, RosterVersion, replacement};
 use quorate_storage::{SnapshotContent, StorageOptions, finished_name};
 use thiserror::Error;
 
-use crate::catalog::Catalog;
+use crate::catalog::{Catalog, RevisionGap};
 use crate::config::NodeConfig;
 use crate::disk::{DataDir, DataDirError, Generation, MemberState};
 use crate::offline::log::{Offline, OfflineError};
@@ -86,6 +86,7 @@ pub struct Survivor {
     groups: BTreeMap<GroupId, Recovered>,
     roster: Roster,
     own: Member,
+    gap: RevisionGap,
 }
 
 /// The result of a recovery.
@@ -116,7 +117,14 @@ impl Survivor {
         let own = listed
             .or_else(|| config.own_address().map(|own| catalog.member(own)))
             .unwrap_or_default();
-        Ok(Self { catalog, data_dir, old, groups, roster, own: Member { votes: true, ..own } })
+        let own = Member { votes: true, ..own };
+        Ok(Self { catalog, data_dir, old, groups, roster, own, gap: RevisionGap(0) })
+    }
+
+    /// Makes the services skip revisions after the recovery.
+    #[must_use]
+    pub fn skipping(self, gap: RevisionGap) -> Self {
+        Self { gap, ..self }
     }
 
     /// The member list, as this node knows it.
@@ -283,8 +291,10 @@ impl Survivor {
             let nonce = RequestId(generation.identity.incarnation.0);
             entries.push((EntryKind::Command, replacement(node, nonce, &self.alone())));
         }
-        let commands =
-            self.catalog.services().filter_map(|service| (service.recovery_entry)(group, node));
+        let commands = self
+            .catalog
+            .services()
+            .filter_map(|service| (service.recovery_entry)(group, node, self.gap));
         entries.extend(commands.map(|command| (EntryKind::Command, command)));
         // If the service exposes log indexes to clients, append no-op entries to skip any indexes
         // that clients may already have seen.
@@ -313,7 +323,7 @@ mod tests {
     use quorate_roster::Registry;
 
     use super::*;
-    use crate::catalog::{Descriptor, ServiceGroup};
+    use crate::catalog::{Backup, Descriptor, ServiceGroup};
     use crate::status::ClientsStatus;
 
     const GAP: u64 = 1 << 17;
@@ -322,7 +332,7 @@ mod tests {
             ServiceGroup { id: GroupId::COORDINATION, recovery_index_gap: GAP },
             ServiceGroup { id: GroupId::KEY_VALUE, recovery_index_gap: 0 },
         ],
-        ..Descriptor::new::<(&str, ClientsStatus)>("example")
+        ..Descriptor::new::<(&str, ClientsStatus)>("example", Backup::Items)
     }]);
     use crate::config::MemberAddress;
 

@@ -11,13 +11,13 @@ use super::{Records, Section};
 
 const MAGIC: &[u8; 8] = b"QRTRECS1";
 
-/// Returns a backup's first part, or `None` if the cluster has no records.
+/// Returns a backup's first part, or `None` if the cluster has no users or settings.
 pub fn for_backup(records: &Records) -> io::Result<Option<File>> {
-    if records.version() == 0 {
+    let kept = [Section::USERS, Section::SETTINGS];
+    if kept.iter().all(|section| records.list(*section).next().is_none()) {
         return Ok(None);
     }
-    let is_kept = |it: Section| it.is_shared() && ![Section::TRUST, Section::REVOKED].contains(&it);
-    let body = encode(&records.filtered(is_kept));
+    let body = encode(&records.filtered(|section| kept.contains(&section)));
     let mut file = File::from(memfd_create("records", MemfdFlags::CLOEXEC)?);
     file.write_all(&[&MAGIC[..], &(body.len() as u32).to_be_bytes(), &body].concat())?;
     file.rewind().map(|()| Some(file))

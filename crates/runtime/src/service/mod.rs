@@ -19,7 +19,12 @@ pub use traits::{Holding, NodeService, Running};
 
 /// The services that have started.
 #[derive(Clone)]
-pub struct Services(Rc<[Box<dyn Running>]>);
+pub struct Services {
+    running: Rc<[Box<dyn Running>]>,
+    names: Rc<[&'static str]>,
+    /// The handles that the services offer, by type.
+    pub exports: hyper::http::Extensions,
+}
 
 impl Services {
     /// Starts the services whose ports are open.
@@ -31,41 +36,37 @@ impl Services {
             node.groups.service = service;
             start(node)
         };
-        opened.into_iter().map(start).collect::<Result<_, _>>().map(Self)
+        let names = opened.iter().map(|(name, _)| *name).collect();
+        let running = opened.into_iter().map(start).collect::<Result<_, _>>()?;
+        Ok(Self { running, names, exports: node.exports.clone() })
+    }
+
+    /// The service with this name, unless it is off.
+    pub fn get(&self, name: &str) -> Option<&dyn Running> {
+        self.names.iter().position(|it| *it == name).map(|at| &*self.running[at])
     }
 
     /// Stops accepting clients, and waits until all requests accepted by other threads have reached
     /// the control thread.
     pub(crate) async fn close(&self) {
-        self.0.iter().for_each(|service| service.close());
-        for service in &*self.0 {
+        self.running.iter().for_each(|service| service.close());
+        for service in &*self.running {
             service.quiesce().await;
         }
     }
 
     /// Waits briefly for the last replies to be sent.
     pub(crate) async fn flush(&self) {
-        for service in &*self.0 {
+        for service in &*self.running {
             service.flush().await;
         }
-    }
-
-    /// Waits until this node has applied every acknowledged write. Returns false if the node could
-    /// not catch up.
-    pub async fn catch_up(&self) -> bool {
-        for service in &*self.0 {
-            if !service.catch_up().await {
-                return false;
-            }
-        }
-        true
     }
 
     /// Takes snapshots of the state that services keep outside their Raft groups. The snapshots are
     /// ordered by service, starting with the service that was added to Quorate most recently.
     pub async fn back_up(&self, status: &NodeStatus) -> io::Result<Vec<File>> {
         let mut files = Vec::new();
-        for service in self.0.iter().rev() {
+        for service in self.running.iter().rev() {
             files.extend(service.back_up(status).await?);
         }
         if files.len() < status.views.len() {
@@ -79,7 +80,7 @@ impl Services {
     /// Returns what the services have yet to move off a node.
     pub async fn holdings(&self, node: NodeId) -> Vec<Holding> {
         let mut holdings = Vec::new();
-        for service in &*self.0 {
+        for service in &*self.running {
             holdings.extend(service.holdings(node).await);
         }
         holdings
@@ -87,7 +88,7 @@ impl Services {
 
     /// Creates what a user needs to use the granted services.
     pub async fn prepare_for(&self, user: &crate::users::User) -> io::Result<()> {
-        for service in &*self.0 {
+        for service in &*self.running {
             service.prepare_for(user).await?;
         }
         Ok(())
@@ -96,7 +97,7 @@ impl Services {
     /// Renders the metrics of the services and of the node.
     pub async fn metrics(&self, status: &NodeStatus) -> String {
         let mut metrics = Metrics::default();
-        for service in &*self.0 {
+        for service in &*self.running {
             service.add_metrics(status, &mut metrics).await;
         }
         metrics.add_node(status);
@@ -107,7 +108,7 @@ impl Services {
     pub async fn edit(&self, edit: &serde_json::Value, author: &Author) -> EditResult {
         let act = edit["act"].as_str().unwrap_or_default();
         let thing = act.rsplit_once('_').map_or("", |(_, thing)| thing);
-        match self.0.iter().find_map(|service| service.edit(thing, edit, author)) {
+        match self.running.iter().find_map(|service| service.edit(thing, edit, author)) {
             Some(made) => made.await,
             None => Err(EditError::Malformed(format!("no service knows the act `{act}`"))),
         }

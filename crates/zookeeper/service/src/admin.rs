@@ -73,7 +73,7 @@ async fn give_command(
 
 /// Implements the AdminServer's `snapshot` command, without the option to stream the snapshot.
 async fn take_snapshot(State(admin): State<AdminHandle>) -> Result<Response, Unavailable> {
-    if let Err(behind) = admin.catch_up().await? {
+    if let Err(behind) = admin.catch_up(crate::DESCRIPTOR.name).await? {
         return Ok(behind.into_response());
     }
     let path = admin.take_snapshot(GroupId::COORDINATION).await?;

@@ -9,12 +9,15 @@ use futures_util::future::join_all;
 use quorate_admin::Web;
 use quorate_contracts::GroupId;
 use quorate_runtime::budget::{Unit, Weights};
-use quorate_runtime::catalog::{Descriptor, MemberKey, ServiceGroup};
+use quorate_runtime::catalog::{
+    Backup, Descriptor, FirstState, MemberKey, RestoreOptions, ServiceGroup,
+};
 use quorate_runtime::config::{ConfigError, MemberAddress, NodeConfig, units};
 use quorate_runtime::edits::{Author, PendingEdit};
 use quorate_runtime::error::ServeError;
 use quorate_runtime::event_loop::RequestQueue;
 use quorate_runtime::net::{Limit, Port, PortOptions};
+use quorate_runtime::offline::read_snapshot;
 use quorate_runtime::service::{
     LocalFuture, NodeService, OpenContext, Running, Start, StartContext,
 };
@@ -54,8 +57,17 @@ pub const DESCRIPTOR: Descriptor = Descriptor {
     // Clients can change the membership with `reconfig`.
     clients_edit_members: true,
     set_up,
-    ..Descriptor::new::<Status>("zookeeper")
+    ..Descriptor::new::<Status>("zookeeper", Backup::Group(GroupId::COORDINATION, restore))
 };
+
+fn restore(
+    snapshot: &mut dyn std::io::Read,
+    _: RestoreOptions,
+) -> std::io::Result<Box<dyn FirstState>> {
+    let mut tree: Tree = read_snapshot(snapshot)?;
+    tree.begin_anew(quorate_zk::tree::StartPosition::after(tree.last_zxid()));
+    Ok(Box::new(tree))
+}
 
 fn set_up(node: &mut SetUp) -> serde_json::Value {
     node.member.insert(TLS_PORT.into(), node.port(2281).to_string().into());

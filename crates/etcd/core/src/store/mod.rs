@@ -222,6 +222,15 @@ impl Store {
         self.reign = Term::default();
         self.clients = Clients::default();
     }
+
+    /// Skips revisions that clients may have seen before writes were lost. All earlier revisions
+    /// count as compacted, so watchers list again. A count of 0 changes nothing.
+    pub fn skip_revisions(&mut self, count: u64) {
+        if count > 0 {
+            self.mvcc.current = Revision(self.mvcc.current.0.saturating_add_unsigned(count));
+            self.mvcc.compact(self.mvcc.current).expect("the revision is new");
+        }
+    }
 }
 
 impl StateMachine for Store {
@@ -437,6 +446,11 @@ impl Store {
                 Ok(Reply::Put(reply))
             }
             Body::Compact(request) => self.compact(Revision(request.revision), events),
+            Body::SkipRevisions(count) => {
+                self.skip_revisions(*count);
+                events.push(Event::Compacted(self.compacted()));
+                Ok(Reply::Done)
+            }
             Body::LeaseGrant(request) => self.grant(request, events),
             Body::Alarm(request) => Ok(Reply::Alarm(self.alarm(request))),
             Body::Auth(change) => {

@@ -41,6 +41,11 @@ pub(crate) async fn serve_services(
                         .send(api.data_path.would_lose_data(nodes).await.map_err(io::Error::other));
                 });
             }
+            FileCommand::Backup { call, answer } => {
+                spawn_local(
+                    async move { _ = answer.send(Ok(super::backup::answer(&api, call).await)) },
+                );
+            }
             FileCommand::Grant { user, answer } => {
                 _ = answer.send(grant(api, user, &mut private_port).await)
             }

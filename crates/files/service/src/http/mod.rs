@@ -11,10 +11,12 @@
 //! | `api` | calls to the master |
 //! | `upload`, `download`, `content` | streams of bytes |
 //! | `reports` | health, `fsck` and the locations of chunks |
+//! | `backup` | the reads and writes of backups |
 //! | `s3/` | the S3 port, which shares the connections, the calls and the streams |
 
 mod access;
 mod api;
+mod backup;
 mod connections;
 mod content;
 mod download;

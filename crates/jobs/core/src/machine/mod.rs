@@ -53,6 +53,19 @@ impl Jobs {
         self.active.len()
     }
 
+    /// Prepares a restored backup for a new cluster. Running jobs are killed, because their input
+    /// arrives only later.
+    pub fn begin_anew(&mut self) {
+        self.totals.applied = 0;
+        for id in Vec::from_iter(self.active.keys().copied()) {
+            _ = self.kill(0, id);
+            self.change(0, id, |job| {
+                job.workers.clone().into_iter().for_each(|it| job.lose_worker(it))
+            });
+        }
+        self.changed_outputs.clear();
+    }
+
     /// The log index of the last applied command.
     pub(crate) fn applied(&self) -> u64 {
         self.totals.applied

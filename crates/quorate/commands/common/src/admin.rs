@@ -169,14 +169,24 @@ pub fn request(
 /// Sends a request. TLS and authentication errors are printed once in addition to being returned,
 /// because most callers discard the error and try the next node.
 pub fn send(admin: Address, request: &str, body: &[u8], timeout: Duration) -> io::Result<Response> {
+    send_with(admin, request, timeout, &|connection, head| connection.exchange(head, body))
+}
+
+/// Like [`send`], for a caller that streams the body.
+pub fn send_with(
+    admin: Address,
+    request: &str,
+    timeout: Duration,
+    exchange: &dyn Fn(Connection, Head) -> io::Result<Response>,
+) -> io::Result<Response> {
     let connect_options =
         ConnectOptions::of_environment().inspect_err(|error| tell_once(&error.to_string()))?;
     let Address { socket, written: admin } = admin;
     let attempt = |name: &str| {
         let stream = connect(socket, timeout.min(Duration::from_secs(5)), timeout)?;
         let head = Head::new(request, socket).with_token(connect_options.token.as_deref());
-        Connection::new(through(connect_options.tls.as_ref(), name, stream)?)?
-            .exchange(head.with("Connection", "close"), body)
+        let connection = Connection::new(through(connect_options.tls.as_ref(), name, stream)?)?;
+        exchange(connection, head.with("Connection", "close"))
     };
     // The certificate may name either the host or its IP address, so try both.
     let answer = match attempt(&admin) {

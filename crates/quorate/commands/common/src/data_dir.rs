@@ -15,6 +15,16 @@ pub fn create_private(path: &Path) -> io::Result<File> {
     File::options().write(true).create(true).truncate(true).mode(0o600).open(path)
 }
 
+/// Gives a synced file or folder its final name, and syncs that name.
+pub fn rename_durably(from: &Path, to: &Path) -> io::Result<()> {
+    std::fs::rename(from, to).and_then(|()| sync_parent(to))
+}
+
+/// Makes the name of a file or folder durable.
+pub fn sync_parent(path: &Path) -> io::Result<()> {
+    std::path::absolute(path)?.parent().map_or(Ok(()), |parent| File::open(parent)?.sync_all())
+}
+
 /// Builds the failure to report for an unusable data directory.
 pub fn explain_data_dir(what: &str, error: DataDirError) -> Failure {
     let help = match &error {

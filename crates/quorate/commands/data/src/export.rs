@@ -4,7 +4,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
-use quorate_cli::data_dir::{create_private, unwritable};
+use quorate_cli::data_dir::{create_private, rename_durably, unwritable};
 use quorate_cli::failure::{Done, Failure, Kind, print};
 use quorate_keyspace::rdb;
 use quorate_redis::Store;
@@ -81,6 +81,6 @@ fn write(store: &Store, aside: &Path, to: &Path) -> io::Result<u64> {
     let mut file = create_private(aside)?;
     rdb::write(store.keyspace(), &mut file)?;
     file.sync_all()?;
-    std::fs::rename(aside, to)?;
+    rename_durably(aside, to)?;
     Ok(file.metadata()?.len())
 }

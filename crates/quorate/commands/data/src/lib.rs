@@ -3,7 +3,8 @@
 mod backup;
 mod export;
 mod import;
+mod repository;
 
-pub use backup::{Backup, Contents as BackupContents, Restore};
+pub use backup::{Backup, FirstStates, Password, Restore, RevisionOptions, Source as BackupSource};
 pub use export::Export;
 pub use import::Import;

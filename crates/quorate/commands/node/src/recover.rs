@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use clap::Args;
 use quorate_cli::data_dir::explain_data_dir;
 use quorate_cli::failure::{Done, Failure, Kind, print};
+use quorate_cli_data::RevisionOptions;
 use quorate_contracts::{ClusterId, GroupId};
 use quorate_server::{LogEnd, RecoverError, Recovery, ServeConfig, Survivor, rejoin};
 use serde_json::{Value, json};
@@ -34,6 +35,9 @@ pub struct Recover {
     /// Make this stopped node a worker of the recovered cluster with this ID. It keeps its chunks
     #[arg(long, value_name = "HEX", conflicts_with = "give_up", value_parser = cluster_id)]
     join: Option<ClusterId>,
+
+    #[command(flatten)]
+    revisions: RevisionOptions,
 
     /// Print JSON
     #[arg(long)]
@@ -65,7 +69,8 @@ impl Recover {
         let survivor = Survivor::open(&config, quorate_server::CATALOG).map_err(explained)?;
         let mut plan = Plan::new(&self.config, &config, &survivor);
         if let Some(given_up) = &self.give_up {
-            plan.done = Some(survivor.recover(given_up).map_err(explained)?);
+            plan.done =
+                Some(survivor.skipping(self.revisions.gap()).recover(given_up).map_err(explained)?);
         }
         print(self.json, &plan.json(), &plan.in_words());
         Ok(if plan.done.is_some() { Done::Yes } else { Done::No })
@@ -134,7 +139,7 @@ impl Plan {
   - members {others} are given up FOR GOOD. Writes that they acknowledged after these entries ARE LOST; nobody can
     tell how many there are. Writes that were never acknowledged may take effect.
   - node {node} becomes the only member of a cluster with ANOTHER id, which refuses the old members.
-  - revisions of lost keys are used again for other keys: restart clients that cache keys by revision.
+  - etcd's revision jumps ahead and its history is compacted, so watchers list again (unless --keep-revisions).
   - the file system keeps its names, but only the chunks that are stored here, until other nodes join with theirs.
   - the old files stay beside the new ones; this needs free space for a second copy.
 

@@ -147,7 +147,7 @@ fn an_observer_of_each_format_can_be_recovered() {
 #[test]
 fn backups_of_each_format_can_be_restored() {
     for format in formats() {
-        let whole = format.restored("whole.backup", &["restore"]);
+        let whole = format.restored("whole.backup", &["restore", "--keep-revisions"]);
         run(async {
             znodes(&whole, 0).await;
             keys(&whole).await;
@@ -181,22 +181,44 @@ fn the_redis_data_of_each_format_is_read() {
 #[test]
 fn the_file_system_of_each_format_is_read() {
     for format in formats_in("tests/files-formats") {
-        let reads = std::fs::read(format.file("reads")).unwrap();
+        files(&Cluster::start_on(format.node("n1").0), &format);
+    }
+}
+
+/// Each fixture is an encrypted backup of the file system of format 1, with the etcd key `greeting`.
+#[test]
+fn a_repository_of_each_format_is_restored() {
+    let original = formats_in("tests/files-formats").into_iter().find(|it| it.name == "1").unwrap();
+    for format in formats_in("tests/repository-formats") {
+        let [repository, password] = ["repository", "password"].map(|name| format.file(name));
+        let restore = |how: &[&str]| {
+            let from = ["restore", "--repository", &repository, "--password-file", &password];
+            let ran = format.files.run(&[&from, how].concat());
+            assert_eq!(ran.code, 0, "format {}: {ran:?}", format.name);
+        };
+        restore(&["--to", &format.file("n1")]);
         let cluster = Cluster::start_on(format.node("n1").0);
-        for top in 1..=2 {
-            let retry = format!("/{top}/records?op=RECORDAPPEND&client=9&sequence=1");
-            assert!(webhdfs(&cluster, "POST", &retry, "again").contains(r#""duplicate":true"#));
-        }
-        for (target, expected) in
-            serde_json::from_slice::<BTreeMap<String, String>>(&reads).unwrap()
-        {
-            assert_eq!(
-                webhdfs(&cluster, "GET", &target, ""),
-                expected,
-                "format {}: {target}",
-                format.name
-            );
-        }
+        let admin = cluster.nodes()[0]["admin"].as_str().unwrap().to_owned();
+        restore(&["--finish", "--admin", &admin]);
+        files(&cluster, &original);
+        let read = format.files.run(&["kv", "--cluster", &admin, "get", "greeting"]);
+        assert!(read.stdout.contains("hello"), "{read:?}");
+    }
+}
+
+fn files(cluster: &Cluster, format: &Format) {
+    for top in 1..=2 {
+        let retry = format!("/{top}/records?op=RECORDAPPEND&client=9&sequence=1");
+        assert!(webhdfs(cluster, "POST", &retry, "again").contains(r#""duplicate":true"#));
+    }
+    let reads = std::fs::read(format.file("reads")).unwrap();
+    for (target, expected) in serde_json::from_slice::<BTreeMap<String, String>>(&reads).unwrap() {
+        assert_eq!(
+            webhdfs(cluster, "GET", &target, ""),
+            expected,
+            "format {}: {target}",
+            format.name
+        );
     }
 }
 

@@ -4,8 +4,9 @@ use std::ops::Bound;
 
 use quorate_contracts::LogIndex;
 
+use super::node::Kind;
 use super::{Node, Session, Tree, masked, permits, perms};
-use crate::command::{AclEntry, ErrorCode, Identity, SessionId, Stat, Zxid};
+use crate::command::{AclEntry, CreateMode, ErrorCode, Identity, SessionId, Stat, Zxid};
 
 /// A read-only view of a znode.
 #[derive(Clone, Copy, Debug)]
@@ -18,6 +19,16 @@ impl<'t> Znode<'t> {
     /// The znode's data, or `None` if the data is null.
     pub fn data(&self) -> Option<&'t [u8]> {
         self.node.data()
+    }
+
+    /// The mode that creates such a znode under its own name.
+    pub fn mode(&self) -> CreateMode {
+        match self.node.kind() {
+            Kind::Persistent => CreateMode::Persistent,
+            Kind::Ephemeral(_) => CreateMode::Ephemeral,
+            Kind::Container => CreateMode::Container,
+            Kind::Ttl(ttl) => CreateMode::Ttl(ttl),
+        }
     }
 
     /// The znode's Stat.

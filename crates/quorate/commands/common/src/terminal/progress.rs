@@ -23,8 +23,9 @@ pub struct Progress {
 
 impl Progress {
     /// Calls `work` with the index of each file, using several threads. After the first error, no
-    /// more files are started.
+    /// more files are started. `noun` is what the bar calls them.
     pub fn run<E: Send>(
+        noun: &str,
         lengths: impl ExactSizeIterator<Item = u64>,
         threads: u8,
         work: &(dyn Fn(usize, &Self) -> Result<(), E> + Sync),
@@ -48,7 +49,7 @@ impl Progress {
                     Ok(result) if outcome.is_ok() => outcome = result,
                     Ok(_) => {}
                     Err(RecvTimeoutError::Timeout) => {
-                        redraw(&progress.line(total, started.elapsed()))
+                        redraw(&progress.line(noun, total, started.elapsed()))
                     }
                     Err(RecvTimeoutError::Disconnected) => return redraw(""),
                 }
@@ -72,7 +73,7 @@ impl Progress {
         self.skipped.fetch_add(count, Relaxed);
     }
 
-    fn line(&self, (files, total): (usize, u64), elapsed: Duration) -> String {
+    fn line(&self, noun: &str, (files, total): (usize, u64), elapsed: Duration) -> String {
         let moved = self.moved.load(Relaxed);
         let done = (moved + self.skipped.load(Relaxed)).min(total);
         let rate = (moved as f64 / elapsed.as_secs_f64()) as u64;
@@ -81,7 +82,7 @@ impl Progress {
         let [done, total, rate] = [done, total, rate].map(bytes);
         let finished = self.files.load(Relaxed);
         format!(
-            "[{bar:BAR_WIDTH$}] {done} of {total}, {finished}/{files} files, {rate}/s, {left} left"
+            "[{bar:BAR_WIDTH$}] {done} of {total}, {finished}/{files} {noun}, {rate}/s, {left} left"
         )
     }
 }
@@ -95,7 +96,7 @@ mod tests {
         let progress = Progress::default();
         progress.skip(40 << 20);
         progress.advance(10 << 20);
-        let line = progress.line((3, 100 << 20), Duration::from_secs(2));
+        let line = progress.line("files", (3, 100 << 20), Duration::from_secs(2));
         assert_eq!(line, "[########        ] 50 M of 100 M, 0/3 files, 5.0 M/s, 10 s left");
     }
 }

@@ -286,7 +286,7 @@ fn found_cluster(
     Ok(cluster)
 }
 
-fn explain_found(error: BootstrapError) -> Failure {
+pub(crate) fn explain_found(error: BootstrapError) -> Failure {
     let what = "create a cluster";
     match error {
         BootstrapError::DataDir(error) => explain_data_dir(what, error),

@@ -125,18 +125,23 @@ fn for_each(
     findings: &Mutex<Findings>,
     work: &(dyn Fn(&Status, &Progress) -> Result<()> + Sync),
 ) -> Result<()> {
-    let done = Progress::run(files.iter().map(|file| file.length), THREADS, &|index, progress| {
-        match work(files[index], progress) {
-            Err(error) if is_fatal(&error) => return Err(error),
-            Err(error) if !error.is_not_found() => {
-                let mut findings = findings.lock().expect("no thread has panicked");
-                findings.unreadable.insert(files[index].path.clone(), error.to_string());
+    let done = Progress::run(
+        "files",
+        files.iter().map(|file| file.length),
+        THREADS,
+        &|index, progress| {
+            match work(files[index], progress) {
+                Err(error) if is_fatal(&error) => return Err(error),
+                Err(error) if !error.is_not_found() => {
+                    let mut findings = findings.lock().expect("no thread has panicked");
+                    findings.unreadable.insert(files[index].path.clone(), error.to_string());
+                }
+                _ => {}
             }
-            _ => {}
-        }
-        progress.count_file();
-        Ok(())
-    });
+            progress.count_file();
+            Ok(())
+        },
+    );
     done.map(drop)
 }
 

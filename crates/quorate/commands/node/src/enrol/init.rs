@@ -1,6 +1,5 @@
 //! `quorate init` creates a cluster of one node.
 
-use std::fs::File;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, TcpStream, ToSocketAddrs};
 use std::path::PathBuf;
@@ -10,7 +9,7 @@ use clap::Args;
 use clap::builder::PossibleValuesParser;
 use quorate_cli::data_dir::unwritable;
 use quorate_cli::failure::{Done, Failure, Kind, tell};
-use quorate_cli_data::BackupContents;
+use quorate_cli_data::{BackupSource, FirstStates, Password, RevisionOptions};
 use quorate_runtime::authority::{Authority, Signer};
 use quorate_runtime::enrolment::{Founding, JoinRole, Shape, Terms, Token};
 use quorate_server::CATALOG;
@@ -51,9 +50,19 @@ pub struct Init {
     #[arg(long, value_name = "FILE")]
     secret_file: Option<PathBuf>,
 
-    /// Begin with the data and the users in a file from `quorate backup`
-    #[arg(long, value_name = "FILE")]
+    /// Begin with the data and the users in a repository or file from `quorate backup`
+    #[arg(long, value_name = "PATH")]
     from: Option<PathBuf>,
+
+    /// The backup's id in that repository, or its start [default: the latest]
+    #[arg(long, value_name = "ID", requires = "from")]
+    backup: Option<String>,
+
+    #[command(flatten)]
+    password: Password,
+
+    #[command(flatten)]
+    revisions: RevisionOptions,
 
     /// How long the nodes' certificates last. They are renewed after half of that time
     #[arg(long, value_name = "TIME", default_value = "90d", value_parser = lifetime)]
@@ -73,7 +82,7 @@ struct Input {
     address: IpAddr,
     secret: Option<Token>,
     ca: Option<Signer>,
-    backup: Option<(PathBuf, File)>,
+    backup: Option<BackupSource>,
 }
 
 impl Init {
@@ -83,9 +92,9 @@ impl Init {
             log_arguments,
             || self.read(),
             |mut input, directory| {
-                let backup =
-                    input.backup.take().map(|(path, file)| BackupContents::of(&path, file));
-                let created = self.create(input, backup.transpose()?, directory);
+                let backup = input.backup.take().map(|source| source.load(self.revisions.gap()));
+                let created =
+                    self.create(input, backup.transpose()?.unwrap_or_default(), directory);
                 created.map(|text| tell(&text)).map_err(|error| unwritable(&directory.path, error))
             },
         )
@@ -116,9 +125,10 @@ impl Init {
             let help = "--ca takes a CA's certificate in PEM, and --ca-key its key";
             Signer::import(&chain, &key).map_err(|it| Failure::new(Kind::BadInput, what, it, help))
         };
+        let open = |path| BackupSource::open(path, &self.password, self.backup.as_deref());
         Ok(Input {
             address: address.into(),
-            backup: self.from.as_deref().map(BackupContents::open).transpose()?,
+            backup: self.from.as_deref().map(open).transpose()?,
             secret: self.secret_file.as_deref().map(read_secret).transpose()?,
             ca: self.own.read()?.map(import).transpose()?,
         })
@@ -128,12 +138,12 @@ impl Init {
     fn create(
         &self,
         input: Input,
-        mut backup: Option<BackupContents>,
+        mut backup: FirstStates,
         directory: &Unfinished,
     ) -> io::Result<String> {
         let applicant = self.host.applicant(&directory.tls().key()?, input.address);
         let authority = Authority::create(input.ca, self.certificate_lifetime)?;
-        let records = backup.as_mut().and_then(|it| it.records.take()).unwrap_or_default();
+        let records = std::mem::take(&mut backup.records);
         let shape = Shape { voters: self.voters.into(), services: self.services.clone() };
         let mut cluster = Founding::new(records, &authority, shape, applicant.clone())?;
         let (admin, folder) = (self.host.admin_address(&applicant), directory.path.join(ADMIN));
@@ -155,13 +165,12 @@ impl Init {
                 )
             }
         };
-        cluster.write(&directory.data(), |new| {
-            backup.map_or(Ok(()), |backup| backup.restore(new).map_err(io::Error::other))
-        })?;
+        cluster.write(&directory.data(), |new| backup.write(new).map_err(io::Error::other))?;
         self.host.finish(directory, &applicant, &cluster.welcome, self.secret_file.as_deref())?;
         let (host, folder) = (&applicant.hosts[0], folder.display());
+        let rest = backup.next_step.map(|step| format!("\n\n{step}")).unwrap_or_default();
         Ok(format!(
-            "{host} is node 1 of a new cluster. {next}\nThe administrator's folder is {folder}"
+            "{host} is node 1 of a new cluster. {next}\nThe administrator's folder is {folder}{rest}"
         ))
     }
 }

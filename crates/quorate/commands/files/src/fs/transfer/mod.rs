@@ -170,6 +170,7 @@ impl<'a> Transfer<'a> {
     ) -> Result<Progress> {
         let sources: Vec<&Status> = items.iter().map(|item| &item.source).collect();
         Progress::run(
+            "files",
             sources.iter().map(|file| file.length),
             self.options.threads,
             &|index, progress| {

@@ -1,0 +1,78 @@
+//! The routes of the admin port through which backups read chunks, and restores write them.
+//!
+//! | `POST /backup/files/...` | body | effect |
+//! | --- | --- | --- |
+//! | `lease/BACKUP/BELOW` | | takes, renews or ends a lease; status 204 if files were never used |
+//! | `mark/BACKUP` | | records that the backup has its snapshot |
+//! | `read` | a list of extents | returns their bytes; status 410 if no replica has them |
+//! | `write` | for each edit: `size 4, replication 2, length 8`, the edit, its bytes | applies the edits in order |
+
+use axum::Router;
+use axum::body::Body;
+use axum::extract::{Path, State};
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use axum::routing::post;
+use bytes::Bytes;
+use quorate_admin::{AdminHandle, Unavailable, error_response, refuse_backup_unless};
+use quorate_contracts::{Fixed, WireFormat};
+use quorate_namespace::{ChunkId, Command, Extent};
+use quorate_runtime::os::unix_ms;
+use quorate_runtime::query::Query;
+
+use crate::adapter::{GROUP, IsUsed};
+use crate::file_system::{BackupCall, FileSystem};
+
+const LEASE_MS: i64 = 300_000;
+const READ_BYTES_MAX: u64 = 4 << 20;
+
+type Answer = Result<Response, Unavailable>;
+
+pub(super) fn routes(may_back_up: bool) -> Router<AdminHandle> {
+    let routes = Router::new()
+        .route("/backup/files/lease/{backup}/{below}", post(lease))
+        .route("/backup/files/mark/{backup}", post(mark))
+        .route("/backup/files/read", post(read))
+        .route("/backup/files/write", post(write));
+    refuse_backup_unless(may_back_up, routes)
+}
+
+async fn lease(
+    State(admin): State<AdminHandle>,
+    Path((backup, below)): Path<(u64, u64)>,
+) -> Answer {
+    if let Err(behind) = admin.catch_up(crate::DESCRIPTOR.name).await? {
+        return Ok(behind.into_response());
+    }
+    if admin.query(GROUP, Query::own(IsUsed)).await?.ok_or(Unavailable)? == false {
+        return Ok(StatusCode::NO_CONTENT.into_response());
+    }
+    let (until_ms, below) = (unix_ms().cast_signed() + LEASE_MS, ChunkId(below));
+    call(admin, BackupCall::Change(Command::Lease { backup, until_ms, below })).await
+}
+
+async fn mark(State(admin): State<AdminHandle>, Path(backup): Path<u64>) -> Answer {
+    call(admin, BackupCall::Change(Command::Mark { backup })).await
+}
+
+async fn read(State(admin): State<AdminHandle>, body: Bytes) -> Answer {
+    let is_valid = |it: &Extent| it.offset.checked_add(it.length).is_some();
+    match <Vec<Extent> as WireFormat<Fixed>>::from_bytes(&body) {
+        Ok(extents)
+            if extents.iter().all(is_valid) && Extent::total(&extents) <= READ_BYTES_MAX =>
+        {
+            call(admin, BackupCall::Read(extents)).await
+        }
+        _ => {
+            Ok(error_response(StatusCode::BAD_REQUEST, "expected extents of at most 4 MiB in all"))
+        }
+    }
+}
+
+async fn write(State(admin): State<AdminHandle>, body: Body) -> Answer {
+    call(admin, BackupCall::Write(body)).await
+}
+
+async fn call(admin: AdminHandle, call: BackupCall) -> Answer {
+    admin.export::<FileSystem>().await?.back_up(call).await.map_err(|_| Unavailable)
+}

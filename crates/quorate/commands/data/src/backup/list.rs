@@ -1,0 +1,45 @@
+//! `quorate backup list`.
+
+use quorate_cli::failure::{Done, Failure, print};
+use quorate_cli::terminal::{Cell, Table, Tone, bytes, colours, left, right, second};
+use serde_json::{Value, json};
+
+use super::options::{Location, unreadable};
+use crate::repository::{Access, Manifest};
+
+pub(super) fn run(location: &Location) -> Result<Done, Failure> {
+    let all = location.open(Access::Read)?.summarize(|it| (json(&it), row(&it)));
+    let (values, rows): (Vec<_>, Vec<_>) = all.map_err(unreadable)?.into_iter().unzip();
+    let mut table = Table::new([
+        left("backup"),
+        left("begun (UTC)"),
+        left("cluster"),
+        right("size"),
+        right("added"),
+        left("state"),
+    ]);
+    rows.into_iter().for_each(|row| table.row(row));
+    print(location.json, &values.into(), table.text(colours()).trim_end());
+    Ok(Done::Yes)
+}
+
+fn row(it: &Manifest) -> [Cell; 6] {
+    let state = if it.omitted.is_empty() { "complete" } else { "incomplete" };
+    [
+        it.name(),
+        second(it.begun_ms),
+        it.cluster.clone(),
+        bytes(it.bytes()),
+        bytes(it.added),
+        state.into(),
+    ]
+    .map(|text| Cell::new(text, Tone::Plain))
+}
+
+pub(super) fn json(manifest: &Manifest) -> Value {
+    let parts = Value::from_iter(manifest.parts.iter().map(|part| (part.name.clone(), part.bytes)));
+    json!({
+        "id": manifest.name(), "begun_unix_ms": manifest.begun_ms, "cluster": manifest.cluster,
+        "bytes": manifest.bytes(), "added_bytes": manifest.added, "parts": parts, "omitted": manifest.omitted,
+    })
+}

@@ -1,0 +1,110 @@
+//! `quorate backup` and `quorate restore`.
+//!
+//! | file | what it does |
+//! | --- | --- |
+//! | here, `restore`, `options` | the commands and their options |
+//! | `single_file` | a backup of znodes and keys in one file |
+//! | `save`, `save_files` | adds a backup to a repository |
+//! | `list`, `verify`, `prune` | maintains a repository |
+//! | `saved` | reads one of its backups |
+//! | `new_cluster` | writes data directories |
+//! | `restore_files`, `restore_keys` | writes to a running cluster |
+//! | `nodes` | requests that move on to another node |
+
+mod list;
+mod new_cluster;
+mod nodes;
+mod options;
+mod prune;
+mod restore;
+mod restore_files;
+mod restore_keys;
+mod save;
+mod save_files;
+mod saved;
+mod single_file;
+mod verify;
+
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand};
+use quorate_cli::failure::{Done, Failure};
+use quorate_cli::terminal::parse_size;
+
+pub use new_cluster::{FirstStates, Source};
+use options::Location;
+pub use options::{Password, RevisionOptions};
+pub use restore::Restore;
+pub(crate) use single_file::Contents;
+
+/// The name of the part with the users and settings.
+const RECORDS: &str = "records";
+/// The service whose snapshot refers to chunks.
+const FILES: &str = "files";
+const THREADS: u8 = 4;
+
+/// Save a running cluster, or maintain its backups
+#[derive(Args)]
+#[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
+#[command(after_help = "Examples:
+  quorate backup --repository /backups --password-file secret     everything; stores only what is new
+  quorate backup list --repository /backups --password-file secret
+  quorate backup --to quorate.backup                              no files, jobs or guests
+
+The cluster keeps accepting writes during a backup. An interrupted backup resumes when you repeat the command.
+A backup bypasses all ACLs, so it needs the grant `backup`, the admin role, or the node's own Unix user.
+It includes neither the nodes' configuration files nor certificates.")]
+pub struct Backup {
+    #[command(subcommand)]
+    action: Option<Action>,
+
+    /// Admin address of any running node [default: one of --cluster, or 127.0.0.1:8080]
+    #[arg(long, value_name = "HOST:PORT")]
+    admin: Option<String>,
+
+    /// Directory to add a backup of the whole cluster to. It is created if necessary
+    #[arg(long, value_name = "DIR", required_unless_present = "to")]
+    repository: Option<PathBuf>,
+
+    #[command(flatten)]
+    password: Password,
+
+    /// Save the users' access keys although the repository is not encrypted
+    #[arg(long)]
+    unencrypted_secrets: bool,
+
+    /// Read at most this many bytes a second, such as 50M
+    #[arg(long, value_name = "SIZE", value_parser = parse_size)]
+    limit_rate: Option<u64>,
+
+    /// File to write, with only the users and the data of ZooKeeper, etcd and Redis
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["repository", "password_file", "limit_rate"])]
+    to: Option<PathBuf>,
+
+    /// Print JSON
+    #[arg(long)]
+    json: bool,
+}
+
+#[derive(Subcommand)]
+enum Action {
+    /// List the backups in a repository
+    List(Location),
+    /// Read a whole repository, and name the backups and paths that any damage affects
+    Verify(Location),
+    /// Remove old backups, and the data that only they need
+    Prune(prune::Prune),
+}
+
+impl Backup {
+    /// Runs the command.
+    pub fn run(self) -> Result<Done, Failure> {
+        match (&self.action, &self.repository, &self.to) {
+            (Some(Action::List(location)), ..) => list::run(location),
+            (Some(Action::Verify(location)), ..) => verify::run(location),
+            (Some(Action::Prune(prune)), ..) => prune.run(),
+            (None, Some(repository), _) => save::run(&self, repository),
+            (None, None, to) => self.save_file(to.as_ref().expect("clap requires a target")),
+        }
+    }
+}

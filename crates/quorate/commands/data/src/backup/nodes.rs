@@ -1,0 +1,161 @@
+//! Sends requests to the admin ports of a cluster, and moves on to another node if one fails.
+
+use std::io::{self, Read};
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::{Duration, Instant};
+
+use quorate_cli::admin::{self, Address};
+use quorate_cli::cluster::ask_status_within;
+use quorate_cli::failure::{Failure, Kind};
+use quorate_cli::target::{Survey, one_admin};
+use quorate_http1::Response;
+use quorate_runtime::sync::lock;
+use quorate_server::{FilesState, ServicesStatus};
+
+/// A node takes a whole snapshot before it sends anything.
+pub(super) const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(620);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
+/// How long a request is repeated after its first failure, and how long a failed node is avoided.
+const RETRY_FOR: Duration = Duration::from_secs(30);
+const PAUSE: Duration = Duration::from_millis(200);
+
+pub(super) struct Cluster {
+    pub(super) survey: Survey<ServicesStatus>,
+    pub(super) members: Nodes,
+    /// The nodes that move the contents of files: the workers, if there are several.
+    pub(super) gateways: Nodes,
+}
+
+impl Cluster {
+    pub(super) fn find(admin: Option<&str>) -> Result<Self, Failure> {
+        let survey = Survey::<ServicesStatus>::take(&[Address::resolve(&one_admin(admin)?)?])?;
+        if !survey.has_ports() {
+            let (cause, help) =
+                ("the nodes run an older build", "upgrade them, or use `quorate backup --to FILE`");
+            return Err(Failure::new(Kind::Refused, "use a repository", cause, help));
+        }
+        let is_worker = |id| survey.cluster.workers.contains_key(&id);
+        let workers = survey
+            .nodes()
+            .filter(|it| is_worker(it.id) && it.services.files.state != FilesState::Off);
+        let workers: Vec<_> = workers.filter_map(|node| survey.admin_of(node.id)).collect();
+        let mut members = survey.admins();
+        let via = ask_status_within::<ServicesStatus>(survey.via.clone(), TIMEOUT);
+        if members.len() > 1 && via.is_ok_and(|it| is_worker(it.id)) {
+            members.remove(0);
+        }
+        let gateways = Nodes::new(if workers.len() > 1 { workers } else { members.clone() }, 1);
+        Ok(Self { survey, members: Nodes::new(members, 0), gateways })
+    }
+
+    /// The names of a service's items.
+    pub(super) fn items(&self, service: &str) -> Result<Vec<String>, Miss> {
+        let list = self.members.call(&format!("GET /backup/{service}"), &[])?.unwrap_or_default();
+        Ok(serde_json::from_slice(&list).map_err(io::Error::from)?)
+    }
+}
+
+/// Why an attempt has failed.
+pub(super) enum Miss {
+    /// Another attempt may succeed.
+    Transient(String),
+    /// The status and the cause of a refusal.
+    Refused(u16, String),
+    /// The cause lies on this machine.
+    Local(Failure),
+}
+
+impl From<io::Error> for Miss {
+    fn from(error: io::Error) -> Self {
+        Self::Transient(error.to_string())
+    }
+}
+
+impl From<Failure> for Miss {
+    fn from(failure: Failure) -> Self {
+        Self::Local(failure)
+    }
+}
+
+impl Miss {
+    pub(super) fn into_failure(self, what: &str) -> Failure {
+        match self {
+            Self::Transient(cause) => Failure::new(
+                Kind::Unreachable,
+                what,
+                cause,
+                "check `quorate status`, and repeat the command",
+            ),
+            Self::Refused(_, cause) => {
+                Failure::new(Kind::Refused, what, cause, "remove the cause, and repeat the command")
+            }
+            Self::Local(failure) => failure,
+        }
+    }
+}
+
+pub(super) fn successful(response: io::Result<Response>) -> Result<Response, Miss> {
+    let response = response?;
+    let cause = |response: Response| response.text().map(|body| admin::text_of(&body, "error"));
+    match response.status {
+        200..300 => Ok(response),
+        421 | 500.. => Err(Miss::Transient(cause(response)?)),
+        status => Err(Miss::Refused(status, cause(response)?)),
+    }
+}
+
+/// Nodes that can answer the same requests, each with the time until which it is avoided.
+pub(super) struct Nodes {
+    all: Mutex<Vec<(Address, Instant)>>,
+    turn: AtomicUsize,
+    /// 1 spreads the requests over all nodes, and 0 prefers the first.
+    stride: usize,
+}
+
+impl Nodes {
+    fn new(addresses: Vec<Address>, stride: usize) -> Self {
+        let all = addresses.into_iter().map(|address| (address, Instant::now())).collect();
+        Self { all: Mutex::new(all), turn: AtomicUsize::new(0), stride }
+    }
+
+    fn choose(&self) -> (usize, Address) {
+        let (all, now) = (lock(&self.all), Instant::now());
+        let first = self.turn.fetch_add(self.stride, Ordering::Relaxed);
+        let in_turn = (first..first + all.len()).map(|at| at % all.len());
+        let at = in_turn.min_by_key(|at| all[*at].1.max(now)).expect("a node has answered");
+        (at, all[at].0.clone())
+    }
+
+    pub(super) fn retry<T>(
+        &self,
+        mut attempt: impl FnMut(Address) -> Result<T, Miss>,
+    ) -> Result<T, Miss> {
+        let mut deadline = None;
+        loop {
+            let (at, node) = self.choose();
+            let cause = match attempt(node.clone()) {
+                Err(Miss::Transient(cause)) => cause,
+                result => return result,
+            };
+            let now = Instant::now();
+            lock(&self.all)[at].1 = now + RETRY_FOR;
+            if now > *deadline.get_or_insert(now + RETRY_FOR) {
+                return Err(Miss::Transient(format!("{node}: {cause}")));
+            }
+            std::thread::sleep(PAUSE);
+        }
+    }
+
+    /// Returns the body of the reply, or `None` for status 204.
+    pub(super) fn call(&self, request: &str, body: &[u8]) -> Result<Option<Vec<u8>>, Miss> {
+        self.retry(|node| {
+            let mut response = successful(admin::send(node, request, body, TIMEOUT))?;
+            let length = response.header("content-length").and_then(|it| it.parse().ok());
+            // Leave room for what the repository appends to a piece.
+            let mut bytes = Vec::with_capacity(length.unwrap_or(0_usize).min(8 << 20) + 64);
+            response.read_to_end(&mut bytes)?;
+            Ok((response.status != 204).then_some(bytes))
+        })
+    }
+}

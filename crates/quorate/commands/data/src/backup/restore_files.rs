@@ -1,0 +1,274 @@
+//! Sends the contents of files from a repository to a running cluster. Each pass compares the backup
+//! with the cluster's namespace and sends what is missing, so a restore resumes anywhere.
+
+use std::cell::Cell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, BufReader};
+use std::sync::Mutex;
+
+use quorate_cli::admin;
+use quorate_cli::data_dir::random_id;
+use quorate_cli::failure::{Failure, Kind, say};
+use quorate_cli::terminal::Progress;
+use quorate_http1::{Connection, Head};
+use quorate_namespace::{CallId, Caller, Change, ChunkId, Edit, Extent, Namespace, RenameMode};
+use quorate_runtime::offline::read_snapshot;
+use quorate_runtime::os::unix_ms;
+use quorate_runtime::sync::lock;
+
+use super::nodes::{Miss, SNAPSHOT_TIMEOUT, TIMEOUT, successful};
+use super::restore::{Report, Restoring, not_in_backup};
+use super::save_files::joined;
+use super::saved::{files_lacking, namespace_of};
+use super::{FILES, THREADS};
+use crate::repository::{Index, PieceId, Stored};
+
+/// The most extents that one edit moves, unless files share them.
+const EXTENTS_PER_EDIT: usize = 4_096;
+const EDITS_PER_REQUEST: usize = 128;
+const BYTES_PER_REQUEST: u64 = 16 << 20;
+
+/// An edit, and the bytes that it commits.
+struct Write {
+    edit: Edit,
+    replication: u16,
+    content: Vec<Stored>,
+}
+
+impl Write {
+    fn new(path: &str, change: Change) -> Self {
+        let (unix_ms, caller) = (unix_ms().cast_signed(), Caller::superuser("hdfs"));
+        let edit = Edit { id: None, unix_ms, caller, path: path.into(), change };
+        Self { edit, replication: 1, content: Vec::new() }
+    }
+
+    fn length(&self) -> u64 {
+        self.content.iter().map(|stored| u64::from(stored.range.length)).sum()
+    }
+
+    fn head(&self) -> Vec<u8> {
+        let edit = self.edit.to_versioned();
+        let size = (edit.len() as u32).to_be_bytes();
+        [&size[..], &self.replication.to_be_bytes(), &self.length().to_be_bytes(), &edit].concat()
+    }
+}
+
+/// The pieces that could not be read.
+type Damaged = Mutex<BTreeSet<PieceId>>;
+
+fn left_out(path: String) -> String {
+    format!("{path}: the repository lacks some of its bytes")
+}
+
+impl Restoring {
+    /// Fills the files of a cluster that was created from this backup.
+    pub(super) fn refill(&self) -> Result<Report, Failure> {
+        let (damaged, mut before, mut sent) = (Damaged::default(), None, 0);
+        while self.manifest.part(FILES).is_some() {
+            let (live, index) = (self.live_namespace()?, self.index(&damaged));
+            let first_new = self.check_origin(&live)?;
+            let chunks = || live.chunks_from(ChunkId(0)).take_while(|(id, _)| *id < first_new);
+            let missing: u64 = chunks().map(|(_, chunk)| chunk.live_bytes).sum();
+            let state = Some((missing, lock(&damaged).len()));
+            if missing == 0 {
+                break;
+            } else if std::mem::replace(&mut before, state) == state {
+                let saved = namespace_of(&self.repository, &self.manifest)?;
+                let left_out = files_lacking(&saved, &index).map(left_out).collect();
+                return Ok(Report { restored: vec![("byte", sent)], left_out });
+            }
+            let mut writes = Vec::new();
+            for (id, chunk) in chunks() {
+                for ranges in Vec::from_iter(live.live_extents(id, 0)).chunks(EXTENTS_PER_EDIT) {
+                    let ranges = joined(ranges.iter().copied()).into_iter();
+                    let content = Vec::from_iter(ranges.flat_map(|it| index.find(it).flatten()));
+                    let ranges = joined(content.iter().map(|stored| stored.range));
+                    let write = Write::new("/", Change::Refill { ranges, extents: Vec::new() });
+                    writes.push(Write { replication: chunk.replication, content, ..write });
+                }
+            }
+            sent += self.send_all(&writes, &damaged)?;
+        }
+        Ok(Report { restored: vec![("byte", sent)], ..Report::default() })
+    }
+
+    fn check_origin(&self, live: &Namespace) -> Result<ChunkId, Failure> {
+        let (cause, help) = match live.origin() {
+            Some((backup, first_new)) if backup == self.manifest.id => return Ok(first_new),
+            Some((other, _)) => (
+                format!("the cluster was created from backup {other:016x}"),
+                "name that one in --backup",
+            ),
+            None => (
+                "the cluster was not created from this backup".into(),
+                "check --cluster, or restore a part with --path",
+            ),
+        };
+        Err(Failure::new(Kind::Refused, "finish the restore", cause, help))
+    }
+
+    /// Builds a subtree in a private directory, and then moves it to its place.
+    pub(super) fn restore_path(&self, from: &str, to: &str) -> Result<Report, Failure> {
+        let saved = namespace_of(&self.repository, &self.manifest)?;
+        let entries = || saved.subtree(&format!("{from}/")).map_err(|_| not_in_backup(from));
+        let staging =
+            format!("/.restoring-{}-{:08x}", self.manifest.name(), crc32c::crc32c(from.as_bytes()));
+        let (top, damaged) = (format!("{staging}/top"), Damaged::default());
+        let report = loop {
+            let (entries, live, index) = (entries()?, self.live_namespace()?, self.index(&damaged));
+            check_destination(&live, to)?;
+            let staged =
+                BTreeSet::from_iter(live.subtree(&top).into_iter().flatten().map(|it| it.0));
+            let (mut report, mut count, known) = (Report::default(), 0, lock(&damaged).len());
+            // Each round's parents are in an earlier round.
+            let private = Write::new(&staging, Change::MakeDirectory { mode: 0o700.into() });
+            let mut rounds = BTreeMap::from([(0, vec![private])]);
+            for (rest, inode) in entries {
+                let file = inode.file();
+                let extents = file.into_iter().flat_map(|file| saved.extents(file, 0..file.length));
+                let Ok(content) = extents.flat_map(|it| index.find(it)).collect() else {
+                    report.left_out.push(left_out(format!("{from}{rest}")));
+                    continue;
+                };
+                count += 1;
+                if !staged.contains(&rest) {
+                    let round =
+                        if file.is_some() { usize::MAX } else { 1 + rest.matches('/').count() };
+                    let write = Write::new(
+                        &format!("{top}{rest}"),
+                        Change::Import { inode: inode.into(), extents: Vec::new() },
+                    );
+                    let replication = file.map_or(1, |file| file.replication);
+                    rounds.entry(round).or_default().push(Write { replication, content, ..write });
+                }
+            }
+            for writes in rounds.values_mut() {
+                // Small files that share a piece go into the same request.
+                writes.sort_by_key(|write| write.content.first().map(|it| (it.piece, it.offset)));
+                self.send_all(writes, &damaged)?;
+            }
+            if lock(&damaged).len() == known {
+                self.publish(&staging, (count > 0).then_some(&top), to)?;
+                break Report { restored: vec![("path", count)], ..report };
+            }
+        };
+        if entries()?.next().is_some_and(|(_, inode)| inode.usage().snapshots > 0)
+            && !from.contains("/.snapshot/")
+        {
+            say(
+                "its snapshots are left out; --path DIRECTORY/.snapshot/NAME restores one as a directory",
+            );
+        }
+        Ok(report)
+    }
+
+    fn publish(&self, staging: &str, top: Option<&String>, to: &str) -> Result<(), Failure> {
+        let rename = top.map(|top| {
+            Write::new(top, Change::Rename { destination: to.into(), mode: RenameMode::Exact })
+        });
+        let delete = Write::new(staging, Change::Delete { recursive: false, keep_ms: 0 });
+        for mut write in rename.into_iter().chain([delete]) {
+            write.edit.id = Some(CallId { client: random_id("restore")?, sequence: 1 });
+            self.send_all(&[write], &Damaged::default())?;
+        }
+        Ok(())
+    }
+
+    fn index(&self, damaged: &Damaged) -> Index {
+        let damaged = lock(damaged);
+        self.manifest.chunks.iter().copied().filter(|it| !damaged.contains(&it.piece)).collect()
+    }
+
+    fn live_namespace(&self) -> Result<Namespace, Failure> {
+        let read = self.cluster.members.retry(|node| {
+            let response =
+                successful(admin::request(node, "GET /backup/services/files", SNAPSHOT_TIMEOUT))?;
+            Ok(read_snapshot::<quorate_files::State>(&mut BufReader::new(response))?
+                .namespace()
+                .clone())
+        });
+        read.map_err(|miss| miss.into_failure("list the cluster's files"))
+    }
+
+    /// Returns the number of bytes sent. A request ends early if it needs a damaged piece.
+    fn send_all(&self, mut writes: &[Write], damaged: &Damaged) -> Result<u64, Failure> {
+        let mut requests = Vec::new();
+        while !writes.is_empty() {
+            let (mut count, mut bytes) = (0, 0);
+            while count < writes.len().min(EDITS_PER_REQUEST) && bytes < BYTES_PER_REQUEST {
+                (count, bytes) = (count + 1, bytes + writes[count].length());
+            }
+            requests.push((&writes[..count], bytes));
+            writes = &writes[count..];
+        }
+        let progress =
+            Progress::run("requests", requests.iter().map(|it| it.1), THREADS, &|at, progress| {
+                let sent = self.send(requests[at].0, damaged, progress);
+                sent.map(|()| progress.count_file())
+                    .map_err(|miss| miss.into_failure("restore files"))
+            })?;
+        Ok(progress.moved.into_inner())
+    }
+
+    fn send(&self, writes: &[Write], damaged: &Damaged, progress: &Progress) -> Result<(), Miss> {
+        let length = writes.iter().map(|write| write.head().len() as u64 + write.length()).sum();
+        let is_damaged = Cell::new(false);
+        let read = |id: &PieceId| {
+            self.repository.piece(id).inspect_err(|error| {
+                is_damaged.set(true);
+                lock(damaged).insert(*id).then(|| say(&error.to_string()));
+            })
+        };
+        let exchange = |mut connection: Connection, head: Head| {
+            let sent = connection.send(&head.encode_with_body(Some(length)));
+            match sent.and_then(|()| stream(writes, &read, &mut connection, progress)) {
+                Err(error) if is_damaged.get() => Err(error),
+                sent => connection.receive(sent),
+            }
+        };
+        self.cluster.gateways.retry(|node| {
+            let response = admin::send_with(node, "POST /backup/files/write", TIMEOUT, &exchange);
+            if is_damaged.get() { Ok(()) } else { successful(response).map(drop) }
+        })
+    }
+}
+
+fn stream(
+    writes: &[Write],
+    read: &dyn Fn(&PieceId) -> io::Result<Vec<u8>>,
+    connection: &mut Connection,
+    progress: &Progress,
+) -> io::Result<()> {
+    // The records of a file alternate between a few chunks.
+    let mut recent: [(Option<PieceId>, Vec<u8>); 4] = Default::default();
+    for write in writes {
+        connection.send(&write.head())?;
+        for &Stored { range: Extent { length, .. }, piece, offset } in &write.content {
+            let at = recent.iter().position(|(id, _)| *id == Some(piece));
+            recent[at.unwrap_or(0)..].rotate_left(1);
+            let [.., newest] = &mut recent;
+            if at.is_none() {
+                *newest = (Some(piece), read(&piece)?);
+            }
+            connection.send(&newest.1[offset as usize..][..length as usize])?;
+            progress.advance(length as usize);
+        }
+    }
+    Ok(())
+}
+
+fn check_destination(live: &Namespace, to: &str) -> Result<(), Failure> {
+    let find = |path: &str| live.subtree(&format!("{path}/")).ok()?.next();
+    let parent = to.rsplit_once('/').unwrap_or_default().0;
+    let (cause, help) = match (find(to), find(parent)) {
+        (None, Some((_, inode))) if inode.is_directory() && !to.contains("/.snapshot/") => {
+            return Ok(());
+        }
+        (Some(_), _) => ("it exists", "choose another path with --as, or move it away first"),
+        (None, _) => (
+            "its parent is not a writable directory",
+            "restore the parent, or choose another path with --as",
+        ),
+    };
+    Err(Failure::new(Kind::Refused, format!("restore to {}", to.max("/")), cause, help))
+}

@@ -1,0 +1,58 @@
+//! Reads one backup of a repository.
+
+use quorate_cli::failure::{Failure, Kind};
+use quorate_contracts::StateMachine;
+use quorate_namespace::Namespace;
+use quorate_runtime::offline::read_snapshot;
+
+use super::FILES;
+use super::options::unreadable;
+use crate::repository::{Index, Manifest, Repository};
+
+/// The backup whose id starts with `prefix`, or else the latest one.
+pub(super) fn select(repository: &Repository, prefix: Option<&str>) -> Result<Manifest, Failure> {
+    let (ids, if_several) = match prefix.map(str::to_ascii_lowercase) {
+        Some(prefix) => {
+            let mut ids = repository.backup_ids().map_err(unreadable)?;
+            ids.retain(|id| format!("{id:016x}").starts_with(&prefix));
+            (ids, "several backups have such an id")
+        }
+        None => {
+            let all = repository.summarize(|it| (it.cluster, it.id)).map_err(unreadable)?;
+            let latest = std::collections::BTreeMap::from_iter(all);
+            (latest.into_values().collect(), "it has backups of several clusters")
+        }
+    };
+    let cause = match ids[..] {
+        [id] => return repository.manifest(id).map_err(unreadable),
+        [] => "there is no such backup",
+        _ => if_several,
+    };
+    let what = format!("choose a backup in {}", repository.root.display());
+    Err(Failure::new(Kind::BadInput, what, cause, "give --backup an id from `quorate backup list`"))
+}
+
+/// A service's state. It is empty if the service was never used.
+pub(super) fn state_of<S: StateMachine + Default>(
+    repository: &Repository,
+    manifest: &Manifest,
+    service: &str,
+) -> Result<S, Failure> {
+    let Some(part) = manifest.part(service) else { return Ok(S::default()) };
+    repository.joined(&part.pieces).and_then(|it| read_snapshot(&mut &it[..])).map_err(unreadable)
+}
+
+pub(super) fn namespace_of(
+    repository: &Repository,
+    manifest: &Manifest,
+) -> Result<Namespace, Failure> {
+    Ok(state_of::<quorate_files::State>(repository, manifest, FILES)?.namespace().clone())
+}
+
+/// The paths of the files with bytes that are not in the index.
+pub(super) fn files_lacking(names: &Namespace, index: &Index) -> impl Iterator<Item = String> {
+    names.everything().filter_map(|(path, inode)| {
+        let file = inode.file()?;
+        names.extents(file, 0..file.length).any(|it| !index.covers(it)).then_some(path)
+    })
+}
