@@ -302,8 +302,23 @@ def mistakes_are_refused_by_name(cluster: UserCluster, _: Clients) -> None:
     cluster.refused(cluster.admin, f"quorate join {token} --no-start --wait 5s --dir late --advertise {HOST} --port-offset 20", "expired")
 
 
+def a_restored_cluster_has_its_users(cluster: UserCluster, _: Clients) -> None:
+    owner, repository = cluster.add("owner", "files"), f"{cluster.dir}/backups --password-file {cluster.dir}/password"
+    cluster.shell(owner, "echo sesame >password; echo mine >mine; quorate fs put mine /user/owner/mine")
+    for target in ("--repository backups", "--to file"):
+        cluster.refused(cluster.dir / "backup", f"quorate backup {target}", "--unencrypted-secrets")
+    cluster.shell(cluster.dir / "backup", f"quorate backup --repository {repository}")
+    cluster.refused(cluster.dir / "backup", f"quorate restore --repository {repository} --path /user --as /stolen", "grant `admin`")
+    cluster.start("new", "init", "--voters", "1", "--port-offset", "200", "--from", *repository.split())
+    admin = cluster.dir / "new" / "admin"
+    wait_until("the new cluster", lambda: cluster.run(admin, "quorate fs ls /").returncode == 0, 120, 0.2)
+    cluster.shell(admin, f"quorate restore --repository {repository} --finish")
+    url = f"https://{HOST}:{WEBHDFS + 200}/webhdfs/v1/user/owner/mine?op=OPEN&data=true"
+    assert cluster.shell(owner, f"curl -s --cacert {admin}/ca.pem --oauth2-bearer $(cat {owner}/token) '{url}'") == "mine\n"
+
+
 def actions_are_audited_without_secrets(cluster: UserCluster, _: Clients) -> None:
-    cluster.shell(cluster.dir / "backup", "quorate backup --to all.backup")
+    cluster.shell(cluster.dir / "backup", "quorate backup --to all.backup --unencrypted-secrets")
     cluster.refused(cluster.dir / "app", "quorate backup --to none.backup", "grant `backup`")
     audit = (cluster.dir / "n1" / "data" / "audit.log").read_text()
     entries = [(it["user"], it["action"], it["outcome"]) for it in map(json.loads, audit.splitlines())]
@@ -317,6 +332,7 @@ CASES: list[Callable[[UserCluster, Clients], str | None]] = [
     the_table_is_complete, every_port, every_route, etcdctl_with_a_folder, redis_cli_with_a_folder, zkcli_with_a_folder,
     jobs_run_as_their_submitter, s3_with_a_folder, open_connections_end, users_rotate_their_own_credentials, mistakes_are_refused_by_name,
     actions_are_audited_without_secrets,
+    a_restored_cluster_has_its_users,
 ]
 
 

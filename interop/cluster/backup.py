@@ -121,7 +121,7 @@ class Run:
                     assert first - second in (0, 1) and first > 10, "two moments in one backup: %d and %d" % (first, second)
             assert gateway.call("/v3/auth/user/list", {})["users"] == ["ann"]
             written = gateway.call("/v3/kv/put", {"key": b64("after"), "value": b64("x")})["header"]["revision"]
-            assert int(written) == self.told["revision"] + 1, written
+            assert int(written) == self.told["revision"] + 1_000_000_001, written
             # The leader's term is lower than that of the old cluster's last one was, and it must end leases all the same.
             assert leased(gateway), "it has its full time from the restoration on"
             wait_until("the end of a lease", lambda: not leased(gateway), 60)

@@ -285,7 +285,7 @@ def the_old_authority_is_retired(hosts):
     node = json.loads(Path("/run/2/data/identity.json").read_text())["node"]
     assert link(hosts, *old, node)[1] == b"\0"
     a_new_authority_locks_nobody_out(hosts)
-    hosts.manage("backup", "--to", "/run/backup")
+    hosts.manage("backup", "--to", "/run/backup", "--unencrypted-secrets")
     hosts.manage("authority", "retire", "--force")
     wait_until("the refusal of the old certificate", lambda: link(hosts, *old, node)[1] != b"\0", PATIENCE)
     for i in (1, 2, 3):

@@ -244,7 +244,7 @@ def read(record: Record, binary: str, number: str) -> None:
         return prepare
 
     case("a data directory", lambda files, node: shutil.move(os.path.join(files, "n1"), node), read_znodes, read_keys)
-    case("a backup", restore("whole.backup", "restore"), read_znodes, read_keys)
+    case("a backup", restore("whole.backup", "restore", "--keep-revisions"), read_znodes, read_keys)
     case("a backup without keys", restore("znodes.backup", "restore"), read_znodes)
     case("a snapshot in etcd's format", restore("keys.db", "import", "etcd"), read_keys)
 

@@ -148,6 +148,7 @@ def all_there(nodes, i, znodes, keys):
     close(client)
     gateway = Gateway(nodes.etcd(i), timeout=30)
     reply = gateway.call("/v3/kv/range", {"key": b64("load/"), "range_end": b64("load0"), "keys_only": True})
+    assert int(reply["header"]["revision"]) > 10**9, "lost revisions are used again"
     held = {entry["key"] for entry in reply.get("kvs", [])}
     missing += [key for key, _ in keys.acknowledged if b64(key) not in held]
     assert not missing, "lost: %s" % missing[:5]
