@@ -73,7 +73,9 @@ ROUTES = {
     "/jobs/{id}/attempts": [("GET", "/jobs/99/attempts", "jobs status")],
     "/jobs/{id}/kill": [("POST", "/jobs/99/kill", "jobs")],
     "/jobs/{id}/logs/{attempt}": [("GET", "/jobs/99/logs/99-map-0.0", "jobs")],
-    "/guests/{*rest}": [("GET", "/guests/none/logs/0", "guests"), ("DELETE", "/guests/none", "guests")],
+    "/backup/guests": [("GET", "/backup/guests", "backup")],
+    "/backup/guests/{name}": [("GET", "/backup/guests/none", "backup"), ("PUT", "/backup/guests/none", "admin")],
+    "/guests/{*rest}": [("POST", "/guests/none/files", "guests"), ("GET", "/guests/none/logs/0", "guests"), ("DELETE", "/guests/none", "guests")],
 }
 REQUESTS = [request for requests in ROUTES.values() for request in requests]
 

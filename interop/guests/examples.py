@@ -169,7 +169,7 @@ def replay(engine: str) -> None:
 
 def limits(engine: str) -> None:
     """The recording includes the request that caused the failure."""
-    for request, cause in (b"c 4000000000\n", "endless loop"), (b"m 20\n", "its limit is 16 MiB"):
+    for request, cause in (b"c 4000000000\n", "endless loop"), (b"m 20\n", "it aborted"):
         with tempfile.TemporaryDirectory() as folder, solo(engine, build("meter"), "--cpu", "1", "--memory", "16", "--record", f"{folder}/run") as server:
             Client(server.port).leave(request)
             assert server.process.wait(60) == 1 and cause in server.log.read_text()

@@ -8,6 +8,8 @@ import socket
 import subprocess
 import sys
 import tempfile
+import urllib.error
+import urllib.request
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -46,6 +48,10 @@ class Lines:
         assert line.endswith(b"\n"), f"the connection ended after {line!r}"
         return line.decode().rstrip("\r\n")
 
+    def close(self) -> None:
+        self.file.close()
+        self.socket.close()
+
     def ask(self, line: str) -> str:
         self.send(line)
         return self.read()
@@ -77,6 +83,40 @@ class GuestCluster(Hosts):
 
     def run(self, name: str, port: int, *options: object) -> None:
         self.guest("run", name, self.modules / f"{name}.wasm", "--port", port, *options)
+
+    def admin(self, i: int, method: str, path: str, body: bytes | None = None) -> tuple[int, bytes, str | None]:
+        """Repeats a request while it gets 503. Returns the status, the body and the header `Quorate-Omitted`."""
+        headers = {"Authorization": "Bearer " + (self.scratch / "token").read_text().strip()}
+
+        def attempt() -> Any:
+            try:
+                answer = DIRECT.open(urllib.request.Request(f"http://{self.address(i)}:8080{path}", body, headers, method=method), timeout=300)
+            except urllib.error.HTTPError as error:
+                answer = error
+            with answer:
+                assert answer.headers["Content-Length"]
+                return answer.status != 503 and (answer.status, answer.read(), answer.headers["Quorate-Omitted"])
+
+        result: tuple[int, bytes, str | None] = wait_until(f"an answer to {method} {path}", attempt, 60, 0.1)
+        return result
+
+    def use_volatile_disks(self) -> None:
+        """From the next start of the nodes, a killed replica loses what it has not synced."""
+        library, wrapper = self.scratch / "volatile.so", self.scratch / "volatile-guest"
+        subprocess.run(["cc", "-shared", "-fPIC", "-o", library, Path(__file__).with_name("volatile.c")], check=True)
+        engine = os.environ.get("QUORATE_GUEST") or self.binary + "-guest"
+        wrapper.write_text(f'#!/bin/sh\nLD_PRELOAD={library} exec "{engine}" "$@"\n')
+        wrapper.chmod(0o755)
+        os.environ["QUORATE_GUEST"] = str(wrapper)
+
+    def black_out(self) -> None:
+        """Kills all processes. The nodes stop first, so that no replica takes over."""
+        for process in self.processes.values():
+            process.send_signal(signal.SIGSTOP)
+        nodes = ",".join(str(process.pid) for process in self.processes.values())
+        for child in subprocess.run(["ps", "-o", "pid=", "--ppid", nodes], capture_output=True, check=False).stdout.split():
+            os.kill(int(child), signal.SIGKILL)
+        self.kill(*self.processes)
 
     def start_edge(self, name: str, port: int) -> None:
         """Runs `quorate guest edge` on the test's own host."""

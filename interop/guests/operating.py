@@ -18,7 +18,7 @@ START = '(module (memory (export "memory") 1) (func (export "_start") %s))'
 BAD_GUESTS = {
     "trap": (START % "unreachable", "crashed"),
     "loop": (START % "(loop (br 0))", "endless loop"),
-    "greedy": (START % "(drop (memory.grow (i32.const 10000)))", "memory"),
+    "greedy": (START.replace("1", "10000") % "", "Raise --memory"),
     "prose": ("Dear reader", "cannot run as a guest"),
 }
 
@@ -117,7 +117,7 @@ def no_majority(cluster: GuestCluster) -> None:
 def blackout(cluster: GuestCluster) -> None:
     assert cluster.protected("kv")["restarts"] == 0
     cluster.kill(*IDS)
-    next(cluster.folder.glob("n1/guests/kv.*/module.wasm")).write_text("damaged")
+    next(cluster.folder.glob("n1/guests/kv.*/*.wasm")).write_text("damaged")
     cluster.start(*IDS)
     assert cluster.protected("kv")["restarts"] == 1
     assert Lines(cluster.address(1), 7100).ask("DBSIZE") == ":0"
@@ -126,7 +126,7 @@ def blackout(cluster: GuestCluster) -> None:
 def unprepared(cluster: GuestCluster) -> None:
     cluster.found(settings='program = "absent"\n')
     run = ("run", "kv", cluster.modules / "kv.wasm", "--port", 7100)
-    assert "only the node's own machine" in cluster.guest(*run, code=1)
+    assert "only the node's own Unix user" in cluster.guest(*run, code=1)
     assert "there are no guests" in cluster.guest("list")
     cluster.found(settings='program = "absent"\n' + ACCESS)
     assert "quorate-guest is not at" in cluster.guest(*run, code=78)
@@ -138,13 +138,13 @@ def main() -> int:
     cluster, record = GuestCluster(arguments(__doc__).parse_args()), Record()
     cluster.found(tls=True)
     record.case("a guest uses Redis while each node is killed in turn", upstream, cluster)
-    cluster.run("kv", 7100)
+    cluster.run("kv", 7100, "--durability", "memory")
     record.case("bad guests end with their cause", bad_guests, cluster)
     record.case("bad requests are refused", refusals, cluster)
     record.case("a slow reader gets every byte across a failover", slow_reader, cluster)
     record.case("status, metrics, backup and dashboard", observing, cluster)
     record.case("without a majority, no replica answers", no_majority, cluster)
-    record.case("after a blackout, the guest starts again", blackout, cluster)
+    record.case("after a blackout, a guest without durability starts again", blackout, cluster)
     record.case("a node that cannot run guests says why", unprepared, cluster)
     return int(record.close())
 

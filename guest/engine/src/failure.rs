@@ -18,6 +18,16 @@ pub enum Exit {
     Halted,
 }
 
+impl Exit {
+    /// The reason that the registry records.
+    pub fn reason(self) -> String {
+        match self {
+            Self::Code(0) | Self::Halted => quorate_guests::EXITED_WELL.into(),
+            Self::Code(code) => format!("it exited with code {code}"),
+        }
+    }
+}
+
 /// Why a guest could not start or continue.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum Failure {

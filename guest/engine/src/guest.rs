@@ -3,18 +3,19 @@
 use bytes::Bytes;
 use quorate_contracts::Malformed;
 use quorate_kernel::Kernel;
-use quorate_machine::{Hypervisor, Output};
+use quorate_machine::Hypervisor;
 use quorate_unwind::{ACTIVE, GLOBAL_PREFIX, STACK, TOP};
 use wasmtime::{Global, Instance, InstancePre, Memory, Store, Val};
 
 use crate::failure::{Exit, Failure};
 use crate::host::{Host, Phase};
+use crate::program::Ending;
 use crate::recorder::Recorder;
 use crate::recording::Start;
-use crate::state::{Image, PAGE_BYTES, is_zero};
+use crate::state::{Image, PAGE_BYTES, decode_kernel, is_zero};
 
-pub(crate) struct Guest {
-    store: Store<Host>,
+struct Guest<'a> {
+    store: &'a mut Store<Host>,
     instance: Instance,
     memory: Memory,
     /// The hash that identifies the instrumented module, or `None` if the module is not
@@ -22,33 +23,49 @@ pub(crate) struct Guest {
     layout: Option<u64>,
 }
 
-impl Guest {
-    pub(crate) fn new(
+/// Runs one instance until it ends. An error means that the start is unreadable.
+pub(crate) fn run(
+    linked: &InstancePre<Host>,
+    layout: Option<u64>,
+    start: Start,
+    recorder: Option<Recorder>,
+    hypervisor: Box<dyn Hypervisor>,
+) -> Result<Ending, Failure> {
+    let (kernel, image) = match &start {
+        Start::Boot(setup) => (Kernel::new(setup.clone()), None),
+        Start::State(state) => match decode_kernel(state)? {
+            Some(kernel) => (kernel, None),
+            None => Image::decode(state).map(|(kernel, image)| (kernel, Some(image)))?,
+        },
+    };
+    let host = Host::new(kernel, layout.is_some(), recorder, hypervisor);
+    let mut store = Store::new(linked.module().engine(), host);
+    store.limiter(|host| &mut host.limits);
+    let guest = Guest::new(&mut store, linked, layout, image);
+    drop(start);
+    let memory = guest.as_ref().ok().map(|guest| guest.memory);
+    let result = guest.and_then(|mut guest| guest.run());
+    Ok(Ending { outputs: store.data_mut().finish(), result, store: Some(store), memory })
+}
+
+impl<'a> Guest<'a> {
+    fn new(
+        store: &'a mut Store<Host>,
         linked: &InstancePre<Host>,
         layout: Option<u64>,
-        start: Start,
-        recorder: Option<Recorder>,
-        hypervisor: Box<dyn Hypervisor>,
+        image: Option<Image<'_>>,
     ) -> Result<Self, Failure> {
-        let (kernel, image) = match start {
-            Start::Boot(setup) => (Kernel::new(setup), None),
-            Start::State(ref state) => {
-                Image::decode(state).map(|(kernel, image)| (kernel, Some(image)))?
-            }
-        };
-        let host = Host::new(kernel, layout.is_some(), recorder, hypervisor);
-        let mut store = Store::new(linked.module().engine(), host);
-        store.limiter(|host| &mut host.limits);
-        let instance = linked.instantiate(&mut store)?;
-        let memory = instance.get_memory(&mut store, "memory").expect("the exports were checked");
-        store.data_mut().limits.deferred = false;
-        store.data().limits.check_memory(memory.data_size(&store))?;
+        let instance = linked.instantiate(&mut *store)?;
+        let memory = instance.get_memory(&mut *store, "memory").expect("the exports were checked");
+        let limits = &mut store.data_mut().limits;
+        (limits.deferred, limits.is_instantiated) = (false, true);
+        store.data().limits.check_memory(memory.data_size(&*store))?;
         let mut guest = Self { store, instance, memory, layout };
         image.map_or(Ok(()), |image| guest.restore(&image))?;
         Ok(guest)
     }
 
-    pub(crate) fn run(&mut self) -> Result<Exit, Failure> {
+    fn run(&mut self) -> Result<Exit, Failure> {
         let main = self.instance.get_typed_func::<(), ()>(&mut self.store, "_start")?;
         loop {
             if let Err(error) = main.call(&mut self.store, ()) {
@@ -65,11 +82,7 @@ impl Guest {
         }
     }
 
-    pub(crate) fn finish(&mut self) -> Vec<Output> {
-        self.store.data_mut().finish()
-    }
-
-    pub(crate) fn memory(&self) -> &[u8] {
+    fn memory(&self) -> &[u8] {
         self.memory.data(&self.store)
     }
 

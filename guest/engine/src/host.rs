@@ -33,10 +33,17 @@ pub(crate) struct Host {
     turn: Turn,
 }
 
+/// What the engine must know about an import.
+#[derive(Clone, Copy)]
+pub(crate) struct Traits {
+    pub(crate) unwinds: bool,
+    pub(crate) reads_clock: bool,
+}
+
 pub(crate) fn host_call(
     caller: &mut Caller<'_, Host>,
     call: &Call,
-    unwinds: bool,
+    Traits { unwinds, reads_clock }: Traits,
     arguments: &[u64],
 ) -> Result<u32> {
     if caller.data().phase == Phase::Rewinding {
@@ -44,13 +51,20 @@ pub(crate) fn host_call(
         set_active(caller, false)?;
     }
     let (memory, host) = memory_of(caller)?.data_and_store_mut(&mut *caller);
+    if reads_clock && host.kernel.can_preempt() && host.hypervisor.preempt(host.kernel.calls()) {
+        host.kernel.preempt();
+    }
     loop {
         match host.await_turn(memory, unwinds && host.instrumented)? {
             Next::Run => {}
             Next::Capture => return set_active(caller, true).map(|()| 0),
             Next::Halt => return Err(Exit::Halted.into()),
         }
-        match call.attempt(&mut host.kernel, memory, arguments) {
+        let step = call.attempt(&mut host.kernel, memory, arguments);
+        if host.kernel.take_progress() {
+            host.hypervisor.note_progress();
+        }
+        match step {
             Step::Return(errno) => return Ok(errno),
             Step::Exit(code) => return Err(Exit::Code(code).into()),
             Step::Pause => {}
@@ -80,7 +94,12 @@ impl Host {
         hypervisor: Box<dyn Hypervisor>,
     ) -> Self {
         let (phase, outputs, turn) = (Phase::Running, Vec::new(), Turn::default());
-        let limits = Limits { memory_bytes: kernel.setup().memory_bytes, deferred: instrumented };
+        let limits = Limits {
+            memory_bytes: kernel.setup().memory_bytes,
+            abi: kernel.setup().abi,
+            deferred: instrumented,
+            is_instantiated: false,
+        };
         Self {
             kernel,
             limits,
@@ -105,10 +124,11 @@ impl Host {
             let (call, outputs) = (self.kernel.calls(), &mut self.outputs);
             let digest = &mut |part| self.kernel.digest() ^ memory_digest(memory, part);
             self.turn.call = call;
-            match self
-                .hypervisor
-                .pause(Pause { call, idle_until_ns, can_capture, outputs, digest }, &mut self.turn)
-            {
+            let (has_listened, files) =
+                (self.kernel.has_listened(), &|path: &str| self.kernel.copy_files(path));
+            let pause =
+                Pause { call, idle_until_ns, can_capture, outputs, digest, has_listened, files };
+            match self.hypervisor.pause(pause, &mut self.turn) {
                 Next::Run => self.begin_turn()?,
                 Next::Halt => return Ok(Next::Halt),
                 Next::Capture if can_capture => {
@@ -136,7 +156,10 @@ impl Host {
     }
 
     pub(crate) fn capture_buffer(&mut self) -> Vec<u8> {
-        self.hypervisor.capture_buffer()
+        match self.phase {
+            Phase::UnwindingForHypervisor => self.hypervisor.capture_buffer(),
+            _ => Vec::new(),
+        }
     }
 
     /// Passes a captured state to the recorder or the hypervisor, whichever asked for it.

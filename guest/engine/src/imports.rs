@@ -1,40 +1,42 @@
 //! Links a module to the kernel's calls. Nothing else can be imported, so a guest has no other
 //! access to the host.
 
+use quorate_guests::Abi;
 use quorate_kernel::{CALLS, Call};
 use wasmtime::{Caller, InstancePre, Linker, Module, Result};
 
-use crate::host::{Host, host_call};
+use crate::host::{Host, Traits, host_call};
 
 const WASI: &str = "wasi_snapshot_preview1";
 
-/// Whether this is a call in which a server waits for input. `fd_write` is excluded, because nearly
-/// every function can reach it through a panic or a log message. All those functions would have to
-/// be instrumented.
-pub(crate) fn can_capture_in(call: &str) -> bool {
-    matches!(
-        call,
-        "poll_oneoff" | "sock_accept" | "sock_recv" | "sock_send" | "fd_read" | "sched_yield"
-    )
+/// The calls in which a module can be captured. Nearly every function can reach `fd_write`, through
+/// a panic or a log message, and would have to be instrumented. So that call is included only if the
+/// module has no way to make a socket non-blocking.
+pub(crate) fn capture_calls(wasm: &[u8], abi: Abi) -> Vec<&'static str> {
+    let blocks_in_write = abi == Abi::V2 && !quorate_unwind::imports(wasm, "fd_fdstat_set_flags");
+    let waits = ["poll_oneoff", "sock_accept", "sock_recv", "sock_send", "fd_read", "sched_yield"];
+    waits.into_iter().chain(blocks_in_write.then_some("fd_write")).collect()
 }
 
-pub(crate) fn link(module: &Module) -> Result<InstancePre<Host>> {
+pub(crate) fn link(module: &Module, capture_calls: &[&str]) -> Result<InstancePre<Host>> {
     let mut linker = Linker::new(module.engine());
-    CALLS.iter().try_for_each(|call| define(&mut linker, call))?;
+    CALLS
+        .iter()
+        .try_for_each(|call| define(&mut linker, call, capture_calls.contains(&call.name)))?;
     linker.instantiate_pre(module)
 }
 
-fn define(linker: &mut Linker<Host>, call: &'static Call) -> Result<()> {
-    let unwinds = can_capture_in(call.name);
+fn define(linker: &mut Linker<Host>, call: &'static Call, unwinds: bool) -> Result<()> {
+    let traits = Traits { unwinds, reads_clock: call.name == "clock_time_get" };
     macro_rules! typed {
         ($($name:ident: $ty:ty),*) => {
             linker.func_wrap(WASI, call.name, move |mut caller: Caller<'_, Host>, $($name: $ty),*| {
-                host_call(&mut caller, call, unwinds, &[$($name.into()),*])
+                host_call(&mut caller, call, traits, &[$($name.into()),*])
             })
         };
     }
     let exit = move |mut caller: Caller<'_, Host>, code: u32| {
-        host_call(&mut caller, call, unwinds, &[code.into()]).map(drop)
+        host_call(&mut caller, call, traits, &[code.into()]).map(drop)
     };
     match call.parameters {
         _ if call.name == "proc_exit" => linker.func_wrap(WASI, call.name, exit),

@@ -4,16 +4,16 @@ use std::borrow::Cow;
 use std::path::Path;
 
 use bytes::Bytes;
+use quorate_guests::Abi;
 use quorate_machine::{Hypervisor, Output};
-use wasmtime::{Config, Engine, ExternType, InstancePre, Module, WasmFeatures};
+use wasmtime::{Config, Engine, ExternType, InstancePre, Memory, Module, Store, WasmFeatures};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::failure::{Exit, Failure, one_line};
-use crate::guest::Guest;
 use crate::host::Host;
 use crate::recorder::Recorder;
 use crate::recording::Start;
-use crate::{cache, imports};
+use crate::{cache, guest, imports};
 
 /// The native stack that a guest may use. The calling thread needs a little more.
 const STACK_BYTES: usize = 1 << 20;
@@ -34,24 +34,26 @@ pub struct Ending {
     pub outputs: Vec<Output>,
     /// Why the guest ended.
     pub result: Result<Exit, Failure>,
-    guest: Option<Guest>,
+    pub(crate) store: Option<Store<Host>>,
+    pub(crate) memory: Option<Memory>,
 }
 
 impl Ending {
     /// The guest's memory as it was at the end.
     pub fn memory(&self) -> &[u8] {
-        self.guest.as_ref().map_or(&[], Guest::memory)
+        self.memory.zip(self.store.as_ref()).map_or(&[], |(memory, store)| memory.data(store))
     }
 }
 
 impl Program {
     /// Compiles a module in the binary or the text format, instrumented for capture if possible.
-    pub fn compile(module: &[u8], cache: Option<&Path>) -> Result<Self, Failure> {
+    pub fn compile(module: &[u8], abi: Abi, cache: Option<&Path>) -> Result<Self, Failure> {
         let source = binary(module)?;
-        match quorate_unwind::instrument(&source, &imports::can_capture_in) {
-            Ok(wasm) => Self::build(&source, &wasm, None, cache),
+        let calls = imports::capture_calls(&source, abi);
+        match quorate_unwind::instrument(&source, &|call| calls.contains(&call)) {
+            Ok(wasm) => Self::build(&source, &wasm, Ok(&calls), cache),
             Err(quorate_unwind::Error::Unsupported(why)) => {
-                Self::build(&source, &source, Some(why), cache)
+                Self::build(&source, &source, Err(why), cache)
             }
             Err(invalid) => Err(rejected(&invalid)),
         }
@@ -61,17 +63,19 @@ impl Program {
     pub fn compile_plain(module: &[u8], cache: Option<&Path>) -> Result<Self, Failure> {
         let source = binary(module)?;
         quorate_unwind::validate(&source).map_err(|error| rejected(&error))?;
-        Self::build(&source, &source, Some("it is not instrumented"), cache)
+        Self::build(&source, &source, Err("it is not instrumented"), cache)
     }
 
     fn build(
         source: &[u8],
         wasm: &[u8],
-        obstacle: Option<&'static str>,
+        capture_calls: Result<&[&str], &'static str>,
         cache: Option<&Path>,
     ) -> Result<Self, Failure> {
         let module = cache::compile(&engine()?, wasm, cache)?;
-        let linked = imports::link(&module).map_err(|error| rejected(&error))?;
+        let obstacle = capture_calls.err();
+        let linked = imports::link(&module, capture_calls.unwrap_or_default())
+            .map_err(|error| rejected(&error))?;
         check_exports(&module)?;
         Ok(Self { source: Bytes::copy_from_slice(source), linked, layout: xxh3_64(wasm), obstacle })
     }
@@ -101,13 +105,9 @@ impl Program {
     ) -> Ending {
         let recorder = record.map(|path| Recorder::start(path, self.source.clone(), start.clone()));
         let layout = self.can_capture().then_some(self.layout);
-        match Guest::new(&self.linked, layout, start, recorder, hypervisor) {
-            Ok(mut guest) => {
-                let result = guest.run();
-                Ending { outputs: guest.finish(), result, guest: Some(guest) }
-            }
-            Err(failure) => Ending { outputs: Vec::new(), result: Err(failure), guest: None },
-        }
+        guest::run(&self.linked, layout, start, recorder, hypervisor).unwrap_or_else(|failure| {
+            Ending { outputs: Vec::new(), result: Err(failure), store: None, memory: None }
+        })
     }
 }
 

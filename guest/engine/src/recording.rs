@@ -6,14 +6,16 @@ use std::io::{self, Write};
 
 use bytes::{Buf, Bytes};
 use quorate_contracts::{Malformed, WireFormat, WireReader};
-use quorate_kernel::Setup;
+use quorate_guests::{Abi, Tree};
+use quorate_kernel::{Kernel, Setup};
 use quorate_machine::Turn;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::failure::Failure;
+use crate::state;
 
 const MAGIC: &[u8] = b"QUORGREC";
-/// The format version. It also covers the kernel's behaviour, including where turns end.
+/// The format version. The start holds the version of the kernel's behaviour.
 const VERSION: u8 = 1;
 
 /// Where a run begins.
@@ -23,6 +25,23 @@ pub enum Start {
     Boot(Setup),
     /// At the pause in which this state was captured.
     State(Bytes),
+}
+
+impl Start {
+    /// At the module's entry point, with these files.
+    pub fn with_files(setup: Setup, files: &Tree) -> Result<Self, String> {
+        let mut kernel = Kernel::new(setup);
+        kernel.add_files(files)?;
+        Ok(Self::State(state::encode_kernel(&kernel, Vec::new())))
+    }
+
+    /// The version for which the module must be compiled.
+    pub fn abi(&self) -> Result<Abi, Failure> {
+        match self {
+            Self::Boot(setup) => Ok(setup.abi),
+            Self::State(state) => Ok(state::abi_of(state)?),
+        }
+    }
 }
 
 /// Everything needed to replay a run.

@@ -1,12 +1,35 @@
 //! The format of a captured guest: version, module hash, kernel, globals, stack, and the pages of memory that are not
-//! all zero. It contains no native addresses.
+//! all zero. It contains no native addresses. Between two programs, a state holds only the kernel.
 
 use bytes::{BufMut, Bytes};
 use quorate_contracts::{Malformed, WireFormat, WireReader, WireWriter};
+use quorate_guests::Abi;
 use quorate_kernel::Kernel;
 use rustix::mm::{Advice, madvise};
 
 const VERSION: u8 = 1;
+/// The first byte of a state from which the module starts at its entry point.
+const ONLY_KERNEL: u8 = 2;
+
+pub(crate) fn encode_kernel(kernel: &Kernel, mut out: Vec<u8>) -> Bytes {
+    out.push(ONLY_KERNEL);
+    kernel.append_to(&mut out);
+    out.into()
+}
+
+/// Returns `None` if the state also holds an instance.
+pub(crate) fn decode_kernel(state: &[u8]) -> Result<Option<Kernel>, Malformed> {
+    state.strip_prefix(&[ONLY_KERNEL]).map(Kernel::from_slice).transpose()
+}
+
+/// Reads the first field of the kernel.
+pub(crate) fn abi_of(state: &[u8]) -> Result<Abi, Malformed> {
+    let input = &mut WireReader::from_slice(state);
+    if input.u8()? != ONLY_KERNEL {
+        input.u64()?;
+    }
+    input.get()
+}
 
 pub(crate) const PAGE_BYTES: usize = 64 << 10;
 const HUGE_PAGE_BYTES: usize = 2 << 20;
@@ -21,7 +44,6 @@ pub(crate) struct Image<'a> {
 
 impl<'a> Image<'a> {
     pub(crate) fn encode(&self, kernel: &Kernel, mut out: Vec<u8>) -> Bytes {
-        out.clear();
         out.push(VERSION);
         reserve(
             &mut out,

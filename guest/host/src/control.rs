@@ -27,11 +27,11 @@ pub(crate) fn connect(poller: &Poller) -> io::Result<Update> {
     Ok((*record, nodes))
 }
 
-/// Takes the next order, if there is one. New connections are added to `links`.
-pub(crate) fn poll(links: &mut Links) -> Option<Update> {
+/// Takes the next order and its descriptor, if there is one. New connections are added to `links`.
+pub(crate) fn poll(links: &mut Links) -> Option<(Order, Option<OwnedFd>)> {
     match receive(RecvFlags::DONTWAIT) {
-        Ok((Order::Update(record, nodes), _)) => return Some((*record, nodes)),
         Ok((Order::Link(peer), fd)) => links.open(fd?, peer),
+        Ok(order) => return Some(order),
         Err(Errno::AGAIN | Errno::INTR) => {}
         Err(_) => std::process::exit(0),
     }

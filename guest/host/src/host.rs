@@ -6,19 +6,23 @@
 //! log.
 
 use std::io;
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::{Receiver, channel};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_contracts::{Incarnation, NodeId, Time};
-use quorate_guests::Spec;
-use quorate_machine::{Hypervisor, Next, Output, Pause, Turn};
+use quorate_guests::{Condition, Hash, Spec};
+use quorate_machine::{CLOCK_STEP, Hypervisor, Next, Output, Pause, Turn};
 use quorate_replication::{Poll, Replica, TICK};
 use rustix::time::ClockId;
 
 use crate::control;
-use crate::replica_io::{Launch, ReplicaIo};
-use crate::system::{Poller, Ticker, now, random, read_clock};
+use crate::disk::format::decode_checkpoint;
+use crate::replica_io::{Compiled, Launch, Mail, ReplicaIo};
+use crate::system::{Poller, now, random, read_clock};
 
 /// How often a busy primary polls for input.
 const BUSY_POLL: Duration = Duration::from_micros(200);
@@ -33,12 +37,26 @@ const NO_POISON: &str = "a panic ends the process";
 pub struct Host {
     replica_io: Arc<Mutex<ReplicaIo>>,
     changed: Arc<Condvar>,
+    /// Set when the guest waits, reads or answers. The watchdog clears it.
+    has_progressed: Arc<AtomicBool>,
+    preemption: Preemption,
+}
+
+/// Which reading of the clock ends the running turn.
+#[derive(Clone, Copy)]
+enum Preemption {
+    /// On the primary, the first one after this time.
+    After(Time),
+    /// On a backup, the one in the log.
+    At(Option<u64>),
 }
 
 impl Host {
     /// Starts a spare for the node that is connected to standard input, and returns the guest's
-    /// settings.
-    pub fn connect(node: u64) -> io::Result<(Self, Spec)> {
+    /// settings and the modules to compile.
+    pub fn connect(node: u64) -> io::Result<(Self, Spec, Receiver<Hash>)> {
+        ignore_stop_signals();
+        let (compiler, modules) = channel();
         fail_stop();
         let poller = Poller::new()?;
         let update = control::connect(&poller)?;
@@ -47,23 +65,49 @@ impl Host {
         let mut replica_io = ReplicaIo::new(
             Replica::new(NodeId(node), incarnation, random()?),
             poller.clone(),
-            Ticker::start(&poller)?,
-        );
+            compiler,
+        )?;
         replica_io.update(update);
-        let host = Self { replica_io: Arc::new(Mutex::new(replica_io)), changed: Arc::default() };
+        let host = Self {
+            replica_io: Arc::new(Mutex::new(replica_io)),
+            changed: Arc::default(),
+            has_progressed: Arc::default(),
+            preemption: Preemption::At(None),
+        };
         let (second, cpu_seconds) = (host.clone(), spec.cpu_seconds);
         std::thread::Builder::new().name("links".into()).spawn(move || {
             second.serve_until_primary(&poller);
             second.stand_in(cpu_seconds)
         })?;
-        Ok((host, spec))
+        Ok((host, spec, modules))
     }
 
-    /// Reports the hash of the machine code, and waits until this replica is needed.
-    pub fn await_launch(&self, code: u64) -> Launch {
+    /// Keeps the guest in this directory. Call this before any module is reported as compiled.
+    pub fn use_disk(&self, path: PathBuf) -> io::Result<()> {
+        self.lock().use_disk(path)
+    }
+
+    /// Returns a function through which any thread can report a compiled module.
+    pub fn compilation_reporter(&self) -> impl Fn(Hash, Compiled) + Clone + use<> {
+        let send = self.lock().mailbox.sender();
+        move |module, code| send(Mail::Compiled(module, code))
+    }
+
+    /// After [`Launch::Boot`], continues from an exported checkpoint. Returns the state to run.
+    pub fn import(&self, image: &Bytes) -> io::Result<Bytes> {
+        let checkpoint = decode_checkpoint(image)?;
+        self.lock().replica.import(&checkpoint).map_err(io::Error::other)?;
+        Ok(checkpoint.state)
+    }
+
+    /// The module in the guest's record.
+    pub fn module(&self) -> Hash {
+        self.lock().modules[0].expect("the first order is an update")
+    }
+
+    /// Waits until this replica is needed.
+    pub fn await_launch(&self) -> Launch {
         let mut replica_io = self.lock();
-        replica_io.replica.compiled(code);
-        replica_io.act();
         loop {
             match replica_io.launch.take() {
                 Some(launch) => return launch,
@@ -91,6 +135,8 @@ impl Host {
                 can_capture: false,
                 outputs,
                 digest,
+                has_listened: false,
+                files: &|_| None,
             };
             self.pause(pause, &mut Turn::default());
         }
@@ -118,29 +164,32 @@ impl Host {
 
     /// Keeps the links alive during a long turn, and ends a guest that exceeds its CPU limit.
     fn stand_in(&self, cpu_seconds: u64) -> ! {
-        let mut busy = (u64::MAX, Time::ZERO);
+        let mut busy_since = read_clock(ClockId::ProcessCPUTime);
         loop {
             std::thread::sleep(STAND_IN);
             let Ok(mut replica_io) = self.replica_io.try_lock() else { continue };
             let cpu = read_clock(ClockId::ProcessCPUTime);
-            if replica_io.progress != busy.0 {
-                busy = (replica_io.progress, cpu);
-                continue;
+            if self.has_progressed.swap(false, Ordering::Relaxed) {
+                busy_since = cpu;
             }
-            if cpu.since(busy.1).as_secs() >= cpu_seconds {
-                replica_io.replica.abort(format!(
-                    "it computed for {cpu_seconds} s without waiting for input, and may be in an endless loop. Raise --cpu if it needs longer"
+            if cpu.since(busy_since).as_secs() >= cpu_seconds {
+                replica_io.replica.interrupt(format!(
+                    "it computed for {cpu_seconds} s without waiting, reading or answering, and may be in an endless loop. Raise --cpu if it needs longer"
                 ));
             }
-            replica_io.poll(Some(Duration::ZERO));
+            if now().since(replica_io.polled_at) >= STAND_IN {
+                replica_io.poll(Some(Duration::ZERO));
+            }
         }
     }
 }
 
 impl Hypervisor for Host {
     fn pause(&mut self, mut pause: Pause<'_>, turn: &mut Turn) -> Next {
-        let (mut replica_io, mut time) = (self.lock(), now());
-        replica_io.progress += u64::from(pause.idle_until_ns > 0);
+        let (mut replica_io, mut time) = (self.replica_io.lock().expect(NO_POISON), now());
+        if pause.idle_until_ns > 0 {
+            self.has_progressed.store(true, Ordering::Relaxed);
+        }
         replica_io.is_guest_asleep = false;
         loop {
             match (replica_io.pause(time, &mut pause, turn), replica_io.replica.is_primary()) {
@@ -149,7 +198,13 @@ impl Hypervisor for Host {
                     if is_primary && time.since(replica_io.polled_at) >= BUSY_POLL {
                         replica_io.poll(Some(Duration::ZERO));
                     }
-                    replica_io.progress += turn.events.len() as u64;
+                    if turn.control.is_some() {
+                        self.has_progressed.store(true, Ordering::Relaxed);
+                    }
+                    self.preemption = match is_primary {
+                        true => Preemption::After(time + CLOCK_STEP),
+                        false => Preemption::At(turn.preempted_at),
+                    };
                     return Next::Run;
                 }
                 (Poll::Wait(until), true) => {
@@ -170,6 +225,25 @@ impl Hypervisor for Host {
         }
     }
 
+    fn preempt(&mut self, call: u64) -> bool {
+        match self.preemption {
+            Preemption::At(logged) => logged == Some(call),
+            Preemption::After(time) if now() < time => false,
+            Preemption::After(_) => {
+                self.lock().replica.preempt(call);
+                true
+            }
+        }
+    }
+
+    fn note_progress(&mut self) {
+        self.has_progressed.store(true, Ordering::Relaxed);
+    }
+
+    fn observe(&mut self, condition: &Condition) {
+        self.lock().replica.observe(condition.clone());
+    }
+
     fn capture_buffer(&mut self) -> Vec<u8> {
         self.lock().reserve.take()
     }
@@ -178,6 +252,17 @@ impl Hypervisor for Host {
         let mut replica_io = self.lock();
         replica_io.replica.set_time(now());
         replica_io.replica.captured(state);
+        replica_io.act();
+    }
+}
+
+/// A terminal or systemd signals the node's children too. The node stops the replica itself, once it
+/// has written a checkpoint.
+#[expect(unsafe_code)]
+fn ignore_stop_signals() {
+    for signal in [libc::SIGINT, libc::SIGTERM] {
+        // SAFETY: no handler is installed.
+        unsafe { libc::signal(signal, libc::SIG_IGN) };
     }
 }
 

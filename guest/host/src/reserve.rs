@@ -20,7 +20,9 @@ impl Reserve {
     }
 
     pub(crate) fn take(&mut self) -> Vec<u8> {
-        self.0.take().and_then(|thread| thread.join().ok()).unwrap_or_default()
+        let mut buffer = self.0.take().and_then(|thread| thread.join().ok()).unwrap_or_default();
+        buffer.clear();
+        buffer
     }
 }
 

@@ -34,6 +34,13 @@ impl Stream {
         })
     }
 
+    pub(crate) fn set_token(&mut self, token: Token) -> io::Result<()> {
+        let interest = self.interest;
+        self.watch(interest, false)?;
+        self.token = token;
+        self.watch(interest, true)
+    }
+
     pub(crate) fn backlog(&self) -> usize {
         self.output.len() - self.sent
     }

@@ -5,11 +5,13 @@ use std::io::{self, Read};
 use std::mem::MaybeUninit;
 use std::os::fd::{AsFd, OwnedFd};
 use std::sync::Arc;
+use std::sync::mpsc::{Receiver, Sender, TryIter, channel};
 use std::time::Duration;
 
 use quorate_contracts::Time;
 use quorate_replication::{LinkId, Socket, TICK};
 use rustix::event::epoll::{self, CreateFlags, EventData, EventFlags};
+use rustix::event::{EventfdFlags, eventfd};
 use rustix::time::{
     ClockId, Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec, clock_gettime,
     timerfd_create, timerfd_settime,
@@ -24,10 +26,11 @@ pub(crate) type Event = (Token, EventFlags);
 pub(crate) enum Token {
     Control,
     Listener,
-    Dialler,
+    Mailbox,
     Ticker,
     Link(LinkId),
     Socket(Socket),
+    Handshake(u64),
 }
 
 impl Token {
@@ -35,8 +38,9 @@ impl Token {
         EventData::new_u64(match self {
             Self::Control => 0,
             Self::Listener => 1,
-            Self::Dialler => 2,
+            Self::Mailbox => 2,
             Self::Ticker => 5,
+            Self::Handshake(number) => number << 3 | 6,
             Self::Link(link) => link.0 << 3 | 3,
             Self::Socket(socket) => socket.0 << 3 | 4,
         })
@@ -47,8 +51,9 @@ impl Token {
         match word & 7 {
             0 => Self::Control,
             1 => Self::Listener,
-            2 => Self::Dialler,
+            2 => Self::Mailbox,
             5 => Self::Ticker,
+            6 => Self::Handshake(word >> 3),
             3 => Self::Link(LinkId(word >> 3)),
             _ => Self::Socket(Socket(word >> 3)),
         }
@@ -94,6 +99,35 @@ impl Poller {
         if let Ok((ready, _)) = epoll::wait(&self.0, &mut buffer, timeout.as_ref()) {
             events.extend(ready.iter().map(|event| (Token::unpack(event.data), event.flags)));
         }
+    }
+}
+
+/// Carries results from other threads to the event loop.
+pub(crate) struct Mailbox<T> {
+    receiver: Receiver<T>,
+    sender: Sender<T>,
+    waker: Arc<OwnedFd>,
+}
+
+impl<T> Mailbox<T> {
+    pub(crate) fn new(poller: &Poller) -> io::Result<Self> {
+        let waker = Arc::new(eventfd(0, EventfdFlags::NONBLOCK | EventfdFlags::CLOEXEC)?);
+        poller.add(&waker, Token::Mailbox)?;
+        let (sender, receiver) = channel();
+        Ok(Self { receiver, sender, waker })
+    }
+
+    pub(crate) fn sender(&self) -> impl Fn(T) + Clone + use<T> {
+        let (sender, waker) = (self.sender.clone(), self.waker.clone());
+        move |result| {
+            _ = sender.send(result);
+            _ = rustix::io::write(&waker, &1_u64.to_ne_bytes());
+        }
+    }
+
+    pub(crate) fn take(&self) -> TryIter<'_, T> {
+        _ = rustix::io::read(&self.waker, &mut [0; 8]);
+        self.receiver.try_iter()
     }
 }
 

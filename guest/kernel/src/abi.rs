@@ -11,6 +11,7 @@ pub(crate) enum Errno {
     Fault = 21,
     Invalid = 28,
     IsDirectory = 31,
+    Loop = 32,
     TooManyDescriptors = 33,
     NameTooLong = 37,
     NoEntry = 44,
@@ -32,6 +33,7 @@ pub(crate) enum FileType {
     Directory = 3,
     Regular = 4,
     StreamSocket = 6,
+    SymbolicLink = 7,
 }
 
 /// Why a host call did not succeed.

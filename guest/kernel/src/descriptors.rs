@@ -16,6 +16,9 @@ pub(crate) const ALL_RIGHTS: u64 = (1 << 30) - 1;
 /// Without the rights to seek and tell, libc treats the console as a terminal and flushes each
 /// line.
 const STREAM_RIGHTS: u64 = ALL_RIGHTS & !(1 << 2 | 1 << 5);
+/// A directory lacks the rights to seek, tell, write, allocate and set sizes.
+pub(crate) const DIRECTORY_RIGHTS: u64 =
+    STREAM_RIGHTS & !(RIGHT_TO_WRITE | 1 << 8 | 1 << 19 | 1 << 22);
 
 /// What a descriptor refers to.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -79,6 +82,10 @@ impl Descriptors {
 
     pub(crate) fn get(&mut self, fd: u64) -> Result<&mut Descriptor, Errno> {
         self.slots.get_mut(fd as usize).and_then(Option::as_mut).ok_or(Errno::BadDescriptor)
+    }
+
+    pub(crate) fn into_objects(self) -> impl Iterator<Item = Object> {
+        self.slots.into_iter().flatten().map(|descriptor| descriptor.object)
     }
 
     pub(crate) fn lowest_free(&self) -> Result<u64, Errno> {

@@ -1,4 +1,4 @@
-//! The in-memory file system: directories, files and hard links under a quota. It has no symbolic links.
+//! The in-memory file system: directories, files and links under a quota.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,9 @@ use crate::abi::{Errno, FileType, require};
 pub(crate) const ROOT: u64 = 1;
 
 const NAME_BYTES_MAX: usize = 255;
-const PATH_BYTES_MAX: usize = 4096;
+pub(crate) const PATH_BYTES_MAX: usize = 4096;
+/// The number of symbolic links that one path may lead through.
+const LINKS_MAX: u32 = 40;
 /// The quota charge for each name, which also limits the number of empty files.
 const ENTRY_BYTES: u64 = 512;
 
@@ -18,9 +20,18 @@ type Entries = BTreeMap<Vec<u8>, u64>;
 type Listed<'a> = (u64, &'a [u8], u64);
 
 #[derive(Default)]
+pub(crate) enum Kind {
+    #[default]
+    File,
+    Directory(Entries),
+    /// A symbolic link, whose data is its target.
+    Link,
+}
+wire_format!(enum Kind { 0 => File, 1 => Directory(entries), 2 => Link });
+
+#[derive(Default)]
 pub(crate) struct Inode {
-    /// The directory's entries, or `None` for a file.
-    entries: Option<Entries>,
+    pub(crate) kind: Kind,
     parent: u64,
     pub(crate) data: Vec<u8>,
     pub(crate) links: u64,
@@ -28,15 +39,23 @@ pub(crate) struct Inode {
     pub(crate) accessed_ns: u64,
     pub(crate) modified_ns: u64,
 }
-wire_format!(struct Inode { entries, parent, data, links, descriptors, accessed_ns, modified_ns });
+wire_format!(struct Inode { kind, parent, data, links, descriptors, accessed_ns, modified_ns });
 
 impl Inode {
     pub(crate) fn is_directory(&self) -> bool {
-        self.entries.is_some()
+        matches!(self.kind, Kind::Directory(_))
+    }
+
+    pub(crate) fn is_link(&self) -> bool {
+        matches!(self.kind, Kind::Link)
     }
 
     pub(crate) fn file_type(&self) -> FileType {
-        if self.is_directory() { FileType::Directory } else { FileType::Regular }
+        match self.kind {
+            Kind::File => FileType::Regular,
+            Kind::Directory(_) => FileType::Directory,
+            Kind::Link => FileType::SymbolicLink,
+        }
     }
 }
 
@@ -45,6 +64,8 @@ pub(crate) struct Place {
     directory: u64,
     name: Vec<u8>,
     pub(crate) inode: Option<u64>,
+    /// Whether the path ends with a slash, so that only a directory may be created.
+    wants_directory: bool,
 }
 
 impl Place {
@@ -58,6 +79,13 @@ impl Place {
     }
 }
 
+/// The state of one path's resolution.
+struct Walk {
+    links: u32,
+    /// The directory above which the path must not climb.
+    top: u64,
+}
+
 pub(crate) struct Files {
     inodes: BTreeMap<u64, Inode>,
     last_inode: u64,
@@ -68,8 +96,8 @@ wire_format!(struct Files { inodes, last_inode, quota, used });
 
 impl Files {
     pub(crate) fn new(quota: u64) -> Self {
-        let entries = Some(Entries::new());
-        let root = Inode { entries, parent: ROOT, links: 1, descriptors: 1, ..Inode::default() };
+        let kind = Kind::Directory(Entries::new());
+        let root = Inode { kind, parent: ROOT, links: 1, descriptors: 1, ..Inode::default() };
         // Cap the quota, because a capture stores each file's length in 32 bits.
         let quota = quota.min(u32::MAX.into());
         Self { inodes: BTreeMap::from([(ROOT, root)]), last_inode: ROOT, quota, used: 0 }
@@ -86,11 +114,15 @@ impl Files {
     fn entries(&self, id: u64) -> Result<&Entries, Errno> {
         let inode = self.get(id)?;
         require(inode.links > 0, Errno::NoEntry)?;
-        inode.entries.as_ref().ok_or(Errno::NotDirectory)
+        let Kind::Directory(entries) = &inode.kind else { return Err(Errno::NotDirectory) };
+        Ok(entries)
     }
 
     fn entries_mut(&mut self, id: u64) -> Result<&mut Entries, Errno> {
-        self.get_mut(id)?.entries.as_mut().ok_or(Errno::NotDirectory)
+        let Kind::Directory(entries) = &mut self.get_mut(id)?.kind else {
+            return Err(Errno::NotDirectory);
+        };
+        Ok(entries)
     }
 
     /// The entries of a directory with their cookies, in ascending order. A cookie depends only on the name, so a guest
@@ -105,12 +137,52 @@ impl Files {
         Ok(list)
     }
 
-    pub(crate) fn resolve(&self, start: u64, path: &[u8]) -> Result<Place, Errno> {
+    /// Resolves a path by the rules of POSIX. `follows` tells whether to follow a link at its end.
+    pub(crate) fn resolve(&self, start: u64, path: &[u8], follows: bool) -> Result<Place, Errno> {
+        self.walk(start, path, follows, &mut Walk { links: 0, top: ROOT })
+    }
+
+    /// Resolves a path by the rules of WASI: it must be relative, and must not climb above `start`.
+    pub(crate) fn resolve_beneath(
+        &self,
+        start: u64,
+        path: &[u8],
+        follows: bool,
+    ) -> Result<Place, Errno> {
+        require(!path.starts_with(b"/"), Errno::NotPermitted)?;
+        require(!path.contains(&0), Errno::Invalid)?;
+        let place = self.walk(start, path, follows, &mut Walk { links: 0, top: start })?;
+        Ok(Place { wants_directory: path.ends_with(b"/"), ..place })
+    }
+
+    fn follow(&self, place: Place, walk: &mut Walk) -> Result<Place, Errno> {
+        let link = place.inode.and_then(|id| self.inodes.get(&id)).filter(|it| it.is_link());
+        let Some(link) = link else { return Ok(place) };
+        walk.links += 1;
+        require(walk.links <= LINKS_MAX, Errno::Loop)?;
+        self.walk(place.directory, &link.data, true, walk)
+    }
+
+    fn walk(
+        &self,
+        start: u64,
+        path: &[u8],
+        follows: bool,
+        walk: &mut Walk,
+    ) -> Result<Place, Errno> {
         require(!path.is_empty(), Errno::NoEntry)?;
         require(path.len() <= PATH_BYTES_MAX, Errno::NameTooLong)?;
         let mut place = self.look_up(if path[0] == b'/' { ROOT } else { start }, b".")?;
         for name in path.split(|byte| *byte == b'/').filter(|name| !name.is_empty()) {
-            place = self.look_up(place.existing()?, name)?;
+            let directory = self.follow(place, walk)?.existing()?;
+            require(
+                name != b".." || directory != walk.top || directory == ROOT,
+                Errno::NotPermitted,
+            )?;
+            place = self.look_up(directory, name)?;
+        }
+        if follows {
+            place = self.follow(place, walk)?;
         }
         if let Some(inode) = place.inode.filter(|_| path.ends_with(b"/")) {
             self.entries(inode)?;
@@ -126,7 +198,7 @@ impl Files {
             b".." => Some(self.get(directory)?.parent),
             _ => entries.get(name).copied(),
         };
-        Ok(Place { directory, name: name.to_vec(), inode })
+        Ok(Place { directory, name: name.to_vec(), inode, wants_directory: false })
     }
 
     pub(crate) fn create(
@@ -135,18 +207,32 @@ impl Files {
         directory: bool,
         now_ns: u64,
     ) -> Result<u64, Errno> {
-        self.reserve_name(&place)?;
+        self.reserve_name(&place, directory)?;
         self.last_inode += 1;
-        let entries = directory.then(Entries::new);
-        let inode = Inode { entries, accessed_ns: now_ns, modified_ns: now_ns, ..Inode::default() };
+        let kind = if directory { Kind::Directory(Entries::new()) } else { Kind::File };
+        let inode = Inode { kind, accessed_ns: now_ns, modified_ns: now_ns, ..Inode::default() };
         self.inodes.insert(self.last_inode, inode);
         self.attach(self.last_inode, place)?;
         Ok(self.last_inode)
     }
 
+    /// Creates a file or a symbolic link with its data.
+    pub(crate) fn create_with(
+        &mut self,
+        place: Place,
+        kind: Kind,
+        data: &[u8],
+        now_ns: u64,
+    ) -> Result<(), Errno> {
+        require(self.used + ENTRY_BYTES + data.len() as u64 <= self.quota, Errno::NoSpace)?;
+        let id = self.create(place, false, now_ns)?;
+        self.get_mut(id)?.kind = kind;
+        self.write(id, 0, data, now_ns).map(drop)
+    }
+
     pub(crate) fn link(&mut self, id: u64, place: Place) -> Result<(), Errno> {
         require(!self.get(id)?.is_directory(), Errno::NotPermitted)?;
-        self.reserve_name(&place)?;
+        self.reserve_name(&place, false)?;
         self.attach(id, place)
     }
 
@@ -180,8 +266,9 @@ impl Files {
         Ok(directory == ancestor)
     }
 
-    fn reserve_name(&mut self, place: &Place) -> Result<(), Errno> {
+    fn reserve_name(&mut self, place: &Place, directory: bool) -> Result<(), Errno> {
         require(place.inode.is_none(), Errno::Exists)?;
+        require(directory || !place.wants_directory, Errno::NoEntry)?;
         self.account(0, ENTRY_BYTES)
     }
 

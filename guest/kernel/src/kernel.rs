@@ -1,12 +1,13 @@
 //! The kernel's state, and the rules that end a turn.
 
 use quorate_contracts::wire_format;
-use quorate_machine::{Origin, Output, Turn};
+use quorate_guests::Abi;
+use quorate_machine::{Event, Origin, Output, Turn};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::abi::{Errno, Outcome, Stop};
-use crate::descriptors::Descriptors;
-use crate::files::Files;
+use crate::descriptors::{Descriptors, Object};
+use crate::files::{Files, ROOT};
 use crate::network::Network;
 
 /// A guest that never blocks must still see time pass, get input and release output. A turn
@@ -20,6 +21,8 @@ const BYTES_PER_COST: u64 = 64;
 /// Everything that determines a run, besides the module and the turns.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Setup {
+    /// The version of the kernel's behaviour.
+    pub abi: Abi,
     /// The arguments, starting with the program's name.
     pub args: Vec<String>,
     /// The environment, as `NAME=value`.
@@ -31,7 +34,7 @@ pub struct Setup {
     /// The random seed and the start time.
     pub origin: Origin,
 }
-wire_format!(struct Setup { args, env, memory_bytes, upstream, origin });
+wire_format!(struct Setup { abi, args, env, memory_bytes, upstream, origin });
 
 /// The result of a host call.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -81,10 +84,17 @@ wire_format!(struct Kernel {
 impl Kernel {
     /// Creates the kernel for a guest that has not made any host calls yet.
     pub fn new(setup: Setup) -> Self {
+        let mut files = Files::new(setup.memory_bytes);
+        if setup.abi == Abi::V2 {
+            // This fails only if the quota has no room for one name.
+            _ = files
+                .resolve(ROOT, b"tmp", false)
+                .and_then(|it| files.create(it, true, setup.origin.unix_ns));
+        }
         Self {
             descriptors: Descriptors::initial(),
             network: Network::default(),
-            files: Files::new(setup.memory_bytes),
+            files,
             setup,
             now_ns: 0,
             random_blocks: 0,
@@ -96,6 +106,48 @@ impl Kernel {
             polls: 0,
             printed: Vec::new(),
         }
+    }
+
+    /// Closes the descriptors of a program that has ended, and prepares those of the next one. The
+    /// files stay, and so do the clients that have not been accepted.
+    pub fn end_program(&mut self) {
+        _ = self.files.open(ROOT);
+        for object in
+            std::mem::replace(&mut self.descriptors, Descriptors::initial()).into_objects()
+        {
+            match object {
+                Object::Connection(id) => self.network.close(id),
+                Object::Inode(inode) => _ = self.files.close(inode),
+                Object::Console | Object::Listener | Object::Upstream => {}
+            }
+        }
+        (self.attempt, self.idle_until_ns) = (Attempt::default(), None);
+        (self.network.listener_closed, self.network.has_listened) = (false, false);
+    }
+
+    /// Disconnects waiting and future clients, until the next [`Self::end_program`].
+    pub fn refuse_clients(&mut self) {
+        self.network.close_listener();
+    }
+
+    /// Whether the program has looked for a client since the kernel was created or loaded.
+    pub fn has_listened(&self) -> bool {
+        self.network.has_listened
+    }
+
+    /// Returns whether the guest has read from or written to a connection since the last call.
+    pub fn take_progress(&mut self) -> bool {
+        std::mem::take(&mut self.network.has_progressed)
+    }
+
+    /// Whether the turn may end before the current call, so that it reads a newer time.
+    pub fn can_preempt(&self) -> bool {
+        self.setup.abi == Abi::V2 && self.attempt.waiting_since_ns.is_none()
+    }
+
+    /// Ends the turn before the current call.
+    pub fn preempt(&mut self) {
+        self.step(|_| Err(Stop::Wait(0)));
     }
 
     /// The setup that the run started with.
@@ -138,7 +190,12 @@ impl Kernel {
     pub fn begin(&mut self, turn: &Turn) {
         (self.idle_until_ns, self.work, self.polls) = (None, 0, 0);
         self.now_ns = self.now_ns.max(turn.time_ns);
-        turn.events.iter().for_each(|event| self.network.apply(event));
+        for event in &turn.events {
+            match event {
+                Event::Reseeded(seed) => self.setup.origin.seed = *seed,
+                event => self.network.apply(event),
+            }
+        }
     }
 
     /// Makes one attempt at a host call.

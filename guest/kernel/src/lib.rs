@@ -15,6 +15,7 @@ mod files;
 mod kernel;
 mod network;
 mod random;
+mod trees;
 
 pub use calls::{CALLS, Call};
 pub use kernel::{Kernel, Setup, Step};

@@ -78,15 +78,19 @@ pub(crate) struct Network {
     connections: BTreeMap<u64, Connection>,
     /// Clients waiting to be accepted, oldest first.
     backlog: Vec<u64>,
-    listener_closed: bool,
+    pub(crate) listener_closed: bool,
     /// Whether an upstream connection was requested and has not been accepted yet.
     dialling: bool,
     dialled: Option<u64>,
     /// The connections with unsent bytes.
     sending: Vec<u64>,
     pub(crate) outputs: Vec<Output>,
+    /// Whether this instance has looked for a client.
+    pub(crate) has_listened: bool,
+    /// Whether the guest has transferred bytes since this was last cleared.
+    pub(crate) has_progressed: bool,
 }
-wire_format!(struct Network { connections, backlog, listener_closed, dialling, dialled; sending, outputs });
+wire_format!(struct Network { connections, backlog, listener_closed, dialling, dialled; sending, outputs, has_listened, has_progressed });
 
 impl Network {
     pub(crate) fn apply(&mut self, event: &Event) {
@@ -101,6 +105,7 @@ impl Network {
             }
             Event::Opened(id) | Event::Dialled(id) => self.outputs.push(Output::Close(id)),
             Event::Received(id, ref bytes) => self.update(id, |it| it.received.extend(&bytes[..])),
+            Event::Reseeded(_) => {}
             Event::Finished(id) => self.update(id, Connection::end_input),
             Event::Reset(id) => self.update(id, Connection::break_off),
             Event::Room(id, bytes) => self.update(id, |it| it.room += u64::from(bytes)),
@@ -120,12 +125,13 @@ impl Network {
         self.connections.get_mut(&id).ok_or(Errno::NotConnected)
     }
 
-    pub(crate) fn has_client(&self) -> bool {
+    pub(crate) fn look_for_client(&mut self) -> bool {
+        self.has_listened = true;
         !self.backlog.is_empty()
     }
 
     pub(crate) fn accept_client(&mut self) -> Option<u64> {
-        self.has_client().then(|| self.backlog.remove(0))
+        self.look_for_client().then(|| self.backlog.remove(0))
     }
 
     /// Requests an upstream connection unless a request is pending. Returns whether the connection
@@ -151,6 +157,7 @@ impl Network {
             let bytes = take(&mut connection.consumed) as u32;
             self.outputs.push(Output::Consumed(ConnectionId(id), bytes));
         }
+        self.has_progressed |= length > 0;
         Ok(length)
     }
 
@@ -164,6 +171,7 @@ impl Network {
         if length > 0 && connection.unsent.len() == length {
             self.sending.push(id);
         }
+        self.has_progressed |= length > 0;
         Ok(length)
     }
 

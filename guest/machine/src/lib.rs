@@ -6,6 +6,10 @@
 
 use bytes::Bytes;
 use quorate_contracts::wire_format;
+use quorate_guests::{Condition, Control, Tree};
+
+/// A live guest that reads the clock gets a new turn if its turn is older than this.
+pub const CLOCK_STEP: std::time::Duration = std::time::Duration::from_millis(1);
 
 /// The maximum number of unconsumed bytes per connection, in each direction.
 pub const WINDOW_BYTES: usize = 256 << 10;
@@ -29,6 +33,8 @@ pub enum Event {
     Reset(ConnectionId),
     /// The guest may send this many more bytes.
     Room(ConnectionId, u32),
+    /// The guest continues from a saved state. A new seed keeps it from repeating random numbers.
+    Reseeded([u8; 32]),
 }
 
 /// An output from a guest.
@@ -57,6 +63,10 @@ pub struct Turn {
     pub time_ns: u64,
     /// The events, in order.
     pub events: Vec<Event>,
+    /// An input for the guest's supervisor. Such a turn has no events.
+    pub control: Option<Control>,
+    /// For a turn from the log, the reading of the clock at which the primary ended it.
+    pub preempted_at: Option<u64>,
 }
 
 /// The initial inputs of a run, besides its module and arguments.
@@ -82,6 +92,10 @@ pub struct Pause<'a> {
     /// Hashes a bounded part of the guest's state. The argument selects the part, and consecutive
     /// values cycle through the whole state.
     pub digest: &'a mut dyn FnMut(u64) -> u64,
+    /// Whether this instance has waited for a client.
+    pub has_listened: bool,
+    /// Copies the files at a path, if it exists.
+    pub files: &'a dyn Fn(&str) -> Option<Tree>,
 }
 
 /// How a guest continues after a pause.
@@ -101,7 +115,19 @@ pub trait Hypervisor {
     /// Takes the outputs, waits for the next turn, and writes it to `turn`.
     fn pause(&mut self, pause: Pause<'_>, turn: &mut Turn) -> Next;
 
-    /// Returns a buffer for the next capture. Its content is overwritten.
+    /// Decides whether the turn ends before this host call, which reads the clock. A replay must
+    /// decide as the original run did.
+    fn preempt(&mut self, _call: u64) -> bool {
+        false
+    }
+
+    /// Notes that the guest has read from or written to a connection.
+    fn note_progress(&mut self) {}
+
+    /// Receives the state of a supervised program, before the first pause and after each change.
+    fn observe(&mut self, _: &Condition) {}
+
+    /// Returns a buffer, to which the next capture is appended.
     fn capture_buffer(&mut self) -> Vec<u8> {
         Vec::new()
     }
@@ -112,9 +138,10 @@ pub trait Hypervisor {
 
 wire_format!(struct ConnectionId { 0 });
 wire_format!(struct Origin { seed, unix_ns });
-wire_format!(struct Turn { call, time_ns, events });
+wire_format!(struct Turn { call, time_ns, events; control, preempted_at });
 wire_format!(enum Event {
     1 => Opened(id), 2 => Dialled(id), 3 => Received(id, bytes), 4 => Finished(id), 5 => Reset(id), 6 => Room(id, bytes),
+    7 => Reseeded(seed),
 });
 
 #[cfg(test)]
@@ -134,11 +161,12 @@ mod tests {
             Event::Reset(id),
             Event::Room(id, 4),
         ];
-        let encoded = [Turn::default(), Turn { call: 1, time_ns: 2, events }].map(|value| {
-            let bytes = value.to_bytes();
-            assert_eq!(Turn::from_bytes(&bytes), Ok(value));
-            quorate_contracts::hex(&bytes)
-        });
+        let encoded = [Turn::default(), Turn { call: 1, time_ns: 2, events, ..Turn::default() }]
+            .map(|value| {
+                let bytes = value.to_bytes();
+                assert_eq!(Turn::from_bytes(&bytes), Ok(value));
+                quorate_contracts::hex(&bytes)
+            });
         let expected = [
             "0000000000000000000000000000000000000000",
             "000000000000000100000000000000020000000601000000000000000302000000000000000303000000\

@@ -1,15 +1,20 @@
 //! The commands for a guest in a cluster: its replica and its edges.
 
-use std::env::var_os;
+use std::error::Error;
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::mpsc::Receiver;
+use std::thread;
 
+use bytes::Bytes;
 use clap::Args;
-use quorate_engine::{Exit, Program, Setup, Start};
-use quorate_guests::{CONTROL_VERSION, EXITED_WELL};
-use quorate_host::{Host, Launch, run_member_edge, run_remote_edge};
+use quorate_engine::{Exit, Setup, Start, Supervisor};
+use quorate_guests::{CONTROL_VERSION, Durability, Hash, Spec, Tree};
+use quorate_host::{Certificate, Host, Launch, run_member_edge, run_remote_edge};
 
 use crate::local::{Outcome, read};
+use crate::programs::Programs;
 
 #[derive(Args)]
 struct Control {
@@ -30,7 +35,7 @@ impl Control {
 pub(crate) struct Replica {
     node: u64,
     name: String,
-    module: PathBuf,
+    directory: PathBuf,
     #[command(flatten)]
     control: Control,
 }
@@ -38,37 +43,70 @@ pub(crate) struct Replica {
 impl Replica {
     pub(crate) fn run(self) -> Outcome {
         self.control.check()?;
-        let (host, spec) = Host::connect(self.node)?;
-        let cache = var_os("QUORATE_GUEST_CACHE").filter(|path| !path.is_empty());
-        let cache = cache.map_or(self.module.with_file_name("cache"), PathBuf::from);
-        let program = match Program::compile(&read(&self.module)?, Some(&cache)) {
-            Ok(program) => program,
-            Err(failure) => host.refuse(failure.to_string()),
+        let (host, spec, modules) = Host::connect(self.node)?;
+        let Err(error) = self.serve(&host, &spec, modules);
+        host.refuse(error.to_string())
+    }
+
+    fn serve(
+        &self,
+        host: &Host,
+        spec: &Spec,
+        modules: Receiver<Hash>,
+    ) -> Result<std::convert::Infallible, Box<dyn Error>> {
+        let programs = Arc::new(Programs::new(self.directory.clone(), spec.clone()));
+        let can_capture = programs.load(spec.module)?.can_capture();
+        if can_capture && spec.durability() != Durability::Memory {
+            host.use_disk(self.directory.join("state"))
+                .map_err(|error| format!("cannot open the guest's state on disk: {error}"))?;
+        }
+        let (shared, report) = (programs.clone(), host.compilation_reporter());
+        thread::spawn(move || {
+            for module in modules {
+                let (programs, report) = (shared.clone(), report.clone());
+                thread::spawn(move || report(module, programs.prepare(module, can_capture)));
+            }
+        });
+        let (start, hypervisor) = (self.await_start(host, spec)?, Box::new(host.clone()));
+        let recording = spec.is_recorded.then(|| self.directory.join("recording"));
+        let (recording, load) = (recording.as_deref(), &|module| programs.load(module));
+        let Some(options) = &spec.options else {
+            let ending = load(spec.module)?.run(start, recording, hypervisor);
+            host.clone().finish(
+                ending.outputs,
+                ending.result.map_or_else(|it| it.to_string(), Exit::reason),
+            )
         };
-        let start = match host.await_launch(program.code_hash()) {
-            Launch::Restore(state) => Start::State(state),
-            Launch::Boot(origin) => Start::Boot(Setup {
-                args: [vec![self.name], spec.arguments].concat(),
-                env: spec.environment,
+        let (module, restart) = (host.module(), options.restart);
+        Ok(Supervisor { module, restart, can_capture, recording, load }.run(start, hypervisor)?)
+    }
+
+    fn await_start(&self, host: &Host, spec: &Spec) -> Result<Start, Box<dyn Error>> {
+        let setup = match host.await_launch() {
+            Launch::Restore(state) => return Ok(Start::State(state)),
+            Launch::Boot(origin) => Setup {
+                abi: spec.abi(),
+                args: [vec![self.name.clone()], spec.arguments.clone()].concat(),
+                env: spec.environment.clone(),
                 memory_bytes: spec.memory_mib << 20,
                 upstream: !spec.upstream.is_empty(),
                 origin,
-            }),
+            },
         };
-        let recording = spec.is_recorded.then(|| self.module.with_file_name("recording"));
-        let ending = program.run(start, recording.as_deref(), Box::new(host.clone()));
-        let reason = match ending.result {
-            Ok(Exit::Code(0) | Exit::Halted) => EXITED_WELL.into(),
-            Ok(Exit::Code(code)) => format!("it exited with code {code}"),
-            Err(failure) => failure.to_string(),
-        };
-        host.finish(ending.outputs, reason)
+        let Some((hash, _)) = spec.image() else { return Ok(Start::Boot(setup)) };
+        let image = Bytes::from(read(&self.directory.join(spec.file_name(hash)))?);
+        Ok(match image.first() {
+            Some(&Tree::TAG) => Start::with_files(setup, &Tree::from_image(&image)?)?,
+            _ => Start::State(host.import(&image)?),
+        })
     }
 }
 
 #[derive(Args)]
 pub(crate) struct NodeEdge {
     listen: SocketAddr,
+    certificate: Option<PathBuf>,
+    key: Option<PathBuf>,
     #[command(flatten)]
     control: Control,
 }
@@ -76,7 +114,10 @@ pub(crate) struct NodeEdge {
 impl NodeEdge {
     pub(crate) fn run(self) -> Outcome {
         self.control.check()?;
-        run_member_edge(self.listen)?;
+        run_member_edge(
+            self.listen,
+            self.certificate.zip(self.key).map(|(chain, key)| Certificate::new(chain, key)),
+        )?;
         Ok(std::process::ExitCode::FAILURE)
     }
 }

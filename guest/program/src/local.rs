@@ -41,7 +41,7 @@ impl Watchdog {
                 }
             }
             eprintln!(
-                "error: the guest computed for {limit_seconds} s without waiting for input, and may be in an endless \
+                "error: the guest computed for {limit_seconds} s without waiting, reading or answering, and may be in an endless \
                  loop. Raise --cpu if it needs longer"
             );
             std::process::exit(1);

@@ -2,6 +2,7 @@
 
 mod clustered;
 mod local;
+mod programs;
 mod replay;
 mod solo;
 

@@ -51,7 +51,7 @@ pub(crate) fn run(arguments: &Arguments) -> Outcome {
         cut_after(&mut turns, until);
     }
     let (replayed, program) =
-        (count_events(&turns), Program::compile(&module, local::cache().as_deref())?);
+        (count_events(&turns), Program::compile(&module, start.abi()?, local::cache().as_deref())?);
     let transcript =
         Transcript { shown_bytes: if arguments.full { usize::MAX } else { SHOWN_BYTES } };
     let (turns, watchdog) = (turns.into_iter(), Watchdog::start(arguments.cpu));
@@ -112,6 +112,14 @@ impl Hypervisor for Player {
         Next::Run
     }
 
+    fn preempt(&mut self, call: u64) -> bool {
+        self.turns.as_slice().first().is_some_and(|next| next.call == call)
+    }
+
+    fn note_progress(&mut self) {
+        self.watchdog.note_progress();
+    }
+
     fn captured(&mut self, _: Result<Bytes, String>) {}
 }
 
@@ -122,7 +130,9 @@ struct Transcript {
 
 impl Transcript {
     fn event(self, number: u64, time_ns: u64, event: &Event) {
+        let head = format!("{number:>6} {:>11.6} s", time_ns as f64 / 1e9);
         let (id, text) = match event {
+            Event::Reseeded(_) => return line(format_args!("{head}  new random seed")),
             Event::Opened(id) => (id, "connected".into()),
             Event::Dialled(id) => (id, "connected to the upstream server".into()),
             Event::Received(id, bytes) => (id, self.quoted(bytes)),
@@ -130,7 +140,7 @@ impl Transcript {
             Event::Reset(id) => (id, "disconnected".into()),
             Event::Room(id, bytes) => (id, format!("room for {bytes} bytes")),
         };
-        line(format_args!("{number:>6} {:>11.6} s  #{} -> {text}", time_ns as f64 / 1e9, id.0));
+        line(format_args!("{head}  #{} -> {text}", id.0));
     }
 
     fn output(self, output: &Output) {

@@ -1,15 +1,22 @@
 //! The backup acknowledges entries when it receives them, and executes them later (VM-4).
+//! A replica that recovers the guest is a backup whose log comes from the disk.
 
 use std::collections::VecDeque;
 
 use bytes::Bytes;
 use quorate_contracts::{Malformed, Time, WireFormat, WireReader};
+use quorate_guests::Action;
 use quorate_machine::{Origin, Pause, Turn};
+use quorate_views::Epoch;
 
 use crate::context::{Context, Effect};
+use crate::journal::Stored;
 use crate::links::LinkId;
-use crate::message::{Ack, Body, Digest, Entry, Frame, Transfer};
+use crate::message::{Ack, Body, Digest, Entry, Frame, Input, Transfer};
 use crate::streams::Streams;
+
+/// Stands for the link of a replica that recovers. No driver assigns this id.
+const DISK: LinkId = LinkId(0);
 
 pub(crate) struct Backup {
     link: LinkId,
@@ -25,8 +32,54 @@ impl Backup {
     pub(crate) fn start(cx: &mut Context, link: LinkId, transfer: Transfer) -> Box<Self> {
         cx.origin = Origin { seed: transfer.origin.0, unix_ns: transfer.origin.1 };
         cx.clock = (cx.now, transfer.time_ns);
+        cx.journal.start_at(transfer.turns);
         let ack = Ack { received: transfer.turns, ..Ack::default() };
         Box::new(Self { link, transfer, image: Some(Vec::new()), log: VecDeque::new(), ack })
+    }
+
+    /// Starts to replay the disk of a node that is in the view of `epoch`.
+    pub(crate) fn recover(
+        cx: &mut Context,
+        epoch: Epoch,
+        stored: &Stored,
+    ) -> Result<Box<Self>, Malformed> {
+        let (entries, checkpoint) = (stored.entries()?, &stored.checkpoint);
+        let (origin, turns, time_ns) = (checkpoint.origin, checkpoint.turns, checkpoint.time_ns);
+        cx.restore(checkpoint)?;
+        let transfer = Transfer {
+            epoch,
+            run: epoch.next(),
+            origin,
+            turns,
+            time_ns,
+            is_history: false,
+            bytes: 0,
+        };
+        let mut backup = Self::start(cx, DISK, transfer);
+        entries.into_iter().for_each(|entry| backup.enqueue(cx, entry));
+        cx.journal.reopen(checkpoint, backup.ack.received);
+        cx.effects.push(Effect::Restore(checkpoint.state.clone()));
+        Ok(backup)
+    }
+
+    pub(crate) fn is_recovering(&self) -> bool {
+        self.link == DISK
+    }
+
+    pub(crate) fn epoch(&self) -> Epoch {
+        self.transfer.epoch
+    }
+
+    /// A stopping replica first executes its whole log, and so does one that recovers.
+    pub(crate) fn can_checkpoint(&self, cx: &Context) -> bool {
+        !self.is_recovering() && (self.log.is_empty() || !cx.is_stopping)
+    }
+
+    pub(crate) fn tick(&mut self, cx: &mut Context) {
+        self.acknowledge(cx);
+        if let Some(&Ok(code)) = cx.prepared() {
+            cx.send(self.link, Body::Prepared(code));
+        }
     }
 
     /// Whether the guest has reached its first pause on this replica.
@@ -40,6 +93,9 @@ impl Backup {
         let is_member =
             cx.record.view.members.contains(&cx.own) && cx.record.run == self.transfer.run;
         let is_passed_over = cx.epoch() > self.transfer.epoch && !is_member;
+        if self.is_recovering() {
+            return is_passed_over;
+        }
         is_passed_over || !(self.is_running() || cx.is_open(self.link))
     }
 
@@ -62,14 +118,19 @@ impl Backup {
         }
     }
 
+    fn enqueue(&mut self, cx: &mut Context, entry: Entry) {
+        self.ack.received += 1;
+        self.ack.queued_bytes += entry.size();
+        if entry.time_ns > cx.guest_time_ns() {
+            cx.clock = (cx.now, entry.time_ns);
+        }
+        self.log.push_back((cx.now, entry));
+    }
+
     fn append(&mut self, cx: &mut Context, frame: Frame) {
         if let Some(entry) = frame.entry {
-            self.ack.received += 1;
-            self.ack.queued_bytes += entry.size();
-            if entry.time_ns > cx.guest_time_ns() {
-                cx.clock = (cx.now, entry.time_ns);
-            }
-            self.log.push_back((cx.now, entry));
+            cx.journal.append(&entry);
+            self.enqueue(cx, entry);
         }
         for (edge, items) in frame.relayed {
             // It is safe to drop this output if the edge has no link, because an edge that loses
@@ -78,7 +139,12 @@ impl Backup {
                 cx.send(link, Body::Down(frame.epoch, items));
             }
         }
-        if frame.is_urgent {
+        if cx.journal.gates_output() && !cx.journal.has_synced(self.ack.received) {
+            // The acknowledgement follows the sync. A new backup needs one to join the view.
+            if frame.is_urgent || cx.record.backup() != Some(cx.own) {
+                cx.journal.request_sync();
+            }
+        } else if frame.is_urgent {
             self.acknowledge(cx);
         }
     }
@@ -86,7 +152,14 @@ impl Backup {
     pub(crate) fn acknowledge(&mut self, cx: &mut Context) {
         let lag = self.log.front().map(|(arrived, _)| cx.now.since(*arrived)).unwrap_or_default();
         self.ack.lag_us = self.is_running().then_some(lag.as_micros() as u64);
-        cx.send(self.link, Body::Ack(self.ack));
+        let durable = cx.journal.durable(self.ack.received);
+        let ack = Ack {
+            received: durable.unwrap_or(self.transfer.turns),
+            lag_us: durable.and(self.ack.lag_us),
+            queued_bytes: self.ack.queued_bytes.max(cx.journal.buffered_bytes()),
+            ..self.ack
+        };
+        cx.send(self.link, Body::Ack(ack));
     }
 
     fn assemble(&mut self, cx: &mut Context, chunk: &[u8]) -> Result<(), Malformed> {
@@ -99,7 +172,9 @@ impl Backup {
         let mut input = WireReader::from_slice(&image);
         if !self.transfer.is_history {
             (cx.streams, cx.history) = (Streams::decode(&mut input)?, None);
-            cx.effects.push(Effect::Restore(image.slice_ref(input.rest())));
+            let state = image.slice_ref(input.rest());
+            cx.store_checkpoint(&state, self.transfer.epoch);
+            cx.effects.push(Effect::Restore(state));
             return Ok(());
         }
         for entry in Vec::<Entry>::decode(&mut input)?.into_iter().rev() {
@@ -128,8 +203,12 @@ impl Backup {
         turn: &mut Turn,
     ) -> Result<bool, String> {
         self.ack.lag_us.get_or_insert(0);
-        pause.outputs.drain(..).for_each(|output| _ = cx.streams.absorb(output));
-        let Some((_, entry)) = self.log.pop_front() else { return Ok(false) };
+        let Some((_, entry)) = self.log.pop_front() else {
+            if self.is_recovering() && cx.epoch() == self.transfer.epoch {
+                cx.propose(Action::Recover(cx.epoch(), cx.own));
+            }
+            return Ok(false);
+        };
         let differs = |Digest { part, hash }| cx.streams.digest(pause, part) != hash;
         if entry.digest.is_some_and(differs) || entry.call != pause.call {
             let turns = cx.streams.turns;
@@ -140,7 +219,15 @@ impl Backup {
         self.ack.queued_bytes -= entry.size();
         (turn.call, turn.time_ns) = (entry.call, entry.time_ns);
         turn.events.extend(entry.inputs.iter().filter_map(|input| cx.streams.apply(input)));
+        for input in &entry.inputs {
+            match input {
+                Input::Control(control) => turn.control = Some((**control).clone()),
+                Input::Preempt(call) => turn.preempted_at = Some(*call),
+                _ => {}
+            }
+        }
         cx.begin_turn(&entry);
+        cx.remember(&entry);
         Ok(true)
     }
 }

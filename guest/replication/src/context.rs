@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use quorate_contracts::{NodeId, Time, WireFormat};
-use quorate_guests::{Action, Peer, Record};
+use quorate_contracts::{Malformed, NodeId, Time, WireFormat};
+use quorate_guests::{Action, Condition, Hash, Peer, Record};
 use quorate_machine::Origin;
 use quorate_views::{Epoch, Member};
 
+use crate::journal::{Checkpoint, Journal, Write};
 use crate::links::{LinkId, Silence};
 use crate::message::{Body, EdgeId, Entry, Message};
 use crate::streams::Streams;
@@ -30,7 +31,13 @@ pub enum Effect {
     Boot(Origin),
     /// Start the guest from a captured state.
     Restore(Bytes),
-    /// Tell the operator why the guest has no backup.
+    /// Change the disk.
+    Store(Write),
+    /// Read and sync the disk, and pass its content and this epoch to `Replica::recover`.
+    Load(Epoch),
+    /// Answer `Replica::request_export`.
+    Export(Checkpoint),
+    /// Tell the operator about a problem.
     Warn(String),
     /// End the process. A reason is given if the cause is a fault.
     Halt(Option<String>),
@@ -70,6 +77,18 @@ pub(crate) struct Context {
     /// The pending proposal, which is resent until the epoch changes.
     pub(crate) proposal: Option<Action>,
     pub(crate) effects: Vec<Effect>,
+    pub(crate) journal: Journal,
+    /// When the running turn began, and the size of its entry.
+    pub(crate) turn: Option<(Time, u64)>,
+    /// The condition of a supervised program, and the turn in which it arose.
+    pub(crate) condition: Option<(u64, Condition)>,
+    /// The module of an upgrade, with the hash of its machine code or the reason why it cannot run.
+    pub(crate) prepared: Option<(Hash, Result<u64, String>)>,
+    /// Whether the guest could be captured in any pause so far.
+    pub(crate) can_capture: bool,
+    pub(crate) wants_export: bool,
+    /// Whether the node is shutting down.
+    pub(crate) is_stopping: bool,
 }
 
 impl Context {
@@ -117,6 +136,50 @@ impl Context {
     /// Counts a turn that the guest is about to run.
     pub(crate) fn begin_turn(&mut self, entry: &Entry) {
         self.streams.turns += 1;
+        self.turn = Some((self.now, entry.size()));
+    }
+
+    pub(crate) fn pending_interrupt(&self) -> Option<&(u64, String)> {
+        let done = self.condition.as_ref()?.1.interrupts;
+        self.record.supervision.interrupt.as_ref().filter(|(number, _)| *number > done)
+    }
+
+    /// The result of compiling the module of the pending upgrade.
+    pub(crate) fn prepared(&self) -> Option<&Result<u64, String>> {
+        let ((_, wanted), (module, code)) =
+            self.record.supervision.upgrade.zip(self.prepared.as_ref())?;
+        (wanted == *module).then_some(code)
+    }
+
+    pub(crate) fn checkpoint(&self, state: Bytes) -> Checkpoint {
+        Checkpoint {
+            epoch: self.epoch(),
+            turns: self.streams.turns,
+            origin: (self.origin.seed, self.origin.unix_ns),
+            time_ns: self.guest_time_ns(),
+            streams: self.streams.to_bytes(),
+            state,
+        }
+    }
+
+    pub(crate) fn restore(&mut self, checkpoint: &Checkpoint) -> Result<(), Malformed> {
+        (self.streams, self.history) = (Streams::from_slice(&checkpoint.streams)?, None);
+        self.origin = Origin { seed: checkpoint.origin.0, unix_ns: checkpoint.origin.1 };
+        self.clock = (self.now, checkpoint.time_ns);
+        Ok(())
+    }
+
+    /// Writes a checkpoint if one is due. The epoch is not older than `epoch`.
+    pub(crate) fn store_checkpoint(&mut self, state: &Bytes, epoch: Epoch) {
+        if self.journal.wants_checkpoint() {
+            let checkpoint =
+                Checkpoint { epoch: epoch.max(self.epoch()), ..self.checkpoint(state.clone()) };
+            self.effects.push(Effect::Store(self.journal.store(checkpoint)));
+        }
+    }
+
+    /// Keeps an entry for a backup that must replay the guest from the start.
+    pub(crate) fn remember(&mut self, entry: &Entry) {
         self.history.iter_mut().for_each(|history| entry.append_to(history));
         self.history.take_if(|history| history.len() > HISTORY_BYTES_MAX);
     }

@@ -13,7 +13,7 @@ pub const TICK: Duration = Duration::from_millis(100);
 /// A link is closed if it is silent for more than this many ticks.
 const SILENCE_TICKS: u32 = 10;
 
-/// The id that the driver assigns to a link. Ids are never reused.
+/// The id that the driver assigns to a link. Ids start at 1, and are never reused.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct LinkId(pub u64);
 

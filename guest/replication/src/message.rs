@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use quorate_contracts::{Incarnation, wire_format};
-use quorate_guests::Leb128;
+use quorate_guests::{Control, Leb128};
 use quorate_views::Epoch;
 
 /// Identifies an edge process. The id is random and is only revealed to replicas.
@@ -54,11 +54,18 @@ pub(crate) enum Body {
     Chunk(Bytes),
     Log(Frame),
     Ack(Ack),
+    /// A spare that could recover the guest asks whether the other replica of the view is running.
+    Probe,
+    /// The reply to `Probe`.
+    Running(bool),
+    /// The backup has compiled the module of an upgrade to machine code with this hash.
+    Prepared(u64),
 }
 
 wire_format!(Leb128: enum Body {
     1 => Attach(edge), 2 => Standing(replica_state), 3 => Up(epoch, items), 4 => Down(epoch, items), 5 => Offer(code),
     6 => Accept(incarnation), 7 => Transfer(transfer), 8 => Chunk(bytes), 9 => Log(frame), 10 => Ack(ack),
+    11 => Probe, 12 => Running(is_running), 13 => Prepared(code),
 });
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -190,9 +197,15 @@ pub(crate) enum Input {
     },
     /// A signal for the connection with this id.
     Stream(u64, Signal),
+    Reseed([u8; 32]),
+    Control(Box<Control>),
+    /// The primary ended the turn at this host call, which reads the clock.
+    Preempt(u64),
 }
 
-wire_format!(Leb128: enum Input { 1 => Open { edge, socket, is_upstream }, 2 => Stream(id, signal) });
+wire_format!(Leb128: enum Input {
+    1 => Open { edge, socket, is_upstream }, 2 => Stream(id, signal), 3 => Reseed(seed), 4 => Control(control), 5 => Preempt(call),
+});
 
 /// A message of the log channel. An empty frame is a heartbeat.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -210,7 +223,7 @@ wire_format!(Leb128: struct Frame { epoch, entry, relayed, is_urgent });
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Ack {
-    /// The backup holds the entries of this many turns.
+    /// The backup holds the entries of this many turns. With `always`, it has synced them.
     pub(crate) received: u64,
     /// The size of the entries that the backup has not yet executed.
     pub(crate) queued_bytes: u64,

@@ -4,22 +4,22 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use quorate_contracts::{Incarnation, NodeId, Time};
-use quorate_guests::{Action, Peer, Record, ReplicaStats};
+use quorate_contracts::{Incarnation, Malformed, NodeId, Time};
+use quorate_guests::{Action, Condition, Hash, Peer, Record, ReplicaStats};
 use quorate_machine::{ConnectionId, Origin, Output, Pause, Turn};
-use quorate_views::Member;
+use quorate_views::{Epoch, Member};
 
 use crate::backup::Backup;
 use crate::context::{Context, Effect, Link, Poll};
+use crate::journal::{Checkpoint, Journal, Stored};
 use crate::links::{LinkEvent, LinkId, Silence};
-use crate::message::{Ack, Body, EdgeId, Message, ReplicaState};
-use crate::primary::Primary;
+use crate::message::{Ack, Body, Down, EdgeId, Message, ReplicaState, Signal};
+use crate::primary::{LINGER_TICKS, Primary};
+use crate::spare::Spare;
 use crate::streams::Streams;
 
 /// Edges outside the cluster are refused once this many links are open.
 const LINKS_MAX: usize = 512;
-/// How long the last output of a guest may take to reach its clients.
-const LINGER_TICKS: u32 = 100;
 const REASON_BYTES_MAX: usize = 2000;
 
 enum Role {
@@ -34,6 +34,9 @@ pub struct Replica {
     role: Role,
     cx: Context,
     announced: ReplicaState,
+    spare: Spare,
+    /// This process's random seed, and the wall-clock time of the last update.
+    fresh: Origin,
     /// Why the guest has ended, and how many ticks remain to deliver its last output.
     ending: Option<(String, u32)>,
 }
@@ -54,12 +57,21 @@ impl Replica {
             links: BTreeMap::new(),
             proposal: None,
             effects: Vec::new(),
+            journal: Journal::default(),
+            turn: None,
+            condition: None,
+            prepared: None,
+            can_capture: false,
+            wants_export: false,
+            is_stopping: false,
         };
-        Self { role: Role::Spare, cx, announced: ReplicaState::Spare, ending: None }
+        let (spare, fresh) = (Spare::default(), cx.origin);
+        Self { role: Role::Spare, cx, announced: ReplicaState::Spare, spare, fresh, ending: None }
     }
 
     /// Drains the pending effects.
     pub fn effects(&mut self) -> std::vec::Drain<'_, Effect> {
+        self.cx.effects.extend(self.cx.journal.take_write().map(Effect::Store));
         self.cx.effects.drain(..)
     }
 
@@ -79,10 +91,101 @@ impl Replica {
         self.settle();
     }
 
+    /// Turns on the durability in the guest's settings. `stored` is the epoch of the checkpoint on
+    /// the disk. Call this before [`Self::compiled`], if the guest can be captured.
+    pub fn use_disk(&mut self, stored: Result<Option<Epoch>, String>) {
+        self.cx.journal.mode = self.cx.record.spec.durability();
+        (self.spare.stored, self.spare.damage) = (stored.clone().ok().flatten(), stored.err());
+    }
+
+    /// Handles the result of [`Effect::Load`].
+    pub fn recover(&mut self, epoch: Epoch, stored: Result<Stored, String>) {
+        let Role::Spare = self.role else { return };
+        let cx = &mut self.cx;
+        match stored.and_then(|it| Backup::recover(cx, epoch, &it).map_err(|error| error.0.into()))
+        {
+            Ok(backup) => self.role = Role::Backup(backup),
+            Err(damage) => {
+                cx.effects.push(Effect::Warn(format!("cannot read the guest from disk: {damage}")));
+                self.spare.damage = Some(damage);
+            }
+        }
+        self.settle();
+    }
+
+    /// After [`Effect::Boot`], makes the primary continue an exported guest instead.
+    pub fn import(&mut self, checkpoint: &Checkpoint) -> Result<(), Malformed> {
+        self.cx.restore(checkpoint)?;
+        self.cx.journal.start_at(checkpoint.turns);
+        if let Role::Primary(primary) = &mut self.role {
+            primary.resume(&mut self.cx, self.fresh);
+        }
+        Ok(())
+    }
+
+    /// Asks the primary for an [`Effect::Export`] at its next chance.
+    pub fn request_export(&mut self) {
+        self.cx.wants_export = true;
+    }
+
+    /// Records that the first checkpoint or a batch of the log is on disk.
+    pub fn synced(&mut self) {
+        self.cx.journal.finish_write();
+        match &mut self.role {
+            Role::Primary(primary) => primary.synced(&mut self.cx),
+            Role::Backup(backup) => backup.acknowledge(&mut self.cx),
+            Role::Spare | Role::Halted => {}
+        }
+    }
+
+    /// Records that a later checkpoint is on disk.
+    pub fn compacted(&mut self) {
+        self.cx.journal.finish_compaction();
+    }
+
+    /// Records the hash of the machine code for an upgrade, or why its module cannot run.
+    pub fn prepared(&mut self, module: Hash, code: Result<u64, String>) {
+        self.cx.prepared = Some((module, code));
+    }
+
+    /// Records the condition of a supervised program.
+    pub fn observe(&mut self, condition: Condition) {
+        // After a checkpoint, a recovery does not need the earlier module.
+        if self.cx.condition.as_ref().is_some_and(|(_, old)| old.upgraded != condition.upgraded) {
+            self.cx.journal.request_checkpoint();
+        }
+        self.cx.condition = Some((self.cx.streams.turns, condition));
+    }
+
+    /// Logs that the primary ends the running turn at this reading of the clock.
+    pub fn preempt(&mut self, call: u64) {
+        if let Role::Primary(primary) = &mut self.role {
+            primary.preempt(call);
+        }
+    }
+
+    /// Closes all links, so that the other replica continues. Then syncs the log, writes a checkpoint
+    /// and halts. The next process may have other machine code, and then has nothing to replay.
+    pub fn stop(&mut self) {
+        if !self.cx.journal.is_on() || !self.is_in_view() {
+            return self.halt(None);
+        }
+        let cx = &mut self.cx;
+        (cx.is_stopping, cx.proposal) = (true, None);
+        cx.effects.extend(std::mem::take(&mut cx.links).into_keys().map(Effect::Close));
+        cx.journal.request_sync();
+    }
+
+    /// Whether the guest could keep running while a capture is postponed.
+    pub fn can_postpone_capture(&self) -> bool {
+        !self.cx.is_stopping && !self.cx.journal.is_congested()
+    }
+
     /// Handles a new record or member list from the node. `unix_ns` is the wall-clock time, which
     /// is used if the guest starts now.
     pub fn update(&mut self, record: Record, nodes: Vec<NodeId>, unix_ns: u64) {
         let cx = &mut self.cx;
+        self.fresh.unix_ns = unix_ns;
         let is_new = record.view.epoch != cx.epoch();
         (cx.record, cx.nodes) = (record, nodes);
         cx.proposal.take_if(|_| is_new);
@@ -103,6 +206,7 @@ impl Replica {
     /// Handles an event on a link.
     pub fn link(&mut self, link: LinkId, event: LinkEvent) {
         match event {
+            _ if self.cx.is_stopping => self.cx.effects.push(Effect::Close(link)),
             LinkEvent::Opened(peer) => self.open(link, peer),
             LinkEvent::Received(Message(body)) => self.receive(link, body),
             LinkEvent::Closed => self.cx.close(link),
@@ -113,6 +217,10 @@ impl Replica {
     /// Sends heartbeats, detects silent links, and retries pending work.
     pub fn tick(&mut self) {
         let cx = &mut self.cx;
+        cx.journal.tick();
+        if cx.journal.is_stuck() && cx.record.backup().is_some() {
+            return self.halt(Some("the disk has not completed a write for 30 s".into()));
+        }
         let silent = cx.links.extract_if(.., |_, link| link.silence.tick());
         cx.effects.extend(silent.map(|(id, _)| Effect::Close(id)));
         cx.effects.extend(cx.proposal.clone().map(Effect::Propose));
@@ -126,27 +234,54 @@ impl Replica {
                 }
                 primary.tick(cx);
             }
-            Role::Backup(backup) => backup.acknowledge(cx),
-            Role::Spare | Role::Halted => {}
+            Role::Backup(backup) => backup.tick(cx),
+            Role::Spare => self.spare.tick(cx),
+            Role::Halted => {}
         }
         self.settle();
     }
 
     /// Takes a paused guest's outputs, and decides how it continues.
     pub fn pause(&mut self, pause: &mut Pause<'_>, turn: &mut Turn) -> Poll {
+        if let Some((began, bytes)) = self.cx.turn.take() {
+            self.cx.journal.count_turn(bytes, self.cx.now.since(began));
+        }
+        if !self.cx.is_stopping {
+            return self.advance(pause, turn);
+        }
+        self.cx.journal.request_checkpoint();
+        let poll = self.advance(pause, turn);
+        self.cx.journal.request_sync();
+        if matches!(poll, Poll::Wait(_)) && self.cx.journal.is_idle() {
+            self.halt(None);
+        }
+        poll
+    }
+
+    fn advance(&mut self, pause: &mut Pause<'_>, turn: &mut Turn) -> Poll {
         let cx = &mut self.cx;
         turn.events.clear();
+        (turn.control, turn.preempted_at) = (None, None);
+        cx.can_capture |= pause.can_capture;
         cx.history.take_if(|_| pause.can_capture);
         if self.ending.is_some() {
             let ids = cx.streams.connections().keys();
             pause.outputs.extend(ids.map(|id| Output::Close(ConnectionId(*id))));
         }
         if let Role::Backup(backup) = &mut self.role {
+            pause.outputs.drain(..).for_each(|output| _ = cx.streams.absorb(output));
+            if pause.can_capture && cx.journal.wants_checkpoint() && backup.can_checkpoint(cx) {
+                return Poll::Capture;
+            }
             match backup.replay(cx, pause, turn) {
                 Ok(true) => return Poll::Run,
                 Ok(false) if cx.record.primary() == Some(cx.own) => {
                     backup.check_caught_up(cx);
-                    self.role = Role::Primary(Primary::start(cx));
+                    let mut primary = Primary::start(cx);
+                    if backup.is_recovering() {
+                        primary.resume(cx, self.fresh);
+                    }
+                    self.role = Role::Primary(primary);
                     self.settle();
                 }
                 Ok(false) => {}
@@ -161,6 +296,15 @@ impl Replica {
 
     /// Handles the result of [`Poll::Capture`].
     pub fn captured(&mut self, state: Result<Bytes, String>) {
+        let cx = &mut self.cx;
+        if let Ok(state) = &state {
+            let epoch =
+                if let Role::Backup(backup) = &self.role { backup.epoch() } else { cx.epoch() };
+            cx.store_checkpoint(state, epoch);
+            if std::mem::take(&mut cx.wants_export) {
+                cx.effects.push(Effect::Export(cx.checkpoint(state.clone())));
+            }
+        }
         if let Role::Primary(primary) = &mut self.role {
             primary.captured(&mut self.cx, state);
         }
@@ -175,10 +319,41 @@ impl Replica {
         }
     }
 
-    /// Records that the guest cannot be compiled, or will never pause again.
+    /// Ends a runaway program. If the program does not pause, the primary halts once the registry
+    /// has the request, and its successor ends the program before that turn.
+    pub fn interrupt(&mut self, cause: String) {
+        match &mut self.role {
+            _ if self.cx.record.spec.options.is_none() => self.abort(cause),
+            Role::Primary(primary) if self.cx.pending_interrupt().is_none() => {
+                primary.interrupt(cause)
+            }
+            _ => {
+                self.reset_clients();
+                self.halt(None);
+            }
+        }
+    }
+
+    /// Edges would otherwise repeat the input of the last turn to the restarted program. A reset is
+    /// exempt from the Output Rule, because a connection may break at any time.
+    fn reset_clients(&mut self) {
+        let cx = &mut self.cx;
+        let sockets = cx
+            .streams
+            .connections()
+            .values()
+            .filter_map(|it| Some((cx.link_of(it.edge)?, it.socket)));
+        for (link, socket) in sockets.collect::<Vec<_>>() {
+            cx.send(link, Body::Down(cx.epoch(), vec![Down::Stream(socket, Signal::Reset)]));
+        }
+    }
+
+    /// Records that the guest cannot run here. A supervised guest that has run continues elsewhere.
     pub fn abort(&mut self, reason: String) {
         match self.cx.record.primary() {
-            Some(_) if !self.is_primary() => self.halt(Some(reason)),
+            Some(_) if !self.is_primary() || self.cx.record.condition().is_some() => {
+                self.halt(Some(reason))
+            }
             _ => self.cx.propose(Action::End(self.cx.epoch(), shortened(reason))),
         }
     }
@@ -186,7 +361,8 @@ impl Replica {
     /// The current statistics.
     pub fn stats(&self) -> ReplicaStats {
         let (role, stats) = match &self.role {
-            Role::Primary(primary) => ("primary", primary.stats()),
+            Role::Primary(primary) => ("primary", primary.stats(&self.cx)),
+            Role::Backup(it) if it.is_recovering() => ("recovering", ReplicaStats::default()),
             Role::Backup(_) if self.is_in_view() => ("backup", ReplicaStats::default()),
             Role::Backup(_) => ("joining", ReplicaStats::default()),
             _ if self.cx.code.is_none() => ("compiling", ReplicaStats::default()),
@@ -204,6 +380,9 @@ impl Replica {
         let cx = &mut self.cx;
         cx.links.insert(link, Link { peer, edge: None, silence: Silence::default() });
         match (peer, cx.code) {
+            (Peer::Dialled(_), _) if !matches!(self.role, Role::Primary(_)) => {
+                cx.send(link, Body::Probe)
+            }
             (Peer::Dialled(_), Some(code)) => cx.send(link, Body::Offer(code)),
             (Peer::Remote, _) if cx.links.len() > LINKS_MAX => cx.close(link),
             _ => {}
@@ -216,6 +395,14 @@ impl Replica {
         state.silence = Silence::default();
         match (&mut self.role, state.peer, body) {
             (_, _, Body::Attach(edge)) => self.attach(link, edge),
+            (role, Peer::Member(_), Body::Probe) => {
+                let is_backup = matches!(role, Role::Backup(it) if !it.is_recovering());
+                cx.send(link, Body::Running(is_backup || matches!(role, Role::Primary(_))));
+            }
+            (_, Peer::Dialled(_), Body::Running(is_running)) => {
+                self.spare.probed(cx, is_running);
+                cx.close(link);
+            }
             (_, _, Body::Accept(_)) if self.ending.is_some() => cx.close(link),
             (Role::Primary(primary), _, Body::Up(epoch, items)) => {
                 primary.queue(cx, link, epoch, items)
@@ -232,7 +419,9 @@ impl Replica {
                     "cannot be the backup of {node}, which has other machine code; both need the same quorate-guest and processor architecture"
                 )));
             }
-            (Role::Spare, Peer::Member(_), Body::Transfer(transfer)) => {
+            (Role::Spare, Peer::Member(_), Body::Transfer(transfer))
+                if self.spare.accepts_transfer(transfer.epoch) =>
+            {
                 self.role = Role::Backup(Backup::start(cx, link, transfer));
             }
             // The primary sends heartbeats while it waits for a chance to capture the guest.
@@ -254,26 +443,14 @@ impl Replica {
     /// Updates the replica to match the current view and links.
     fn settle(&mut self) {
         match &mut self.role {
-            Role::Spare => self.replace_predecessor(),
+            _ if self.cx.is_stopping => {}
+            Role::Spare => self.spare.settle(&mut self.cx),
             Role::Backup(backup) if backup.is_discarded(&self.cx) => self.halt(None),
             Role::Backup(backup) => backup.settle(&mut self.cx),
             Role::Primary(primary) => primary.settle(&mut self.cx),
             Role::Halted => {}
         }
         self.announce();
-    }
-
-    /// A node runs one replica at a time, so any other replica that the view lists on this node
-    /// must be dead. If no replica is left, the guest restarts from scratch.
-    fn replace_predecessor(&mut self) {
-        let cx = &mut self.cx;
-        let mut others = cx.record.view.members.clone();
-        others.retain(|member| member.node != cx.own.node);
-        if others.is_empty() && cx.code.is_some() {
-            cx.propose_view(&[cx.own]);
-        } else if !others.is_empty() && others != cx.record.view.members {
-            cx.propose_view(&others);
-        }
     }
 
     fn announce(&mut self) {
@@ -307,7 +484,7 @@ fn shortened(mut reason: String) -> String {
 
 #[cfg(test)]
 mod tests {
-    use quorate_views::{Epoch, View};
+    use quorate_views::View;
 
     use super::*;
     use crate::message::{Socket, Transfer, Up};
@@ -335,8 +512,15 @@ mod tests {
 
     fn pause(replica: &mut Replica) {
         let (outputs, digest) = (&mut Vec::new(), &mut |_| 0);
-        let mut pause =
-            Pause { call: 0, idle_until_ns: u64::MAX, can_capture: true, outputs, digest };
+        let mut pause = Pause {
+            call: 0,
+            idle_until_ns: u64::MAX,
+            can_capture: true,
+            outputs,
+            digest,
+            has_listened: true,
+            files: &|_| None,
+        };
         replica.pause(&mut pause, &mut Turn::default());
     }
 

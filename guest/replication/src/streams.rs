@@ -45,7 +45,7 @@ wire_format!(Leb128: struct Sockets { newest, ids });
 pub(crate) struct Connection {
     pub(crate) edge: EdgeId,
     pub(crate) is_upstream: bool,
-    socket: Socket,
+    pub(crate) socket: Socket,
     input: Incoming,
     output: Retained,
     /// `Finish` or `Close`.
@@ -85,6 +85,8 @@ impl Streams {
     pub(crate) fn apply(&mut self, input: &Input) -> Option<Event> {
         match *input {
             Input::Open { edge, socket, is_upstream } => self.open(edge, socket, is_upstream),
+            Input::Reseed(seed) => Some(Event::Reseeded(seed)),
+            Input::Control(_) | Input::Preempt(_) => None,
             Input::Stream(id, Signal::Reset) => {
                 let connection = self.connections.remove(&id)?;
                 self.edges.get_mut(&connection.edge)?.ids.remove(&connection.socket);
@@ -158,6 +160,10 @@ impl Streams {
 }
 
 impl Connection {
+    pub(crate) fn is_window_full(&self) -> bool {
+        self.end.is_none() && self.output.len() >= WINDOW_BYTES
+    }
+
     fn apply(&mut self, id: ConnectionId, signal: &Signal) -> Option<Event> {
         let input = &mut self.input;
         match signal {

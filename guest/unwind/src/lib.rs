@@ -50,6 +50,14 @@ pub fn validate(wasm: &[u8]) -> Result<(), BinaryReaderError> {
     wasmparser::Validator::new_with_features(FEATURES).validate_all(wasm).map(drop)
 }
 
+/// Whether a module imports something of this name.
+pub fn imports(wasm: &[u8], name: &str) -> bool {
+    wasmparser::Parser::new(0).parse_all(wasm).map_while(Result::ok).any(|payload| {
+        let wasmparser::Payload::ImportSection(section) = payload else { return false };
+        section.into_imports().map_while(Result::ok).any(|import| import.name == name)
+    })
+}
+
 /// Returns a module that can unwind from every imported function whose name satisfies `blocks`.
 pub fn instrument(wasm: &[u8], blocks: &dyn Fn(&str) -> bool) -> Result<Vec<u8>, Error> {
     validate(wasm)?;

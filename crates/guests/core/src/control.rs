@@ -8,11 +8,12 @@ use bytes::Bytes;
 use quorate_contracts::{Malformed, NodeId, WireFormat, WireReader, wire_format};
 
 use crate::Leb128;
+use crate::image::Export;
 use crate::record::{NAME_BYTES_MAX, Record};
 use crate::registry::Action;
 
 /// The version of the control protocol. The node passes it to each process on the command line.
-pub const CONTROL_VERSION: u32 = 1;
+pub const CONTROL_VERSION: u32 = 2;
 /// The maximum packet size.
 pub const CONTROL_BYTES_MAX: usize = 96 << 10;
 
@@ -24,9 +25,13 @@ pub enum Order {
     Update(Box<Record>, Vec<NodeId>),
     /// A new connection. The packet carries its file descriptor.
     Link(Peer),
+    /// Asks the primary to write an image to the socket that the packet carries.
+    Export(Export),
+    /// The node is shutting down. The replica writes a checkpoint and exits.
+    Stop,
 }
 
-wire_format!(Leb128: enum Order { 1 => Update(record, nodes), 2 => Link(peer) });
+wire_format!(Leb128: enum Order { 1 => Update(record, nodes), 2 => Link(peer), 3 => Export(what), 4 => Stop });
 
 /// The other end of a connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -64,7 +69,7 @@ wire_format!(Leb128: enum Report { 1 => Dial(node), 2 => Propose(action), 3 => F
 /// A replica's statistics.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ReplicaStats {
-    /// `compiling`, `spare`, `joining`, `backup` or `primary`.
+    /// `compiling`, `spare`, `recovering`, `joining`, `backup` or `primary`.
     pub role: String,
     /// The number of turns that the guest has run.
     pub turns: u64,
@@ -78,20 +83,24 @@ pub struct ReplicaStats {
     pub log_bytes: u64,
     /// How long the last state capture paused the guest.
     pub pause_us: u64,
+    /// Why the primary has no backup.
+    pub unprotected: Option<String>,
 }
 
-wire_format!(Leb128: struct ReplicaStats { role, turns, connections, lag_us, gate_bytes, log_bytes, pause_us });
+wire_format!(Leb128: struct ReplicaStats { role, turns, connections, lag_us, gate_bytes, log_bytes, pause_us, unprotected });
 
 /// The first message on a connection to a node. It states the purpose of the connection.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Greeting {
     /// A link to the replica of the guest with this name.
     Replica(String),
-    /// A request for the module with this hash.
+    /// A request for the module or the image with this hash.
     Module([u8; 32]),
+    /// A request to the primary of the guest with this name. A 16-bit length and an [`Export`] follow.
+    Export(String),
 }
 
-wire_format!(Leb128: enum Greeting { 1 => Replica(name), 2 => Module(hash) });
+wire_format!(Leb128: enum Greeting { 1 => Replica(name), 2 => Module(hash), 3 => Export(name) });
 
 impl Greeting {
     /// The size of an encoded greeting. It is fixed so that the node cannot accidentally consume
@@ -145,7 +154,7 @@ mod tests {
         let expected = [
             "01ac02",
             "0202",
-            "03000000077072696d617279ffffffffffffffffff01008001000000",
+            "03000000077072696d617279ffffffffffffffffff0100800100000000",
             "04",
             "05000000036f7574",
             "0600000003626164",

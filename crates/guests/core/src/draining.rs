@@ -42,8 +42,7 @@ impl Drains {
         let mut commands = Vec::new();
         for (name, guest @ Hosted { record, .. }) in guests {
             let mut replicas = record.view.members.iter();
-            let action = if record.ended.is_none() && replicas.any(|it| hosts.is_draining(it.node))
-            {
+            let action = if record.has_replicas() && replicas.any(|it| hosts.is_draining(it.node)) {
                 let new =
                     Drain { target: None, failures: 0, give_up_at: now + PATIENCE, check_at: now };
                 self.0.entry(name.clone()).or_insert(new).advance(now, guest, hosts)

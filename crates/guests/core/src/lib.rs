@@ -4,6 +4,8 @@
 //! | file | what it does |
 //! | --- | --- |
 //! | `record` | a guest's settings, and the view that names its primary and backup |
+//! | `options`, `supervision` | durability, restarts and upgrades |
+//! | `image` | the files or the state that a guest starts from |
 //! | `registry` | the replicated state machine, which arbitrates between replicas |
 //! | `registrar` | the service in front of the registry |
 //! | `hosts`, `draining` | the nodes that host each guest; moves off nodes that are leaving |
@@ -15,17 +17,23 @@ mod codec;
 mod control;
 mod draining;
 mod hosts;
+mod image;
+mod options;
 mod record;
 mod registrar;
 mod registry;
 mod remote;
+mod supervision;
 
 pub use codec::Leb128;
 pub use control::{
     CONTROL_BYTES_MAX, CONTROL_VERSION, Greeting, Order, Peer, ReplicaStats, Report,
 };
 pub use hosts::{Guests, Hosted, NodeInfo};
+pub use image::{Content, Export, FILES_BYTES_MAX, Tree, TreeEntry};
+pub use options::{Abi, Durability, Hash, Options, Restart};
 pub use record::{EXITED_WELL, MODULE_BYTES_MAX, Record, Spec, check_name};
 pub use registrar::{Notice, Registrar, Request};
 pub use registry::{Action, Command, Registry, Rejection};
 pub use remote::{Excerpt, Follower};
+pub use supervision::{Condition, Control, NOT_LISTENING, Observation, Phase, Supervision};

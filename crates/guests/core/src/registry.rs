@@ -15,7 +15,9 @@ use quorate_views::{Epoch, Member, View};
 use thiserror::Error;
 
 use crate::Leb128;
+use crate::options::Hash;
 use crate::record::{Record, Spec};
+use crate::supervision::{Observation, Phase};
 
 const GUESTS_MAX: usize = 64;
 const SNAPSHOT_VERSION: u8 = 1;
@@ -44,9 +46,21 @@ pub enum Action {
     Change(Epoch, Vec<Member>),
     /// Records why the guest ended, provided that the given epoch is still current.
     End(Epoch, String),
+    /// Makes a replica that has replayed its node's disk the primary, provided that the given epoch
+    /// is still current.
+    Recover(Epoch, Member),
+    /// Records the state of the program.
+    Observe(Box<Observation>),
+    /// Asks to end a runaway program. The request outlives the primary, which may be stuck.
+    Interrupt(Epoch, u64, String),
+    /// Asks to replace the program. The random id makes retries idempotent.
+    Upgrade(u64, Hash),
 }
 
-wire_format!(Leb128: enum Action { 1 => Create(spec), 2 => Remove, 3 => Move(to), 4 => Change(from, members), 5 => End(from, reason) });
+wire_format!(Leb128: enum Action {
+    1 => Create(spec), 2 => Remove, 3 => Move(to), 4 => Change(from, members), 5 => End(from, reason),
+    6 => Recover(from, member), 7 => Observe(observation), 8 => Interrupt(from, number, cause), 9 => Upgrade(id, module),
+});
 
 /// Why a command had no effect.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
@@ -66,6 +80,12 @@ pub enum Rejection {
     Outdated,
     #[error("the cluster cannot accept changes at the moment")]
     Unavailable,
+    #[error("another upgrade is in progress")]
+    Upgrading,
+    #[error(
+        "the guest was created by an older version; copy its files out with `quorate guest cp`, and run it again with `--files`"
+    )]
+    Unsupervised,
 }
 
 /// All guests.
@@ -93,13 +113,41 @@ impl Registry {
                 record if record.view.epoch == from => record.ended = Some(reason),
                 _ => return Err(Rejection::Outdated),
             },
+            Action::Recover(from, member) => recover(self.supervised(&name)?, from, member)?,
+            Action::Observe(observation) => observe(self.supervised(&name)?, *observation)?,
+            Action::Interrupt(from, number, cause) => {
+                interrupt(self.supervised(&name)?, from, number, cause)?
+            }
+            Action::Upgrade(id, module) => self.upgrade(&name, id, module)?,
         }
         Ok(())
     }
 
     fn running(&mut self, name: &str) -> Result<&mut Record, Rejection> {
         let record = self.records.get_mut(name).ok_or(Rejection::Unknown)?;
-        if record.ended.is_some() { Err(Rejection::Ended) } else { Ok(record) }
+        if record.has_replicas() { Ok(record) } else { Err(Rejection::Ended) }
+    }
+
+    fn supervised(&mut self, name: &str) -> Result<&mut Record, Rejection> {
+        Some(self.running(name)?)
+            .filter(|it| it.spec.options.is_some())
+            .ok_or(Rejection::Unsupervised)
+    }
+
+    fn check_port(&self, name: &str, port: u16) -> Result<(), Rejection> {
+        let has_port = |record: &Record| record.ended.is_none() && record.spec.port == port;
+        let owner = self.records.iter().find(|(other, record)| *other != name && has_port(record));
+        owner.map_or(Ok(()), |(owner, _)| Err(Rejection::PortTaken(owner.clone())))
+    }
+
+    fn upgrade(&mut self, name: &str, id: u64, module: Hash) -> Result<(), Rejection> {
+        let port = self.supervised(name)?.spec.port;
+        self.check_port(name, port)?;
+        let record = self.supervised(name)?;
+        let is_finished = record.condition().is_some_and(|it| it.has_finished(id));
+        let is_accepted =
+            is_finished || record.supervision.upgrade.get_or_insert((id, module)).0 == id;
+        is_accepted.then_some(()).ok_or(Rejection::Upgrading)
     }
 
     fn create(&mut self, at: LogIndex, name: String, spec: Spec) -> Result<(), Rejection> {
@@ -109,10 +157,7 @@ impl Registry {
             None if self.records.len() >= GUESTS_MAX => return Err(Rejection::Full),
             _ => {}
         }
-        let has_port = |record: &Record| record.ended.is_none() && record.spec.port == spec.port;
-        if let Some((owner, _)) = self.records.iter().find(|(_, record)| has_port(record)) {
-            return Err(Rejection::PortTaken(owner.clone()));
-        }
+        self.check_port(&name, spec.port)?;
         // Use the log index as the first epoch, because it is greater than any epoch used by an
         // earlier guest with the same name.
         let view = View { epoch: Epoch(at.0), ..View::default() };
@@ -135,6 +180,42 @@ fn change(record: &mut Record, from: Epoch, members: Vec<Member>) -> Result<(), 
         record.restarts += u64::from(primary.is_some());
     }
     set_target(record, record.target);
+    Ok(())
+}
+
+fn recover(record: &mut Record, from: Epoch, member: Member) -> Result<(), Rejection> {
+    let view = record.view.compare_and_set(from, vec![member]);
+    record.view = view.map_err(|_| Rejection::Outdated)?;
+    record.run = record.view.epoch;
+    record.supervision.recoveries += 1;
+    set_target(record, record.target);
+    Ok(())
+}
+
+fn observe(record: &mut Record, new: Observation) -> Result<(), Rejection> {
+    let (supervision, condition) = (&mut record.supervision, &new.condition);
+    let is_overtaken = supervision.observed.as_ref().is_some_and(|old| old.at >= new.at);
+    if new.at.0 != record.view.epoch || is_overtaken {
+        return Err(Rejection::Outdated);
+    }
+    record.spec.module = condition.module;
+    record.ended = condition.last_exit.clone().filter(|_| condition.phase == Phase::Ended);
+    supervision.upgrade.take_if(|(id, _)| condition.has_finished(*id));
+    supervision.interrupt.take_if(|(number, _)| *number <= condition.interrupts);
+    supervision.observed = Some(new);
+    Ok(())
+}
+
+fn interrupt(
+    record: &mut Record,
+    from: Epoch,
+    number: u64,
+    cause: String,
+) -> Result<(), Rejection> {
+    if from != record.view.epoch || record.condition().is_some_and(|it| number <= it.interrupts) {
+        return Err(Rejection::Outdated);
+    }
+    record.supervision.interrupt = Some((number, cause));
     Ok(())
 }
 

@@ -1,7 +1,10 @@
 //! Tests of the registry's rules and formats. The protocol's tests are in `guest/replication`.
 
 use quorate_contracts::{Incarnation, LogIndex, NodeId, Random, StateMachine, WireFormat};
-use quorate_guests::{Action, Command, Greeting, Record, Registry, Rejection, Spec, check_name};
+use quorate_guests::{
+    Action, Command, Condition, Durability, Greeting, Observation, Options, Phase, Record,
+    Registry, Rejection, Spec, check_name,
+};
 use quorate_views::{Epoch, Member, Role};
 
 fn spec(id: u64) -> Spec {
@@ -27,7 +30,9 @@ fn change(from: u64, nodes: &[u64]) -> Action {
 }
 
 /// A sequence of commands, each with its expected outcome. The first command has log index 1.
-fn story() -> Vec<(Command, Result<(), Rejection>)> {
+type Story = Vec<(Command, Result<(), Rejection>)>;
+
+fn story() -> Story {
     let steps = [
         ("chat", Action::Create(spec(1)), Ok(())),
         ("chat", change(1, &[1]), Ok(())),
@@ -49,9 +54,54 @@ fn story() -> Vec<(Command, Result<(), Rejection>)> {
     steps.map(|(name, action, outcome)| (Command { name: name.into(), action }, outcome)).into()
 }
 
-fn play() -> Registry {
+fn observe(at: (u64, u64), phase: Phase, upgraded: Option<u64>) -> Action {
+    let (module, upgraded) = ([upgraded.unwrap_or(0) as u8; 32], upgraded.map(|id| (id, None)));
+    let last_exit = Some("it trapped".into());
+    let condition = Condition { module, phase, last_exit, crashes: 0, interrupts: 1, upgraded };
+    Action::Observe(Observation { at: (Epoch(at.0), at.1), is_durable: true, condition }.into())
+}
+
+/// Like `story`, for a guest in format 2.
+fn supervised_story() -> Story {
+    let (image, tls) = (Some(([1; 32], 2)), Some("node".into()));
+    let options = Options { durability: Durability::Always, image, tls, ..Options::default() };
+    let member = Member { node: NodeId(1), incarnation: Incarnation(10), role: Role::Serving };
+    let steps = [
+        ("shop", Action::Create(Spec { options: Some(options.into()), ..spec(1) }), Ok(())),
+        ("shop", change(1, &[1]), Ok(())),
+        ("shop", Action::Interrupt(Epoch(2), 1, "it loops".into()), Ok(())),
+        ("shop", observe((2, 5), Phase::Ended, None), Ok(())),
+        ("shop", observe((2, 4), Phase::Listening, None), Err(Rejection::Outdated)),
+        ("shop", Action::Interrupt(Epoch(2), 1, "it loops".into()), Err(Rejection::Outdated)),
+        ("chat", Action::Create(spec(2)), Ok(())),
+        ("chat", Action::Upgrade(7, [7; 32]), Err(Rejection::Unsupervised)),
+        ("shop", Action::Upgrade(7, [7; 32]), Err(Rejection::PortTaken("chat".into()))),
+        ("chat", Action::End(Epoch(7), "it trapped".into()), Ok(())),
+        ("shop", Action::Upgrade(7, [7; 32]), Ok(())),
+        ("shop", Action::Upgrade(8, [8; 32]), Err(Rejection::Upgrading)),
+        ("shop", Action::Recover(Epoch(2), member), Ok(())),
+        ("shop", Action::Recover(Epoch(2), member), Err(Rejection::Outdated)),
+        ("shop", observe((2, 9), Phase::Listening, Some(7)), Err(Rejection::Outdated)),
+        ("shop", observe((3, 8), Phase::Listening, Some(7)), Ok(())),
+        ("shop", Action::Upgrade(7, [7; 32]), Ok(())),
+    ];
+    steps.map(|(name, action, outcome)| (Command { name: name.into(), action }, outcome)).into()
+}
+
+#[test]
+fn the_record_follows_the_primary_through_an_end_a_recovery_and_an_upgrade() {
+    let Record { spec, run, restarts, ended, supervision, .. } =
+        play(supervised_story()).records()["shop"].clone();
+    assert_eq!((spec.module, run, restarts, ended), ([7; 32], Epoch(3), 0, None));
+    assert_eq!(
+        (supervision.upgrade, supervision.interrupt, supervision.recoveries),
+        (None, None, 1)
+    );
+}
+
+fn play(story: Story) -> Registry {
     let mut registry = Registry::default();
-    for ((command, outcome), at) in story().into_iter().zip(1..) {
+    for ((command, outcome), at) in story.into_iter().zip(1..) {
         assert_eq!(
             registry.apply(LogIndex(at), &command.encoded(), &mut Vec::new()),
             outcome,
@@ -65,7 +115,7 @@ fn play() -> Registry {
 /// same name.
 #[test]
 fn one_change_wins_each_epoch() {
-    let registry = play();
+    let registry = play(story());
     let record = &registry.records()["chat"];
     assert_eq!((record.primary().map(|it| it.node), record.backup()), (Some(NodeId(2)), None));
     assert_eq!(
@@ -76,12 +126,18 @@ fn one_change_wins_each_epoch() {
 
 /// The fixtures hold the encoded commands from `story` and the resulting snapshot.
 #[test]
-fn format_1_stays_readable() {
-    let commands: Vec<Command> = story().into_iter().map(|(command, _)| command).collect();
-    let (mut registry, mut snapshot) = (play(), Vec::new());
+fn all_formats_stay_readable() {
+    check_fixtures(1, story());
+    check_fixtures(2, supervised_story());
+}
+
+fn check_fixtures(format: u8, story: Story) {
+    let commands: Vec<Command> = story.iter().map(|(command, _)| command.clone()).collect();
+    let (mut registry, mut snapshot) = (play(story), Vec::new());
     registry.begin_snapshot();
     registry.snapshot_slice(usize::MAX, &mut snapshot);
-    let fixture = |name| std::fs::read(format!("tests/formats/1/{name}")).expect("it is there");
+    let fixture =
+        |name| std::fs::read(format!("tests/formats/{format}/{name}")).expect("it is there");
     assert_eq!(WireFormat::from_slice(&fixture("commands")), Ok(commands));
     for bytes in [snapshot, fixture("snapshot")] {
         assert_eq!(
@@ -93,7 +149,7 @@ fn format_1_stays_readable() {
 
 #[test]
 fn a_damaged_record_is_refused_or_decodes_consistently() {
-    let (good, mut random) = (play().records()["chat"].encoded(), Random::new(1));
+    let (good, mut random) = (play(story()).records()["chat"].encoded(), Random::new(1));
     assert!((0..good.len()).all(|length| Record::from_slice(&good[..length]).is_err()));
     for _ in 0..5_000 {
         let mut bytes = good.clone();

@@ -3,15 +3,20 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::io::{self, ErrorKind};
+use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
 
+use axum::response::Response;
+use bytes::Bytes;
 use quorate_contracts::{NodeId, RequestId};
-use quorate_guests::{Action, Guests, Notice, Registrar, Rejection, Request};
+use quorate_guests::{Action, Export, Guests, Hash, Notice, Registrar, Rejection, Request, Spec};
 use quorate_node::ClientAdapter;
 use quorate_raft::Replica;
 use quorate_runtime::event_loop::RequestQueue;
 use quorate_runtime::groups::Inspect;
+use quorate_runtime::level::USERS_AND_OBJECTS;
 use quorate_runtime::members::{Link, LinkEvent};
 use quorate_runtime::query::PendingQuery;
 use quorate_runtime::status::{GroupStatus, NodeStatus};
@@ -19,22 +24,39 @@ use serde_json::{Value, json};
 use tokio::sync::oneshot;
 use tokio::task::spawn_local;
 
-use super::api::{Call, refusal, take_call};
-use super::local_guests::LocalGuests;
+use super::api::{Call, Transfer, refusal, respond, take_call};
+use super::local_guests::{Guest, LocalGuests};
+use super::source::Source;
 use super::supervisors::Supervisors;
-use super::{messages, modules};
+use super::{backups, exports, messages, modules};
 
 const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// What the adapter shares with the calls in progress.
 #[derive(Default)]
-struct Shared {
+pub(super) struct Shared {
     guests: RefCell<Guests>,
     waiting: RefCell<BTreeMap<RequestId, oneshot::Sender<Result<(), Rejection>>>>,
 }
 
 impl Shared {
-    async fn outcome(&self, id: RequestId) -> Result<Result<(), Rejection>, Value> {
+    /// Waits until this node knows every acknowledged change.
+    pub(super) async fn catch_up(&self, local_guests: &LocalGuests) -> Result<(), Value> {
+        let outcome = self.outcome(local_guests.request(Request::CatchUp)).await;
+        outcome.unwrap_or(Err(Rejection::Unavailable)).map_err(|it| rejected(&it))
+    }
+
+    /// Finds a guest by a linearizable read.
+    pub(super) async fn current(
+        &self,
+        local_guests: &LocalGuests,
+        name: &str,
+    ) -> Result<Rc<Guest>, Value> {
+        self.catch_up(local_guests).await?;
+        local_guests.guest(name).ok_or(rejected(&Rejection::Unknown))
+    }
+
+    pub(super) async fn outcome(&self, id: RequestId) -> Result<Result<(), Rejection>, Value> {
         let (sender, outcome) = oneshot::channel();
         self.waiting.borrow_mut().insert(id, sender);
         let outcome = tokio::time::timeout(PROPOSAL_TIMEOUT, outcome).await;
@@ -45,7 +67,7 @@ impl Shared {
 
     fn replicas_on(&self, node: NodeId) -> usize {
         let guests = self.guests.borrow();
-        let running = guests.values().filter(|guest| guest.record.ended.is_none());
+        let running = guests.values().filter(|guest| guest.record.has_replicas());
         running.flat_map(|it| &it.record.view.members).filter(|it| it.node == node).count()
     }
 }
@@ -133,44 +155,37 @@ impl Inspect<Registrar> for GuestsAdapter {
 }
 
 async fn execute(
-    local_guests: &LocalGuests,
-    shared: &Shared,
+    local_guests: &Rc<LocalGuests>,
+    shared: &Rc<Shared>,
     name: &str,
     call: Call,
 ) -> Result<Value, Value> {
-    let cannot_store = |error| refusal(507, &format!("cannot store the module: {error}"));
-    let mut stored_in = None;
     let action = match call {
+        Call::Names => {
+            shared.catch_up(local_guests).await?;
+            return Ok(shared.guests.borrow().keys().cloned().collect());
+        }
         Call::Logs(offset) => {
             let guest = local_guests.guest(name).ok_or(rejected(&Rejection::Unknown))?;
             return Ok(guest.logs(offset));
         }
         Call::Holdings(node) => {
-            shared
-                .outcome(local_guests.request(Request::CatchUp))
-                .await?
-                .map_err(|it| rejected(&it))?;
+            shared.catch_up(local_guests).await?;
             return Ok(shared.replicas_on(node).into());
         }
         Call::Memory(answer) => {
             _ = answer.send(local_guests.budget.modules.clone());
             return Ok(json!({}));
         }
-        Call::Run(spec, module, _taken) => {
-            // A retry must succeed although the guest's own processes have taken the room.
-            if local_guests.guest(name).is_none_or(|it| it.record.borrow().ended.is_some()) {
-                drop(local_guests.budget.admit().map_err(|cause| refusal(507, &cause))?);
-                modules::check_room(local_guests, module.len()).await.map_err(cannot_store)?;
-            }
-            local_guests
-                .config
-                .find_program()
-                .map_err(|error| refusal(501, &format!("on {}, {error}", local_guests.node())))?;
-            let stored =
-                modules::store(local_guests.directory_of(name, &spec), spec.module, module).await;
-            stored.map_err(cannot_store)?;
-            stored_in = Some(local_guests.directory_of(name, &spec));
-            Action::Create(spec)
+        Call::Transfer(what, answer) => {
+            let (local_guests, shared, name) =
+                (local_guests.clone(), shared.clone(), name.to_owned());
+            spawn_local(async move {
+                _ = answer.send(
+                    transfer(&local_guests, &shared, &name, what).await.unwrap_or_else(respond),
+                );
+            });
+            return Ok(json!({}));
         }
         Call::Act(Action::Move(Some(to))) if local_guests.address_of(to).is_none() => {
             return Err(refusal(409, &format!("{to} is not a member or a worker")));
@@ -180,6 +195,106 @@ async fn execute(
         }
         Call::Act(action) => action,
     };
+    commit(local_guests, shared, name, action, None).await
+}
+
+async fn transfer(
+    local_guests: &LocalGuests,
+    shared: &Shared,
+    name: &str,
+    what: Transfer,
+) -> Result<Response, Value> {
+    match what {
+        Transfer::Run(spec, files, _taken) => {
+            run(local_guests, shared, name, spec, files).await.map(respond)
+        }
+        Transfer::Upgrade(id, hash, module, _taken) => {
+            check_level(local_guests)?;
+            let guest = shared.current(local_guests, name).await?;
+            if guest.record.borrow().spec.options.is_none() {
+                return Err(rejected(&Rejection::Unsupervised));
+            }
+            modules::check_room(local_guests, module.len() as u64).await.map_err(cannot_store)?;
+            store(guest.path_of(hash), hash, module).await?;
+            commit(local_guests, shared, name, Action::Upgrade(id, hash), None).await.map(respond)
+        }
+        Transfer::Files(path) => {
+            let record = shared.current(local_guests, name).await?.record.borrow().clone();
+            if !record.has_replicas() {
+                return Err(rejected(&Rejection::Ended));
+            }
+            match exports::request(local_guests, shared, name, &record, Export::Files(path)).await?
+            {
+                (_, 0) => Err(refusal(404, "the guest has no such file or directory")),
+                image => Ok(exports::respond(vec![image])),
+            }
+        }
+        Transfer::Save => backups::save(local_guests, shared, name).await,
+        Transfer::Restore(body) => {
+            backups::restore(local_guests, shared, name, body).await.map(|()| respond(json!({})))
+        }
+    }
+}
+
+async fn run(
+    local_guests: &LocalGuests,
+    shared: &Shared,
+    name: &str,
+    spec: Spec,
+    files: Vec<(Hash, Bytes)>,
+) -> Result<Value, Value> {
+    admit(local_guests, name, &spec, files.iter().map(|it| it.1.len() as u64).sum()).await?;
+    local_guests
+        .config
+        .certificate(&spec)
+        .map_err(|cause| refusal(501, &format!("on {}, {cause}", local_guests.node())))?;
+    let directory = local_guests.directory_of(name, &spec);
+    for (hash, bytes) in files {
+        store(directory.join(spec.file_name(hash)), hash, bytes).await?;
+    }
+    commit(local_guests, shared, name, Action::Create(spec), Some(directory)).await
+}
+
+async fn store(path: PathBuf, hash: Hash, bytes: Bytes) -> Result<Hash, Value> {
+    let length = bytes.len() as u64;
+    modules::store(path, &mut Source::body(bytes), length, Some(hash)).await.map_err(cannot_store)
+}
+
+pub(super) fn cannot_store(error: io::Error) -> Value {
+    let is_bad = matches!(error.kind(), ErrorKind::InvalidData | ErrorKind::UnexpectedEof);
+    refusal(if is_bad { 400 } else { 507 }, &format!("cannot store the module: {error}"))
+}
+
+/// Older members cannot read format 2 of the registry.
+fn check_level(local_guests: &LocalGuests) -> Result<(), Value> {
+    let cause = "this needs the same version of Quorate on every member";
+    (local_guests.level.get() >= USERS_AND_OBJECTS).then_some(()).ok_or(refusal(503, cause))
+}
+
+/// Checks that this node can take a new guest with files of this size.
+pub(super) async fn admit(
+    local_guests: &LocalGuests,
+    name: &str,
+    spec: &Spec,
+    bytes: u64,
+) -> Result<(), Value> {
+    spec.options.iter().try_for_each(|_| check_level(local_guests))?;
+    // A retry must succeed although the guest's own processes have taken the room.
+    if local_guests.guest(name).is_none_or(|it| it.record.borrow().ended.is_some()) {
+        drop(local_guests.budget.admit().map_err(|cause| refusal(507, &cause))?);
+        modules::check_room(local_guests, bytes).await.map_err(cannot_store)?;
+    }
+    let found = local_guests.config.find_program().map(drop);
+    found.map_err(|error| refusal(501, &format!("on {}, {error}", local_guests.node())))
+}
+
+async fn commit(
+    local_guests: &LocalGuests,
+    shared: &Shared,
+    name: &str,
+    action: Action,
+    stored_in: Option<PathBuf>,
+) -> Result<Value, Value> {
     if let Err(rejection) = shared.outcome(local_guests.propose(name, action)).await? {
         // While the cluster is unavailable, an earlier attempt may still create the guest.
         let is_used = |it: &_| local_guests.guest(name).is_some_and(|guest| guest.directory == *it);
@@ -192,7 +307,7 @@ async fn execute(
     Ok(json!({ "epoch": local_guests.guest(name).map(|guest| guest.status().epoch) }))
 }
 
-fn rejected(rejection: &Rejection) -> Value {
+pub(super) fn rejected(rejection: &Rejection) -> Value {
     let code = match rejection {
         Rejection::Unknown => 404,
         Rejection::Unavailable => 503,

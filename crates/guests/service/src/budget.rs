@@ -22,12 +22,11 @@ const PROCESS_DESCRIPTORS: u64 = 3;
 const HANDSHAKES_MAX: u64 = 64;
 /// Processes are measured in the time that it takes to fill about a quarter of their memory.
 const FILLED_BYTES_PER_MS: u64 = 2 * MIB;
-const POLL: Duration = Duration::from_millis(50);
 
 pub(super) struct Budget {
     memory: Meter,
     by_process: RefCell<BTreeMap<u32, u64>>,
-    /// The modules that the node itself has in memory, to store, verify or send them.
+    /// The modules that the node itself has in memory during their upload.
     pub(super) modules: Meter,
     descriptors: Meter,
     pub(super) handshakes: Meter,
@@ -90,17 +89,6 @@ impl Budget {
         let mut all = self.by_process.borrow_mut();
         change(&mut all);
         self.memory.set(all.values().sum());
-    }
-
-    /// Waits for the memory for a module that the registry has accepted. One that is larger than the
-    /// limit waits until it is alone.
-    pub(super) async fn module_memory(&self, bytes: u64) -> Taken {
-        loop {
-            if let Some(taken) = self.modules.try_take(bytes.min(self.modules.limit())) {
-                return taken;
-            }
-            tokio::time::sleep(POLL).await;
-        }
     }
 }
 

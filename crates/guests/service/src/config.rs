@@ -1,9 +1,11 @@
 //! The `[guests]` table of the configuration.
 
+use std::collections::BTreeMap;
 use std::env;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 
+use quorate_guests::Spec;
 use serde::{Deserialize, Serialize};
 
 const PROGRAM: &str = "quorate-guest";
@@ -22,12 +24,36 @@ pub struct Config {
     /// The resident memory of all guests' processes on this node.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub process_memory_bytes: Option<u64>,
-    /// The memory for modules that the node is receiving or sending.
+    /// The memory for modules and files that are being uploaded.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub module_memory_bytes: Option<u64>,
+    /// The IP address for the ports of guests that use TLS, instead of that of `listen`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tls_address: Option<IpAddr>,
+    /// The certificates that `quorate guest run --tls` can name.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub certificates: BTreeMap<String, Certificate>,
+}
+
+/// The PEM files with which an edge terminates TLS.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Certificate {
+    /// The server's certificate, followed by any intermediates.
+    pub certificate: PathBuf,
+    /// The certificate's private key.
+    pub key: PathBuf,
 }
 
 impl Config {
+    /// The certificate for a guest's port, if it uses TLS.
+    pub(crate) fn certificate(&self, spec: &Spec) -> Result<Option<&Certificate>, String> {
+        let name = spec.options.as_ref().and_then(|options| options.tls.as_ref());
+        let missing =
+            |name| format!("the configuration has no table `[guests.certificates.{name}]`");
+        name.map(|name| self.certificates.get(name).ok_or_else(|| missing(name))).transpose()
+    }
+
     /// Finds the `quorate-guest` executable. Tries the configured path, `QUORATE_GUEST`, this
     /// program's directory, the source tree and `PATH`.
     pub fn find_program(&self) -> Result<PathBuf, String> {

@@ -11,12 +11,16 @@
 //! | `local_guests` | this node's guests, and their shared state |
 //! | `supervisor`, `process` | keep a guest's replica and edge running |
 //! | `links` | authenticated connections for those processes |
-//! | `modules` | stores modules, and copies them between nodes |
+//! | `modules` | stores modules and images, and copies them between nodes |
+//! | `exports`, `backups` | get an image from the primary; save and restore a whole guest |
+//! | `source` | reads large data in pieces |
 
 mod adapter;
 mod api;
+mod backups;
 mod budget;
 mod config;
+mod exports;
 mod links;
 mod local_guests;
 mod messages;
@@ -24,10 +28,11 @@ mod modules;
 mod process;
 mod remote;
 mod service;
+mod source;
 mod status;
 mod supervisor;
 mod supervisors;
 
-pub use config::Config;
+pub use config::{Certificate, Config};
 pub use service::{DESCRIPTOR, WEB};
 pub use status::{GuestStatus, Status};

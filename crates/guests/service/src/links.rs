@@ -8,15 +8,15 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use quorate_contracts::NodeId;
-use quorate_guests::{Greeting, Peer};
+use quorate_guests::{Greeting, Order, Peer};
 use quorate_runtime::child::descriptor;
 use quorate_runtime::net::{Accepted, Channel, Limit, Port};
 use tokio::task::spawn_local;
 use tokio::time::timeout;
 
 use super::local_guests::LocalGuests;
-use super::modules;
 use super::process::Process;
+use super::{exports, modules};
 
 const GREETING_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -32,11 +32,11 @@ pub(super) async fn dial(
             return descriptor(local_guests.dial(to, &Greeting::Replica(name)).await?.detach()?);
         }
         let (near, far) = UnixStream::pair()?;
-        replica(&local_guests, &name)?.pass(Peer::Member(to), &far.into());
+        replica(&local_guests, &name)?.pass(&Order::Link(Peer::Member(to)), &far.into());
         Ok(near.into())
     };
     if process.dialling.borrow_mut().insert(to) {
-        connect.await.iter().for_each(|link| process.pass(Peer::Dialled(to), link));
+        connect.await.iter().for_each(|link| process.pass(&Order::Link(Peer::Dialled(to)), link));
         process.dialling.borrow_mut().remove(&to);
     }
 }
@@ -61,17 +61,43 @@ pub(super) async fn read_greeting(
     timeout(GREETING_TIMEOUT, channel.read_exact(&mut greeting)).await??;
     match Greeting::from_padded(&greeting).map_err(io::Error::other)? {
         Greeting::Replica(name) => {
-            replica(&local_guests, &name)?.pass(peer, &descriptor(channel.detach()?)?)
+            if peer == Peer::Remote {
+                check_remote_edge(&local_guests, &name)?;
+            }
+            replica(&local_guests, &name)?.pass(&Order::Link(peer), &descriptor(channel.detach()?)?)
         }
         Greeting::Module(hash) if peer != Peer::Remote => {
             modules::send(&local_guests, hash, &channel).await?
         }
-        Greeting::Module(_) => {}
+        Greeting::Export(name) if peer != Peer::Remote => {
+            timeout(GREETING_TIMEOUT, exports::accept(&local_guests, &name, channel)).await??
+        }
+        Greeting::Module(_) | Greeting::Export(_) => {}
     }
     Ok(())
 }
 
-fn replica(local_guests: &LocalGuests, name: &str) -> io::Result<Rc<Process>> {
+/// A remote edge would bypass TLS, and could forge a client's address.
+fn check_remote_edge(local_guests: &LocalGuests, name: &str) -> io::Result<()> {
+    let guest = local_guests.guest(name).ok_or(ErrorKind::NotFound)?;
+    if guest
+        .record
+        .borrow()
+        .spec
+        .options
+        .as_ref()
+        .is_some_and(|it| it.tls.is_some() || it.proxy_protocol)
+    {
+        guest.complain(
+            "refused `quorate guest edge`, which supports neither --tls nor --proxy-protocol"
+                .into(),
+        );
+        return Err(ErrorKind::PermissionDenied.into());
+    }
+    Ok(())
+}
+
+pub(super) fn replica(local_guests: &LocalGuests, name: &str) -> io::Result<Rc<Process>> {
     local_guests
         .guest(name)
         .and_then(|guest| guest.replica.borrow().clone())

@@ -1,6 +1,6 @@
 //! This node's guests and their shared state. Everything here runs on the control thread.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::path::PathBuf;
@@ -8,8 +8,11 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use quorate_contracts::{GroupId, NodeId, RequestId};
-use quorate_guests::{Action, Command, Greeting, Record, ReplicaStats, Request, Spec};
+use quorate_guests::{
+    Action, Command, Durability, Greeting, Hash, Order, Phase, Record, ReplicaStats, Request, Spec,
+};
 use quorate_runtime::event_loop::RequestQueue;
+use quorate_runtime::level::ClusterLevel;
 use quorate_runtime::members::{Connector, PlacementWatch};
 use quorate_runtime::net::Channel;
 use serde_json::{Value, json};
@@ -23,6 +26,8 @@ use super::status::{GuestStatus, Status};
 /// The Raft group of the registry.
 pub(super) const GROUP: GroupId = GroupId(7);
 const DIAL_TIMEOUT: Duration = Duration::from_millis(1500);
+/// How long a node that shuts down waits for its replicas' checkpoints.
+const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 const CONSOLE_BYTES_MAX: usize = 256 << 10;
 /// A problem is removed from the status if it does not recur for this long.
 const PROBLEM_SHOWN: Duration = Duration::from_secs(10);
@@ -36,9 +41,19 @@ pub(super) struct LocalGuests {
     pub(super) last_request: Cell<RequestId>,
     pub(super) placement: PlacementWatch,
     pub(super) guests: RefCell<BTreeMap<String, Rc<Guest>>>,
+    pub(super) level: ClusterLevel,
+    pub(super) stop_deadline: OnceCell<Instant>,
 }
 
 impl LocalGuests {
+    /// Asks all replicas to write a checkpoint and exit. Returns the time until which to wait for them.
+    pub(super) fn stop(&self) -> Instant {
+        for guest in self.guests.borrow().values() {
+            guest.replica.borrow().iter().for_each(|replica| replica.try_order(&Order::Stop));
+        }
+        *self.stop_deadline.get_or_init(|| Instant::now() + STOP_TIMEOUT)
+    }
+
     pub(super) fn node(&self) -> NodeId {
         self.connector.identity().node
     }
@@ -60,7 +75,7 @@ impl LocalGuests {
         self.guests.borrow().get(name).cloned()
     }
 
-    /// The directory that holds the guest's module, its machine code and its recording.
+    /// The directory that holds the guest's module, its state, its machine code and its recording.
     pub(super) fn directory_of(&self, name: &str, spec: &Spec) -> PathBuf {
         self.directory.join(format!("{name}.{:016x}", spec.id))
     }
@@ -101,6 +116,16 @@ impl Guest {
         Rc::new(Self { name, directory, record: watch::Sender::new(record), ..Self::default() })
     }
 
+    /// The modules and the image that the record names.
+    pub(super) fn files(&self) -> Vec<Hash> {
+        let record = self.record.borrow();
+        record.needed_files().chain(record.supervision.upgrade.map(|it| it.1)).collect()
+    }
+
+    pub(super) fn path_of(&self, hash: Hash) -> PathBuf {
+        self.directory.join(self.record.borrow().spec.file_name(hash))
+    }
+
     pub(super) fn problem(&self) -> Option<String> {
         self.problem.borrow().clone().filter(|(at, _)| at.elapsed() < PROBLEM_SHOWN).map(|it| it.1)
     }
@@ -131,7 +156,21 @@ impl Guest {
         let (record, stats) = (self.record.borrow(), self.stats.borrow());
         let [primary, backup] = [record.primary(), record.backup()]
             .map(|member| member.filter(|_| record.ended.is_none()).map(|it| it.node.0));
+        let (condition, wanted) = (record.condition(), record.spec.durability());
+        let is_uncapturable =
+            condition.is_some() && !record.is_durable() && wanted != Durability::Memory;
+        let upgraded = condition.and_then(|it| it.upgraded.clone());
         GuestStatus {
+            durability: if is_uncapturable { Durability::Memory } else { wanted }.name().into(),
+            warning: is_uncapturable.then(|| UNCAPTURABLE.into()),
+            phase: condition.map(|it| phase_name(it.phase).into()),
+            observed_turn: record.supervision.observed.as_ref().map_or(0, |it| it.at.1),
+            recoveries: record.supervision.recoveries,
+            crashes: condition.map_or(0, |it| it.crashes),
+            last_exit: condition.and_then(|it| it.last_exit.clone()),
+            upgraded: upgraded.as_ref().map(|it| it.0),
+            upgrade_error: upgraded.and_then(|it| it.1),
+            unprotected: stats.unprotected.clone(),
             name: self.name.clone(),
             epoch: record.view.epoch.0,
             primary,
@@ -150,5 +189,17 @@ impl Guest {
             log_bytes: stats.log_bytes,
             pause_us: stats.pause_us,
         }
+    }
+}
+
+const UNCAPTURABLE: &str = "its state cannot be captured, so it runs with `--durability memory`; `quorate-guest solo` says why";
+
+fn phase_name(phase: Phase) -> &'static str {
+    match phase {
+        Phase::Starting => "starting",
+        Phase::Listening => "listening",
+        Phase::Restarting => "restarting",
+        Phase::Upgrading => "upgrading",
+        Phase::Ended => "ended",
     }
 }

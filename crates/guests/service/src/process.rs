@@ -7,7 +7,7 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::process::Stdio;
 
 use quorate_contracts::{NodeId, WireFormat};
-use quorate_guests::{CONTROL_VERSION, Order, Peer, Report};
+use quorate_guests::{CONTROL_VERSION, Order, Report};
 use quorate_runtime::child::{socket_pair, try_send};
 use tokio::net::UnixDatagram;
 use tokio::process::{Child, Command};
@@ -41,6 +41,11 @@ impl Process {
         _ = self.socket.send(&order.encoded()).await;
     }
 
+    /// Sends an order, unless the process is not reading.
+    pub(super) fn try_order(&self, order: &Order) {
+        _ = try_send(&self.socket, &order.encoded(), &[]);
+    }
+
     /// Receives the next report. Returns `None` once the process has exited.
     pub(super) async fn report(&self, buffer: &mut [u8]) -> Option<Report> {
         let length = match self.socket.recv(buffer).await {
@@ -54,7 +59,7 @@ impl Process {
 
     /// Passes a connection to the process. If the process is not reading, the connection is closed
     /// and the peer will reconnect.
-    pub(super) fn pass(&self, peer: Peer, link: &OwnedFd) {
-        _ = try_send(&self.socket, &Order::Link(peer).encoded(), &[link.as_fd()]);
+    pub(super) fn pass(&self, order: &Order, link: &OwnedFd) {
+        _ = try_send(&self.socket, &order.encoded(), &[link.as_fd()]);
     }
 }

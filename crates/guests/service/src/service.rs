@@ -34,8 +34,7 @@ use crate::{Config, Status};
 
 const LANE: Lane = Lane(4);
 
-/// The fixed facts about the service. Backups omit it, because a guest keeps its state in process
-/// memory, like any other program.
+/// The fixed facts about the service. Backups save each guest through its own route.
 pub const DESCRIPTOR: Descriptor = Descriptor {
     weights: Weights { memory: 2, more_memory: 8, descriptors: 4, disk: 5 },
     runs_on_workers: true,
@@ -43,16 +42,23 @@ pub const DESCRIPTOR: Descriptor = Descriptor {
     ..Descriptor::new::<Status>("guests", Backup::Items)
 };
 
-/// The edge port and the guests' own ports have no TLS, so they begin on loopback.
+/// The ports without TLS begin on loopback.
 fn set_up(node: &mut SetUp) -> serde_json::Value {
     let listen = format!("127.0.0.1:{}", node.port(7600).port());
-    serde_json::json!({ "listen": listen, "port_offset": node.port_offset })
+    let own = &node.certificate;
+    serde_json::json!({
+        "listen": listen, "port_offset": node.port_offset, "tls_address": node.listen,
+        "certificates": { "node": { "certificate": own["certificate"], "key": own["key"] } },
+    })
 }
 
 /// What the service adds to the admin port.
 pub const WEB: Web = Web {
     admin_routes: api::routes,
-    rules: &[Rule::any("/guests/*", Need::Grant("guests"))],
+    rules: &[
+        Rule::any("/guests/*", Need::Grant("guests")),
+        Rule::get("/backup/guests*", Need::Grant(quorate_runtime::users::BACKUP)),
+    ],
     grants: &[quorate_runtime::users::GrantKind::whole("guests")],
     ..Web::new(Page {
         name: "guests",
@@ -87,7 +93,9 @@ impl NodeService for Config {
     }
 
     fn resolve(&mut self, directory: &Path) {
-        self.program.iter_mut().for_each(|path| *path = directory.join(&path));
+        let files =
+            self.certificates.values_mut().flat_map(|it| [&mut it.certificate, &mut it.key]);
+        files.chain(&mut self.program).for_each(|path| *path = directory.join(&path));
     }
 }
 
@@ -111,6 +119,8 @@ fn start(
         last_request: Cell::new(first_request()?),
         placement: node.placement.clone(),
         guests: RefCell::default(),
+        level: node.level.clone(),
+        stop_deadline: Default::default(),
     });
     if node.is_worker() {
         remote::start(node, local_guests.clone(), waker);

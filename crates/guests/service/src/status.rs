@@ -32,6 +32,26 @@ pub struct GuestStatus {
     pub failovers: u64,
     /// How many times all replicas were lost.
     pub restarts: u64,
+    /// How many times the guest has continued from a disk.
+    pub recoveries: u64,
+    /// The durability in effect: `always`, `everysec` or `memory`.
+    pub durability: String,
+    /// Why the durability is weaker than was asked for.
+    pub warning: Option<String>,
+    /// What the program is doing: `starting`, `listening`, `restarting`, `upgrading` or `ended`.
+    pub phase: Option<String>,
+    /// The turn in which the primary observed the phase. It orders reports within an epoch.
+    pub observed_turn: u64,
+    /// How many times the restart policy has applied.
+    pub crashes: u64,
+    /// Why the program last ended.
+    pub last_exit: Option<String>,
+    /// The id of the last finished upgrade.
+    pub upgraded: Option<u64>,
+    /// Why that upgrade failed.
+    pub upgrade_error: Option<String>,
+    /// Why there is no backup. Only the primary reports this.
+    pub unprotected: Option<String>,
     /// The reason why the guest ended, or `None` if it has not ended.
     pub ended: Option<String>,
     /// The address on which this node accepts the guest's clients.
@@ -40,7 +60,7 @@ pub struct GuestStatus {
     pub problem: Option<String>,
     /// The process id of this node's replica.
     pub pid: Option<u32>,
-    /// `compiling`, `spare`, `joining`, `backup` or `primary`; empty if no process is running.
+    /// `compiling`, `spare`, `recovering`, `joining`, `backup` or `primary`; empty if no process is running.
     pub role: String,
     /// The number of turns that the replica has run.
     pub turns: u64,
@@ -60,12 +80,14 @@ pub struct GuestStatus {
 /// A metric's name, its help text and a function that computes its value.
 type Metric = (&'static str, &'static str, fn(&GuestStatus) -> f64);
 
-const METRICS: [Metric; 9] = [
+const METRICS: [Metric; 11] = [
     ("quorate_guest_replicas", "Replicas in the view: 2 if protected, 0 if ended.", |it| {
         it.primary.iter().chain(&it.backup).count() as f64
     }),
     ("quorate_guest_failovers_total", "Takeovers by a backup.", |it| it.failovers as f64),
     ("quorate_guest_restarts_total", "Losses of all replicas.", |it| it.restarts as f64),
+    ("quorate_guest_recoveries_total", "Recoveries from disk.", |it| it.recoveries as f64),
+    ("quorate_guest_crashes_total", "Restarts of the program.", |it| it.crashes as f64),
     ("quorate_guest_turns_total", "Turns of this node's replica.", |it| it.turns as f64),
     ("quorate_guest_connections", "Open connections.", |it| it.connections as f64),
     ("quorate_guest_lag_seconds", "Execution lag of the backup.", |it| it.lag_us as f64 / 1e6),

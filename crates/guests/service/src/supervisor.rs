@@ -6,9 +6,9 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
-use quorate_guests::{CONTROL_BYTES_MAX, Order, Report};
+use quorate_guests::{CONTROL_BYTES_MAX, Order, Record, Report};
 use quorate_runtime::address::reachable;
-use tokio::process::Command;
+use tokio::process::{Child, Command};
 use tokio::task::spawn_local;
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -30,28 +30,18 @@ enum Kind {
     Edge,
 }
 
-/// Supervises a guest until it ends. Aborting this task kills the guest's processes.
+/// Supervises a guest. Aborting this task kills the guest's processes.
 pub(super) async fn supervise(local_guests: Rc<LocalGuests>, guest: Rc<Guest>) {
-    let mut record = guest.record.subscribe();
-    if record.borrow().ended.is_some() {
-        return;
-    }
-    let ended = async {
-        _ = record.wait_for(|record| record.ended.is_some()).await;
-        sleep(GRACE).await;
-    };
     let [replica, edge] = [Kind::Replica, Kind::Edge].map(|kind| Supervisor {
         local_guests: &local_guests,
         guest: &guest,
         kind,
     });
-    tokio::select! {
-        () = replica.keep_running() => {}
-        () = edge.keep_running() => {}
-        () = ended => {}
-    }
-    replica.forget();
-    edge.forget();
+    tokio::join!(
+        replica.run_while(Record::has_replicas),
+        edge.run_while(|record| record.ended.is_none()),
+        modules::follow(&local_guests, &guest),
+    );
 }
 
 struct Supervisor<'a> {
@@ -60,7 +50,42 @@ struct Supervisor<'a> {
     kind: Kind,
 }
 
+/// A process that is killed when this is dropped. A replica that is still needed is dropped only when
+/// the node exits, and may write a checkpoint first. That includes Ctrl-C, which services are not
+/// told about.
+struct Supervised<'a>(&'a Supervisor<'a>, Child);
+
+impl Drop for Supervised<'_> {
+    fn drop(&mut self) {
+        let Supervisor { local_guests, guest, kind } = *self.0;
+        let is_listed = local_guests.guest(&guest.name).is_some_and(|it| std::ptr::eq(&*it, guest));
+        let is_needed = kind == Kind::Replica && is_listed && guest.record.borrow().is_durable();
+        while is_needed
+            && matches!(self.1.try_wait(), Ok(None))
+            && std::time::Instant::now() < local_guests.stop()
+        {
+            std::thread::sleep(Duration::from_millis(5));
+        }
+    }
+}
+
 impl Supervisor<'_> {
+    async fn run_while(&self, is_needed: fn(&Record) -> bool) {
+        let mut record = self.guest.record.subscribe();
+        loop {
+            _ = record.wait_for(is_needed).await;
+            let ended = async {
+                _ = record.wait_for(|record| !is_needed(record)).await;
+                sleep(GRACE).await;
+            };
+            tokio::select! {
+                () = self.keep_running() => {}
+                () = ended => {}
+            }
+            self.forget();
+        }
+    }
+
     async fn keep_running(&self) {
         loop {
             let mut restart_at = Instant::now() + RESTART_INTERVAL;
@@ -87,20 +112,35 @@ impl Supervisor<'_> {
             Command::new(self.local_guests.config.find_program().map_err(io::Error::other)?);
         if self.kind == Kind::Edge {
             command.args(["node-edge", &self.address()?]);
+            let tls = self.local_guests.config.certificate(&self.guest.record.borrow().spec);
+            command.args(
+                tls.map_err(io::Error::other)?.iter().flat_map(|it| [&it.certificate, &it.key]),
+            );
         } else {
-            let module = modules::obtain(self.local_guests, self.guest).await?;
+            let needed = self.guest.record.borrow().needed_files();
+            for hash in needed {
+                let obtained = modules::obtain(self.local_guests, self.guest, hash).await;
+                // Other nodes delete the image once the guest is durable.
+                if self.guest.files().contains(&hash) {
+                    obtained?;
+                }
+            }
             command
                 .args(["replica", &self.local_guests.node().0.to_string(), &self.guest.name])
-                .arg(module);
+                .arg(&self.guest.directory);
         }
         Ok(command)
     }
 
     fn address(&self) -> io::Result<String> {
         let config = &self.local_guests.config;
-        let port = self.guest.record.borrow().spec.port.checked_add(config.port_offset);
-        let address =
-            config.listen.zip(port).map(|(at, port)| SocketAddr::new(at.ip(), port).to_string());
+        let spec = &self.guest.record.borrow().spec;
+        let ip = config.certificate(spec).map_err(io::Error::other)?.and(config.tls_address);
+        let port = spec.port.checked_add(config.port_offset);
+        let address = config
+            .listen
+            .zip(port)
+            .map(|(at, port)| SocketAddr::new(ip.unwrap_or(at.ip()), port).to_string());
         address.ok_or(io::Error::other("the port plus `port_offset` exceeds 65535"))
     }
 
@@ -116,8 +156,9 @@ impl Supervisor<'_> {
         let shortage = |cause| io::Error::new(io::ErrorKind::OutOfMemory, cause);
         let _descriptors = budget.admit().map_err(shortage)?;
         let (command, mut record) = (self.command().await?, self.guest.record.subscribe());
-        let (process, mut child) = Process::start(command, &self.update())
+        let (process, child) = Process::start(command, &self.update())
             .map_err(|error| io::Error::other(format!("cannot start quorate-guest: {error}")))?;
+        let Supervised(_, child) = &mut Supervised(self, child);
         let (process, mut buffer, mut has_explained) =
             (Rc::new(process), vec![0; CONTROL_BYTES_MAX], false);
         if self.kind == Kind::Replica {

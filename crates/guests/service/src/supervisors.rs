@@ -24,7 +24,7 @@ impl Supervisors {
     pub(super) fn follow(&mut self, listed: &Guests) {
         let mut guests = self.local_guests.guests.borrow_mut();
         let is_gone = |name: &String, guest: &mut Rc<Guest>| {
-            listed.get(name).is_none_or(|it| it.record.spec != guest.record.borrow().spec)
+            listed.get(name).is_none_or(|it| it.record.spec.id != guest.record.borrow().spec.id)
         };
         for (name, guest) in guests.extract_if(.., is_gone) {
             self.tasks.remove(&name).iter().for_each(JoinHandle::abort);

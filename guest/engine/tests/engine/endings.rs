@@ -1,6 +1,7 @@
 //! A bad module or a faulty guest ends with one line that names the cause (VM-8).
 
 use quorate_engine::{Exit, Program};
+use quorate_guests::Abi;
 use quorate_kernel::CALLS;
 
 use crate::harness::Treatment::Undisturbed;
@@ -42,7 +43,7 @@ fn each_failure_has_its_message() {
         ("\x7fELF".into(), "a native program"),
         (String::new(), "not WebAssembly"),
     ] {
-        let result = Program::compile(text.as_bytes(), None)
+        let result = Program::compile(text.as_bytes(), Abi::V1, None)
             .and_then(|it| run(&it, Undisturbed).result.unwrap());
         let message = result.unwrap_err().to_string();
         assert!(message.contains(expected) && !message.contains('\n'), "{text}\n{message}");
@@ -66,7 +67,8 @@ fn a_module_may_import_all_of_wasi() {
 fn a_damaged_cache_entry_is_compiled_again() {
     let cache = std::path::Path::new(env!("CARGO_TARGET_TMPDIR")).join("cache");
     _ = std::fs::remove_dir_all(&cache);
-    let hash = || Program::compile(main_of("").as_bytes(), Some(&cache)).unwrap().code_hash();
+    let hash =
+        || Program::compile(main_of("").as_bytes(), Abi::V1, Some(&cache)).unwrap().code_hash();
     let first = hash();
     assert_eq!(hash(), first);
 

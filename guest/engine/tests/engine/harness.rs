@@ -6,6 +6,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use quorate_engine::{Exit, Failure, Program, Setup, Start};
+use quorate_guests::Abi;
 use quorate_machine::{ConnectionId, Event, Hypervisor, Next, Output, Pause, Turn};
 
 pub(crate) const CLIENT: ConnectionId = ConnectionId(7);
@@ -27,7 +28,8 @@ pub(crate) struct Trace {
 }
 
 pub(crate) fn compile(text: &str) -> Program {
-    Program::compile(text.as_bytes(), None).unwrap_or_else(|error| panic!("{error}\n{text}"))
+    Program::compile(text.as_bytes(), Abi::V1, None)
+        .unwrap_or_else(|error| panic!("{error}\n{text}"))
 }
 
 /// A module with `$yield`, `$exit` and the given fields.

@@ -4,4 +4,5 @@ mod endings;
 mod generator;
 mod harness;
 mod recordings;
+mod supervision;
 mod transfer;

@@ -5,6 +5,7 @@ use std::path::Path;
 use bytes::Bytes;
 use quorate_contracts::{Random, WireFormat};
 use quorate_engine::{Failure, Program, Recording, Start};
+use quorate_guests::Abi;
 use quorate_machine::{Event, Output};
 
 use crate::harness::Treatment::{self, Moved, Undisturbed};
@@ -29,7 +30,7 @@ fn record(name: &str, messages: Vec<Bytes>, treatment: Treatment) -> (Trace, Byt
 fn replay(file: &Bytes) -> Trace {
     let Recording { module, start, turns } = Recording::parse(file).unwrap();
     let turns = turns.into_iter().map(|turn| turn.events).collect();
-    converse(&Program::compile(&module, None).unwrap(), start, turns, Undisturbed, None)
+    converse(&Program::compile(&module, Abi::V1, None).unwrap(), start, turns, Undisturbed, None)
 }
 
 #[test]

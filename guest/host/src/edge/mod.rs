@@ -2,35 +2,39 @@
 
 mod dialler;
 mod sockets;
+mod tls;
 
 use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
 
 use quorate_contracts::NodeId;
-use quorate_guests::{Greeting, Peer, Report};
+use quorate_guests::{Greeting, Order, Peer, Report};
 use quorate_replication::{Edge, EdgeEffect, EdgeId};
-use rustix::event::epoll::EventFlags;
 
 use crate::control;
 use crate::links::Links;
 use crate::system::{Event, Poller, Ticker, Token, random};
 use dialler::{Dialler, Target};
 use sockets::Sockets;
+pub use tls::Certificate;
 
 /// Runs an edge for the node that is connected to standard input, until that node exits. If the
 /// edge cannot listen, it reports this to the node and returns.
-pub fn run_member_edge(listen: SocketAddr) -> io::Result<()> {
+pub fn run_member_edge(listen: SocketAddr, mut certificate: Option<Certificate>) -> io::Result<()> {
     let poller = Poller::new()?;
     let (record, nodes) = control::connect(&poller)?;
-    let driver =
-        Driver::new(listen, poller, Place::Member { upstream: record.spec.upstream }, nodes);
+    let place = Place::Member { upstream: record.spec.upstream };
+    let loaded = certificate.as_mut().map(Certificate::current).transpose();
+    let driver = loaded.and_then(|_| Driver::new(listen, poller, place, nodes));
     control::report(
         &driver
             .as_ref()
             .map_or_else(|error| Report::Problem(error.to_string()), |_| Report::Listening),
     );
     let Ok(mut driver) = driver else { return Ok(()) };
+    driver.sockets.certificate = certificate;
+    driver.sockets.proxy_protocol = record.spec.options.is_some_and(|it| it.proxy_protocol);
     loop {
         driver.round();
     }
@@ -100,7 +104,7 @@ impl Driver {
         }
         self.act();
         if self.ticker.take(&self.events) {
-            self.sockets.set_accepting(EventFlags::IN);
+            self.sockets.tick();
             self.edge.tick();
             self.act();
         }
@@ -111,17 +115,18 @@ impl Driver {
             Token::Link(link) => self.links.ready(link, flags),
             Token::Socket(socket) => self.sockets.ready(&mut self.edge, socket),
             Token::Listener => self.sockets.accept(&mut self.edge),
+            Token::Handshake(number) => _ = self.sockets.shake_hands(&mut self.edge, number),
             Token::Ticker => {}
             Token::Control => {
-                if let Some((_, nodes)) = control::poll(&mut self.links) {
+                if let Some((Order::Update(_, nodes), _)) = control::poll(&mut self.links) {
                     self.edge.set_nodes(nodes);
                 }
             }
-            Token::Dialler => {
+            Token::Mailbox => {
                 for (target, stream) in self.dialler.take_connected() {
                     match target {
                         Target::Node(node) => self.links.open(stream.into(), Peer::Dialled(node)),
-                        Target::Upstream => self.sockets.add(&mut self.edge, stream, true),
+                        Target::Upstream => self.sockets.add_upstream(&mut self.edge, stream),
                     }
                 }
             }

@@ -5,16 +5,42 @@ use std::io::{self, ErrorKind};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::time::Duration;
 
+use quorate_contracts::Time;
 use quorate_machine::WINDOW_BYTES;
 use quorate_replication::{CONNECTIONS_MAX, Edge, Socket};
 use rustix::event::epoll::EventFlags;
 use rustix::net::{Shutdown, shutdown, sockopt};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
+use super::tls::{Certificate, Session};
 use crate::stream::Stream;
-use crate::system::{Poller, Token};
+use crate::system::{Poller, Token, now};
+
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Beyond this number, a new handshake displaces the oldest.
+const HANDSHAKES_MAX: usize = 1024;
+
+/// A client that the guest does not see yet.
+struct Handshake {
+    stream: Stream,
+    session: Session,
+    header: Option<String>,
+    deadline: Time,
+}
+
+/// The header of version 1 of HAProxy's PROXY protocol.
+fn proxy_header(client: SocketAddr, own: SocketAddr) -> String {
+    let [from, to] = [client, own].map(|it| it.ip().to_canonical());
+    let family = if from.is_ipv4() { 4 } else { 6 };
+    format!("PROXY TCP{family} {from} {to} {} {}\r\n", client.port(), own.port())
+}
 
 pub(super) struct Sockets {
+    pub(super) certificate: Option<Certificate>,
+    pub(super) proxy_protocol: bool,
+    handshakes: BTreeMap<u64, Handshake>,
+    last_handshake: u64,
+    sessions: BTreeMap<Socket, Session>,
     poller: Poller,
     listener: TcpListener,
     /// The epoll interest for the listener. It is empty while the process is out of file
@@ -36,6 +62,11 @@ impl Sockets {
         listener.set_nonblocking(true)?;
         let (streams, unflushed) = Default::default();
         Ok(Self {
+            certificate: None,
+            proxy_protocol: false,
+            handshakes: BTreeMap::new(),
+            last_handshake: 0,
+            sessions: BTreeMap::new(),
             poller,
             listener,
             accepting: EventFlags::empty(),
@@ -45,7 +76,13 @@ impl Sockets {
         })
     }
 
-    pub(super) fn set_accepting(&mut self, flags: EventFlags) {
+    pub(super) fn tick(&mut self) {
+        let now = now();
+        self.handshakes.retain(|_, handshake| now < handshake.deadline);
+        self.set_accepting(EventFlags::IN);
+    }
+
+    fn set_accepting(&mut self, flags: EventFlags) {
         if self.poller.change(&self.listener, Token::Listener, self.accepting, flags).is_ok() {
             self.accepting = flags;
         }
@@ -53,7 +90,7 @@ impl Sockets {
 
     pub(super) fn accept(&mut self, edge: &mut Edge) {
         match self.listener.accept() {
-            Ok((stream, _)) => self.add(edge, stream, false),
+            Ok((stream, client)) => _ = self.admit(edge, stream, client),
             Err(error)
                 if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::ConnectionAborted) => {
             }
@@ -61,42 +98,102 @@ impl Sockets {
         }
     }
 
-    pub(super) fn add(&mut self, edge: &mut Edge, stream: TcpStream, is_upstream: bool) {
-        if self.streams.len() >= CONNECTIONS_MAX {
-            return;
+    fn admit(&mut self, edge: &mut Edge, stream: TcpStream, client: SocketAddr) -> io::Result<()> {
+        let own = self.proxy_protocol.then(|| stream.local_addr()).transpose()?;
+        let header = own.map(|own| proxy_header(client, own));
+        let Some(certificate) = &mut self.certificate else {
+            self.add(edge, false, header, |poller, token| {
+                Stream::new(stream.into(), poller, token)
+            });
+            return Ok(());
+        };
+        if self.handshakes.len() >= HANDSHAKES_MAX {
+            self.handshakes.pop_first();
         }
-        _ = sockopt::set_socket_keepalive(&stream, true);
-        let socket = edge.open(is_upstream);
-        match Stream::new(stream.into(), &self.poller, Token::Socket(socket)) {
-            Ok(stream) => _ = self.streams.insert(socket, stream),
-            Err(_) => edge.forget(socket),
-        }
+        self.last_handshake += 1;
+        let stream =
+            Stream::new(stream.into(), &self.poller, Token::Handshake(self.last_handshake))?;
+        let (session, deadline) =
+            (Session::new(certificate.current()?)?, now() + HANDSHAKE_TIMEOUT);
+        self.handshakes
+            .insert(self.last_handshake, Handshake { stream, session, header, deadline });
+        Ok(())
     }
 
-    /// Reads as much as the window allows.
-    pub(super) fn ready(&mut self, edge: &mut Edge, socket: Socket) {
-        let Some(stream) = self.streams.get_mut(&socket) else { return };
-        self.unflushed.extend((stream.backlog() > 0).then_some(socket));
-        let read = match edge.room(socket) {
-            0 => Ok(None),
-            room => stream.read(&mut self.buffer[..room]),
-        };
-        if let Ok(Some(bytes)) = read {
-            edge.read(socket, bytes);
+    pub(super) fn shake_hands(&mut self, edge: &mut Edge, number: u64) -> Option<()> {
+        let mut handshake = self.handshakes.remove(&number)?;
+        if !handshake.session.shake_hands(&mut handshake.stream).ok()? {
+            self.handshakes.insert(number, handshake);
+            return None;
         }
-        if read.is_err() || stream.watch(EventFlags::IN, edge.room(socket) > 0).is_err() {
+        let Handshake { mut stream, session, header, .. } = handshake;
+        let socket =
+            self.add(edge, false, header, |_, token| stream.set_token(token).map(|()| stream))?;
+        self.sessions.insert(socket, session);
+        self.ready(edge, socket);
+        Some(())
+    }
+
+    pub(super) fn add_upstream(&mut self, edge: &mut Edge, stream: TcpStream) {
+        self.add(edge, true, None, |poller, token| Stream::new(stream.into(), poller, token));
+    }
+
+    fn add(
+        &mut self,
+        edge: &mut Edge,
+        is_upstream: bool,
+        header: Option<String>,
+        register: impl FnOnce(&Poller, Token) -> io::Result<Stream>,
+    ) -> Option<Socket> {
+        let socket = (self.streams.len() < CONNECTIONS_MAX).then(|| edge.open(is_upstream))?;
+        let stream = register(&self.poller, Token::Socket(socket))
+            .inspect_err(|_| edge.forget(socket))
+            .ok()?;
+        _ = sockopt::set_socket_keepalive(&stream.fd, true);
+        self.streams.insert(socket, stream);
+        header.iter().for_each(|header| edge.read(socket, header.as_bytes()));
+        Some(socket)
+    }
+
+    pub(super) fn ready(&mut self, edge: &mut Edge, socket: Socket) {
+        if self.read(edge, socket).is_err() {
             self.abort(edge, socket);
         }
     }
 
+    /// Reads as much as the window allows.
+    fn read(&mut self, edge: &mut Edge, socket: Socket) -> io::Result<()> {
+        let Some(stream) = self.streams.get_mut(&socket) else { return Ok(()) };
+        if let Some(session) = self.sessions.get_mut(&socket) {
+            while let room @ 1.. = edge.room(socket)
+                && let Some(bytes) = session.read(stream, &mut self.buffer[..room])?
+            {
+                edge.read(socket, bytes);
+            }
+        } else if let room @ 1.. = edge.room(socket)
+            && let Some(bytes) = stream.read(&mut self.buffer[..room])?
+        {
+            edge.read(socket, bytes);
+        }
+        self.unflushed.extend((stream.backlog() > 0).then_some(socket));
+        stream.watch(EventFlags::IN, edge.room(socket) > 0)
+    }
+
     pub(super) fn write(&mut self, socket: Socket, bytes: &[u8]) {
-        self.streams.entry(socket).and_modify(|stream| stream.output.extend_from_slice(bytes));
+        self.streams.entry(socket).and_modify(|stream| match self.sessions.get_mut(&socket) {
+            Some(session) => session.write(stream, bytes),
+            None => stream.output.extend_from_slice(bytes),
+        });
         self.unflushed.insert(socket);
     }
 
     pub(super) fn flush(&mut self, edge: &mut Edge) {
         while let Some(socket) = self.unflushed.pop_first() {
-            match self.streams.get_mut(&socket).map(Stream::flush) {
+            let flush = |stream: &mut Stream| match self.sessions.get_mut(&socket) {
+                Some(session) => session.flush(stream),
+                None => stream.flush(),
+            };
+            match self.streams.get_mut(&socket).map(flush) {
                 Some(Ok(count)) => edge.written(socket, count),
                 _ => self.abort(edge, socket),
             }
@@ -104,15 +201,23 @@ impl Sockets {
     }
 
     pub(super) fn finish(&mut self, socket: Socket) {
-        self.streams.entry(socket).and_modify(|stream| _ = shutdown(&stream.fd, Shutdown::Write));
+        self.streams.entry(socket).and_modify(|stream| match self.sessions.get_mut(&socket) {
+            Some(session) => session.close(stream),
+            None => _ = shutdown(&stream.fd, Shutdown::Write),
+        });
     }
 
     pub(super) fn release(&mut self, socket: Socket) {
-        self.streams.remove(&socket);
+        if let (Some(mut stream), Some(mut session)) =
+            (self.streams.remove(&socket), self.sessions.remove(&socket))
+        {
+            session.close(&mut stream);
+        }
     }
 
     /// Resets the connection, so that the client cannot mistake a broken stream for a complete one.
     pub(super) fn abort(&mut self, edge: &mut Edge, socket: Socket) {
+        self.sessions.remove(&socket);
         if let Some(stream) = self.streams.remove(&socket) {
             _ = sockopt::set_socket_linger(&stream.fd, Some(Duration::ZERO));
         }

@@ -1,7 +1,9 @@
 //! Calls that inspect or change an open descriptor.
 
+use quorate_guests::Abi;
+
 use crate::abi::{Errno, FileType, Memory, Outcome, require};
-use crate::descriptors::{ALL_RIGHTS, Descriptors, Object, RIGHT_TO_WRITE};
+use crate::descriptors::{ALL_RIGHTS, DIRECTORY_RIGHTS, Descriptors, Object, RIGHT_TO_WRITE};
 use crate::files::ROOT;
 use crate::kernel::Kernel;
 
@@ -45,7 +47,9 @@ fn file_type(kernel: &Kernel, object: Object) -> Result<u64, Errno> {
 pub(super) fn status(kernel: &mut Kernel, memory: &mut Memory, [fd, out]: [u64; 2]) -> Outcome {
     let descriptor = *kernel.descriptors.get(fd)?;
     let head = file_type(kernel, descriptor.object)? | descriptor.flags << 16;
-    memory.put_u64s(out, [head, descriptor.rights, ALL_RIGHTS])
+    let is_limited = kernel.setup.abi == Abi::V2 && head as u8 == FileType::Directory as u8;
+    let rights = descriptor.rights & if is_limited { DIRECTORY_RIGHTS } else { u64::MAX };
+    memory.put_u64s(out, [head, rights, ALL_RIGHTS])
 }
 
 pub(super) fn set_flags(kernel: &mut Kernel, _: &mut Memory, [fd, flags]: [u64; 2]) -> Outcome {
@@ -134,7 +138,9 @@ pub(super) fn seek(
     [fd, offset, whence, out]: [u64; 4],
 ) -> Outcome {
     let file = kernel.descriptors.get(fd)?;
-    let size = kernel.files.get(file.inode(Errno::NotSeekable)?)?.data.len() as u64;
+    let inode = kernel.files.get(file.inode(Errno::NotSeekable)?)?;
+    require(kernel.setup.abi == Abi::V1 || !inode.is_directory(), Errno::BadDescriptor)?;
+    let size = inode.data.len() as u64;
     let base = *[0, file.position, size].get(whence as usize).ok_or(Errno::Invalid)?;
     let position = (base as i64).checked_add(offset as i64).and_then(|at| u64::try_from(at).ok());
     file.position = position.ok_or(Errno::Invalid)?;

@@ -80,7 +80,7 @@ pub static CALLS: [Call; 46] = calls! {
     path_readlink "iiiiii" path::read_link,
     path_remove_directory "iii" path::remove_directory,
     path_rename "iiiiii" path::rename,
-    path_symlink "iiiii" unsupported,
+    path_symlink "iiiii" path::symlink,
     path_unlink_file "iii" path::unlink,
     poll_oneoff "iiii" poll::poll,
     proc_exit "i" process::exit,

@@ -1,32 +1,56 @@
-//! Calls that take a directory and a path. Their lookup flags concern only symbolic links, and are ignored.
+//! Calls that take a directory and a path.
+
+use quorate_guests::Abi;
 
 use super::descriptor::{change_times, put_stat};
 use crate::abi::{Errno, Memory, Outcome, require};
 use crate::descriptors::{Descriptor, RIGHT_TO_WRITE};
-use crate::files::Place;
+use crate::files::{Kind, PATH_BYTES_MAX, Place};
 use crate::kernel::Kernel;
 
 const CREATE: u64 = 1;
 const DIRECTORY: u64 = 2;
 const EXCLUSIVE: u64 = 4;
 const TRUNCATE: u64 = 8;
+const FOLLOW: u64 = 1;
 
-fn resolve(
+/// Resolves a path whose last name is created or removed.
+fn resolve(kernel: &mut Kernel, memory: &Memory, path: [u64; 3]) -> Result<Place, Errno> {
+    walk(kernel, memory, path, false)
+}
+
+/// Resolves a path with lookup flags. A trailing slash also follows a link.
+fn look_up(
+    kernel: &mut Kernel,
+    memory: &Memory,
+    [fd, flags, path, length]: [u64; 4],
+) -> Result<Place, Errno> {
+    let follows =
+        flags & FOLLOW != 0 || memory.slice(path, length).is_ok_and(|it| it.ends_with(b"/"));
+    walk(kernel, memory, [fd, path, length], follows)
+}
+
+fn walk(
     kernel: &mut Kernel,
     memory: &Memory,
     [fd, path, length]: [u64; 3],
+    follows: bool,
 ) -> Result<Place, Errno> {
     let start = kernel.descriptors.get(fd)?.inode(Errno::NotDirectory)?;
-    kernel.files.resolve(start, memory.slice(path, length)?)
+    match kernel.setup.abi {
+        Abi::V1 => kernel.files.resolve(start, memory.slice(path, length)?, follows),
+        Abi::V2 => kernel.files.resolve_beneath(start, memory.slice(path, length)?, follows),
+    }
 }
 
 pub(super) fn open(
     kernel: &mut Kernel,
     memory: &mut Memory,
-    [fd, _, path, length, how, rights, _, flags, out]: [u64; 9],
+    [fd, lookup, path, length, how, rights, _, flags, out]: [u64; 9],
 ) -> Outcome {
+    let lookup = if how & (CREATE | EXCLUSIVE) == CREATE | EXCLUSIVE { 0 } else { lookup };
     let (place, new) =
-        (resolve(kernel, memory, [fd, path, length])?, kernel.descriptors.lowest_free()?);
+        (look_up(kernel, memory, [fd, lookup, path, length])?, kernel.descriptors.lowest_free()?);
     let inode = if how & CREATE != 0 && (place.inode.is_none() || how & EXCLUSIVE != 0) {
         require(how & DIRECTORY == 0, Errno::Invalid)?;
         kernel.files.create(place, false, kernel.unix_ns())?
@@ -34,9 +58,11 @@ pub(super) fn open(
         place.existing()?
     };
     if kernel.files.get(inode)?.is_directory() {
-        require(how & DIRECTORY != 0 || rights & RIGHT_TO_WRITE == 0, Errno::IsDirectory)?;
+        let is_lenient = kernel.setup.abi == Abi::V1 && how & DIRECTORY != 0;
+        require(is_lenient || rights & RIGHT_TO_WRITE == 0, Errno::IsDirectory)?;
     } else {
         require(how & DIRECTORY == 0, Errno::NotDirectory)?;
+        require(!kernel.files.get(inode)?.is_link(), Errno::Loop)?;
     }
     if how & TRUNCATE != 0 {
         kernel.files.resize(inode, 0, kernel.unix_ns())?;
@@ -81,36 +107,53 @@ pub(super) fn rename(
 pub(super) fn link(
     kernel: &mut Kernel,
     memory: &mut Memory,
-    [fd, _, path, length, to @ ..]: [u64; 7],
+    [fd, lookup, path, length, to @ ..]: [u64; 7],
 ) -> Outcome {
-    let (from, to) = (resolve(kernel, memory, [fd, path, length])?, resolve(kernel, memory, to)?);
+    let (from, to) =
+        (look_up(kernel, memory, [fd, lookup, path, length])?, resolve(kernel, memory, to)?);
     Ok(kernel.files.link(from.existing()?, to)?)
 }
 
 pub(super) fn stat(
     kernel: &mut Kernel,
     memory: &mut Memory,
-    [fd, _, path, length, out]: [u64; 5],
+    [path @ .., out]: [u64; 5],
 ) -> Outcome {
-    let inode = resolve(kernel, memory, [fd, path, length])?.existing()?;
+    let inode = look_up(kernel, memory, path)?.existing()?;
     put_stat(kernel, memory, inode, out)
 }
 
 pub(super) fn set_times(
     kernel: &mut Kernel,
     memory: &mut Memory,
-    [fd, _, path, length, times @ ..]: [u64; 7],
+    [fd, lookup, path, length, times @ ..]: [u64; 7],
 ) -> Outcome {
-    let inode = resolve(kernel, memory, [fd, path, length])?.existing()?;
+    let inode = look_up(kernel, memory, [fd, lookup, path, length])?.existing()?;
     change_times(kernel, inode, times)
 }
 
-/// This file system has no symbolic links.
+/// WASI forbids a link to an absolute path.
+pub(super) fn symlink(
+    kernel: &mut Kernel,
+    memory: &mut Memory,
+    [target, length, path @ ..]: [u64; 5],
+) -> Outcome {
+    require(kernel.setup.abi == Abi::V2, Errno::NotSupported)?;
+    let (target, place) = (memory.slice(target, length)?, resolve(kernel, memory, path)?);
+    require(*target.first().ok_or(Errno::NoEntry)? != b'/', Errno::NotPermitted)?;
+    require(target.len() <= PATH_BYTES_MAX, Errno::NameTooLong)?;
+    Ok(kernel.files.create_with(place, Kind::Link, target, kernel.unix_ns())?)
+}
+
 pub(super) fn read_link(
     kernel: &mut Kernel,
     memory: &mut Memory,
-    [path @ .., _, _, _]: [u64; 6],
+    [path @ .., buffer, length, out]: [u64; 6],
 ) -> Outcome {
-    resolve(kernel, memory, path)?.existing()?;
-    Err(Errno::Invalid.into())
+    let id = resolve(kernel, memory, path)?.existing()?;
+    let inode = kernel.files.get(id)?;
+    require(inode.is_link(), Errno::Invalid)?;
+    let length = length.min(inode.data.len() as u64);
+    memory.put(buffer, &inode.data[..length as usize])?;
+    memory.put_u32(out, length)
 }

@@ -74,7 +74,7 @@ fn readiness(kernel: &mut Kernel, fd: u64, kind: u64) -> Result<Option<Ready>, E
     Ok(match (kernel.descriptors.get(fd)?.object, kind) {
         (Object::Connection(id), READ) => kernel.network.get(id)?.readable(),
         (Object::Connection(id), _) => kernel.network.get(id)?.writable(),
-        (Object::Listener, READ) => kernel.network.has_client().then(Ready::default),
+        (Object::Listener, READ) => kernel.network.look_for_client().then(Ready::default),
         // Without an upstream server, `accept` fails at once.
         (Object::Upstream, READ) => {
             (!kernel.setup.upstream || kernel.network.dial()).then(Ready::default)

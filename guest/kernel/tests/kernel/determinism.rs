@@ -43,7 +43,7 @@ fn a_copied_kernel_behaves_like_the_original() {
                     Event::Finished(old),
                 ];
                 assert_eq!(guests[0].outputs(), guests[1].turn(turns, &events), "seed {seed}");
-                guests[0].kernel.begin(&Turn { call: 0, time_ns: turns, events });
+                guests[0].kernel.begin(&Turn { time_ns: turns, events, ..Turn::default() });
             }
         }
         assert_eq!(guests[0].kernel.digest(), guests[1].kernel.digest(), "seed {seed}");

@@ -1,6 +1,7 @@
 //! A fake guest, through which a test makes host calls directly.
 
 use quorate_contracts::{WireFormat, WireReader};
+use quorate_guests::Abi;
 use quorate_kernel::{Call, Kernel, Setup, Step};
 use quorate_machine::{Event, Output, Turn};
 
@@ -18,7 +19,11 @@ pub(crate) struct Guest {
 
 impl Guest {
     pub(crate) fn new() -> Self {
-        Self::with(Setup { memory_bytes: 1 << 20, upstream: true, ..Setup::default() })
+        Self::of(Abi::V2)
+    }
+
+    pub(crate) fn of(abi: Abi) -> Self {
+        Self::with(Setup { abi, memory_bytes: 1 << 20, upstream: true, ..Setup::default() })
     }
 
     pub(crate) fn with(setup: Setup) -> Self {
@@ -49,7 +54,12 @@ impl Guest {
         let (outputs, mut saved) = (self.outputs(), Vec::new());
         self.kernel.append_to(&mut saved);
         self.kernel = Kernel::decode(&mut WireReader::from_slice(&saved)).unwrap();
-        self.kernel.begin(&Turn { call: self.kernel.calls(), time_ns, events: events.to_vec() });
+        self.kernel.begin(&Turn {
+            call: self.kernel.calls(),
+            time_ns,
+            events: events.to_vec(),
+            ..Turn::default()
+        });
         outputs
     }
 

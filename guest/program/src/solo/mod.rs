@@ -2,6 +2,8 @@
 //! baseline in the cost tables.
 
 mod connection;
+#[path = "../../../../crates/quorate/commands/status/src/guest/files.rs"]
+mod files;
 mod sockets;
 
 use std::cell::RefCell;
@@ -14,7 +16,8 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use bytes::Bytes;
 use quorate_engine::{Exit, Program, Setup, Start};
-use quorate_machine::{Hypervisor, Next, Origin, Pause, Turn};
+use quorate_guests::Abi;
+use quorate_machine::{CLOCK_STEP, Hypervisor, Next, Origin, Pause, Turn};
 
 use crate::local::{self, Outcome, Watchdog};
 use sockets::Sockets;
@@ -34,12 +37,15 @@ pub(crate) struct Arguments {
     /// Memory limit in MiB
     #[arg(long, value_name = "MIB", default_value_t = 256, value_parser = clap::value_parser!(u64).range(1..=4096))]
     memory: u64,
-    /// Terminate the guest if it computes for this many seconds without waiting for input
+    /// Terminate the guest if it computes for this many seconds without waiting, reading or answering
     #[arg(long, value_name = "SECONDS", default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..))]
     cpu: u64,
     /// Set an environment variable
     #[arg(long, value_name = "NAME=VALUE")]
     env: Vec<String>,
+    /// Directory whose content is copied to the root of the guest's file system
+    #[arg(long, value_name = "DIR")]
+    files: Option<PathBuf>,
     /// Record the run for `replay`
     #[arg(long, value_name = "FILE")]
     record: Option<PathBuf>,
@@ -66,10 +72,13 @@ pub(crate) fn run(arguments: Arguments) -> Outcome {
         started: Instant::now(),
         move_every: arguments.move_every.unwrap_or(u64::MAX),
         turns: 0,
+        turn_began: Duration::ZERO,
         capture_began: Instant::now(),
         state: None,
     }));
-    let mut start = Start::Boot(setup(&arguments)?);
+    let files = arguments.files.as_deref().map(files::read).transpose();
+    let files = files.map_err(|error| format!("cannot read --files: {error}"))?;
+    let mut start = Start::with_files(setup(&arguments)?, &files.unwrap_or_default())?;
     loop {
         let mut ending =
             program.run(start, arguments.record.as_deref(), Box::new(Shared(solo.clone())));
@@ -87,11 +96,14 @@ pub(crate) fn run(arguments: Arguments) -> Outcome {
 }
 
 fn compile(arguments: &Arguments) -> Result<Program, Box<dyn std::error::Error>> {
-    let compile = if arguments.plain { Program::compile_plain } else { Program::compile };
-    let program = compile(&local::read(&arguments.module)?, local::cache().as_deref())?;
+    let (module, cache) = (local::read(&arguments.module)?, local::cache());
+    let program = match arguments.plain {
+        true => Program::compile_plain(&module, cache.as_deref())?,
+        false => Program::compile(&module, Abi::V2, cache.as_deref())?,
+    };
     if let Some(obstacle) = program.capture_obstacle().filter(|_| !arguments.plain) {
         eprintln!(
-            "warning: a new backup of this guest must replay it from the start, because {obstacle}"
+            "warning: this guest cannot be durable, and a new backup must replay it from the start, because {obstacle}"
         );
     }
     Ok(program)
@@ -105,6 +117,7 @@ fn setup(arguments: &Arguments) -> std::io::Result<Setup> {
     std::fs::File::open("/dev/urandom")?.read_exact(&mut origin.seed)?;
     let name = arguments.module.file_stem().unwrap_or_default().to_string_lossy().into_owned();
     Ok(Setup {
+        abi: Abi::V2,
         args: [&[name], &arguments.args[..]].concat(),
         env: arguments.env.clone(),
         memory_bytes: arguments.memory << 20,
@@ -120,6 +133,7 @@ struct Solo {
     move_every: u64,
     /// The number of turns since the last move.
     turns: u64,
+    turn_began: Duration,
     capture_began: Instant,
     state: Option<Bytes>,
 }
@@ -142,12 +156,22 @@ impl Hypervisor for Shared {
             (pause.idle_until_ns < u64::MAX).then(|| Duration::from_nanos(pause.idle_until_ns));
         solo.sockets
             .wait(timer.map(|due| due.saturating_sub(solo.started.elapsed())), &mut turn.events);
-        if pause.idle_until_ns > 0 || !turn.events.is_empty() {
+        if pause.idle_until_ns > 0 {
             solo.watchdog.note_progress();
         }
         solo.turns += 1;
-        turn.time_ns = solo.started.elapsed().as_nanos() as u64;
+        solo.turn_began = solo.started.elapsed();
+        turn.time_ns = solo.turn_began.as_nanos() as u64;
         Next::Run
+    }
+
+    fn preempt(&mut self, _: u64) -> bool {
+        let solo = self.0.borrow();
+        solo.started.elapsed() >= solo.turn_began + CLOCK_STEP
+    }
+
+    fn note_progress(&mut self) {
+        self.0.borrow().watchdog.note_progress();
     }
 
     fn captured(&mut self, state: Result<Bytes, String>) {

@@ -3,21 +3,24 @@
 mod gate;
 mod partner;
 mod sessions;
+mod supervision;
 
 use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_contracts::{NodeId, Time, WireFormat};
 use quorate_guests::ReplicaStats;
-use quorate_machine::{Pause, Turn};
+use quorate_machine::{Origin, Pause, Turn};
 use quorate_views::{Epoch, Member};
 
 use crate::context::{Context, Effect, Poll};
 use crate::links::LinkId;
-use crate::message::{Body, Digest, Entry, Frame, Up};
+use crate::message::{Body, Digest, Down, Entry, Frame, Input, Signal, Up};
 use gate::Gate;
 use partner::Partner;
 use sessions::Sessions;
+pub(crate) use supervision::LINGER_TICKS;
+use supervision::Supervision;
 
 const DIGEST_INTERVAL: Duration = Duration::from_millis(100);
 const RECRUIT_INTERVAL: Duration = Duration::from_millis(200);
@@ -25,6 +28,9 @@ const RECRUIT_INTERVAL: Duration = Duration::from_millis(200);
 const RECAPTURE_INTERVAL: Duration = Duration::from_secs(2);
 /// How long the backup role is reserved for the target node of a move.
 const RESERVATION: Duration = Duration::from_secs(1);
+/// How long a new backup waits for a guest that is blocked in a write where it cannot be captured.
+/// After that, the connections with full windows are reset.
+const BLOCKED_TICKS: u32 = 50;
 
 #[derive(Default)]
 pub(crate) struct Primary {
@@ -42,6 +48,11 @@ pub(crate) struct Primary {
     digest: (Time, u64),
     log_bytes: u64,
     capture_time: Duration,
+    supervision: Supervision,
+    /// Inputs of the primary's own, which precede those from edges.
+    injected: Vec<Input>,
+    /// How long the partner has waited for a capture.
+    blocked_ticks: u32,
 }
 
 impl Primary {
@@ -49,6 +60,32 @@ impl Primary {
         let mut primary = Box::<Self>::default();
         primary.enter_epoch(cx);
         primary
+    }
+
+    /// Continues a saved guest. Its connections are gone, and its clock skips the outage.
+    pub(crate) fn resume(&mut self, cx: &mut Context, fresh: Origin) {
+        let elapsed_ns = fresh.unix_ns.saturating_sub(cx.origin.unix_ns);
+        cx.clock = (cx.now, cx.guest_time_ns().max(elapsed_ns));
+        let resets = cx.streams.connections().keys().map(|id| Input::Stream(*id, Signal::Reset));
+        self.injected = resets.chain([Input::Reseed(fresh.seed)]).collect();
+    }
+
+    pub(crate) fn preempt(&mut self, call: u64) {
+        self.running.iter_mut().for_each(|entry| entry.inputs.push(Input::Preempt(call)));
+    }
+
+    pub(crate) fn interrupt(&mut self, cause: String) {
+        self.supervision.runaway = Some(cause);
+    }
+
+    pub(crate) fn synced(&mut self, cx: &mut Context) {
+        self.release(cx, self.safe(cx));
+    }
+
+    /// The number of turns that the backup can reproduce, if there is one.
+    fn safe(&self, cx: &Context) -> u64 {
+        let logged = self.logged(cx);
+        self.partner.as_ref().map_or(logged, |partner| partner.safe(logged))
     }
 
     /// Starts a new epoch. Held output is dropped, because every edge resumes its session in the
@@ -77,6 +114,9 @@ impl Primary {
                 partner.acknowledged(cx, ack, logged, self.released);
                 self.release(cx, ack.received);
             }
+            (Some(partner), Body::Prepared(code)) if partner.link == link => {
+                partner.prepared = Some(code)
+            }
             (None, Body::Accept(incarnation)) if is_target || !is_reserved => {
                 self.partner = Some(Partner::new(link, Member { node, incarnation, ..cx.own }));
             }
@@ -101,6 +141,9 @@ impl Primary {
     }
 
     pub(crate) fn tick(&mut self, cx: &mut Context) {
+        self.supervision.tick(cx, self.safe(cx), self.is_drained(cx));
+        let is_blocked = self.partner.as_ref().is_some_and(Partner::needs_state);
+        self.blocked_ticks = if is_blocked { self.blocked_ticks + 1 } else { 0 };
         self.sessions.tick(cx);
         self.flush(cx, None, true);
         if cx.now >= self.recruit_at {
@@ -125,18 +168,22 @@ impl Primary {
         turn: &mut Turn,
     ) -> Poll {
         self.finish_turn(cx, pause);
+        let is_awaited = cx.wants_export || self.partner.as_ref().is_some_and(Partner::needs_state);
+        if pause.can_capture && (is_awaited || cx.journal.wants_checkpoint()) {
+            self.paused_at = cx.now;
+            return Poll::Capture;
+        }
+        if cx.is_stopping || cx.journal.is_congested() {
+            return Poll::Wait(None);
+        }
         if let Some(partner) = &mut self.partner {
-            if partner.needs_state() && pause.can_capture {
-                self.paused_at = cx.now;
-                return Poll::Capture;
-            }
             partner.offer_history(cx);
             match partner.delay().map(|delay| self.paused_at + delay) {
                 Some(until) if until <= cx.now => {}
                 until => return Poll::Wait(until),
             }
         }
-        let (time_ns, inputs) = (cx.guest_time_ns(), self.sessions.admit(cx, &mut turn.events));
+        let (time_ns, inputs) = (cx.guest_time_ns(), self.admit(cx, pause, turn));
         if inputs.is_empty() && time_ns < pause.idle_until_ns {
             self.flush(cx, None, false);
             let wake_ns = cx.now.as_nanos().saturating_add(pause.idle_until_ns - time_ns);
@@ -151,6 +198,31 @@ impl Primary {
         Poll::Run
     }
 
+    /// Chooses the inputs of the next turn.
+    fn admit(&mut self, cx: &mut Context, pause: &Pause<'_>, turn: &mut Turn) -> Vec<Input> {
+        let is_ready = |code| self.partner.as_ref().is_none_or(|it| it.prepared == Some(code));
+        if let Some(control) = self.supervision.control(cx, is_ready) {
+            self.supervision.runaway = None;
+            return vec![Input::Control(turn.control.insert(control).clone().into())];
+        }
+        if self.blocked_ticks > BLOCKED_TICKS
+            && cx.can_capture
+            && !pause.can_capture
+            && pause.idle_until_ns == u64::MAX
+        {
+            let full = cx.streams.connections().iter().filter(|(_, it)| it.is_window_full());
+            for (id, connection) in full {
+                self.injected.push(Input::Stream(*id, Signal::Reset));
+                self.sessions.post(connection.edge, Down::Stream(connection.socket, Signal::Reset));
+            }
+        }
+        if self.injected.is_empty() {
+            return self.sessions.admit(cx, &mut turn.events);
+        }
+        turn.events.extend(self.injected.iter().filter_map(|input| cx.streams.apply(input)));
+        std::mem::take(&mut self.injected)
+    }
+
     fn finish_turn(&mut self, cx: &mut Context, pause: &mut Pause<'_>) {
         for (edge, item) in pause.outputs.drain(..).filter_map(|output| cx.streams.absorb(output)) {
             self.sessions.post(edge, item);
@@ -158,6 +230,8 @@ impl Primary {
         self.sessions.request_dial(cx);
         if let Some(entry) = self.running.take() {
             self.paused_at = cx.now;
+            cx.remember(&entry);
+            cx.journal.append(&entry);
             self.flush(cx, Some(entry), false);
         }
     }
@@ -184,14 +258,18 @@ impl Primary {
         self.sessions
             .dispatch(&mut frame.relayed, |link, items| self.gate.hold(logged, link, items));
         self.release(cx, self.partner.as_ref().map_or(logged, |partner| partner.safe(logged)));
+        if cx.journal.gates_output() && self.gate.awaited() == Some(logged) {
+            cx.journal.request_sync();
+        }
         let Some(partner) = &mut self.partner else { return };
         frame.entry.take_if(|_| partner.needs_state());
         self.log_bytes += frame.entry.as_ref().map_or(0, Entry::size);
         partner.send(cx, frame, self.gate.awaited(), is_heartbeat);
     }
 
-    /// Sends the output of the first `safe` turns.
+    /// Sends the output of the first `safe` turns, as far as this replica's disk allows.
     fn release(&mut self, cx: &mut Context, safe: u64) {
+        let Some(safe) = cx.journal.durable(safe) else { return };
         while let Some(held) = self.gate.pop(safe) {
             self.check_output_rule(cx, held.turns);
             self.released = held.turns;
@@ -231,8 +309,18 @@ impl Primary {
         is_sent && self.running.is_none() && cx.streams.connections().is_empty()
     }
 
-    pub(crate) fn stats(&self) -> ReplicaStats {
+    pub(crate) fn stats(&self, cx: &Context) -> ReplicaStats {
+        let unprotected = cx.record.backup().is_none().then(|| match &self.partner {
+            Some(it) if it.needs_state() && !cx.can_capture && cx.history.is_none() => {
+                "its state cannot be captured, and its log is too long for a new backup to replay"
+                    .into()
+            }
+            Some(partner) => partner.describe(),
+            None if cx.nodes.len() < 2 => "the cluster has no other host".into(),
+            None => "no other host is ready to run a backup".into(),
+        });
         ReplicaStats {
+            unprotected,
             lag_us: self.partner.as_ref().map_or(0, |partner| partner.lag().as_micros() as u64),
             gate_bytes: self.gate.bytes() as u64,
             log_bytes: self.log_bytes,

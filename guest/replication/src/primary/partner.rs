@@ -43,6 +43,8 @@ enum Stage {
 pub(super) struct Partner {
     pub(super) link: LinkId,
     pub(super) member: Member,
+    /// The hash of the machine code that the partner has compiled for an upgrade.
+    pub(super) prepared: Option<u64>,
     stage: Stage,
     ack: Ack,
     /// The newest acknowledgement that the gate has asked for.
@@ -56,11 +58,23 @@ pub(super) struct Partner {
 impl Partner {
     pub(super) fn new(link: LinkId, member: Member) -> Self {
         let (ack, asked, in_flight, image) = Default::default();
-        Self { link, member, stage: Stage::Chosen, ack, asked, in_flight, image }
+        Self { link, member, prepared: None, stage: Stage::Chosen, ack, asked, in_flight, image }
     }
 
     pub(super) fn needs_state(&self) -> bool {
         self.stage == Stage::Chosen
+    }
+
+    /// Why the partner is not in the view yet.
+    pub(super) fn describe(&self) -> String {
+        let node = self.member.node;
+        match self.stage {
+            Stage::Chosen => {
+                format!("{node} is waiting for a pause in which the guest can be captured")
+            }
+            Stage::Copying => format!("{node} is copying the state"),
+            Stage::Gating(_) => format!("{node} has the state, and needs a majority to join"),
+        }
     }
 
     pub(super) fn lag(&self) -> Duration {

@@ -120,7 +120,9 @@ impl Sessions {
                 let earlier = self.sessions.get(&edge).filter(|session| session.link == link);
                 let resumes = earlier.map_or(0, |session| session.resumes + 1);
                 let outbox = resume(&mut cx.streams, edge, sockets, draft);
-                let reaches_backup = reaches_backup && cx.record.backup().is_some();
+                // Relayed output would not wait for the disks.
+                let may_relay = cx.record.backup().is_some() && !cx.journal.gates_output();
+                let reaches_backup = reaches_backup && may_relay;
                 self.sessions.insert(
                     edge,
                     Session { link, peer, reaches_backup, resumes, printed: 0, outbox },

@@ -1,6 +1,8 @@
 //! Simulates replicas, edges and the registry around a model guest. `GUEST_SEEDS=N` runs N seeds of each scenario.
 
 mod clients;
+mod disk;
+mod durability;
 mod model;
 mod network;
 mod process;

@@ -79,6 +79,7 @@ impl Model {
                 _ = peers.entry(id.0).and_modify(|it| it.room += u64::from(*more))
             }
             Event::Reset(id) => _ = peers.remove(&id.0),
+            Event::Reseeded(_) => {}
         }
     }
 

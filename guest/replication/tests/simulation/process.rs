@@ -1,10 +1,11 @@
 //! A replica with a model guest, driven as `quorate-host` drives the real one.
 
 use quorate_contracts::{Incarnation, NodeId, Time, WireFormat};
-use quorate_guests::{Action, Peer};
+use quorate_guests::{Action, Condition, Peer};
 use quorate_machine::{Output, Pause, Turn};
 use quorate_replication::{Effect, Poll, Replica};
 
+use crate::disk::Disk;
 use crate::model::Model;
 use crate::network::Network;
 
@@ -25,6 +26,7 @@ pub(crate) struct Process {
     pub(crate) frozen_until_ms: u64,
     /// The process is killed after this many more inputs, turns and effects.
     pub(crate) fuse: u64,
+    pub(crate) is_supervised: bool,
     node: NodeId,
     outputs: Vec<Output>,
     busy_until_ms: u64,
@@ -44,6 +46,7 @@ impl Process {
             turn_ms: network.random.below(2),
             frozen_until_ms: 0,
             fuse: u64::MAX,
+            is_supervised: false,
             node,
             outputs: Vec::new(),
             busy_until_ms: 0,
@@ -51,7 +54,12 @@ impl Process {
         }
     }
 
-    pub(crate) fn step(&mut self, network: &mut Network, can_capture: bool) -> Result<(), Exit> {
+    pub(crate) fn step(
+        &mut self,
+        network: &mut Network,
+        disk: &mut Disk,
+        can_capture: bool,
+    ) -> Result<(), Exit> {
         let local_ms = network.now_ms + self.clock_offset_ms;
         // Clocks differ in rate too, by up to 1 %.
         self.replica
@@ -64,12 +72,20 @@ impl Process {
             self.replica.compiled(1);
             self.replica.tick();
         }
-        self.execute(network)?;
+        disk.step(network.now_ms, &mut self.replica);
+        self.execute(network, disk)?;
         while network.now_ms >= self.busy_until_ms && self.run_guest(network, can_capture) {
             self.burn()?;
-            self.execute(network)?;
+            self.execute(network, disk)?;
         }
-        self.execute(network)
+        self.execute(network, disk)
+    }
+
+    fn launch(&mut self, guest: Model) {
+        self.guest = Some(guest);
+        if self.is_supervised {
+            self.replica.observe(Condition::default());
+        }
     }
 
     fn burn(&mut self) -> Result<(), Exit> {
@@ -87,6 +103,8 @@ impl Process {
             can_capture,
             outputs,
             digest,
+            has_listened: true,
+            files: &|_| None,
         };
         match self.replica.pause(&mut pause, &mut turn) {
             Poll::Run => guest.run(&turn, &mut self.outputs),
@@ -97,7 +115,7 @@ impl Process {
         true
     }
 
-    fn execute(&mut self, network: &mut Network) -> Result<(), Exit> {
+    fn execute(&mut self, network: &mut Network, disk: &mut Disk) -> Result<(), Exit> {
         for effect in self.replica.effects().collect::<Vec<_>>() {
             self.burn()?;
             match effect {
@@ -105,10 +123,15 @@ impl Process {
                 Effect::Close(link) => network.close(link),
                 Effect::Dial(to) => network.dial(self.node, Peer::Member(self.node), to),
                 Effect::Propose(action) => self.proposals.push(action),
-                Effect::Boot(origin) => self.guest = Some(Model::boot(origin)),
+                Effect::Boot(origin) => self.launch(Model::boot(origin)),
                 Effect::Restore(state) => {
-                    self.guest = Some(Model::from_slice(&state).expect("a state decodes"))
+                    self.launch(Model::from_slice(&state).expect("a state decodes"))
                 }
+                Effect::Store(write) => disk.submit(write, network),
+                Effect::Load(epoch) => {
+                    self.replica.recover(epoch, disk.synced.clone().ok_or("it is empty".into()))
+                }
+                Effect::Export(_) => unreachable!("no export was requested"),
                 Effect::Warn(text) => panic!("No warnings: {text}"),
                 Effect::Halt(fault) => return Err(Exit::Halted(fault)),
             }

@@ -5,9 +5,10 @@
 use std::collections::BTreeMap;
 
 use quorate_contracts::{LogIndex, NodeId, StateMachine, WireFormat};
-use quorate_guests::{Action, Command, Peer, Record, Registry, Spec};
+use quorate_guests::{Action, Command, Durability, Options, Peer, Record, Registry, Spec};
 
 use crate::clients::{Clients, History};
+use crate::disk::Disk;
 use crate::network::Network;
 use crate::process::{Exit, Process};
 
@@ -32,11 +33,32 @@ pub(crate) struct World {
     pub(crate) kills_cut_power: bool,
     registry: Registry,
     proposals: Vec<(u64, Action)>,
-    down_until_ms: BTreeMap<NodeId, u64>,
+    pub(crate) down_until_ms: BTreeMap<NodeId, u64>,
+    pub(crate) disks: BTreeMap<NodeId, Disk>,
+    /// Whether nodes start new processes.
+    pub(crate) may_start: bool,
 }
 
 impl World {
     pub(crate) fn new(seed: u64) -> Self {
+        Self::with(seed, Spec::default())
+    }
+
+    /// A world in which connections may be lost, but the guest may not.
+    pub(crate) fn durable(seed: u64, durability: Durability) -> Self {
+        let options = Some(Options { durability, ..Options::default() }.into());
+        Self { may_restart: true, ..Self::with(seed, Spec { options, ..Spec::default() }) }
+    }
+
+    fn is_durable(&self) -> bool {
+        self.record().spec.durability() != Durability::Memory
+    }
+
+    pub(crate) fn disk(&mut self, node: NodeId) -> &mut Disk {
+        self.disks.entry(node).or_default()
+    }
+
+    fn with(seed: u64, spec: Spec) -> Self {
         let mut world = Self {
             network: Network::new(seed),
             processes: BTreeMap::new(),
@@ -49,8 +71,10 @@ impl World {
             registry: Registry::default(),
             proposals: Vec::new(),
             down_until_ms: BTreeMap::new(),
+            disks: BTreeMap::new(),
+            may_start: true,
         };
-        world.commit(Action::Create(Spec::default()));
+        world.commit(Action::Create(spec));
         world
     }
 
@@ -83,11 +107,14 @@ impl World {
 
     /// Kills a process and drops all in-flight proposals. Otherwise the killed replica could still
     /// win a view change and become the only replica, which would lose the guest. That case needs
-    /// two faults: a broken link and the crash.
+    /// two faults: a broken link and the crash. A durable guest survives it, so its proposals stay.
     pub(crate) fn kill(&mut self, node: NodeId, has_lost_power: bool) {
         self.processes.remove(&node);
         self.network.remove(node, has_lost_power);
-        self.proposals.clear();
+        self.disks.entry(node).or_default().crash(&mut self.network.random);
+        if !self.is_durable() {
+            self.proposals.clear();
+        }
         self.down_until_ms.insert(node, self.network.now_ms + self.network.random.below(2_500));
     }
 
@@ -139,21 +166,37 @@ impl World {
         let due: Vec<_> =
             self.proposals.extract_if(.., |(at, _)| *at <= self.network.now_ms).collect();
         due.into_iter().for_each(|(_, action)| self.commit(action));
+        assert!(
+            !self.is_durable() || self.record().restarts == 0,
+            "Durability: the guest started from scratch"
+        );
         let losses =
             self.record().restarts + self.edges.iter().map(|edge| edge.resets).sum::<u64>();
         assert!(self.may_restart || losses == 0, "Survival: the guest or a connection was lost");
     }
 
     fn step_node(&mut self, node: NodeId) {
+        if !self.may_start && !self.processes.contains_key(&node) {
+            return;
+        }
+        let (is_durable, disk) = (self.is_durable(), self.disks.entry(node).or_default());
         let (now_ms, network) = (self.network.now_ms, &mut self.network);
         if self.down_until_ms.get(&node).is_some_and(|until| now_ms < *until) {
             return;
         }
-        let process = self.processes.entry(node).or_insert_with(|| Process::start(node, network));
+        let process = self.processes.entry(node).or_insert_with(|| {
+            let mut process = Process::start(node, network);
+            if is_durable {
+                process.is_supervised = true;
+                process.replica.update(self.registry.records()[NAME].clone(), NODES.into(), now_ms);
+                process.replica.use_disk(Ok(disk.synced.as_ref().map(|it| it.checkpoint.epoch)));
+            }
+            process
+        });
         if now_ms < process.frozen_until_ms {
             return;
         }
-        let result = process.step(network, self.can_capture);
+        let result = process.step(network, disk, self.can_capture);
         if network.one_in(10) && network.reaches(REGISTRY, node) {
             process.replica.update(self.registry.records()[NAME].clone(), NODES.into(), now_ms);
         }
@@ -166,7 +209,8 @@ impl World {
             Ok(()) => {}
             Err(Exit::Killed) => self.kill(node, self.kills_cut_power),
             Err(Exit::Halted(fault)) => {
-                self.faults.extend(fault);
+                self.faults.extend(fault.filter(|_| now_ms >= disk.hangs_until_ms));
+                disk.crash(&mut network.random);
                 self.processes.remove(&node);
                 network.remove(node, false);
             }

@@ -3,8 +3,8 @@
 import { byId, bytes, clock, fillTable, make, micros, say, whole } from "./dom.js";
 
 /**
- * @typedef {"epoch" | "failovers" | "restarts" | "turns" | "connections" | "lag_us" | "gate_bytes" | "log_bytes"} Figure
- * @typedef {Record<Figure, number> & Record<"primary" | "backup", number | null> & Record<"ended" | "address" | "problem", string | null>
+ * @typedef {"epoch" | "failovers" | "restarts" | "recoveries" | "crashes" | "turns" | "connections" | "lag_us" | "gate_bytes" | "log_bytes"} Figure
+ * @typedef {Record<Figure, number> & Record<"primary" | "backup", number | null> & Record<"ended" | "last_exit" | "address" | "problem", string | null>
  *   & { name: string, role: string }} Report
  * @typedef {{ nodes: { id: number, guests?: { listen: string | null, all: Report[] } }[] }} Cluster
  * @typedef {{ record: Report, reports: Map<number, Report> }} Guest
@@ -66,11 +66,13 @@ function replica({ record, reports }, role) {
 /** @param {Report} record */
 function noteChanges(record) {
   const before = seen.get(record.name) ?? record;
-  if (record.epoch < before.epoch) return;
+  if (record.epoch < before.epoch || (record.epoch === before.epoch && record.crashes < before.crashes)) return;
   seen.set(record.name, record);
   /** @param {string} text */
   const note = (text) => changes.unshift({ at: Date.now(), name: record.name, text });
   if (record.restarts > before.restarts) note(`All replicas were lost. It started again on n${record.primary}.`);
+  else if (record.recoveries > before.recoveries) note(`n${record.primary} recovered it from disk.`);
+  else if (record.crashes > before.crashes) note(`It restarts with its files: ${record.last_exit}`);
   else if (record.failovers > before.failovers) note(`n${record.primary} took over from n${before.primary}.`);
   else if (record.ended && !before.ended) note(`It ended: ${record.ended}`);
   else if (before.backup && before.backup !== record.backup) note(`The backup on n${before.backup} was dropped.`);

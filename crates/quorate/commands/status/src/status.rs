@@ -116,7 +116,9 @@ fn is_well(rows: &[Row]) -> bool {
 
 /// Whether every member is up, nothing needs attention, and every running guest has a backup.
 fn is_redundant(rows: &[Row]) -> bool {
-    let is_safe = |guest: &guests::Survey<'_>| matches!(guest.state(rows).0, "protected" | "ended");
+    let is_safe = |guest: &guests::Survey<'_>| {
+        matches!(guest.state(rows).0, "protected" | "restarting" | "ended")
+    };
     let nodes = || rows.iter().flat_map(|row| &row.status);
     let mut members = nodes()
         .flat_map(|node| &node.groups)

@@ -1,7 +1,10 @@
 //! `quorate guest`: fault-tolerant WebAssembly programs.
 
+mod copy;
+mod files;
 mod run;
 mod target;
+mod upgrade;
 
 use std::ffi::OsString;
 use std::io::{IsTerminal, Write};
@@ -30,6 +33,10 @@ const FOLLOW_INTERVAL: Duration = Duration::from_millis(250);
 pub enum Guest {
     /// Start a WebAssembly server with a primary and a backup
     Run(run::Run),
+    /// Replace a guest's program, and keep its files and its port
+    Upgrade(upgrade::Upgrade),
+    /// Copy a file or a directory out of a guest
+    Cp(copy::Copy),
     /// Show all guests and where they run
     #[command(after_help = "Example:\n  quorate guest list")]
     List {
@@ -96,6 +103,8 @@ impl Guest {
     pub fn run(self) -> Result<Done, Failure> {
         match self {
             Self::Run(run) => return run.run(),
+            Self::Upgrade(upgrade) => upgrade.run()?,
+            Self::Cp(copy) => copy.run()?,
             Self::List { nodes, json } => list(&nodes, json)?,
             Self::Logs { target, follow } => logs(&target, follow)?,
             Self::Stop(target) => {
@@ -124,6 +133,7 @@ fn list(nodes: &Nodes, as_json: bool) -> Result<(), Failure> {
         json!({
             "name": it.name, "state": guest.state(&rows).0, "epoch": it.epoch, "primary": it.primary, "backup": it.backup,
             "failovers": it.failovers, "restarts": it.restarts, "ended": it.ended, "addresses": guest.addresses(),
+            "durability": it.durability, "recoveries": it.recoveries, "crashes": it.crashes, "warnings": guest.warnings().collect::<Vec<_>>(),
             "nodes": guest.reports,
         })
     };

@@ -2,13 +2,15 @@
 
 use std::fs::File;
 use std::io::{self, Read};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use clap::Args;
 use quorate_cli::failure::{Done, Failure, Kind, say, tell};
 use quorate_contracts::WireFormat;
-use quorate_guests::{EXITED_WELL, MODULE_BYTES_MAX, Spec};
+use quorate_guests::{
+    Abi, Durability, EXITED_WELL, Hash, MODULE_BYTES_MAX, Options, Restart, Spec,
+};
 use quorate_server::random_u64;
 use ring::digest::{SHA256, digest};
 
@@ -20,6 +22,8 @@ use crate::status::guests::Survey;
 const START_TIMEOUT: Duration = Duration::from_secs(600);
 /// How long to keep waiting for a guest to start while no node is compiling its module.
 const STALL_TIMEOUT: Duration = Duration::from_secs(15);
+/// How long to wait for a running guest to look for clients, before a warning.
+const LISTEN_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Args)]
 #[command(after_help = "Examples:
@@ -44,9 +48,31 @@ pub(crate) struct Run {
     #[arg(long, value_name = "MIB", default_value_t = 256)]
     memory: u64,
 
-    /// Terminate the guest if it computes for this many seconds without waiting for input
+    /// Terminate the guest if it computes for this many seconds without waiting, reading or answering
     #[arg(long, value_name = "SECONDS", default_value_t = 10)]
     cpu: u64,
+
+    /// What survives the loss of both replicas: everything that clients have seen, all but the last
+    /// second, or nothing [default: always]
+    #[arg(long, value_name = "MODE", value_parser = ["always", "everysec", "memory"])]
+    durability: Option<String>,
+
+    /// When to start the program again, with its files. A policy other than `no` implies --record
+    #[arg(long, value_name = "POLICY", value_parser = ["no", "on-failure", "always"], default_value = "no")]
+    restart: String,
+
+    /// Directory whose content is copied to the root of the guest's file system
+    #[arg(long, value_name = "DIR")]
+    files: Option<PathBuf>,
+
+    /// Terminate TLS with the certificate in each node's `[guests.certificates.NAME]`. Without a
+    /// name, use `node`, which `quorate init` configures
+    #[arg(long, value_name = "NAME", num_args = 0..=1, require_equals = true, default_missing_value = "node", value_parser = super::target::name)]
+    tls: Option<String>,
+
+    /// Begin each connection with a line that gives the client's address (PROXY protocol, version 1)
+    #[arg(long)]
+    proxy_protocol: bool,
 
     /// Environment variable (repeatable)
     #[arg(long, value_name = "NAME=VALUE")]
@@ -67,17 +93,42 @@ pub(crate) struct Run {
     arguments: Vec<String>,
 }
 
+pub(super) fn hash(bytes: &[u8]) -> Hash {
+    digest(&SHA256, bytes).as_ref().try_into().expect("SHA-256 has 32 bytes")
+}
+
+/// Returns a random id for the request, and the module.
+pub(super) fn read_module(path: &Path) -> Result<(u64, Vec<u8>), Failure> {
+    let read = || {
+        let mut module = Vec::new();
+        match File::open(path)?.take(MODULE_BYTES_MAX as u64 + 1).read_to_end(&mut module)? {
+            ..=MODULE_BYTES_MAX => Ok((random_u64()?, module)),
+            _ => Err(io::Error::other("the file exceeds 64 MiB")),
+        }
+    };
+    read().map_err(|error| {
+        Failure::new(
+            Kind::BadInput,
+            format!("run {}", path.display()),
+            error,
+            "give the path of a .wasm file",
+        )
+    })
+}
+
 impl Run {
     pub(super) fn run(self) -> Result<Done, Failure> {
         let what = format!("run {}", self.module.display());
-        let (spec, module) = self.read().map_err(|error| {
-            Failure::new(Kind::BadInput, &what, error, "give the path of a .wasm file")
-        })?;
+        let (mut spec, files) = self.read()?;
         spec.check().map_err(|rule| {
             Failure::new(Kind::Usage, &what, rule, "see `quorate guest run --help`")
         })?;
+        if self.target.is_cluster_old()? {
+            spec.options = None;
+            self.allow_old_format(&what)?;
+        }
         let (_, answer) =
-            self.target.call("run", ("PUT", ""), &[spec.encoded(), module].concat())?;
+            self.target.call("run", ("PUT", ""), &[spec.encoded(), files].concat())?;
         let mut progress_at = Instant::now();
         let verdict = self.target.wait(START_TIMEOUT, |guest, is_alone| {
             if guest.reports.values().any(|report| report.role == "compiling") {
@@ -86,7 +137,12 @@ impl Run {
             // Ignore records with a lower epoch, because they describe an earlier guest with the
             // same name.
             let is_current = Some(guest.record.epoch) >= answer["epoch"].as_u64();
-            let verdict = is_current.then(|| self.judge(guest, is_alone)).flatten();
+            let is_settled = match guest.record.phase.as_deref() {
+                None => spec.options.is_none(),
+                Some(phase) => phase != "starting" || progress_at.elapsed() > LISTEN_TIMEOUT,
+            };
+            let is_due = is_current && (is_settled || guest.record.ended.is_some());
+            let verdict = is_due.then(|| self.judge(guest, is_alone)).flatten();
             verdict.or((progress_at.elapsed() > STALL_TIMEOUT)
                 .then(|| Err(self.not_ready(guest.problems().next()))))
         })?;
@@ -94,25 +150,66 @@ impl Run {
         Ok(Done::Yes)
     }
 
-    fn read(&self) -> io::Result<(Spec, Vec<u8>)> {
-        let mut module = Vec::new();
-        if File::open(&self.module)?.take(MODULE_BYTES_MAX as u64 + 1).read_to_end(&mut module)?
-            > MODULE_BYTES_MAX
+    fn allow_old_format(&self, what: &str) -> Result<(), Failure> {
+        let cause = "not every member is known to run this version of Quorate";
+        let wants_disk = self.durability.as_ref().is_some_and(|it| it != "memory");
+        if wants_disk
+            || self.restart != "no"
+            || self.files.is_some()
+            || self.tls.is_some()
+            || self.proxy_protocol
         {
-            return Err(io::Error::other("the file exceeds 64 MiB"));
+            let help = "upgrade and start all members, or omit --durability, --restart, --files, --tls and --proxy-protocol";
+            return Err(Failure::new(Kind::Refused, what, cause, help));
         }
+        say(&format!("warning: {cause}, so the guest is not durable and cannot be upgraded"));
+        Ok(())
+    }
+
+    fn options(&self, image: Option<&[u8]>) -> Options {
+        let mut weaker = [Durability::Everysec, Durability::Memory].into_iter();
+        Options {
+            abi: Abi::V2,
+            durability: weaker
+                .find(|it| Some(it.name()) == self.durability.as_deref())
+                .unwrap_or(Durability::Always),
+            restart: match &*self.restart {
+                "on-failure" => Restart::OnFailure,
+                "always" => Restart::Always,
+                _ => Restart::No,
+            },
+            image: image.map(|image| (hash(image), image.len() as u64)),
+            tls: self.tls.clone(),
+            proxy_protocol: self.proxy_protocol,
+        }
+    }
+
+    /// Returns the settings, and the module followed by any image.
+    fn read(&self) -> Result<(Spec, Vec<u8>), Failure> {
+        let (id, module) = read_module(&self.module)?;
+        let tree = self.files.as_deref().map(super::files::read).transpose();
+        let tree = tree.map_err(|error| {
+            Failure::new(
+                Kind::BadInput,
+                "read the guest's files",
+                error,
+                "give --files a directory",
+            )
+        })?;
+        let image = tree.map(|tree| tree.to_image());
         let spec = Spec {
-            id: random_u64()?,
-            module: digest(&SHA256, &module).as_ref().try_into().map_err(io::Error::other)?,
+            id,
+            module: hash(&module),
             port: self.port,
             memory_mib: self.memory,
             cpu_seconds: self.cpu,
             arguments: self.arguments.clone(),
             environment: self.env.clone(),
             upstream: self.upstream.clone(),
-            is_recorded: self.record,
+            is_recorded: self.record || self.restart != "no",
+            options: Some(self.options(image.as_deref()).into()),
         };
-        Ok((spec, module))
+        Ok((spec, [module, image.unwrap_or_default()].concat()))
     }
 
     fn judge(&self, guest: &Survey<'_>, is_alone: bool) -> Option<Result<String, Failure>> {
@@ -134,7 +231,10 @@ impl Run {
         let has_ports =
             guest.reports.values().all(|it| it.address.is_some() || it.problem.is_some());
         (is_placed && has_ports && !guest.addresses().is_empty()).then(|| {
-            guest.problems().for_each(|problem| say(&format!("warning: {problem}")));
+            guest
+                .warnings()
+                .chain(guest.problems())
+                .for_each(|problem| say(&format!("warning: {problem}")));
             Ok(placement(guest))
         })
     }

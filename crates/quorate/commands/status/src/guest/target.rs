@@ -1,5 +1,6 @@
 //! Sends requests about a guest to whichever node responds.
 
+use std::io::Read;
 use std::time::{Duration, Instant};
 
 use clap::Args;
@@ -17,6 +18,10 @@ pub(super) const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 /// group that manages guests.
 const CALL_TIMEOUT: Duration = Duration::from_secs(15);
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+/// The level at which a cluster accepts a guest with options, and how long a new cluster may take to
+/// learn its level.
+const OPTIONS_LEVEL: u32 = 4;
+const LEVEL_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// An HTTP method, and a path relative to the guest's URL.
 type Request<'a> = (&'a str, &'a str);
@@ -28,7 +33,7 @@ pub(crate) struct Target {
     pub(super) name: String,
 
     #[command(flatten)]
-    nodes: Nodes,
+    pub(super) nodes: Nodes,
 }
 
 pub(super) fn name(text: &str) -> Result<String, &'static str> {
@@ -74,6 +79,29 @@ impl Target {
         request: Request<'_>,
         body: &[u8],
     ) -> Result<(Address, Value), Failure> {
+        self.retry(verb, request.0 != "GET", |node| self.ask(node, request, body))
+    }
+
+    /// Whether the cluster may still have a member that knows only format 1 of the registry.
+    pub(super) fn is_cluster_old(&self) -> Result<bool, Failure> {
+        let began = Instant::now();
+        while began.elapsed() < LEVEL_TIMEOUT {
+            let rows = self.nodes.ask::<ServicesStatus>(STATUS_TIMEOUT)?;
+            let level = rows.iter().flat_map(|row| &row.status).map(|it| it.cluster_level).max();
+            if level.is_none_or(|level| level >= OPTIONS_LEVEL) {
+                return Ok(false);
+            }
+            std::thread::sleep(RETRY_INTERVAL);
+        }
+        Ok(true)
+    }
+
+    pub(super) fn retry<T>(
+        &self,
+        verb: &str,
+        is_change: bool,
+        ask: impl Fn(&Address) -> Result<T, (Kind, String)>,
+    ) -> Result<(Address, T), Failure> {
         let mut rows = self.nodes.ask::<ServicesStatus>(STATUS_TIMEOUT)?;
         // A worker only names a voter to ask.
         let is_member = |row: &Row| row.status.as_ref().is_some_and(|it| !it.is_worker());
@@ -86,11 +114,11 @@ impl Target {
         let nodes: Vec<Address> = rows.filter_map(|row| row.admin).collect();
         let (began, mut may_have_happened) = (Instant::now(), false);
         for node in nodes.iter().cycle() {
-            let (kind, cause) = match self.ask(node, request, body) {
+            let (kind, cause) = match ask(node) {
                 Ok(answer) => return Ok((node.clone(), answer)),
                 Err(error) => error,
             };
-            may_have_happened |= kind == Kind::Unknown && request.0 != "GET";
+            may_have_happened |= kind == Kind::Unknown && is_change;
             if !matches!(kind, Kind::Unknown | Kind::Unreachable) || began.elapsed() > CALL_TIMEOUT
             {
                 return Err(self.failure(
@@ -107,15 +135,32 @@ impl Target {
     pub(super) fn ask(
         &self,
         node: &Address,
-        (method, path): Request<'_>,
+        request: Request<'_>,
         body: &[u8],
     ) -> Result<Value, (Kind, String)> {
-        let request = format!("{method} /guests/{}{path}", self.name);
-        let text = admin::send(node.clone(), &request, body, CALL_TIMEOUT)
-            .and_then(|answer| answer.text());
-        let answer = text.and_then(|text| Ok(serde_json::from_str::<Value>(&text)?));
-        let answer = answer.map_err(|error| (Kind::Unknown, format!("{node}: {error}")))?;
-        let Some(error) = answer["error"].as_str() else { return Ok(answer) };
+        serde_json::from_slice(&self.fetch(node, request, body)?)
+            .map_err(|error| (Kind::Unknown, format!("{node}: {error}")))
+    }
+
+    pub(super) fn fetch(
+        &self,
+        node: &Address,
+        (method, path): Request<'_>,
+        body: &[u8],
+    ) -> Result<Vec<u8>, (Kind, String)> {
+        let (request, mut bytes) = (format!("{method} /guests/{}{path}", self.name), Vec::new());
+        let refusal =
+            admin::send(node.clone(), &request, body, CALL_TIMEOUT).and_then(|mut answer| {
+                answer.read_to_end(&mut bytes)?;
+                Ok((!answer.is_success())
+                    .then(|| serde_json::from_slice::<Value>(&bytes))
+                    .transpose()?)
+            });
+        let Some(answer) = refusal.map_err(|error| (Kind::Unknown, format!("{node}: {error}")))?
+        else {
+            return Ok(bytes);
+        };
+        let error = answer["error"].as_str().unwrap_or("the node refused the request");
         let kind = match answer["code"].as_u64() {
             Some(501) => Kind::Config,
             Some(503) => Kind::Unreachable,

@@ -1,0 +1,83 @@
+//! `quorate guest cp`: copies files out of a guest, as they were at one moment.
+
+use std::collections::BTreeSet;
+use std::ffi::OsStr;
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, UNIX_EPOCH};
+
+use clap::Args;
+use quorate_cli::failure::{Failure, Kind};
+use quorate_cli::nodes::Nodes;
+use quorate_guests::{Content, Tree};
+
+use super::target::{self, Target};
+
+#[derive(Args)]
+#[command(
+    after_help = "Examples:\n  quorate guest cp notes:/notes.db notes.db\n  quorate guest cp notes:/ all-files"
+)]
+pub(crate) struct Copy {
+    /// Guest, and the path of a file or a directory in it
+    #[arg(value_name = "NAME:PATH", value_parser = source)]
+    source: (String, String),
+
+    /// Local path of the copy, which must not exist
+    destination: PathBuf,
+
+    #[command(flatten)]
+    nodes: Nodes,
+}
+
+fn source(text: &str) -> Result<(String, String), &'static str> {
+    let (name, path) = text
+        .split_once(':')
+        .ok_or("expected NAME:PATH; files enter a guest only with `run --files`")?;
+    Ok((target::name(name)?, format!("/{path}")))
+}
+
+impl Copy {
+    pub(super) fn run(self) -> Result<(), Failure> {
+        let Self { source: (name, path), destination, nodes } = self;
+        let target = Target { name, nodes };
+        let (_, image) = target.retry("copy from", false, |node| {
+            target.fetch(node, ("POST", "/files"), path.as_bytes())
+        })?;
+        let tree = Tree::from_image(&image.into()).map_err(io::Error::other);
+        tree.and_then(|tree| write(&tree, &destination)).map_err(|error| {
+            Failure::new(
+                Kind::Refused,
+                format!("write {}", destination.display()),
+                error,
+                "give a new path in a writable directory",
+            )
+        })
+    }
+}
+
+/// Creates each entry in a directory that this call has created, so no link leads out of the copy.
+fn write(tree: &Tree, top: &Path) -> io::Result<()> {
+    let mut directories = BTreeSet::new();
+    for entry in &tree.0 {
+        let path = if entry.path.is_empty() {
+            top.into()
+        } else {
+            top.join(OsStr::from_bytes(&entry.path))
+        };
+        if path != top && !path.parent().is_some_and(|parent| directories.contains(parent)) {
+            return Err(io::Error::other(format!("{} is outside the copy", path.display())));
+        }
+        match &entry.content {
+            Content::Directory => fs::create_dir(&path).map(|()| _ = directories.insert(path))?,
+            Content::Link(target) => std::os::unix::fs::symlink(OsStr::from_bytes(target), path)?,
+            Content::File(data) => {
+                let mut file = File::create_new(path)?;
+                file.write_all(data)?;
+                file.set_modified(UNIX_EPOCH + Duration::from_nanos(entry.modified_ns))?;
+            }
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,128 @@
+//! The formats of a checkpoint and of the log. Both consist of frames: a length, the checksum of the
+//! content, the checksum of those two, and the content.
+//!
+//! A checkpoint is a magic number with a version, a frame with its head, and a frame with the state.
+//! A segment of the log has a frame for each batch, and then zeros. A frame is written only after
+//! the one before it is synced, so only the last can be torn.
+
+use std::io;
+
+use bytes::Bytes;
+use quorate_contracts::WireFormat;
+use quorate_replication::{Batch, Checkpoint};
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
+
+/// The version also covers the log.
+const MAGIC: &[u8] = b"QUORGCHK\x01";
+const HEADER_BYTES: usize = 24;
+
+pub(super) fn damaged(cause: impl ToString) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, cause.to_string())
+}
+
+/// The header includes the frame's offset in its checksum, so that a frame within a client's data is
+/// not mistaken for one of the log.
+fn header(length: u64, checksum: u64, at: usize) -> Vec<u8> {
+    let fields = [length, checksum].map(u64::to_be_bytes);
+    [fields.as_flattened(), &xxh3_64_with_seed(fields.as_flattened(), at as u64).to_be_bytes()]
+        .concat()
+}
+
+pub(super) fn frame(content: &[u8], at: usize) -> Vec<u8> {
+    [&header(content.len() as u64, xxh3_64(content), at), content].concat()
+}
+
+/// Reads the frame at an offset, and advances the offset.
+fn read_frame<'a>(file: &'a [u8], at: &mut usize) -> Option<&'a [u8]> {
+    let (found, rest) = file.get(*at..)?.split_at_checked(HEADER_BYTES)?;
+    let [length, checksum] = [0, 1].map(|field| u64::from_be_bytes(found.as_chunks().0[field]));
+    let content = rest.get(..length as usize).filter(|it| !it.is_empty())?;
+    (found == header(length, checksum, *at) && xxh3_64(content) == checksum).then(|| {
+        *at += HEADER_BYTES + content.len();
+        content
+    })
+}
+
+/// Returns the parts of the file, without copying the state.
+pub(crate) fn encode_checkpoint(checkpoint: &Checkpoint) -> [Bytes; 2] {
+    let (mut head, state) =
+        ([MAGIC, &frame(&checkpoint.encoded(), MAGIC.len())].concat(), &checkpoint.state);
+    head.extend(header(state.len() as u64, xxh3_64(state), head.len()));
+    [head.into(), state.clone()]
+}
+
+pub(crate) fn decode_checkpoint(file: &Bytes) -> io::Result<Checkpoint> {
+    let (head, mut at) = decode_head(file)?;
+    let state = read_frame(file, &mut at).ok_or(damaged("the checkpoint is damaged"))?;
+    Ok(Checkpoint::with_state(head, file.slice_ref(state)))
+}
+
+/// Reads a checkpoint without its state.
+pub(super) fn read_head(mut file: impl io::Read) -> io::Result<Checkpoint> {
+    use io::Read;
+    let mut bytes = Vec::new();
+    file.by_ref().take((MAGIC.len() + HEADER_BYTES) as u64).read_to_end(&mut bytes)?;
+    let length = bytes.get(MAGIC.len()..).and_then(<[u8]>::first_chunk).copied();
+    file.take(length.map_or(0, u64::from_be_bytes)).read_to_end(&mut bytes)?;
+    Ok(decode_head(&bytes)?.0)
+}
+
+fn decode_head(file: &[u8]) -> io::Result<(Checkpoint, usize)> {
+    let mut at = MAGIC.len();
+    let head = read_frame(file, &mut at).filter(|_| file.starts_with(MAGIC));
+    let head = head.ok_or(damaged("the checkpoint is damaged, or comes from a newer version"))?;
+    Ok((Checkpoint::from_slice(head).map_err(damaged)?, at))
+}
+
+pub(super) fn decode_segment(file: &Bytes) -> io::Result<Vec<Batch>> {
+    let (mut at, mut batches) = (0, Vec::new());
+    while let Some(content) = read_frame(file, &mut at) {
+        batches.push(Batch::from_bytes(&file.slice_ref(content)).map_err(damaged)?);
+    }
+    if (at..file.len()).any(|mut later| read_frame(file, &mut later).is_some()) {
+        return Err(damaged(format!("the log is damaged at byte {at}")));
+    }
+    Ok(batches)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn format_1_stays_readable() {
+        let checkpoint = Bytes::from_static(include_bytes!("../../formats/1/checkpoint"));
+        assert_eq!(
+            encode_checkpoint(&decode_checkpoint(&checkpoint).unwrap()).concat(),
+            checkpoint
+        );
+        let batches =
+            decode_segment(&Bytes::from_static(include_bytes!("../../formats/1/log.0"))).unwrap();
+        assert!(batches.len() > 1 && batches[0].after == 0, "{batches:?}");
+    }
+
+    #[test]
+    fn a_torn_last_frame_is_dropped_and_earlier_damage_is_reported() {
+        let batches = [0, 1].map(|after| Batch { after, entries: "entry".into() });
+        let first = frame(&batches[0].encoded(), 0);
+        let whole = [first.clone(), frame(&batches[1].encoded(), first.len())].concat();
+        for at in 0..whole.len() {
+            let mut file = [&whole[..], &[0; 100]].concat();
+            file[at] ^= 4;
+            let expected = (at >= first.len()).then(|| batches[..1].to_vec());
+            assert_eq!(decode_segment(&file.into()).ok(), expected, "byte {at}");
+        }
+    }
+
+    #[test]
+    fn any_damage_to_a_checkpoint_is_reported() {
+        let checkpoint = Checkpoint::default().with_state("state".into());
+        let whole = encode_checkpoint(&checkpoint).concat();
+        for at in 0..whole.len() {
+            let mut file = whole.clone();
+            file[at] ^= 4;
+            assert!(decode_checkpoint(&file.into()).is_err(), "byte {at}");
+        }
+        assert_eq!(decode_checkpoint(&whole.into()).unwrap(), checkpoint);
+    }
+}
