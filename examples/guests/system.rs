@@ -32,6 +32,10 @@ impl PollFd {
 
 /// Wraps an inherited listening socket. Dropping the result does not close the socket.
 pub fn listener(fd: RawFd) -> ManuallyDrop<TcpListener> {
+    // WASI preview 2 has no inherited sockets. Any address stands for the guest's port.
+    if cfg!(target_env = "p2") && fd == 3 {
+        return ManuallyDrop::new(TcpListener::bind("0.0.0.0:0").expect("the port is free"));
+    }
     // SAFETY: the program is started with this descriptor open, and never closes it.
     ManuallyDrop::new(unsafe { TcpListener::from_raw_fd(fd) })
 }

@@ -19,7 +19,7 @@ sys.path.append(str(Path(__file__).resolve().parents[1] / "harness"))
 import redis
 from browser import Browser
 from cluster import Record, wait_until
-from solo_guest import ROOT, build, native, solo, started
+from solo_guest import ROOT, build, build_ledger, native, solo, started
 
 
 class Client:
@@ -147,6 +147,23 @@ def search(engine: str) -> None:
         client.say(b"GET /?q=raft HTTP/1.1\r\n\r\n", b"503 Service Unavailable")
 
 
+def preview2(engine: str) -> None:
+    """A component uses sockets and files while it moves after every turn."""
+    with tempfile.TemporaryDirectory() as folder, socket.create_server(("127.0.0.1", 0)) as upstream:
+        module = build_ledger(Path(folder), "1", "wasm32-wasip2")
+        with solo(engine, module, "--move-every", "1", "--env", "A=b", "--upstream", f"127.0.0.1:{upstream.getsockname()[1]}") as server:
+            client = Client(server.port)
+            client.say(b"peer\nenv A\nudp\nlisten\n", b"127.0.0.1:%d\nb\nfalse\naddress in use\n" % client.socket.getsockname()[1])
+            client.say(b"add\nfiles\nfetch localhost:1\n", b'1 in memory, 1 in the file\n["b", "three", "two"] some Err(NotFound)\n')
+            upstream.settimeout(60)
+            with upstream.accept()[0] as connection:
+                connection.sendall(b"from upstream")
+            client.hear(b"from upstream\n")
+            assert "captured" in server.log.read_text()
+        with solo(engine, module) as server:
+            Client(server.port).say(b"fetch 127.0.0.1:%d\n" % upstream.getsockname()[1], b"permission denied\n")
+
+
 def replayed(engine: str, *arguments: str) -> tuple[int, str]:
     done = subprocess.run([engine, "replay", *arguments], check=False, capture_output=True, text=True, timeout=120)
     return done.returncode, done.stdout + done.stderr
@@ -184,7 +201,7 @@ def main() -> int:
     args = parser.parse_args()
     cases: dict[str, Callable[[str], str | None]] = {talk.__name__: partial(same_conversation, talk, []) for talk in (chat, kv, sqlite)}
     cases["snakes"] = partial(same_conversation, snakes, ["-tick", "0", "-seed", "1"])
-    cases |= {case.__name__: case for case in (timers, browser, search, replay, limits)}
+    cases |= {case.__name__: case for case in (timers, browser, search, preview2, replay, limits)}
     record = Record()
     for name in args.cases or cases:
         record.case(name, cases[name], str(args.engine.resolve()))

@@ -4,7 +4,8 @@
 
 Telnet-like clients and a browser's WebSocket talk in the chat room, and redis-py counts in the key/value guest. They connect
 once, through n3 and through `quorate guest edge`. Each round moves both primaries to n1 or n2 and takes that host away. In
-every other three rounds the host also leads the Raft groups. The script ends with `N passed, M failed`.
+every other three rounds the host also leads the Raft groups. The chat room is built for WASI preview 2, and the other guest
+for preview 1. The script ends with `N passed, M failed`.
 """
 
 import contextlib
@@ -30,6 +31,7 @@ from browser import Browser
 
 FAULTS = ("kill -9", "SIGSTOP", "cut off")
 PORTS = {"chat": 7000, "kv": 7100}
+MODULES = {"chat": "chat2.wasm", "kv": "kv.wasm"}
 BROWSER_CLIENT = """
 window.heard = []; window.said = 0; window.probe = new WebSocket(`ws://${location.host}/`);
 probe.onmessage = (message) => heard.push(message.data);
@@ -71,7 +73,7 @@ class Load:
         self.heard[name].append(line)
 
     def start_counter(self, name: str, client: Any) -> None:
-        # One connection by itself, since a pool would hide a reconnect. Small replies are relayed, and large ones are gated.
+        # One connection by itself, since a pool would hide a reconnect. Except with `always`, small replies are relayed, and large ones are gated.
         connection = client.connection_pool.get_connection()
 
         def count(number: int) -> None:
@@ -178,6 +180,7 @@ def main() -> int:
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--memory", type=int, default=4, help="MiB of data in the key/value guest")
     parser.add_argument("--tls", action="store_true", help="use TLS between the members")
+    parser.add_argument("--durability", default="always")
     options = parser.parse_args()
     cluster, record = GuestCluster(options), Record()
     cluster.found(options.tls)
@@ -185,7 +188,7 @@ def main() -> int:
     record.case("a session goes on across a failover", transcript, cluster)
     cluster.guest("stop", "chat")
     for name, port in PORTS.items():
-        cluster.run(name, port)
+        cluster.guest("run", name, cluster.modules / MODULES[name], "--port", port, "--durability", options.durability)
         cluster.protected(name)
         cluster.start_edge(name, port)
     with Browser() as browser, browser.page() as page:

@@ -51,6 +51,11 @@ fn serve(mut client: &TcpStream, count: &mut u64) -> io::Result<()> {
             ("files", _) => use_files()?,
             ("env", name) => std::env::var(name).unwrap_or_default(),
             ("peer", _) => client.peer_addr()?.to_string(),
+            ("fetch", address) => TcpStream::connect(address)
+                .and_then(io::read_to_string)
+                .unwrap_or_else(|it| it.kind().to_string()),
+            ("udp", _) => std::net::UdpSocket::bind("127.0.0.1:0").is_ok().to_string(),
+            ("listen", _) => TcpListener::bind("127.0.0.1:81").unwrap_err().kind().to_string(),
             ("work", ms) => work(Duration::from_millis(ms.parse().unwrap())).to_string(),
             ("reserve", _) => std::hint::black_box(&mut Vec::<u8>::new())
                 .try_reserve(400 << 20)

@@ -6,6 +6,7 @@ The script ends with `N passed, M failed`.
 """
 
 import contextlib
+import gzip
 import json
 import os
 import socket
@@ -14,9 +15,9 @@ import subprocess
 import sys
 import time
 from pathlib import Path
-from typing import Any
 
 from guest_cluster import ACCESS, IDS, GuestCluster, Lines, Record, arguments, wait_until
+from solo_guest import build_ledger
 
 PORT = 7100
 CERTIFICATE = '[guests.certificates.node]\ncertificate = "../certs/n{i}-member.pem"\nkey = "../certs/n{i}-member.key"\n'
@@ -56,6 +57,12 @@ def it_gets_what_programs_expect(cluster: GuestCluster) -> None:
     assert ((copy / "count").read_text(), str((copy / "link").readlink()), (copy / "link").read_text()) == ("+", "etc/motd", "hello")
     assert "no such file" in cluster.guest("cp", "ledger:/none", cluster.scratch / "none", code=1)
     assert "exists" in cluster.guest("cp", "ledger:/count", copy / "count", code=1)
+
+
+def it_learns_the_address_of_a_client(cluster: GuestCluster) -> None:
+    with contextlib.closing(Lines(cluster.address(2), PORT)) as lines:
+        host, port = lines.socket.getsockname()
+        assert lines.ask("peer") == f"{host}:{port}"
 
 
 def the_cpu_limit_applies_to_each_request(cluster: GuestCluster) -> None:
@@ -120,6 +127,15 @@ def it_is_restored_in_another_cluster(cluster: GuestCluster) -> None:
     cluster.guest("stop", "copy")
 
 
+def a_guest_that_an_earlier_build_saved_continues(cluster: GuestCluster) -> None:
+    """It tells each client its number, which it keeps on its stack."""
+    saved = gzip.decompress((Path(__file__).parent / "formats/saved-1.gz").read_bytes())
+    assert cluster.admin(1, "PUT", "/backup/guests/old", saved)[0] == 200
+    cluster.protected("old")
+    assert Lines(cluster.address(1), 7200).read() == "3"
+    cluster.guest("stop", "old")
+
+
 def a_tls_session_survives_a_failover(cluster: GuestCluster) -> None:
     run = ("run", "ledger", cluster.scratch / "1.wasm", "--port", PORT + 1, "--proxy-protocol")
     assert "[guests.certificates.web]" in cluster.guest(*run, "--tls=web", code=78)
@@ -168,16 +184,17 @@ def main() -> int:
     options = parser.parse_args()
     cluster, record = GuestCluster(options), Record()
     for version in "1", "2", "broken":
-        command: list[Any] = ["rustc", "--edition=2024", "-Copt-level=1", "-Cstrip=debuginfo", "--target", options.target, Path(__file__).with_name("ledger.rs")]
-        subprocess.run([*command, "-o", cluster.scratch / f"{version}.wasm"], env={**os.environ, "VERSION": version}, check=True)
+        build_ledger(cluster.scratch, version, options.target)
     cluster.found(tls=True)
     for case in (
         it_gets_what_programs_expect,
+        *[it_learns_the_address_of_a_client] * (options.target == "wasm32-wasip2"),
         the_cpu_limit_applies_to_each_request,
         a_client_that_never_reads_does_not_block_a_backup,
         it_restarts_with_its_files,
         it_is_upgraded_or_rolled_back,
         it_is_restored_in_another_cluster,
+        a_guest_that_an_earlier_build_saved_continues,
         a_tls_session_survives_a_failover,
         an_ended_guest_keeps_its_files,
         what_a_guest_lacks_is_named,

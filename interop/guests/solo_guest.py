@@ -1,5 +1,6 @@
 """Builds the example guests, and runs one natively or under `quorate-guest solo`."""
 
+import os
 import re
 import socket
 import subprocess
@@ -15,6 +16,13 @@ ROOT = Path(__file__).resolve().parents[2]
 
 def build(name: str, *flags: str) -> str:
     return subprocess.run([ROOT / "examples/guests/build", *flags, name], check=True, stdout=subprocess.PIPE, text=True).stdout.strip()
+
+
+def build_ledger(folder: Path, version: str, target: str) -> str:
+    module, source = str(folder / f"{version}.wasm"), Path(__file__).with_name("ledger.rs")
+    options = ["--edition=2024", "-Copt-level=1", "-Cstrip=debuginfo", "--target", target]
+    subprocess.run(["rustc", *options, source, "-o", module], env={**os.environ, "VERSION": version}, check=True)
+    return module
 
 
 @dataclass

@@ -33,7 +33,7 @@ impl Exit {
 pub enum Failure {
     /// The module cannot run as a guest.
     #[error(
-        "the module cannot run as a guest: {0}. Build a command for WASI preview 1 (wasm32-wasip1), without threads"
+        "the module cannot run as a guest: {0}. Build a command for wasm32-wasip1 or wasm32-wasip2, without threads"
     )]
     Module(String),
     /// The guest trapped.

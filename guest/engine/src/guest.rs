@@ -7,6 +7,7 @@ use quorate_machine::Hypervisor;
 use quorate_unwind::{ACTIVE, GLOBAL_PREFIX, STACK, TOP};
 use wasmtime::{Global, Instance, InstancePre, Memory, Store, Val};
 
+use crate::component::entry_point;
 use crate::failure::{Exit, Failure};
 use crate::host::{Host, Phase};
 use crate::program::Ending;
@@ -66,16 +67,20 @@ impl<'a> Guest<'a> {
     }
 
     fn run(&mut self) -> Result<Exit, Failure> {
-        let main = self.instance.get_typed_func::<(), ()>(&mut self.store, "_start")?;
+        let module = self.instance.module(&self.store).clone();
+        let main =
+            entry_point(&module).and_then(|name| self.instance.get_func(&mut self.store, name));
+        let main = main.expect("the exports were checked");
+        let mut results = vec![Val::I32(0); main.ty(&self.store).results().len()];
         loop {
-            if let Err(error) = main.call(&mut self.store, ()) {
+            if let Err(error) = main.call(&mut self.store, &[], &mut results) {
                 return error.downcast_ref().copied().ok_or_else(|| error.into());
             }
             if !matches!(
                 self.store.data().phase,
                 Phase::UnwindingForHypervisor | Phase::UnwindingForRecorder
             ) {
-                return Ok(Exit::Code(0));
+                return Ok(Exit::Code(results.first().map_or(0, |code| code.unwrap_i32() as u32)));
             }
             let state = self.capture();
             self.store.data_mut().deliver(state);

@@ -1,9 +1,9 @@
 //! Serves a guest's host calls, and calls the hypervisor at each pause.
 
 use bytes::Bytes;
-use quorate_kernel::{Call, Kernel, Step};
+use quorate_kernel::{Kernel, Step};
 use quorate_machine::{Hypervisor, Next, Output, Pause, Turn};
-use wasmtime::{Caller, Extern, Memory, Result, Val};
+use wasmtime::{Caller, Extern, Memory, Result, TypedFunc, Val};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::failure::{Exit, Failure};
@@ -19,6 +19,8 @@ pub(crate) enum Phase {
     UnwindingForHypervisor,
     UnwindingForRecorder,
     Rewinding,
+    /// The guest's allocator is running within a host call.
+    Allocating,
 }
 
 pub(crate) struct Host {
@@ -29,6 +31,7 @@ pub(crate) struct Host {
     hypervisor: Box<dyn Hypervisor>,
     recorder: Option<Recorder>,
     memory: Option<Memory>,
+    allocator: Option<TypedFunc<(u32, u32, u32, u32), u32>>,
     outputs: Vec<Output>,
     turn: Turn,
 }
@@ -42,15 +45,20 @@ pub(crate) struct Traits {
 
 pub(crate) fn host_call(
     caller: &mut Caller<'_, Host>,
-    call: &Call,
     Traits { unwinds, reads_clock }: Traits,
-    arguments: &[u64],
-) -> Result<u32> {
-    if caller.data().phase == Phase::Rewinding {
-        caller.data_mut().phase = Phase::Running;
-        set_active(caller, false)?;
+    attempt: impl Fn(&mut Kernel, &mut [u8]) -> Step,
+) -> Result<u64> {
+    match caller.data().phase {
+        Phase::Rewinding => {
+            caller.data_mut().phase = Phase::Running;
+            set_active(caller, false)?;
+        }
+        Phase::Allocating => {
+            return Err(Failure::Trap("`cabi_realloc` made a host call".into()).into());
+        }
+        _ => {}
     }
-    let (memory, host) = memory_of(caller)?.data_and_store_mut(&mut *caller);
+    let (mut memory, mut host) = memory_of(caller)?.data_and_store_mut(&mut *caller);
     if reads_clock && host.kernel.can_preempt() && host.hypervisor.preempt(host.kernel.calls()) {
         host.kernel.preempt();
     }
@@ -60,16 +68,40 @@ pub(crate) fn host_call(
             Next::Capture => return set_active(caller, true).map(|()| 0),
             Next::Halt => return Err(Exit::Halted.into()),
         }
-        let step = call.attempt(&mut host.kernel, memory, arguments);
+        let step = attempt(&mut host.kernel, memory);
         if host.kernel.take_progress() {
             host.hypervisor.note_progress();
         }
         match step {
-            Step::Return(errno) => return Ok(errno),
+            Step::Return(errno) => return Ok(errno.into()),
+            Step::Value(value) => return Ok(value),
+            Step::Trap(name) => {
+                return Err(Failure::Trap(format!(
+                    "it called `{name}` with a bad argument, or has too many handles"
+                ))
+                .into());
+            }
+            Step::Allocate(align, bytes) => {
+                allocate(caller, align, bytes)?;
+                (memory, host) = memory_of(caller)?.data_and_store_mut(&mut *caller);
+            }
             Step::Exit(code) => return Err(Exit::Code(code).into()),
             Step::Pause => {}
         }
     }
+}
+
+fn allocate(caller: &mut Caller<'_, Host>, align: u32, bytes: u32) -> Result<()> {
+    let known = caller.data_mut().allocator.take();
+    let allocator =
+        known.or_else(|| caller.get_export("cabi_realloc")?.into_func()?.typed(&*caller).ok());
+    let allocator =
+        allocator.ok_or_else(|| Failure::Module("it does not export `cabi_realloc`".into()))?;
+    caller.data_mut().phase = Phase::Allocating;
+    let (address, host) = (allocator.call(&mut *caller, (0, 0, align, bytes))?, caller.data_mut());
+    (host.phase, host.allocator) = (Phase::Running, Some(allocator));
+    host.kernel.allocated(address);
+    Ok(())
 }
 
 /// The memory is looked up on first use, because a start section makes host calls before the
@@ -108,6 +140,7 @@ impl Host {
             hypervisor,
             recorder,
             memory: None,
+            allocator: None,
             outputs,
             turn,
         }

@@ -5,6 +5,7 @@ use quorate_guests::Abi;
 use quorate_kernel::{CALLS, Call};
 use wasmtime::{Caller, InstancePre, Linker, Module, Result};
 
+use crate::component;
 use crate::host::{Host, Traits, host_call};
 
 const WASI: &str = "wasi_snapshot_preview1";
@@ -15,7 +16,7 @@ const WASI: &str = "wasi_snapshot_preview1";
 pub(crate) fn capture_calls(wasm: &[u8], abi: Abi) -> Vec<&'static str> {
     let blocks_in_write = abi == Abi::V2 && !quorate_unwind::imports(wasm, "fd_fdstat_set_flags");
     let waits = ["poll_oneoff", "sock_accept", "sock_recv", "sock_send", "fd_read", "sched_yield"];
-    waits.into_iter().chain(blocks_in_write.then_some("fd_write")).collect()
+    waits.into_iter().chain(component::WAITS).chain(blocks_in_write.then_some("fd_write")).collect()
 }
 
 pub(crate) fn link(module: &Module, capture_calls: &[&str]) -> Result<InstancePre<Host>> {
@@ -23,7 +24,17 @@ pub(crate) fn link(module: &Module, capture_calls: &[&str]) -> Result<InstancePr
     CALLS
         .iter()
         .try_for_each(|call| define(&mut linker, call, capture_calls.contains(&call.name)))?;
+    component::define(&mut linker, module)?;
     linker.instantiate_pre(module)
+}
+
+fn serve(
+    caller: &mut Caller<'_, Host>,
+    call: &Call,
+    traits: Traits,
+    arguments: &[u64],
+) -> Result<u32> {
+    Ok(host_call(caller, traits, |kernel, memory| call.attempt(kernel, memory, arguments))? as u32)
 }
 
 fn define(linker: &mut Linker<Host>, call: &'static Call, unwinds: bool) -> Result<()> {
@@ -31,12 +42,12 @@ fn define(linker: &mut Linker<Host>, call: &'static Call, unwinds: bool) -> Resu
     macro_rules! typed {
         ($($name:ident: $ty:ty),*) => {
             linker.func_wrap(WASI, call.name, move |mut caller: Caller<'_, Host>, $($name: $ty),*| {
-                host_call(&mut caller, call, traits, &[$($name.into()),*])
+                serve(&mut caller, call, traits, &[$($name.into()),*])
             })
         };
     }
     let exit = move |mut caller: Caller<'_, Host>, code: u32| {
-        host_call(&mut caller, call, traits, &[code.into()]).map(drop)
+        serve(&mut caller, call, traits, &[code.into()]).map(drop)
     };
     match call.parameters {
         _ if call.name == "proc_exit" => linker.func_wrap(WASI, call.name, exit),

@@ -5,6 +5,7 @@
 //! another on the same kernel, as `lifecycle.rs` decides.
 
 mod cache;
+mod component;
 mod failure;
 mod guest;
 mod host;

@@ -13,7 +13,7 @@ use crate::failure::{Exit, Failure, one_line};
 use crate::host::Host;
 use crate::recorder::Recorder;
 use crate::recording::Start;
-use crate::{cache, guest, imports};
+use crate::{cache, component, guest, imports};
 
 /// The native stack that a guest may use. The calling thread needs a little more.
 const STACK_BYTES: usize = 1 << 20;
@@ -125,7 +125,12 @@ fn binary(module: &[u8]) -> Result<Cow<'_, [u8]>, Failure> {
     let module = module.strip_prefix("\u{feff}".as_bytes()).unwrap_or(module);
     match module.trim_ascii_start() {
         [0, b'a', b's', b'm', _, _, 1, 0, ..] => {
-            Err(rejected(&"it is a component for WASI preview 2"))
+            match component::main_modules(module).map_err(|error| rejected(&error))?[..] {
+                [main] => Ok(main.into()),
+                _ => Err(rejected(
+                    &"it is a component that does not consist of one program; composed components are not supported",
+                )),
+            }
         }
         [0, b'a', b's', b'm', ..] | [b'(' | b';', ..] => {
             wat::parse_bytes(module).map_err(|error| rejected(&error))
@@ -136,13 +141,9 @@ fn binary(module: &[u8]) -> Result<Cow<'_, [u8]>, Failure> {
 }
 
 fn check_exports(module: &Module) -> Result<(), Failure> {
-    match (module.get_export("_start"), module.get_export("memory")) {
-        (Some(ExternType::Func(main)), Some(ExternType::Memory(_)))
-            if main.params().len() + main.results().len() == 0 =>
-        {
-            Ok(())
-        }
-        _ => Err(rejected(&"it must export `memory` and a function `_start`")),
+    match (component::entry_point(module), module.get_export("memory")) {
+        (Some(_), Some(ExternType::Memory(_))) => Ok(()),
+        _ => Err(rejected(&"it must export `memory`, and a function `_start` or `wasi:cli/run`")),
     }
 }
 

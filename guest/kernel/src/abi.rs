@@ -42,6 +42,8 @@ pub(crate) enum Stop {
     /// The call must be repeated after an event, or at this time.
     Wait(u64),
     Exit(u32),
+    /// The call must be repeated once the guest has allocated memory of this alignment and size.
+    Allocate(u32, u32),
 }
 
 impl From<Errno> for Stop {
@@ -91,6 +93,10 @@ impl Memory<'_> {
 
     pub(crate) fn put_u32(&mut self, at: u64, value: u64) -> Outcome {
         self.put(at, &(value as u32).to_le_bytes())
+    }
+
+    pub(crate) fn put_u32s<const N: usize>(&mut self, at: u64, fields: [u64; N]) -> Outcome {
+        self.put(at, fields.map(|field| (field as u32).to_le_bytes()).as_flattened())
     }
 
     /// Writes a structure whose fields take eight bytes each, including padding.

@@ -111,7 +111,7 @@ impl Files {
         self.inodes.get_mut(&id).ok_or(Errno::NoEntry)
     }
 
-    fn entries(&self, id: u64) -> Result<&Entries, Errno> {
+    pub(crate) fn entries(&self, id: u64) -> Result<&Entries, Errno> {
         let inode = self.get(id)?;
         require(inode.links > 0, Errno::NoEntry)?;
         let Kind::Directory(entries) = &inode.kind else { return Err(Errno::NotDirectory) };

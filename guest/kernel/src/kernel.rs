@@ -9,6 +9,7 @@ use crate::abi::{Errno, Outcome, Stop};
 use crate::descriptors::{Descriptors, Object};
 use crate::files::{Files, ROOT};
 use crate::network::Network;
+use crate::preview2::Handles;
 
 /// A guest that never blocks must still see time pass, get input and release output. A turn
 /// therefore also ends when its work reaches this budget. A host call costs 1.
@@ -45,6 +46,13 @@ pub enum Step {
     Pause,
     /// The guest has exited with this code.
     Exit(u32),
+    /// A function of preview 2 returns this value, if it has one.
+    Value(u64),
+    /// Call the guest's allocator with this alignment and size, pass the address to
+    /// [`Kernel::allocated`], and repeat the call.
+    Allocate(u32, u32),
+    /// The guest has misused the function with this name.
+    Trap(&'static str),
 }
 
 /// The state that the current host call keeps between attempts.
@@ -54,12 +62,17 @@ pub(crate) struct Attempt {
     pub(crate) waiting_since_ns: Option<u64>,
     /// How many bytes a blocking transfer has completed so far.
     pub(crate) moved: u64,
+    /// The memory that the guest has allocated for the result, and how many of these addresses the
+    /// current attempt has taken. A call never pauses once it has allocated.
+    pub(crate) allocations: Vec<u64>,
+    pub(crate) allocations_used: usize,
 }
-wire_format!(struct Attempt { waiting_since_ns, moved });
+wire_format!(struct Attempt { waiting_since_ns, moved; allocations, allocations_used });
 
 /// The state of a guest outside its module.
 pub struct Kernel {
     pub(crate) setup: Setup,
+    pub(crate) handles: Handles,
     pub(crate) descriptors: Descriptors,
     pub(crate) network: Network,
     pub(crate) files: Files,
@@ -77,7 +90,7 @@ pub struct Kernel {
     pub(crate) printed: Vec<u8>,
 }
 wire_format!(struct Kernel {
-    setup, descriptors, network, files, now_ns, random_blocks, attempt, calls, idle_until_ns, written;
+    setup, handles, descriptors, network, files, now_ns, random_blocks, attempt, calls, idle_until_ns, written;
     work, polls, printed
 });
 
@@ -93,6 +106,7 @@ impl Kernel {
         }
         Self {
             descriptors: Descriptors::initial(),
+            handles: Handles::default(),
             network: Network::default(),
             files,
             setup,
@@ -111,6 +125,7 @@ impl Kernel {
     /// Closes the descriptors of a program that has ended, and prepares those of the next one. The
     /// files stay, and so do the clients that have not been accepted.
     pub fn end_program(&mut self) {
+        self.handles = Handles::default();
         _ = self.files.open(ROOT);
         for object in
             std::mem::replace(&mut self.descriptors, Descriptors::initial()).into_objects()
@@ -186,6 +201,11 @@ impl Kernel {
         }
     }
 
+    /// Takes the result of [`Step::Allocate`].
+    pub fn allocated(&mut self, address: u32) {
+        self.attempt.allocations.push(address.into());
+    }
+
     /// Ends a pause.
     pub fn begin(&mut self, turn: &Turn) {
         (self.idle_until_ns, self.work, self.polls) = (None, 0, 0);
@@ -205,6 +225,7 @@ impl Kernel {
             Ok(()) => self.complete(0, 1),
             Err(Stop::Failed(Errno::Again)) => self.complete(Errno::Again as u32, SPIN_COST),
             Err(Stop::Failed(errno)) => self.complete(errno as u32, 1),
+            Err(Stop::Allocate(align, bytes)) => Step::Allocate(align, bytes),
             Err(Stop::Exit(code)) => Step::Exit(code),
             Err(Stop::Wait(until_ns)) => {
                 self.attempt.waiting_since_ns.get_or_insert(self.now_ns);

@@ -1,4 +1,4 @@
-//! The virtual kernel of a guest: WASI preview 1 as a deterministic state machine (VM-2).
+//! The virtual kernel of a guest: WASI previews 1 and 2 as a deterministic state machine (VM-2).
 //!
 //! Descriptors, connections, files, clocks and random numbers all live here. The only inputs are
 //! the [`Setup`] and the turns, so two kernels that get the same turns answer every host call
@@ -9,13 +9,16 @@
 //! that are not encoded are empty during a pause.
 
 mod abi;
+mod added;
 mod calls;
 mod descriptors;
 mod files;
 mod kernel;
 mod network;
+mod preview2;
 mod random;
 mod trees;
 
 pub use calls::{CALLS, Call};
 pub use kernel::{Kernel, Setup, Step};
+pub use preview2::{FUNCTIONS, Function, Returns};

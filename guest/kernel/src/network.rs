@@ -5,9 +5,10 @@ use std::collections::{BTreeMap, VecDeque};
 use std::mem::{replace, take};
 
 use quorate_contracts::wire_format;
-use quorate_machine::{ConnectionId, Event, Output, WINDOW_BYTES};
+use quorate_machine::{Address, ConnectionId, Event, Output, WINDOW_BYTES};
 
 use crate::abi::{Errno, require};
+use crate::added::Added;
 
 /// The size of the accept backlog. New clients are disconnected while it is full.
 const BACKLOG_MAX: usize = 4096;
@@ -75,6 +76,8 @@ impl Connection {
 
 #[derive(Default)]
 pub(crate) struct Network {
+    /// The clients' addresses, as far as they are known.
+    peers: Added<Address>,
     connections: BTreeMap<u64, Connection>,
     /// Clients waiting to be accepted, oldest first.
     backlog: Vec<u64>,
@@ -90,7 +93,7 @@ pub(crate) struct Network {
     /// Whether the guest has transferred bytes since this was last cleared.
     pub(crate) has_progressed: bool,
 }
-wire_format!(struct Network { connections, backlog, listener_closed, dialling, dialled; sending, outputs, has_listened, has_progressed });
+wire_format!(struct Network { peers, connections, backlog, listener_closed, dialling, dialled; sending, outputs, has_listened, has_progressed });
 
 impl Network {
     pub(crate) fn apply(&mut self, event: &Event) {
@@ -98,6 +101,10 @@ impl Network {
             Event::Opened(id) if !self.listener_closed && self.backlog.len() < BACKLOG_MAX => {
                 self.open(id);
                 self.backlog.push(id.0);
+            }
+            Event::OpenedFrom(id, peer) => {
+                self.apply(&Event::Opened(id));
+                self.peers.0.extend(self.connections.contains_key(&id.0).then_some((id.0, peer)));
             }
             Event::Dialled(id) if self.dialling && self.dialled.is_none() => {
                 self.open(id);
@@ -123,6 +130,10 @@ impl Network {
 
     pub(crate) fn get(&mut self, id: u64) -> Result<&mut Connection, Errno> {
         self.connections.get_mut(&id).ok_or(Errno::NotConnected)
+    }
+
+    pub(crate) fn peer(&self, id: u64) -> Address {
+        self.peers.0.get(&id).copied().unwrap_or_default()
     }
 
     pub(crate) fn look_for_client(&mut self) -> bool {
@@ -186,6 +197,7 @@ impl Network {
     pub(crate) fn close(&mut self, id: u64) {
         self.flush();
         self.connections.remove(&id);
+        self.peers.0.remove(&id);
         self.outputs.push(Output::Close(ConnectionId(id)));
     }
 

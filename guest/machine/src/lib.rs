@@ -4,9 +4,11 @@
 //! the events of the next turn. The guest has no other input, so the turns alone determine
 //! everything that it does, including where each turn ends.
 
+use core::net::{IpAddr, Ipv6Addr, SocketAddr};
+
 use bytes::Bytes;
 use quorate_contracts::wire_format;
-use quorate_guests::{Condition, Control, Tree};
+use quorate_guests::{Condition, Control, Leb128, Tree};
 
 /// A live guest that reads the clock gets a new turn if its turn is older than this.
 pub const CLOCK_STEP: std::time::Duration = std::time::Duration::from_millis(1);
@@ -18,11 +20,38 @@ pub const WINDOW_BYTES: usize = 256 << 10;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct ConnectionId(pub u64);
 
+/// A client's address.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Address {
+    /// An IPv6 address, or a mapped IPv4 address.
+    pub ip: [u8; 16],
+    /// The TCP port.
+    pub port: u16,
+}
+
+impl From<SocketAddr> for Address {
+    fn from(address: SocketAddr) -> Self {
+        let ip = match address.ip() {
+            IpAddr::V4(ip) => ip.to_ipv6_mapped(),
+            IpAddr::V6(ip) => ip,
+        };
+        Self { ip: ip.octets(), port: address.port() }
+    }
+}
+
+impl From<Address> for SocketAddr {
+    fn from(address: Address) -> Self {
+        Self::new(Ipv6Addr::from(address.ip).to_canonical(), address.port)
+    }
+}
+
 /// An input to a guest. The guest ignores events on connections that it has closed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Event {
     /// A client has connected. The guest may send [`WINDOW_BYTES`].
     Opened(ConnectionId),
+    /// Like [`Event::Opened`], for a client whose address is known.
+    OpenedFrom(ConnectionId, Address),
     /// A connection to the upstream server is ready, in answer to [`Output::Dial`].
     Dialled(ConnectionId),
     /// The peer has sent bytes.
@@ -137,11 +166,13 @@ pub trait Hypervisor {
 }
 
 wire_format!(struct ConnectionId { 0 });
+wire_format!(struct Address { ip, port });
+wire_format!(Leb128: struct Address { ip, port });
 wire_format!(struct Origin { seed, unix_ns });
 wire_format!(struct Turn { call, time_ns, events; control, preempted_at });
 wire_format!(enum Event {
     1 => Opened(id), 2 => Dialled(id), 3 => Received(id, bytes), 4 => Finished(id), 5 => Reset(id), 6 => Room(id, bytes),
-    7 => Reseeded(seed),
+    7 => Reseeded(seed), 8 => OpenedFrom(id, peer),
 });
 
 #[cfg(test)]

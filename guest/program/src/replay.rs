@@ -134,6 +134,9 @@ impl Transcript {
         let (id, text) = match event {
             Event::Reseeded(_) => return line(format_args!("{head}  new random seed")),
             Event::Opened(id) => (id, "connected".into()),
+            Event::OpenedFrom(id, peer) => {
+                (id, format!("connected from {}", std::net::SocketAddr::from(*peer)))
+            }
             Event::Dialled(id) => (id, "connected to the upstream server".into()),
             Event::Received(id, bytes) => (id, self.quoted(bytes)),
             Event::Finished(id) => (id, "end of input".into()),

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use quorate_contracts::{Incarnation, wire_format};
 use quorate_guests::{Control, Leb128};
+use quorate_machine::Address;
 use quorate_views::Epoch;
 
 /// Identifies an edge process. The id is random and is only revealed to replicas.
@@ -90,9 +91,11 @@ pub(crate) enum Up {
         is_upstream: bool,
     },
     Stream(Socket, Signal),
+    /// Opens a client's connection with its address. Only a supervised guest's primary knows this.
+    OpenFrom(Socket, Address),
 }
 
-wire_format!(Leb128: enum Up { 1 => Resume { sockets, reaches_backup }, 2 => Open { socket, is_upstream }, 3 => Stream(socket, signal) });
+wire_format!(Leb128: enum Up { 1 => Resume { sockets, reaches_backup }, 2 => Open { socket, is_upstream }, 3 => Stream(socket, signal), 4 => OpenFrom(socket, peer) });
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Down {
@@ -201,10 +204,12 @@ pub(crate) enum Input {
     Control(Box<Control>),
     /// The primary ended the turn at this host call, which reads the clock.
     Preempt(u64),
+    OpenFrom(EdgeId, Socket, Address),
 }
 
 wire_format!(Leb128: enum Input {
     1 => Open { edge, socket, is_upstream }, 2 => Stream(id, signal), 3 => Reseed(seed), 4 => Control(control), 5 => Preempt(call),
+    6 => OpenFrom(edge, socket, peer),
 });
 
 /// A message of the log channel. An empty frame is a heartbeat.

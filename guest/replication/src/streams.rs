@@ -85,6 +85,9 @@ impl Streams {
     pub(crate) fn apply(&mut self, input: &Input) -> Option<Event> {
         match *input {
             Input::Open { edge, socket, is_upstream } => self.open(edge, socket, is_upstream),
+            Input::OpenFrom(edge, socket, peer) => self
+                .open(edge, socket, false)
+                .map(|_| Event::OpenedFrom(ConnectionId(self.last_id), peer)),
             Input::Reseed(seed) => Some(Event::Reseeded(seed)),
             Input::Control(_) | Input::Preempt(_) => None,
             Input::Stream(id, Signal::Reset) => {

@@ -8,7 +8,7 @@ use crate::Leb128;
 use crate::options::Hash;
 
 /// Advice for a program that has not used its listening socket.
-pub const NOT_LISTENING: &str = "it has not accepted on descriptor 3. WASI preview 1 has no `bind`, so a server must use that inherited socket; see docs/using/guests.md";
+pub const NOT_LISTENING: &str = "it has not waited for a client. WASI preview 1 has no `bind`: such a server must accept on descriptor 3, or be built for wasm32-wasip2";
 
 /// The registry's part of a guest's supervision.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]

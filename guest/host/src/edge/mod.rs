@@ -34,6 +34,7 @@ pub fn run_member_edge(listen: SocketAddr, mut certificate: Option<Certificate>)
     );
     let Ok(mut driver) = driver else { return Ok(()) };
     driver.sockets.certificate = certificate;
+    driver.sockets.tells_addresses = record.spec.options.is_some();
     driver.sockets.proxy_protocol = record.spec.options.is_some_and(|it| it.proxy_protocol);
     loop {
         driver.round();

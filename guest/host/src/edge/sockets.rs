@@ -20,16 +20,19 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Beyond this number, a new handshake displaces the oldest.
 const HANDSHAKES_MAX: usize = 1024;
 
+/// A client's address, and the address to which it has connected.
+type Ends = (SocketAddr, SocketAddr);
+
 /// A client that the guest does not see yet.
 struct Handshake {
     stream: Stream,
     session: Session,
-    header: Option<String>,
+    ends: Ends,
     deadline: Time,
 }
 
 /// The header of version 1 of HAProxy's PROXY protocol.
-fn proxy_header(client: SocketAddr, own: SocketAddr) -> String {
+fn proxy_header((client, own): Ends) -> String {
     let [from, to] = [client, own].map(|it| it.ip().to_canonical());
     let family = if from.is_ipv4() { 4 } else { 6 };
     format!("PROXY TCP{family} {from} {to} {} {}\r\n", client.port(), own.port())
@@ -37,6 +40,7 @@ fn proxy_header(client: SocketAddr, own: SocketAddr) -> String {
 
 pub(super) struct Sockets {
     pub(super) certificate: Option<Certificate>,
+    pub(super) tells_addresses: bool,
     pub(super) proxy_protocol: bool,
     handshakes: BTreeMap<u64, Handshake>,
     last_handshake: u64,
@@ -63,6 +67,7 @@ impl Sockets {
         let (streams, unflushed) = Default::default();
         Ok(Self {
             certificate: None,
+            tells_addresses: false,
             proxy_protocol: false,
             handshakes: BTreeMap::new(),
             last_handshake: 0,
@@ -99,12 +104,9 @@ impl Sockets {
     }
 
     fn admit(&mut self, edge: &mut Edge, stream: TcpStream, client: SocketAddr) -> io::Result<()> {
-        let own = self.proxy_protocol.then(|| stream.local_addr()).transpose()?;
-        let header = own.map(|own| proxy_header(client, own));
+        let ends = (client, stream.local_addr()?);
         let Some(certificate) = &mut self.certificate else {
-            self.add(edge, false, header, |poller, token| {
-                Stream::new(stream.into(), poller, token)
-            });
+            self.add(edge, Some(ends), |poller, token| Stream::new(stream.into(), poller, token));
             return Ok(());
         };
         if self.handshakes.len() >= HANDSHAKES_MAX {
@@ -115,8 +117,7 @@ impl Sockets {
             Stream::new(stream.into(), &self.poller, Token::Handshake(self.last_handshake))?;
         let (session, deadline) =
             (Session::new(certificate.current()?)?, now() + HANDSHAKE_TIMEOUT);
-        self.handshakes
-            .insert(self.last_handshake, Handshake { stream, session, header, deadline });
+        self.handshakes.insert(self.last_handshake, Handshake { stream, session, ends, deadline });
         Ok(())
     }
 
@@ -126,26 +127,28 @@ impl Sockets {
             self.handshakes.insert(number, handshake);
             return None;
         }
-        let Handshake { mut stream, session, header, .. } = handshake;
+        let Handshake { mut stream, session, ends, .. } = handshake;
         let socket =
-            self.add(edge, false, header, |_, token| stream.set_token(token).map(|()| stream))?;
+            self.add(edge, Some(ends), |_, token| stream.set_token(token).map(|()| stream))?;
         self.sessions.insert(socket, session);
         self.ready(edge, socket);
         Some(())
     }
 
     pub(super) fn add_upstream(&mut self, edge: &mut Edge, stream: TcpStream) {
-        self.add(edge, true, None, |poller, token| Stream::new(stream.into(), poller, token));
+        self.add(edge, None, |poller, token| Stream::new(stream.into(), poller, token));
     }
 
     fn add(
         &mut self,
         edge: &mut Edge,
-        is_upstream: bool,
-        header: Option<String>,
+        client: Option<Ends>,
         register: impl FnOnce(&Poller, Token) -> io::Result<Stream>,
     ) -> Option<Socket> {
-        let socket = (self.streams.len() < CONNECTIONS_MAX).then(|| edge.open(is_upstream))?;
+        let peer = client.filter(|_| self.tells_addresses).map(|ends| ends.0.into());
+        let header = client.filter(|_| self.proxy_protocol).map(proxy_header);
+        let socket =
+            (self.streams.len() < CONNECTIONS_MAX).then(|| edge.open(client.is_none(), peer))?;
         let stream = register(&self.poller, Token::Socket(socket))
             .inspect_err(|_| edge.forget(socket))
             .ok()?;

@@ -8,7 +8,7 @@ use crate::files::ROOT;
 use crate::kernel::Kernel;
 
 /// Sync and advise calls are no-ops for in-memory files.
-pub(super) fn check<const N: usize>(
+pub(crate) fn check<const N: usize>(
     kernel: &mut Kernel,
     _: &mut Memory,
     arguments: [u64; N],
@@ -16,7 +16,7 @@ pub(super) fn check<const N: usize>(
     Ok(kernel.descriptors.get(arguments[0]).map(drop)?)
 }
 
-pub(super) fn close(kernel: &mut Kernel, _: &mut Memory, [fd]: [u64; 1]) -> Outcome {
+pub(crate) fn close(kernel: &mut Kernel, _: &mut Memory, [fd]: [u64; 1]) -> Outcome {
     match kernel.descriptors.take(fd)?.object {
         Object::Console | Object::Upstream => {}
         Object::Listener => kernel.network.close_listener(),
@@ -92,7 +92,7 @@ pub(super) fn put_stat(kernel: &Kernel, memory: &mut Memory, id: u64, out: u64) 
     memory.put_u64s(out, [1, id, kind, inode.links, size, inode.accessed_ns, modified, modified])
 }
 
-pub(super) fn set_size(kernel: &mut Kernel, _: &mut Memory, [fd, size]: [u64; 2]) -> Outcome {
+pub(crate) fn set_size(kernel: &mut Kernel, _: &mut Memory, [fd, size]: [u64; 2]) -> Outcome {
     let file = *kernel.descriptors.get(fd)?;
     require(file.rights & RIGHT_TO_WRITE != 0, Errno::BadDescriptor)?;
     Ok(kernel.files.resize(file.inode(Errno::Invalid)?, size, kernel.unix_ns())?)
@@ -117,7 +117,7 @@ pub(super) fn set_times(
 }
 
 /// Each timestamp has two flags: use the given value, or use the current time.
-pub(super) fn change_times(
+pub(crate) fn change_times(
     kernel: &mut Kernel,
     id: u64,
     [accessed, modified, flags]: [u64; 3],

@@ -1,10 +1,10 @@
 //! The 46 functions of WASI preview 1. Each handler takes its arguments as an array, in the order of the interface.
 
-mod descriptor;
-mod path;
-mod poll;
-mod process;
-mod transfer;
+pub(crate) mod descriptor;
+pub(crate) mod path;
+pub(crate) mod poll;
+pub(crate) mod process;
+pub(crate) mod transfer;
 
 use crate::abi::{Errno, Memory, Outcome};
 use crate::kernel::{Kernel, Step};
@@ -93,6 +93,6 @@ pub static CALLS: [Call; 46] = calls! {
     sock_shutdown "ii" transfer::shutdown,
 };
 
-fn unsupported<const N: usize>(_: &mut Kernel, _: &mut Memory, _: [u64; N]) -> Outcome {
+pub(crate) fn unsupported<const N: usize>(_: &mut Kernel, _: &mut Memory, _: [u64; N]) -> Outcome {
     Err(Errno::NotSupported.into())
 }

@@ -20,7 +20,7 @@ fn resolve(kernel: &mut Kernel, memory: &Memory, path: [u64; 3]) -> Result<Place
 }
 
 /// Resolves a path with lookup flags. A trailing slash also follows a link.
-fn look_up(
+pub(crate) fn look_up(
     kernel: &mut Kernel,
     memory: &Memory,
     [fd, flags, path, length]: [u64; 4],
@@ -43,7 +43,7 @@ fn walk(
     }
 }
 
-pub(super) fn open(
+pub(crate) fn open(
     kernel: &mut Kernel,
     memory: &mut Memory,
     [fd, lookup, path, length, how, rights, _, flags, out]: [u64; 9],
@@ -72,7 +72,7 @@ pub(super) fn open(
     memory.put_u32(out, new)
 }
 
-pub(super) fn create_directory(
+pub(crate) fn create_directory(
     kernel: &mut Kernel,
     memory: &mut Memory,
     path: [u64; 3],
@@ -81,7 +81,7 @@ pub(super) fn create_directory(
     Ok(kernel.files.create(place, true, kernel.unix_ns()).map(drop)?)
 }
 
-pub(super) fn remove_directory(
+pub(crate) fn remove_directory(
     kernel: &mut Kernel,
     memory: &mut Memory,
     path: [u64; 3],
@@ -90,12 +90,12 @@ pub(super) fn remove_directory(
     Ok(kernel.files.remove(&place, true)?)
 }
 
-pub(super) fn unlink(kernel: &mut Kernel, memory: &mut Memory, path: [u64; 3]) -> Outcome {
+pub(crate) fn unlink(kernel: &mut Kernel, memory: &mut Memory, path: [u64; 3]) -> Outcome {
     let place = resolve(kernel, memory, path)?;
     Ok(kernel.files.remove(&place, false)?)
 }
 
-pub(super) fn rename(
+pub(crate) fn rename(
     kernel: &mut Kernel,
     memory: &mut Memory,
     [fd, path, length, to @ ..]: [u64; 6],
@@ -104,7 +104,7 @@ pub(super) fn rename(
     Ok(kernel.files.rename(&from, to)?)
 }
 
-pub(super) fn link(
+pub(crate) fn link(
     kernel: &mut Kernel,
     memory: &mut Memory,
     [fd, lookup, path, length, to @ ..]: [u64; 7],
@@ -133,7 +133,7 @@ pub(super) fn set_times(
 }
 
 /// WASI forbids a link to an absolute path.
-pub(super) fn symlink(
+pub(crate) fn symlink(
     kernel: &mut Kernel,
     memory: &mut Memory,
     [target, length, path @ ..]: [u64; 5],

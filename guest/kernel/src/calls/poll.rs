@@ -9,15 +9,15 @@ use crate::network::Ready;
 
 const SUBSCRIPTION_BYTES: u64 = 48;
 const EVENT_BYTES: u64 = 32;
-const SUBSCRIPTIONS_MAX: u64 = 4 * DESCRIPTORS_MAX as u64;
+pub(crate) const SUBSCRIPTIONS_MAX: u64 = 4 * DESCRIPTORS_MAX as u64;
 
 const CLOCK: u64 = 0;
-const READ: u64 = 1;
-const WRITE: u64 = 2;
+pub(crate) const READ: u64 = 1;
+pub(crate) const WRITE: u64 = 2;
 
 /// After this many polls, the next one ends the turn even if an event is ready. This lets a busy
 /// event loop see new input. One round of Go's scheduler makes up to three polls.
-const POLLS_PER_TURN: u64 = 3;
+pub(crate) const POLLS_PER_TURN: u64 = 3;
 
 pub(super) fn poll(
     kernel: &mut Kernel,
@@ -34,7 +34,10 @@ pub(super) fn poll(
                 deadline_ns = deadline_ns.min(due_ns);
                 (due_ns <= kernel.now_ns).then(Ready::default)
             }),
-            READ | WRITE => readiness(kernel, memory.get::<4>(at + 16)?, kind),
+            READ | WRITE => {
+                let object = kernel.descriptors.get(memory.get::<4>(at + 16)?).map(|it| it.object);
+                object.and_then(|object| readiness(kernel, object, kind))
+            }
             _ => Err(Errno::Invalid),
         };
         let Some(state) = state.transpose() else { continue };
@@ -70,8 +73,12 @@ fn timer(kernel: &Kernel, memory: &Memory, at: u64) -> Result<u64, Errno> {
     })
 }
 
-fn readiness(kernel: &mut Kernel, fd: u64, kind: u64) -> Result<Option<Ready>, Errno> {
-    Ok(match (kernel.descriptors.get(fd)?.object, kind) {
+pub(crate) fn readiness(
+    kernel: &mut Kernel,
+    object: Object,
+    kind: u64,
+) -> Result<Option<Ready>, Errno> {
+    Ok(match (object, kind) {
         (Object::Connection(id), READ) => kernel.network.get(id)?.readable(),
         (Object::Connection(id), _) => kernel.network.get(id)?.writable(),
         (Object::Listener, READ) => kernel.network.look_for_client().then(Ready::default),

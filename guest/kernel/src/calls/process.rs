@@ -76,7 +76,7 @@ pub(super) fn clock_time(
     memory.put_u64s(out, [clock_origin(kernel, clock)?.saturating_add(kernel.read_clock())])
 }
 
-pub(super) fn random(kernel: &mut Kernel, memory: &mut Memory, [at, length]: [u64; 2]) -> Outcome {
+pub(crate) fn random(kernel: &mut Kernel, memory: &mut Memory, [at, length]: [u64; 2]) -> Outcome {
     let out = memory.slice_mut(at, length)?;
     crate::random::fill(&kernel.setup.origin.seed, &mut kernel.random_blocks, out);
     Ok(())
@@ -86,6 +86,6 @@ pub(super) fn yield_turn(kernel: &mut Kernel, _: &mut Memory, []: [u64; 0]) -> O
     if kernel.attempt.waiting_since_ns.is_some() { Ok(()) } else { Err(Stop::Wait(0)) }
 }
 
-pub(super) fn exit(_: &mut Kernel, _: &mut Memory, [code]: [u64; 1]) -> Outcome {
+pub(crate) fn exit(_: &mut Kernel, _: &mut Memory, [code]: [u64; 1]) -> Outcome {
     Err(Stop::Exit(code as u32))
 }

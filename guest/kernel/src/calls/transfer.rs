@@ -10,7 +10,7 @@ const SHUT_READ: u64 = 1;
 const SHUT_WRITE: u64 = 2;
 
 /// The maximum console output per turn. A longer write is partial.
-const PRINTED_BYTES_MAX: usize = 64 << 10;
+pub(crate) const PRINTED_BYTES_MAX: usize = 64 << 10;
 
 /// The address and length of an `iovec` array.
 type Vectors = (u64, u64);
@@ -115,7 +115,7 @@ pub(super) fn accept(
     memory.put_u32(out, new)
 }
 
-pub(super) fn shutdown(kernel: &mut Kernel, _: &mut Memory, [fd, how]: [u64; 2]) -> Outcome {
+pub(crate) fn shutdown(kernel: &mut Kernel, _: &mut Memory, [fd, how]: [u64; 2]) -> Outcome {
     let id = kernel.descriptors.get(fd)?.connection()?;
     require((1..=SHUT_READ | SHUT_WRITE).contains(&how), Errno::Invalid)?;
     if how & SHUT_READ != 0 {

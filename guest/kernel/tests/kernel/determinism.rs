@@ -2,7 +2,7 @@
 //! gives the same results as one that is never copied.
 
 use quorate_contracts::{Random, WireFormat};
-use quorate_kernel::{CALLS, Step};
+use quorate_kernel::{CALLS, FUNCTIONS, Step};
 use quorate_machine::{ConnectionId, Event, Turn};
 
 use crate::harness::{DATA, Guest, VECTORS};
@@ -47,6 +47,39 @@ fn a_copied_kernel_behaves_like_the_original() {
             }
         }
         assert_eq!(guests[0].kernel.digest(), guests[1].kernel.digest(), "seed {seed}");
+        assert!(guests[0].memory == guests[1].memory, "seed {seed}");
+    }
+}
+
+#[test]
+fn a_copied_kernel_behaves_like_the_original_in_preview_2() {
+    for seed in 0..100 {
+        let (mut random, mut guests) = (Random::new(seed), [Guest::new(), Guest::new()]);
+        for round in 0..5_000 {
+            let function = &FUNCTIONS[random.below(FUNCTIONS.len() as u64) as usize];
+            let arguments: Vec<u64> =
+                function.parameters.chars().map(|width| argument(&mut random, width)).collect();
+            let steps = guests.each_mut().map(|guest| {
+                loop {
+                    guest.put(PATHS, b"a/b/../c/a");
+                    match function.attempt(&mut guest.kernel, &mut guest.memory, &arguments) {
+                        Step::Allocate(..) => guest.kernel.allocated(2 * DATA as u32),
+                        step => break step,
+                    }
+                }
+            });
+            assert_eq!(steps[0], steps[1], "seed {seed}: {} {arguments:?}", function.name);
+            if steps[0] == Step::Pause || round % 100 == 0 {
+                let id = ConnectionId(round);
+                let events = vec![
+                    Event::OpenedFrom(id, Default::default()),
+                    Event::Received(id, "hello".into()),
+                ];
+                assert_eq!(guests[0].outputs(), guests[1].turn(round, &events), "seed {seed}");
+                guests[0].kernel.begin(&Turn { time_ns: round, events, ..Turn::default() });
+            }
+        }
+        assert!(guests[0].kernel.encoded() == guests[1].kernel.encoded(), "seed {seed}");
         assert!(guests[0].memory == guests[1].memory, "seed {seed}");
     }
 }

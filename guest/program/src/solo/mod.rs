@@ -24,7 +24,7 @@ use sockets::Sockets;
 
 #[derive(clap::Args)]
 pub(crate) struct Arguments {
-    /// WebAssembly module to run (a WASI preview 1 command). It must accept client connections on
+    /// WebAssembly module to run (a WASI command). With preview 1, it must accept client connections on
     /// file descriptor 3
     module: PathBuf,
     /// Address to listen on for client connections

@@ -100,8 +100,8 @@ impl Sockets {
     }
 
     fn accept(&mut self) {
-        while let Ok((socket, _)) = self.listener.accept() {
-            self.add(socket, Event::Opened);
+        while let Ok((socket, peer)) = self.listener.accept() {
+            self.add(socket, |id| Event::OpenedFrom(id, peer.into()));
         }
     }
 
@@ -116,7 +116,7 @@ impl Sockets {
         }
     }
 
-    fn add(&mut self, socket: TcpStream, event: fn(ConnectionId) -> Event) {
+    fn add(&mut self, socket: TcpStream, event: impl FnOnce(ConnectionId) -> Event) {
         self.last_id += 1;
         let id = ConnectionId(self.last_id);
         self.events.push(event(id));

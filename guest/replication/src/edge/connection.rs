@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use quorate_machine::WINDOW_BYTES;
+use quorate_machine::{Address, WINDOW_BYTES};
 
 use super::effect::EdgeEffect;
 use crate::message::{CONFIRM_BYTES, Signal, Socket, Up};
@@ -13,6 +13,7 @@ use crate::retained::{Retained, continuation};
 pub(super) struct EdgeConnection {
     socket: Socket,
     is_upstream: bool,
+    pub(super) peer: Option<Address>,
     /// Input that a new primary may not have received.
     input: Retained,
     is_input_finished: bool,
@@ -29,6 +30,11 @@ pub(super) struct EdgeConnection {
 impl EdgeConnection {
     pub(super) fn new(socket: Socket, is_upstream: bool) -> Self {
         Self { socket, is_upstream, ..Self::default() }
+    }
+
+    pub(super) fn announce(&self) -> Up {
+        let Self { socket, is_upstream, peer, .. } = *self;
+        peer.map_or(Up::Open { socket, is_upstream }, |peer| Up::OpenFrom(socket, peer))
     }
 
     pub(super) fn received(&self) -> u64 {
@@ -64,7 +70,7 @@ impl EdgeConnection {
 
     /// Resends everything that a primary may have missed.
     pub(super) fn repeat(&mut self, out: &mut Vec<Up>) {
-        out.push(Up::Open { socket: self.socket, is_upstream: self.is_upstream });
+        out.push(self.announce());
         let data = self.input.since(0).map(|(offset, bytes)| Signal::Data(offset, bytes));
         let finish = self.is_input_finished.then_some(Signal::Finish(self.input.end()));
         let signals = [data, finish, Some(Signal::Confirm(self.written))];

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 
 use quorate_contracts::NodeId;
 use quorate_guests::Peer;
+use quorate_machine::Address;
 use quorate_views::Epoch;
 
 use crate::links::{LinkEvent, LinkId, Silence};
@@ -139,11 +140,14 @@ impl Edge {
     }
 
     /// Adds a connection from a client or to the upstream server.
-    pub fn open(&mut self, is_upstream: bool) -> Socket {
+    /// Only a member's edge of a supervised guest may give the client's address.
+    pub fn open(&mut self, is_upstream: bool, peer: Option<Address>) -> Socket {
         self.last_socket.0 += 1;
         let socket = self.last_socket;
-        self.sockets.insert(socket, EdgeConnection::new(socket, is_upstream));
-        self.outbox.push(Up::Open { socket, is_upstream });
+        let connection =
+            self.sockets.entry(socket).or_insert(EdgeConnection::new(socket, is_upstream));
+        connection.peer = peer;
+        self.outbox.push(connection.announce());
         socket
     }
 

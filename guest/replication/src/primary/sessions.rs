@@ -107,7 +107,9 @@ impl Sessions {
                 let input = Input::Stream(cx.streams.id(edge, socket)?, signal);
                 draft.add(&mut cx.streams, input);
             }
-            Up::Open { is_upstream: true, .. } if peer == Peer::Remote => cx.close(link),
+            Up::Open { is_upstream: true, .. } | Up::OpenFrom(..) if peer == Peer::Remote => {
+                cx.close(link)
+            }
             Up::Open { socket, is_upstream } if cx.streams.id(edge, socket).is_none() => {
                 if !draft.add(&mut cx.streams, Input::Open { edge, socket, is_upstream }) {
                     self.post(edge, Down::Stream(socket, Signal::Reset));
@@ -115,7 +117,13 @@ impl Sessions {
                     self.dial_at = Time::ZERO;
                 }
             }
-            Up::Open { .. } => {}
+            Up::OpenFrom(socket, client) if cx.streams.id(edge, socket).is_none() => {
+                let is_open = draft.add(&mut cx.streams, Input::OpenFrom(edge, socket, client));
+                if !is_open {
+                    self.post(edge, Down::Stream(socket, Signal::Reset));
+                }
+            }
+            Up::Open { .. } | Up::OpenFrom(..) => {}
             Up::Resume { sockets, reaches_backup } => {
                 let earlier = self.sessions.get(&edge).filter(|session| session.link == link);
                 let resumes = earlier.map_or(0, |session| session.resumes + 1);

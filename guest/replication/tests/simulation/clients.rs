@@ -60,7 +60,8 @@ impl Clients {
         }
         self.execute(network, history);
         if self.is_active && self.clients.len() < CLIENTS {
-            self.clients.insert(self.edge.open(false), Client::default());
+            let peer = (self.place.1 != Peer::Remote).then(Default::default);
+            self.clients.insert(self.edge.open(false, peer), Client::default());
         }
         self.clients
             .retain(|socket, client| client.act(*socket, &mut self.edge, network, self.is_active));
@@ -76,7 +77,7 @@ impl Clients {
                 EdgeEffect::DialUpstream | EdgeEffect::Print(_) if self.place.1 == Peer::Remote => {
                     panic!("Remote edges: one was trusted with {effect:?}");
                 }
-                EdgeEffect::DialUpstream => _ = self.edge.open(true),
+                EdgeEffect::DialUpstream => _ = self.edge.open(true, None),
                 EdgeEffect::Print(bytes) => self.console.extend(bytes),
                 EdgeEffect::Write(socket, bytes) => {
                     _ = self.clients.entry(socket).and_modify(|it| it.check(&bytes, history))

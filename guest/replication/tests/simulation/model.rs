@@ -67,7 +67,9 @@ impl Model {
     fn receive(&mut self, event: &Event) {
         let peers = &mut self.peers;
         match event {
-            Event::Opened(id) => peers.entry(id.0).or_default().room = WINDOW_BYTES as u64,
+            Event::Opened(id) | Event::OpenedFrom(id, _) => {
+                peers.entry(id.0).or_default().room = WINDOW_BYTES as u64
+            }
             Event::Dialled(_) => {
                 assert!(!std::mem::replace(&mut self.has_upstream, true), "One dial: two answers")
             }

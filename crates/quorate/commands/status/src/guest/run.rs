@@ -30,13 +30,13 @@ const LISTEN_TIMEOUT: Duration = Duration::from_secs(5);
   quorate guest run chat chat.wasm --port 7000
   quorate guest run search search.wasm --port 8000 --upstream 10.0.0.1:6379,10.0.0.2:6379 -- --title Docs
 
-The guest accepts client connections on file descriptor 3.
-To connect to its upstream server, it calls `accept` on file descriptor 4.")]
+A guest for WASI preview 2 binds and connects as usual. One for preview 1 accepts clients on file
+descriptor 3, and connects to its upstream server by calling `accept` on file descriptor 4.")]
 pub(crate) struct Run {
     #[command(flatten)]
     target: Target,
 
-    /// WebAssembly module to run (WASI preview 1)
+    /// WebAssembly module to run (WASI preview 1 or 2)
     module: PathBuf,
 
     /// Port on which every node listens for the guest's clients. In a local cluster, node 1 uses
