@@ -117,5 +117,13 @@ fn the_commands_keep_their_stored_form() {
         edit("/", Change::Refill { ranges: extents.clone(), extents: extents.clone() }).into(),
         edit("/", Change::Import { inode: root.into(), extents }).into(),
     ];
-    assert_eq!(commands.map(|command| hex(&command.to_versioned())), ["", "", "", ""]);
+    assert_eq!(
+        commands.map(|command| hex(&command.to_versioned())),
+        [
+            "010000000408076402",
+            "01000000020907",
+            "01000000170100f9138804686466730001012f170103040501030405",
+            "01000000370100f9138804686466730001012f1800f9400104686466730a737570657267726f7570f901ed0000000200000100000000000001030405"
+        ]
+    );
 }

@@ -18,7 +18,7 @@ fn doctor_passes_on_a_running_cluster() {
         let about = findings.iter().filter(|finding| finding["topic"] == topic);
         about.filter(|finding| finding["what"].as_str().unwrap().contains(word)).count()
     };
-    assert_eq!(found("ports", "in use by this node"), 21, "{told:#}");
+    assert_eq!(found("ports", "in use by this node"), 24, "{told:#}");
     assert_eq!(found("ports", "answers"), 6, "{told:#}");
     assert_eq!(found("clocks", "agrees"), 6, "{told:#}");
     assert_eq!(found("disk", "fdatasync of"), 3, "{told:#}");

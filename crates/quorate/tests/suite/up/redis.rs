@@ -152,6 +152,7 @@ fn a_damaged_log_shows_in_log_verify_and_in_status() {
 
     let cluster = cluster.start_again();
     until("the replica has failed", || cluster.status()[0]["redis"]["state"] == "failed");
-    let status = run(&cluster.directory, "status --dir DIR", 0).stdout;
-    assert!(status.contains("n1 has stopped serving Redis"), "{status}");
+    // During each restart of the process, the status says that it is starting.
+    let status = || run(&cluster.directory, "status --dir DIR", 0).stdout;
+    until("the status names it", || status().contains("n1 has stopped serving Redis"));
 }

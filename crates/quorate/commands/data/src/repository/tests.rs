@@ -1,3 +1,5 @@
+//! Tests of damage, passwords and the index.
+
 use quorate_contracts::Random;
 use quorate_namespace::{ChunkId, Extent};
 
