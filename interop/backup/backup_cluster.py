@@ -62,7 +62,7 @@ class Cluster(QuorateCluster):
 
     def tree(self, path: str, with_ids: bool = True) -> dict[str, Any]:
         """All that WebHDFS shows of a subtree."""
-        found = {op: json.loads(self.fs("GET", path, op)) for op in ("GETFILESTATUS", "GETACLSTATUS", "GETXATTRS", "GETCONTENTSUMMARY")}
+        found = {op: json.loads(self.fs("GET", path, op, encoding="hex")) for op in ("GETFILESTATUS", "GETACLSTATUS", "GETXATTRS", "GETCONTENTSUMMARY")}
         status = found["GETFILESTATUS"]["FileStatus"]
         if not with_ids:
             del status["fileId"]

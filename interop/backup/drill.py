@@ -7,6 +7,7 @@ import argparse
 import contextlib
 import json
 import os
+import re
 import socket
 import sys
 import tempfile
@@ -22,7 +23,8 @@ from kazoo.security import make_digest_acl
 # isort: split
 import namespaces
 
-GUEST = Path(__file__).resolve().parents[2] / "target/guests/kv.wasm"
+ROOT = Path(__file__).resolve().parents[2]
+GUEST = ROOT / "target/guests/kv.wasm"
 GUEST_PORT = 4000
 FILES, FILE_BYTES = 100, 400_000
 
@@ -75,7 +77,6 @@ def everything(cluster: Cluster) -> dict[str, Any]:
         "keys": cluster.keys("app/"),
         "Redis": {key: (client.dump(key), client.pexpiretime(key)) for key in client.keys("app:*")},
         "job": [job[field] for field in ("state", "counters", "submitted_ms")],
-        "settings": cluster.quorate("config", "get", "files.trash_ms").split()[0],
     }
 
 
@@ -149,7 +150,8 @@ class Drill:
         assert max(second["read_bytes"], second["added_bytes"]) - snapshots <= 2 * FILE_BYTES, second
         with urllib.request.urlopen(f"http://{cluster.admin(2)}/metrics", timeout=60) as reply:
             metrics = dict(line.rsplit(" ", 1) for line in reply.read().decode().splitlines() if line)
-        assert int(metrics["quorate_backup_last_success_timestamp_seconds"]) >= second["begun_unix_ms"] // 1000
+        alerted = re.findall(r"quorate_backup_\w+", (ROOT / "packaging/monitoring/quorate-alerts.yml").read_text())
+        assert min(int(metrics[name]) for name in alerted) >= second["begun_unix_ms"] // 1000
         self.lost_revision = cluster.etcd("kv/put", key=b64("too late"))["header"]["revision"]
         assert len(self.repository.run("backup", "prune", "--keep-last", 1)["removed"]) == 1
         assert [it["id"] for it in self.repository.run("backup", "list")] == [second["id"]]
@@ -192,6 +194,7 @@ class Drill:
         for service, found in everything(cluster).items():
             assert found == self.expected[service], (service, found, self.expected[service])
         assert ask_guest("INCR visits") == b":3"
+        assert "7200000" in cluster.quorate("config", "get", "files.trash_ms")
         cluster.quorate("fs", "undelete", "/trashed")
         assert cluster.fs("GET", "/trashed", "OPEN") == b"deleted by mistake"
         assert {f"/{it}" for it in self.loads["znodes"].acknowledged} <= set(cluster.znodes("/load"))

@@ -136,9 +136,9 @@ enum Verb {
     Certs(certs::Certs),
     /// Generate an access token for the admin port or WebHDFS
     Token(certs::Token),
-    /// Back up a running cluster's ZooKeeper, etcd and Redis data (excludes files, jobs and guests)
+    /// Back up a running cluster, or list, verify and prune its backups
     Backup(data::Backup),
-    /// Create a cluster from a backup
+    /// Restore a cluster from a backup, or a part of it into a running cluster
     Restore(data::Restore),
     /// Recover a cluster from one surviving member after permanent loss of quorum
     Recover(node::Recover),

@@ -141,7 +141,7 @@ impl Inspect<Registrar> for GuestsAdapter {
 
     fn query(&mut self, _: &Replica<Registrar>, mut pending: PendingQuery) {
         let Some((name, call)) = take_call(&mut pending) else { return };
-        if !self.is_open && !matches!(call, Call::Holdings(_)) {
+        if !self.is_open && !matches!(call, Call::Holdings(_) | Call::Names) {
             return pending.answer(
                 self.local_guests.config.listen.map(|_| rejected(&Rejection::Unavailable)),
             );

@@ -22,6 +22,7 @@ const PROMQL: &[&str] = &[
     "time",
     "unless",
     "or",
+    "and",
     "increase",
 ];
 
@@ -81,7 +82,8 @@ fn rules_and_dashboard_name_metrics_that_exist() {
     let exported = metrics.to_string();
     let asked: Vec<String> = asked.iter().flat_map(|expression| names(expression)).collect();
     assert!(asked.len() > 15, "{asked:?}");
-    for name in asked {
+    // The admin port adds the metrics of backups, so interop/backup/drill.py checks those.
+    for name in asked.into_iter().filter(|name| !name.starts_with("quorate_backup_")) {
         let parts = ["_bucket", "_count", "_sum"];
         let name = parts.iter().find_map(|part| name.strip_suffix(part)).unwrap_or(&name);
         assert!(exported.contains(&format!("# TYPE {name} ")), "{name}");

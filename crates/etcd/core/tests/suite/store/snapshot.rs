@@ -113,3 +113,12 @@ fn a_cluster_restored_from_a_backup_keeps_keys_but_not_clients_or_terms() {
     new.apply(reign());
     assert_eq!(player.store.digest(), new.store.digest(), "nothing else of the old one is left");
 }
+
+#[test]
+fn the_entry_of_a_recovery_skips_revisions_and_compacts() {
+    let mut player = Player::default();
+    player.apply(put("k".to_string()));
+    player.apply(Command::decode(&[1, 0, 0, 47, 0, 0, 0, 0, 0, 0, 0, 100]).unwrap());
+    let store = &player.store;
+    assert_eq!((store.keys(), store.revision().0, store.compacted().0), (1, 102, 102));
+}

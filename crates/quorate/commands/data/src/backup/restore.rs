@@ -134,7 +134,8 @@ impl Restore {
 
     /// Runs the command.
     pub fn run(self) -> Result<Done, Failure> {
-        match (&self.repository, &self.from) {
+        let directory = self.from.as_ref().filter(|from| from.is_dir());
+        match (self.repository.as_ref().or(directory), &self.from) {
             (Some(root), _) if self.is_local() => self.restore_directories(root),
             (Some(root), _) => self.restore_online(root),
             (None, from) => self.restore_file(from.as_ref().expect("clap requires a source")),
