@@ -309,11 +309,11 @@ def a_restored_cluster_has_its_users(cluster: UserCluster, _: Clients) -> None:
         cluster.refused(cluster.dir / "backup", f"quorate backup {target}", "--unencrypted-secrets")
     cluster.shell(cluster.dir / "backup", f"quorate backup --repository {repository}")
     cluster.refused(cluster.dir / "backup", f"quorate restore --repository {repository} --path /user --as /stolen", "grant `admin`")
-    cluster.start("new", "init", "--voters", "1", "--port-offset", "200", "--from", *repository.split())
+    cluster.start("new", "init", "--voters", "1", "--port-offset", "30", "--from", *repository.split())
     admin = cluster.dir / "new" / "admin"
     wait_until("the new cluster", lambda: cluster.run(admin, "quorate fs ls /").returncode == 0, 120, 0.2)
     cluster.shell(admin, f"quorate restore --repository {repository} --finish")
-    url = f"https://{HOST}:{WEBHDFS + 200}/webhdfs/v1/user/owner/mine?op=OPEN&data=true"
+    url = f"https://{HOST}:{WEBHDFS + 30}/webhdfs/v1/user/owner/mine?op=OPEN&data=true"
     assert cluster.shell(owner, f"curl -s --cacert {admin}/ca.pem --oauth2-bearer $(cat {owner}/token) '{url}'") == "mine\n"
 
 

@@ -173,7 +173,7 @@ def a_rejected_node_says_why(shell: Shell) -> None:
 def the_dashboard_shows_what_matters(shell: Shell) -> None:
     with shell.running(UP), Browser() as browser, browser.page() as page:
         leader, _, victim = shell.nodes()
-        page.go(f"http://127.0.0.1:{8079 + leader['id']}/")
+        page.go(f"http://127.0.0.1:{8079 + leader['id']}/#raft")
         os.kill(victim["pid"], signal.SIGKILL)
 
         def has_slept_long() -> bool:
@@ -184,13 +184,13 @@ def the_dashboard_shows_what_matters(shell: Shell) -> None:
         wait_until("all groups to hibernate", has_slept_long, 60, 0.5)
         page.wait("one red link", "document.querySelectorAll('.link.silent').length === 1 && document.querySelector('.link.asleep')")
         shell.expect("kv put greeting hello")
-        page.wait("the busy group", "document.querySelector('#groups-shown [aria-pressed=true]').textContent === 'kv'")
-        text = page.run("document.querySelector('#details').textContent")
-        for part in ("127.0.0.1:2183", "127.0.0.1:2381", leader["version"], "became leader of kv", f"n{victim['id']} does not answer"):
-            assert part in text, f"{part} is not in {text}"
+        page.wait("the busy group", "document.querySelector('#groups-shown [aria-pressed=true]').textContent === 'etcd'")
         for width in (360, 800, 1024, 1200):
             page.call("Emulation.setDeviceMetricsOverride", width=width, height=900, deviceScaleFactor=1, mobile=False)
             assert not page.run(CLIPPED), f"figures are clipped at {width} pixels"
+        page.run("location.hash = '#cluster'")
+        for part in ("127.0.0.1:2181", "127.0.0.1:2379", leader["version"], "became leader of etcd", f"n{victim['id']} does not answer"):
+            page.wait(part, f"document.querySelector('#page-cluster').textContent.includes('{part}')")
         assert not page.problems, page.problems
 
 

@@ -59,7 +59,7 @@ class Operator:
             (["mr", "list"], ""),
             (["guest", "list"], ""),
             (["verify", "--api", "redis", "--seconds", 2, "--clients", 1], ""),
-            (["backup", "--to", "backup"], "1 keys"),
+            (["backup", "--to", "backup", "--unencrypted-secrets"], "1 keys"),
             (["export", "redis", "--to", "dump.rdb"], "dump.rdb"),
         ]:
             assert expected in self.run(*words), words
@@ -138,7 +138,7 @@ def with_folder(binary):
         start("first", "init")
         wait_until("the first node", lambda: attempt("status").returncode == 0, 90, 0.5)
         Path(place, "words").write_text("hello\n")
-        for words in (["zk", "create", "/a", "b"], ["kv", "put", "a", "b"], ["fs", "put", "words", "words"], ["mr", "list"], ["backup", "--to", "backup"],
+        for words in (["zk", "create", "/a", "b"], ["kv", "put", "a", "b"], ["fs", "put", "words", "words"], ["mr", "list"], ["backup", "--to", "backup", "--unencrypted-secrets"],
                       ["bench", "redis", "--seconds", "1", "--clients", "1", "--reads", "100"], ["config", "set", "files.trash_ms", "0"]):
             run(*words)
         site, code = run("dashboard").split("/dashboard/login#link=")

@@ -87,7 +87,7 @@ class Ctl:
         self.user = []
 
     def command(self, words):
-        return [self.etcdctl, "--endpoints", ",".join(self.cluster.endpoints), "--command-timeout", "15s", *self.user, *words]
+        return [self.etcdctl, "--endpoints", ",".join(self.cluster.endpoints), "--dial-timeout", "15s", "--command-timeout", "15s", *self.user, *words]
 
     def run(self, words, stdin="", timeout=40):
         """What was printed, and the exit code; errors without the client's own log lines."""
