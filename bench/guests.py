@@ -15,7 +15,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from dataclasses import astuple, dataclass, field
 from functools import partial
 from pathlib import Path
@@ -30,6 +30,7 @@ from solo_guest import build, solo
 
 CORES = sorted(os.sched_getaffinity(0))
 MIB = 1 << 20
+MODES = ("memory", "everysec", "always")
 # Time for the backup to catch up, and for the primary to report.
 SETTLE_SECONDS = 0.5
 
@@ -101,14 +102,14 @@ WORKLOADS: dict[str, list[tuple[str, Work, int]]] = {
 
 
 @contextmanager
-def replicated(cluster: QuorateCluster, name: str) -> Iterator[Target]:
+def replicated(cluster: QuorateCluster, name: str, durability: str) -> Iterator[Target]:
     """Clients connect to the node that has neither the primary nor the backup."""
 
     def guest(*words: object) -> str:
         return output_of(cluster.binary, "guest", *words, "--dir", cluster.data)
 
     def reports() -> dict[str, Any]:
-        (listed,) = json.loads(guest("list", "--json"))
+        (listed,) = (it for it in json.loads(guest("list", "--json")) if it["name"] == durability)
         return {report["role"]: report for report in listed["nodes"].values()}
 
     def log_bytes() -> int:
@@ -116,10 +117,11 @@ def replicated(cluster: QuorateCluster, name: str) -> Iterator[Target]:
         assert now["epoch"] == primary["epoch"], "a failover disturbed the run"
         return int(now["log_bytes"])
 
-    guest("run", name, build(name), "--port", next(port for port in range(9100, 9900, 3) if all(map(is_free, range(port, port + 3)))))
+    port = next(port for port in range(9100, 9900, 3) if all(map(is_free, range(port, port + 3))))
+    guest("run", durability, build(name), "--port", port, "--durability", durability)
     spare, primary = wait_until("a spare", lambda: reports().get("spare")), reports()["primary"]
     yield Target(int(spare["address"].rpartition(":")[2]), primary["pid"], [cluster.pid(i) for i in cluster.ids], log_bytes)
-    guest("stop", name)
+    guest("stop", durability)
 
 
 def measure(target: Target, work: Work, count: int) -> tuple[float, ...]:
@@ -148,13 +150,17 @@ def capture_pauses(engine: str, rounds: int) -> list[float]:
 
 def print_tables(rows: dict[str, list[Cost]]) -> None:
     print("| operation | alone, CPU µs | primary, CPU µs | change | whole cluster, CPU µs |\n| --- | --: | --: | --: | --: |")
-    for name, (alone, pair) in rows.items():
+    for name, (alone, pair, *_) in rows.items():
         print(f"| {name} | {alone.cpu * 1e6:,.1f} | {pair.cpu * 1e6:,.1f} | {pair.cpu / alone.cpu - 1:+.0%} | {pair.total_cpu * 1e6:,.1f} |")
     print("\n| operation | alone, per s | replicated, per s | ratio | log, bytes per operation | log, Mbit/s |\n| --- | --: | --: | --: | --: | --: |")
-    for name, (alone, pair) in rows.items():
+    for name, (alone, pair, *_) in rows.items():
         rates = f"{1 / alone.seconds:,.0f} | {1 / pair.seconds:,.0f} | {alone.seconds / pair.seconds:.2f}"
         print(f"| {name} | {rates} | {pair.log_bytes:,.0f} | {pair.log_bytes * 8e-6 / pair.seconds:,.1f} |")
-    alone, pair = rows["SET, 1 client"]
+    print("\n| operation | `memory`, per s | `everysec`, per s | `always`, per s | `always` / `memory` |\n| --- | --: | --: | --: | --: |")
+    for name, (_, *modes) in rows.items():
+        rates = " | ".join(f"{1 / cost.seconds:,.0f}" for cost in modes)
+        print(f"| {name} | {rates} | {modes[0].seconds / modes[-1].seconds:.2f} |")
+    alone, pair, *_ = rows["SET, 1 client"]
     print(f"\nWith one client, mean latency is {alone.seconds * 1e6:.0f} µs without replication and {pair.seconds * 1e6:.0f} µs with it.")
 
 
@@ -169,9 +175,10 @@ def main() -> None:
     rows = {}
     with QuorateCluster(args.quorate) as cluster:
         for module, workloads in WORKLOADS.items():
-            with solo(engine, build(module), "--plain") as alone, replicated(cluster, module) as pair:
+            with solo(engine, build(module), "--plain") as alone, ExitStack() as stack:
+                pairs = [stack.enter_context(replicated(cluster, module, mode)) for mode in MODES]
                 for name, work, count in workloads:
-                    rows[name] = compare([Target(alone.port, alone.process.pid), pair], work, max(1, int(count * args.size)), args.rounds)
+                    rows[name] = compare([Target(alone.port, alone.process.pid), *pairs], work, max(1, int(count * args.size)), args.rounds)
     print_tables(rows)
     pauses = capture_pauses(engine, args.rounds)
     print(f"Capturing 64 MiB of state pauses a guest for {median(pauses):.0f} ms (at most {max(pauses):.0f} ms in {len(pauses)} captures).")
