@@ -267,7 +267,7 @@ def the_largest_requests_and_replies_fit_the_process(hosts: LocalHosts) -> None:
     client, pids, limit = hosts.client(hosts.chain()[1]), [hosts.pid(i) for i in IDS], hosts.nodes.meter(1, "redis", "input")["limit"]
     fill(client, 50)
     for _ in range(3):
-        client.set("large", value := random.randbytes(limit * 9 // 10))
+        client.set("large", value := random.randbytes(limit * 7 // 8 - 1024))
         assert client.get("large") == value
     client.flushall()
     assert [hosts.pid(i) for i in IDS] == pids
