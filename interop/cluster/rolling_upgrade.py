@@ -113,7 +113,7 @@ class MixedCluster(GuestCluster):
             assert is_running and time.monotonic() < deadline, f"{done.stdout}{done.stderr}{self.logs()}"
             time.sleep(0.3)
 
-    def admin(self, i: int, method: str, path: str) -> str:
+    def ask_once(self, i: int, method: str, path: str) -> str:
         token = (self.scratch / "token").read_text().strip()
         request = urllib.request.Request(f"http://{self.at(i, ADMIN)}{path}", headers={"Authorization": f"Bearer {token}"}, method=method)
         with DIRECT.open(request, timeout=30) as reply:
@@ -122,7 +122,7 @@ class MixedCluster(GuestCluster):
     def request_lead(self, i: int) -> bool:
         """Asks for every group to be handed to this node. Returns true if the node leads them all already."""
         try:
-            self.admin(i, "POST", f"/lead/{i}")
+            self.ask_once(i, "POST", f"/lead/{i}")
         except urllib.error.HTTPError as refusal:
             return b"leads every group" in refusal.read()
         return False
@@ -311,7 +311,7 @@ class Jobs:
         return job
 
     def ask(self, node: int, path: str) -> Any:
-        return json.loads(retry(lambda: self.cluster.admin(node, "GET", f"/jobs/{path}")))
+        return json.loads(retry(lambda: self.cluster.ask_once(node, "GET", f"/jobs/{path}")))
 
     def check(self, node: int, job: int) -> set[str]:
         """Waits for the job and checks its output. Returns the builds that ran its tasks."""
