@@ -39,7 +39,9 @@ def ours(binary: str) -> Iterator[Server]:
 
 def rate(binary: str, server: Server, options: str) -> float:
     command = [binary, "bench", "s3", "--json", "--warmup", "1", "--servers", server["S3_ENDPOINTS"].replace(" ", ","), *options.split()]
-    return float(json.loads(subprocess.check_output(command, env=server, timeout=1800))["operations_per_second"])
+    # A rival may fail some requests, which are printed and not counted. Quorate must fail none.
+    done = subprocess.run(command, env=server, stdout=subprocess.PIPE, timeout=1800, check="NODE_PID" in server)
+    return float(json.loads(done.stdout)["operations_per_second"])
 
 
 def measure(options: argparse.Namespace, name: str) -> dict[str, float]:
