@@ -662,6 +662,10 @@ impl Service for Server {
         dated(proposal, newest, self.time_of_day.unix_ms(now))
     }
 
+    fn has_applied_enough(&self, now: Time) -> bool {
+        self.replies.has_enough_events(now)
+    }
+
     fn deadline(&self) -> Option<(Time, &'static str)> {
         let held = self.held_reads_due().filter(|due| *due < self.tick_at);
         Some(held.map_or((self.tick_at, "session timeout check"), |due| (due, "held reads")))
@@ -681,6 +685,7 @@ impl Service for Server {
             ServiceInput::Requested(request) => self.handle_request(request, step),
             ServiceInput::Applied { at, id, outcome, events } => {
                 self.in_flight.get_mut().applied(at.term);
+                self.replies.events += events.len();
                 self.tell_events(events, step);
                 self.handle_applied(id, outcome, step);
                 self.admit_late_comers(step);

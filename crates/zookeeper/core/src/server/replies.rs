@@ -25,6 +25,8 @@ use crate::wire::Request;
 pub(super) const SMALL: usize = 4 << 10;
 /// The estimated work after which costly reads wait for the next round.
 const ROUND_NS: u64 = 20_000_000;
+/// The events after which further entries wait for the next round, as when many sessions expire.
+const ROUND_EVENTS: usize = 8_000;
 /// The time to send a packet, in addition to one nanosecond per byte.
 const PACKET_NS: u64 = 100;
 /// How long a client may leave replies unread while the memory is needed.
@@ -42,13 +44,19 @@ pub(super) struct Replies {
     round: Time,
     /// The estimated work of this round.
     pub(super) ns: u64,
+    /// The number of events that the entries of this round have caused.
+    pub(super) events: usize,
 }
 
 impl Replies {
     pub(super) fn advance(&mut self, now: Time) {
         if now != self.round {
-            (self.round, self.ns) = (now, 0);
+            (self.round, self.ns, self.events) = (now, 0, 0);
         }
+    }
+
+    pub(super) fn has_enough_events(&self, now: Time) -> bool {
+        now == self.round && self.events >= ROUND_EVENTS
     }
 
     /// Looks up a znode for a client, and counts the work of checking its ACL.

@@ -61,7 +61,8 @@ impl Tree {
         let at = At { zxid: start_position.zxid, unix_ms: 0 };
         let sessions: Vec<SessionId> = self.sessions.keys().copied().collect();
         for session in sessions {
-            self.end_session(at, session, false, &mut Vec::new());
+            self.begin_session_end(at, session, false);
+            while !self.continue_session_end(&mut Vec::new()) {}
         }
         self.begin(start_position);
     }

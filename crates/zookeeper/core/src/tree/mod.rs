@@ -16,6 +16,7 @@ mod quota;
 mod read;
 mod reap;
 mod restore;
+mod session_end;
 mod sessions;
 mod snapshot;
 #[cfg(test)]
@@ -23,7 +24,6 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
-use std::rc::Rc;
 
 use quorate_contracts::{BadSnapshot, LogIndex, NodeId, Progress, RequestId, StateMachine};
 
@@ -35,6 +35,7 @@ pub(crate) use cost::{Cost, acl_check_ns};
 use node::{Kind, Node, Nodes, Slot};
 pub use read::Znode;
 use restore::Restoring;
+use session_end::{SessionEnd, Unfinished};
 pub use sessions::Session;
 use sessions::Sessions;
 use snapshot::Snapshotting;
@@ -71,6 +72,8 @@ pub struct Tree {
     ephemeral_bytes: u64,
     snapshotting: Option<Snapshotting>,
     restoring: Option<Restoring>,
+    session_end: Option<SessionEnd>,
+    unfinished: Option<Unfinished>,
     reapable: reap::Reapable,
     quotas: quota::Quotas,
 }
@@ -128,6 +131,8 @@ impl Tree {
             ephemeral_bytes: 0,
             snapshotting: None,
             restoring: None,
+            session_end: None,
+            unfinished: None,
             reapable: reap::Reapable::default(),
             quotas: quota::Quotas::default(),
         }
@@ -197,7 +202,7 @@ impl Tree {
             Body::Expire { session, attachment } => {
                 let due = self.sessions.get(session).is_some_and(|s| s.attachment == *attachment);
                 if due {
-                    self.end_session(at, *session, true, events);
+                    self.begin_session_end(at, *session, true);
                 }
                 Outcome::Expired(due)
             }
@@ -225,7 +230,7 @@ impl Tree {
         Outcome::Done(match op {
             Op::Sync { path } => Ok(OpReply::Synced((*path).to_string())),
             Op::CloseSession => {
-                self.end_session(at, id, false, events);
+                self.begin_session_end(at, id, false);
                 Ok(OpReply::Nothing)
             }
             Op::Multi(ops) => Ok(OpReply::Multi(self.multi(at, id, identities, ops, events))),
@@ -269,20 +274,13 @@ impl Tree {
         }
     }
 
-    /// Ends a session and deletes its ephemeral znodes as part of the same transaction. The znodes
-    /// are deleted in path order.
-    fn end_session(&mut self, at: At, id: SessionId, expired: bool, events: &mut Vec<Event>) {
-        let ephemerals: Vec<Rc<str>> =
-            self.sessions.get(&id).map_or(Vec::new(), |s| s.ephemerals.iter().cloned().collect());
-        for path in ephemerals {
-            self.perform_delete(at, &path, events);
-        }
-        self.set_session_aside(id);
-        if let Some(session) = self.sessions.remove(&id) {
-            self.creations.remove(&session.creation);
-            self.digest = self.digest.wrapping_sub(session.digest(id));
-        }
-        events.push(Event::SessionEnded { session: id, expired });
+    fn begin_command(&mut self, at: LogIndex, command: &[u8], events: &mut Vec<Event>) -> Outcome {
+        let command = Command::decode(command)
+            .unwrap_or_else(|error| panic!("entry {at} is no command of ours: {error}"));
+        self.last_zxid = self.zxid_at(at);
+        self.newest_ms = command.unix_ms;
+        let at = At { zxid: self.last_zxid, unix_ms: command.unix_ms };
+        self.apply_body(at, &command.body, events)
     }
 
     fn slot(&self, path: &str) -> Slot {
@@ -301,16 +299,32 @@ impl StateMachine for Tree {
     type Event = Event;
 
     fn apply(&mut self, at: LogIndex, command: &[u8], events: &mut Vec<Event>) -> Outcome {
-        let command = Command::decode(command)
-            .unwrap_or_else(|error| panic!("entry {at} is no command of ours: {error}"));
-        self.last_zxid = self.zxid_at(at);
-        self.newest_ms = command.unix_ms;
-        let at = At { zxid: self.last_zxid, unix_ms: command.unix_ms };
-        self.apply_body(at, &command.body, events)
+        let outcome = self.begin_command(at, command, events);
+        while !self.continue_session_end(events) {}
+        outcome
+    }
+
+    fn apply_slice(
+        &mut self,
+        at: LogIndex,
+        command: &[u8],
+        events: &mut Vec<Event>,
+    ) -> Option<Outcome> {
+        if self.unfinished.is_none() {
+            let (digest, outcome) = (self.digest(), self.begin_command(at, command, events));
+            if self.session_end.is_none() {
+                return Some(outcome);
+            }
+            self.unfinished = Some(Unfinished { outcome, digest });
+        }
+        let is_done = self.continue_session_end(events);
+        self.unfinished.take_if(|_| is_done).map(|it| it.outcome)
     }
 
     fn digest(&self) -> u64 {
-        self.digest.wrapping_add(self.acls.digest())
+        self.unfinished
+            .as_ref()
+            .map_or(self.digest.wrapping_add(self.acls.digest()), |it| it.digest)
     }
 
     fn begin_snapshot(&mut self) {

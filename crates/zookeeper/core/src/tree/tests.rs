@@ -296,3 +296,24 @@ fn sequence_numbers_do_not_overflow() {
         assert_eq!(path, format!("/p/n-{number}"));
     }
 }
+
+#[test]
+fn a_session_with_many_ephemeral_znodes_ends_in_slices() {
+    let [mut whole, mut sliced] = [(); 2].map(|()| {
+        let mut driver = Driver::new();
+        (0..5_000).for_each(|n| _ = driver.create(&format!("/e{n}"), CreateMode::Ephemeral));
+        driver
+    });
+    let (at, mut out) = (LogIndex(whole.index + 1), WireWriter::default());
+    let body = Body::Expire { session: whole.session, attachment: Attachment(1) };
+    Command { unix_ms: 9_000, body }.encode(&mut out);
+    let (command, before) = (out.finish(), sliced.tree.digest());
+    let (mut expected, mut events) = (Vec::new(), Vec::new());
+    let outcome = whole.tree.apply(at, &command, &mut expected);
+    for _ in 0..2 {
+        assert_eq!(sliced.tree.apply_slice(at, &command, &mut events), None);
+        assert_eq!(sliced.tree.digest(), before);
+    }
+    assert_eq!(sliced.tree.apply_slice(at, &command, &mut events), Some(outcome));
+    assert_eq!((events, sliced.tree.digest()), (expected, whole.tree.digest()));
+}
