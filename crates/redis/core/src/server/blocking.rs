@@ -6,7 +6,8 @@
 //! element does not wake thousands of clients.
 //!
 //! A pipeline may add an element and then remove it. Its node therefore puts the retries of its own
-//! blocked clients between the two commands, without waiting for the result of the first.
+//! blocked clients between the two commands, without waiting for the result of the first. For the
+//! clients of other nodes it must wait (see `remote_waiters`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -16,7 +17,7 @@ use quorate_keyspace::{Args, Block, Caller, Command, Reply, Route, lookup};
 
 use super::connection::{Connection, DEFAULT_USER, OwnedArgs, Wait, borrow};
 use super::executor::{Stop, Turn};
-use super::local::is;
+use super::local::{is, number};
 use super::pipeline::Pending;
 use super::{ConnectionId, Server};
 use crate::Store;
@@ -24,12 +25,14 @@ use crate::store::Ending;
 
 const WAVE_CLIENTS: usize = 8;
 /// The memory for waiting for one key, apart from three copies of its name.
-const WAITED_KEY_BYTES: usize = 400;
+pub(super) const WAITED_KEY_BYTES: usize = 400;
+/// A stream that is trimmed to fewer entries could lose one before another node has retried.
+const STREAM_LENGTH_MIN: usize = 100;
 /// Longer timeouts are treated as infinite.
 const TIMEOUT_MAX_MS: u64 = 1 << 40;
 
 /// A database and a key in it.
-type Key = (usize, Vec<u8>);
+pub(super) type Key = (usize, Vec<u8>);
 /// A waiter's sequence number, assigned in order of arrival and starting at 1.
 type Ticket = u64;
 
@@ -107,8 +110,7 @@ impl Waiters {
         let id = connection.id;
         let Some(waiter) = self.all.get_mut(&id) else { return };
         if let Some(block) = block.filter(|_| waiter.keys.is_empty()) {
-            let timeout_ms = block.timeout_ms.filter(|ms| *ms < TIMEOUT_MAX_MS);
-            waiter.deadline = timeout_ms.map(|ms| now + Duration::from_millis(ms));
+            waiter.deadline = deadline_of(&block, now);
             waiter.keys = block.keys.into_iter().map(|key| (connection.db, key)).collect();
             for key in &waiter.keys {
                 self.by_key.entry(key.clone()).or_default().insert(waiter.ticket, id);
@@ -230,20 +232,33 @@ impl Turn<'_> {
         command: &Command,
         args: Args<'_>,
     ) -> Result<(), Stop> {
-        if self.server.waiters.by_key.is_empty() {
-            return Ok(());
+        if !self.server.waiters.by_key.is_empty() || !self.server.remote_waiters.is_empty() {
+            self.yield_awaited_keys(command, args)?;
         }
+        self.connection.has_proposed_script = command.runs_script();
+        Ok(())
+    }
+
+    /// A script that follows a script never waits for blocked clients, or a queue's producers would
+    /// send one per round trip.
+    pub(super) fn follows_script(&self, command: &Command) -> bool {
+        command.runs_script() && self.connection.has_proposed_script
+    }
+
+    fn yield_awaited_keys(&mut self, command: &Command, args: Args<'_>) -> Result<(), Stop> {
         let (db, mut awaited) = (self.connection.db, BTreeSet::new());
         command.for_each_key(args, |key| {
             let key = (db, key.to_vec());
-            awaited.extend(self.server.waiters.by_key.contains_key(&key).then_some(key));
+            let is_awaited = self.server.waiters.by_key.contains_key(&key)
+                || self.server.remote_waiters.awaits(&key);
+            awaited.extend(is_awaited.then_some(key));
         });
-        if !only_adds(command, args) {
-            let is_any = matches!(command.route, Route::ReadAny | Route::WriteAny);
-            let fed = self.connection.fed_keys.iter().filter(|it| is_any || awaited.contains(it.0));
-            for (key, elements) in Vec::from_iter(fed.map(|(key, count)| (key.clone(), *count))) {
-                self.retry_waiters(key, elements, command)?;
-            }
+        let is_any = matches!(command.route, Route::ReadAny | Route::WriteAny);
+        let spared = spared_elements(command, args);
+        let fed = self.connection.fed_keys.iter();
+        let fed = fed.filter(|(key, count)| **count > spared && (is_any || awaited.contains(key)));
+        for (key, elements) in Vec::from_iter(fed.map(|(key, count)| (key.clone(), *count))) {
+            self.retry_waiters(key, elements, command)?;
         }
         if command.is_write() || command.runs_script() {
             for key in awaited {
@@ -254,15 +269,16 @@ impl Turn<'_> {
     }
 
     /// An attempt in flight may have run before the elements came, so `next` must wait for its
-    /// result. A script does not, or a queue's producers would send one per round trip.
+    /// result. So must it for the clients of other nodes.
     fn retry_waiters(&mut self, key: Key, elements: usize, next: &Command) -> Result<(), Stop> {
         let Waiters { all, by_key, .. } = &self.server.waiters;
         let mut oldest = by_key.get(&key).into_iter().flat_map(BTreeMap::values).take(elements);
-        if !next.runs_script() && oldest.any(|id| all.get(id).is_some_and(|it| it.is_trying)) {
+        let is_trying = oldest.any(|id| all.get(id).is_some_and(|it| it.is_trying));
+        if !self.follows_script(next) && (is_trying || self.server.remote_waiters.awaits(&key)) {
             self.require_answered()?;
         }
         self.connection.fed_keys.remove(&key);
-        let size = if next.runs_script() { 1 } else { elements };
+        let size = if self.follows_script(next) { 1 } else { elements };
         let (woken, _) = self.server.waiters.split(&RetryRound { key, from: 0 }, size);
         woken.into_iter().for_each(|id| self.server.retry(id, None));
         Ok(())
@@ -290,16 +306,30 @@ impl Turn<'_> {
     }
 }
 
-/// Whether a command neither removes elements nor shows them.
-fn only_adds(command: &Command, args: Args<'_>) -> bool {
+pub(super) fn deadline_of(block: &Block, now: Time) -> Option<Time> {
+    block.timeout_ms.filter(|ms| *ms < TIMEOUT_MAX_MS).map(|ms| now + Duration::from_millis(ms))
+}
+
+/// How many of a key's newest elements a command neither removes nor shows.
+pub(super) fn spared_elements(command: &Command, args: Args<'_>) -> usize {
     match command.name {
-        "lpush" | "rpush" | "zadd" => true,
-        "xadd" => !args[2..].iter().take(2).any(|arg| is(arg, "maxlen") || is(arg, "minid")),
-        _ => false,
+        "lpush" | "rpush" | "zadd" => usize::MAX,
+        "xadd" => match &args[2 + usize::from(is(args[2], "nomkstream"))..] {
+            [option, b"~" | b"=", length, ..] | [option, length, ..] if is(option, "maxlen") => {
+                number::<usize>(length).ok().filter(|it| *it >= STREAM_LENGTH_MIN).unwrap_or(0) / 2
+            }
+            [option, ..] if is(option, "minid") => 0,
+            _ => usize::MAX,
+        },
+        _ => 0,
     }
 }
 
-fn exists(store: &Store, (db, key): &Key) -> bool {
+pub(super) fn empties_database(command: &Command) -> bool {
+    matches!(command.name, "flushall" | "flushdb" | "swapdb")
+}
+
+pub(super) fn exists(store: &Store, (db, key): &Key) -> bool {
     let (args, mut reply) = ([b"EXISTS", &key[..]], Reply::default());
     let caller = Caller { db: *db, user: DEFAULT_USER, now_ms: 0, may_block: false };
     let command = lookup(&args).expect("EXISTS takes one key");

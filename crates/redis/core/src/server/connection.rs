@@ -9,6 +9,7 @@ use quorate_keyspace::{Args, Reply};
 use super::blocking::FedKeys;
 use super::modes::Replies;
 use super::relay::Relay;
+use super::remote_waiters::BatchCount;
 use super::saving::Download;
 use super::tracking::Tracking;
 use super::transaction::Transaction;
@@ -55,6 +56,8 @@ pub(super) enum Wait {
     Pause,
     /// Waits until another connection has sent its large request.
     Stage,
+    /// Waits until other nodes have retried the commands of their blocked clients.
+    RemoteWaiters,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -124,6 +127,12 @@ pub(super) struct Connection {
     pub(super) replies: Replies,
     /// The keys with blocked clients that unanswered commands may have added to. See `blocking`.
     pub(super) fed_keys: FedKeys,
+    /// Whether the last proposed command is a script.
+    pub(super) has_proposed_script: bool,
+    /// The batch and the time of the last result. See `remote_waiters`.
+    pub(super) last_result: (BatchCount, Time),
+    /// Whether the next command has waited for the blocked clients of other nodes.
+    pub(super) is_delayed: bool,
     /// Whether `CLIENT NO-TOUCH` is on.
     pub(super) leaves_keys_untouched: bool,
     /// Whether the client has said that it wants only an RDB file from `SYNC`.
@@ -173,6 +182,9 @@ impl Connection {
             tracking: None,
             replies: Replies::On,
             fed_keys: FedKeys::new(),
+            has_proposed_script: false,
+            last_result: (0, now),
+            is_delayed: false,
             leaves_keys_untouched: false,
             wants_only_rdb: false,
             export: None,

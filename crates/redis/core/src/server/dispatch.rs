@@ -75,6 +75,7 @@ impl Turn<'_> {
         self.authorize(command, args)?;
         self.require_not_busy(command)?;
         self.require_not_paused(command)?;
+        self.require_remote_retries(command, args)?;
         if self.queues(command) {
             return self.enqueue(command, args);
         }
@@ -257,6 +258,7 @@ impl Turn<'_> {
         self.authorize(command, args)?;
         self.require_not_busy(command)?;
         self.require_not_paused(command)?;
+        self.require_remote_retries(command, args)?;
         if self.exceeds_entry(tagged) {
             let limit = self.server.config.entry_bytes;
             return Err(format!("ERR QUORATE ONCE is limited to {limit} bytes").into());

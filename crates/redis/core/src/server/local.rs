@@ -7,7 +7,7 @@ use subtle::ConstantTimeEq;
 
 use super::Port;
 use super::clients::label;
-use super::connection::{Access, DEFAULT_USER};
+use super::connection::{Access, DEFAULT_USER, Wait};
 use super::executor::{Stop, Turn, USERS};
 use super::modes::Replies;
 use super::saving::NO_REPLICAS;
@@ -162,6 +162,8 @@ impl Turn<'_> {
 
     /// Resets the connection to its initial state, and releases its resources in the server.
     pub(super) fn reset(&mut self) {
+        // The logged end of a watch also tells the other nodes that the client is not blocked.
+        self.connection.is_watching |= self.connection.wait == Wait::Blocked;
         self.end_transaction();
         self.drop_subscriptions();
         self.stop_tracking();

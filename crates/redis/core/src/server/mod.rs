@@ -25,6 +25,7 @@
 //! | `relay` | the clients of gateways |
 //! | `buffers` | limits the input and output of all clients together |
 //! | `transaction`, `blocking`, `pubsub` | `MULTI` and `WATCH`; blocking commands; subscriptions |
+//! | `remote_waiters` | lets the blocked clients of other nodes go first |
 //! | `accounts` | logins of the cluster's users |
 //! | `tracking` | client-side caching |
 //! | `modes`, `saving` | `CLIENT REPLY` and `PAUSE`; `SYNC` and `SAVE` |
@@ -48,6 +49,7 @@ mod modes;
 mod pipeline;
 mod pubsub;
 mod relay;
+mod remote_waiters;
 mod results;
 mod saving;
 mod scripts;
@@ -113,6 +115,7 @@ pub struct Server {
     buffers: buffers::Buffers,
     gateways: relay::Gateways,
     waiters: blocking::Waiters,
+    remote_waiters: remote_waiters::RemoteWaiters,
     subscribers: pubsub::Subscribers,
     monitors: BTreeSet<ConnectionId>,
     trackers: tracking::Trackers,
@@ -166,6 +169,7 @@ impl Server {
             next_barrier: RequestId(0),
             gateways: Default::default(),
             waiters: Default::default(),
+            remote_waiters: Default::default(),
             subscribers: Default::default(),
             monitors: BTreeSet::new(),
             trackers: Default::default(),
@@ -292,6 +296,7 @@ impl Server {
 
     fn wake(&mut self, store: &Store, out: &mut Outputs) {
         self.time_out_waiters();
+        self.time_out_remote_waiters();
         self.end_pause_if_due();
         if self.sweep_at <= self.now {
             self.sweep(out);
@@ -353,12 +358,18 @@ impl Server {
                 if results.changes_users {
                     self.close_where(|it| it.is_provisional);
                 }
+                self.note_attempts(&results, store);
                 self.deliver(id, results, store, out);
                 for name in deleted_users {
                     self.close_where(|it| it.user.as_bytes() == name);
                 }
             }
-            Applied::Session => self.check_session(store, out),
+            Applied::Session => {
+                self.check_session(store, out);
+                self.prune_remote_waiters(store);
+                // A node that has just joined learns of the blocked clients from their attempts.
+                self.waiters.start_all_waves();
+            }
             Applied::Expiry => self.chain.allow_expiry(self.now),
             Applied::Skipped => {}
         }
@@ -436,6 +447,7 @@ impl Service for Server {
             (self.pause.map(|pause| pause.until), "a pause of clients ends"),
             (self.next_round(), "connections are ready to run"),
             (self.waiters.deadline(), "a blocked client times out"),
+            (self.remote_waiters.deadline(), "another node's blocked client times out"),
             ((!self.connections.is_empty()).then_some(self.sweep_at), "connections are checked"),
         ];
         deadlines.into_iter().filter_map(|(at, why)| Some((at?, why))).min_by_key(|(at, _)| *at)

@@ -59,7 +59,10 @@ impl Server {
     pub(super) fn react_to(&mut self, events: &[Event], store: &Store) {
         for event in events {
             match event {
-                Event::Ready { db, key } => self.waiters.start_wave(*db, key),
+                Event::Ready { db, key } => {
+                    self.waiters.start_wave(*db, key);
+                    self.remote_waiters.note_element(*db, key);
+                }
                 Event::Swapped => {
                     self.waiters.start_all_waves();
                     self.invalidate_all();
@@ -107,6 +110,7 @@ impl Turn<'_> {
         }
         self.connection.relay.iter_mut().for_each(|relay| relay.kept_bytes += reply.len());
         self.connection.active_at = self.server.now;
+        self.connection.last_result = (self.server.remote_waiters.batches, self.server.now);
         self.connection.in_flight -= 1;
         if self.connection.in_flight == 0 {
             self.connection.resume(Wait::Results);

@@ -36,6 +36,15 @@ pub struct Results {
     pub(crate) deleted_users: Vec<Vec<u8>>,
     /// Whether the batch may have changed a password.
     pub(crate) changes_users: bool,
+    pub(crate) attempts: Vec<Attempt>,
+}
+
+/// An operation that shows whether its client is blocked.
+pub(crate) struct Attempt {
+    pub(crate) client: ClientId,
+    pub(crate) db: usize,
+    /// Its index in [`Results::endings`].
+    pub(crate) result: usize,
 }
 
 pub(crate) enum Ending {
@@ -207,6 +216,9 @@ impl Execution {
                 }
             }
             let command = find(args)?;
+            if command.is_blocking() {
+                self.note_attempt();
+            }
             if operation != Operation::Staged && !self.admit(store, command, args) {
                 self.end_operation(store, Ending::Done)?;
                 continue;
@@ -287,6 +299,11 @@ impl Execution {
 
     fn client(&self) -> ClientId {
         ClientId { node: self.node.0, client: self.client }
+    }
+
+    fn note_attempt(&mut self) {
+        let (client, result) = (self.client(), self.results.endings.len());
+        self.results.attempts.push(Attempt { client, db: self.db, result });
     }
 
     fn evict(&self, store: &mut Store, events: &mut Vec<Event>) {
@@ -410,7 +427,10 @@ impl Execution {
             (Operation::Watch, keys) => {
                 keys.iter().for_each(|key| keyspace.watch(client, db, key, now_ms));
             }
-            (Operation::Unwatch, []) => _ = keyspace.unwatch(client, now_ms),
+            (Operation::Unwatch, []) => {
+                keyspace.unwatch(client, now_ms);
+                self.note_attempt();
+            }
             (Operation::Subscribe | Operation::Unsubscribe, [[kind @ 0..3], name]) => {
                 let delta = if operation == Operation::Subscribe { 1 } else { -1 };
                 keyspace.subscribe(client.node, SUBSCRIPTIONS[usize::from(*kind)], name, delta);

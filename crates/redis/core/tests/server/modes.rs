@@ -51,16 +51,40 @@ fn a_pause_holds_writes_until_it_ends() {
 
 #[test]
 fn blocked_clients_are_served_before_the_rest_of_a_pipeline() {
-    run("2a> XREAD BLOCK 0 STREAMS s $
-         2b> XADD s MAXLEN 1 1-1 n 1; XADD s MAXLEN 1 2-1 n 2
-         2a< *1 *2 $1 s *1 *2 $3 1-1 *2 $1 n $1 1
-         2b< $3 1-1 $3 2-1
-         2a> BLPOP l 0
+    for (reader, writer) in [(2, 2), (1, 2), (2, 1), (3, 1), (3, 2), (1, 3), (2, 3)] {
+        run(&format!(
+            "{reader}a> XREAD BLOCK 0 STREAMS s $
+             {writer}b> XADD s MAXLEN 1 1-1 n 1; XADD s MAXLEN 1 2-1 n 2
+             {reader}a< *1 *2 $1 s *1 *2 $3 1-1 *2 $1 n $1 1
+             {writer}b< $3 1-1 $3 2-1
+             {reader}a> BLPOP l 0
+             {reader}c> BLPOP l 0
+             {writer}b> RPUSH l x; LLEN l; RPUSH l y; DEL l
+             {reader}a< *2 $1 l $1 x
+             {reader}c< *2 $1 l $1 y
+             {writer}b< :1 :0 :1 :0
+             {reader}a> BLPOP l 0
+             {writer}b> MULTI; RPUSH l z; EXEC; FLUSHALL
+             {reader}a< *2 $1 l $1 z"
+        ));
+    }
+}
+
+#[test]
+fn a_client_that_is_not_blocked_any_more_delays_other_nodes_at_most_once() {
+    run("2a> BLPOP l 0
+         2b> BLPOP l 0.1
+         2a closes
+         wait 100
+         1a> RPUSH l x; DEL l
+         1a< :1 :1
          2c> BLPOP l 0
-         2b> RPUSH l x; LLEN l; RPUSH l y; DEL l
-         2a< *2 $1 l $1 x
-         2c< *2 $1 l $1 y
-         2b< :1 :0 :1 :0");
+         2d> CLIENT UNBLOCK 84
+         2c< *-1
+         1a> RPUSH l x; DEL l; RPUSH l x; DEL l
+         1a< :1
+         wait 500
+         1a< :1 :1 :1");
 }
 
 #[test]
