@@ -10,6 +10,7 @@
 
 use std::ops::ControlFlow;
 
+use super::leaf::Leaf;
 use super::versions::{VersionId, Versions};
 use crate::{KeyRange, RangeEnd};
 
@@ -24,7 +25,7 @@ pub(crate) struct Index {
 
 #[derive(Debug)]
 enum Node {
-    Leaf(Vec<VersionId>),
+    Leaf(Leaf),
     Inner(Vec<Child>),
 }
 
@@ -53,7 +54,7 @@ pub(crate) struct Walk<'a> {
 
 impl Default for Index {
     fn default() -> Self {
-        Self { root: Node::Leaf(Vec::new()) }
+        Self { root: Node::Leaf(Leaf::default()) }
     }
 }
 
@@ -64,13 +65,13 @@ impl Index {
         let leaf = |ids: &[VersionId]| Child {
             from: versions.key(ids[0]).into(),
             live: count_live(ids),
-            node: Node::Leaf(ids.to_vec()),
+            node: Node::Leaf(Leaf::of(ids, versions)),
         };
         let mut level: Vec<Child> = newest.chunks(LEAF_MAX * 3 / 4).map(leaf).collect();
         while level.len() > 1 {
             level = parents(level);
         }
-        Self { root: level.pop().map_or(Node::Leaf(Vec::new()), |root| root.node) }
+        Self { root: level.pop().map_or(Node::Leaf(Leaf::default()), |root| root.node) }
     }
 
     /// The newest version of a key. If the key was deleted, this is a tombstone.
@@ -79,7 +80,7 @@ impl Index {
         loop {
             match node {
                 Node::Inner(children) => node = &children[child_of(children, key)].node,
-                Node::Leaf(ids) => return find(ids, versions, key).ok().map(|at| ids[at]),
+                Node::Leaf(leaf) => return leaf.find(versions, key).map(|at| leaf.ids()[at]),
             }
         }
     }
@@ -100,7 +101,7 @@ impl Index {
         let removed = self.root.remove(versions, key);
         while let Node::Inner(children) = &mut self.root {
             match children.len() {
-                0 => self.root = Node::Leaf(Vec::new()),
+                0 => self.root = Node::Leaf(Leaf::default()),
                 1 => self.root = children.remove(0).node,
                 _ => break,
             }
@@ -144,14 +145,14 @@ impl Index {
 impl Node {
     fn live(&self) -> u64 {
         match self {
-            Self::Leaf(ids) => count_live(ids),
+            Self::Leaf(leaf) => count_live(leaf.ids()),
             Self::Inner(children) => children.iter().map(|child| child.live).sum(),
         }
     }
 
     fn len(&self) -> usize {
         match self {
-            Self::Leaf(ids) => ids.len(),
+            Self::Leaf(leaf) => leaf.ids().len(),
             Self::Inner(children) => children.len(),
         }
     }
@@ -165,9 +166,9 @@ impl Node {
         id: VersionId,
     ) -> (Option<VersionId>, Option<Child>) {
         match self {
-            Self::Leaf(ids) => match find(ids, versions, key) {
-                Ok(at) => (Some(std::mem::replace(&mut ids[at], id)), None),
-                Err(at) => (None, insert_in_leaf(ids, at, id, versions)),
+            Self::Leaf(leaf) => match leaf.find(versions, key) {
+                Some(at) => (Some(leaf.replace(at, id)), None),
+                None => (None, insert_in_leaf(leaf, key, id, versions)),
             },
             Self::Inner(children) => {
                 let at = child_of(children, key);
@@ -182,7 +183,7 @@ impl Node {
 
     fn remove(&mut self, versions: &Versions, key: &[u8]) -> Option<VersionId> {
         match self {
-            Self::Leaf(ids) => find(ids, versions, key).ok().map(|at| ids.remove(at)),
+            Self::Leaf(leaf) => leaf.find(versions, key).map(|at| leaf.remove(at)),
             Self::Inner(children) => {
                 let at = child_of(children, key);
                 let removed = children[at].node.remove(versions, key)?;
@@ -195,9 +196,7 @@ impl Node {
 
     fn live_before(&self, versions: &Versions, key: &[u8]) -> u64 {
         match self {
-            Self::Leaf(ids) => {
-                count_live(&ids[..ids.partition_point(|id| versions.key(*id) < key)])
-            }
+            Self::Leaf(leaf) => count_live(&leaf.ids()[..leaf.rank(versions, key)]),
             Self::Inner(children) => {
                 let at = child_of(children, key);
                 let before: u64 = children[..at].iter().map(|child| child.live).sum();
@@ -213,8 +212,8 @@ impl Node {
         visit: &mut dyn FnMut(VersionId) -> ControlFlow<()>,
     ) -> ControlFlow<()> {
         match self {
-            Self::Leaf(ids) => {
-                let from = ids.partition_point(|id| versions.key(*id) < walk.range.start);
+            Self::Leaf(leaf) => {
+                let (ids, from) = (leaf.ids(), leaf.rank(versions, walk.range.start));
                 let to = ids.partition_point(|id| !walk.range.ends_before(versions.key(*id)));
                 let wanted = |id: &&VersionId| id.is_live() || !walk.live_only;
                 in_order(&ids[from..to.max(from)], walk.order)
@@ -259,10 +258,6 @@ fn count_live(ids: &[VersionId]) -> u64 {
     ids.iter().filter(|id| id.is_live()).count() as u64
 }
 
-fn find(ids: &[VersionId], versions: &Versions, key: &[u8]) -> Result<usize, usize> {
-    ids.binary_search_by(|id| versions.key(*id).cmp(key))
-}
-
 /// The index of the child whose range contains `key`.
 fn child_of(children: &[Child], key: &[u8]) -> usize {
     children.partition_point(|child| *child.from <= *key).saturating_sub(1)
@@ -275,25 +270,26 @@ fn split_point(len: usize, at: usize) -> usize {
 }
 
 fn insert_in_leaf(
-    ids: &mut Vec<VersionId>,
-    at: usize,
+    leaf: &mut Leaf,
+    key: &[u8],
     id: VersionId,
     versions: &Versions,
 ) -> Option<Child> {
-    if ids.len() < LEAF_MAX {
-        ids.insert(at, id);
+    let at = leaf.rank(versions, key);
+    if leaf.ids().len() < LEAF_MAX {
+        leaf.insert(at, key, id);
         return None;
     }
-    let middle = split_point(ids.len(), at);
-    let mut right = ids.split_off(middle);
+    let middle = split_point(leaf.ids().len(), at);
+    let mut right = leaf.split_off(middle);
     if at < middle {
-        ids.insert(at, id)
+        leaf.insert(at, key, id)
     } else {
-        right.insert(at - middle, id)
+        right.insert(at - middle, key, id)
     }
     Some(Child {
-        from: versions.key(right[0]).into(),
-        live: count_live(&right),
+        from: versions.key(right.ids()[0]).into(),
+        live: count_live(right.ids()),
         node: Node::Leaf(right),
     })
 }
@@ -327,7 +323,7 @@ fn tidy_up(children: &mut Vec<Child>, at: usize) {
     let left = at.min(children.len().saturating_sub(2));
     let Some([a, b]) = children.get_mut(left..left + 2) else { return };
     let joined = match (&mut a.node, &mut b.node) {
-        (Node::Leaf(a), Node::Leaf(b)) if a.len() + b.len() <= LEAF_MAX / 2 => {
+        (Node::Leaf(a), Node::Leaf(b)) if a.ids().len() + b.ids().len() <= LEAF_MAX / 2 => {
             a.append(b);
             true
         }

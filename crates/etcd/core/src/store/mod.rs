@@ -29,6 +29,7 @@ mod bulk_deletions;
 mod clients;
 mod cost;
 mod index;
+mod leaf;
 mod lease;
 mod mvcc;
 mod permits;

@@ -60,9 +60,16 @@ impl Default for Mvcc {
 }
 
 impl Mvcc {
-    /// Writes a value.
-    pub(super) fn put(&mut self, at: Position, key: &[u8], value: &[u8], lease: LeaseId) {
-        let before = self.newest(key).map(|id| self.versions.get(id));
+    /// Writes a value. `before` must be the key's [`newest`](Self::newest) version.
+    pub(super) fn put(
+        &mut self,
+        before: Option<VersionId>,
+        at: Position,
+        key: &[u8],
+        value: &[u8],
+        lease: LeaseId,
+    ) {
+        let before = before.map(|id| self.versions.get(id));
         let (created, version) = before.map_or((at.revision, 1), |v| (v.created, v.version + 1));
         self.write(&Version { key, value, at, created, version, lease });
     }

@@ -372,9 +372,11 @@ mod tests {
             .into_iter()
             .flat_map(|revision| (0..100_u32).map(move |sub| (Revision(revision), sub)))
         {
+            let key = format!("k{sub}").into_bytes();
             mvcc.put(
+                mvcc.newest(&key),
                 crate::store::Position { revision, sub },
-                format!("k{sub}").as_bytes(),
+                &key,
                 &[0; 100_000],
                 crate::LeaseId::NONE,
             );

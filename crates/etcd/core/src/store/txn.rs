@@ -218,7 +218,7 @@ impl<'a> Transaction<'a> {
         let lease = if put.ignore_lease { old_lease } else { LeaseId(put.lease) };
         self.leases.move_key(&put.key, old_lease, lease);
         let at = self.next_position();
-        self.mvcc.put(at, &put.key, value, lease);
+        self.mvcc.put(before, at, &put.key, value, lease);
         pb::PutResponse { header: self.header(), prev_kv }
     }
 }
