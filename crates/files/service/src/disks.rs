@@ -11,12 +11,13 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use quorate_files::{DiskJob, Input};
+use quorate_files::{DiskDone, DiskJob, Input};
 use quorate_runtime::config::ConfigError;
 use quorate_runtime::disk::{DataDir, write_atomically};
 use serde::{Deserialize, Serialize};
 use tokio::task::{spawn_blocking, spawn_local};
 
+use super::buffers::Buffers;
 use super::config::{Config, service_dir};
 use super::data_path::DataPath;
 use super::volume::{ChunkFiles, classified};
@@ -71,15 +72,28 @@ impl Disks {
     pub(super) fn start(&self, job: DiskJob, data_path: Rc<DataPath>) {
         let (disk, buffers) = (self.0[job.disk()].clone(), data_path.buffers.clone());
         spawn_local(async move {
-            let work =
-                move || job.run(&mut ChunkFiles::new(disk.claim().map_err(classified), &buffers));
-            let done = spawn_blocking(work).await.expect("disk jobs return their errors");
+            let done = match disk.read_from_cache(job, &buffers) {
+                Ok(done) => done,
+                Err(job) => {
+                    let work = move || {
+                        job.run(&mut ChunkFiles::new(disk.claim().map_err(classified), &buffers))
+                    };
+                    spawn_blocking(work).await.expect("disk jobs return their errors")
+                }
+            };
             data_path.wake().input(Input::Disk(done));
         });
     }
 }
 
 impl Disk {
+    fn read_from_cache(&self, job: DiskJob, buffers: &Buffers) -> Result<DiskDone, DiskJob> {
+        if !job.is_small_read() || !self.lock.try_lock().is_ok_and(|lock| lock.is_some()) {
+            return Err(job);
+        }
+        job.try_read(&mut ChunkFiles::cache_only(&self.path, buffers))
+    }
+
     /// Creates, locks and stamps the directory, unless it has already been claimed.
     fn claim(&self) -> io::Result<&Path> {
         let mut lock = self.lock.lock().unwrap_or_else(PoisonError::into_inner);

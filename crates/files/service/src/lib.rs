@@ -12,7 +12,7 @@
 //! | `thread` | starts the data thread |
 //! | `io`, `data_path` | the I/O around `quorate_files::DataDriver`, and typed calls to it |
 //! | `links`, `frames` | connections to the other nodes |
-//! | `disks`, `volume`, `buffers` | chunk directories, chunk files and the buffer pool |
+//! | `disks`, `volume`, `page_cache`, `buffers` | chunk directories, chunk files, reads that never wait, and the buffer pool |
 //! | `http/` | WebHDFS and S3 |
 //! | `backup` | the routes for backups and restores |
 //! | `status`, `dashboard/` | status, metrics and the dashboard's page |
@@ -30,6 +30,7 @@ mod frames;
 mod http;
 mod io;
 mod links;
+mod page_cache;
 mod s3_config;
 mod service;
 mod status;

@@ -11,6 +11,7 @@ use quorate_files::{Space, Volume};
 use quorate_storage::is_shortage;
 
 use super::buffers::Buffers;
+use super::page_cache;
 
 /// Write-back starts immediately for a write of at least this size. This overlaps the disk I/O with
 /// copying the next part. It also prevents a later sync from causing a burst of writes that would
@@ -29,6 +30,8 @@ pub(super) struct ChunkFiles<'a> {
     buffers: &'a Buffers,
     /// The most recently used file.
     open: Option<(String, Mode, File)>,
+    /// Whether reads fail instead of waiting for the disk.
+    is_cache_only: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -39,7 +42,11 @@ enum Mode {
 
 impl<'a> ChunkFiles<'a> {
     pub(super) fn new(directory: io::Result<&'a Path>, buffers: &'a Buffers) -> Self {
-        Self { directory, buffers, open: None }
+        Self { directory, buffers, open: None, is_cache_only: false }
+    }
+
+    pub(super) fn cache_only(directory: &'a Path, buffers: &'a Buffers) -> Self {
+        Self { is_cache_only: true, ..Self::new(Ok(directory), buffers) }
     }
 
     fn directory(&self) -> io::Result<&'a Path> {
@@ -54,7 +61,10 @@ impl<'a> ChunkFiles<'a> {
             Some(open) if open.0 == name && open.1 == mode => open,
             _ => {
                 let path = self.directory()?.join(name);
-                let file = File::options().read(true).write(mode == Mode::Write).open(path);
+                let file = match self.is_cache_only {
+                    true => page_cache::open(&path),
+                    false => File::options().read(true).write(mode == Mode::Write).open(path),
+                };
                 (name.into(), mode, file.map_err(classified)?)
             }
         };
@@ -106,9 +116,10 @@ impl Volume for ChunkFiles<'_> {
 
     fn read(&mut self, name: &str, offset: u64, length: usize) -> io::Result<Bytes> {
         let (mut buffer, mut filled) = (self.buffers.take(length), 0);
+        let read_at = if self.is_cache_only { page_cache::read_at } else { File::read_at };
         let file = self.file(name, Mode::Read)?;
         while filled < length {
-            match file.read_at(&mut buffer.as_mut()[filled..], offset + filled as u64) {
+            match read_at(file, &mut buffer.as_mut()[filled..], offset + filled as u64) {
                 Ok(0) => break,
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
                 read => filled += read?,

@@ -10,7 +10,7 @@ use quorate_namespace::{ChunkId, Extent};
 
 use super::layout::{self, HEADER_BYTES, Header, STAGED_SUFFIX, Verified, file_name};
 use super::volume::{Space, Volume};
-use crate::config::CHUNK_BYTES_MAX;
+use crate::config::{BLOCK_BYTES, CHUNK_BYTES_MAX};
 use crate::piece::Piece;
 
 /// Blocking work on one disk.
@@ -101,6 +101,18 @@ impl DiskJob {
     /// Whether the job is read-only. Read-only jobs should not be queued behind syncs.
     pub fn is_read(&self) -> bool {
         matches!(self.work, Work::Read { .. } | Work::Inventory { .. })
+    }
+
+    /// Whether the job reads at most a block for a client.
+    pub fn is_small_read(&self) -> bool {
+        matches!(self.work, Work::Read { range, purpose: Purpose::Serve { .. }, .. } if range.length <= BLOCK_BYTES)
+    }
+
+    /// Runs a read on a volume that may refuse it. After any error, the job can run on another.
+    pub fn try_read(self, volume: &mut dyn Volume) -> Result<DiskDone, Self> {
+        assert!(self.is_read(), "only a read can be repeated");
+        let done = self.run(volume);
+        if done.result.is_ok() { Ok(done) } else { Err(done.job) }
     }
 
     /// Runs the job on a volume.

@@ -75,21 +75,29 @@ fn canonical_query(request: &Request) -> String {
     Vec::from_iter(pairs.iter().map(|pair| pair.join("="))).join("&")
 }
 
-/// A header's line, with its values joined and their spaces collapsed.
-fn canonical_header(request: &Request, name: &str) -> Vec<u8> {
-    let collapse = |value: &[u8]| {
-        Vec::from_iter(value.split(u8::is_ascii_whitespace).filter(|it| !it.is_empty())).join(&b' ')
-    };
-    let values =
-        Vec::from_iter(request.headers.get_all(name).iter().map(|it| collapse(it.as_bytes())));
-    [name.as_bytes(), b":", &values.join(&b','), b"\n"].concat()
+/// Appends a header's line, with its values joined and their spaces collapsed.
+fn push_canonical_header(request: &Request, name: &str, text: &mut Vec<u8>) {
+    text.extend_from_slice(name.as_bytes());
+    text.push(b':');
+    for (i, value) in request.headers.get_all(name).iter().enumerate() {
+        text.extend((i > 0).then_some(b','));
+        let words = value.as_bytes().split(u8::is_ascii_whitespace).filter(|it| !it.is_empty());
+        for (i, word) in words.enumerate() {
+            text.extend((i > 0).then_some(b' '));
+            text.extend_from_slice(word);
+        }
+    }
+    text.push(b'\n');
 }
 
 fn canonical_request(request: &Request, path: &str, headers: &str, payload: &str) -> Vec<u8> {
-    let mut text =
-        format!("{}\n{path}\n{}\n", request.method, canonical_query(request)).into_bytes();
-    text.extend(headers.split(';').flat_map(|name| canonical_header(request, name)));
-    text.extend(format!("\n{headers}\n{payload}").bytes());
+    let mut text = Vec::with_capacity(512);
+    for line in [request.method.as_str(), path, &canonical_query(request)] {
+        text.extend_from_slice(line.as_bytes());
+        text.push(b'\n');
+    }
+    headers.split(';').for_each(|name| push_canonical_header(request, name, &mut text));
+    ["\n", headers, "\n", payload].iter().for_each(|it| text.extend_from_slice(it.as_bytes()));
     text
 }
 
