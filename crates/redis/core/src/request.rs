@@ -156,6 +156,18 @@ impl Requests {
         run(&few[..self.args.len()])
     }
 
+    /// The keys of the `GET` commands with which the input begins.
+    pub(crate) fn keys_of_gets(&self) -> impl Iterator<Item = &[u8]> {
+        let mut rest = &self.buffer[self.start..];
+        std::iter::from_fn(move || {
+            let (name, argument) = rest.strip_prefix(b"*2\r\n$3\r\n")?.split_first_chunk::<5>()?;
+            let (header, bytes) =
+                short_header(b'$', argument).filter(|_| matches!(name, b"GET\r\n" | b"get\r\n"))?;
+            rest = argument.get(header + bytes + 2..)?;
+            Some(&argument[header..][..bytes])
+        })
+    }
+
     /// Drops the first request.
     pub(crate) fn pop(&mut self) {
         self.consumed = self.end_of_first();
@@ -231,7 +243,13 @@ impl Requests {
     }
 
     fn parse_bulk(&mut self, limits: Limits) -> Result<bool, ProtocolError> {
-        let Some((header, bytes)) = self.bulk_header(limits)? else { return Ok(false) };
+        let is_allowed =
+            |(_, bytes): &(usize, usize)| *bytes <= limits.bulk_bytes && !limits.is_anonymous;
+        let header = match short_header(b'$', self.rest()).filter(is_allowed) {
+            None => self.bulk_header(limits)?,
+            short => short,
+        };
+        let Some((header, bytes)) = header else { return Ok(false) };
         let start = self.parsed + header;
         let end = start + bytes;
         if end > limits.request_bytes {
@@ -262,6 +280,18 @@ impl Requests {
             at += word.len();
         }
         Ok(true)
+    }
+}
+
+/// Returns the size and the number of a line with up to three digits, as nearly all headers are.
+#[inline]
+fn short_header(kind: u8, input: &[u8]) -> Option<(usize, usize)> {
+    let digit = |byte: &u8| byte.is_ascii_digit().then(|| usize::from(byte - b'0'));
+    match input.split_first().filter(|(first, _)| **first == kind)?.1 {
+        [a, b'\r', b'\n', ..] => Some((4, digit(a)?)),
+        [a, b, b'\r', b'\n', ..] => Some((5, 10 * digit(a)? + digit(b)?)),
+        [a, b, c, b'\r', b'\n', ..] => Some((6, 100 * digit(a)? + 10 * digit(b)? + digit(c)?)),
+        _ => None,
     }
 }
 

@@ -12,6 +12,7 @@ use crate::request::{Limits, Requests};
 /// After sending this many bytes, the server waits for the driver to confirm that the client is
 /// still reading.
 const OUTPUT_BYTES_MAX: usize = 1 << 20;
+const PREFETCHED_KEYS: usize = 64;
 
 /// A placeholder object for reads of the ACL users. No key hashes to it, so it becomes dirty only
 /// through entries that can modify arbitrary state, such as ACL changes.
@@ -92,6 +93,7 @@ impl Turn<'_> {
 
     fn run_commands(&mut self, requests: &mut Requests) {
         self.input_end = requests.end();
+        self.prefetch(requests);
         while self.may_continue() && (requests.has_input() || self.connection.export.is_some()) {
             if self.continue_export() {
                 continue;
@@ -106,6 +108,16 @@ impl Turn<'_> {
                     _ => self.connection.fail(&error),
                 },
             }
+        }
+    }
+
+    /// Lets the cache misses of pipelined reads overlap, once their barrier has passed.
+    fn prefetch(&self, requests: &Requests) {
+        if self.connection.fresh_until == self.input_end && requests.keys_of_gets().nth(1).is_some()
+        {
+            let mut keys = Vec::with_capacity(PREFETCHED_KEYS);
+            keys.extend(requests.keys_of_gets().take(PREFETCHED_KEYS));
+            self.store.keyspace().prefetch(self.connection.db, &keys);
         }
     }
 
