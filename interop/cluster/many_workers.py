@@ -8,6 +8,7 @@ and redundancy must return by itself.
 """
 
 import argparse
+import getpass
 import json
 import random
 import subprocess
@@ -193,14 +194,18 @@ def faults(args: argparse.Namespace) -> str:
         return f"{files}; {sorter.done} sorts; {increments} increments, {unknown} unknown; redundant {repaired_s:.0f} s after losing {len(rack)} workers"
 
 
-def create_empty_files(nodes: Grown, count: int, connections: int = 32) -> None:
-    def create(first: int) -> None:
-        client = nodes.client(nodes.ids[first % len(nodes.ids)])
-        for number in range(first, count, connections):
-            client.put(f"/empty/{number % 1000}/{number}", b"")
+def create_empty_files(nodes: Grown, count: int) -> None:
+    """Each node gets an equal part, with 100 files in a directory."""
 
-    with ThreadPoolExecutor(connections) as pool:
-        list(pool.map(create, range(connections)))
+    def create(address: str) -> int:
+        files = f"/empty/{address.split(':')[1]}/[1-{count // len(nodes.ids) // 100}]/[1-100]"
+        url = f"http://{address}/webhdfs/v1{files}?op=CREATE&data=true&overwrite=true&user.name={getpass.getuser()}"
+        command = ["curl", "-sXPUT", "--no-progress-meter", "--parallel", "--parallel-immediate", "-w", "%{http_code}\\n", url]
+        return subprocess.check_output(command, text=True, timeout=3600).split().count("201")
+
+    with ThreadPoolExecutor(len(nodes.ids)) as pool:
+        created = sum(pool.map(create, [node["webhdfs"] for node in nodes.cluster.members().values()]))
+    assert created == count, f"{created} of {count} files were created"
 
 
 def footprints(nodes: Grown, ids: list[int]) -> tuple[int, int]:
@@ -232,7 +237,7 @@ def main() -> int:
     parser.add_argument("--quorate", required=True)
     parser.add_argument("--workers", type=int, default=6)
     parser.add_argument("--kills", type=int, default=3)
-    parser.add_argument("--entries", type=int, default=2_000, help="the number of znodes, of keys and of empty files")
+    parser.add_argument("--entries", type=int, default=2_000, help="the number of znodes, of keys and of empty files; a multiple of 500")
     parser.add_argument("cases", nargs="*", default=list(cases))
     args, results = parser.parse_args(), Record()
     for name in args.cases:

@@ -6,6 +6,7 @@ The script ends with `N passed, M failed`.
 """
 
 import contextlib
+import os
 import random
 import re
 import signal
@@ -105,6 +106,14 @@ def damage(cluster: GuestCluster) -> None:
     wait_until("a refusal to start from scratch", lambda: "only current copy: the checkpoint is damaged" in cluster.guest("list"), 60, 0.2)
 
 
+def recompiled(cluster: GuestCluster) -> None:
+    """Another version of quorate-guest cannot use the cached machine code."""
+    cache = cluster.scratch / "empty-cache"
+    os.environ["QUORATE_GUEST_CACHE"] = str(cache)
+    resume(cluster, interrupt(cluster, cluster.black_out), *IDS)
+    assert any(cache.glob("*.cwasm"))
+
+
 def orderly(cluster: GuestCluster) -> None:
     cluster.guest("stop", "kv")
     cluster.run("kv", PORT, "--durability", "everysec")
@@ -125,6 +134,7 @@ def main() -> int:
             client.set(f"ballast{key}", b"x" * 65000)
     record.case("both replicas sync the log before the reply leaves", traced, cluster)
     record.case(f"kill -9 of all nodes, {options.rounds} times", blackouts, cluster, options.rounds)
+    record.case("the state does not depend on the cached machine code", recompiled, cluster)
     cluster.use_volatile_disks()
     cluster.black_out()
     cluster.start(*IDS)

@@ -63,6 +63,7 @@ def main() -> int:
     with rival(args.rival) if args.rival else ours(args.quorate) as server, tempfile.NamedTemporaryFile() as config:
         Path(config.name).write_text(configuration(server))
         environment = {name: value for name, value in server.items() if name != "AWS_ENDPOINT_URL"} | {"S3TEST_CONF": config.name, "AWS_MAX_ATTEMPTS": "1"}
+        environment["PYTHONPATH"], more = str(Path(__file__).resolve().parent), ["-p", "ceph_clean_up", *more]
         command = [sys.executable, "-m", "pytest", "-q", "-rfEs", "--tb=line", "--show-capture=no", "--disable-warnings", "-p", "no:cacheprovider", *tests, *more]
         done = subprocess.run(command, cwd=args.suite, env=environment, stdout=subprocess.PIPE, text=True, check=False)
     print(done.stdout)
