@@ -14,7 +14,7 @@ from pathlib import Path
 
 sys.path += [str(Path(__file__).resolve().parents[1] / "interop" / folder) for folder in ("harness", "s3")]
 import report
-from cluster import QuorateCluster
+from cluster import QuorateCluster, wait_until
 from rivals import exported, rival
 
 RIVALS = ["MinIO", "Garage", "SeaweedFS"]
@@ -41,12 +41,14 @@ def rate(binary: str, server: Server, options: str) -> float:
     command = [binary, "bench", "s3", "--json", "--warmup", "1", "--servers", server["S3_ENDPOINTS"].replace(" ", ","), *options.split()]
     # A rival may fail some requests, which are printed and not counted. Quorate must fail none.
     done = subprocess.run(command, env=server, stdout=subprocess.PIPE, timeout=1800, check="NODE_PID" in server)
-    return float(json.loads(done.stdout)["operations_per_second"])
+    return float(json.loads(done.stdout)["operations_per_second"]) if done.stdout else 0
 
 
 def measure(options: argparse.Namespace, name: str) -> dict[str, float]:
     os.sync()
     with rival(Path(options.rivals, "s3", f"{name.lower()}.sh")) if name in RIVALS else ours(options.quorate) as server:
+        # SeaweedFS fails requests until it has created its volumes.
+        wait_until(f"{name}'s first objects", lambda: rate(options.quorate, server, f"{SMALL} --seconds 1"), 120)
         rates = {row: unit * rate(options.quorate, server, f"{load} --seconds {options.seconds}") for row, (load, unit) in ROWS.items()}
     print(name, rates, file=sys.stderr, flush=True)
     return rates
@@ -82,6 +84,7 @@ def compare(options: argparse.Namespace) -> None:
         f"`bench/compare s3 --seconds {options.seconds} --rounds {options.rounds}` on {os.cpu_count()} cores of an {report.cpu()}.",
         f"Quorate has the profile `{Path(options.quorate).parent.name}`, and the load comes from `quorate bench s3`.",
         "Quorate, Garage and SeaweedFS keep three copies on three servers. MinIO is one process with six drives, and writes two thirds as many bytes.",
+        f"A round completes only a few large PUTs, so that row has steps of {LARGE_MB / options.seconds:.0f} MB/s. Failed requests are not counted.",
         "After each rival's figure comes Quorate's [ratio](README.md#ratios) to it, with the range over the rounds.\n",
         f"| work | {' | '.join(names)} |",
         "| --- |" + " --: |" * len(names),
