@@ -27,7 +27,7 @@ def split(source: str) -> list[str]:
 
 def changed_bodies(sources: Path, patch: Path) -> dict[Place, str]:
     """Returns nothing if the patch changes anything else, or does not apply."""
-    bodies = {}
+    bodies: dict[Place, str] = {}
     for diff in re.split(r"^(?=--- a/)", patch.read_text(), flags=re.MULTILINE)[1:]:
         file = sources / diff.split()[1].removeprefix("a/")
         done = subprocess.run(["patch", "--silent", "--fuzz=3", "-r-", "-o-", str(file)], input=diff, capture_output=True, text=True, check=False)

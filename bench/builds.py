@@ -19,7 +19,7 @@ from redis_compare import KEYS, PIPELINES, Results
 
 
 def redis_rows(options: argparse.Namespace, binary: str) -> Results:
-    seen = {}
+    seen: Results = {}
     for durability in ("always", "memory"):
         with tempfile.TemporaryDirectory() as folder, redis_compare.quorate(argparse.Namespace(quorate=binary), Path(folder), durability) as servers:
             servers.options = options
@@ -35,12 +35,12 @@ def redis_rows(options: argparse.Namespace, binary: str) -> Results:
 
 
 def raft_rows(options: argparse.Namespace, binary: str, service: str) -> Results:
-    seen = {}
+    seen: Results = {}
     with tempfile.TemporaryDirectory() as folder, systems.Quorate(binary, folder, service).running() as running:
         running.quorate = options.quorate
-        for row in rows.rows(service, options.entries):
+        for row in rows.rows(service, options.entries):  # type: ignore[no-untyped-call]
             if isinstance(row, rows.Load):
-                figures = row.measure(running, options.seconds)
+                figures = row.measure(running, options.seconds)  # type: ignore[no-untyped-call]
                 seen |= {f"{row.title}, a second": figures["ops"], f"{row.title}, server CPU µs": figures["server_cpu_us_per_op"]}
     return seen
 
