@@ -4,7 +4,7 @@
 //! | --- | --- |
 //! | `version`, `versions` | compact storage of key versions, with incremental snapshots |
 //! | `archive` | old versions that were moved out of memory |
-//! | `index` | each key's latest version, and range counts |
+//! | `index`, `leaf` | each key's latest version, and range counts |
 //! | `mvcc` | history and compaction |
 //! | `bulk_deletions` | finds a watch's keys in a large deletion without a scan |
 //! | `range` | reads |

@@ -269,7 +269,7 @@ impl Turn<'_> {
     }
 
     /// An attempt in flight may have run before the elements came, so `next` must wait for its
-    /// result. So must it for the clients of other nodes.
+    /// result. It also waits if another node has a client blocked on the key.
     fn retry_waiters(&mut self, key: Key, elements: usize, next: &Command) -> Result<(), Stop> {
         let Waiters { all, by_key, .. } = &self.server.waiters;
         let mut oldest = by_key.get(&key).into_iter().flat_map(BTreeMap::values).take(elements);
@@ -310,7 +310,8 @@ pub(super) fn deadline_of(block: &Block, now: Time) -> Option<Time> {
     block.timeout_ms.filter(|ms| *ms < TIMEOUT_MAX_MS).map(|ms| now + Duration::from_millis(ms))
 }
 
-/// How many of a key's newest elements a command neither removes nor shows.
+/// How many of a key's newest elements a command neither removes nor shows. A long stream counts
+/// half its length, which leaves the other half as a margin for other nodes' retries.
 pub(super) fn spared_elements(command: &Command, args: Args<'_>) -> usize {
     match command.name {
         "lpush" | "rpush" | "zadd" => usize::MAX,

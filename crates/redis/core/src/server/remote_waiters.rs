@@ -3,8 +3,8 @@
 //! Only a client's own node retries its command. After a connection has added an element, its next
 //! command on that key therefore waits until those retries are applied, or the key is gone.
 //!
-//! This table is not replicated, and only ever delays commands. It may list a client that has
-//! timed out or whose node has stalled, so the delay is limited.
+//! This table is not replicated, and only ever delays commands. An entry can be stale, and a node
+//! can stall, so the delay has a timeout.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -8,7 +8,7 @@ use crate::command::{Event, Outcome, SessionId};
 /// The weight of the ephemeral znodes in one slice.
 const SLICE_WEIGHT: u64 = 2_000;
 
-/// A session whose end has begun.
+/// A session that is closing or expiring.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct SessionEnd {
     at: At,

@@ -110,7 +110,7 @@ pub(super) struct Connected<'a> {
     piece: Option<Piece>,
     last: Bytes,
     digests: Option<Box<Digests>>,
-    /// Has the digests while it hashes a piece, beside the receiving of the next.
+    /// The task that hashes the previous piece while the next one arrives. It owns the digests.
     hashing: Option<JoinHandle<Box<Digests>>>,
 }
 
