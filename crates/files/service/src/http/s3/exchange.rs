@@ -15,7 +15,6 @@ use quorate_s3::{
     AccessKey, Code, Digests, Download, Error, Exchange, ObjectStore, Result, Settings,
 };
 use quorate_webhdfs::Response;
-use tokio::task::{JoinHandle, spawn_local};
 
 use super::Gateway;
 use crate::buffers::Buffer;
@@ -110,8 +109,6 @@ pub(super) struct Connected<'a> {
     piece: Option<Piece>,
     last: Bytes,
     digests: Option<Box<Digests>>,
-    /// The task that hashes the previous piece while the next one arrives. It owns the digests.
-    hashing: Option<JoinHandle<Box<Digests>>>,
 }
 
 /// Hashes a large piece on another thread, so that the data thread goes on serving.
@@ -142,7 +139,6 @@ impl<'a> Connected<'a> {
             piece,
             last,
             digests,
-            hashing: None,
         }
     }
 
@@ -171,24 +167,11 @@ impl<'a> Connected<'a> {
         })
     }
 
-    async fn take_digests(&mut self) -> Box<Digests> {
-        match self.hashing.take() {
-            Some(hashing) => hashing.await.expect("hashing cannot fail"),
-            None => self.digests.take().unwrap_or_default(),
-        }
-    }
-
     async fn write(&mut self, piece: Piece) -> Result<()> {
-        let ((bytes, memory), mut upload) = (piece.freeze(), self.take_upload());
-        let memory = Rc::new(memory);
-        let (hashing, hashed_memory) =
-            (hash(self.take_digests().await, bytes.clone()), memory.clone());
-        self.hashing = Some(spawn_local(async move {
-            let _memory = hashed_memory;
-            hashing.await
-        }));
-        let written = upload.write(bytes).await;
-        self.upload = Some(upload);
+        let ((bytes, _memory), mut upload) = (piece.freeze(), self.take_upload());
+        let hashing = hash(self.digests.take().unwrap_or_default(), bytes.clone());
+        let (digests, written) = tokio::join!(hashing, upload.write(bytes));
+        (self.digests, self.upload) = (Some(digests), Some(upload));
         let ControlFlow::Break(ended) = written else { return Ok(()) };
         settled(ended).and(settled(Err(quorate_files::Error::Interrupted))).map(drop)
     }
@@ -275,7 +258,7 @@ impl Exchange for Connected<'_> {
 
     async fn finish(&mut self) -> Result<Digests> {
         (self.last, self.memory) = self.piece.take().map(Piece::freeze).unwrap_or_default();
-        Ok(*hash(self.take_digests().await, self.last.clone()).await)
+        Ok(*hash(self.digests.take().unwrap_or_default(), self.last.clone()).await)
     }
 
     async fn commit(&mut self, edit: Edit) -> Result<Done> {
