@@ -327,8 +327,10 @@ fn tidy_up(children: &mut Vec<Child>, at: usize) {
             a.append(b);
             true
         }
-        (Node::Inner(a), Node::Inner(b)) if a.len() + b.len() <= CHILDREN_MAX / 2 => {
-            a.append(b);
+        (Node::Inner(left), Node::Inner(right)) if left.len() + right.len() <= CHILDREN_MAX / 2 => {
+            // A first child may hold keys below its own separator, but not below its parent's.
+            right[0].from = b.from.clone();
+            left.append(right);
             true
         }
         _ => false,
@@ -434,6 +436,35 @@ mod tests {
             (0..12_000).for_each(|number| pair.remove(&super::tests::key(number)));
             pair.compare(&[0], &[0]);
         }
+    }
+
+    /// KV-1: when an inner node loses its first leaf, the next leaf takes that leaf's keys.
+    #[test]
+    fn a_key_below_the_first_separator_is_found_after_inner_nodes_merge() {
+        let (mut pair, leaf) = (Pair::default(), LEAF_MAX as u64);
+        let second_node = leaf * CHILDREN_MAX as u64;
+        (0..second_node + 3 * leaf).for_each(|number| pair.set(&key(number), true));
+        (second_node..second_node + leaf).for_each(|number| pair.remove(&key(number)));
+        pair.set(&key(second_node), true);
+        (0..second_node - leaf).for_each(|number| pair.remove(&key(number)));
+        pair.compare(&key(second_node), &[]);
+    }
+
+    /// KV-1: runs of keys come and go, as with queues and deleted prefixes.
+    #[test]
+    fn every_key_is_found_while_whole_leaves_come_and_go() {
+        let (mut pair, mut random) = (Pair::default(), Random::new(1));
+        for step in 0..200 {
+            let (start, removes) = (random.below(30_000), if step % 100 < 50 { 20 } else { 85 });
+            let keys = (start..start + random.below(3_000)).map(key);
+            match random.below(100) < removes {
+                true => keys.for_each(|key| pair.remove(&key)),
+                false => keys.for_each(|key| pair.set(&key, true)),
+            }
+            let (a, b) = (random.below(30_000), random.below(30_000));
+            pair.compare(&key(a), &key(a + b / 10));
+        }
+        pair.compare(&[0], &[0]);
     }
 
     /// KV-6: a bulk-loaded index is equivalent to one built incrementally.
