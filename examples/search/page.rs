@@ -8,11 +8,14 @@ use std::cmp::Reverse;
 use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::TcpStream;
 use std::os::fd::{AsRawFd, RawFd};
+use std::time::{Duration, Instant};
 
 use system::PollFd;
 
 const UPSTREAM: RawFd = 4;
 const TIMEOUT_MS: i32 = 2000;
+const RETRY_FOR: Duration = Duration::from_secs(8);
+const RETRY_PAUSE: Duration = Duration::from_millis(50);
 const CLIENTS_MAX: usize = 1000;
 const REQUEST_BYTES_MAX: usize = 16 << 10;
 const RANKED_MAX: usize = 5000;
@@ -116,8 +119,7 @@ impl Site {
     /// Returns the HTTP status and the page.
     fn page(&mut self, query: &str) -> (&'static str, String) {
         let wanted: Vec<String> = words(query).collect();
-        // A search only reads, so it can be repeated on a new connection.
-        let (status, results) = match self.search(&wanted).or_else(|_| self.search(&wanted)) {
+        let (status, results) = match self.search_with_retries(&wanted) {
             Ok(results) => ("200 OK", results),
             Err(error) => {
                 eprintln!("cannot read the index: {error}");
@@ -133,6 +135,18 @@ impl Site {
             self.searches
         );
         (status, format!("{top}{results}\n<footer>{footer}</footer>\n"))
+    }
+
+    /// A search only reads, so it can be repeated. While a server dies, it may still accept a new
+    /// connection and then reset it.
+    fn search_with_retries(&mut self, wanted: &[String]) -> io::Result<String> {
+        let began = Instant::now();
+        loop {
+            match self.search(wanted) {
+                Err(_) if began.elapsed() < RETRY_FOR => std::thread::sleep(RETRY_PAUSE),
+                result => return result,
+            }
+        }
     }
 
     /// Lists the pages that contain all words. Those with the words in their title come first.
