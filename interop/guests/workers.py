@@ -102,7 +102,8 @@ def a_paused_primary_halts_when_it_returns(nodes: WorkerNodes, client: Lines) ->
         os.kill(process, signal.SIGSTOP)
     nodes.talk(client)
     nodes.protected(without=WORKERS[0])
-    for process in processes:
+    # The node goes last, because it kills the replica as soon as it runs.
+    for process in reversed(processes):
         os.kill(process, signal.SIGCONT)
     wait_until("the end of the old primary", lambda: not Path(f"/proc/{replica}").exists())
     nodes.protected()

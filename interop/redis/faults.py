@@ -137,7 +137,8 @@ def inject(hosts: Hosts, load: Load, fault: str, victim: int, others: list[int])
     if pause > SUSPICIOUS_PAUSE_S:
         print(f"{fault} at n{victim} paused writes for {pause:.1f} s\n{hosts.logs()}")
     if fault == "SIGSTOP":
-        signal_all(pids, signal.SIGCONT)
+        # The node goes last, because it may kill its child as soon as it runs.
+        signal_all(pids[::-1], signal.SIGCONT)
     elif fault == "cut off":
         hosts.network.heal(victim)
     elif fault == "one link cut":
