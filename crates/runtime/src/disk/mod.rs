@@ -2,9 +2,9 @@
 //! writing snapshots and creating or deleting segments. Operations on the same file run in order.
 //! Dropping the disk handle blocks until all submitted operations have finished.
 
+mod appending;
 mod data_dir;
 mod member_state;
-mod zeroing;
 
 use std::collections::HashMap;
 use std::fs::{self, File, OpenOptions};
@@ -26,7 +26,7 @@ use rustix::fs::{Advice, FallocateFlags, fadvise, fallocate};
 use rustix::io::Errno;
 
 use crate::sync::lock;
-use zeroing::Zeroing;
+use appending::Appender;
 
 pub(crate) use data_dir::Generation;
 pub use data_dir::{
@@ -127,7 +127,7 @@ impl RealDisk {
                 gauge: gauge.clone(),
                 delay: delay.map(Path::to_path_buf),
                 aside,
-                zeroing: Zeroing::default(),
+                appender: None,
             };
             let completed = completed.clone();
             let thread = thread::Builder::new()
@@ -212,7 +212,7 @@ struct Worker {
     delay: Option<PathBuf>,
     /// The background worker that frees disk space on behalf of this worker.
     aside: Option<Sender<Submitted>>,
-    zeroing: Zeroing,
+    appender: Option<Appender>,
 }
 
 impl Worker {
@@ -260,10 +260,14 @@ impl Worker {
                 self.create(name, bytes)?;
             }
             Operation::Write { ref name, offset, ref data, sync } => {
-                self.file(name)?.write_all_at(data, offset)?;
+                self.file(name)?;
                 let file = &self.open[name];
                 if is_log_append {
-                    self.zeroing.run_ahead(name, file, offset..offset + data.len() as u64)?;
+                    let known = self.appender.take().filter(|it| it.name == *name);
+                    let appender = known.map_or_else(|| Appender::new(name, file), Ok)?;
+                    self.appender.insert(appender).append(file, offset, data)?;
+                } else {
+                    file.write_all_at(data, offset)?;
                 }
                 if sync {
                     let began = Instant::now();
@@ -329,6 +333,8 @@ impl Worker {
             if self.open.len() >= OPEN_FILES_MAX {
                 self.close_files();
             }
+            // The name may belong to another file than before.
+            self.appender.take_if(|it| it.name == name);
             let path = self.directory.join(name);
             let file = OpenOptions::new().read(true).write(true).open(path)?;
             self.open.insert(name.to_string(), file);
@@ -392,9 +398,9 @@ mod tests {
     fn a_replaced_file_is_opened_again() {
         let directory = std::env::temp_dir().join(format!("quorate-rename-{}", std::process::id()));
         fs::create_dir_all(&directory).unwrap();
-        let (open, gauge, delay, aside, zeroing) = Default::default();
+        let (open, gauge, delay, aside, appender) = Default::default();
         let mut worker =
-            Worker { directory: directory.clone(), open, gauge, delay, aside, zeroing };
+            Worker { directory: directory.clone(), open, gauge, delay, aside, appender };
         for content in ["old", "new"] {
             fs::write(directory.join("a"), content).unwrap();
             worker.execute(&Operation::Rename { from: "a".into(), to: "b".into() }).unwrap();

@@ -1,0 +1,145 @@
+//! Appends to the log's segments. The caller syncs the file afterwards.
+//!
+//! On ext4 and XFS, appends bypass the page cache, which takes half of their CPU time. A direct
+//! write covers whole blocks, so it repeats the start of the last block, as the kernel would.
+//!
+//! These file systems mark preallocated blocks as unwritten. The first write to each block changes
+//! that mark, so its sync must write metadata too. Small appends therefore write zeros ahead, which
+//! pays that cost once for many blocks. A recycled segment has no unwritten blocks.
+
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::FileExt;
+
+use rustix::fs::{OFlags, SeekFrom, fcntl_setfl, fstatfs, seek};
+
+/// The alignment of a direct write's offset, length and buffer.
+const BLOCK_BYTES: usize = 4 << 10;
+/// Larger appends use the page cache, because an aligned copy would take too much memory.
+const DIRECT_BYTES_MAX: usize = 2 << 20;
+const ZEROS_BYTES: u64 = 256 << 10;
+/// The largest append that triggers zeroing. For larger appends, the speedup is too small to
+/// justify writing each block twice.
+const ZEROING_BYTES_MAX: usize = 32 << 10;
+/// The magic numbers of ext4 and XFS. On a copy-on-write file system, zeroing would only waste
+/// space.
+const FILE_SYSTEMS: [u64; 2] = [0xef53, 0x5846_5342];
+
+/// The end of one segment. Nothing else may change the file while this exists.
+pub(super) struct Appender {
+    pub(super) name: String,
+    /// Direct writes end at or before this offset, so that the file keeps its size. It is 0 if the
+    /// file system does not take them.
+    direct_end: u64,
+    zeroed_end: u64,
+    /// The offset and content of the block in which the last append ended.
+    last_block: Option<(u64, Vec<u8>)>,
+}
+
+impl Appender {
+    pub(super) fn new(name: &str, file: &File) -> io::Result<Self> {
+        let is_direct = fstatfs(file).is_ok_and(|it| FILE_SYSTEMS.contains(&(it.f_type as u64)));
+        let direct_end = if is_direct { block_start(file.metadata()?.len()) } else { 0 };
+        Ok(Self { name: name.into(), direct_end, zeroed_end: 0, last_block: None })
+    }
+
+    /// Writes `data` at `offset`. What follows it in the file may turn into zeros.
+    pub(super) fn append(&mut self, file: &File, offset: u64, data: &[u8]) -> io::Result<()> {
+        if data.len() <= DIRECT_BYTES_MAX && offset + data.len() as u64 <= self.direct_end {
+            match without_cache(file, || self.write_blocks(file, offset, data)) {
+                // The mount forbids direct writes, or the device needs larger blocks.
+                Err(error) if error.kind() == io::ErrorKind::InvalidInput => self.direct_end = 0,
+                result => return result,
+            }
+        }
+        self.last_block = None;
+        file.write_all_at(data, offset)
+    }
+
+    fn write_blocks(&mut self, file: &File, offset: u64, data: &[u8]) -> io::Result<()> {
+        let (start, data_end) = (block_start(offset), offset + data.len() as u64);
+        let mut end = data_end.next_multiple_of(BLOCK_BYTES as u64);
+        if data.len() <= ZEROING_BYTES_MAX && end > self.zeroed_end {
+            self.zeroed_end = self.direct_end.min(end + ZEROS_BYTES);
+            // `SEEK_HOLE` treats unwritten blocks as a hole.
+            if seek(file, SeekFrom::Hole(end)).is_ok_and(|hole| hole < self.zeroed_end) {
+                end = self.zeroed_end;
+            }
+        }
+        let mut buffer = Vec::<u8>::with_capacity((end - start) as usize + 2 * BLOCK_BYTES);
+        let padding = buffer.as_ptr().align_offset(BLOCK_BYTES);
+        let place = |offset: u64| padding + (offset - start) as usize;
+        buffer.resize(padding, 0);
+        match self.last_block.take() {
+            Some((at, block)) if at == start && padding + block.len() >= place(offset) => {
+                buffer.extend_from_slice(&block);
+            }
+            _ if offset == start => {}
+            _ => {
+                buffer.resize(padding + BLOCK_BYTES, 0);
+                file.read_exact_at(&mut buffer[padding..], start)?;
+            }
+        }
+        buffer.truncate(place(offset));
+        buffer.extend_from_slice(data);
+        buffer.resize(place(end), 0);
+        file.write_all_at(&buffer[padding..], start)?;
+        let last = block_start(data_end);
+        self.last_block = Some((last, buffer[place(last)..place(data_end)].to_vec()));
+        Ok(())
+    }
+}
+
+fn block_start(offset: u64) -> u64 {
+    offset - offset % BLOCK_BYTES as u64
+}
+
+/// The descriptor also serves unaligned reads, so it is direct only for the time of `work`.
+fn without_cache(file: &File, work: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
+    fcntl_setfl(file, OFlags::DIRECT)?;
+    let result = work();
+    fcntl_setfl(file, OFlags::empty())?;
+    result
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_contracts::Random;
+
+    use super::*;
+    use crate::disk::create_unlinked;
+
+    /// An append may replace the one before it, as a batch replaces a mark. Reads use the page
+    /// cache, and must see every append.
+    #[test]
+    fn appended_data_and_the_size_of_the_file_are_kept() {
+        const FILE_BYTES: usize = 5_000_000;
+        const LENGTHS: [usize; 8] = [1, 64, 64, 4_032, 4_096, 5_000, 40_000, 300_000];
+        for (seed, is_recycled) in [(1, false), (2, true), (3, false), (4, true)] {
+            let file = create_unlinked(&std::env::temp_dir()).unwrap();
+            file.set_len(FILE_BYTES as u64).unwrap();
+            if is_recycled {
+                file.write_all_at(&vec![0xee; FILE_BYTES], 0).unwrap();
+            }
+            let direct_end = block_start(FILE_BYTES as u64);
+            let open = || Appender { direct_end, ..Appender::new("segment", &file).unwrap() };
+            let (mut appender, mut random, mut expected) = (open(), Random::new(seed), Vec::new());
+            for step in 1_usize.. {
+                let (start, length) = (expected.len(), LENGTHS[random.below(8) as usize]);
+                let length = if step == 20 { DIRECT_BYTES_MAX + 1 } else { length };
+                expected.extend(vec![step as u8; length.min(FILE_BYTES - start)]);
+                appender.append(&file, start as u64, &expected[start..]).unwrap();
+                let mut found = vec![0; expected.len()];
+                file.read_exact_at(&mut found, 0).unwrap();
+                assert!(found == expected, "seed {seed}, step {step}");
+                match random.below(8) {
+                    _ if expected.len() == FILE_BYTES => break,
+                    0 => appender = open(),
+                    1 | 2 => expected.truncate(start),
+                    _ => {}
+                }
+            }
+            assert_eq!(file.metadata().unwrap().len(), FILE_BYTES as u64);
+        }
+    }
+}
