@@ -326,8 +326,8 @@ mod tests {
             let taken = take_frames(&mut buffer, &inbound, &events, &Traffic::default());
             (taken.map_err(|refused| refused.to_string()), events.take().len())
         };
-        let good = super::super::framed(&7_u64.to_be_bytes());
-        let sign = super::super::framed(&KEEPALIVE_GROUP.0.to_be_bytes());
+        let good = super::super::with_frame(GroupId(7), |_| {}, Bytes::copy_from_slice);
+        let sign = super::super::with_frame(KEEPALIVE_GROUP, |_| {}, Bytes::copy_from_slice);
         assert_eq!(take(&good), (Ok(()), 1));
         assert_eq!(take(&[&good[..], &sign, &good].concat()), (Ok(()), 2));
         assert_eq!(take(&good[..good.len() - 1]), (Ok(()), 0));

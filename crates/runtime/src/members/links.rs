@@ -16,7 +16,7 @@ use quorate_contracts::{GroupId, NodeId, WireFormat};
 use tokio::sync::Notify;
 
 use super::inbound::listen;
-use super::{Inbound, KEEPALIVE_GROUP, KEEPALIVES, MemberEvent, Traffic, frame, framed};
+use super::{Inbound, KEEPALIVE_GROUP, KEEPALIVES, MemberEvent, Traffic, with_frame};
 use crate::event_loop::{Queue, RequestQueue};
 use crate::net::{Channel, Outbox};
 
@@ -54,7 +54,7 @@ impl Link {
         if connection.outbox.backlog() == 0 {
             self.links.0.unflushed.push(connection.outbox.clone());
         }
-        connection.outbox.push(&frame(self.group, message));
+        with_frame(self.group, |out| out.put(message), |frame| connection.outbox.push(frame));
         true
     }
 
@@ -102,7 +102,7 @@ impl Connection {
 
     /// Sends a message about the link itself.
     pub(crate) fn send(&self, message: &impl WireFormat) {
-        self.outbox.push(&frame(GroupId::SYSTEM, message));
+        with_frame(GroupId::SYSTEM, |out| out.put(message), |frame| self.outbox.push(frame));
         self.outbox.flush();
     }
 
@@ -203,7 +203,7 @@ impl Drop for Ending<'_> {
 }
 
 async fn send_keepalives(outbox: &Outbox) {
-    let keepalive = framed(&KEEPALIVE_GROUP.0.to_be_bytes());
+    let keepalive = with_frame(KEEPALIVE_GROUP, |_| {}, <[u8]>::to_vec);
     loop {
         tokio::time::sleep(SILENCE / KEEPALIVES).await;
         outbox.push(&keepalive);

@@ -44,7 +44,6 @@ use std::io;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use bytes::{Bytes, BytesMut};
 use quorate_contracts::{ClusterId, GroupId, NodeId, Random, WireFormat, WireWriter};
 use quorate_storage::Identity;
 use rustls::pki_types::ServerName;
@@ -247,10 +246,16 @@ impl Members {
         let connections = self.connections.borrow();
         let Some(outbound) = connections.get(&to) else { return false };
         if let Some(outbox) = &*outbound.outbox.borrow() {
-            let frame = frame(group, message);
-            if frame.len() <= SMALL_FRAME_BYTES || outbox.backlog() <= outbound.backlog_bytes {
-                self.traffic.sent(to, frame.len());
-                outbox.push(&frame);
+            let push = |frame: &[u8]| {
+                let fits =
+                    frame.len() <= SMALL_FRAME_BYTES || outbox.backlog() <= outbound.backlog_bytes;
+                if fits {
+                    self.traffic.sent(to, frame.len());
+                    outbox.push(frame);
+                }
+                fits
+            };
+            if with_frame(group, |out| out.put(message), push) {
                 return true;
             }
         }
@@ -300,31 +305,40 @@ async fn send_keepalives(
         {
             let Some(outbox) = &*outbound.outbox.borrow() else { continue };
             let (delay, echo) = (timestamp.since(due), traffic.take_echo(*to, timestamp));
-            let packet = match is_adaptive {
-                true => frame(KEEPALIVE_GROUP, &Keepalive { interval, delay, timestamp, echo }),
-                false => framed(&KEEPALIVE_GROUP.0.to_be_bytes()),
-            };
+            let body = is_adaptive.then_some(Keepalive { interval, delay, timestamp, echo });
+            let encode = |out: &mut WireWriter| body.iter().for_each(|body| out.put(body));
             packets_sent.set(packets_sent.get() + 1);
-            traffic.sent(*to, packet.len());
-            outbox.push(&packet);
+            with_frame(KEEPALIVE_GROUP, encode, |frame| {
+                traffic.sent(*to, frame.len());
+                outbox.push(frame);
+            });
             outbox.flush();
         }
     }
 }
 
-fn frame(group: GroupId, message: &impl WireFormat) -> Bytes {
-    let mut out = WireWriter::with_capacity(256);
-    out.u64(group.0);
-    message.encode(&mut out);
-    framed(&out.finish())
-}
-
-fn framed(body: &[u8]) -> Bytes {
-    let mut frame = BytesMut::with_capacity(8 + body.len());
-    frame.extend_from_slice(&(body.len() as u32).to_be_bytes());
-    frame.extend_from_slice(&crc32c::crc32c(body).to_be_bytes());
-    frame.extend_from_slice(body);
-    frame.freeze()
+/// Encodes a frame in a buffer that the thread reuses, and passes it to `send`.
+fn with_frame<T>(
+    group: GroupId,
+    encode: impl FnOnce(&mut WireWriter),
+    send: impl FnOnce(&[u8]) -> T,
+) -> T {
+    const KEPT_BYTES_MAX: usize = 1 << 20;
+    thread_local!(static BUFFER: Cell<Vec<u8>> = Cell::default());
+    let mut frame = BUFFER.take();
+    frame.resize(8, 0);
+    WireWriter::append(&mut frame, |out| {
+        out.u64(group.0);
+        encode(out);
+    });
+    let (header, body) = frame.split_at_mut(8);
+    header[..4].copy_from_slice(&(body.len() as u32).to_be_bytes());
+    header[4..].copy_from_slice(&crc32c::crc32c(body).to_be_bytes());
+    let sent = send(&frame);
+    if frame.capacity() <= KEPT_BYTES_MAX {
+        BUFFER.set(frame);
+    }
+    sent
 }
 
 /// Keeps a connection to one member open.
