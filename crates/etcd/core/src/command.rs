@@ -189,14 +189,27 @@ pub enum Event {
 macro_rules! protobuf_bodies {
     ($($kind:literal => $($variant:ident)::+;)*) => {
         impl Body {
-            fn encode_protobuf(&self) -> Option<(u8, Vec<u8>)> {
+            /// The size of the API's message, or 0 for an internal command.
+            pub(crate) fn protobuf_bytes(&self) -> usize {
                 match self {
-                    $(protobuf_bodies!(@pattern message $($variant)::+) => Some(($kind, message.encode_to_vec())),)*
-                    _ => None,
+                    $(protobuf_bodies!(@pattern message $($variant)::+) => message.encoded_len(),)*
+                    _ => 0,
                 }
             }
 
-            fn decode_protobuf(kind: u8, bytes: &[u8]) -> Option<Result<Self, prost::DecodeError>> {
+            /// Returns false for an internal command.
+            fn encode_protobuf(&self, out: &mut WireWriter) -> bool {
+                match self {
+                    $(protobuf_bodies!(@pattern message $($variant)::+) => {
+                        out.u8($kind);
+                        message.encode(out.buffer()).expect("a vector grows");
+                    })*
+                    _ => return false,
+                }
+                true
+            }
+
+            fn decode_protobuf(kind: u8, bytes: Bytes) -> Option<Result<Self, prost::DecodeError>> {
                 match kind {
                     $($kind => Some(Message::decode(bytes).map(|message| protobuf_bodies!(@pattern message $($variant)::+))),)*
                     _ => None,
@@ -230,6 +243,7 @@ protobuf_bodies! {
 }
 
 mod kind {
+    pub(super) const FIRST_AUTH: u8 = 20;
     pub(super) const OPEN_CLIENT: u8 = 40;
     pub(super) const REIGN: u8 = 41;
     pub(super) const EXPIRE_LEASE: u8 = 42;
@@ -271,7 +285,13 @@ impl Command {
 
     /// Decodes a command, skipping the [`Limits`] before it.
     pub fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
-        let mut input = WireReader::from_slice(Limits::split(bytes).1);
+        Self::decode_shared(&Bytes::copy_from_slice(bytes))
+    }
+
+    /// Like [`decode`](Self::decode), but keys and values stay in the entry's buffer.
+    pub(crate) fn decode_shared(entry: &Bytes) -> Result<Self, Malformed> {
+        let mut input = WireReader::new(entry);
+        input.take(entry.len() - Limits::split(entry).1.len())?;
         if input.u8()? != VERSION {
             return Err(Malformed("a command of an unknown version"));
         }
@@ -294,9 +314,7 @@ fn decode_tag(input: &mut WireReader<'_>) -> Result<Tag, Malformed> {
 
 impl Body {
     fn encode(&self, out: &mut WireWriter) {
-        if let Some((kind, message)) = self.encode_protobuf() {
-            out.u8(kind);
-            out.raw(&message);
+        if self.encode_protobuf(out) {
             return;
         }
         match self {
@@ -335,7 +353,11 @@ impl Body {
 
     fn decode(input: &mut WireReader<'_>) -> Result<Self, Malformed> {
         let kind = input.u8()?;
-        if let Some(body) = Self::decode_protobuf(kind, input.clone().rest()) {
+        let rest = input.clone().rest();
+        // The store keeps parts of a change to users or roles, so that gets a buffer of its own.
+        let rest =
+            if kind < kind::FIRST_AUTH { input.share(rest) } else { Bytes::copy_from_slice(rest) };
+        if let Some(body) = Self::decode_protobuf(kind, rest) {
             return body.map_err(|_| Malformed("a request that is not protobuf"));
         }
         Ok(match kind {

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use prost::Message;
 
 use crate::command::AuthChange;
-use crate::grpc::{OPEN_CLIENT, Status, decode, frame};
+use crate::grpc::{OPEN_CLIENT, Status, begin_frame, decode, frame};
 use crate::messages::etcdserverpb as pb;
 use crate::packed::frame_range;
 use crate::server::{Request, Response};
@@ -89,28 +89,33 @@ calls! {
 
 /// Encodes a reply as a gRPC frame.
 pub fn frame_response(response: &Response) -> Bytes {
-    let message = match response {
-        Response::Range(reply) | Response::RangePiece(reply, _) => return frame_range(reply),
-        Response::DoneBefore(left) => return frame_response(left),
-        Response::RangeBytes(..) => Vec::new(),
-        Response::Put(reply) => reply.encode_to_vec(),
-        Response::DeleteRange(reply) => reply.encode_to_vec(),
-        Response::Txn(reply) => reply.encode_to_vec(),
-        Response::LeaseGrant(reply) => reply.encode_to_vec(),
-        Response::LeaseTimeToLive(reply) => reply.encode_to_vec(),
-        Response::LeaseLeases(reply) => reply.encode_to_vec(),
-        Response::Alarm(reply) => reply.encode_to_vec(),
-        Response::Hash(reply) => reply.encode_to_vec(),
-        Response::HashKv(reply) => reply.encode_to_vec(),
-        Response::AuthStatus(reply) => reply.encode_to_vec(),
-        Response::Authenticate(reply) => reply.encode_to_vec(),
-        Response::UserGet(reply) => reply.encode_to_vec(),
-        Response::UserList(reply) => reply.encode_to_vec(),
-        Response::RoleGet(reply) => reply.encode_to_vec(),
-        Response::RoleList(reply) => reply.encode_to_vec(),
-        Response::Done(header) => pb::CompactionResponse { header: Some(*header) }.encode_to_vec(),
-    };
-    frame(&message)
+    match response {
+        Response::Range(reply) | Response::RangePiece(reply, _) => frame_range(reply),
+        Response::DoneBefore(left) => frame_response(left),
+        Response::RangeBytes(..) => frame(&[]),
+        Response::Put(reply) => frame_message(reply),
+        Response::DeleteRange(reply) => frame_message(reply),
+        Response::Txn(reply) => frame_message(reply),
+        Response::LeaseGrant(reply) => frame_message(reply),
+        Response::LeaseTimeToLive(reply) => frame_message(reply),
+        Response::LeaseLeases(reply) => frame_message(reply),
+        Response::Alarm(reply) => frame_message(reply),
+        Response::Hash(reply) => frame_message(reply),
+        Response::HashKv(reply) => frame_message(reply),
+        Response::AuthStatus(reply) => frame_message(reply),
+        Response::Authenticate(reply) => frame_message(reply),
+        Response::UserGet(reply) => frame_message(reply),
+        Response::UserList(reply) => frame_message(reply),
+        Response::RoleGet(reply) => frame_message(reply),
+        Response::RoleList(reply) => frame_message(reply),
+        Response::Done(header) => frame_message(&pb::CompactionResponse { header: Some(*header) }),
+    }
+}
+
+fn frame_message(message: &impl Message) -> Bytes {
+    let mut framed = begin_frame(message.encoded_len());
+    message.encode(&mut framed).expect("a vector grows");
+    framed.into()
 }
 
 /// The memory that one operation or comparison of a transaction takes once it is decoded. On the

@@ -3,6 +3,7 @@
 use std::convert::Infallible;
 use std::io::{self, Read};
 
+use bytes::Bytes;
 use thiserror::Error;
 
 use crate::LogIndex;
@@ -36,10 +37,11 @@ pub trait StateMachine: Default {
     /// Like [`apply`](Self::apply), but returns `None` after a bounded part of the work. A Raft replica
     /// then repeats the call with the same arguments. Until there is an outcome, it only continues a
     /// snapshot in progress, and [`digest`](Self::digest) must describe the state before the command.
+    /// The state must keep no part of `command`, which would keep a larger buffer alive.
     fn apply_slice(
         &mut self,
         at: LogIndex,
-        command: &[u8],
+        command: &Bytes,
         events: &mut Vec<Self::Event>,
     ) -> Option<Self::Outcome> {
         Some(self.apply(at, command, events))

@@ -12,7 +12,7 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 
 use crate::{
     EntryId, LogIndex, NodeId, RequestId, StateMachine, Term, Time, WireFormat, WireWriter,
@@ -295,7 +295,17 @@ pub struct Proposal {
 impl Proposal {
     /// Writes the header, then calls `encode` to append the command.
     pub fn encode(origin: NodeId, id: RequestId, encode: impl FnOnce(&mut WireWriter)) -> Self {
-        let mut data = WireWriter::with_capacity(256);
+        Self::encode_sized(origin, id, 256 - PROPOSAL_HEADER_BYTES, encode)
+    }
+
+    /// Like [`encode`](Self::encode), for a command that takes about `bytes`.
+    pub fn encode_sized(
+        origin: NodeId,
+        id: RequestId,
+        bytes: usize,
+        encode: impl FnOnce(&mut WireWriter),
+    ) -> Self {
+        let mut data = WireWriter::with_capacity(PROPOSAL_HEADER_BYTES + bytes);
         data.u64(origin.0);
         data.u64(id.0);
         encode(&mut data);
@@ -320,6 +330,13 @@ impl Proposal {
     /// The command to apply.
     pub fn command(&self) -> &[u8] {
         &self.data[PROPOSAL_HEADER_BYTES..]
+    }
+
+    /// Returns the command in the proposal's own buffer.
+    #[inline]
+    pub fn into_command(mut self) -> Bytes {
+        self.data.advance(PROPOSAL_HEADER_BYTES);
+        self.data
     }
 
     /// Returns the header and command, for use as an entry's data.

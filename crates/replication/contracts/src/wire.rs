@@ -45,6 +45,7 @@ impl WireWriter {
         self.raw(&value.to_be_bytes());
     }
     /// Writes an eight-byte integer.
+    #[inline]
     pub fn u64(&mut self, value: u64) {
         self.raw(&value.to_be_bytes());
     }
@@ -62,7 +63,12 @@ impl WireWriter {
     pub fn raw(&mut self, value: &[u8]) {
         self.out.extend_from_slice(value);
     }
+    /// The buffer, for an encoder of another library.
+    pub fn buffer(&mut self) -> &mut Vec<u8> {
+        &mut self.out
+    }
     /// Writes the index, then the term.
+    #[inline]
     pub fn entry_id(&mut self, id: EntryId) {
         self.u64(id.index.0);
         self.u64(id.term.0);
@@ -128,10 +134,12 @@ impl<'a> WireReader<'a> {
         Ok(self.take(1)?[0])
     }
     /// Reads a four-byte integer.
+    #[inline]
     pub fn u32(&mut self) -> Result<u32, Malformed> {
         Ok(u32::from_be_bytes(self.array()?))
     }
     /// Reads an eight-byte integer.
+    #[inline]
     pub fn u64(&mut self) -> Result<u64, Malformed> {
         Ok(u64::from_be_bytes(self.array()?))
     }
@@ -140,6 +148,7 @@ impl<'a> WireReader<'a> {
         Fixed::read_bool(self)
     }
     /// Reads a byte string without copying it.
+    #[inline]
     pub fn bytes(&mut self) -> Result<&'a [u8], Malformed> {
         let length = self.u32()? as usize;
         self.take(length)
@@ -168,6 +177,7 @@ impl<'a> WireReader<'a> {
         Ok(count)
     }
     /// Reads an index, then a term.
+    #[inline]
     pub fn entry_id(&mut self) -> Result<EntryId, Malformed> {
         let index = LogIndex(self.u64()?);
         Ok(EntryId::new(index, Term(self.u64()?)))
@@ -194,7 +204,7 @@ impl<'a> WireReader<'a> {
 
     /// Returns a part of the input as a reference-counted buffer.
     #[inline]
-    pub(crate) fn share(&self, bytes: &[u8]) -> Bytes {
+    pub fn share(&self, bytes: &[u8]) -> Bytes {
         self.whole.map_or_else(|| Bytes::copy_from_slice(bytes), |whole| whole.slice_ref(bytes))
     }
 

@@ -591,8 +591,11 @@ impl<S: Service> Replica<S> {
         }
         let proposal = Proposal::from_data(entry.data.clone())
             .unwrap_or_else(|| panic!("entry {} is shorter than a proposal's header", entry.id));
+        let own = proposal.origin() == self.raft.node();
+        let id = own.then(|| proposal.id());
         let mut events = std::mem::take(&mut self.events);
-        let outcome = self.machine.apply_slice(entry.id.index, proposal.command(), &mut events);
+        let outcome =
+            self.machine.apply_slice(entry.id.index, &proposal.into_command(), &mut events);
         let Some(outcome) = outcome else {
             self.events = events;
             self.long_entry.get_or_insert_with(|| LongEntry::new(entry.clone())).resume_at =
@@ -601,8 +604,6 @@ impl<S: Service> Replica<S> {
         };
         let long_entry = self.long_entry.take();
         self.mark_applied(entry);
-        let own = proposal.origin() == self.raft.node();
-        let id = own.then(|| proposal.id());
         self.serve(now, ServiceInput::Applied { at: entry.id, id, outcome, events: &events });
         events.clear();
         self.events = events;

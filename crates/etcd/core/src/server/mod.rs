@@ -226,7 +226,9 @@ impl Server {
     fn proposal(&mut self, limits: Option<Limits>, command: &Command) -> (RequestId, Proposal) {
         let id = self.next_request;
         self.next_request = id.next();
-        let proposal = Proposal::encode(self.config.node, id, |out| {
+        // The limits, the tag and a short user name take the rest.
+        let bytes = command.body.protobuf_bytes() + 96;
+        let proposal = Proposal::encode_sized(self.config.node, id, bytes, |out| {
             limits.iter().for_each(|limits| limits.encode(out));
             command.encode(out);
         });

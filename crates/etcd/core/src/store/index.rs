@@ -11,6 +11,7 @@
 use std::ops::ControlFlow;
 
 use super::leaf::Leaf;
+use super::separator::{self, Separator};
 use super::versions::{VersionId, Versions};
 use crate::{KeyRange, RangeEnd};
 
@@ -31,7 +32,7 @@ enum Node {
 
 #[derive(Debug)]
 struct Child {
-    from: Box<[u8]>,
+    from: Separator,
     live: u64,
     node: Node,
 }
@@ -85,13 +86,27 @@ impl Index {
         }
     }
 
+    /// The newest version of a key that exists. It may be replaced by another live version.
+    pub(crate) fn live_mut(&mut self, versions: &Versions, key: &[u8]) -> Option<&mut VersionId> {
+        let mut node = &mut self.root;
+        loop {
+            match node {
+                Node::Inner(children) => {
+                    let at = child_of(children, key);
+                    node = &mut children[at].node;
+                }
+                Node::Leaf(leaf) => return leaf.get_mut(versions, key).filter(|id| id.is_live()),
+            }
+        }
+    }
+
     /// Makes `id` the latest version of its key and returns the previous one.
     pub(crate) fn set(&mut self, versions: &Versions, id: VersionId) -> Option<VersionId> {
         let (replaced, split) = self.root.set(versions, versions.key(id), id);
         if let Some(right) = split {
             let left = std::mem::replace(&mut self.root, Node::Inner(Vec::with_capacity(2)));
-            let left = Child { from: Box::default(), live: left.live(), node: left };
-            self.root = Node::Inner(vec![left, right]);
+            let left = Child { from: Separator::default(), live: left.live(), node: left };
+            self.root = Node::inner(vec![left, right]);
         }
         replaced
     }
@@ -143,6 +158,11 @@ impl Index {
 }
 
 impl Node {
+    fn inner(mut children: Vec<Child>) -> Self {
+        abbreviate(&mut children);
+        Self::Inner(children)
+    }
+
     fn live(&self) -> u64 {
         match self {
             Self::Leaf(leaf) => count_live(leaf.ids()),
@@ -166,8 +186,8 @@ impl Node {
         id: VersionId,
     ) -> (Option<VersionId>, Option<Child>) {
         match self {
-            Self::Leaf(leaf) => match leaf.find(versions, key) {
-                Some(at) => (Some(leaf.replace(at, id)), None),
+            Self::Leaf(leaf) => match leaf.get_mut(versions, key) {
+                Some(newest) => (Some(std::mem::replace(newest, id)), None),
                 None => (None, insert_in_leaf(leaf, key, id, versions)),
             },
             Self::Inner(children) => {
@@ -222,7 +242,8 @@ impl Node {
             }
             Self::Inner(children) => {
                 let from = child_of(children, walk.range.start);
-                let to = children.partition_point(|child| !walk.range.ends_before(&child.from));
+                let to =
+                    children.partition_point(|child| !walk.range.ends_before(child.from.key()));
                 let wanted = |child: &&Child| child.live > 0 || !walk.live_only;
                 in_order(&children[from..to.max(from + 1)], walk.order)
                     .filter(wanted)
@@ -241,7 +262,7 @@ fn parents(children: Vec<Child>) -> Vec<Child> {
         let mut under = vec![first];
         under.extend(children.by_ref().take(CHILDREN_MAX * 3 / 4 - 1));
         let live = under.iter().map(|child| child.live).sum();
-        parents.push(Child { from, live, node: Node::Inner(under) });
+        parents.push(Child { from, live, node: Node::inner(under) });
     }
     parents
 }
@@ -260,7 +281,12 @@ fn count_live(ids: &[VersionId]) -> u64 {
 
 /// The index of the child whose range contains `key`.
 fn child_of(children: &[Child], key: &[u8]) -> usize {
-    children.partition_point(|child| *child.from <= *key).saturating_sub(1)
+    separator::rank(&children[1..], |child| &child.from, key)
+}
+
+/// Prepares a node for [`child_of`] after it has gained children.
+fn abbreviate(children: &mut [Child]) {
+    separator::abbreviate(&mut children[1..], |child| &mut child.from);
 }
 
 /// Chooses where to split a full node for an insertion at index `at`. If the entry is appended, the
@@ -300,6 +326,7 @@ fn insert_child(children: &mut Vec<Child>, at: usize, child: Child) -> Option<Ch
     children[at].live -= child.live;
     if children.len() < CHILDREN_MAX {
         children.insert(at + 1, child);
+        abbreviate(children);
         return None;
     }
     let middle = split_point(children.len(), at + 1);
@@ -309,8 +336,9 @@ fn insert_child(children: &mut Vec<Child>, at: usize, child: Child) -> Option<Ch
     } else {
         right.insert(at + 1 - middle, child)
     }
+    abbreviate(children);
     let live = right.iter().map(|child| child.live).sum();
-    Some(Child { from: right[0].from.clone(), live, node: Node::Inner(right) })
+    Some(Child { from: right[0].from.clone(), live, node: Node::inner(right) })
 }
 
 /// Rebalances the tree after a key was removed from the child at index `at`. An empty child is
@@ -331,6 +359,7 @@ fn tidy_up(children: &mut Vec<Child>, at: usize) {
             // A first child may hold keys below its own separator, but not below its parent's.
             right[0].from = b.from.clone();
             left.append(right);
+            abbreviate(left);
             true
         }
         _ => false,

@@ -28,7 +28,10 @@ impl Leaf {
     /// The place of a key. Keys with equal fingerprints cost only a binary search.
     pub(super) fn find(&self, versions: &Versions, key: &[u8]) -> Option<usize> {
         let wanted = fingerprint(key);
-        let at = self.fingerprints.iter().position(|it| *it == wanted)?;
+        // Without an early exit, a block is compared with vector instructions.
+        let lacks = |block: &&[u16; 16]| block.iter().fold(true, |all, it| all & (*it != wanted));
+        let skip = 16 * self.fingerprints.as_chunks().0.iter().take_while(lacks).count();
+        let at = skip + self.fingerprints[skip..].iter().position(|it| *it == wanted)?;
         if versions.key(self.ids[at]) == key {
             return Some(at);
         }
@@ -40,9 +43,9 @@ impl Leaf {
         self.ids.partition_point(|id| versions.key(*id) < key)
     }
 
-    /// Replaces a version by another one of the same key.
-    pub(super) fn replace(&mut self, at: usize, id: VersionId) -> VersionId {
-        std::mem::replace(&mut self.ids[at], id)
+    /// The version of a key. It may be replaced by another version of the same key.
+    pub(super) fn get_mut(&mut self, versions: &Versions, key: &[u8]) -> Option<&mut VersionId> {
+        self.find(versions, key).map(|at| &mut self.ids[at])
     }
 
     pub(super) fn insert(&mut self, at: usize, key: &[u8], id: VersionId) {

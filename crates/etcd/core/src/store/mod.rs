@@ -4,7 +4,7 @@
 //! | --- | --- |
 //! | `version`, `versions` | compact storage of key versions, with incremental snapshots |
 //! | `archive` | old versions that were moved out of memory |
-//! | `index`, `leaf` | each key's latest version, and range counts |
+//! | `index`, `leaf`, `separator` | each key's latest version, and range counts |
 //! | `mvcc` | history and compaction |
 //! | `bulk_deletions` | finds a watch's keys in a large deletion without a scan |
 //! | `range` | reads |
@@ -35,6 +35,7 @@ mod mvcc;
 mod permits;
 mod range;
 mod reply_summary;
+mod separator;
 mod sliced;
 mod snapshot;
 mod txn;
@@ -239,8 +240,9 @@ impl StateMachine for Store {
     type Event = Event;
 
     fn apply(&mut self, at: LogIndex, command: &[u8], events: &mut Vec<Event>) -> Outcome {
+        let command = Bytes::copy_from_slice(command);
         loop {
-            if let Some(outcome) = self.apply_slice(at, command, events) {
+            if let Some(outcome) = self.apply_slice(at, &command, events) {
                 return outcome;
             }
         }
@@ -249,7 +251,7 @@ impl StateMachine for Store {
     fn apply_slice(
         &mut self,
         at: LogIndex,
-        command: &[u8],
+        command: &Bytes,
         events: &mut Vec<Event>,
     ) -> Option<Outcome> {
         let (before, history) = (self.mvcc.current, self.mvcc.history_len());
@@ -319,9 +321,9 @@ impl StateMachine for Store {
 
 impl Store {
     /// Decodes and admits a command, and does the first slice of its work.
-    fn begin(&mut self, at: LogIndex, entry: &[u8], events: &mut Vec<Event>) -> Option<Outcome> {
-        let (limits, command) = Limits::split(entry);
-        let command = Command::decode(command)
+    fn begin(&mut self, at: LogIndex, entry: &Bytes, events: &mut Vec<Event>) -> Option<Outcome> {
+        let (limits, _) = Limits::split(entry);
+        let command = Command::decode_shared(entry)
             .unwrap_or_else(|error| panic!("entry {at} is no command of ours: {error}"));
         let (caller, body) = (command.caller.as_ref(), &command.body);
         let digest = if matches!(body, Body::Put(_)) { 0 } else { self.digest() };

@@ -60,18 +60,24 @@ impl Default for Mvcc {
 }
 
 impl Mvcc {
-    /// Writes a value. `before` must be the key's [`newest`](Self::newest) version.
+    /// Writes a value, and returns the lease that the key had.
     pub(super) fn put(
         &mut self,
-        before: Option<VersionId>,
         at: Position,
         key: &[u8],
         value: &[u8],
         lease: LeaseId,
-    ) {
-        let before = before.map(|id| self.versions.get(id));
-        let (created, version) = before.map_or((at.revision, 1), |v| (v.created, v.version + 1));
-        self.write(&Version { key, value, at, created, version, lease });
+    ) -> LeaseId {
+        let first = Version { key, value, at, created: at.revision, version: 1, lease };
+        let Some(newest) = self.index.live_mut(&self.versions, key) else {
+            self.write(&first);
+            return LeaseId::NONE;
+        };
+        let Version { created, version, lease: old_lease, .. } = self.versions.get(*newest);
+        let id = self.versions.add(&Version { created, version: version + 1, ..first });
+        self.versions.supersede(std::mem::replace(newest, id), id);
+        self.enter_history(id, at);
+        old_lease
     }
 
     /// Deletes an existing key.
@@ -82,7 +88,11 @@ impl Mvcc {
     fn write(&mut self, version: &Version<'_>) {
         let id = self.versions.add(version);
         self.make_newest(id);
-        self.bulk_deletions.record(&self.versions, self.history.back().copied(), id, version.at);
+        self.enter_history(id, version.at);
+    }
+
+    fn enter_history(&mut self, id: VersionId, at: Position) {
+        self.bulk_deletions.record(&self.versions, self.history.back().copied(), id, at);
         self.history.push_back(id);
     }
 
@@ -211,7 +221,12 @@ impl Mvcc {
 
     /// The place in the history at which a revision begins.
     pub(super) fn start_of(&self, revision: Revision) -> usize {
-        self.history.partition_point(|id| self.versions.position(*id).revision < revision)
+        let is_older = |id: &VersionId| self.versions.position(*id).revision < revision;
+        // After every write, the watches ask for the newest revision.
+        match self.history.iter().rev().take(4).position(is_older) {
+            Some(newer) => self.history.len() - newer,
+            None => self.history.partition_point(is_older),
+        }
     }
 
     /// The part of the history that a revision has written.
@@ -266,7 +281,8 @@ impl Mvcc {
 
     /// Whether any compacted versions remain to be freed.
     pub(crate) fn has_garbage(&self) -> bool {
-        self.history.front().is_some_and(|id| self.versions.position(*id).revision < self.compacted)
+        let is_compacted = |id: &VersionId| self.versions.position(*id).revision < self.compacted;
+        self.floor.revision < self.compacted && self.history.front().is_some_and(is_compacted)
     }
 
     /// Removes up to `count` compacted versions from the front of the history, and frees the data

@@ -374,7 +374,6 @@ mod tests {
         {
             let key = format!("k{sub}").into_bytes();
             mvcc.put(
-                mvcc.newest(&key),
                 crate::store::Position { revision, sub },
                 &key,
                 &[0; 100_000],

@@ -208,17 +208,20 @@ impl<'a> Transaction<'a> {
     }
 
     fn perform_put(&mut self, put: &pb::PutRequest) -> pb::PutResponse {
-        let before = self.mvcc.newest(&put.key);
+        let uses_old = put.prev_kv || put.ignore_value || put.ignore_lease;
+        let before = uses_old.then(|| self.mvcc.newest(&put.key)).flatten();
         let prev_kv = before.filter(|_| put.prev_kv).map(|id| self.mvcc.key_value(id));
         let old = before.map(|id| self.mvcc.get(id));
-        let old_lease = old.map_or(LeaseId::NONE, |old| old.lease);
         let old_value =
             old.filter(|_| put.ignore_value).map(|old| Bytes::copy_from_slice(old.value));
         let value = old_value.as_ref().unwrap_or(&put.value);
-        let lease = if put.ignore_lease { old_lease } else { LeaseId(put.lease) };
-        self.leases.move_key(&put.key, old_lease, lease);
+        let lease = match put.ignore_lease {
+            true => old.map_or(LeaseId::NONE, |old| old.lease),
+            false => LeaseId(put.lease),
+        };
         let at = self.next_position();
-        self.mvcc.put(before, at, &put.key, value, lease);
+        let old_lease = self.mvcc.put(at, &put.key, value, lease);
+        self.leases.move_key(&put.key, old_lease, lease);
         pb::PutResponse { header: self.header(), prev_kv }
     }
 }

@@ -6,6 +6,8 @@
 
 use std::borrow::Cow;
 
+use prost::encoding::encoded_len_varint;
+
 use crate::packed::put_varint;
 use crate::{LeaseId, Revision};
 
@@ -49,17 +51,18 @@ impl Encoded<'_> {
     }
 }
 
+/// Allocates the exact size, because shrinking a block fragments the heap.
 pub(super) fn encode(version: &Version<'_>) -> Box<[u8]> {
-    let mut data = Vec::with_capacity(version.key.len() + version.value.len() + 24);
-    data.extend_from_slice(version.key);
-    put_varint(&mut data, version.at.revision.0 as u64);
-    put_varint(&mut data, version.at.sub.into());
-    put_varint(&mut data, version.version);
-    if version.version > 0 {
-        put_varint(&mut data, (version.at.revision.0 - version.created.0) as u64);
-        put_varint(&mut data, version.lease.0 as u64);
-        data.extend_from_slice(version.value);
-    }
+    let &Version { key, value, at: Position { revision, sub }, created, version, lease } = version;
+    let numbers =
+        [revision.0 as u64, sub.into(), version, (revision.0 - created.0) as u64, lease.0 as u64];
+    let (numbers, value) =
+        if version > 0 { (&numbers[..], value) } else { (&numbers[..3], &[][..]) };
+    let number_bytes: usize = numbers.iter().copied().map(encoded_len_varint).sum();
+    let mut data = Vec::with_capacity(key.len() + number_bytes + value.len());
+    data.extend_from_slice(key);
+    numbers.iter().for_each(|number| put_varint(&mut data, *number));
+    data.extend_from_slice(value);
     data.into_boxed_slice()
 }
 

@@ -275,6 +275,10 @@ impl Versions {
             return Some(newest);
         }
         let older = self.older(newest)?;
+        // Watches ask for the version before the newest.
+        if let Some(last) = older.back().filter(|id| self.position(**id).revision <= revision) {
+            return Some(*last);
+        }
         let after = older.partition_point(|id| self.position(*id).revision <= revision);
         after.checked_sub(1).map(|at| older[at])
     }

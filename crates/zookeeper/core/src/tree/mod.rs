@@ -25,6 +25,7 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
 
+use bytes::Bytes;
 use quorate_contracts::{BadSnapshot, LogIndex, NodeId, Progress, RequestId, StateMachine};
 
 pub(crate) use acl::masked;
@@ -307,7 +308,7 @@ impl StateMachine for Tree {
     fn apply_slice(
         &mut self,
         at: LogIndex,
-        command: &[u8],
+        command: &Bytes,
         events: &mut Vec<Event>,
     ) -> Option<Outcome> {
         if self.unfinished.is_none() {
