@@ -9,7 +9,7 @@ use hyper::body::{Body, Incoming};
 use hyper::header::{self, HeaderMap};
 use hyper::server::conn::http1::{Builder, Connection};
 use hyper::service::HttpService;
-use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 /// How an HTTP port differs from the others.
@@ -33,7 +33,7 @@ where
     S: HttpService<Incoming, ResBody: Body<Error: Into<Box<dyn Error + Send + Sync>>> + 'static>,
 {
     let mut http = Builder::new();
-    http.timer(TokioTimer::new()).header_read_timeout(options.idle_max);
+    http.timer(super::idle_timer::IdleTimer::default()).header_read_timeout(options.idle_max);
     http.half_close(!options.eof_cancels).title_case_headers(options.title_case);
     if let Some(max) = options.buffer_bytes_max {
         http.max_buf_size(max);

@@ -3,6 +3,7 @@
 pub(crate) mod channel;
 mod client_memory;
 pub mod http;
+mod idle_timer;
 mod limit;
 mod outbox;
 mod port;

@@ -5,6 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::stream::{FuturesUnordered, StreamExt};
 use hyper::body::Incoming;
 use hyper::header;
 use hyper::http::request::Parts;
@@ -101,12 +102,20 @@ impl Connection {
         let connection = http::serve(stream, options, service_fn(|request| self.respond(request)));
         let mut connection = std::pin::pin!(connection);
         let mut closing = self.api.data_path.shared.closing.subscribe();
+        let is_graceful = async {
+            tokio::select! {
+                biased;
+                () = self.eviction.wait() => false,
+                () = self.api.access.revoked(&self.peer) => false,
+                _ = closing.wait_for(|is_closing| *is_closing) => true,
+            }
+        };
+        // In this set, the future is polled only when it was woken, and not for every request.
+        let mut end = FuturesUnordered::from_iter([is_graceful]);
         tokio::select! {
             biased;
             _ = connection.as_mut() => return,
-            () = self.eviction.wait() => return,
-            () = self.api.access.revoked(&self.peer) => return,
-            _ = closing.wait_for(|is_closing| *is_closing) => {}
+            is_graceful = end.next() => if is_graceful != Some(true) { return },
         }
         connection.as_mut().graceful_shutdown();
         _ = connection.await;
