@@ -197,6 +197,12 @@ impl Requests {
     }
 
     fn parse_count(&mut self, limits: Limits) -> Result<bool, ProtocolError> {
+        if let Some((header, count)) =
+            short_header(b'*', self.rest()).filter(|_| !limits.is_anonymous)
+        {
+            (self.parsed, self.expected) = (self.parsed + header, Some(count));
+            return Ok(true);
+        }
         let Some(line) = self.line("mbulk count string")? else { return Ok(false) };
         let count = length(line).filter(|count| *count <= ARGS_MAX);
         let count = count.ok_or("invalid multibulk length")?;

@@ -1,6 +1,7 @@
 //! Accepts clients and reads from their sockets, with one task per connection.
 
 use std::cell::{Cell, RefCell};
+use std::future::poll_fn;
 use std::io::{self, ErrorKind};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -132,7 +133,8 @@ impl Sockets {
                     tokio::task::yield_now().await
                 }
                 Err(error) if error.kind() != ErrorKind::WouldBlock => return Err(error),
-                _ => channel.readable().await?,
+                // With only one reader, this is cheaper than `readable`.
+                _ => poll_fn(|context| channel.socket().poll_read_ready(context)).await?,
             }
         }
     }

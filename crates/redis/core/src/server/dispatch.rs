@@ -27,7 +27,7 @@ impl Turn<'_> {
     }
 
     pub(super) fn dispatch_plainly(&mut self, args: Args<'_>) -> Result<(), Wait> {
-        let found = lookup(args);
+        let found = self.look_up(args);
         let command = found.as_ref().ok().copied();
         let result = match found {
             _ if args.is_empty() => Err(self.too_large()),
@@ -49,6 +49,16 @@ impl Turn<'_> {
             Err(Stop::Error(error)) => self.reject(command, &error),
         }
         Ok(())
+    }
+
+    fn look_up(&mut self, args: Args<'_>) -> Result<&'static Command, String> {
+        match self.last_lookup {
+            Some((last, count)) if count == args.len() && is(args[0], last.name) => Ok(last),
+            _ => lookup(args).inspect(|found| {
+                let is_top_level = found.name.len() == args[0].len();
+                self.last_lookup = is_top_level.then_some((found, args.len()));
+            }),
+        }
     }
 
     /// The error for a request that the parser has discarded.
@@ -169,14 +179,16 @@ impl Turn<'_> {
             return Err(self.wait_for_script());
         }
         self.require_fresh(|| only_key(command, args))?;
-        let (timer, now_ms) = (self.start_timer(), self.server.unix_ms(self.server.now));
+        let timer =
+            self.read_ends_us.0.map_or_else(|| self.start_timer(), |us| self.timer_from(us));
+        let now_ms = self.server.unix_ms(self.server.now);
         let (keyspace, connection) = (self.store.keyspace(), &mut *self.connection);
         let caller = Caller { db: connection.db, user: &connection.user, now_ms, may_block: true };
         match keyspace.read(&caller, command, args, &mut connection.reply) {
             Outcome::Done => {}
             Outcome::NeedsLog | Outcome::Blocked(_) => return self.propose(command, args),
         }
-        self.record(timer, command, args);
+        self.read_ends_us.1 = Some(self.record(timer, command, args));
         self.server.trackers.remember_read(self.connection, command, args);
         let touches = command.touches_keys() && !self.connection.leaves_keys_untouched;
         if keyspace.may_evict() && touches && self.server.accepts_writes() {

@@ -2,6 +2,7 @@
 //! until one of them has to wait. The replies are then sent together.
 
 use quorate_contracts::{Object, ReadOptions, ServiceOutput};
+use quorate_keyspace::Command;
 
 use super::connection::{Access, Connection, Wait};
 use super::{ConnectionId, Outputs, Reader, Response, Server};
@@ -13,6 +14,8 @@ use crate::request::{Limits, Requests};
 /// still reading.
 const OUTPUT_BYTES_MAX: usize = 1 << 20;
 const PREFETCHED_KEYS: usize = 64;
+/// The room that is made for the reply to each prefetched key.
+const USUAL_REPLY_BYTES: usize = 128;
 
 /// A placeholder object for reads of the ACL users. No key hashes to it, so it becomes dirty only
 /// through entries that can modify arbitrary state, such as ACL changes.
@@ -46,6 +49,11 @@ pub(super) struct Turn<'a> {
     /// The stream offsets of the end of the current request and the end of the received input.
     pub(super) request_end: u64,
     input_end: u64,
+    /// The last command that was looked up, and its number of arguments. Pipelines often repeat it.
+    pub(super) last_lookup: Option<(&'static Command, usize)>,
+    /// The stopwatch at the end of the previous request and of the current one, if they were local
+    /// reads. A read starts its time where the one before it has ended.
+    pub(super) read_ends_us: (Option<u64>, Option<u64>),
 }
 
 impl Turn<'_> {
@@ -58,8 +66,16 @@ impl Turn<'_> {
         work: impl FnOnce(&mut Turn<'_>),
     ) {
         let Some(mut taken) = server.connections.remove(&id) else { return };
-        let mut turn =
-            Turn { server, connection: &mut taken, store, out, request_end: 0, input_end: 0 };
+        let mut turn = Turn {
+            server,
+            connection: &mut taken,
+            store,
+            out,
+            request_end: 0,
+            input_end: 0,
+            last_lookup: None,
+            read_ends_us: (None, None),
+        };
         work(&mut turn);
         turn.server.buffers.count_input(turn.connection);
         if turn.connection.is_closing {
@@ -112,12 +128,13 @@ impl Turn<'_> {
     }
 
     /// Lets the cache misses of pipelined reads overlap, once their barrier has passed.
-    fn prefetch(&self, requests: &Requests) {
+    fn prefetch(&mut self, requests: &Requests) {
         if self.connection.fresh_until == self.input_end && requests.keys_of_gets().nth(1).is_some()
         {
             let mut keys = Vec::with_capacity(PREFETCHED_KEYS);
             keys.extend(requests.keys_of_gets().take(PREFETCHED_KEYS));
             self.store.keyspace().prefetch(self.connection.db, &keys);
+            self.connection.reply.bytes.reserve(keys.len() * USUAL_REPLY_BYTES);
         }
     }
 
@@ -149,6 +166,7 @@ impl Turn<'_> {
             return Ok(false);
         }
         self.request_end = requests.end_of_first();
+        self.read_ends_us = (self.read_ends_us.1, None);
         let reply = &mut self.connection.reply;
         reply.limit = reply.bytes.len().saturating_add(self.server.config.limits.reply_bytes);
         let logged = |it: &Connection| it.in_flight - it.unconfirmed;

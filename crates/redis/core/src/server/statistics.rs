@@ -211,14 +211,15 @@ impl Server {
 
 impl Turn<'_> {
     pub(super) fn start_timer(&self) -> Timer {
-        Timer {
-            started_us: (self.server.config.stopwatch_us)(),
-            reply_at: self.connection.reply.bytes.len(),
-        }
+        self.timer_from((self.server.config.stopwatch_us)())
     }
 
-    /// Counts a command that ran on this node.
-    pub(super) fn record(&mut self, timer: Timer, command: &Command, args: Args<'_>) {
+    pub(super) fn timer_from(&self, started_us: u64) -> Timer {
+        Timer { started_us, reply_at: self.connection.reply.bytes.len() }
+    }
+
+    /// Counts a command that ran on this node, and returns the stopwatch at its end.
+    pub(super) fn record(&mut self, timer: Timer, command: &Command, args: Args<'_>) -> u64 {
         let took_us = (self.server.config.stopwatch_us)() - timer.started_us;
         self.server.statistics.count_call(
             command,
@@ -229,6 +230,7 @@ impl Turn<'_> {
         if took_us >= self.server.settings.slow_us {
             self.server.log_slow(args, took_us, identify(self.connection));
         }
+        timer.started_us + took_us
     }
 
     pub(super) fn slow_log(&mut self, verb: &str, args: Args<'_>) -> Handled {
