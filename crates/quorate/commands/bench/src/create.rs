@@ -74,7 +74,8 @@ impl Create {
 
 impl Count {
     async fn keys(&self, servers: &Endpoints) -> std::io::Result<()> {
-        kv::fill(&mut connect_all(servers, CONNECTIONS).await?, self.count, self.size).await
+        kv::fill(&mut connect_all(servers, CONNECTIONS).await?, kv::key, self.count, self.size)
+            .await
     }
 
     /// Returns the highest resident memory usage among the servers, in bytes.

@@ -19,9 +19,9 @@ use quorate_http2::StreamId;
 use rustc_hash::FxHashMap;
 use serde_json::json;
 
-use super::block_on;
-use super::channel::{connect_all, failed};
+use super::channel::{connect, connect_all, failed};
 use super::load::{self, KEYS_MAX, Load, Measured, Pace, at};
+use super::{block_on, kubernetes};
 
 /// The number of concurrent puts per connection while the keys are being created.
 const FILL_IN_FLIGHT: usize = 64;
@@ -34,6 +34,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 #[derive(Args)]
 #[command(after_help = "Examples:
   quorate bench kv --clients 100
+  quorate bench kv --clients 100 --kubernetes --size 2048 --keys 5000
   quorate bench kv --clients 1000 --reads 100 --serializable --json
   quorate bench kv --servers 127.0.0.1:2379 --clients 10 --rate 2000     send at a fixed rate
   quorate bench kv --servers zk1.example:2379 --tls                      see `quorate --help` for certificates")]
@@ -55,26 +56,43 @@ pub(crate) struct Kv {
     /// Use serializable reads, which are served locally and may be stale
     #[arg(long)]
     serializable: bool,
+
+    /// Act like Kubernetes: use long keys, write with conditional transactions, and watch all keys
+    #[arg(long)]
+    kubernetes: bool,
 }
 
 impl Kv {
     pub(super) fn run(&self) -> Result<Done, Failure> {
         let measured = block_on(self.drive(&self.servers.etcd()?))?;
-        let more =
-            json!({ "size": self.size, "keys": self.keys, "serializable": self.serializable });
+        let more = json!({ "size": self.size, "keys": self.keys, "serializable": self.serializable, "kubernetes": self.kubernetes });
         Ok(self.load.report(more, &measured))
     }
 
     async fn drive(&self, servers: &Endpoints) -> io::Result<Measured> {
         let mut channels = connect_all(servers, self.load.clients).await?;
-        fill(&mut channels, self.keys, self.size).await?;
+        fill(
+            &mut channels,
+            if self.kubernetes { kubernetes::key } else { key },
+            self.keys,
+            self.size,
+        )
+        .await?;
         let clients = channels.into_iter().enumerate().map(|(number, channel)| Client {
             channel,
             work: self.work(number as u64),
             in_flight: self.load.in_flight_max(),
             sent: FxHashMap::default(),
         });
-        self.load.measure(clients, Client::run).await
+        let measured = self.load.measure(clients, Client::run);
+        if !self.kubernetes {
+            return measured.await;
+        }
+        let mut watcher = connect(servers, 0).await?;
+        tokio::select! {
+            measured = measured => measured,
+            error = kubernetes::watch(&mut watcher) => Err(error),
+        }
     }
 
     fn work(&self, seed: u64) -> Work {
@@ -84,12 +102,18 @@ impl Kv {
             keys: self.keys,
             value: vec![b'x'; self.size].into(),
             serializable: self.serializable,
+            kubernetes: self.kubernetes,
         }
     }
 }
 
 /// Creates the first `keys` keys.
-pub(super) async fn fill(channels: &mut [Connection], keys: u64, size: usize) -> io::Result<()> {
+pub(super) async fn fill(
+    channels: &mut [Connection],
+    key: fn(u64) -> Bytes,
+    keys: u64,
+    size: usize,
+) -> io::Result<()> {
     let (each, value) = (channels.len().min(FILLERS), Bytes::from(vec![b'x'; size]));
     let fillers = channels.iter_mut().take(each).enumerate().map(|(first, channel)| {
         let mut numbers = (first as u64..keys).step_by(each);
@@ -100,7 +124,7 @@ pub(super) async fn fill(channels: &mut [Connection], keys: u64, size: usize) ->
                 while in_flight < FILL_IN_FLIGHT
                     && let Some(number) = numbers.next()
                 {
-                    let begun = channel.begin(PUT, &put(number, value.clone()), true);
+                    let begun = channel.begin(PUT, &put(key(number), value.clone()), true);
                     begun.ok_or_else(|| io::Error::other("the server accepts no calls"))?;
                     in_flight += 1;
                 }
@@ -118,14 +142,15 @@ pub(super) async fn fill(channels: &mut [Connection], keys: u64, size: usize) ->
 }
 
 const PUT: &str = "/etcdserverpb.KV/Put";
+const TXN: &str = "/etcdserverpb.KV/Txn";
 const RANGE: &str = "/etcdserverpb.KV/Range";
 
-fn key(number: u64) -> Bytes {
+pub(super) fn key(number: u64) -> Bytes {
     Bytes::copy_from_slice(&load::key(number))
 }
 
-fn put(number: u64, value: Bytes) -> pb::PutRequest {
-    pb::PutRequest { key: key(number), value, ..Default::default() }
+fn put(key: Bytes, value: Bytes) -> pb::PutRequest {
+    pb::PutRequest { key, value, ..Default::default() }
 }
 
 /// Generates a client's requests.
@@ -135,18 +160,22 @@ struct Work {
     keys: u64,
     value: Bytes,
     serializable: bool,
+    kubernetes: bool,
 }
 
 impl Work {
     /// Begins the next call.
     fn begin(&mut self, channel: &mut Connection) -> Option<StreamId> {
         let number = self.random.below(self.keys);
+        let key = if self.kubernetes { kubernetes::key(number) } else { key(number) };
         if self.random.chance_ppm(self.reads_ppm) {
-            let (key, serializable) = (key(number), self.serializable);
+            let serializable = self.serializable;
             let range = pb::RangeRequest { key, serializable, ..Default::default() };
             channel.begin(RANGE, &range, true)
+        } else if self.kubernetes {
+            channel.begin(TXN, &kubernetes::update(put(key, self.value.clone())), true)
         } else {
-            channel.begin(PUT, &put(number, self.value.clone()), true)
+            channel.begin(PUT, &put(key, self.value.clone()), true)
         }
     }
 }

@@ -5,6 +5,7 @@ mod channel;
 mod create;
 mod failover;
 mod groups;
+mod kubernetes;
 mod kv;
 mod kv_writer;
 mod load;
