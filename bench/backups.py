@@ -24,7 +24,7 @@ def measure(name: str, *command: str | Path) -> None:
             peak = Path(f"/proc/{process.pid}/status").read_text().partition("VmHWM:")[2] or peak
             time.sleep(0.02)
     assert process.returncode == 0, command
-    print(f"{name:16} {time.monotonic() - began:6.1f} s {int(peak.split()[0]) >> 10:5} MiB", flush=True)
+    print(f"| {name} | {time.monotonic() - began:.1f} | {int(peak.split()[0]) >> 10} |", flush=True)
 
 
 def main() -> None:
@@ -45,7 +45,8 @@ def main() -> None:
         options = ["--repository", str(repository), "--password-file", str(password)]
         restic = [args.restic, "--quiet", "--no-cache", "--repo", *options[1:]]
         with QuorateCluster(args.quorate, config=str(config)) as cluster:
-            subprocess.run([args.quorate, "--cluster", cluster.data, "fs", "put", files, "/files"], check=True)
+            subprocess.run([args.quorate, "--cluster", cluster.data, "fs", "put", files, "/files"], check=True, stdout=subprocess.DEVNULL)
+            print(f"| {args.gigabytes} GB | seconds | peak MiB |\n| --- | --: | --: |")
             for _ in range(args.rounds):
                 shutil.rmtree(repository, ignore_errors=True)
                 subprocess.run([*restic, "init"], check=True, stdout=subprocess.DEVNULL)

@@ -32,13 +32,17 @@ def run(*command: object) -> str:
     return done.stdout
 
 
-def install(options: argparse.Namespace) -> str:
-    """Fetches or builds what is missing, and returns the rivals' versions."""
+def build_load(options: argparse.Namespace) -> None:
     TOOLS.mkdir(parents=True, exist_ok=True)
-    if not HADOOP_LIB.exists():
-        run("bash", f"{options.rivals}/hadoop/setup.sh", HADOOP_LIB.parent)
     if not LOAD.exists():
         run("rustc", "--edition", "2021", "-O", "-o", LOAD, f"{options.rivals}/webhdfs-load.rs")
+
+
+def install(options: argparse.Namespace) -> str:
+    """Fetches or builds what is missing, and returns the rivals' versions."""
+    build_load(options)
+    if not HADOOP_LIB.exists():
+        run("bash", f"{options.rivals}/hadoop/setup.sh", HADOOP_LIB.parent)
     if not Path(WEED).exists():
         if not shutil.which("micromamba"):
             raise SystemExit("compare: SeaweedFS is missing; name its program in WEED_BIN, or install micromamba")
@@ -84,6 +88,7 @@ def quorate(options: argparse.Namespace) -> Iterator[WebHdfs]:
             nodes = json.loads(Path(folder, "cluster.json").read_text())["nodes"]
             fs = [options.quorate, "fs", "--servers", nodes[0]["webhdfs"]]
             run(*fs, "put", log, "/")
+            wait_for("the masters' leader", lambda: json.loads(output(*fs, "health", "--json"))["leader"])
             leader = json.loads(output(*fs, "health", "--json"))["leader"]
             nodes.sort(key=lambda node: node["id"] != leader)
             yield WebHdfs(options, [it["webhdfs"] for it in nodes], [it["pid"] for it in nodes], zookeeper=nodes[0]["zookeeper"], folder=folder)

@@ -58,6 +58,13 @@ def generate(name: str, megabytes: int) -> object:
     return generate_words(Path(name), max(1, megabytes // 2) if name == "words" else 1)
 
 
+def prepare(rows: list[str], megabytes: int) -> dict[str, object]:
+    """Writes the scripts and inputs of these rows into the working directory."""
+    for name, text in jobs_systems.SCRIPTS.items():
+        Path(name).write_text(text + "\n")
+    return {name: generate(name, megabytes) for name in {INPUTS[row] for row in rows}}
+
+
 def summarize_output(system: System, row: str) -> object:
     with subprocess.Popen(["bash", "-c", system.read_output()], stdout=subprocess.PIPE, stderr=subprocess.DEVNULL) as cat:
         lines = cat.stdout or ()
@@ -137,9 +144,7 @@ def compare(options: argparse.Namespace) -> None:
     for path in ("quorate", "rivals", "out", "dir"):
         setattr(options, path, os.path.abspath(getattr(options, path) or tempfile.gettempdir()))
     with tempfile.TemporaryDirectory(dir=options.dir) as folder, contextlib.chdir(folder):
-        expected = {name: generate(name, options.job_mb) for name in {INPUTS[row] for row in rows}}
-        for name, text in jobs_systems.SCRIPTS.items():
-            Path(name).write_text(text + "\n")
+        expected = prepare(rows, options.job_mb)
         rounds: list[Results] = []
         earlier = jobs_report.saved_rounds(options)
         for _ in range(options.rounds):

@@ -27,7 +27,7 @@ class Load:
     def measure(self, running, seconds):
         return figures(running, [
             running.service, "--clients", str(self.clients), "--in-flight", str(self.in_flight), "--size", str(self.size),
-            "--reads", str(self.reads), "--seconds", str(seconds), "--warmup", "2", *self.more,
+            "--reads", str(self.reads), "--seconds", str(seconds), "--warmup", "1", *self.more,
         ])
 
 
@@ -38,11 +38,12 @@ class Watchers:
     name: str
     title: str
     watchers: int
+    # One write in a few hundred hits a disk stall, which would dominate p99 in a small sample.
+    seconds_min: int = 20
     alone = False
 
     def measure(self, running, seconds):
-        # One write in a few hundred hits a disk stall, which would dominate p99 in a small sample.
-        seconds = max(seconds, 20)
+        seconds = max(seconds, self.seconds_min)
         seen = figures(running, ["watch", "--watchers", str(self.watchers), "--writes", "20", "--seconds", str(seconds)])
         # The rate is fixed, so it is not a result.
         del seen["ops"]
@@ -139,6 +140,7 @@ def rows(service, entries):
 
 
 SERIALIZABLE = ("--serializable",)
+KUBERNETES = ("--kubernetes", "--keys", "2000")
 ZK = [
     Load("write-1", "setData 100 B, 1 client", 1, 1, 100, 0),
     Load("write-100", "setData 100 B, 24 clients x 32", 24, 32, 100, 0),
@@ -161,4 +163,6 @@ KV = [
     Watchers("watch", "events to 1,000 watchers, 20 a second", 1000),
     Failover("failover", "leader killed with -9"),
     Failover("failover-stop", "leader stopped for 5 s", stopped=True),
+    Load("kubernetes-update", "Kubernetes' update of 2 KiB, 100 clients", 100, 1, 2048, 0, KUBERNETES),
+    Load("kubernetes-get", "Kubernetes' get of 2 KiB, 100 clients", 100, 1, 2048, 100, KUBERNETES),
 ]
