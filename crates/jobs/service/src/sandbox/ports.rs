@@ -1,12 +1,14 @@
 //! Keeps tasks away from admin ports that trust the node's Unix user, which is also the tasks' user.
 //!
 //! Landlock can only allow ports, so closing one takes a rule for each of the others. The node
-//! builds those rules once, and its tasks inherit their descriptor.
+//! builds those rules once, and its tasks inherit their descriptor. The kernel still copies them for
+//! each task, which takes tens of milliseconds. So a task that needs only one port gets only that one.
 
 #![expect(unsafe_code, reason = "the crate `landlock` cannot apply an inherited ruleset")]
 
 use std::collections::BTreeSet;
 use std::io;
+use std::ops::RangeInclusive;
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd, RawFd};
 
 use landlock::{
@@ -39,28 +41,45 @@ pub(crate) struct ClosedPorts {
 impl ClosedPorts {
     /// Calls `spawn` while a child would inherit the rules that close these ports, and gives it their
     /// descriptor. There is none if no port is to be closed, or if the kernel cannot do it.
+    /// With `only`, all ports but that one are closed too.
     pub(crate) fn pass<T>(
         &mut self,
         ports: BTreeSet<u16>,
+        only: Option<u16>,
         spawn: impl FnOnce() -> io::Result<T>,
     ) -> io::Result<(T, Option<RawFd>)> {
-        if ports != self.ports {
-            (self.rules, self.ports) = (build(&ports).map_err(io::Error::other)?, ports);
+        if ports.is_empty() {
+            return spawn_with(None, spawn);
         }
-        let Some(rules) = &self.rules else { return Ok((spawn()?, None)) };
-        fcntl_setfd(rules, FdFlags::empty())?;
-        let child = spawn();
-        fcntl_setfd(rules, FdFlags::CLOEXEC)?;
-        Ok((child?, Some(rules.as_raw_fd())))
+        let allow = |range: RangeInclusive<u16>| {
+            build(range.filter(|port| !ports.contains(port))).map_err(io::Error::other)
+        };
+        if let Some(port) = only {
+            return spawn_with(allow(port..=port)?.as_ref(), spawn);
+        }
+        if ports != self.ports {
+            (self.rules, self.ports) = (allow(1..=u16::MAX)?, ports);
+        }
+        spawn_with(self.rules.as_ref(), spawn)
     }
 }
 
-fn build(closed: &BTreeSet<u16>) -> Result<Option<OwnedFd>, RulesetError> {
+fn spawn_with<T>(
+    rules: Option<&OwnedFd>,
+    spawn: impl FnOnce() -> io::Result<T>,
+) -> io::Result<(T, Option<RawFd>)> {
+    let Some(rules) = rules else { return Ok((spawn()?, None)) };
+    fcntl_setfd(rules, FdFlags::empty())?;
+    let child = spawn();
+    fcntl_setfd(rules, FdFlags::CLOEXEC)?;
+    Ok((child?, Some(rules.as_raw_fd())))
+}
+
+fn build(open: impl Iterator<Item = u16>) -> Result<Option<OwnedFd>, RulesetError> {
     let ruleset = match empty_ruleset() {
         Err(RulesetError::HandleAccesses(_)) => return Ok(None),
         ruleset => ruleset?,
     };
-    let open = (1..=u16::MAX).filter(|port| !closed.contains(port));
     let rules = open.map(|port| Ok::<_, RulesetError>(NetPort::new(port, AccessNet::ConnectTcp)));
     Ok(ruleset.add_rules(rules)?.into())
 }

@@ -11,6 +11,7 @@
 //! | `transfer` | sends map output and logs between nodes |
 
 mod attempts;
+mod definition;
 mod folders;
 mod process;
 mod setup;

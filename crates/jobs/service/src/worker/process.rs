@@ -19,6 +19,7 @@ use tokio::process::{Child, ChildStderr, ChildStdout, Command};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until, timeout};
 
+use super::definition::is_builtin;
 use super::setup::Setup;
 use super::usage::{check_disk, check_memory, check_space, extra_memory};
 use crate::sandbox::{GAP, Instructions, Sandbox};
@@ -249,8 +250,10 @@ async fn start(setup: &Setup, order: &TaskOrder, may_filter: bool) -> io::Result
     sandbox.writable.extend([setup.folders.attempt(id), order.shared.clone()]);
     std::fs::create_dir_all(&order.folder)?;
     std::fs::create_dir_all(&order.shared)?;
+    let files_port = order.file_system.rsplit(':').next().and_then(|port| port.parse().ok());
+    let only = files_port.filter(|_| is_builtin(&order.assignment.definition, id.kind));
     let (mut child, port_rules) =
-        lock(&setup.closed_ports).pass(setup.admin_ports(), || command(order).spawn())?;
+        lock(&setup.closed_ports).pass(setup.admin_ports(), only, || command(order).spawn())?;
     let instructions: Instructions<_> = (Sandbox { port_rules, ..sandbox }, may_filter, order);
     let line = serde_json::to_string(&instructions)? + "\n";
     if let Some(stdin) = &mut child.stdin {

@@ -4,36 +4,16 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use quorate_jobs::Kind;
 use quorate_jobs::task::Assignment;
-use serde::Deserialize;
 
+use super::definition;
 use super::folders::{entries, size};
 use super::setup::Setup;
-
-/// The only part of a job's definition that the node reads.
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Definition {
-    options: MemoryRequests,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct MemoryRequests {
-    map_memory_bytes: Option<u64>,
-    reduce_memory_bytes: Option<u64>,
-}
 
 /// The memory that an attempt gets if its job asks for more than a slot has. A configured
 /// `task_memory_bytes` is the node's limit.
 pub(super) fn extra_memory(setup: &Setup, work: &Assignment) -> Option<u64> {
-    let asked = serde_json::from_str::<Definition>(&work.definition).ok()?.options;
-    let asked = match work.id.kind {
-        Kind::Map => asked.map_memory_bytes?,
-        Kind::Reduce => asked.reduce_memory_bytes?,
-        Kind::Commit | Kind::Cleanup => return None,
-    };
+    let asked = definition::memory_bytes(&work.definition, work.id.kind)?;
     let limit =
         setup.config.task_memory_bytes.unwrap_or(u64::MAX).min(setup.limits.asked_memory_bytes);
     Some(asked.min(limit)).filter(|bytes| *bytes > setup.limits.slot_memory_bytes())
