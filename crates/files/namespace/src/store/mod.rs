@@ -31,9 +31,11 @@ impl<V> Key<V> {
         Self { table, bytes: SmallVec::new(), value: PhantomData }
     }
 
-    pub(crate) fn number(self, number: u64) -> Self {
+    pub(crate) fn number(mut self, number: u64) -> Self {
         let (buffer, length) = encode_number(number);
-        self.bytes(&buffer[..length])
+        // For a few bytes, this is faster than calling `memcpy`.
+        buffer[..length].iter().for_each(|&byte| self.bytes.push(byte));
+        self
     }
 
     pub(crate) fn bytes(mut self, bytes: impl AsRef<[u8]>) -> Self {
@@ -42,8 +44,10 @@ impl<V> Key<V> {
     }
 
     /// Appends a name, terminated by a zero byte. Names never contain zero bytes.
-    pub(crate) fn name(self, name: &str) -> Self {
-        self.bytes(name).bytes([0])
+    pub(crate) fn name(mut self, name: &str) -> Self {
+        self.bytes.extend_from_slice(name.as_bytes());
+        self.bytes.push(0);
+        self
     }
 }
 

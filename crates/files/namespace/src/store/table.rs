@@ -7,10 +7,18 @@ use std::sync::Arc;
 use super::fence::Fence;
 use super::page::{Page, Row};
 
+const HINTS: usize = 256;
+
 #[derive(Clone, Default, Debug)]
 pub(super) struct Table {
-    /// The pages, keyed by the lower bound of their keys. No page is empty.
-    pages: BTreeMap<Fence, Arc<Page>>,
+    /// The slot of each page, keyed by the lower bound of its keys. None of these pages is empty.
+    order: BTreeMap<Fence, usize>,
+    slots: Vec<Arc<Page>>,
+    /// The slots that hold an empty page, and can be reused.
+    free_slots: Vec<usize>,
+    /// The slot and index at which a row was last overwritten, by the hash of its key. Each edit reads
+    /// and rewrites all directories on its path, so these save most searches. A hint may be stale.
+    hints: Vec<(usize, usize)>,
     pub(super) totals: Totals,
 }
 
@@ -55,30 +63,34 @@ pub(crate) fn hash(seed: u64, bytes: &[u8]) -> u64 {
     mix(mix(state, tail), bytes.len() as u64)
 }
 
+fn hint_of(key: &[u8]) -> usize {
+    hash(0, key) as usize % HINTS
+}
+
 impl Table {
     pub(super) fn get(&self, key: &[u8]) -> Option<&[u8]> {
-        let page = self.page_of(key)?;
-        Some(page.row(page.find(key).ok()?).1)
+        let (slot, index) = self.find(key)?;
+        Some(self.slots[slot].row(index.ok()?).1)
     }
 
     /// The rows whose keys are `start` or greater.
     pub(super) fn rows<'a>(&'a self, start: &[u8]) -> impl Iterator<Item = Row<'a>> + use<'a> {
-        let first =
-            self.page_of(start).map(|page| (page, page.find(start).unwrap_or_else(|at| at)));
-        let later = self.pages.range((Excluded(Fence::new(start)), Unbounded));
-        let pages = first.into_iter().chain(later.map(|(_, page)| (&**page, 0)));
-        pages.flat_map(|(page, from)| page.rows(from))
+        let first = self.search(start).map(|(slot, index)| (slot, index.unwrap_or_else(|at| at)));
+        let later = self.order.range((Excluded(Fence::new(start)), Unbounded));
+        let pages = first.into_iter().chain(later.map(|(_, &slot)| (slot, 0)));
+        pages.flat_map(|(slot, from)| self.slots[slot].rows(from))
     }
 
     pub(super) fn put(&mut self, row: Row<'_>) {
-        let page = match self.pages.range_mut(..=Fence::new(row.0)).next_back() {
-            Some((_, page)) => Arc::make_mut(page),
-            None => Arc::make_mut(self.pages.entry(Fence::new(&[])).or_default()),
-        };
-        match page.find(row.0) {
+        let found = self.find(row.0);
+        let (slot, index) = found.unwrap_or_else(|| (self.link(Page::default()), Err(0)));
+        let page = Arc::make_mut(&mut self.slots[slot]);
+        match index {
             Ok(index) => {
                 self.totals.replace(page.row(index), row.1);
                 page.replace(index, row);
+                self.hints.resize(HINTS, (0, 0));
+                self.hints[hint_of(row.0)] = (slot, index);
             }
             Err(index) => {
                 self.totals.add(row);
@@ -91,25 +103,24 @@ impl Table {
     }
 
     pub(super) fn remove(&mut self, key: &[u8]) {
-        let Some((bound, page)) = self.pages.range_mut(..=Fence::new(key)).next_back() else {
-            return;
-        };
-        let Ok(index) = page.find(key) else { return };
+        let Some((bound, &slot)) = self.page_of(key) else { return };
+        let Ok(index) = self.slots[slot].find(key) else { return };
+        let emptied = (self.slots[slot].len() == 1).then(|| bound.clone());
+        let page = &mut self.slots[slot];
         self.totals.subtract(page.row(index));
-        if page.len() > 1 {
-            return Arc::make_mut(page).remove(index);
-        }
-        let bound = bound.clone();
-        self.pages.remove(&bound);
+        let Some(bound) = emptied else { return Arc::make_mut(page).remove(index) };
+        *page = Arc::default();
+        self.order.remove(&bound);
+        self.free_slots.push(slot);
     }
 
-    pub(super) fn pages(&self) -> impl Iterator<Item = &Arc<Page>> {
-        self.pages.values()
+    pub(super) fn pages(&self) -> impl DoubleEndedIterator<Item = &Arc<Page>> {
+        self.order.values().map(|&slot| &self.slots[slot])
     }
 
     /// Adds a page from a snapshot. Returns false if it is empty or its keys are out of order.
     pub(super) fn push(&mut self, page: Page) -> bool {
-        let last = self.pages.values().next_back().map(|last| last.row(last.len() - 1));
+        let last = self.pages().next_back().map(|last| last.row(last.len() - 1));
         let sorted = last.into_iter().chain(page.rows(0)).is_sorted_by(|a, b| a.0 < b.0);
         if !sorted || page.len() == 0 {
             return false;
@@ -119,12 +130,34 @@ impl Table {
         true
     }
 
-    fn link(&mut self, page: Page) {
-        self.pages.insert(Fence::new(page.row(0).0), Arc::new(page));
+    /// Adds a page, and returns its slot. An empty page goes before all others.
+    fn link(&mut self, page: Page) -> usize {
+        let slot = self.free_slots.pop().unwrap_or(self.slots.len());
+        self.order.insert(Fence::new(page.rows(0).next().map_or(&[], |row| row.0)), slot);
+        match self.slots.get_mut(slot) {
+            Some(free) => *free = Arc::new(page),
+            None => self.slots.push(Arc::new(page)),
+        }
+        slot
     }
 
-    fn page_of(&self, key: &[u8]) -> Option<&Page> {
-        self.pages.range(..=Fence::new(key)).next_back().map(|(_, page)| &**page)
+    /// Like `search`, but tries the key's hint first.
+    fn find(&self, key: &[u8]) -> Option<(usize, Result<usize, usize>)> {
+        if let Some(&(slot, index)) = self.hints.get(hint_of(key))
+            && self.slots[slot].rows(index).next().is_some_and(|row| row.0 == key)
+        {
+            return Some((slot, Ok(index)));
+        }
+        self.search(key)
+    }
+
+    /// The slot of the page that covers a key, and the key's index or insertion point in it.
+    fn search(&self, key: &[u8]) -> Option<(usize, Result<usize, usize>)> {
+        self.page_of(key).map(|(_, &slot)| (slot, self.slots[slot].find(key)))
+    }
+
+    fn page_of(&self, key: &[u8]) -> Option<(&Fence, &usize)> {
+        self.order.range(..=Fence::new(key)).next_back()
     }
 }
 
@@ -153,6 +186,7 @@ mod tests {
             assert!(table.rows(&key).take(9).eq(expected.take(9)), "step {step}");
         }
         model.keys().for_each(|key| table.remove(key));
-        assert_eq!((table.totals.digest, table.totals.bytes, table.pages.len()), (0, 0, 0));
+        assert_eq!((table.totals.digest, table.totals.bytes, table.order.len()), (0, 0, 0));
+        assert_eq!(table.free_slots.len(), table.slots.len());
     }
 }
