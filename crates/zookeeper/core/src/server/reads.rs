@@ -10,13 +10,15 @@ use crate::limits::Limit;
 use crate::tree::{Tree, Znode, acl_check_ns};
 use crate::wire::{
     JuteWriter, ReplyHeader, Request, RequestHeader, SetWatches, multi_end, multi_error,
-    multi_header, notification, opcode, packet,
+    multi_header, notification, opcode, packet, sized_packet,
 };
 
 /// The memory for watches that each connection gets, whatever the others use.
 const OWN_WATCH_BYTES: usize = 8 << 10;
 /// The time to list a child, in addition to the bytes of its name.
 const CHILD_NS: u64 = 50;
+/// What `write_data` adds to the data: its length and a Stat.
+const AROUND_DATA_BYTES: usize = 4 + 68;
 
 fn write_data(znode: &Znode<'_>, out: &mut JuteWriter) {
     out.buffer(znode.data());
@@ -129,7 +131,8 @@ impl Server {
         match self.watch(connection, watched, Table::Data, path).and(found) {
             Ok(znode) => {
                 let header = ReplyHeader::ok(header.xid, step.tree.last_zxid());
-                let reply = packet(header, |body| write_data(&znode, body));
+                let bytes = AROUND_DATA_BYTES + znode.data().map_or(0, <[u8]>::len);
+                let reply = sized_packet(header, bytes, |body| write_data(&znode, body));
                 self.write(connection, reply, step);
             }
             Err(error) => self.reply_error(connection, header, error, step),

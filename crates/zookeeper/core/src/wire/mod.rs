@@ -11,6 +11,7 @@ mod reply;
 mod request;
 
 pub use jute::{BadPacket, JuteReader, JuteWriter};
+pub(crate) use reply::sized_packet;
 pub use reply::{ConnectResponse, ReplyHeader, multi_reply, notification, packet};
 pub(crate) use reply::{multi_end, multi_error, multi_header, single_reply};
 pub(crate) use request::create_flags;

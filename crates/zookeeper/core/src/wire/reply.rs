@@ -76,7 +76,17 @@ impl ReplyHeader {
 
 /// Encodes a reply, calling `body` to write its body. An error reply has no body.
 pub fn packet(header: ReplyHeader, body: impl FnOnce(&mut JuteWriter)) -> Bytes {
-    let mut out = JuteWriter::with_capacity(112);
+    sized_packet(header, 96, body)
+}
+
+/// Like [`packet`], with room for `body_bytes`. With the exact size, it allocates only once.
+pub(crate) fn sized_packet(
+    header: ReplyHeader,
+    body_bytes: usize,
+    body: impl FnOnce(&mut JuteWriter),
+) -> Bytes {
+    const HEADER_BYTES: usize = 16;
+    let mut out = JuteWriter::with_capacity(HEADER_BYTES + body_bytes);
     header.encode(&mut out);
     if header.error == 0 {
         body(&mut out);
