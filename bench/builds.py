@@ -1,6 +1,6 @@
-"""Compares two builds of Quorate on the rows of `bench/compare`, in alternating rounds.
+"""Compares two builds of Quorate on the rows of the performance pages. Both run at once, and get each load in turn.
 
-    builds.py "$(.ci/build-commit 3aa506f)" target/release/quorate [redis] [kv] [zk] [files] [jobs]
+    builds.py "$(.ci/build-commit 3aa506f guest)" target/release/quorate [SERVICE...]
 
 Both should have the same profile. The newer build generates the load for both.
 """
@@ -9,13 +9,16 @@ import argparse
 import contextlib
 import dataclasses
 import os
+import re
 import statistics
-import sys
 import tempfile
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, contextmanager
 from functools import partial
 from pathlib import Path
+from typing import Any
 
+import guests
 import hdfs_compare
 import hdfs_systems
 import jobs_compare
@@ -24,93 +27,126 @@ import redis_compare
 import report
 import rows
 import systems
+from cluster import QuorateCluster
 from redis_compare import KEYS, PIPELINES, Results
 
-UNITS = {"ops": "a second", "server_cpu_us_per_op": "server CPU µs", "gap_ms": "gap in ms", "seconds": "restart in s", "resident_mib": "MiB"}
+Options = argparse.Namespace
+# The measurements of a running cluster, by title. Each returns its figures by unit.
+Rows = dict[str, Callable[[], Results]]
+UNITS = {"ops": "a second", "server_cpu_us_per_op": "server CPU µs", "p99_ms": "p99 in ms", "gap_ms": "gap in ms", "seconds": "restart in s", "resident_mib": "MiB"}
 
 
-def redis_rows(options: argparse.Namespace, binary: str) -> Results:
-    seen: Results = {}
-    for durability in ("always", "memory"):
-        with tempfile.TemporaryDirectory() as folder, redis_compare.quorate(argparse.Namespace(quorate=binary), Path(folder), durability) as servers:
-            servers.options = options
-            servers.fill(KEYS)
-            seen |= {f"SET/s, `{durability}`, pipeline {depth}": servers.rate(f"--pipeline {depth}") for depth in PIPELINES}
-            if durability == "always":
-                seen |= {f"GET/s, pipeline {depth}": servers.rate(f"--pipeline {depth} --reads 100") for depth in PIPELINES}
-            else:
-                before = servers.resident_mib()
-                servers.fill(options.entries)
-                seen["resident bytes per key"] = (servers.resident_mib() - before) * (1 << 20) / (options.entries - KEYS)
-    return seen
+@contextmanager
+def redis_rows(durability: str, options: Options, binary: str) -> Iterator[Rows]:
+    def rate(flags: str) -> Results:
+        return {"a second": servers.rate(flags)}
+
+    with tempfile.TemporaryDirectory() as folder, redis_compare.quorate(Options(quorate=binary), Path(folder), durability) as servers:
+        servers.options = options
+        servers.fill(KEYS)
+        verbs = {"SET": 0, "GET": 100} if durability == "always" else {"SET": 0}
+        yield {f"{verb}, pipeline {depth}": partial(rate, f"--pipeline {depth} --reads {reads}") for verb, reads in verbs.items() for depth in PIPELINES}
 
 
-def raft_rows(options: argparse.Namespace, binary: str, service: str) -> Results:
-    seen: Results = {}
-    every = rows.rows(service, options.entries)  # type: ignore[no-untyped-call]
-    for group in ([row for row in every if not row.alone], [row for row in every if isinstance(row, rows.Entries)]):
+@contextmanager
+def raft_rows(service: str, options: Options, binary: str) -> Iterator[Rows]:
+    @contextmanager
+    def cluster() -> Iterator[Any]:
         with tempfile.TemporaryDirectory() as folder, systems.Quorate(binary, folder, service).running() as running:
             running.quorate = options.quorate
-            seen[f"{service}: first write, s"] = running.start_seconds
-            for row in group:
-                figures = (dataclasses.replace(row, seconds_min=3) if isinstance(row, rows.Watchers) else row).measure(running, options.seconds)
-                seen |= {f"{row.title}, {unit}": figures[name] for name, unit in UNITS.items() if name in figures}
-    return seen
+            yield running
+
+    def measure(row: Any) -> Results:
+        is_fresh = row.alone or isinstance(row, rows.Failover)
+        with cluster() if is_fresh else contextlib.nullcontext(shared) as running:
+            figures = (dataclasses.replace(row, seconds_min=3) if isinstance(row, rows.Watchers) else row).measure(running, options.seconds)
+        return {unit: figures[name] for name, unit in UNITS.items() if name in figures} | ({"first write in s": running.start_seconds} if row.alone else {})
+
+    with cluster() as shared:
+        every = rows.rows(service, options.entries)  # type: ignore[no-untyped-call]
+        yield {row.title: partial(measure, row) for row in every if not isinstance(row, rows.Overwrites)}
 
 
-def file_rows(options: argparse.Namespace, binary: str) -> Results:
-    own = argparse.Namespace(**vars(options) | {"quorate": binary, "dir": None})
-    with hdfs_compare.local_file(own, 256 << 20) as source, hdfs_systems.quorate(own) as servers:
-        seen = {f"{verb}, a second": servers.load(verb, clients, f"{options.seconds}s")["ops/s"] for verb, clients in (("stat", 64), ("mkdirs", 64), ("create", 16))}
-        bulk = hdfs_compare.bulk(servers, source, "/large")
-        return seen | {f"{verb} of 256 MiB, MB/s": bulk[verb] for verb in ("put", "get")}
+@contextmanager
+def file_rows(options: Options, binary: str) -> Iterator[Rows]:
+    def rate(verb: str, clients: int) -> Results:
+        return {"a second": servers.load(verb, clients, f"{options.seconds}s")["ops/s"]}
+
+    def bulk() -> Results:
+        seen = hdfs_compare.bulk(servers, source, f"/{os.urandom(4).hex()}")
+        return {"PUT in MB/s": seen["put"], "GET in MB/s": seen["get"]}
+
+    hdfs_systems.build_load(options)
+    own = Options(**vars(options) | {"quorate": binary, "dir": None})
+    with hdfs_compare.local_file(own, 128 << 20) as source, hdfs_systems.quorate(own) as servers:
+        yield {"stat": partial(rate, "stat", 64), "mkdirs": partial(rate, "mkdirs", 64), "create": partial(rate, "create", 16), "128 MiB": bulk}
 
 
-def job_rows(_: argparse.Namespace, binary: str) -> Results:
-    jobs = ["small", "wordcount", "mawk", "sort"]
-    with jobs_systems.quorate(argparse.Namespace(quorate=binary, dir=None)) as system:
-        seen = jobs_compare.measure("job", system, jobs, {})
-    return {f"job {job}, s": seen[f"job {job}"] for job in jobs}
+@contextmanager
+def job_rows(options: Options, binary: str) -> Iterator[Rows]:
+    def measure() -> Results:
+        jobs = ["small", "wordcount", "rust", "mawk", "sort"]
+        with contextlib.chdir(folder), jobs_systems.quorate(Options(quorate=binary, dir=None)) as system:
+            seen = jobs_compare.measure("job", system, jobs, {})
+        return {job: seen[f"job {job}"] for job in jobs}
+
+    os.environ["WORDCOUNT_BIN"] = str(jobs_systems.rust_program(options))
+    with tempfile.TemporaryDirectory() as folder:
+        with contextlib.chdir(folder):
+            jobs_compare.prepare(list(jobs_compare.INPUTS), 200)
+        yield {"seconds": measure}
 
 
-SERVICES: dict[str, Callable[[argparse.Namespace, str], Results]] = {
-    "redis": redis_rows,
-    "kv": partial(raft_rows, service="kv"),
-    "zk": partial(raft_rows, service="zk"),
+@contextmanager
+def guest_rows(module: str, options: Options, binary: str) -> Iterator[Rows]:
+    def measure(work: guests.Work, count: int) -> Results:
+        cost = guests.Cost(*guests.measure(target, work, count * options.seconds // 4))
+        return {"a second": 1 / cost.seconds, "cluster CPU µs": 1e6 * cost.total_cpu}
+
+    os.sched_setaffinity(0, guests.CORES[:-1] or guests.CORES)
+    with QuorateCluster(binary) as cluster, guests.replicated(cluster, module, "memory") as target:
+        yield {title: partial(measure, work, count) for title, work, count in guests.WORKLOADS[module]}
+    os.sched_setaffinity(0, guests.CORES)
+
+
+SERVICES: dict[str, Callable[[Options, str], AbstractContextManager[Rows]]] = {
+    "redis-memory": partial(redis_rows, "memory"),
+    "redis-always": partial(redis_rows, "always"),
+    "guest-kv": partial(guest_rows, "kv"),
+    "guest-meter": partial(guest_rows, "meter"),
     "files": file_rows,
     "jobs": job_rows,
+    "kv": partial(raft_rows, "kv"),
+    "zk": partial(raft_rows, "zk"),
 }
 
 
-def run_rounds(options: argparse.Namespace, service: str) -> list[Results]:
-    with tempfile.TemporaryDirectory() as folder, contextlib.chdir(folder):
-        if service == "files":
-            hdfs_systems.build_load(options)
-        if service == "jobs":
-            os.environ["WORDCOUNT_BIN"] = str(jobs_systems.rust_program(options))
-            jobs_compare.prepare(list(jobs_compare.INPUTS), 100)
-        return [SERVICES[service](options, binary) for binary in [options.old, options.quorate] * options.rounds]
+def compare(title: str, old: Callable[[], Results], new: Callable[[], Results], rounds: int) -> None:
+    pairs = [(old(), new()) if number % 2 else (new(), old())[::-1] for number in range(rounds)]
+    for unit in pairs[0][0]:
+        ratios = [after[unit] / before[unit] for before, after in pairs]
+        figures = " | ".join(report.figure(statistics.median(it[unit] for it in runs)) for runs in zip(*pairs, strict=True))
+        print(f"| {title}, {unit} | {figures} | {statistics.median(ratios):.2f} ({min(ratios):.2f} to {max(ratios):.2f}) |", flush=True)
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("old", type=os.path.abspath)
     parser.add_argument("quorate", metavar="new", type=os.path.abspath)
-    parser.add_argument("services", nargs="*", default=list(SERVICES))
+    parser.add_argument("services", nargs="*", default=list(SERVICES), help=", ".join(SERVICES))
     parser.add_argument("--rivals", type=os.path.abspath, default=jobs_systems.ROOT / "../shared/rivals", help="the folder of the load generator for files")
+    parser.add_argument("--rows", default="", help="only the rows with titles that match this regular expression")
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--seconds", type=int, default=3)
     parser.add_argument("--entries", type=int, default=1_000_000)
     options = parser.parse_args()
+    if unknown := set(options.services) - set(SERVICES):
+        parser.error(f"there is no service {min(unknown)}")
     print("| row | old | new | new / old (range) |\n| --- | --: | --: | --: |")
     for service in options.services:
-        runs = run_rounds(options, service)
-        for row in runs[0]:
-            old, new = ([run[row] for run in runs[first::2]] for first in (0, 1))
-            ratios = [after / before for before, after in zip(old, new, strict=True)]
-            figures = " | ".join(report.figure(statistics.median(it)) for it in (old, new))
-            print(f"| {row} | {figures} | {statistics.median(ratios):.2f} ({min(ratios):.2f} to {max(ratios):.2f}) |")
-        sys.stdout.flush()
+        with SERVICES[service](options, options.old) as old, SERVICES[service](options, options.quorate) as new:
+            for title in filter(re.compile(options.rows).search, old):
+                compare(f"{service}: {title}", old[title], new[title], options.rounds)
 
 
 if __name__ == "__main__":

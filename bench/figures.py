@@ -3,7 +3,7 @@
 
     bench/figures.py                        builds the `release` profile, installs the rivals, and measures
     bench/figures.py --only etcd redis      measures these steps, even if they are done
-    bench/figures.py --seconds 10 --entries 1000000 --file-mib 1024 --job-mb 1000      a longer run
+    bench/figures.py --seconds 10 --files 1000000 --file-mib 1024 --job-mb 1000      a longer run
 
 Finished steps are kept under target/figures, so the same command resumes an interrupted run. Another binary, machine or size starts
 a new run. The pages change only when all steps are done. It needs the tools of `.ci/setup`, and go, mvn, micromamba and valgrind.
@@ -23,7 +23,7 @@ import figures_pages
 import report
 from figures_pages import ROOT
 
-SIZES = {"rounds": 3, "seconds": 2, "entries": 100_000, "file-mib": 256, "job-mb": 200, "job-rounds": 1}
+SIZES = {"rounds": 3, "seconds": 3, "entries": 1_000_000, "files": 100_000, "file-mib": 256, "job-mb": 500, "job-rounds": 1}
 HDFS_ROWS = ("speed", "small", "metadata", "failover", "coordination", "growth", "namenode", "huge")
 
 
@@ -42,12 +42,12 @@ def steps(options: argparse.Namespace, folder: Path) -> dict[str, str]:
         "etcd-debian": f"env -u ETCD_BIN -u ETCDCTL_BIN {compare}/debian etcd --rows put-100,put-1000,kubernetes-update",
         "zookeeper": f"{newest} && {compare} zookeeper",
         "redis": f'interop/redis/setup-servers && PATH="{servers}/redis-7.4/bin:{servers}/valkey-9/bin:$PATH" {compare} redis',
-        **{f"hdfs-{row}": f"{compare} hdfs --rows {row}" for row in HDFS_ROWS},
-        "s3": f"{compare} s3",
+        **{f"hdfs-{row}": f"{compare} hdfs --rows {row} --entries {options.files}" for row in HDFS_ROWS},
+        "s3": f"{compare} s3 --entries {options.files}",
         "jobs": f"{compare} jobs --rounds {options.job_rounds}",
         "guests": f"{python} bench/guests.py {rounds} --size {options.seconds / 10}",
         "ceiling": f"{python} bench/ceiling.py {timing}",
-        "curves": f"{python} bench/curves --quorate {quorate} --repeat {options.rounds} --seconds {options.seconds} --max {options.entries} --out {out}",
+        "curves": f"{python} bench/curves --quorate {quorate} --repeat {options.rounds} --seconds 2 --max {options.entries} --out {out}",
         "workers": f"{python} bench/workers.py --quorate {quorate} --workers 4 8 16 --idle-workers 0 30 --seconds 12 --out {out}",
         "backups": f"{restic} && {python} bench/backups.py --quorate {quorate} --restic target/rivals/restic/bin/restic --rounds 1",
         "instructions": f"{python} bench/instructions --quorate {quorate} --seconds {options.seconds} --loads {','.join(figures_pages.REQUESTS)}",

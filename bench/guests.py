@@ -118,7 +118,9 @@ def replicated(cluster: QuorateCluster, name: str, durability: str) -> Iterator[
         return int(now["log_bytes"])
 
     port = next(port for port in range(9100, 9900, 3) if all(map(is_free, range(port, port + 3))))
-    guest("run", durability, build(name), "--port", port, "--durability", durability)
+    # The older builds that builds.py measures keep every guest in memory.
+    flags = ["--durability", durability] if "--durability" in guest("run", "--help") else []
+    guest("run", durability, build(name), "--port", port, *flags)
     spare, primary = wait_until("a spare", lambda: reports().get("spare")), reports()["primary"]
     yield Target(int(spare["address"].rpartition(":")[2]), primary["pid"], [cluster.pid(i) for i in cluster.ids], log_bytes)
     guest("stop", durability)

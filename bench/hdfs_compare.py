@@ -1,7 +1,7 @@
 """`bench/compare hdfs`: three Quorate nodes against Apache HDFS and SeaweedFS, in turn.
 
 --rows chooses among ROWS below. Results are saved after each row, and rows that are not chosen keep their saved results.
-The row `huge` needs disk space for 30 times --file-mib. HADOOP_LIB and WEED_BIN name rivals that are installed already.
+The rows `speed` and `huge` need disk space for 40 times --file-mib. HADOOP_LIB and WEED_BIN name rivals that are installed already.
 """
 
 import argparse
@@ -20,9 +20,11 @@ import time
 import traceback
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
 
 import hdfs_report
+import jvm
 from hdfs_systems import HADOOP_LIB, MIB, WebHdfs, hdfs, install, memory_mib, quorate, run, seaweedfs
 from redis_compare import Results, finish
 
@@ -73,35 +75,36 @@ def plain_copies(folder: str, mib: int, mib_per_second: float = math.inf) -> flo
     return time.monotonic() - began
 
 
-def speeds(servers: WebHdfs, source: str, warm_up: int) -> Results:
-    seen = {"idle": sum(map(memory_mib, servers.pids))}
-    bulk(servers, source, "/warm-up")
-    seen |= bulk(servers, source, "/large")
-    servers.load("create", 16, f"{warm_up}s")
-    return seen | {"create": servers.load("create", 16, f"{servers.options.seconds}s")["ops/s"]}
+def request_rates(options: Options, systems: dict[str, WebHdfs], verbs: list[str], clients: int) -> list[Results]:
+    """All rounds use the same servers, because HDFS needs a long warm-up."""
+    rounds: list[Results] = [{} for _ in range(options.rounds)]
+    for verb in verbs:
+        jvm.warm_up(systems["hdfs"].pids, partial(systems["hdfs"].load, verb, clients, "20s"))
+        systems["quorate"].load(verb, clients, "1s")
+        for seen, (name, servers) in itertools.product(rounds, systems.items()):
+            seen[f"{name} {verb}"] = servers.load(verb, clients, f"{options.seconds}s")["ops/s"]
+    return rounds
 
 
-def speed(options: Options) -> Results:
-    seen: Results = {}
-    with local_file(options, options.file_mib * MIB) as source:
-        for name, system, warm_up in (("quorate", quorate(options), 1), ("hdfs", hdfs(options), 2 * options.seconds)):
-            with system as servers:
-                seen |= {f"{name} {figure}": value for figure, value in speeds(servers, source, warm_up).items()}
-    with tempfile.TemporaryDirectory(dir=options.dir) as folder:
-        seen["plain put"] = options.file_mib * MIB / 1e6 / plain_copies(folder, options.file_mib)
-    return seen
+def speed(options: Options) -> list[Results]:
+    with local_file(options, options.file_mib * MIB) as source, hdfs(options) as rival, quorate(options) as own:
+        systems = {"quorate": own, "hdfs": rival}
+        idle = {f"{name} idle": sum(map(memory_mib, servers.pids)) for name, servers in systems.items()}
+        rounds = request_rates(options, systems, ["create"], 16)
+        for number, servers in enumerate((rival, rival, rival, own)):
+            bulk(servers, source, f"/warm-up-{number}")
+        # Deleting the copies would delay the next round's syncs.
+        with tempfile.TemporaryDirectory(dir=options.dir) as folder:
+            for number, seen in enumerate(rounds):
+                seen |= idle | {"plain put": options.file_mib * MIB / 1e6 / plain_copies(folder, options.file_mib)}
+                for name, servers in systems.items():
+                    seen |= {f"{name} {figure}": value for figure, value in bulk(servers, source, f"/large-{number}").items()}
+    return rounds
 
 
 def metadata(options: Options) -> list[Results]:
-    """All rounds use the same servers, because HDFS needs a long warm-up."""
-    rounds: list[Results] = [{} for _ in range(options.rounds)]
     with hdfs(options) as rival, quorate(options) as own:
-        for verb in ("stat", "mkdirs"):
-            rival.load(verb, 64, f"{hdfs_report.WARM_UP_SECONDS}s")
-            own.load(verb, 64, "1s")
-            for seen, (name, servers) in itertools.product(rounds, (("quorate", own), ("hdfs", rival))):
-                seen[f"{name} {verb}"] = servers.load(verb, 64, f"{options.seconds}s")["ops/s"]
-    return rounds
+        return request_rates(options, {"quorate": own, "hdfs": rival}, ["stat", "mkdirs"], 64)
 
 
 def small(options: Options) -> Results:
@@ -237,8 +240,8 @@ def once(row: Callable[[Options], Results]) -> Callable[[Options], list[Results]
     return lambda options: [row(options)]
 
 
-ROWS: dict[str, Callable[[Options], list[Results]]] = {row.__name__: repeated(row) for row in (speed, small, failover, coordination)}
-ROWS |= {"metadata": metadata} | {row.__name__: once(row) for row in (growth, namenode, huge)}
+ROWS: dict[str, Callable[[Options], list[Results]]] = {row.__name__: repeated(row) for row in (small, failover, coordination)}
+ROWS |= {"speed": speed, "metadata": metadata} | {row.__name__: once(row) for row in (growth, namenode, huge)}
 
 
 def compare(options: Options) -> None:

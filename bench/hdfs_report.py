@@ -4,18 +4,17 @@ import argparse
 import os
 from pathlib import Path
 
+import jvm
 import report
 from redis_report import Rounds, median, row
 
-# On two cores, the JIT compiler takes about a minute to bring HDFS to full speed.
-WARM_UP_SECONDS = 80
 SPEEDS = (
     ("PUT of the large file, MB/s", "HDFS", "put"),
     ("PUT of the large file, MB/s", "plain copies", "put"),
     ("GET of the large file, MB/s", "HDFS", "get"),
     ("server CPU seconds per GiB written and read", "HDFS", "cpu"),
     ("new 1 KiB files per second, 16 clients", "HDFS", "create"),
-    ("idle memory of all servers, MiB", "HDFS", "idle"),
+    ("idle memory of all servers, MiB (one run)", "HDFS", "idle"),
 )
 
 
@@ -24,7 +23,7 @@ def speed(rounds: Rounds) -> str:
     return f"""## Speed
 
 Quorate syncs file data before it replies; HDFS and SeaweedFS do not. The "plain copies" baseline writes three local files and syncs after every 64 MiB.
-Each measurement follows a warm-up. The HDFS warm-up lasts twice as long as the measurement, but may still be too short for the JIT compiler.
+HDFS is warmed up with small files {jvm.METHOD}, and then with three large ones.
 Requests go to Quorate's master leader, the HDFS NameNode or the SeaweedFS filer. Figures are medians of {len(rounds)} alternating runs.
 
 | workload | compared with | Quorate | other | [ratio](README.md#ratios) (range) |
@@ -41,7 +40,7 @@ def small(rounds: Rounds) -> str:
 def metadata(rounds: Rounds) -> str:
     return f"""## Metadata
 
-HDFS is warmed up for {WARM_UP_SECONDS} seconds with each request type. The alternating runs use the same servers.
+HDFS is warmed up with each request type {jvm.METHOD}.
 
 | requests per second, 64 connections | Quorate | HDFS | ratio (range) |
 | --- | --: | --: | --: |

@@ -4,7 +4,6 @@ import contextlib
 import json
 import multiprocessing
 import socket
-import statistics
 import tempfile
 import time
 
@@ -42,9 +41,15 @@ def round_trips(connections: int, size: int) -> float:
 def measure(connections: int, depth: int, size: int) -> dict[str, float]:
     with tempfile.TemporaryDirectory() as folder:
         sync_ms = limits.fdatasync(folder, connections * depth * size, writers=3)
-    loopback = depth * statistics.median(round_trips(connections, depth * size) for _ in range(3))
+    loopback = depth * round_trips(connections, depth * size)
     return {"loopback": loopback, "disk": connections * depth * 1000 / sync_ms}
 
 
+def main() -> None:
+    """A limit is the best of several rounds, because the machine's speed varies."""
+    rounds = [{name: measure(*load) for name, load in LOADS.items()} for _ in range(7)]
+    print(json.dumps({name: {part: max(it[name][part] for it in rounds) for part in ("loopback", "disk")} for name in LOADS}))
+
+
 if __name__ == "__main__":
-    print(json.dumps({name: measure(*load) for name, load in LOADS.items()}))
+    main()

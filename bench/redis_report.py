@@ -48,7 +48,7 @@ It does not make Redis failover safe or prevent stale reads from replicas; see [
 | --- | --: | --: | --: |
 {row(rounds, "reads per CPU second of the busiest node, reading from all nodes (A) or only the tail (B)", "all capacity 0", "tail capacity 0")}
 {row(rounds, "ZooKeeper `setData` p99 in ms at 1,000/s, with (A) and without (B) `redis-benchmark`", "zookeeper beside", "zookeeper alone")}
-{row(rounds, "the same, with `redis-benchmark` (A) or [busy loops](README.md#the-machines) (B)", "zookeeper beside", "zookeeper busy")}
+{row(rounds, "the same, with `redis-benchmark` (A) or [busy loops](README.md#the-run) (B)", "zookeeper beside", "zookeeper busy")}
 
 Number of elections during `redis-benchmark`: {sum(seen["elections"] for seen in rounds):.0f}.
 

@@ -4,6 +4,7 @@ import os
 import platform
 import statistics
 
+import jvm
 import limits
 
 OURS = "quorate"
@@ -14,6 +15,7 @@ NOTES = {"etcd": ["- Both systems use an election timeout of 1 to 2 s. Quorate a
                   "receives every change with the previous value.",
                   "- In the failover rows, one client writes, and moves to the next server after 250 ms without a reply."],
          "zookeeper": ['- "24 clients x 32" means 24 clients with 32 requests in flight each.',
+                       f"- Before each timed load, ZooKeeper is warmed up {jvm.METHOD}. The failovers and the new entries get fresh servers.",
                        "- In the failover rows, one client writes to a randomly chosen server. It leaves a silent server after 6.7 s, "
                        "so it waits out the stop if it chose the leader. ZooKeeper's followers wait 10 s for a silent leader (`syncLimit`)."]}
 
@@ -46,6 +48,8 @@ def ratios(facts, row, name, more_is_better):
 
 
 def pairs(values):
+    if len(values) == 1:
+        return "**%.1f** (one run)" % values[0]
     return "**%.1f** (%.1f–%.1f)" % (statistics.median(values), min(values), max(values)) if values else "-"
 
 

@@ -1,6 +1,6 @@
 """The workloads of the comparison and their measurements.
 
-A row marked `alone` gets a fresh cluster. The other rows run in sequence on a shared one."""
+A row marked `alone` takes minutes. It runs once, on a fresh cluster."""
 
 import json
 import os
@@ -141,6 +141,7 @@ def rows(service, entries):
 
 SERIALIZABLE = ("--serializable",)
 KUBERNETES = ("--kubernetes", "--keys", "2000")
+WARM_UP = Load("warm-up", "", 24, 32, 100, 50)
 ZK = [
     Load("write-1", "setData 100 B, 1 client", 1, 1, 100, 0),
     Load("write-100", "setData 100 B, 24 clients x 32", 24, 32, 100, 0),

@@ -13,6 +13,9 @@ import signal
 import socket
 import subprocess
 import time
+from concurrent.futures import ThreadPoolExecutor
+
+import jvm
 
 PORT_BASES = (2181, 2379, 8080, 7400)
 
@@ -114,7 +117,7 @@ class System:
             self.halt()
             shutil.rmtree(self.folder, ignore_errors=True)
 
-    def warm_up(self, running):
+    def warm_up(self, load):
         pass
 
 
@@ -198,8 +201,6 @@ def debian(package):
 
 class ZooKeeper(Scripted):
     name, service, SCRIPT = "zookeeper", "zk", "zk-ensemble.sh"
-    # A fresh JVM needs 8 to 12 s of load until it is compiled.
-    WARM_UP_SECONDS = 12
 
     def version(self):
         jars = re.search(r"^(.*)/\*$", os.environ.get("ZK_CLASSPATH", ""))
@@ -207,18 +208,14 @@ class ZooKeeper(Scripted):
         versions = [name.group(1) for name in found if name]
         return "Apache ZooKeeper " + (versions[0] if versions else "%s (Debian)" % debian("zookeeper"))
 
-    def warm_up(self, running):
-        for reads in ("0", "100"):
-            subprocess.run(
-                [self.binary, "bench", "zk", "--servers", running.hosts, "--clients", "24", "--in-flight", "32",
-                 "--reads", reads, "--seconds", str(self.WARM_UP_SECONDS), "--warmup", "0"],
-                stdout=subprocess.DEVNULL, timeout=120,
-            )
+    def warm_up(self, load):
+        jvm.warm_up(self.pids(), load)
 
     def start(self):
         if os.path.isdir(self.folder):
-            for server in self.servers():
-                self.ask("start-one", server)
+            # Each call waits until its server serves, which needs a quorum.
+            with ThreadPoolExecutor() as pool:
+                list(pool.map(lambda server: self.ask("start-one", server), self.servers()))
         else:
             self.ask("start", str(self.base))
 
