@@ -47,10 +47,11 @@ def steps(options: argparse.Namespace, folder: Path) -> dict[str, str]:
         "jobs": f"{compare} jobs --rounds {options.job_rounds}",
         "guests": f"{python} bench/guests.py {rounds} --size {options.seconds / 10}",
         "ceiling": f"{python} bench/ceiling.py {timing}",
-        "curves": f"{python} bench/curves --quorate {quorate} --repeat {options.rounds} --seconds 2 --max {options.entries} --out {out}",
+        "curves": f"{python} bench/curves --quorate {quorate} --repeat 1 --seconds {options.seconds} --max {options.entries} --out {out}",
         "workers": f"{python} bench/workers.py --quorate {quorate} --workers 4 8 16 --idle-workers 0 30 --seconds 12 --out {out}",
         "backups": f"{restic} && {python} bench/backups.py --quorate {quorate} --restic target/rivals/restic/bin/restic --rounds 1",
         "instructions": f"{python} bench/instructions --quorate {quorate} --seconds {options.seconds} --loads {','.join(figures_pages.REQUESTS)}",
+        "namespace": "cargo run --release -p quorate-namespace --example scale",
         "simulator": f"{quorate} sim raft --nodes 5 --seeds 100 --threads 1 --json",
     }
 

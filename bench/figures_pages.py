@@ -87,6 +87,11 @@ def older_etcd(facts: Any) -> str:
     return "\n".join(["", f"## Compared with {facts['versions']['etcd']}", "", *lines, ""])
 
 
+def namespace_memory(output: str) -> str:
+    *_, files, chunks, _ = (line.split() for line in output.splitlines())
+    return f"Resident memory grows by {files[1]} bytes per file. The metadata of a chunk and its extent takes {chunks[0]} bytes, excluding replica locations."
+
+
 def publish(folder: Path, run: str) -> None:
     def text(name: str) -> str:
         return (folder / name).read_text().strip()
@@ -104,6 +109,7 @@ def publish(folder: Path, run: str) -> None:
         "capped-workers": workers_table(workers["capped"], CAPPED),
         "idle-workers": workers_table(workers["idle"], IDLE),
         "instructions": table(["request", "instructions"], ([REQUESTS[name], rounded(int(count))] for name, count, *_ in instructions)),
+        "namespace": namespace_memory(text("namespace.out")),
         "simulator": f"One core simulates {rounded(simulated['events'] / simulated['cpu_seconds'])} events a second.",
     }
     for path in folder.iterdir():
