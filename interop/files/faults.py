@@ -144,8 +144,11 @@ def overtaken_reader(nodes: FileNodes, _: argparse.Namespace) -> None:
     old = min((path for node in nodes.chunkservers for path in nodes.chunk_files(node)), key=lambda path: path.name).name
     with urllib.request.urlopen(f"http://{nodes.webhdfs(1)}/webhdfs/v1/file?op=OPEN") as paused:
         client.call("DELETE", "/unwanted", "DELETE", recursive="true", skiptrash="true")
-        wait_until("the deletion of the old chunk", lambda: not any(Path(nodes.dir).glob(f"*/files/chunks/{old}")), 180, 0.5)
+        wait_until("the compaction", lambda: any(it.name != old and it.stat().st_size > 29e6 for it in Path(nodes.dir).glob("*/files/chunks/*")), 180, 0.5)
         assert paused.read() == b"".join(parts.values())
+    # The old chunk is kept for as long as the reader needs it.
+    wait_until("the deletion of the old chunk", lambda: not any(Path(nodes.dir).glob(f"*/files/chunks/{old}")), 180, 0.5)
+    assert client.get("/file") == b"".join(parts.values())
 
 
 CASES = {
