@@ -85,10 +85,9 @@ impl<'a, J: MapReduce> Emitter<'a, J> {
     where
         J::Key: Borrow<K>,
     {
-        self.key.clear();
-        key.encode(&mut self.key, true);
-        let Some(combine) = J::COMBINE else { return self.output.send(&self.key, &value) };
-        self.table.add(&self.key, value, combine);
+        let key = key.borrow_or_encode(&mut self.key);
+        let Some(combine) = J::COMBINE else { return self.output.send(key, &value) };
+        self.table.add(key, value, combine);
         if self.table.is_full() { self.drain() } else { Ok(()) }
     }
 
@@ -159,9 +158,7 @@ impl<'a> Output<'a> {
     }
 
     fn send(&mut self, key: &[u8], value: &impl Encode) -> Outcome {
-        self.scratch.clear();
-        value.encode(&mut self.scratch, true);
-        record::encode(key, &self.scratch, &mut self.batch);
+        record::encode(key, value.borrow_or_encode(&mut self.scratch), &mut self.batch);
         self.flush_if_full()
     }
 

@@ -10,6 +10,16 @@ pub trait Encode {
     /// Appends bytes that sort in the same order as the value. Unless `is_last` is set, the
     /// encoding must also be self-delimiting.
     fn encode(&self, out: &mut Vec<u8>, is_last: bool);
+
+    /// Returns what `encode` writes with `is_last`. Strings return their own bytes, because
+    /// copying each key would slow a simple mapper noticeably.
+    #[doc(hidden)]
+    #[inline]
+    fn borrow_or_encode<'a>(&'a self, scratch: &'a mut Vec<u8>) -> &'a [u8] {
+        scratch.clear();
+        self.encode(scratch, true);
+        scratch
+    }
 }
 
 /// A key or value that can be decoded.
@@ -94,6 +104,11 @@ macro_rules! strings {
             fn encode(&self, out: &mut Vec<u8>, is_last: bool) {
                 if is_last { out.extend_from_slice(self.as_ref()) } else { encode_text(self.as_ref(), out) }
             }
+
+            #[inline]
+            fn borrow_or_encode<'a>(&'a self, _: &'a mut Vec<u8>) -> &'a [u8] {
+                self.as_ref()
+            }
         }
     )*};
 }
@@ -157,6 +172,17 @@ mod tests {
         let mut bytes = Vec::new();
         key.encode(&mut bytes, true);
         (key, bytes)
+    }
+
+    #[test]
+    fn borrowing_gives_the_same_bytes_as_encoding() {
+        let values: [&dyn Encode; 4] =
+            [&"a\0é".to_owned(), &vec![0, 255], &-1, &("\0".to_owned(), 7)];
+        for value in values {
+            let mut encoded = Vec::new();
+            value.encode(&mut encoded, true);
+            assert_eq!(value.borrow_or_encode(&mut b"stale".to_vec()), encoded);
+        }
     }
 
     #[test]
