@@ -185,8 +185,17 @@ impl Verb {
     }
 }
 
+fn parse_arguments() -> Result<Arguments, clap::Error> {
+    let words = files::command_line();
+    // Building the parser takes milliseconds, which a job would pay for each of its tasks.
+    if matches!(&words[..], [_, verb] if verb == "mr-task") {
+        return Ok(Arguments { verb: Verb::MrTask, log_format: LogFormat::Text, cluster: None });
+    }
+    Arguments::try_parse_from(words)
+}
+
 fn main() -> ExitCode {
-    let arguments = match Arguments::try_parse_from(files::command_line()) {
+    let arguments = match parse_arguments() {
         Ok(arguments) => arguments,
         Err(error) => {
             // The message may quote an argument, such as a file name that a wildcard matched.
