@@ -14,6 +14,7 @@ mod filter;
 mod ports;
 mod supervisor;
 
+use std::collections::HashSet;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
@@ -154,14 +155,16 @@ impl Sandbox {
         let create = AccessFs::MakeReg | AccessFs::WriteFile | AccessFs::Truncate;
         let hidden = [real(&self.hidden), vec!["/dev".into()]].concat();
         let writable = real(&self.writable).into_iter().flat_map(|folder| around(folder, &hidden));
+        let writable: HashSet<_> = writable.chain(DEVICES.map(PathBuf::from)).collect();
+        let read_only = around("/".into(), &hidden).into_iter().filter(|it| !writable.contains(it));
         let rules = Ruleset::default()
             .handle_access(all)?
             .scope(Scope::Signal)?
             .create()?
             .add_rules(path_beneath_rules(["/"], AccessFs::ReadDir))?
-            .add_rules(path_beneath_rules(around("/".into(), &hidden), read))?
+            .add_rules(path_beneath_rules(read_only, read))?
             .add_rules(path_beneath_rules(&self.readable, read))?
-            .add_rules(path_beneath_rules(writable.chain(DEVICES.map(PathBuf::from)), all))?
+            .add_rules(path_beneath_rules(&writable, all))?
             .add_rules(path_beneath_rules(self.exposed(), create))?;
         Ok(match rules.restrict_self()?.landlock {
             LandlockStatus::Available { effective_abi, .. } => effective_abi,
