@@ -1,8 +1,8 @@
 """Compares two builds of Quorate on the rows of the performance pages. Both run at once, and get each load in turn.
 
-    builds.py "$(.ci/build-commit 3aa506f guest)" target/release/quorate [SERVICE...]
+    builds.py "$(.ci/build-commit 3aa506f guest wordcount)" target/release/quorate [SERVICE...]
 
-Both should have the same profile. The newer build generates the load for both.
+Both should have the same profile. The newer build generates the load for both, but each runs its own job in Rust.
 """
 
 import argparse
@@ -34,6 +34,11 @@ Options = argparse.Namespace
 # The measurements of a running cluster, by title. Each returns its figures by unit.
 Rows = dict[str, Callable[[], Results]]
 UNITS = {"ops": "a second", "server_cpu_us_per_op": "server CPU µs", "p99_ms": "p99 in ms", "gap_ms": "gap in ms", "seconds": "restart in s", "resident_mib": "MiB"}
+BESIDE = "p99 of setData beside it in ms"
+
+
+def select(seen: Results, units: dict[str, str]) -> Results:
+    return {unit: seen[name] for name, unit in units.items()}
 
 
 @contextmanager
@@ -41,11 +46,17 @@ def redis_rows(durability: str, options: Options, binary: str) -> Iterator[Rows]
     def rate(flags: str) -> Results:
         return {"a second": servers.rate(flags)}
 
+    def chain() -> Results:
+        seen: Results = {}
+        redis_compare.measure_chain(servers, seen)
+        return select(seen, {"all capacity 0": "reads per CPU second", "all reads 5000": "reads a second beside writes", "zookeeper beside": BESIDE})
+
     with tempfile.TemporaryDirectory() as folder, redis_compare.quorate(Options(quorate=binary), Path(folder), durability) as servers:
         servers.options = options
         servers.fill(KEYS)
         verbs = {"SET": 0, "GET": 100} if durability == "always" else {"SET": 0}
-        yield {f"{verb}, pipeline {depth}": partial(rate, f"--pipeline {depth} --reads {reads}") for verb, reads in verbs.items() for depth in PIPELINES}
+        rates: Rows = {f"{verb}, pipeline {depth}": partial(rate, f"--pipeline {depth} --reads {reads}") for verb, reads in verbs.items() for depth in PIPELINES}
+        yield rates | ({"whole chain": chain} if durability == "always" else {})
 
 
 @contextmanager
@@ -74,27 +85,34 @@ def file_rows(options: Options, binary: str) -> Iterator[Rows]:
 
     def bulk() -> Results:
         seen = hdfs_compare.bulk(servers, source, f"/{os.urandom(4).hex()}")
-        return {"PUT in MB/s": seen["put"], "GET in MB/s": seen["get"]}
+        return select(seen, {"put": "PUT in MB/s", "get": "GET in MB/s"})
 
     hdfs_systems.build_load(options)
-    own = Options(**vars(options) | {"quorate": binary, "dir": None})
-    with hdfs_compare.local_file(own, 128 << 20) as source, hdfs_systems.quorate(own) as servers:
-        yield {"stat": partial(rate, "stat", 64), "mkdirs": partial(rate, "mkdirs", 64), "create": partial(rate, "create", 16), "128 MiB": bulk}
+    own = Options(**vars(options) | {"quorate": binary, "dir": None, "file_mib": 128})
+    with hdfs_compare.local_file(own, own.file_mib << 20) as source, hdfs_systems.quorate(own) as servers:
+        yield {
+            "stat": partial(rate, "stat", 64),
+            "mkdirs": partial(rate, "mkdirs", 64),
+            "create": partial(rate, "create", 16),
+            f"{own.file_mib} MiB": bulk,
+            "gap in ms after a kill": partial(hdfs_compare.failover, own),
+            "steady uploads": lambda: select(hdfs_compare.coordination(own), {"beside": BESIDE}),
+        }
 
 
 @contextmanager
 def job_rows(options: Options, binary: str) -> Iterator[Rows]:
-    def measure() -> Results:
-        jobs = ["small", "wordcount", "rust", "mawk", "sort"]
-        with contextlib.chdir(folder), jobs_systems.quorate(Options(quorate=binary, dir=None)) as system:
-            seen = jobs_compare.measure("job", system, jobs, {})
-        return {job: seen[f"job {job}"] for job in jobs}
+    def measure(jobs: list[str], units: dict[str, str]) -> Results:
+        with contextlib.chdir(folder), jobs_systems.quorate(Options(**vars(options) | {"quorate": binary, "dir": None})) as system:
+            return select(jobs_compare.measure("job", system, jobs, {}), units)
 
-    os.environ["WORDCOUNT_BIN"] = str(jobs_systems.rust_program(options))
+    if binary == options.old and not (Path(binary).parent / "examples/wordcount").exists():
+        raise SystemExit(f"builds: there is no examples/wordcount beside {binary}")
     with tempfile.TemporaryDirectory() as folder:
         with contextlib.chdir(folder):
-            jobs_compare.prepare(list(jobs_compare.INPUTS), 200)
-        yield {"seconds": measure}
+            jobs_compare.prepare(list(jobs_compare.INPUTS), options.job_mb)
+        times: Rows = {job: partial(measure, [job], {f"job {job}": "seconds"}) for job in ("small", "wordcount", "rust", "mawk", "sort")}
+        yield times | {"steady load": partial(measure, ["coordination"], {"job p99 beside job": BESIDE})}
 
 
 @contextmanager
@@ -139,6 +157,7 @@ def main() -> None:
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--seconds", type=int, default=3)
     parser.add_argument("--entries", type=int, default=1_000_000)
+    parser.add_argument("--job-mb", type=int, default=500, help="the size of the sort; word counts read half as much")
     options = parser.parse_args()
     if unknown := set(options.services) - set(SERVICES):
         parser.error(f"there is no service {min(unknown)}")
