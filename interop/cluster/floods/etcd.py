@@ -6,6 +6,7 @@ import socket
 import struct
 import time
 from collections.abc import Callable, Iterable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from typing import Any
 
@@ -141,6 +142,15 @@ def small_keys(count: int) -> Iterator[object]:
     return ({"success": [{"request_put": {"key": b64(f"k{batch}/{key}")}} for key in range(128)]} for batch in range(count // 128))
 
 
+def with_small_keys(nodes: CappedNodes, clean_up: ExitStack) -> None:
+    """Stores 100,000 keys, which are deleted afterwards."""
+    # A compaction keeps the tombstones of its own revision, so those of the last flood need a second one.
+    empty(nodes)
+    clean_up.callback(empty, nodes)
+    said = refusal(nodes, "kv/txn", small_keys(100_000))
+    assert said == "never refused", said
+
+
 def with_values(nodes: CappedNodes, clean_up: ExitStack) -> int:
     """Stores 20 MB, which are deleted afterwards. Returns the revision of the first value."""
     clean_up.callback(empty, nodes)
@@ -211,18 +221,30 @@ def previous_values(nodes: CappedNodes, clean_up: ExitStack) -> str:
     return refusal(nodes, "kv/deleterange", [{**EVERYTHING, "prev_kv": True}])
 
 
+# A comparison that examines every key, and a branch that writes.
+ALL_WRITTEN = field(1, field(1, 1) + field(2, 2) + field(3, b"\0") + field(6, 0) + field(64, b"\0"))
+THEN_PUT = field(2, field(2, field(1, b"new")))
+
+
 @flood("etcd", "comparisons of ranges", names="request_keys_max")
 def comparisons(nodes: CappedNodes, clean_up: ExitStack) -> str:
-    def transaction(compares: int) -> bytes:
-        is_written = field(1, 1) + field(2, 2) + field(3, b"\0") + field(6, 0) + field(64, b"\0")
-        return field(1, is_written) * compares + field(2, field(2, field(1, b"new")))
-
-    clean_up.callback(empty, nodes)
-    assert refusal(nodes, "kv/txn", small_keys(100_000)) == "never refused"
+    with_small_keys(nodes, clean_up)
     client = Grpc(nodes, clean_up)
     # Each of these is within the limit, but together they take seconds.
-    client.call_all("KV/Txn", [transaction(4)] * 100, 100, until_refused=False)
-    return client.call_all("KV/Txn", [transaction(128)], 1)
+    client.call_all("KV/Txn", [ALL_WRITTEN * 4 + THEN_PUT] * 100, 100, until_refused=False)
+    return client.call_all("KV/Txn", [ALL_WRITTEN * 128 + THEN_PUT], 1)
+
+
+@flood("etcd", "costly reads and writes on every node", names="request_keys_max")
+def costly_mix(nodes: CappedNodes, clean_up: ExitStack) -> str:
+    def send(client: Grpc) -> None:
+        client.call_all("KV/Txn", ([ALL_WRITTEN * 4] * 3 + [ALL_WRITTEN * 4 + THEN_PUT]) * 15, 8, until_refused=False)
+
+    with_small_keys(nodes, clean_up)
+    clients = [Grpc(nodes, clean_up, i=i) for i in nodes.ids]
+    with ThreadPoolExecutor(len(clients)) as pool:
+        list(pool.map(send, clients))
+    return clients[0].call_all("KV/Txn", [ALL_WRITTEN * 128], 1)
 
 
 @flood("etcd", "unread ranges", names="fill reply_memory_bytes")

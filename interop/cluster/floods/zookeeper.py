@@ -3,7 +3,9 @@
 import contextlib
 import itertools
 import re
+import time
 from collections.abc import Iterable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from typing import Any
 
@@ -146,6 +148,42 @@ def multis(nodes: CappedNodes, clean_up: ExitStack) -> str:
     assert client.ask(zkwire.CREATE, create(path, entries=LONG_ACL))[0] == "ok"
     assert client.ask(zkwire.MULTI, multi([(zkwire.CHECK, text(path) + integer(-1))] * 30_000)) == ("error", THROTTLED)
     assert client.ask(zkwire.MULTI_READ, multi([(zkwire.GET_CHILDREN, text(path) + flag(False))] * 30_000)) == ("error", THROTTLED)
+    return f"error -127; {logged(nodes, 'request_work_ms_max')}"
+
+
+def repeat_on_every_node(nodes: CappedNodes, clean_up: ExitStack, opcode: int, record: bytes) -> None:
+    """Two sessions on each node repeat a request for ten seconds."""
+    clients, until = [session(nodes, clean_up, i) for i in [*nodes.ids] * 2], time.monotonic() + 10
+
+    def repeat(client: Connection) -> int:
+        done = 0
+        while time.monotonic() < until:
+            done += client.ask(opcode, record) != ("error", THROTTLED)
+        return done
+
+    with ThreadPoolExecutor(len(clients)) as pool:
+        assert sum(pool.map(repeat, clients)) > 0, "every request was refused"
+
+
+@flood("zookeeper", "costly writes on every node", names="request_work_ms_max")
+def costly_writes(nodes: CappedNodes, clean_up: ExitStack) -> str:
+    bystander(nodes, clean_up)
+    client, paths = znodes(nodes, clean_up, "/w")
+    check = (zkwire.CHECK, text(child(paths)) + integer(-1))
+    assert client.ask(zkwire.CREATE, create(paths[-1], entries=LONG_ACL))[0] == "ok"
+    repeat_on_every_node(nodes, clean_up, zkwire.MULTI, multi([check] * 5_000))
+    assert client.ask(zkwire.MULTI, multi([check] * 30_000)) == ("error", THROTTLED)
+    return f"error -127; {logged(nodes, 'request_work_ms_max')}"
+
+
+@flood("zookeeper", "costly reads on every node", names="request_work_ms_max")
+def costly_reads(nodes: CappedNodes, clean_up: ExitStack) -> str:
+    bystander(nodes, clean_up)
+    client, paths = znodes(nodes, clean_up, "/c")
+    listing = (zkwire.GET_CHILDREN, text(child(paths)) + flag(False))
+    assert client.ask(zkwire.CREATE, create(paths[-1], entries=LONG_ACL))[0] == "ok"
+    repeat_on_every_node(nodes, clean_up, zkwire.MULTI_READ, multi([listing] * 5_000))
+    assert client.ask(zkwire.MULTI_READ, multi([listing] * 30_000)) == ("error", THROTTLED)
     return f"error -127; {logged(nodes, 'request_work_ms_max')}"
 
 

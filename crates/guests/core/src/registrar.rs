@@ -111,8 +111,8 @@ impl Service for Registrar {
         true
     }
 
-    fn has_applied_enough(&self, now: Time) -> bool {
-        self.copied.0 == now && self.copied.1 >= COPIED_MAX
+    fn postpones_applying(&self, now: Time) -> Option<Time> {
+        (self.copied.0 == now && self.copied.1 >= COPIED_MAX).then(|| now.next())
     }
 
     fn deadline(&self) -> Option<(Time, &'static str)> {

@@ -96,10 +96,10 @@ pub trait Service: Sized {
     /// Restarts the service's timeouts, because a replica of the chain is busy and not dead.
     fn postpone_timeouts(&mut self, _now: Time) {}
 
-    /// Whether the entries applied at `now` have taken so much work that a Raft replica should apply
-    /// the next one at a later time. A short entry can be expensive, so sizes do not tell.
-    fn has_applied_enough(&self, _now: Time) -> bool {
-        false
+    /// The time until which a Raft replica should apply no entry, because the last ones have taken
+    /// much work. A short entry can be expensive, so sizes do not tell.
+    fn postpones_applying(&self, _now: Time) -> Option<Time> {
+        None
     }
 
     /// Returns the next time at which the service must be woken, along with the reason.

@@ -557,9 +557,10 @@ impl<S: Service> Replica<S> {
         }
         let mut budget = self.raft.config.limits.apply_bytes;
         while self.is_usable() && self.applied.index < self.raft.commit() {
-            if budget == 0 || self.service.has_applied_enough(now) {
+            let postponed = self.service.postpones_applying(now);
+            if budget == 0 || postponed.is_some() {
                 self.more_to_apply = true;
-                self.go_on_at = now.next();
+                self.go_on_at = postponed.unwrap_or(now.next());
                 break;
             }
             let next = self.applied.index.next();
@@ -637,7 +638,7 @@ impl<S: Service> Replica<S> {
             };
             let count = entries.iter().take_while(current).count();
             for entry in &entries[..count] {
-                if self.is_usable() && !self.service.has_applied_enough(now) {
+                if self.is_usable() && self.service.postpones_applying(now).is_none() {
                     self.apply(now, entry);
                 }
             }

@@ -9,6 +9,7 @@
 //! | `barrier` | read barriers for linearizable reads |
 //! | `reads` | answers from the local state |
 //! | `pacing` | reads that wait for time or memory |
+//! | `round` | the work of one round, and pauses after long rounds |
 //! | `applied` | turns outcomes into replies |
 //! | `leaderless` | clients that require a leader while there is none |
 //! | `watch` | ordered, atomic, resumable watches |
@@ -31,6 +32,7 @@ mod passwords;
 mod reads;
 mod requests;
 mod rights;
+mod round;
 mod time;
 mod watch;
 
@@ -54,9 +56,10 @@ use crate::{Buffers, Held, LeaseId, Limits, Refusal};
 use barrier::Barriers;
 use leaderless::Leaderless;
 use leases::Asked;
-use pacing::{Reads, Round, SMALL_REPLY_BYTES};
+use pacing::{Reads, SMALL_REPLY_BYTES};
 use passwords::Passwords;
 use requests::Pending;
+use round::Round;
 use time::Clock;
 use watch::WatchRegistry;
 
@@ -289,19 +292,21 @@ impl Service for Server {
         }
     }
 
-    fn has_applied_enough(&self, now: Time) -> bool {
-        self.applying.is_spent(now)
+    fn postpones_applying(&self, now: Time) -> Option<Time> {
+        self.applying.waits_until(now)
     }
 
     fn deadline(&self) -> Option<(Time, &'static str)> {
         let watches = self.watch_registry.deadline().map(|at| (at, "watchers that lag"));
         let reads = self.reads.deadline().map(|at| (at, "reads that wait"));
         let tick = Some((self.tick_at, "what is overdue?"));
-        [watches, reads, tick].into_iter().flatten().min_by_key(|(at, _)| *at)
+        let rounds = self.rounds_deadline().map(|at| (at, "the end of a long round"));
+        [watches, reads, tick, rounds].into_iter().flatten().min_by_key(|(at, _)| *at)
     }
 
     fn step(&mut self, now: Time, input: ServiceInput<'_, Self>, store: &Store, out: &mut Outputs) {
         self.clock.advance(now);
+        self.advance_rounds(now);
         let replies = self.replies.clone();
         let step = &mut Step { now, store, out, replies: &replies };
         match input {

@@ -11,6 +11,7 @@ use prost::Message;
 use quorate_contracts::Time;
 
 use super::call::{CallId, Request, Response};
+use super::round::{ROUND_WORK, Round};
 use super::{Server, Step};
 use crate::command::{Body, Caller};
 use crate::messages::etcdserverpb as pb;
@@ -20,33 +21,12 @@ use crate::messages::mvccpb::KeyValue;
 use crate::store::{Cost, RESPONSE_BYTES, Store, key_value_bytes};
 use crate::{LeaseId, Refusal, Revision};
 
-/// The work, in keys, after which one kind of task waits for the next round. It takes 10 to 30 ms.
-const ROUND_WORK: u64 = 100_000;
 /// A reply that takes at most this much memory is always built.
 pub(super) const SMALL_REPLY_BYTES: u64 = 2 << 10;
 /// How often to check whether memory has become free.
 pub(super) const POLL: Duration = Duration::from_millis(2);
 /// The memory of a lease id or a short key in a list.
 const LISTED_BYTES: u64 = 64;
-
-/// The work that one kind of task has done in the current round. All steps of a round have the
-/// same time.
-#[derive(Debug, Default)]
-pub(super) struct Round {
-    at: Time,
-    work: u64,
-}
-
-impl Round {
-    pub(super) fn add(&mut self, now: Time, work: u64) {
-        self.work = if self.at == now { self.work.saturating_add(work) } else { work };
-        self.at = now;
-    }
-
-    pub(super) fn is_spent(&self, now: Time) -> bool {
-        self.at == now && self.work >= ROUND_WORK
-    }
-}
 
 /// A read whose barrier has passed.
 #[derive(Debug)]
@@ -73,19 +53,32 @@ impl Reads {
         if self.for_time.is_empty() {
             (!self.for_memory.is_empty()).then_some(self.poll_at)
         } else {
-            Some(self.round.at.next())
+            Some(self.round.resume_at())
         }
     }
 }
 
 impl Server {
+    /// Ends long rounds. Costly entries get half of the time, because all writes wait behind them.
+    /// Costly reads and lagging watches get a third.
+    pub(super) fn advance_rounds(&mut self, now: Time) {
+        self.applying.advance(now, 1);
+        self.reads.round.advance(now, 2);
+        self.watch_registry.catching_up.advance(now, 2);
+    }
+
+    pub(super) fn rounds_deadline(&self) -> Option<Time> {
+        let rounds = [&self.applying, &self.reads.round, &self.watch_registry.catching_up];
+        rounds.into_iter().filter_map(Round::deadline).min()
+    }
+
     /// Answers a read, now or after it has waited.
     pub(super) fn schedule_read(&mut self, read: Read, step: &mut Step<'_>) {
         let Reads { round, for_time, for_memory, .. } = &self.reads;
         let is_one_key = matches!(&read.request, Request::Range(it) if it.range_end.is_empty());
         if is_one_key && for_memory.is_empty() && self.replies.room() > self.replies.limit() / 2 {
             self.serve_read(read, step);
-        } else if !is_one_key && (round.is_spent(step.now) || !for_time.is_empty()) {
+        } else if !is_one_key && (round.must_wait(step.now) || !for_time.is_empty()) {
             self.reads.for_time.push_back(read);
         } else {
             self.admit_read(read, false, step);
@@ -124,7 +117,7 @@ impl Server {
     /// take, the reads that need it are refused.
     pub(super) fn resume_reads(&mut self, step: &mut Step<'_>) {
         self.reads.poll_at = step.now + POLL;
-        while !self.reads.round.is_spent(step.now)
+        while !self.reads.round.must_wait(step.now)
             && self.reads.for_memory.front().is_some_and(|(bytes, _)| self.has_room_for(*bytes))
             && let Some((_, read)) = self.reads.for_memory.pop_front()
         {
@@ -136,7 +129,7 @@ impl Server {
                 step.answer(read.call, Err(Refusal::RepliesFull));
             }
         }
-        while !self.reads.round.is_spent(step.now)
+        while !self.reads.round.must_wait(step.now)
             && let Some(read) = self.reads.for_time.pop_front()
         {
             self.admit_read(read, false, step);

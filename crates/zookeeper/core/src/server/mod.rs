@@ -662,8 +662,8 @@ impl Service for Server {
         dated(proposal, newest, self.time_of_day.unix_ms(now))
     }
 
-    fn has_applied_enough(&self, now: Time) -> bool {
-        self.replies.has_enough_events(now)
+    fn postpones_applying(&self, now: Time) -> Option<Time> {
+        self.replies.has_enough_events(now).then(|| now.next())
     }
 
     fn deadline(&self) -> Option<(Time, &'static str)> {

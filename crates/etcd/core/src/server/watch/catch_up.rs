@@ -113,10 +113,8 @@ impl super::WatchRegistry {
     fn must_pause(&mut self, now: Time) -> bool {
         self.resume_at = if self.events.room() == 0 {
             now + POLL
-        } else if self.catching_up.is_spent(now) {
-            now.next()
         } else {
-            Time::ZERO
+            self.catching_up.waits_until(now).unwrap_or(Time::ZERO)
         };
         self.resume_at != Time::ZERO
     }

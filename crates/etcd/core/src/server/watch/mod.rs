@@ -28,7 +28,7 @@ use quorate_contracts::{ServiceOutput, Time};
 
 use super::Outputs;
 use super::call::{ClientReply, Context, StreamId};
-use super::pacing::Round;
+use super::round::Round;
 use crate::messages::etcdserverpb as pb;
 use crate::messages::mvccpb::{Event, KeyValue};
 use crate::{Buffers, KeyRange, Revision};
@@ -70,7 +70,7 @@ pub(super) struct WatchRegistry {
     pub(super) refused: u64,
     /// The memory of unsent responses.
     pub(super) events: Buffers,
-    catching_up: Round,
+    pub(super) catching_up: Round,
     /// When lagging watches may continue.
     resume_at: Time,
 }
