@@ -77,7 +77,7 @@ impl Server {
         let Reads { round, for_time, for_memory, .. } = &self.reads;
         let is_one_key = matches!(&read.request, Request::Range(it) if it.range_end.is_empty());
         if is_one_key && for_memory.is_empty() && self.replies.room() > self.replies.limit() / 2 {
-            self.serve_read(read, step);
+            self.serve_read(read, &[], step);
         } else if !is_one_key && (round.must_wait(step.now) || !for_time.is_empty()) {
             self.reads.for_time.push_back(read);
         } else {
@@ -88,14 +88,14 @@ impl Server {
     fn admit_read(&mut self, read: Read, is_first_in_line: bool, step: &mut Step<'_>) {
         let mut cost = Cost::new(step.store, &self.config.limits);
         let checked = add_read(&mut cost, &read, step.store);
-        let (work, bytes) = (cost.work, cost.reply_bytes);
+        let Cost { work, reply_bytes: bytes, path, .. } = cost;
         self.reads.round.add(step.now, work);
         if let Err(refusal) = checked {
             return step.answer(read.call, Err(refusal));
         }
         let is_next = is_first_in_line || self.reads.for_memory.is_empty();
         if bytes <= SMALL_REPLY_BYTES || (is_next && self.has_room_for(bytes)) {
-            return self.serve_read(read, step);
+            return self.serve_read(read, &path, step);
         }
         if self.reads.for_memory.is_empty() {
             (self.reads.moved_at, self.reads.poll_at) = (step.now, step.now + POLL);

@@ -19,7 +19,8 @@ impl Server {
         self.schedule_read(Read { call, caller, request }, step);
     }
 
-    pub(super) fn serve_read(&mut self, read: Read, step: &mut Step<'_>) {
+    /// Answers a read. `path` has a transaction's branches, as chosen in this step.
+    pub(super) fn serve_read(&mut self, read: Read, path: &[bool], step: &mut Step<'_>) {
         let (call, caller) = (read.call, read.caller.as_ref());
         match read.request {
             Request::Authenticate(request) => self.authenticate(call, &request, step),
@@ -30,7 +31,7 @@ impl Server {
                     Err(refusal) => step.answer(call, Err(refusal)),
                 }
             }
-            request => step.answer(call, self.read(caller, &request, step.store)),
+            request => step.answer(call, self.read(caller, &request, path, step.store)),
         }
     }
 
@@ -38,6 +39,7 @@ impl Server {
         &self,
         caller: Option<&Caller>,
         request: &Request,
+        path: &[bool],
         store: &Store,
     ) -> Result<Response, Refusal> {
         let header = Some(self.header(store.revision()));
@@ -59,7 +61,7 @@ impl Server {
             }
             Request::Txn(request) => {
                 store.may_txn(caller, request)?;
-                Response::Txn(pb::TxnResponse { header, ..store.read_txn(request)? })
+                Response::Txn(pb::TxnResponse { header, ..store.read_txn(request, path)? })
             }
             Request::LeaseLeases(_) => {
                 store.leases().try_for_each(|(id, _)| store.may_read_leased(caller, id))?;

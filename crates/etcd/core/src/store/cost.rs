@@ -13,7 +13,7 @@ use prost::Message;
 use super::Store;
 use super::index::Order;
 use super::range::{needs_all, order, passes, plan_piece, readable_revision};
-use super::txn::holds;
+use super::txn::{Path, holds};
 use super::versions::VersionId;
 use crate::command::{AuthChange, Body, Caller};
 use crate::messages::etcdserverpb as pb;
@@ -101,6 +101,8 @@ pub(crate) struct Cost<'a> {
     pub(crate) work: u64,
     /// The memory of the reply.
     pub(crate) reply_bytes: u64,
+    /// The branches that a transaction takes, so that it need not compare again.
+    pub(crate) path: Path,
     added_bytes: u64,
     added_memory_bytes: u64,
     /// The keys that the transaction has put so far, with their sizes. Its later operations see them.
@@ -109,8 +111,8 @@ pub(crate) struct Cost<'a> {
 
 impl<'a> Cost<'a> {
     pub(crate) fn new(store: &'a Store, limits: &'a Limits) -> Self {
-        let (work, reply_bytes, added_bytes, added_memory_bytes, puts) = Default::default();
-        Self { store, limits, work, reply_bytes, added_bytes, added_memory_bytes, puts }
+        let (work, reply_bytes, path, added_bytes, added_memory_bytes, puts) = Default::default();
+        Self { store, limits, work, reply_bytes, path, added_bytes, added_memory_bytes, puts }
     }
 
     pub(crate) fn add_work(&mut self, work: u64) -> Checked {
@@ -217,6 +219,7 @@ impl<'a> Cost<'a> {
     pub(crate) fn txn(&mut self, txn: &'a pb::TxnRequest) -> Checked {
         txn.compare.iter().try_for_each(|compare| self.compare(compare))?;
         let succeeded = txn.compare.iter().all(|compare| holds(&self.store.mvcc, compare));
+        self.path.push(succeeded);
         for op in if succeeded { &txn.success } else { &txn.failure } {
             self.add_reply(RESPONSE_BYTES)?;
             match &op.request {

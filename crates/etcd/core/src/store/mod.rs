@@ -60,7 +60,6 @@ pub(crate) use mvcc::Mvcc;
 use range::{Measured, Piece, measure, piece, range, readable_revision};
 pub use range::{has_filters, is_in_order, rest_of};
 pub(crate) use snapshot::VersionReader;
-use txn::read_only;
 pub(crate) use txn::{is_read_only, is_serializable};
 pub(crate) use version::{Position, Version, decode as decode_version};
 pub(crate) use versions::VersionId;
@@ -72,7 +71,7 @@ use crate::messages::etcdserverpb::alarm_request::AlarmAction;
 use crate::{KeyRange, LeaseId, Limits, Refusal, Revision};
 use clients::{Admission, Clients};
 use lease::{Lease, Leases};
-use txn::Transaction;
+use txn::{Path, Transaction};
 use unfinished::{Performed, Unfinished, Work};
 
 /// The number of compacted versions to free each time a command is applied.
@@ -193,8 +192,12 @@ impl Store {
     }
 
     /// Runs a read-only transaction.
-    pub(crate) fn read_txn(&self, txn: &pb::TxnRequest) -> Result<pb::TxnResponse, Refusal> {
-        read_only(&self.mvcc, txn)
+    pub(crate) fn read_txn(
+        &self,
+        txn: &pb::TxnRequest,
+        path: &[bool],
+    ) -> Result<pb::TxnResponse, Refusal> {
+        txn::read_chosen(&self.mvcc, txn, &mut path.iter())
     }
 
     pub(crate) fn lease(&self, id: LeaseId) -> Option<&Lease> {
@@ -334,7 +337,7 @@ impl Store {
             events.push(Event::ClientUsed(tag.client));
         }
         let admitted = self.admit(caller, body, limits.as_ref());
-        let performed = admitted.and_then(|()| self.perform(at, caller, body, events));
+        let performed = admitted.and_then(|path| self.perform(at, caller, body, path, events));
         self.conclude(command, performed, digest)
     }
 
@@ -381,20 +384,22 @@ impl Store {
         }
     }
 
-    /// Checks the caller's permissions, the alarms and the limits.
+    /// Checks the caller's permissions, the alarms and the limits. Returns the branches of a
+    /// transaction, if the check has chosen them.
     fn admit(
         &mut self,
         caller: Option<&Caller>,
         body: &Body,
         limits: Option<&Limits>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<Path, Refusal> {
         let allowed = || self.check_permitted(caller, body).and_then(|()| self.check_alarms(body));
-        let Some(limits) = limits else { return allowed() };
+        let Some(limits) = limits else { return allowed().map(|()| Path::new()) };
         let mut cost = Cost::new(self, limits);
         let checked = cost.permissions(caller, body).and_then(|()| allowed());
         let checked = checked.and_then(|()| cost.command(body));
-        self.last_work = cost.work;
-        checked
+        let Cost { work, path, .. } = cost;
+        self.last_work = work;
+        checked.map(|()| path)
     }
 
     fn with_revision(&self, result: Result<Reply, Refusal>) -> Outcome {
@@ -406,6 +411,7 @@ impl Store {
         at: LogIndex,
         caller: Option<&Caller>,
         body: &Body,
+        path: Path,
         events: &mut Vec<Event>,
     ) -> Result<Performed, Refusal> {
         let write = |reply, path| Work::Write { reply, path, written: 0 };
@@ -413,7 +419,8 @@ impl Store {
         let work = match body {
             Body::DeleteRange(_) => write(Reply::DeleteRange(Default::default()), Vec::new()),
             Body::Txn(txn) => {
-                let path = Transaction::begin(&mut self.mvcc, &mut self.leases).prepare(txn)?;
+                let path =
+                    Transaction::begin(&mut self.mvcc, &mut self.leases).prepare(txn, path)?;
                 write(Reply::Txn(Default::default()), path)
             }
             Body::LeaseRevoke(request) => {

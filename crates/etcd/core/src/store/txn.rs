@@ -23,7 +23,7 @@ use crate::{KeyRange, LeaseId, Refusal, Revision};
 
 /// Records whether the comparisons succeeded, first for a transaction and then for each transaction
 /// nested in its chosen branch.
-pub(super) type Path = Vec<bool>;
+pub(crate) type Path = Vec<bool>;
 
 /// A transaction that writes.
 pub(super) struct Transaction<'a> {
@@ -70,10 +70,11 @@ impl<'a> Transaction<'a> {
         Some(pb::ResponseHeader { revision: self.seen().0, ..Default::default() })
     }
 
-    /// Chooses a transaction's branches, and checks their operations.
-    pub(super) fn prepare(&self, txn: &pb::TxnRequest) -> Result<Path, Refusal> {
-        let mut path = Path::new();
-        choose(self.mvcc, txn, &mut path);
+    /// Chooses a transaction's branches unless `path` has them, and checks their operations.
+    pub(super) fn prepare(&self, txn: &pb::TxnRequest, mut path: Path) -> Result<Path, Refusal> {
+        if path.is_empty() {
+            choose(self.mvcc, txn, &mut path);
+        }
         self.check(txn, &mut path.iter())?;
         Ok(path)
     }
@@ -226,14 +227,8 @@ impl<'a> Transaction<'a> {
     }
 }
 
-/// Runs a read-only transaction.
-pub(crate) fn read_only(mvcc: &Mvcc, txn: &pb::TxnRequest) -> Result<pb::TxnResponse, Refusal> {
-    let mut path = Path::new();
-    choose(mvcc, txn, &mut path);
-    read_chosen(mvcc, txn, &mut path.iter())
-}
-
-fn read_chosen(
+/// Runs the chosen branches of a read-only transaction.
+pub(super) fn read_chosen(
     mvcc: &Mvcc,
     txn: &pb::TxnRequest,
     path: &mut Iter<'_, bool>,
