@@ -30,6 +30,8 @@ CLIENTS = 100
 WARMUP_S = 2
 # The first run with an event, which shows how long it takes.
 TRIAL_S = 15
+# The p99 of a run of a few seconds varies by half, so a short event gets as many rounds as fit into this time.
+MEASURED_S = 30
 # How long clients write as fast as they can while a follower is dead.
 MISSED_S = 3
 # Sessions or watches on one node, and for how long they are looked at.
@@ -199,7 +201,7 @@ def compare(cluster, args, name):
     _, took = bench_with(event, TRIAL_S, *rate)
     seconds = max(3, round(took))
     p99, times = {False: [], True: []}, []
-    for with_it in (False, True) * args.rounds:
+    for with_it in (False, True) * max(args.rounds, MEASURED_S // seconds):
         result, took = bench_with(event, seconds, *rate) if with_it else (bench(event, seconds, *rate), None)
         p99[with_it].append(result["p99_ms"])
         times += [took] if with_it else []
