@@ -2,7 +2,8 @@
 
     builds.py "$(.ci/build-commit 3aa506f guest wordcount)" target/release/quorate [SERVICE...]
 
-Both should have the same profile. The newer build generates the load for both, but each runs its own job in Rust.
+Both should have the same profile. The newer build generates the load for both, but each runs its own job in Rust,
+and its own generator in the rows with steady uploads or a steady load.
 """
 
 import argparse
