@@ -1,4 +1,4 @@
-"""Compares two builds of Quorate on the rows of the performance pages. Both run at once, and get each load in turn.
+"""Compares two builds of Quorate on the rows of the performance pages. They get each load in turn.
 
     builds.py "$(.ci/build-commit 3aa506f guest wordcount)" target/release/quorate [SERVICE...]
 
@@ -62,21 +62,15 @@ def redis_rows(durability: str, options: Options, binary: str) -> Iterator[Rows]
 
 @contextmanager
 def raft_rows(service: str, options: Options, binary: str) -> Iterator[Rows]:
-    @contextmanager
-    def cluster() -> Iterator[Any]:
+    def measure(row: Any) -> Results:
+        # Each round gets a new cluster, because clusters differ in speed, and etcd's history would fill the quota.
         with tempfile.TemporaryDirectory() as folder, systems.Quorate(binary, folder, service).running() as running:
             running.quorate = options.quorate
-            yield running
-
-    def measure(row: Any) -> Results:
-        is_fresh = row.alone or isinstance(row, rows.Failover)
-        with cluster() if is_fresh else contextlib.nullcontext(shared) as running:
             figures = (dataclasses.replace(row, seconds_min=3) if isinstance(row, rows.Watchers) else row).measure(running, options.seconds)
         return {unit: figures[name] for name, unit in UNITS.items() if name in figures} | ({"first write in s": running.start_seconds} if row.alone else {})
 
-    with cluster() as shared:
-        every = rows.rows(service, options.entries)  # type: ignore[no-untyped-call]
-        yield {row.title: partial(measure, row) for row in every if not isinstance(row, rows.Overwrites)}
+    every = rows.rows(service, options.entries)  # type: ignore[no-untyped-call]
+    yield {row.title: partial(measure, row) for row in every}
 
 
 @contextmanager
