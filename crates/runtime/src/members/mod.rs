@@ -88,6 +88,10 @@ const ADAPTIVE_KEEPALIVES: u32 = 10;
 const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 /// A connection is treated as refused if it closes within this time.
 const REFUSED_WITHIN: Duration = Duration::from_millis(200);
+/// For this long after the first attempt, a closed port is tried again after [`EAGER_PAUSE`]. Nodes
+/// that start together are then connected before their first election.
+const EAGER_FOR: Duration = Duration::from_millis(100);
+const EAGER_PAUSE: Duration = Duration::from_millis(5);
 /// The maximum number of times that the reconnect delay is doubled after consecutive refusals.
 const REFUSALS_MAX: u32 = 3;
 
@@ -354,6 +358,7 @@ impl Dialler {
     async fn keep_dialling(self, outbound: &Outbound, mut random: Random) {
         let mut logged = None;
         let mut refused = 0;
+        let eager_until = Instant::now() + EAGER_FOR;
         loop {
             match self.connector.connect(self.to, &self.address).await {
                 Ok(channel) => {
@@ -364,6 +369,13 @@ impl Dialler {
                     }
                     let at_once = begun.elapsed() < REFUSED_WITHIN;
                     refused = if at_once { refused + 1 } else { 0 };
+                }
+                Err(error)
+                    if error.kind() == io::ErrorKind::ConnectionRefused
+                        && Instant::now() < eager_until =>
+                {
+                    tokio::time::sleep(EAGER_PAUSE).await;
+                    continue;
                 }
                 // Log an authentication failure only once. Log nothing if the member is simply
                 // down.
