@@ -436,7 +436,7 @@ fn expensive_reads_and_entries_are_spread_over_rounds() {
 fn requests_that_take_longer_than_a_round_leave_time_for_other_groups() {
     const TOOK: Duration = Duration::from_millis(100);
     let end_round = |fixture: &mut Fixture| {
-        fixture.now = fixture.now + TOOK;
+        fixture.now += TOOK;
         fixture.settle();
     };
     let mut fixture = Fixture::new();
