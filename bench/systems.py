@@ -94,7 +94,8 @@ def first_write(system, hosts):
         else:
             # Not `quorate kv put`: that numbers its calls, which only we understand.
             command = [system.binary, "bench", "create", "kv", "--servers", hosts, "--count", "1"]
-        if subprocess.run(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL, timeout=60).returncode == 0:
+        # Without a pipe to wait on, Python would notice the exit up to 50 ms late.
+        if subprocess.run(command, capture_output=True, timeout=60).returncode == 0:
             return
         time.sleep(0.01)
     raise RuntimeError("no write was acknowledged by %s within 90 s" % hosts)
