@@ -233,7 +233,7 @@ def watched(ctl, words, changes, lines):
     end = time.monotonic() + 10
     os.set_blocking(watcher.stdout.fileno(), False)
     text = ""
-    while text.count("\n") < lines and time.monotonic() < end:
+    while plain(text).count("\n") < lines and time.monotonic() < end:
         text += available(watcher)
         time.sleep(0.05)
     watcher.terminate()
@@ -249,7 +249,7 @@ def watches(judge, ctls):
         judge.tell("watch %s" % " ".join(words), ours == theirs and ours, "  ours   %r\n  etcd's %r" % (ours, theirs))
     revisions = [json.loads(ctl.run(["get", "w/3", "-w", "json"])[0])["header"]["revision"] for ctl in ctls]
     judge.tell("the same revision after all that", revisions[0] == revisions[1], str(revisions))
-    for words, lines in [(["--prefix", "w/", "--rev", str(revisions[0] - 6)], 15), (["w/1", "--rev", "2"], 1)]:
+    for words, lines in [(["--prefix", "w/", "--rev", str(revisions[0] - 6)], 15), (["w/1", "--rev", "2"], 2)]:
         ours, theirs = [watched(ctl, words, [], lines) for ctl in ctls]
         judge.tell("watch %s" % " ".join(words), ours == theirs and ours, "  ours   %r\n  etcd's %r" % (ours, theirs))
 
