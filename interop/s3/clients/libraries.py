@@ -32,7 +32,9 @@ def delta(bucket: str) -> None:
         list(pool.map(append, range(4)))
     table = DeltaTable(url)
     assert table.version() == 24
-    assert sorted(table.to_pyarrow_table()["row"].to_pylist()) == [10 * writer + number for writer in range(5) for number in range(5)]
+    # With the pyarrow engine, Python sometimes aborts as it exits.
+    rows = table.to_pyarrow_table(engine="datafusion")["row"].to_pylist()
+    assert sorted(rows) == [10 * writer + number for writer in range(5) for number in range(5)]
 
 
 def slate(bucket: str) -> None:
