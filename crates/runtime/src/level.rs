@@ -25,6 +25,9 @@ pub const WORKERS: u32 = 3;
 /// The system group holds users, tokens and settings, files can be S3 objects, and Redis has the
 /// commands of version 7.4.
 pub const USERS_AND_OBJECTS: u32 = 4;
+/// Nodes agree on the time, etcd's writes are resubmitted after a failover, a bucket's ACL does not
+/// open its objects, and logs and chunk disks record enough to notice a loss.
+pub const SAFEGUARDS: u32 = 5;
 
 /// The first and the longest delay between two rounds of questions.
 const ASK_AFTER: Duration = Duration::from_millis(20);
