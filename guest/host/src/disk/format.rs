@@ -3,7 +3,8 @@
 //!
 //! A checkpoint is a magic number with a version, a frame with its head, and a frame with the state.
 //! A segment of the log has a frame for each batch, and then zeros. A frame is written only after
-//! the one before it is synced, so only the last can be torn.
+//! the one before it is synced, so only the last can be torn. A torn frame has zeros in the sectors
+//! that were not written, which tells it from a garbled sector.
 
 use std::io;
 
@@ -15,6 +16,8 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 /// The version also covers the log.
 const MAGIC: &[u8] = b"QUORGCHK\x01";
 const HEADER_BYTES: usize = 24;
+/// The smallest unit that a disk writes whole.
+const SECTOR_BYTES: usize = 512;
 
 pub(super) fn damaged(cause: impl ToString) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, cause.to_string())
@@ -32,15 +35,33 @@ pub(super) fn frame(content: &[u8], at: usize) -> Vec<u8> {
     [&header(content.len() as u64, xxh3_64(content), at), content].concat()
 }
 
+/// Returns the length and the checksum of the content, if there is a valid header at this offset.
+fn read_header(file: &[u8], at: usize) -> Option<(usize, u64)> {
+    let found = file.get(at..)?.get(..HEADER_BYTES)?;
+    let [length, checksum] = [0, 1].map(|field| u64::from_be_bytes(found.as_chunks().0[field]));
+    (length > 0 && found == header(length, checksum, at)).then_some((length as usize, checksum))
+}
+
 /// Reads the frame at an offset, and advances the offset.
 fn read_frame<'a>(file: &'a [u8], at: &mut usize) -> Option<&'a [u8]> {
-    let (found, rest) = file.get(*at..)?.split_at_checked(HEADER_BYTES)?;
-    let [length, checksum] = [0, 1].map(|field| u64::from_be_bytes(found.as_chunks().0[field]));
-    let content = rest.get(..length as usize).filter(|it| !it.is_empty())?;
-    (found == header(length, checksum, *at) && xxh3_64(content) == checksum).then(|| {
+    let (length, checksum) = read_header(file, *at)?;
+    let content = file[*at + HEADER_BYTES..].get(..length)?;
+    (xxh3_64(content) == checksum).then(|| {
         *at += HEADER_BYTES + content.len();
         content
     })
+}
+
+/// Whether the log can end at this offset, with nothing or with a torn frame.
+fn is_end(file: &[u8], at: usize) -> bool {
+    let is_blank = |from: usize, to: usize| file.iter().take(to).skip(from).all(|byte| *byte == 0);
+    if let Some((length, _)) = read_header(file, at) {
+        return is_blank((at + HEADER_BYTES).saturating_add(length), file.len());
+    }
+    let next_sector = (at + 1).next_multiple_of(SECTOR_BYTES);
+    let lacks_header = is_blank(at, next_sector)
+        || (at + HEADER_BYTES > next_sector && is_blank(next_sector, next_sector + SECTOR_BYTES));
+    lacks_header && !(at..file.len()).any(|mut later| read_frame(file, &mut later).is_some())
 }
 
 /// Returns the parts of the file, without copying the state.
@@ -79,7 +100,7 @@ pub(super) fn decode_segment(file: &Bytes) -> io::Result<Vec<Batch>> {
     while let Some(content) = read_frame(file, &mut at) {
         batches.push(Batch::from_bytes(&file.slice_ref(content)).map_err(damaged)?);
     }
-    if (at..file.len()).any(|mut later| read_frame(file, &mut later).is_some()) {
+    if !is_end(file, at) {
         return Err(damaged(format!("the log is damaged at byte {at}")));
     }
     Ok(batches)
@@ -102,15 +123,54 @@ mod tests {
     }
 
     #[test]
-    fn a_torn_last_frame_is_dropped_and_earlier_damage_is_reported() {
+    fn a_flipped_bit_is_reported_unless_it_is_in_the_content_of_the_last_frame() {
         let batches = [0, 1].map(|after| Batch { after, entries: "entry".into() });
         let first = frame(&batches[0].encoded(), 0);
         let whole = [first.clone(), frame(&batches[1].encoded(), first.len())].concat();
         for at in 0..whole.len() {
             let mut file = [&whole[..], &[0; 100]].concat();
             file[at] ^= 4;
-            let expected = (at >= first.len()).then(|| batches[..1].to_vec());
+            let expected = (at >= first.len() + HEADER_BYTES).then(|| batches[..1].to_vec());
             assert_eq!(decode_segment(&file.into()).ok(), expected, "byte {at}");
+        }
+    }
+
+    /// Small frames, and then one of `bytes` bytes. Returns the file and the offset of that frame.
+    fn segment(small_frames: u64, bytes: usize) -> (Vec<u8>, usize) {
+        let mut file = Vec::new();
+        for after in 0..small_frames {
+            file.extend(frame(&Batch { after, entries: "entry".into() }.encoded(), file.len()));
+        }
+        let at = file.len();
+        let last = Batch { after: small_frames, entries: vec![7; bytes].into() };
+        file.extend(frame(&last.encoded(), at));
+        file.resize(16 << 10, 0);
+        (file, at)
+    }
+
+    #[test]
+    fn a_last_frame_is_dropped_whichever_of_its_sectors_are_missing() {
+        for small_frames in 0..100 {
+            let (whole, at) = segment(small_frames, 1_100);
+            for missing in 1..16 {
+                let mut file = whole.clone();
+                for nth in (0..4).filter(|nth| missing & (1 << nth) != 0) {
+                    let start = (at / SECTOR_BYTES + nth) * SECTOR_BYTES;
+                    file[start.max(at)..start + SECTOR_BYTES].fill(0);
+                }
+                let kept = small_frames as usize + usize::from(file == whole);
+                let found = decode_segment(&file.into()).map(|batches| batches.len());
+                assert_eq!(found.ok(), Some(kept), "{small_frames} frames, sectors {missing:b}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_garbled_last_block_is_reported() {
+        for small_frames in [0, 50, 150, 250] {
+            let (mut file, at) = segment(small_frames, 10);
+            file[at / 4096 * 4096..][..4096].fill(0xa5);
+            assert!(decode_segment(&file.into()).is_err(), "{small_frames} frames");
         }
     }
 
