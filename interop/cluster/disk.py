@@ -279,6 +279,28 @@ def snapshot_comes_back(cluster, spoil):
     return "%s of n%d" % (file, spoilt)
 
 
+def a_garbled_last_sector_is_noticed(cluster: QuorateCluster) -> None:
+    """The sector of a follower's log that holds the last acknowledged writes is garbled while the follower is down."""
+    client = once(",".join(cluster.hosts))
+    for n in range(60):
+        client.create("/sector%d" % n)
+    client.stop()
+    client.close()
+    spoilt = next(i for i in cluster.ids if i != cluster.leader())
+    agree(lambda: cluster.status().values())
+    node = Path(cluster.data, "n%d" % spoilt)
+    cluster.kill(spoilt)
+    with max(node.glob("log/*.log")).open("r+b") as segment:
+        segment.seek(segment.read(1 << 20).index(b"/sector57") // 4096 * 4096)
+        segment.write(b"\xa5" * 4096)
+    verdict = subprocess.run([cluster.binary, "log", "verify", node], capture_output=True, text=True)
+    assert verdict.returncode == 74, verdict
+    cluster.start(spoilt)
+    wait_until("the server to serve again", lambda: ruok(cluster.host(spoilt)), 30)
+    agree(lambda: cluster.status().values())
+    assert "found damaged data" in (node / "node.log").read_text(errors="replace")
+
+
 def a_failed_sync_stops_a_server(cluster):
     """One sync of the leader's log fails (`strace` makes it so): whether the data are on the disk nobody knows, and no later sync tells."""
     from kazoo.exceptions import KazooException
@@ -347,6 +369,7 @@ def main():
         with QuorateCluster(args.quorate, 3, None, config) as cluster:
             record.case("a %s snapshot comes back from the others" % what, snapshot_comes_back, cluster, spoil)
     with QuorateCluster(args.quorate) as cluster:
+        record.case("a garbled last sector of the log is noticed", a_garbled_last_sector_is_noticed, cluster)
         record.case("a sync that fails stops a server, and loses nothing", a_failed_sync_stops_a_server, cluster)
     shutil.rmtree(directory, ignore_errors=True)
     return record.close()

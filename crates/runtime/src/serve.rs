@@ -518,6 +518,9 @@ fn open_log(
             let directory = data_dir.log().display().to_string();
             ServeError::Open { directory, error }
         })?;
+    if let Some(Damage { file, byte, what, .. }) = storage.torn_write() {
+        tracing::info!(%file, byte, %what, "discarded a torn write at the end of the log");
+    }
     log_damage(storage.damage(), &recovered);
     Ok((storage, recovered))
 }

@@ -11,7 +11,7 @@
 //! batch was written. If that earlier batch turns out to be unreadable, the field proves that the
 //! batch was damaged after it became durable and is not a torn write. The last batch of an idle log
 //! has no successor, so a *mark* provides this proof instead. A mark is a special header followed
-//! by every group's state. The next batch overwrites the mark.
+//! by every group's state. The next batch overwrites the mark. `marks` explains where it lies.
 //!
 //! Each record repeats its group's term and vote, and identifies the entry that precedes its own
 //! entries. If a batch's headers are lost, recovery can therefore tell from a group's next record
@@ -72,8 +72,8 @@ pub(crate) enum Kind {
     Batch,
     /// A batch that contains every group's state, followed by ordinary records.
     Overview,
-    /// A marker that is written when the log is idle. It contains the number of the last durable
-    /// batch and every group's state.
+    /// The end of the log. It contains the number of the last durable batch, and the state of every
+    /// group or of none.
     Mark,
 }
 
@@ -143,9 +143,15 @@ pub(crate) fn begins_like_one(bytes: &[u8]) -> bool {
     bytes.starts_with(&BATCH_MAGIC.to_be_bytes()) || bytes.starts_with(&MARK_MAGIC.to_be_bytes())
 }
 
-/// Encodes a batch or a mark. It must be written only after all batches before `number` are
-/// durable.
-pub(crate) fn encode(kind: Kind, records: &[GroupRecord], number: u64, seed: u32) -> Bytes {
+/// Appends a batch or a mark to `out`. It must be written only after batch `durable` is durable.
+pub(crate) fn encode(
+    kind: Kind,
+    records: &[GroupRecord],
+    number: u64,
+    durable: u64,
+    seed: u32,
+    out: &mut Vec<u8>,
+) {
     let mut meta = WireWriter::with_capacity(96 * records.len());
     records.iter().for_each(|record| encode_meta(record, &mut meta));
     let meta = meta.finish();
@@ -155,18 +161,16 @@ pub(crate) fn encode(kind: Kind, records: &[GroupRecord], number: u64, seed: u32
         meta_bytes: meta.len() as u32,
         data_bytes: data_bytes as u64,
         number,
-        durable: number - 1,
+        durable,
         meta_checksum: meta_checksum(seed, number, &meta),
     };
-    let bytes = header.batch_bytes() as usize;
-    let mut out = Vec::with_capacity(bytes);
-    header.write(seed, &mut out);
+    let end = out.len() + header.batch_bytes() as usize;
+    header.write(seed, out);
     out.extend_from_slice(&meta);
     for entry in records.iter().flat_map(|record| &record.entries) {
         out.extend_from_slice(&entry.data);
     }
-    out.resize(bytes, 0);
-    out.into()
+    out.resize(end, 0);
 }
 
 fn meta_checksum(seed: u32, number: u64, meta: &[u8]) -> u32 {
@@ -221,7 +225,7 @@ pub(crate) fn decode(batch: &Bytes, header: &Header, seed: u32) -> Result<Decode
     }
     let mut input = WireReader::new(&meta);
     let mut data = batch.slice(meta_end..data_end);
-    let all_groups = header.kind != Kind::Batch;
+    let all_groups = header.kind != Kind::Batch && !meta.is_empty();
     let mut decoded = Decoded { records: Vec::new(), all_groups, bad_bodies: Vec::new() };
     while !input.is_empty() {
         decode_record(&mut input, &mut data, &mut decoded)?;
@@ -299,7 +303,9 @@ mod tests {
     }
 
     fn encoded() -> Bytes {
-        encode(Kind::Batch, &sample(), 12, 77)
+        let mut out = Vec::new();
+        encode(Kind::Batch, &sample(), 12, 11, 77, &mut out);
+        out.into()
     }
 
     /// Decodes a batch, or returns `None` if any part is damaged.

@@ -53,7 +53,7 @@ pub struct SegmentReport {
     pub entries: u64,
     /// The end offset of the last readable batch.
     pub used_bytes: u64,
-    /// If the segment has an idle mark, the number of the last batch that the mark confirms as
+    /// If the segment has a mark, the number of the last batch that the mark confirms as
     /// durable.
     pub durable_batch: Option<u64>,
     /// The torn write at the end of the segment, if any. Such a write was never acknowledged.

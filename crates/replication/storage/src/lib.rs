@@ -26,6 +26,7 @@ mod disk;
 mod index;
 mod inspect;
 mod log_scan;
+mod marks;
 mod recovery;
 mod retention;
 mod reuse;

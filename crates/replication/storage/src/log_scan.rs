@@ -34,7 +34,7 @@ pub(crate) enum Step {
     Unborn { number: u64 },
     /// A batch with valid headers. If payloads are corrupt, a [`Step::Damage`] follows.
     Batch { location: Location, decoded: Decoded },
-    /// An idle mark, which shows that the preceding batches were durable.
+    /// The mark behind the last batch, which shows that the batches up to `durable` were durable.
     Mark { durable: u64, location: Location, decoded: Decoded },
     /// Data that had been written durably can no longer be read.
     Damage(Damage),
@@ -81,8 +81,16 @@ pub(crate) fn walk<D: Disk>(
     emit: &mut dyn FnMut(Step),
 ) -> Result<Extent, OpenError> {
     let (needed, mut extent) = needed(disk, identity, files, emit)?;
-    let mut walk =
-        Walk { disk, identity, emit, next_batch: None, suspect: None, is_behind_loss: false };
+    let newest = extent.newest;
+    let mut walk = Walk {
+        disk,
+        identity,
+        emit,
+        newest,
+        next_batch: None,
+        suspect: None,
+        is_behind_loss: false,
+    };
     for (number, found) in needed {
         let footprint = match found {
             Segment::Whole(header) => walk.scan_segment(&header)?,
@@ -227,6 +235,8 @@ struct Walk<'a, D> {
     disk: &'a D,
     identity: &'a Identity,
     emit: &'a mut dyn FnMut(Step),
+    /// The number of the last segment.
+    newest: u64,
     next_batch: Option<u64>,
     suspect: Option<Suspect>,
     /// Whether a segment has been lost since the last batch. If so, a gap in the batch numbers is
@@ -328,6 +338,7 @@ impl<D: Disk> Walk<'_, D> {
         // Track the end of the last batch separately, because its payload or padding can end in
         // zeros that look like unwritten space.
         let mut written = at;
+        let mut follows_damage = false;
         while at < pages.end {
             let number = self.next_batch.unwrap_or(1);
             let found = pages.look(at, number, seed)?;
@@ -337,16 +348,17 @@ impl<D: Disk> Walk<'_, D> {
                 written = after;
             }
             match found.decoded {
-                Some((Kind::Batch | Kind::Overview, decoded)) if found.what.is_none() => {
+                Some((header, decoded)) if found.what.is_none() && header.kind != Kind::Mark => {
                     (self.emit)(Step::Batch { location, decoded });
                     self.next_batch = Some(number + 1);
                     at = after;
+                    follows_damage = false;
                     continue;
                 }
-                Some((Kind::Mark, decoded)) if found.what.is_none() => {
+                Some((header, decoded)) if found.what.is_none() => {
                     // A mark is normally the last item in a segment. If more batches follow, the
                     // batch that should have overwritten the mark was lost.
-                    (self.emit)(Step::Mark { durable: number - 1, location, decoded });
+                    (self.emit)(Step::Mark { durable: header.durable, location, decoded });
                     self.suspect = Some(Suspect { location, what: None, decoded: None });
                 }
                 decoded => {
@@ -354,16 +366,74 @@ impl<D: Disk> Walk<'_, D> {
                     self.suspect = Some(Suspect { location, what, decoded });
                 }
             }
-            let Some((proof, next)) = pages.find_proof(after, number, seed)? else { break };
+            let mut last_mark = None;
+            let proof = pages.find_header(after, seed, |offset, header| {
+                if header.kind == Kind::Mark {
+                    last_mark = Some(LaterMark { offset, number: header.number });
+                }
+                self.durable_by(header, segment, follows_damage) >= number
+            })?;
+            let Some((proof, next)) = proof else {
+                if let Some(mark) = last_mark {
+                    written = written.max(self.read_later_mark(&mut pages, segment, mark, seed)?);
+                }
+                break;
+            };
             let Some(Suspect { what, decoded, .. }) = self.suspect.take() else { break };
             // If the batch's headers are valid, its length is known, so the scan resumes right
             // after it.
             (self.next_batch, at) =
                 if decoded.is_some() { (Some(number + 1), after) } else { (Some(next), proof) };
             self.report_damage(number, location, what, decoded);
+            follows_damage = true;
         }
         Ok(Footprint { written: written.max(pages.written).min(pages.end), bytes: pages.end })
     }
+
+    /// The newest batch that may have been acknowledged, according to this header.
+    fn durable_by(&self, header: &batch::Header, segment: u64, follows_damage: bool) -> u64 {
+        let came_with_batch = header.durable + 1 < header.number;
+        if came_with_batch && segment != self.newest {
+            // A restart may have discarded that batch as torn. The next segment's header tells.
+            0
+        } else if follows_damage {
+            // The damage to the previous batch explains this one better than a torn write does.
+            header.number.saturating_sub(1)
+        } else {
+            header.durable
+        }
+    }
+
+    /// Reads a mark that lies some way behind the last whole batch, and returns where it ends.
+    fn read_later_mark(
+        &mut self,
+        pages: &mut Pages<'_, D>,
+        segment: u64,
+        mark: LaterMark,
+        seed: u32,
+    ) -> Result<u64, OpenError> {
+        let number = self.next_batch.unwrap_or(1);
+        let found = pages.look(mark.offset, mark.number, seed)?;
+        if mark.number > number {
+            if let Some(suspect) = &mut self.suspect {
+                suspect.what.get_or_insert_with(|| format!("batch {number} is missing"));
+            }
+        } else if mark.number == number
+            && let Some((header, decoded)) = found.decoded
+        {
+            let location = Location { segment, offset: mark.offset, bytes: found.bytes };
+            (self.emit)(Step::Mark { durable: header.durable, location, decoded });
+        }
+        Ok(mark.offset + found.bytes)
+    }
+}
+
+/// A mark that does not follow the last whole batch directly.
+#[derive(Clone, Copy)]
+struct LaterMark {
+    offset: u64,
+    /// The number of the batch that would have come after it.
+    number: u64,
 }
 
 /// Builds a damage report for a whole segment.
@@ -378,7 +448,7 @@ struct Found {
     /// The number of bytes to skip.
     bytes: u64,
     /// The content, if the headers are valid.
-    decoded: Option<(Kind, Decoded)>,
+    decoded: Option<(batch::Header, Decoded)>,
 }
 
 /// A segment, read a few MiB at a time.
@@ -445,7 +515,7 @@ impl<'a, D: Disk> Pages<'a, D> {
                 let what = decoded.bad_bodies.first().map(|(group, id)| {
                     format!("batch {number}: entry {id} of group {group} fails its checksum")
                 });
-                Found { what, bytes, decoded: Some((header.kind, decoded)) }
+                Found { what, bytes, decoded: Some((header, decoded)) }
             }
             Err(what) => {
                 let what = Some(format!("batch {number}: {}", what.0));
@@ -465,6 +535,17 @@ impl<'a, D: Disk> Pages<'a, D> {
         number: u64,
         seed: u32,
     ) -> Result<Option<(u64, u64)>, OpenError> {
+        self.find_header(from, seed, |_, header| header.durable >= number)
+    }
+
+    /// Offers each header from offset `from` on to `is_wanted`, with its offset. Returns the offset
+    /// and batch number of the first that it accepts.
+    fn find_header(
+        &mut self,
+        from: u64,
+        seed: u32,
+        mut is_wanted: impl FnMut(u64, &batch::Header) -> bool,
+    ) -> Result<Option<(u64, u64)>, OpenError> {
         const STEP: u64 = batch::HEADER_BYTES as u64;
         let mut at = batch::padded(from);
         loop {
@@ -478,7 +559,7 @@ impl<'a, D: Disk> Pages<'a, D> {
                     continue;
                 }
                 if let Some(header) = batch::Header::read(head, seed)
-                    && header.durable >= number
+                    && is_wanted(offset, &header)
                 {
                     return Ok(Some((offset, header.number)));
                 }

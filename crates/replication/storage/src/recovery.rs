@@ -17,7 +17,7 @@ use crate::batch::{self, Decoded, GroupRecord, Header};
 use crate::index::{GroupIndex, Location};
 use crate::log_scan::{Damage, Step, read_at, walk};
 use crate::snapshot::{DamagedFile, Snapshots};
-use crate::{Disk, FileInfo, Identity, Storage, StorageOptions, segment};
+use crate::{Disk, FileInfo, Identity, Storage, StorageOptions, TornReport, segment};
 
 /// The reason why a directory cannot be opened. The directory is left unchanged.
 #[derive(Debug, Error)]
@@ -105,8 +105,15 @@ impl<D: Disk> Storage<D> {
         if options.alone && !recovered.values().all(Recovered::is_whole) {
             scan.refuse_without_others()?;
         }
-        let storage =
+        let file = segment::name(extent.newest);
+        let mut storage =
             Self::new(disk, identity, options, scan.groups, extent, snapshots, scan.damage);
+        storage.torn = scan.torn.map(|TornReport { byte, what }| Damage {
+            file,
+            byte,
+            what,
+            headers_lost: false,
+        });
         Ok((storage, recovered))
     }
 }
@@ -129,6 +136,8 @@ impl DamagedFile {
 pub(crate) struct Scan {
     pub(crate) groups: BTreeMap<GroupId, GroupIndex>,
     pub(crate) damage: Vec<Damage>,
+    /// The torn write at the end of the latest segment.
+    torn: Option<TornReport>,
     /// Whether the headers of any batch were lost.
     headers_lost: bool,
     /// Groups that may have lost entries. A group is removed from this set if a later record shows
@@ -160,7 +169,9 @@ impl Scan {
                 }
                 self.damage.push(damage);
             }
-            Step::Segment(_) | Step::Unborn { .. } | Step::Torn { .. } => {}
+            Step::Torn { offset, what } => self.torn = Some(TornReport { byte: offset, what }),
+            Step::Segment(_) => self.torn = None,
+            Step::Unborn { .. } => {}
         }
     }
 

@@ -45,6 +45,9 @@ pub struct StorageOptions {
     /// How long the log must be idle before it writes a mark to record that its last batch is
     /// durable.
     pub idle: Duration,
+    /// The unit in which the disk loses data, as a multiple of 64. If set, every batch is followed by
+    /// a mark in the next sector, so that the loss of the log's last sector is noticed.
+    pub sector_bytes: Option<u64>,
     /// The maximum rate at which snapshots are written. The limit leaves disk bandwidth for the
     /// log.
     pub snapshot_bytes_per_second: u64,
@@ -70,6 +73,7 @@ impl Default for StorageOptions {
             batch_bytes: 8 << 20,
             tail_bytes: 32 << 20,
             idle: Duration::from_millis(100),
+            sector_bytes: None,
             snapshot_bytes_per_second: 64 << 20,
             reserve_bytes: 8 << 20,
             free_bytes_min: 0,
@@ -155,12 +159,13 @@ pub struct Storage<D> {
     queue: VecDeque<(GroupId, WriteMark, Record)>,
     /// The number of the current segment.
     pub(crate) segment: u64,
-    offset: u64,
+    /// Where the next batch begins.
+    pub(crate) offset: u64,
     /// The first batch at or after this offset includes every group's state.
     overview_at: u64,
     pub(crate) segment_bytes: u64,
-    /// The offset at which the written data ends. It is greater than `offset` if an idle mark
-    /// extends past the last batch.
+    /// The offset at which the written data ends. It is greater than `offset` if a mark follows
+    /// the last batch.
     written: u64,
     /// Earlier segments that are still needed.
     pub(crate) held: Held,
@@ -170,13 +175,13 @@ pub struct Storage<D> {
     /// segment's header is durable.
     oldest_segment: u64,
     oldest_segment_needed: u64,
-    next_batch: u64,
+    pub(crate) next_batch: u64,
     next_ticket: u64,
     writing: Writing,
     pub(crate) next_segment: NextSegment,
     pub(crate) space: Space,
     /// When to write an idle mark. `None` if no mark is needed.
-    mark_at: Option<Time>,
+    pub(crate) mark_at: Option<Time>,
     reads: BTreeMap<Ticket, PendingRead>,
     pub(crate) snapshots: Snapshots,
     /// The time of the last flush.
@@ -184,6 +189,8 @@ pub struct Storage<D> {
     failed: bool,
     /// The damage found at startup.
     damage: Vec<Damage>,
+    /// The incomplete write that the log ended with at startup.
+    pub(crate) torn: Option<Damage>,
     counters: Counters,
 }
 
@@ -252,6 +259,7 @@ impl<D: Disk> Storage<D> {
             now: Time::ZERO,
             failed: false,
             damage,
+            torn: None,
             counters: Counters::default(),
         };
         let next = segment::prepared_name(extent.newest + 1);
@@ -343,6 +351,11 @@ impl<D: Disk> Storage<D> {
         &self.damage
     }
 
+    /// The incomplete write that recovery found at the end of the log, and discarded.
+    pub fn torn_write(&self) -> Option<&Damage> {
+        self.torn.as_ref()
+    }
+
     /// The cumulative I/O counters.
     pub fn counters(&self) -> Counters {
         self.counters
@@ -408,12 +421,13 @@ impl<D: Disk> Storage<D> {
             return if self.frees_by_moving_on() {
                 self.begin_segment(0)
             } else {
-                self.write_mark()
+                self.write_idle_mark()
             };
         }
         let records = self.queue.iter().take(self.batch_records(u64::MAX));
         let bytes: usize = records.map(|(_, _, record)| bytes_at_most(record)).sum();
-        let fits = |states| self.offset + batch_bytes_at_most(states, bytes) <= self.segment_bytes;
+        let start = self.offset + self.mark_room();
+        let fits = |states| start + batch_bytes_at_most(states, bytes) <= self.segment_bytes;
         if !fits(0) {
             return self.begin_segment(bytes);
         }
@@ -440,7 +454,8 @@ impl<D: Disk> Storage<D> {
         let head = header.unwrap_or_default();
         // More records may have been queued since this segment was chosen. Write only as many as
         // fit in the segment, because the disk may be full.
-        let left = self.segment_bytes.saturating_sub(self.offset + head.len() as u64);
+        let taken = self.offset + head.len() as u64 + self.mark_room();
+        let left = self.segment_bytes.saturating_sub(taken);
         let room = (left / BLOCK * BLOCK).saturating_sub(batch_bytes_at_most(states.len(), 0));
         let count = self.batch_records(room);
         let records_bytes: usize =
@@ -468,46 +483,38 @@ impl<D: Disk> Storage<D> {
             records.push(record);
         }
         let seed = segment::seed(&self.identity, self.segment);
-        let encoded = batch::encode(kind, &records, self.next_batch, seed);
+        let mut data =
+            Vec::with_capacity(head.len() + (location.bytes + self.mark_room()) as usize);
+        data.extend_from_slice(&head);
+        batch::encode(kind, &records, self.next_batch, self.next_batch - 1, seed, &mut data);
+        let bytes = data.len() as u64;
         self.next_batch += 1;
         self.mark_at = None;
-        let data = if head.is_empty() { encoded } else { [&head[..], &encoded].concat().into() };
-        let ticket = self.write_at_end(data);
+        // If this write is torn, a mark would claim that the segment's header had been durable.
+        if !begins_segment {
+            self.append_mark(&mut data);
+        }
+        let ticket = self.write_at(self.offset, data.into());
+        self.offset += bytes;
+        self.counters.bytes += bytes;
         self.counters.batches += 1;
         self.writing = Writing::Batch { ticket, marks, begins_segment };
     }
 
-    /// Writes and syncs data at the current offset, then advances the offset.
-    fn write_at_end(&mut self, data: Bytes) -> Ticket {
+    /// Writes and syncs data in the current segment.
+    pub(crate) fn write_at(&mut self, offset: u64, data: Bytes) -> Ticket {
         self.counters.syncs += 1;
-        self.counters.bytes += data.len() as u64;
-        let (name, offset) = (segment::name(self.segment), self.offset);
-        self.offset += data.len() as u64;
-        self.written = self.written.max(self.offset);
-        self.submit(Operation::Write { name, offset, data, sync: true })
-    }
-
-    /// Writes a mark once the log is idle, to record that the last batch was durable. The next
-    /// batch overwrites the mark.
-    fn write_mark(&mut self) {
-        if self.mark_at.is_none_or(|at| at > self.now) {
-            return;
-        }
-        self.mark_at = None;
-        let (seed, states) = (segment::seed(&self.identity, self.segment), self.states());
-        let mark = batch::encode(Kind::Mark, &states, self.next_batch, seed);
-        let offset = self.offset;
-        if offset + mark.len() as u64 > self.segment_bytes {
-            // The mark does not fit, so start a new segment. Its header also proves that the last
-            // batch was durable.
-            return self.begin_segment(0);
-        }
-        self.write_at_end(mark);
-        self.offset = offset;
+        self.written = self.written.max(offset + data.len() as u64);
+        self.submit(Operation::Write {
+            name: segment::name(self.segment),
+            offset,
+            data,
+            sync: true,
+        })
     }
 
     /// Rotates to the next segment if it is ready.
-    fn begin_segment(&mut self, batch_bytes: usize) {
+    pub(crate) fn begin_segment(&mut self, batch_bytes: usize) {
         let needed = self.segment_bytes_needed(batch_bytes);
         match self.next_segment {
             NextSegment::Ready { bytes } if bytes >= needed => {
@@ -522,9 +529,11 @@ impl<D: Disk> Storage<D> {
         }
     }
 
-    /// The segment size needed for the header, all group states and `batch_bytes` of records.
+    /// The segment size needed for the header, all group states, `batch_bytes` of records and a mark.
     pub(crate) fn segment_bytes_needed(&self, batch_bytes: usize) -> u64 {
-        segment::HEADER_BYTES + batch_bytes_at_most(self.groups.len(), batch_bytes)
+        segment::HEADER_BYTES
+            + batch_bytes_at_most(self.groups.len(), batch_bytes)
+            + self.mark_room()
     }
 
     /// Renames a file so that it becomes the next segment.
@@ -577,14 +586,14 @@ impl<D: Disk> Storage<D> {
     /// The space that will be left in the current segment once the queued records are written.
     pub(crate) fn segment_bytes_left(&self) -> u64 {
         let queued: usize = self.queue.iter().map(|(_, _, record)| bytes_at_most(record)).sum();
-        self.segment_bytes.saturating_sub(self.offset).saturating_sub(queued as u64)
+        self.segment_bytes.saturating_sub(self.offset + queued as u64 + self.mark_room())
     }
 
     pub(crate) fn groups(&self) -> &BTreeMap<GroupId, GroupIndex> {
         &self.groups
     }
 
-    fn states(&self) -> Vec<GroupRecord> {
+    pub(crate) fn states(&self) -> Vec<GroupRecord> {
         self.groups.iter().map(|(group, index)| index.state(*group)).collect()
     }
 
@@ -651,6 +660,6 @@ fn bytes_at_most(record: &Record) -> usize {
 }
 
 /// An upper bound on a batch's size.
-fn batch_bytes_at_most(states: usize, records_bytes: usize) -> u64 {
+pub(crate) fn batch_bytes_at_most(states: usize, records_bytes: usize) -> u64 {
     batch::padded((batch::HEADER_BYTES + states * RECORD_BYTES_MAX + records_bytes) as u64)
 }

@@ -27,8 +27,9 @@ use super::protocol::{NodeMessage, Report, Start};
 use super::watchdog::Watchdog;
 use super::{ChainAdapter, ChainName, Directory, Marker, Operation};
 use crate::child::Link;
+use crate::disk::SECTOR_BYTES;
 use crate::event_loop::{self, EventLoop, Mailbox, Next, local_runtime};
-use crate::level::BOUNDED_WORK;
+use crate::level::{BOUNDED_WORK, SAFEGUARDS};
 use crate::members::{Inbound, MemberEvent, MemberEvents, Members, Traffic, listen_on_lane};
 use crate::net::Channel;
 use crate::os::{fit_allocator_to_limits, raise_open_files, random_u64, since_boot};
@@ -349,6 +350,9 @@ impl<F: ChainAdapter> ReplicaProcess<F> {
     fn reach_level(&mut self, level: u32) {
         self.level = level;
         self.driver.env_mut().adapter.reach_level(level);
+        if level >= SAFEGUARDS {
+            self.driver.set_sector_bytes(SECTOR_BYTES);
+        }
         if level >= BOUNDED_WORK {
             self.driver.upgrade();
         }

@@ -32,15 +32,16 @@ pub(super) struct Appender {
     /// file system does not take them.
     direct_end: u64,
     zeroed_end: u64,
-    /// The offset and content of the block in which the last append ended.
-    last_block: Option<(u64, Vec<u8>)>,
+    /// The offset and content of the last two blocks with data. The next batch begins in the first
+    /// of them if the second holds the log's mark.
+    last_blocks: Vec<(u64, Vec<u8>)>,
 }
 
 impl Appender {
     pub(super) fn new(name: &str, file: &File) -> io::Result<Self> {
         let is_direct = fstatfs(file).is_ok_and(|it| FILE_SYSTEMS.contains(&(it.f_type as u64)));
         let direct_end = if is_direct { block_start(file.metadata()?.len()) } else { 0 };
-        Ok(Self { name: name.into(), direct_end, zeroed_end: 0, last_block: None })
+        Ok(Self { name: name.into(), direct_end, zeroed_end: 0, last_blocks: Vec::new() })
     }
 
     /// Writes `data` at `offset`. What follows it in the file may turn into zeros.
@@ -52,7 +53,7 @@ impl Appender {
                 result => return result,
             }
         }
-        self.last_block = None;
+        self.last_blocks.clear();
         file.write_all_at(data, offset)
     }
 
@@ -70,12 +71,11 @@ impl Appender {
         let padding = buffer.as_ptr().align_offset(BLOCK_BYTES);
         let place = |offset: u64| padding + (offset - start) as usize;
         buffer.resize(padding, 0);
-        match self.last_block.take() {
-            Some((at, block)) if at == start && padding + block.len() >= place(offset) => {
-                buffer.extend_from_slice(&block);
-            }
-            _ if offset == start => {}
-            _ => {
+        let mut blocks = std::mem::take(&mut self.last_blocks);
+        match blocks.iter().find(|(at, _)| *at == start) {
+            Some((_, block)) => buffer.extend_from_slice(block),
+            None if offset == start => {}
+            None => {
                 buffer.resize(padding + BLOCK_BYTES, 0);
                 file.read_exact_at(&mut buffer[padding..], start)?;
             }
@@ -84,8 +84,13 @@ impl Appender {
         buffer.extend_from_slice(data);
         buffer.resize(place(end), 0);
         file.write_all_at(&buffer[padding..], start)?;
-        let last = block_start(data_end);
-        self.last_block = Some((last, buffer[place(last)..place(data_end)].to_vec()));
+        let last = block_start(data_end.saturating_sub(1));
+        let first = last.saturating_sub(BLOCK_BYTES as u64);
+        blocks.retain(|(at, _)| (first..start).contains(at));
+        for at in (first.max(start)..data_end).step_by(BLOCK_BYTES) {
+            blocks.push((at, buffer[place(at)..][..BLOCK_BYTES].to_vec()));
+        }
+        self.last_blocks = blocks;
         Ok(())
     }
 }

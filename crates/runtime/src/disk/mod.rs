@@ -44,6 +44,8 @@ pub struct RealDisk {
     gauge: DiskGauge,
 }
 
+/// The physical sector of current disks: the unit in which they lose data.
+pub(crate) const SECTOR_BYTES: u64 = 4 << 10;
 /// How long a thread waits before it repeats an operation after a shortage.
 const SHORTAGE_DELAY: Duration = Duration::from_millis(10);
 /// The number of open files at which a thread closes those that it can open again.

@@ -1,5 +1,5 @@
 //! An in-memory disk with realistic faults. It can lose or reorder unsynced sectors, tear writes,
-//! run out of space or descriptors, lose directory entries and flip bits. A sync can also fail, in which case the
+//! run out of space or descriptors, lose directory entries, flip bits and garble sectors. A sync can also fail, in which case the
 //! error is reported only once.
 //!
 //! The disk has two operation queues, called lanes, which model the disk threads of `server`. Each
@@ -24,6 +24,9 @@ use quorate_storage::{Completion, Disk, FileInfo, Operation, Ticket, is_shortage
 
 /// The disk's write unit.
 pub const SECTOR_BYTES: usize = 512;
+/// The unit in which the disk loses data that it has stored. Like most disks, it emulates small
+/// sectors on larger ones.
+pub const PHYSICAL_SECTOR_BYTES: u64 = 4096;
 
 /// The magic number and alignment of a log batch (`docs/internals/storage.md`).
 const BATCH_MAGIC: &[u8] = b"QBCH";
@@ -197,6 +200,19 @@ impl SimDisk {
     pub fn rot(&self, name: &str, byte: u64, bit: u8) -> bool {
         let state = &mut *self.0.borrow_mut();
         state.file(name).is_some_and(|file| file.rot(byte, bit))
+    }
+
+    /// Fills the physical sector that holds `byte` with random bytes.
+    pub fn garble(&self, name: &str, byte: u64) {
+        let state = &mut *self.0.borrow_mut();
+        let mut random = Random::new(state.random.next_u64());
+        let Some(file) = state.file(name) else { return };
+        let start = byte - byte % PHYSICAL_SECTOR_BYTES;
+        for at in (start..start + PHYSICAL_SECTOR_BYTES).step_by(SECTOR_BYTES) {
+            let noise: Sector = std::array::from_fn(|_| random.next_u64() as u8);
+            file.cache.insert(at / SECTOR_BYTES as u64, noise);
+            file.durable.insert(at / SECTOR_BYTES as u64, noise);
+        }
     }
 
     /// Returns the offsets of the log batches in each file, so that the caller can choose a batch

@@ -16,7 +16,7 @@ use crate::cluster::Cluster;
 use crate::disk_damage::DiskDamage;
 use crate::drive::{Checked, Event};
 use crate::environment::SimEnvironment;
-use crate::{CoveragePoint, DiskFaults, Lane, SimDisk, Violation};
+use crate::{CoveragePoint, DiskFaults, Lane, SECTOR_BYTES, SimDisk, Violation};
 
 /// Settings for the real storage and its simulated disk.
 #[derive(Clone, Copy, Debug)]
@@ -35,6 +35,7 @@ impl Default for DiskOptions {
             batch_bytes: 64 << 10,
             tail_bytes: 16 << 10,
             reserve_bytes: 8 << 10,
+            sector_bytes: Some(SECTOR_BYTES as u64),
             ..StorageOptions::default()
         };
         Self { faults: DiskFaults::default(), storage }

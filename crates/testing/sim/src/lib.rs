@@ -35,7 +35,7 @@ mod world;
 pub use clock::Clock;
 pub use cluster::{Cluster, WorldOptions};
 pub use coverage::{Coverage, CoveragePoint};
-pub use disk::{DiskFaults, Lane, SECTOR_BYTES, SimDisk};
+pub use disk::{DiskFaults, Lane, PHYSICAL_SECTOR_BYTES, SECTOR_BYTES, SimDisk};
 pub use disk_store::DiskOptions;
 pub use group::{Groups, Handle};
 pub use network::{LinkProfile, MessageFault, MessageFaultKind, Network, NetworkOptions};

@@ -196,6 +196,11 @@ impl<E: ChainEnvironment> Driver<E> {
         self.step(Input::Requested(LeasedRequest::Replica(ChainRequest::Upgrade)));
     }
 
+    /// Sets [`StorageOptions::sector_bytes`] for all later writes.
+    pub fn set_sector_bytes(&mut self, bytes: u64) {
+        self.sink.log.set_sector_bytes(bytes);
+    }
+
     /// Requests a snapshot file with all entries applied so far. `backup` is passed to
     /// [`ChainEnvironment::finish_backup`], or dropped if the snapshot is abandoned. A round must
     /// follow.

@@ -247,6 +247,22 @@ fn a_corrupt_membership_entry_is_fatal_unless_a_snapshot_covers_it() {
     assert_eq!(shape(&found[&G1]), "4@1 5@1");
 }
 
+/// The fixture is a busy log of 40 batches with one entry and one vote each, and a mark in the sector
+/// behind them.
+#[test]
+fn a_stored_log_with_a_mark_in_its_own_sector_opens() {
+    let mut segment = include_bytes!("../formats/marked.segment").to_vec();
+    let open = |segment: &[u8]| {
+        let files = Files::from([("000001.log".to_string(), segment.to_vec())]);
+        Bench::open(files, LARGE).expect("it opens").1.remove(&G1).expect("it has the group")
+    };
+    let whole = open(&segment);
+    assert!(whole.is_whole() && whole.last == id(40, 40), "{whole:?}");
+    segment[4096..8192].fill(0);
+    let damaged = open(&segment);
+    assert_eq!((damaged.hard_state, damaged.lost), (whole.hard_state, Some(LogIndex(40))));
+}
+
 /// RAFT-16: a snapshot covers the damaged entry, and the rest of its batch is still needed.
 #[test]
 fn damage_to_an_entry_before_the_logs_base_loses_nothing() {

@@ -28,6 +28,7 @@ pub(crate) const LARGE: StorageOptions = StorageOptions {
     batch_bytes: 1 << 20,
     tail_bytes: 1 << 20,
     idle: Duration::from_millis(100),
+    sector_bytes: None,
     snapshot_bytes_per_second: u64::MAX,
     reserve_bytes: 0,
     free_bytes_min: 0,

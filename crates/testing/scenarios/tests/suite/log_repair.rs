@@ -7,7 +7,7 @@ use std::time::Duration;
 use quorate_contracts::{NodeId, Random};
 use quorate_raft::Limits;
 use quorate_scenarios::ledger::{Ask, Clerk, Ledger, LedgerReply};
-use quorate_sim::{DiskOptions, SimDisk, World, WorldOptions};
+use quorate_sim::{DiskOptions, PHYSICAL_SECTOR_BYTES, SimDisk, World, WorldOptions};
 use quorate_storage::Disk;
 
 /// Distinctive values that can be located in a file by their bytes.
@@ -15,8 +15,9 @@ const FIRST_VALUE: u64 = 0xfeed_beef_cafe_0000;
 const VALUES: u64 = 20;
 
 fn cluster(seed: u64, limits: Limits) -> World<Clerk> {
-    let disk = Some(DiskOptions::default());
-    let options = WorldOptions { disk, limits, ..WorldOptions::default() };
+    let mut disk = DiskOptions::default();
+    disk.storage.sector_bytes = Some(PHYSICAL_SECTOR_BYTES);
+    let options = WorldOptions { disk: Some(disk), limits, ..WorldOptions::default() };
     World::new(seed, options, |node, seed| (Ledger::default(), Clerk::new(node, seed)))
 }
 
@@ -124,6 +125,24 @@ fn a_corrupt_committed_entry_is_repaired_from_the_leader() {
         assert!(is_whole(&world, rotten), "what came back was written durably");
         assert_all_agree(&mut world);
     }
+}
+
+/// The last sector of a follower's log holds acknowledged entries and is garbled, while the leader is
+/// down. The follower knows of its loss, so it helps nobody to lead until the leader is back.
+#[test]
+fn a_garbled_last_sector_is_repaired_from_the_leader() {
+    let (mut world, leader, [rotten, _]) = with_values();
+    world.crash(rotten, true);
+    world.crash(leader, true);
+    let disk = world.disk(rotten).expect("it has a disk");
+    let (file, byte) = place(disk, FIRST_VALUE + VALUES - 1);
+    disk.garble(&file, byte);
+    world.restart(rotten);
+    run(&mut world, 5_000);
+    assert_eq!((world.refusal(rotten), world.leader()), (None, None));
+    world.restart(leader);
+    run_until_whole(&mut world, rotten);
+    assert_all_agree(&mut world);
 }
 
 /// A server with a damaged entry can still vote, because it still has the entry ids. It helps elect

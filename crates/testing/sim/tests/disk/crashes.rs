@@ -1,9 +1,9 @@
 //! Tests of power loss at arbitrary points, with arbitrary loss of unsynced data.
 
-use crate::node::{GROUPS, Node};
+use crate::node::{GROUPS, MARKED, Node, OPTIONS};
 use quorate_contracts::Random;
 use quorate_sim::{DiskFaults, Lane, SECTOR_BYTES};
-use quorate_storage::Operation;
+use quorate_storage::{Operation, StorageOptions};
 
 /// RAFT-16: simulates crashes during every write in a run. The write is cut off at each sector
 /// boundary in turn. The test also tries losing only one sector and keeping only one sector, for
@@ -11,7 +11,12 @@ use quorate_storage::Operation;
 /// must then be able to write and restart.
 #[test]
 fn a_crash_at_any_sector_boundary_loses_no_acknowledged_write() {
-    let mut node = Node::new(DiskFaults::default(), 1);
+    crash_in_every_write(OPTIONS);
+    crash_in_every_write(MARKED);
+}
+
+fn crash_in_every_write(options: StorageOptions) {
+    let mut node = Node::with(DiskFaults::default(), 1, options);
     let mut random = Random::new(2);
     let (mut writes, mut crashes) = (0, 0);
     while writes < 60 {
@@ -70,7 +75,8 @@ fn write_on(mut node: Node) {
 fn repeated_crashes_lose_no_acknowledged_write() {
     for seed in 0..150 {
         let mut random = Random::new(seed);
-        let mut node = Node::new(DiskFaults::default(), seed);
+        let mut node =
+            Node::with(DiskFaults::default(), seed, [OPTIONS, MARKED][seed as usize % 2]);
         for generation in 0..8 {
             live(&mut node, &mut random);
             node.disk.crash();
@@ -90,7 +96,7 @@ fn data_recovered_after_a_kill_survives_a_power_failure() {
     let faults = DiskFaults { sync_failure_ppm: 20_000, ..DiskFaults::default() };
     for seed in 0..150 {
         let mut random = Random::new(seed);
-        let mut node = Node::new(faults, seed);
+        let mut node = Node::with(faults, seed, [OPTIONS, MARKED][seed as usize % 2]);
         for generation in 0..4 {
             live(&mut node, &mut random);
             node.disk.kill();

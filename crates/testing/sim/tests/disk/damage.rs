@@ -1,8 +1,8 @@
 //! Tests of corruption and loss of durable data.
 
-use crate::node::{GROUPS, IDENTITY, Node, OPTIONS};
-use quorate_contracts::{EntryKind, GroupId, Random, Recovered};
-use quorate_sim::{DiskFaults, SimDisk};
+use crate::node::{GROUPS, IDENTITY, MARKED, Node, OPTIONS, append};
+use quorate_contracts::{EntryKind, GroupId, HardState, NodeId, Random, Record, Recovered, Term};
+use quorate_sim::{DiskFaults, PHYSICAL_SECTOR_BYTES, SimDisk};
 use quorate_storage::{Disk, FileInfo, Storage, inspect};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -98,6 +98,54 @@ fn corruption_is_treated_as_a_torn_write_only_in_the_last_batch() {
         }
     }
     assert!(taken_for_a_tear.is_some(), "the last batch is the last");
+}
+
+/// RAFT-16: many small batches share the log's last sector. After each batch, every sector is garbled
+/// in turn. A node that starts knows its newest vote, and either has each entry or knows that it lacks
+/// some. Only the very last batch of a busy log can be mistaken for a torn write, and that is logged.
+#[test]
+fn a_garbled_sector_is_never_mistaken_for_the_end_of_the_log() {
+    let group = GROUPS[0];
+    let mut node = Node::with(DiskFaults::default(), 3, MARKED);
+    let mut repairable = 0;
+    for index in 1..=120 {
+        let hard_state = HardState { term: Term(index), voted_for: Some(NodeId(1)) };
+        node.persist(
+            group,
+            Record { hard_state: Some(hard_state), ..append(index, index, index, 20) },
+        );
+        node.settle();
+        let is_idle = index % 3 == 0;
+        if is_idle {
+            node.rest();
+        }
+        let newest =
+            inspect(&node.disk, &IDENTITY).expect("it reads").segments.pop().expect("it has one");
+        if newest.batches == 1 && !is_idle {
+            // Nothing proves that a segment's first write has ended.
+            continue;
+        }
+        for byte in (0..newest.used_bytes + 2 * PHYSICAL_SECTOR_BYTES)
+            .step_by(PHYSICAL_SECTOR_BYTES as usize)
+        {
+            let case = format!("{index} entries, byte {byte} of {}", newest.file);
+            let disk = node.disk.fork();
+            disk.garble(&newest.file, byte);
+            let Ok((storage, found)) = Storage::open(disk, IDENTITY, MARKED) else {
+                assert_eq!(byte, 0, "{case}: only a lost segment header prevents the start");
+                continue;
+            };
+            let found = &found[&group];
+            if !is_idle && storage.damage().is_empty() && found.last.index.0 + 1 == index {
+                assert!(storage.torn_write().is_some(), "{case}");
+                continue;
+            }
+            assert_eq!(found.hard_state, hard_state, "{case}");
+            assert_eq!(found.lost.unwrap_or(found.last.index).0, index, "{case}");
+            repairable += u64::from(!found.is_whole());
+        }
+    }
+    assert!(repairable > 50, "{repairable}");
 }
 
 /// RAFT-16: a missing newest segment or swapped segments prevent startup. A missing older segment

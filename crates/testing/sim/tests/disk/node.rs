@@ -9,7 +9,7 @@ use quorate_contracts::{
     NodeId, Random, Record, Recovered, SnapshotInput, SnapshotMeta, SnapshotOutput, Term, Time,
     WriteMark,
 };
-use quorate_sim::{DiskFaults, Lane, SimDisk};
+use quorate_sim::{DiskFaults, Lane, PHYSICAL_SECTOR_BYTES, SimDisk};
 use quorate_storage::{Identity, OpenError, Storage, StorageEvent, StorageOptions};
 
 pub(crate) const IDENTITY: Identity =
@@ -22,12 +22,17 @@ pub(crate) const OPTIONS: StorageOptions = StorageOptions {
     batch_bytes: 8 << 10,
     tail_bytes: 1 << 20,
     idle: Duration::from_millis(100),
+    sector_bytes: None,
     snapshot_bytes_per_second: u64::MAX,
     reserve_bytes: 0,
     free_bytes_min: 0,
     free_bytes_of_others: 0,
     alone: false,
 };
+
+/// The same with a mark behind every batch.
+pub(crate) const MARKED: StorageOptions =
+    StorageOptions { sector_bytes: Some(PHYSICAL_SECTOR_BYTES), ..OPTIONS };
 
 /// A group's expected state.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
