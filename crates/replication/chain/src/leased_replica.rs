@@ -163,7 +163,9 @@ impl<S: Service> Process for LeasedReplica<S> {
             Input::Read { from, entries } => Input::Read { from, entries },
             Input::Snapshot(news) => Input::Snapshot(news),
             Input::Room(room) => Input::Room(room),
-            Input::CompactionRequest { through } => Input::CompactionRequest { through },
+            Input::CompactionRequest { through, is_urgent } => {
+                Input::CompactionRequest { through, is_urgent }
+            }
             Input::DiskFailed { reason } => Input::DiskFailed { reason },
         };
         self.drive(now, input, out);

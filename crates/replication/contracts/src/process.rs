@@ -86,6 +86,8 @@ pub enum Input<P: Process> {
     CompactionRequest {
         /// The last entry to discard.
         through: LogIndex,
+        /// Whether to discard them even if another replica is catching up from them.
+        is_urgent: bool,
     },
     /// The disk failed, so no further writes will become durable. The process must report the failure and stop.
     DiskFailed {

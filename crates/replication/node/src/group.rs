@@ -181,6 +181,8 @@ pub enum Event {
     CompactionRequest {
         /// The last entry to release.
         through: LogIndex,
+        /// Whether to release them even if a follower is catching up from them.
+        is_urgent: bool,
     },
     /// The disk failed.
     DiskFailed(String),
@@ -502,7 +504,9 @@ where
             }
             Event::TakeSnapshot => Input::Requested(ReplicaRequest::TakeSnapshot),
             Event::Room(room) => Input::Room(room),
-            Event::CompactionRequest { through } => Input::CompactionRequest { through },
+            Event::CompactionRequest { through, is_urgent } => {
+                Input::CompactionRequest { through, is_urgent }
+            }
             Event::DiskFailed(reason) => Input::DiskFailed { reason },
             Event::Transfer(to) => Input::Requested(ReplicaRequest::Transfer(to)),
             Event::ChangeMembers(members) => {

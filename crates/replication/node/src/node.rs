@@ -125,8 +125,8 @@ impl<G: ?Sized> Node<G> {
             StorageEvent::Persisted { group, mark } => (group, Event::Persisted(mark)),
             StorageEvent::Read { group, from, entries } => (group, Event::Read { from, entries }),
             StorageEvent::Snapshot { group, news } => (group, Event::Snapshot(news)),
-            StorageEvent::CompactionRequest { group, through } => {
-                (group, Event::CompactionRequest { through })
+            StorageEvent::CompactionRequest { group, through, is_urgent } => {
+                (group, Event::CompactionRequest { through, is_urgent })
             }
             StorageEvent::Room { room, .. } => {
                 return self.step_all(now, || Event::Room(room), environment);

@@ -56,7 +56,7 @@ pub struct Limits {
     /// The maximum number of bytes sent to a lagging server in one step. The limit keeps catch-up
     /// traffic from blocking other work.
     pub feed_bytes: usize,
-    /// The maximum number of unacknowledged appends per follower.
+    /// The maximum number of unacknowledged appends or snapshot chunks per follower.
     pub window_messages: usize,
     /// The maximum number of unacknowledged bytes per follower.
     pub window_bytes: usize,

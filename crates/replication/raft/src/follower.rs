@@ -1,9 +1,11 @@
 //! The follower's side of log replication and snapshot transfer (sections 5.3 and 7).
 
+use std::collections::VecDeque;
+
 use bytes::Bytes;
 use quorate_contracts::{
-    Entry, EntryId, EntryKind, LogIndex, NodeId, Output, Record, SnapshotInput, SnapshotMeta,
-    SnapshotOutput, Term, Time,
+    DiskSpace, Entry, EntryId, EntryKind, LogIndex, NodeId, Output, Record, SnapshotInput,
+    SnapshotMeta, SnapshotOutput, Term, Time,
 };
 
 use crate::Body;
@@ -20,6 +22,10 @@ pub(crate) struct Incoming {
     asked_in: (Term, u64),
     /// The number of snapshot bytes written to the file so far.
     written: u64,
+    /// The end of the chunks received so far. Those beyond `written` are being written or waiting.
+    received: u64,
+    /// The chunks that wait for the disk, each with whether it is the last.
+    waiting: VecDeque<(Bytes, bool)>,
     /// The state of the file.
     stage: Stage,
 }
@@ -34,6 +40,16 @@ impl Incoming {
     /// this server has already committed all entries that the snapshot covers.
     fn is_needless(&self, commit: LogIndex) -> bool {
         self.stage == Stage::Idle && self.meta.last.index <= commit
+    }
+
+    /// Starts writing the next waiting chunk, unless the disk is busy.
+    fn write_next(&mut self, out: &mut Outputs) {
+        if self.stage == Stage::Idle
+            && let Some((bytes, done)) = self.waiting.pop_front()
+        {
+            self.stage = Stage::Writing { done };
+            out.push(Output::Snapshot(SnapshotOutput::Write { offset: self.written, bytes }));
+        }
     }
 }
 
@@ -194,16 +210,18 @@ impl Raft {
             return;
         }
         if let Some(incoming) = &mut self.incoming {
-            incoming.stage = Stage::Writing { done };
             incoming.asked_in = (self.hard_state.term, round);
-            out.push(Output::Snapshot(SnapshotOutput::Write { offset, bytes }));
+            incoming.received += bytes.len() as u64;
+            incoming.waiting.push_back((bytes, done));
+            incoming.write_next(out);
         }
     }
 
     /// Prepares to write a chunk and returns whether it is the expected one. If it is the first
     /// chunk of a different snapshot, a new file is started. If it is out of order, the follower
     /// replies with the offset that it expects. Chunks from different senders are never combined,
-    /// because two servers may encode the same state differently.
+    /// because two servers may encode the same state differently. While the disk is busy, up to a
+    /// window of chunks can wait.
     fn prepare_piece(
         &mut self,
         from: NodeId,
@@ -211,15 +229,24 @@ impl Raft {
         offset: u64,
         out: &mut Outputs,
     ) -> bool {
+        let window_bytes = self.config.limits.window_bytes as u64;
         match &mut self.incoming {
+            Some(incoming) if incoming.is(from, meta) && incoming.received == offset => {
+                return offset - incoming.written <= window_bytes;
+            }
             Some(incoming) if incoming.stage != Stage::Idle => return false,
-            Some(incoming) if incoming.is(from, meta) && incoming.written == offset => return true,
             Some(incoming) if incoming.is(from, meta) => {}
             _ if offset == 0 => {
                 out.push(Output::Snapshot(SnapshotOutput::Begin { meta: meta.clone() }));
-                let (meta, stage) = (meta.clone(), Stage::Idle);
-                let asked_in = (self.term(), 0);
-                self.incoming = Some(Incoming { meta, from, asked_in, written: 0, stage });
+                self.incoming = Some(Incoming {
+                    meta: meta.clone(),
+                    from,
+                    asked_in: (self.term(), 0),
+                    written: 0,
+                    received: 0,
+                    waiting: VecDeque::new(),
+                    stage: Stage::Idle,
+                });
                 return true;
             }
             _ => {}
@@ -235,7 +262,7 @@ impl Raft {
     pub(crate) fn handle_snapshot(&mut self, now: Time, news: SnapshotInput, out: &mut Outputs) {
         match news {
             SnapshotInput::Written { end } => self.handle_piece_written(end, out),
-            SnapshotInput::Finished { meta, .. } => self.adopt_snapshot(meta, out),
+            SnapshotInput::Finished { meta, .. } => self.adopt_snapshot(now, meta, out),
             SnapshotInput::Piece { .. } if self.is_quarantined() => {}
             SnapshotInput::Piece { meta, offset, bytes, last, to } => {
                 self.lead(|leader, cx| {
@@ -258,6 +285,7 @@ impl Raft {
             return;
         }
         incoming.stage = Stage::Idle;
+        incoming.write_next(out);
         let (to, last) = (incoming.from, incoming.meta.last);
         let when = self.gate_on_term(out);
         self.send(out, when, to, Body::SnapshotProgress { last, next_offset: end });
@@ -265,14 +293,14 @@ impl Raft {
 
     /// Handles a snapshot that has become durable. If it came from the leader, it is installed. If
     /// this server created it, the log is compacted.
-    fn adopt_snapshot(&mut self, meta: SnapshotMeta, out: &mut Outputs) {
+    fn adopt_snapshot(&mut self, now: Time, meta: SnapshotMeta, out: &mut Outputs) {
         let received = self.incoming.take();
         self.snapshot = Some(meta.clone());
         match received {
             Some(incoming) => self.install(&incoming, out),
-            None => self.compact(meta.last, out),
+            None => self.compact(now, meta.last, out),
         }
-        self.lead(|leader, cx| leader.begin_rebuild(cx, out));
+        self.lead(|leader, cx| leader.begin_rebuild(cx, now, out));
     }
 
     fn install(&mut self, incoming: &Incoming, out: &mut Outputs) {
@@ -304,18 +332,34 @@ impl Raft {
 
     /// Handles a request from the storage layer to release the entries up to `through`. Entries
     /// already covered by a snapshot are compacted immediately.
-    pub(crate) fn handle_compaction_request(&mut self, through: LogIndex, out: &mut Outputs) {
+    pub(crate) fn handle_compaction_request(
+        &mut self,
+        now: Time,
+        through: LogIndex,
+        is_urgent: bool,
+        out: &mut Outputs,
+    ) {
         self.compaction_requested = self.compaction_requested.max(through);
+        if is_urgent {
+            self.compaction_urgent = self.compaction_urgent.max(through);
+        }
         if let Some(last) = self.snapshot.as_ref().map(|meta| meta.last) {
-            self.compact(last, out);
+            self.compact(now, last, out);
         }
     }
 
     /// Compacts the log up to a snapshot. Keeps some trailing entries so that slightly lagging followers do not need
-    /// the snapshot, unless storage has asked to release them.
-    fn compact(&mut self, last: EntryId, out: &mut Outputs) {
+    /// the snapshot, unless storage has asked to release them. Keeps all that the receiver of a snapshot still needs,
+    /// unless that request was urgent.
+    fn compact(&mut self, now: Time, last: EntryId, out: &mut Outputs) {
         let trailing = LogIndex(last.index.0.saturating_sub(self.config.limits.trailing_entries));
-        let index = trailing.max(self.compaction_requested.min(last.index));
+        let mut index = trailing.max(self.compaction_requested.min(last.index));
+        if self.room == DiskSpace::Enough
+            && let Some(matched) =
+                self.as_leader().and_then(|it| it.catching_up_from(&self.config, now))
+        {
+            index = index.min(matched.max(self.compaction_urgent));
+        }
         let Some(term) = self.log.term_at(index).filter(|_| index > self.log.base().index) else {
             return;
         };

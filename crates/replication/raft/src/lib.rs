@@ -20,13 +20,13 @@
 //! | thesis 3.10: leadership transfer | `transfer` |
 //! | the log, its terms and its in-memory tail | `log` |
 //! | "persisted before responding to RPCs" | `durability` |
-//! | 7: snapshots, taken and sent | `snapshot_progress`, `sending` |
+//! | 7: snapshots, taken and sent | `snapshot_create`, `snapshot_send`, `snapshot_window` |
 //! | not in the paper: hibernation of idle groups | `hibernate` |
 //! | not in the paper: adding a group to an existing cluster | `bootstrap` |
 //! | FAST '18: repairing a damaged log from the leader, and reporting when that is impossible | `log_repair` |
 //! | not in the paper: rebuilding a replica whose state has diverged | `quarantine` |
 //! | not in the paper: entries that take several steps to apply | `long_entry` |
-//! | not in the paper: behaviour on a full disk | `room` |
+//! | not in the paper: behaviour on a full disk | `disk_full` |
 //!
 //! **Durability is encoded in the types.** Every disk write is tagged with an increasing number,
 //! called its mark. An acknowledgement or vote names the mark that it depends on, and is sent only
@@ -84,6 +84,7 @@ mod replication;
 mod rounds;
 mod snapshot_create;
 mod snapshot_send;
+mod snapshot_window;
 mod transfer;
 mod wire;
 pub use change::{ChangeOutcome, Members};

@@ -98,6 +98,8 @@ pub struct Raft {
     /// prevent old segments from being freed. They are removed as soon as a snapshot covers them,
     /// even if they would normally be kept as trailing entries.
     pub(crate) compaction_requested: LogIndex,
+    /// The entries up to this index must be released even if a follower is catching up from them.
+    pub(crate) compaction_urgent: LogIndex,
     /// Whether this follower is hibernating. If so, its election timer is stopped until the leader
     /// resumes heartbeats or disconnects.
     pub(crate) sleeping: bool,
@@ -206,7 +208,9 @@ impl Process for Raft {
             }
             Input::Snapshot(news) => self.handle_snapshot(now, news, out),
             Input::Room(room) => self.set_room(now, room, out),
-            Input::CompactionRequest { through } => self.handle_compaction_request(through, out),
+            Input::CompactionRequest { through, is_urgent } => {
+                self.handle_compaction_request(now, through, is_urgent, out)
+            }
             Input::DiskFailed { .. } => self.failed = true,
         }
         self.flush_hard_state(out);
@@ -259,6 +263,7 @@ impl Raft {
             incoming: None,
             snapshot_file_busy: false,
             compaction_requested: LogIndex::ZERO,
+            compaction_urgent: LogIndex::ZERO,
             sleeping: false,
             announced: BTreeMap::new(),
             room: DiskSpace::Enough,

@@ -3,7 +3,9 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use quorate_contracts::{DiskSpace, EntryId, Incarnation, LogIndex, NodeId, Time};
+use quorate_contracts::{DiskSpace, Incarnation, LogIndex, NodeId, Time};
+
+use crate::snapshot_window::SnapshotWindow;
 
 /// A leader's view of another server.
 #[derive(Debug)]
@@ -39,6 +41,8 @@ pub(crate) struct Progress {
     /// If the follower has been removed, the time at which to stop replicating to it. The delay
     /// lets the follower learn of its removal.
     pub(crate) leaving: Option<Time>,
+    /// Whether the follower needed the snapshot, and has not been sent all later entries since.
+    pub(crate) is_catching_up: bool,
     /// The last index and size of each in-flight append.
     in_flight: VecDeque<(LogIndex, usize)>,
     in_flight_bytes: usize,
@@ -72,17 +76,7 @@ pub(crate) enum Feed {
     Replicate,
     /// The follower is being sent a snapshot, because the entries that it needs have been
     /// compacted.
-    Snapshot {
-        /// The snapshot's last entry. `None` until the first chunk has been read.
-        last: Option<EntryId>,
-        /// The offset of the next chunk.
-        offset: u64,
-        /// When a chunk was last requested or sent.
-        asked: Time,
-        /// The highest offset that the receiver has acknowledged, and when that acknowledgement
-        /// arrived.
-        reached: (u64, Time),
-    },
+    Snapshot(SnapshotWindow),
 }
 
 /// Limits the number and total size of unacknowledged appends to one server (RAFT-13).
@@ -111,6 +105,7 @@ impl Progress {
             asleep: false,
             disk: DiskSpace::Enough,
             leaving: None,
+            is_catching_up: false,
             in_flight: VecDeque::new(),
             in_flight_bytes: 0,
         }
@@ -155,11 +150,10 @@ impl Progress {
     /// Whether the leader can start streaming entries now that the follower has acknowledged
     /// `matched`. During a snapshot transfer, `matched` must be at least the snapshot's last index.
     pub(crate) fn may_stream(&self, matched: LogIndex) -> bool {
-        match self.feed {
+        match &self.feed {
             Feed::Replicate => false,
             Feed::Probe { .. } => true,
-            Feed::Snapshot { last: Some(end), .. } => matched >= end.index,
-            Feed::Snapshot { last: None, .. } => false,
+            Feed::Snapshot(window) => window.last().is_some_and(|end| matched >= end.index),
         }
     }
 
@@ -225,7 +219,8 @@ impl Progress {
 
     /// Switches to sending a snapshot.
     pub(crate) fn begin_snapshot(&mut self, now: Time) {
-        self.feed = Feed::Snapshot { last: None, offset: 0, asked: now, reached: (0, now) };
+        self.feed = Feed::Snapshot(SnapshotWindow::new(now));
+        self.is_catching_up = true;
         self.clear_in_flight();
     }
 

@@ -29,6 +29,7 @@ use crate::context::Context;
 use crate::leader::Leader;
 use crate::node::{Outputs, Raft};
 use crate::progress::Feed;
+use crate::snapshot_window::SnapshotWindow;
 use crate::{Replica, ReplicaMessage};
 
 /// A leader turns to the next replica if the one that it rebuilds has been silent for this long.
@@ -60,8 +61,8 @@ pub(crate) struct Rebuild {
     node: NodeId,
     at_least: LogIndex,
     heard: Time,
-    /// Whether the first chunk is due once the leader's snapshot is recent enough.
-    is_waiting: bool,
+    /// The transfer. It begins once the leader's snapshot is recent enough.
+    pub(crate) window: Option<SnapshotWindow>,
     /// The furthest chunk sent, as its snapshot and its offset.
     reached: (EntryId, u64),
     reached_at: Option<Time>,
@@ -166,16 +167,15 @@ impl Leader {
         let (reached, reached_at) =
             self.rebuild.as_ref().map(|it| (it.reached, it.reached_at)).unwrap_or_default();
         self.rebuild =
-            Some(Rebuild { node, at_least, heard: now, is_waiting: true, reached, reached_at });
+            Some(Rebuild { node, at_least, heard: now, window: None, reached, reached_at });
         true
     }
 
     /// Reads the first chunk for the replica that is being rebuilt, if the snapshot is recent enough.
-    pub(crate) fn begin_rebuild(&mut self, cx: &Context<'_>, out: &mut Outputs) {
-        let Some(rebuild) = self.rebuild.as_mut().filter(|it| it.is_waiting) else { return };
+    pub(crate) fn begin_rebuild(&mut self, cx: &Context<'_>, now: Time, out: &mut Outputs) {
+        let Some(rebuild) = self.rebuild.as_mut().filter(|it| it.window.is_none()) else { return };
         if cx.snapshot.is_some_and(|meta| meta.last.index >= rebuild.at_least) {
-            rebuild.is_waiting = false;
-            cx.read_piece(rebuild.node, 0, out);
+            cx.fill_window(rebuild.window.insert(SnapshotWindow::new(now)), rebuild.node, out);
         }
     }
 
@@ -277,7 +277,7 @@ impl<S: Service> Replica<S> {
         let has_turn = self.raft.lead(|leader, cx| {
             let has_turn = leader.grant_rebuild(now, (from, at_least), digests);
             if has_turn {
-                leader.begin_rebuild(cx, out);
+                leader.begin_rebuild(cx, now, out);
             }
             has_turn
         });

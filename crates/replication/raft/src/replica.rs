@@ -223,8 +223,8 @@ impl<S: Service> Process for Replica<S> {
             Input::Read { from, entries } => self.handle_entries_read(now, from, entries),
             Input::Snapshot(news) => self.handle_snapshot(now, news, out),
             Input::Room(room) => self.set_room(now, room),
-            Input::CompactionRequest { through } => {
-                self.raft_step(now, Input::CompactionRequest { through })
+            Input::CompactionRequest { through, is_urgent } => {
+                self.raft_step(now, Input::CompactionRequest { through, is_urgent })
             }
             Input::DiskFailed { reason } => self.raft_step(now, Input::DiskFailed { reason }),
         }

@@ -171,6 +171,7 @@ impl Leader {
         if progress.may_stream(matched) {
             progress.replicate();
         }
+        progress.is_catching_up &= progress.feed != Feed::Replicate || progress.next <= last;
         if news {
             progress.proven_in = self.rounds.newest();
             self.advance_commit(cx);
@@ -299,7 +300,7 @@ impl Leader {
 }
 
 impl Context<'_> {
-    fn window(&self) -> Window {
+    pub(crate) fn window(&self) -> Window {
         let Limits { window_messages, window_bytes, .. } = self.config.limits;
         Window { messages: window_messages, bytes: window_bytes }
     }

@@ -92,10 +92,7 @@ impl<S: Service> Replica<S> {
         if (self.snapshot_progress.is_due(&self.raft.config.limits) || self.holds_back())
             && self.has_state()
             && !self.raft.is_receiving_snapshot()
-            && !self
-                .raft
-                .as_leader()
-                .is_some_and(|leader| leader.is_sending_snapshot(&self.raft.config, now))
+            && !self.is_waiting_for_transfer(now)
         {
             self.snapshot_progress.wanted = false;
             self.machine.begin_snapshot();
@@ -105,6 +102,13 @@ impl<S: Service> Replica<S> {
             (self.snapshot_progress.log_bytes, self.snapshot_progress.log_entries) = (0, 0);
             self.snapshot_progress.stage = Stage::Slice { offset: 0 };
         }
+    }
+
+    /// Whether a transfer postpones the next snapshot. It does unless the disk needs the space.
+    fn is_waiting_for_transfer(&self, now: Time) -> bool {
+        let raft = &self.raft;
+        raft.as_leader().is_some_and(|leader| leader.is_sending_snapshot(&raft.config, now))
+            && raft.compaction_urgent <= raft.snapshot_index().unwrap_or_default()
     }
 
     /// Whether a new snapshot is needed to release the entries that the storage layer wants to
@@ -155,6 +159,7 @@ impl<S: Service> Replica<S> {
             (SnapshotInput::Cancelled { .. }, _) => {
                 self.snapshot_progress.stage = Stage::Idle;
                 self.raft.compaction_requested = LogIndex::ZERO;
+                self.raft.compaction_urgent = LogIndex::ZERO;
             }
             (SnapshotInput::Finished { bytes, .. }, stage) => {
                 self.snapshot_progress.last_bytes = *bytes;

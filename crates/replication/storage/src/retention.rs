@@ -9,6 +9,9 @@
 //! This way, traffic from other groups does not force a large, idle group to rewrite its snapshot
 //! constantly.
 //!
+//! A leader may put off such a request while a follower catches up from its log. The request becomes
+//! *urgent* once the pinned segments exceed what the disk can afford.
+//!
 //! Each restart starts a new segment, so frequent crashes leave mostly empty segments. The unused
 //! space at the end of these segments is freed by truncating them. Written data is always kept,
 //! because a batch that looks torn might actually be a damaged one.
@@ -23,6 +26,9 @@ use crate::{Disk, Operation, Storage, StorageEvent, segment};
 
 /// The number of segments that any group may pin.
 const HELD_SEGMENTS: u64 = 4;
+/// For a follower that catches up, a group may pin this many times as much. If the link is faster
+/// than the writes, less than one snapshot's worth of entries arrives during the transfer.
+const CATCH_UP_FACTOR: u64 = 4;
 /// Even a nearly empty segment is counted as `1 / SEGMENT_PART` of a full one, because every file
 /// must be opened and read at startup.
 const SEGMENT_PART: u64 = 16;
@@ -74,6 +80,11 @@ impl Held {
         longer
     }
 
+    /// The size of all segments from `oldest` on.
+    fn bytes_from(&self, oldest: u64) -> u64 {
+        self.footprints.range(oldest..).map(|(_, footprint)| footprint.bytes).sum()
+    }
+
     /// Returns the oldest segment that can be kept without the segments before `current` exceeding
     /// `bytes_max` in total. A segment that is smaller than `least` bytes is counted as that size.
     fn oldest_within(&self, current: u64, bytes_max: u64, least: u64) -> u64 {
@@ -105,7 +116,8 @@ impl<D: Disk> Storage<D> {
     pub(crate) fn tell_who_holds(&self, out: &mut Vec<StorageEvent>) {
         for (group, index) in self.groups() {
             if let Some(through) = self.holds_through(*group, index) {
-                out.push(StorageEvent::CompactionRequest { group: *group, through });
+                let is_urgent = !self.can_afford(*group, index);
+                out.push(StorageEvent::CompactionRequest { group: *group, through, is_urgent });
             }
         }
     }
@@ -117,12 +129,28 @@ impl<D: Disk> Storage<D> {
         let within = |bytes_max| {
             self.held.oldest_within(self.segment, bytes_max, segment_bytes / SEGMENT_PART)
         };
-        let snapshot_bytes = self.snapshots.newest(group).map_or(0, |(_, bytes)| bytes);
-        let worth = (HELD_SEGMENTS * segment_bytes).max(snapshot_bytes);
+        let worth = self.worth(group);
         if index.oldest_segment()? >= within(worth) {
             return None;
         }
         index.last_before(within(worth / 2))
+    }
+
+    /// How much of the log a group may pin without being asked to release entries.
+    fn worth(&self, group: GroupId) -> u64 {
+        let snapshot_bytes = self.snapshots.newest(group).map_or(0, |(_, bytes)| bytes);
+        (HELD_SEGMENTS * self.options.segment_bytes).max(snapshot_bytes)
+    }
+
+    /// Whether a group may keep what it pins for a follower that catches up. The disk must retain
+    /// room for the group's next snapshot and two segments.
+    fn can_afford(&self, group: GroupId, index: &GroupIndex) -> bool {
+        let options = &self.options;
+        let pinned = index.oldest_segment().map_or(0, |oldest| self.held.bytes_from(oldest));
+        let worth = self.worth(group);
+        let needed = worth + 2 * options.segment_bytes + options.free_bytes_min;
+        pinned <= (CATCH_UP_FACTOR * worth).min(options.catch_up_bytes_max)
+            && self.disk.free_bytes().is_ok_and(|free| free >= needed)
     }
 }
 

@@ -61,6 +61,8 @@ pub struct StorageOptions {
     /// The free space that belongs to another log on the same disk. Neither segments nor snapshots
     /// take it, and `free_bytes_min` is counted on top of it.
     pub free_bytes_of_others: u64,
+    /// The most of the log that a group may keep for a follower that catches up.
+    pub catch_up_bytes_max: u64,
     /// Whether this node is the cluster's only member. If so, a damaged log cannot be repaired, so
     /// opening it fails and leaves all files unchanged.
     pub alone: bool,
@@ -78,6 +80,7 @@ impl Default for StorageOptions {
             reserve_bytes: 8 << 20,
             free_bytes_min: 0,
             free_bytes_of_others: 0,
+            catch_up_bytes_max: u64::MAX,
             alone: false,
         }
     }
@@ -126,6 +129,8 @@ pub enum StorageEvent {
         group: GroupId,
         /// The last entry to release.
         through: LogIndex,
+        /// Whether the disk cannot afford to keep these entries for a follower that catches up.
+        is_urgent: bool,
     },
     /// The disk failed. No further write becomes durable until the node restarts and recovers.
     Failed {

@@ -398,6 +398,7 @@ impl NodeConfig {
             segment_bytes: self.segment_bytes,
             reserve_bytes: self.log_reserve_bytes,
             free_bytes_min: self.disk_free_bytes_min,
+            catch_up_bytes_max: self.budget.disk_bytes.map_or(u64::MAX, |bytes| bytes / 4),
             ..Default::default()
         }
     }

@@ -210,7 +210,7 @@ impl<E: ChainEnvironment> Driver<E> {
         self.backups.push((through, backup));
         self.finish_backups();
         if !self.backups.is_empty() {
-            self.step(Input::CompactionRequest { through });
+            self.step(Input::CompactionRequest { through, is_urgent: false });
         }
     }
 

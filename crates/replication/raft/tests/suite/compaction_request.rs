@@ -7,7 +7,7 @@ use quorate_contracts::{
     Incarnation, Input, LogIndex, NoState, NodeId, Output, Process, Proposal, Recovered, RequestId,
     Service, ServiceInput, ServiceOutput, SnapshotInput, SnapshotMeta, SnapshotOutput, Time,
 };
-use quorate_raft::{Body, Config, Message, Replica, ReplicaMessage, ReplicaRequest};
+use quorate_raft::{Body, Config, Limits, Message, Replica, ReplicaMessage, ReplicaRequest};
 
 /// A service that proposes one command for each client request.
 struct Proposer;
@@ -75,7 +75,21 @@ impl Alone {
     }
 
     fn handle_compaction_request(&mut self, through: u64) {
-        self.step(Input::CompactionRequest { through: LogIndex(through) });
+        self.step(Input::CompactionRequest { through: LogIndex(through), is_urgent: false });
+    }
+
+    fn hear_learner(&mut self, matched: u64) {
+        let body = Body::Accepted { matched: LogIndex(matched), round: 1 };
+        let term = self.replica.raft().term();
+        let message =
+            ReplicaMessage::Raft(Message { term, incarnation: Incarnation::FOUNDER, body });
+        self.step(Input::Received { from: LEARNER, message });
+    }
+
+    fn write(&mut self, entries: u64) {
+        for number in 0..entries {
+            self.step(Input::Requested(ReplicaRequest::Client(number)));
+        }
     }
 
     fn step(&mut self, input: Input<Replica<Proposer>>) {
@@ -105,6 +119,10 @@ impl Alone {
             }
             Output::Snapshot(SnapshotOutput::Finish) => {
                 SnapshotInput::Finished { meta: self.begun.last()?.clone(), bytes: 0 }
+            }
+            Output::Snapshot(SnapshotOutput::Read { offset, to, .. }) => {
+                let meta = self.begun.last()?.clone();
+                SnapshotInput::Piece { meta, offset, bytes: "state".into(), last: true, to }
             }
             _ => return None,
         };
@@ -174,20 +192,53 @@ fn a_stalled_snapshot_transfer_does_not_block_new_snapshots_forever() {
     let mut group = Alone::begin(config, 50);
     group.handle_compaction_request(45);
     assert_eq!((group.begun.len(), group.base()), (1, 45));
-    let term = group.replica.raft().term();
-    let hear_learner = |group: &mut Alone| {
-        // The learner is reachable and has an empty log.
-        let body = Body::Accepted { matched: LogIndex::ZERO, round: 1 };
-        let message =
-            ReplicaMessage::Raft(Message { term, incarnation: Incarnation::FOUNDER, body });
-        group.step(Input::Received { from: LEARNER, message });
-    };
-    hear_learner(&mut group);
+    // The learner is reachable and has an empty log.
+    group.hear_learner(0);
     group.step(Input::Requested(ReplicaRequest::TakeSnapshot));
     for second in 0..60 {
         assert_eq!(group.begun.len(), 1, "after {second} s");
         group.now += Duration::from_secs(1);
-        hear_learner(&mut group);
+        group.hear_learner(0);
     }
     assert_eq!(group.begun.len(), 2);
+}
+
+/// A leader with 100 entries. Its learner is being sent a snapshot of the first 50, and gets one
+/// entry at a time afterwards.
+fn sending_a_snapshot() -> Alone {
+    let mut config = Config { learners: vec![LEARNER], ..Config::new(ME, [ME]) };
+    config.limits =
+        Limits { trailing_entries: 0, window_messages: 1, append_bytes: 1, ..config.limits };
+    let mut group = Alone::begin(config, 50);
+    group.handle_compaction_request(50);
+    group.hear_learner(0);
+    group.write(50);
+    group.handle_compaction_request(90);
+    assert_eq!((group.begun.len(), group.base()), (1, 50), "the transfer postpones the snapshot");
+    group
+}
+
+/// RAFT-20: the entries that arrived during a transfer stay until its receiver has them.
+#[test]
+fn a_leader_keeps_the_entries_that_the_receiver_of_its_snapshot_needs() {
+    let mut group = sending_a_snapshot();
+    group.hear_learner(50);
+    assert_eq!((group.begun.len(), group.base()), (2, 50));
+    group.hear_learner(70);
+    group.handle_compaction_request(90);
+    assert_eq!(group.base(), 70);
+    group.now += Duration::from_secs(2);
+    group.handle_compaction_request(90);
+    assert_eq!(group.base(), 100, "nothing is kept for a receiver that has gone silent");
+}
+
+/// RAFT-18: the disk's budget comes before a transfer, and before the entries that follow it.
+#[test]
+fn an_urgent_request_releases_entries_that_a_follower_needs() {
+    for has_installed in [false, true] {
+        let mut group = sending_a_snapshot();
+        group.hear_learner(if has_installed { 50 } else { 0 });
+        group.step(Input::CompactionRequest { through: LogIndex(90), is_urgent: true });
+        assert_eq!((group.begun.len(), group.base()), (2, if has_installed { 90 } else { 100 }));
+    }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use quorate_contracts::{GroupId, LogIndex, Record, Time};
-use quorate_storage::StorageEvent;
+use quorate_storage::{StorageEvent, StorageOptions};
 
 use crate::support::{Bench, Files, G1, G2, LARGE, append, id, snapshot, vote};
 
@@ -22,7 +22,7 @@ fn handle_compaction_requests(
     told: &mut BTreeMap<GroupId, u64>,
 ) {
     for event in std::mem::take(&mut bench.events) {
-        let StorageEvent::CompactionRequest { group, through } = event else { continue };
+        let StorageEvent::CompactionRequest { group, through, .. } = event else { continue };
         *told.entry(group).or_default() += 1;
         assert!(through <= LogIndex(last[&group]), "{through} of {}", last[&group]);
         snapshot(bench, group, id(last[&group], 1), &["state"]);
@@ -86,6 +86,30 @@ fn log_retention_scales_with_the_size_of_the_state() {
     assert!(((1 << 19)..(1 << 20)).contains(&bytes), "{bytes} bytes for a state of half a MiB");
     let segment = LARGE.segment_bytes as usize;
     assert!((4 * segment..=6 * segment).contains(&held), "{held} bytes for a small state");
+}
+
+/// RAFT-20: a leader may put off a request for a follower that catches up, until the disk cannot
+/// afford it.
+#[test]
+fn a_compaction_request_becomes_urgent_at_the_disk_budget() {
+    let segment = LARGE.segment_bytes;
+    for (why, free, catch_up_bytes_max, pinned_segments) in [
+        ("four times the usual limit", u64::MAX, u64::MAX, 17),
+        ("the configured budget", u64::MAX, 8 * segment, 9),
+        ("little free space", 5 * segment, u64::MAX, 5),
+    ] {
+        let mut bench = Bench::new(StorageOptions { catch_up_bytes_max, ..LARGE });
+        bench.disk.free.set(free);
+        let is_urgent = |event: &StorageEvent| {
+            matches!(event, StorageEvent::CompactionRequest { is_urgent: true, .. })
+        };
+        let mut last = 0;
+        while !bench.events.drain(..).any(|event| is_urgent(&event)) {
+            bench.write(G1, last + 1, append(last + 1..=last + 100, 1));
+            last += 100;
+        }
+        assert_eq!(segments(&bench.disk.found()).0 - 1, pinned_segments, "{why}");
+    }
 }
 
 /// RAFT-16: trimming a finished segment frees only unwritten space. It keeps the idle mark and any apparently torn

@@ -27,6 +27,7 @@ pub(crate) const OPTIONS: StorageOptions = StorageOptions {
     reserve_bytes: 0,
     free_bytes_min: 0,
     free_bytes_of_others: 0,
+    catch_up_bytes_max: u64::MAX,
     alone: false,
 };
 
