@@ -382,6 +382,21 @@ impl Body {
     }
 }
 
+impl Reply {
+    /// The length of the reply as [`Outcome::encode_result`] encodes it.
+    pub(crate) fn encoded_bytes(&self) -> usize {
+        1 + match self {
+            Self::Put(reply) => reply.encoded_len(),
+            Self::DeleteRange(reply) => reply.encoded_len(),
+            Self::Txn(reply) => reply.encoded_len(),
+            Self::LeaseGrant(reply) => reply.encoded_len(),
+            Self::Alarm(reply) => reply.encoded_len(),
+            Self::Done => 0,
+            Self::DoneBefore(_) => 1,
+        }
+    }
+}
+
 /// Encodes results so that they can be cached in the duplicate table.
 impl Outcome {
     pub(crate) fn encode_result(&self) -> Bytes {

@@ -13,14 +13,13 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use bytes::Bytes;
 use quorate_contracts::{LogIndex, Malformed, Progress, WireReader, WireWriter};
 
-use super::cost;
+use super::cached_reply::{Admission, CachedReply, REPLY_BYTES, Sums};
 use super::sliced::{Entry, SlicedMap};
-use super::{mix, reply_summary};
+use super::{cost, mix};
 use crate::command::{Body, Outcome, Tag};
-use crate::{ClientId, Refusal, Revision, Sequence};
+use crate::{ClientId, Refusal, Sequence};
 
 /// The maximum number of in-flight calls per client.
 pub const WINDOW: u64 = 256;
@@ -34,8 +33,6 @@ const KEPT_BYTES_MAX: usize = 16 << 20;
 const EXPIRED_MAX: usize = 10_000;
 /// A client's size in a snapshot, excluding its replies.
 const CLIENT_BYTES: usize = 36;
-/// The overhead per reply in a snapshot.
-const REPLY_BYTES: usize = 21;
 
 /// The duplicate table.
 #[derive(Debug, Default)]
@@ -48,43 +45,11 @@ pub(crate) struct Clients {
     digest: u64,
 }
 
-/// Running totals for cached replies.
-#[derive(Debug, Default)]
-struct Sums {
-    /// The total size of the replies that are cached in full.
-    whole_bytes: usize,
-    /// The size of all replies in a snapshot.
-    written_bytes: usize,
-    count: usize,
-    digest: u64,
-}
-
 #[derive(Debug, Default)]
 struct Client {
     unacknowledged: Sequence,
     replies: BTreeMap<Sequence, CachedReply>,
     last_used: LogIndex,
-}
-
-/// A cached reply and its revision.
-#[derive(Debug)]
-struct CachedReply {
-    revision: Revision,
-    /// Whether the reply was too large and only a summary is kept.
-    is_short: bool,
-    /// The encoded reply. It is empty if the reply was too large and was loaded from an older
-    /// snapshot, which has no summaries.
-    reply: Bytes,
-}
-
-/// The result of checking a call against the duplicate table.
-pub(super) enum Admission {
-    /// The call is new. Execute it and record its outcome.
-    New,
-    /// The call was already executed, with this outcome.
-    Done(Outcome),
-    /// The call is rejected. The table cannot tell whether an earlier attempt was executed.
-    Refused(Refusal),
 }
 
 impl Clients {
@@ -126,18 +91,8 @@ impl Clients {
     /// Records the outcome of a new call.
     pub(super) fn keep(&mut self, tag: &Tag, outcome: &Outcome) {
         let Some(client) = self.open.get_mut(tag.client) else { return };
-        let reply = outcome.encode_result();
-        let fits = reply.len() <= REPLY_BYTES_MAX
-            && self.replies.whole_bytes + reply.len() <= KEPT_BYTES_MAX;
-        let kept = match &outcome.result {
-            Ok(whole) if !fits => {
-                let result = Ok(reply_summary::short(whole));
-                let reply = Outcome { result, ..*outcome }.encode_result();
-                CachedReply { revision: outcome.revision, is_short: true, reply }
-            }
-            // Rejections are small, so they are always cached in full.
-            _ => CachedReply { revision: outcome.revision, is_short: false, reply },
-        };
+        let room = KEPT_BYTES_MAX.saturating_sub(self.replies.whole_bytes);
+        let kept = CachedReply::new(outcome, REPLY_BYTES_MAX.min(room));
         self.replies.add(tag.sequence, &kept);
         client.replies.insert(tag.sequence, kept);
     }
@@ -208,7 +163,7 @@ impl Clients {
             clients.digest = clients.digest.wrapping_add(client.digest(id));
             for _ in 0..input.count(REPLY_BYTES)? {
                 let sequence = Sequence(input.u64()?);
-                let kept = decode_kept(input)?;
+                let kept = CachedReply::decode(input)?;
                 clients.replies.add(sequence, &kept);
                 client.replies.insert(sequence, kept);
             }
@@ -216,12 +171,6 @@ impl Clients {
         }
         Ok(clients)
     }
-}
-
-fn decode_kept(input: &mut WireReader<'_>) -> Result<CachedReply, Malformed> {
-    let revision = Revision(input.u64()? as i64);
-    let is_short = !input.bool()?;
-    Ok(CachedReply { revision, is_short, reply: Bytes::copy_from_slice(input.bytes()?) })
 }
 
 impl Entry<ClientId> for Client {
@@ -232,28 +181,8 @@ impl Entry<ClientId> for Client {
         out.u32(self.replies.len() as u32);
         for (sequence, kept) in &self.replies {
             out.u64(sequence.0);
-            out.u64(kept.revision.0 as u64);
-            // Writing a summary is backward compatible, because the previous release ignores the
-            // bytes of a reply that is not marked as complete.
-            out.bool(!kept.is_short);
-            out.bytes(&kept.reply);
+            kept.encode(out);
         }
-    }
-}
-
-impl Sums {
-    fn add(&mut self, sequence: Sequence, kept: &CachedReply) {
-        self.whole_bytes += kept.whole_bytes();
-        self.count += 1;
-        self.written_bytes += REPLY_BYTES + kept.reply.len();
-        self.digest = self.digest.wrapping_add(kept.digest(sequence));
-    }
-
-    fn remove(&mut self, sequence: Sequence, kept: &CachedReply) {
-        self.whole_bytes -= kept.whole_bytes();
-        self.count -= 1;
-        self.written_bytes -= REPLY_BYTES + kept.reply.len();
-        self.digest = self.digest.wrapping_sub(kept.digest(sequence));
     }
 }
 
@@ -289,32 +218,10 @@ impl Client {
     }
 }
 
-impl CachedReply {
-    /// Returns the size of the reply if it is cached in full. Summaries do not count against the
-    /// cache limit.
-    fn whole_bytes(&self) -> usize {
-        if self.is_short { 0 } else { self.reply.len() }
-    }
-
-    fn outcome(&self, body: &Body) -> Outcome {
-        let kept = Outcome::decode_result(&self.reply);
-        if self.is_short {
-            return reply_summary::outcome(self.revision, kept.and_then(Result::ok), body);
-        }
-        Outcome { revision: self.revision, result: kept.unwrap_or(Err(Refusal::DoneBefore)) }
-    }
-
-    /// Hashes a cached reply. The content of a summary is left out, because members that run the
-    /// previous release store only its revision, and all members must compute the same digest.
-    fn digest(&self, sequence: Sequence) -> u64 {
-        let reply = if self.is_short { u64::MAX } else { crc32c::crc32c(&self.reply).into() };
-        mix(sequence.0 ^ mix(self.revision.0 as u64 ^ mix(reply)))
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::Revision;
     use crate::command::Reply;
     use crate::messages::etcdserverpb as pb;
     use crate::messages::mvccpb::KeyValue;

@@ -13,7 +13,8 @@
 //! | `cost` | what a request will cost, and the store's memory |
 //! | `lease` | leases and their keys |
 //! | `auth`, `permits` | users, roles and permission checks |
-//! | `clients`, `reply_summary` | the duplicate table, and summaries of large replies |
+//! | `clients` | the duplicate table |
+//! | `cached_reply`, `reply_summary` | the replies in a duplicate table, and summaries of large ones |
 //! | `snapshot`, `sliced` | the snapshot format, and maps with incremental snapshots |
 //! | `builder` | a store built from imported data |
 //!
@@ -26,6 +27,7 @@ mod archive;
 mod auth;
 mod builder;
 mod bulk_deletions;
+mod cached_reply;
 mod clients;
 mod cost;
 mod index;
@@ -69,7 +71,8 @@ use crate::messages::etcdserverpb as pb;
 use crate::messages::etcdserverpb::AlarmType as Alarm;
 use crate::messages::etcdserverpb::alarm_request::AlarmAction;
 use crate::{KeyRange, LeaseId, Limits, Refusal, Revision};
-use clients::{Admission, Clients};
+use cached_reply::Admission;
+use clients::Clients;
 use lease::{Lease, Leases};
 use txn::{Path, Transaction};
 use unfinished::{Performed, Unfinished, Work};
