@@ -2,7 +2,8 @@
 //! an expiry decision made by the leader.
 //!
 //! ```text
-//! version 1 | tag: 0, or 1 client 16 sequence 8 first unacknowledged 8 | caller: 0, or 1 name, auth revision 8
+//! version 1 | 0, or 1 client 16 sequence 8 first unacknowledged 8, or 2 receiver 8 sequence 8 distance to the first unanswered 4
+//! caller: 0, or 1 name, auth revision 8
 //! kind 1 | body: the API's protobuf message, or the fields of an internal command
 //! ```
 //!
@@ -16,9 +17,13 @@ use quorate_contracts::{
 };
 
 use crate::messages::etcdserverpb as pb;
-use crate::{ClientId, LeaseId, Limits, Refusal, Revision, Sequence};
+use crate::{ClientId, LeaseId, Limits, ReceiverId, Refusal, Revision, Sequence};
 
 const VERSION: u8 = 1;
+/// The byte after the version tells how a command is identified.
+const ANONYMOUS: u8 = 0;
+const TAGGED: u8 = 1;
+const NUMBERED: u8 = 2;
 
 /// One entry of the log.
 #[derive(Clone, PartialEq, Debug)]
@@ -26,6 +31,8 @@ pub struct Command {
     /// Identifies the command, so that it takes effect only once even if it is logged several
     /// times.
     pub tag: Option<Tag>,
+    /// Does the same for a write that has no tag.
+    pub number: Option<WriteNumber>,
     /// The calling user, if authentication is enabled.
     pub caller: Option<Caller>,
     /// The operation to perform.
@@ -42,6 +49,29 @@ pub struct Tag {
     /// The client's first unanswered call. The client has received replies to all earlier calls and
     /// will never retry them.
     pub unacknowledged: Sequence,
+}
+
+/// Identifies a stock client's write by the server process that received it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct WriteNumber {
+    /// The process.
+    pub receiver: ReceiverId,
+    /// The write's sequence number.
+    pub sequence: Sequence,
+    /// The receiver has answered all writes before this one, and will never propose them again.
+    pub unanswered: Sequence,
+}
+
+/// Shows a receiver that its earlier proposals have been applied or lost, and registers it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Probe {
+    /// The receiver's node.
+    pub node: NodeId,
+    /// The receiver.
+    pub receiver: ReceiverId,
+    /// The id that the receiver saw registered for its node. If that has changed, the probe
+    /// registers nothing.
+    pub replaces: Option<ReceiverId>,
 }
 
 /// The caller's identity at the time of the proposal.
@@ -108,6 +138,8 @@ pub enum Body {
     FinishCompaction,
     /// Skip this many revisions, and compact all earlier ones. Only a recovery logs this.
     SkipRevisions(u64),
+    /// Register a receiver, and mark a position among its proposals.
+    Probe(Probe),
 }
 
 /// A change to users or roles.
@@ -170,6 +202,8 @@ pub enum Event {
     ClientUsed(ClientId),
     /// A client has expired.
     ClientEnded(ClientId),
+    /// A probe of this receiver was applied.
+    Probed(ReceiverId),
     /// The leader of the given term has become responsible for expiring leases and clients.
     Reign(Term),
     /// A token was issued to a user.
@@ -252,6 +286,7 @@ mod kind {
     pub(super) const ISSUE_TOKEN: u8 = 45;
     pub(super) const FINISH_COMPACTION: u8 = 46;
     pub(super) const SKIP_REVISIONS: u8 = 47;
+    pub(super) const PROBE: u8 = 48;
 }
 
 /// The entry that ends the log of a recovered cluster, whose clients may have seen lost revisions.
@@ -263,17 +298,25 @@ pub fn recovery_entry(node: NodeId, revisions: u64) -> Bytes {
 impl Command {
     /// Creates an internal command, which has no tag or caller.
     pub fn of_server(body: Body) -> Self {
-        Self { tag: None, caller: None, body }
+        Self { tag: None, number: None, caller: None, body }
     }
 
     /// Appends the encoded command to `out`.
     pub fn encode(&self, out: &mut WireWriter) {
         out.u8(VERSION);
-        out.bool(self.tag.is_some());
         if let Some(tag) = &self.tag {
+            out.u8(TAGGED);
             out.raw(&tag.client.0.to_be_bytes());
             out.u64(tag.sequence.0);
             out.u64(tag.unacknowledged.0);
+        } else if let Some(number) = &self.number {
+            out.u8(NUMBERED);
+            out.u64(number.receiver.0);
+            out.u64(number.sequence.0);
+            let distance = number.sequence.0.saturating_sub(number.unanswered.0);
+            out.u32(u32::try_from(distance).unwrap_or(u32::MAX));
+        } else {
+            out.u8(ANONYMOUS);
         }
         out.bool(self.caller.is_some());
         if let Some(caller) = &self.caller {
@@ -295,12 +338,17 @@ impl Command {
         if input.u8()? != VERSION {
             return Err(Malformed("a command of an unknown version"));
         }
-        let tag = if input.bool()? { Some(decode_tag(&mut input)?) } else { None };
+        let (tag, number) = match input.u8()? {
+            ANONYMOUS => (None, None),
+            TAGGED => (Some(decode_tag(&mut input)?), None),
+            NUMBERED => (None, Some(decode_number(&mut input)?)),
+            _ => return Err(Malformed("an unknown kind of tag")),
+        };
         let caller = match input.bool()? {
             true => Some(Caller { user: input.str()?.to_string(), auth_revision: input.u64()? }),
             false => None,
         };
-        Ok(Self { tag, caller, body: Body::decode(&mut input)? })
+        Ok(Self { tag, number, caller, body: Body::decode(&mut input)? })
     }
 }
 
@@ -310,6 +358,13 @@ fn decode_tag(input: &mut WireReader<'_>) -> Result<Tag, Malformed> {
         sequence: Sequence(input.u64()?),
         unacknowledged: Sequence(input.u64()?),
     })
+}
+
+fn decode_number(input: &mut WireReader<'_>) -> Result<WriteNumber, Malformed> {
+    let receiver = ReceiverId(input.u64()?);
+    let sequence = Sequence(input.u64()?);
+    let unanswered = Sequence(sequence.0.saturating_sub(input.u32()?.into()));
+    Ok(WriteNumber { receiver, sequence, unanswered })
 }
 
 impl Body {
@@ -347,6 +402,13 @@ impl Body {
                 out.u8(kind::SKIP_REVISIONS);
                 out.u64(*count);
             }
+            Self::Probe(probe) => {
+                out.u8(kind::PROBE);
+                out.u64(probe.node.0);
+                out.u64(probe.receiver.0);
+                out.bool(probe.replaces.is_some());
+                probe.replaces.iter().for_each(|id| out.u64(id.0));
+            }
             _ => out.u8(kind::COLLECT_GARBAGE),
         }
     }
@@ -377,6 +439,11 @@ impl Body {
             kind::COLLECT_GARBAGE => Self::CollectGarbage,
             kind::FINISH_COMPACTION => Self::FinishCompaction,
             kind::SKIP_REVISIONS => Self::SkipRevisions(input.u64()?),
+            kind::PROBE => Self::Probe(Probe {
+                node: NodeId(input.u64()?),
+                receiver: ReceiverId(input.u64()?),
+                replaces: input.bool()?.then(|| input.u64()).transpose()?.map(ReceiverId),
+            }),
             _ => return Err(Malformed("an unknown kind of command")),
         })
     }
@@ -404,6 +471,10 @@ impl Outcome {
         let (kind, message) = match &self.result {
             Err(refusal) => (0, vec![*refusal as u8]),
             Ok(Reply::Done) => (1, Vec::new()),
+            // The most common reply needs no allocation.
+            Ok(Reply::Put(pb::PutResponse { header: None, prev_kv: None })) => {
+                return Bytes::from_static(&[2]);
+            }
             Ok(Reply::Put(reply)) => (2, reply.encode_to_vec()),
             Ok(Reply::DeleteRange(reply)) => (3, reply.encode_to_vec()),
             Ok(Reply::Txn(reply)) => (4, reply.encode_to_vec()),
@@ -453,12 +524,13 @@ mod tests {
             Body::CollectGarbage,
             Body::FinishCompaction,
             Body::SkipRevisions(7),
+            Body::Probe(Probe { node: NodeId(2), receiver: ReceiverId(8), replaces: None }),
             Body::IssueToken { user: "bob".into(), token: "secret".into() },
         ];
         for body in bodies {
             let tag = Some(Tag { client, sequence: Sequence(2), unacknowledged: Sequence(1) });
             let caller = Some(Caller { user: "root".into(), auth_revision: 3 });
-            let command = Command { tag, caller, body };
+            let command = Command { tag, number: None, caller, body };
             let mut out = WireWriter::default();
             command.encode(&mut out);
             assert_eq!(Command::decode(&out.finish()).as_ref(), Ok(&command));

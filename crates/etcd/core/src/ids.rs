@@ -17,7 +17,12 @@ pub struct LeaseId(pub i64);
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ClientId(pub u128);
 
-/// The sequence number of a client's call, starting at 1.
+/// Identifies one run of a server process, which numbers the writes of its stock clients. The
+/// process generates the id at random.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct ReceiverId(pub u64);
+
+/// The sequence number of a client's call or of a receiver's write, starting at 1.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Sequence(pub u64);
 
@@ -51,7 +56,7 @@ macro_rules! plain {
         }
     )*};
 }
-plain!(Revision "{}" LeaseId "{:x}" ClientId "{:032x}" Sequence "#{}");
+plain!(Revision "{}" LeaseId "{:x}" ClientId "{:032x}" ReceiverId "{:016x}" Sequence "#{}");
 
 /// The keys from `start` (inclusive) to `end` (exclusive). The end can be unbounded.
 ///

@@ -33,6 +33,6 @@ pub mod server;
 pub mod store;
 
 pub use buffers::{Buffers, Held};
-pub use ids::{ClientId, KeyRange, LeaseId, RangeEnd, Revision, Sequence, prefix_end};
+pub use ids::{ClientId, KeyRange, LeaseId, RangeEnd, ReceiverId, Revision, Sequence, prefix_end};
 pub use limits::Limits;
 pub use refusal::{Code, Refusal};

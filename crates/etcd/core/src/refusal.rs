@@ -186,4 +186,5 @@ refusals! {
     121 ClientsFull ResourceExhausted "quorate: client ids fill their quarter of data_memory_bytes; idle ones expire after client_idle_ms";
     122 CachedRepliesFull Unavailable "quorate: cached replies fill their quarter of data_memory_bytes; earlier calls must be acknowledged first";
     123 TooManyEvents ResourceExhausted "quorate: one revision has more events than request_keys_max allows; read the keys and watch again";
+    124 ReplyLost Unavailable "quorate: the write was done, but its large reply was lost while this member caught up";
 }

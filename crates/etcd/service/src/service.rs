@@ -21,7 +21,7 @@ use quorate_runtime::edits::{Author, PendingEdit};
 use quorate_runtime::error::ServeError;
 use quorate_runtime::event_loop::RequestQueue;
 use quorate_runtime::groups::first_request;
-use quorate_runtime::level::{BOUNDED_WORK, WORKERS};
+use quorate_runtime::level::{BOUNDED_WORK, SAFEGUARDS, WORKERS};
 use quorate_runtime::net::Port;
 use quorate_runtime::offline::read_snapshot;
 use quorate_runtime::os::random_u64;
@@ -198,6 +198,8 @@ fn start(
         requests.push(GroupMessage::Asked(ClientRequest::LogLimits));
         level.reached(WORKERS).await;
         requests.push(GroupMessage::Asked(ClientRequest::AllowAnyDeletion));
+        level.reached(SAFEGUARDS).await;
+        requests.push(GroupMessage::Asked(ClientRequest::Resubmit));
     });
     let store = Store::with_archive(Arc::new(FileArchive::start(node.data_dir.log())?));
     node.groups.host((GroupId::KEY_VALUE, Some("kv")), (store, server), adapter)?;
@@ -252,6 +254,7 @@ fn server_config(
         request_bytes_max: config.request_bytes_max,
         limits: budget.limits,
         logs_limits: node.level.get() >= BOUNDED_WORK,
+        resubmits: node.level.get() >= SAFEGUARDS,
         watch_memory_bytes: budget.watch_memory_bytes,
         event_memory_bytes: budget.event_memory_bytes,
         progress_notify_ms: config.progress_notify_ms,

@@ -131,7 +131,7 @@ fn command(entry: &WalEntry, hash: HashPassword<'_>) -> Result<Option<Command>, 
     let caller = request.header.clone().filter(|header| !header.user.is_empty());
     let caller = caller.map(|Header { user, auth_revision }| Caller { user, auth_revision });
     let body = request.body(hash);
-    Ok(body.map(|body| Command { tag: None, caller, body }))
+    Ok(body.map(|body| Command { caller, ..Command::of_server(body) }))
 }
 
 impl Request {

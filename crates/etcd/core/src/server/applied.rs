@@ -32,6 +32,16 @@ impl Server {
                     self.is_compaction_unfinished = false;
                     self.answer_compacted(step);
                 }
+                Event::Probed(receiver) => {
+                    if let Some(probe) = id.filter(|_| *receiver == self.numbering.id) {
+                        self.probe_applied(probe, step);
+                    }
+                }
+                // A leader answers lease queries only once it reigns.
+                Event::Reign(_) => {
+                    self.keep_time(event, step.store);
+                    self.ask_new_leader(step);
+                }
                 event => self.keep_time(event, step.store),
             }
         }
@@ -39,6 +49,11 @@ impl Server {
             self.tell_written(step);
         }
         let Some(id) = id else { return };
+        if matches!(outcome.result, Err(Refusal::ClientUnknown))
+            && self.pending.get(&id).is_some_and(|pending| pending.numbered)
+        {
+            return self.write_was_early(id, step);
+        }
         if let Some(pending) = self.pending.remove(&id) {
             // A retry gets the cached refusal, and must not raise an alarm that was disarmed since.
             let is_new = !pending.tagged || !events.is_empty();

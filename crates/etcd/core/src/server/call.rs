@@ -196,6 +196,8 @@ pub enum ClientRequest {
     LogLimits,
     /// All members know [`Limits::allows_any_deletion`].
     AllowAnyDeletion,
+    /// All members can apply writes that a server has numbered.
+    Resubmit,
     /// The driver has finished verifying a password.
     PasswordChecked {
         /// The call.
@@ -284,6 +286,9 @@ pub struct ServerConfig {
     /// Whether all members can apply entries with limits. Until then, a server checks only the
     /// store's size, when it receives a write.
     pub logs_limits: bool,
+    /// Whether all members can apply writes that a server has numbered. Until then, a stock
+    /// client's write times out if it is lost with a leader.
+    pub resubmits: bool,
     /// The memory for this server's watches, in bytes.
     pub watch_memory_bytes: u64,
     /// The memory for this server's unsent watch responses, in bytes.
@@ -309,6 +314,7 @@ impl ServerConfig {
             request_bytes_max: 3 << 19,
             limits: Limits::default(),
             logs_limits: true,
+            resubmits: true,
             watch_memory_bytes: 1 << 30,
             event_memory_bytes: 1 << 30,
             progress_notify_ms: 600_000,

@@ -107,11 +107,18 @@ impl Server {
                 Who::TimeToLive { call, .. } => step.answer(call, Err(Refusal::Timeout)),
             }
         }
+        self.repeat_queries(|asking| asking.ask_again_at <= now, step);
+    }
+
+    /// Repeats all queries, because the previous leader may have lost them.
+    pub(super) fn ask_new_leader(&mut self, step: &mut Step<'_>) {
+        self.repeat_queries(|_| true, step);
+    }
+
+    fn repeat_queries(&mut self, is_due: impl Fn(&Asking) -> bool, step: &mut Step<'_>) {
         let mut again = Vec::new();
-        for (ticket, asking) in
-            self.asked.by_ticket.iter_mut().filter(|(_, asking)| asking.ask_again_at <= now)
-        {
-            asking.ask_again_at = now + ASK_AGAIN;
+        for (ticket, asking) in self.asked.by_ticket.iter_mut().filter(|(_, it)| is_due(it)) {
+            asking.ask_again_at = step.now + ASK_AGAIN;
             again.push((*ticket, asking.lease, matches!(asking.who, Who::KeepAlive { .. })));
         }
         again

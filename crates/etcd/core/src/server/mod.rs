@@ -6,6 +6,7 @@
 //! | `callers` | caller identity and admission checks |
 //! | `rights` | the prefixes that a user of the cluster may use |
 //! | `requests` | turns calls into proposals or reads |
+//! | `resubmission` | numbers writes, and proposes lost ones again |
 //! | `barrier` | read barriers for linearizable reads |
 //! | `reads` | answers from the local state |
 //! | `pacing` | reads that wait for time or memory |
@@ -31,6 +32,7 @@ mod pacing;
 mod passwords;
 mod reads;
 mod requests;
+mod resubmission;
 mod rights;
 mod round;
 mod time;
@@ -52,13 +54,14 @@ pub use rights::Rights;
 
 use crate::command::Command;
 use crate::store::Store;
-use crate::{Buffers, Held, LeaseId, Limits, Refusal};
+use crate::{Buffers, Held, LeaseId, Limits, ReceiverId, Refusal};
 use barrier::Barriers;
 use leaderless::Leaderless;
 use leases::Asked;
 use pacing::{Reads, SMALL_REPLY_BYTES};
 use passwords::Passwords;
 use requests::Pending;
+use resubmission::Numbering;
 use round::Round;
 use time::Clock;
 use watch::WatchRegistry;
@@ -99,6 +102,7 @@ pub struct Server {
     config: ServerConfig,
     /// Calls whose proposals are in flight.
     pending: BTreeMap<RequestId, Pending>,
+    numbering: Numbering,
     /// The number of proposals that have failed since startup.
     proposals_failed: u64,
     writes_refused: (u64, u64),
@@ -129,7 +133,8 @@ pub struct Server {
 }
 
 impl Server {
-    /// Creates the service. `seed` is used to generate lease ids.
+    /// Creates the service. `seed` generates lease ids and the id of this process, so it must
+    /// differ after a restart.
     pub fn new(config: ServerConfig, seed: u64) -> Self {
         Self {
             next_request: config.first_request,
@@ -138,6 +143,7 @@ impl Server {
             watch_registry: WatchRegistry::new(Buffers::new(config.event_memory_bytes)),
             config,
             pending: BTreeMap::new(),
+            numbering: Numbering::new(ReceiverId(Random::new(seed).derive("receiver").next_u64())),
             proposals_failed: 0,
             writes_refused: (0, 0),
             barriers: Barriers::default(),
@@ -242,7 +248,7 @@ impl Server {
         self.tick_at = step.now + TICK;
         self.say_time(step);
         self.give_up_overdue(step);
-        self.propose_refused(step.out);
+        self.propose_overdue(step);
         self.barriers.try_again();
         self.ask_again(step);
         for call in self.passwords.forget_overdue(step.now) {
@@ -256,8 +262,9 @@ impl Server {
     fn leader_changed(&mut self, leader: Option<NodeId>, term: Term, step: &mut Step<'_>) {
         (self.leader, self.term) = (leader, term);
         self.clock.stop();
-        self.propose_again(step.out);
+        self.propose_again(step);
         self.barriers.try_again();
+        self.ask_new_leader(step);
         self.say_time(step);
         self.resume_calls(step);
     }
@@ -326,7 +333,7 @@ impl Service for Server {
             }
             ServiceInput::Restored => {
                 self.clock.stop();
-                self.propose_again(step.out);
+                self.propose_again(step);
                 self.tell_restored(store);
                 self.is_compaction_unfinished = store.mvcc().is_compaction_unfinished();
                 // Revoke all tokens, because the log entries that the snapshot replaced may have
@@ -362,6 +369,7 @@ impl Server {
                 self.forget_keep_alives(stream);
             }
             ClientRequest::LogLimits => self.config.logs_limits = true,
+            ClientRequest::Resubmit => self.config.resubmits = true,
             ClientRequest::AllowAnyDeletion => self.config.limits.allows_any_deletion = true,
             ClientRequest::PasswordChecked { call, token } => {
                 self.password_checked(call, token, step);

@@ -175,7 +175,8 @@ impl Server {
         }
         let proposed = self.caller(step.now, &context, step.store).and_then(|caller| {
             let caller = administrator(caller);
-            let command = Command { tag: context.tag, caller, body: Body::Auth(change) };
+            let command =
+                Command { tag: context.tag, number: None, caller, body: Body::Auth(change) };
             self.propose_call(call, command, step)
         });
         if let Err(refusal) = proposed {

@@ -2,8 +2,7 @@
 //!
 //! If a proposal is refused, it was never appended to a log, so the server retries it once there is
 //! a leader. If a proposal is accepted, it may or may not survive a leader change. The server then
-//! retries it only if the call has a sequence number (KV-4). As in etcd, a call without a sequence
-//! number can time out with an unknown outcome.
+//! retries it if the store can recognize a duplicate (`resubmission`).
 //!
 //! A call with a sequence number may itself be a retry. Even if the server rejects this attempt, an
 //! earlier attempt may have succeeded. The server therefore returns the cached reply from the
@@ -16,25 +15,32 @@ use super::barrier::{Waiting, Work};
 use super::call::{CallId, ClientReply, Context, Request, Response};
 use super::callers::admit;
 use super::pacing::returns_many_keys;
-use super::{Outputs, Server, Step};
-use crate::Refusal;
-use crate::check;
+use super::resubmission::Submitted;
+use super::{Server, Step};
 use crate::command::{AuthChange, Body, Command, Outcome};
 use crate::messages::etcdserverpb as pb;
 use crate::store::{Store, WRITE_BYTES, is_read_only, is_serializable, needs_space};
+use crate::{Refusal, Sequence, check};
 
 /// A call whose proposal is in flight.
 #[derive(Debug)]
 pub(super) struct Pending {
     pub(super) call: CallId,
     until: Time,
-    proposal: Proposal,
-    /// Whether the call has a sequence number. If so, it can safely be proposed again.
+    pub(super) proposal: Proposal,
+    /// Whether the client has given the call a sequence number.
     pub(super) tagged: bool,
-    /// Whether the proposal was refused before it reached any log.
-    refused: bool,
+    /// Whether this server has given it one.
+    pub(super) numbered: bool,
+    /// This server's number for the call, or else for the next call that got one.
+    pub(super) sequence: Sequence,
+    pub(super) submitted: Submitted,
+    /// Whether the proposal was refused without an effect, and must be proposed again.
+    pub(super) refused: bool,
+    /// Whether the proposal was repeated while an earlier copy could still be applied.
+    pub(super) has_copies: bool,
     /// Whether the leader changed while the proposal was in flight.
-    leader_failed: bool,
+    pub(super) leader_failed: bool,
     /// Whether this is a compaction that must wait until the space is freed.
     pub(super) physical: bool,
 }
@@ -118,19 +124,23 @@ impl Server {
                 return Ok(());
             }
         };
-        self.propose_call(call, Command { tag: context.tag, caller, body }, step)
+        self.propose_call(call, Command { tag: context.tag, number: None, caller, body }, step)
     }
 
     pub(super) fn propose_call(
         &mut self,
         call: CallId,
-        command: Command,
+        mut command: Command,
         step: &mut Step<'_>,
     ) -> Result<(), Refusal> {
         let tagged = command.tag.is_some();
         self.check_size(&command.body, tagged, step)?;
         if !tagged && self.replies.room() == 0 && returns_many_keys(&command.body) {
             return Err(Refusal::RepliesFull);
+        }
+        let sequence = self.numbering.next;
+        if !tagged {
+            command.number = self.number_write(step);
         }
         let limits = self.config.logs_limits.then_some(self.config.limits);
         let (id, proposal) = self.proposal(limits, &command);
@@ -140,7 +150,11 @@ impl Server {
             until,
             proposal: proposal.clone(),
             tagged,
+            numbered: command.number.is_some(),
+            sequence,
+            submitted: Submitted { at: step.now, order: id },
             refused: false,
+            has_copies: false,
             leader_failed: false,
             physical: matches!(&command.body, Body::Compact(request) if request.physical),
         };
@@ -226,9 +240,8 @@ impl Server {
             return;
         }
         let tagged = pending.tagged;
-        // The outcome is uncertain if the call was proposed again after a leader change, because
-        // the first copy may still be in the log.
-        let certain = !(tagged && pending.leader_failed);
+        // The refusal concerns only one copy, and another may be in the log.
+        let certain = !pending.has_copies;
         match reason {
             NotTaken::NoLeader | NotTaken::Transferring | NotTaken::TooFewReplicas => {
                 pending.refused = true;
@@ -250,27 +263,6 @@ impl Server {
         if let Some(pending) = self.pending.remove(&id) {
             self.proposals_failed += 1;
             step.answer(pending.call, Err(refusal));
-        }
-    }
-
-    /// After a leader change, resubmits the proposals that are safe to retry.
-    pub(super) fn propose_again(&mut self, out: &mut Outputs) {
-        for pending in self.pending.values_mut() {
-            if self.leader.is_some() && (pending.refused || pending.tagged) {
-                pending.refused = false;
-                out.push(ServiceOutput::Propose(pending.proposal.clone()));
-            }
-            pending.leader_failed = true;
-        }
-    }
-
-    /// Resubmits refused proposals if there is a leader.
-    pub(super) fn propose_refused(&mut self, out: &mut Outputs) {
-        for pending in self.pending.values_mut().filter(|pending| pending.refused) {
-            pending.refused = self.leader.is_none();
-            if !pending.refused {
-                out.push(ServiceOutput::Propose(pending.proposal.clone()));
-            }
         }
     }
 

@@ -13,7 +13,7 @@
 //! | `cost` | what a request will cost, and the store's memory |
 //! | `lease` | leases and their keys |
 //! | `auth`, `permits` | users, roles and permission checks |
-//! | `clients` | the duplicate table |
+//! | `clients`, `receivers` | the duplicate tables for writes that clients number, and that servers number |
 //! | `cached_reply`, `reply_summary` | the replies in a duplicate table, and summaries of large ones |
 //! | `snapshot`, `sliced` | the snapshot format, and maps with incremental snapshots |
 //! | `builder` | a store built from imported data |
@@ -36,6 +36,7 @@ mod lease;
 mod mvcc;
 mod permits;
 mod range;
+mod receivers;
 mod reply_summary;
 mod separator;
 mod sliced;
@@ -74,6 +75,7 @@ use crate::{KeyRange, LeaseId, Limits, Refusal, Revision};
 use cached_reply::Admission;
 use clients::Clients;
 use lease::{Lease, Leases};
+use receivers::Receivers;
 use txn::{Path, Transaction};
 use unfinished::{Performed, Unfinished, Work};
 
@@ -90,6 +92,7 @@ pub struct Store {
     leases: Leases,
     auth: Auth,
     clients: Clients,
+    receivers: Receivers,
     alarms: BTreeSet<(u64, Alarm)>,
     /// The term of the leader that is responsible for expiring leases and clients.
     reign: Term,
@@ -215,6 +218,10 @@ impl Store {
         &self.clients
     }
 
+    pub(crate) fn receivers(&self) -> &Receivers {
+        &self.receivers
+    }
+
     pub(crate) fn last_work(&self) -> u64 {
         self.last_work
     }
@@ -229,6 +236,7 @@ impl Store {
     pub fn begin_anew(&mut self) {
         self.reign = Term::default();
         self.clients = Clients::default();
+        self.receivers = Receivers::default();
     }
 
     /// Skips revisions that clients may have seen before writes were lost. All earlier revisions
@@ -288,8 +296,13 @@ impl StateMachine for Store {
         let numbers =
             [current.0, compacted.0, floor.revision.0, floor.sub.into(), self.reign.0 as i64];
         let alarms = self.alarms.iter().map(|(member, alarm)| mix(member ^ (*alarm as u64) << 60));
-        let parts =
-            [versions.digest(), self.leases.digest(), self.auth.digest(), self.clients.digest()];
+        let parts = [
+            versions.digest(),
+            self.leases.digest(),
+            self.auth.digest(),
+            self.clients.digest(),
+            self.receivers.digest(),
+        ];
         let numbers = numbers.into_iter().fold(0, |hash, number| mix(hash ^ number as u64));
         parts.into_iter().chain(alarms).fold(numbers, u64::wrapping_add)
     }
@@ -339,6 +352,13 @@ impl Store {
             }
             events.push(Event::ClientUsed(tag.client));
         }
+        if let Some(number) = &command.number {
+            match self.receivers.admit(number, body) {
+                Admission::New => {}
+                Admission::Done(outcome) => return Some(outcome),
+                Admission::Refused(refusal) => return Some(self.with_revision(Err(refusal))),
+            }
+        }
         let admitted = self.admit(caller, body, limits.as_ref());
         let performed = admitted.and_then(|path| self.perform(at, caller, body, path, events));
         self.conclude(command, performed, digest)
@@ -361,6 +381,9 @@ impl Store {
         });
         if let Some(tag) = &command.tag {
             self.clients.keep(tag, &outcome);
+        }
+        if let Some(number) = &command.number {
+            self.receivers.keep(number, &outcome);
         }
         Some(outcome)
     }
@@ -475,6 +498,11 @@ impl Store {
             Body::OpenClient(client) => {
                 self.clients.open(at, *client)?;
                 events.push(Event::ClientUsed(*client));
+                Ok(Reply::Done)
+            }
+            Body::Probe(probe) => {
+                self.receivers.register(probe);
+                events.push(Event::Probed(probe.receiver));
                 Ok(Reply::Done)
             }
             Body::IssueToken { user, token } => {

@@ -1,12 +1,14 @@
-//! Incremental snapshots. Counters, alarms, users and roles are encoded when a snapshot starts.
+//! Incremental snapshots. Counters, alarms, receivers, users and roles are encoded when a snapshot starts.
 //! There can be many leases, clients and versions, so these are encoded in slices. Every slice
 //! reflects the state at the start of the snapshot (`sliced`, `versions`).
 //!
 //! ```text
 //! version 4 | head length 4
-//! head:  revision 8 | compacted 8 | floor 8 + 4 | reign 8 | alarms | leases | users and roles | clients
+//! head:  revision 8 | compacted 8 | floor 8 + 4 | reign 8 | alarms | leases | receivers | users and roles | clients
 //! versions: (key length 4 | data length 4 | data) ... | 0 (4)
 //! ```
+//!
+//! Only version 2 has receivers. A store without any writes version 1.
 //!
 //! The index, the history and each lease's keys are rebuilt from the versions.
 
@@ -19,11 +21,13 @@ use super::auth::Auth;
 use super::clients::Clients;
 use super::lease::LEASE_BYTES;
 use super::mvcc::Mvcc;
+use super::receivers::Receivers;
 use super::version::Position;
 use super::{Alarm, Store};
 use crate::{LeaseId, Revision};
 
-const VERSION: u32 = 1;
+const VERSION_WITHOUT_RECEIVERS: u32 = 1;
+const VERSION: u32 = 2;
 
 impl Store {
     /// Rebuilds the state that is derived from the versions.
@@ -37,11 +41,15 @@ impl Store {
         let mut before_leases = encode_numbers(self);
         let lease_bytes = self.leases.begin_snapshot(&mut before_leases);
         let mut before_clients = WireWriter::default();
+        let version = if self.receivers.is_empty() { VERSION_WITHOUT_RECEIVERS } else { VERSION };
+        if version == VERSION {
+            self.receivers.encode(&mut before_clients);
+        }
         self.auth.encode(&mut before_clients);
         let client_bytes = self.clients.begin_snapshot(&mut before_clients);
         let bytes = before_leases.len() + lease_bytes + before_clients.len() + client_bytes;
         let mut first = WireWriter::default();
-        first.u32(VERSION);
+        first.u32(version);
         first.u32(bytes as u32);
         first.raw(&before_leases.finish());
         self.head = [first.finish(), before_clients.finish()];
@@ -116,10 +124,10 @@ impl VersionReader {
     pub(crate) fn begin(reader: &mut dyn Read) -> Result<(Store, Self), BadSnapshot> {
         let mut items = Items::default();
         let found = items.next(reader, |input| input.u32())?;
-        if found != VERSION {
+        if !(VERSION_WITHOUT_RECEIVERS..=VERSION).contains(&found) {
             return Err(BadSnapshot::Version { found, known: VERSION });
         }
-        let store = items.next(reader, |input| decode_head(input.bytes()?))?;
+        let store = items.next(reader, |input| decode_head(found, input.bytes()?))?;
         Ok((store, Self { items }))
     }
 
@@ -166,7 +174,7 @@ impl Store {
     }
 }
 
-fn decode_head(head: &[u8]) -> Result<Store, Malformed> {
+fn decode_head(version: u32, head: &[u8]) -> Result<Store, Malformed> {
     let mut input = WireReader::from_slice(head);
     let mut store = Store::default();
     store.mvcc.current = Revision(input.u64()? as i64);
@@ -181,6 +189,9 @@ fn decode_head(head: &[u8]) -> Result<Store, Malformed> {
     }
     for _ in 0..input.count(LEASE_BYTES)? {
         store.leases.restore(LeaseId(input.u64()? as i64), input.u64()? as i64);
+    }
+    if version == VERSION {
+        store.receivers = Receivers::decode(&mut input)?;
     }
     store.auth = Auth::decode(&mut input)?;
     store.clients = Clients::decode(&mut input)?;

@@ -96,11 +96,11 @@ fn a_refused_proposal_is_retried() {
     assert_eq!(fixture.store.revision().0, 2);
 }
 
-/// KV-3: after a leader change, a call with a sequence number is retried and applied once. A call
-/// without one is not retried.
+/// KV-3: after a leader change, a call with a sequence number is retried and applied once. While
+/// a member runs an older release, a call without one is not retried.
 #[test]
-fn only_numbered_calls_are_retried_after_a_leader_change() {
-    let mut fixture = Fixture::new();
+fn only_numbered_calls_are_retried_beside_older_members() {
+    let mut fixture = Fixture::with(|config| config.resubmits = false);
     fixture.call(Request::OpenClient(ClientId(9))).expect("it is new");
     fixture.lost = Some(Vec::new());
     let plain = fixture.ask(Context::default(), Request::Put(put("plain", "1")));

@@ -8,6 +8,7 @@ use quorate_contracts::{
     StateMachine, Term, Time,
 };
 use quorate_etcd::Refusal;
+use quorate_etcd::command::{Body, Command};
 use quorate_etcd::messages::etcdserverpb as pb;
 use quorate_etcd::messages::etcdserverpb::watch_request::RequestUnion;
 use quorate_etcd::messages::mvccpb::Event;
@@ -26,6 +27,8 @@ pub(crate) struct Fixture {
     calls: u64,
     /// If set, proposals are collected here instead of being applied.
     pub(crate) lost: Option<Vec<Proposal>>,
+    /// Whether `lost` takes probes too. Otherwise they overtake the proposals in it.
+    pub(crate) loses_probes: bool,
     /// If set, barriers are collected here instead of completing immediately.
     pub(crate) barriers: Option<Vec<RequestId>>,
     pub(crate) replies: Vec<ClientReply>,
@@ -46,6 +49,7 @@ impl Fixture {
             index: 0,
             calls: 0,
             lost: None,
+            loses_probes: false,
             barriers: None,
             replies: Vec::new(),
         };
@@ -67,8 +71,8 @@ impl Fixture {
         for output in out {
             match output {
                 ServiceOutput::Propose(proposal) => match &mut self.lost {
-                    Some(lost) => lost.push(proposal),
-                    None => self.commit(&proposal),
+                    Some(lost) if self.loses_probes || !is_probe(&proposal) => lost.push(proposal),
+                    _ => self.commit(&proposal),
                 },
                 ServiceOutput::ReadBarrier { id } => match &mut self.barriers {
                     Some(barriers) => barriers.push(id),
@@ -199,6 +203,10 @@ impl Fixture {
         }
         (told, sent)
     }
+}
+
+fn is_probe(proposal: &Proposal) -> bool {
+    Command::decode(proposal.command()).is_ok_and(|it| matches!(it.body, Body::Probe(_)))
 }
 
 pub(crate) fn put(key: &str, value: &str) -> pb::PutRequest {

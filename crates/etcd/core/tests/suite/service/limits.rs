@@ -207,7 +207,8 @@ fn a_request_that_examines_too_many_keys_is_refused_and_changes_nothing() {
     let sort_target = pb::range_request::SortTarget::Mod.into();
     let own_puts = (0..60).map(|n| Op::RequestPut(put(&format!("n{n}"), "")));
     let of_own = pb::RangeRequest { key: "n".into(), range_end: "o".into(), ..Default::default() };
-    let before = fixture.store.digest();
+    let contents = |store: &Store| (store.revision(), store.hash(store.revision()));
+    let before = contents(&fixture.store);
     for request in [
         delete("k", "l", true),
         Request::Txn(txn([write(), range(), range()])),
@@ -223,7 +224,7 @@ fn a_request_that_examines_too_many_keys_is_refused_and_changes_nothing() {
     ] {
         assert_eq!(fixture.call(request.clone()), Err(Refusal::TooManyKeys), "{request:?}");
     }
-    assert_eq!(fixture.store.digest(), before);
+    assert_eq!(contents(&fixture.store), before);
     fixture
         .call(Request::Range(pb::RangeRequest { count_only: true, ..all() }))
         .expect("it is cheap");

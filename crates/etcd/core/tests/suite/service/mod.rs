@@ -5,4 +5,5 @@ mod calls;
 mod fixture;
 mod leases;
 mod limits;
+mod resubmission;
 mod watches;

@@ -99,7 +99,7 @@ impl Player {
             Ok(body) => body,
             Err(refusal) => return show_refusal(refusal),
         };
-        let (outcome, events) = self.apply(Command { tag, caller, body });
+        let (outcome, events) = self.apply(Command { tag, number: None, caller, body });
         show(&outcome, &events)
     }
 }
