@@ -16,6 +16,7 @@
 //! | `work` | the main workload and its history |
 //! | `accounts` | transfers as transactions, for the checker |
 //! | `writers` | extra callers that give each client concurrent writes |
+//! | `stock` | clients that neither number nor retry their writes |
 //! | `bookmarks` | watchers of a few keys that resume from progress notifications |
 //! | `owners` | lease renewal and revocation |
 //! | [`labs`] | the public tests of MIT 6.824 lab 3 |
@@ -27,6 +28,7 @@ pub mod labs;
 mod lease_owners;
 mod progress_watchers;
 pub(crate) mod run;
+mod stock;
 mod watchers;
 mod work;
 mod writers;

@@ -18,6 +18,7 @@ use super::Planted;
 use super::clients::Clients;
 use super::lease_owners::LeaseOwners;
 use super::progress_watchers::Readers;
+use super::stock::StockClients;
 use super::watchers::Watchers;
 use super::work::{Work, log_key};
 use super::writers::Writers;
@@ -40,12 +41,21 @@ fn client_idle_ms(seed: u64) -> u64 {
     if idle.chance_ppm(300_000) { idle.between(500, 4_000) } else { QUIET_MS_MAX }
 }
 
+/// Whether the servers wait for longer than any fault lasts, so that no call times out.
+fn servers_are_patient(seed: u64) -> bool {
+    Random::new(seed).derive("patient servers").chance_ppm(500_000)
+}
+
 /// Returns the factory for each server's initial store and service.
 pub(crate) fn service(seed: u64) -> impl FnMut(NodeId, u64) -> (Store, Server) + 'static {
     let client_idle_ms = client_idle_ms(seed);
+    let is_patient = servers_are_patient(seed);
     move |node, seed| {
         let mut config = ServerConfig::new(node, RequestId(seed & !0xffff_ffff));
         config.client_idle_ms = client_idle_ms;
+        if is_patient {
+            config.call_timeout_ms = QUIET_MS_MAX;
+        }
         // On half of the servers, each deleted key takes a step of its own.
         let slice_keys = if seed.is_multiple_of(2) { 1 } else { 100 };
         (
@@ -64,6 +74,7 @@ pub(crate) struct Run {
     owners: LeaseOwners,
     work: Work,
     writers: Writers,
+    stock: StockClients,
     /// The servers that were up at the last client tick.
     up: BTreeSet<NodeId>,
 }
@@ -97,8 +108,9 @@ impl Run {
         let readers = Readers::new(script.profile.nodes, random.derive("bookmarks"));
         let owners = LeaseOwners::new(count, script.profile.nodes, random.derive("keepers"));
         let writers = Writers::new(count, random.derive("writers"));
+        let stock = StockClients::new(random.derive("stock"), servers_are_patient(script.seed));
         let up = BTreeSet::new();
-        Self { script, world, clients, watchers, readers, owners, work, writers, up }
+        Self { script, world, clients, watchers, readers, owners, work, writers, stock, up }
     }
 
     pub(super) fn plant(&mut self, planted: Planted) {
@@ -152,12 +164,13 @@ impl Run {
         self.readers.run(&mut self.world)?;
         self.owners.run(&mut self.world)?;
         for (node, reply) in self.world.take_replies() {
-            if !self.clients.replied(now, node, &reply) {
+            if !self.stock.replied(&reply)? && !self.clients.replied(now, node, &reply) {
                 self.watchers.replied(&reply)?;
                 self.readers.replied(&reply)?;
                 self.owners.replied(now, &reply)?;
             }
         }
+        self.stock.forget_crashed(&self.world);
         for (who, told) in self.clients.take_clerk_replies() {
             let is_theirs = self.writers.told(&told, self.work.clients_expire)?
                 || self.owners.told(now, &told, &mut self.clients);
@@ -169,6 +182,7 @@ impl Run {
             self.work.begin(now, &mut self.clients);
             self.writers.begin(now, &mut self.clients);
             self.owners.begin(now, &mut self.clients);
+            self.stock.begin(&mut self.world)?;
         }
         Ok(())
     }
@@ -199,7 +213,7 @@ impl Run {
 
     /// Describes anything that has not recovered yet.
     fn unsettled(&self) -> Option<String> {
-        let open = self.clients.open_questions();
+        let open = self.clients.open_questions() + self.stock.open_calls();
         if open > 0 {
             return Some(format!("{open} questions are not answered"));
         }
@@ -232,6 +246,7 @@ impl Run {
         self.check_chronicle(store)?;
         self.readers.check(&self.watchers.chronicle)?;
         self.writers.check(store)?;
+        self.stock.check(store)?;
         let steps_max = self.script.checker_steps;
         check_history::both(
             check_history::linearizable(&Kv::default(), &self.work.history, steps_max),
