@@ -185,6 +185,38 @@ def etcdctl_with_a_folder(cluster: UserCluster, _: Clients) -> None:
     cluster.shell(cluster.admin, "etcdctl snapshot save copy.db")
 
 
+def etcd_grants_end_and_lock_nobody_out(cluster: UserCluster, _: Clients) -> None:
+    require("etcdctl")
+    tenant, whole = cluster.add("tenant", "etcd:/kept/", "etcd:/lost/"), cluster.dir / "etcd"
+    kept, lost, waiting = (cluster.shell(tenant, "etcdctl lease grant 600").split()[1] for _ in range(3))
+    cluster.shell(tenant, f"etcdctl put /kept/k v --lease {kept}; etcdctl put /lost/lock/holder v --lease {lost}")
+
+    def queue() -> int:
+        return len(cluster.shell(whole, "etcdctl get --prefix --keys-only /lost/lock/").split())
+
+    with contextlib.closing(cluster.connect(Proof.of(tenant), ETCD)) as waiter:
+        waiter.request("POST", "/v3/lock/lock", json.dumps({"name": base64.b64encode(b"/lost/lock").decode(), "lease": int(waiting, 16)}))
+        wait_until("a waiter for the lock", lambda: queue() == 2)
+        cluster.quorate("user", "revoke", "tenant", "etcd:/lost/")
+        wait_until("the end of the waiter", lambda: queue() == 1)
+    for command in (f"revoke {lost}", f"timetolive --keys {lost}"):
+        cluster.refused(tenant, f"etcdctl lease {command}", "permission denied")
+    cluster.refused(tenant, f"etcdctl lease keep-alive --once {lost}", "lease not found")
+    cluster.shell(tenant, f"etcdctl lease keep-alive --once {kept}; etcdctl lease revoke {kept}")
+
+    for command in ("user add root:hunter2", "role add root", "user grant-role root root", "auth enable"):
+        cluster.refused(whole, f"etcdctl {command}", "permission denied")
+        cluster.shell(cluster.admin, f"etcdctl {command}")
+    cluster.shell(cluster.admin, "etcdctl get k; etcdctl auth disable")
+    alarm = {"action": "ACTIVATE", "memberID": 1, "alarm": "NOSPACE"}
+    assert [cluster.request(Proof.of(it), ETCD, "POST", "/v3/maintenance/alarm", alarm)[0] for it in (whole, cluster.admin)] == [403, 200]
+    cluster.shell(whole, "etcdctl alarm disarm")
+    audit = (cluster.dir / "n1" / "audit.log").read_text()
+    entries = {(it["user"], it["action"]) for it in map(json.loads, audit.splitlines())}
+    expected = {("admin", "etcd user add root"), ("admin", "etcd auth enable"), ("admin", "etcd alarm raise NOSPACE"), ("etcd", "etcd alarm disarm NOSPACE")}
+    assert expected <= entries and "hunter2" not in audit, entries
+
+
 def printed(folder: Path, program: str) -> str:
     """The command that the user's instructions give for a program."""
     return next(line.strip() for line in (folder / "README.txt").read_text().splitlines() if line.strip().startswith(program))
@@ -331,7 +363,7 @@ def actions_are_audited_without_secrets(cluster: UserCluster, _: Clients) -> Non
 CASES: list[Callable[[UserCluster, Clients], str | None]] = [
     the_table_is_complete, every_port, every_route, etcdctl_with_a_folder, redis_cli_with_a_folder, zkcli_with_a_folder,
     jobs_run_as_their_submitter, s3_with_a_folder, open_connections_end, users_rotate_their_own_credentials, mistakes_are_refused_by_name,
-    actions_are_audited_without_secrets,
+    etcd_grants_end_and_lock_nobody_out, actions_are_audited_without_secrets,
     a_restored_cluster_has_its_users,
 ]
 

@@ -47,9 +47,18 @@ impl Api {
         bytes: usize,
         request: Request,
     ) -> Result<Reply, Status> {
+        let needs_admin = request.needs_admin();
+        let may_disarm = matches!(request, Request::Alarm(_)) && request.is_write() && !needs_admin;
+        if needs_admin {
+            Box::pin(self.audit_request(context, &request)).await?;
+        }
         let place = self.large.take_for(&request).await;
         let _room = self.reserve_room(bytes).await;
-        let reply = Reply::from(&*self.group_handle.call(context, request).await?);
+        let response = self.group_handle.call(context, request).await?;
+        if may_disarm {
+            Box::pin(self.audit_disarmed(context, &response)).await?;
+        }
+        let reply = Reply::from(&*response);
         let is_large = reply.framed.len() > PIECE_BYTES;
         Ok(Reply { place: place.filter(|_| is_large), ..reply })
     }

@@ -132,6 +132,7 @@ impl Server {
             Work::Read { call, caller, request } => {
                 self.answer_read(call, caller, *request, step);
             }
+            Work::Call { call, context, request } => self.run_call(call, &context, *request, step),
             Work::Lease { from, ticket, lease, renew } => {
                 self.answer_about_lease(from, ticket, lease, renew, step);
             }

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use quorate_contracts::{NodeId, RequestId, Time};
 
-use super::call::{CallId, Request};
+use super::call::{CallId, Context, Request};
 use crate::LeaseId;
 use crate::command::Caller;
 
@@ -20,6 +20,8 @@ const IN_FLIGHT_MAX: usize = 2;
 pub(super) enum Work {
     /// A client's read.
     Read { call: CallId, caller: Option<Caller>, request: Box<Request> },
+    /// A call whose permission depends on the store.
+    Call { call: CallId, context: Box<Context>, request: Box<Request> },
     /// A lease query from a server. Only the leader handles such queries.
     Lease { from: NodeId, ticket: u64, lease: LeaseId, renew: bool },
 }

@@ -11,7 +11,7 @@ use super::call::{Context, Request, Token};
 use crate::Refusal;
 use crate::check::changes_alarms;
 use crate::command::Caller;
-use crate::store::Store;
+use crate::store::{ROOT, Store};
 
 impl Server {
     /// Identifies the caller if authentication is enabled.
@@ -28,6 +28,7 @@ impl Server {
         // carry their own revision.
         let as_of_now = |user| Caller { user, auth_revision: store.auth().revision() };
         match &context.token {
+            None if context.is_admin() => Ok(Some(as_of_now(ROOT.to_string()))),
             None => Ok(context.certified.clone().map(as_of_now)),
             Some(Token::Signed(caller)) => Ok(Some(caller.clone())),
             Some(Token::Secret(token)) => {

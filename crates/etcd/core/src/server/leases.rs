@@ -67,6 +67,12 @@ impl Server {
             return step.reply(ClientReply::End { stream, refusal });
         }
         let header = self.header(step.store.revision());
+        if context.check(|user| user.has_leased_keys(lease, step.store)).is_err() {
+            // Report the lease as lost. An error would end the stream, which also renews the
+            // client's other leases.
+            let response = pb::LeaseKeepAliveResponse { header: Some(header), id: lease.0, ttl: 0 };
+            return step.reply(ClientReply::KeepAlive { stream, response });
+        }
         let requires_leader = context.requires_leader;
         self.ask(Who::KeepAlive { stream, header, requires_leader }, lease, step);
     }

@@ -68,6 +68,19 @@ impl Server {
         if context.requires_leader && self.leader.is_none() {
             return self.wait_for_leader(call, context, request, step);
         }
+        if context.needs_barrier_for(&request) {
+            return self.check_after_barrier(call, context, request, step);
+        }
+        self.run_call(call, context, request, step);
+    }
+
+    pub(super) fn run_call(
+        &mut self,
+        call: CallId,
+        context: &Context,
+        request: Request,
+        step: &mut Step<'_>,
+    ) {
         if let Err(refusal) = self.try_call(call, context, request, step) {
             step.answer(call, Err(refusal));
         }
@@ -81,7 +94,7 @@ impl Server {
         step: &mut Step<'_>,
     ) -> Result<(), Refusal> {
         check_request(&request)?;
-        context.check(|user| user.allows(&request))?;
+        context.check_request(&request, step.store)?;
         let caller = admit(self.caller(step.now, context, step.store)?, &request, step.store)?;
         if is_answered_locally(&request) {
             self.answer_read(call, caller, request, step);
@@ -276,7 +289,7 @@ impl Server {
             step.answer(pending.call, Err(refusal));
         }
         for waiting in self.barriers.overdue(now) {
-            if let Work::Read { call, .. } = waiting.work {
+            if let Work::Read { call, .. } | Work::Call { call, .. } = waiting.work {
                 step.answer(call, Err(Refusal::Timeout));
             }
         }

@@ -3,13 +3,26 @@
 //!
 //! Whoever can revoke or renew a lease controls the keys that are attached to it. So a user with
 //! prefixes may use only leases whose id starts with that user's number. This needs no state, and
-//! holds on a replica that lags.
+//! holds on a replica that lags. A prefix can be revoked, so the user must also have every key that
+//! is attached to the lease.
+//!
+//! Changes to the store's users and raising an alarm can lock everyone out, so they need the grant
+//! `admin`. That grant counts as the store's root user.
 
-use super::call::{Context, Request};
+use std::collections::BTreeSet;
+use std::ops::Bound;
+
+use bytes::Bytes;
+
+use super::barrier::{Waiting, Work};
+use super::call::{CallId, Context, Request};
+use super::{Server, Step};
 use crate::check::changes_alarms;
 use crate::messages::etcdserverpb as pb;
+use crate::messages::etcdserverpb::alarm_request::AlarmAction;
 use crate::messages::etcdserverpb::request_op::Request as Op;
-use crate::{KeyRange, RangeEnd, Refusal};
+use crate::store::Store;
+use crate::{KeyRange, LeaseId, RangeEnd, Refusal, prefix_end};
 
 /// What a user of the cluster may do.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -25,6 +38,28 @@ pub struct Rights {
     pub may_back_up: bool,
     /// Whether the user may change members and move leaders.
     pub may_change_members: bool,
+    /// Whether the user may do everything.
+    pub is_admin: bool,
+}
+
+impl Request {
+    /// Whether a user of the cluster needs the grant `admin` for this request.
+    pub fn needs_admin(&self) -> bool {
+        match self {
+            Self::AuthChange(_) => true,
+            Self::Alarm(alarm) => alarm.action() == AlarmAction::Activate && changes_alarms(alarm),
+            _ => false,
+        }
+    }
+
+    /// The lease whose keys the request deletes or lists.
+    fn reaches_keys_of(&self) -> Option<LeaseId> {
+        match self {
+            Self::LeaseRevoke(request) => Some(LeaseId(request.id)),
+            Self::LeaseTimeToLive(request) if request.keys => Some(LeaseId(request.id)),
+            _ => None,
+        }
+    }
 }
 
 /// The rights of a caller with prefixes.
@@ -40,9 +75,44 @@ impl Context {
         Some(Confined { prefixes: rights.prefixes.as_ref()?, number: rights.number })
     }
 
+    pub(super) fn is_admin(&self) -> bool {
+        self.rights.as_ref().is_some_and(|rights| rights.is_admin)
+    }
+
+    /// Fails if the caller's grants do not cover the request.
+    pub(super) fn check_request(&self, request: &Request, store: &Store) -> Result<(), Refusal> {
+        if self.rights.is_some() && request.needs_admin() && !self.is_admin() {
+            return Err(Refusal::PermissionDenied);
+        }
+        self.check(|user| {
+            user.allows(request)
+                && request.reaches_keys_of().is_none_or(|id| user.has_leased_keys(id, store))
+        })
+    }
+
+    /// Whether the check of a request reads the store, which must then be up to date.
+    pub(super) fn needs_barrier_for(&self, request: &Request) -> bool {
+        self.confined().is_some() && request.reaches_keys_of().is_some()
+    }
+
     /// Fails if the caller has prefixes, and `allows` refuses them.
     pub(super) fn check(&self, allows: impl FnOnce(Confined<'_>) -> bool) -> Result<(), Refusal> {
         if self.confined().is_none_or(allows) { Ok(()) } else { Err(Refusal::PermissionDenied) }
+    }
+}
+
+impl Server {
+    /// Continues with a call once this server knows all keys that were attached before it.
+    pub(super) fn check_after_barrier(
+        &mut self,
+        call: CallId,
+        context: &Context,
+        request: Request,
+        step: &Step<'_>,
+    ) {
+        let work =
+            Work::Call { call, context: Box::new(context.clone()), request: Box::new(request) };
+        self.barriers.wait(Waiting { until: self.request_deadline(step.now), work });
     }
 }
 
@@ -63,6 +133,23 @@ impl Confined<'_> {
 
     pub(super) fn has_lease(self, id: i64) -> bool {
         id >> 32 == i64::from(self.number)
+    }
+
+    /// Whether the user has all keys that are attached to a lease.
+    pub(super) fn has_leased_keys(self, id: LeaseId, store: &Store) -> bool {
+        store.lease(id).is_none_or(|lease| self.has_all(&lease.keys))
+    }
+
+    /// Looks at one key under each prefix, because a lease can have very many.
+    fn has_all(self, keys: &BTreeSet<Bytes>) -> bool {
+        let mut next = keys.first();
+        while let Some(key) = next {
+            let covers_key = |prefix: &&String| covers(prefix.as_bytes(), KeyRange::of(key, &[]));
+            let Some(prefix) = self.prefixes.iter().find(covers_key) else { return false };
+            let end = prefix_end(prefix.as_bytes());
+            next = keys.range::<[u8], _>((Bound::Included(&end[..]), Bound::Unbounded)).next();
+        }
+        true
     }
 
     /// Turns a random id into one of the user's.

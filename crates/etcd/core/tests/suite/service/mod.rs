@@ -3,6 +3,7 @@
 mod auth;
 mod calls;
 mod fixture;
+mod grants;
 mod leases;
 mod limits;
 mod resubmission;
