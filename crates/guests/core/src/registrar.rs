@@ -38,6 +38,8 @@ pub enum Notice {
     Guests(Guests),
     /// The result of a request.
     Outcome(RequestId, Result<(), Rejection>),
+    /// A leader was elected. Earlier proposals may have been lost with its predecessor.
+    NewLeader,
     /// Send a message on the link to a worker.
     Send(NodeId, Excerpt),
 }
@@ -153,6 +155,7 @@ impl Service for Registrar {
             ServiceInput::Leader { leader, term } => {
                 self.feeds.change_leader((leader == Some(self.node)).then_some(term));
                 (self.drains, self.has_news) = (Drains::default(), true);
+                out.extend(leader.map(|_| ServiceOutput::Reply(Notice::NewLeader)));
             }
             ServiceInput::Wake | ServiceInput::Restored | ServiceInput::Members { .. } => {
                 self.publish(now, registry, out);

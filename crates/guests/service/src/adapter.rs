@@ -93,6 +93,20 @@ impl GuestsAdapter {
         Self { local_guests, link, link_events, is_open: false, supervisors, shared }
     }
 
+    /// Ends the requests that the new leader's log lacks, so that their clients retry at once.
+    fn end_lost_requests(&self) {
+        let earlier: Vec<RequestId> = self.shared.waiting.borrow().keys().copied().collect();
+        if earlier.is_empty() {
+            return;
+        }
+        let (local_guests, shared) = (self.local_guests.clone(), self.shared.clone());
+        spawn_local(async move {
+            if shared.catch_up(&local_guests).await.is_ok() {
+                shared.waiting.borrow_mut().retain(|id, _| !earlier.contains(id));
+            }
+        });
+    }
+
     fn follow(&mut self) {
         if self.is_open {
             self.supervisors.follow(&self.shared.guests.borrow());
@@ -121,6 +135,7 @@ impl ClientAdapter<Registrar> for GuestsAdapter {
             Notice::Outcome(id, outcome) => {
                 _ = self.shared.waiting.borrow_mut().remove(&id).map(|it| it.send(outcome))
             }
+            Notice::NewLeader => self.end_lost_requests(),
             Notice::Send(worker, excerpt) => messages::send(&self.link, worker, &excerpt),
         }
     }
