@@ -3,6 +3,7 @@
 
     bench/figures.py                        builds the `release` profile, installs the rivals, and measures
     bench/figures.py --only etcd redis      measures these steps, even if they are done
+    bench/figures.py --outages              measures only the rows of a killed or stopped leader, and keeps all others
     bench/figures.py --seconds 10 --files 1000000 --file-mib 1024 --job-mb 1000      a longer run
 
 Finished steps are kept under target/figures, so the same command resumes an interrupted run. Another binary, machine or size starts
@@ -14,8 +15,10 @@ import hashlib
 import os
 import platform
 import shlex
+import shutil
 import subprocess
 import sys
+import tempfile
 import time
 from pathlib import Path
 
@@ -80,6 +83,17 @@ def run_step(name: str, command: str, folder: Path) -> None:
     print(f"failed; see {log}" if ended.returncode else f"{time.monotonic() - began:.0f} s", flush=True)
 
 
+def measure_outages(options: argparse.Namespace) -> None:
+    with tempfile.TemporaryDirectory() as name:
+        folder = Path(name)
+        commands = steps(options, folder)
+        for rival in ("zookeeper", "etcd"):
+            shutil.copy(figures_pages.PAGES / f"{rival}.json", folder)
+            subprocess.run(["bash", "-c", f"{commands[rival]} --rows {','.join(figures_pages.OUTAGES)}"], cwd=ROOT, stdout=subprocess.DEVNULL, check=True)
+        figures_pages.publish_outages(folder)
+    print("the outage rows of README.md and docs/performance are up to date")
+
+
 def build() -> Path:
     for command in (["cargo", "build", "--release"], [".ci/run", "guests"]):
         subprocess.run(command, cwd=ROOT, check=True)
@@ -90,12 +104,15 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--quorate", type=Path, help="measure this binary, which needs quorate-guest beside it")
     parser.add_argument("--only", nargs="+", metavar="STEP", default=[])
+    parser.add_argument("--outages", action="store_true", help="measure only the failovers of ZooKeeper and etcd")
     for name, default in SIZES.items():
         parser.add_argument(f"--{name}", type=int, default=default, metavar="N", help=f"default {default}")
     options = parser.parse_args()
     options.quorate = (options.quorate or build()).resolve()
     if not options.quorate.is_file():
         parser.error(f"there is no {options.quorate}")
+    if options.outages:
+        return measure_outages(options)
     run = describe(options)
     folder = ROOT / "target/figures" / hashlib.sha256(run.encode()).hexdigest()[:12]
     folder.mkdir(parents=True, exist_ok=True)

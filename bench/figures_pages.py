@@ -25,6 +25,10 @@ REQUESTS = {
     "get": "etcd linearizable `Range`",
     "put": "etcd `Put`",
 }
+OUTAGES = {
+    "failover": "one client's longest write outage when the leader is killed",
+    "failover-stop": "the same when the leader hangs for 5 s (`SIGSTOP`)",
+}
 CAPPED = {
     "read": "reads of random chunks, four clients for each worker, MB/s",
     "read_limit": "the caps' limit for reads",
@@ -51,6 +55,13 @@ def rounded(value: float) -> str:
     return f"{float(f'{value:.3g}'):,.0f}"
 
 
+def outages(zookeeper: Any, etcd: Any) -> list[list[str]]:
+    def gaps(facts: Any, row: str) -> str:
+        return " instead of ".join(f"{report.median(facts, name, row, 'gap_ms') / 1000:.2f} s" for name in facts["versions"])
+
+    return [[title, gaps(zookeeper, row), gaps(etcd, row)] for row, title in OUTAGES.items()]
+
+
 def headline(zookeeper: Any, etcd: Any, limits: Any) -> str:
     def rate(facts: Any, row: str, limit: dict[str, float], parts: list[str]) -> str:
         ratio, part = statistics.median(report.ratios(facts, row, "ops", True)), min(parts, key=lambda it: limit[it])
@@ -59,15 +70,11 @@ def headline(zookeeper: Any, etcd: Any, limits: Any) -> str:
     def rates(zookeeper_row: str, etcd_row: str, parts: list[str]) -> list[str]:
         return [rate(zookeeper, zookeeper_row, limits["ZooKeeper"], parts), rate(etcd, etcd_row, limits["etcd"], parts)]
 
-    def gaps(row: str) -> list[str]:
-        return [" instead of ".join(f"{report.median(it, name, row, 'gap_ms') / 1000:.2f} s" for name in it["versions"]) for it in (zookeeper, etcd)]
-
     head = ["Quorate compared with", f"{zookeeper['versions']['zookeeper']}, 24 clients with 32 requests in flight each", f"{etcd['versions']['etcd']}, 100 clients"]
     body = [
         ["writes", *rates("write-100", "put-100", ["loopback", "disk"])],
         ["reads (linearizable for etcd)", *rates("read-100", "get-100", ["loopback"])],
-        ["one client's longest write outage when the leader is killed", *gaps("failover")],
-        ["the same when the leader hangs for 5 s (`SIGSTOP`)", *gaps("failover-stop")],
+        *outages(zookeeper, etcd),
     ]
     return table(head, body, "---")
 
@@ -90,6 +97,22 @@ def older_etcd(facts: Any) -> str:
 def namespace_memory(output: str) -> str:
     *_, files, chunks, _ = (line.split() for line in output.splitlines())
     return f"Resident memory grows by {files[1]} bytes per file. The metadata of a chunk and its extent takes {chunks[0]} bytes, excluding replica locations."
+
+
+def publish_outages(folder: Path) -> None:
+    """Takes the pages of ZooKeeper and etcd from `folder`, and changes only the outage rows of README.md."""
+    zookeeper, etcd = (json.loads((folder / f"{name}.json").read_text()) for name in ("zookeeper", "etcd"))
+    if not all("entries" in facts["rounds"][0][report.OURS] for facts in (zookeeper, etcd)):
+        raise SystemExit("figures: the pages are unchanged, because their other rows have other versions or rounds; measure all of them")
+    _, heading, older = (PAGES / "etcd.md").read_text().partition("\n## Compared with")
+    for path in folder.iterdir():
+        shutil.copy(path, PAGES)
+    with (PAGES / "etcd.md").open("a") as page:
+        page.write(heading + older)
+    readme = (ROOT / "README.md").read_text()
+    for cells in outages(zookeeper, etcd):
+        readme = re.sub(rf"^\| {re.escape(cells[0])} \|.*", f"| {' | '.join(cells)} |", readme, flags=re.MULTILINE)
+    (ROOT / "README.md").write_text(readme)
 
 
 def publish(folder: Path, run: str) -> None:

@@ -13,11 +13,12 @@ TITLES = {"zookeeper": "Apache ZooKeeper", "etcd": "etcd"}
 NOTES = {"etcd": ["- Both systems use an election timeout of 1 to 2 s. Quorate also has [adaptive failure detection](../running/failures.md#failure-detection).",
                   "- The Kubernetes rows use keys of 86 bytes with long common prefixes. An update is a conditional transaction, and one watch "
                   "receives every change with the previous value.",
-                  "- In the failover rows, one client writes, and moves to the next server after 250 ms without a reply."],
+                  "- In the failover rows, etcd's Go client writes at its defaults to the two servers that survive. "
+                  "etcd fails a write that it has lost with the leader after 7 s."],
          "zookeeper": ['- "24 clients x 32" means 24 clients with 32 requests in flight each.',
                        f"- Before each timed load, ZooKeeper is warmed up {jvm.METHOD}. The failovers and the new entries get fresh servers.",
-                       "- In the failover rows, one client writes to a randomly chosen server. It leaves a silent server after 6.7 s, "
-                       "so it waits out the stop if it chose the leader. ZooKeeper's followers wait 10 s for a silent leader (`syncLimit`)."]}
+                       "- In the failover rows, ZooKeeper's Java client writes at its defaults to one of the two servers that survive. "
+                       "ZooKeeper's followers wait 10 s for a silent leader (`syncLimit`)."]}
 
 
 def brief(seen):
@@ -83,7 +84,7 @@ def page(facts, chosen, command):
     for name in facts["rounds"][0]["limits"]:
         value = figure(statistics.median(r["limits"][name] for r in facts["rounds"]))
         lines.append("- %s: %s %s" % (name.rpartition(", ")[0], value, name.split()[-1]))
-    lines += NOTES.get(facts["rival"], []) + stopped_leader(facts) + lone_write(facts, chosen)
+    lines += NOTES.get(facts["rival"], []) + gaps_by_round(facts) + lone_write(facts, chosen)
     lines += ["", "![ratios](%s.svg)" % facts["rival"]]
     titles = [(row.name, row.title) for row in chosen] + AROUND
     for figures in (LOAD_FIGURES, STATE_FIGURES):
@@ -109,12 +110,14 @@ def cell(facts, row, name, more_is_better):
     return "%s / %s<br>%s" % (figure(ours), figure(rival), pairs(ratios(facts, row, name, more_is_better)))
 
 
-def stopped_leader(facts: dict) -> list[str]:
-    """The gap of each round, because the median hides a round in which the client was connected to the stopped leader."""
-    if "failover-stop" not in facts["rounds"][0][OURS]:
-        return []
-    gaps = (" / ".join(figure(r[system]["failover-stop"]["gap_ms"]) for system in (OURS, facts["rival"])) for r in facts["rounds"])
-    return ["- With the leader stopped (`SIGSTOP`), the rounds' longest gaps in ms are %s." % "; ".join(gaps)]
+def gaps_by_round(facts: dict) -> list[str]:
+    """The gap of each round, because the median hides a round in which a write was lost with the leader."""
+    lines = []
+    for row, fault in (("failover", "killed"), ("failover-stop", "stopped (`SIGSTOP`)")):
+        if row in facts["rounds"][0][OURS]:
+            gaps = (" / ".join(figure(r[system][row]["gap_ms"]) for system in (OURS, facts["rival"])) for r in facts["rounds"])
+            lines.append(f"- With the leader {fault}, the rounds' longest gaps in ms are {'; '.join(gaps)}.")
+    return lines
 
 
 def lone_write(facts, chosen):

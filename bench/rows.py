@@ -2,13 +2,17 @@
 
 A row marked `alone` takes minutes. It runs once, on a fresh cluster."""
 
+import functools
 import json
 import os
 import subprocess
 import time
 from dataclasses import dataclass
+from pathlib import Path
 
 from systems import Running
+
+ROOT = Path(__file__).resolve().parents[1]
 
 
 @dataclass
@@ -69,26 +73,45 @@ def figures(running, words):
 
 @dataclass
 class Failover:
-    """One writer while the leader is killed with -9, or stopped for a while."""
+    """One writer on the rival's own client, while the leader is killed with -9 or stopped for a while.
+
+    The writer is given the other two servers, and prints `ready` after its first write. Once its input ends, it continues until a write is
+    acknowledged. Then it prints the longest time between two acknowledgements, and the numbers of errors and lost writes."""
 
     name: str
     title: str
     stopped: bool = False
     alone = False
 
-    def measure(self, running, seconds):
-        command = [running.quorate, "bench", "failover", "--servers", running.hosts, "--seconds", "10" if self.stopped else "7", "--json"]
-        writer = subprocess.Popen(command + (["--kv"] if running.service == "kv" else []), stdout=subprocess.PIPE, text=True)
-        time.sleep(2.5)
-        running.stop_leader() if self.stopped else running.kill_leader()
-        if self.stopped:
-            time.sleep(5)
-            running.go_on()
-        out, _ = writer.communicate(timeout=seconds + 120)
-        seen = json.loads(out)
+    def measure(self, running: Running, _: int) -> dict[str, float]:
+        command = [*stock_writer(running.service), running.follower_hosts()]
+        with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True) as writer:
+            try:
+                if writer.stdout.readline() != "ready\n":
+                    raise RuntimeError(f"{' '.join(command)} could not write")
+                time.sleep(1.5)
+                if self.stopped:
+                    running.stop_leader()
+                    time.sleep(5)
+                    running.go_on()
+                else:
+                    running.kill_leader()
+                time.sleep(2)
+                seen = json.loads(writer.communicate(timeout=120)[0])
+            finally:
+                writer.kill()
         if not self.stopped:
             running.revive()
-        return {"gap_ms": seen["longest_gap_ms"], "lost": len(seen["lost"])}
+        return seen
+
+
+@functools.cache
+def stock_writer(service: str) -> list[str]:
+    """The command of a writer in bench/outage."""
+    if service == "zk":
+        return ["java", "-cp", os.environ.get("ZK_CLASSPATH", "/usr/share/java/zookeeper.jar"), f"{ROOT}/bench/outage/Outage.java"]
+    clients = subprocess.check_output([ROOT / ".ci/setup-clients", "etcd-go"], text=True).strip()
+    return [f"{clients}/etcd-go/outage"]
 
 
 @dataclass

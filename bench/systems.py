@@ -45,6 +45,10 @@ class Running:
         self.quorate, self.service, self.pids = system.binary, system.service, system.pids
         self.stopped = None
 
+    def follower_hosts(self) -> str:
+        leader = self.system.leader_pid()
+        return ",".join(host for host, pid in zip(self.hosts.split(","), self.pids(), strict=True) if pid != leader)
+
     def kill_leader(self):
         """`kill -9`."""
         self.system.kill_leader()
