@@ -4,6 +4,7 @@ A page is either generated as a whole, or has parts between `<!-- figures: NAME 
 """
 
 import json
+import os
 import re
 import shutil
 import statistics
@@ -104,11 +105,17 @@ def publish_outages(folder: Path) -> None:
     zookeeper, etcd = (json.loads((folder / f"{name}.json").read_text()) for name in ("zookeeper", "etcd"))
     if not all("entries" in facts["rounds"][0][report.OURS] for facts in (zookeeper, etcd)):
         raise SystemExit("figures: the pages are unchanged, because their other rows have other versions or rounds; measure all of them")
-    _, heading, older = (PAGES / "etcd.md").read_text().partition("\n## Compared with")
-    for path in folder.iterdir():
-        shutil.copy(path, PAGES)
-    with (PAGES / "etcd.md").open("a") as page:
-        page.write(heading + older)
+    machine = f"{os.cpu_count()} cores of an {report.cpu()}"
+    note = f"- The rows of the failovers and of empty and idle servers were measured separately, by `bench/figures.py --outages` on {machine}.\n"
+    for name in ("zookeeper", "etcd"):
+        old = (PAGES / f"{name}.md").read_text()
+        _, heading, older = old.partition("\n## Compared with")
+        # The first paragraph names the machine of the other rows.
+        versions = "- Versions:"
+        new = (folder / f"{name}.md").read_text().partition(versions)[2].replace("\n", f"\n{note}", 1)
+        (PAGES / f"{name}.md").write_text(old.partition(versions)[0] + versions + new + heading + older)
+        for suffix in ("json", "svg"):
+            shutil.copy(folder / f"{name}.{suffix}", PAGES)
     readme = (ROOT / "README.md").read_text()
     for cells in outages(zookeeper, etcd):
         readme = re.sub(rf"^\| {re.escape(cells[0])} \|.*", f"| {' | '.join(cells)} |", readme, flags=re.MULTILINE)
