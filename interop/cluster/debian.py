@@ -3,7 +3,7 @@
     debian.py --package target/debian/quorate_0.1.0-1_amd64.deb
 
 Needs root, and leaves nothing behind: what it changes of this machine's files is its own, and gone when it ends (`namespaces`). No systemd runs there: the unit is checked by `systemd-analyze verify`, and this script does what the unit
-says: its user, its directory, its commands, its signal, and the datagram by which the node says that it is ready.
+says: its user, its restrictions, its commands, its signal, and the datagram by which the node says that it is ready.
 """
 
 import argparse
@@ -13,71 +13,26 @@ import pwd
 import shlex
 import shutil
 import signal
-import socket
 import subprocess
 import sys
-import time
 from pathlib import Path
 
 sys.path.append(str(Path(__file__).resolve().parents[1] / "harness"))
 import namespaces
 from cluster import Record, require, wait_until
+from systemd_unit import Unit
 
 UNIT = "/usr/lib/systemd/system/quorate.service"
-DATA, CONFIG, NOTIFY = "/var/lib/quorate", "/etc/quorate/serve.toml", "/run/quorate-notify"
+DATA, CONFIG = "/var/lib/quorate", "/etc/quorate/serve.toml"
 ADMIN = "127.0.0.1:8080"
 SCRATCH = "/run/debian"
-JOURNAL, TRACE = SCRATCH + "/journal", SCRATCH + "/system-calls"
+TRACE = SCRATCH + "/system-calls"
 
 
 def run(*command, expect=0, **more):
     done = subprocess.run(command, capture_output=True, text=True, timeout=120, **more)
     assert done.returncode == expect, "%s ended with %d:\n%s%s" % (" ".join(command), done.returncode, done.stdout, done.stderr)
     return done.stdout + done.stderr
-
-
-class Unit:
-    """What the unit says, and a process started as it says."""
-
-    def __init__(self):
-        self.settings = {}
-        with open(UNIT) as lines:
-            for line in lines:
-                key, equals, value = line.strip().partition("=")
-                if equals and not key.startswith("#"):
-                    self.settings.setdefault(key, []).append(value)
-        self.user = pwd.getpwnam(self.one("User"))
-        self.process = self.notified = None
-
-    def one(self, key):
-        value, = self.settings[key]
-        return value
-
-    def become(self):
-        os.setgid(self.user.pw_gid)
-        os.initgroups(self.user.pw_name, self.user.pw_gid)
-        os.setuid(self.user.pw_uid)
-        os.umask(int(self.one("UMask"), 8))
-
-    def start(self, wrap=()):
-        self.notified = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
-        if os.path.exists(NOTIFY):
-            os.unlink(NOTIFY)
-        self.notified.bind(NOTIFY)
-        os.chmod(NOTIFY, 0o666)
-        self.notified.settimeout(float(self.one("TimeoutStartSec")))
-        environment = {"PATH": os.environ["PATH"], "NOTIFY_SOCKET": NOTIFY}
-        command = [*wrap, *shlex.split(self.one("ExecStart"))]
-        with open(JOURNAL, "ab") as journal:
-            self.process = subprocess.Popen(
-                command, preexec_fn=self.become, env=environment, stdin=subprocess.DEVNULL, stdout=journal, stderr=journal)
-        assert b"READY=1" in self.notified.recv(4096)
-
-    def stop(self):
-        self.process.send_signal(getattr(signal, self.one("KillSignal")))
-        status = self.process.wait(float(self.one("TimeoutStopSec")))
-        assert status == 0, "it ended with %s: %s" % (status, open(JOURNAL).read()[-2000:])
-        assert b"STOPPING=1" in self.notified.recv(4096)
 
 
 def installs(package):
@@ -98,30 +53,25 @@ def unit_is_sound():
 
 
 def runs():
-    unit = Unit()
+    unit = Unit(Path(UNIT))
     state = os.stat("/var/lib/" + unit.one("StateDirectory"))
     assert (state.st_uid, oct(state.st_mode & 0o777)) == (unit.user.pw_uid, "0o700"), state
     run("quorate", "format", "--dir", DATA, "--node", "1", preexec_fn=unit.become)
-    before, = unit.settings["ExecStartPre"]
-    run(*shlex.split(before.lstrip("-")), preexec_fn=unit.become)
+    run(*shlex.split(unit.one("ExecStartPre").lstrip("-")), preexec_fn=unit.confine)
     unit.start()
     wait_until("the node to serve", lambda: subprocess.run(["quorate", "status", "--servers", ADMIN], capture_output=True).returncode == 0)
     run("quorate", "zk", "--servers", "127.0.0.1:2181", "create", "/kept", "data")
     unit.stop()
-    with open(JOURNAL) as journal:
-        assert '"serving clients"' in journal.read(), "its log is not on stdout"
+    assert '"serving clients"' in unit.journal.read_text(), "its log is not on stdout"
     return "it ran as %s, and stopped when told" % unit.user.pw_name
 
 
 def is_allowed():
     """The system calls of a node that starts, serves and stops are those that the unit lets it make."""
     require("strace")
-    allowed = set()
-    for rule in Unit().settings["SystemCallFilter"]:
-        calls = calls_of(rule.lstrip("~").split())
-        allowed = allowed - calls if rule.startswith("~") else allowed | calls
-    unit = Unit()
-    unit.start(wrap=["strace", "-f", "-qq", "-o", TRACE])
+    unit = Unit(Path(UNIT))
+    allowed = unit.allowed_calls()
+    unit.start("strace", "-f", "-qq", "-o", TRACE)
     wait_until("the node to serve", lambda: subprocess.run(["quorate", "status", "--servers", ADMIN], capture_output=True).returncode == 0)
     run("quorate", "zk", "--servers", "127.0.0.1:2181", "set", "/kept", "more")
     # strace passes it on.
@@ -137,18 +87,6 @@ def is_allowed():
     assert "fdatasync" in made and len(allowed) > 200, (made, len(allowed))
     assert made <= allowed, "the unit forbids %s" % sorted(made - allowed)
     return "%d system calls of %d that are allowed" % (len(made), len(allowed))
-
-
-def calls_of(names):
-    """Expands a list of system calls and @groups."""
-    calls = set()
-    for name in names:
-        if name.startswith("@"):
-            lines = run("systemd-analyze", "syscall-filter", name).splitlines()[1:]
-            calls |= calls_of(line.strip() for line in lines)
-        elif name and not name.startswith("#"):
-            calls.add(name)
-    return calls
 
 
 def goes():
