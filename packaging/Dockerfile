@@ -12,6 +12,8 @@
 # Before the first run, create the data directory: docker run -v quorate-data:/var/lib/quorate quorate format --dir /var/lib/quorate --node 1
 # Debian 13 has glibc 2.41: a binary built on a newer system may not start here.
 FROM debian:13-slim
+# The crawler and tasks verify HTTPS servers with these CAs.
+RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates && rm -rf /var/lib/apt/lists/*
 RUN useradd --system --uid 7400 --home-dir /var/lib/quorate --create-home --shell /usr/sbin/nologin quorate
 COPY quorate* /usr/bin/
 USER quorate

@@ -2,8 +2,8 @@
 
     image.py --quorate target/release/quorate --base FOLDER
 
-FOLDER is a root of files like the image's base, as `debootstrap --variant=minbase trixie FOLDER` makes it. Needs root, and changes nothing
-there (`namespaces`). Knows the instructions that the Dockerfile uses, and refuses others.
+FOLDER is a root of files like the image's base, as `debootstrap --variant=minbase trixie FOLDER` makes it. The steps have no network, so
+`apt-get install --download-only` must have put their packages into its cache. Needs root, and changes nothing there (`namespaces`). Knows the instructions that the Dockerfile uses, and refuses others.
 """
 
 import argparse
@@ -85,6 +85,7 @@ def runs(image):
     def run(*words):
         return subprocess.run([*image.entry, *words], preexec_fn=become, capture_output=True, text=True, timeout=60)
 
+    assert "BEGIN CERTIFICATE" in Path("/etc/ssl/certs/ca-certificates.crt").read_text()
     made = run("format", "--dir", image.volumes[0], "--node", "1")
     assert made.returncode == 0, made.stderr
     node = subprocess.Popen([*image.entry, *image.command], preexec_fn=become, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)

@@ -11,6 +11,8 @@ import json
 import os
 import re
 import shutil
+import socket
+import ssl
 import subprocess
 import sys
 import textwrap
@@ -40,7 +42,8 @@ class Pods(namespaces.Network):
         mounts = f"mkdir -p {HOME}; mount --bind {volume} {HOME}; exec sh {self.script}"
         with self.at(i), open(f"/run/log-{i}", "ab") as log:
             command = ["unshare", "--mount", "sh", "-ec", mounts]
-            self.running[i] = subprocess.Popen(command, env={**os.environ, "HOSTNAME": f"quorate-{i - 1}", "NAMESPACE": "default"}, stdout=log, stderr=log)
+            variables = {"HOSTNAME": f"quorate-{i - 1}", "NAMESPACE": "default", "CLUSTER_DOMAIN": "cluster.local"}
+            self.running[i] = subprocess.Popen(command, env={**os.environ, **variables}, stdout=log, stderr=log)
 
     def stop(self, i: int) -> None:
         """As Kubernetes does."""
@@ -86,6 +89,22 @@ def all_serve(pods: Pods) -> None:
         assert "hello" in pods.kv(i, "get", "greeting"), i
 
 
+def every_port_has_every_name(pods: Pods) -> None:
+    """The service lists each port that a pod offers to clients, and certificates have the names that Kubernetes resolves."""
+    service = next(part for part in Path(MANIFEST).read_text().split("---") if "name: quorate-clients\n" in part)
+    listed = set(re.findall(r"port: (\d+)", service))
+    with pods.at(2):
+        listening = subprocess.check_output(["ss", "-Hltn"], text=True)
+    offered = set(re.findall(r"(?:0\.0\.0\.0|\*|\[::\]):(\d+) ", listening)) - {"7400"}
+    assert listed == offered, (listed, offered)
+    context = ssl.create_default_context(cafile="/run/admin/ca.pem")
+    context.load_cert_chain("/run/admin/keystore.pem")
+    endings = ("", ".default", ".default.svc", ".default.svc.cluster.local")
+    for name in (start + ending for start in ("quorate-clients", "quorate-1.quorate") for ending in endings):
+        for port in listed:
+            context.wrap_socket(socket.create_connection((pods.address(2), int(port)), 30), server_hostname=name).close()
+
+
 def one_comes_back(pods: Pods) -> None:
     pods.stop(2)
     pods.kv(1, "put", "greeting", "again")
@@ -117,6 +136,7 @@ def main() -> int:
         script.write(starting_script(manifest.read()))
     pods, record = Pods("/run/start.sh"), Record()
     record.case("three pods serve", all_serve, pods)
+    record.case("every port has every name", every_port_has_every_name, pods)
     record.case("a pod that was deleted comes back with its data", one_comes_back, pods)
     record.case("the first pod joins again after it has lost its volume", the_first_loses_its_volume, pods)
     return record.close()

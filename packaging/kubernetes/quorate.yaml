@@ -26,8 +26,10 @@ spec:
     - {name: zookeeper, port: 2281}
     - {name: etcd, port: 2379}
     - {name: redis, port: 6379}
+    - {name: sentinel, port: 26379}
     - {name: admin, port: 8080}
     - {name: webhdfs, port: 9870}
+    - {name: s3, port: 9000}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -49,7 +51,9 @@ data:
     domain=quorate.$NAMESPACE.svc
     peers=quorate-0.$domain:8080,quorate-1.$domain:8080,quorate-2.$domain:8080
     node="--dir /var/lib/quorate/node --secret-file /etc/quorate-secret/secret --advertise $HOSTNAME.$domain"
-    node="$node --also-named quorate-clients,quorate-clients.$NAMESPACE.svc"
+    clients=quorate-clients.$NAMESPACE
+    node="$node --also-named quorate-clients,$clients,$clients.svc,$clients.svc.$CLUSTER_DOMAIN"
+    node="$node --also-named $HOSTNAME.quorate,$HOSTNAME.quorate.$NAMESPACE,$HOSTNAME.$domain.$CLUSTER_DOMAIN"
     # `init` exits with 1 if a peer belongs to a cluster.
     if [ "$HOSTNAME" = quorate-0 ]; then quorate init $node --peers "$peers" --no-start || [ $? = 1 ]; fi
     exec quorate join $node --via "$peers" --replace-same-address
@@ -87,6 +91,8 @@ spec:
             - name: NAMESPACE
               valueFrom:
                 fieldRef: {fieldPath: metadata.namespace}
+            - name: CLUSTER_DOMAIN       # for the certificates; set it before the first start
+              value: cluster.local
           ports:
             - {name: members, containerPort: 7400}
             - {name: admin, containerPort: 8080}
@@ -99,7 +105,9 @@ spec:
             tcpSocket: {port: admin}
             failureThreshold: 6
           resources:
-            requests: {cpu: 500m, memory: 512Mi}
+            # The services' budgets divide the limit. With an equal request, the host has that memory for the pod.
+            requests: {cpu: 500m, memory: 2Gi}
+            limits: {memory: 2Gi}
           volumeMounts:
             - {name: data, mountPath: /var/lib/quorate}
             - {name: start, mountPath: /etc/quorate}
