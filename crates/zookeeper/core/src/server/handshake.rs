@@ -106,6 +106,12 @@ impl Server {
             _ if request.session == 0 => return self.close(connection, step),
             _ => return self.refuse(connection, &request, step),
         };
+        if !self.may_continue(connection, session, step.tree) {
+            // The client connects again, and then learns that its session has expired.
+            let proposal = self.new_proposal(|_| Body::Expire { session, attachment });
+            step.out.push(ServiceOutput::Propose(proposal));
+            return self.close(connection, step);
+        }
         if let Some(older) = self.sessions.insert(session, connection) {
             self.close(older, step);
             self.sessions.insert(session, connection);

@@ -58,9 +58,12 @@ impl Server {
         arrived: Time,
         step: &mut Step,
     ) {
-        let Ok((header, request)) = Request::decode(packet_bytes) else {
+        let Ok((header, mut request)) = Request::decode(packet_bytes) else {
             return self.close(connection, step);
         };
+        if let Request::SetWatches(watches) = &mut request {
+            self.retain_granted_watches(connection, watches);
+        }
         if !self.is_granted(connection, &request) {
             return self.reply_error(connection, header, ErrorCode::NoAuth, step);
         }

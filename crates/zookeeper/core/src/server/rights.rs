@@ -1,8 +1,8 @@
 //! Confines a connection to what the cluster has granted its user. ACLs apply in addition.
 
-use crate::command::{CreateMode, Op};
+use crate::command::{CreateMode, Op, SessionId};
 use crate::path::parent;
-use crate::tree::CONFIG;
+use crate::tree::{CONFIG, Tree};
 use crate::wire::{Request, SetWatches};
 
 use super::allowlist::Word;
@@ -56,10 +56,14 @@ impl Rights {
         }
     }
 
-    fn allows_watches(&self, watches: &SetWatches<'_>) -> bool {
+    fn retain_watches(&self, watches: &mut SetWatches<'_>) {
         let SetWatches { data, exist, child, persistent, recursive, relative_zxid: _ } = watches;
-        data.iter().chain(exist).all(|path| self.may_probe(path))
-            && child.iter().chain(persistent).chain(recursive).all(|path| self.may_read(path))
+        for paths in [data, exist] {
+            paths.retain(|path| self.may_probe(path));
+        }
+        for paths in [child, persistent, recursive] {
+            paths.retain(|path| self.may_read(path));
+        }
     }
 
     fn allows(&self, request: &Request<'_>) -> bool {
@@ -72,7 +76,8 @@ impl Rights {
             | Request::AddWatch { path, .. }
             | Request::ListAfter { path, .. } => self.may_read(path),
             Request::MultiRead(reads) => reads.iter().all(|(_, path)| self.may_read(path)),
-            Request::SetWatches(watches) => self.allows_watches(watches),
+            // Clients ignore a refusal, so `retain_granted_watches` leaves out single paths instead.
+            Request::SetWatches(_) => true,
             Request::Write(op) => self.allows_op(op),
             Request::Multi(ops) => ops.iter().all(|(_, op)| self.allows_op(op)),
             Request::Reconfig(_) => self.may_change_members,
@@ -101,6 +106,29 @@ impl Server {
         !self.has_confined || self.rights(connection).is_none_or(|it| it.allows(request))
     }
 
+    /// Leaves out the watches that a reconnecting client has lost the grant for.
+    pub(super) fn retain_granted_watches(
+        &self,
+        connection: ConnectionId,
+        watches: &mut SetWatches<'_>,
+    ) {
+        if let Some(rights) = self.rights(connection) {
+            rights.retain_watches(watches);
+        }
+    }
+
+    /// Whether a connection may continue a session. An ephemeral znode outside its grants would
+    /// hold a lock there that the client cannot even release.
+    pub(super) fn may_continue(
+        &self,
+        connection: ConnectionId,
+        session: SessionId,
+        tree: &Tree,
+    ) -> bool {
+        let scoped = self.rights(connection).filter(|rights| rights.subtrees.is_some());
+        scoped.is_none_or(|it| tree.ephemerals_of(session, "").iter().all(|path| it.owns(path)))
+    }
+
     /// Most four-letter words describe other clients, and some name their paths.
     pub(super) fn is_word_granted(&self, connection: ConnectionId, word: Word) -> bool {
         let has_all = self.rights(connection).is_none_or(|rights| rights.subtrees.is_none());
@@ -118,9 +146,6 @@ mod tests {
         let create = |path, mode| Op::Create { path, data: None, acl: Vec::new(), mode };
         let [plain, numbered] = [CreateMode::Persistent, CreateMode::EphemeralSequential];
         let delete = |path| (2, Op::Delete { path, version: -1 });
-        let watches = |data, recursive| {
-            Request::SetWatches(SetWatches { data, recursive, ..SetWatches::default() })
-        };
         for (request, expected) in [
             (Request::Write(create("/t/app", plain)), true),
             (Request::Write(create("/t/app/lock-", numbered)), true),
@@ -138,8 +163,6 @@ mod tests {
             (Request::GetChildren { path: "/", watch: false, stat: false }, false),
             (Request::MultiRead(vec![(4, "/t/app"), (4, "/t/b")]), false),
             (Request::AddWatch { path: "/t", mode: 1 }, false),
-            (watches(vec!["/t"], vec!["/t/app"]), true),
-            (watches(vec![], vec!["/t"]), false),
         ] {
             assert_eq!(rights.allows(&request), expected, "{request:?}");
         }

@@ -1,8 +1,9 @@
 //! Tests that ACLs are enforced on every access path.
 
 use quorate_zk::command::{AclEntry, CreateMode, Identity, Op};
+use quorate_zk::server::{ClientRequest, Rights};
 use quorate_zk::tree::{anyone, perms};
-use quorate_zk::wire::{JuteReader, JuteWriter, opcode};
+use quorate_zk::wire::{ConnectRequest, ConnectResponse, JuteReader, JuteWriter, opcode};
 
 use crate::bench::{Bench, Client, Heard};
 use crate::order::create;
@@ -294,7 +295,6 @@ fn the_configured_x509_subject_is_the_superuser() {
 /// A refusal keeps its place among the replies, and the session's later writes go on.
 #[test]
 fn a_request_outside_the_users_scope_is_refused_in_order() {
-    use quorate_zk::server::{ClientRequest, Rights};
     let mut bench = Bench::new(1);
     let (user, _) = bench.client(0);
     let rights =
@@ -309,4 +309,73 @@ fn a_request_outside_the_users_scope_is_refused_in_order() {
     bench.settle();
     assert_eq!(bench.story(user), ["1 ok", "2 error -102", "3 ok", "4 error -102"]);
     assert!(bench.tree(0).znode("/apple").is_none());
+}
+
+/// Reconnects a session whose user has only the subtree `/a` left.
+fn reconnect_with_a(
+    bench: &mut Bench,
+    session: &ConnectResponse,
+) -> (Client, Option<ConnectResponse>) {
+    let client = bench.open(0);
+    let rights = Box::new(Rights { subtrees: Some(vec!["/a".into()]), may_change_members: false });
+    bench.tell(0, ClientRequest::Confined { connection: client.connection, rights });
+    let request = ConnectRequest {
+        timeout_ms: 6_000,
+        session: session.session,
+        password: session.password.to_vec(),
+        ..Default::default()
+    };
+    (client, bench.join(client, &request))
+}
+
+fn create_open(bench: &mut Bench, client: Client, xid: i32, path: &str, mode: CreateMode) {
+    let acl = vec![AclEntry { perms: perms::ALL, identity: anyone() }];
+    bench.write(client, xid, opcode::CREATE, &Op::Create { path, data: None, acl, mode });
+    bench.settle();
+}
+
+#[test]
+fn a_revocation_keeps_every_kind_of_watch_on_the_other_subtree() {
+    for (list, suffix, expected) in [
+        (0, "", vec!["-8 ok", "event 3 /a"]),
+        (1, "/new", vec!["-8 ok", "event 1 /a/new"]),
+        (2, "", vec!["-8 ok", "event 4 /a"]),
+        (3, "", vec!["-8 ok", "event 3 /a", "event 4 /a"]),
+        (4, "", vec!["-8 ok", "event 3 /a", "event 1 /a/new"]),
+    ] {
+        let mut bench = Bench::new(1);
+        let ((writer, _), (_, session)) = (bench.client(0), bench.client(0));
+        create_open(&mut bench, writer, 1, "/a", CreateMode::Persistent);
+        create_open(&mut bench, writer, 2, "/b", CreateMode::Persistent);
+        let (user, _) = reconnect_with_a(&mut bench, &session);
+        let seen = bench.tree(0).last_zxid().0;
+        bench.ask(user, -8, opcode::SET_WATCHES2, |out| {
+            out.long(seen);
+            for at in 0..5 {
+                let tops: &[&str] = if at == list { &["/b", "/a"] } else { &[] };
+                out.count(tops.len());
+                tops.iter().for_each(|top| out.str(&format!("{top}{suffix}")));
+            }
+        });
+        for (xid, top) in [(3, "/b"), (5, "/a")] {
+            bench.set(writer, xid, top, "changed");
+            create_open(&mut bench, writer, xid + 1, &format!("{top}/new"), CreateMode::Persistent);
+        }
+        assert_eq!(bench.story(user), expected, "list {list}");
+    }
+}
+
+#[test]
+fn a_revocation_ends_only_the_sessions_that_hold_an_ephemeral_in_the_subtree() {
+    for (lock, continues) in [("/a", true), ("/b", false)] {
+        let mut bench = Bench::new(1);
+        let (holder, session) = bench.client(0);
+        create_open(&mut bench, holder, 1, lock, CreateMode::Ephemeral);
+        bench.hang_up(holder);
+        let (user, _) = reconnect_with_a(&mut bench, &session);
+        assert_eq!(bench.is_closed(user), !continues, "{lock}");
+        assert_eq!(bench.tree(0).znode(lock).is_some(), continues, "{lock}");
+        let (_, response) = reconnect_with_a(&mut bench, &session);
+        assert_eq!(response.map(|it| it.timeout_ms > 0), Some(continues), "{lock}");
+    }
 }
