@@ -35,7 +35,7 @@ def sort(nodes: JobNodes, held: str = "reduce") -> Iterator[int]:
         if held == "reduce":
             wait_until("the end of the maps", lambda: (maps := nodes.get(f"/jobs/{job}")["maps"])["done"] == maps["total"], 120)
         nodes.reach(job, held, node=2)
-        wait_until("a task on node 2", lambda: len(nodes.task_processes(2)) > 1)
+        wait_until("a task on node 2", lambda: len(nodes.task_processes(2)) > 2)
         yield job
     finally:
         gate(nodes).unlink(missing_ok=True)

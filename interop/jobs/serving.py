@@ -6,6 +6,7 @@
 import argparse
 import hashlib
 import json
+import os
 import subprocess
 import sys
 from pathlib import Path
@@ -47,11 +48,17 @@ def confinement(nodes: JobNodes) -> None:
     def python(statement: str) -> str:
         return f'python3 -Sc "import os; {statement}"'
 
+    changes = ["prlimit --nofile=900:900 --pid {}", "renice 15 {}", "ionice -c 3 -p {}", f"taskset -pc {min(os.sched_getaffinity(0))} {{}}", "chrt -b -p 0 {}"]
+    group = os.getpgid(nodes.pid(1))
+    assert group == nodes.pid(1)
     allowed = [
         f"cat {nodes.dir}/n1.log", "mkdir a && touch b && mv b a && chmod 500 a", "rm $(mktemp -p /tmp)",
         "[ $(nice) -ge 10 ]", "[ $(cat /proc/self/oom_score_adj) = 1000 ]", "grep 'CapEff:.0*$' /proc/self/status",
         "echo c > c && cp -p c d && tar cf t d && rm d && tar xpf t && touch -d 2001-01-01 d",
         f"ln -s {identity} e && touch -h e", "exec 5< c; chmod 600 /dev/fd/5", python("os.truncate('c', 0)"), "sleep 60 & kill $!",
+        "ulimit -n 500", "timeout 0.1 sleep 60; [ $? = 124 ]", "nice -n 1 ionice -c 3 chrt -b 0 true",
+        "sleep 60 & " + " && ".join(change.format("$!") for change in changes) + " && kill $!", "setsid sh -c 'renice 15 -g $$ && kill -0 -$$'",
+        python("os.sched_setaffinity(os.getpid(), os.sched_getaffinity(0)); os.setpgid(0, os.getpgid(os.getppid()))"),
     ]
     refused = [
         f"cat {identity}", f"cat {link}", f"cat {nodes.config(1)}", f"cat {nodes.dir}/secret",
@@ -60,6 +67,9 @@ def confinement(nodes: JobNodes) -> None:
         f"chown $(id -u) {identity}", f"touch -c {identity}", f"kill -0 {nodes.pid(1)}",
         python(f"os.truncate('{identity}', 0)"), python(f"os.open('{nodes.dir}/n1.log', os.O_TRUNC)"),
         python(f"os.fchmod(os.open('{identity.parent}', 0), 0o777)"), python(f"os.setxattr('{identity}', 'user.a', b'b')"),
+        *(change.format(nodes.pid(1)) for change in changes), "renice 15 -u $(id -u)", "ionice -c 3 -u $(id -u)",
+        "kill -0 $(cut -d' ' -f4 /proc/$PPID/stat)",  # the keeper
+        f"renice 15 -g {group}", python(f"os.setpgid(0, {group})"),
     ]
     script = "".join(f"if ({probe}) >/dev/null; then echo yes; else echo no; fi\n" for probe in allowed + refused)
     answers = nodes.parts(nodes.wait(submit(nodes, script)))[0].split()
@@ -80,7 +90,7 @@ def limits(nodes: JobNodes) -> None:
 
 
 def log_and_kill(nodes: JobNodes) -> None:
-    job = submit(nodes, "seq 100000 >&2; sleep 600 & sleep 600")
+    job = submit(nodes, "seq 100000 >&2; sleep 600 & setsid sleep 600 & timeout 600 sleep 600")
     log = f"/jobs/{job}/logs/{job}-map-0.0"
     wait_until("the log of a running task on another node", lambda: nodes.request("GET", log)[1].endswith(b"\n100000\n"), 60)
     assert b"quorate_jobs_running 1" in nodes.request("GET", "/metrics")[1]
@@ -89,6 +99,15 @@ def log_and_kill(nodes: JobNodes) -> None:
     nodes.wait_clean()
     assert len(nodes.request("GET", log)[1]) == 256 << 10
     assert nodes.names("/out") == ["1"]
+
+
+def daemons(nodes: JobNodes) -> None:
+    """They end with their task, also if that is killed first."""
+    daemon = "setsid sh -c 'touch up; sleep 600 & sleep 600' </dev/null >/dev/null 2>&1 & until [ -e up ]; do sleep 0.01; done"
+    nodes.wait(submit(nodes, daemon))
+    failure = nodes.wait(submit(nodes, f"{daemon}; kill -9 $PPID"), "failed")["cause"]["failure"]
+    assert "ended without a result (signal: 9" in failure["message"], failure
+    nodes.wait_clean()
 
 
 def bad_requests(nodes: JobNodes) -> None:
@@ -146,7 +165,7 @@ def other_kernels(binary: str) -> None:
     with JobNodes(binary, [1]) as nodes:
 
         def start(*wrapper: str) -> None:
-            nodes.wraps[1] = list(wrapper)
+            nodes.wraps[1] = ["setsid", *wrapper]
             nodes.start_all()
             nodes.wait_healthy()
 
@@ -177,10 +196,11 @@ def main() -> int:
             config, admin = Path(nodes.config(i)), nodes.admin(i)
             config.write_text('member_secret_file = "secret"\n' + config.read_text().replace(admin, admin.replace("127.0.0.1", "0.0.0.0")))
             nodes.environments[i] = {"NODE_ONLY": "1"}
+        nodes.wraps[1] = ["setsid"]
         nodes.start_all()
         nodes.wait_healthy()
         nodes.client().put("/in", b"line\n")
-        for case in (unused_service, confinement, limits, log_and_kill, bad_requests, access, roles):
+        for case in (unused_service, confinement, limits, log_and_kill, daemons, bad_requests, access, roles):
             record.case(case.__name__.replace("_", " "), case, nodes)
     record.case("the token decides the user", token_user, args.quorate)
     record.case("other kernels", other_kernels, args.quorate)

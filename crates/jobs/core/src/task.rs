@@ -2,7 +2,7 @@
 //!
 //! The node starts `quorate mr-task` in an empty folder and sends a [`TaskOrder`]. The process prints one [`Report`] per
 //! line on stdout, as JSON, and exits after `Done`, `Failed` or `BadSegment`. Its stderr is the attempt's log. The node
-//! kills the process group when the attempt ends.
+//! closes stdin when the attempt ends, which kills all its processes.
 
 use std::path::PathBuf;
 

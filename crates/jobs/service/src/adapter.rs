@@ -14,10 +14,12 @@ use quorate_runtime::groups::Inspect;
 use quorate_runtime::members::{Link, LinkEvent};
 use quorate_runtime::query::{PendingQuery, Query};
 use quorate_runtime::status::{GroupStatus, NodeStatus};
-use tokio::sync::{Mutex, oneshot};
+use quorate_runtime::users::UserWatch;
+use tokio::sync::{Mutex, Notify, oneshot};
 
 use super::budget::Meters;
 use super::links::decode;
+use super::revocation::{RunningJob, may_run};
 use super::status::Status;
 use super::worker::{Command, LogRequest, WorkerThread};
 
@@ -26,9 +28,12 @@ pub(super) const GROUP: GroupId = GroupId(6);
 
 type Caller = oneshot::Sender<Result<Answer, Rejection>>;
 
-/// A query from an HTTP handler, or about a draining node.
+/// A query from an HTTP handler, or from the node itself.
 pub(super) enum JobsQuery {
     Call(Call, Caller),
+    /// A call of the node itself, which is served also where the service is off.
+    OwnCall(Call, Caller),
+    RunningUsers(oneshot::Sender<Vec<RunningJob>>),
     Log(LogRequest),
     Room(oneshot::Sender<Room>),
 }
@@ -52,6 +57,9 @@ pub(super) struct JobsAdapter {
     calls: u64,
     state_memory: Meter,
     room: Room,
+    users: UserWatch,
+    /// Is notified of every reply.
+    pub(super) activity: Rc<Notify>,
 }
 
 impl JobsAdapter {
@@ -61,6 +69,7 @@ impl JobsAdapter {
         worker: Rc<WorkerThread>,
         slots: Option<u32>,
         meters: Meters,
+        users: UserWatch,
     ) -> Self {
         let room = Room { memory: meters.requests, listing: Arc::default() };
         Self {
@@ -73,6 +82,8 @@ impl JobsAdapter {
             calls: 0,
             state_memory: meters.state,
             room,
+            users,
+            activity: Rc::default(),
         }
     }
 }
@@ -85,6 +96,7 @@ impl ClientAdapter<Server> for JobsAdapter {
     }
 
     fn reply(&mut self, reply: Reply) {
+        self.activity.notify_one();
         match reply {
             Reply::Answer(call, answer) => {
                 if matches!(answer, Err(Rejection::NoMemory { .. })) {
@@ -115,16 +127,28 @@ impl Inspect<Server> for JobsAdapter {
         }
     }
 
-    fn query(&mut self, _: &Replica<Server>, pending: PendingQuery) {
+    fn query(&mut self, replica: &Replica<Server>, pending: PendingQuery) {
         let Query::Own(query) = pending.query else { return };
         let Ok(query) = query.downcast::<JobsQuery>() else { return };
-        let is_internal = matches!(*query, JobsQuery::Call(Call::Holdings(_), _));
+        let is_internal = matches!(*query, JobsQuery::OwnCall(..) | JobsQuery::RunningUsers(_));
         match *query {
             _ if self.slots.is_none() && !is_internal => {}
-            JobsQuery::Call(call, caller) => {
+            // An admin of `[admin_access]` can name any user.
+            JobsQuery::Call(Call::Submit(spec), caller)
+                if self.users.is_enforced() && !may_run(&self.users.current(), &spec.user) =>
+            {
+                let cause = format!("the job's user {:?} lacks the grant `jobs`", spec.user);
+                _ = caller.send(Err(Rejection::Invalid(cause)));
+            }
+            JobsQuery::Call(call, caller) | JobsQuery::OwnCall(call, caller) => {
                 self.calls += 1;
                 self.callers.insert(self.calls, caller);
                 self.queue.push(Request::Call(self.calls, call));
+            }
+            JobsQuery::RunningUsers(answer) => {
+                let running = replica.machine().running_users();
+                let running = running.map(|(id, user)| RunningJob { id, user: user.into() });
+                _ = answer.send(running.collect());
             }
             JobsQuery::Log(request) => self.worker.send(Command::Log(request)),
             JobsQuery::Room(answer) => _ = answer.send(self.room.clone()),

@@ -25,6 +25,8 @@ use tokio::task::spawn_local;
 
 use super::adapter::{GROUP, JobsAdapter, JobsQuery};
 use super::budget::{Limits, Meters, TASK_MEMORY_BYTES_MIN};
+use super::oom_group::is_in_oom_group;
+use super::revocation::Revocations;
 use super::worker::{Command, LANE, Setup, WorkerThread};
 use super::{links, remote, routes};
 use crate::{Config, Status};
@@ -111,7 +113,8 @@ fn start(node: &mut StartContext<'_>, config: &Config) -> Result<Box<dyn Running
     let session = random_u64()?;
     let mut limits = Limits::new(config, node.budgets.share(DESCRIPTOR.name));
     let share = node.config.budget.share(DESCRIPTOR.name).memory_bytes;
-    if share.or(config.worker_memory_bytes).or(config.task_memory_bytes).is_none() {
+    let is_set = share.or(config.worker_memory_bytes).or(config.task_memory_bytes).is_some();
+    if !is_set && !is_in_oom_group() {
         limits = limits.with_borrowing(node.budgets.plan().resources.memory_bytes);
     }
     let (slots, meters) = (limits.slots, Meters::new(node.budgets, DESCRIPTOR.name, &limits));
@@ -152,7 +155,23 @@ fn host(
     let for_link = link_events.clone();
     let link = node.open_link(GROUP, move |event| for_link.push(event));
     let worker = Rc::new(WorkerThread::new(setup, queue.clone()));
-    let adapter = JobsAdapter::new(queue, (link, link_events), worker.clone(), slots, meters);
+    let adapter = JobsAdapter::new(
+        queue,
+        (link, link_events),
+        worker.clone(),
+        slots,
+        meters,
+        node.users.clone(),
+    );
+    if node.users.is_enforced() {
+        let revocations = Revocations {
+            inbox: node.inbox.clone(),
+            records: node.records.clone(),
+            users: node.users.clone(),
+            activity: adapter.activity.clone(),
+        };
+        spawn_local(revocations.enforce());
+    }
     node.groups.host((GROUP, None), (Jobs::default(), server), adapter)?;
     Ok(worker)
 }
@@ -168,7 +187,9 @@ impl Running for RunningJobs {
     fn holdings(&self, node: NodeId) -> LocalFuture<'_, Vec<Holding>> {
         Box::pin(async move {
             let (caller, answer) = oneshot::channel();
-            self.0.query(GROUP, Query::own(JobsQuery::Call(Call::Holdings(node.0), caller))).await;
+            self.0
+                .query(GROUP, Query::own(JobsQuery::OwnCall(Call::Holdings(node.0), caller)))
+                .await;
             let counts = match answer.await {
                 Ok(Ok(Answer::Holdings { attempts, map_outputs })) => Some((attempts, map_outputs)),
                 _ => None,

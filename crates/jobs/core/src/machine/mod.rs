@@ -53,6 +53,12 @@ impl Jobs {
         self.active.len()
     }
 
+    /// The jobs that may still run programs, each with its user.
+    pub fn running_users(&self) -> impl Iterator<Item = (JobId, &str)> {
+        let running = self.active().filter(|job| job.state == JobState::Running);
+        running.map(|job| (job.id, job.spec.user.as_str()))
+    }
+
     /// Prepares a restored backup for a new cluster. Running jobs are killed, because their input
     /// arrives only later.
     pub fn begin_anew(&mut self) {

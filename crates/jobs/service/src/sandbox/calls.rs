@@ -15,7 +15,25 @@ pub(super) enum Target {
     /// The arguments start with a folder's descriptor and a path, and may include `AT_` flags.
     At { flags: Option<usize> },
     /// The first argument is a process, a thread or a negated process group.
+    Signalled,
+    /// The first argument is a process or a thread.
     Process,
+    /// The second argument is a process group.
+    Group,
+    /// The first argument says what the second is. It is `process` for a process, the next number
+    /// for a process group, and the one after that for a user.
+    Selected { process: i32 },
+}
+
+impl Target {
+    /// The argument that stands for the caller if it is 0, which needs no decision.
+    pub(super) fn own_if_zero(self) -> Option<u32> {
+        match self {
+            Self::Process => Some(0),
+            Self::Group => Some(1),
+            _ => None,
+        }
+    }
 }
 
 #[derive(Clone, Copy)]
@@ -35,24 +53,59 @@ const REMOVEXATTRAT: c_long = 466;
 const FILE_SETATTR: c_long = 469;
 /// The `ioctl` requests of `chattr`.
 const SET_FLAGS: [u32; 2] = [0x4008_6602, 0x401c_5820];
+const IOPRIO_WHO_PROCESS: i32 = 1;
+/// The requests that choose the receiver of a descriptor's `SIGIO`: `F_SETOWN`, `F_SETOWN_EX`,
+/// `FIOSETOWN` and `SIOCSPGRP`.
+const SET_OWNER: [(c_long, u32); 4] = [
+    (libc::SYS_fcntl, 8),
+    (libc::SYS_fcntl, 15),
+    (libc::SYS_ioctl, 0x8901),
+    (libc::SYS_ioctl, 0x8902),
+];
 
 /// The rules that are needed beside a version of Landlock.
 pub(super) fn rules(landlock: ABI) -> Vec<(c_long, Rule)> {
     let mut rules = metadata();
+    rules.extend(scheduling());
     if landlock < ABI::V3 {
         rules.extend(truncation());
     }
     if landlock < ABI::V6 {
-        let calls = [
-            libc::SYS_kill,
-            libc::SYS_tkill,
-            libc::SYS_tgkill,
-            libc::SYS_rt_sigqueueinfo,
-            libc::SYS_rt_tgsigqueueinfo,
-        ];
-        rules.extend(calls.map(|call| (call, Rule::Ask(Target::Process))));
-        rules.push((libc::SYS_pidfd_send_signal, Rule::Absent));
+        rules.extend(signals());
     }
+    rules
+}
+
+/// The calls that change the limits, the priority or the processors of any process of the same user.
+fn scheduling() -> [(c_long, Rule); 8] {
+    [
+        (libc::SYS_prlimit64, Target::Process),
+        (libc::SYS_sched_setaffinity, Target::Process),
+        (libc::SYS_sched_setattr, Target::Process),
+        (libc::SYS_sched_setparam, Target::Process),
+        (libc::SYS_sched_setscheduler, Target::Process),
+        (libc::SYS_setpriority, Target::Selected { process: libc::PRIO_PROCESS as i32 }),
+        (libc::SYS_ioprio_set, Target::Selected { process: IOPRIO_WHO_PROCESS }),
+        // In the node's group, a task would reach the node through the calls for its own group.
+        (libc::SYS_setpgid, Target::Group),
+    ]
+    .map(|(call, target)| (call, Rule::Ask(target)))
+}
+
+fn signals() -> Vec<(c_long, Rule)> {
+    let calls = [
+        libc::SYS_kill,
+        libc::SYS_tkill,
+        libc::SYS_tgkill,
+        libc::SYS_rt_sigqueueinfo,
+        libc::SYS_rt_tgsigqueueinfo,
+    ];
+    let mut rules = Vec::from(calls.map(|call| (call, Rule::Ask(Target::Signalled))));
+    rules.push((libc::SYS_pidfd_send_signal, Rule::Absent));
+    rules.extend(
+        SET_OWNER
+            .map(|(call, value)| (call, Rule::RefuseIf { argument: 1, mask: u32::MAX, value })),
+    );
     rules
 }
 

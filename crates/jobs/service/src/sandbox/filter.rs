@@ -69,7 +69,15 @@ fn compile(architecture: u32, rules: &[(c_long, Rule)]) -> Vec<sock_filter> {
     ];
     for &(call, rule) in rules {
         let body = match rule {
-            Rule::Ask(_) => vec![answer(libc::SECCOMP_RET_USER_NOTIF)],
+            Rule::Ask(target) => match target.own_if_zero() {
+                Some(argument) => vec![
+                    load(ARGUMENTS_AT + 8 * argument),
+                    skip_unless(0, 1),
+                    answer(libc::SECCOMP_RET_ALLOW),
+                    answer(libc::SECCOMP_RET_USER_NOTIF),
+                ],
+                None => vec![answer(libc::SECCOMP_RET_USER_NOTIF)],
+            },
             Rule::Absent => vec![fail(Errno::NOSYS)],
             Rule::RefuseIf { argument, mask, value } => vec![
                 load(ARGUMENTS_AT + 8 * argument),

@@ -5,13 +5,15 @@
 //! hide a path, the sandbox therefore grants access only to that path's siblings and to the
 //! siblings of its ancestors.
 //!
-//! Landlock does not cover a file's mode, owner, times and attributes. It covers truncation only
-//! from Linux 6.2, and signals only from 6.12. A seccomp filter sends those system calls to a
-//! supervisor, which applies the same rules.
+//! Landlock does not cover a file's mode, owner, times and attributes, or a process's limits and
+//! scheduling. It covers truncation only from Linux 6.2, and signals only from 6.12. A seccomp filter
+//! sends those system calls to a supervisor, which applies the same rules.
 
 mod calls;
 mod filter;
+mod keeper;
 mod ports;
+mod processes;
 mod supervisor;
 
 use std::collections::HashSet;
@@ -23,7 +25,7 @@ use landlock::{
     Scope, path_beneath_rules,
 };
 use quorate_jobs::task::TaskOrder;
-use rustix::process::{Resource, Rlimit, Signal, kill_process_group, setrlimit};
+use rustix::process::{Resource, Rlimit, setrlimit};
 use rustix::thread::{CapabilitySet, CapabilitySets, capabilities, set_capabilities};
 use serde::{Deserialize, Serialize};
 
@@ -59,16 +61,18 @@ pub(super) type Instructions<Order> = (Sandbox, bool, Order);
 /// Starts the line with which a task process tells the node what it cannot confine.
 pub(super) const GAP: &str = "not confined: ";
 
-/// Reads the task description from stdin and sandboxes this process. This function must be called
-/// before any thread is started. The process and its children are killed when the node dies.
+/// Reads the task description from stdin and returns in a sandboxed child of this process. This
+/// function must be called before any thread is started. The child and all its descendants are killed
+/// when stdin is closed.
 pub fn enter_task() -> io::Result<TaskOrder> {
     let mut line = String::new();
     io::stdin().read_line(&mut line)?;
     let (sandbox, may_filter, order): Instructions<TaskOrder> = serde_json::from_str(&line)?;
+    setrlimit(Resource::Core, Rlimit { current: Some(0), maximum: Some(0) })?;
+    keeper::start()?;
     // Ignore errors, because some containers forbid changing the OOM score. The node still enforces
     // the memory limit.
     _ = std::fs::write("/proc/self/oom_score_adj", "1000");
-    setrlimit(Resource::Core, Rlimit { current: Some(0), maximum: Some(0) })?;
     let landlock = sandbox.restrict().map_err(io::Error::other)?;
     if landlock == ABI::Unsupported && !sandbox.allow_unconfined {
         return Err(io::Error::other(
@@ -78,7 +82,6 @@ pub fn enter_task() -> io::Result<TaskOrder> {
     }
     sandbox.port_rules.map(ports::close).transpose()?;
     drop_capabilities()?;
-    std::thread::Builder::new().spawn(die_with_node)?;
     let filtered = if may_filter {
         supervisor::start(&sandbox, landlock)
     } else {
@@ -114,15 +117,9 @@ fn gap(landlock: ABI, filter_error: Option<io::Error>) -> Option<String> {
     };
     let error = filter_error?;
     Some(format!(
-        "tasks can change the modes, times and attributes of the node's files{open}: seccomp is unavailable: {error}"
+        "tasks can change the modes, times and attributes of the node's files{open}, and they can change \
+         the node's limits and priority: seccomp is unavailable: {error}"
     ))
-}
-
-/// Kills the task when stdin is closed. The node holds the other end of the pipe, so EOF means that
-/// the node has exited.
-fn die_with_node() {
-    _ = io::copy(&mut io::stdin(), &mut io::sink());
-    _ = kill_process_group(rustix::process::getpid(), Signal::KILL);
 }
 
 /// Drops the process's capabilities. Landlock has set `no_new_privs`, so even root cannot regain

@@ -1,5 +1,5 @@
 //! Decides the system calls that the filter holds back. A task may change the files that it may
-//! write, and signal its own processes.
+//! write, and signal, limit and schedule its own processes.
 //!
 //! The kernel looks a path up again after the decision. That suffices against bugs, but a hostile
 //! program could swap the path in between.
@@ -21,6 +21,7 @@ use rustix::process::{getpid, set_child_subreaper};
 
 use super::calls::{self, Rule, Target};
 use super::filter::{self, Listener, Notification};
+use super::processes::Processes;
 use super::{Sandbox, TEMPORARY, real};
 
 const PATH_BYTES_MAX: usize = 4096;
@@ -64,21 +65,26 @@ impl Supervisor {
     fn decide(&self, call: &Notification) -> Result<(), Errno> {
         let rule = self.rules.iter().find(|(number, _)| *number == c_long::from(call.data.nr));
         let Some(&(_, Rule::Ask(target))) = rule else { return Err(Errno::NOSYS) };
+        let [first, second, ..] = call.data.args.map(|argument| argument as i32);
         let (caller, arguments) = (Caller(call.pid), call.data.args);
         let file = match target {
-            Target::Process => {
-                return may_signal(arguments[0] as i32).then_some(()).ok_or(Errno::PERM);
+            Target::Signalled => return Processes::of_signal(first).check_own(),
+            Target::Process => return Processes::One(first).check_own(),
+            Target::Group => return Processes::Group(second).check_own(),
+            Target::Selected { process } => {
+                let selected = match first.wrapping_sub(process) {
+                    0 => Processes::One(second),
+                    1 => Processes::Group(second),
+                    _ => Processes::All,
+                };
+                return selected.check_own();
             }
-            Target::Descriptor => caller.find(arguments[0] as i32, 0, true),
+            Target::Descriptor => caller.find(first, 0, true),
             Target::Path => caller.find(libc::AT_FDCWD, arguments[0], true),
             Target::Link => caller.find(libc::AT_FDCWD, arguments[0], false),
             Target::At { flags } => {
                 let flags = flags.map_or(0, |at| arguments[at] as i32);
-                caller.find(
-                    arguments[0] as i32,
-                    arguments[1],
-                    flags & libc::AT_SYMLINK_NOFOLLOW == 0,
-                )
+                caller.find(first, arguments[1], flags & libc::AT_SYMLINK_NOFOLLOW == 0)
             }
         };
         self.may_change(&file?).then_some(()).ok_or(Errno::ACCESS)
@@ -147,25 +153,6 @@ fn read_path(process: &Path, address: u64) -> Option<PathBuf> {
     let count = File::open(process.join("mem")).ok()?.read_at(&mut bytes, address).ok()?;
     bytes.truncate(bytes[..count].iter().position(|byte| *byte == 0)?);
     Some(OsString::from_vec(bytes).into())
-}
-
-/// Whether a target of `kill` belongs to the task. The kernel reports one that does not exist.
-fn may_signal(target: i32) -> bool {
-    let (task, mut process) =
-        (getpid().as_raw_nonzero().get().unsigned_abs(), target.unsigned_abs());
-    if target == 0 || !Path::new(&format!("/proc/{process}")).exists() {
-        return target != -1;
-    }
-    let field = |status: &str, name: &str| {
-        status.lines().find_map(|it| it.strip_prefix(name)?.trim().parse().ok())
-    };
-    while let Ok(status) = fs::read_to_string(format!("/proc/{process}/status")) {
-        if field(&status, "Tgid:") == Some(task) {
-            return true;
-        }
-        process = field(&status, "PPid:").unwrap_or(0);
-    }
-    false
 }
 
 #[cfg(test)]

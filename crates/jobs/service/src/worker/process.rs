@@ -1,5 +1,5 @@
 //! Runs one task process (see `quorate_jobs::task`). This module reads the process's reports and
-//! stderr, enforces its resource limits, and kills its process group when the task ends.
+//! stderr, enforces its resource limits, and ends all its processes when the task ends.
 
 use std::collections::VecDeque;
 use std::io;
@@ -13,7 +13,7 @@ use quorate_jobs::api::TaskFailure;
 use quorate_jobs::task::{Report, TaskOrder};
 use quorate_jobs::{Ending, Kind};
 use quorate_runtime::sync::lock;
-use rustix::process::{Pid, Signal, kill_process_group};
+use rustix::process::Signal;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::process::{Child, ChildStderr, ChildStdout, Command};
 use tokio::sync::Notify;
@@ -32,6 +32,8 @@ const MEMORY_TICK: Duration = Duration::from_millis(15);
 const AMPLE_BYTES: u64 = 512 << 20;
 /// How long a process may take to read its task description.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long the keeper may take to kill a task's processes.
+const END_TIMEOUT: Duration = Duration::from_secs(10);
 const LOG_BYTES_MAX: usize = 256 << 10;
 const REPORT_BYTES_MAX: u64 = 4 << 20;
 
@@ -105,11 +107,8 @@ impl<'a> Process<'a> {
             ending = process.watch(stdout, &mut stderr, progress) => ending,
             () = stop.notified() => Some(Ending::Stopped),
         };
-        // Killing the group is safe, because the process has not been reaped yet and its group id
-        // therefore cannot have been reused.
-        _ = Pid::from_raw(pid as i32).map(|group| kill_process_group(group, Signal::KILL));
         setup.memory.forget(pid);
-        let status = child.wait().await?;
+        let status = end(&mut child).await?;
         _ = timeout(TICK, async { while process.read_log(&mut stderr).await {} }).await;
         let is_call_forbidden =
             status.signal() == Some(Signal::SYS.as_raw()) && process.reported == started;
@@ -264,6 +263,16 @@ async fn start(setup: &Setup, order: &TaskOrder, may_filter: bool) -> io::Result
     Ok(child)
 }
 
+/// Closes the keeper's stdin, which makes it kill the task's processes and exit.
+async fn end(keeper: &mut Child) -> io::Result<ExitStatus> {
+    drop(keeper.stdin.take());
+    if timeout(END_TIMEOUT, keeper.wait()).await.is_err() {
+        tracing::warn!(keeper = keeper.id(), "some processes of a task have not ended");
+        keeper.start_kill()?;
+    }
+    keeper.wait().await
+}
+
 /// Builds a command that runs the same binary as the node, even if an upgrade has replaced the
 /// file. The task does not inherit the node's environment, which may hold secrets.
 fn command(order: &TaskOrder) -> Command {
@@ -277,7 +286,6 @@ fn command(order: &TaskOrder) -> Command {
         .envs([("HOME", &order.folder), ("TMPDIR", &order.folder)])
         .current_dir(&order.folder)
         .process_group(0)
-        .kill_on_drop(true)
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped());

@@ -2,7 +2,7 @@
 //! Unlike `RLIMIT_AS`, it does not break runtimes that reserve a lot of address space.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use quorate_jobs::task::Assignment;
 
@@ -80,18 +80,22 @@ fn check(what: &str, used: u64, limit: u64) -> Result<(), String> {
     ))
 }
 
-/// The resident memory of a process and its descendants, excluding mapped files.
-fn memory_bytes(root: u32) -> u64 {
-    let (mut processes, mut pages) = (vec![u64::from(root)], 0);
+/// The resident memory of a keeper's descendants, excluding mapped files.
+fn memory_bytes(keeper: u32) -> u64 {
+    let (mut processes, mut pages) = (children(keeper.into()), 0);
     while let Some(process) = processes.pop() {
-        let folder = PathBuf::from(format!("/proc/{process}"));
-        if let [_, resident, mapped, ..] = numbers(&folder.join("statm"))[..] {
+        let sizes = numbers(Path::new(&format!("/proc/{process}/statm")));
+        if let [_, resident, mapped, ..] = sizes[..] {
             pages += resident.saturating_sub(mapped);
         }
-        let threads = entries(&folder.join("task"));
-        processes.extend(threads.flat_map(|thread| numbers(&thread.path().join("children"))));
+        processes.extend(children(process));
     }
     pages * rustix::param::page_size() as u64
+}
+
+fn children(process: u64) -> Vec<u64> {
+    let threads = entries(Path::new(&format!("/proc/{process}/task")));
+    threads.flat_map(|thread| numbers(&thread.path().join("children"))).collect()
 }
 
 /// Reads the numbers in a `/proc` file. The result is empty if the process has exited.
