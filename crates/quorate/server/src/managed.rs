@@ -1,7 +1,7 @@
 //! The configuration that `quorate init` and `quorate join` write.
 
 use std::net::IpAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use quorate_runtime::enrolment::{Applicant, TlsFolder, Welcome};
 use quorate_runtime::set_up::SetUp;
@@ -16,8 +16,8 @@ pub const OFFSET_MAX: u16 = 30_000;
 pub struct NewNode<'a> {
     /// Its directory, as an absolute path.
     pub directory: &'a Path,
-    /// The file with the token or the secret by which it has joined.
-    pub secret_file: Option<&'a Path>,
+    /// The paths in the options of `init` or `join` that hold secrets.
+    pub secrets: &'a [PathBuf],
     /// Its certificates.
     pub tls: &'a TlsFolder,
     /// Its address and names. The first name is the advertised one.
@@ -44,12 +44,7 @@ impl NewNode<'_> {
     pub fn configuration(&self) -> Result<String, toml::ser::Error> {
         let Welcome { node, shape, voters, .. } = self.welcome;
         let mut set_up = SetUp {
-            secrets: self
-                .secret_file
-                .into_iter()
-                .chain([self.directory])
-                .map(Path::to_owned)
-                .collect(),
+            secrets: self.secrets.iter().cloned().chain([self.directory.to_owned()]).collect(),
             listen: self.listen,
             port_offset: self.port_offset,
             min_replicas: shape.voters.min(2) as u8,

@@ -38,6 +38,11 @@ pub struct Password {
 }
 
 impl Password {
+    /// The file that holds the password.
+    pub fn file(&self) -> Option<&Path> {
+        self.password_file.as_deref()
+    }
+
     pub(super) fn is_set(&self) -> bool {
         self.password_file.is_some()
     }

@@ -1,7 +1,9 @@
 //! What `init` and `join` have in common: the node's address, and how the node is started.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, TcpListener, ToSocketAddrs};
+use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use clap::Args;
 use quorate_cli::failure::{Done, Failure, Kind, say};
@@ -56,11 +58,24 @@ fn with_port(host: &str, port: u16) -> String {
     if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
 
+/// Replaces this process by `quorate serve`. It returns only on failure.
+fn become_serve(config: &Path, log_arguments: &[&str]) -> Failure {
+    let error = Command::new(std::env::current_exe().unwrap_or_else(|_| "/proc/self/exe".into()))
+        .arg0(std::env::args_os().next().unwrap_or_default())
+        .args(["serve", "--config"])
+        .arg(config)
+        .args(log_arguments)
+        .exec();
+    Failure::new(Kind::Data, "start the node", error, "repeat the command")
+}
+
 impl Host {
     /// Creates the node unless it exists, and starts it. `read` runs first, as the caller's user.
+    /// `shows_token` says that the command line has a token, which tasks could read in `/proc`.
     pub(super) fn run<T: Send>(
         &self,
         log_arguments: &[&str],
+        shows_token: bool,
         read: impl FnOnce() -> Result<T, Failure>,
         create: impl FnOnce(T, &Unfinished) -> Result<(), Failure> + Send,
     ) -> Result<Done, Failure> {
@@ -89,6 +104,9 @@ impl Host {
                 package.install(&path.join(CONFIG), !self.no_start).map(|()| Done::Yes)
             }
             None if self.no_start => prepare().map(|()| Done::Yes),
+            None if shows_token => {
+                prepare().and_then(|()| Err(become_serve(&path.join(CONFIG), log_arguments)))
+            }
             None => prepare().and_then(|()| Serve::of(path.join(CONFIG)).run(log_arguments)),
         }
     }
@@ -115,19 +133,19 @@ impl Host {
         with_port(&applicant.hosts[0], NewNode::ADMIN_PORT + self.port_offset)
     }
 
-    /// Completes the node's directory.
+    /// Completes the node's directory. `secrets` are the paths in the options that tasks must not read.
     pub(super) fn finish(
         &self,
         directory: &Unfinished,
         applicant: &Applicant,
         welcome: &Welcome,
-        secret_file: Option<&Path>,
+        secrets: &[Option<&Path>],
     ) -> std::io::Result<()> {
         let mut found = applicant.address.to_socket_addrs().into_iter().flatten();
         let is_v6 = found.any(|it| it.is_ipv6()) && TcpListener::bind("[::]:0").is_ok();
         directory.finish(&NewNode {
             directory: &directory.path,
-            secret_file: secret_file.map(absolute).as_deref(),
+            secrets: &Vec::from_iter(secrets.iter().flatten().map(|path| absolute(path))),
             tls: &directory.tls(),
             applicant,
             welcome,

@@ -90,6 +90,7 @@ impl Init {
     pub fn run(self, log_arguments: &[&str]) -> Result<Done, Failure> {
         self.host.run(
             log_arguments,
+            false,
             || self.read(),
             |mut input, directory| {
                 let backup = input.backup.take().map(|source| source.load(self.revisions.gap()));
@@ -166,7 +167,13 @@ impl Init {
             }
         };
         cluster.write(&directory.data(), |new| backup.write(new).map_err(io::Error::other))?;
-        self.host.finish(directory, &applicant, &cluster.welcome, self.secret_file.as_deref())?;
+        let secrets = [
+            self.secret_file.as_deref(),
+            self.own.key_file(),
+            self.from.as_deref(),
+            self.password.file(),
+        ];
+        self.host.finish(directory, &applicant, &cluster.welcome, &secrets)?;
         let (host, folder) = (&applicant.hosts[0], folder.display());
         let rest = backup.next_step.map(|step| format!("\n\n{step}")).unwrap_or_default();
         Ok(format!(

@@ -61,7 +61,8 @@ pub struct Join {
 impl Join {
     /// Runs the command. The node's child processes get `log_arguments`.
     pub fn run(self, log_arguments: &[&str]) -> Result<Done, Failure> {
-        self.host.run(log_arguments, || self.token(), |token, into| self.create(&token, into))
+        let create = |token, into: &Unfinished| self.create(&token, into);
+        self.host.run(log_arguments, self.token.is_some(), || self.token(), create)
     }
 
     fn token(&self) -> Result<Token, Failure> {
@@ -85,8 +86,8 @@ impl Join {
         let (applicant, welcome) = self.ask(token, &directory.tls().key().map_err(unwritable)?)?;
         DataDir::format(&directory.data(), ClusterId(welcome.cluster), NodeId(welcome.node))
             .map_err(|error| explain_data_dir(WHAT, error))?;
-        let secret_file = self.secret_file.as_deref().or(self.token_file.as_deref());
-        self.host.finish(directory, &applicant, &welcome, secret_file).map_err(unwritable)?;
+        let secrets = [self.secret_file.as_deref(), self.token_file.as_deref()];
+        self.host.finish(directory, &applicant, &welcome, &secrets).map_err(unwritable)?;
         tell(&format!("{} has joined as node {}.", applicant.hosts[0], welcome.node));
         Ok(())
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use quorate_cli::admin::{self, Address, text_of};
-use quorate_cli::failure::{Done, Failure, Kind, print};
+use quorate_cli::failure::{Done, Failure, Kind, print, say};
 use quorate_cli::{target, terminal};
 use quorate_server::unix_ms;
 use serde_json::{Value, json};
@@ -128,12 +128,16 @@ pub(super) struct OwnCa {
     #[arg(long, value_name = "FILE", requires = "ca_key")]
     ca: Option<PathBuf>,
 
-    /// That CA's private key (PKCS #8 in PEM). The voters keep it
+    /// That CA's private key (PKCS #8 in PEM). The voters keep it, so the file can be deleted
     #[arg(long, value_name = "FILE", requires = "ca")]
     ca_key: Option<PathBuf>,
 }
 
 impl OwnCa {
+    pub(super) fn key_file(&self) -> Option<&Path> {
+        self.ca_key.as_deref()
+    }
+
     pub(super) fn read(&self) -> Result<Option<(String, String)>, Failure> {
         let files = self.ca.as_ref().zip(self.ca_key.as_ref());
         files.map(|(ca, key)| Ok((read(ca)?, read(key)?))).transpose()
@@ -183,6 +187,13 @@ impl Authority {
                 let next = "A new authority signs from now on. Give each user a new folder with \
                             `quorate user rotate`, and then run `quorate authority retire`.";
                 print(voter.json, &answer, next);
+                if let Some(key) = own.key_file() {
+                    say(&format!(
+                        "note: if a node's Unix user can read {}, its tasks can too. Delete the \
+                         file, or add it to `hidden` of `[jobs]`",
+                        key.display()
+                    ));
+                }
             }
             Step::Retire { force } => {
                 let body = Some(json!({ "force": force }));
