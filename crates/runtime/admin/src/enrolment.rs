@@ -6,12 +6,13 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::body::Bytes;
-use axum::extract::{DefaultBodyLimit, Path, RawQuery, State};
+use axum::extract::{DefaultBodyLimit, Extension, Path, RawQuery, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{delete, get, post};
 use quorate_runtime::authority::Signer;
 use quorate_runtime::enrolment::{EnrolError, Enrolment, describe_authority};
+use quorate_runtime::users::Login;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -49,8 +50,9 @@ async fn invitations(State(admin): Admin) -> Response {
     run(admin, async |node| node.invitations()).await
 }
 
-async fn invite(State(admin): Admin, body: Bytes) -> Response {
-    run(admin, async move |node| node.invite(parse(&body)?).await).await
+async fn invite(State(admin): Admin, login: Option<Extension<Login>>, body: Bytes) -> Response {
+    let inviter = login.map(|login| login.user.number);
+    run(admin, async move |node| node.invite(parse(&body)?, inviter).await).await
 }
 
 async fn revoke(State(admin): Admin, Path(id): Path<String>) -> Response {

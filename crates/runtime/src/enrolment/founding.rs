@@ -54,7 +54,7 @@ impl Founding {
 
     /// Makes a token valid.
     pub fn accept(&mut self, token: &Token, terms: Terms) -> io::Result<()> {
-        let edit = Invitation::create(&self.records, token, terms, unix_s());
+        let edit = Invitation::create(&self.records, token, terms, None, unix_s());
         self.records.apply(vec![edit]).map_err(io::Error::other)
     }
 

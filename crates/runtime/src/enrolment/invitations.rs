@@ -6,7 +6,9 @@ use serde_json::{Value, json};
 use super::token::{id_of, key_of, prove};
 use super::{EnrolError, Enrolment, Token, unix_s};
 use crate::authority::{Trust, put, read};
+use crate::level::SAFEGUARDS;
 use crate::records::{RecordEdit, RecordError, Records, Section};
+use crate::users::{MEMBERS, Users, read_users};
 
 /// How long a spent or expired token is kept, so that a refusal can name the cause.
 const KEPT_S: u64 = 86_400;
@@ -45,14 +47,23 @@ pub struct Invitation {
     pub(super) role: JoinRole,
     uses: Option<u32>,
     expires_unix_s: Option<u64>,
+    /// The number of the user who has created it. It is valid only while that user may invite.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    inviter: Option<u32>,
 }
 
 impl Invitation {
     /// The edit that makes a token valid.
-    pub(super) fn create(records: &Records, token: &Token, terms: Terms, now_s: u64) -> RecordEdit {
+    pub(super) fn create(
+        records: &Records,
+        token: &Token,
+        terms: Terms,
+        inviter: Option<u32>,
+        now_s: u64,
+    ) -> RecordEdit {
         let expires_unix_s = terms.valid_s.map(|it| now_s.saturating_add(it));
         let Terms { role, uses, .. } = terms;
-        let new = Self { key: key_of(&token.secret), role, uses, expires_unix_s };
+        let new = Self { key: key_of(&token.secret), role, uses, expires_unix_s, inviter };
         put(records, Section::TOKENS, &token.id(), &new)
     }
 
@@ -69,11 +80,19 @@ impl Invitation {
         if found.expires_unix_s.is_some_and(|it| it <= now_s) {
             return Err(denied("the token has expired"));
         }
+        if !found.is_upheld(&read_users(records)) {
+            return Err(denied("the user who created the token has lost the grant `members`"));
+        }
         if let Some(uses) = &mut found.uses {
             *uses = uses.checked_sub(1).ok_or_else(|| denied("the token is used up"))?;
         }
         let edit = put(records, Section::TOKENS, &id, &found);
         Ok((found, edit))
+    }
+
+    fn is_upheld(&self, users: &Users) -> bool {
+        self.inviter
+            .is_none_or(|number| users.iter().any(|it| it.number == number && it.has(MEMBERS)))
     }
 
     fn all(records: &Records) -> impl Iterator<Item = (&str, Self)> {
@@ -95,8 +114,9 @@ pub fn describe_authority(records: &Records, token: Option<&str>) -> Option<Valu
 }
 
 impl Enrolment {
-    /// Creates a token. Only this answer holds its text.
-    pub async fn invite(&self, terms: Terms) -> Result<Value, EnrolError> {
+    /// Creates a token for the user with the number `inviter`. Only this answer holds its text.
+    pub async fn invite(&self, terms: Terms, inviter: Option<u32>) -> Result<Value, EnrolError> {
+        let inviter = inviter.filter(|_| self.roles.level.get() >= SAFEGUARDS);
         let ((_, authority), now_s) = (self.authority()?, unix_s());
         let addresses = self.admin_addresses().into_iter().take(ADDRESSES_MAX).collect();
         let token = Token::generate(authority.fingerprint(), addresses)?;
@@ -106,7 +126,8 @@ impl Enrolment {
             };
             let old = Invitation::all(records).filter(|(_, it)| is_old(it)).take(PRUNED_MAX);
             let pruned = old.map(|(id, _)| records.delete(Section::TOKENS, id));
-            Ok((pruned.chain([Invitation::create(records, &token, terms, now_s)]).collect(), ()))
+            let created = Invitation::create(records, &token, terms, inviter, now_s);
+            Ok((pruned.chain([created]).collect(), ()))
         };
         self.records.update(plan).await?;
         Ok(json!({ "token": token.text(), "id": token.id() }))
@@ -117,6 +138,8 @@ impl Enrolment {
         let ((records, _), now_s) = (self.authority()?, unix_s());
         let valid = Invitation::all(&records)
             .filter(|(_, it)| it.uses != Some(0) && it.expires_unix_s.is_none_or(|at| at > now_s));
+        let users = read_users(&records);
+        let valid = valid.filter(|(_, it)| it.is_upheld(&users));
         Ok(valid.map(|(id, it)| it.describe(id)).collect())
     }
 
@@ -129,5 +152,32 @@ impl Enrolment {
         };
         self.records.update(plan).await?;
         Ok(json!({ "revoked": id }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::users::{User, put_user};
+
+    /// A token's record of level 5.
+    const RECORD: &str =
+        r#"{"key":"KEY","role":"worker","uses":null,"expires_unix_s":null,"inviter":7}"#;
+
+    #[test]
+    fn a_token_ends_with_the_grant_of_its_inviter() {
+        let (key, mut records) = (key_of("secret"), Records::default());
+        let record = RECORD.replace("KEY", &key);
+        records.apply(vec![records.put(Section::TOKENS, &id_of(&key), record)]).unwrap();
+        // The number 8 is a later user of the same name.
+        for (number, grant, is_valid) in
+            [(7, "members", true), (7, "admin", true), (7, "status", false), (8, "admin", false)]
+        {
+            let grants = [grant.into()].into();
+            let user = User { name: "ann".into(), number, grants, credentials: Vec::new() };
+            records.apply(vec![put_user(&records, &user)]).unwrap();
+            let redeemed = Invitation::redeem(&records, "secret", 0);
+            assert_eq!(redeemed.is_ok(), is_valid, "user {number} with {grant}");
+        }
     }
 }

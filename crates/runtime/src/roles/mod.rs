@@ -64,7 +64,7 @@ pub struct Roles {
     membership: MembershipHandle,
     services: Services,
     links: Links,
-    level: ClusterLevel,
+    pub(crate) level: ClusterLevel,
     is_worker: bool,
     /// The configured time after which a dead voter is replaced.
     delay: Option<Duration>,
