@@ -125,7 +125,7 @@ impl Logins {
     /// precedence. A session opens the dashboard's routes and reads, but not backups.
     fn restore(&self, request: &mut Request) {
         let (headers, path, now) = (request.headers(), request.uri().path(), Instant::now());
-        let is_read = request.method().is_safe() && path != "/backup";
+        let is_read = request.method().is_safe() && !path.starts_with("/backup");
         if let Some(code) = headers.get(LINK_HEADER).filter(|_| path == SESSION_PATH) {
             let credential = lock(&self.links).remove(now, digest_of(code.as_bytes()));
             credential.into_iter().for_each(|it| it.put_into(request));
