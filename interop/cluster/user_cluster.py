@@ -35,7 +35,9 @@ class Proof:
 class UserCluster:
     """Must run inside `namespaces.enter()`, since it takes the usual ports."""
 
-    def __init__(self, binary: str) -> None:
+    def __init__(self, binary: str, *options: str) -> None:
+        """`options` are passed to `init`."""
+        self.options = options
         self.binary, self.dir = str(Path(binary).resolve()), Path(tempfile.mkdtemp())
         self.processes: list[subprocess.Popen[bytes]] = []
         self.admin = self.dir / "n1" / "admin"
@@ -43,7 +45,7 @@ class UserCluster:
         (self.dir / "bin" / "quorate").symlink_to(self.binary)
 
     def __enter__(self) -> Self:
-        self.start("n1", "init", "--voters", "1")
+        self.start("n1", "init", "--voters", "1", *self.options)
         wait_until("the first node", lambda: self.is_healthy(ADMIN), 120, 0.2)
         self.start("n2", "join", self.quorate("invite", "--role", "worker").strip(), "--port-offset", str(WORKER))
         wait_until("the worker", lambda: self.is_healthy(ADMIN + WORKER), 120, 0.2)

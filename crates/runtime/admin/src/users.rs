@@ -4,7 +4,7 @@
 //! | --- | --- | --- |
 //! | `GET /users` | | lists the users, without secrets |
 //! | `POST /users/NAME` | `grants`, `days` | adds a user, and answers with the secrets |
-//! | `DELETE /users/NAME` | | removes a user |
+//! | `DELETE /users/NAME` | | removes a user, and answers with what the user had |
 //! | `POST /users/NAME/grant`, `.../revoke` | `grants` | changes a user's grants |
 //! | `POST /users/NAME/rotate` | `days` | adds a credential, and answers with its secrets |
 //! | `POST /users/NAME/keep` | `id` | ends all credentials but this one, or but the newest |
@@ -219,8 +219,10 @@ async fn add(call: Call) -> Answer {
 }
 
 async fn remove(call: Call) -> Answer {
+    let users = read_users(&call.admin.records().current());
     call.store(|old, _| old.map(|_| None).ok_or_else(|| call.missing())).await?;
-    call.answer(None, None, None)
+    let removed = users.by_name(&call.name).map(|user| describe(user));
+    Ok(json_response(StatusCode::OK, json!({ "removed": removed })))
 }
 
 async fn grant(call: Call) -> Answer {

@@ -1,6 +1,7 @@
 //! `quorate user`: manages the users of a cluster that `quorate init` has made.
 
 mod connection;
+mod reach;
 
 use std::path::{Path, PathBuf};
 
@@ -14,12 +15,14 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use connection::Connection;
+use reach::{of_granting, of_revoking};
 
 const HELP: &str = "Grants:
   zookeeper[:PATH]   etcd[:PREFIX]   redis[:PATTERN]   files[:DIRECTORY]   s3[:BUCKET]
   jobs, guests       run jobs, which also need `files`; run guests
   status             read metrics, and the dashboard without data
-  backup, members    take backups; add and remove nodes, and move leaders
+  backup             take backups, which hold all data and every user's S3 secret
+  members            add and remove nodes, which see all data; move leaders
   admin              all of these, and manage users
 
 Examples:
@@ -67,7 +70,7 @@ enum Verb {
         #[arg(long, conflicts_with_all = ["keep_old", "to", "days"])]
         finish: bool,
     },
-    /// Remove a user, and close the user's connections; the data stays
+    /// Remove a user, close the user's connections and kill the user's jobs; the data stays
     Remove {
         /// User name
         #[arg(value_parser = name)]
@@ -120,6 +123,7 @@ struct Validity {
 #[derive(Deserialize)]
 struct Changed {
     user: Option<Described>,
+    removed: Option<Described>,
     secrets: Option<Secrets>,
     warning: Option<String>,
 }
@@ -149,21 +153,19 @@ impl User {
     pub fn run(self) -> Result<Done, Failure> {
         let cluster = Connection::open()?;
         let (value, text) = match &self.verb {
-            Verb::Add { issue, grants } => issue.run(&cluster, Some(grants), false)?,
+            Verb::Add { issue, grants } => {
+                issue.run(&cluster, Some(grants), false).inspect(|_| note(grants, of_granting))?
+            }
             Verb::List => list(&cluster)?,
-            Verb::Grant(grants) => grants.run(&cluster, "grant")?,
-            Verb::Revoke(grants) => grants.run(&cluster, "revoke")?,
+            Verb::Grant(it) => {
+                it.run(&cluster, "grant").inspect(|_| note(&it.grants, of_granting))?
+            }
+            Verb::Revoke(it) => {
+                it.run(&cluster, "revoke").inspect(|_| note(&it.grants, of_revoking))?
+            }
             Verb::Rotate { issue, finish: true, .. } => keep(&cluster, &issue.name, "")?,
             Verb::Rotate { issue, keep_old, .. } => issue.run(&cluster, None, !keep_old)?,
-            Verb::Remove { name } => {
-                change(
-                    &cluster,
-                    &format!("remove {name}"),
-                    &format!("DELETE /users/{name}"),
-                    json!({}),
-                )?;
-                (json!({ "removed": name }), format!("removed {name}"))
-            }
+            Verb::Remove { name } => remove(&cluster, name)?,
         };
         print(self.json, &value, text.trim_end());
         Ok(Done::Yes)
@@ -179,6 +181,22 @@ fn change(
     let changed: Changed = cluster.send(what, request, &body)?;
     changed.warning.iter().for_each(|warning| say(&format!("warning: {warning}")));
     Ok(changed)
+}
+
+/// Prints what `explain` has to say about each grant.
+fn note(grants: &[impl ToString], explain: fn(&Grant) -> Option<&'static str>) {
+    for grant in grants.iter().map(|it| Grant::from(it.to_string())) {
+        if let Some(text) = explain(&grant) {
+            say(&format!("note on `{grant}`: {text}"));
+        }
+    }
+}
+
+fn remove(cluster: &Connection, name: &str) -> Output {
+    let what = format!("remove {name}");
+    let removed = change(cluster, &what, &format!("DELETE /users/{name}"), json!({}))?.removed;
+    note(&removed.unwrap_or_default().grants, of_revoking);
+    Ok((json!({ "removed": name }), format!("removed {name}")))
 }
 
 fn list(cluster: &Connection) -> Output {
