@@ -195,7 +195,8 @@ class Unit:
         variables = {"PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin", "HOME": self.user.pw_dir, "NOTIFY_SOCKET": str(address)}
         with self.journal.open("ab") as journal:
             self.process = subprocess.Popen(
-                [*wrapper, *shlex.split(self.one("ExecStart"))], preexec_fn=self.become if wrapper else self.confine,
+                [*wrapper, *shlex.split(self.one("ExecStart"))],
+                preexec_fn=self.become if wrapper else self.confine,  # noqa: PLW1509 (the tests have no threads)
                 env=variables, stdin=subprocess.DEVNULL, stdout=journal, stderr=journal)
         assert b"READY=1" in self.notified.recv(4096)
 
