@@ -15,7 +15,7 @@ sys.path.append(str(Path(__file__).resolve().parents[1] / "harness"))
 import namespaces
 from access import ask, receive, tls
 from cluster import Record, wait_until
-from user_cluster import ADMIN, HOST, REDIS, Proof, UserCluster
+from user_cluster import ADMIN, HOST, REDIS, WORKER, Proof, UserCluster
 
 CA, CA_KEY = "/run/own.pem", "/run/own.key"
 
@@ -53,6 +53,20 @@ def jobs_end_with_their_grant(cluster: UserCluster) -> None:
     wait_until("two killed jobs", lambda: state("leaver") == state("loser") == "killed", 120, 0.1)
     assert (state("stayer"), sleepers(603)) == ("running", 2)
     cluster.quorate("mr", "kill", str(jobs["stayer"]))
+
+
+def a_restart_leaves_no_program_behind(cluster: UserCluster) -> None:
+    script = cluster.dir / "again.sh"
+    script.write_text("setsid sleep 610 & sleep 610")
+    cluster.shell(add_submitter(cluster, "bob"), run_command("bob", script, "out") + " --detach")
+    wait_until("the programs", lambda: sleepers(610) == 2, 120, 0.1)
+    first = subprocess.check_output(["pgrep", "-fx", "sleep 610"], text=True).split()
+    for node, port in ((2, ADMIN + WORKER), (1, ADMIN)):
+        assert cluster.request(Proof.of(cluster.admin), port, "POST", f"/restart/{node}")[0] == 200
+    wait_until("their end", lambda: not any(Path("/proc", pid).exists() for pid in first), 60, 0.1)
+    wait_until("the next attempt", lambda: sleepers(610) == 2, 120, 0.1)
+    wait_until("the removal", lambda: cluster.run(cluster.admin, "quorate user remove bob").returncode == 0, 60, 0.1)
+    wait_until("the end of that attempt", lambda: sleepers(610) == 0, 120, 0.1)
 
 
 def a_task_finds_no_secret(cluster: UserCluster) -> None:
@@ -135,7 +149,7 @@ def main() -> int:
     with UserCluster(args.quorate, "--ca", CA, "--ca-key", CA_KEY) as cluster:
         for case in (
             jobs_end_with_their_grant, invitations_end_with_their_inviter, blocked_commands_and_tracking_end, dashboard_sessions_end,
-            powerful_grants_say_so, no_command_line_shows_a_token, a_task_finds_no_secret,
+            powerful_grants_say_so, no_command_line_shows_a_token, a_restart_leaves_no_program_behind, a_task_finds_no_secret,
         ):
             record.case(case.__name__.replace("_", " "), case, cluster)
         if record.failed:

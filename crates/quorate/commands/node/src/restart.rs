@@ -5,9 +5,13 @@ use std::io;
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::Command;
+use std::time::{Duration, Instant};
 
 use quorate_cli::process::kernel_pid;
 use rustix::process::{Signal, WaitOptions, kill_process, waitpid};
+
+/// How long children may take to end by themselves. A task's keeper first kills the task's processes.
+const CHILDREN_GRACE: Duration = Duration::from_secs(2);
 
 /// What a restart needs to know about the time before the node ran.
 pub(crate) struct Restart {
@@ -29,7 +33,15 @@ impl Restart {
     /// program that is installed, and otherwise the one that is running. It returns only on failure.
     pub(crate) fn execute(self, upgrades: bool) -> io::Error {
         // The new program would neither supervise nor reap the old one's children.
-        for child in children().difference(&self.inherited).filter_map(|pid| kernel_pid(*pid)) {
+        let own = children();
+        let mut own =
+            Vec::from_iter(own.difference(&self.inherited).filter_map(|it| kernel_pid(*it)));
+        let deadline = Instant::now() + CHILDREN_GRACE;
+        while !own.is_empty() && Instant::now() < deadline {
+            std::thread::sleep(Duration::from_millis(1));
+            own.retain(|child| matches!(waitpid(Some(*child), WaitOptions::NOHANG), Ok(None)));
+        }
+        for child in own {
             _ = kill_process(child, Signal::KILL);
             _ = waitpid(Some(child), WaitOptions::empty());
         }
