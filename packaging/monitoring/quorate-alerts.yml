@@ -128,7 +128,21 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has a full or failed disk for chunks"
-          description: "Free some space, or replace the disk that the node's log names."
+          description: "Free some space, or mount or replace the disk that `quorate status` names."
+      - alert: QuorateChunkDiskHangs
+        expr: quorate_fs_hanging_disks > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "a disk for chunks on {{ $labels.instance }} takes seconds to answer"
+          description: "`quorate status` names the disk. Check the host's kernel log and the disk's load."
+      - alert: QuorateScrubLate
+        expr: quorate_fs_scrub_pass_seconds > quorate_fs_scrub_period_seconds or quorate_fs_scrub_age_seconds > 2 * quorate_fs_scrub_period_seconds
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has not verified its chunks within `scrub_period_ms`"
+          description: "Unset `scrub_bytes_per_second` and `scrub_pause_ms`, or look for a slow disk."
       - alert: QuorateWritesRefused
         expr: quorate_writes_refused == 1
         for: 1m

@@ -16,6 +16,8 @@ pub const RECORD_BYTES_MAX: u32 = CHUNK_BYTES_MAX / 4;
 pub struct Config {
     /// The node's failure domain. Each chunk is spread over two racks where possible.
     pub rack: String,
+    /// What warnings call each disk. A disk without a name is called by its position.
+    pub disk_names: Vec<String>,
     /// The size at which a chunk is closed, at most [`CHUNK_BYTES_MAX`].
     pub chunk_bytes: u32,
     /// The size of the pieces in which data is transferred, at most [`PIECE_BYTES_MAX`].
@@ -36,12 +38,13 @@ pub struct Config {
     pub reserve_bytes: u64,
     /// The interval between heartbeats.
     pub heartbeat: Duration,
-    /// A replica that makes no progress for this long is replaced.
+    /// A replica that makes no progress for this long is replaced, and a disk that takes this long
+    /// for a job is avoided.
     pub slow_after: Duration,
     /// If a chunkserver sends no heartbeat for this long, no new chunks are placed on it.
     pub stale_after: Duration,
     /// If a chunkserver sends no heartbeat for this long, its chunks are re-replicated on other
-    /// servers.
+    /// servers. The same happens to the chunks of a disk that takes this long for a job.
     pub dead_after: Duration,
     /// An open chunk is sealed if no primary has renewed its lease for this long.
     pub lease: Duration,
@@ -58,10 +61,12 @@ pub struct Config {
     /// The rate at which one chunkserver receives chunks that only even out disk usage, in bytes per
     /// second. With 0, no chunks are moved for that reason. The leader's value applies.
     pub balance_rate: u64,
-    /// The rate at which one chunkserver verifies its chunks, in bytes per second.
-    pub scrub_rate: u64,
-    /// The pause between full scrub passes.
-    pub scrub_pause: Duration,
+    /// The time within which a chunkserver verifies all its chunks.
+    pub scrub_period: Duration,
+    /// A fixed rate for that, in bytes per second, instead of the one that the period requires.
+    pub scrub_rate: Option<u64>,
+    /// A fixed pause between two passes, instead of the rest of the period.
+    pub scrub_pause: Option<Duration>,
     /// A data connection is closed after it has carried nothing for this long.
     pub idle_after: Duration,
 }
@@ -70,6 +75,7 @@ impl Default for Config {
     fn default() -> Self {
         Self {
             rack: String::new(),
+            disk_names: Vec::new(),
             chunk_bytes: CHUNK_BYTES_MAX,
             piece_bytes: PIECE_BYTES_MAX,
             small_bytes: 256 << 10,
@@ -89,8 +95,9 @@ impl Default for Config {
             copies_max: 4096,
             repair_rate: 100 << 20,
             balance_rate: 10 << 20,
-            scrub_rate: 4 << 20,
-            scrub_pause: Duration::from_secs(3600),
+            scrub_period: Duration::from_secs(30 * 86_400),
+            scrub_rate: None,
+            scrub_pause: None,
             idle_after: Duration::from_secs(10),
         }
     }

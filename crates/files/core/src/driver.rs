@@ -1,10 +1,10 @@
 //! Drives a [`DataNode`], in the server and in the simulator. The driver makes all decisions about
-//! batches, connections and disk queues. Its [`DataIo`] only moves bytes.
+//! batches and connections. Its [`DataIo`] only moves bytes.
 //!
 //! The queues do not need size limits, because each client has at most one request in flight and
 //! the protocol has its own flow control.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,10 +20,6 @@ use crate::topology::{Role, Topology};
 use crate::{
     Counters, DataNode, DiskJob, Input, Message, Output, Reply, Request, Ticket, Transfer,
 };
-
-/// The maximum number of reads that run on one disk at a time. Writes have a separate limit of the
-/// same size, so reads never have to queue behind syncs.
-const DISK_JOBS_MAX: usize = 4;
 
 /// The sockets, disk threads and clients around a [`DataDriver`]. No method may block or call the
 /// driver. A node writes to its outgoing connections and reads from its incoming ones.
@@ -76,14 +72,6 @@ pub struct DataDriver<I: DataIo> {
     /// The learners whose data path has yet to be started.
     ungreeted: Vec<NodeId>,
     from_voters: Vec<(NodeId, FromVoter)>,
-    /// Keyed by the disk, and by whether the jobs are reads.
-    disk_queues: BTreeMap<(usize, bool), DiskQueue>,
-}
-
-#[derive(Default)]
-struct DiskQueue {
-    running: usize,
-    waiting: VecDeque<DiskJob>,
 }
 
 impl<I: DataIo> DataDriver<I> {
@@ -99,7 +87,7 @@ impl<I: DataIo> DataDriver<I> {
     }
 
     fn with(mut node: DataNode, is_worker: bool) -> Self {
-        let (inputs, outputs, requests, callers, transfers, disk_queues) = Default::default();
+        let (inputs, outputs, requests, callers, transfers) = Default::default();
         let (masters, ungreeted, from_voters) = Default::default();
         let seed = node.serial();
         Self {
@@ -116,7 +104,6 @@ impl<I: DataIo> DataDriver<I> {
             masters,
             ungreeted,
             from_voters,
-            disk_queues,
         }
     }
 
@@ -281,15 +268,11 @@ impl<I: DataIo> DataDriver<I> {
         }
         for _ in 0..self.inputs.len() {
             let Some(input) = self.inputs.pop_front() else { break };
-            match &input {
-                Input::Disk(done) => self.disk_queue(&done.job).finish(io),
-                Input::Lost(node) => {
-                    self.connections.pause(now, *node);
-                    if !self.is_worker {
-                        self.remote.interrupted(now, *node);
-                    }
+            if let Input::Lost(node) = input {
+                self.connections.pause(now, node);
+                if !self.is_worker {
+                    self.remote.interrupted(now, node);
                 }
-                _ => {}
             }
             self.step(now, input, io);
         }
@@ -361,7 +344,7 @@ impl<I: DataIo> DataDriver<I> {
             match output {
                 Output::Send(to, message) => self.send(now, to, message, io),
                 Output::Master(message) => self.requests.push(Request::Data(message)),
-                Output::Disk(job) => self.disk_queue(&job).submit(job, io),
+                Output::Disk(job) => io.start_job(job),
                 Output::More(id) | Output::Written(id, _) | Output::Data(id, _) => {
                     if let Some(client) = self.transfers.get(&id) {
                         io.deliver(client, output);
@@ -388,10 +371,6 @@ impl<I: DataIo> DataDriver<I> {
             }
         }
     }
-
-    fn disk_queue(&mut self, job: &DiskJob) -> &mut DiskQueue {
-        self.disk_queues.entry((job.disk(), job.is_read())).or_default()
-    }
 }
 
 /// Whether only a master that receives reports can handle a request.
@@ -404,22 +383,4 @@ fn is_about_chunkservers(request: &Request) -> bool {
             | Request::WouldLoseData(..)
             | Request::Data(ToMaster(Call::Allocate { .. } | Call::Locate(_)))
     )
-}
-
-impl DiskQueue {
-    fn submit(&mut self, job: DiskJob, io: &mut impl DataIo) {
-        if self.running < DISK_JOBS_MAX {
-            self.running += 1;
-            io.start_job(job);
-        } else {
-            self.waiting.push_back(job);
-        }
-    }
-
-    fn finish(&mut self, io: &mut impl DataIo) {
-        match self.waiting.pop_front() {
-            Some(job) => io.start_job(job),
-            None => self.running -= 1,
-        }
-    }
 }

@@ -16,8 +16,10 @@ pub enum Error {
     /// A queue is full.
     #[error("the server has too many requests in progress; try again later")]
     Busy,
-    /// The servers that have the bytes are out of descriptors or memory.
-    #[error("the chunkservers are short of descriptors or memory; try again later")]
+    /// The servers that have the bytes are out of descriptors or memory, or their disks hang.
+    #[error(
+        "the chunkservers are short of descriptors or memory, or their disks hang; try again later"
+    )]
     Shortage,
     /// A record or a command exceeds its limit.
     #[error("the request is too large; split it into smaller ones")]

@@ -84,8 +84,10 @@ pub struct DiskHealth {
     pub used: u64,
     /// Whether the disk lacks space for new chunks.
     pub full: bool,
-    /// Whether the disk is out of service after an I/O error.
+    /// Whether the disk is out of service: it is absent, a write has failed, or a job does not end.
     pub failed: bool,
+    /// Whether the disk is avoided, because its jobs take too long.
+    pub hangs: bool,
 }
 
 /// The replicas of one chunk.

@@ -4,7 +4,7 @@
 //! act immediately. A node resends each change until the master acknowledges it. A new session
 //! starts with a full report of the node's replicas.
 
-use quorate_contracts::{NodeId, wire_format};
+use quorate_contracts::{Malformed, NodeId, WireFormat, WireReader, WireWriter, wire_format};
 use quorate_namespace::ChunkId;
 
 use crate::health::DiskHealth;
@@ -72,7 +72,53 @@ pub(crate) struct CopyOrder {
 
 wire_format!(struct Holding { length, growing });
 wire_format!(struct Fence { term, serial });
-wire_format!(struct DiskHealth { capacity, free, used, full, failed });
 wire_format!(struct Heartbeat { boot, sequence, session, obeyed, rack, disks, changes, complete, leases, copying });
 wire_format!(struct Orders { boot, sequence, session, fence, delete, copy, live });
 wire_format!(struct CopyOrder { chunk, length, sources });
+
+/// The last byte of a [`DiskHealth`]. Builds below level 5 read it as a boolean.
+const WORKS: u8 = 0;
+const FAILED: u8 = 1;
+const HANGS: u8 = 2;
+
+impl WireFormat for DiskHealth {
+    fn encode(&self, out: &mut WireWriter) {
+        [self.capacity, self.free, self.used].into_iter().for_each(|bytes| out.u64(bytes));
+        out.bool(self.full);
+        out.u8(match self {
+            Self { failed: true, .. } => FAILED,
+            Self { hangs: true, .. } => HANGS,
+            _ => WORKS,
+        });
+    }
+
+    fn decode(input: &mut WireReader<'_>) -> Result<Self, Malformed> {
+        let [capacity, free, used] = [input.u64()?, input.u64()?, input.u64()?];
+        let full = input.bool()?;
+        let state = input.u8()?;
+        if state > HANGS {
+            return Err(Malformed("unknown state of a disk"));
+        }
+        Ok(Self { capacity, free, used, full, failed: state == FAILED, hangs: state == HANGS })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_states_of_a_disk_keep_their_encoding() {
+        let works = DiskHealth { capacity: 3, free: 2, used: 1, ..DiskHealth::default() };
+        for (disk, flags) in [
+            (works, "0000"),
+            (DiskHealth { full: true, failed: true, ..works }, "0101"),
+            (DiskHealth { hangs: true, ..works }, "0002"),
+        ] {
+            let bytes = <DiskHealth as WireFormat>::to_bytes(&disk);
+            let sizes = "000000000000000300000000000000020000000000000001";
+            assert_eq!(quorate_contracts::hex(&bytes), format!("{sizes}{flags}"));
+            assert_eq!(WireReader::from_slice(&bytes).get(), Ok(disk));
+        }
+    }
+}

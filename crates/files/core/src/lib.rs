@@ -45,7 +45,7 @@ pub use health::{Census, Counters, DiskHealth, Health, Liveness, Replicas, Serve
 pub use link::{FromMaster, ToMaster};
 pub use master::{Master, Reply, Request, Ticket};
 pub use message::Message;
-pub use node::{DataNode, Input, Output, Transfer};
+pub use node::{DataNode, Input, Output, ScrubPass, ScrubProgress, Transfer};
 pub use remote::{FromVoter, ToVoter};
 pub use state::{Applied, State, recovery_entry};
 pub use topology::{Knowledge, NodeInfo, Role, Topology};

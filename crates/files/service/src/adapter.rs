@@ -238,6 +238,7 @@ impl Inspect<Master> for MasterAdapter {
         let machine = replica.machine();
         let state = self.shared.state(self.is_on, machine.is_used());
         let mut status = Status { state, address: self.address.clone(), ..Status::default() };
+        status.describe_disks(&self.shared.activity());
         if machine.is_used() {
             let health = replica.service().health(self.now.get(), machine);
             status.count(node.id, machine.namespace().usage(), &health);

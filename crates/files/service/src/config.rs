@@ -49,10 +49,12 @@ pub struct Config {
     /// The rate at which each chunkserver receives chunks that only even out disk usage. With 0, no
     /// chunks are moved for that reason. The leader's value applies.
     pub rebalance_bytes_per_second: u64,
-    /// The rate at which this node verifies its chunks.
-    pub scrub_bytes_per_second: u64,
-    /// The pause between two scrubbing passes over all chunks.
-    pub scrub_pause_ms: u64,
+    /// The time within which this node verifies all its chunks.
+    pub scrub_period_ms: u64,
+    /// A fixed rate for that, instead of the one that the period requires.
+    pub scrub_bytes_per_second: Option<u64>,
+    /// A fixed pause between two passes over all chunks, instead of the rest of the period.
+    pub scrub_pause_ms: Option<u64>,
     /// The limit on client connections. The service's share of the node may lower it.
     pub connections_max: usize,
     /// The memory for the namespace. For this and the next key, 0 means a part of the service's share
@@ -93,8 +95,9 @@ impl Default for Config {
             dead_after_ms: core.dead_after.as_millis() as u64,
             repair_bytes_per_second: core.repair_rate,
             rebalance_bytes_per_second: core.balance_rate,
-            scrub_bytes_per_second: core.scrub_rate,
-            scrub_pause_ms: core.scrub_pause.as_millis() as u64,
+            scrub_period_ms: core.scrub_period.as_millis() as u64,
+            scrub_bytes_per_second: None,
+            scrub_pause_ms: None,
             connections_max: 4096,
             namespace_bytes_max: 0,
             buffer_bytes_max: 0,
@@ -143,12 +146,17 @@ impl Config {
             bytes("repair_bytes_per_second", self.repair_bytes_per_second, 64 * KIB),
             bytes("rebalance_bytes_per_second", self.rebalance_bytes_per_second, 64 * KIB)
                 .or_zero(),
-            bytes("scrub_bytes_per_second", self.scrub_bytes_per_second, 64 * KIB),
+            bytes(
+                "scrub_bytes_per_second",
+                self.scrub_bytes_per_second.unwrap_or(u64::MAX),
+                64 * KIB,
+            ),
             bytes("namespace_bytes_max", self.namespace_bytes_max, 64 * KIB).or_zero(),
             bytes("buffer_bytes_max", self.buffer_bytes_max, 4 * KIB * KIB).or_zero(),
             ms("trash_ms", self.trash_ms, 1_000).or_zero(),
             ms("dead_after_ms", self.dead_after_ms, 5_000),
-            ms("scrub_pause_ms", self.scrub_pause_ms, 1_000),
+            ms("scrub_period_ms", self.scrub_period_ms, 10_000),
+            ms("scrub_pause_ms", self.scrub_pause_ms.unwrap_or(u64::MAX), 1_000),
         ])
     }
 
@@ -169,7 +177,8 @@ impl Config {
             repair_rate: self.repair_bytes_per_second,
             balance_rate: self.rebalance_bytes_per_second,
             scrub_rate: self.scrub_bytes_per_second,
-            scrub_pause: Duration::from_millis(self.scrub_pause_ms),
+            scrub_period: Duration::from_millis(self.scrub_period_ms),
+            scrub_pause: self.scrub_pause_ms.map(Duration::from_millis),
             memory_bytes: limits.data_path_bytes,
             ..quorate_files::Config::default()
         }
@@ -196,6 +205,8 @@ mod tests {
             ("chunk_bytes = 64", "were MiB meant?"),
             ("chunk_bytes = 134217728", "at most"),
             ("dead_after_ms = 600", "were seconds meant?"),
+            ("scrub_period_ms = 30", "were seconds meant?"),
+            ("scrub_pause_ms = 0", "scrub_pause_ms"),
             ("directories = ['/a', '/a/']", "twice"),
             ("directories = ['/a']\nchunkserver = false", "needs `chunkserver = true`"),
         ] {

@@ -58,13 +58,16 @@ impl Driver for Io {
             }
         }
         driver.round(now, self);
-        data_path.shared.activity().counters = driver.counters();
+        let mut activity = data_path.shared.activity();
+        (activity.counters, activity.scrub) = (driver.counters(), driver.node().scrub_progress());
+        drop(activity);
         if self.shrink_at <= now {
             self.shrink_at = now + SHRINK_EVERY;
             data_path.buffers.shrink();
             let mut activity = data_path.shared.activity();
             (activity.replicas, activity.disks) =
                 (driver.node().replica_count(), driver.node().disks());
+            activity.disk_problems = driver.node().disk_problems();
             activity.data_connections = driver.connection_count();
         }
         Next::Wait

@@ -12,7 +12,9 @@
 //! | `thread` | starts the data thread |
 //! | `io`, `data_path` | the I/O around `quorate_files::DataDriver`, and typed calls to it |
 //! | `links`, `frames` | connections to the other nodes |
-//! | `disks`, `volume`, `page_cache`, `buffers` | chunk directories, chunk files, reads that never wait, and the buffer pool |
+//! | `chunk_directory`, `known_disks` | whether a directory is on its disk, and may be used |
+//! | `scrub_file` | the scrub's saved position |
+//! | `disks`, `volume`, `page_cache`, `buffers` | disk jobs, chunk files, reads that never wait, and the buffer pool |
 //! | `http/` | WebHDFS and S3 |
 //! | `backup` | the routes for backups and restores |
 //! | `status`, `dashboard/` | status, metrics and the dashboard's page |
@@ -21,6 +23,7 @@ mod adapter;
 mod backup;
 mod budget;
 mod buffers;
+mod chunk_directory;
 mod config;
 mod dashboard;
 mod data_path;
@@ -29,9 +32,11 @@ mod file_system;
 mod frames;
 mod http;
 mod io;
+mod known_disks;
 mod links;
 mod page_cache;
 mod s3_config;
+mod scrub_file;
 mod service;
 mod status;
 mod thread;
@@ -42,4 +47,4 @@ mod worker;
 pub use config::Config;
 pub use s3_config::S3Config;
 pub use service::{DESCRIPTOR, WEB};
-pub use status::{Activity, State, Status};
+pub use status::{Activity, ScrubStatus, State, Status};

@@ -5,6 +5,7 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use quorate_admin::{Need, Page, Rule, Web};
 use quorate_contracts::NodeId;
@@ -35,6 +36,7 @@ use super::data_path::{Command, Shared};
 use super::disks::Disks;
 use super::http::s3::Keyring;
 use super::http::{Access, redirects, scope};
+use super::scrub_file::ScrubFile;
 use super::thread::{Setup, start_on_first_use};
 use crate::file_system::FileSystem;
 use crate::{Config, Status, worker};
@@ -146,7 +148,9 @@ fn start(
         node.exports.insert::<Arc<dyn FileAccess>>(Arc::new(file_system.clone()));
     }
 
-    let disks = Disks::new(config, node.data_dir)?;
+    let disks = Disks::new(config, node.data_dir, node.level.clone())?;
+    let scrub_file = ScrubFile::open(node.data_dir.path(), node.level.clone(), shared.clone());
+    shared.activity().scrub_period = Duration::from_millis(config.scrub_period_ms);
     let budget = Budget::new(config, node.budgets, disks.count());
     let address = config.listen.zip(node.config.own_address());
     let address = address
@@ -182,6 +186,7 @@ fn start(
         config: config.clone(),
         access: Access::new(config, &node.config.admin_names)?.with_users(&node.users),
         disks,
+        scrub_file: scrub_file.clone(),
         budget,
         connector,
         seed: random_u64()?,
@@ -195,18 +200,24 @@ fn start(
         to_control,
         is_worker: node.is_worker(),
     }));
-    Ok(Box::new(RunningFiles { shared, inbox: node.inbox.clone(), files }))
+    Ok(Box::new(RunningFiles { shared, inbox: node.inbox.clone(), files, scrub_file }))
 }
 
 struct RunningFiles {
     shared: Arc<Shared>,
     inbox: Inbox,
     files: Option<FileSystem>,
+    scrub_file: Arc<ScrubFile>,
 }
 
 impl Running for RunningFiles {
     fn close(&self) {
         self.shared.closing.send_replace(true);
+    }
+
+    fn flush(&self) -> LocalFuture<'_, ()> {
+        // After a failure, the next start repeats a few seconds of the scrub.
+        Box::pin(async { _ = self.scrub_file.save(Duration::ZERO).await })
     }
 
     fn catch_up(&self) -> LocalFuture<'_, bool> {

@@ -1,7 +1,9 @@
 //! The `files` section of `/status`, and the file system's metrics.
 
+use std::time::Duration;
+
 use quorate_contracts::NodeId;
-use quorate_files::{Counters, DiskHealth, Health, Liveness};
+use quorate_files::{Counters, DiskHealth, Health, Liveness, ScrubProgress};
 use quorate_namespace::Usage;
 use quorate_runtime::status::{Metrics, ServiceStatus};
 use serde::{Deserialize, Serialize};
@@ -55,12 +57,36 @@ pub struct Status {
     pub full_disks: u64,
     /// The number of disks on this node that are out of service.
     pub failed_disks: u64,
+    /// The number of disks on this node that are avoided, because they take seconds to answer.
+    pub hanging_disks: u64,
+    /// The directory of each disk that has failed or hangs, and what is wrong with it.
+    pub disk_problems: Vec<String>,
+    /// The verification of this node's replicas.
+    pub scrub: ScrubStatus,
     /// Whether the namespace has used up its memory.
     pub namespace_full: bool,
     /// Whether too few chunkservers can take a write. Only the leader reports this.
     pub lacks_chunkservers: bool,
     /// Whether the node is a worker or a learner, and counts only its own replicas and disks.
     pub is_local: bool,
+}
+
+/// The progress of a node's scrub. Its times do not count while the node is down.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ScrubStatus {
+    /// The time within which a pass should end.
+    pub period_seconds: u64,
+    /// The number of whole passes.
+    pub passes: u64,
+    /// The time since the last whole pass ended, or since the first one began.
+    pub age_seconds: u64,
+    /// The time since the running pass began. This and the next two are 0 between passes.
+    pub pass_seconds: u64,
+    /// The bytes that the running pass has verified.
+    pub done_bytes: u64,
+    /// The bytes that it has yet to verify.
+    pub left_bytes: u64,
 }
 
 /// Status information that the control thread and the data thread exchange.
@@ -72,6 +98,9 @@ pub struct Activity {
     pub(super) counters: Counters,
     pub(super) replicas: u64,
     pub(super) disks: Vec<DiskHealth>,
+    pub(super) disk_problems: Vec<String>,
+    pub(super) scrub: ScrubProgress,
+    pub(super) scrub_period: Duration,
     pub(super) data_connections: usize,
     pub(super) s3: crate::http::s3::metrics::Requests,
 }
@@ -101,6 +130,22 @@ impl Status {
         self.count_disks(activity.replicas, &activity.disks);
     }
 
+    /// Adds what only the node's own data thread knows.
+    pub(super) fn describe_disks(&mut self, activity: &Activity) {
+        let hanging = activity.disks.iter().filter(|disk| disk.hangs && !disk.failed);
+        self.hanging_disks = hanging.count() as u64;
+        self.disk_problems.clone_from(&activity.disk_problems);
+        let pass = activity.scrub.pass.unwrap_or_default();
+        self.scrub = ScrubStatus {
+            period_seconds: activity.scrub_period.as_secs(),
+            passes: activity.scrub.passes,
+            age_seconds: activity.scrub.age.as_secs(),
+            pass_seconds: pass.elapsed.as_secs(),
+            done_bytes: pass.done_bytes,
+            left_bytes: pass.left_bytes,
+        };
+    }
+
     fn count_disks(&mut self, replicas: u64, disks: &[DiskHealth]) {
         self.replicas = replicas;
         for disk in disks {
@@ -126,12 +171,19 @@ impl Status {
             ("chunkservers", "known chunkservers", self.chunkservers),
             ("live_chunkservers", "chunkservers that send heartbeats", self.live_chunkservers),
         ];
+        let scrub = self.scrub;
         let of_node = [
             ("up", "0 if the data thread has failed", u64::from(self.state != State::Failed)),
             ("replicas", "replicas on this node", self.replicas),
             ("free_bytes", "free space on this node's disks", self.free_bytes),
             ("full_disks", "this node's full disks", self.full_disks),
             ("failed_disks", "this node's disks that are out of service", self.failed_disks),
+            ("hanging_disks", "this node's disks that take seconds to answer", self.hanging_disks),
+            ("scrub_period_seconds", "time within which a pass should end", scrub.period_seconds),
+            ("scrub_age_seconds", "time since the last whole pass ended", scrub.age_seconds),
+            ("scrub_pass_seconds", "time since the running pass began", scrub.pass_seconds),
+            ("scrub_done_bytes", "bytes that the running pass has verified", scrub.done_bytes),
+            ("scrub_left_bytes", "bytes that the running pass has yet to verify", scrub.left_bytes),
             ("connections", "WebHDFS and S3 connections", activity.connections as u64),
             (
                 "data_connections",
@@ -152,6 +204,7 @@ impl Status {
             ("read_bytes", "bytes served from local replicas", counters.read_bytes),
             ("copied_bytes", "bytes fetched for repair and rebalancing", counters.copied_bytes),
             ("scrubbed_bytes", "bytes verified in the background", counters.scrubbed_bytes),
+            ("scrub_passes", "whole passes over this node's replicas", scrub.passes),
             ("compacted_bytes", "bytes moved out of sparse chunks", counters.compacted_bytes),
             ("damaged_replicas", "local replicas found damaged", counters.damaged_replicas),
             ("replaced_chains", "chunks closed after a replica failed", counters.replaced_chains),

@@ -2,13 +2,14 @@
 //! the voters to start their data threads, and the voters tell the other nodes.
 
 use std::io;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use quorate_contracts::Time;
-use quorate_files::{DataDriver, DataNode};
+use quorate_files::{DataDriver, DataNode, Input};
 use quorate_runtime::event_loop::{EventLoop, spawn_thread};
-use quorate_runtime::level::ClusterLevel;
+use quorate_runtime::level::{ClusterLevel, SAFEGUARDS};
 use quorate_runtime::members::Connector;
 use quorate_runtime::net::Port;
 use tokio::sync::mpsc;
@@ -21,6 +22,7 @@ use super::disks::Disks;
 use super::http::s3::{Gateway, Keyring, expire_regularly};
 use super::http::{Access, Api, Protocol, accept, serve_services};
 use super::io::Io;
+use super::scrub_file::ScrubFile;
 use crate::file_system::FileCommand;
 
 /// The startup parameters of the data thread.
@@ -28,6 +30,7 @@ pub(super) struct Setup {
     pub(super) config: Config,
     pub(super) access: Access,
     pub(super) disks: Disks,
+    pub(super) scrub_file: Arc<ScrubFile>,
     pub(super) budget: Budget,
     pub(super) connector: Connector,
     pub(super) seed: u64,
@@ -63,10 +66,14 @@ fn report(error: io::Error) {
 
 async fn run(setup: Setup, first_call: Option<FileCommand>) -> io::Result<()> {
     let Setup { config, disks, connector, .. } = setup;
-    let core = config.core(&setup.budget.limits);
-    let node = DataNode::new(connector.identity().node, core, disks.count(), setup.seed);
+    let core =
+        quorate_files::Config { disk_names: disks.names(), ..config.core(&setup.budget.limits) };
+    let mut node = DataNode::new(connector.identity().node, core, disks.count(), setup.seed);
+    node.resume_scrub(setup.shared.activity().scrub);
     let driver = if setup.is_worker { DataDriver::on_worker(node) } else { DataDriver::new(node) };
     let data_path = DataPath::new(driver, setup.shared, setup.to_control);
+    spawn_local(setup.scrub_file.save_regularly());
+    spawn_local(report_hangs(data_path.clone(), setup.level.clone()));
     let api = Api::new(data_path.clone(), setup.access, &config, setup.budget, setup.level);
     if let Some(port) = setup.port {
         spawn_local(accept(api.clone(), port, Protocol::WebHdfs));
@@ -81,4 +88,9 @@ async fn run(setup: Setup, first_call: Option<FileCommand>) -> io::Result<()> {
     let (commands, started) = (setup.commands, Instant::now());
     let mut io = Io { data_path, connector, disks, commands, started, shrink_at: Time::ZERO };
     match event_loop.run(&mut io).await {}
+}
+
+async fn report_hangs(data_path: Rc<DataPath>, level: ClusterLevel) {
+    level.reached(SAFEGUARDS).await;
+    data_path.wake().input(Input::ReportHangs);
 }

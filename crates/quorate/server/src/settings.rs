@@ -55,8 +55,8 @@ const KEYS: &[&[Key]] = keys! {
     ]
     services.files: [
         replication, min_replicas, chunk_bytes, trash_ms, dead_after_ms, repair_bytes_per_second,
-        rebalance_bytes_per_second, scrub_bytes_per_second, scrub_pause_ms, namespace_bytes_max,
-        redirect_to_workers,
+        rebalance_bytes_per_second, scrub_period_ms, scrub_bytes_per_second, scrub_pause_ms,
+        namespace_bytes_max, redirect_to_workers,
     ]
     services.jobs: [task_memory_bytes, task_disk_bytes, worker_timeout_ms]
 };

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_contracts::NodeId;
@@ -14,23 +15,24 @@ use crate::config::{BLOCK_BYTES, CHUNK_BYTES_MAX};
 use crate::piece::Piece;
 
 /// Blocking work on one disk.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct DiskJob {
+    pub(crate) id: u64,
     pub(crate) disk: usize,
     pub(crate) work: Work,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) enum Work {
     /// Lists the chunks and unfinished copies.
     Scan,
-    /// Measures the free space. If the disk has failed, a test write is attempted first.
+    /// Measures the free space. If the disk has failed or hangs, a test write is attempted first.
     Probe {
         test: bool,
     },
     /// Compares the directory with the id, serial and size of each expected replica.
     Inventory {
-        replicas: Vec<(ChunkId, u64, u32)>,
+        replicas: Arc<[(ChunkId, u64, u32)]>,
     },
     /// Appends to a replica and syncs it.
     Append {
@@ -130,6 +132,11 @@ impl Work {
             Self::Stage { piece, .. } => piece.bytes.len(),
             _ => 0,
         }
+    }
+
+    /// Whether a healthy disk does the work in a fraction of a second.
+    pub(crate) fn is_short(&self) -> bool {
+        !matches!(self, Self::Scan | Self::Inventory { .. } | Self::Remove { .. })
     }
 
     fn run(&self, volume: &mut dyn Volume) -> io::Result<Done> {

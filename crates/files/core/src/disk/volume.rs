@@ -17,8 +17,10 @@ pub struct Space {
 /// A flat directory with blocking operations. Several threads may use one directory at a time.
 ///
 /// `StorageFull` and `QuotaExceeded` mark the disk as full. `OutOfMemory` stands for any shortage
-/// of memory or descriptors, and says nothing about the disk or the file. Other write errors take the
-/// disk out of service until a test write succeeds.
+/// of memory or descriptors, and says nothing about the disk or the file. `NotConnected` means
+/// that the directory is not the disk's, as after an unmount. It says nothing about the file either,
+/// and the disk is out of service until it can be listed again. Other write errors take the disk out
+/// of service until a test write succeeds.
 pub trait Volume {
     /// The name and size of every file.
     fn list(&mut self) -> io::Result<Vec<(String, u64)>>;

@@ -133,7 +133,8 @@ impl<'a> ChunkHealth<'a> {
     /// Whether the chunk would benefit from a new replica on this server.
     pub(super) fn benefits_from(&self, server: &Server, chunk_bytes: u32) -> bool {
         let is_free = !includes(&self.good, server.node) && !server.doomed.contains_key(&self.id);
-        if !is_free || !server.takes_chunks() || !self.holders().any(Server::is_live) {
+        let is_able = server.takes_chunks() && !server.is_stalled();
+        if !is_free || !is_able || !self.holders().any(Server::is_live) {
             return false;
         }
         match self.need() {

@@ -26,9 +26,9 @@ pub(super) struct Placement<'a> {
     pub(super) config: &'a Config,
 }
 
-impl<'a> Placement<'a> {
-    /// Chooses the replication chain for a new chunk. The servers in `avoid` are used only if the
-    /// chain would otherwise be too short.
+impl Placement<'_> {
+    /// Chooses the replication chain for a new chunk. The servers in `avoid`, and after them those
+    /// whose disks hang, are used only if the chain would otherwise be too short.
     pub(super) fn chain(
         &self,
         replication: usize,
@@ -44,11 +44,15 @@ impl<'a> Placement<'a> {
             return Err(Error::Busy);
         }
         let sample = self.sample(replication + avoid.len(), random);
-        let trusted = self.servers.able(&sample).filter(|server| !avoid.contains(&server.node));
+        let others = self.servers.able(&sample).filter(|server| !avoid.contains(&server.node));
+        let (stalled, trusted): (Vec<&Server>, Vec<&Server>) =
+            others.partition(|server| server.is_stalled());
         let mut chain = self.spread(self.ranked(trusted, random), replication);
         let needed = self.needed(replication);
-        let suspects = self.servers.able(avoid).map(|server| server.node);
-        chain.extend(suspects.take(needed.saturating_sub(chain.len())));
+        let mut suspects: Vec<&Server> = self.servers.able(avoid).chain(stalled).collect();
+        suspects.sort_by_key(|server| server.is_stalled());
+        suspects.truncate(needed.saturating_sub(chain.len()));
+        chain.extend(suspects.iter().map(|server| server.node));
         if chain.len() < needed { Err(self.shortage(needed, chain.len())) } else { Ok(chain) }
     }
 
@@ -96,12 +100,7 @@ impl<'a> Placement<'a> {
     /// Orders the servers by preference, starting with the writer. Servers that receive fewer chunks
     /// rank higher. Emptier disks tend to, but the order is randomized so that a new server is not
     /// flooded.
-    fn ranked(
-        &self,
-        servers: impl Iterator<Item = &'a Server>,
-        random: &mut Random,
-    ) -> Vec<&'a Server> {
-        let mut servers: Vec<&Server> = servers.collect();
+    fn ranked<'s>(&self, mut servers: Vec<&'s Server>, random: &mut Random) -> Vec<&'s Server> {
         servers.sort_by_cached_key(|server| {
             let usage = (server.usage(0.0).min(1.0) * 1e3) as u64;
             (server.node != self.node, server.load() as u64 * 1000 + usage + random.below(1000))
@@ -138,7 +137,13 @@ impl<'a> Placement<'a> {
         let rack = self.servers.by_id.get(&self.node).map(|reader| &reader.last.rack);
         servers.sort_by_cached_key(|server| {
             let distance = (server.node != self.node, Some(&server.last.rack) != rack);
-            (server.liveness, !holds(server), distance, random.next_u64())
+            (
+                server.liveness,
+                !holds(server),
+                server.has_hanging_disk(),
+                distance,
+                random.next_u64(),
+            )
         });
         servers.iter().map(|server| server.node).collect()
     }

@@ -83,7 +83,8 @@ pub(super) fn next_copy(
     let mut sources: Vec<&Server> = health.holders().collect();
     let is_short = |source: &Server| health.short.iter().any(|short| short.node == source.node);
     sources.sort_by_cached_key(|it| {
-        (it.liveness, is_short(it), summary.copies.sent_by(it.node), random.next_u64())
+        let load = summary.copies.sent_by(it.node);
+        (it.liveness, is_short(it), it.has_hanging_disk(), load, random.next_u64())
     });
     let sources = sources.iter().map(|source| source.node).collect();
     Some((

@@ -112,6 +112,15 @@ impl Server {
         self.is_working() && self.working_disks().any(|disk| !disk.full)
     }
 
+    /// Whether a new chunk would go to a disk that hangs.
+    pub(super) fn is_stalled(&self) -> bool {
+        self.has_hanging_disk() && self.working_disks().all(|disk| disk.hangs || disk.full)
+    }
+
+    pub(super) fn has_hanging_disk(&self) -> bool {
+        self.last.disks.iter().any(|disk| disk.hangs)
+    }
+
     /// The fraction of disk capacity that chunks would use after adding `extra` bytes.
     pub(super) fn usage(&self, extra: f64) -> f64 {
         (self.used as f64 + extra) / self.capacity.max(1) as f64

@@ -163,7 +163,9 @@ impl Servers {
         if heartbeat.boot == server.last.boot && heartbeat.sequence <= server.last.sequence {
             return false;
         }
-        let status = |server: &Server| (server.is_live(), server.takes_chunks(), server.loaded);
+        let status = |server: &Server| {
+            [server.is_live(), server.takes_chunks(), server.is_stalled(), server.loaded]
+        };
         let before = status(server);
         if server.needs_new_session(&heartbeat) {
             self.last_session += 1;

@@ -151,6 +151,14 @@ impl Appends {
         self.close(store, chunk);
     }
 
+    /// Ends the appends to a disk that has begun to hang, so that their primaries need not wait.
+    pub(super) fn leave_disk(&mut self, cx: &mut Context, store: &mut Store, disk: usize) {
+        let is_on_disk = |id: &ChunkId| store.replicas.get(id).is_some_and(|it| it.disk == disk);
+        for chunk in self.open.keys().copied().filter(is_on_disk).collect::<Vec<_>>() {
+            self.fail(cx, store, chunk);
+        }
+    }
+
     pub(super) fn close(&mut self, store: &mut Store, chunk: ChunkId) {
         let dropped = self.open.remove(&chunk).into_iter().flat_map(|open| open.queue);
         self.queued_bytes -= dropped.map(|piece| piece.bytes.len()).sum::<usize>();

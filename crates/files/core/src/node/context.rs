@@ -71,6 +71,10 @@ impl Context {
         self.out.push(Output::Warning(text));
     }
 
+    pub(super) fn disk_name(&self, disk: usize) -> String {
+        self.config.disk_names.get(disk).cloned().unwrap_or_else(|| disk.to_string())
+    }
+
     pub(super) fn blame(&mut self, node: NodeId) {
         self.blamed.insert(node, self.now);
     }

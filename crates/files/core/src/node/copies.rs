@@ -51,7 +51,8 @@ impl Copies {
         CopyOrder { chunk, length, sources }: CopyOrder,
     ) {
         let in_place = store.replicas.get(&chunk).map(|replica| replica.disk);
-        let disk = in_place.filter(|disk| store.has_room(*disk)).or_else(|| store.choose_disk());
+        let in_place = in_place.filter(|disk| store.has_room(*disk) && !store.hangs(*disk));
+        let disk = in_place.or_else(|| store.choose_disk());
         let is_needed = (1..=CHUNK_BYTES_MAX).contains(&length) && !store.has(chunk, length);
         let Some(disk) = disk.filter(|_| is_needed && store.locked.insert(chunk)) else { return };
         let (name, due) = (staged_name(chunk, cx.serial()), Some(self.paid_until));

@@ -138,7 +138,7 @@ impl Downloads {
             || (download.cost() < window && self.cost < cx.config.memory_bytes))
             && let Some(range) = download.next_range(cx.config.piece_bytes)
         {
-            let is_local = store.has(range.chunk, range.end()) && !cx.suspects(cx.node);
+            let is_local = store.reads_quickly(range) && !cx.suspects(cx.node);
             let key = self.fetches.start(cx, range, is_local, download.sources.clone());
             let cost = range.length.max(BLOCK_BYTES) as usize;
             self.sinks.insert(key, sink);

@@ -1,5 +1,6 @@
 //! Notices chunk files that were deleted or truncated, long before the scrub reaches them.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use quorate_contracts::Time;
@@ -16,13 +17,14 @@ const PAUSE_PER_REPLICA: Duration = Duration::from_millis(2);
 #[derive(Default)]
 pub(super) struct Inventory {
     due: Time,
-    running: usize,
+    /// The disks that are being listed.
+    running: BTreeSet<usize>,
 }
 
 impl Inventory {
     /// Lists each disk that has replicas, if that is due.
     pub(super) fn wake(&mut self, cx: &mut Context, store: &mut Store) {
-        if self.running > 0 || cx.now < self.due {
+        if cx.now < self.due {
             return;
         }
         self.due = cx.now + PAUSE_PER_REPLICA * store.replicas.len() as u32;
@@ -31,8 +33,9 @@ impl Inventory {
             by_disk[replica.disk].push((*chunk, replica.serial, replica.intact));
         }
         for (disk, replicas) in by_disk.into_iter().enumerate().filter(|(_, it)| !it.is_empty()) {
-            self.running += 1;
-            store.submit(cx, disk, Work::Inventory { replicas });
+            if self.running.insert(disk) {
+                store.submit(cx, disk, Work::Inventory { replicas: replicas.into() });
+            }
         }
     }
 
@@ -42,9 +45,10 @@ impl Inventory {
         &mut self,
         cx: &mut Context,
         store: &mut Store,
+        disk: usize,
         mut shrunken: Vec<(ChunkId, u64, u32)>,
     ) {
-        self.running -= 1;
+        self.running.remove(&disk);
         shrunken.retain(|(chunk, serial, size)| {
             let is_news = |it: &&Replica| it.serial == *serial && *size < it.intact;
             let replica = store.replicas.get(chunk).filter(is_news).copied();

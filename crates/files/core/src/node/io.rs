@@ -22,6 +22,8 @@ pub enum Input {
     /// The nodes that receive reports. Send this at startup, whenever the list changes, and when one
     /// of them can be reached again.
     Masters(Vec<NodeId>),
+    /// From here on, heartbeats say which disks hang. Send this once all masters can read that.
+    ReportHangs,
     /// A message from another node.
     Received(NodeId, Message),
     /// The connection to a node broke, or could not be established.
@@ -73,7 +75,8 @@ pub enum Output {
     Send(NodeId, Message),
     /// Pass this to the node's master as [`Request::Data`](crate::Request::Data), reliably and in order.
     Master(ToMaster),
-    /// Run this job on any thread. Jobs may run concurrently and finish in any order.
+    /// Run this job on any thread. Jobs may finish in any order. A disk has at most four reads and
+    /// four other jobs at a time.
     Disk(DiskJob),
     /// The upload has room for another [`Input::Write`].
     More(Transfer),

@@ -2,7 +2,7 @@
 //!
 //! | role | parts |
 //! | --- | --- |
-//! | chunkserver | `store`, `appends`, `copies`, `scrub`, `inventory`, `reports` |
+//! | chunkserver | `store` → `disk` → `disk_queue`, `appends`, `copies`, `scrub`, `inventory`, `reports` |
 //! | primary | `gateway` → `uploads` → `streams` → `stream`, `leases`, `compaction` |
 //! | reader | `downloads` → `fetches` |
 
@@ -10,6 +10,8 @@ mod appends;
 mod compaction;
 mod context;
 mod copies;
+mod disk;
+mod disk_queue;
 mod downloads;
 mod fetches;
 mod gateway;
@@ -48,6 +50,7 @@ use inventory::Inventory;
 pub use io::{Input, Output, Transfer};
 use reports::Reports;
 use scrub::Scrub;
+pub use scrub::{ScrubPass, ScrubProgress};
 use store::Store;
 use uploads::Uploads;
 
@@ -107,6 +110,21 @@ impl DataNode {
         self.store.health()
     }
 
+    /// Says of each disk that has failed or hangs what is wrong with it.
+    pub fn disk_problems(&self) -> Vec<String> {
+        self.store.problems(&self.cx)
+    }
+
+    /// The progress of the scrub.
+    pub fn scrub_progress(&self) -> ScrubProgress {
+        self.scrub.progress
+    }
+
+    /// Continues the scrub of an earlier run. Call this before the first step.
+    pub fn resume_scrub(&mut self, progress: ScrubProgress) {
+        self.scrub.progress = progress;
+    }
+
     pub(crate) fn id(&self) -> NodeId {
         self.cx.node
     }
@@ -128,6 +146,7 @@ impl DataNode {
             (!is_idle || self.gateway.is_waiting()).then_some(self.tick_at),
             Some(self.probe_at),
             self.reports.deadline(&self.cx, &self.store),
+            self.store.deadline(&self.cx),
             self.scrub.deadline(&self.store),
             self.copies.deadline(),
             self.compaction.deadline(),
@@ -149,10 +168,15 @@ impl DataNode {
         match input {
             Input::Wake => self.wake(),
             Input::Masters(masters) => self.reports.set_masters(&masters),
+            Input::ReportHangs => self.reports.mentions_hangs = true,
             Input::Received(from, message) => self.receive(from, message),
             Input::Lost(node) => self.lose(node),
             Input::Master(FromMaster(notice)) => self.notice(notice),
-            Input::Disk(done) => self.finish_job(done),
+            Input::Disk(done) => {
+                if store.finish(cx, &done.job) {
+                    self.finish_job(done);
+                }
+            }
             Input::Write { id, replication, bytes } => {
                 gateway.write(cx, uploads, Write { id, replication, bytes, edit: None });
             }
@@ -179,6 +203,8 @@ impl DataNode {
         self.downloads.collect(&mut self.cx, &self.store);
         if let Some(message) = self.cx.loopback.pop_front() {
             self.receive(self.cx.node, message);
+        } else if let Some(job) = self.store.abandoned.pop_front() {
+            self.finish_job(DiskDone { job, result: Err(ErrorKind::TimedOut.into()) });
         } else if let Some((job, result)) = self.uploads.ended.pop() {
             self.uploaded(job, result);
         } else if let Some((sink, result)) = self.downloads.delivered.pop_front() {
@@ -191,6 +217,7 @@ impl DataNode {
 
     fn wake(&mut self) {
         let Self { cx, store, uploads, downloads, .. } = self;
+        store.watch(cx).into_iter().for_each(|disk| self.appends.leave_disk(cx, store, disk));
         if self.tick_at <= cx.now {
             self.tick_at = cx.now + cx.tick();
             self.gateway.reclaim(cx, uploads);
@@ -302,13 +329,13 @@ impl DataNode {
     fn finish_job(&mut self, DiskDone { job, result }: DiskDone) {
         let Self { cx, store, appends, copies, .. } = self;
         store.account(cx, &job, &result);
-        let is_shortage = result.as_ref().is_err_and(|it| it.kind() == ErrorKind::OutOfMemory);
+        let is_inconclusive = result.as_ref().is_err_and(|it| !may_be_damage(it.kind()));
         match job.work {
             Work::Scan | Work::Probe { .. } => {}
             Work::Inventory { .. } => {
                 let shrunken =
                     if let Ok(Done::Shrunken(found)) = result { found } else { Vec::new() };
-                self.inventory.finished(cx, store, shrunken);
+                self.inventory.finished(cx, store, job.disk, shrunken);
             }
             Work::Remove { chunk, .. } => appends.unlock(store, chunk),
             Work::Append { chunk, pieces, .. } => {
@@ -321,12 +348,16 @@ impl DataNode {
             }
             Work::Stage { chunk, last: false, .. } => copies.written(chunk),
             Work::Stage { chunk, last: true, .. } => copies.published(cx, store, chunk),
-            Work::Read { purpose: Purpose::Serve { to, id }, .. } if is_shortage => {
+            Work::Read { purpose: Purpose::Serve { to, id }, .. } if is_inconclusive => {
                 store::decline(cx, to, id);
             }
-            Work::Read { range, .. } if is_shortage => {
+            Work::Read { range, .. } if is_inconclusive => {
                 appends.unlock(store, range.chunk);
-                self.scrub.repeat(range);
+                // A range that has made its disk hang would probably do so again.
+                match result.is_err_and(|it| it.kind() == ErrorKind::TimedOut) {
+                    true => self.scrub.finished(cx, range, 0),
+                    false => self.scrub.repeat(),
+                }
             }
             Work::Read { range, serial, purpose } => {
                 let bytes = store.check_read(cx, (range, serial), result).bytes;
@@ -335,7 +366,7 @@ impl DataNode {
                     cx.send(to, Head::Fetched { id }, bytes);
                 } else {
                     appends.unlock(store, range.chunk);
-                    self.scrub.finished(cx, bytes.len());
+                    self.scrub.finished(cx, range, bytes.len());
                 }
             }
         }
@@ -367,4 +398,9 @@ impl DataNode {
             (Sink::Compaction, Err(_)) => self.compaction.stop_reading(),
         }
     }
+}
+
+/// Whether a read's error can be the replica's fault. A shortage, a hang or an absent disk is not.
+fn may_be_damage(error: ErrorKind) -> bool {
+    !matches!(error, ErrorKind::OutOfMemory | ErrorKind::TimedOut | ErrorKind::NotConnected)
 }

@@ -63,6 +63,8 @@ pub(super) struct Reports {
     sent: Option<Time>,
     obeyed: Fence,
     masters: BTreeMap<NodeId, Session>,
+    /// Whether all masters can read that a disk hangs.
+    pub(super) mentions_hangs: bool,
 }
 
 impl Reports {
@@ -100,7 +102,8 @@ impl Reports {
         self.take_changes(store);
         (self.sequence, self.sent, store.has_news) = (self.sequence + 1, Some(cx.now), false);
         let Self { boot, sequence, obeyed, .. } = *self;
-        let (rack, disks) = (cx.config.rack.clone(), store.health());
+        let (rack, mut disks) = (cx.config.rack.clone(), store.health());
+        disks.iter_mut().for_each(|disk| disk.hangs &= self.mentions_hangs);
         let common = Heartbeat {
             boot,
             sequence,

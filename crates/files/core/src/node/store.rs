@@ -3,14 +3,14 @@
 //! A damaged replica is kept and reported as short. Its other blocks stay readable, because they
 //! may be the only remaining copies.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::io::{self, ErrorKind};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::io;
 
-use quorate_contracts::NodeId;
+use quorate_contracts::{NodeId, Time};
 use quorate_namespace::{ChunkId, Extent};
 
 use super::context::Context;
-use super::io::Output;
+use super::disk::Disk;
 use crate::config::PIECE_BYTES_MAX;
 use crate::disk::{DiskJob, Done, Purpose, Verified, Work, file_name};
 use crate::health::DiskHealth;
@@ -19,17 +19,6 @@ use crate::message::Head;
 
 /// A disk with this many unfinished jobs refuses reads.
 const JOBS_MAX: usize = 4096;
-
-#[derive(Clone, Default)]
-struct Disk {
-    health: DiskHealth,
-    jobs: usize,
-    scanned: bool,
-    probing: bool,
-    /// Files to delete when the disk is healthy: duplicates, unfinished copies, and files that
-    /// could not be deleted earlier.
-    strays: Vec<(ChunkId, String)>,
-}
 
 #[derive(Clone, Copy)]
 pub(super) struct Replica {
@@ -58,11 +47,14 @@ pub(super) struct Store {
     pub(super) changed: Vec<ChunkId>,
     /// Whether the next heartbeat should be sent early.
     pub(super) has_news: bool,
+    /// The jobs that count as failed without an answer from their disk.
+    pub(super) abandoned: VecDeque<DiskJob>,
+    last_job: u64,
 }
 
 impl Store {
     pub(super) fn new(disks: usize) -> Self {
-        Self { disks: vec![Disk::default(); disks], ..Self::default() }
+        Self { disks: (0..disks).map(|_| Disk::default()).collect(), ..Self::default() }
     }
 
     pub(super) fn is_ready(&self) -> bool {
@@ -74,7 +66,33 @@ impl Store {
     }
 
     pub(super) fn is_idle(&self, disk: usize) -> bool {
-        self.disks[disk].jobs == 0
+        self.disks[disk].jobs() == 0
+    }
+
+    pub(super) fn is_readable(&self, disk: usize) -> bool {
+        self.disks[disk].is_readable()
+    }
+
+    /// Whether all disks have been listed or have failed, and a replica can be read.
+    pub(super) fn can_scrub(&self) -> bool {
+        let has_replicas = |disk: &Disk| disk.is_readable() && disk.health.used > 0;
+        self.is_ready() && self.disks.iter().any(has_replicas)
+    }
+
+    pub(super) fn hangs(&self, disk: usize) -> bool {
+        self.disks[disk].health.hangs
+    }
+
+    /// Says of each disk that has failed or hangs what is wrong with it.
+    pub(super) fn problems(&self, cx: &Context) -> Vec<String> {
+        let describe = |(index, disk): (usize, &Disk)| match disk.health {
+            DiskHealth { failed: true, .. } => {
+                Some(format!("{} has failed: {}", cx.disk_name(index), disk.failure))
+            }
+            DiskHealth { hangs: true, .. } => Some(format!("{} hangs", cx.disk_name(index))),
+            _ => None,
+        };
+        self.disks.iter().enumerate().filter_map(describe).collect()
     }
 
     /// Returns the replica state to report. A replica on a failed disk is reported as having no
@@ -90,20 +108,30 @@ impl Store {
         self.holding(chunk).is_some_and(|holding| holding.length >= length)
     }
 
+    /// Whether a disk that does not hang has the range.
+    pub(super) fn reads_quickly(&self, range: Extent) -> bool {
+        self.has(range.chunk, range.end()) && !self.hangs(self.replicas[&range.chunk].disk)
+    }
+
     pub(super) fn has_room(&self, disk: usize) -> bool {
         !self.disks[disk].health.failed && !self.disks[disk].health.full
     }
 
-    /// Chooses the least busy disk for a new replica, and breaks ties by choosing the emptiest.
+    /// Chooses the least busy disk for a new replica, and breaks ties by choosing the emptiest. A
+    /// disk that hangs is the last resort.
     pub(super) fn choose_disk(&self) -> Option<usize> {
         let usable = (0..self.disks.len()).filter(|disk| self.is_ready() && self.has_room(*disk));
-        usable.min_by_key(|disk| (self.disks[*disk].jobs, self.disks[*disk].health.used))
+        usable.min_by_key(|index| {
+            let disk = &self.disks[*index];
+            (disk.health.hangs, disk.jobs(), disk.health.used)
+        })
     }
 
     pub(super) fn submit(&mut self, cx: &mut Context, disk: usize, work: Work) {
         self.check_change(disk, &work);
-        self.disks[disk].jobs += 1;
-        cx.out.push(Output::Disk(DiskJob { disk, work }));
+        self.last_job += 1;
+        let job = DiskJob { id: self.last_job, disk, work };
+        self.abandoned.extend(self.disks[disk].submit(cx, job));
     }
 
     /// Jobs run concurrently, so a job that changes a chunk's files needs the chunk's lock. A
@@ -167,8 +195,16 @@ impl Store {
         else {
             return cx.tell(to, Head::Fetched { id });
         };
-        if self.disks[disk].jobs >= JOBS_MAX {
+        if self.disks[disk].jobs() >= JOBS_MAX {
             return decline(cx, to, id);
+        }
+        // The reader turns to another replica at once. The read still runs if it can, because this
+        // replica may be the only one.
+        if self.disks[disk].do_reads_hang(cx) {
+            decline(cx, to, id);
+            if !self.disks[disk].can_start_read() {
+                return;
+            }
         }
         let length = range.length.min(size - range.offset).min(PIECE_BYTES_MAX);
         let purpose = Purpose::Serve { to, id };
@@ -191,7 +227,7 @@ impl Store {
             if !read.at_tail {
                 let cause =
                     cause.unwrap_or_else(|| format!("wrong checksum after byte {}", read.end));
-                let (name, disk) = (file_name(range.chunk), replica.disk);
+                let (name, disk) = (file_name(range.chunk), cx.disk_name(replica.disk));
                 cx.warn(format!(
                     "{name} on disk {disk} is damaged, and will be repaired if needed: {cause}"
                 ));
@@ -201,13 +237,11 @@ impl Store {
         read
     }
 
-    /// Lists the chunks of new disks, measures free space, and tests failed disks.
+    /// Lists the chunks of new disks, measures free space, and tests the disks that have failed or
+    /// hang.
     pub(super) fn probe(&mut self, cx: &mut Context) {
         for index in 0..self.disks.len() {
-            let disk = &mut self.disks[index];
-            let work =
-                if disk.scanned { Work::Probe { test: disk.health.failed } } else { Work::Scan };
-            if !std::mem::replace(&mut disk.probing, true) {
+            if let Some(work) = self.disks[index].next_probe() {
                 self.submit(cx, index, work);
             }
             if !self.disks[index].health.failed {
@@ -229,31 +263,83 @@ impl Store {
         }
     }
 
+    /// When a running job becomes overdue.
+    pub(super) fn deadline(&self, cx: &Context) -> Option<Time> {
+        self.disks.iter().filter_map(|disk| disk.deadline(&cx.config)).min()
+    }
+
+    /// Acts on the jobs that are overdue. Returns the disks that have begun to hang.
+    pub(super) fn watch(&mut self, cx: &mut Context) -> Vec<usize> {
+        let mut hanging = Vec::new();
+        for index in 0..self.disks.len() {
+            let disk = &mut self.disks[index];
+            let before = disk.health;
+            self.abandoned.extend(disk.watch(cx));
+            if disk.health.failed && !before.failed {
+                disk.failure = format!("it has not answered for {:?}", cx.config.dead_after);
+            }
+            hanging.extend((disk.health.hangs && !before.hangs).then_some(index));
+            self.report_disk(cx, index, before);
+        }
+        // This keeps the node's own writes away even if the masters do not learn of the hang.
+        if self.choose_disk().is_some_and(|disk| self.hangs(disk)) {
+            cx.blame(cx.node);
+        }
+        hanging
+    }
+
+    /// Takes a job that has ended from its queue. Returns false if it had been abandoned.
+    pub(super) fn finish(&mut self, cx: &mut Context, job: &DiskJob) -> bool {
+        let before = self.disks[job.disk].health;
+        let was_awaited = self.disks[job.disk].finish(cx, job);
+        self.report_disk(cx, job.disk, before);
+        was_awaited
+    }
+
     /// Updates the state of a disk after any job.
     pub(super) fn account(&mut self, cx: &mut Context, job: &DiskJob, result: &io::Result<Done>) {
         let disk = &mut self.disks[job.disk];
-        let before = disk.health;
+        let (before, was_scanned) = (disk.health, disk.scanned);
         disk.account(job, result);
         disk.health.full = disk.health.free <= cx.config.reserve_bytes;
-        self.has_news |= disk.health.full != before.full;
-        if disk.health.failed != before.failed {
-            self.report_disk(cx, job.disk, result.as_ref().err());
+        if let Err(error) = result
+            && (!before.failed || error.kind() == io::ErrorKind::NotConnected)
+        {
+            disk.failure = error.to_string();
         }
+        // The disk that returns after an absence may have other chunks than before.
+        if disk.scanned != was_scanned {
+            self.chunks_on(job.disk).into_iter().for_each(|chunk| self.set(chunk, None));
+        }
+        self.report_disk(cx, job.disk, before);
         if let (Work::Scan, Ok(Done::Measured { listing, .. })) = (&job.work, result) {
             self.adopt(cx, job.disk, &listing.chunks);
             self.disks[job.disk].strays.extend_from_slice(&listing.staged);
         }
     }
 
-    fn report_disk(&mut self, cx: &mut Context, disk: usize, error: Option<&io::Error>) {
-        let affected = self.replicas.iter().filter(|(_, replica)| replica.disk == disk);
-        self.changed.extend(affected.map(|(chunk, _)| *chunk));
+    fn chunks_on(&self, disk: usize) -> Vec<ChunkId> {
+        let on_disk = self.replicas.iter().filter(|(_, replica)| replica.disk == disk);
+        on_disk.map(|(chunk, _)| *chunk).collect()
+    }
+
+    /// Tells the masters and the operator if the state of a disk has changed.
+    fn report_disk(&mut self, cx: &mut Context, index: usize, before: DiskHealth) {
+        let DiskHealth { full, failed, hangs, .. } = self.disks[index].health;
+        self.has_news |= full != before.full;
+        if failed != before.failed {
+            self.changed.extend(self.chunks_on(index));
+        } else if hangs == before.hangs || failed {
+            return;
+        }
         self.has_news = true;
-        cx.warn(match error {
-            Some(error) => {
-                format!("disk {disk} has failed, and its chunks will be copied: {error}")
+        let (name, failure) = (cx.disk_name(index), &self.disks[index].failure);
+        cx.warn(match (failed, hangs) {
+            (true, _) => {
+                format!("disk {name} has failed, and its chunks will be copied: {failure}")
             }
-            None => format!("disk {disk} works again"),
+            (_, true) => format!("disk {name} hangs, and is avoided until it is quick again"),
+            _ => format!("disk {name} works again"),
         });
     }
 
@@ -279,31 +365,6 @@ impl Store {
 pub(super) fn decline(cx: &mut Context, to: NodeId, id: u64) {
     cx.tell(to, Head::Fetched { id: !id });
     cx.tell(to, Head::Fetched { id });
-}
-
-impl Disk {
-    fn account(&mut self, job: &DiskJob, result: &io::Result<Done>) {
-        self.jobs -= 1;
-        if let (Work::Remove { chunk, name }, Err(_)) = (&job.work, result) {
-            self.strays.push((*chunk, name.clone()));
-        }
-        // Also clean up the final file name, because the copy may have been renamed before the
-        // error.
-        if let (Work::Stage { chunk, last: true, .. }, Err(_)) = (&job.work, result) {
-            self.strays.push((*chunk, file_name(*chunk)));
-        }
-        self.probing &= !matches!(job.work, Work::Scan | Work::Probe { .. });
-        match result.as_ref().map_err(io::Error::kind) {
-            Ok(Done::Measured { capacity, free, .. }) => {
-                (self.health.capacity, self.health.free, self.scanned) = (*capacity, *free, true);
-                self.health.failed &= matches!(job.work, Work::Probe { test: false });
-            }
-            Ok(_) => self.health.free = self.health.free.saturating_sub(job.work.bytes() as u64),
-            Err(ErrorKind::StorageFull | ErrorKind::QuotaExceeded) => self.health.free = 0,
-            Err(ErrorKind::OutOfMemory) => {}
-            Err(_) => self.health.failed |= !job.is_read(),
-        }
-    }
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ import { byId, bytes, fillTable, make, say, span, whole } from "./dom.js";
 import { leading, membersOf } from "./members.js";
 
 /**
- * @typedef {"files" | "bytes" | "missing" | "under_replicated" | "repair_bytes" | "chunkservers" | "live_chunkservers" | "full_disks" | "failed_disks"} Figure
+ * @typedef {"files" | "bytes" | "missing" | "under_replicated" | "repair_bytes" | "chunkservers" | "live_chunkservers" | "full_disks" | "failed_disks" | "hanging_disks"} Figure
  * @typedef {Record<Figure, number> & { state: string, address: string }} Status
  * @typedef {{ nodes: { id: number, files?: Status, ports?: { s3?: { address: string } } }[] }} Cluster
  * @typedef {{ capacity: number, free: number, full: boolean, failed: boolean }} Disk
@@ -83,7 +83,8 @@ export function summarize(cluster) {
 /** @param {Cluster["nodes"][number]} node */
 function nodeTroubles({ id, files }) {
   if (files?.state === "failed") return [{ text: `The chunkserver on n${id} has stopped.`, next: "Read the node's log, then restart it." }];
-  if (files?.failed_disks) return [{ text: `A disk of n${id} has failed.`, next: "Replace it, then restart the node." }];
+  if (files?.failed_disks) return [{ text: `A disk of n${id} has failed.`, next: "Mount or replace it. `quorate status` names the disk and the cause." }];
+  if (files?.hanging_disks) return [{ text: `A disk of n${id} hangs.`, next: "`quorate status` names it. Check the host's kernel log." }];
   return files?.full_disks ? [{ text: `A disk of n${id} is full.`, next: "Empty the trash, or add a disk." }] : [];
 }
 

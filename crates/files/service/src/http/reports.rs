@@ -44,7 +44,7 @@ fn describe(server: &ServerHealth) -> Value {
         Liveness::Live if server.draining => "draining",
         Liveness::Live => "live",
     };
-    let disks = server.disks.iter().map(|DiskHealth { capacity, free, used, full, failed }| {
+    let disks = server.disks.iter().map(|DiskHealth { capacity, free, used, full, failed, .. }| {
         json!({"capacity": capacity, "free": free, "used": used, "full": full, "failed": failed})
     });
     let Usage { used, free } = usage(&server.disks);

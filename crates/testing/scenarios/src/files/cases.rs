@@ -31,7 +31,7 @@ pub(super) struct Case {
 impl Case {
     /// Creates a cluster with one node per element of `disks`. Each element is that node's number
     /// of disks.
-    fn with(disks: &[u64], config: &Config) -> Self {
+    pub(super) fn with(disks: &[u64], config: &Config) -> Self {
         Self::of(disks.iter().map(|disks| Host::new(config.clone(), *disks)).collect())
     }
 
@@ -87,7 +87,7 @@ impl Case {
         assert_eq!(self.write(1, path, create(true), length), DONE);
     }
 
-    fn get(&mut self, path: &str) -> Ending {
+    pub(super) fn get(&mut self, path: &str) -> Ending {
         self.last_id += 1;
         let operation = Operation::new(self.last_id, N1);
         operation.read(&mut self.site, path);
@@ -187,7 +187,7 @@ fn a_chunk_is_readable_unless_the_same_block_is_corrupt_on_all_replicas() {
 
 /// A configuration in which the scrub finds nothing after its first pass.
 fn without_scrub() -> Config {
-    Config { scrub_pause: Duration::from_secs(3_600), ..quick_config() }
+    Config { scrub_pause: None, ..quick_config() }
 }
 
 /// GFS-3

@@ -18,7 +18,6 @@ use quorate_sim::{World, WorldOptions};
 use super::host::Host;
 use super::io::{Connection, Effect, Reader, Response, SimIo};
 use super::links::{Link, LinkEvent, Traffic};
-use super::model::require;
 use crate::Failure;
 
 /// How long a driver may take to start a round. Inputs that arrive meanwhile share the round.
@@ -39,6 +38,25 @@ pub(super) enum Event {
     Round,
 }
 
+struct FalseAlarm {
+    property: &'static str,
+    warning: String,
+}
+
+impl FalseAlarm {
+    fn of(node: NodeId, warning: &str) -> Option<Self> {
+        let is_caused_by = |error: ErrorKind| warning.ends_with(&error.to_string());
+        let property = if is_caused_by(ErrorKind::OutOfMemory) {
+            "a shortage is not damage"
+        } else if is_caused_by(ErrorKind::TimedOut) && warning.contains("is damaged") {
+            "a hang is not damage"
+        } else {
+            return None;
+        };
+        Some(Self { property, warning: format!("{node}: {warning}") })
+    }
+}
+
 pub(super) struct Deployment {
     pub(super) world: World<Master>,
     pub(super) hosts: BTreeMap<NodeId, Host>,
@@ -57,8 +75,8 @@ pub(super) struct Deployment {
     pub(super) news: Vec<(u64, Response)>,
     /// The nodes that have crashed since this list was last cleared.
     pub(super) crashed: Vec<NodeId>,
-    /// A warning about a disk or a replica whose cause is a shortage of memory or descriptors.
-    false_alarm: Option<String>,
+    /// A warning that blames a disk or a replica for something that says nothing about it.
+    false_alarm: Option<FalseAlarm>,
     pub(super) random: Random,
     /// The workers that have yet to start for the first time.
     unstarted: Vec<NodeId>,
@@ -95,7 +113,7 @@ pub(super) fn quick_config() -> Config {
         lease: ms(3_000),
         timeout: ms(5_000),
         collect_after: ms(2_000),
-        scrub_pause: ms(3_000),
+        scrub_pause: Some(ms(3_000)),
         idle_after: ms(1_000),
         ..Config::default()
     }
@@ -253,8 +271,9 @@ impl Deployment {
             if let Some(due) = self.events.first_entry().filter(|first| first.key().0 <= now) {
                 let (node, generation, event) = due.remove();
                 self.happen(node, generation, event)?;
-                let alarm = self.false_alarm.take();
-                require(alarm.is_none(), "a shortage is not damage", || alarm.unwrap_or_default())?;
+                if let Some(FalseAlarm { property, warning }) = self.false_alarm.take() {
+                    return Err(Failure::safety(property, warning));
+                }
             } else {
                 let next = self.events.keys().next().map_or(end, |(at, _)| end.min(*at));
                 self.world.run_until_reply(next)?;
@@ -300,9 +319,13 @@ impl Deployment {
     fn start(&mut self, node: NodeId, generation: u64) {
         let (seed, topology) = (self.random.next_u64(), self.topology.clone());
         let host = self.host(node);
-        let data = DataNode::new(node, host.config.clone(), host.volumes.len(), seed);
-        let driver =
+        let mut data = DataNode::new(node, host.config.clone(), host.volumes.len(), seed);
+        data.resume_scrub(host.scrub);
+        let mut driver =
             if host.is_worker { DataDriver::on_worker(data) } else { DataDriver::new(data) };
+        if topology.knowledge != Knowledge::OldBuilds {
+            driver.input(Input::ReportHangs);
+        }
         (host.generation, host.driver) = (generation, Some(driver));
         if host.is_worker {
             self.dial_voters(node);
@@ -348,6 +371,9 @@ impl Deployment {
                 self.drive(node, |driver, io| driver.round(now, io));
             }
             Event::ReaderClosed(_) | Event::WriterClosed(_) | Event::Round => {}
+            Event::Disk(id) if host.holds_up(id) => {
+                self.schedule(now + Duration::from_millis(50), node, event)
+            }
             Event::Disk(id) => {
                 let job = host.jobs.remove(&id).expect("a job completes once");
                 let (disk, stock) = (job.disk(), host.stock.as_mut());
@@ -384,9 +410,7 @@ impl Deployment {
             }
             Effect::Respond(id, response) => self.news.push((id, response)),
             Effect::Warn(text) => {
-                if text.ends_with(&ErrorKind::OutOfMemory.to_string()) {
-                    self.false_alarm = Some(format!("{node}: {text}"));
-                }
+                self.false_alarm = self.false_alarm.take().or(FalseAlarm::of(node, &text));
                 self.world.say(Some(node), || text);
             }
         }

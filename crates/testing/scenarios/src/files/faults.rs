@@ -8,7 +8,7 @@ use quorate_contracts::{NodeId, Random};
 use quorate_files::Request;
 
 use super::deployment::Deployment;
-use super::volume::SimVolume;
+use super::volume::{Hang, SimVolume};
 
 #[derive(Clone, Copy, Debug)]
 enum Fault {
@@ -24,13 +24,15 @@ enum Fault {
     Reset,
     Congest,
     Starve,
+    Hang,
+    Unmount,
     Unlink,
     Pause,
     Kill,
 }
 
 /// The fault types, each with its maximum probability per tick in parts per million.
-const FAULTS: [(Fault, u64); 12] = [
+const FAULTS: [(Fault, u64); 14] = [
     (Fault::Rot, 100_000),
     (Fault::Wipe, 4_000),
     (Fault::Fill, 8_000),
@@ -43,6 +45,8 @@ const FAULTS: [(Fault, u64); 12] = [
     (Fault::Reset, 40_000),
     (Fault::Congest, 20_000),
     (Fault::Starve, 8_000),
+    (Fault::Hang, 8_000),
+    (Fault::Unmount, 8_000),
 ];
 
 /// The faults that need workers.
@@ -106,6 +110,11 @@ impl Faults {
             Fault::Fill => host.volumes[disk].is_full = true,
             Fault::Break => host.volumes[disk].fuse = Some(self.random.below(10)),
             Fault::Starve => host.volumes[disk].descriptors = Some(self.random.below(10)),
+            Fault::Hang => {
+                let hang = [Hang::Writes, Hang::Everything][self.random.below(2) as usize];
+                host.volumes[disk].hang = Some(hang);
+            }
+            Fault::Unmount => host.volumes[disk].is_unmounted = true,
             Fault::Stall => {
                 host.disks_stalled_until = now + Duration::from_millis(self.random.below(3_000))
             }
@@ -197,5 +206,6 @@ fn repair(site: &mut Deployment, node: NodeId) {
     host.is_isolated = false;
     for volume in &mut host.volumes {
         (volume.is_full, volume.fuse, volume.descriptors) = (false, None, None);
+        (volume.is_unmounted, volume.hang) = (false, None);
     }
 }

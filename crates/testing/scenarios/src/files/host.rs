@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use quorate_contracts::{NodeId, Random, Time};
 use quorate_files::{
-    Config, DataDriver, DataNode, DiskJob, HEADER_BYTES, Input, Output, Transfer, file_name,
+    Config, DataDriver, DataNode, DiskJob, HEADER_BYTES, Input, Output, ScrubProgress, Transfer,
+    file_name,
 };
 use quorate_namespace::{ChunkId, Extent};
 
@@ -25,6 +26,8 @@ pub(super) struct Host {
     /// The running disk jobs. A job takes effect when it completes, but it may be partly applied
     /// if the machine crashes first.
     pub(super) jobs: BTreeMap<u64, DiskJob>,
+    /// The scrub's progress when the last process ended.
+    pub(super) scrub: ScrubProgress,
     pub(super) round_at: Option<Time>,
     pub(super) paused_until: Time,
     pub(super) disks_stalled_until: Time,
@@ -48,6 +51,7 @@ impl Host {
 
     /// Stops each running job at a random point. Most crashes also lose the page cache.
     pub(super) fn crash(&mut self, random: &mut Random) {
+        self.scrub = self.driver.as_ref().map_or(self.scrub, |it| it.node().scrub_progress());
         (self.driver, self.round_at) = (None, None);
         for job in std::mem::take(&mut self.jobs).into_values() {
             let volume = &mut self.volumes[job.disk()];
@@ -61,6 +65,12 @@ impl Host {
         }
     }
 
+    /// Whether a running job's disk hangs.
+    pub(super) fn holds_up(&self, job: u64) -> bool {
+        let job = &self.jobs[&job];
+        self.volumes[job.disk()].holds_up(job)
+    }
+
     pub(super) fn has_durably(&self, chunk: ChunkId, length: u32) -> bool {
         let (name, size) = (file_name(chunk), HEADER_BYTES + u64::from(length));
         self.volumes.iter().any(|volume| volume.durable_size(&name) >= size)
@@ -71,12 +81,14 @@ impl Host {
     pub(super) fn unreadable(&mut self, mut ranges: Vec<Extent>) -> Vec<Extent> {
         for volume in &mut self.volumes {
             let (fuse, descriptors) = (volume.fuse.replace(0), volume.descriptors.take());
+            let is_unmounted = std::mem::take(&mut volume.is_unmounted);
             let mut node = DataNode::new(NodeId(1), Config::default(), 1, 0);
             step_alone(&mut node, volume, Input::Wake);
             ranges.retain(|range| {
                 !step_alone(&mut node, volume, Input::Read(Transfer(range.chunk.0), vec![*range]))
             });
-            (volume.fuse, volume.descriptors) = (fuse, descriptors);
+            (volume.fuse, volume.descriptors, volume.is_unmounted) =
+                (fuse, descriptors, is_unmounted);
         }
         ranges
     }

@@ -1,6 +1,6 @@
 //! Tests the file system under all fault types. In addition to the Raft faults, the simulator
-//! injects torn writes and bit rot into the chunk disks. These disks can also fill up, fail or be
-//! wiped, and data connections can be reset or congested.
+//! injects torn writes and bit rot into the chunk disks. These disks can also fill up, fail, hang,
+//! be unmounted or be wiped, and data connections can be reset or congested.
 //!
 //! | file | what is in it |
 //! | --- | --- |
@@ -12,13 +12,15 @@
 //! | `audit` | what the disks must hold |
 //! | `faults`, `run` | fault injection, and the phases of a run |
 //! | `scale`, `stock` | a lost rack in a large cluster, and its disks |
-//! | `cases`, `worker_cases` | tests of single behaviours |
+//! | `cases`, `disk_cases`, `scrub_cases`, `worker_cases` | tests of single behaviours |
 
 mod audit;
 #[cfg(test)]
 mod cases;
 mod clients;
 mod deployment;
+#[cfg(test)]
+mod disk_cases;
 mod faults;
 mod host;
 mod io;
@@ -28,6 +30,8 @@ mod objects;
 mod operation;
 mod run;
 pub mod scale;
+#[cfg(test)]
+mod scrub_cases;
 mod stock;
 mod volume;
 #[cfg(test)]

@@ -172,7 +172,7 @@ impl Run {
         let servers = health.iter().flat_map(|it| &it.servers);
         let live = servers.filter(|it| it.liveness == Liveness::Live).count();
         let is_well = live == self.site.hosts.values().filter(|it| !it.volumes.is_empty()).count()
-            && disks.all(|disk| !disk.failed && !disk.full);
+            && disks.all(|disk| !disk.failed && !disk.full && !disk.hangs);
         is_well.then_some(()).ok_or(format!("{node} has not recovered"))
     }
 

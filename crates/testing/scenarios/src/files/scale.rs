@@ -124,7 +124,7 @@ fn config(rack: String) -> Config {
         repair_rate: usual.repair_rate >> 20,
         balance_rate: usual.balance_rate >> 20,
         // A scrub read counts as a whole block.
-        scrub_rate: 4_096,
+        scrub_rate: Some(4_096),
         ..usual
     }
 }

@@ -6,7 +6,7 @@ use std::io::{self, ErrorKind};
 
 use bytes::Bytes;
 use quorate_contracts::Random;
-use quorate_files::{Space, Volume};
+use quorate_files::{DiskJob, Space, Volume};
 
 const SECTOR_BYTES: usize = 512;
 const CAPACITY: u64 = 1 << 30;
@@ -32,12 +32,21 @@ impl File {
     }
 }
 
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Hang {
+    Writes,
+    Everything,
+}
+
 #[derive(Default)]
 pub(super) struct SimVolume {
     files: Vec<File>,
     names: BTreeMap<String, usize>,
     durable_names: BTreeMap<String, usize>,
     pub(super) is_full: bool,
+    pub(super) is_unmounted: bool,
+    /// The jobs that do not end while this is set.
+    pub(super) hang: Option<Hang>,
     /// If set, the number of modifications that will still succeed before the disk starts to fail.
     pub(super) fuse: Option<u64>,
     /// If set, the number of operations that will still succeed before the process runs out of
@@ -48,6 +57,10 @@ pub(super) struct SimVolume {
 impl SimVolume {
     pub(super) fn names(&self) -> impl Iterator<Item = &String> {
         self.names.keys()
+    }
+
+    pub(super) fn holds_up(&self, job: &DiskJob) -> bool {
+        self.hang.is_some_and(|hang| hang == Hang::Everything || !job.is_read())
     }
 
     /// The size that a file is guaranteed to have after a power failure.
@@ -83,7 +96,12 @@ impl SimVolume {
         Ok(&mut self.files[*self.names.get(name).ok_or(ErrorKind::NotFound)?])
     }
 
+    fn check_mounted(&self) -> io::Result<()> {
+        if self.is_unmounted { Err(ErrorKind::NotConnected.into()) } else { Ok(()) }
+    }
+
     fn open(&mut self) -> io::Result<()> {
+        self.check_mounted()?;
         if let Some(left) = &mut self.descriptors {
             *left = left.checked_sub(1).ok_or(ErrorKind::OutOfMemory)?;
         }
@@ -107,6 +125,7 @@ impl Volume for SimVolume {
     }
 
     fn space(&mut self) -> io::Result<Space> {
+        self.check_mounted()?;
         Ok(Space { capacity: CAPACITY, free: if self.is_full { 0 } else { CAPACITY } })
     }
 

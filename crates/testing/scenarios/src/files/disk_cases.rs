@@ -1,0 +1,182 @@
+//! Tests disks that hang or are unmounted.
+
+use std::time::Duration;
+
+use quorate_contracts::NodeId;
+use quorate_files::{Config, DiskHealth, Error};
+use quorate_namespace::ChunkId;
+
+use super::cases::{Case, DONE, N1};
+use super::deployment::quick_config;
+use super::faults::reboot;
+use super::model::noise;
+use super::operation::{Ending, Operation, create};
+use super::volume::{Hang, SimVolume};
+
+/// Less than `slow_after`, so an operation that ends within this time has met no timeout.
+const QUICK_MS: u64 = 400;
+
+/// A hanging disk is never given up within a test.
+fn patient() -> Config {
+    Config { dead_after: Duration::from_secs(600), ..quick_config() }
+}
+
+impl Case {
+    fn volume(&mut self, node: u64, disk: usize) -> &mut SimVolume {
+        &mut self.site.host(NodeId(node)).volumes[disk]
+    }
+
+    /// A disk as the masters see it.
+    fn disk(&self, node: u64, disk: usize) -> DiskHealth {
+        self.health().servers[node as usize - 1].disks[disk]
+    }
+
+    fn writes_quickly(&mut self, node: u64, length: usize) -> bool {
+        let upload = self.begin(node, "/quick", create(true), noise(length));
+        self.drive(&mut [upload], QUICK_MS) == [DONE]
+    }
+}
+
+/// GFS-4: the test lasts many times as long as a primary remembers a slow replica.
+#[test]
+fn writes_at_every_node_avoid_a_hanging_disk_until_it_recovers() {
+    for disks in [[1, 1, 1], [2, 1, 1]] {
+        let mut case = Case::with(&disks, &patient());
+        (1..=3).for_each(|node| assert!(case.writes_quickly(node, 100)));
+        case.volume(1, 0).hang = Some(Hang::Writes);
+        case.wait(2_000);
+        assert!(case.disk(1, 0).hangs && !case.disk(1, 0).failed);
+        for round in 0..30 {
+            let length = [100, 10_000][round as usize % 2];
+            assert!(case.writes_quickly(1 + round % 3, length), "{disks:?}, round {round}");
+            case.wait(300);
+        }
+        assert!(disks[0] == 1 || case.disk(1, 1).used > 10_000, "the other disk takes writes");
+        case.volume(1, 0).hang = None;
+        case.settle();
+        assert!(!case.disk(1, 0).hangs);
+    }
+}
+
+/// GFS-3
+#[test]
+fn reads_at_every_node_avoid_a_hanging_disk() {
+    let mut case = Case::with(&[1; 3], &patient());
+    case.put("/a", 500_000);
+    assert!(case.has("/a", 500_000));
+    case.volume(1, 0).hang = Some(Hang::Everything);
+    case.wait(2_000);
+    for round in 0..30 {
+        let reader = Operation::new(100 + round, NodeId(1 + round % 3));
+        reader.read(&mut case.site, "/a");
+        let endings = case.drive(&mut [reader], QUICK_MS);
+        assert!(endings == [Ending::Read(noise(500_000).into())], "round {round}");
+        case.wait(300);
+    }
+    assert_eq!(case.total(|it| it.damaged_replicas + it.copied_bytes), 0);
+}
+
+#[test]
+fn a_disk_that_is_slow_takes_writes_if_there_is_no_other() {
+    let mut case = Case::with(&[1], &patient());
+    let mut upload = [case.begin(1, "/a", create(true), noise(10_000))];
+    let mut endings = Vec::new();
+    for _ in 0..10 {
+        case.site.host(N1).disks_stalled_until = case.site.world.now() + Duration::from_millis(700);
+        endings.extend(case.drive(&mut upload, 650));
+        endings.extend(case.drive(&mut upload, 50));
+    }
+    assert_eq!(endings, [DONE]);
+    assert!(case.disk(1, 0).hangs);
+}
+
+#[test]
+fn a_disk_that_hangs_again_and_again_is_avoided_for_longer() {
+    let mut case = Case::with(&[1; 3], &patient());
+    let mut avoided_ms = Vec::new();
+    for _ in 0..4 {
+        case.volume(2, 0).hang = Some(Hang::Writes);
+        case.wait(2_000);
+        case.volume(2, 0).hang = None;
+        let mut waited = 0;
+        while case.disk(2, 0).hangs {
+            case.wait(100);
+            waited += 100;
+            assert!(waited < 20_000);
+        }
+        avoided_ms.push(waited);
+    }
+    assert!(avoided_ms[0] <= 1_000 && avoided_ms[3] > 5_000, "{avoided_ms:?}");
+}
+
+/// GFS-7: this includes the chunks whose writes are stuck.
+#[test]
+fn the_chunks_of_a_disk_that_keeps_hanging_move_to_another_disk() {
+    let mut case = Case::with(&[2, 1, 1], &quick_config());
+    case.put("/a", 800_000);
+    case.volume(1, 0).hang = Some(Hang::Everything);
+    case.put("/b", 400_000);
+    case.wait(15_000);
+    assert!(case.disk(1, 0).failed);
+    assert_eq!((case.disk(1, 1).used, case.health().census.under_replicated), (1_200_000, 0));
+    assert_eq!(case.total(|it| it.damaged_replicas), 0);
+    case.volume(1, 0).hang = None;
+    case.settle();
+    assert!(!case.disk(1, 0).failed && !case.disk(1, 0).hangs);
+}
+
+#[test]
+fn a_node_that_starts_with_a_hanging_disk_uses_its_other_disk() {
+    let mut case = Case::with(&[1, 2, 1], &quick_config());
+    case.volume(2, 0).hang = Some(Hang::Everything);
+    reboot(&mut case.site, NodeId(2));
+    case.wait(5_000);
+    case.put("/a", 10_000);
+    case.wait(1_000);
+    assert_eq!((case.disk(2, 0).failed, case.disk(2, 1).used), (true, 10_000));
+    case.volume(2, 0).hang = None;
+    case.wait(1_000);
+    assert!(!case.disk(2, 0).failed);
+}
+
+#[test]
+fn a_paused_process_does_not_blame_its_disk() {
+    let mut case = Case::with(&[1; 3], &quick_config());
+    case.volume(2, 0).hang = Some(Hang::Writes);
+    while case.site.host(NodeId(2)).jobs.is_empty() {
+        case.wait(10);
+    }
+    case.site.host(NodeId(2)).paused_until = case.site.world.now() + Duration::from_secs(5);
+    case.wait(5_200);
+    let node = case.site.host(NodeId(2)).driver.as_ref().unwrap().node();
+    assert_eq!(node.disk_problems(), [""; 0]);
+}
+
+/// GFS-3
+#[test]
+fn an_unmounted_disk_counts_as_failed_and_returns_with_its_chunks() {
+    let mut case = Case::with(&[1], &quick_config());
+    case.put("/a", 100_000);
+    case.volume(1, 0).is_unmounted = true;
+    assert_eq!(case.get("/a"), Ending::Failed(Error::Shortage), "this read finds the absence");
+    assert_eq!(case.get("/a"), Ending::Failed(Error::Unreadable(ChunkId(1))));
+    assert_eq!((case.disk(1, 0).failed, case.health().census.missing), (true, 1));
+    case.volume(1, 0).is_unmounted = false;
+    case.wait(2_000);
+    assert!(case.has("/a", 100_000));
+    assert_eq!(case.total(|it| it.damaged_replicas), 0);
+    case.settle();
+}
+
+/// GFS-7
+#[test]
+fn a_disk_that_is_replaced_in_a_running_node_is_filled() {
+    let mut case = Case::with(&[1; 3], &quick_config());
+    case.put("/a", 500_000);
+    case.volume(2, 0).is_unmounted = true;
+    case.wait(3_000);
+    assert_eq!((case.disk(2, 0).failed, case.health().census.under_replicated), (true, 3));
+    *case.volume(2, 0) = SimVolume::default();
+    case.settle();
+    assert_eq!(case.total(|it| it.damaged_replicas), 0);
+}
