@@ -40,6 +40,9 @@ pub(super) struct ChunkManager {
     leading: Option<Fence>,
     /// When to continue sweeping. There is no timer until the data path is in use.
     pub(super) deadline: Option<Time>,
+    /// The sparse chunks that have yet to be compacted, the oldest last. The list is refilled only
+    /// when it is empty, so neither newer chunks nor one that fails can hold up the others.
+    sparse: Vec<ChunkId>,
     /// The chunk that is being compacted, the node that does it, and when to stop waiting for that.
     compacting: Option<(ChunkId, NodeId, Time)>,
 }
@@ -55,6 +58,7 @@ impl ChunkManager {
             progress: Progress::default(),
             leading: None,
             deadline: None,
+            sparse: Vec::new(),
             compacting: None,
         }
     }
@@ -68,6 +72,7 @@ impl ChunkManager {
         if term != self.leading.map(|fence| fence.term) {
             self.leading = term.map(|term| Fence { term, serial: 0 });
             self.sweep.restart_leases();
+            self.sparse.clear();
         }
     }
 
@@ -269,7 +274,10 @@ impl ChunkManager {
     pub(super) fn compact(&mut self, now: Time, state: &State) -> Option<Reply> {
         self.compacting.take_if(|(_, node, expires)| *node != self.node && *expires <= now);
         while self.is_leading() && self.compacting.is_none() {
-            let chunk = self.sweep.found.sparse.pop()?;
+            if self.sparse.is_empty() {
+                self.sparse.extend(self.sweep.found.sparse.drain(..).rev());
+            }
+            let chunk = self.sparse.pop()?;
             let Some((extents, replication)) = repair::compaction(state.namespace(), chunk) else {
                 continue;
             };
@@ -288,7 +296,7 @@ impl ChunkManager {
 
     pub(super) fn compacted(&mut self, from: NodeId, moved: bool) {
         let ended = self.compacting.take_if(|(_, node, _)| *node == from);
-        self.sweep.found.sparse.extend(ended.filter(|_| moved).map(|(chunk, ..)| chunk));
+        self.sparse.extend(ended.filter(|_| moved).map(|(chunk, ..)| chunk));
     }
 
     pub(super) fn health(&self, now: Time, state: &State) -> Health {
