@@ -12,6 +12,7 @@ import http.client
 import json
 import sys
 import urllib.parse
+import urllib.request
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -120,6 +121,11 @@ class FileNodes(Nodes):
             return live == set(self.chunkservers) & set(self.processes) and not health["underReplicated"] and not problems
 
         wait_until("full replication", is_healthy, seconds, 0.2)
+
+    def metric(self, i: int, name: str) -> float:
+        with urllib.request.urlopen(f"http://{self.admin(i)}/metrics", timeout=60) as reply:
+            (value,) = (line.split()[-1] for line in reply.read().decode().splitlines() if line.startswith(f"{name} "))
+        return float(value)
 
     def chunk_files(self, i: int) -> list[Path]:
         """The chunks in a node's default directory."""
