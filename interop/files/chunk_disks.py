@@ -1,4 +1,4 @@
-"""Chunk disks that are unmounted, replaced or hang, and the scrub across restarts and under writes (GFS-3, GFS-4).
+"""Disks that are unmounted, replaced or hang, and the scrub across restarts and under writes (GFS-3, GFS-4).
 
     chunk_disks.py --quorate target/release/quorate
 
@@ -89,6 +89,29 @@ def unmounted_disk(binary: str) -> None:
         unmount(mount_point)
 
 
+def unmounted_log(binary: str) -> None:
+    """a node does not start without its log, or without a subdirectory's own file system"""
+    with FileNodes(binary, masters=1) as nodes:
+        home = Path(nodes.directory(1))
+        bind(Path(nodes.dir, "disk"), home / "log")
+        (home / "guests").mkdir()
+        subprocess.run(["mount", "-t", "tmpfs", "tmpfs", home / "guests"], check=True)
+        nodes.start_all()
+        nodes.client().put("/file", b"kept")
+        wait_until("the list of parts", (home / "parts.json").exists)
+        nodes.stop(1)
+        for part, words in [("guests", "a file system of its own"), ("log", "has written a log there")]:
+            unmount(home / part)
+            assert words in nodes.quorate("serve", "--config", nodes.config(1), expect=(74,))
+            assert not any((home / part).iterdir())
+        bind(Path(nodes.dir, "disk"), home / "log")
+        (home / "parts.json").unlink()
+        nodes.start_all()
+        assert nodes.client().get("/file") == b"kept"
+        nodes.stop(1)
+        unmount(home / "log")
+
+
 def hanging_disk(binary: str) -> None:
     """writes avoid a hanging disk until it recovers"""
     require("cc")
@@ -164,4 +187,4 @@ def scrub_under_writes(binary: str) -> None:
 
 
 namespaces.enter()
-run_cases(__doc__, unmounted_disk, hanging_disk, scrub_across_restarts, scrub_under_writes)
+run_cases(__doc__, unmounted_disk, unmounted_log, hanging_disk, scrub_across_restarts, scrub_under_writes)

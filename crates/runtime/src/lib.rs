@@ -7,6 +7,7 @@
 //! | modules | what they do |
 //! | --- | --- |
 //! | `serve`, `offline` | run a node; create and repair the data directory of a stopped node |
+//! | `parts` | notices a log or a mount that is gone from the data directory |
 //! | `enrolment` | invitations, joining, and the renewal of certificates |
 //! | `chains`, `roles` | hosts a chain replica in a child process; drains, removes and replaces nodes |
 //! | `settings` | the settings that are set once for the whole cluster |
@@ -46,6 +47,7 @@ pub mod membership;
 pub mod net;
 pub mod offline;
 pub mod os;
+mod parts;
 mod permits;
 pub mod query;
 pub mod records;

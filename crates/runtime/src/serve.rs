@@ -116,6 +116,7 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(2_500);
 pub fn serve(setup: &Setup<'_>, stop: LocalFuture<'_, Stop>) -> Result<Ended, ServeError> {
     fit_allocator_to_limits();
     let mut data_dir = DataDir::open(&setup.config.data_dir, NodeId(setup.config.node))?;
+    data_dir.check_parts(!setup.config.is_worker())?;
     data_dir.discard_former_log()?;
     if setup.config.join || setup.config.is_worker() {
         data_dir.joins()?;
@@ -286,6 +287,7 @@ fn start(
     let reporter = Reporter::start(client.clone(), opened.certificates, incarnation);
     let level = ClusterLevel::start(data_dir, client.clone())?;
     compare_digests(config, level.clone(), inbox.clone());
+    spawn_local(data_dir.clone().record_parts(!config.is_worker(), level.clone()));
     let membership = MembershipHandle::new(inbox.clone(), catalog)
         .with_own_address(OwnAddress::new(opened.own, client.clone()));
     let connector = Connector::new(data_dir, opened.auth.clone());

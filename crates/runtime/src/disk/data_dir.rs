@@ -4,6 +4,7 @@
 //! ```text
 //! DIR/identity.json   cluster, node, incarnation, format; whether it joined a running cluster; its role
 //! DIR/lock            held while a process uses the directory; holds its pid
+//! DIR/parts.json      whether the node has a log, and which subdirectories are mounts
 //! DIR/peers.json      the incarnations of the other members, as first seen
 //! DIR/members.json    the list of members, once it was changed: where to find them at the next start
 //! DIR/records         the newest known users, settings and certificate authority
@@ -77,6 +78,10 @@ pub enum DataDirError {
     Foreign { path: PathBuf, found: String, wanted: String },
     #[error("{path} is already a data directory")]
     Exists { path: PathBuf },
+    #[error("{path} is missing or empty, but this member has written a log there")]
+    LogGone { path: PathBuf },
+    #[error("{path} is missing or empty, but it was on a file system of its own")]
+    NotMounted { path: PathBuf },
     #[error("{path} has format {found}; this build reads {FORMAT}")]
     Version { path: PathBuf, found: u32 },
     #[error("{path}: {error}")]

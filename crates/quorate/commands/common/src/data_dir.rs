@@ -35,6 +35,12 @@ pub fn explain_data_dir(what: &str, error: DataDirError) -> Failure {
         DataDirError::InUse { .. } => "stop that process first, or use another directory",
         DataDirError::Foreign { .. } => "check `node` and `data_dir` in the configuration",
         DataDirError::Exists { .. } => "nothing was changed; use another directory",
+        DataDirError::LogGone { .. } => {
+            "mount its disk. If the log is lost for good, move the data directory away and replace the member"
+        }
+        DataDirError::NotMounted { .. } => {
+            "mount its disk, or a new one. To use the data directory's disk instead, delete parts.json there"
+        }
         DataDirError::Version { .. } => "use a build that reads this format",
         DataDirError::Io { .. } => {
             "does the directory exist, does it belong to this user, and is there free space?"
