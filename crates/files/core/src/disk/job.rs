@@ -190,10 +190,10 @@ fn inventory(volume: &mut dyn Volume, replicas: &[(ChunkId, u64, u32)]) -> io::R
 fn test(volume: &mut dyn Volume) -> io::Result<Done> {
     let name = layout::staged_name(ChunkId(0), 0);
     volume.create(&name)?;
-    volume.write(&name, 0, &[Bytes::from_static(b"probe")])?;
-    volume.sync(&name)?;
+    let written = volume.write(&name, 0, &[Bytes::from_static(b"probe")]);
+    let synced = written.and_then(|()| volume.sync(&name));
     volume.remove(&name)?;
-    measure(volume, Listing::default())
+    synced.and_then(|()| measure(volume, Listing::default()))
 }
 
 fn append(

@@ -15,7 +15,7 @@ use quorate_namespace::ChunkId;
 use super::context::Context;
 use super::disk_queue::DiskQueue;
 use crate::config::Config;
-use crate::disk::{DiskJob, Done, Work, file_name};
+use crate::disk::{DiskDone, DiskJob, Done, Work, file_name};
 use crate::health::DiskHealth;
 
 /// A disk that hangs again within this many heartbeats must pass twice as many tests as before.
@@ -87,9 +87,10 @@ impl Disk {
     }
 
     /// Takes a job that has ended from its queue. Returns false if it had been abandoned.
-    pub(super) fn finish(&mut self, cx: &mut Context, job: &DiskJob) -> bool {
+    pub(super) fn finish(&mut self, cx: &mut Context, DiskDone { job, result }: &DiskDone) -> bool {
         let Some(took) = self.queue(job).finish(cx, job.id) else { return false };
-        if self.health.hangs && job.work.is_short() {
+        let is_shortage = result.as_ref().is_err_and(|it| it.kind() == ErrorKind::OutOfMemory);
+        if self.health.hangs && job.work.is_short() && !is_shortage {
             self.judge_speed(cx, &job.work, took);
         }
         true

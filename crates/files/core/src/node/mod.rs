@@ -173,7 +173,7 @@ impl DataNode {
             Input::Lost(node) => self.lose(node),
             Input::Master(FromMaster(notice)) => self.notice(notice),
             Input::Disk(done) => {
-                if store.finish(cx, &done.job) {
+                if store.finish(cx, &done) {
                     self.finish_job(done);
                 }
             }

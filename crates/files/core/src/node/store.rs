@@ -12,7 +12,7 @@ use quorate_namespace::{ChunkId, Extent};
 use super::context::Context;
 use super::disk::Disk;
 use crate::config::PIECE_BYTES_MAX;
-use crate::disk::{DiskJob, Done, Purpose, Verified, Work, file_name};
+use crate::disk::{DiskDone, DiskJob, Done, Purpose, Verified, Work, file_name};
 use crate::health::DiskHealth;
 use crate::heartbeat::Holding;
 use crate::message::Head;
@@ -289,10 +289,11 @@ impl Store {
     }
 
     /// Takes a job that has ended from its queue. Returns false if it had been abandoned.
-    pub(super) fn finish(&mut self, cx: &mut Context, job: &DiskJob) -> bool {
-        let before = self.disks[job.disk].health;
-        let was_awaited = self.disks[job.disk].finish(cx, job);
-        self.report_disk(cx, job.disk, before);
+    pub(super) fn finish(&mut self, cx: &mut Context, done: &DiskDone) -> bool {
+        let disk = done.job.disk;
+        let before = self.disks[disk].health;
+        let was_awaited = self.disks[disk].finish(cx, done);
+        self.report_disk(cx, disk, before);
         was_awaited
     }
 

@@ -109,6 +109,17 @@ fn a_disk_that_hangs_again_and_again_is_avoided_for_longer() {
     assert!(avoided_ms[0] <= 1_000 && avoided_ms[3] > 5_000, "{avoided_ms:?}");
 }
 
+#[test]
+fn a_full_disk_recovers_from_a_hang_and_keeps_no_test_file() {
+    let mut case = Case::with(&[1; 3], &patient());
+    case.volume(2, 0).hang = Some(Hang::Writes);
+    case.wait(2_000);
+    case.volume(2, 0).is_full = true;
+    case.volume(2, 0).hang = None;
+    case.wait(3_000);
+    assert_eq!((case.disk(2, 0).hangs, case.volume(2, 0).names().count()), (false, 0));
+}
+
 /// GFS-7: this includes the chunks whose writes are stuck.
 #[test]
 fn the_chunks_of_a_disk_that_keeps_hanging_move_to_another_disk() {
