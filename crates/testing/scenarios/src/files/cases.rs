@@ -336,20 +336,23 @@ fn small_files_share_a_chunk_that_is_compacted_when_most_are_gone() {
     assert!(case.has("/40", 1_000));
 }
 
-/// GFS-6: the compaction of the newer chunk fails each time, and takes longer than a sweep.
+/// GFS-6: new chunks become sparse several times as fast as they can be compacted.
 #[test]
-fn a_chunk_that_cannot_be_compacted_does_not_hold_up_the_others() {
-    let mut case = Case::with(&[1], &Config { chunk_bytes: 4_000, ..without_scrub() });
-    case.put("/first", 4_000);
-    (0..12).for_each(|number| case.put(&format!("/{number}"), 1_000));
-    case.site.host(N1).volumes[0].rot(&file_name(ChunkId(4)), HEADER_BYTES);
-    (9..12).for_each(|number| case.put(&format!("/{number}"), 0));
-    case.wait(1_000);
-    (1..4).for_each(|number| case.put(&format!("/{number}"), 0));
-    case.wait(15_000);
-    let names = case.site.namespace().unwrap();
-    assert!(names.chunk(ChunkId(2)).is_none() && names.chunk(ChunkId(4)).is_some());
-    assert!(case.has("/0", 1_000));
+fn an_old_chunk_is_compacted_under_steady_overwrites() {
+    let config = Config { chunk_bytes: 4_000, repair_rate: 1_000, ..quick_config() };
+    let mut case = Case::with(&[1], &config);
+    case.put("/old", 1_000);
+    case.put("/neighbour", 3_000);
+    for round in 0..80 {
+        case.put(&format!("/{round}"), 1_000);
+        case.put("/overwritten", 3_000);
+        if round == 10 {
+            case.put("/neighbour", 0);
+        }
+        case.wait(200);
+    }
+    assert_eq!(case.site.namespace().unwrap().chunk(ChunkId(1)), None);
+    assert!(case.has("/old", 1_000));
 }
 
 /// GFS-7, GFS-11
