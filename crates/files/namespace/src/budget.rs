@@ -96,7 +96,7 @@ impl Namespace {
                     target().is_some_and(|kind| kind.usage().names() > QUICK_ENTRIES)
                 }
                 Change::Truncate { .. } | Change::SetReplication { .. } => has_many_extents(),
-                Change::Clone { destination } => {
+                Change::Clone { destination } | Change::Copy { destination } => {
                     depth(destination) > QUICK_DEPTH || has_many_extents()
                 }
                 Change::Rename { destination, .. } => depth(destination) > QUICK_DEPTH,

@@ -169,6 +169,9 @@ pub enum Change {
     /// Creates a file or an empty directory with the attributes of `inode`, unless the path exists.
     /// The parent's time stays as it is, and quotas are not checked.
     Import { inode: Box<Inode>, extents: Vec<Extent> },
+    /// Like `Clone`, but the copy of a private S3 object is private. All members must have cluster
+    /// level 5.
+    Copy { destination: String },
 }
 wire_format!(Ordered: enum Change {
     1 => Create { options, extents }, 2 => Append { record, extents }, 3 => MakeDirectory { mode },
@@ -178,7 +181,7 @@ wire_format!(Ordered: enum Change {
     14 => SetTimes { modified_ms, accessed_ms }, 15 => SetAcl(change), 16 => SetQuota { names, space },
     17 => AllowSnapshots { allowed }, 18 => CreateSnapshot { name }, 19 => RenameSnapshot { old, new },
     20 => DeleteSnapshot { name }, 21 => Xattr { name, change }, 22 => Object(change),
-    23 => Refill { ranges, extents }, 24 => Import { inode, extents },
+    23 => Refill { ranges, extents }, 24 => Import { inode, extents }, 25 => Copy { destination },
 });
 
 impl Change {
@@ -190,6 +193,7 @@ impl Change {
             Self::Concat { .. }
                 | Self::Truncate { .. }
                 | Self::Clone { .. }
+                | Self::Copy { .. }
                 | Self::SetReplication { .. }
         ) || matches!(self, Self::Object(change) if change.copies())
     }

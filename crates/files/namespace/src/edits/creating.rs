@@ -3,10 +3,11 @@
 use super::attributes::check_replication;
 use crate::access::{READ, WRITE};
 use crate::acl;
-use crate::command::{CreateOptions, DONE, Edit, Mode, Outcome};
+use crate::command::{Change, CreateOptions, DONE, Edit, Mode, Outcome};
 use crate::error::{Result, ensure};
 use crate::extent::Extent;
 use crate::inode::{Directory, File, Inode, Kind, Usage};
+use crate::objects::privacy_of;
 use crate::query::{Ask, Query};
 use crate::resolve::{ResolvedPath, open_file};
 use crate::state::Namespace;
@@ -74,7 +75,13 @@ impl Namespace {
         let trail = self.trail(&edit.caller, destination)?;
         trail.check_create(options, file.length)?;
         let file = self.copy_of(edit, &[file], is_step)?;
-        self.add_new(edit, trail, mode, Kind::File(file))
+        let parent = trail.parent()?.0;
+        let parents_mode = parent.permission.into();
+        let mut inode = self.new_inode(edit, parent, mode, Kind::File(file));
+        if matches!(edit.change, Change::Copy { .. }) {
+            inode.xattrs = privacy_of(&source);
+        }
+        self.attach(edit, trail, inode, parents_mode)
     }
 
     pub(super) fn make_directory(

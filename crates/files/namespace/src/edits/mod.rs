@@ -32,7 +32,9 @@ impl Namespace {
             Change::Expunge => trail.and_then(|_| self.expunge(edit)),
             Change::Concat { sources } => self.concat(edit, trail?, sources, is_step),
             Change::Truncate { length } => self.truncate(edit, trail?, *length, is_step),
-            Change::Clone { destination } => self.clone_file(edit, destination, is_step),
+            Change::Clone { destination } | Change::Copy { destination } => {
+                self.clone_file(edit, destination, is_step)
+            }
             Change::SetReplication { replication } => {
                 self.set_replication(edit, trail?, *replication, is_step)
             }

@@ -110,7 +110,7 @@ pub struct Attributes {
     pub metadata: BTreeMap<String, Bytes>,
     /// The tags.
     pub tags: Tags,
-    /// Whether anyone may read the object. By default, its bucket decides.
+    /// Whether anyone may read the object, if it has an ACL of its own.
     pub is_public: Option<bool>,
 }
 wire_format!(Ordered: struct Attributes { headers, metadata, tags, is_public });
@@ -163,6 +163,13 @@ pub(crate) fn forget_digest(xattrs: &mut Xattrs) {
         let stored = Stored { digest: None, ..Stored::of(xattrs) };
         xattrs.insert(SYSTEM.into(), encoded(&stored).into());
     }
+}
+
+/// The attributes that keep a copy of a file private, if the file's own ACL is `private`.
+pub(crate) fn privacy_of(source: &Inode) -> Xattrs {
+    let is_public = Stored::of(&source.xattrs).is_public.filter(|is_public| !is_public);
+    let stored = is_public.map(|_| Stored { is_public, ..Stored::default() });
+    stored.iter().map(|stored| (SYSTEM.into(), encoded(stored).into())).collect()
 }
 
 /// Stores a file's ETag, so that it stays the same if the content gets another id.

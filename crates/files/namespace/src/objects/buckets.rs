@@ -23,16 +23,24 @@ fn name_of(path: &str) -> Option<&str> {
     path.strip_prefix('/').filter(|name| is_bucket_name(name))
 }
 
-pub(super) fn settings(inode: &Inode) -> Settings {
-    let all = inode.xattrs.iter();
-    all.filter_map(|(name, value)| Some((name.strip_prefix(SETTING)?.into(), value.clone())))
-        .collect()
+impl Inode {
+    /// A bucket's settings. Its directory keeps them wherever it is moved.
+    pub fn settings(&self) -> Settings {
+        let all = self.xattrs.iter();
+        all.filter_map(|(name, value)| Some((name.strip_prefix(SETTING)?.into(), value.clone())))
+            .collect()
+    }
+
+    /// Replaces one setting, without checking its size.
+    pub fn replace_setting(&mut self, name: &str, value: Bytes) {
+        self.xattrs.insert(format!("{SETTING}{name}"), value);
+    }
 }
 
 pub(super) fn describe(name: &str, inode: &Inode) -> Bucket {
     let created_ms = if inode.accessed_ms == 0 { inode.modified_ms } else { inode.accessed_ms };
     let (name, owner) = (name.to_owned(), inode.owner.to_string());
-    Bucket { name, owner, created_ms, settings: settings(inode) }
+    Bucket { name, owner, created_ms, settings: inode.settings() }
 }
 
 fn with_settings(mut xattrs: Xattrs, settings: Settings) -> Result<Xattrs> {
@@ -43,6 +51,19 @@ fn with_settings(mut xattrs: Xattrs, settings: Settings) -> Result<Xattrs> {
 }
 
 impl Namespace {
+    /// Lets a restore replace the settings of each bucket, before a cluster starts with this state.
+    pub fn amend_buckets(&mut self, mut amend: impl FnMut(&str, &mut Inode)) {
+        let entries = self.children(self.root().id, CURRENT, "");
+        let buckets = entries.filter(|(_, (inode, _))| !inode.settings().is_empty());
+        let buckets = Vec::from_iter(buckets.map(|(name, (inode, _))| (format!("/{name}"), inode)));
+        let caller = Caller::default();
+        for (path, mut bucket) in buckets {
+            amend(&path, &mut bucket);
+            let trail = self.at(&caller, &path).expect("an entry of the root has a valid path");
+            self.update(trail, |inode| inode.xattrs = bucket.xattrs);
+        }
+    }
+
     /// Resolves a path without checking permissions or names.
     pub(super) fn at<'a>(&self, caller: &'a Caller, path: &'a str) -> Result<ResolvedPath<'a>> {
         Ok(self.follow(caller, steps(path)?))

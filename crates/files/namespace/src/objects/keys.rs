@@ -39,6 +39,12 @@ pub fn is_bucket_name(name: &str) -> bool {
     (3..=63).contains(&name.len()) && name.split('.').all(is_label) && !is_address
 }
 
+/// How the keys of all files at or below a path start. The path is relative to its bucket.
+pub fn key_start(path: &str) -> &str {
+    let is_literal = |segment: &&str| is_plain(segment.trim_end_matches('/'));
+    &path[..path.split_inclusive('/').take_while(is_literal).map(str::len).sum()]
+}
+
 pub(super) fn check_key(key: &str) -> Result<()> {
     let fits = (1..=KEY_BYTES_MAX).contains(&key.len());
     ensure!(fits, NameTooLong, "A key has 1 to {KEY_BYTES_MAX} bytes");
@@ -126,6 +132,7 @@ mod tests {
         ] {
             let paths = Paths::of("/b", key).unwrap();
             assert_eq!((paths.plain.as_deref(), &*paths.escaped), (plain, escaped));
+            assert!(paths.iter().all(|path| key.starts_with(key_start(&path["/b/".len()..]))));
         }
     }
 

@@ -21,8 +21,8 @@ mod uploads;
 mod writing;
 
 pub use attributes::{Algorithm, Attributes, Checksum, Digest, Etag, Object, Parts, Tags};
-pub(crate) use attributes::{forget_digest, keep_etag};
-pub use keys::{KEY_BYTES_MAX, is_bucket_name};
+pub(crate) use attributes::{forget_digest, keep_etag, privacy_of};
+pub use keys::{KEY_BYTES_MAX, is_bucket_name, key_start};
 pub use requests::{
     Bucket, Condition, Content, Listing, ObjectAnswer, ObjectAsk, ObjectChange, Opened, Selection,
     Settings, Span, Target, Upload, Version, Write,

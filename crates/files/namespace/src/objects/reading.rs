@@ -68,7 +68,7 @@ impl Namespace {
     }
 
     fn open_object(&self, bucket: &str, key: &str, span: Span) -> Result<ObjectAnswer> {
-        let settings = buckets::settings(&self.bucket(bucket)?);
+        let settings = self.bucket(bucket)?.settings();
         let (path, inode) = self.object(bucket, key)?;
         let found = Object::of(&inode).zip(inode.file());
         let (object, file) = found.ok_or_else(|| error!(NotFound, "The key does not exist"))?;

@@ -18,7 +18,7 @@ pub type Settings = BTreeMap<String, Bytes>;
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[expect(missing_docs, reason = "each variant describes its fields")]
 pub enum ObjectChange {
-    /// Creates the bucket unless it exists, and adds these settings.
+    /// Creates the bucket unless it exists, and adds these settings in either case.
     CreateBucket { settings: Settings },
     /// Deletes a bucket that has no objects, together with its uploads.
     DeleteBucket,
@@ -36,11 +36,18 @@ pub enum ObjectChange {
     BeginUpload { key: String, upload: String, attributes: Attributes, checksum: Option<Checksum> },
     /// Deletes an upload and its parts.
     AbortUpload { key: String, upload: String },
+    /// Creates a bucket with these settings. Returns false and changes nothing if it exists. All
+    /// members must have cluster level 5.
+    CreateMissingBucket { settings: Settings },
+    /// Makes an upload's object private, unless the upload has an ACL. All members must have cluster
+    /// level 5.
+    KeepUploadPrivate { key: String, upload: String },
 }
 wire_format!(Ordered: enum ObjectChange {
     1 => CreateBucket { settings }, 2 => DeleteBucket, 3 => Configure { name, value }, 4 => Write(write),
     5 => Delete { key, conditions }, 6 => SetTags { key, tags }, 7 => SetPublic { key, is_public },
     8 => BeginUpload { key, upload, attributes, checksum }, 9 => AbortUpload { key, upload },
+    10 => CreateMissingBucket { settings }, 11 => KeepUploadPrivate { key, upload },
 });
 
 /// Creates or replaces an object or a part.

@@ -1,7 +1,7 @@
 //! Multipart uploads. An upload is the directory `.s3-uploads/ID` of its bucket, and each part is
 //! a file in it. Quotas, `fsck` and garbage collection therefore treat parts like other files.
 
-use super::attributes::{Attributes, Checksum, Digest, Object};
+use super::attributes::{Attributes, Checksum, Digest, Object, Stored};
 use super::keys::{UPLOADS, check_key, is_plain};
 use super::listing::PAGE_ENTRIES;
 use super::requests::{ObjectAnswer, Selection, Upload, Version};
@@ -84,6 +84,16 @@ impl Namespace {
         let has_room = directory.children < UPLOADS_MAX;
         ensure!(has_room, Other, "The bucket has {UPLOADS_MAX} uploads; complete or abort some");
         Ok(())
+    }
+
+    pub(super) fn keep_upload_private(&mut self, edit: &Edit, key: &str, id: &str) -> Outcome {
+        let mut xattrs = self.upload(&edit.path, key, id)?.xattrs;
+        let mut stored = Stored::of(&xattrs);
+        stored.is_public.get_or_insert(false);
+        stored.store(&mut xattrs)?;
+        let path = upload_path(&edit.path, id);
+        self.update(self.at(&edit.caller, &path)?, |inode| inode.xattrs = xattrs);
+        DONE
     }
 
     /// An upload can be deleted unless it holds snapshots.

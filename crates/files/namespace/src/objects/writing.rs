@@ -66,12 +66,16 @@ impl ObjectChange {
     /// The key that the change concerns, or an empty string.
     pub fn key(&self) -> &str {
         match self {
-            Self::CreateBucket { .. } | Self::DeleteBucket | Self::Configure { .. } => "",
+            Self::CreateBucket { .. }
+            | Self::CreateMissingBucket { .. }
+            | Self::DeleteBucket
+            | Self::Configure { .. } => "",
             Self::Write(write) => &write.key,
             Self::Delete { key, .. }
             | Self::SetTags { key, .. }
             | Self::SetPublic { key, .. }
             | Self::BeginUpload { key, .. }
+            | Self::KeepUploadPrivate { key, .. }
             | Self::AbortUpload { key, .. } => key,
         }
     }
@@ -129,6 +133,13 @@ impl Namespace {
                 self.begin_upload(edit, (key, upload), attributes, checksum.clone())
             }
             ObjectChange::AbortUpload { key, upload } => self.abort_upload(edit, key, upload),
+            ObjectChange::CreateMissingBucket { settings } => match self.bucket(&edit.path) {
+                Ok(_) => Ok(Done::Bool(false)),
+                Err(_) => self.create_bucket(edit, settings),
+            },
+            ObjectChange::KeepUploadPrivate { key, upload } => {
+                self.keep_upload_private(edit, key, upload)
+            }
         }
     }
 

@@ -7,7 +7,7 @@ use quorate_namespace::objects::{
     Algorithm, Attributes, Checksum, Condition, Content, Digest, Etag, Object, ObjectAnswer,
     ObjectAsk, ObjectChange, Opened, Parts, Selection, Span, Target, Write,
 };
-use quorate_namespace::{Answer, Ask, Change, Command, ErrorKind, Namespace, Outcome};
+use quorate_namespace::{Answer, Ask, Change, Command, Done, ErrorKind, Namespace, Outcome};
 
 use crate::support::{Files, saved};
 
@@ -390,6 +390,32 @@ fn the_log_and_the_snapshot_of_objects_keep_their_meaning() {
         ["a", "x//10:30", "netw"]
     );
     assert_eq!(files.open("a").unwrap().object.attributes.tags["k"], "v");
+}
+
+#[test]
+fn the_changes_of_level_5_keep_their_encoding_and_meaning() {
+    const CREATE: &[u8] =
+        b"\x01\0\0\0\x1b\x01\0\xf9\x13\x88\x04hdfs\0\x01\x07/bucket\x16\x0a\x01\x01a\x01b";
+    const KEEP_PRIVATE: &[u8] =
+        b"\x01\0\0\0\x1d\x01\0\xf9\x13\x88\x04hdfs\0\x01\x07/bucket\x16\x0b\x03big\x02u1";
+    const COPY: &[u8] =
+        b"\x01\0\0\0\x21\x01\0\xf9\x13\x88\x04hdfs\0\x01\x09/bucket/a\x19\x09/bucket/c";
+    let read = |bytes| Command::read_versioned(&mut WireReader::from_slice(bytes)).unwrap();
+    let mut files = Files::with_bucket();
+    assert_eq!(files.run(read(CREATE)), Ok(Done::Bool(false)));
+    let Some(ObjectAnswer::Bucket(bucket)) = files.ask(ObjectAsk::Bucket) else { panic!() };
+    assert!(bucket.settings.is_empty());
+
+    files.begin("big", &["part"]);
+    files.run(read(KEEP_PRIVATE)).unwrap();
+    let parts = ObjectAsk::Parts { key: "big".into(), upload: "u1".into(), after: 0, count: 0 };
+    let Some(ObjectAnswer::Parts { upload, .. }) = files.ask(parts) else { panic!() };
+    assert_eq!(upload.attributes.is_public, Some(false));
+
+    files.store("a", only_if(&[]), "secret").unwrap();
+    files.s3(ObjectChange::SetPublic { key: "a".into(), is_public: false }).unwrap();
+    files.run(read(COPY)).unwrap();
+    assert_eq!(files.open("c").unwrap().object.attributes.is_public, Some(false));
 }
 
 #[test]
