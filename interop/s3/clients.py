@@ -11,7 +11,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from s3_cluster import MIB, Record, S3Cluster, require, started, wait_until
+from s3_cluster import MIB, Record, S3Cluster, error_code, fetch, require, started, wait_until
 
 HERE = Path(__file__).resolve().parent
 
@@ -19,8 +19,8 @@ HERE = Path(__file__).resolve().parent
 class Shell:
     """Runs one client in a directory of its own, which has a `tree` of files, on a bucket of its own."""
 
-    # The Python that has the libraries.
-    python = ""
+    # Where `setup-clients` has installed the clients.
+    installed = ""
 
     def __init__(self, cluster: S3Cluster, bucket: str, large_mib: int) -> None:
         self.cluster, self.bucket, self.place = cluster, bucket, cluster.place / bucket
@@ -53,7 +53,7 @@ class Shell:
 
     def library(self, name: str) -> None:
         self.environment["AWS_ALLOW_HTTP"] = "true"
-        self.run(self.python, str(HERE / "clients/libraries.py"), name, self.bucket)
+        self.run(f"{self.installed}/python/bin/python", str(HERE / "clients/libraries.py"), name, self.bucket)
 
 
 def aws(shell: Shell) -> None:
@@ -97,6 +97,26 @@ def s5cmd(shell: Shell) -> None:
     assert shell.keys() == []
 
 
+def s3cmd(shell: Shell) -> None:
+    host, (key, secret), url = shell.cluster.endpoint().split("//")[1], shell.cluster.key, f"s3://{shell.bucket}"
+    settings = {"host_base": host, "host_bucket": host, "access_key": key, "secret_key": secret, "use_https": shell.cluster.has_tls}
+    (shell.place / "s3cfg").write_text("[default]\n" + "".join(f"{name} = {value}\n" for name, value in settings.items()))
+    shell.add_large_file(6)
+    for words in [
+        f"setacl --acl-public {url}",
+        f"put --acl-private tree/a.b tree/large {url}/",
+        f"put tree/a-b {url}/page",
+        f"setacl --acl-public {url}/page",
+        f"mv {url}/a.b {url}/secret",
+        f"mv --multipart-copy-chunk-size-mb 5 {url}/large {url}/film",
+        f"mv {url}/page {url}/index",
+        f"modify --add-header Cache-Control:no-cache {url}/secret {url}/index",
+    ]:
+        shell.run(f"{shell.installed}/python/bin/s3cmd", "--config", "s3cfg", *words.split())
+    statuses = {key: fetch(f"{shell.cluster.endpoint()}/{shell.bucket}/{key}")[0] for key in ["", *shell.keys()]}
+    assert statuses == {"": 200, "film": 403, "index": 200, "secret": 403}, statuses
+
+
 def s3fs(shell: Shell) -> None:
     shell.library("parquet")
 
@@ -136,8 +156,21 @@ def opentofu(shell: Shell) -> None:
     assert (holder.returncode, shell.keys()) == (0, ["state"]), output
 
 
+def terraform(shell: Shell) -> None:
+    """Terraform's AWS provider, run by OpenTofu. AWS_ENDPOINT_URL directs all its services to the cluster."""
+    (shell.place / "main.tf").write_text((HERE / "clients/bucket.tf").read_text())
+    shell.run("tofu", "init", f"-plugin-dir={shell.installed}/provider/plugins")
+    for team in ["a", "b"]:
+        shell.run("tofu", "apply", "-auto-approve", "-no-color", f"-var=team={team}")
+        shell.run("tofu", "plan", "-detailed-exitcode", "-no-color", f"-var=team={team}")
+        assert shell.client.get_bucket_tagging(Bucket="managed")["TagSet"] == [{"Key": "team", "Value": team}]
+    assert 'rule-id="tmp"' in shell.client.head_object(Bucket="managed", Key="tmp/note")["Expiration"]
+    shell.run("tofu", "destroy", "-auto-approve", "-no-color", "-var=team=b")
+    assert error_code(shell.client.head_bucket, Bucket="managed") == "404"
+
+
 def main() -> int:
-    cases = {case.__name__: case for case in [aws, rclone, restic, s5cmd, s3fs, deltalake, slatedb, opentofu]}
+    cases = {case.__name__: case for case in [aws, rclone, restic, s5cmd, s3fs, deltalake, slatedb, s3cmd, opentofu, terraform]}
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--quorate", required=True)
     parser.add_argument("--tls", action="store_true")
@@ -146,7 +179,7 @@ def main() -> int:
     args, record = parser.parse_args(), Record()
     place = subprocess.check_output([HERE / "setup-clients"], text=True).strip()
     os.environ["PATH"] = f"{place}/tools/bin:{os.environ['PATH']}"
-    Shell.python = f"{place}/python/bin/python"
+    Shell.installed = place
     with started(args.quorate, args.tls) as cluster:
         for name in args.clients:
             record.case(name, cases[name], Shell(cluster, name, args.large_mib))

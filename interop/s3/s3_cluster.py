@@ -2,8 +2,11 @@
 
 import os
 import shlex
+import ssl
 import sys
 import tempfile
+import urllib.error
+import urllib.request
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -16,7 +19,7 @@ from botocore.config import Config
 from botocore.exceptions import ClientError
 from file_cluster import MIB, QuorateCluster, Record, WebHdfs, require, wait_until
 
-__all__ = ["MIB", "TLS", "Record", "S3Cluster", "WebHdfs", "error_code", "require", "started", "wait_until"]
+__all__ = ["MIB", "TLS", "Record", "S3Cluster", "WebHdfs", "error_code", "fetch", "require", "started", "wait_until"]
 
 TLS = Path(__file__).resolve().parents[1] / "harness" / "tls"
 
@@ -62,6 +65,15 @@ def started(binary: str, has_tls: bool = False, workers: int = 0) -> Iterator[S3
         config.flush()
         with QuorateCluster(binary, config=config.name, ports_for=3 + workers, more=["--workers", str(workers)] if workers else []) as nodes:
             yield S3Cluster(nodes, has_tls)
+
+
+def fetch(url: str, data: bytes | None = None, method: str = "GET", headers: dict[str, str] | None = None) -> tuple[int, bytes]:
+    https = urllib.request.HTTPSHandler(context=ssl.create_default_context(cafile=TLS / "ca.pem"))
+    try:
+        with urllib.request.build_opener(urllib.request.ProxyHandler({}), https).open(urllib.request.Request(url, data, headers or {}, method=method)) as reply:
+            return reply.status, reply.read()
+    except urllib.error.HTTPError as error:
+        return error.code, error.read()
 
 
 def error_code(call: Any, **arguments: object) -> str | None:

@@ -12,26 +12,15 @@ import socket
 import ssl
 import subprocess
 import sys
-import urllib.error
 import urllib.parse
-import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime
 from typing import Any
 
-from s3_cluster import MIB, TLS, Record, S3Cluster, WebHdfs, error_code, started, wait_until
+from s3_cluster import MIB, TLS, Record, S3Cluster, WebHdfs, error_code, fetch, started, wait_until
 
 NODES = [1, 2, 3, 4]
 WORKER = 4
-
-
-def fetch(url: str, data: bytes | None = None, method: str = "GET", headers: dict[str, str] | None = None) -> tuple[int, bytes]:
-    https = urllib.request.HTTPSHandler(context=ssl.create_default_context(cafile=TLS / "ca.pem"))
-    try:
-        with urllib.request.build_opener(urllib.request.ProxyHandler({}), https).open(urllib.request.Request(url, data, headers or {}, method=method)) as reply:
-            return reply.status, reply.read()
-    except urllib.error.HTTPError as error:
-        return error.code, error.read()
 
 
 def read(client: Any, bucket: str, key: str, **more: object) -> bytes:
@@ -130,6 +119,16 @@ def access(cluster: S3Cluster) -> None:
     assert error_code(cluster.client(key=("limited", "87654321")).list_buckets) == "SignatureDoesNotMatch"
 
 
+def public(cluster: S3Cluster) -> None:
+    """without a key, only health checks, a public listing and public objects are served"""
+    client = cluster.client(WORKER)
+    client.create_bucket(Bucket="public", ACL="public-read")
+    client.put_object(Bucket="public", Key="plain")
+    client.put_object(Bucket="public", Key="open", ACL="public-read")
+    paths = ["minio/health/cluster", "public", "public/open", "public/plain"]
+    assert [fetch(f"{cluster.endpoint(WORKER)}/{path}")[0] for path in paths] == [200, 200, 200, 403]
+
+
 def one_tree(cluster: S3Cluster) -> None:
     """objects are files, with snapshots and quotas"""
     client, address = cluster.bucket("tree"), cluster.nodes.members()[1]["webhdfs"]
@@ -174,7 +173,7 @@ def main() -> int:
     parser.add_argument("--tls", action="store_true")
     args, record = parser.parse_args(), Record()
     with started(args.quorate, args.tls, workers=1) as cluster:
-        for case in [awkward_keys, races, large_objects, broken_transfers, presigned, access, one_tree, expiry, commands]:
+        for case in [awkward_keys, races, large_objects, broken_transfers, presigned, access, public, one_tree, expiry, commands]:
             record.case(case.__doc__, case, cluster)
     return int(record.close())
 

@@ -88,10 +88,11 @@ impl State {
         &self.namespace
     }
 
-    /// Prepares the snapshot of a backup for a new cluster.
-    pub fn begin_anew(&mut self, backup: u64) {
+    /// Prepares the snapshot of a backup for a new cluster. Returns the namespace for further changes.
+    pub fn begin_anew(&mut self, backup: u64) -> &mut Namespace {
         self.tables.servers.clear();
         self.namespace.begin_anew(backup);
+        &mut self.namespace
     }
 
     /// Whether any command was ever applied.

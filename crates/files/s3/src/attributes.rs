@@ -1,11 +1,12 @@
-//! The headers, tags and canned access control lists that clients give to objects and buckets.
+//! The headers and tags that clients give to objects and buckets.
 
 use bytes::Bytes;
-use quorate_namespace::objects::{Attributes, Settings, Tags};
+use quorate_namespace::objects::{Attributes, Tags};
 
-use crate::error::{Result, ensure, error};
+use crate::acl;
+use crate::error::{Result, ensure};
 use crate::request::{Request, parse_pairs};
-use crate::routes::Access;
+use crate::xml::Child::{Group, Groups, Text};
 use crate::xml::{Element, Xml, malformed};
 
 /// The headers that are stored with an object, and that `response-*` parameters can override.
@@ -18,8 +19,6 @@ pub(crate) const STORED: [&str; 6] = [
     "expires",
 ];
 pub(crate) const METADATA: &str = "x-amz-meta-";
-/// The name of the bucket's setting that holds its canned list.
-pub(crate) const ACL: &str = "acl";
 pub(crate) const OBJECT_TAGS_MAX: usize = 10;
 /// The limit on stored headers and metadata, which is that on a request's headers in S3.
 const BYTES_MAX: usize = 8 << 10;
@@ -49,7 +48,7 @@ pub(crate) fn of_request(request: &Request) -> Result<Attributes> {
             parse_pairs(request.header("x-amz-tagging").unwrap_or_default())?,
             OBJECT_TAGS_MAX,
         )?,
-        is_public: is_public(request)?,
+        is_public: acl::of_new_object(request)?,
     };
     let bytes: usize = attributes
         .headers
@@ -83,14 +82,20 @@ fn checked_tags(pairs: Vec<(String, String)>, count_max: usize) -> Result<Tags> 
     Ok(tags)
 }
 
-pub(crate) fn tag(element: &Element) -> Result<(String, String)> {
-    Ok((element.required("Key")?.to_owned(), element.required("Value")?.to_owned()))
+/// The tags among the children of an element.
+pub(crate) fn tags_in(parent: &Element, count_max: usize) -> Result<Tags> {
+    let pair = |tag: &Element| {
+        tag.only(&[Text("Key"), Text("Value")])?;
+        Ok((tag.required("Key")?.to_owned(), tag.required("Value")?.to_owned()))
+    };
+    checked_tags(parent.all("Tag").map(pair).collect::<Result<_>>()?, count_max)
 }
 
 pub(crate) fn parse_tags(document: &[u8], count_max: usize) -> Result<Tags> {
     let root = Element::parse(document, "Tagging")?;
-    let set = root.child("TagSet").ok_or_else(|| malformed("Tagging lacks TagSet"))?;
-    checked_tags(set.all("Tag").map(tag).collect::<Result<_>>()?, count_max)
+    let set = root.only(&[Group("TagSet")])?.child("TagSet");
+    let set = set.ok_or_else(|| malformed("Tagging lacks TagSet"))?;
+    tags_in(set.only(&[Groups("Tag")])?, count_max)
 }
 
 pub(crate) fn tags_document(tags: &Tags) -> Vec<u8> {
@@ -101,47 +106,4 @@ pub(crate) fn tags_document(tags: &Tags) -> Vec<u8> {
         tags.iter().for_each(|(key, value)| xml.element("Tag", |xml| tag(xml, key, value)))
     };
     Xml::document("Tagging", |xml| xml.element("TagSet", all))
-}
-
-impl Access {
-    pub(crate) fn canned(name: &str) -> Result<Self> {
-        match name {
-            "private" | "bucket-owner-read" | "bucket-owner-full-control" => Ok(Self::Private),
-            "public-read" => Ok(Self::Read),
-            "public-read-write" => Ok(Self::Write),
-            _ => Err(error!(NotImplemented, "The canned ACL {name} is not supported")),
-        }
-    }
-
-    /// What anyone may do in a bucket.
-    pub(crate) fn of_bucket(settings: &Settings) -> Self {
-        let name = settings.get(ACL).and_then(|name| str::from_utf8(name).ok());
-        name.and_then(|name| Self::canned(name).ok()).unwrap_or(Self::Private)
-    }
-}
-
-/// Whether the request makes its object public, if it says so.
-pub(crate) fn is_public(request: &Request) -> Result<Option<bool>> {
-    let name = request
-        .header("x-amz-acl")
-        .filter(|name| !name.is_empty() && !name.starts_with("bucket-owner-"));
-    Ok(name.map(Access::canned).transpose()?.map(|access| access >= Access::Read))
-}
-
-pub(crate) fn acl_document(owner: &str, access: Access) -> Vec<u8> {
-    let everyone =
-        |xml: &mut Xml| xml.leaf("URI", "http://acs.amazonaws.com/groups/global/AllUsers");
-    let public =
-        [(Access::Read, "READ"), (Access::Write, "WRITE")].into_iter().filter(|it| access >= it.0);
-    Xml::document("AccessControlPolicy", |xml| {
-        xml.user("Owner", owner);
-        xml.element("AccessControlList", |xml| {
-            public.for_each(|(_, permission)| xml.grant("Group", everyone, permission));
-            xml.grant(
-                "CanonicalUser",
-                |xml| ["ID", "DisplayName"].iter().for_each(|it| xml.leaf(it, owner)),
-                "FULL_CONTROL",
-            );
-        });
-    })
 }

@@ -7,8 +7,8 @@ use quorate_namespace::objects::{
     Bucket, ObjectAnswer, ObjectAsk, ObjectChange, Opened, Span, is_bucket_name,
 };
 
+use crate::acl::BucketAcl;
 use crate::auth::{Identity, Verifier};
-use crate::cors;
 use crate::error::{Code, Error, Result, ensure, error};
 use crate::host::{self, Exchange, answer};
 use crate::payload::Payload;
@@ -16,6 +16,7 @@ use crate::request::Request;
 use crate::response::{Response, WithHeaders, xml_bytes};
 use crate::routes::{Access, Operation};
 use crate::xml::Element;
+use crate::{cors, health};
 
 /// The limit on a body that holds settings or tags.
 pub(crate) const SMALL_BODY_BYTES: usize = 64 << 10;
@@ -68,6 +69,11 @@ pub(crate) fn denied() -> Error {
 impl<E: Exchange> Call<'_, E> {
     async fn run(&mut self, head: Parts) -> Result<Response> {
         self.request = Request::parse(head, &self.exchange.settings().domains)?;
+        if let Some(check) = health::Check::of(&self.request) {
+            self.operation = "Health";
+            self.request.bucket.clear();
+            return Box::pin(check.answer(&*self.exchange, &self.request)).await;
+        }
         if self.request.header("origin").is_some() {
             let settings =
                 Box::pin(self.bucket()).await.map(|bucket| bucket.settings).unwrap_or_default();
@@ -110,7 +116,7 @@ impl<E: Exchange> Call<'_, E> {
             Err(error) if error.code == Code::NoSuchBucket && self.identity.key.is_some() => {
                 Err(denied())
             }
-            bucket => Ok(Access::of_bucket(&bucket?.settings)),
+            bucket => Ok(BucketAcl::of(&bucket?.settings).access),
         }
     }
 
@@ -123,6 +129,10 @@ impl<E: Exchange> Call<'_, E> {
             operation: self.operation,
             bucket: if is_named { self.request.bucket.clone() } else { String::new() },
         }
+    }
+
+    pub(crate) fn has_safeguards(&self) -> bool {
+        (self.exchange.settings().has_safeguards)()
     }
 
     pub(crate) fn user(&self) -> &str {

@@ -5,6 +5,7 @@ use quorate_namespace::objects::Settings;
 use crate::error::{Result, ensure, error};
 use crate::request::Request;
 use crate::response::{Response, WithHeaders, empty};
+use crate::xml::Child::{Groups, Text, Texts};
 use crate::xml::Element;
 
 pub(crate) const SETTING: &str = "cors";
@@ -16,7 +17,7 @@ const HEADERS: &str = "access-control-request-headers";
 pub(crate) fn check(document: &[u8]) -> Result<Vec<u8>> {
     let root = Element::parse(document, ROOT)?;
     ensure!(
-        (1..=100).contains(&root.only(&["CORSRule"])?.children.len()),
+        (1..=100).contains(&root.only(&[Groups("CORSRule")])?.children.len()),
         MalformedXML,
         "There must be 1 to 100 rules"
     );
@@ -25,12 +26,12 @@ pub(crate) fn check(document: &[u8]) -> Result<Vec<u8>> {
 
 fn check_rule(rule: &Element) -> Result<()> {
     rule.only(&[
-        "ID",
-        "AllowedOrigin",
-        "AllowedMethod",
-        "AllowedHeader",
-        "ExposeHeader",
-        "MaxAgeSeconds",
+        Text("ID"),
+        Texts("AllowedOrigin"),
+        Texts("AllowedMethod"),
+        Texts("AllowedHeader"),
+        Texts("ExposeHeader"),
+        Text("MaxAgeSeconds"),
     ])?;
     rule.required("AllowedOrigin")
         .and(rule.required("AllowedMethod"))

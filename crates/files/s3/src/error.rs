@@ -35,7 +35,8 @@ codes! {
         | NoSuchTagSet | NoSuchUpload | ObjectLockConfigurationNotFoundError
         | ServerSideEncryptionConfigurationNotFoundError,
     405 => MethodNotAllowed,
-    409 => BucketAlreadyExists | BucketNotEmpty | ConditionalRequestConflict | InvalidBucketState,
+    409 => BucketAlreadyExists | BucketAlreadyOwnedByYou | BucketNotEmpty | ConditionalRequestConflict
+        | InvalidBucketState,
     411 => MissingContentLength,
     412 => PreconditionFailed,
     416 => InvalidRange,

@@ -1,6 +1,8 @@
 //! What the protocol needs from the node that runs it.
 #![expect(async_fn_in_trait, reason = "a request stays on one thread")]
 
+use std::rc::Rc;
+
 use bytes::Bytes;
 use quorate_namespace::objects::{ObjectAnswer, ObjectAsk, ObjectChange};
 use quorate_namespace::{Answer, Ask, Caller, Change, Done, Edit, Query};
@@ -10,7 +12,7 @@ use crate::error::{Result, error};
 use crate::response::Download;
 
 /// The node's settings.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct Settings {
     /// The region that buckets report. Signatures may name any region.
     pub region: String,
@@ -20,6 +22,11 @@ pub struct Settings {
     pub scheme: &'static str,
     /// The number of replicas of a new object.
     pub replication: u16,
+    /// Whether the ACL of a new bucket also applies to its objects that have none.
+    pub bucket_acl_opens_objects: bool,
+    /// Whether all members have cluster level 5. A node that has just started may not know yet, so
+    /// ask only after the namespace has answered a query.
+    pub has_safeguards: Rc<dyn Fn() -> bool>,
 }
 
 /// What an access key's id stands for.

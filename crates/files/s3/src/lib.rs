@@ -6,6 +6,7 @@
 //! 1. A write is committed only after its length, signature and checksums have been verified.
 //! 2. Conditions on a write travel with it, and the namespace checks them.
 //! 3. A feature that is not supported is answered with status 501, and never ignored.
+//! 4. A document with a doubtful meaning is refused, and such a stored rule deletes nothing.
 //!
 //! | file | what it does |
 //! | --- | --- |
@@ -14,10 +15,14 @@
 //! | `auth/` | signatures, and the policies of forms |
 //! | `payload`, `chunks`, `checksums` | decode and verify bodies |
 //! | `attributes`, `conditions` | the headers of objects |
+//! | `acl` | what is public |
 //! | `operations/` | the operations |
-//! | `cors`, `lifecycle` | a bucket's rules, and the expiry of objects |
+//! | `cors`, `rules` | a bucket's CORS rules and lifecycle rules |
+//! | `lifecycle`, `pausing` | the expiry of objects, and its pause after a restore |
+//! | `health` | MinIO's health checks |
 //! | `response`, `error`, `xml`, `dates` | formats |
 
+mod acl;
 mod attributes;
 mod auth;
 mod call;
@@ -27,13 +32,16 @@ mod conditions;
 mod cors;
 mod dates;
 mod error;
+mod health;
 mod host;
 mod lifecycle;
 mod operations;
+mod pausing;
 mod payload;
 mod request;
 mod response;
 mod routes;
+mod rules;
 mod xml;
 
 pub use auth::sign;
@@ -42,4 +50,5 @@ pub use checksums::Digests;
 pub use error::{Code, Error, Result};
 pub use host::{AccessKey, Exchange, ObjectStore, Settings};
 pub use lifecycle::expire;
+pub use pausing::{Paused, pause_all, pause_bucket, pause_rules_for};
 pub use response::{Body, Download, Response};

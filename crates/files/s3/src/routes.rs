@@ -87,11 +87,31 @@ const UNSUPPORTED_HEADERS: [&str; 11] = [
     "x-amz-checksum-sha512",
 ];
 
-/// Headers and parameters that are supported with one value only.
-const DEFAULTS: [(&str, &str); 3] = [
-    ("x-amz-storage-class", "STANDARD"),
-    ("x-amz-bucket-object-lock-enabled", "false"),
-    ("versionId", "null"),
+/// Headers and parameters that are supported with some values only. Both storage classes get the
+/// usual number of replicas.
+const LIMITED: [(&str, &[&str]); 6] = [
+    ("x-amz-storage-class", &["STANDARD", "REDUCED_REDUNDANCY"]),
+    ("x-amz-bucket-object-lock-enabled", &["false"]),
+    ("x-amz-bucket-namespace", &["global"]),
+    ("x-amz-object-ownership", &["ObjectWriter", "BucketOwnerPreferred"]),
+    ("x-minio-extract", &["false"]),
+    ("versionId", &["null"]),
+];
+
+/// The parameters that name something else than an object's content.
+const OBJECT_SUBRESOURCES: [&str; 12] = [
+    "acl",
+    "annotation",
+    "attributes",
+    "encryption",
+    "legal-hold",
+    "restore",
+    "retention",
+    "select",
+    "tagging",
+    "torrent",
+    "uploadId",
+    "uploads",
 ];
 
 /// Parameters that may be empty without naming a subresource.
@@ -148,15 +168,19 @@ impl Operation {
         operation.check_headers(request).map(|()| operation)
     }
 
-    /// Reads may have unknown parameters with values, since applications add them to bypass caches.
+    /// Applications add unknown parameters to reads, to bypass caches. One without a value may name a
+    /// subresource instead.
     fn check_parameters(self, request: &Request, selector: &str) -> Result<()> {
+        let is_download = matches!(self, Self::GetObject | Self::HeadObject);
         for (name, value) in &request.parameters {
+            let lowercase = name.to_ascii_lowercase();
             let is_known = selector.split(' ').chain(COMMON).any(|it| it == name)
-                || name.to_ascii_lowercase().starts_with("x-amz-")
+                || (lowercase.starts_with("x-amz-") && request.header(&lowercase).is_some())
                 || (name == "partNumber"
                     && matches!(self, Self::UploadPart | Self::UploadPartCopy));
-            let is_harmless = request.method.is_safe()
-                && (!value.is_empty() || MAY_BE_EMPTY.contains(&name.as_str()));
+            let may_be_empty = MAY_BE_EMPTY.contains(&name.as_str())
+                || (is_download && !OBJECT_SUBRESOURCES.contains(&name.as_str()));
+            let is_harmless = request.method.is_safe() && (!value.is_empty() || may_be_empty);
             ensure!(
                 is_known || is_harmless,
                 NotImplemented,
@@ -168,20 +192,37 @@ impl Operation {
 
     pub(crate) fn check_headers(self, request: &Request) -> Result<()> {
         for name in request.headers.keys().map(|name| name.as_str()) {
-            let is_condition =
-                ["if-", "x-amz-if-", "x-amz-copy-source-if-"].iter().any(|it| name.starts_with(it));
-            let is_lacking = UNSUPPORTED_HEADERS.iter().any(|start| name.starts_with(start));
             ensure!(
-                !is_lacking && (!is_condition || self.takes_condition(name)),
+                self.takes_header(name),
                 NotImplemented,
                 "The header {name} is not supported here"
             );
         }
-        for (name, only) in DEFAULTS {
-            let value = request.header(name).or(request.parameter(name)).unwrap_or(only);
-            ensure!(value.eq_ignore_ascii_case(only), NotImplemented, "{name} can only be {only}");
+        for (name, supported) in LIMITED {
+            let value = request.header(name).or(request.parameter(name));
+            ensure!(
+                value.is_none_or(|value| supported.iter().any(|it| value.eq_ignore_ascii_case(it))),
+                NotImplemented,
+                "{name} can only be {}",
+                supported.join(" or ")
+            );
         }
         Ok(())
+    }
+
+    fn takes_header(self, name: &str) -> bool {
+        let starts = |all: &[&str]| all.iter().any(|start| name.starts_with(start));
+        match name {
+            // A fragment would replace the whole object (RFC 9110, 14.5).
+            "content-range" => self != Self::PutObject,
+            "x-amz-copy-source-range" => self == Self::UploadPartCopy,
+            // This asks MinIO to unpack an archive.
+            "x-amz-meta-snowball-auto-extract" => self != Self::PutObject,
+            _ if starts(&["if-", "x-amz-if-", "x-amz-copy-source-if-"]) => {
+                self.takes_condition(name)
+            }
+            _ => !starts(&UNSUPPORTED_HEADERS),
+        }
     }
 
     fn takes_condition(self, header: &str) -> bool {

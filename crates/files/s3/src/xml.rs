@@ -21,6 +21,32 @@ pub(crate) struct Element {
     pub(crate) children: Vec<Element>,
 }
 
+/// A child that an element may have.
+#[derive(Clone, Copy)]
+pub(crate) enum Child {
+    /// At most one, with text.
+    Text(&'static str),
+    /// Any number, with text.
+    Texts(&'static str),
+    /// At most one, with elements.
+    Group(&'static str),
+    /// Any number, with elements.
+    Groups(&'static str),
+    /// One that asks for a feature that we lack.
+    Unsupported(&'static str),
+}
+
+impl Child {
+    fn name(self) -> &'static str {
+        let (Self::Text(name)
+        | Self::Texts(name)
+        | Self::Group(name)
+        | Self::Groups(name)
+        | Self::Unsupported(name)) = self;
+        name
+    }
+}
+
 pub(crate) fn malformed(why: impl Display) -> Error {
     error!(MalformedXML, "The XML is not valid: {why}")
 }
@@ -101,14 +127,32 @@ impl Element {
         self.text(name).map(parse).transpose()
     }
 
-    /// Refuses children with other names.
-    pub(crate) fn only(&self, names: &[&str]) -> Result<&Self> {
-        match self.children.iter().find(|child| !names.contains(&child.name.as_str())) {
-            Some(other) => {
-                Err(error!(NotImplemented, "{} in {} is not supported", other.name, self.name))
-            }
-            None => Ok(self),
+    /// Refuses everything in this element that its reader would ignore: text, other children, a
+    /// repetition, and elements in place of text.
+    pub(crate) fn only(&self, allowed: &[Child]) -> Result<&Self> {
+        let parent = &self.name;
+        if !self.text.trim().is_empty() {
+            return Err(malformed(format_args!("{parent} holds text")));
         }
+        for Self { name, children, .. } in &self.children {
+            let fault = match allowed.iter().find(|it| it.name() == name) {
+                Some(Child::Unsupported(_)) => {
+                    return Err(error!(NotImplemented, "{name} in {parent} is not supported"));
+                }
+                None => "is unknown",
+                Some(Child::Text(_) | Child::Texts(_)) if !children.is_empty() => "holds elements",
+                Some(Child::Text(_) | Child::Group(_)) if self.all(name).count() > 1 => {
+                    "is repeated"
+                }
+                Some(_) => continue,
+            };
+            return Err(malformed(format_args!("{name} in {parent} {fault}")));
+        }
+        Ok(self)
+    }
+
+    pub(crate) fn leaf(name: &str, text: String) -> Self {
+        Self { name: name.into(), text, children: Vec::new() }
     }
 
     pub(crate) fn to_document(&self) -> Vec<u8> {

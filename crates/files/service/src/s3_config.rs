@@ -25,12 +25,21 @@ pub struct S3Config {
     pub domains: Vec<String>,
     /// The pause between two searches for expired objects. The leader's value applies.
     pub expiry_pause_ms: u64,
+    /// Whether the ACL of a bucket that this node creates also applies to its objects that have none.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub bucket_acl_opens_objects: bool,
 }
 
 impl Default for S3Config {
     fn default() -> Self {
-        let (region, domains) = ("us-east-1".into(), Vec::new());
-        Self { listen: None, keys: None, region, domains, expiry_pause_ms: 3_600_000 }
+        Self {
+            listen: None,
+            keys: None,
+            region: "us-east-1".into(),
+            domains: Vec::new(),
+            expiry_pause_ms: 3_600_000,
+            bucket_acl_opens_objects: false,
+        }
     }
 }
 

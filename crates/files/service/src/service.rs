@@ -25,7 +25,7 @@ use quorate_runtime::service::{
 };
 use quorate_runtime::set_up::SetUp;
 use quorate_runtime::status::{ClientPort, Metrics, NodeStatus};
-use quorate_runtime::tls::ClientTls;
+use quorate_runtime::tls::{ClientCertificate, ClientTls};
 use quorate_runtime::users::{BACKUP, User};
 use quorate_webhdfs::FileAccess;
 use tokio::sync::mpsc;
@@ -59,7 +59,7 @@ fn restore(
     options: RestoreOptions,
 ) -> std::io::Result<Box<dyn FirstState>> {
     let mut state: quorate_files::State = read_snapshot(snapshot)?;
-    state.begin_anew(options.backup);
+    quorate_s3::pause_all(state.begin_anew(options.backup));
     Ok(Box::new(state))
 }
 
@@ -108,8 +108,15 @@ impl NodeService for Config {
         let options = PortOptions { tls, ..PortOptions::default() };
         let s3_port =
             config.s3.listen.map(|address| Port::bind(address, "S3 clients")).transpose()?;
-        let s3_port =
-            s3_port.map(|port| port.with(options.clone()).warn_unless(options.tls.is_some()));
+        // S3 ignores certificates, and a request for one makes browsers show a dialog.
+        let s3_tls = match config.tls.as_ref().filter(|_| s3_port.is_some()) {
+            Some(tls) if tls.client_certificate == ClientCertificate::Want => Some(
+                node.loader.acceptor_without_clients(TLS_LABEL, tls).map_err(ConfigError::from)?,
+            ),
+            _ => options.tls.clone(),
+        };
+        let s3_options = PortOptions { tls: s3_tls, ..options.clone() };
+        let s3_port = s3_port.map(|port| port.with(s3_options).warn_unless(options.tls.is_some()));
         let port = config.listen.map(|address| Port::bind(address, CLIENTS)).transpose()?;
         let port = port.map(|port| port.with(options).warn_unless(!is_exposed));
         Ok(Some(Box::new(move |node| start(node, &config, port, s3_port))))

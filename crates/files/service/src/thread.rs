@@ -74,12 +74,13 @@ async fn run(setup: Setup, first_call: Option<FileCommand>) -> io::Result<()> {
     let data_path = DataPath::new(driver, setup.shared, setup.to_control);
     spawn_local(setup.scrub_file.save_regularly());
     spawn_local(report_hangs(data_path.clone(), setup.level.clone()));
-    let api = Api::new(data_path.clone(), setup.access, &config, setup.budget, setup.level);
+    let api = Api::new(data_path.clone(), setup.access, &config, setup.budget, setup.level.clone());
     if let Some(port) = setup.port {
         spawn_local(accept(api.clone(), port, Protocol::WebHdfs));
     }
     if let Some(port) = setup.s3_port {
-        spawn_local(accept(api.clone(), port, Protocol::S3(Gateway::new(&config, setup.keys))));
+        let gateway = Gateway::new(&config, setup.keys, setup.level);
+        spawn_local(accept(api.clone(), port, Protocol::S3(gateway)));
     }
     let pause = Duration::from_millis(config.s3.expiry_pause_ms);
     spawn_local(expire_regularly(api.clone(), connector.identity().node, pause));

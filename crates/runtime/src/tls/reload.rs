@@ -16,7 +16,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::Notify;
 
 use super::inspect::CertificateUse;
-use super::{ClientTls, MemberTls, TlsError};
+use super::{ClientCertificate, ClientTls, MemberTls, TlsError};
 use crate::os::{Stamp, stamp};
 use crate::sync::lock;
 
@@ -127,6 +127,17 @@ impl CertificateLoader {
         let renewed = server.clone();
         self.add(table, tls, Box::new(move || read().map(|new| renewed.set(new))));
         Ok(server)
+    }
+
+    /// Builds a second configuration from a table's certificate, which asks no client for its own.
+    pub fn acceptor_without_clients(
+        &mut self,
+        table: &'static str,
+        tls: &ClientTls,
+    ) -> Result<Reloadable<ServerConfig>, TlsError> {
+        let tls = ClientTls { client_certificate: ClientCertificate::None, ..tls.clone() };
+        let files = vec![tls.certificate.clone(), tls.key.clone()];
+        self.keys(table, files, move || tls.acceptor().map(Arc::unwrap_or_clone))
     }
 
     /// Builds the TLS configurations for incoming and outgoing member connections. They are rebuilt
@@ -278,7 +289,6 @@ mod tests {
     use std::fs;
     use std::path::Path;
 
-    use super::super::ClientCertificate;
     use super::super::tests::Authority;
     use super::*;
 

@@ -65,6 +65,10 @@ impl Check<'_> {
         let actual = self.fields.get(&name).map_or("", String::as_str);
         let holds = match test {
             "eq" => actual == value,
+            // Browsers use the last type of a list.
+            "starts-with" if name == "content-type" => {
+                actual.split(',').all(|kind| kind.trim_start().starts_with(&value))
+            }
             "starts-with" => actual.starts_with(&value),
             _ => return Err(invalid("a condition has an unknown test")),
         };
@@ -121,5 +125,28 @@ impl Verifier<'_> {
             [Signer::new(&key.secret, "", scope).sign(policy)],
         )
         .map(|()| key)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_content_type_of_a_list_must_have_the_prefix() {
+        for (name, actual, holds) in [
+            ("content-type", "image/png", true),
+            ("content-type", "image/png, image/gif", true),
+            ("content-type", "image/png,text/html", false),
+            ("key", "image/a,b", true),
+        ] {
+            let fields = &Fields::from([(name.into(), actual.into())]);
+            let mut check = Check { fields, covered: BTreeSet::new(), lengths: 0..=0 };
+            assert_eq!(
+                check.compare("starts-with", name, &"image/".into()).is_ok(),
+                holds,
+                "{actual}"
+            );
+        }
     }
 }

@@ -1,22 +1,44 @@
 //! Buckets and their settings.
 
 use bytes::Bytes;
+use quorate_namespace::Done;
 use quorate_namespace::objects::{Bucket, ObjectAnswer, ObjectAsk, ObjectChange};
 
-use crate::attributes::{ACL, acl_document, parse_tags, tags_document};
+use crate::acl::{self, BucketAcl};
+use crate::attributes::{parse_tags, tags_document, tags_in};
 use crate::call::{Call, SMALL_BODY_BYTES};
 use crate::dates;
-use crate::error::{Code, Error, Result, ensure, error};
+use crate::error::{Code, Error, Result, ensure};
 use crate::host::{Exchange, answer};
 use crate::response::{Response, WithHeaders, document, empty, xml_bytes};
 use crate::routes::Access;
+use crate::rules::{self, MINIMUM_SIZE};
+use crate::xml::Child::{Group, Groups, Text, Unsupported};
 use crate::xml::{Element, Xml};
 
+pub(super) const TAGGING: &str = "tagging";
+const MINIMUM_SIZE_HEADER: &str = "x-amz-transition-default-minimum-object-size";
 const BUCKETS_MAX: usize = 10_000;
 const TAGS_MAX: usize = 50;
 
 pub(super) fn check_tags(document: &[u8]) -> Result<Vec<u8>> {
     parse_tags(document, TAGS_MAX).map(|tags| tags_document(&tags))
+}
+
+/// The setting with the tags that a request to create a bucket has in its body.
+fn tags_of_new_bucket(body: &[u8]) -> Result<Option<Bytes>> {
+    if body.is_empty() {
+        return Ok(None);
+    }
+    let root = Element::parse(body, "CreateBucketConfiguration")?;
+    root.only(&[
+        Text("LocationConstraint"),
+        Group("Tags"),
+        Unsupported("Location"),
+        Unsupported("Bucket"),
+    ])?;
+    let tags = root.child("Tags").map(|it| tags_in(it.only(&[Groups("Tag")])?, TAGS_MAX));
+    Ok(tags.transpose()?.filter(|tags| !tags.is_empty()).map(|tags| tags_document(&tags).into()))
 }
 
 fn write_bucket(xml: &mut Xml, bucket: &Bucket) {
@@ -59,21 +81,47 @@ impl<E: Exchange> Call<'_, E> {
         Ok(found)
     }
 
-    /// The name of the canned list in the request, if it has one.
-    fn canned_acl(&self) -> Result<Option<Bytes>> {
-        let name = self.request.header("x-amz-acl").filter(|name| !name.is_empty());
-        name.map(|name| Access::canned(name).map(|_| name.to_owned().into())).transpose()
+    /// Creating a bucket again succeeds, as in S3's first region. It changes nothing, so it is
+    /// refused if it asks for other settings than the bucket has.
+    pub(super) async fn create_bucket(&mut self) -> Result<Response> {
+        let tags = tags_of_new_bucket(&self.body(SMALL_BODY_BYTES).await?)?;
+        let access = acl::of_header(&self.request)?;
+        let existing = match self.bucket().await {
+            Err(error) if error.code == Code::NoSuchBucket => {
+                let creation = self.edit(self.creation(access, tags.clone()));
+                match self.exchange.edit(creation).await? {
+                    Done::Bool(false) => Some(self.bucket().await?),
+                    _ => None,
+                }
+            }
+            bucket => Some(bucket?),
+        };
+        let agrees = |Bucket { settings, .. }: Bucket| {
+            access.is_none_or(|it| it == BucketAcl::of(&settings).access)
+                && tags.is_none_or(|it| settings.get(TAGGING) == Some(&it))
+        };
+        ensure!(
+            existing.is_none_or(agrees),
+            BucketAlreadyOwnedByYou,
+            "The bucket exists with another ACL or other tags, and keeps them"
+        );
+        Ok(empty(200).with("location", format_args!("/{}", self.request.bucket)))
     }
 
-    /// Creating a bucket again succeeds, as in S3's first region.
-    pub(super) async fn create_bucket(&mut self) -> Result<Response> {
-        let body = self.body(SMALL_BODY_BYTES).await?;
-        if !body.is_empty() {
-            Element::parse(&body, "CreateBucketConfiguration")?.only(&["LocationConstraint"])?;
+    fn creation(&self, access: Option<Access>, tags: Option<Bytes>) -> ObjectChange {
+        let has_safeguards = self.has_safeguards();
+        let opens_objects = self.exchange.settings().bucket_acl_opens_objects || !has_safeguards;
+        let all = [
+            (acl::SETTING, access.map(|access| BucketAcl { access, opens_objects }.to_setting())),
+            (acl::OPENS_OBJECTS, (opens_objects && has_safeguards).then(Bytes::new)),
+            (TAGGING, tags),
+        ];
+        let settings = all.into_iter().filter_map(|(name, it)| Some((name.into(), it?))).collect();
+        if has_safeguards {
+            ObjectChange::CreateMissingBucket { settings }
+        } else {
+            ObjectChange::CreateBucket { settings }
         }
-        let settings = self.canned_acl()?.map(|name| (ACL.to_owned(), name)).into_iter().collect();
-        self.change(ObjectChange::CreateBucket { settings }).await?;
-        Ok(empty(200).with("location", format_args!("/{}", self.request.bucket)))
     }
 
     pub(super) async fn head_bucket(&self) -> Result<Response> {
@@ -95,33 +143,36 @@ impl<E: Exchange> Call<'_, E> {
         self.bucket().await.map(|_| document("VersioningConfiguration", |_| {}))
     }
 
-    pub(super) async fn bucket_acl(&self) -> Result<Response> {
-        let bucket = self.bucket().await?;
-        Ok(xml_bytes(200, acl_document(&bucket.owner, Access::of_bucket(&bucket.settings))))
+    pub(super) async fn lifecycle(&self) -> Result<Response> {
+        let stored = self.stored(rules::SETTING, Code::NoSuchLifecycleConfiguration).await?;
+        let (document, minimum) = rules::shown(&stored)?;
+        Ok(xml_bytes(200, document).with(MINIMUM_SIZE_HEADER, minimum))
     }
 
-    /// The canned list of a request that must not have a list in its body.
-    pub(super) async fn only_canned_acl(&mut self) -> Result<Bytes> {
+    pub(super) async fn put_lifecycle(&mut self) -> Result<Response> {
+        let body = self.body(SMALL_BODY_BYTES).await?;
+        let minimum = self.request.header(MINIMUM_SIZE_HEADER).unwrap_or(MINIMUM_SIZE);
+        let value = Some(rules::check(&body, minimum)?.into());
+        self.bucket().await?;
         ensure!(
-            self.body(SMALL_BODY_BYTES).await?.is_empty(),
-            NotImplemented,
-            "Only canned ACLs are supported"
+            minimum == MINIMUM_SIZE || self.has_safeguards(),
+            ServiceUnavailable,
+            "{minimum} needs all members to run this release; finish the upgrade"
         );
-        self.canned_acl()?.ok_or_else(|| error!(InvalidRequest, "The header x-amz-acl is missing"))
+        self.change(ObjectChange::Configure { name: rules::SETTING.into(), value }).await?;
+        Ok(empty(200).with(MINIMUM_SIZE_HEADER, minimum))
     }
 
-    pub(super) async fn put_bucket_acl(&mut self) -> Result<Response> {
-        let value = Some(self.only_canned_acl().await?);
-        self.change(ObjectChange::Configure { name: ACL.into(), value }).await.map(|()| empty(200))
+    async fn stored(&self, name: &str, code: Code) -> Result<Bytes> {
+        let value = self.bucket().await?.settings.remove(name);
+        value.ok_or_else(|| Error {
+            code,
+            message: format!("The bucket has no {name} configuration"),
+        })
     }
 
     pub(super) async fn setting(&self, name: &str, code: Code) -> Result<Response> {
-        let value = self.bucket().await?.settings.remove(name);
-        let value = value.ok_or_else(|| Error {
-            code,
-            message: format!("The bucket has no {name} configuration"),
-        })?;
-        Ok(xml_bytes(200, value.into()))
+        Ok(xml_bytes(200, self.stored(name, code).await?.into()))
     }
 
     pub(super) async fn put_setting(

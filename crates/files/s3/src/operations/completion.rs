@@ -16,6 +16,7 @@ use crate::error::{Code, Result, ensure, error};
 use crate::host::Exchange;
 use crate::request::{Request, encode_path};
 use crate::response::{Response, document, quoted};
+use crate::xml::Child::Groups;
 use crate::xml::{Element, malformed};
 
 const PART_BYTES_MIN: u64 = 5 << 20;
@@ -58,6 +59,7 @@ impl Listed {
 
 fn parse(body: &[u8]) -> Result<Vec<Listed>> {
     let parts: Vec<_> = Element::parse(body, "CompleteMultipartUpload")?
+        .only(&[Groups("Part")])?
         .all("Part")
         .map(Listed::parse)
         .collect::<Result<_>>()?;

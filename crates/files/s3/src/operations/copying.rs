@@ -1,10 +1,15 @@
 //! Copies share their source's chunks. The source is read first, and the write names its version.
 //! If the source changes in between, the copy starts over.
+//!
+//! A copy does not inherit its source's ACL. But where a bucket's ACL opens its objects, it must not
+//! open the copy of a private one.
 
 use quorate_namespace::objects::{
-    Algorithm, Attributes, Content, Digest, Etag, ObjectAnswer, ObjectAsk, Opened, Span, Target,
+    Algorithm, Attributes, Content, Digest, Etag, ObjectAnswer, ObjectAsk, ObjectChange, Opened,
+    Span, Target,
 };
 
+use crate::acl::{self, BucketAcl};
 use crate::call::{Call, denied};
 use crate::checksums::{self, Digests};
 use crate::conditions::{self, is_modified, parse_range};
@@ -45,6 +50,13 @@ impl Source {
             offset: slice.offset,
             length: slice.length,
         }
+    }
+
+    /// Whether a copy in this bucket must be private, unless its request has an ACL.
+    fn is_private_in(&self, bucket: &str) -> bool {
+        let shares_fate =
+            self.bucket == bucket && self.opened.object.attributes.is_public.is_none();
+        !shares_fate && !acl::is_public(&self.opened)
     }
 
     fn is_whole(&self) -> bool {
@@ -88,13 +100,6 @@ fn replaces(request: &Request, directive: &str) -> Result<bool> {
     Ok(value == "REPLACE")
 }
 
-fn attributes_of_copy(request: &Request, source: &Attributes) -> Result<Attributes> {
-    let new = attributes::of_request(request)?;
-    let tags = if replaces(request, "x-amz-tagging-directive")? { &new.tags } else { &source.tags };
-    let rest = if replaces(request, "x-amz-metadata-directive")? { &new } else { source };
-    Ok(Attributes { tags: tags.clone(), is_public: new.is_public, ..rest.clone() })
-}
-
 fn range_of(request: &Request) -> Result<Option<(u64, u64)>> {
     match request
         .header("x-amz-copy-source-range")
@@ -107,11 +112,50 @@ fn range_of(request: &Request) -> Result<Option<(u64, u64)>> {
 }
 
 impl<E: Exchange> Call<'_, E> {
+    fn has_grant(&self, bucket: &str) -> bool {
+        self.identity.key.as_ref().is_some_and(|key| key.allows(bucket))
+    }
+
+    fn attributes_of_copy(&self, source: &Source) -> Result<Attributes> {
+        let request = &self.request;
+        let old = &source.opened.object.attributes;
+        let new = attributes::of_request(request)?;
+        let has_new_tags = replaces(request, "x-amz-tagging-directive")?;
+        ensure!(
+            has_new_tags || old.tags.is_empty() || self.has_grant(&source.bucket),
+            AccessDenied,
+            "The source's tags are not public; set x-amz-tagging-directive to REPLACE"
+        );
+        let tags = if has_new_tags { &new.tags } else { &old.tags };
+        let rest = if replaces(request, "x-amz-metadata-directive")? { &new } else { old };
+        let is_public = new.is_public.or(source.is_private_in(&request.bucket).then_some(false));
+        Ok(Attributes { tags: tags.clone(), is_public, ..rest.clone() })
+    }
+
+    /// Runs before the part is written, so a completion that sees the part also sees this change.
+    async fn keep_upload_private(&self) -> Result<()> {
+        if !BucketAcl::of(&self.bucket().await?.settings).opens_objects {
+            return Ok(());
+        }
+        ensure!(
+            self.has_safeguards(),
+            InvalidRequest,
+            "The source is private, and the bucket is public; begin the upload with x-amz-acl"
+        );
+        self.change(ObjectChange::KeepUploadPrivate { key: self.key(), upload: self.upload_id() })
+            .await
+    }
+
     async fn open_source(&self, span: Span) -> Result<Source> {
         let (bucket, key) = source_of(&self.request)?;
-        self.identity.key.as_ref().filter(|it| it.allows(&bucket)).ok_or_else(denied)?;
+        let is_granted = self.has_grant(&bucket);
         let open = ObjectAsk::Open { key: key.clone(), span };
-        answer!(ObjectAnswer::Opened(opened) = host::ask(&*self.exchange, &bucket, open).await?);
+        let found = host::ask(&*self.exchange, &bucket, open).await.map_err(|error| {
+            let is_missing = matches!(error.code, Code::NoSuchBucket | Code::NoSuchKey);
+            if is_missing && !is_granted { denied() } else { error }
+        });
+        answer!(ObjectAnswer::Opened(opened) = found?);
+        (is_granted || acl::is_public(&opened)).then_some(()).ok_or_else(denied)?;
         let holds = is_modified(&self.request, "x-amz-copy-source-", &opened.object)?;
         ensure!(holds, PreconditionFailed, "At least one of the preconditions did not hold");
         Ok(Source { bucket, key, opened: *opened })
@@ -160,7 +204,7 @@ impl<E: Exchange> Call<'_, E> {
         );
         until_fresh(async || {
             let source = self.open_source(Span::ALL).await?;
-            let attributes = attributes_of_copy(request, &source.opened.object.attributes)?;
+            let attributes = self.attributes_of_copy(&source)?;
             let target = Target::Object { attributes, conditions: conditions::of_write(request)? };
             let digest =
                 self.with_checksum_of(&source, source.opened.object.digest.clone(), wanted).await?;
@@ -170,7 +214,9 @@ impl<E: Exchange> Call<'_, E> {
     }
 
     pub(super) async fn copy_part(&self) -> Result<Response> {
-        let (range, (target, wanted)) = (range_of(&self.request)?, self.part_target().await?);
+        let range = range_of(&self.request)?;
+        let (target, upload) = self.part_target().await?;
+        let wanted = upload.checksum.as_ref().map(|it| it.algorithm);
         until_fresh(async || {
             let source = self
                 .open_source(
@@ -179,6 +225,9 @@ impl<E: Exchange> Call<'_, E> {
                 .await?;
             let fits = range.is_none_or(|(_, length)| length == source.opened.slice.length);
             ensure!(fits, InvalidRange, "The range exceeds the source");
+            if upload.attributes.is_public.is_none() && source.is_private_in(&self.request.bucket) {
+                self.keep_upload_private().await?;
+            }
             let digest = self.with_checksum_of(&source, source.part_digest(), wanted).await?;
             self.copy("CopyPartResult", target.clone(), &source, digest).await
         })

@@ -8,6 +8,7 @@ use crate::conditions::{self, etags, modified_at};
 use crate::error::{Error, Result, ensure};
 use crate::host::Exchange;
 use crate::response::{Response, document, empty};
+use crate::xml::Child::{Groups, Text};
 use crate::xml::{Element, Xml};
 
 const KEYS_MAX: usize = 1_000;
@@ -15,7 +16,7 @@ const KEYS_MAX: usize = 1_000;
 const BATCH_KEYS: usize = 250;
 
 fn deletion(object: &Element) -> Result<ObjectChange> {
-    object.only(&["Key", "VersionId", "ETag", "Size", "LastModifiedTime"])?;
+    object.only(&["Key", "VersionId", "ETag", "Size", "LastModifiedTime"].map(Text))?;
     ensure!(
         matches!(object.text("VersionId"), None | Some("null" | "")),
         NotImplemented,
@@ -35,6 +36,7 @@ fn deletion(object: &Element) -> Result<ObjectChange> {
 /// Returns the deletions, and whether only failures are reported.
 fn parse(body: &[u8]) -> Result<(Vec<ObjectChange>, bool)> {
     let root = Element::parse(body, "Delete")?;
+    root.only(&[Groups("Object"), Text("Quiet")])?;
     ensure!(
         (1..=KEYS_MAX).contains(&root.all("Object").count()),
         MalformedXML,

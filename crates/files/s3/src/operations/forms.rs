@@ -131,8 +131,25 @@ impl Form {
     }
 }
 
+/// Replaces the variable in all fields by the last part of the file's path. The policy is checked
+/// against the results.
+fn insert_file_name(fields: &mut Fields, path: &str) -> Result<()> {
+    const VARIABLE: &str = "${filename}";
+    let name = path.rsplit(['/', '\\']).next().unwrap_or_default();
+    let count: usize = fields.values().map(|value| value.matches(VARIABLE).count()).sum();
+    ensure!(
+        count * name.len() <= FIELD_BYTES_MAX,
+        MaxMessageLengthExceeded,
+        "A form's fields have at most {FIELD_BYTES_MAX} bytes"
+    );
+    fields.values_mut().for_each(|value| *value = value.replace(VARIABLE, name));
+    Ok(())
+}
+
 /// The request that has the form's fields as its headers.
 fn as_headers(fields: &Fields) -> Result<Request> {
+    let acls = fields.get("acl").zip(fields.get("x-amz-acl"));
+    ensure!(acls.is_none_or(|(a, b)| a == b), InvalidArgument, "The form has two ACLs");
     let mut headers = HeaderMap::new();
     for (name, value) in fields {
         let name = if name == "acl" { "x-amz-acl" } else { name };
@@ -160,11 +177,12 @@ impl<E: Exchange> Call<'_, E> {
     pub(super) async fn post_object(&mut self) -> Result<Response> {
         let mut form = Form::new(&self.request)?;
         let (mut fields, file_name) = form.fields(self.exchange).await?;
-        let key = fields
+        insert_file_name(&mut fields, &file_name)?;
+        self.request.key = fields
             .get("key")
+            .cloned()
             .ok_or_else(|| error!(InvalidArgument, "The form lacks the field key"))?;
-        self.request.key = key.replace("${filename}", &file_name);
-        fields.extend([("key".into(), self.key()), ("bucket".into(), self.request.bucket.clone())]);
+        fields.insert("bucket".into(), self.request.bucket.clone());
         let lengths = self.authorize_form(&fields).await?;
         let headers = as_headers(&fields)?;
         let (target, payload) =

@@ -1,5 +1,6 @@
 //! The operations, as methods of a call that has been authorized.
 
+mod access;
 mod buckets;
 mod completion;
 mod copying;
@@ -10,6 +11,7 @@ mod reading;
 mod uploads;
 mod writing;
 
+use buckets::TAGGING;
 use listing::Style;
 
 use crate::call::Call;
@@ -17,9 +19,7 @@ use crate::error::{Code, Result};
 use crate::host::Exchange;
 use crate::response::Response;
 use crate::routes::Operation::{self, *};
-use crate::{cors, lifecycle};
-
-const TAGGING: &str = "tagging";
+use crate::{cors, rules};
 
 impl<E: Exchange> Call<'_, E> {
     /// Rare operations are boxed, so that the future of a common one stays small.
@@ -43,9 +43,7 @@ impl<E: Exchange> Call<'_, E> {
             GetBucketAcl => self.bucket_acl().await,
             PutBucketAcl => self.put_bucket_acl().await,
             GetBucketCors => self.setting(cors::SETTING, Code::NoSuchCORSConfiguration).await,
-            GetBucketLifecycle => {
-                self.setting(lifecycle::SETTING, Code::NoSuchLifecycleConfiguration).await
-            }
+            GetBucketLifecycle => self.lifecycle().await,
             GetBucketTagging => self.setting(TAGGING, Code::NoSuchTagSet).await,
             GetBucketPolicy => self.setting("policy", Code::NoSuchBucketPolicy).await,
             GetBucketEncryption => {
@@ -56,10 +54,10 @@ impl<E: Exchange> Call<'_, E> {
                 self.setting("lock", Code::ObjectLockConfigurationNotFoundError).await
             }
             PutBucketCors => self.put_setting(cors::SETTING, cors::check).await,
-            PutBucketLifecycle => self.put_setting(lifecycle::SETTING, lifecycle::check).await,
+            PutBucketLifecycle => self.put_lifecycle().await,
             PutBucketTagging => self.put_setting(TAGGING, buckets::check_tags).await,
             DeleteBucketCors => self.delete_setting(cors::SETTING).await,
-            DeleteBucketLifecycle => self.delete_setting(lifecycle::SETTING).await,
+            DeleteBucketLifecycle => self.delete_setting(rules::SETTING).await,
             DeleteBucketTagging => self.delete_setting(TAGGING).await,
             ListObjects => self.list_objects(Style::First).await,
             ListObjectsV2 => self.list_objects(Style::Second).await,

@@ -2,10 +2,11 @@
 //! to the same version.
 
 use http::Method;
-use quorate_namespace::objects::{Digest, Object, Opened, Parts, Span};
+use quorate_namespace::objects::{Digest, Opened, Parts, Span};
 
 use super::uploads::part_number;
-use crate::attributes::{METADATA, STORED, acl_document, tags_document};
+use crate::acl::is_public;
+use crate::attributes::{METADATA, STORED, tags_document};
 use crate::call::{Call, denied};
 use crate::conditions::{allows_range, is_modified, parse_range};
 use crate::error::{Code, Result, ensure};
@@ -15,18 +16,12 @@ use crate::routes::Access;
 use crate::xml::Xml;
 use crate::{checksums, dates, lifecycle};
 
-fn is_public(opened: &Opened) -> bool {
-    opened
-        .object
-        .attributes
-        .is_public
-        .unwrap_or(Access::of_bucket(&opened.settings) >= Access::Read)
-}
+/// The headers that status 304 repeats (RFC 9110, 15.4.5).
+const CACHING: [&str; 5] = ["cache-control", "etag", "expires", "last-modified", "vary"];
 
-fn with_validators(response: Response, object: &Object) -> Response {
-    response
-        .with("etag", quoted(object.digest.etag))
-        .with("last-modified", dates::http(object.modified_ms))
+fn not_modified(whole: &Response) -> Response {
+    let kept = whole.headers().iter().filter(|(name, _)| CACHING.contains(&name.as_str()));
+    kept.fold(empty(304), |it, (name, value)| it.with_bytes(name.as_str(), value.as_bytes()))
 }
 
 /// Browsers share cookies between the ports of a host, so a page gets an origin of its own, and runs
@@ -78,7 +73,7 @@ impl<E: Exchange> Call<'_, E> {
             (span, opened) = (None, Box::pin(self.open_for_client(None)).await?);
         }
         if !is_modified(&self.request, "", &opened.object)? {
-            return Ok(with_validators(empty(304), &opened.object));
+            return Ok(not_modified(&self.with_attributes(empty(200), &opened)?));
         }
         let response = self.with_attributes(self.with_range(&opened, span)?, &opened)?;
         let has_body = self.request.method == Method::GET && opened.slice.length > 0;
@@ -172,7 +167,9 @@ impl<E: Exchange> Call<'_, E> {
         Opened { object, settings, .. }: &Opened,
     ) -> Result<Response> {
         let attributes = &object.attributes;
-        let mut response = with_validators(response, object)
+        let mut response = response
+            .with("etag", quoted(object.digest.etag))
+            .with("last-modified", dates::http(object.modified_ms))
             .with("accept-ranges", "bytes")
             .with("content-type", "binary/octet-stream")
             .with_some("vary", settings.contains_key(crate::cors::SETTING).then_some("Origin"))
@@ -244,11 +241,5 @@ impl<E: Exchange> Call<'_, E> {
 
     pub(super) async fn object_tags(&self) -> Result<Response> {
         Ok(xml_bytes(200, tags_document(&self.open(Span::NOTHING).await?.object.attributes.tags)))
-    }
-
-    pub(super) async fn object_acl(&self) -> Result<Response> {
-        let opened = self.open(Span::NOTHING).await?;
-        let access = if is_public(&opened) { Access::Read } else { Access::Private };
-        Ok(xml_bytes(200, acl_document(&opened.object.owner, access)))
     }
 }

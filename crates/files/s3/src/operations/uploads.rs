@@ -89,16 +89,17 @@ impl<E: Exchange> Call<'_, E> {
         Ok((*upload, parts, has_more))
     }
 
-    /// The part that the request writes, and the checksum that its upload needs.
-    pub(super) async fn part_target(&self) -> Result<(Target, Option<Algorithm>)> {
+    /// The part that the request writes, and its upload.
+    pub(super) async fn part_target(&self) -> Result<(Target, Upload)> {
         let number = part_number(&self.request)?
             .ok_or_else(|| error!(InvalidArgument, "partNumber is missing"))?;
         let (upload, ..) = self.parts(0, 0).await?;
-        Ok((Target::Part { upload: upload.id, number }, upload.checksum.map(|it| it.algorithm)))
+        Ok((Target::Part { upload: upload.id.clone(), number }, upload))
     }
 
     pub(super) async fn upload_part(&mut self) -> Result<Response> {
-        let (target, wanted) = self.part_target().await?;
+        let (target, upload) = self.part_target().await?;
+        let wanted = upload.checksum.map(|it| it.algorithm);
         let mut payload = self.payload()?.with_checksum(&self.request)?;
         payload.algorithm = payload.algorithm.or(wanted);
         ensure!(

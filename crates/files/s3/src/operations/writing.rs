@@ -1,4 +1,4 @@
-//! Writes objects, their tags and their access control lists.
+//! Writes objects and their tags.
 
 use quorate_namespace::objects::{Content, Digest, ObjectAsk, ObjectChange, Tags, Target, Write};
 
@@ -96,13 +96,5 @@ impl<E: Exchange> Call<'_, E> {
         self.change(ObjectChange::SetTags { key: self.key(), tags: Tags::new() })
             .await
             .map(|()| empty(204))
-    }
-
-    pub(super) async fn put_object_acl(&mut self) -> Result<Response> {
-        self.only_canned_acl().await?;
-        let is_public = attributes::is_public(&self.request)? == Some(true);
-        self.change(ObjectChange::SetPublic { key: self.key(), is_public })
-            .await
-            .map(|()| empty(200))
     }
 }

@@ -1,4 +1,7 @@
 //! Tests of the protocol on a namespace in memory. `interop/s3/` runs real clients.
 
+mod lifecycle;
+mod privacy;
 mod requests;
+mod script;
 mod server;

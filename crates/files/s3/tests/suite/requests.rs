@@ -1,13 +1,12 @@
-//! Requests, each with its status and a part of its response. `UPLOAD` stands for the latest upload's id.
+//! Scripts of requests about bodies, conditions, grants and the habits of clients.
 
 use futures_util::FutureExt;
 use quorate_contracts::Random;
 
+use crate::script::{Script, expect};
 use crate::server::Server;
 
-type Script = &'static [(&'static str, u16, &'static str)];
-
-const BAD_BODIES: Script = &[
+const BAD_BODIES: Script<'_> = &[
     ("all PUT /one/k||old", 200, "etag: 149603e6c03516362a8da23f624db945"),
     ("all PUT /one/k|content-md5: FJYD5sA1FjYqjaI/Yk25RQ==||new", 400, "BadDigest"),
     ("all PUT /one/k|content-md5: x||new", 400, "InvalidDigest"),
@@ -45,7 +44,7 @@ const BAD_BODIES: Script = &[
     ("all POST /one?delete||<!DOCTYPE x [<!ENTITY a 'b'>]><Delete/>", 400, "MalformedXML"),
 ];
 
-const CONDITIONS: Script = &[
+const CONDITIONS: Script<'_> = &[
     ("all PUT /one/k|if-match: *||old", 404, "NoSuchKey"),
     ("all PUT /one/k|if-none-match: *||old", 200, ""),
     ("all PUT /one/k|if-none-match: *||new", 412, "PreconditionFailed"),
@@ -78,7 +77,7 @@ const CONDITIONS: Script = &[
     ("all GET /one?list-type=2&prefix=&delimiter=/", 200, "<KeyCount>1</KeyCount>"),
 ];
 
-const UNSUPPORTED: Script = &[
+const UNSUPPORTED: Script<'_> = &[
     ("all PUT /one/k|x-amz-server-side-encryption: AES256||x", 501, ""),
     ("all PUT /one/k|x-amz-object-lock-mode: COMPLIANCE||x", 501, ""),
     ("all PUT /one/k|x-amz-storage-class: GLACIER||x", 501, ""),
@@ -95,10 +94,17 @@ const UNSUPPORTED: Script = &[
         "",
     ),
     ("all GET /one?website", 501, ""),
+    ("all GET /one/k?retention", 501, ""),
+    ("all PUT /one/k|x-amz-meta-snowball-auto-extract: true||x", 501, ""),
+    ("all PUT /one/k|content-range: bytes 5-5/6||x", 501, ""),
+    ("all PUT /one/k?x-amz-server-side-encryption=AES256||x", 501, ""),
+    ("all PUT /one/k|x-amz-copy-source: one/a|x-amz-copy-source-range: bytes=0-1", 501, ""),
+    ("all PUT /two|x-amz-object-ownership: BucketOwnerEnforced", 501, ""),
+    ("all HEAD /two", 404, ""),
     ("all GET /one/k", 404, "NoSuchKey"),
 ];
 
-const ACCESS: Script = &[
+const ACCESS: Script<'_> = &[
     ("all PUT /two", 200, ""),
     ("all PUT /two/page|content-type: text/html||<script>", 200, ""),
     ("nobody GET /two/page", 403, "InvalidAccessKeyId"),
@@ -112,6 +118,7 @@ const ACCESS: Script = &[
     ("- GET /two/page", 403, ""),
     ("- GET /two/missing", 403, ""),
     ("all PUT /two?acl|x-amz-acl: public-read", 200, ""),
+    ("all PUT /two/page?acl|x-amz-acl: public-read", 200, ""),
     ("- GET /page|host: two.localhost:9000", 200, "content-security-policy: sandbox"),
     ("- PUT /two/page||x", 403, ""),
     ("few GET /two/page", 200, ""),
@@ -131,7 +138,7 @@ const ACCESS: Script = &[
         204,
         "",
     ),
-    ("- GET /two/f", 200, "content-length: 5"),
+    ("all GET /two/f", 200, "content-length: 5"),
     (
         "all PUT /two?cors||<CORSConfiguration><CORSRule><AllowedOrigin>https://*.example</AllowedOrigin><AllowedMethod>PUT</AllowedMethod></CORSRule></CORSConfiguration>",
         200,
@@ -145,9 +152,73 @@ const ACCESS: Script = &[
     ("- OPTIONS /two/k|origin: https://a.example.org|access-control-request-method: PUT", 403, ""),
 ];
 
-const EXPIRING: Script = &[
+const HABITS: Script<'_> = &[
     (
-        "all PUT /one?lifecycle||<LifecycleConfiguration><Rule><Status>Enabled</Status><Filter><And><Prefix>tmp/</Prefix><Tag><Key>a</Key><Value>b</Value></Tag></And></Filter><Expiration><Days>2</Days></Expiration></Rule><Rule><Status>Enabled</Status><AbortIncompleteMultipartUpload><DaysAfterInitiation>2</DaysAfterInitiation></AbortIncompleteMultipartUpload></Rule><Rule><Status>Disabled</Status><Expiration><Days>1</Days></Expiration></Rule></LifecycleConfiguration>",
+        "all PUT /one/logo|x-amz-acl: public-read|cache-control: max-age=60|expires: 0|x-amz-storage-class: REDUCED_REDUNDANCY||x",
+        200,
+        "",
+    ),
+    ("- GET /one/logo?1700000000", 200, "||x"),
+    ("- GET /one/logo|if-none-match: *", 304, "cache-control: max-age=60"),
+    ("- HEAD /one/logo|if-none-match: *", 304, "expires: 0"),
+    ("- GET /minio/health/live", 200, ""),
+    ("- HEAD /minio/health/cluster", 200, ""),
+    ("- GET /minio/health/cluster?maintenance=true", 501, ""),
+    ("all GET /minio/health/live", 404, "NoSuchBucket"),
+    (
+        "all PUT /two||<CreateBucketConfiguration><Tags><Tag><Key>team</Key><Value>a</Value></Tag></Tags></CreateBucketConfiguration>",
+        200,
+        "",
+    ),
+    (
+        "all PUT /two||<CreateBucketConfiguration><Tags><Tag><Key>team</Key><Value>a</Value></Tag></Tags></CreateBucketConfiguration>",
+        200,
+        "",
+    ),
+    (
+        "all PUT /two||<CreateBucketConfiguration><Tags><Tag><Key>team</Key><Value>b</Value></Tag></Tags></CreateBucketConfiguration>",
+        409,
+        "",
+    ),
+    ("all GET /two?tagging", 200, "<Key>team</Key><Value>a</Value>"),
+];
+
+const DOUBTFUL: Script<'_> = &[
+    ("all PUT /one/k|x-amz-tagging: a=b||x", 200, ""),
+    (
+        "all POST /one?delete||<Delete><Object><Key>k</Key><Key>other</Key></Object></Delete>",
+        400,
+        "is repeated",
+    ),
+    (
+        "all POST /one?delete||<Delete><Object><Key>k<B/>2</Key></Object></Delete>",
+        400,
+        "holds elements",
+    ),
+    (
+        "all POST /one?delete||<Delete><Object><Key>k</Key></Object><ETag>1</ETag></Delete>",
+        400,
+        "is unknown",
+    ),
+    (
+        "all PUT /one/k?tagging||<Tagging><TagSet><Key>c</Key><Value>d</Value></TagSet></Tagging>",
+        400,
+        "is unknown",
+    ),
+    ("all PUT /one/k?tagging||<Tagging><TagSet>c=d</TagSet></Tagging>", 400, "holds text"),
+    ("all PUT /one/k|x-amz-acl: public-read|x-amz-acl: private||new", 400, "several values"),
+    ("all POST /one/k?uploads", 200, ""),
+    (
+        "all POST /one/k?uploadId=UPLOAD||<CompleteMultipartUpload><part/></CompleteMultipartUpload>",
+        400,
+        "is unknown",
+    ),
+    ("all GET /one/k", 200, "x-amz-tagging-count: 1"),
+];
+
+const EXPIRING: Script<'_> = &[
+    (
+        "all PUT /one?lifecycle||<LifecycleConfiguration><Rule><Status>Enabled</Status><Filter><And><Prefix>tmp/</Prefix><Tag><Key>a</Key><Value>b</Value></Tag></And></Filter><Expiration><Days>2</Days></Expiration></Rule><Rule><Status>Enabled</Status><Filter/><AbortIncompleteMultipartUpload><DaysAfterInitiation>2</DaysAfterInitiation></AbortIncompleteMultipartUpload></Rule><Rule><Status>Disabled</Status><Prefix/><Expiration><Days>1</Days></Expiration></Rule></LifecycleConfiguration>",
         200,
         "",
     ),
@@ -157,34 +228,6 @@ const EXPIRING: Script = &[
     ("all POST /one/k?uploads", 200, ""),
     ("all HEAD /one/tmp/tagged", 200, "expiry-date=Mon, 18 Jan 2027 00:00:00 GMT"),
 ];
-
-/// Runs a script. `change` may alter each request, and `check` sees each response.
-fn run(
-    script: Script,
-    mut change: impl FnMut(String) -> String,
-    check: impl Fn(&str, (u16, &str), String),
-) -> Server {
-    let (mut server, mut upload) = (Server::new(), String::new());
-    for &(request, status, part) in script {
-        let response = server.send(&change(request.replace("UPLOAD", &upload))).unwrap_or_default();
-        upload = response.split("<UploadId>").nth(1).map_or(upload, |rest| rest[..28].into());
-        check(request, (status, part), response);
-    }
-    server
-}
-
-fn expect(script: Script) -> Server {
-    run(
-        script,
-        |request| request,
-        |request, (status, part), response| {
-            assert!(
-                response.starts_with(&status.to_string()) && response.contains(part),
-                "{request}\n{response}"
-            );
-        },
-    )
-}
 
 #[test]
 fn a_bad_body_leaves_the_old_object() {
@@ -200,6 +243,40 @@ fn puts_copies_completions_and_deletions_take_conditions() {
 #[test]
 fn unsupported_features_are_refused_and_change_nothing() {
     expect(UNSUPPORTED);
+}
+
+#[test]
+fn what_stock_clients_send_is_served() {
+    expect(HABITS);
+}
+
+#[test]
+fn a_request_with_a_doubtful_meaning_is_refused_and_changes_nothing() {
+    expect(DOUBTFUL);
+}
+
+#[test]
+fn a_form_has_the_last_part_of_its_file_name_in_every_field() {
+    let field = |name, value| {
+        format!("--B\r\nContent-Disposition: form-data; name={name}\r\n\r\n{value}\r\n")
+    };
+    for path in ["holiday/day1/a.png", "C:\\photos\\a.png"] {
+        let fields = field("key", "up/${filename}") + &field("x-amz-meta-name", "${filename}");
+        let file = format!(
+            "--B\r\nContent-Disposition: form-data; name=file; filename=\"{path}\"\r\n\r\nx\r\n--B--"
+        );
+        expect(&[
+            ("all PUT /one?acl|x-amz-acl: public-read-write", 200, ""),
+            (
+                &format!(
+                    "- POST /one|content-type: multipart/form-data; boundary=B||{fields}{file}"
+                ),
+                204,
+                "",
+            ),
+            ("all GET /one/up/a.png", 200, "x-amz-meta-name: a.png"),
+        ]);
+    }
 }
 
 #[test]
@@ -236,7 +313,7 @@ fn mutated_requests_get_an_answer() {
         "\"",
     ];
     let mut random = Random::new(1);
-    for script in [BAD_BODIES, CONDITIONS, ACCESS, EXPIRING].repeat(60) {
+    for script in [BAD_BODIES, CONDITIONS, ACCESS, EXPIRING, HABITS].repeat(60) {
         let mutate = |mut request: String| {
             let at = random.below(2 * request.len() as u64) as usize;
             let end = (at + random.below(4) as usize).min(request.len());
@@ -245,7 +322,7 @@ fn mutated_requests_get_an_answer() {
             }
             request
         };
-        run(script, mutate, |request, _, response| {
+        Server::new().run(script, mutate, |request, _, response| {
             assert!(!response.starts_with("500"), "{request}\n{response}")
         });
     }

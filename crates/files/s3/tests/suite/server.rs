@@ -1,6 +1,7 @@
 //! A server without I/O, which keeps all data in one chunk.
 
 use std::cell::{Cell, RefCell};
+use std::rc::Rc;
 
 use bytes::Bytes;
 use futures_util::FutureExt;
@@ -10,9 +11,9 @@ use quorate_s3::{AccessKey, Body, Digests, Download, Exchange, ObjectStore, Resu
 const SECRET: &str = "secret";
 
 pub(crate) struct Server {
-    settings: Settings,
+    pub(crate) settings: Settings,
     pub(crate) unix_ms: i64,
-    names: RefCell<Namespace>,
+    pub(crate) names: RefCell<Namespace>,
     chunk: Vec<u8>,
     /// Where the current upload starts in the chunk.
     start: usize,
@@ -29,6 +30,8 @@ impl Server {
             domains: vec!["localhost".into()],
             scheme: "http",
             replication: 1,
+            bucket_acl_opens_objects: false,
+            has_safeguards: Rc::new(|| true),
         };
         let (names, chunk, start, digests, unread, last_random) = Default::default();
         let mut server = Self {
@@ -44,6 +47,10 @@ impl Server {
         server.names.get_mut().execute(&Command::Allocate { replication: 1 }).unwrap();
         server.send("all PUT /one");
         server
+    }
+
+    pub(crate) fn set_level(&mut self, level: u32) {
+        self.settings.has_safeguards = Rc::new(move || level >= 5);
     }
 
     /// Sends `KEY METHOD TARGET|HEADER: VALUE|...||BODY`. The key `-` signs nothing. Returns the

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use quorate_files::{Error, Health};
 use quorate_namespace::{Answer, Ask, Change, Command, Edit, ErrorKind, Outcome, Query};
-use quorate_runtime::level::{ClusterLevel, WORKERS};
+use quorate_runtime::level::{ClusterLevel, SAFEGUARDS, WORKERS};
 use quorate_runtime::net::Reserved;
 use quorate_runtime::os::unix_ms;
 use quorate_webhdfs::{Response, Settings};
@@ -119,11 +119,16 @@ impl Api {
         Ok(Some((answer, reserved)))
     }
 
-    pub(super) async fn edit(&self, edit: Edit) -> HandlerResult<Outcome> {
+    pub(super) async fn edit(&self, mut edit: Edit) -> HandlerResult<Outcome> {
         if matches!(edit.change, Change::Xattr { .. }) && !self.reaches(WORKERS).await {
             let why =
                 "extended attributes need all members to run this release; finish the upgrade";
             return Err(Response::refused(why));
+        }
+        if let Change::Clone { destination } = &edit.change
+            && self.level.get() >= SAFEGUARDS
+        {
+            edit.change = Change::Copy { destination: destination.clone() };
         }
         self.apply(edit).await.map_err(error_response)
     }

@@ -55,9 +55,9 @@ fn stays_in(operation: &Operation, tops: &[String]) -> bool {
 /// The paths that an edit touches besides its own, or `None` if they cannot be known beforehand.
 fn other_paths(edit: &Edit) -> Option<&[String]> {
     match &edit.change {
-        Change::Rename { destination, .. } | Change::Clone { destination } => {
-            Some(std::slice::from_ref(destination))
-        }
+        Change::Rename { destination, .. }
+        | Change::Clone { destination }
+        | Change::Copy { destination } => Some(std::slice::from_ref(destination)),
         Change::Concat { sources } => Some(sources),
         Change::Undelete { id: Some(_), .. } | Change::Object(_) => None,
         Change::Undelete { id: None, destination } => Some(destination.as_slice()),

@@ -20,6 +20,7 @@ pub(crate) use expiry::expire_regularly;
 use hyper::header::{self, HeaderValue};
 use hyper::http::request::Parts;
 pub(crate) use keys::{GRANT, Keyring};
+use quorate_runtime::level::{ClusterLevel, SAFEGUARDS};
 use quorate_s3::{Body, Settings};
 
 use super::api::Api;
@@ -35,12 +36,19 @@ pub(crate) struct Gateway {
 }
 
 impl Gateway {
-    pub(crate) fn new(config: &Config, keys: Keyring) -> Rc<Self> {
+    pub(crate) fn new(config: &Config, keys: Keyring, level: ClusterLevel) -> Rc<Self> {
         let region = config.s3.region.clone();
         let domains = [&config.s3.domains[..], &["localhost".into()]].concat();
         let scheme = if config.tls.is_some() { "https" } else { "http" };
         Rc::new(Self {
-            settings: Settings { region, domains, scheme, replication: config.replication.into() },
+            settings: Settings {
+                region,
+                domains,
+                scheme,
+                replication: config.replication.into(),
+                bucket_acl_opens_objects: config.s3.bucket_acl_opens_objects,
+                has_safeguards: Rc::new(move || level.get() >= SAFEGUARDS),
+            },
             keys,
         })
     }

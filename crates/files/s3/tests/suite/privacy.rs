@@ -1,0 +1,252 @@
+//! What anonymous clients can read, in new buckets and in those whose ACL opens their objects.
+
+use quorate_namespace::objects::{ObjectAnswer, ObjectAsk};
+use quorate_namespace::{Answer, Ask, Caller, Change, Edit, Query, RenameMode};
+
+use crate::script::{Script, expect};
+use crate::server::Server;
+
+const COMPLETE: &str = "all POST /site/big?uploadId=UPLOAD||<CompleteMultipartUpload><Part><PartNumber>1</PartNumber><ETag>9dd4e461268c8034f5c8564e155c67a6</ETag></Part></CompleteMultipartUpload>";
+
+/// Has the bucket `site`, which became public at level 4, with a `page` that follows it and a private `secret`.
+fn upgraded() -> Server {
+    let mut server = Server::new();
+    server.set_level(4);
+    server.expect(&[
+        ("all PUT /site|x-amz-acl: public-read", 200, ""),
+        ("all PUT /site/page||x", 200, ""),
+        ("all PUT /site/secret|x-amz-acl: private||x", 200, ""),
+        ("all PUT /one/plain||x", 200, ""),
+    ]);
+    server.set_level(5);
+    server
+}
+
+fn list_of(grants: &[(&str, &str)]) -> String {
+    let grant = |(who, what): &(&str, &str)| {
+        let grantee = match *who {
+            "*" => "<URI>http://acs.amazonaws.com/groups/global/AllUsers</URI>".into(),
+            user => format!("<ID>{user}</ID>"),
+        };
+        format!("<Grant><Grantee>{grantee}</Grantee><Permission>{what}</Permission></Grant>")
+    };
+    let grants = String::from_iter(grants.iter().map(grant));
+    format!(
+        "<AccessControlPolicy><Owner><ID>all</ID></Owner><AccessControlList>{grants}</AccessControlList></AccessControlPolicy>"
+    )
+}
+
+#[test]
+fn a_buckets_acl_opens_its_listing_and_not_its_objects() {
+    for opening in
+        ["all PUT /site|x-amz-acl: public-read", "all PUT /site|x-amz-acl: public-read-write"]
+    {
+        expect(&[
+            (opening, 200, ""),
+            ("all PUT /site/plain||x", 200, ""),
+            ("all PUT /site/open|x-amz-acl: public-read||x", 200, ""),
+            ("all PUT /site/copy|x-amz-copy-source: site/open", 200, ""),
+            ("all PUT /site?acl|x-amz-acl: public-read", 200, ""),
+            ("all GET /site?acl", 200, "AllUsers"),
+            ("- GET /site", 200, "<Key>plain</Key>"),
+            ("- GET /site/open", 200, ""),
+            ("- GET /site/plain", 403, ""),
+            ("- GET /site/copy", 403, ""),
+            ("- GET /site/missing", 404, ""),
+        ]);
+    }
+}
+
+#[test]
+fn a_bucket_that_was_public_keeps_serving_until_it_is_made_private() {
+    upgraded().expect(&[
+        ("all PUT /site/new||x", 200, ""),
+        ("all PUT /site", 200, ""),
+        ("all PUT /site?acl|x-amz-acl: public-read", 200, ""),
+        ("- GET /site/page", 200, ""),
+        ("- GET /site/new", 200, ""),
+        ("all PUT /site?acl|x-amz-acl: private", 200, ""),
+        ("all PUT /site?acl|x-amz-acl: public-read", 200, ""),
+        ("- GET /site/page", 403, ""),
+        ("all PUT /one?acl|x-amz-acl: public-read", 200, ""),
+        ("- GET /one/plain", 403, ""),
+    ]);
+}
+
+#[test]
+fn a_setting_lets_the_acl_of_a_new_bucket_open_its_objects() {
+    let mut server = expect(&[("all PUT /one/k||x", 200, "")]);
+    server.settings.bucket_acl_opens_objects = true;
+    server.expect(&[
+        ("all PUT /site", 200, ""),
+        ("all PUT /site/k||x", 200, ""),
+        ("- GET /site/k", 403, ""),
+        ("all PUT /site?acl|x-amz-acl: public-read", 200, ""),
+        ("- GET /site/k", 200, ""),
+        ("all PUT /one|x-amz-acl: private", 200, ""),
+        ("all PUT /one?acl|x-amz-acl: public-read", 200, ""),
+        ("- GET /one/k", 403, ""),
+    ]);
+}
+
+#[test]
+fn settings_keep_their_encoding_and_new_values_wait_for_level_5() {
+    for (level, opens_objects, expected) in [
+        (4, false, &[("acl", "public-read")][..]),
+        (4, true, &[("acl", "public-read")]),
+        (5, false, &[("acl", "public-read listing-only")]),
+        (5, true, &[("acl", "public-read"), ("acl-opens-objects", "")]),
+    ] {
+        let mut server = Server::new();
+        server.set_level(level);
+        server.settings.bucket_acl_opens_objects = opens_objects;
+        server.expect(&[("all PUT /site|x-amz-acl: public-read", 200, "")]);
+        let ask = Ask::Object(ObjectAsk::Bucket.into());
+        let query = Query { caller: Caller::default(), path: "/site".into(), ask };
+        let Ok(Answer::Object(ObjectAnswer::Bucket(bucket))) = server.names.borrow().query(&query)
+        else {
+            panic!("the bucket is missing")
+        };
+        let stored =
+            bucket.settings.iter().map(|(name, it)| (&**name, str::from_utf8(it).unwrap()));
+        assert_eq!(Vec::from_iter(stored), expected);
+    }
+}
+
+#[test]
+fn a_copy_of_a_private_object_stays_private() {
+    const COPIES: Script<'_> = &[
+        (
+            "all PUT /site/secret|x-amz-copy-source: site/secret|x-amz-metadata-directive: REPLACE",
+            200,
+            "",
+        ),
+        ("- GET /site/secret", 403, ""),
+        ("all PUT /site/moved|x-amz-copy-source: site/secret", 200, ""),
+        ("- GET /site/moved", 403, ""),
+        ("all PUT /site/imported|x-amz-copy-source: one/plain", 200, ""),
+        ("- GET /site/imported", 403, ""),
+        ("all PUT /site/published|x-amz-copy-source: site/secret|x-amz-acl: public-read", 200, ""),
+        ("- GET /site/published", 200, ""),
+        ("all PUT /site/twin|x-amz-copy-source: site/page", 200, ""),
+        ("- GET /site/twin", 200, ""),
+    ];
+    for level in [4, 5] {
+        let mut server = upgraded();
+        server.set_level(level);
+        server.expect(COPIES);
+    }
+}
+
+#[test]
+fn a_copy_in_parts_of_a_private_object_stays_private() {
+    for (source, acl, status) in [
+        ("site/secret", "", 403),
+        ("one/plain", "", 403),
+        ("site/secret", "|x-amz-acl: public-read", 200),
+        ("site/page", "", 200),
+    ] {
+        upgraded().expect(&[
+            (&format!("all POST /site/big?uploads{acl}"), 200, ""),
+            (
+                &format!(
+                    "all PUT /site/big?uploadId=UPLOAD&partNumber=1|x-amz-copy-source: {source}"
+                ),
+                200,
+                "",
+            ),
+            (COMPLETE, 200, ""),
+            ("- GET /site/big", status, ""),
+        ]);
+    }
+    let mut server = upgraded();
+    server.set_level(4);
+    server.expect(&[
+        ("all POST /site/big?uploads", 200, ""),
+        (
+            "all PUT /site/big?uploadId=UPLOAD&partNumber=1|x-amz-copy-source: site/secret",
+            400,
+            "x-amz-acl",
+        ),
+    ]);
+}
+
+#[test]
+fn a_private_object_stays_private_when_it_is_cloned_or_renamed_as_a_file() {
+    let mut server = upgraded();
+    for (path, change) in [
+        ("/site/page", Change::Copy { destination: "/site/twin".into() }),
+        ("/site/secret", Change::Copy { destination: "/site/clone".into() }),
+        (
+            "/site/secret",
+            Change::Rename { destination: "/site/moved".into(), mode: RenameMode::Exact },
+        ),
+    ] {
+        let edit = Edit {
+            id: None,
+            unix_ms: 0,
+            caller: Caller::superuser("hdfs"),
+            path: path.into(),
+            change,
+        };
+        server.names.get_mut().execute(&edit.into()).unwrap();
+    }
+    server.expect(&[
+        ("- GET /site/twin", 200, ""),
+        ("- GET /site/clone", 403, ""),
+        ("- GET /site/moved", 403, ""),
+    ]);
+}
+
+#[test]
+fn creating_a_bucket_again_keeps_its_acl() {
+    for level in [4, 5] {
+        let mut server = upgraded();
+        server.set_level(level);
+        server.expect(&[
+            ("all PUT /one|x-amz-acl: public-read", 409, "BucketAlreadyOwnedByYou"),
+            ("- GET /one", 403, ""),
+            ("all PUT /site|x-amz-acl: private", 409, "BucketAlreadyOwnedByYou"),
+            ("all PUT /site|x-amz-acl: public-read", 200, ""),
+            ("- GET /site/page", 200, ""),
+        ]);
+    }
+}
+
+#[test]
+fn a_list_in_the_body_is_applied_or_refused() {
+    let owner = ("all", "FULL_CONTROL");
+    let put = |target, grants: &[_]| format!("all PUT {target}?acl||{}", list_of(grants));
+    upgraded().expect(&[
+        (&put("/one/plain", &[owner, ("*", "READ")]), 200, ""),
+        ("- GET /one/plain", 200, ""),
+        (&put("/one/plain", &[owner]), 200, ""),
+        (&put("/one/plain", &[owner, ("ann", "READ")]), 501, ""),
+        (&put("/one/plain", &[owner, ("*", "FULL_CONTROL")]), 501, ""),
+        ("- GET /one/plain", 403, ""),
+        (&put("/one", &[owner, ("*", "WRITE")]), 501, ""),
+        (&put("/one", &[owner, ("*", "READ")]), 200, ""),
+        ("- GET /one", 200, ""),
+        ("- PUT /one/k||x", 403, ""),
+        (&put("/site/page", &[("*", "READ"), owner]), 200, ""),
+        (&put("/site", &[owner]), 200, ""),
+        ("- GET /site/page", 403, ""),
+    ]);
+}
+
+#[test]
+fn a_key_may_copy_what_anyone_may_read() {
+    upgraded().expect(&[
+        ("few PUT /one/k|x-amz-copy-source: site/page", 200, ""),
+        ("few PUT /one/k|x-amz-copy-source: site/secret", 403, ""),
+        (
+            "few PUT /one/k|x-amz-copy-source: site/secret|x-amz-copy-source-if-match: guess",
+            403,
+            "",
+        ),
+        ("few PUT /one/k|x-amz-copy-source: missing/page", 403, ""),
+        ("all PUT /site/tagged|x-amz-tagging: a=b||x", 200, ""),
+        ("few PUT /one/k|x-amz-copy-source: site/tagged", 403, "tags"),
+        ("few PUT /one/k|x-amz-copy-source: site/tagged|x-amz-tagging-directive: REPLACE", 200, ""),
+    ]);
+}
