@@ -80,6 +80,12 @@ class Cluster(QuorateCluster):
             found[listed["Key"]] = reply | {"Body": hashlib.sha256(reply["Body"].read()).hexdigest(), "Tags": s3.get_object_tagging(**name)["TagSet"]}
         return found
 
+    def resume_rules(self, bucket: str) -> None:
+        """Enables the lifecycle rules of a bucket, which must all be paused."""
+        rules = self.s3().get_bucket_lifecycle_configuration(Bucket=bucket)["Rules"]
+        assert {rule["Status"] for rule in rules} == {"Disabled"}, rules
+        self.s3().put_bucket_lifecycle_configuration(Bucket=bucket, LifecycleConfiguration={"Rules": [rule | {"Status": "Enabled"} for rule in rules]})
+
     def keys(self, prefix: str) -> Any:
         return self.etcd("kv/range", key=b64(prefix), range_end=b64(prefix + "~")).get("kvs", [])
 

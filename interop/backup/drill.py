@@ -168,8 +168,11 @@ class Drill:
         cluster.delete("/data/home")
         restore("--path", "/data/home/")
         assert cluster.tree("/data/home", with_ids=False) == home
-        restore("--path", "/photos", "--as", "/pictures")
+        assert restore("--path", "/photos", "--as", "/pictures")["paused_lifecycle_rules"] == {"/pictures": ["old"]}
+        cluster.resume_rules("pictures")
         assert cluster.objects("pictures") == self.expected["objects"]
+        assert restore("--path", "/photos/a/b", "--as", "/pictures/a/rescued")["paused_lifecycle_rules"] == {"/pictures": ["old"]}
+        cluster.resume_rules("pictures")
         restore("--path", "/data/.snapshot/monday/home/pay é.txt", "--as", "/monday")
         assert cluster.fs("GET", "/monday", "OPEN") == b"TOPSECRET words\n"
         assert b".restoring" not in cluster.fs("GET", "/", "LISTSTATUS")
@@ -191,6 +194,7 @@ class Drill:
         return f"sent {self.repository.run('restore', '--finish', '--admin', cluster.admin())['bytes']:,} bytes of files"
 
     def everything_is_there(self, cluster: Cluster) -> str:
+        cluster.resume_rules("photos")
         for service, found in everything(cluster).items():
             assert found == self.expected[service], (service, found, self.expected[service])
         assert ask_guest("INCR visits") == b":3"

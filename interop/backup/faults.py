@@ -134,6 +134,22 @@ def damage_is_named_and_the_rest_is_restored(cluster: Cluster, repository: Repos
     repository.run("backup", "verify")
 
 
+def a_backup_without_its_manifest_hides_no_other(cluster: Cluster, repository: Repository) -> None:
+    cluster.put("/kept", b"kept")
+    emptied, garbled, whole = (repository.run("backup", "--admin", cluster.admin())["id"] for _ in range(3))
+    for copy in ["copy-1", "copy-2"]:
+        (repository.path / "backups" / emptied / copy).unlink()
+        (repository.path / "backups" / garbled / copy).write_bytes(b"garbled")
+    assert [it["id"] for it in repository.run("backup", "list", status=1)] == repository.run("backup", "verify", status=1)["whole"] == [whole]
+    assert garbled in repository.run("backup", "prune", "--keep-last", 1, status=74)
+    assert "it may be the latest" in repository.run("restore", "--admin", cluster.admin(), "--path", "/kept", status=74)
+    shutil.rmtree(repository.path / "backups" / garbled)
+    assert [it["id"] for it in repository.run("backup", "list")] == [whole]
+    assert restored(cluster, repository, "/kept") == b"kept"
+    assert repository.run("backup", "prune", "--keep-last", 1)["empty_folders"] == [emptied]
+    repository.run("backup", "verify")
+
+
 def a_lost_chunk_does_not_prevent_a_backup(cluster: Cluster, repository: Repository) -> None:
     cluster.put("/lost", os.urandom(MIB // 2))
     for chunk in Path(cluster.data).glob("*/files/chunks/*.chunk"):
@@ -178,7 +194,7 @@ def node_ids_are_kept_and_unused_services_stay_unused(cluster: Cluster, reposito
 
 CASES = [
     an_interrupted_backup_resumes, prune_waits_for_a_backup, a_full_disk_damages_nothing, damage_is_named_and_the_rest_is_restored,
-    a_cluster_whose_disks_were_rolled_back_is_read_again, node_ids_are_kept_and_unused_services_stay_unused,
+    a_cluster_whose_disks_were_rolled_back_is_read_again, node_ids_are_kept_and_unused_services_stay_unused, a_backup_without_its_manifest_hides_no_other,
 ]
 LONG_CASES = [killed_commands_damage_nothing, a_lease_keeps_deleted_chunks_until_the_backup_ends, a_lost_chunk_does_not_prevent_a_backup]
 

@@ -9,7 +9,9 @@ use crate::repository::{Access, Manifest};
 
 pub(super) fn run(location: &Location) -> Result<Done, Failure> {
     let all = location.open(Access::Read)?.summarize(|it| (json(&it), row(&it)));
-    let (values, rows): (Vec<_>, Vec<_>) = all.map_err(unreadable)?.into_iter().unzip();
+    let all = all.map_err(unreadable)?;
+    all.warn();
+    let (values, rows): (Vec<_>, Vec<_>) = all.readable.into_iter().unzip();
     let mut table = Table::new([
         left("backup"),
         left("begun (UTC)"),
@@ -20,7 +22,7 @@ pub(super) fn run(location: &Location) -> Result<Done, Failure> {
     ]);
     rows.into_iter().for_each(|row| table.row(row));
     print(location.json, &values.into(), table.text(colours()).trim_end());
-    Ok(Done::Yes)
+    Ok(if all.damaged.is_empty() { Done::Yes } else { Done::No })
 }
 
 fn row(it: &Manifest) -> [Cell; 6] {

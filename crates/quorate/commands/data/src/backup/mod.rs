@@ -9,12 +9,14 @@
 //! | `saved` | reads one of its backups |
 //! | `new_cluster` | writes data directories |
 //! | `restore_files`, `restore_keys` | writes to a running cluster |
+//! | `paused` | reports the lifecycle rules that a restore has paused |
 //! | `nodes` | requests that move on to another node |
 
 mod list;
 mod new_cluster;
 mod nodes;
 mod options;
+mod paused;
 mod prune;
 mod restore;
 mod restore_files;

@@ -7,12 +7,14 @@ use std::path::{Path, PathBuf};
 use quorate_cli::failure::{Failure, Kind, say};
 use quorate_contracts::NodeId;
 use quorate_runtime::catalog::{Backup, Descriptor, FirstState, RestoreOptions, RevisionGap};
+use quorate_runtime::offline::read_snapshot;
 use quorate_runtime::records::{Records, from_backup};
+use quorate_s3::{Paused, pause_all};
 use quorate_server::{Bootstrap, BootstrapError, CATALOG};
 
 use super::options::{Password, unreadable};
 use super::saved::select;
-use super::{Contents, RECORDS};
+use super::{Contents, FILES, RECORDS, paused};
 use crate::repository::{Access, Manifest};
 
 /// A backup that needs no further access to its path, so a thread of another user can load it.
@@ -32,6 +34,7 @@ pub struct FirstStates {
     /// How to restore the rest, if there is any.
     pub next_step: Option<String>,
     pub(super) backup: String,
+    pub(super) paused: Vec<Paused>,
     pub(super) voters: Vec<NodeId>,
     pub(super) services: Vec<(&'static Descriptor, Box<dyn FirstState>)>,
 }
@@ -80,6 +83,9 @@ impl Source {
         let mut first =
             FirstStates { next_step, backup, voters: manifest.voters, ..Default::default() };
         for (name, bytes) in parts {
+            if name == FILES {
+                first.paused = rules_to_pause(&bytes).map_err(unreadable)?;
+            }
             match service(&name).map(|service| (service, service.backup)) {
                 Some((service, Backup::Group(_, restore) | Backup::Chain(_, restore))) => {
                     first
@@ -101,8 +107,15 @@ impl Source {
                 }
             }
         }
+        paused::announce(&first.paused);
         Ok(first)
     }
+}
+
+/// The lifecycle rules that the file service disables when it restores this snapshot.
+fn rules_to_pause(mut snapshot: &[u8]) -> std::io::Result<Vec<Paused>> {
+    let state: quorate_files::State = read_snapshot(&mut snapshot)?;
+    Ok(pause_all(&mut state.namespace().clone()))
 }
 
 pub(super) fn service(name: &str) -> Option<&'static Descriptor> {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use clap::{Args, value_parser};
-use quorate_cli::failure::{Done, Failure, print};
+use quorate_cli::failure::{Done, Failure, Kind, print};
 use quorate_cli::terminal::{bytes, counted};
 use serde_json::json;
 
@@ -73,8 +73,13 @@ impl Prune {
     pub(super) fn run(&self) -> Result<Done, Failure> {
         let repository =
             self.location.open(if self.dry_run { Access::Read } else { Access::Prune })?;
-        let all =
+        let survey =
             repository.summarize(|it| Manifest { chunks: Vec::new(), ..it }).map_err(unreadable)?;
+        if let Some(error) = survey.damaged.first() {
+            let help = "nothing was removed, since that backup may need any data; repair or delete its folder";
+            return Err(Failure::new(Kind::Data, "read a backup", error, help));
+        }
+        let all = survey.readable;
         let ids = self.rules.keep(&all);
         let (kept, removed): (Vec<_>, Vec<_>) = all.iter().partition(|it| ids.contains(&it.id));
         let mut unused = repository.piece_ids().map_err(unreadable)?;
@@ -89,7 +94,9 @@ impl Prune {
         unfinished.for_each(|it| _ = unused.remove(&it.piece));
         let freed = unused.iter().map(|id| repository.size_of(id)).sum();
         if !self.dry_run {
-            repository.forget(removed.iter().map(|it| it.id)).map_err(unwritable)?;
+            repository
+                .forget(removed.iter().map(|it| it.id).chain(survey.empty.clone()))
+                .map_err(unwritable)?;
             unused.iter().try_for_each(|id| repository.remove_piece(id)).map_err(unwritable)?;
             repository.clear_temporary().map_err(unwritable)?;
         }
@@ -97,12 +104,14 @@ impl Prune {
             [kept, removed].map(|all| Vec::from_iter(all.iter().map(|it| it.name())));
         let verb = if self.dry_run { "would remove" } else { "removed" };
         let mut lines = Vec::from_iter(removed.iter().map(|name| format!("{verb} backup {name}")));
+        let empty = Vec::from_iter(survey.empty.iter().map(|id| format!("{id:016x}")));
+        lines.extend(empty.iter().map(|name| format!("{verb} folder {name}, without a backup")));
         lines.push(format!(
             "{verb} {}; {} left",
             bytes(freed),
             counted(kept.len() as u64, "backup")
         ));
-        let json = json!({ "kept": kept, "removed": removed, "freed_bytes": freed });
+        let json = json!({ "kept": kept, "removed": removed, "empty_folders": empty, "freed_bytes": freed });
         print(self.location.json, &json, &lines.join("\n"));
         Ok(Done::Yes)
     }

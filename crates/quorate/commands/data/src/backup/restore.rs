@@ -9,12 +9,14 @@ use quorate_cli::failure::{Done, Failure, Kind, print, say};
 use quorate_cli::terminal::{counted, printable};
 use quorate_contracts::{ClusterId, NodeId};
 use quorate_runtime::records::Section;
+use quorate_s3::Paused;
 use quorate_server::Bootstrap;
 use serde_json::json;
 
 use super::new_cluster::{FirstStates, Source};
 use super::nodes::{Cluster, Miss};
 use super::options::{Password, RevisionOptions, unreadable};
+use super::paused;
 use super::saved::select;
 use super::single_file::has_users;
 use crate::import::explain_found;
@@ -33,6 +35,7 @@ use crate::repository::{Access, Manifest, Part, Repository};
   quorate restore --from quorate.backup --to quorate-data/n1
 
 Sessions and ephemeral znodes are not restored. Leases restart with their full TTL.
+Lifecycle rules that could delete restored objects are disabled; the command says how to resume them.
 In a new cluster, zxids and revisions jump ahead, so they exceed those that clients have seen.
 `quorate init --from` restores a cluster that has users.")]
 pub struct Restore {
@@ -119,6 +122,7 @@ pub(super) struct Restoring {
 pub(super) struct Report {
     pub(super) restored: Vec<(&'static str, u64)>,
     pub(super) left_out: Vec<String>,
+    pub(super) paused: Vec<Paused>,
 }
 
 pub(super) fn not_in_backup(name: &str) -> Failure {
@@ -180,6 +184,7 @@ impl Restore {
         let (cluster, ids) = self.create(&mut first)?;
         let json = json!({
             "backup": first.backup, "cluster": format!("{cluster:x}"), "ids": ids, "needs_finish": first.next_step.is_some(),
+            "paused_lifecycle_rules": paused::json(&first.paused),
         });
         let mut lines = vec![format!("created cluster {cluster:x} from backup {}", first.backup)];
         lines.extend(
@@ -200,7 +205,7 @@ impl Restore {
             let path = destination.map_or(Ok(from.into()), absolute);
             path.map_err(|cause| Failure::new(Kind::Usage, "use --as", cause, "give a whole path"))
         };
-        let Report { restored, left_out } =
+        let Report { restored, left_out, paused } =
             match (&self.path, &self.znode, &self.prefix, &self.guest) {
                 (Some(path), ..) => restoring.restore_path(path, &path_for(path)?),
                 (_, Some(znode), ..) => restoring.restore_znodes(znode, &path_for(znode)?),
@@ -212,7 +217,7 @@ impl Restore {
             }?;
         left_out.iter().for_each(|it| say(&format!("not restored: {}", printable(it))));
         let backup = restoring.manifest.name();
-        let mut json = json!({ "backup": backup, "left_out": left_out });
+        let mut json = json!({ "backup": backup, "left_out": left_out, "paused_lifecycle_rules": paused::json(&paused) });
         restored.iter().for_each(|(noun, count)| json[format!("{noun}s")] = json!(count));
         let counts = Vec::from_iter(restored.iter().map(|(noun, count)| counted(*count, noun)));
         print(self.json, &json, &format!("restored {} from backup {backup}", counts.join(" and ")));

@@ -15,12 +15,13 @@ use quorate_namespace::{CallId, Caller, Change, ChunkId, Edit, Extent, Namespace
 use quorate_runtime::offline::read_snapshot;
 use quorate_runtime::os::unix_ms;
 use quorate_runtime::sync::lock;
+use quorate_s3::{Paused, pause_bucket, pause_rules_for};
 
 use super::nodes::{Miss, SNAPSHOT_TIMEOUT, TIMEOUT, successful};
 use super::restore::{Report, Restoring, not_in_backup};
 use super::save_files::joined;
 use super::saved::{files_lacking, namespace_of};
-use super::{FILES, THREADS};
+use super::{FILES, THREADS, paused};
 use crate::repository::{Index, PieceId, Stored};
 
 /// The most extents that one edit moves, unless files share them.
@@ -75,7 +76,11 @@ impl Restoring {
             } else if std::mem::replace(&mut before, state) == state {
                 let saved = namespace_of(&self.repository, &self.manifest)?;
                 let left_out = files_lacking(&saved, &index).map(left_out).collect();
-                return Ok(Report { restored: vec![("byte", sent)], left_out });
+                return Ok(Report {
+                    restored: vec![("byte", sent)],
+                    left_out,
+                    ..Report::default()
+                });
             }
             let mut writes = Vec::new();
             for (id, chunk) in chunks() {
@@ -114,16 +119,19 @@ impl Restoring {
         let staging =
             format!("/.restoring-{}-{:08x}", self.manifest.name(), crc32c::crc32c(from.as_bytes()));
         let (top, damaged) = (format!("{staging}/top"), Damaged::default());
-        let report = loop {
+        let mut paused_around = Vec::new();
+        let mut report = loop {
             let (entries, live, index) = (entries()?, self.live_namespace()?, self.index(&damaged));
             check_destination(&live, to)?;
+            paused_around.extend(self.pause_rules_around(&live, to)?);
             let staged =
                 BTreeSet::from_iter(live.subtree(&top).into_iter().flatten().map(|it| it.0));
             let (mut report, mut count, known) = (Report::default(), 0, lock(&damaged).len());
             // Each round's parents are in an earlier round.
             let private = Write::new(&staging, Change::MakeDirectory { mode: 0o700.into() });
             let mut rounds = BTreeMap::from([(0, vec![private])]);
-            for (rest, inode) in entries {
+            for (rest, mut inode) in entries {
+                report.paused.extend(pause_bucket(&format!("{to}{rest}"), &mut inode));
                 let file = inode.file();
                 let extents = file.into_iter().flat_map(|file| saved.extents(file, 0..file.length));
                 let Ok(content) = extents.flat_map(|it| index.find(it)).collect() else {
@@ -152,6 +160,8 @@ impl Restoring {
                 break Report { restored: vec![("path", count)], ..report };
             }
         };
+        paused::announce(&report.paused);
+        report.paused.extend(paused_around);
         if entries()?.next().is_some_and(|(_, inode)| inode.usage().snapshots > 0)
             && !from.contains("/.snapshot/")
         {
@@ -160,6 +170,16 @@ impl Restoring {
             );
         }
         Ok(report)
+    }
+
+    /// Pauses the rules of the running cluster that could delete what is restored to a path. They are
+    /// announced at once, because the restore may still fail.
+    fn pause_rules_around(&self, live: &Namespace, to: &str) -> Result<Option<Paused>, Failure> {
+        let Some((change, rules)) = pause_rules_for(live, to) else { return Ok(None) };
+        let write = Write::new(&rules.path, Change::Object(change.into()));
+        self.send_all(&[write], &Damaged::default())?;
+        paused::announce(std::slice::from_ref(&rules));
+        Ok(Some(rules))
     }
 
     fn publish(&self, staging: &str, top: Option<&String>, to: &str) -> Result<(), Failure> {

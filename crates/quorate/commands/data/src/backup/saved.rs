@@ -19,7 +19,12 @@ pub(super) fn select(repository: &Repository, prefix: Option<&str>) -> Result<Ma
         }
         None => {
             let all = repository.summarize(|it| (it.cluster, it.id)).map_err(unreadable)?;
-            let latest = std::collections::BTreeMap::from_iter(all);
+            if let Some(error) = all.damaged.first() {
+                let help = "it may be the latest; give --backup an id from `quorate backup list`";
+                return Err(Failure::new(Kind::Data, "read a backup", error, help));
+            }
+            all.warn();
+            let latest = std::collections::BTreeMap::from_iter(all.readable);
             (latest.into_values().collect(), "it has backups of several clusters")
         }
     };

@@ -46,8 +46,17 @@ pub(super) fn run(location: &Location) -> Result<Done, Failure> {
     for (backup, lost) in &losses {
         lines.extend(lost.iter().map(|it| format!("backup {backup} has lost {}", printable(it))));
     }
+    let names = ids.iter().map(|id| format!("{id:016x}"));
+    let mut whole = Vec::from_iter(names.filter(|name| !losses.contains_key(name)));
+    whole.sort();
+    if !files.is_empty() {
+        lines.extend(whole.iter().map(|backup| format!("backup {backup} is whole")));
+    }
     let verdict = match (files.is_empty(), bad.is_empty()) {
         (true, _) => "no damage",
+        (false, true) if !losses.is_empty() => {
+            "copy the lost backups' folders from elsewhere, or delete them"
+        }
         (false, true) => "replace each bad copy with the other one in its folder",
         (false, false) => {
             "copy the bad files from elsewhere, or delete them so that the next backup stores their data again"
@@ -58,7 +67,7 @@ pub(super) fn run(location: &Location) -> Result<Done, Failure> {
         bytes(read),
         counted(ids.len() as u64, "backup")
     ));
-    let json = json!({ "backups": ids.len(), "bytes": read, "bad_files": files, "lost": losses });
+    let json = json!({ "backups": ids.len(), "bytes": read, "bad_files": files, "lost": losses, "whole": whole });
     print(location.json, &json, &lines.join("\n"));
     Ok(if files.is_empty() { Done::Yes } else { Done::No })
 }

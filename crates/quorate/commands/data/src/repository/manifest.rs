@@ -4,6 +4,7 @@ use std::fs;
 use std::io;
 use std::path::PathBuf;
 
+use quorate_cli::failure::say;
 use quorate_contracts::{NodeId, WireFormat, wire_format};
 use quorate_runtime::os::random_u64;
 
@@ -48,6 +49,26 @@ pub(crate) struct Journal {
 }
 wire_format!(struct Journal { backup, chunks });
 
+/// The folders in `backups`.
+pub(crate) struct Survey<T> {
+    /// A summary of each manifest, from the oldest to the newest.
+    pub(crate) readable: Vec<T>,
+    /// The folders without a manifest. A copying tool may leave one of a pruned backup.
+    pub(crate) empty: Vec<u64>,
+    /// Why the manifests in the other folders cannot be read.
+    pub(crate) damaged: Vec<io::Error>,
+}
+
+impl<T> Survey<T> {
+    /// Names the folders that are left out.
+    pub(crate) fn warn(&self) {
+        for id in &self.empty {
+            say(&format!("{BACKUPS}/{id:016x} holds no backup; `quorate backup prune` removes it"));
+        }
+        self.damaged.iter().for_each(|error| say(&format!("a backup cannot be read: {error}")));
+    }
+}
+
 impl Manifest {
     pub(crate) fn name(&self) -> String {
         format!("{:016x}", self.id)
@@ -82,20 +103,35 @@ impl Repository {
     }
 
     pub(crate) fn backup_ids(&self) -> io::Result<Vec<u64>> {
-        let names = disk::names(&self.root.join(BACKUPS))?.into_iter().filter(|it| it.len() == 16);
-        Ok(names.filter_map(|name| u64::from_str_radix(&name, 16).ok()).collect())
+        let id = |name: String| {
+            u64::from_str_radix(&name, 16).ok().filter(|id| format!("{id:016x}") == name)
+        };
+        Ok(disk::names(&self.root.join(BACKUPS))?.into_iter().filter_map(id).collect())
     }
 
     pub(crate) fn manifest(&self, id: u64) -> io::Result<Manifest> {
         disk::read_either(&self.folder_of(id), &|file| self.parse(id, file))
     }
 
-    /// Maps each manifest to a smaller value, and returns those from the oldest to the newest.
-    pub(crate) fn summarize<T>(&self, summary: impl Fn(Manifest) -> T) -> io::Result<Vec<T>> {
-        let read = |id| self.manifest(id).map(|it| (it.begun_ms, summary(it)));
-        let mut all = self.backup_ids()?.into_iter().map(read).collect::<io::Result<Vec<_>>>()?;
-        all.sort_by_key(|(begun_ms, _)| *begun_ms);
-        Ok(all.into_iter().map(|(_, summary)| summary).collect())
+    /// Maps each manifest to a smaller value.
+    pub(crate) fn summarize<T>(&self, summary: impl Fn(Manifest) -> T) -> io::Result<Survey<T>> {
+        let mut survey = Survey { readable: Vec::new(), empty: Vec::new(), damaged: Vec::new() };
+        let mut dated = Vec::new();
+        for id in self.backup_ids()? {
+            match self.manifest(id) {
+                Ok(manifest) => dated.push((manifest.begun_ms, summary(manifest))),
+                Err(_) if self.has_no_manifest(id) => survey.empty.push(id),
+                Err(error) => survey.damaged.push(error),
+            }
+        }
+        dated.sort_by_key(|(begun_ms, _)| *begun_ms);
+        survey.readable.extend(dated.into_iter().map(|(_, summary)| summary));
+        Ok(survey)
+    }
+
+    fn has_no_manifest(&self, id: u64) -> bool {
+        let names = disk::names(&self.folder_of(id));
+        names.is_ok_and(|names| !names.iter().any(|name| disk::COPIES.contains(&name.as_str())))
     }
 
     /// Completes a backup. Journals only save time, so it does no harm to remove another backup's.

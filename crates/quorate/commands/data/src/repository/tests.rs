@@ -56,6 +56,22 @@ fn every_flipped_bit_and_every_missing_file_is_noticed() {
 }
 
 #[test]
+fn an_empty_folder_or_a_damaged_manifest_hides_no_other_backup() {
+    let scratch = Scratch::new("survey");
+    let repository = Repository::open(&scratch.0, None, Access::Add).unwrap();
+    for id in 1..=4 {
+        repository.commit(&Manifest { id, begun_ms: 10 - id, ..Manifest::default() }).unwrap();
+    }
+    for copy in COPIES {
+        fs::remove_file(repository.folder_of(2).join(copy)).unwrap();
+        fs::write(repository.folder_of(3).join(copy), "garbled").unwrap();
+    }
+    fs::create_dir(scratch.0.join(BACKUPS).join("00000000000000AB")).unwrap();
+    let survey = repository.summarize(|it| it.id).unwrap();
+    assert_eq!((survey.readable, survey.empty, survey.damaged.len()), (vec![4, 1], vec![2], 1));
+}
+
+#[test]
 fn a_password_that_does_not_fit_is_refused() {
     for (first, second, cause) in [
         (Some("a"), Some("b"), "the password is wrong"),
