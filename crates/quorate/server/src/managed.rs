@@ -51,7 +51,8 @@ impl NewNode<'_> {
             certificate: self.tls.server_table(),
             member: Map::new(),
         };
-        let names = self.applicant.hosts.iter().filter(|it| it.parse::<IpAddr>().is_err());
+        let is_name = |it: &&String| it.parse::<IpAddr>().is_err() && !it.starts_with('*');
+        let names = self.applicant.hosts.iter().filter(is_name);
         let mut file = json!({
             "managed": true,
             "node": node,

@@ -166,10 +166,12 @@ impl Authority {
         let (name, lifetime) = (node_name(node), Duration::from_secs(self.trust.lifetime_s));
         let loopback = LOOPBACK.map(str::to_owned).into_iter().filter(|it| !hosts.contains(it));
         let all: Vec<String> = hosts.iter().cloned().chain(loopback).collect();
+        // With a wildcard, the node could pass for other members.
+        let own = Vec::from_iter(hosts.iter().filter(|it| !it.starts_with('*')).cloned());
         let Signers { clients, members } = &self.signers;
         Ok(NodeCertificates {
             trust: self.trust.clone(),
-            member: members.sign(&name, hosts, &[ServerAuth, ClientAuth], &key, lifetime)?,
+            member: members.sign(&name, &own, &[ServerAuth, ClientAuth], &key, lifetime)?,
             server: clients.sign(&name, &all, &[ServerAuth], &key, lifetime)?,
         })
     }

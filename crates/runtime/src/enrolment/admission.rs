@@ -29,12 +29,22 @@ pub(super) fn renew_statement(node: u64) -> String {
     format!("quorate renew {node}")
 }
 
+fn is_host(name: &str) -> bool {
+    ServerName::try_from(name).is_ok() && !name.parse().is_ok_and(|it: IpAddr| it.is_unspecified())
+}
+
+/// Whether a name has the form `*.DOMAIN`. Clients accept no wildcard below a top-level domain.
+fn is_wildcard(name: &str) -> bool {
+    let is_domain = |it: &str| matches!(ServerName::try_from(it), Ok(ServerName::DnsName(_)));
+    name.strip_prefix("*.").is_some_and(|domain| domain.contains('.') && is_domain(domain))
+}
+
 impl Applicant {
     /// Checks the address and the names.
     pub fn check(&self) -> Result<(), String> {
         check_address(&self.address)?;
-        let is_wildcard = |it: &str| it.parse().is_ok_and(|it: IpAddr| it.is_unspecified());
-        let is_invalid = |it: &&String| ServerName::try_from(&***it).is_err() || is_wildcard(it);
+        let is_further_name = |it: &str| it != host_of(&self.address);
+        let is_invalid = |it: &&String| !(is_host(it) || (is_wildcard(it) && is_further_name(it)));
         if let Some(host) = self.hosts.iter().find(is_invalid) {
             return Err(format!("{host:?} is not a host name or an address that others can dial"));
         }

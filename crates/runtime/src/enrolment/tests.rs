@@ -160,3 +160,25 @@ fn the_first_three_nodes_vote_unless_told_otherwise() {
         assert_eq!(found, expected, "{voters:?} {workers:?} {pending:?} {cluster} {now_s}");
     }
 }
+
+#[test]
+fn a_wildcard_is_a_further_name_of_the_server_certificate_only() {
+    let key = key();
+    let named = |name: &str| Applicant {
+        hosts: vec!["host1".into(), name.into()],
+        ..applicant(&key, "host1")
+    };
+    for name in ["*", "*.example", "*.10.0.0.1", "a.*.example", "*.*.example", "a*.s3.example"] {
+        assert!(named(name).check().is_err(), "{name}");
+    }
+    assert!(applicant(&key, "*.s3.example").check().is_err());
+    let applicant = named("*.s3.example");
+    applicant.check().unwrap();
+    let authority = Authority::create(None, Duration::from_secs(60)).unwrap();
+    let issued = authority.issue_node(NodeId(1), &applicant.public_key, &applicant.hosts).unwrap();
+    let has_wildcard = |pem: &str| {
+        let (_, pem) = x509_parser::pem::parse_x509_pem(pem.as_bytes()).unwrap();
+        pem.contents.windows(12).any(|it| it == b"*.s3.example")
+    };
+    assert!(has_wildcard(&issued.server) && !has_wildcard(&issued.member));
+}

@@ -30,8 +30,9 @@ pub(super) struct Host {
     #[arg(long, value_name = "HOST", value_parser = host)]
     pub(super) advertise: Option<String>,
 
-    /// Further names or addresses for the node's certificate, such as a load balancer's
-    #[arg(long, value_name = "HOST", value_delimiter = ',', value_parser = host)]
+    /// Further names or addresses for the node's certificate, such as a load balancer's or
+    /// *.s3.example.com
+    #[arg(long, value_name = "HOST", value_delimiter = ',', value_parser = further_name)]
     also_named: Vec<String>,
 
     /// Add this number to every port
@@ -52,6 +53,16 @@ fn host(text: &str) -> Result<String, String> {
     let (address, hosts) = (with_port(&host, 1), vec![host.clone()]);
     let checked = Applicant { public_key: String::new(), address, hosts }.check();
     checked.map(|()| host).map_err(|_| "give a host name or an IP address, without a port".into())
+}
+
+fn further_name(text: &str) -> Result<String, String> {
+    if !text.contains('*') {
+        return host(text);
+    }
+    let hosts = vec!["localhost".into(), text.into()];
+    let checked =
+        Applicant { public_key: String::new(), address: "localhost:1".into(), hosts }.check();
+    checked.map(|()| text.into()).map_err(|_| "a wildcard has the form *.example.com".into())
 }
 
 fn with_port(host: &str, port: u16) -> String {
