@@ -120,6 +120,18 @@ fn the_minimum_size_is_echoed() {
 }
 
 #[test]
+fn a_stored_minimum_size_is_shown_as_a_header_and_stops_no_rule() {
+    const STORED: &str = "<LifecycleConfiguration><Rule><ID>1</ID><Status>Enabled</Status><Prefix>tmp/</Prefix><Expiration><Days>1</Days></Expiration></Rule><TransitionDefaultMinimumObjectSize>varies_by_storage_class</TransitionDefaultMinimumObjectSize></LifecycleConfiguration>";
+    let mut server = Server::with_objects();
+    server.change(ObjectChange::Configure { name: "lifecycle".into(), value: Some(STORED.into()) });
+    server.expire_a_week_later().unwrap();
+    server.expect(&[
+        ("all GET /one?lifecycle", 200, "size: varies_by_storage_class"),
+        ("all GET /one/tmp/a", 404, ""),
+    ]);
+}
+
+#[test]
 fn a_stored_rule_that_is_invalid_deletes_nothing_and_is_reported() {
     let mut server = Server::with_objects();
     let value = Some(configuration(&["EXPIRE", "<Prefix>tmp/</Prefix>EXPIRE"]).into());
