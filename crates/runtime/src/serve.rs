@@ -13,6 +13,7 @@ use quorate_contracts::{GroupId, NoState, NodeId, Recovered};
 use quorate_node::{MembershipTracker, Node};
 use quorate_roster::{Registrar, Roster};
 use quorate_storage::{Completion, Damage, Storage, StorageOptions};
+use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{Notify, oneshot};
 use tokio::task::spawn_local;
 
@@ -33,7 +34,7 @@ use crate::members::{
     Traffic,
 };
 use crate::membership::{MembershipHandle, OwnAddress, Registry};
-use crate::net::{Limit, Port};
+use crate::net::{Limit, Port, TRANSFERS};
 use crate::os::{fit_allocator_to_limits, notify_service_manager, random_u64};
 use crate::records::{self, ClusterRecords, Keeper};
 use crate::roles::Roles;
@@ -90,8 +91,8 @@ pub struct NodeHandle {
 /// How a node shuts down.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Stop {
-    /// The node shuts down gracefully, after transferring leadership and answering pending
-    /// requests. This takes a second or two.
+    /// The node lets uploads and downloads finish, for at most `shutdown_grace_ms`. It then transfers
+    /// leadership and answers pending requests, which takes a second or two.
     InOrder,
     /// The node exits immediately. This is safe because it is equivalent to a crash, and the other
     /// members detect it just as quickly.
@@ -109,7 +110,7 @@ pub enum Ended {
     ToRestart,
 }
 
-/// The time limit for a graceful shutdown.
+/// The time limit for a graceful shutdown, after the transfers have finished.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(2_500);
 
 /// Runs a node until `stop` completes or its role changes.
@@ -148,16 +149,24 @@ async fn run(
     notify_service_manager("READY=1");
     let (is_worker, mut new_roster) = (!setup.config.is_worker(), None);
     let stop = async {
-        tokio::select! {
-                   stop = stop => return stop,
-                   () = restart.notified() => {
-        restarts = true;
-        return Stop::InOrder;
+        let stop = tokio::select! {
+            stop = stop => stop,
+            () = restart.notified() => {
+                restarts = true;
+                Stop::InOrder
+            }
+            // The cluster waits for the new role, so transfers do not delay it.
+            roster = switch.wait() => {
+                new_roster = Some(roster);
+                tracing::info!("restarting as a {}", if is_worker { "worker" } else { "member" });
+                return Stop::InOrder;
+            }
+        };
+        if stop == Stop::AtOnce {
+            stop
+        } else {
+            finish_transfers(setup.config.shutdown_grace()).await
         }
-                   roster = switch.wait() => new_roster = Some(roster),
-               }
-        tracing::info!("restarting as a {}", if is_worker { "worker" } else { "member" });
-        Stop::InOrder
     };
     let (mut host, stop) = run_host(host, EventLoop::new(waker.clone()), Box::pin(stop)).await?;
     notify_service_manager(if restarts || new_roster.is_some() {
@@ -454,6 +463,30 @@ fn silence(config: &NodeConfig) -> Duration {
 fn is_adaptive(config: &NodeConfig) -> bool {
     let is_default = silence(config) == quorate_raft::Timing::default().election_min;
     config.adaptive_failure_detection.unwrap_or(is_default)
+}
+
+/// Waits for the uploads and downloads that are in progress. SIGINT makes the node stop at once.
+async fn finish_transfers(grace: Duration) -> Stop {
+    let connections = TRANSFERS.stop();
+    if connections == 0 {
+        return Stop::InOrder;
+    }
+    tracing::info!(connections, ?grace, "waiting for uploads and downloads to finish");
+    // The unit's own time limit may be shorter than the setting.
+    let limit = grace.saturating_add(4 * SHUTDOWN_TIMEOUT);
+    notify_service_manager(&format!("EXTEND_TIMEOUT_USEC={}", limit.as_micros()));
+    let interrupted = async { signal(SignalKind::interrupt()).ok()?.recv().await };
+    let connections = tokio::select! {
+        open = TRANSFERS.finish(grace) => open,
+        Some(()) = interrupted => return Stop::AtOnce,
+    };
+    if connections > 0 {
+        tracing::warn!(
+            connections,
+            "cutting off transfers that have stalled, or have outlasted `shutdown_grace_ms`"
+        );
+    }
+    Stop::InOrder
 }
 
 /// Shuts down gracefully: stops accepting clients, transfers leadership and answers pending requests.

@@ -14,8 +14,6 @@
 //! A worker serves only the output of the guests that it hosts. It refuses other requests with the
 //! status 421, and names a voter.
 
-use std::time::Duration;
-
 use axum::Router;
 use axum::body::{Body, HttpBody};
 use axum::extract::{ConnectInfo, Request, State};
@@ -23,7 +21,7 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use axum::routing::any;
 use bytes::Bytes;
-use quorate_admin::{AdminHandle, Peer, discard_body, json_response};
+use quorate_admin::{AdminHandle, BodyError, Peer, discard_body, json_response, read_body};
 use quorate_contracts::{NodeId, WireFormat, WireReader};
 use quorate_guests::{
     Action, CONTROL_BYTES_MAX, FILES_BYTES_MAX, Hash, MODULE_BYTES_MAX, Spec, check_name,
@@ -32,7 +30,6 @@ use quorate_runtime::budget::{Meter, Taken};
 use quorate_runtime::query::{PendingQuery, Query};
 use serde_json::{Value, json};
 use tokio::sync::oneshot;
-use tokio::time::timeout;
 
 use super::local_guests::GROUP;
 
@@ -137,14 +134,17 @@ async fn upload(node: &AdminHandle, body: Body) -> Result<(Bytes, Taken), Value>
         })
     });
     let (taken, body) = match taken {
-        Ok(taken) => (taken, timeout(UPLOAD_TIMEOUT, axum::body::to_bytes(body, bytes_max)).await),
+        Ok(taken) => (taken, read_body(body, bytes_max).await),
         Err(refusal) => {
-            _ = timeout(UPLOAD_TIMEOUT, discard_body(body, bytes_max)).await;
+            discard_body(body, bytes_max).await;
             return Err(refusal);
         }
     };
-    let body = body.map_err(|_| refusal(408, "the module did not arrive in time"))?;
-    Ok((body.map_err(|_| refusal(413, TOO_LARGE))?, taken))
+    let body = body.map_err(|error| match error {
+        BodyError::Incomplete => refusal(408, "the upload of the module stalled or broke off"),
+        BodyError::TooLarge => refusal(413, TOO_LARGE),
+    })?;
+    Ok((body, taken))
 }
 
 async fn parse_backup(node: &AdminHandle, method: &str, body: Body) -> Result<Transfer, Value> {
@@ -152,7 +152,7 @@ async fn parse_backup(node: &AdminHandle, method: &str, body: Body) -> Result<Tr
         ("GET", _) => Ok(Transfer::Save),
         ("PUT", Ok(_)) => Ok(Transfer::Restore(body)),
         ("PUT", Err(refusal)) => {
-            _ = timeout(UPLOAD_TIMEOUT, discard_body(body, usize::MAX)).await;
+            discard_body(body, usize::MAX).await;
             Err(refusal)
         }
         _ => Err(refusal(405, "GET saves a guest, and PUT restores one")),
@@ -200,7 +200,6 @@ async fn parse(
     Ok((name.into(), call))
 }
 
-const UPLOAD_TIMEOUT: Duration = Duration::from_secs(300);
 const TOO_LARGE: &str = "the module exceeds 64 MiB";
 
 fn parse_path(body: &[u8]) -> Result<Transfer, &'static str> {

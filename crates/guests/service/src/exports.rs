@@ -2,7 +2,6 @@
 
 use std::io::{self, ErrorKind};
 use std::os::unix::net::UnixStream;
-use std::time::Duration;
 
 use axum::body::Body;
 use axum::http::header::CONTENT_LENGTH;
@@ -14,16 +13,12 @@ use quorate_runtime::net::Channel;
 use serde_json::Value;
 use tokio::sync::mpsc;
 use tokio::task::spawn_local;
-use tokio::time::timeout;
 
 use super::adapter::Shared;
 use super::api::refusal;
 use super::links::replica;
 use super::local_guests::LocalGuests;
 use super::source::Source;
-
-/// How long a client may stop reading.
-const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Returns the image and its length. It includes all that clients had seen when `record` was read.
 pub(super) async fn request(
@@ -86,14 +81,15 @@ pub(super) async fn accept(
     Ok(())
 }
 
-/// Sends the given number of bytes from each source. An error cuts the response short.
+/// Sends the given number of bytes from each source. An error cuts the response short. The admin
+/// port closes the connection of a client that stops reading.
 pub(super) fn respond(parts: Vec<(Source, u64)>) -> Response {
     let (length, (sender, mut pieces)) =
         (parts.iter().map(|it| it.1).sum::<u64>(), mpsc::channel(2));
     spawn_local(async move {
         for (mut source, mut left) in parts {
             while let Some(piece) = source.piece(&mut left).await.ok()? {
-                timeout(WRITE_TIMEOUT, sender.send(Some(piece))).await.ok()?.ok()?;
+                sender.send(Some(piece)).await.ok()?;
             }
         }
         sender.send(None).await.ok()

@@ -5,9 +5,9 @@ use std::io::{self, ErrorKind, Read};
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::body::{Body, BodyDataStream};
+use axum::body::Body;
 use bytes::Bytes;
-use futures_util::StreamExt;
+use quorate_admin::BodyReader;
 use quorate_runtime::net::Channel;
 use tokio::io::AsyncReadExt;
 use tokio::net::UnixStream;
@@ -22,12 +22,12 @@ pub(super) enum Source {
     Member(Box<Channel>),
     Process(UnixStream),
     /// A request's body, and the unread rest of its last frame.
-    Body(BodyDataStream, Bytes),
+    Body(BodyReader, Bytes),
 }
 
 impl Source {
     pub(super) fn body(body: impl Into<Body>) -> Self {
-        Self::Body(body.into().into_data_stream(), Bytes::new())
+        Self::Body(BodyReader::new(body.into()), Bytes::new())
     }
 
     /// Reads the next piece of the `left` remaining bytes.
@@ -43,7 +43,11 @@ impl Source {
 
     pub(super) async fn read(&mut self, length: usize) -> io::Result<Vec<u8>> {
         yield_now().await;
-        timeout(PIECE_TIMEOUT, self.fill(vec![0; length])).await?
+        match self {
+            // A client may be slow. Its reader gives up when it stalls.
+            Self::Body(..) => self.fill(vec![0; length]).await,
+            _ => timeout(PIECE_TIMEOUT, self.fill(vec![0; length])).await?,
+        }
     }
 
     async fn fill(&mut self, mut piece: Vec<u8>) -> io::Result<Vec<u8>> {
@@ -58,11 +62,8 @@ impl Source {
                 let mut filled = 0;
                 while filled < piece.len() {
                     if rest.is_empty() {
-                        *rest = frames
-                            .next()
-                            .await
-                            .and_then(Result::ok)
-                            .ok_or(ErrorKind::UnexpectedEof)?;
+                        *rest =
+                            frames.next().await.ok().flatten().ok_or(ErrorKind::UnexpectedEof)?;
                     }
                     let part = rest.split_to(rest.len().min(piece.len() - filled));
                     piece[filled..][..part.len()].copy_from_slice(&part);

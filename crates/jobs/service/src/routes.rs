@@ -8,13 +8,16 @@
 use std::time::Duration;
 
 use axum::Router;
-use axum::body::{Body, Bytes, HttpBody, to_bytes};
+use axum::body::{Body, Bytes, HttpBody};
 use axum::extract::{ConnectInfo, Extension, FromRequestParts, Path, RawQuery};
 use axum::http::request::Parts;
 use axum::http::{Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
-use quorate_admin::{AdminHandle, Need, Peer, Rule, discard_body, error_response, json_response};
+use quorate_admin::{
+    AdminHandle, BodyError, Need, Peer, Rule, discard_body, error_response, json_response,
+    read_body,
+};
 use quorate_jobs::api::{JobSpec, JobStatus};
 use quorate_jobs::limits::{MAPS_MAX, SPEC_BYTES_MAX};
 use quorate_jobs::{Answer, AttemptId, Call, JobId, Rejection};
@@ -26,7 +29,6 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::Value;
 use tokio::sync::oneshot;
-use tokio::time::timeout;
 
 use super::adapter::{GROUP, JobsQuery, Room};
 use super::budget::SUBMISSION_COPIES;
@@ -34,8 +36,6 @@ use super::worker::LogRequest;
 
 /// A request or reply of at most this size does not count against the memory for requests.
 const SMALL_BYTES: u64 = 32 << 10;
-/// How long a submission may take to arrive.
-const UPLOAD_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The grant that lets a user of the cluster run jobs.
 pub(super) const GRANT: &str = "jobs";
@@ -258,14 +258,19 @@ async fn submit(client: Client, body: Body) -> Result<Response, Error> {
     let _taken = match client.reserve(length * SUBMISSION_COPIES).await {
         Ok(taken) => taken,
         Err(refusal) => {
-            _ = timeout(UPLOAD_TIMEOUT, discard_body(body, SPEC_BYTES_MAX)).await;
+            discard_body(body, SPEC_BYTES_MAX).await;
             return Err(refusal);
         }
     };
-    let body = timeout(UPLOAD_TIMEOUT, to_bytes(body, SPEC_BYTES_MAX)).await;
-    let body = body.ok().and_then(Result::ok).ok_or_else(|| {
-        let cause = format!("the job's description is incomplete or exceeds {SPEC_BYTES_MAX} bytes; use fewer splits");
-        Error(StatusCode::PAYLOAD_TOO_LARGE, cause)
+    let body = read_body(body, SPEC_BYTES_MAX).await.map_err(|error| match error {
+        BodyError::Incomplete => {
+            Error(StatusCode::REQUEST_TIMEOUT, "the submission stalled or broke off".into())
+        }
+        BodyError::TooLarge => {
+            let cause =
+                format!("the job's description exceeds {SPEC_BYTES_MAX} bytes; use fewer splits");
+            Error(StatusCode::PAYLOAD_TOO_LARGE, cause)
+        }
     })?;
     let maps = serde_json::from_slice::<Outline>(&body).unwrap_or_default().splits.len();
     if maps > MAPS_MAX {

@@ -3,21 +3,26 @@
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use axum::Router;
 use axum::extract::ConnectInfo;
-use hyper::Request;
 use hyper::body::{Body, Frame, Incoming, SizeHint};
 use hyper::service::{Service, service_fn};
+use hyper::{Method, Request};
 use hyper_util::service::TowerToHyperService;
 use quorate_runtime::net::http::{self, HttpOptions};
-use quorate_runtime::net::{Accepted, Busy, Port};
+use quorate_runtime::net::{Accepted, Busy, Port, Progress, TRANSFERS};
 use quorate_runtime::tls::subject;
+use tokio::sync::Notify;
 
 /// How long a connection may stay open between requests. It is longer than any usual scrape interval.
 const IDLE_MAX: Duration = Duration::from_secs(300);
+/// How long a client may leave a response unread.
+const UNREAD_MAX: Duration = Duration::from_secs(600);
 /// The size limit for a request's head.
 const BUFFER_BYTES_MAX: usize = 64 << 10;
 
@@ -52,7 +57,8 @@ impl Origin {
 }
 
 /// Serves connections until the future is dropped. Handlers can extract `ConnectInfo<Peer>`.
-pub async fn serve_router(port: Port, router: Router) {
+pub async fn serve_router(mut port: Port, router: Router) {
+    port.options.user_timeout = Some(UNREAD_MAX);
     port.accept(|accepted| {
         let (activity, router) = (accepted.activity(), router.clone());
         tokio::spawn(async move { activity.unless_evicted(answer(accepted, router)).await });
@@ -70,7 +76,13 @@ async fn answer(accepted: Accepted, router: Router) {
     let origin =
         Arc::new(Origin { client: address, server, certificate, is_owner: Default::default() });
     let router = TowerToHyperService::new(router);
-    let service = service_fn(move |mut request: Request<Incoming>| {
+    let progress = Progress::of(stream.socket());
+    let (transfer_began, is_transferring) = (Notify::new(), AtomicBool::new(false));
+    let service = service_fn(|mut request: Request<Incoming>| {
+        is_transferring.store(is_transfer(&request), Relaxed);
+        if is_transferring.load(Relaxed) {
+            transfer_began.notify_one();
+        }
         request.extensions_mut().insert(ConnectInfo(peer.clone()));
         request.extensions_mut().insert(origin.clone());
         let (_busy, response) = (activity.busy(), router.call(request));
@@ -81,9 +93,29 @@ async fn answer(accepted: Accepted, router: Router) {
         buffer_bytes_max: Some(BUFFER_BYTES_MAX),
         ..HttpOptions::default()
     };
-    if let Err(error) = http::serve(stream, options, service).await {
+    let mut connection = std::pin::pin!(http::serve(stream, options, service));
+    let stopping = async {
+        transfer_began.notified().await;
+        let transfer = TRANSFERS.register(progress);
+        TRANSFERS.stopping().await;
+        transfer.filter(|_| is_transferring.load(Relaxed))
+    };
+    let served = tokio::select! {
+        served = connection.as_mut() => served,
+        Some(_transfer) = stopping => {
+            connection.as_mut().graceful_shutdown();
+            connection.await
+        }
+    };
+    if let Err(error) = served {
         tracing::debug!(%error, "an HTTP connection ended");
     }
+}
+
+/// Whether a graceful shutdown waits for a request. It does not wait for endless streams of events.
+fn is_transfer(request: &Request<Incoming>) -> bool {
+    let is_upload = request.method() != Method::GET && !request.body().is_end_stream();
+    is_upload || request.uri().path().starts_with("/backup")
 }
 
 /// A response's body, which keeps its connection from being evicted until it has been sent.

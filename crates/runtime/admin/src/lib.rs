@@ -9,7 +9,7 @@
 //! | `/roles`, `/drain/ID`, `POST /remove/ID`, `POST /demote/ID`, `POST /restart/ID` | nodes come and go (`nodes`) |
 //! | `/join`, `/renew`, `/invitations`, `/authority` | nodes join, and renew their certificates (`enrolment`) |
 //! | `/config` | the settings of the whole cluster (`settings`) |
-//! | `/health` | 200 once the node serves the clients of every service, 503 before |
+//! | `/health` | 200 once the node serves the clients of every service; 503 before, and while it stops |
 //! | `/metrics` | Prometheus text |
 //! | `/backup`, `/backup/...` | snapshots of the services (`backup`); on loopback, or to an admin |
 //! | `/users` | the cluster's users (`users`) |
@@ -17,11 +17,12 @@
 //!
 //! Handlers run their work on the control thread. While the node is shutting down, they respond
 //! with status 503. `connections` accepts connections, `access` authorizes requests by `rules` or by
-//! the Unix user that `owner` finds, and `audit` records them.
+//! the Unix user that `owner` finds, and `audit` records them. `bodies` reads their bodies.
 
 mod access;
 mod audit;
 mod backup;
+mod bodies;
 mod catch_up;
 mod connections;
 mod dashboard;
@@ -50,7 +51,7 @@ use quorate_runtime::catalog::Catalog;
 use quorate_runtime::config::{ConfigError, NodeConfig};
 use quorate_runtime::error::ServeError;
 use quorate_runtime::net::http::cross_site_error;
-use quorate_runtime::net::{Limit, Port, PortOptions};
+use quorate_runtime::net::{Limit, Port, PortOptions, TRANSFERS};
 use quorate_runtime::query::Query;
 use quorate_runtime::records::ClusterRecords;
 use quorate_runtime::serve::{NodeHandle, StartAdmin};
@@ -63,6 +64,7 @@ use access::Access;
 
 pub use audit::AuditDetail;
 pub use backup::{refuse as refuse_backup, refuse_unless as refuse_backup_unless};
+pub use bodies::{BodyError, BodyReader, discard_body, read_body};
 pub use connections::{Peer, serve_router};
 pub use dashboard::{Dashboard, Page, dashboard_file, player_page};
 pub use rules::{Need, Rule};
@@ -278,7 +280,9 @@ async fn give_lead(
 
 async fn give_health(State(admin): State<AdminHandle>) -> Response {
     match admin.status().await {
-        Ok(status) if status.serves_all() => json_response(StatusCode::OK, "{\"healthy\":true}"),
+        Ok(status) if status.serves_all() && !TRANSFERS.is_stopping() => {
+            json_response(StatusCode::OK, "{\"healthy\":true}")
+        }
         _ => json_response(StatusCode::SERVICE_UNAVAILABLE, "{\"healthy\":false}"),
     }
 }
@@ -295,18 +299,6 @@ pub fn json_response(status: StatusCode, text: impl ToString) -> Response {
     let headers =
         [(header::CONTENT_TYPE, "application/json"), (header::X_CONTENT_TYPE_OPTIONS, "nosniff")];
     (status, headers, text.to_string()).into_response()
-}
-
-/// Reads up to `left` bytes of a refused request's body without keeping them, because a client reads
-/// the refusal only after it has sent everything.
-pub async fn discard_body(mut body: axum::body::Body, mut left: usize) {
-    use axum::body::HttpBody;
-    while left > 0
-        && let Some(Ok(frame)) =
-            std::future::poll_fn(|context| std::pin::Pin::new(&mut body).poll_frame(context)).await
-    {
-        left = left.saturating_sub(frame.data_ref().map_or(0, |data| data.len()));
-    }
 }
 
 /// A response that gives the cause of an error.

@@ -96,6 +96,9 @@ pub struct NodeConfig {
     /// With 0, this node begins no comparisons.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub digest_interval_ms: Option<u64>,
+    /// How long a graceful shutdown waits for uploads and downloads. The default is a minute.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub shutdown_grace_ms: Option<u64>,
     /// The number of threads for client connections. By default, it depends on the number of cores.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub connection_threads: Option<u8>,
@@ -208,6 +211,7 @@ impl Default for NodeConfig {
             read_lease_drift_ppm: None,
             hibernate_after_ms: 5_000,
             digest_interval_ms: None,
+            shutdown_grace_ms: None,
             segment_bytes: 64 << 20,
             log_reserve_bytes: 8 << 20,
             disk_free_bytes_min: 64 << 20,
@@ -264,6 +268,11 @@ impl NodeConfig {
     pub(crate) fn digest_interval(&self) -> Option<Duration> {
         let interval = Duration::from_millis(self.digest_interval_ms.unwrap_or(60_000));
         Some(interval).filter(|interval| !interval.is_zero())
+    }
+
+    /// How long a graceful shutdown waits for transfers.
+    pub(crate) fn shutdown_grace(&self) -> Duration {
+        Duration::from_millis(self.shutdown_grace_ms.unwrap_or(60_000))
     }
 
     /// Checks that the settings are valid and consistent with each other.

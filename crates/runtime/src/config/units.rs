@@ -62,13 +62,14 @@ impl Setting {
 }
 
 /// The settings that are not specific to a service.
-pub(super) fn of_node(config: &NodeConfig) -> [Setting; 7] {
+pub(super) fn of_node(config: &NodeConfig) -> [Setting; 8] {
     let delay_ms = config.replace_dead_voters.delay().map_or(0, |delay| delay.as_millis() as u64);
     [
         ms("replace_dead_voters", delay_ms, 1_000).or_zero(),
         ms("heartbeat_ms", config.heartbeat_ms, 5),
         ms("hibernate_after_ms", config.hibernate_after_ms, 100).or_zero(),
         ms("digest_interval_ms", config.digest_interval_ms.unwrap_or(0), 100).or_zero(),
+        ms("shutdown_grace_ms", config.shutdown_grace_ms.unwrap_or(0), 1_000).or_zero(),
         bytes("segment_bytes", config.segment_bytes, 64 * KIB),
         bytes("disk_free_bytes_min", config.disk_free_bytes_min, 64 * KIB).or_zero(),
         bytes("snapshot_log_bytes", config.snapshot_log_bytes, 4 * KIB),

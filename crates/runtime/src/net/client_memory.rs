@@ -1,20 +1,18 @@
 //! Memory for the large requests and replies of all clients of a service. Clients wait for it in
-//! order. While one waits, clients that hold memory without sending or reading are disconnected.
+//! order. While one waits, clients that hold memory and have stalled are disconnected.
 
 use std::collections::BTreeMap;
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
+use super::progress::{Progress, STALL_MAX, StallDetector};
 use crate::budget::{Meter, Taken};
 use crate::sync::{Mutex, lock};
 
-/// How long a client may take to fill or empty one buffer while others wait.
-const STALL_MAX: Duration = Duration::from_secs(2);
 /// How often a waiting client looks for stalled ones.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 const LOG_EVERY: Duration = Duration::from_secs(1);
@@ -34,21 +32,36 @@ struct Pool {
     awaited: Mutex<Awaited>,
 }
 
-/// The clients that the server waits for, oldest first.
+/// The clients that the server waits for.
 #[derive(Default)]
 struct Awaited {
     last: u64,
-    clients: BTreeMap<u64, (Instant, Eviction)>,
+    clients: BTreeMap<u64, AwaitedClient>,
+    sampled_at: Option<Instant>,
+    evictions: u64,
+}
+
+struct AwaitedClient {
+    eviction: Eviction,
+    detector: StallDetector,
 }
 
 /// Tells a connection's task to drop the connection.
 #[derive(Clone, Default)]
-pub struct Eviction(Arc<Notify>);
+pub struct Eviction {
+    evicted: Arc<Notify>,
+    progress: Progress,
+}
 
 impl Eviction {
+    /// For a connection whose client is evicted only if `progress` shows that it has stalled.
+    pub fn new(progress: Progress) -> Self {
+        Self { evicted: Arc::default(), progress }
+    }
+
     /// Waits until the connection must be dropped.
     pub async fn wait(&self) {
-        self.0.notified().await;
+        self.evicted.notified().await;
     }
 }
 
@@ -93,6 +106,39 @@ impl ClientMemory {
         Some(self.reserved(self.0.free.clone().try_acquire_many_owned(self.permits(bytes)).ok()?))
     }
 
+    /// Reserves memory if at most `used_max` bytes are then in use, and nobody waits.
+    pub fn try_reserve_below(&self, bytes: usize, used_max: u64) -> Option<Reserved> {
+        (self.0.meter.used() + bytes as u64 <= used_max).then(|| self.try_reserve(bytes))?
+    }
+
+    /// Makes `held` cover the `bytes` of a request that have arrived, of at most `bytes_max`. Returns
+    /// false if there is no memory within `wait_max`.
+    ///
+    /// Requests grow step by step only within half of the memory. Beyond that, a request waits for
+    /// all that it can need. So requests of up to half of the memory cannot deadlock.
+    pub async fn grow(
+        &self,
+        held: &mut Option<Reserved>,
+        bytes: usize,
+        bytes_max: usize,
+        wait_max: Duration,
+    ) -> bool {
+        let before = held.as_ref().map_or(0, |held| held.permits.num_permits());
+        let bytes_max = self.permits(bytes_max) as usize;
+        if before >= bytes.min(bytes_max) {
+            return true;
+        }
+        held.iter_mut().for_each(Reserved::client_is_done);
+        let more = match self.try_reserve_below(bytes.min(bytes_max) - before, self.limit() / 2) {
+            None => self.reserve(bytes_max - before, wait_max).await,
+            step => step,
+        };
+        let Some(mut more) = more else { return false };
+        held.take().into_iter().for_each(|earlier| more.absorb(earlier));
+        *held = Some(more);
+        true
+    }
+
     fn permits(&self, bytes: usize) -> u32 {
         (bytes as u64).min(self.limit()).try_into().unwrap_or(u32::MAX)
     }
@@ -103,42 +149,64 @@ impl ClientMemory {
     }
 
     async fn wait_for(&self, bytes: u32, wait_max: Duration) -> Option<OwnedSemaphorePermit> {
-        let mut permits = pin!(self.0.free.clone().acquire_many_owned(bytes));
         let end = Instant::now() + wait_max;
+        let evictions = lock(&self.0.awaited).evictions;
+        let mut in_order = Box::pin(self.0.free.clone().acquire_many_owned(bytes));
+        while Instant::now() < end && lock(&self.0.awaited).evictions == evictions {
+            self.evict_stalled();
+            if let Ok(permits) = timeout(LOOK_EVERY, in_order.as_mut()).await {
+                return permits.ok();
+            }
+        }
+        // The clients that came with a stalled one may all have stalled, which shows only when they
+        // get their turn. So they let later clients go first.
+        drop(in_order);
         while Instant::now() < end {
             self.evict_stalled();
-            if let Ok(permits) = timeout(LOOK_EVERY, permits.as_mut()).await {
-                return permits.ok();
+            sleep(LOOK_EVERY).await;
+            if let Ok(permits) = self.0.free.clone().try_acquire_many_owned(bytes) {
+                return Some(permits);
             }
         }
         self.count_refusal();
         None
     }
 
-    fn count_refusal(&self) {
+    /// Counts and logs that a client did not get the memory that it could use.
+    pub fn count_refusal(&self) {
         let Pool { meter, key, logged_at, .. } = &*self.0;
         meter.count_refusal();
         let mut logged_at = lock(logged_at);
         if logged_at.is_none_or(|at| at.elapsed() >= LOG_EVERY) {
             *logged_at = Some(Instant::now());
             let limit = meter.limit();
-            tracing::warn!("refusing clients, or disconnecting stalled ones: {key} is {limit}");
+            tracing::warn!("slowing clients down, or disconnecting stalled ones: {key} is {limit}");
         }
     }
 
     fn evict_stalled(&self) {
         let mut awaited = lock(&self.0.awaited);
-        while let Some(oldest) = awaited.clients.first_entry()
-            && oldest.get().0.elapsed() >= self.0.stall_max
-        {
-            let (_, Eviction(eviction)) = oldest.remove();
-            eviction.notify_one();
+        if awaited.sampled_at.is_some_and(|at| at.elapsed() < LOOK_EVERY) {
+            return;
+        }
+        awaited.sampled_at = Some(Instant::now());
+        let Awaited { clients, evictions, .. } = &mut *awaited;
+        for (_, client) in clients.extract_if(.., |_, it| it.detector.sample_shows_stall()) {
+            client.eviction.evicted.notify_one();
+            *evictions += 1;
             self.count_refusal();
         }
     }
 }
 
 impl Reserved {
+    fn absorb(&mut self, mut other: Self) {
+        let bytes = other.permits.num_permits();
+        other.permits.split(bytes).into_iter().for_each(|permits| self.permits.merge(permits));
+        (self.taken, other.taken) = (None, None);
+        self.taken = self.pool.meter.try_take(self.permits.num_permits() as u64);
+    }
+
     /// Gives back all but this many bytes.
     pub fn shrink_to(&mut self, bytes: usize) {
         if let Some(spare @ 1..) = self.permits.num_permits().checked_sub(bytes) {
@@ -154,7 +222,8 @@ impl Reserved {
         let mut awaited = lock(&self.pool.awaited);
         awaited.last += 1;
         let number = *self.awaited.insert(awaited.last);
-        awaited.clients.insert(number, (Instant::now(), eviction.clone()));
+        let detector = StallDetector::new(eviction.progress, self.pool.stall_max);
+        awaited.clients.insert(number, AwaitedClient { eviction: eviction.clone(), detector });
     }
 
     /// Says that the client is not to blame for any further delay.
@@ -207,6 +276,22 @@ mod tests {
         assert_eq!((meter.used(), meter.status().refusals), (10, 1));
         drop(bytes);
         assert!(memory.reserve(10, Duration::ZERO).await.is_some());
+    }
+
+    #[tokio::test]
+    async fn a_request_is_charged_as_it_arrives_until_half_of_the_memory_is_used() {
+        let (memory, meter) = memory();
+        let (mut first, mut second, mut third) = (None, None, None);
+        assert!(memory.grow(&mut first, 2, 5, LONG).await);
+        assert!(memory.grow(&mut second, 2, 5, LONG).await);
+        assert!(memory.grow(&mut first, 3, 5, LONG).await);
+        assert_eq!(meter.used(), 5);
+        assert!(memory.grow(&mut third, 1, 5, LONG).await);
+        assert_eq!(meter.used(), 10);
+        assert!(!memory.grow(&mut second, 3, 5, Duration::ZERO).await);
+        drop(third);
+        assert!(memory.grow(&mut second, 3, 5, LONG).await);
+        assert_eq!(meter.used(), 8);
     }
 
     #[tokio::test]

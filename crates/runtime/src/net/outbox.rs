@@ -8,7 +8,7 @@ use std::rc::Rc;
 use bytes::{Buf, BytesMut};
 use tokio::sync::Notify;
 
-use crate::net::Channel;
+use crate::net::{Channel, Progress};
 
 /// A queue gives up a buffer that has grown beyond this size once it is empty. Otherwise, every
 /// connection would keep the memory of its largest reply.
@@ -140,6 +140,11 @@ impl Outbox {
     /// The number of queued bytes.
     pub fn backlog(&self) -> usize {
         self.buffer.borrow().len()
+    }
+
+    /// The progress of the connection's peer.
+    pub fn progress(&self) -> Progress {
+        Progress::of(self.channel.socket())
     }
 
     /// Runs `call` once all bytes queued so far are sent, unless the connection is dropped first.
