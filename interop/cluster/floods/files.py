@@ -61,10 +61,10 @@ def head(method: str, path: str, op: str, *headers: str) -> bytes:
     return "\r\n".join([f"{method} /webhdfs/v1{path}?op={op}&data=true&user.name=test HTTP/1.1", "Host: localhost", *headers, "", ""]).encode()
 
 
-def evictions(nodes: CappedNodes, before: int) -> str:
-    wait_until("stalled clients being disconnected", lambda: nodes.meter(1, "files", "buffers")["refusals"] > before)
+def refusals(nodes: CappedNodes, before: int, effect: str) -> str:
+    wait_until("the budget being used up", lambda: nodes.meter(1, "files", "buffers")["refusals"] > before)
     wait_until("a log line", lambda: "`buffer_bytes_max` of `[files]` is" in nodes.log(1))
-    return f"the connection is closed; log: `buffer_bytes_max` of `[files]` is {nodes.meter(1, 'files', 'buffers')['limit']}"
+    return f"{effect}; log: `buffer_bytes_max` of `[files]` is {nodes.meter(1, 'files', 'buffers')['limit']}"
 
 
 @flood("files", "names", names="namespace_bytes_max")
@@ -112,7 +112,8 @@ def slow_readers(nodes: CappedNodes, clean_up: ExitStack) -> str:
     files.put("/readers/small", b"small")
     stalled(nodes, clean_up, head("GET", "/readers/large", "OPEN"))
     assert files.get("/readers/small") == b"small"
-    return evictions(nodes, before)
+    assert files.get("/readers/large") == bytes(32 * MIB)
+    return refusals(nodes, before, "transfers get small pieces")
 
 
 @flood("files", "unread listings", names="buffer_bytes_max")
@@ -121,7 +122,7 @@ def unread_listings(nodes: CappedNodes, clean_up: ExitStack) -> str:
     for n in range(3_000):
         files.call("PUT", f"/listings/{LONG_NAME}{n}", "MKDIRS")
     stalled(nodes, clean_up, head("GET", "/listings", "LISTSTATUS") * 20)
-    return evictions(nodes, before)
+    return refusals(nodes, before, "the connection is closed")
 
 
 @flood("files", "half-sent uploads", names="buffer_bytes_max", short=True)
@@ -129,7 +130,8 @@ def half_sent(nodes: CappedNodes, clean_up: ExitStack) -> str:
     files, before = directory(nodes, clean_up, "/half"), nodes.meter(1, "files", "buffers")["refusals"]
     stalled(nodes, clean_up, head("PUT", "/half/file", "CREATE", f"Content-Length: {8 * MIB}") + bytes(MIB - 1))
     files.put("/half/small", b"small")
-    return evictions(nodes, before)
+    files.put("/half/large", bytes(8 * MIB))
+    return refusals(nodes, before, "transfers get small pieces")
 
 
 @flood("files", "parallel uploads", names="buffers")
@@ -146,8 +148,8 @@ def parallel_uploads(nodes: CappedNodes, clean_up: ExitStack) -> str:
 
     with ThreadPoolExecutor(len(clients)) as pool:
         stored = sum(pool.map(upload, range(len(clients))))
-    assert stored > 0
-    return f"{stored} of {len(clients)} are stored, and the rest may retry; /status: buffers has a limit of {nodes.meter(1, 'files', 'buffers')['limit']}"
+    assert stored == len(clients), stored
+    return f"all {stored} are stored; /status: buffers has a limit of {nodes.meter(1, 'files', 'buffers')['limit']}"
 
 
 @flood("files", "idle connections", names="connections_max", short=True)

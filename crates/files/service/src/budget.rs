@@ -15,13 +15,14 @@ const OTHER_DESCRIPTORS: u64 = 12;
 /// The least buffer of a connection. It has room for a request with two paths of the greatest length.
 const CONNECTION_BYTES_MIN: u64 = 64 << 10;
 const CONNECTION_BYTES_MAX: u64 = 256 << 10;
+const LOCAL_TRANSFERS: u64 = 1_024;
 const MIB: u64 = 1 << 20;
 
 /// All limits of the service on this node.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Limits {
     pub(crate) namespace_bytes: u64,
-    /// The memory for the pieces that clients are sending or reading, and for long listings.
+    /// The memory for the large pieces of fast transfers, and for long listings and documents.
     buffer_bytes: u64,
     /// The memory for reading ahead, and for writes that are not durable yet.
     pub(crate) data_path_bytes: usize,
@@ -36,6 +37,12 @@ pub(crate) struct Limits {
 }
 
 impl Limits {
+    /// The most uploads, and the most downloads. Every connection can have one, and so can the calls of
+    /// the node's other services.
+    pub(crate) fn transfers(&self) -> usize {
+        (self.connections + self.task_connections + LOCAL_TRANSFERS) as usize
+    }
+
     /// The namespace gets less than half of the share, because a snapshot in progress may copy it.
     fn new(config: &Config, share: Share, disks: usize) -> Self {
         let memory = share.memory_bytes;

@@ -25,6 +25,11 @@ pub(super) struct Buffer {
 }
 
 impl Buffers {
+    /// The memory that a buffer of this length takes.
+    pub(super) fn memory_for(length: usize) -> usize {
+        if length < POOLED_BYTES_MIN { length } else { length.max(POOLED_BYTES) }
+    }
+
     /// Returns a buffer with arbitrary content, which the caller must overwrite.
     pub(super) fn take(&self, length: usize) -> Buffer {
         if !(POOLED_BYTES_MIN..=POOLED_BYTES).contains(&length) {

@@ -180,6 +180,7 @@ impl Config {
             scrub_period: Duration::from_millis(self.scrub_period_ms),
             scrub_pause: self.scrub_pause_ms.map(Duration::from_millis),
             memory_bytes: limits.data_path_bytes,
+            transfers_max: limits.transfers(),
             ..quorate_files::Config::default()
         }
     }

@@ -10,8 +10,8 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use bytes::Bytes;
 use quorate_contracts::NodeId;
 use quorate_files::{
-    DataDriver, Error, FromVoter, Health, Input, Output, Replicas, Reply, Request, Ticket, ToVoter,
-    Topology, Transfer,
+    DataDriver, Error, FromVoter, Health, Input, Output, PIECE_BYTES_MAX, Replicas, Reply, Request,
+    Ticket, ToVoter, Topology, Transfer,
 };
 use quorate_namespace::{Answer, ChunkId, Edit, Extent, Outcome, Query};
 use quorate_runtime::net::Detached;
@@ -211,7 +211,7 @@ impl DataPath {
         let mut download = self.download(vec![range]);
         download.only = Some(node);
         while download.bytes_left > 0 {
-            download.next().await?;
+            download.next(PIECE_BYTES_MAX).await?;
         }
         Ok(())
     }
@@ -273,14 +273,14 @@ impl Download {
         (self.bytes_left, self.extents) = (Extent::total(&extents), extents);
     }
 
-    /// Returns the next verified bytes. There must be bytes left.
-    pub(super) async fn next(&mut self) -> Result<Bytes, Error> {
+    /// Returns the next verified bytes, at most `bytes_max`. There must be bytes left.
+    pub(super) async fn next(&mut self, bytes_max: u32) -> Result<Bytes, Error> {
         let extents = std::mem::take(&mut self.extents);
         let only = self.only;
         let read = |id| match (extents.first(), only) {
-            (None, _) => Input::Next(id),
+            (None, _) => Input::Next(id, bytes_max),
             (Some(range), Some(node)) => Input::Check(id, *range, node),
-            (Some(_), None) => Input::Read(id, extents),
+            (Some(_), None) => Input::Read(id, extents, bytes_max),
         };
         let Output::Data(_, bytes) = self.transfer.step(read).await else {
             unreachable!("a download gets only data")

@@ -49,20 +49,22 @@ pub enum Input {
         id: Transfer,
         /// The number of replicas that the file should have.
         replication: u16,
-        /// The last bytes of the upload, if any. For a record append, this must be the entire
-        /// record.
+        /// The last bytes of the upload, if any. A record is forwarded to its file's primary only if
+        /// these are all its bytes.
         bytes: Bytes,
         /// The create or append operation that makes the data visible. The node fills in its
         /// extents.
         edit: Box<Edit>,
     },
     /// Starts a download and requests its first [`Output::Data`]. The download must not be empty.
-    Read(Transfer, Vec<Extent>),
+    /// The number is as in `Next`.
+    Read(Transfer, Vec<Extent>, u32),
     /// Like `Read`, but reads only the replica on this server. If that is damaged, the download
     /// ends with [`Error::Unreadable`] and the server reports it for repair.
     Check(Transfer, Extent, NodeId),
-    /// Requests the next [`Output::Data`]. The download ends once its last byte has been delivered.
-    Next(Transfer),
+    /// Requests the next [`Output::Data`], with at most this many bytes. The node reads ahead only
+    /// for clients that ask for large pieces. The download ends with its last byte.
+    Next(Transfer, u32),
     /// Abandons a transfer. An upload has no effect unless it was committed.
     Abort(Transfer),
 }

@@ -183,12 +183,17 @@ impl DataNode {
             Input::Commit { id, replication, bytes, edit } => {
                 gateway.write(cx, uploads, Write { id, replication, bytes, edit: Some(edit) });
             }
-            Input::Read(id, extents) => self.download(Sink::Client(id), &extents),
+            Input::Read(id, extents, bytes_max) => {
+                downloads.add(cx, Sink::Client(id), &extents, Sources::Nearest);
+                downloads.next_at_most(cx, store, Sink::Client(id), bytes_max);
+            }
             Input::Check(id, range, node) => {
                 downloads.add(cx, Sink::Client(id), &[range], Sources::Only(node));
                 downloads.next(cx, store, Sink::Client(id));
             }
-            Input::Next(id) => downloads.next(cx, store, Sink::Client(id)),
+            Input::Next(id, bytes_max) => {
+                downloads.next_at_most(cx, store, Sink::Client(id), bytes_max)
+            }
             Input::Abort(id) => {
                 gateway.abort(cx, uploads, id);
                 downloads.remove(Sink::Client(id));
@@ -232,6 +237,7 @@ impl DataNode {
         if self.probe_at <= cx.now {
             self.probe_at = cx.now + cx.config.heartbeat * 2;
             cx.forget_failures();
+            downloads.drop_unused_read_ahead(cx);
             store.probe(cx);
             self.inventory.wake(cx, store);
         }

@@ -115,16 +115,21 @@ impl Uploads {
     }
 
     fn refusal(&self, cx: &Context, job: Job, bytes: &Bytes) -> Option<Error> {
-        let is_full =
-            self.all.len() >= cx.config.transfers_max || self.held > 4 * cx.config.memory_bytes;
+        // The driver limits the memory of its clients, and each of them waits for `Output::More`.
+        let lacks_memory = self.held > 4 * cx.config.memory_bytes && !matches!(job, Job::Client(_));
+        let is_full = self.all.len() >= cx.config.transfers_max || lacks_memory;
         let busy = (is_full && !self.contains(job)).then_some(Error::Busy);
         (bytes.len() > RECORD_BYTES_MAX as usize).then_some(Error::TooLarge).or(busy)
     }
 
-    /// Hands the body to a stream, once the body is complete or known to be large.
+    /// Hands the body to a stream, once the body is complete or known to be large. If memory is
+    /// scarce, an incomplete body counts as large, because its client may be slow.
     fn dispatch(&mut self, cx: &mut Context, job: Job) {
         let Some(upload) = self.all.get_mut(&job) else { return };
-        let is_large = upload.own_stream.is_some() || upload.held > cx.config.small_bytes as usize;
+        let is_scarce = upload.command.is_none() && self.held > cx.config.memory_bytes / 2;
+        let is_large = upload.own_stream.is_some()
+            || upload.held > cx.config.small_bytes as usize
+            || is_scarce;
         let (stream, parts) = match upload.lane(cx).filter(|_| upload.held > 0) {
             Some(lane) => (self.streams.share(cx, lane, upload.replication), upload.body.clone()),
             None if is_large => {
@@ -232,6 +237,17 @@ impl Uploads {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn slow_clients_neither_fill_the_memory_nor_lock_others_out() {
+        let (mut cx, mut uploads) = (Context::default(), Uploads::default());
+        cx.config.memory_bytes = 1_000;
+        for client in 0..100 {
+            uploads.write(&mut cx, (Job::Client(client), 3), vec![0; 100].into(), None);
+        }
+        let kept: usize = uploads.all.values().flat_map(|it| &it.body).map(Bytes::len).sum();
+        assert_eq!((kept, uploads.all.len()), (500, 100));
+    }
 
     #[test]
     #[should_panic(expected = "Whole upload: Client(1) received 4 bytes, and would commit 0")]

@@ -18,10 +18,8 @@ use crate::data_path::DataPath;
 
 /// A body or an answer of up to this size needs no reservation, so it never waits for large ones.
 pub(super) const SMALL_BYTES: usize = 64 << 10;
-/// How long a new request may wait for memory.
-pub(super) const QUEUE_TIME_MAX: Duration = Duration::from_secs(10);
-/// How long a transfer that has begun may wait for memory.
-pub(super) const RESUME_TIME_MAX: Duration = Duration::from_secs(30);
+/// How long a listing or a document may wait for memory.
+const MEMORY_WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// How long an edit waits for the cluster's level, which a new cluster learns just after its start.
 const LEVEL_TIME_MAX: Duration = Duration::from_secs(2);
@@ -60,21 +58,26 @@ impl Api {
     }
 
     /// Waits for the memory that a buffer needs.
-    pub(super) async fn reserve(
+    pub(super) async fn reserve(&self, bytes: usize) -> HandlerResult<Option<Reserved>> {
+        let mut reserved = None;
+        self.grow(&mut reserved, bytes, bytes).await.map(|()| reserved)
+    }
+
+    /// Waits for the memory of a buffer that has grown to `bytes`, and can grow to `bytes_max`.
+    pub(super) async fn grow(
         &self,
+        held: &mut Option<Reserved>,
         bytes: usize,
-        wait_max: Duration,
-    ) -> HandlerResult<Option<Reserved>> {
-        if bytes <= SMALL_BYTES {
-            return Ok(None);
-        }
+        bytes_max: usize,
+    ) -> HandlerResult<()> {
         let buffers = &self.budget.buffers;
-        buffers.reserve(bytes, wait_max).await.map(Some).ok_or_else(|| {
-            Response::unavailable(&format!(
-                "other transfers use all memory; `buffer_bytes_max` of `[files]` is {}",
-                buffers.limit()
-            ))
-        })
+        if bytes <= SMALL_BYTES || buffers.grow(held, bytes, bytes_max, MEMORY_WAIT_MAX).await {
+            return Ok(());
+        }
+        Err(Response::unavailable(&format!(
+            "other requests use all memory; `buffer_bytes_max` of `[files]` is {}",
+            buffers.limit()
+        )))
     }
 
     /// Runs a query, and reserves memory for its answer. If that means waiting, the answer is
@@ -95,7 +98,7 @@ impl Api {
             return Ok((answer, Some(reserved)));
         }
         drop(answer);
-        let reserved = Box::pin(self.reserve(bytes, RESUME_TIME_MAX)).await?;
+        let reserved = Box::pin(self.reserve(bytes)).await?;
         Ok((self.query(query).await?, reserved))
     }
 

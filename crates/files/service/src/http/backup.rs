@@ -2,18 +2,16 @@
 
 use std::ops::ControlFlow;
 
-use axum::body::BodyDataStream;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use bytes::{Buf, Bytes};
-use futures_util::StreamExt;
-use quorate_admin::error_response;
+use quorate_admin::{BodyReader, error_response};
 use quorate_contracts::WireReader;
 use quorate_files::{Error, PIECE_BYTES_MAX};
 use quorate_namespace::{Edit, Extent};
 use quorate_runtime::level::USERS_AND_OBJECTS;
 
-use super::api::{Api, RESUME_TIME_MAX};
+use super::api::Api;
 use crate::file_system::BackupCall;
 
 /// The status and the cause. A client may repeat a call after status 503.
@@ -57,7 +55,7 @@ async fn execute(api: &Api, call: BackupCall) -> Result<Bytes, Refusal> {
         BackupCall::Read(extents) => return read(api, extents).await,
         BackupCall::Change(command) => _ = api.data_path.change(command).await??,
         BackupCall::Write(body) => {
-            let mut body = Input { ready: Bytes::new(), rest: body.into_data_stream() };
+            let mut body = Input { ready: Bytes::new(), rest: BodyReader::new(body) };
             while body.has_more().await? {
                 write(api, &mut body).await?;
             }
@@ -68,12 +66,11 @@ async fn execute(api: &Api, call: BackupCall) -> Result<Bytes, Refusal> {
 
 async fn read(api: &Api, extents: Vec<Extent>) -> Result<Bytes, Refusal> {
     let length = Extent::total(&extents) as usize;
-    let reserved =
-        api.reserve(length.min(api.budget.buffers.limit() as usize), RESUME_TIME_MAX).await;
+    let reserved = api.reserve(length).await;
     let reserved = reserved.map_err(|_| unavailable("other transfers use all memory"))?;
     let (mut download, mut bytes) = (api.data_path.download(extents), Vec::with_capacity(length));
     while download.bytes_left > 0 {
-        bytes.extend_from_slice(&download.next().await?);
+        bytes.extend_from_slice(&download.next(PIECE_BYTES_MAX).await?);
     }
     Ok(reserved.into_iter().fold(bytes.into(), |bytes, reserved| reserved.attach(bytes)))
 }
@@ -99,16 +96,16 @@ async fn write(api: &Api, body: &mut Input) -> Result<(), Refusal> {
 
 struct Input {
     ready: Bytes,
-    rest: BodyDataStream,
+    rest: BodyReader,
 }
 
 impl Input {
     async fn has_more(&mut self) -> Result<bool, Refusal> {
         while self.ready.is_empty() {
-            match tokio::time::timeout(RESUME_TIME_MAX * 10, self.rest.next()).await {
-                Ok(Some(Ok(bytes))) => self.ready = bytes,
+            match self.rest.next().await {
+                Ok(Some(bytes)) => self.ready = bytes,
                 Ok(None) => return Ok(false),
-                _ => return Err(unavailable("the request broke off")),
+                Err(_) => return Err(unavailable("the request broke off")),
             }
         }
         Ok(true)

@@ -4,14 +4,13 @@ use std::convert::Infallible;
 use std::rc::Rc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use hyper::body::Incoming;
 use hyper::header;
 use hyper::http::request::Parts;
 use hyper::service::service_fn;
 use quorate_runtime::net::http::{self, HttpOptions};
-use quorate_runtime::net::{Accepted, Eviction, Port, Stream};
+use quorate_runtime::net::{Accepted, Eviction, Port, Progress, Stream, TRANSFERS};
 use quorate_runtime::os::unix_ms;
 use quorate_runtime::tls::common_name;
 use quorate_webhdfs::{Context, Operation, Request, Response};
@@ -22,15 +21,13 @@ use super::api::Api;
 use super::content::{Reply, buffered};
 use super::headers;
 use super::redirects::{self, Reach};
+use super::request_body::RequestBody;
 use super::routing::execute;
 use super::s3::Gateway;
-use super::upload::RequestBody;
 use crate::data_path::ToControl;
 
 /// How long a client may stay idle or leave a reply unread.
 const IDLE_MAX: Duration = Duration::from_secs(600);
-/// How long to keep draining an unwanted request body before closing the connection.
-const DISCARD_TIME_MAX: Duration = Duration::from_secs(30);
 
 const HTTP: HttpOptions = HttpOptions {
     idle_max: Some(IDLE_MAX),
@@ -95,6 +92,10 @@ impl Connection {
         if self.api.access.users.is_some() {
             self.peer.certificate = stream.peer_certificate().map(|der| der.to_vec());
         }
+        let progress = Progress::of(stream.socket());
+        self.eviction = Eviction::new(progress);
+        // A shutdown does not wait for tasks, because their attempts end with the node.
+        let transfer = if self.peer.needs_grant { None } else { TRANSFERS.register(progress) };
         let buffer_bytes_max = Some(self.api.budget.limits.connection_bytes);
         // S3's clients keep the case of the names of metadata.
         let title_case = !matches!(self.protocol, Protocol::S3(_));
@@ -107,6 +108,7 @@ impl Connection {
                 biased;
                 () = self.eviction.wait() => false,
                 () = self.api.access.revoked(&self.peer) => false,
+                () = TRANSFERS.stopping(), if transfer.is_some() => true,
                 _ = closing.wait_for(|is_closing| *is_closing) => true,
             }
         };
@@ -118,27 +120,30 @@ impl Connection {
             is_graceful = end.next() => if is_graceful != Some(true) { return },
         }
         connection.as_mut().graceful_shutdown();
-        _ = connection.await;
+        tokio::select! {
+            _ = connection => {}
+            () = self.eviction.wait() => {}
+            () = self.api.access.revoked(&self.peer) => {}
+        }
     }
 
     async fn respond(&self, request: hyper::Request<Incoming>) -> Result<Reply, Infallible> {
         let (head, body) = request.into_parts();
-        let mut body =
-            RequestBody { ready: Bytes::new(), rest: Some(body), client: self.eviction.clone() };
+        let mut body = RequestBody::new(body, self.eviction.clone());
         let expects = head.headers.contains_key(header::EXPECT);
         let mut reply = match &self.protocol {
             Protocol::S3(gateway) => Box::pin(gateway.respond(&self.api, head, &mut body)).await,
             _ => self.respond_in_webhdfs(&head, &mut body).await,
         };
-        if body.length() != Some(0) {
-            if expects {
-                // Close the connection. The client may or may not still send the body, so the
-                // server cannot tell where the next request starts.
-                reply
-                    .headers_mut()
-                    .insert(header::CONNECTION, header::HeaderValue::from_static("close"));
-            }
-            spawn_local(tokio::time::timeout(DISCARD_TIME_MAX, body.discard()));
+        let has_rest = body.length() != Some(0);
+        // After `Expect`, the client may or may not still send the body, so the server cannot tell
+        // where the next request starts.
+        if body.is_broken || (has_rest && expects) {
+            let close = header::HeaderValue::from_static("close");
+            reply.headers_mut().insert(header::CONNECTION, close);
+        }
+        if has_rest {
+            spawn_local(body.discard());
         }
         Ok(reply)
     }

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 use std::rc::Rc;
-use std::time::Duration;
+use std::time::Instant;
 
 use bytes::Bytes;
 use futures_util::stream::{StreamExt, try_unfold};
@@ -11,10 +11,15 @@ use quorate_files::{BLOCK_BYTES, Error, PIECE_BYTES_MAX};
 use quorate_namespace::{Answer, Ask, ChunkId, Extent, Query, Slice};
 use quorate_runtime::net::{Eviction, Reserved};
 use quorate_webhdfs::{Checksum, Listing, Response, opened};
+use tokio::sync::oneshot;
 
-use super::api::{Api, HandlerResult, QUEUE_TIME_MAX, RESUME_TIME_MAX, error_response};
+use super::api::{Api, HandlerResult, error_response};
 use super::content::{Content, Reply, buffered_until_read, until_read};
+use super::pace::{Pace, Room};
 use crate::data_path::Download;
+
+/// Pieces up to this size are copied, and sent together.
+const TINY_BYTES: usize = 4 << 10;
 
 /// Reads a range of a file. All its extents are looked up at the start, so that the file can be
 /// renamed or replaced meanwhile. If they do not fit in memory, they are read page by page.
@@ -24,9 +29,7 @@ pub(super) struct Reader {
     file_id: u64,
     unread: Range<u64>,
     page: Download,
-    client: Eviction,
-    /// How long the next piece may wait for memory.
-    wait_max: Duration,
+    pace: Pace,
     /// This reader's part of [`Api::extents_held`].
     extents_held: usize,
 }
@@ -38,25 +41,20 @@ impl Drop for Reader {
 }
 
 impl Reader {
-    async fn open(api: &Rc<Api>, query: Query, client: &Eviction) -> HandlerResult<(Self, Slice)> {
+    async fn open(api: &Rc<Api>, query: Query) -> HandlerResult<(Self, Slice)> {
         let mut slice = opened(&query, api.query(query.clone()).await?)?;
         let extents = std::mem::take(&mut slice.extents);
-        Ok((Self::at(api, query, Slice { extents, ..slice }, client).await?, slice))
+        Ok((Self::at(api, query, Slice { extents, ..slice }).await?, slice))
     }
 
     /// Reads a range whose first extents are known. `query` finds the range again.
-    pub(super) async fn at(
-        api: &Rc<Api>,
-        query: Query,
-        slice: Slice,
-        client: &Eviction,
-    ) -> HandlerResult<Self> {
+    pub(super) async fn at(api: &Rc<Api>, query: Query, slice: Slice) -> HandlerResult<Self> {
         let page = api.data_path.download(Vec::new());
         let unread = slice.offset..slice.offset + slice.length;
-        let (api, client, wait_max) = (api.clone(), client.clone(), QUEUE_TIME_MAX);
+        let pace = Pace::assuming(PIECE_BYTES_MAX);
         let file_id = slice.file_id;
         let mut reader =
-            Self { api, query, file_id, unread, page, client, wait_max, extents_held: 0 };
+            Self { api: api.clone(), query, file_id, unread, page, pace, extents_held: 0 };
         let mut extents = slice.extents;
         reader.add_pages(&mut extents).await?;
         reader.page.set(extents);
@@ -85,20 +83,21 @@ impl Reader {
     }
 
     pub(super) async fn next(&mut self) -> HandlerResult<Option<Bytes>> {
-        let most = (self.unread.end - self.unread.start).min(PIECE_BYTES_MAX.into()) as usize;
-        let wait_max = std::mem::replace(&mut self.wait_max, RESUME_TIME_MAX);
-        let mut reserved = self.api.reserve(most, wait_max).await?;
+        let left = self.unread.end - self.unread.start;
+        let Room { bytes, mut memory } = self.pace.reserve(&self.api.budget.buffers, left);
+        // A limit would also split the last piece where it crosses a multiple of that limit.
+        let bytes_max = if bytes as u64 == left { PIECE_BYTES_MAX } else { bytes as u32 };
         while !self.unread.is_empty() {
             if self.page.bytes_left == 0 {
                 self.look_up().await?;
             }
-            match self.page.next().await {
+            match self.page.next(bytes_max).await {
                 Ok(bytes) => {
                     self.unread.start += bytes.len() as u64;
                     // A short piece keeps a whole block or a larger buffer in memory.
                     let kept = (4 * bytes.len()).max(BLOCK_BYTES as usize);
-                    reserved.iter_mut().for_each(|reserved| reserved.shrink_to(kept));
-                    return Ok(Some(until_read(bytes, reserved, &self.client)));
+                    memory.iter_mut().for_each(|memory| memory.shrink_to(kept));
+                    return Ok(Some(memory.into_iter().fold(bytes, |bytes, it| it.attach(bytes))));
                 }
                 // Look up the location again and retry, because compaction may have moved the data
                 // to another chunk.
@@ -121,17 +120,63 @@ impl Reader {
     }
 }
 
-pub(super) async fn content(mut reader: Reader) -> HandlerResult<Content> {
-    let first = reader.next().await?.unwrap_or_default();
-    let rest = (!reader.unread.is_empty()).then(|| {
-        try_unfold(reader, async |mut reader| Ok(reader.next().await?.map(|bytes| (bytes, reader))))
+/// Hands a reader's pieces to the connection, each once the socket has taken the one before. So a
+/// client holds one piece, and its speed is known.
+struct Sender {
+    reader: Reader,
+    last: Option<Handed>,
+}
+
+/// A piece that the connection has been given.
+struct Handed {
+    bytes: usize,
+    at: Instant,
+    dropped: oneshot::Receiver<()>,
+}
+
+/// Bytes that report when they are dropped.
+struct Tracked {
+    bytes: Bytes,
+    _alive: oneshot::Sender<()>,
+}
+
+impl AsRef<[u8]> for Tracked {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
+impl Sender {
+    async fn next(&mut self) -> HandlerResult<Option<Bytes>> {
+        if self.reader.unread.is_empty() {
+            return Ok(None);
+        }
+        if let Some(Handed { bytes, at, dropped }) = self.last.take() {
+            _ = dropped.await;
+            self.reader.pace.record(bytes, at.elapsed());
+        }
+        let Some(bytes) = self.reader.next().await? else { return Ok(None) };
+        let (alive, dropped) = oneshot::channel();
+        self.last = Some(Handed { bytes: bytes.len(), at: Instant::now(), dropped });
+        if bytes.len() <= TINY_BYTES {
+            return Ok(Some(Bytes::copy_from_slice(&bytes)));
+        }
+        Ok(Some(Bytes::from_owner(Tracked { bytes, _alive: alive })))
+    }
+}
+
+pub(super) async fn content(reader: Reader) -> HandlerResult<Content> {
+    let mut sender = Sender { reader, last: None };
+    let first = sender.next().await?.unwrap_or_default();
+    let rest = (!sender.reader.unread.is_empty()).then(|| {
+        try_unfold(sender, async |mut sender| Ok(sender.next().await?.map(|bytes| (bytes, sender))))
             .boxed_local()
     });
     Ok(Content { first, rest })
 }
 
-pub(super) async fn open(api: &Rc<Api>, query: Query, client: &Eviction) -> HandlerResult<Reply> {
-    let (reader, slice) = Reader::open(api, query, client).await?;
+pub(super) async fn open(api: &Rc<Api>, query: Query) -> HandlerResult<Reply> {
+    let (reader, slice) = Reader::open(api, query).await?;
     let mut reply = Reply::new(content(reader).await?);
     let headers = reply.headers_mut();
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));
@@ -141,12 +186,8 @@ pub(super) async fn open(api: &Rc<Api>, query: Query, client: &Eviction) -> Hand
     Ok(reply)
 }
 
-pub(super) async fn checksum(
-    api: &Rc<Api>,
-    query: Query,
-    client: &Eviction,
-) -> HandlerResult<Response> {
-    let (mut reader, slice) = Reader::open(api, query, client).await?;
+pub(super) async fn checksum(api: &Rc<Api>, query: Query) -> HandlerResult<Response> {
+    let (mut reader, slice) = Reader::open(api, query).await?;
     let mut checksum = Checksum::new(slice.block_size);
     while let Some(bytes) = reader.next().await? {
         checksum.update(&bytes);

@@ -8,7 +8,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use http_body::Body;
-use quorate_runtime::net::{Eviction, Port};
+use quorate_runtime::net::Port;
 use quorate_runtime::os::{random_u64, unix_ms};
 use quorate_webhdfs::{Context, Grant, Request};
 use tokio::sync::{mpsc, oneshot};
@@ -17,8 +17,8 @@ use tokio::task::spawn_local;
 use super::api::Api;
 use super::connections::{Protocol, accept};
 use super::content::buffered;
+use super::request_body::RequestBody;
 use super::routing::execute;
-use super::upload::RequestBody;
 use crate::file_system::{FileCommand, FileReply};
 
 const REPLY_BYTES_MAX: usize = 64 << 20;
@@ -62,8 +62,7 @@ async fn call(api: &Rc<Api>, user: &str, request: hyper::Request<Bytes>) -> io::
         host: "localhost",
         settings: &api.settings,
     });
-    let mut source =
-        RequestBody { ready: request.into_body(), rest: None, client: Eviction::default() };
+    let mut source = RequestBody::whole(request.into_body());
     let reply = execute(api, operation, &mut source, b"").await;
     let (head, mut content) = reply.unwrap_or_else(|refusal| buffered(refusal, b"")).into_parts();
     let mut body = Vec::new();

@@ -9,7 +9,9 @@
 //! | `routing` | executes an operation |
 //! | `redirects` | the worker that a voter sends a transfer to |
 //! | `api` | calls to the master |
-//! | `upload`, `download`, `content` | streams of bytes |
+//! | `request_body`, `pieces`, `upload` | the bytes of uploads |
+//! | `download`, `content` | the bytes of downloads |
+//! | `pace` | the size of a transfer's pieces |
 //! | `reports` | health, `fsck` and the locations of chunks |
 //! | `backup` | the reads and writes of backups |
 //! | `s3/` | the S3 port, which shares the connections, the calls and the streams |
@@ -22,8 +24,11 @@ mod content;
 mod download;
 mod headers;
 mod local;
+mod pace;
+mod pieces;
 pub(crate) mod redirects;
 mod reports;
+mod request_body;
 mod routing;
 pub(crate) mod s3;
 pub(crate) mod scope;

@@ -8,7 +8,7 @@ use quorate_namespace::{Answer, Ask, ChunkId, Extent, Query};
 use quorate_webhdfs::{Location, LocationsReply, Response, opened};
 use serde_json::{Value, json};
 
-use super::api::{Api, HandlerResult, QUEUE_TIME_MAX, error_response};
+use super::api::{Api, HandlerResult, error_response};
 
 const PROBLEMS_MAX: usize = 1_000;
 /// The maximum number of chunks to locate per request. The limit keeps the control thread from
@@ -118,7 +118,7 @@ pub(super) async fn check_replica(
     let replicas = async || {
         Ok::<_, Response>(locate(api, [chunk].into()).await?.remove(&chunk).unwrap_or_default())
     };
-    let _memory = api.reserve(PIECE_BYTES_MAX as usize, QUEUE_TIME_MAX).await?;
+    let _memory = api.reserve(PIECE_BYTES_MAX as usize).await?;
     let range = Extent { chunk, offset: 0, length: replicas().await?.length };
     let state = match api.data_path.check(range, node).await {
         Ok(()) => "intact",

@@ -6,8 +6,8 @@ use quorate_webhdfs::Operation;
 
 use super::api::{Api, HandlerResult};
 use super::content::{Reply, buffered, buffered_until_read};
-use super::upload::{self, RequestBody};
-use super::{download, reports};
+use super::request_body::RequestBody;
+use super::{download, reports, upload};
 
 /// Executes a WebHDFS operation. Rare and long-running operations are boxed, so that the future for
 /// a metadata request stays small.
@@ -34,10 +34,8 @@ pub(super) async fn execute(
         Operation::List(query) => {
             return Box::pin(download::list(api, query, user_agent, &body.client)).await;
         }
-        Operation::Open(query) => return Box::pin(download::open(api, query, &body.client)).await,
-        Operation::Checksum(query) => {
-            Box::pin(download::checksum(api, query, &body.client)).await?
-        }
+        Operation::Open(query) => return Box::pin(download::open(api, query)).await,
+        Operation::Checksum(query) => Box::pin(download::checksum(api, query)).await?,
         Operation::Locations(query, form) => Box::pin(reports::locations(api, query, form)).await?,
         Operation::Health => Box::pin(reports::health(api)).await?,
         Operation::Capacity => reports::capacity(api).await?,

@@ -85,7 +85,8 @@ impl Host {
             let mut node = DataNode::new(NodeId(1), Config::default(), 1, 0);
             step_alone(&mut node, volume, Input::Wake);
             ranges.retain(|range| {
-                !step_alone(&mut node, volume, Input::Read(Transfer(range.chunk.0), vec![*range]))
+                let read = Input::Read(Transfer(range.chunk.0), vec![*range], u32::MAX);
+                !step_alone(&mut node, volume, read)
             });
             (volume.fuse, volume.descriptors, volume.is_unmounted) =
                 (fuse, descriptors, is_unmounted);

@@ -10,6 +10,7 @@ use super::deployment::Deployment;
 use super::io::Response;
 
 const PART_BYTES: usize = 70_000;
+const SLOW_PIECE_BYTES: u32 = 9_001;
 
 pub(super) fn create(overwrite: bool) -> Change {
     let options = CreateOptions { overwrite, ..CreateOptions::default() };
@@ -62,7 +63,7 @@ impl Operation {
     pub(super) fn download(&mut self, site: &mut Deployment, slice: Slice) {
         self.length = slice.length;
         self.begin_transfer(site);
-        self.input(site, |id| Input::Read(id, slice.extents));
+        self.input(site, |id| Input::Read(id, slice.extents, u32::MAX));
     }
 
     pub(super) fn ask(&self, site: &mut Deployment, path: &str, ask: Ask) {
@@ -143,7 +144,10 @@ impl Operation {
                 if self.received.len() as u64 >= self.length {
                     return Some(Ending::Read(std::mem::take(&mut self.received)));
                 }
-                self.input(site, Input::Next);
+                // Every fourth reader changes between large and small pieces, as slow clients do.
+                let is_slow = self.id.is_multiple_of(4) && self.received.len().is_multiple_of(2);
+                let bytes_max = if is_slow { SLOW_PIECE_BYTES } else { u32::MAX };
+                self.input(site, |id| Input::Next(id, bytes_max));
             }
         }
         None

@@ -5,7 +5,7 @@ use std::hash::{BuildHasher, RandomState};
 use std::ops::ControlFlow;
 use std::rc::Rc;
 
-use bytes::{Buf, Bytes};
+use bytes::Bytes;
 use quorate_files::PIECE_BYTES_MAX;
 use quorate_namespace::{Answer, Done, Edit, Outcome, Query};
 use quorate_runtime::level::USERS_AND_OBJECTS;
@@ -17,11 +17,11 @@ use quorate_s3::{
 use quorate_webhdfs::Response;
 
 use super::Gateway;
-use crate::buffers::Buffer;
 use crate::data_path::Upload;
-use crate::http::api::{Api, QUEUE_TIME_MAX, RESUME_TIME_MAX, SMALL_BYTES};
+use crate::http::api::{Api, SMALL_BYTES};
 use crate::http::download::Reader;
-use crate::http::upload::RequestBody;
+use crate::http::pieces::{Piece, Pieces};
+use crate::http::request_body::{Broken, RequestBody};
 
 /// A parsed XML document takes about this many times the memory of its text.
 const PARSED_FACTOR: usize = 3;
@@ -89,11 +89,13 @@ impl ObjectStore for Names<'_> {
     }
 }
 
-/// A buffer that is being filled.
-struct Piece {
-    buffer: Buffer,
-    filled: usize,
+/// The memory of a body that is read as a whole.
+#[derive(Default)]
+struct Document {
     memory: Option<Reserved>,
+    bytes: usize,
+    /// The most memory that the body can need. It is 0 for an upload.
+    bytes_max: usize,
 }
 
 pub(super) struct Connected<'a> {
@@ -101,13 +103,10 @@ pub(super) struct Connected<'a> {
     gateway: &'a Gateway,
     body: &'a mut RequestBody,
     received: u64,
-    /// The memory of a document, or of the last piece of an upload.
-    memory: Option<Reserved>,
+    document: Document,
     upload: Option<Upload>,
-    /// The most bytes that may follow the current piece.
-    expected: u64,
-    piece: Option<Piece>,
-    last: Bytes,
+    pieces: Pieces,
+    last: Piece,
     digests: Option<Box<Digests>>,
 }
 
@@ -127,18 +126,16 @@ async fn hash(mut digests: Box<Digests>, bytes: Bytes) -> Box<Digests> {
 
 impl<'a> Connected<'a> {
     pub(super) fn new(api: &'a Rc<Api>, gateway: &'a Gateway, body: &'a mut RequestBody) -> Self {
-        let (memory, upload, piece, last, digests) = Default::default();
         Self {
             names: Names::new(api),
             gateway,
             body,
             received: 0,
-            memory,
-            upload,
-            expected: 0,
-            piece,
-            last,
-            digests,
+            document: Document::default(),
+            upload: None,
+            pieces: Pieces::new(0, PIECE_BYTES_MAX),
+            last: Piece::default(),
+            digests: None,
         }
     }
 
@@ -153,39 +150,48 @@ impl<'a> Connected<'a> {
             .unwrap_or_else(|| self.names.api.data_path.upload(self.gateway.settings.replication))
     }
 
-    async fn new_piece(&mut self, bytes_min: usize) -> Result<Piece> {
-        let length = self.expected.max(bytes_min as u64).min(PIECE_BYTES_MAX.into());
-        self.expected = self.expected.saturating_sub(length);
-        let wait_max = if self.upload.is_some() { RESUME_TIME_MAX } else { QUEUE_TIME_MAX };
-        let mut memory =
-            self.names.api.reserve(length as usize, wait_max).await.map_err(unavailable)?;
-        memory.iter_mut().for_each(|memory| memory.await_client(&self.body.client));
-        Ok(Piece {
-            buffer: self.names.api.data_path.buffers.take(length as usize),
-            filled: 0,
-            memory,
-        })
+    /// Waits for the client's next bytes, and meanwhile writes a piece that is overdue. Returns false
+    /// at the end of the body.
+    async fn wait_for_bytes(&mut self) -> Result<bool> {
+        loop {
+            match self.pieces.wait(self.body.wait_for_bytes()).await {
+                Ok(result) => return result.map_err(incomplete),
+                Err(overdue) => Box::pin(self.write(overdue)).await?,
+            }
+        }
+    }
+
+    /// Reserves memory for the part of a document that has arrived, and for its parsed form.
+    async fn charge_document(&mut self) -> Result<()> {
+        let Document { memory, bytes, bytes_max } = &mut self.document;
+        let needed = (PARSED_FACTOR * (self.received as usize).next_power_of_two()).min(*bytes_max);
+        if needed > *bytes {
+            *bytes = needed;
+            Box::pin(self.names.api.grow(memory, needed, *bytes_max)).await.map_err(unavailable)?;
+            memory.iter_mut().for_each(|memory| memory.await_client(&self.body.client));
+        }
+        Ok(())
     }
 
     async fn write(&mut self, piece: Piece) -> Result<()> {
-        let ((bytes, _memory), mut upload) = (piece.freeze(), self.take_upload());
-        let hashing = hash(self.digests.take().unwrap_or_default(), bytes.clone());
-        let (digests, written) = tokio::join!(hashing, upload.write(bytes));
+        let mut upload = self.take_upload();
+        let hashing = hash(self.digests.take().unwrap_or_default(), piece.bytes.clone());
+        let (digests, written) = tokio::join!(hashing, upload.write(piece.bytes.clone()));
         (self.digests, self.upload) = (Some(digests), Some(upload));
         let ControlFlow::Break(ended) = written else { return Ok(()) };
         settled(ended).and(settled(Err(quorate_files::Error::Interrupted))).map(drop)
     }
 }
 
-impl Piece {
-    fn room(&self) -> usize {
-        self.buffer.as_ref().len() - self.filled
-    }
-
-    fn freeze(mut self) -> (Bytes, Option<Reserved>) {
-        self.memory.iter_mut().for_each(Reserved::client_is_done);
-        (self.buffer.freeze().slice(..self.filled), self.memory)
-    }
+/// Clients retry after `RequestTimeout`.
+fn incomplete(cause: Broken) -> Error {
+    let (code, message) = match cause {
+        Broken::Stalled => {
+            (Code::RequestTimeout, "The request's body stalled, or arrived at less than 1 kB/s")
+        }
+        Broken::Disconnected => (Code::IncompleteBody, "The request's body broke off"),
+    };
+    Error { code, message: message.into() }
 }
 
 impl ObjectStore for Connected<'_> {
@@ -216,62 +222,51 @@ impl Exchange for Connected<'_> {
     }
 
     async fn receive(&mut self) -> Result<Option<Bytes>> {
-        let broken = |_| Error {
-            code: Code::IncompleteBody,
-            message: "The request's body broke off".into(),
-        };
-        if !self.body.wait_for_bytes().await.map_err(broken)? {
-            self.memory.iter_mut().for_each(Reserved::client_is_done);
+        if !self.wait_for_bytes().await? {
+            self.document.memory.iter_mut().for_each(Reserved::client_is_done);
             return Ok(None);
         }
         self.received += self.body.ready.len() as u64;
+        self.charge_document().await?;
         Ok(Some(std::mem::take(&mut self.body.ready)))
     }
 
+    /// The memory is reserved as the body arrives.
     async fn reserve(&mut self, bytes: usize) -> Result<()> {
-        let bytes = (PARSED_FACTOR * bytes).min(self.names.api.budget.buffers.limit() as usize / 2);
-        self.memory = self.names.api.reserve(bytes, QUEUE_TIME_MAX).await.map_err(unavailable)?;
-        self.memory.iter_mut().for_each(|memory| memory.await_client(&self.body.client));
+        let half = self.names.api.budget.buffers.limit() as usize / 2;
+        self.document.bytes_max = (PARSED_FACTOR * bytes).min(half);
         Ok(())
     }
 
     fn begin(&mut self, length_max: u64, digests: Digests) {
-        (self.expected, self.digests) = (length_max, Some(digests.into()));
+        self.pieces = Pieces::new(length_max, PIECE_BYTES_MAX);
+        self.digests = Some(digests.into());
     }
 
     async fn store(&mut self, mut bytes: Bytes) -> Result<()> {
-        while !bytes.is_empty() {
-            if let Some(full) = self.piece.take_if(|piece| piece.room() == 0) {
-                Box::pin(self.write(full)).await?;
-            }
-            let mut piece = match self.piece.take() {
-                Some(piece) => piece,
-                None => self.new_piece(bytes.len()).await?,
-            };
-            let count = bytes.len().min(piece.room());
-            bytes.copy_to_slice(&mut piece.buffer.as_mut()[piece.filled..][..count]);
-            piece.filled += count;
-            self.piece = Some(piece);
+        while let Some(full) = self.pieces.fill(self.names.api, &mut bytes) {
+            Box::pin(self.write(full)).await?;
         }
         Ok(())
     }
 
     async fn finish(&mut self) -> Result<Digests> {
-        (self.last, self.memory) = self.piece.take().map(Piece::freeze).unwrap_or_default();
-        Ok(*hash(self.digests.take().unwrap_or_default(), self.last.clone()).await)
+        self.last = self.pieces.finish();
+        Ok(*hash(self.digests.take().unwrap_or_default(), self.last.bytes.clone()).await)
     }
 
     async fn commit(&mut self, edit: Edit) -> Result<Done> {
-        if self.last.is_empty() {
+        if self.last.bytes.is_empty() && self.upload.is_none() {
             return Box::pin(self.edit(edit)).await;
         }
         self.names.check_level().await?;
-        settled(self.take_upload().commit(std::mem::take(&mut self.last), edit.into()).await)
+        let last = std::mem::take(&mut self.last);
+        settled(self.take_upload().commit(last.bytes.clone(), edit.into()).await)
     }
 
     async fn digest(&self, download: Download, digests: Digests) -> Result<Digests> {
         self.names.answer.take();
-        let reader = Reader::at(self.names.api, download.query, download.slice, &self.body.client);
+        let reader = Reader::at(self.names.api, download.query, download.slice);
         let (mut reader, mut digests) = (reader.await.map_err(unavailable)?, Box::new(digests));
         while let Some(bytes) = reader.next().await.map_err(unavailable)? {
             digests = hash(digests, bytes).await;

@@ -26,7 +26,7 @@ use quorate_s3::{Body, Settings};
 use super::api::Api;
 use super::content::{Content, Reply, until_read};
 use super::download::{Reader, content};
-use super::upload::RequestBody;
+use super::request_body::RequestBody;
 use crate::Config;
 
 /// What the requests on the S3 port share.
@@ -62,6 +62,7 @@ impl Gateway {
         let (began, client) = (Instant::now(), body.client.clone());
         // hyper sends no `100 Continue` for an empty body, and boto3 then misreads its next response.
         let must_close = head.headers.contains_key(header::EXPECT) && body.length() == Some(0);
+        body.require_minimum_rate();
         let mut exchange = Connected::new(api, self, body);
         let (response, served) = quorate_s3::serve(&mut exchange, head).await;
         let (received, reserved) = exchange.end();
@@ -75,9 +76,8 @@ impl Gateway {
             Body::Object(download) => {
                 drop(reserved);
                 let length = download.slice.length;
-                let open = async {
-                    content(Reader::at(api, download.query, download.slice, &client).await?).await
-                };
+                let open =
+                    async { content(Reader::at(api, download.query, download.slice).await?).await };
                 open.await.map_or_else(
                     |refusal| (0, failure(&unavailable(refusal))),
                     |it| (length, Reply::from_parts(head, it)),
