@@ -3,13 +3,16 @@
 use std::cell::Cell;
 use std::io::ErrorKind;
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use quorate_runtime::budget::{Budgets, Meter, Unit};
 use quorate_runtime::event_loop::RequestQueue;
-use quorate_runtime::net::{Accepted, Channel, ClientMemory, Eviction, Outbox, Reserved};
+use quorate_runtime::net::{
+    Accepted, Channel, ClientMemory, Eviction, Outbox, Reserved, STALL_MAX, StallDetector, time_for,
+};
 use quorate_runtime::threads::Remote;
 use quorate_runtime::tls::subject;
 use quorate_runtime::users::{AuditEntry, Login, MEMBERS, UserWatch};
@@ -17,6 +20,7 @@ use quorate_zk::server::{ClientRequest, ConnectionId, Rights};
 use quorate_zk::wire::framing::{Frame, Framer, LARGE_PACKET_BYTES};
 use quorate_zk::wire::opcode;
 use tokio::sync::{Notify, mpsc};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::budget::Budget;
 use crate::{Config, DESCRIPTOR};
@@ -25,11 +29,10 @@ use crate::{Config, DESCRIPTOR};
 pub(crate) const GRANT: &str = "zookeeper";
 /// The size of each read. A connection buffers at most this much input in addition to one packet.
 const READ_BYTES: usize = 16 << 10;
-/// How long a closing connection waits for the client to read pending output.
-const LINGER: Duration = Duration::from_secs(5);
-/// How long a large packet may wait for memory. The client's pings wait behind it, so this is less
-/// than the shortest session timeout that clients commonly use.
-const MEMORY_WAIT_MAX: Duration = Duration::from_secs(3);
+/// How long a large packet may wait for the memory that other clients' packets hold.
+const MEMORY_WAIT_MAX: Duration = Duration::from_secs(600);
+/// How often the group hears that a slow client makes progress.
+const REPORT_EVERY: Duration = Duration::from_millis(500);
 
 /// A message to the group from a client connection or the admin port.
 pub(crate) enum GroupMessage {
@@ -63,6 +66,8 @@ pub(crate) struct Client {
 struct ReadSwitch {
     closed: Cell<bool>,
     changed: Notify,
+    /// The group waits for the client to read.
+    awaited: Notify,
 }
 
 impl Client {
@@ -71,7 +76,12 @@ impl Client {
         self.switch.changed.notify_one();
     }
 
-    /// Closes the connection once pending output is sent, or after `LINGER`. Much output is dropped
+    /// Makes the connection report the client's progress until it has read its backlog.
+    pub(super) fn watch_reading(&self) {
+        self.switch.awaited.notify_one();
+    }
+
+    /// Closes the connection once pending output is sent, or the client stalls. Much output is dropped
     /// at once if other closing connections hold too much.
     pub(crate) fn end(self) {
         self.outbox.flush();
@@ -80,7 +90,10 @@ impl Client {
         match self.lingering.try_take(large.min(self.lingering.limit())) {
             _ if self.outbox.is_broken() => {}
             Some(taken) => drop(tokio::task::spawn_local(async move {
-                _ = tokio::time::timeout(LINGER, self.outbox.ended()).await;
+                tokio::select! {
+                    () = self.outbox.ended() => {}
+                    () = StallDetector::new(self.outbox.progress(), STALL_MAX).wait_for_stall() => {}
+                }
                 self.outbox.abort();
                 drop(taken);
             })),
@@ -225,10 +238,11 @@ impl NewConnection {
             self.queue.push(GroupMessage::Request(ClientRequest::Confined { connection, rights }));
         }
 
-        let eviction = Eviction::default();
+        let eviction = Eviction::new(outbox.progress());
         let end = tokio::select! {
             end = self.read(&channel, &switch, &eviction) => end,
             () = eviction.wait() => End::Broken,
+            () = self.report_reading(&outbox, &switch) => End::Broken,
             () = self.revoked() => End::Broken,
             () = outbox.ended() => End::Broken,
         };
@@ -236,20 +250,65 @@ impl NewConnection {
             // Keep the connection open, because a client that half-closes still expects its
             // responses.
             self.queue.push(GroupMessage::Request(ClientRequest::HalfClosed { connection }));
-            outbox.ended().await;
+            tokio::select! {
+                () = self.report_reading(&outbox, &switch) => {}
+                () = outbox.ended() => {}
+            }
         }
         self.queue.push(GroupMessage::Request(ClientRequest::Closed { connection }));
         // The connection counts towards the port's limit until its socket is closed.
         outbox.ended().await;
     }
 
-    /// Moves the beginning of a large packet to a buffer of the packet's size, once there is memory
-    /// for the packet and for the command that it becomes.
-    async fn make_room(&self, bytes: usize, buffer: &mut BytesMut) -> Option<Reserved> {
-        let reserved = self.limits.requests.reserve(2 * bytes, MEMORY_WAIT_MAX).await?;
+    /// Tells the group that a slow client still reads. This never completes.
+    async fn report_reading(&self, outbox: &Outbox, switch: &ReadSwitch) {
+        loop {
+            switch.awaited.notified().await;
+            let progress = outbox.progress();
+            let mut bytes = progress.acknowledged_bytes();
+            let mut reported_at = Instant::now();
+            while outbox.backlog() > 0 {
+                Box::pin(sleep(REPORT_EVERY)).await;
+                let read = progress.acknowledged_bytes().saturating_sub(bytes);
+                if time_for(read) >= reported_at.elapsed().min(STALL_MAX) {
+                    bytes += read;
+                    reported_at = Instant::now();
+                    let reading = ClientRequest::Reading { connection: self.connection };
+                    self.queue.push(GroupMessage::Request(reading));
+                }
+            }
+        }
+    }
+
+    fn report_sending(&self) {
+        let sending = ClientRequest::Sending { connection: self.connection };
+        self.queue.push(GroupMessage::Request(sending));
+    }
+
+    /// Moves the beginning of a large packet to a larger buffer, once there is memory for that much of
+    /// the packet and of the command that it becomes. Returns false if there is none in time.
+    async fn make_room(
+        &self,
+        packet_bytes: usize,
+        buffer: &mut BytesMut,
+        memory: &mut Option<Reserved>,
+    ) -> bool {
+        let ClientLimits { requests, packet_bytes_max, .. } = &self.limits;
+        // Packets that can need more than half of the memory could deadlock if they grew in steps.
+        let may_grow = 4 * *packet_bytes_max as u64 <= requests.limit();
+        let step = 4 * buffer.len().max(READ_BYTES);
+        let bytes = if may_grow { packet_bytes.min(step) } else { packet_bytes };
+        let mut grown = pin!(requests.grow(memory, 2 * bytes, 2 * packet_bytes, MEMORY_WAIT_MAX));
+        loop {
+            match timeout(REPORT_EVERY, grown.as_mut()).await {
+                Ok(true) => break,
+                Ok(false) => return false,
+                Err(_) => self.report_sending(),
+            }
+        }
         let begun = std::mem::replace(buffer, BytesMut::with_capacity(bytes));
         buffer.extend_from_slice(&begun);
-        Some(reserved)
+        true
     }
 
     /// Reads packets until EOF, an error or a malformed packet.
@@ -260,6 +319,8 @@ impl NewConnection {
         // of the TLS handshake.
         let mut more = channel.may_hold_more();
         let (mut large, mut turn) = (None, 0);
+        // When the group last heard of the packet that is arriving.
+        let mut reported_at = None;
         loop {
             if turn >= self.limits.turn_bytes {
                 turn = 0;
@@ -269,11 +330,13 @@ impl NewConnection {
             while large.is_none() && switch.closed.get() {
                 switch.changed.notified().await;
             }
-            let awaited = Framer::awaited_bytes(&buffer).filter(|_| large.is_none());
+            let needs_room = large.is_none() || buffer.len() == buffer.capacity();
+            let awaited = Framer::awaited_bytes(&buffer).filter(|_| needs_room);
             if let Some(bytes) = awaited.filter(|bytes| *bytes > LARGE_PACKET_BYTES) {
-                large = self.make_room(bytes, &mut buffer).await;
-                let Some(reserved) = &mut large else { return End::Broken };
-                reserved.await_client(eviction);
+                if !Box::pin(self.make_room(bytes, &mut buffer, &mut large)).await {
+                    return End::Broken;
+                }
+                large.iter_mut().for_each(|reserved| reserved.await_client(eviction));
             }
             if more {
                 tokio::task::coop::consume_budget().await;
@@ -301,6 +364,12 @@ impl NewConnection {
             }
             if !self.take_packets(&mut framer, &mut buffer, &mut large) {
                 return End::Broken;
+            }
+            if buffer.is_empty() {
+                reported_at = None;
+            } else if reported_at.get_or_insert_with(Instant::now).elapsed() >= REPORT_EVERY {
+                reported_at = Some(Instant::now());
+                self.report_sending();
             }
         }
     }

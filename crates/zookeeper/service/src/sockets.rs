@@ -58,6 +58,7 @@ impl Sockets {
                 self.written.insert(connection);
             }
             ClientReply::TellWhenOut { .. } => {
+                client.watch_reading();
                 let queue = queue.clone();
                 client.outbox.on_sent(move || {
                     queue.push(GroupMessage::Request(ClientRequest::Out { connection }))

@@ -163,6 +163,16 @@ pub enum ClientRequest {
         /// The connection.
         connection: ConnectionId,
     },
+    /// The client is still sending a packet, or the packet waits for memory. Its pings are behind it.
+    Sending {
+        /// The connection.
+        connection: ConnectionId,
+    },
+    /// The socket is full, and the client has kept the minimum rate since the last such report.
+    Reading {
+        /// The connection.
+        connection: ConnectionId,
+    },
     /// Host information, sent about once a second.
     HostFacts(Box<HostFacts>),
     /// The replica has caught up and can serve clients. The driver sends this once, and only if
@@ -770,6 +780,8 @@ impl Server {
             }
             ClientRequest::Closed { connection } => self.forget(connection),
             ClientRequest::Out { connection } => self.handle_drained(connection, step),
+            ClientRequest::Sending { connection } => self.hear_progress(connection),
+            ClientRequest::Reading { connection } => self.handle_reading(connection),
             ClientRequest::HostFacts(facts) => self.set_host_facts(*facts, step),
             ClientRequest::Serving => self.quorum.start_serving(),
             ClientRequest::Ensemble { config } => {

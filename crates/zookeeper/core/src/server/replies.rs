@@ -29,8 +29,8 @@ const ROUND_NS: u64 = 20_000_000;
 const ROUND_EVENTS: usize = 8_000;
 /// The time to send a packet, in addition to one nanosecond per byte.
 const PACKET_NS: u64 = 100;
-/// How long a client may leave replies unread while the memory is needed.
-const UNREAD_MAX: Duration = Duration::from_secs(1);
+/// How long a client may read nothing while the memory of its replies is needed.
+const UNREAD_MAX: Duration = Duration::from_secs(5);
 /// The driver is asked on every tick whether this many bytes have left, to keep the total accurate.
 const UNCONFIRMED_BYTES_MAX: usize = 64 << 10;
 
@@ -133,6 +133,23 @@ impl Server {
         }
         self.answer_waiting_reads(connection, step);
         self.resume_reading(connection, step);
+    }
+
+    /// Gives a slow client more time for its replies.
+    pub(super) fn handle_reading(&mut self, connection: ConnectionId) {
+        let now = self.liveness.steady();
+        self.with(connection, |known| known.asked_at = now);
+        self.hear_progress(connection);
+    }
+
+    /// Keeps a session alive while a packet takes long to cross the client's link.
+    pub(super) fn hear_progress(&mut self, connection: ConnectionId) {
+        let known = self.connections.get_mut(&connection);
+        let Some(known) = known.filter(|known| known.has_come_in()) else { return };
+        known.heard = self.liveness.steady();
+        if let Some(session) = known.session() {
+            self.liveness.touch(session);
+        }
     }
 
     /// Whether a read may take more than a little memory or time.

@@ -363,6 +363,24 @@ impl Bench {
         self.step(client.server, ServiceInput::Requested(closed));
     }
 
+    /// Lets time pass, in which the driver reports every second that the clients make progress.
+    pub(crate) fn pass_with_progress(
+        &mut self,
+        seconds: u64,
+        sending: &[Client],
+        reading: &[Client],
+    ) {
+        for _ in 0..seconds {
+            for Client { server, connection, .. } in sending.iter().copied() {
+                self.step(server, ServiceInput::Requested(ClientRequest::Sending { connection }));
+            }
+            for Client { server, connection, .. } in reading.iter().copied() {
+                self.step(server, ServiceInput::Requested(ClientRequest::Reading { connection }));
+            }
+            self.pass(1_000);
+        }
+    }
+
     /// Half-closes the client's connection.
     pub(crate) fn half_close(&mut self, client: Client) {
         let half_closed = ClientRequest::HalfClosed { connection: client.connection };

@@ -202,9 +202,28 @@ fn clients_that_do_not_read_lose_their_memory_to_those_that_do() {
     bench.read(good, 2, opcode::EXISTS, "/a", false);
     bench.read(good, 3, opcode::GET_DATA, "/a", false);
     assert_eq!(bench.story(good), ["2 ok"]);
-    bench.pass(1_500);
+    bench.pass_with_progress(6, &[&flood[..], &[good]].concat(), &[]);
     assert_eq!(bench.story(good), ["3 ok"]);
     assert!(bench.is_closed(flood[0]) && bench.limit_use(0, Limit::Replies).refusals > 0);
+}
+
+#[test]
+fn slow_clients_keep_their_replies_and_their_sessions() {
+    let mut bench = limited(|limits| limits.reply_bytes = 400_000);
+    let (writer, _) = bench.client(0);
+    run(&mut bench, writer, opcode::CREATE, &create_with("/a", &[0; 50_000], open_acl()));
+    let readers: Vec<Client> = (0..20).map(|_| bench.client(0).0).collect();
+    for reader in &readers {
+        bench.stall(*reader, true);
+        bench.read(*reader, 1, opcode::GET_DATA, "/a", false);
+    }
+    bench.pass_with_progress(50, &[writer], &readers);
+    assert_eq!(bench.tree(0).sessions().len(), 21);
+    readers.iter().for_each(|reader| bench.stall(*reader, false));
+    bench.pass(1_000);
+    for reader in readers {
+        assert_eq!(bench.story(reader), ["1 ok"]);
+    }
 }
 
 #[test]
