@@ -39,6 +39,8 @@ pub(crate) struct Requests {
     args: Vec<Range<usize>>,
     /// The number of arguments, once it is known.
     expected: Option<usize>,
+    /// Where the argument ends that has not fully arrived, or 0.
+    awaited_end: usize,
     /// The total size of all earlier requests on the connection.
     consumed: u64,
     /// Set while the first request is too large to be kept.
@@ -89,6 +91,11 @@ impl Requests {
     /// The number of buffered bytes.
     pub(crate) fn len(&self) -> usize {
         self.buffer.len() - self.start
+    }
+
+    /// The bytes that are missing from the argument that is arriving.
+    pub(crate) fn missing_bytes(&self) -> usize {
+        self.awaited_end.saturating_sub(self.len())
     }
 
     /// The memory that the buffered requests take while the first one runs.
@@ -255,6 +262,7 @@ impl Requests {
             None => self.bulk_header(limits)?,
             short => short,
         };
+        self.awaited_end = 0;
         let Some((header, bytes)) = header else { return Ok(false) };
         let start = self.parsed + header;
         let end = start + bytes;
@@ -265,6 +273,7 @@ impl Requests {
             return Ok(true);
         }
         if self.len() < end + 2 {
+            self.awaited_end = end + 2;
             return Ok(false);
         }
         self.args.push(start..end);

@@ -42,6 +42,7 @@ impl ChainAdapter for RedisAdapter {
                 .for_each(|socket| socket.outbox.abort());
             self.catching_up.clear();
         }
+        self.connections.output.report_room(&self.connections.sockets);
         Server::new(self.config.clone(), seed)
     }
 
@@ -97,6 +98,7 @@ impl ChainAdapter for RedisAdapter {
 
     fn flush(&mut self) {
         self.connections.flush();
+        self.connections.output.report_new_room(&self.connections.sockets);
     }
 
     fn catch_up(&mut self, answer: oneshot::Sender<bool>) {

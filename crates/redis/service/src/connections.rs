@@ -13,7 +13,7 @@ use super::sockets::{Socket, Sockets};
 
 pub(super) struct Connections {
     pub(super) sockets: Rc<Sockets>,
-    pub(super) output: OutputBudget,
+    pub(super) output: Rc<OutputBudget>,
     ports: Vec<(PortKind, Port)>,
     acceptors: Vec<JoinHandle<()>>,
     /// Sockets that have had replies queued during this event loop iteration.
@@ -26,7 +26,7 @@ impl Connections {
         output_bytes: usize,
         waker: Arc<Notify>,
     ) -> Self {
-        let (sockets, output) = (Sockets::new(waker), OutputBudget::new(output_bytes));
+        let (sockets, output) = (Sockets::new(waker), Rc::new(OutputBudget::new(output_bytes)));
         Self { sockets, output, ports, acceptors: Vec::new(), unflushed: Vec::new() }
     }
 
@@ -72,6 +72,7 @@ impl Connections {
                     false => resume(),
                 }
             }
+            Response::AwaitRoom => self.output.report_room_soon(&self.sockets),
             Response::CaughtUp(..) => {}
         }
         Some(())

@@ -24,7 +24,7 @@ pub(super) struct Buffers {
     /// The memory for the subscriptions of all connections.
     pub(super) subscribed_bytes: usize,
     /// The output since the driver's round began, and when it did.
-    output_bytes: usize,
+    pub(super) output_bytes: usize,
     round: Time,
 }
 
@@ -33,10 +33,6 @@ impl Buffers {
         if std::mem::replace(&mut self.round, now) != now {
             self.output_bytes = 0;
         }
-    }
-
-    pub(super) fn count_output(&mut self, bytes: usize) {
-        self.output_bytes += bytes;
     }
 
     /// Updates the total after a connection's turn.
@@ -54,6 +50,11 @@ impl Buffers {
 }
 
 impl Server {
+    pub(super) fn count_output(&mut self, bytes: usize) {
+        self.buffers.output_bytes += bytes;
+        self.backpressure.count_output(bytes);
+    }
+
     /// How much input a connection that waits may buffer.
     pub(super) fn input_bytes_max(&self) -> usize {
         if self.is_input_scarce() { SCARCE_INPUT_BYTES_MAX } else { INPUT_BYTES_MAX }
@@ -107,7 +108,7 @@ impl Server {
             added = connection.reply.bytes.len() - before;
             connection.pushed_bytes += added;
         });
-        self.buffers.output_bytes += added;
+        self.count_output(added);
     }
 }
 

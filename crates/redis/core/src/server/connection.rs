@@ -44,6 +44,8 @@ pub(super) enum Wait {
     Blocked,
     /// Waits for the client to read its replies.
     Writable,
+    /// Waits until other clients have read enough of their replies.
+    Room,
     /// Waits until the changes that the connection has read are committed.
     Commit,
     /// Waits for another connection's script.
@@ -144,6 +146,8 @@ pub(super) struct Connection {
     pub(super) active_at: Time,
     pub(super) is_runnable: bool,
     pub(super) is_throttled: bool,
+    /// The rest of a large request is not read until others have finished. See `backpressure`.
+    pub(super) awaits_turn: bool,
     /// The client has closed its sending side.
     pub(super) has_ended: bool,
     pub(super) is_closing: bool,
@@ -193,6 +197,7 @@ impl Connection {
             active_at: now,
             is_runnable: false,
             is_throttled: false,
+            awaits_turn: false,
             has_ended: false,
             is_closing: false,
         }
@@ -208,7 +213,7 @@ impl Connection {
 
     pub(super) fn is_idle_for(&self, now: Time, duration: Duration) -> bool {
         let waits = self.wait != Wait::Nothing || self.in_flight > 0 || self.is_subscribed();
-        !waits && now.since(self.active_at) > duration
+        !waits && !self.awaits_turn && now.since(self.active_at) > duration
     }
 
     /// Whether ending the node's session could make this connection miss a result, a published

@@ -184,8 +184,9 @@ impl Turn<'_> {
         let now_ms = self.server.unix_ms(self.server.now);
         let (keyspace, connection) = (self.store.keyspace(), &mut *self.connection);
         let caller = Caller { db: connection.db, user: &connection.user, now_ms, may_block: true };
+        let start = connection.reply.bytes.len();
         match keyspace.read(&caller, command, args, &mut connection.reply) {
-            Outcome::Done => {}
+            Outcome::Done => self.require_room_for_reply(start)?,
             Outcome::NeedsLog | Outcome::Blocked(_) => return self.propose(command, args),
         }
         self.read_ends_us.1 = Some(self.record(timer, command, args));

@@ -102,6 +102,7 @@ impl Turn<'_> {
             if turn.connection.held_until.is_some() && turn.connection.wait == Wait::Nothing {
                 turn.connection.wait = Wait::Commit;
             }
+            turn.pace_input();
             turn.send_replies();
             turn.control_flow();
         });
@@ -143,6 +144,12 @@ impl Turn<'_> {
             && !self.connection.is_closing
             && !self.server.is_draining
             && !self.is_output_full()
+    }
+
+    /// Whether the client must stop sending.
+    pub(super) fn is_input_full(&self) -> bool {
+        let Connection { wait, requests, awaits_turn, .. } = &*self.connection;
+        *awaits_turn || (*wait != Wait::Nothing && requests.len() > self.server.input_bytes_max())
     }
 
     fn is_output_full(&self) -> bool {
@@ -273,7 +280,7 @@ impl Turn<'_> {
     fn send_replies(&mut self) {
         let counted = std::mem::replace(&mut self.connection.pushed_bytes, 0);
         let is_held = self.connection.unconfirmed > 0 || self.connection.held_until.is_some();
-        self.server.buffers.count_output(self.connection.reply.bytes.len().saturating_sub(counted));
+        self.server.count_output(self.connection.reply.bytes.len().saturating_sub(counted));
         if is_held {
             self.connection.pushed_bytes = self.connection.reply.bytes.len();
         } else if !self.connection.reply.bytes.is_empty() || self.connection.relay.is_some() {
@@ -300,8 +307,7 @@ impl Turn<'_> {
             }
         }
         let Connection { wait, in_flight, has_ended, .. } = *self.connection;
-        let throttles =
-            wait != Wait::Nothing && self.connection.requests.len() > self.server.input_bytes_max();
+        let throttles = self.is_input_full();
         if std::mem::replace(&mut self.connection.is_throttled, throttles) != throttles {
             self.respond(Response::Throttle(id, throttles));
         }

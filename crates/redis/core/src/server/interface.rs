@@ -206,6 +206,9 @@ pub enum Request {
     Closed(ConnectionId),
     /// The answer to [`Response::AwaitWritable`].
     Writable(ConnectionId),
+    /// How much more output all connections together can take, after that of the earlier rounds. The
+    /// driver may report this at any time. If it never does, replies never wait.
+    Room(usize),
     /// Asks for [`Response::CaughtUp`] once this replica has every write acknowledged so far.
     CatchUp(u64),
     /// The node is shutting down, so the server must not start any more commands.
@@ -231,6 +234,8 @@ pub enum Response {
     Throttle(ConnectionId, bool),
     /// Send [`Request::Writable`] once the connection can take more replies.
     AwaitWritable(ConnectionId),
+    /// Large replies wait. Send [`Request::Room`] after a short time.
+    AwaitRoom,
     /// The answer to the [`Request::CatchUp`] with the same number. The flag is `false` if the
     /// replica could not catch up.
     CaughtUp(u64, bool),

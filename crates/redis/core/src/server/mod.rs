@@ -23,7 +23,7 @@
 //! | `head`, `uncommitted` | executes batches before they are logged; holds replies that depend on them |
 //! | `scripts` | long scripts, `BUSY` and `SCRIPT KILL`; read-only scripts |
 //! | `relay` | the clients of gateways |
-//! | `buffers` | limits the input and output of all clients together |
+//! | `buffers`, `backpressure` | limit the input and output of all clients together; let large ones take turns |
 //! | `transaction`, `blocking`, `pubsub` | `MULTI` and `WATCH`; blocking commands; subscriptions |
 //! | `remote_waiters` | lets the blocked clients of other nodes go first |
 //! | `accounts` | logins of the cluster's users |
@@ -32,6 +32,7 @@
 //! | `local`, `clients`, `info`, `statistics`, `latency`, `denials`, `sentinel` | commands that are not replicated |
 
 mod accounts;
+mod backpressure;
 mod blocking;
 mod buffers;
 mod chain;
@@ -113,6 +114,7 @@ pub struct Server {
     uncommitted: uncommitted::Uncommitted,
     scripts: scripts::Scripts,
     buffers: buffers::Buffers,
+    backpressure: backpressure::Backpressure,
     gateways: relay::Gateways,
     waiters: blocking::Waiters,
     remote_waiters: remote_waiters::RemoteWaiters,
@@ -158,6 +160,7 @@ impl Server {
             head: Default::default(),
             uncommitted: Default::default(),
             buffers: Default::default(),
+            backpressure: Default::default(),
             waits_since: Time::ZERO,
             is_upgraded: false,
             now: Time::ZERO,
@@ -240,6 +243,7 @@ impl Server {
             Request::Writable(id) => {
                 self.update(id, |connection| connection.resume(Wait::Writable))
             }
+            Request::Room(bytes) => self.set_reply_room(bytes, out),
             Request::CatchUp(number) => {
                 self.start_barrier(Reader::Driver(number), ReadOptions::default(), out);
             }
@@ -320,6 +324,7 @@ impl Server {
         let is_late = |it: &Connection| now.since(it.active_at.max(waits_since)) >= WRITE_TIMEOUT;
         self.close_where(|it| (it.awaits_commit() && is_late(it)) || it.is_idle_for(now, idle_max));
         self.close_where(|it| it.has_stalled_export(now));
+        self.close_stalled_senders();
         for id in self.select(|it| it.wait == Wait::Pipeline && is_late(it)) {
             self.update(id, Connection::refuse_writes);
         }
@@ -339,6 +344,9 @@ impl Server {
             while let Some(id) = self.largest_over_limit() {
                 let error = self.input_refusal();
                 Turn::with(self, id, store, out, |turn| turn.connection.fail_or_close(&error));
+            }
+            if self.runnable.is_empty() {
+                self.admit_senders();
             }
         }
     }

@@ -48,6 +48,57 @@ fn the_client_with_the_most_input_is_disconnected_at_the_limit() {
 }
 
 #[test]
+fn slow_senders_take_turns_and_only_a_stalled_one_is_disconnected() {
+    run_with(
+        |config| config.limits.buffer_bytes = 100_000,
+        "1a begins 50000
+         1b begins 50000
+         1c begins 50000
+         1a sends 20000
+         1b sends 20000
+         1c sends 20000
+         1c< (throttle true) (throttle false)
+         1a sends 1000
+         1b sends 1000
+         1d> PING
+         1d< +PONG
+         wait 4000
+         1c sends 4000
+         wait 4000
+         1a< (throttle true)
+         1c sends 26002
+         1c< +OK
+         1a< (throttle false)
+         1b< (throttle true)
+         wait 7000
+         1a< -OOM the requests of all clients exceed 100000 bytes...
+         1b sends 29002
+         1b< (throttle false) +OK",
+    );
+}
+
+#[test]
+fn large_reads_wait_for_room_and_small_ones_do_not() {
+    run_with(
+        |_| {},
+        "1a> SETRANGE k 1048576 x
+         room 1500000
+         1b> GET k
+         1c> GET k; PING
+         1d> STRLEN k
+         1b< (1 MiB) (must read)
+         1c<
+         1d< :1048577
+         wait 10
+         room 500000
+         1c<
+         wait 10
+         room 1500000
+         1c< (1 MiB) (must read)",
+    );
+}
+
+#[test]
 fn watches_and_subscriptions_are_refused_until_others_end() {
     run_with(
         |config| config.limits.memory_bytes = 16_000,

@@ -5,6 +5,7 @@
 //! | `1a> GET k; PING` | client `a` of node 1 sends a pipeline. Client `r` is remote, and `s` uses the Sentinel port |
 //! | `1a< $-1 +PONG` | the output expected since the last check; a trailing `...` matches anything |
 //! | `1a ends`, `1a closes`, `1a reads` | the client half-closes, disconnects, or drains its socket |
+//! | `1a begins 100`, `1a sends 102` | the client begins a `SET` of 100 bytes; sends bytes of it, of which the last two end it |
 //! | `hold`, `release` | delays proposals and strong read barriers until `release` |
 //! | `delay`, `commit` | the head executes proposals, but their entries wait until `commit` |
 //! | `fatal` | tells the nodes that a head died on the last operation that it began |
@@ -13,6 +14,7 @@
 //! | `mute`, `cut` | loses the output on the gateway's link; breaks the link, which only the gateway notices |
 //! | `old`, `upgrade` | as the first line, keeps the first dialect; tells node 2 that all members have the newest |
 //! | `view 2 1` | the serving nodes, head first |
+//! | `room 100` | tells node 1 that its sockets can take 100 more bytes |
 //! | `wait 100` | advances the clock by 100 ms |
 
 use std::collections::{BTreeMap, VecDeque};
@@ -97,6 +99,10 @@ impl Cluster {
             "upgrade" => {
                 self.step(NODES[1], ServiceInput::Requested(vec![Request::UpgradeDialect]))
             }
+            "room" => {
+                let room = Request::Room(numbers.next().expect("a size") as usize);
+                self.step(NODES[0], ServiceInput::Requested(vec![room]));
+            }
             "fatal" => self.die(),
             "lose" => self.proposals.clear(),
             "refuse" => {
@@ -155,6 +161,12 @@ impl Cluster {
                 let matches =
                     rest.strip_suffix("...").map_or(got.trim() == rest, |it| got.starts_with(it));
                 return assert!(matches, "expected `{word} {rest}`, got `{got}`");
+            }
+            (_, _) if let Some(length) = rest.strip_prefix("begins ") => {
+                Request::Received(id, format!("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n${length}\r\n").into())
+            }
+            (_, _) if let Some(count) = rest.strip_prefix("sends ") => {
+                Request::Received(id, vec![b'x'; count.parse().expect("a count")].into())
             }
             (_, "ends") => Request::Ended(id),
             (_, "closes") => Request::Closed(id),
@@ -322,7 +334,7 @@ impl Cluster {
             Response::Close(id) => (id, "(closed) ".into()),
             Response::Throttle(id, is_on) => (id, format!("(throttle {is_on}) ")),
             Response::AwaitWritable(id) => (id, "(must read) ".into()),
-            Response::CaughtUp(..) => return,
+            Response::AwaitRoom | Response::CaughtUp(..) => return,
         };
         self.received.entry(id).or_default().push_str(&text);
     }

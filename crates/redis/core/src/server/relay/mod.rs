@@ -165,7 +165,7 @@ impl Turn<'_> {
         let (state, is_scarce) = (self.relayed_state(), self.server.is_input_scarce());
         let Connection { requests, wait, transaction, is_closing, .. } = &*self.connection;
         let (is_last, is_subscribed) = (*is_closing, self.connection.is_subscribed());
-        let is_full = *wait != Wait::Nothing && requests.len() > self.server.input_bytes_max();
+        let is_full = self.is_input_full();
         let room = if is_scarce { WINDOW_BYTES / 8 } else { WINDOW_BYTES };
         let (consumed, end) = (requests.consumed(), requests.end());
         let (is_queuing, awaits_receipt) = (transaction.is_some(), *wait == Wait::Gateway);

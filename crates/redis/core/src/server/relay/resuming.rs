@@ -208,7 +208,7 @@ impl Turn<'_> {
             );
         }
         self.connection.pushed_bytes = self.connection.reply.bytes.len();
-        self.server.buffers.count_output(self.connection.pushed_bytes);
+        self.server.count_output(self.connection.pushed_bytes);
         !self.connection.is_closing
     }
 
