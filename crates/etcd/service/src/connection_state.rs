@@ -1,7 +1,7 @@
 //! The shared state of an HTTP/2 connection. Handlers use it to queue output and to wait for flow
 //! control.
 
-use std::cell::{RefCell, RefMut};
+use std::cell::{Cell, RefCell, RefMut};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::task::Waker;
@@ -10,6 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_etcd::Buffers;
 use quorate_http2::{Connection, ErrorCode, Limits, StreamId};
+use quorate_runtime::net::Progress;
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
@@ -36,6 +37,7 @@ pub(super) struct ConnectionState {
     send_timeout: Duration,
     /// The memory of all clients' unsent replies.
     pub(super) replies: Buffers,
+    pub(super) progress: Cell<Progress>,
 }
 
 impl ConnectionState {
@@ -46,7 +48,14 @@ impl ConnectionState {
             listeners: RefCell::default(),
             send_timeout,
             replies,
+            progress: Cell::default(),
         })
+    }
+
+    /// Whether output waits for a slow link. The client cannot answer what has not reached it, and the
+    /// kernel closes the connection if the output stops moving.
+    pub(super) fn is_link_busy(&self) -> bool {
+        self.progress.get().has_unsent()
     }
 
     /// Sends a chunk of a reply, and counts its memory while it is queued.
@@ -96,7 +105,8 @@ impl ConnectionState {
         while !self.state().has_room(stream) {
             let before = self.state().held_back_bytes(stream);
             let is_late = timeout(self.send_timeout, notify.notified()).await.is_err();
-            if is_late && before > 0 && self.state().held_back_bytes(stream) == before {
+            let is_stuck = before > 0 && self.state().held_back_bytes(stream) == before;
+            if is_late && is_stuck && !self.is_link_busy() {
                 self.output().reset(stream, ErrorCode::CANCEL);
             }
         }

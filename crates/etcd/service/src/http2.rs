@@ -185,6 +185,7 @@ impl Liveness {
             return Poll::Pending;
         }
         while self.timer.as_mut().poll(context).is_ready() {
+            self.heard = self.heard || wire.is_link_busy();
             if !self.heard && self.asked {
                 return Poll::Ready(io::ErrorKind::TimedOut.into());
             }

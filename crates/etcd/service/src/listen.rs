@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::BytesMut;
 use quorate_http2::PREFACE;
 use quorate_runtime::budget::Meter;
-use quorate_runtime::net::{Accepted, Limit, Port, PortOptions};
+use quorate_runtime::net::{Accepted, Limit, Port, PortOptions, Progress};
 use quorate_runtime::threads::Remote;
 use quorate_runtime::tls::{CertificateLoader, TlsError, common_name};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
@@ -17,7 +17,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 use super::api::Api;
 use super::calls::{Calls, CertifiedUser};
 use super::config::Config;
-use super::connection_state::READ_TIMEOUT;
+use super::connection_state::{ConnectionState, READ_TIMEOUT};
 use super::{http1, http2, users};
 
 /// The number of bytes needed to distinguish the HTTP/2 preface from any HTTP/1.1 method.
@@ -67,11 +67,15 @@ async fn set_up(api: Rc<Api>, accepted: Accepted, names_users: bool) {
     let Some((stream, _slot)) = accepted.into_stream().await else { return };
     let name = stream.peer_certificate().filter(|_| names_users).and_then(common_name);
     let name = name.map(|name| CertifiedUser(name.into()));
-    let Some(users) = &api.info.users else { return serve(api, stream, peer, name, None).await };
+    let progress = Progress::of(stream.socket());
+    let Some(users) = &api.info.users else {
+        return serve(api, stream, progress, peer, name, None).await;
+    };
     let certificate = stream.peer_certificate().map(|der| &der[..]);
     let Some((rights, revoked)) = users::admit(users, certificate, peer) else { return };
     // In a task of its own, the connection does not poll for the revocation with each request.
-    let mut served = tokio::task::spawn_local(serve(api, stream, peer, name, Some(rights)));
+    let mut served =
+        tokio::task::spawn_local(serve(api, stream, progress, peer, name, Some(rights)));
     tokio::select! {
         _ = &mut served => {}
         () = revoked => served.abort(),
@@ -82,6 +86,7 @@ async fn set_up(api: Rc<Api>, accepted: Accepted, names_users: bool) {
 pub(super) async fn serve<S>(
     api: Rc<Api>,
     mut stream: S,
+    progress: Progress,
     peer: SocketAddr,
     user: Option<CertifiedUser>,
     rights: Option<std::sync::Arc<quorate_etcd::server::Rights>>,
@@ -97,7 +102,8 @@ pub(super) async fn serve<S>(
     match first_bytes(&mut stream, &mut first).await {
         Ok(()) if PREFACE.starts_with(&first[..METHOD_BYTES]) => {
             let replies = api.memory.replies.clone();
-            let calls = |wire| {
+            let calls = |wire: Rc<ConnectionState>| {
+                wire.progress.set(progress);
                 api.http2_connections.register(&wire);
                 Calls::new(api, wire, user, client)
             };

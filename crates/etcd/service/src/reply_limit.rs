@@ -286,7 +286,7 @@ pub(super) mod tests {
             }
             assert_eq!(places.available_permits(), REPLIES_MAX - 1);
         };
-        let served = listen::serve(api.clone(), socket, peer, None, None);
+        let served = listen::serve(api.clone(), socket, Default::default(), peer, None, None);
         let both = async { tokio::join!(served, answered) };
         timeout(Duration::from_secs(60), both).await.expect("the stalled client is dropped");
         assert_eq!(places.available_permits(), REPLIES_MAX);

@@ -11,6 +11,7 @@ use prost_reflect::MessageDescriptor;
 use quorate_etcd::grpc::{Status, Unframer};
 use quorate_etcd::json::Values;
 use quorate_etcd::{Buffers, Code, Held, Refusal};
+use quorate_runtime::net::time_for;
 use tokio::sync::mpsc;
 
 use super::incoming::RequestBody;
@@ -128,7 +129,8 @@ impl JsonMessages {
 /// A gRPC message may exceed the request size limit by this many bytes.
 const OVERHEAD_BYTES: usize = 512 << 10;
 
-/// How long to wait for the request message of a unary call.
+/// How long to wait for the request message of a unary call. The time starts again if the client has
+/// kept the minimum rate.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The messages of a request.
@@ -176,12 +178,27 @@ impl Requests {
         }
     }
 
+    /// The bytes that have arrived of the next message.
+    fn buffered(&self) -> usize {
+        match self {
+            Self::Framed { unframer, .. } => unframer.buffered(),
+            Self::Json(messages) => messages.values.buffered(),
+        }
+    }
+
     /// Reads the request message of a call that expects exactly one message.
     pub(super) async fn only(&mut self) -> Result<Bytes, Status> {
-        let next = tokio::time::timeout(REQUEST_TIMEOUT, self.next()).await;
-        let late =
-            || Status::new(Code::DeadlineExceeded, "grpc: timed out waiting for the request");
-        match (next.map_err(|_| late())?, self) {
+        let next = loop {
+            let before = self.buffered();
+            if let Ok(next) = tokio::time::timeout(REQUEST_TIMEOUT, self.next()).await {
+                break next;
+            }
+            if time_for(self.buffered().saturating_sub(before) as u64) < REQUEST_TIMEOUT {
+                let late = "grpc: timed out waiting for the request";
+                return Err(Status::new(Code::DeadlineExceeded, late));
+            }
+        };
+        match (next, self) {
             (Some(message), _) => message,
             // Treat an empty body as an empty message.
             (None, Self::Json(_)) => Ok(Bytes::new()),
