@@ -24,6 +24,7 @@ use super::redirects::{self, Reach};
 use super::request_body::RequestBody;
 use super::routing::execute;
 use super::s3::Gateway;
+use super::socket::Socket;
 use crate::data_path::ToControl;
 
 /// How long a client may stay idle or leave a reply unread.
@@ -100,14 +101,15 @@ impl Connection {
         // S3's clients keep the case of the names of metadata.
         let title_case = !matches!(self.protocol, Protocol::S3(_));
         let options = HttpOptions { buffer_bytes_max, title_case, ..HTTP };
-        let connection = http::serve(stream, options, service_fn(|request| self.respond(request)));
+        let socket = Socket { stream, api: &self.api };
+        let connection = http::serve(socket, options, service_fn(|request| self.respond(request)));
         let mut connection = std::pin::pin!(connection);
         let mut closing = self.api.data_path.shared.closing.subscribe();
         let is_graceful = async {
             tokio::select! {
                 biased;
                 () = self.eviction.wait() => false,
-                () = self.api.access.revoked(&self.peer) => false,
+                () = self.revoked() => false,
                 () = TRANSFERS.stopping(), if transfer.is_some() => true,
                 _ = closing.wait_for(|is_closing| *is_closing) => true,
             }
@@ -123,8 +125,16 @@ impl Connection {
         tokio::select! {
             _ = connection => {}
             () = self.eviction.wait() => {}
-            () = self.api.access.revoked(&self.peer) => {}
+            () = self.revoked() => {}
         }
+    }
+
+    async fn revoked(&self) {
+        let grant = match self.protocol {
+            Protocol::S3(_) => super::s3::GRANT,
+            _ => super::scope::GRANT,
+        };
+        self.api.access.revoked(&self.peer, grant.name).await;
     }
 
     async fn respond(&self, request: hyper::Request<Incoming>) -> Result<Reply, Infallible> {
@@ -132,7 +142,9 @@ impl Connection {
         let mut body = RequestBody::new(body, self.eviction.clone());
         let expects = head.headers.contains_key(header::EXPECT);
         let mut reply = match &self.protocol {
-            Protocol::S3(gateway) => Box::pin(gateway.respond(&self.api, head, &mut body)).await,
+            Protocol::S3(gateway) => {
+                Box::pin(gateway.respond(&self.api, &self.peer, head, &mut body)).await
+            }
             _ => self.respond_in_webhdfs(&head, &mut body).await,
         };
         let has_rest = body.length() != Some(0);

@@ -4,6 +4,7 @@
 //! | file | what it does |
 //! | --- | --- |
 //! | `connections`, `local` | requests from the network, and from the node's other services |
+//! | `socket` | the size of a connection's reads |
 //! | `access` | authentication |
 //! | `headers` | ranges, conditions and codings of writes |
 //! | `routing` | executes an operation |
@@ -32,6 +33,7 @@ mod request_body;
 mod routing;
 pub(crate) mod s3;
 pub(crate) mod scope;
+mod socket;
 mod upload;
 
 pub(super) use access::Access;
