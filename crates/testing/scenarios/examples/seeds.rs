@@ -9,8 +9,8 @@
 use std::process::ExitCode;
 
 use quorate_scenarios::{
-    Coverage, Report, RunOptions, Summary, Test, TraceHash, all_services, chain, divergence, files,
-    jobs, kv, labs, lessons, raft, roster, views, zk,
+    Coverage, Report, RunOptions, Summary, Test, TraceHash, all_services, chain, clocks,
+    divergence, files, jobs, kv, labs, lessons, raft, roster, views, zk,
 };
 
 fn main() -> ExitCode {
@@ -78,6 +78,7 @@ fn run(scenario: &str, seed: u64, nodes: Option<u64>) -> Result<Summary, Box<Rep
         chain::placed::NAME => chain::placed::run(seed, &options),
         chain::shared_lease::NAME => chain::shared_lease::run(seed, &options),
         chain::divergence::NAME => chain::divergence::run(seed, &options),
+        clocks::NAME => clocks::run(seed, &options),
         divergence::NAME => divergence::run(seed, &options),
         files::NAME => files::run(seed, &options),
         files::WORKERS => files::run_with_workers(seed, &options),

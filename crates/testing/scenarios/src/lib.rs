@@ -15,6 +15,7 @@
 //! | [`divergence`], [`chain::divergence`] | replicas whose state changes silently are noticed and rebuilt |
 //! | [`files`] | the file system: masters, chunkservers and their disks, under all faults |
 //! | [`views`] | the configuration service on Raft: no node acts on an obsolete view |
+//! | [`clocks`] | cluster time, under wrong and jumping wall clocks |
 //! | [`jobs`] | MapReduce jobs under all faults, MIT 6.824 lab 1, and the paper's experiments |
 //! | [`together`] | the system group, coordination and key/value on the same servers, with one log for all |
 //! | [`kv::labs`] | every test of MIT 6.824 lab 3, under its own name |
@@ -30,6 +31,7 @@
 pub mod all_services;
 pub mod chain;
 mod check_history;
+pub mod clocks;
 pub mod divergence;
 pub mod files;
 pub mod jobs;

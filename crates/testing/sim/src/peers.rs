@@ -1,5 +1,5 @@
 //! A simulator for protocols other than Raft, with one process per server. It runs in virtual time
-//! and models clock drift, clock jumps, message loss and process pauses. A crash loses
+//! and models clock drift, clock jumps, wrong wall clocks, message loss and process pauses. A crash loses
 //! unsynced records. For Raft groups, use [`Cluster`](crate::Cluster).
 //!
 //! Snapshots and reading entries back are not supported. A process that needs files brings its own
@@ -22,6 +22,9 @@ use crate::queue::Queue;
 use crate::servers::Servers;
 use crate::{Clock, Network, NetworkOptions, NodeState, TraceEvent, TraceEventKind};
 
+/// The true Unix time at which a simulation starts, in 2001.
+const START_UNIX_MS: i64 = 1_000_000_000_000;
+
 /// Builds a server's process from the records on its disk.
 type Make<P> = Box<dyn Fn(NodeId, &[<P as Process>::Record]) -> P>;
 
@@ -29,6 +32,7 @@ type Make<P> = Box<dyn Fn(NodeId, &[<P as Process>::Record]) -> P>;
 enum Event<P: Process> {
     Deliver { from: NodeId, number: u64, message: P::Message },
     Request { request: P::Request },
+    WallClock,
     Written { generation: u64 },
     Wake { generation: u64 },
 }
@@ -39,6 +43,8 @@ struct Peer<P: Process> {
     generation: u64,
     disk: Disk<P>,
     clock: Clock,
+    /// How far the wall clock is ahead of the true time, if the server has one.
+    wall_ahead_ms: Option<i64>,
     /// The events queued during a pause, or `None` if the server is not paused.
     paused: Option<VecDeque<Event<P>>>,
     /// The earliest wake-up that is scheduled.
@@ -122,6 +128,7 @@ where
             generation: 0,
             disk: Disk::new(),
             clock: Clock::default(),
+            wall_ahead_ms: None,
             paused: None,
             wake_at: None,
         };
@@ -212,6 +219,7 @@ where
         };
         let process = (self.make)(id, &peer.disk.records);
         peer.process = Some(GatedProcess::new(process, peer.disk.mark));
+        self.happen(id, Event::WallClock);
         self.settle(id);
     }
 
@@ -242,6 +250,23 @@ where
         self.settle(id);
     }
 
+    /// Sets a server's wall clock ahead of the true time, or behind it. The clock stays wrong across
+    /// crashes. The process reads it at once, and whenever it starts.
+    pub fn set_wall_clock(&mut self, id: NodeId, ahead_ms: i64) {
+        self.peers.get_mut(id).into_iter().for_each(|peer| peer.wall_ahead_ms = Some(ahead_ms));
+        self.happen(id, Event::WallClock);
+    }
+
+    /// The Unix time that a right wall clock shows, in milliseconds.
+    pub fn true_unix_ms(&self) -> i64 {
+        START_UNIX_MS + (self.world.now.as_nanos() / 1_000_000).cast_signed()
+    }
+
+    /// What a server's monotonic clock shows.
+    pub fn local_time(&self, id: NodeId) -> Time {
+        self.peers.get(id).map_or(self.world.now, |peer| peer.clock.local(self.world.now))
+    }
+
     /// Advances the simulation by `duration`.
     pub fn run_for(&mut self, duration: Duration) {
         let until = self.world.now + duration;
@@ -267,6 +292,11 @@ where
                 self.step(id, Input::Received { from, message });
             }
             Event::Request { request } => self.step(id, Input::Requested(request)),
+            Event::WallClock => {
+                if let Some(ahead_ms) = peer.wall_ahead_ms {
+                    self.step(id, Input::WallClock { unix_ms: self.true_unix_ms() + ahead_ms });
+                }
+            }
             Event::Written { generation } if generation == current => self.written(id),
             Event::Wake { generation } if generation == current => self.wake(id),
             Event::Written { .. } | Event::Wake { .. } => {}

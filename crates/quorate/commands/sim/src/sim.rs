@@ -11,8 +11,8 @@ use std::path::{Path, PathBuf};
 use clap::{Args, Subcommand};
 use quorate_cli::failure::{Done, Failure, tell};
 use quorate_scenarios::{
-    CHECKER_STEPS, CoveragePoint, RunOptions, all_services, chain, divergence, jobs, kv, labs,
-    lessons, raft, roster, views, zk,
+    CHECKER_STEPS, CoveragePoint, RunOptions, all_services, chain, clocks, divergence, jobs, kv,
+    labs, lessons, raft, roster, views, zk,
 };
 
 use campaign::{Campaign, Scenario, Seeds, Total};
@@ -49,6 +49,8 @@ pub enum Sim {
     /// Test the chain configuration service under faults, checking that no node acts on an expired
     /// view
     Views(Storm),
+    /// Test cluster time under wrong and jumping wall clocks, checking that no file expires early
+    Clocks(Storm),
     /// Test the file system under faults for consistency, durable replicas and eventual repair
     Files(Storm),
     /// Test the file system on workers, whose links to the voters also fail
@@ -187,6 +189,7 @@ impl Sim {
             ),
             Self::FilesScale(scale) => scale.run(),
             Self::Views(storm) => storm.run(views::NAME, None, &views::run),
+            Self::Clocks(storm) => storm.run(clocks::NAME, None, &clocks::run),
             Self::Chain(recorded) => recorded.run(chain::NAME, &chain::run),
             Self::ChainViews(recorded) => {
                 recorded.run(chain::on_views::NAME, &chain::on_views::run)
