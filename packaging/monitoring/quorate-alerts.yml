@@ -164,6 +164,20 @@ groups:
         annotations:
           summary: "{{ $labels.service }} on {{ $labels.instance }} keeps refusing clients at its budget for {{ $labels.budget }}"
           description: "Find the client that causes the load, or raise the limit (docs/running/budgets.md)."
+      - alert: QuorateClockWrong
+        expr: quorate_clock_offset_seconds > 5 or quorate_clock_offset_seconds < -5
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "The clock of {{ $labels.instance }} is {{ $value | humanizeDuration }} ahead of the cluster's time"
+          description: "The node uses the cluster's time instead. Synchronize the host's clock, before the wrong clocks become a majority."
+      - alert: QuorateFileExpiryPaused
+        expr: max by (job) (quorate_file_expiry_paused) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "No file expires, because the cluster's time has jumped or is not agreed"
+          description: "`quorate clock` shows the clocks. Set them right, or run `quorate clock confirm` if they are (docs/running/time.md)."
       - alert: QuorateRedisDown
         expr: redis_up{job=~"quorate.*"} == 0
         for: 5m

@@ -94,6 +94,8 @@ enum Verb {
     Member(kv::Member),
     /// Show and change the settings that all nodes share
     Config(status::Config),
+    /// Show the cluster's time, or confirm it after a jump
+    Clock(status::Clock),
     /// Print a link that opens the dashboard and logs in
     Dashboard(status::Dashboard),
     /// Restart the nodes one by one, to load a new binary or new settings
@@ -244,6 +246,7 @@ fn main() -> ExitCode {
         Verb::Member(member) => member.run(),
         Verb::Status(status) => status.run(),
         Verb::Config(config) => config.run(),
+        Verb::Clock(clock) => clock.run(),
         Verb::Dashboard(dashboard) => dashboard.run(),
         Verb::Upgrade(upgrade) => upgrade.run(),
         Verb::Top(top) => top.run(),

@@ -14,6 +14,7 @@
 //! | `service` | the interface between a node and its services |
 //! | `users` | the cluster's users, and the audit log |
 //! | `workers`, `records` | admits nodes without Raft state, and keeps the placement table on all nodes; replicated users and settings |
+//! | `timekeeping` | learns the cluster's time, which `os::unix_ms` reads |
 //! | `views`, `membership`, `level`, `calls` | leases; changes to the member list; rolling upgrades; calls between members |
 //! | `groups` | hosts all Raft groups on the control thread |
 //! | `catalog`, `status`, `query`, `edits` | what a node knows about its services, and reports to operators |
@@ -59,6 +60,7 @@ pub mod settings;
 pub mod status;
 pub mod sync;
 pub mod threads;
+pub mod timekeeping;
 pub mod tls;
 pub mod traces;
 pub mod users;

@@ -42,6 +42,7 @@ use crate::service::{NodeService, OpenContext, Services, Start, StartContext};
 use crate::settings::{self, Settings};
 use crate::status::ClientPort;
 use crate::threads::{ConnectionThread, LocalFuture};
+use crate::timekeeping::{ClusterClock, Timekeeping};
 use crate::tls::{CertificateLoader, Certificates};
 use crate::users::UserWatch;
 use crate::views::ViewService;
@@ -84,6 +85,8 @@ pub struct NodeHandle {
     pub records: ClusterRecords,
     /// Invites and admits nodes, if `quorate init` has created the cluster.
     pub enrolment: Option<Rc<Enrolment>>,
+    /// Confirms a jump of the cluster's time.
+    pub clock: Rc<ClusterClock>,
     /// The directory that holds the log and the snapshots.
     pub log: PathBuf,
 }
@@ -302,6 +305,8 @@ fn start(
     let connector = Connector::new(data_dir, opened.auth.clone());
 
     let (links, (records, requests)) = (Links::new(), opened.records);
+    let timekeeping = Timekeeping::start(data_dir, level.clone(), known.clone(), &inbox, &links)?;
+    let clock = timekeeping.clock.clone();
     let keeper = Keeper {
         client: client.clone(),
         membership: membership.clone(),
@@ -358,6 +363,7 @@ fn start(
     registration.published.extend(published);
     let refusals = calls.refusals.clone();
     groups.add(calls);
+    groups.add(timekeeping);
     if config.is_worker() {
         views.connect(&mut groups, &links);
         let (connector, known, data_dir) =
@@ -417,6 +423,7 @@ fn start(
         log: data_dir.log(),
         records,
         enrolment,
+        clock,
     });
 
     let node = Node::new(groups.into_hosted(), MembershipTracker::new(own, roster));

@@ -18,6 +18,7 @@ use quorate_runtime::groups::{Inbox, Incoming, Inspect};
 use quorate_runtime::level::BOUNDED_WORK;
 use quorate_runtime::members::{Link, LinkEvent};
 use quorate_runtime::membership::RemovalGuard;
+use quorate_runtime::os::file_expiry_ms;
 use quorate_runtime::query::{PendingQuery, Query};
 use quorate_runtime::service::StartContext;
 use quorate_runtime::status::{GroupStatus, NodeStatus};
@@ -225,7 +226,7 @@ impl ClientAdapter<Master> for MasterAdapter {
         if replica.machine().is_used() {
             self.shared.needed.notify_one();
         }
-        None
+        Some(Request::ExpiryTime(file_expiry_ms()))
     }
 
     fn is_busy(&self, _: &Replica<Master>) -> bool {

@@ -17,7 +17,7 @@ use bytes::Bytes;
 use quorate_admin::{AdminHandle, Unavailable, error_response, refuse_backup_unless};
 use quorate_contracts::{Fixed, WireFormat};
 use quorate_namespace::{ChunkId, Command, Extent};
-use quorate_runtime::os::unix_ms;
+use quorate_runtime::os::{file_date_ms, unix_ms};
 use quorate_runtime::query::Query;
 
 use crate::adapter::{GROUP, IsUsed};
@@ -47,7 +47,7 @@ async fn lease(
     if admin.query(GROUP, Query::own(IsUsed)).await?.ok_or(Unavailable)? == false {
         return Ok(StatusCode::NO_CONTENT.into_response());
     }
-    let (until_ms, below) = (unix_ms().cast_signed() + LEASE_MS, ChunkId(below));
+    let (until_ms, below) = (file_date_ms(unix_ms().cast_signed()) + LEASE_MS, ChunkId(below));
     call(admin, BackupCall::Change(Command::Lease { backup, until_ms, below })).await
 }
 

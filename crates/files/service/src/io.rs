@@ -9,6 +9,7 @@ use quorate_contracts::{NodeId, Time};
 use quorate_files::{DataIo, DiskJob, Message, Output, Reply, Request, ToVoter};
 use quorate_runtime::event_loop::{Driver, Next};
 use quorate_runtime::members::Connector;
+use quorate_runtime::os::Uptime;
 use tokio::sync::{mpsc, oneshot};
 
 use super::data_path::{Command, Commands, DataPath, ToControl};
@@ -23,7 +24,7 @@ pub(super) struct Io {
     pub(super) connector: Connector,
     pub(super) disks: Disks,
     pub(super) commands: Commands,
-    pub(super) started: Instant,
+    pub(super) uptime: Uptime,
     /// When the buffer pool shrinks next, and the status is updated.
     pub(super) shrink_at: Time,
 }
@@ -33,7 +34,7 @@ impl Driver for Io {
 
     fn deadline(&mut self) -> Instant {
         let due = self.data_path.driver.borrow().deadline().unwrap_or(self.shrink_at);
-        self.started + due.since(Time::ZERO)
+        self.uptime.instant(due)
     }
 
     fn is_busy(&mut self) -> bool {
@@ -41,7 +42,7 @@ impl Driver for Io {
     }
 
     fn round(&mut self) -> Next<Infallible> {
-        let (data_path, now) = (self.data_path.clone(), Time::ZERO + self.started.elapsed());
+        let (data_path, now) = (self.data_path.clone(), self.uptime.read());
         let mut driver = data_path.driver.borrow_mut();
         data_path.shared.take_topology().into_iter().for_each(|it| driver.set_topology(it));
         while let Ok(command) = self.commands.try_recv() {

@@ -4,7 +4,7 @@
 use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use quorate_contracts::Time;
 use quorate_files::{DataDriver, DataNode, Input};
@@ -12,6 +12,7 @@ use quorate_runtime::event_loop::{EventLoop, spawn_thread};
 use quorate_runtime::level::{ClusterLevel, SAFEGUARDS};
 use quorate_runtime::members::Connector;
 use quorate_runtime::net::Port;
+use quorate_runtime::os::Uptime;
 use tokio::sync::mpsc;
 use tokio::task::spawn_local;
 
@@ -86,8 +87,8 @@ async fn run(setup: Setup, first_call: Option<FileCommand>) -> io::Result<()> {
     spawn_local(expire_regularly(api.clone(), connector.identity().node, pause));
     spawn_local(serve_services(api, first_call, setup.calls));
     let mut event_loop = EventLoop::new(data_path.shared.waker.clone());
-    let (commands, started) = (setup.commands, Instant::now());
-    let mut io = Io { data_path, connector, disks, commands, started, shrink_at: Time::ZERO };
+    let (commands, uptime) = (setup.commands, Uptime::start());
+    let mut io = Io { data_path, connector, disks, commands, uptime, shrink_at: Time::ZERO };
     match event_loop.run(&mut io).await {}
 }
 

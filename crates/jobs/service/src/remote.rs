@@ -3,19 +3,19 @@
 
 use std::cell::Cell;
 use std::rc::Rc;
-use std::time::Duration;
 
 use quorate_contracts::Time;
 use quorate_jobs::{RemoteOutput, RemoteWorker, Request};
 use quorate_runtime::event_loop::RequestQueue;
 use quorate_runtime::groups::{RemoteGroup, name_voter};
 use quorate_runtime::members::{Link, LinkEvent, PlacementWatch};
+use quorate_runtime::os::Uptime;
 use quorate_runtime::query::PendingQuery;
 use quorate_runtime::service::StartContext;
 use quorate_runtime::status::NodeStatus;
 use tokio::sync::Notify;
 use tokio::task::spawn_local;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::timeout_at;
 
 use crate::Status;
 use crate::adapter::GROUP;
@@ -64,10 +64,10 @@ struct Driver {
 
 impl Driver {
     async fn run(mut self, waker: Rc<Notify>) {
-        let began = Instant::now();
+        let mut uptime = Uptime::start();
         loop {
-            self.step(Time::ZERO + began.elapsed());
-            match self.service.deadline().map(|at| began + Duration::from_nanos(at.as_nanos())) {
+            self.step(uptime.read());
+            match self.service.deadline().map(|at| uptime.instant(at).into()) {
                 Some(deadline) => _ = timeout_at(deadline, waker.notified()).await,
                 None => waker.notified().await,
             }

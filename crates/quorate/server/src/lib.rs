@@ -40,7 +40,8 @@ pub use quorate_runtime::offline::{
 pub use quorate_runtime::os::{raise_open_files, random_u64, unix_ms};
 pub use quorate_runtime::serve::{Ended, Stop};
 pub use quorate_runtime::status::{
-    DiskState, GroupStatus, SettingsStatus, Stats, ViewStatus, WritesStatus, seconds_between,
+    ClockStatus, DiskState, GroupStatus, SettingsStatus, Stats, TimeSource, ViewStatus,
+    WritesStatus, seconds_between,
 };
 pub use quorate_runtime::tls::{CertificateUse, ClientCertificate, ClientTls, MemberTls};
 pub use quorate_storage::SnapshotContent;

@@ -9,6 +9,7 @@
 //! | `/roles`, `/drain/ID`, `POST /remove/ID`, `POST /demote/ID`, `POST /restart/ID` | nodes come and go (`nodes`) |
 //! | `/join`, `/renew`, `/invitations`, `/authority` | nodes join, and renew their certificates (`enrolment`) |
 //! | `/config` | the settings of the whole cluster (`settings`) |
+//! | `POST /clock/confirm/UNIX_MS` | confirms a jump of the cluster's time (`clock`) |
 //! | `/health` | 200 once the node serves the clients of every service; 503 before, and while it stops |
 //! | `/metrics` | Prometheus text |
 //! | `/backup`, `/backup/...` | snapshots of the services (`backup`); on loopback, or to an admin |
@@ -24,6 +25,7 @@ mod audit;
 mod backup;
 mod bodies;
 mod catch_up;
+mod clock;
 mod connections;
 mod dashboard;
 mod enrolment;
@@ -231,6 +233,7 @@ fn router(
     of_services
         .fold(nodes::routes().merge(enrolment::routes()), Router::merge)
         .merge(settings::routes())
+        .merge(clock::routes())
         .merge(users::routes(web, config.managed))
         .merge(backup::routes(may_back_up))
         .route("/status", get(give_status))

@@ -33,7 +33,7 @@ use crate::tls::common_name;
 pub use node_key::NodeKey;
 pub(crate) use node_key::is_signed;
 pub use signer::Signer;
-pub(crate) use signer::fresh_period;
+pub(crate) use signer::{Term, lifetime_of};
 
 const KEY: &str = "authority";
 const LOOPBACK: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
@@ -147,7 +147,8 @@ impl Authority {
     /// Issues a client certificate with a new key.
     pub fn issue_user(&self, name: &str, lifetime: Duration) -> io::Result<Issued> {
         let key = KeyPair::generate().map_err(io::Error::other)?;
-        let certificate = self.signers.clients.sign(name, &[], &[ClientAuth], &key, lifetime)?;
+        let term = Term::from_now(lifetime);
+        let certificate = self.signers.clients.sign(name, &[], &[ClientAuth], &key, term)?;
         let (fingerprint, expires_unix_s) = signer::parse(&certificate, |der, parsed| {
             (fingerprint(der), parsed.validity().not_after.timestamp().unsigned_abs())
         })?;
@@ -163,7 +164,8 @@ impl Authority {
         hosts: &[String],
     ) -> io::Result<NodeCertificates> {
         let key = SubjectPublicKeyInfo::from_pem(public_key).map_err(io::Error::other)?;
-        let (name, lifetime) = (node_name(node), Duration::from_secs(self.trust.lifetime_s));
+        let name = node_name(node);
+        let term = Term::of_node(Duration::from_secs(self.trust.lifetime_s));
         let loopback = LOOPBACK.map(str::to_owned).into_iter().filter(|it| !hosts.contains(it));
         let all: Vec<String> = hosts.iter().cloned().chain(loopback).collect();
         // With a wildcard, the node could pass for other members.
@@ -171,8 +173,8 @@ impl Authority {
         let Signers { clients, members } = &self.signers;
         Ok(NodeCertificates {
             trust: self.trust.clone(),
-            member: members.sign(&name, &own, &[ServerAuth, ClientAuth], &key, lifetime)?,
-            server: clients.sign(&name, &all, &[ServerAuth], &key, lifetime)?,
+            member: members.sign(&name, &own, &[ServerAuth, ClientAuth], &key, term)?,
+            server: clients.sign(&name, &all, &[ServerAuth], &key, term)?,
         })
     }
 

@@ -1,7 +1,8 @@
 //! One CA: its certificate, its key, and the certificates that it signs.
 
 use std::io;
-use std::time::{Duration, SystemTime};
+use std::ops::RangeInclusive;
+use std::time::{Duration, UNIX_EPOCH};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -13,14 +14,53 @@ use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use serde::{Deserialize, Serialize};
 use x509_parser::der_parser::asn1_rs::Tag;
-use x509_parser::prelude::{FromDer, ParsedExtension, X509Certificate};
+use x509_parser::prelude::{ASN1Time, FromDer, ParsedExtension, X509Certificate};
 
 use super::fingerprint;
-use crate::os::random_u64;
+use crate::os::{plausible_unix_s, random_u64, unix_ms};
 
 const CA_LIFETIME: Duration = Duration::from_secs(20 * 365 * 86_400);
 /// Certificates are backdated by this much, to tolerate clock skew.
 const SLACK: Duration = Duration::from_secs(3_600);
+
+/// The Unix seconds from which a certificate must be valid, and from which its lifetime counts.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Term {
+    earliest_s: u64,
+    latest_s: u64,
+    lifetime: Duration,
+}
+
+impl Term {
+    /// A lifetime that begins at cluster time.
+    pub(super) fn from_now(lifetime: Duration) -> Self {
+        let now_s = unix_ms() / 1_000;
+        Self::covering(now_s..=now_s, lifetime)
+    }
+
+    /// A node's certificate is valid at every time that may be the present, so that the node can reach
+    /// its members and learn the time.
+    pub(crate) fn of_node(lifetime: Duration) -> Self {
+        Self::covering(plausible_unix_s(), lifetime)
+    }
+
+    pub(super) fn covering(times_s: RangeInclusive<u64>, lifetime: Duration) -> Self {
+        let (earliest_s, latest_s) = times_s.into_inner();
+        Self { earliest_s, latest_s, lifetime: lifetime.min(CA_LIFETIME) }
+    }
+
+    /// The seconds until a certificate must be renewed. That is halfway through its lifetime, and at
+    /// once if it was signed for other times.
+    pub(crate) fn fresh_for_s(self, certificate: &str) -> u64 {
+        let Some(valid) = validity_s(certificate) else { return 0 };
+        let lifetime_s = self.lifetime.as_secs();
+        let is_too_long = *valid.end() > self.latest_s + lifetime_s + SLACK.as_secs();
+        if is_too_long || self.earliest_s < *valid.start() {
+            return 0;
+        }
+        valid.end().saturating_sub(self.latest_s + lifetime_s / 2)
+    }
+}
 
 /// A CA with its private key. All fields are in PEM.
 #[derive(Clone, Serialize, Deserialize)]
@@ -37,7 +77,7 @@ impl Signer {
     pub(super) fn generate(purpose: &str) -> io::Result<Self> {
         let name = format!("Quorate {purpose} CA {:016x}", random_u64()?);
         let key = KeyPair::generate().map_err(io::Error::other)?;
-        let signed = as_ca(params(&name, &[], CA_LIFETIME)?).self_signed(&key);
+        let signed = as_ca(params(&name, &[], Term::from_now(CA_LIFETIME))?).self_signed(&key);
         let (certificate, key) = (signed.map_err(io::Error::other)?.pem(), key.serialize_pem());
         Ok(Self { certificate, key, parents: String::new(), cross: String::new() })
     }
@@ -51,11 +91,15 @@ impl Signer {
         })?;
         let (certificate, parents) = (pem(own), parents.iter().map(|it| pem(it)).collect());
         let signer = Self { certificate, key: pair.serialize_pem(), parents, cross: String::new() };
-        let probe = signer.sign("probe", &[], &[], &pair, SLACK)?;
+        let probe = signer.sign("probe", &[], &[], &pair, Term::from_now(SLACK))?;
+        let now = ASN1Time::from_timestamp((unix_ms() / 1_000).cast_signed());
+        let now = now.map_err(io::Error::other)?;
         let issuer = parse(&probe, |_, it| it.issuer().as_raw().to_vec())?;
         let fault = parse(&signer.certificate, |_, it| match () {
             () if !it.is_ca() => Some("the certificate is not a CA's"),
-            () if !it.validity().is_valid() => Some("the certificate is not valid at this time"),
+            () if !it.validity().is_valid_at(now) => {
+                Some("the certificate is not valid at this time")
+            }
             () if *it.public_key().subject_public_key.data != *pair.public_key_raw() => {
                 Some("the key does not belong to the certificate")
             }
@@ -78,9 +122,9 @@ impl Signer {
         hosts: &[String],
         purposes: &[ExtendedKeyUsagePurpose],
         key: &impl PublicKeyData,
-        lifetime: Duration,
+        term: Term,
     ) -> io::Result<String> {
-        let mut params = params(name, hosts, lifetime.min(CA_LIFETIME))?;
+        let mut params = params(name, hosts, term)?;
         params.is_ca = IsCa::ExplicitNoCa;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = purposes.to_vec();
@@ -103,7 +147,7 @@ impl Signer {
                  locked out; bring a CA with the same parents",
             ));
         }
-        let mut params = as_ca(params("", &[], CA_LIFETIME)?);
+        let mut params = as_ca(params("", &[], Term::from_now(CA_LIFETIME))?);
         parse(&next.certificate, |_, it| copy_identity(it, &mut params))?;
         let key = KeyPair::from_pem(&next.key).map_err(io::Error::other)?;
         Ok(Self { cross: self.issue(params, &key)?, ..next })
@@ -122,14 +166,16 @@ impl Signer {
     }
 }
 
-fn params(name: &str, hosts: &[String], lifetime: Duration) -> io::Result<CertificateParams> {
+fn params(name: &str, hosts: &[String], term: Term) -> io::Result<CertificateParams> {
     let mut params = CertificateParams::new(hosts).map_err(io::Error::other)?;
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::OrganizationName, "Quorate");
     params.distinguished_name.push(DnType::CommonName, name);
     params.serial_number = Some((random_u64()? | 1 << 62).into());
-    let now = SystemTime::now();
-    (params.not_before, params.not_after) = ((now - SLACK).into(), (now + lifetime).into());
+    // Peers cannot parse a date before 1970, which a host without a battery would write.
+    params.not_before =
+        (UNIX_EPOCH + Duration::from_secs(term.earliest_s).saturating_sub(SLACK)).into();
+    params.not_after = (UNIX_EPOCH + Duration::from_secs(term.latest_s) + term.lifetime).into();
     Ok(params)
 }
 
@@ -160,11 +206,17 @@ fn copy_identity(ca: &X509Certificate<'_>, params: &mut CertificateParams) {
     }
 }
 
-/// The Unix seconds during which a certificate is valid and has half of its lifetime left.
-pub(crate) fn fresh_period(certificate: &str) -> Option<std::ops::Range<u64>> {
+/// The lifetime with which a certificate was signed.
+pub(crate) fn lifetime_of(certificate: &str) -> Duration {
+    let span_s = validity_s(certificate).map_or(0, |it| it.end().saturating_sub(*it.start()));
+    Duration::from_secs(span_s).saturating_sub(SLACK)
+}
+
+/// The Unix seconds during which a certificate is valid.
+fn validity_s(certificate: &str) -> Option<RangeInclusive<u64>> {
     let times = parse(certificate, |_, it| [it.validity().not_before, it.validity().not_after]);
-    let [from, until] = times.ok()?.map(|time| time.timestamp().unsigned_abs());
-    Some(from..(from + SLACK.as_secs()).midpoint(until))
+    let [from, until] = times.ok()?.map(|time| time.timestamp().try_into().unwrap_or(0));
+    Some(from..=until)
 }
 
 /// Reads the first certificate of a PEM text.

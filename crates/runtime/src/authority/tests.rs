@@ -77,3 +77,28 @@ fn an_operators_ca_is_checked_and_can_take_over() {
     assert!(accepts(&ca, &user) && accepts(&old.trust.clients, &user));
     assert!(new.retired().rotated(None).err().unwrap().to_string().contains("pathlen:0"));
 }
+
+/// Times are in days, and the lifetime is 90.
+#[test]
+fn a_certificate_is_renewed_halfway_or_if_it_was_signed_for_other_times() {
+    const DAY_S: u64 = 86_400;
+    let term = |days: std::ops::RangeInclusive<u64>| {
+        let times_s = (20_000 + days.start()) * DAY_S..=(20_000 + days.end()) * DAY_S;
+        Term::covering(times_s, Duration::from_secs(90 * DAY_S))
+    };
+    let signer = Signer::generate("members").unwrap();
+    let key = KeyPair::generate().unwrap();
+    for (signed, present, fresh_days) in [
+        (10..=10, 10..=10, 45),
+        (10..=10, 54..=54, 1),
+        (10..=10, 55..=55, 0),
+        (10..=10, 9..=9, 0),
+        (10..=10, 10..=375, 0),
+        (10..=375, 10..=375, 45),
+        (10..=375, 10..=10, 0),
+    ] {
+        let certificate = signer.sign("node 1", &[], &[], &key, term(signed.clone())).unwrap();
+        let fresh_s = term(present.clone()).fresh_for_s(&certificate);
+        assert_eq!(fresh_s, fresh_days * DAY_S, "{signed:?} {present:?}");
+    }
+}

@@ -33,7 +33,7 @@ const TRIPS_EVERY: Duration = Duration::from_millis(500);
 const INTERVAL_PER_WORKER: Duration = Duration::from_millis(20);
 
 /// The status fields that the dashboard uses. No other fields are sent to the browser.
-const USED: [&str; 20] = [
+const USED: [&str; 21] = [
     "id",
     "rack",
     "draining",
@@ -46,6 +46,7 @@ const USED: [&str; 20] = [
     "snapshots",
     "snapshot_bytes",
     "unix_ms",
+    "clock",
     "uptime_ms",
     "room",
     "disk_free_bytes",

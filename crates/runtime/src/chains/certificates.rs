@@ -12,7 +12,7 @@ use quorate_contracts::wire_format;
 use rustix::fs::{MemfdFlags, memfd_create};
 use rustls::{ClientConfig, ServerConfig};
 
-use crate::tls::{ClientCertificate, ClientTls, Reloadable, dialler};
+use crate::tls::{ClientCertificate, ClientTls, MemberTls, Reloadable};
 
 /// The kind of TLS peer that a certificate is for.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -81,13 +81,15 @@ impl Configurations {
     /// Loads the copies that the node has sent. New connections use them.
     pub(super) fn load(&mut self, peers: Peers, copies: &[OwnedFd]) -> io::Result<()> {
         let tls = peers.settings(copies);
-        let server = tls.acceptor().map_err(io::Error::other)?;
         if peers != Peers::Members {
+            let server = tls.acceptor().map_err(io::Error::other)?;
             self.clients = Some(renewed(self.clients.take(), server));
             return Ok(());
         }
-        let own = Some((tls.certificate.as_path(), tls.key.as_path()));
-        let client = dialler(&tls.ca.clone().unwrap_or_default(), own).map_err(io::Error::other)?;
+        let ClientTls { certificate, key, ca, .. } = tls;
+        let tls = MemberTls { certificate, key, ca: ca.unwrap_or_default() };
+        let server = tls.acceptor().map_err(io::Error::other)?;
+        let client = tls.dialler().map_err(io::Error::other)?;
         let (old_server, old_client) = self.members.take().unzip();
         self.members = Some((renewed(old_server, server), renewed(old_client, client)));
         Ok(())

@@ -32,7 +32,9 @@ use crate::event_loop::{self, EventLoop, Mailbox, Next, local_runtime};
 use crate::level::{BOUNDED_WORK, SAFEGUARDS};
 use crate::members::{Inbound, MemberEvent, MemberEvents, Members, Traffic, listen_on_lane};
 use crate::net::Channel;
-use crate::os::{fit_allocator_to_limits, raise_open_files, random_u64, since_boot};
+use crate::os::{
+    fit_allocator_to_limits, raise_open_files, random_u64, set_cluster_time, since_boot,
+};
 use crate::tls::Reloadable;
 
 /// A round is considered busy if it sends at least this many replies.
@@ -142,6 +144,7 @@ async fn receive_start(node: &Link) -> io::Result<(Start, Configurations, Vec<Ow
     loop {
         match node.receive().await {
             Some((NodeMessage::Certificates(peers), copies)) => tls.load(peers, &copies)?,
+            Some((NodeMessage::Time(reading), _)) => set_cluster_time(Some(reading)),
             Some((NodeMessage::Start(start), fds)) => return Ok((*start, tls, fds)),
             _ => return Err(io::Error::other("the standard input is not connected to a node")),
         }
@@ -309,6 +312,10 @@ impl<F: ChainAdapter> ReplicaProcess<F> {
         let now = self.read_clock();
         match order {
             NodeMessage::Update(update) => self.driver.update(now, update),
+            NodeMessage::Time(reading) => {
+                set_cluster_time(Some(reading));
+                self.driver.read_wall_clock(now);
+            }
             NodeMessage::Members(addresses) => self.driver.env().members.dial(addresses),
             NodeMessage::Connection(member) => _ = fd.map(|socket| self.listen(member, socket)),
             NodeMessage::Gateway => {

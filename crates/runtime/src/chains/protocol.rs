@@ -7,6 +7,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
 use quorate_chain::{Assignment, Durability};
+use quorate_clock::Reading;
 use quorate_contracts::{NodeId, wire_format};
 use quorate_views::{Ask, Change, ViewServerRequest, ViewUpdate};
 
@@ -16,12 +17,14 @@ use crate::members::Credentials;
 
 /// A message from the node to its child.
 pub(super) enum NodeMessage {
-    /// Starts the replica. Only certificates come earlier. The descriptors are the data directory's
+    /// Starts the replica. Only certificates and the time come earlier. The descriptors are the data directory's
     /// lock, the marker's memory and the listeners.
     Start(Box<Start>),
     /// Sets or renews certificates. The descriptors are copies of their files.
     Certificates(Peers),
     Update(ViewUpdate),
+    /// The node's cluster time. It also comes before `Start`.
+    Time(Reading),
     Members(BTreeMap<NodeId, String>),
     /// The descriptor is a connection from this member.
     Connection(NodeId),
@@ -45,7 +48,7 @@ pub(super) enum NodeMessage {
 }
 
 wire_format!(enum NodeMessage {
-    20 => Gateway, 21 => Accept(accepts), 22 => Users,
+    20 => Gateway, 21 => Accept(accepts), 22 => Users, 23 => Time(reading),
     1 => Start(start), 2 => Certificates(peers), 3 => Update(update), 4 => Members(addresses),
     5 => Connection(member), 6 => Level(level), 7 => MemberIsBusy(member), 8 => Fatal(operation),
     9 => BackUp(number), 10 => Stop, 11 => Assign(assignment),

@@ -12,6 +12,7 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use quorate_chain::Assignment;
+use quorate_clock::{Reading, Standing};
 use quorate_contracts::NodeId;
 use quorate_views::{Epoch, View, ViewServerRequest, ViewUpdate};
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, waitid};
@@ -28,7 +29,7 @@ use crate::event_loop::RequestQueue;
 use crate::level::WORKERS;
 use crate::members::LinkEvent;
 use crate::net::Port;
-use crate::os::{MemoryUse, cpu_ms_of};
+use crate::os::{MemoryUse, cluster_time, cpu_ms_of};
 use crate::status::NodeStatus;
 use crate::views::ViewService;
 
@@ -83,6 +84,8 @@ pub(super) struct State {
     /// The epoch in the last update.
     epoch: Option<Epoch>,
     pub(super) level: u32,
+    /// The cluster time that the process was last told.
+    time: Option<Reading>,
     certificates: BTreeMap<Peers, Vec<Rc<OwnedFd>>>,
     users: Option<Rc<OwnedFd>>,
     fatal: VecDeque<Operation>,
@@ -153,7 +156,15 @@ impl Supervisor {
         if std::mem::replace(&mut self.state.borrow_mut().epoch, epoch) != epoch {
             self.tasks.push(Task::Refresh);
         }
-        self.offer(&NodeMessage::Update(update));
+        // An update renews the lease, so a replica serves only with a current time. A node that has
+        // not heard the voters' clocks yet would expire keys by its own.
+        let time = cluster_time();
+        if std::mem::replace(&mut self.state.borrow_mut().time, time) != time {
+            time.into_iter().for_each(|time| self.send(&NodeMessage::Time(time)));
+        }
+        if time.is_none_or(|time| time.standing != Standing::Alone) {
+            self.offer(&NodeMessage::Update(update));
+        }
     }
 
     /// Adopts what follows from the placement table and the view.
@@ -346,6 +357,8 @@ impl Supervisor {
     /// Tells a new process all that it needs.
     fn introduce(&self, link: Rc<Link>, marker: Rc<OwnedFd>, pid: Option<u32>) {
         let mut state = self.state.borrow_mut();
+        state.time = cluster_time();
+        state.time.iter().for_each(|time| link.send(&NodeMessage::Time(*time), Vec::new()));
         for (peers, copies) in &state.certificates {
             link.send(&NodeMessage::Certificates(*peers), copies.clone());
         }

@@ -6,18 +6,23 @@ use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
 
+use quorate_clock::Standing;
 use serde_json::{Value, json};
 use tokio::task::spawn_blocking;
 
 use super::EnrolError::Unavailable;
-use super::{EnrolError, Enrolment, client, unix_s};
-use crate::authority::{NodeCertificates, NodeKey, Trust, fresh_period};
+use super::{EnrolError, Enrolment, client};
+use crate::authority::{NodeCertificates, NodeKey, Term, Trust, lifetime_of};
 use crate::disk::write_privately;
+use crate::os::cluster_time;
 use crate::tls::dialler;
 
 const RETRY: Duration = Duration::from_secs(2);
-/// The longest sleep, because the clock may jump.
-const SLEEP_S_MAX: u64 = 60;
+/// The longest sleep, because the time may jump.
+const SLEEP_S_MAX: u64 = 10;
+/// Before a renewal, a node without an agreed time waits this often for one.
+const AGREEMENT_WAITS: usize = 50;
+const AGREEMENT_WAIT: Duration = Duration::from_millis(200);
 
 const KEY: &str = "node.key";
 const MEMBER: &str = "member.pem";
@@ -72,23 +77,46 @@ impl TlsFolder {
     }
 
     /// The seconds until the next renewal.
-    fn fresh_for_s(&self, generation: u64, now_s: u64) -> u64 {
-        let fresh = fresh_period(&self.read(MEMBER)).filter(|_| self.generation() >= generation);
-        fresh.filter(|it| it.contains(&now_s)).map_or(0, |it| it.end - now_s)
+    fn fresh_for_s(&self, trust: Option<&Trust>) -> u64 {
+        if trust.is_some_and(|trust| self.generation() < trust.generation) {
+            return 0;
+        }
+        let certificate = self.read(MEMBER);
+        let lifetime = trust.map(|trust| Duration::from_secs(trust.lifetime_s));
+        Term::of_node(lifetime.unwrap_or_else(|| lifetime_of(&certificate)))
+            .fresh_for_s(&certificate)
     }
+}
+
+/// Waits a while for the voters to agree on the time. Returns whether they have begun to.
+async fn wait_for_agreement() -> bool {
+    let is_agreed = || cluster_time().is_none_or(|it| it.standing == Standing::Agreed);
+    if is_agreed() {
+        return false;
+    }
+    for _ in 0..AGREEMENT_WAITS {
+        tokio::time::sleep(AGREEMENT_WAIT).await;
+        if is_agreed() {
+            return true;
+        }
+    }
+    false
 }
 
 impl Enrolment {
     pub(super) async fn keep_renewed(self: Rc<Self>, folder: TlsFolder) {
         let (mut records, mut logged) = (self.records.watch(), None);
         loop {
-            let generation =
-                Trust::read(&records.borrow_and_update()).map_or(0, |it| it.generation);
+            let trust = Trust::read(&records.borrow_and_update());
+            let generation = trust.as_ref().map_or(0, |it| it.generation);
             let copy = folder.clone();
-            let left = spawn_blocking(move || copy.fresh_for_s(generation, unix_s())).await;
+            let left = spawn_blocking(move || copy.fresh_for_s(trust.as_ref())).await;
             if let Ok(left_s @ 1..) = left {
                 let sleep = Duration::from_secs(left_s.min(SLEEP_S_MAX));
                 _ = tokio::time::timeout(sleep, records.changed()).await;
+                continue;
+            }
+            if wait_for_agreement().await {
                 continue;
             }
             let error = self.renew_own(folder.clone(), generation).await.err();

@@ -33,12 +33,21 @@ pub(crate) struct Shared {
     pub(crate) outputs: OutputCounts,
     /// Whether a group has done background work, meaning work that no client is waiting for.
     pub(crate) is_catching_up: bool,
+    /// Whether cluster time has been corrected since the groups were last told it.
+    pub(crate) has_time_stepped: bool,
 }
 
 impl Shared {
     pub(crate) fn new(storage: Option<Storage<RealDisk>>, members: members::Members) -> Self {
         let (storage_events, outputs) = Default::default();
-        Self { storage, members, storage_events, outputs, is_catching_up: false }
+        Self {
+            storage,
+            members,
+            storage_events,
+            outputs,
+            is_catching_up: false,
+            has_time_stepped: false,
+        }
     }
 }
 

@@ -25,7 +25,7 @@ use crate::event_loop::{Driver, EventLoop, Mailbox, Next};
 use crate::groups::{Administered, Inbox, Incoming, Peers, Shared};
 use crate::level::SAFEGUARDS;
 use crate::members::{MemberEvent, MemberEvents};
-use crate::os::{cpu_ms, resident_bytes, unix_ms};
+use crate::os::{Uptime, cpu_ms, resident_bytes, unix_ms, wall_ms};
 use crate::status::{ClientPort, DiskState, NodeStatus, SettingsStatus};
 
 /// The maximum number of times that one round checks for expired timers. The limit prevents timers
@@ -58,7 +58,7 @@ pub(crate) struct Host {
     pub(crate) ports: BTreeMap<String, ClientPort>,
     /// The values that the node has started with.
     pub(crate) settings: SettingsStatus,
-    start: Instant,
+    uptime: Uptime,
     now: Time,
     second_at: Time,
     /// The moving average of replies per round, multiplied by [`ROUNDS`].
@@ -74,7 +74,7 @@ impl Driver for Host {
     fn deadline(&mut self) -> Instant {
         let storage = self.shared.storage.as_ref().and_then(Storage::deadline);
         let others = [self.node.deadline(), storage, self.peers.deadline()];
-        self.start + others.into_iter().flatten().fold(self.second_at, Time::min).since(Time::ZERO)
+        self.uptime.instant(others.into_iter().flatten().fold(self.second_at, Time::min))
     }
 
     fn is_busy(&mut self) -> bool {
@@ -88,7 +88,7 @@ impl Driver for Host {
     fn round(&mut self) -> Next<String> {
         let Inputs { inbox, events, completions } = &self.inputs;
         let (arrived, received, completed) = (inbox.take(), events.take(), completions.take());
-        self.now = Time::ZERO + self.start.elapsed();
+        self.now = self.uptime.read();
         if self.second_at <= self.now {
             self.second();
         }
@@ -101,6 +101,7 @@ impl Driver for Host {
         for event in received {
             self.receive(event);
         }
+        self.pass_on_time_step();
         for incoming in arrived {
             self.take(incoming);
         }
@@ -111,6 +112,7 @@ impl Driver for Host {
             self.peers.ask_for(change);
         }
         self.wake_due();
+        self.pass_on_time_step();
         if let Some(storage) = &mut self.shared.storage {
             storage.flush(self.now, &mut self.shared.storage_events);
         }
@@ -144,7 +146,6 @@ impl Host {
         peers: Peers,
         inputs: Inputs,
     ) -> Self {
-        let (start, now, second_at) = (Instant::now(), Time::ZERO, Time::ZERO);
         Self {
             id,
             node,
@@ -153,9 +154,9 @@ impl Host {
             inputs,
             catalog,
             budgets,
-            start,
-            now,
-            second_at,
+            uptime: Uptime::start(),
+            now: Time::ZERO,
+            second_at: Time::ZERO,
             answers: 0,
             ports: BTreeMap::new(),
             settings: SettingsStatus::default(),
@@ -301,10 +302,22 @@ impl Host {
 
     fn second(&mut self) {
         self.second_at = self.now + SECOND;
-        let unix_ms = unix_ms().cast_signed();
-        let uptime = self.start.elapsed();
-        self.step_all(|| Event::Second { unix_ms, uptime });
+        self.tell_time();
         self.peers.second(self.node.tracker(), &self.shared.members);
+    }
+
+    fn pass_on_time_step(&mut self) {
+        if std::mem::take(&mut self.shared.has_time_stepped) {
+            self.tell_time();
+        }
+    }
+
+    fn tell_time(&mut self) {
+        // The groups advance the time from `now`, so both must be read at the same moment.
+        self.now = self.uptime.read();
+        let unix_ms = unix_ms().cast_signed();
+        let uptime = self.now.since(Time::ZERO);
+        self.step_all(|| Event::Second { unix_ms, uptime });
     }
 
     fn status(&self) -> NodeStatus {
@@ -318,8 +331,8 @@ impl Host {
             ports: self.ports.clone(),
             settings: self.settings.clone(),
             rejections: self.shared.members.rejections(),
-            unix_ms: unix_ms(),
-            uptime_ms: self.start.elapsed().as_millis() as u64,
+            unix_ms: wall_ms(),
+            uptime_ms: self.now.since(Time::ZERO).as_millis() as u64,
             roster_version: self.node.tracker().roster().version.0,
             cpu_ms: cpu_ms(),
             resident_bytes: resident_bytes(),

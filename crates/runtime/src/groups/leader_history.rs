@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use quorate_contracts::{NodeId, Term, Time};
 use quorate_raft::Raft;
 
-use crate::os::unix_ms;
+use crate::os::wall_ms;
 
 /// A group's recent leaders, and the time at which its replica last processed an input.
 #[derive(Debug, Default)]
@@ -36,7 +36,7 @@ impl LeaderHistory {
             return;
         }
         self.count += 1;
-        self.last.push_back((term, leader, unix_ms()));
+        self.last.push_back((term, leader, wall_ms()));
         if self.last.len() > Self::MOST {
             self.last.pop_front();
         }

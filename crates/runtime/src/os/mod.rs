@@ -11,8 +11,11 @@ use std::path::Path;
 use std::time::SystemTime;
 
 pub use allocator::{fit_allocator_to_limits, release_free_memory};
-pub use clock::unix_ms;
-pub(crate) use clock::{since_1970, since_boot};
+pub use clock::{Uptime, boot_clock, file_date_ms, file_expiry_ms, unix_ms};
+pub(crate) use clock::{
+    cluster_time, plausible_unix_s, read_clocks, read_ms, set_cluster_time, since_1970, since_boot,
+    wall_ms,
+};
 pub use open_files::raise_open_files;
 pub(crate) use service_manager::notify_service_manager;
 

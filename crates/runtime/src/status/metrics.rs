@@ -152,6 +152,7 @@ impl Metrics {
         let help = "workers connected to this voter, or voters connected to this worker";
         self.gauge("quorate_links", help, status.links.len());
         self.gauge("quorate_draining", "1 while this node is drained", u8::from(status.draining));
+        status.clock.add_metrics(self);
         clients(self, status);
         durations(self, status);
         certificates(self, &status.certificates);

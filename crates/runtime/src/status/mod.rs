@@ -1,5 +1,6 @@
 //! A node's status, as reported by `GET /status`, `quorate status` and the metrics.
 
+mod clock;
 mod digests;
 mod metrics;
 mod sections;
@@ -20,6 +21,7 @@ use crate::members::MemberTraffic;
 use crate::tls::CertificateStatus;
 use crate::traces::SpanCounts;
 
+pub use clock::{ClockStatus, TimeSource};
 pub use digests::DigestStatus;
 pub(crate) use digests::log_alarm;
 pub use metrics::Metrics;
@@ -89,8 +91,10 @@ pub struct NodeStatus<S = Sections> {
     /// Counters of the traffic exchanged with each member.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub member_traffic: Vec<MemberTraffic>,
-    /// The node's clock, in Unix milliseconds. The value is 0 if the node runs an older build.
+    /// The host's clock, in Unix milliseconds. The value is 0 if the node runs an older build.
     pub unix_ms: u64,
+    /// The cluster's time, as the node knows it.
+    pub clock: ClockStatus,
     /// The node's uptime in milliseconds.
     pub uptime_ms: u64,
     /// The version of the node's member list. The list in the configuration is version 0.

@@ -12,11 +12,13 @@ use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
 use x509_parser::prelude::{ASN1Time, FromDer, X509Certificate};
 
+use super::time::Peer;
 use super::version1;
 
 /// Wraps a verifier so that it also accepts version 1 certificates and the CA's own certificate.
 #[derive(Debug)]
 pub(super) struct Lenient {
+    pub(super) peer: Peer,
     pub(super) authorities: Vec<CertificateDer<'static>>,
     /// The CAs' revocation lists.
     pub(super) taken_back: Vec<CertificateRevocationListDer<'static>>,
@@ -37,6 +39,7 @@ impl ClientCertVerifier for Lenient {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
+        let now = self.peer.check_at(end_entity, intermediates, now);
         if self.authorities.iter().any(|own| own == end_entity) && is_valid(end_entity, now) {
             return Ok(ClientCertVerified::assertion());
         }

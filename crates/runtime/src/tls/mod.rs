@@ -6,20 +6,25 @@ pub(crate) mod handshakes;
 mod inspect;
 mod reload;
 mod subject;
+mod time;
 mod version1;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use rustls::client::{WantsClientCert, WebPkiServerVerifier};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
 use rustls::server::WebPkiClientVerifier;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
-use rustls::{ClientConfig, InconsistentKeys, RootCertStore, ServerConfig};
+use rustls::{
+    ClientConfig, ConfigBuilder, InconsistentKeys, RootCertStore, ServerConfig, WantsVerifier,
+};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use authority::Lenient;
+use time::{ClusterTime, MemberVerifier, Peer};
 
 pub(crate) use failures::HandshakeFailures;
 pub use inspect::{CertificateUse, Validity};
@@ -104,8 +109,12 @@ impl ClientTls {
 
     /// The server configuration.
     pub fn acceptor(&self) -> Result<Arc<ServerConfig>, TlsError> {
+        self.acceptor_of(Peer::Other)
+    }
+
+    fn acceptor_of(&self, peer: Peer) -> Result<Arc<ServerConfig>, TlsError> {
         let (certificates, key) = identity(&self.certificate, &self.key)?;
-        let builder = ServerConfig::builder_with_provider(provider())
+        let builder = ServerConfig::builder_with_details(provider(), Arc::new(ClusterTime))
             .with_safe_default_protocol_versions()
             .map_err(|error| unusable(&self.certificate, error))?;
         let builder = match self.client_certificate {
@@ -113,7 +122,8 @@ impl ClientTls {
             mode => {
                 let ca = self.ca.as_deref().ok_or(TlsError::NoAuthority)?;
                 let optional = mode == ClientCertificate::Want;
-                builder.with_client_cert_verifier(verifier(ca, self.crl.as_deref(), optional)?)
+                let verifier = Lenient { peer, ..verifier(ca, self.crl.as_deref(), optional)? };
+                builder.with_client_cert_verifier(Arc::new(verifier))
             }
         };
         let own =
@@ -139,7 +149,7 @@ impl MemberTls {
 
     /// The server configuration, which requires a client certificate.
     pub fn acceptor(&self) -> Result<Arc<ServerConfig>, TlsError> {
-        self.as_server().acceptor()
+        self.as_server().acceptor_of(Peer::Member)
     }
 
     /// The settings of the members' port, on which every peer must present a certificate.
@@ -151,7 +161,11 @@ impl MemberTls {
 
     /// The client configuration.
     pub fn dialler(&self) -> Result<Arc<ClientConfig>, TlsError> {
-        dialler(&self.ca, Some((&self.certificate, &self.key)))
+        let verifier = WebPkiServerVerifier::builder_with_provider(roots(&self.ca)?, provider());
+        let verifier = verifier.build().map_err(|error| bad_authority(&self.ca, error))?;
+        let builder = client_builder(&self.ca)?.dangerous();
+        let builder = builder.with_custom_certificate_verifier(Arc::new(MemberVerifier(verifier)));
+        with_certificate(builder, &self.certificate, &self.key)
     }
 
     /// Resolves relative paths against the configuration file's directory.
@@ -164,11 +178,22 @@ impl MemberTls {
 
 /// A client configuration that trusts `ca`. `own` is an optional client certificate and its key (PEM).
 pub fn dialler(ca: &Path, own: Option<(&Path, &Path)>) -> Result<Arc<ClientConfig>, TlsError> {
-    let builder = ClientConfig::builder_with_provider(provider())
-        .with_safe_default_protocol_versions()
-        .map_err(|error| unusable(ca, error))?
-        .with_root_certificates(roots(ca)?);
+    let builder = client_builder(ca)?.with_root_certificates(roots(ca)?);
     let Some((certificate, key)) = own else { return Ok(Arc::new(builder.with_no_client_auth())) };
+    with_certificate(builder, certificate, key)
+}
+
+fn client_builder(ca: &Path) -> Result<ConfigBuilder<ClientConfig, WantsVerifier>, TlsError> {
+    ClientConfig::builder_with_details(provider(), Arc::new(ClusterTime))
+        .with_safe_default_protocol_versions()
+        .map_err(|error| unusable(ca, error))
+}
+
+fn with_certificate(
+    builder: ConfigBuilder<ClientConfig, WantsClientCert>,
+    certificate: &Path,
+    key: &Path,
+) -> Result<Arc<ClientConfig>, TlsError> {
     let (certificates, key) = identity(certificate, key)?;
     let own = certified(certificates, key).map_err(|error| unusable(certificate, error))?;
     Ok(Arc::new(builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(own)))))
@@ -224,11 +249,7 @@ fn roots(path: &Path) -> Result<Arc<RootCertStore>, TlsError> {
     Ok(Arc::new(roots))
 }
 
-fn verifier(
-    ca: &Path,
-    crl: Option<&Path>,
-    optional: bool,
-) -> Result<Arc<dyn rustls::server::danger::ClientCertVerifier>, TlsError> {
+fn verifier(ca: &Path, crl: Option<&Path>, optional: bool) -> Result<Lenient, TlsError> {
     let taken_back = crl.map(taken_back).transpose()?.unwrap_or_default();
     // Check only the client's own certificate for revocation, because a revocation list covers only
     // certificates that its CA signed directly.
@@ -240,7 +261,7 @@ fn verifier(
     let otherwise = builder.build().map_err(|error| bad_authority(ca, error))?;
     let (authorities, algorithms) =
         (certificates(ca)?, provider().signature_verification_algorithms);
-    Ok(Arc::new(Lenient { authorities, taken_back, algorithms, otherwise }))
+    Ok(Lenient { peer: Peer::Other, authorities, taken_back, algorithms, otherwise })
 }
 
 /// Reads revocation lists from a file. A PEM file may contain several lists, whereas a DER file
@@ -264,6 +285,7 @@ pub(crate) mod tests {
         SigningKey,
     };
     use rustls::pki_types::UnixTime;
+    use rustls::server::danger::ClientCertVerifier;
     use x509_parser::prelude::{FromDer, X509Certificate};
 
     use super::*;

@@ -168,6 +168,7 @@ pub(super) mod tests {
         ClientConfig, ClientConnection, Connection, ServerConnection, SupportedProtocolVersion,
     };
 
+    use rustls::server::danger::ClientCertVerifier;
     use x509_parser::asn1_rs::Class;
 
     use super::super::tests::Authority;

@@ -7,7 +7,7 @@ mod crypto;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use jsonwebtoken::{Algorithm, DecodingKey, EncodingKey, Header, Validation, decode, encode};
 use quorate_etcd::Refusal;
@@ -143,14 +143,18 @@ impl Keys {
 
     fn verify(&self, token: &str) -> Result<Claims, jsonwebtoken::errors::Error> {
         let mut validation = Validation::new(self.algorithm);
-        validation.leeway = 0;
+        validation.validate_exp = false; // the library would ask the host's clock
         validation.validate_aud = false; // etcd's tokens have no audience
-        decode::<Claims>(token, &self.verifying, &validation).map(|token| token.claims)
+        let claims = decode::<Claims>(token, &self.verifying, &validation)?.claims;
+        if claims.exp < unix_s() {
+            return Err(jsonwebtoken::errors::ErrorKind::ExpiredSignature.into());
+        }
+        Ok(claims)
     }
 }
 
 fn unix_s() -> u64 {
-    SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs()
+    quorate_runtime::os::unix_ms() / 1_000
 }
 
 /// Signs and verifies tokens with the current keys.

@@ -33,6 +33,9 @@ pub enum Request {
     /// Limits the namespace's memory to this many bytes whenever this master leads. Send it only
     /// once all members can read entries of format 2.
     Limit(u64),
+    /// The Unix time in milliseconds by which the trash, drafts and backups' leases expire, or `None`
+    /// to keep them. Send it about once a second.
+    ExpiryTime(Option<i64>),
     /// A message from this node's data path.
     Data(ToMaster),
     /// The cluster's nodes. Send this at startup and whenever they change.

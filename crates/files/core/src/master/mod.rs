@@ -39,7 +39,8 @@ pub struct Master {
     queries: Queries,
     chunk_manager: ChunkManager,
     remotes: Remotes,
-    unix_ms: i64,
+    /// See [`Request::ExpiryTime`]. Nothing has expired by 0.
+    expiry_ms: i64,
     /// The earliest time for the next step of the namespace's garbage collection.
     collect_at: Time,
     has_garbage: bool,
@@ -58,7 +59,7 @@ impl Master {
             remotes: Remotes::default(),
             node,
             config,
-            unix_ms: 0,
+            expiry_ms: 0,
             collect_at: Time::ZERO,
             has_garbage: false,
             limit: None,
@@ -98,6 +99,10 @@ impl Master {
     fn request(&mut self, now: Time, request: Request, state: &State) -> Option<Reply> {
         match request {
             Request::Limit(bytes) => self.limit = Some(bytes),
+            Request::ExpiryTime(unix_ms) => {
+                self.expiry_ms = unix_ms.unwrap_or(0);
+                self.look_for_garbage(state);
+            }
             Request::Change(ticket, command) if state.namespace().is_slow(&command) => {
                 let item = Item::Namespace { command: command.to_versioned() };
                 self.proposals.submit_slow(now, item, Waiter::Client(ticket));
@@ -186,7 +191,7 @@ impl Master {
         }
         if self.has_garbage && self.collect_at <= now {
             self.collect_at = now + self.config.heartbeat / 20;
-            self.propose(now, &Command::Collect { unix_ms: self.unix_ms }, Waiter::Nobody);
+            self.propose(now, &Command::Collect { unix_ms: self.expiry_ms }, Waiter::Nobody);
         }
         out.extend(self.proposals.wake(now).into_iter().map(ServiceOutput::Propose));
         out.extend(self.queries.expire(now).map(ServiceOutput::Reply));
@@ -195,7 +200,7 @@ impl Master {
     }
 
     fn look_for_garbage(&mut self, state: &State) {
-        let is_due = || state.namespace().collect_due_ms().is_some_and(|due| due <= self.unix_ms);
+        let is_due = || state.namespace().collect_due_ms().is_some_and(|due| due <= self.expiry_ms);
         self.has_garbage = self.chunk_manager.is_leading() && is_due();
     }
 }
@@ -238,7 +243,7 @@ impl Service for Master {
         let first_output = out.len();
         match input {
             ServiceInput::Wake => self.wake(now, state, out),
-            ServiceInput::WallClock { unix_ms } => self.unix_ms = unix_ms,
+            ServiceInput::WallClock { .. } => {}
             ServiceInput::Requested(request) => {
                 out.extend(self.request(now, request, state).map(ServiceOutput::Reply));
             }

@@ -8,7 +8,7 @@ use quorate_files::{Error, Health};
 use quorate_namespace::{Answer, Ask, Change, Command, Edit, ErrorKind, Outcome, Query};
 use quorate_runtime::level::{ClusterLevel, SAFEGUARDS, WORKERS};
 use quorate_runtime::net::Reserved;
-use quorate_runtime::os::unix_ms;
+use quorate_runtime::os::{file_date_ms, unix_ms};
 use quorate_webhdfs::{Response, Settings};
 
 use super::access::Access;
@@ -146,13 +146,14 @@ impl Api {
         if edit.change.handles_extents() && self.level.get() >= WORKERS {
             return Box::pin(self.edit_in_steps(edit)).await;
         }
-        self.data_path.change(edit.into()).await
+        self.data_path.change(Edit { unix_ms: file_date_ms(edit.unix_ms), ..edit }.into()).await
     }
 
     async fn edit_in_steps(&self, edit: Edit) -> Result<Outcome, Error> {
         let mut steps = 1..STEPS_MAX;
         loop {
-            let step = Box::new(Edit { unix_ms: unix_ms().cast_signed(), ..edit.clone() });
+            let step =
+                Box::new(Edit { unix_ms: file_date_ms(unix_ms().cast_signed()), ..edit.clone() });
             match self.data_path.change(Command::Step(step)).await? {
                 Err(error) if error.kind == ErrorKind::Unfinished && steps.next().is_some() => {}
                 outcome => return Ok(outcome),

@@ -1,6 +1,7 @@
-//! `quorate status`, `top`, `view`, `guest`, `dashboard`, `config` and `upgrade`: commands that show
+//! `quorate status`, `top`, `view`, `guest`, `dashboard`, `config`, `clock` and `upgrade`: commands that show
 //! the status of services, or that act on it.
 
+mod clock;
 mod config;
 mod dashboard;
 mod guest;
@@ -9,6 +10,7 @@ mod top;
 mod upgrade;
 mod view;
 
+pub use clock::Clock;
 pub use config::Config;
 pub use dashboard::Dashboard;
 pub use guest::Guest;

@@ -179,6 +179,12 @@ impl<E: ChainEnvironment> Driver<E> {
         }
     }
 
+    /// Tells the replica the time of day at once, because it has been corrected.
+    pub fn read_wall_clock(&mut self, now: Time) {
+        self.set_time(now);
+        self.step(Input::WallClock { unix_ms: self.sink.env.unix_ms(self.now) });
+    }
+
     /// Proposes to remove a member from the chain. A round must follow.
     pub fn remove(&mut self, now: Time, node: NodeId) {
         self.set_time(now);

@@ -10,7 +10,7 @@
 //! | `POST /dashboard/logout` | ends the session |
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use axum::Router;
 use axum::extract::{ConnectInfo, Request, State};
@@ -19,6 +19,7 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Redirect, Response};
 use axum::routing::{get, post};
 use quorate_runtime::config::{Caller, NodeConfig};
+use quorate_runtime::os::boot_clock;
 use quorate_runtime::os::random_u64;
 use quorate_runtime::sync::{Mutex, lock};
 use ring::digest::{SHA256, digest};
@@ -124,7 +125,7 @@ impl Logins {
     /// Gives a request the credential of its link or session. The request's own token takes
     /// precedence. A session opens the dashboard's routes and reads, but not backups.
     fn restore(&self, request: &mut Request) {
-        let (headers, path, now) = (request.headers(), request.uri().path(), Instant::now());
+        let (headers, path, now) = (request.headers(), request.uri().path(), boot_clock());
         let is_read = request.method().is_safe() && !path.starts_with("/backup");
         if let Some(code) = headers.get(LINK_HEADER).filter(|_| path == SESSION_PATH) {
             let credential = lock(&self.links).remove(now, digest_of(code.as_bytes()));
@@ -158,7 +159,7 @@ fn remember(
     let secret: String = parts
         .collect::<Result<_, _>>()
         .map_err(|_| (StatusCode::SERVICE_UNAVAILABLE, "the system gives no random numbers"))?;
-    lock(table).insert(Instant::now(), digest_of(secret.as_bytes()), &caller.name, credential);
+    lock(table).insert(boot_clock(), digest_of(secret.as_bytes()), &caller.name, credential);
     Ok([secret, caller.name.clone()])
 }
 
@@ -181,7 +182,7 @@ async fn log_in(State(logins): State<Arc<Logins>>, request: Request) -> Response
 
 async fn log_out(State(logins): State<Arc<Logins>>, headers: HeaderMap) -> Response {
     if let Some(secret) = logins.session_of(&headers) {
-        lock(&logins.sessions).remove(Instant::now(), secret);
+        lock(&logins.sessions).remove(boot_clock(), secret);
     }
     logins.set_cookie("", Duration::ZERO)
 }

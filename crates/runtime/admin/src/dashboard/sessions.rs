@@ -2,7 +2,9 @@
 //! time and the secrets.
 
 use std::collections::VecDeque;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use quorate_contracts::Time;
 
 /// The most entries of one user, and of all users. A new one displaces the oldest.
 const PER_USER_MAX: usize = 32;
@@ -22,7 +24,7 @@ struct Entry<C> {
     secret: Digest,
     user: String,
     credential: C,
-    until: Instant,
+    until: Time,
 }
 
 impl<C> Sessions<C> {
@@ -30,7 +32,7 @@ impl<C> Sessions<C> {
         Self { lifetime, entries: VecDeque::new() }
     }
 
-    pub(super) fn insert(&mut self, now: Instant, secret: Digest, user: &str, credential: C) {
+    pub(super) fn insert(&mut self, now: Time, secret: Digest, user: &str, credential: C) {
         self.entries.retain(|entry| now < entry.until);
         let is_own = |entry: &Entry<C>| entry.user == user;
         if self.entries.iter().filter(|entry| is_own(entry)).count() >= PER_USER_MAX {
@@ -42,15 +44,15 @@ impl<C> Sessions<C> {
         self.entries.push_back(Entry { secret, user, credential, until });
     }
 
-    pub(super) fn get(&self, now: Instant, secret: Digest) -> Option<&C> {
+    pub(super) fn get(&self, now: Time, secret: Digest) -> Option<&C> {
         Some(&self.entries[self.position(now, secret)?].credential)
     }
 
-    pub(super) fn remove(&mut self, now: Instant, secret: Digest) -> Option<C> {
+    pub(super) fn remove(&mut self, now: Time, secret: Digest) -> Option<C> {
         Some(self.entries.remove(self.position(now, secret)?)?.credential)
     }
 
-    fn position(&self, now: Instant, secret: Digest) -> Option<usize> {
+    fn position(&self, now: Time, secret: Digest) -> Option<usize> {
         self.entries.iter().position(|entry| entry.secret == secret && now < entry.until)
     }
 }
@@ -67,7 +69,7 @@ mod tests {
 
     #[test]
     fn a_secret_works_until_it_expires_or_is_removed() {
-        let (now, mut sessions) = (Instant::now(), Sessions::new(MINUTE));
+        let (now, mut sessions) = (Time::ZERO, Sessions::new(MINUTE));
         sessions.insert(now, secret(1), "ann", 'a');
         assert_eq!(sessions.get(now + MINUTE / 2, secret(1)), Some(&'a'));
         assert_eq!(sessions.get(now, secret(2)), None);
@@ -78,7 +80,7 @@ mod tests {
 
     #[test]
     fn one_user_displaces_only_its_own_sessions_and_all_are_bounded() {
-        let (now, mut sessions) = (Instant::now(), Sessions::new(MINUTE));
+        let (now, mut sessions) = (Time::ZERO, Sessions::new(MINUTE));
         sessions.insert(now, secret(0), "ann", ());
         (1..=ENTRIES_MAX).for_each(|at| sessions.insert(now, secret(at), "bob", ()));
         assert!(sessions.get(now, secret(0)).is_some());

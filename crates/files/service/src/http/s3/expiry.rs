@@ -5,7 +5,10 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use quorate_contracts::NodeId;
+use quorate_namespace::{Answer, Done, Edit, Query};
 use quorate_runtime::level::USERS_AND_OBJECTS;
+use quorate_runtime::os::file_expiry_ms;
+use quorate_s3::{Code, Error, ObjectStore, Result};
 
 use super::exchange::Names;
 use crate::http::Api;
@@ -15,13 +18,36 @@ pub(crate) async fn expire_regularly(api: Rc<Api>, node: NodeId, pause: Duration
         tokio::time::sleep(pause).await;
         let is_leader = api.data_path.shared.activity().leader == Some(node);
         if is_leader
+            && file_expiry_ms().is_some()
             && api.reaches(USERS_AND_OBJECTS).await
-            && let Err(error) = quorate_s3::expire(&Names::new(&api)).await
+            && let Err(error) = quorate_s3::expire(&Expiring(Names::new(&api))).await
         {
             tracing::warn!(
                 error = error.message,
                 "some expired objects remain until the next search"
             );
         }
+    }
+}
+
+/// The namespace, with the time by which files expire. If the expiry is paused during a search, the
+/// search deletes nothing more.
+struct Expiring<'a>(Names<'a>);
+
+impl ObjectStore for Expiring<'_> {
+    fn unix_ms(&self) -> i64 {
+        file_expiry_ms().unwrap_or(0)
+    }
+
+    async fn query(&self, query: Query) -> Result<Answer> {
+        self.0.query(query).await
+    }
+
+    async fn edit(&self, edit: Edit) -> Result<Done> {
+        let Some(unix_ms) = file_expiry_ms() else {
+            let message = "the cluster's time has jumped".into();
+            return Err(Error { code: Code::ServiceUnavailable, message });
+        };
+        self.0.edit(Edit { unix_ms, ..edit }).await
     }
 }

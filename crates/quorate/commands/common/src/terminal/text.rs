@@ -1,6 +1,6 @@
-//! Parsing and formatting of sizes, and formatting of timestamps.
+//! Parsing and formatting of sizes and timestamps.
 
-use time::OffsetDateTime;
+use time::{Date, Month, OffsetDateTime};
 
 /// Parses a positive number with an optional binary unit.
 pub fn parse_size(text: &str) -> Result<u64, &'static str> {
@@ -11,6 +11,18 @@ pub fn parse_size(text: &str) -> Result<u64, &'static str> {
     let size = power.and_then(|power| digits.parse::<u64>().ok()?.checked_mul(1 << (10 * power)));
     size.filter(|&size| size > 0)
         .ok_or("expected a positive whole number, with K, M, G, T or P if you like")
+}
+
+/// Parses a date such as `2026-01-13`, and returns its noon in UTC, in Unix milliseconds.
+pub fn parse_noon(text: &str) -> Result<i64, &'static str> {
+    let parse = || {
+        let (year, rest) = text.split_once('-')?;
+        let (month, day) = rest.split_once('-')?;
+        let month = Month::try_from(month.parse::<u8>().ok()?).ok()?;
+        let date = Date::from_calendar_date(year.parse().ok()?, month, day.parse().ok()?).ok()?;
+        Some(date.with_hms(12, 0, 0).ok()?.assume_utc().unix_timestamp() * 1_000)
+    };
+    parse().ok_or("expected a date such as 2026-01-13")
 }
 
 /// Formats a time in UTC as `2026-01-13 14:00`.
@@ -46,5 +58,9 @@ mod tests {
     #[test]
     fn times_are_in_utc() {
         assert_eq!(second(1_709_210_096_789), "2024-02-29 12:34:56");
+        assert_eq!(parse_noon("2024-02-29"), Ok(1_709_208_000_000));
+        for text in ["", "today", "2023-02-29", "2024-13-01", "2024-02"] {
+            assert!(parse_noon(text).is_err(), "{text}");
+        }
     }
 }

@@ -15,6 +15,7 @@ use quorate_contracts::NodeId;
 use quorate_runtime::catalog::Backup as Method;
 use quorate_runtime::os::unix_ms;
 use quorate_runtime::records::from_backup;
+use quorate_runtime::status::TimeSource;
 use quorate_runtime::sync::lock;
 use quorate_server::CATALOG;
 
@@ -36,8 +37,9 @@ pub(super) struct Saving {
 }
 
 pub(super) fn run(options: &Backup, root: &Path) -> Result<Done, Failure> {
-    let (begun, begun_ms) = (Instant::now(), unix_ms());
+    let begun = Instant::now();
     let cluster = Cluster::find(options.admin.as_deref())?;
+    let begun_ms = cluster_time_ms(&cluster);
     let voters = cluster.survey.cluster.members.iter().filter(|(_, member)| member.votes);
     let mut manifest = Manifest {
         id: random_id("back up")?,
@@ -75,6 +77,15 @@ pub(super) fn run(options: &Backup, root: &Path) -> Result<Done, Failure> {
     manifest.added = saving.added.load(Relaxed);
     saving.repository.commit(&manifest).map_err(unwritable)?;
     Ok(saving.report(&manifest, begun.elapsed(), options.json))
+}
+
+/// Pruning goes by the backups' dates, so the clock of this host dates them only if the cluster has no
+/// common time.
+fn cluster_time_ms(cluster: &Cluster) -> u64 {
+    let clocks = cluster.survey.nodes().map(|node| node.clock);
+    let mut known =
+        clocks.filter(|it| matches!(it.source, TimeSource::Agreed | TimeSource::Carried));
+    known.next().map_or_else(unix_ms, |clock| clock.unix_ms)
 }
 
 fn fetch_records(cluster: &Cluster, options: &Backup) -> Result<Option<Vec<u8>>, Failure> {

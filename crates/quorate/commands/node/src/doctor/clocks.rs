@@ -1,5 +1,5 @@
-//! Checks the other members' clocks and cluster ids. Quorate's guarantees do not depend on
-//! wall-clock time, but clock skew affects znode timestamps, logs and certificate validation.
+//! Checks the other members' clocks and cluster ids. Cluster time tolerates wrong clocks only on a
+//! minority of the voters, and logs and traces use each host's own.
 
 use quorate_cli::admin::is_closed;
 use quorate_cli::cluster::{ask_cluster, ask_status};

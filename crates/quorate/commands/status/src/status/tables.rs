@@ -209,6 +209,9 @@ pub(super) fn remarks(rows: &[Row]) -> Vec<String> {
         .extend(removed.map(|row| format!("{} was removed from the cluster; stop it", row.name())));
     remarks.extend(missing(rows));
     remarks.extend(digests::remarks(rows));
+    let nodes = rows.iter().filter(|row| !row.removed).flat_map(|row| &row.status);
+    let clocks: Vec<_> = nodes.map(|status| (status.id, status.clock)).collect();
+    remarks.extend(crate::clock::remarks(&clocks));
     remarks
 }
 

@@ -6,6 +6,8 @@ import { groupNames, leading, membersOf, serviceTitle } from "./members.js";
 const DAY_S = 86_400;
 /** Warn this many days before a certificate expires, as the alert rules do. */
 const SOON_DAYS = 14;
+/** A host's clock is wrong if it is further from the cluster's time, as in the alert rules. */
+const CLOCK_TOLERANCE_MS = 5_000;
 /** The alarm types in etcd's API. */
 const [NO_SPACE, CORRUPT] = [1, 2];
 
@@ -14,7 +16,7 @@ const [NO_SPACE, CORRUPT] = [1, 2];
  * works), a short label `word`, a sentence `text`, and `next` with the remedy or consequence.
  */
 export function troubles(cluster, now = Date.now()) {
-  const found = [...rejections(cluster), ...members(cluster), ...disks(cluster), ...alarms(cluster), ...logs(cluster), ...differences(cluster), ...replicas(cluster), ...certificates(cluster, now / 1000)];
+  const found = [...rejections(cluster), ...members(cluster), ...disks(cluster), ...alarms(cluster), ...logs(cluster), ...differences(cluster), ...replicas(cluster), ...clocks(cluster), ...certificates(cluster, now / 1000)];
   return [...found.filter(({ kind }) => kind === "bad"), ...found.filter(({ kind }) => kind !== "bad")];
 }
 
@@ -68,6 +70,14 @@ function disks(cluster) {
 function rejections(cluster) {
   return cluster.nodes.flatMap(({ id, rejections = [] }) => rejections.slice(0, 1).map(([by, reason]) => (
     { kind: "bad", word: "rejected", text: `n${id} is rejected by n${by}:`, next: `${reason}.` })));
+}
+
+/** @param {{ nodes: { id: number, clock?: { source: string, host_ahead_ms: number, jump_ms?: number } }[] }} cluster */
+function clocks(cluster) {
+  const wrong = cluster.nodes.filter(({ clock }) => Math.abs(clock?.host_ahead_ms ?? 0) > CLOCK_TOLERANCE_MS).map(({ id }) => (
+    { kind: "warn", word: "wrong clock", text: `The clock of n${id} differs from the cluster's time.`, next: "The node uses the cluster's time instead. Synchronize the host's clock." }));
+  if (!cluster.nodes.some(({ clock }) => clock?.jump_ms || clock?.source === "provisional")) return wrong;
+  return [...wrong, { kind: "warn", word: "expiry paused", text: "No file expires, because the cluster's time has jumped or is not agreed.", next: "quorate clock says what to do." }];
 }
 
 function alarms(cluster) {

@@ -1,0 +1,174 @@
+//! `quorate clock`: shows the cluster's time, and confirms a jump of it.
+
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use quorate_cli::admin::{self, Address, text_of};
+use quorate_cli::failure::{Done, Failure, Kind, print, say};
+use quorate_cli::nodes::Nodes;
+use quorate_cli::target::Survey;
+use quorate_cli::terminal::{duration, parse_noon, second};
+use quorate_server::{ClockStatus, TimeSource};
+use serde_json::{Value, json};
+
+use crate::status::workers::names;
+
+const TIMEOUT: Duration = Duration::from_secs(10);
+const WHAT: &str = "confirm the time";
+
+/// Show the cluster's time and each host's clock. Exits with 1 if a clock is wrong, or no file expires
+#[derive(Args)]
+#[command(after_help = "Examples:
+  quorate clock
+  quorate clock confirm 2027-03-14            after a jump, or an outage of more than a day")]
+pub struct Clock {
+    #[command(flatten)]
+    nodes: Nodes,
+
+    /// Print JSON
+    #[arg(long, global = true)]
+    json: bool,
+
+    #[command(subcommand)]
+    action: Option<Action>,
+}
+
+#[derive(Subcommand)]
+enum Action {
+    /// Confirm that the cluster's time is right after a jump. Files that are due by then are deleted
+    #[command(after_help = "Example:\n  quorate clock confirm 2027-03-14")]
+    Confirm {
+        /// Today's date. The command is refused if the cluster's time is more than a day from it
+        #[arg(value_name = "YYYY-MM-DD", value_parser = parse_noon)]
+        today: i64,
+    },
+}
+
+impl Clock {
+    /// Runs the command.
+    pub fn run(self) -> Result<Done, Failure> {
+        let survey = <Survey>::take(&self.nodes.addresses()?)?;
+        match self.action {
+            Some(Action::Confirm { today }) => self.confirm(&survey, today),
+            None => Ok(self.show(&survey)),
+        }
+    }
+
+    fn show(&self, survey: &Survey) -> Done {
+        let clocks: Vec<_> = survey.nodes().map(|node| (node.id, node.clock)).collect();
+        let nodes: Vec<Value> =
+            clocks.iter().map(|(id, clock)| json!({ "id": id, "clock": clock })).collect();
+        print(self.json, &json!({ "nodes": nodes }), &table(&clocks));
+        let remarks = remarks(&clocks);
+        remarks.iter().for_each(|remark| say(remark));
+        if remarks.is_empty() { Done::Yes } else { Done::No }
+    }
+
+    /// One voter suffices, because the others learn from it.
+    fn confirm(&self, survey: &Survey, noon_ms: i64) -> Result<Done, Failure> {
+        let voters = survey.cluster.members.iter().filter(|(_, member)| member.votes);
+        let voters = voters.filter_map(|(id, _)| survey.admin_of(*id));
+        let mut outcome = confirm_at(survey.via.clone(), noon_ms);
+        for voter in voters {
+            if outcome.is_err() && confirm_at(voter, noon_ms).is_ok() {
+                outcome = Ok(());
+            }
+        }
+        outcome?;
+        print(
+            self.json,
+            &json!({ "confirmed": true }),
+            "the time is confirmed: files expire by it",
+        );
+        Ok(Done::Yes)
+    }
+}
+
+fn confirm_at(node: Address, noon_ms: i64) -> Result<(), Failure> {
+    let unknown = |cause: String| {
+        Failure::new(Kind::Unknown, WHAT, cause, "`quorate clock` shows whether it took effect")
+    };
+    let answer = admin::request(node, &format!("POST /clock/confirm/{noon_ms}"), TIMEOUT)
+        .and_then(|answer| Ok((answer.status, answer.text()?)));
+    match answer.map_err(|error| unknown(error.to_string()))? {
+        (200, _) => Ok(()),
+        (404, _) => {
+            Err(Failure::new(Kind::Refused, WHAT, "the node runs an older build", "upgrade it"))
+        }
+        (401 | 403, text) => {
+            Err(Failure::new(Kind::Refused, WHAT, text_of(&text, "error"), "see `quorate --help`"))
+        }
+        (..500, text) => {
+            let help = "`quorate clock` shows the clocks; set the wrong ones, and ask a voter";
+            Err(Failure::new(Kind::Refused, WHAT, text_of(&text, "error"), help))
+        }
+        (_, text) => Err(unknown(text_of(&text, "error"))),
+    }
+}
+
+fn table(clocks: &[(u64, ClockStatus)]) -> String {
+    let line = |node: &str, time: &str, source: &str, host: &str| {
+        format!("{node:6} {time:20} {source:12} {host}")
+    };
+    let rows = clocks.iter().map(|(id, clock)| {
+        let time = if clock.unix_ms == 0 { "-".to_owned() } else { second(clock.unix_ms) };
+        let host = match clock.is_host_wrong() {
+            true => distance(clock.host_ahead_ms),
+            false => format!("{:+} ms", clock.host_ahead_ms),
+        };
+        line(&format!("n{id}"), &time, clock.source.name(), &host)
+    });
+    let head = line("node", "cluster time (UTC)", "source", "host's clock");
+    [head].into_iter().chain(rows).collect::<Vec<_>>().join("\n")
+}
+
+fn distance(ahead_ms: i64) -> String {
+    let direction = if ahead_ms < 0 { "behind" } else { "ahead" };
+    format!("{} {direction}", duration(ahead_ms.unsigned_abs()))
+}
+
+/// Warns about wrong clocks, and about a paused expiry.
+pub(crate) fn remarks(clocks: &[(u64, ClockStatus)]) -> Vec<String> {
+    let wrong = clocks.iter().filter(|(_, clock)| clock.is_host_wrong()).map(|(id, clock)| {
+        let next = "the node uses the cluster's time instead; synchronize the host's clock";
+        format!("the clock of n{id} is {}: {next}", distance(clock.host_ahead_ms))
+    });
+    let jump = clocks.iter().find_map(|(_, clock)| {
+        let (distance, time) = (distance(clock.jump_ms?), second(clock.unix_ms));
+        Some(format!(
+            "no file expires, because the cluster's time, {time} UTC, has jumped and is {distance}: \
+             set the voters' clocks right, or run `quorate clock confirm` with today's date"
+        ))
+    });
+    let guessing = clocks.iter().filter(|(_, clock)| clock.source == TimeSource::Provisional);
+    let guessing: Vec<u64> = guessing.map(|(id, _)| *id).collect();
+    let guess = (!guessing.is_empty()).then(|| {
+        let until = "no file expires until the clocks of a majority of the voters agree";
+        format!("the time is provisional on {}: {until}", names(&guessing))
+    });
+    wrong.chain(jump).chain(guess).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_wrong_clock_and_a_paused_expiry_are_named() {
+        let good = ClockStatus { source: TimeSource::Agreed, ..ClockStatus::default() };
+        for (clock, expected) in [
+            (ClockStatus { host_ahead_ms: 4_000, ..good }, None),
+            (ClockStatus::default(), None),
+            (ClockStatus { host_ahead_ms: -3_600_000, ..good }, Some("n2 is 1 h 0 min behind")),
+            (
+                ClockStatus { jump_ms: Some(172_800_000), ..good },
+                Some("jumped and is 2 d 0 h ahead"),
+            ),
+            (ClockStatus { source: TimeSource::Provisional, ..good }, Some("provisional on n2")),
+        ] {
+            let remarks = remarks(&[(1, good), (2, clock)]);
+            assert_eq!(remarks.len(), usize::from(expected.is_some()), "{remarks:?}");
+            assert!(expected.is_none_or(|text| remarks[0].contains(text)), "{remarks:?}");
+        }
+    }
+}
