@@ -73,6 +73,7 @@ spec:
     metadata:
       labels: {app: quorate}
     spec:
+      terminationGracePeriodSeconds: 75  # `shutdown_grace_ms`, and time to transfer leadership
       securityContext: {runAsNonRoot: true, runAsUser: 7400, runAsGroup: 7400, fsGroup: 7400, fsGroupChangePolicy: OnRootMismatch}
       affinity:
         podAntiAffinity:
