@@ -15,6 +15,7 @@ use quorate_files::{
 };
 use quorate_namespace::{Answer, ChunkId, Edit, Extent, Outcome, Query};
 use quorate_runtime::net::Detached;
+use quorate_runtime::os::file_date_ms;
 use quorate_runtime::sync::lock;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 
@@ -250,6 +251,7 @@ impl Upload {
     /// Writes the last bytes, and applies the edit once all bytes are durable.
     pub(super) async fn commit(mut self, bytes: Bytes, edit: Box<Edit>) -> Result<Outcome, Error> {
         let replication = self.replication;
+        let edit = Box::new(Edit { unix_ms: file_date_ms(edit.unix_ms), ..*edit });
         match self.transfer.step(|id| Input::Commit { id, replication, bytes, edit }).await {
             Output::Written(_, result) => result,
             other => unreachable!("a commit ends its upload: {other:?}"),

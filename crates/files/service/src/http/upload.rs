@@ -5,7 +5,7 @@ use std::ops::{ControlFlow, RangeInclusive};
 
 use quorate_files::{PIECE_BYTES_MAX, RECORD_BYTES_MAX};
 use quorate_namespace::{Answer, Change, Edit, Outcome, Query};
-use quorate_runtime::os::{file_date_ms, unix_ms};
+use quorate_runtime::os::unix_ms;
 use quorate_webhdfs::Response;
 
 use super::api::{Api, HandlerResult, error_response};
@@ -82,7 +82,7 @@ async fn store(
     if !lengths.contains(&(length + last.bytes.len() as u64)) {
         return Err(wrong_record_size());
     }
-    let edit = Box::new(Edit { unix_ms: file_date_ms(unix_ms().cast_signed()), ..edit });
+    let edit = Box::new(Edit { unix_ms: unix_ms().cast_signed(), ..edit });
     upload.commit(last.bytes.clone(), edit).await.map_err(error_response)
 }
 
