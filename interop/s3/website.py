@@ -36,7 +36,7 @@ class Node:
 
     def s3(self) -> Any:
         lines = (self.admin / "s3.env").read_text().splitlines()
-        values = dict(shlex.split(line)[1].split("=", 1) for line in lines if line.startswith("export AWS_ACCESS") or line.startswith("export AWS_SECRET"))
+        values = dict(shlex.split(line)[1].split("=", 1) for line in lines if line.startswith(("export AWS_ACCESS", "export AWS_SECRET")))
         session = boto3.Session(values["AWS_ACCESS_KEY_ID"], values["AWS_SECRET_ACCESS_KEY"], region_name="us-east-1")
         return session.client("s3", endpoint_url=f"https://127.0.0.1:{S3_PORT}", verify=str(self.admin / "ca.pem"), config=Config(proxies={}))
 
