@@ -33,7 +33,11 @@ fn report(noun: &'static str, outcomes: Vec<Outcome>) -> Report {
         }
         _ => None,
     });
-    Report { restored: vec![(noun, written as u64)], left_out: left_out.collect() }
+    Report {
+        restored: vec![(noun, written as u64)],
+        left_out: left_out.collect(),
+        ..Report::default()
+    }
 }
 
 fn failed(name: impl Display, cause: impl Display) -> Failure {
