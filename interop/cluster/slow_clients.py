@@ -104,10 +104,10 @@ def zookeeper_reads(node: Any) -> None:
         ask(zkwire.CREATE, create("/large"))
 
     def client(_: int) -> None:
-        with session(node, 200_000) as ask:
+        with session(node, 100_000) as ask:
             assert ask(zkwire.GET_DATA, text("/large") + flag(False)).startswith(buffer(VALUE))
 
-    together(12, client)
+    together(16, client)
 
 
 def redis_set(link: Link, key: bytes, value: bytes) -> None:
