@@ -12,10 +12,12 @@ import sys
 from pathlib import Path
 
 sys.path.append(str(Path(__file__).resolve().parents[1] / "harness"))
+import boto3
 import namespaces
 from access import ask, receive, tls
+from botocore.config import Config
 from cluster import Record, wait_until
-from user_cluster import ADMIN, HOST, REDIS, WORKER, Proof, UserCluster
+from user_cluster import ADMIN, HOST, REDIS, S3, WORKER, Proof, UserCluster
 
 CA, CA_KEY = "/run/own.pem", "/run/own.key"
 
@@ -110,6 +112,29 @@ def blocked_commands_and_tracking_end(cluster: UserCluster) -> None:
     assert [ask(writer, command) for command in (b"RPUSH queue a\r\n", b"LLEN queue\r\n")] == [b":1\r\n"] * 2
 
 
+def presigned_urls_and_transfers_end(cluster: UserCluster) -> None:
+    """A further grant interrupts nothing."""
+    folder = cluster.add("sam", "s3:photos")
+    key, secret = cluster.shell(folder, '. "$1/s3.env"; echo $AWS_ACCESS_KEY_ID $AWS_SECRET_ACCESS_KEY').split()
+    s3 = boto3.client(
+        "s3", "us-east-1", endpoint_url=f"https://{HOST}:{S3}", verify=str(folder / "ca.pem"), aws_access_key_id=key, aws_secret_access_key=secret,
+        config=Config(signature_version="s3v4", proxies={}))
+    s3.create_bucket(Bucket="photos")
+
+    def target(operation: str, name: str) -> str:
+        return str(s3.generate_presigned_url(operation, {"Bucket": "photos", "Key": name})).removeprefix(f"https://{HOST}:{S3}")
+
+    for name, change in (("kept", "grant sam s3:films"), ("cut", "revoke sam s3:photos")):
+        with tls(cluster, Proof(), S3) as upload:
+            head = f"PUT {target('put_object', name)} HTTP/1.1\r\nHost: {HOST}:{S3}\r\nContent-Length: 1\r\nExpect: 100-continue\r\n\r\n"
+            assert b" 100 " in ask(upload, head.encode())
+            cluster.quorate("user", *change.split())
+            assert (b" 200 " in ask(upload, b"x")) == (name == "kept"), name
+    assert cluster.request(Proof(), S3, "GET", target("get_object", "kept"))[0] == 403
+    listing = cluster.quorate("fs", "ls", "/photos")
+    assert "kept" in listing and "cut" not in listing, listing
+
+
 def dashboard_sessions_end(cluster: UserCluster) -> None:
     token = Proof.of(cluster.add("viewer", "status", "backup")).token
     connection = cluster.connect(Proof(), ADMIN)
@@ -148,8 +173,8 @@ def main() -> int:
     record = Record()
     with UserCluster(args.quorate, "--ca", CA, "--ca-key", CA_KEY) as cluster:
         for case in (
-            jobs_end_with_their_grant, invitations_end_with_their_inviter, blocked_commands_and_tracking_end, dashboard_sessions_end,
-            powerful_grants_say_so, no_command_line_shows_a_token, a_restart_leaves_no_program_behind, a_task_finds_no_secret,
+            jobs_end_with_their_grant, invitations_end_with_their_inviter, blocked_commands_and_tracking_end, presigned_urls_and_transfers_end,
+            dashboard_sessions_end, powerful_grants_say_so, no_command_line_shows_a_token, a_restart_leaves_no_program_behind, a_task_finds_no_secret,
         ):
             record.case(case.__name__.replace("_", " "), case, cluster)
         if record.failed:

@@ -11,7 +11,7 @@ use quorate_namespace::Caller;
 use quorate_runtime::config::{ConfigError, Role, Tokens};
 use quorate_runtime::net::http::{cross_origin_error, cross_site_error, token_of};
 use quorate_runtime::tls::ClientCertificate;
-use quorate_runtime::users::{Login, User, UserWatch, Users};
+use quorate_runtime::users::{Login, Scope, User, UserWatch, Users};
 use quorate_webhdfs::{ANONYMOUS, Request};
 
 use super::scope::GRANT;
@@ -45,6 +45,18 @@ pub(super) struct Peer {
     pub(super) certificate: Option<Vec<u8>>,
     /// The user who has made the latest request.
     pub(super) login: RefCell<Option<Login>>,
+}
+
+/// Whether a login's credential has ended, or its grant covers less. A wider grant ends no transfer.
+fn has_lost(users: &Users, login: &Login, grant: &str) -> bool {
+    let Some(now) = users.by_credential(&login.user.name, &login.credential().id) else {
+        return true;
+    };
+    match (login.user.scope(grant), now.user.scope(grant)) {
+        (None, _) | (_, Some(Scope::All)) => false,
+        (Some(Scope::Only(old)), Some(Scope::Only(new))) => old.iter().any(|it| !new.contains(it)),
+        _ => true,
+    }
 }
 
 impl Access {
@@ -104,12 +116,12 @@ impl Access {
         }
     }
 
-    /// Completes when the user of a connection's latest request has lost that access, so that a
-    /// transfer does not outlast it.
-    pub(super) async fn revoked(&self, peer: &Peer) {
+    /// Completes when the user of a connection's latest request has lost some of this grant, so that
+    /// a transfer does not outlast it.
+    pub(super) async fn revoked(&self, peer: &Peer, grant: &str) {
         let Some(users) = &self.users else { return std::future::pending().await };
         let has_ended = |users: &Arc<Users>| {
-            peer.login.borrow().as_ref().is_some_and(|it| !users.upholds(it, &[GRANT.name]))
+            peer.login.borrow().as_ref().is_some_and(|it| has_lost(users, it, grant))
         };
         Box::pin(users.wait_for(has_ended)).await;
     }

@@ -18,6 +18,7 @@ use quorate_webhdfs::Response;
 
 use super::Gateway;
 use crate::data_path::Upload;
+use crate::http::access::Peer;
 use crate::http::api::{Api, SMALL_BYTES};
 use crate::http::download::Reader;
 use crate::http::pieces::{Piece, Pieces};
@@ -101,6 +102,7 @@ struct Document {
 pub(super) struct Connected<'a> {
     names: Names<'a>,
     gateway: &'a Gateway,
+    peer: &'a Peer,
     body: &'a mut RequestBody,
     received: u64,
     document: Document,
@@ -125,10 +127,16 @@ async fn hash(mut digests: Box<Digests>, bytes: Bytes) -> Box<Digests> {
 }
 
 impl<'a> Connected<'a> {
-    pub(super) fn new(api: &'a Rc<Api>, gateway: &'a Gateway, body: &'a mut RequestBody) -> Self {
+    pub(super) fn new(
+        api: &'a Rc<Api>,
+        gateway: &'a Gateway,
+        peer: &'a Peer,
+        body: &'a mut RequestBody,
+    ) -> Self {
         Self {
             names: Names::new(api),
             gateway,
+            peer,
             body,
             received: 0,
             document: Document::default(),
@@ -214,6 +222,7 @@ impl Exchange for Connected<'_> {
     }
 
     fn access_key(&self, id: &str) -> Option<AccessKey> {
+        self.peer.login.replace(self.gateway.keys.login(id));
         self.gateway.keys.get(id)
     }
 

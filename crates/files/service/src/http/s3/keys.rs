@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use quorate_namespace::objects::is_bucket_name;
 use quorate_runtime::config::ConfigError;
-use quorate_runtime::users::{GrantKind, UserWatch};
+use quorate_runtime::users::{GrantKind, Login, UserWatch};
 use quorate_s3::AccessKey;
 
 use crate::s3_config::{Keys, read_keys};
@@ -37,8 +37,13 @@ impl Keyring {
         self.of_user(id).or_else(|| self.of_file(id))
     }
 
+    /// The user of the cluster who has this key.
+    pub(super) fn login(&self, id: &str) -> Option<Login> {
+        self.users.current().by_access_key(id)
+    }
+
     fn of_user(&self, id: &str) -> Option<AccessKey> {
-        let login = self.users.current().by_access_key(id)?;
+        let login = self.login(id)?;
         let buckets = login.user.scope(GRANT.name)?.into_parts();
         let secret = login.credential().secret_key.clone();
         Some(AccessKey { secret, user: login.user.name.clone(), buckets })

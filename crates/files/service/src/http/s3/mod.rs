@@ -23,6 +23,7 @@ pub(crate) use keys::{GRANT, Keyring};
 use quorate_runtime::level::{ClusterLevel, SAFEGUARDS};
 use quorate_s3::{Body, Settings};
 
+use super::access::Peer;
 use super::api::Api;
 use super::content::{Content, Reply, until_read};
 use super::download::{Reader, content};
@@ -56,6 +57,7 @@ impl Gateway {
     pub(super) async fn respond(
         &self,
         api: &Rc<Api>,
+        peer: &Peer,
         head: Parts,
         body: &mut RequestBody,
     ) -> Reply {
@@ -63,7 +65,8 @@ impl Gateway {
         // hyper sends no `100 Continue` for an empty body, and boto3 then misreads its next response.
         let must_close = head.headers.contains_key(header::EXPECT) && body.length() == Some(0);
         body.require_minimum_rate();
-        let mut exchange = Connected::new(api, self, body);
+        peer.login.take();
+        let mut exchange = Connected::new(api, self, peer, body);
         let (response, served) = quorate_s3::serve(&mut exchange, head).await;
         let (received, reserved) = exchange.end();
         let (head, body) = response.into_parts();
