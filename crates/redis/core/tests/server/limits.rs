@@ -51,12 +51,15 @@ fn the_client_with_the_most_input_is_disconnected_at_the_limit() {
 fn slow_senders_take_turns_and_only_a_stalled_one_is_disconnected() {
     run_with(
         |config| config.limits.buffer_bytes = 100_000,
-        "1a begins 50000
+        "1d> SET j 1
+         1d< +OK
+         1a begins 50000
          1b begins 50000
          1c begins 50000
          1a sends 20000
          1b sends 20000
          1c sends 20000
+         1c sends 1000
          1c< (throttle true) (throttle false)
          1a sends 1000
          1b sends 1000
@@ -66,7 +69,7 @@ fn slow_senders_take_turns_and_only_a_stalled_one_is_disconnected() {
          1c sends 4000
          wait 4000
          1a< (throttle true)
-         1c sends 26002
+         1c sends 25002
          1c< +OK
          1a< (throttle false)
          1b< (throttle true)
