@@ -126,6 +126,12 @@ impl Raft {
             && self.log_repair.may_vote()
             && !self.refuses_vote_for(now, from)
             && self.is_up_to_date(last);
+        // If two pre-votes cross, both would succeed and then split the vote, so one server gives
+        // way. Its timer keeps running, in case the other one fails.
+        let is_preferred = last > self.log.last() || from < self.config.node;
+        if granted && is_preferred && matches!(&self.role, Role::Candidate(own) if own.pre_vote) {
+            self.role = Role::Follower;
+        }
         // A granted pre-vote echoes the requested term. A refusal carries this server's term.
         let term = if granted { campaign_term } else { self.term() };
         let when = self.gate_on_term(out);

@@ -9,7 +9,7 @@ use quorate_etcd::server::{
     CallId, ClientReply, ClientRequest, Context, Request, Response, Server, ServerConfig, StreamId,
 };
 use quorate_etcd::store::Store;
-use quorate_sim::{World, WorldOptions};
+use quorate_sim::{LinkProfile, NetworkOptions, World, WorldOptions};
 
 const MS: Duration = Duration::from_millis(1);
 const LEASE: i64 = 1;
@@ -37,7 +37,11 @@ fn get() -> pb::RangeRequest {
 
 /// Returns a cluster that has a leader and a lease.
 fn cluster(seed: u64) -> World<Server> {
-    let options = WorldOptions { adaptive_detection: true, ..WorldOptions::default() };
+    // A constant delay keeps messages in order, as TCP does.
+    let delay = Duration::from_micros(300);
+    let link = LinkProfile { delay_min: delay, delay_max: delay, ..LinkProfile::default() };
+    let network = NetworkOptions::both(link);
+    let options = WorldOptions { network, adaptive_detection: true, ..WorldOptions::default() };
     let mut world = World::new(seed, options, |node, seed| {
         let config = ServerConfig::new(node, RequestId(seed & !0xffff_ffff));
         (Store::default(), Server::new(config, seed))
@@ -51,7 +55,7 @@ fn cluster(seed: u64) -> World<Server> {
 
 /// Sends a write, a read and a keep-alive to each follower, and lets `fail` strike while they are
 /// on their way. Returns the time until all have succeeded.
-fn pause(seed: u64, fail: impl FnOnce(&mut World<Server>, NodeId)) -> Duration {
+fn pause(seed: u64, fail: impl FnOnce(&mut World<Server>, NodeId, &mut Random)) -> Duration {
     let (mut world, mut random) = (cluster(seed), Random::new(seed));
     let leader = world.leader().unwrap();
     let followers: Vec<NodeId> = world.ids().into_iter().filter(|id| *id != leader).collect();
@@ -65,7 +69,7 @@ fn pause(seed: u64, fail: impl FnOnce(&mut World<Server>, NodeId)) -> Duration {
     }
     world.run_for(Duration::from_micros(random.below(3_000))).unwrap();
     let began = world.now();
-    fail(&mut world, leader);
+    fail(&mut world, leader, &mut random);
     while !waiting.is_empty() {
         world.run_for(MS).unwrap();
         for (_, reply) in world.take_replies() {
@@ -94,7 +98,7 @@ fn pause(seed: u64, fail: impl FnOnce(&mut World<Server>, NodeId)) -> Duration {
 #[test]
 fn calls_continue_within_300_ms_after_a_kill() {
     for seed in 0..100 {
-        let pause = pause(seed, |world, leader| world.crash(leader, true));
+        let pause = pause(seed, |world, leader, _| world.crash(leader, true));
         assert!(pause < 300 * MS, "seed {seed}: {pause:?}");
     }
 }
@@ -102,7 +106,28 @@ fn calls_continue_within_300_ms_after_a_kill() {
 #[test]
 fn calls_continue_within_700_ms_after_a_freeze() {
     for seed in 0..50 {
-        let pause = pause(seed, |world, leader| world.pause(leader, 3_000 * MS));
+        let pause = pause(seed, |world, leader, _| world.pause(leader, 3_000 * MS));
         assert!(pause < 700 * MS, "seed {seed}: {pause:?}");
+    }
+}
+
+/// On a busy machine, both survivors may ask for pre-votes at once. A split vote would cost another
+/// 300 to 600 ms.
+#[test]
+fn survivors_that_stall_do_not_split_the_vote() {
+    for seed in 0..200 {
+        pause(seed, |world, leader, random| {
+            let term = |world: &World<Server>| world.up().map(|it| it.status().term).max().unwrap();
+            let before = term(world);
+            world.crash(leader, true);
+            for _ in 0..6 {
+                for survivor in world.ids().into_iter().filter(|id| *id != leader) {
+                    world.pause(survivor, random.below(50) as u32 * MS);
+                }
+                world.run_for(25 * MS).unwrap();
+            }
+            world.run_for(2_000 * MS).unwrap();
+            assert_eq!(term(world), before.next(), "seed {seed}");
+        });
     }
 }
