@@ -89,9 +89,9 @@ class Cluster:
 
     def create(self, node: int, *words: str) -> str:
         place = ["--dir", f"{self.dir}/n{node}", "--port-offset", str(self.port(0, node)), "--advertise", HOST, "--no-start"]
-        printed = subprocess.run([self.binary, *words, *place], check=True, capture_output=True, text=True, timeout=PATIENCE_S).stdout
+        printed = subprocess.check_output([self.binary, *words, *place], text=True, timeout=PATIENCE_S)
         config = self.dir / f"n{node}" / "quorate.toml"
-        text = config.read_text().replace("[files.s3]\n", "[files.s3]\nexpiry_pause_ms = 200\n")
+        text = config.read_text().replace("[files.s3]\n", "[files.s3]\nexpiry_pause_ms = 1000\n")
         if node == WORKER:
             config.write_text(text.replace("[files]\n", f"[files]\ntrash_ms = {BRIEF_S * 1000}\n"))
         else:
@@ -135,7 +135,7 @@ class Cluster:
         wait_until("all nodes to show the new time", lambda: all(map(shows_it, NODES)), PATIENCE_S, 0.1)
 
     def port(self, usual: int, node: int) -> int:
-        return usual + 100 * (node - 1)
+        return usual + 10 * (node - 1)
 
     def request(self, node: int, port: int, method: str, path: str, body: bytes = b"") -> tuple[int, bytes]:
         context = ssl.create_default_context(cafile=self.admin / "ca.pem")
@@ -266,7 +266,8 @@ class Story:
             assert is_near(znodes.exists(f"/{name}").ctime / 1000)
         cluster.quorate("invite", "--expires", "1h", node=voter)
         cluster.quorate("user", "add", name, "--grant", "status", "--days", "1", node=voter)
-        assert is_near(json.loads((cluster.dir / name / "user.json").read_text())["expires_unix_s"], DAY_S)
+        ends = subprocess.check_output(["openssl", "x509", "-noout", "-enddate", "-in", cluster.dir / name / "user.pem"], text=True)
+        assert is_near(ssl.cert_time_to_seconds(ends.strip().removeprefix("notAfter=")), DAY_S)
 
     def check(self, node: int) -> None:
         cluster, voter = self.cluster, node if node in VOTERS else 1
@@ -365,7 +366,7 @@ def a_jump_waits_for_the_operator(story: Story) -> None:
     assert "quorate clock confirm" in cluster.run("status").stdout
     refused = cluster.run("clock", "confirm", datetime.now(UTC).strftime("%Y-%m-%d"))
     assert refused.returncode == 1 and "more than a day from that date" in refused.stderr, refused
-    time.sleep(1.5)
+    time.sleep(2)
     assert cluster.exists("/day/due") and cluster.trash() == trash
     cluster.quorate("clock", "confirm", datetime.fromtimestamp(time.time() + ahead_s, UTC).strftime("%Y-%m-%d"))
     expect_pause(cluster, False)
