@@ -99,7 +99,7 @@ def s5cmd(shell: Shell) -> None:
 
 def s3cmd(shell: Shell) -> None:
     host, (key, secret), url = shell.cluster.endpoint().split("//")[1], shell.cluster.key, f"s3://{shell.bucket}"
-    settings = {"host_base": host, "host_bucket": host, "access_key": key, "secret_key": secret, "use_https": shell.cluster.has_tls}
+    settings = {"host_base": host, "host_bucket": host, "access_key": key, "secret_key": secret, "use_https": shell.cluster.has_tls, "multipart_copy_chunk_size_mb": 5}
     (shell.place / "s3cfg").write_text("[default]\n" + "".join(f"{name} = {value}\n" for name, value in settings.items()))
     shell.add_large_file(6)
     for words in [
@@ -108,7 +108,7 @@ def s3cmd(shell: Shell) -> None:
         f"put tree/a-b {url}/page",
         f"setacl --acl-public {url}/page",
         f"mv {url}/a.b {url}/secret",
-        f"mv --multipart-copy-chunk-size-mb 5 {url}/large {url}/film",
+        f"mv {url}/large {url}/film",
         f"mv {url}/page {url}/index",
         f"modify --add-header Cache-Control:no-cache {url}/secret {url}/index",
     ]:

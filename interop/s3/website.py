@@ -57,7 +57,7 @@ def running(binary: str) -> Iterator[Node]:
         names = ["--advertise", "127.0.0.1", "--also-named", "s3.example,*.s3.example"]
         subprocess.run([binary, "init", "--voters", "1", "--dir", config.parent, "--no-start", *names], capture_output=True, check=True)
         config.write_text(config.read_text().replace("[files.s3]\n", "[files.s3]\ndomains = ['s3.example']\nbucket_acl_opens_objects = true\n"))
-        with subprocess.Popen([binary, "serve", "--config", config], stderr=subprocess.DEVNULL) as process:
+        with subprocess.Popen([binary, "serve", "--config", config], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as process:
             try:
                 wait_until("the node", lambda: node.quorate("user", "list"), 90, 0.2)
                 yield node
