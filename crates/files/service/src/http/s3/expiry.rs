@@ -13,15 +13,19 @@ use quorate_s3::{Code, Error, ObjectStore, Result};
 use super::exchange::Names;
 use crate::http::Api;
 
+/// A leader's first search begins within this time, so that restarts cannot keep postponing it.
+const FIRST_PAUSE_MAX: Duration = Duration::from_secs(300);
+
 pub(crate) async fn expire_regularly(api: Rc<Api>, node: NodeId, pause: Duration) {
+    let mut next_pause = pause.min(FIRST_PAUSE_MAX);
     loop {
-        tokio::time::sleep(pause).await;
+        tokio::time::sleep(next_pause).await;
         let is_leader = api.data_path.shared.activity().leader == Some(node);
-        if is_leader
-            && file_expiry_ms().is_some()
-            && api.reaches(USERS_AND_OBJECTS).await
-            && let Err(error) = quorate_s3::expire(&Expiring(Names::new(&api))).await
-        {
+        if !(is_leader && file_expiry_ms().is_some() && api.reaches(USERS_AND_OBJECTS).await) {
+            continue;
+        }
+        next_pause = pause;
+        if let Err(error) = quorate_s3::expire(&Expiring(Names::new(&api))).await {
             tracing::warn!(
                 error = error.message,
                 "some expired objects remain until the next search"
