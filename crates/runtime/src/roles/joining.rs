@@ -12,7 +12,10 @@ impl Roles {
     /// Whether this node leads the system group and has caught up, and all groups have its roster.
     pub(crate) async fn may_decide(&self) -> bool {
         let groups = self.client.inbox.status().await.map(|it| it.groups).unwrap_or_default();
-        groups.iter().any(|it| it.id == GroupId::SYSTEM.0 && it.role == "leader")
+        let system = groups.iter().find(|it| it.id == GroupId::SYSTEM.0);
+        // A restarted node can win an election before it has replayed its log. Its table then lacks
+        // the workers, which would look removed.
+        system.is_some_and(|it| it.role == "leader" && it.applied == it.last)
             && self.membership.is_through().await == Some((self.placement().roster.version, true))
     }
 
