@@ -211,7 +211,7 @@ def etcd_grants_end_and_lock_nobody_out(cluster: UserCluster, _: Clients) -> Non
     alarm = {"action": "ACTIVATE", "memberID": 1, "alarm": "NOSPACE"}
     assert [cluster.request(Proof.of(it), ETCD, "POST", "/v3/maintenance/alarm", alarm)[0] for it in (whole, cluster.admin)] == [403, 200]
     cluster.shell(whole, "etcdctl alarm disarm")
-    audit = (cluster.dir / "n1" / "audit.log").read_text()
+    audit = (cluster.dir / "n1" / "data" / "audit.log").read_text()
     entries = {(it["user"], it["action"]) for it in map(json.loads, audit.splitlines())}
     expected = {("admin", "etcd user add root"), ("admin", "etcd auth enable"), ("admin", "etcd alarm raise NOSPACE"), ("etcd", "etcd alarm disarm NOSPACE")}
     assert expected <= entries and "hunter2" not in audit, entries
