@@ -11,7 +11,7 @@ use quorate_namespace::ChunkId;
 
 use super::context::Context;
 use super::store::{Replica, Store};
-use crate::config::CHUNK_BYTES_MAX;
+use crate::config::{BLOCK_BYTES, CHUNK_BYTES_MAX};
 use crate::disk::Work;
 use crate::message::{Head, Route};
 use crate::piece::{Piece, Tail};
@@ -60,8 +60,10 @@ impl Appends {
         }
         let is_next =
             piece.offset == open.tail.length && (from == cx.node || piece.is_intact(open.tail));
-        let fits =
-            piece.tail.length <= CHUNK_BYTES_MAX && self.queued_bytes < 4 * cx.config.memory_bytes;
+        // Every slow upload may have a small piece in flight, so small pieces have more room.
+        let factor = if piece.bytes.len() <= BLOCK_BYTES as usize { 8 } else { 4 };
+        let has_room = from == cx.node || self.queued_bytes < factor * cx.config.memory_bytes;
+        let fits = piece.tail.length <= CHUNK_BYTES_MAX && has_room;
         if !is_next || !fits {
             return self.fail(cx, store, chunk);
         }

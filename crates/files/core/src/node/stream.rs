@@ -234,6 +234,12 @@ impl Stream {
         }
     }
 
+    /// The replica that the stream waits for, unless it has waited for longer than any queue explains.
+    pub(super) fn awaited_replica(&self, cx: &Context) -> Option<NodeId> {
+        let chain = self.chain.as_ref()?;
+        chain.laggard().filter(|_| cx.now.since(chain.progressed) < cx.config.timeout * 6)
+    }
+
     pub(super) fn is_hopeless(&self, cx: &Context) -> bool {
         let is_between_attempts = self.chain.is_none() && !self.allocating && self.strikes > 1;
         is_between_attempts && cx.now.since(self.active) >= cx.config.timeout

@@ -18,6 +18,8 @@ const WATCHED_FILES_MAX: usize = 1024;
 /// A file gets its own lane after this many consecutive appends that are less than one lease period
 /// apart.
 const HOT_APPENDS: u32 = 3;
+/// With more busy streams than this, a piece may wait long for its turn at a healthy disk.
+const CROWD: usize = 32;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Lane {
@@ -34,6 +36,8 @@ pub(super) struct Streams {
     lanes: BTreeMap<(Lane, u16), u64>,
     appends: BTreeMap<u32, (u32, Time)>,
     due: BTreeSet<u64>,
+    /// When each server last synced a piece, if that was recently.
+    synced_at: BTreeMap<NodeId, Time>,
     pub(super) leases: Leases,
     /// The uploads that failed because their stream stopped retrying.
     pub(super) failed: Vec<(Job, Error)>,
@@ -139,6 +143,7 @@ impl Streams {
         chunk: ChunkId,
         length: u32,
     ) -> Vec<(Job, Extent)> {
+        self.synced_at.insert(from, now);
         self.touch(chunk).map(|(stream, _)| stream.synced(now, from, length)).unwrap_or_default()
     }
 
@@ -161,9 +166,22 @@ impl Streams {
         self.due.extend(self.all.keys());
     }
 
+    /// Replaces slow replicas. In a crowd, a server that keeps syncing other streams is only busy, and
+    /// writing the bytes again would make its queue longer.
+    fn replace_laggards(&mut self, cx: &mut Context) {
+        self.synced_at.retain(|_, at| cx.now.since(*at) < cx.config.slow_after);
+        let is_crowded = self.all.values().filter(|stream| !stream.is_idle()).count() > CROWD;
+        for stream in self.all.values_mut() {
+            let is_busy = |server| is_crowded && self.synced_at.contains_key(&server);
+            if !stream.awaited_replica(cx).is_some_and(is_busy) {
+                stream.replace_laggard(cx, &mut self.leases);
+            }
+        }
+    }
+
     /// Replaces slow replicas, retries allocations, and closes idle lanes.
     pub(super) fn tick(&mut self, cx: &mut Context) {
-        self.all.values_mut().for_each(|stream| stream.replace_laggard(cx, &mut self.leases));
+        self.replace_laggards(cx);
         self.due.extend(self.all.keys());
         let is_old = |time: Time| cx.now.since(time) >= cx.config.lease;
         self.appends.retain(|_, (_, last)| !is_old(*last));
@@ -172,5 +190,39 @@ impl Streams {
         for id in self.lanes.values().copied().filter(is_unused).collect::<Vec<_>>() {
             self.remove(cx, id);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    /// Gives each stream one piece, of which the server syncs one a second for ten seconds. Returns
+    /// the number of replaced chains.
+    fn replaced_among(count: u64, syncs: bool) -> u64 {
+        let (mut cx, mut streams) = (Context::default(), Streams::default());
+        for number in 0..count {
+            let id = streams.create(&mut cx, 1);
+            streams.push(cx.now, id, Job::Client(number), "piece".into());
+            streams.allocated(&mut cx, id, ChunkId(number), vec![NodeId(2)]);
+        }
+        streams.flush(&mut cx);
+        for number in 0..10 {
+            cx.now = cx.now + Duration::from_secs(1);
+            if syncs {
+                streams.synced(cx.now, NodeId(2), ChunkId(number), 5);
+            }
+            streams.tick(&mut cx);
+        }
+        cx.counters.replaced_chains
+    }
+
+    #[test]
+    fn a_crowd_of_streams_waits_for_a_busy_server_but_not_for_a_silent_one() {
+        assert_eq!(replaced_among(100, true), 0);
+        assert_eq!(replaced_among(100, false), 100);
+        assert_eq!(replaced_among(10, true), 7);
     }
 }
