@@ -13,7 +13,7 @@ use tokio::sync::watch;
 
 use crate::calls::{ClusterStatus, MemberClient};
 use crate::disk::{DataDir, write_atomically};
-use crate::groups::Incoming;
+use crate::groups::{Inbox, Incoming};
 use crate::status::BUILD_LEVEL;
 
 /// The level of a build that reports none.
@@ -78,7 +78,7 @@ impl ClusterLevel {
 
 async fn raise(level: watch::Sender<u32>, client: MemberClient, file: PathBuf) {
     let mut delay = ASK_AFTER;
-    client.inbox.push(Incoming::Level(*level.borrow()));
+    announce(*level.borrow(), &client.inbox);
     while *level.borrow() < BUILD_LEVEL {
         let found = common_level(&client.cluster().await);
         if found > *level.borrow() {
@@ -87,11 +87,19 @@ async fn raise(level: watch::Sender<u32>, client: MemberClient, file: PathBuf) {
             if let Ok(Err(error)) = tokio::task::spawn_blocking(write).await {
                 tracing::warn!(%error, "cannot store the cluster's level; it is asked for again at the next start");
             }
-            client.inbox.push(Incoming::Level(found));
+            announce(found, &client.inbox);
             level.send_replace(found);
         }
         tokio::time::sleep(delay).await;
         delay = (delay * 5 / 4).min(ASK_AFTER_MAX);
+    }
+}
+
+/// Tells the control thread the level, and what it allows.
+fn announce(level: u32, inbox: &Inbox) {
+    inbox.push(Incoming::Level(level));
+    if level >= SAFEGUARDS {
+        inbox.push(Incoming::MarkEveryBatch);
     }
 }
 

@@ -23,7 +23,6 @@ use crate::catalog::Catalog;
 use crate::disk::{RealDisk, SECTOR_BYTES};
 use crate::event_loop::{Driver, EventLoop, Mailbox, Next};
 use crate::groups::{Administered, Inbox, Incoming, Peers, Shared};
-use crate::level::SAFEGUARDS;
 use crate::members::{MemberEvent, MemberEvents};
 use crate::os::{Uptime, cpu_ms, resident_bytes, unix_ms, wall_ms};
 use crate::status::{ClientPort, DiskState, NodeStatus, SettingsStatus};
@@ -228,7 +227,10 @@ impl Host {
             Incoming::IsThrough(answer) => {
                 _ = answer.send((self.node.tracker().roster().version, self.node.is_through()));
             }
-            Incoming::Level(level) => self.reach_level(level),
+            Incoming::Level(level) => self.cluster_level = level,
+            Incoming::MarkEveryBatch => {
+                self.shared.storage.iter_mut().for_each(|it| it.set_sector_bytes(SECTOR_BYTES));
+            }
             Incoming::CompareDigests(interval) => {
                 let ids: Vec<GroupId> = self.node.groups().map(|group| group.id()).collect();
                 for id in ids.into_iter().filter(|id| id.0 < super::idle::FIRST_GROUP) {
@@ -238,13 +240,6 @@ impl Host {
             Incoming::Status(answer) => {
                 let _ = answer.send(self.status());
             }
-        }
-    }
-
-    fn reach_level(&mut self, level: u32) {
-        self.cluster_level = level;
-        if let Some(storage) = self.shared.storage.as_mut().filter(|_| level >= SAFEGUARDS) {
-            storage.set_sector_bytes(SECTOR_BYTES);
         }
     }
 

@@ -44,6 +44,8 @@ pub enum Incoming {
     IsThrough(oneshot::Sender<(RosterVersion, bool)>),
     /// The cluster has reached this level.
     Level(u32),
+    /// The level allows the log to write a mark with every batch.
+    MarkEveryBatch,
     /// Compare the groups' digests at this interval from now on.
     CompareDigests(Duration),
     /// Report this node's status.
