@@ -66,6 +66,7 @@ impl Disks {
     }
 }
 
+#[expect(clippy::result_large_err, reason = "it returns the job, like `DiskJob::try_read`")]
 fn read_from_cache(
     directory: &ChunkDirectory,
     job: DiskJob,

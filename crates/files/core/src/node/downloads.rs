@@ -255,7 +255,7 @@ mod tests {
         assert_eq!(bench.next(BLOCK_BYTES), vec![16; BLOCK_BYTES as usize]);
         assert_eq!(bench.downloads.cost, 2 * MIB as usize);
         assert_eq!(bench.downloads.renewals(&bench.cx), [ChunkId(7)]);
-        bench.cx.now = bench.cx.now + bench.cx.config.slow_after;
+        bench.cx.now += bench.cx.config.slow_after;
         bench.downloads.drop_unused_read_ahead(&bench.cx);
         assert_eq!(bench.downloads.cost, 0);
         for block in 17..48 {

@@ -210,7 +210,7 @@ mod tests {
         }
         streams.flush(&mut cx);
         for number in 0..10 {
-            cx.now = cx.now + Duration::from_secs(1);
+            cx.now += Duration::from_secs(1);
             if syncs {
                 streams.synced(cx.now, NodeId(2), ChunkId(number), 5);
             }

@@ -15,7 +15,7 @@ Restored objects keep their old times, so these rules could delete them at once.
 
 pub(super) fn announce(all: &[Paused]) {
     for Paused { path, rules } in all {
-        say(&printable(&format!("paused the lifecycle rules of {path}: {}", rules.join(", "))));
+        say(&printable(format!("paused the lifecycle rules of {path}: {}", rules.join(", "))));
     }
     if !all.is_empty() {
         say(HOW_TO_RESUME);
