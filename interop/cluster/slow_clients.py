@@ -16,10 +16,11 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
-for folder in ("harness", "zookeeper"):
+for folder in ("harness", "redis", "zookeeper"):
     sys.path.append(str(Path(__file__).resolve().parents[1] / folder))
 import zkwire
 from cluster import QuorateCluster, Record
+from gateway import find_gateway
 from zkwire import acl, buffer, flag, integer, long, text
 
 VALUE = random.randbytes(1_000_000)
@@ -140,6 +141,11 @@ def redis_reads(node: Any) -> None:
     together(15, client)
 
 
+def redis_reads_at_a_gateway(binary: str, config: str) -> None:
+    with QuorateCluster(binary, nodes=4, config=config) as cluster:
+        redis_reads(cluster.members()[find_gateway(cluster)])
+
+
 def minute_long_requests(node: Any) -> None:
     """etcd and jobs: requests at 1 kB/s take more than a minute"""
     put = {"key": "a2V5", "value": "AAAA" * 16_500}
@@ -168,6 +174,8 @@ def main() -> int:
         with QuorateCluster(options.quorate, nodes=1, config=config.name) as cluster:
             for name in options.cases:
                 record.case(cases[name].__doc__, cases[name], cluster.members()[1])
+        if "redis_reads" in options.cases:
+            record.case("Redis: the same at a gateway", redis_reads_at_a_gateway, options.quorate, config.name)
     return int(record.close())
 
 

@@ -38,6 +38,17 @@ pub(crate) enum ToReplica {
     Closed,
     /// The answer to [`ToGateway::AwaitWritable`].
     Writable,
+    /// Limits the large replies on this link. A replica that never gets it sends all replies at once.
+    Room(Room),
+}
+
+/// How much output a gateway can hold for its clients.
+#[derive(Clone, Copy)]
+pub(crate) struct Room {
+    /// The offset in the link's output up to which it has room.
+    pub(crate) until: u64,
+    /// A larger reply needs only this much room, because more may never be free.
+    pub(crate) needed_max: u64,
 }
 
 /// A message from a replica.
@@ -48,6 +59,8 @@ pub(crate) enum ToGateway {
     AwaitWritable,
     /// Ends the connection without further output.
     Close,
+    /// Large replies wait for the next [`ToReplica::Room`].
+    AwaitRoom,
 }
 
 /// The output that has reached the gateway.
@@ -139,11 +152,13 @@ pub(crate) struct State {
 
 wire_format!(enum ToReplica {
     1 => Heartbeat, 2 => Open(open), 3 => Input { received, bytes }, 4 => Ended, 5 => Closed,
-    6 => Writable,
+    6 => Writable, 7 => Room(room),
 });
 wire_format!(enum ToGateway {
     1 => Heartbeat(serving), 2 => Output(output), 3 => AwaitWritable, 4 => Close,
+    5 => AwaitRoom,
 });
+wire_format!(struct Room { until, needed_max });
 wire_format!(struct Received { outputs, answered });
 wire_format!(struct Open { peer, guards, attempt, checkpoint, state, subscriptions, input });
 wire_format!(struct Guards { needs_tls, needs_password, allows_anonymous });
@@ -189,6 +204,8 @@ pub(crate) struct Frames {
     buffer: BytesMut,
     /// How much of a frame that is too large has yet to be dropped.
     skipped_bytes: usize,
+    /// The total size of the frames that have been returned.
+    pub(crate) taken_bytes: u64,
 }
 
 impl Frames {
@@ -208,6 +225,7 @@ impl Frames {
             return None;
         }
         self.skipped_bytes = missing;
+        self.taken_bytes += (HEADER_BYTES + length) as u64;
         let message = self.buffer.split_to(HEADER_BYTES + length - missing).freeze();
         if length > WINDOW_BYTES as usize * 16 {
             // The rest would keep the large buffer alive.
@@ -228,6 +246,9 @@ mod tests {
         let (mut out, received) = (Vec::new(), Received { outputs: 1, answered: 2 });
         push_frame(7, &ToReplica::Input { received, bytes: "a".into() }, &mut out);
         assert_eq!(hex(&out), format!("00000016{:016x}03{:016x}{:016x}0000000161", 7, 1, 2));
+        out.clear();
+        push_frame(NO_CLIENT, &ToReplica::Room(Room { until: 9, needed_max: 8 }), &mut out);
+        assert_eq!(hex(&out), format!("00000011{:016x}07{:016x}{:016x}", 0, 9, 8));
     }
 
     #[test]

@@ -13,6 +13,7 @@ use quorate_redis::{
 use quorate_runtime::budget::{Budgets, Meter, Unit};
 use quorate_runtime::chains::{Chain, ChainRoute};
 use quorate_runtime::event_loop::spawn_thread;
+use quorate_runtime::level::{ClusterLevel, SAFEGUARDS};
 use quorate_runtime::members::{Connector, Lane, PlacementWatch};
 use quorate_runtime::net::{Limit, Port, PortOptions};
 use quorate_runtime::service::StartContext;
@@ -54,6 +55,7 @@ struct Parts {
     route: watch::Receiver<ChainRoute>,
     placement: PlacementWatch,
     budgets: Budgets,
+    level: ClusterLevel,
     is_stopping: watch::Receiver<bool>,
 }
 
@@ -66,6 +68,7 @@ impl GatewayHandle {
             route: chain.route(),
             placement: node.placement.clone(),
             budgets: node.budgets.clone(),
+            level: node.level.clone(),
             is_stopping: is_stopping.subscribe(),
         };
         spawn_local(parts.start_on_demand(chain.clone()));
@@ -120,10 +123,15 @@ struct Driver {
     output: Meter,
     started: Instant,
     measure_at: Time,
+    level: ClusterLevel,
+    /// Whether the replicas are told how much output fits. Older builds would close the link.
+    reports_room: bool,
 }
 
 impl Driver {
-    fn new(Parts { setup, connector, route, placement, budgets, is_stopping }: Parts) -> Self {
+    fn new(
+        Parts { setup, connector, route, placement, budgets, level, is_stopping }: Parts,
+    ) -> Self {
         let GatewaySetup { ports, tls, guards, limits } = setup;
         let meter = |name, unit, limit| budgets.meter(CHAIN.name, name, unit, limit);
         let clients = meter("gateway_clients", Unit::Descriptors, limits.clients);
@@ -149,6 +157,8 @@ impl Driver {
             output: meter("gateway_output", Unit::Bytes, limits.output_bytes),
             started: Instant::now(),
             measure_at: Time::ZERO,
+            level,
+            reports_room: false,
         }
     }
 
@@ -178,6 +188,7 @@ impl Driver {
     fn round(&mut self) {
         let (now, mut actions) = (Time::ZERO + self.started.elapsed(), Vec::new());
         let resumed = self.gateway.resumed();
+        self.report_room();
         self.gateway.step(now, self.connections.sockets.requests.take(), &mut actions);
         actions.into_iter().for_each(|action| self.act(action));
         self.connections.flush();
@@ -191,6 +202,16 @@ impl Driver {
             self.input.set(self.gateway.input_bytes() as u64);
             self.output.set(output.enforce(sockets) as u64);
             self.output.set_refusals(output.disconnected());
+        }
+    }
+
+    fn report_room(&mut self) {
+        let Connections { output, sockets, .. } = &self.connections;
+        if self.reports_room {
+            output.report_new_room(sockets);
+        } else if self.level.get() >= SAFEGUARDS {
+            self.reports_room = true;
+            output.report_room(sockets);
         }
     }
 

@@ -60,6 +60,8 @@ pub struct Gateway {
     uplinks: Uplinks,
     /// The sum of the clients' `counted_bytes`.
     input_bytes: usize,
+    /// What the driver has last reported in [`Request::Room`].
+    room: Option<usize>,
     tick_at: Time,
     resumed: u64,
 }
@@ -68,7 +70,16 @@ impl Gateway {
     /// Creates a gateway. `seed` spreads the gateways over the replicas.
     pub fn new(config: GatewayConfig, seed: u64) -> Self {
         let (now, clients, input_bytes, tick_at, resumed) = Default::default();
-        Self { config, now, clients, uplinks: Uplinks::new(seed), input_bytes, tick_at, resumed }
+        Self {
+            config,
+            now,
+            clients,
+            uplinks: Uplinks::new(seed),
+            input_bytes,
+            room: None,
+            tick_at,
+            resumed,
+        }
     }
 
     /// Sets the nodes that may hold a replica.
@@ -138,7 +149,17 @@ impl Gateway {
             Request::Ended(id) => self.update(id, out, |client, _, _| client.has_ended = true),
             Request::Writable(id) => self.update(id, out, |client, link, _| client.writable(link)),
             Request::Closed(id) => self.close(id, out),
+            Request::Room(bytes) => {
+                self.room = Some(bytes);
+                self.send_room();
+            }
             _ => {}
+        }
+    }
+
+    fn send_room(&mut self) {
+        if let Some(bytes) = self.room {
+            self.uplinks.send_room(bytes, self.config.reply_bytes / 4 * 3);
         }
     }
 
@@ -180,6 +201,7 @@ impl Gateway {
             match message.map(|it| ToGateway::from_bytes(&it)) {
                 Some(Ok(ToGateway::Heartbeat(serving))) => {
                     if self.uplinks.heartbeat(self.now, link, &serving, out) {
+                        self.send_room();
                         self.open_all(out);
                     }
                 }
@@ -189,6 +211,9 @@ impl Gateway {
                 }
                 Some(Ok(ToGateway::AwaitWritable)) => {
                     self.update(id, out, |client, _, out| client.await_writable(out));
+                }
+                Some(Ok(ToGateway::AwaitRoom)) => {
+                    out.push(GatewayAction::Respond(Response::AwaitRoom))
                 }
                 Some(Ok(ToGateway::Close)) | None => self.close(id, out),
                 Some(Err(_)) => self.uplinks.close(self.now, link, out),

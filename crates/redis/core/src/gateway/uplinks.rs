@@ -10,7 +10,7 @@ use bytes::Bytes;
 use quorate_contracts::{NodeId, Time, WireFormat};
 
 use super::{Actions, GatewayAction};
-use crate::frames::{Frames, NO_CLIENT, ToReplica, push_frame};
+use crate::frames::{Frames, NO_CLIENT, Room, ToReplica, push_frame};
 use crate::{ConnectionId, Response};
 
 /// The ids of links begin here, far above those of the driver's clients.
@@ -44,6 +44,8 @@ struct Link {
     node: NodeId,
     frames: Frames,
     output: Vec<u8>,
+    /// The size of the frames whose output the driver has been given.
+    delivered_bytes: u64,
     /// The ticks since the last heartbeat, and since the last input.
     doubt_ticks: u32,
     silent_ticks: u32,
@@ -87,7 +89,16 @@ impl Uplinks {
         self.current.iter_mut().for_each(|link| push_frame(client, message, &mut link.output));
     }
 
+    /// Tells the current replica how much output fits after that of the earlier rounds.
+    pub(super) fn send_room(&mut self, bytes: usize, needed_max: usize) {
+        let Some(link) = &self.current else { return };
+        let until = link.delivered_bytes + bytes as u64;
+        self.send(NO_CLIENT, &ToReplica::Room(Room { until, needed_max: needed_max as u64 }));
+    }
+
+    /// Ends a round.
     pub(super) fn flush(&mut self, out: &mut Actions) {
+        self.current.iter_mut().for_each(|link| link.delivered_bytes = link.frames.taken_bytes);
         if let Some(link) = self.current.as_mut().filter(|link| !link.output.is_empty()) {
             let bytes = std::mem::take(&mut link.output);
             out.push(GatewayAction::Respond(Response::Send(link.id, bytes)));
@@ -185,7 +196,8 @@ impl Uplinks {
         let Some(node) = self.others().nth(self.turn % self.others().count()) else { return };
         let id = ConnectionId(FIRST_ID + self.dials);
         let (frames, output, doubt_ticks, silent_ticks) = Default::default();
-        self.candidate = Some(Link { id, node, frames, output, doubt_ticks, silent_ticks });
+        self.candidate =
+            Some(Link { id, node, frames, output, delivered_bytes: 0, doubt_ticks, silent_ticks });
         out.push(GatewayAction::Dial(id, node));
     }
 }

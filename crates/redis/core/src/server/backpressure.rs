@@ -30,9 +30,9 @@ pub(super) struct Backpressure {
     awaits_room: bool,
 }
 
-struct WaitingReply {
-    connection: ConnectionId,
-    bytes: usize,
+pub(super) struct WaitingReply {
+    pub(super) connection: ConnectionId,
+    pub(super) bytes: usize,
 }
 
 struct Sender {
@@ -80,21 +80,29 @@ impl Turn<'_> {
         }
     }
 
-    /// Takes back the reply to a read, which begins at `start`, if the driver has no room for it. The
-    /// read runs again once there is room.
+    /// Takes back the reply to a read, which begins at `start`, if the driver or the client's gateway
+    /// has no room for it. The read runs again once there is room.
     pub(super) fn require_room_for_reply(&mut self, start: usize) -> Result<(), Stop> {
         let reply = &mut self.connection.reply.bytes;
         let bytes = reply.len() - start;
-        let pressure = &mut self.server.backpressure;
-        if bytes <= SMALL_BYTES || pressure.reply_room.is_none_or(|room| reply.len() <= room) {
+        if bytes <= SMALL_BYTES {
             return Ok(());
+        }
+        let pressure = &mut self.server.backpressure;
+        let waiting = WaitingReply { connection: self.connection.id, bytes };
+        if pressure.reply_room.is_none_or(|room| reply.len() <= room) {
+            let relay = self.connection.relay.as_deref();
+            if relay.is_none_or(|relay| self.server.gateways.take_room(relay, waiting)) {
+                return Ok(());
+            }
+        } else {
+            pressure.replies.push(waiting);
+            if !std::mem::replace(&mut pressure.awaits_room, true) {
+                self.out.push(ServiceOutput::Reply(Response::AwaitRoom));
+            }
         }
         reply.truncate(start);
         reply.shrink_to_fit();
-        pressure.replies.push(WaitingReply { connection: self.connection.id, bytes });
-        if !std::mem::replace(&mut pressure.awaits_room, true) {
-            self.out.push(ServiceOutput::Reply(Response::AwaitRoom));
-        }
         Err(Stop::Wait(Wait::Room))
     }
 }

@@ -102,6 +102,25 @@ fn large_reads_wait_for_room_and_small_ones_do_not() {
 }
 
 #[test]
+fn large_reads_wait_for_room_at_their_gateway() {
+    run_with(
+        |_| {},
+        "1a> SETRANGE k 1048576 x
+         gateway-room 1500000
+         3b> GET k
+         3c> GET k; PING
+         3d> STRLEN k
+         3b< (1 MiB) (must read)
+         3c<
+         3d< :1048577
+         gateway-room 500000
+         3c<
+         gateway-room 1500000
+         3c< (1 MiB) (must read)",
+    );
+}
+
+#[test]
 fn watches_and_subscriptions_are_refused_until_others_end() {
     run_with(
         |config| config.limits.memory_bytes = 16_000,

@@ -15,6 +15,7 @@
 //! | `old`, `upgrade` | as the first line, keeps the first dialect; tells node 2 that all members have the newest |
 //! | `view 2 1` | the serving nodes, head first |
 //! | `room 100` | tells node 1 that its sockets can take 100 more bytes |
+//! | `gateway-room 100` | tells the gateway the same |
 //! | `wait 100` | advances the clock by 100 ms |
 
 use std::collections::{BTreeMap, VecDeque};
@@ -102,6 +103,9 @@ impl Cluster {
             "room" => {
                 let room = Request::Room(numbers.next().expect("a size") as usize);
                 self.step(NODES[0], ServiceInput::Requested(vec![room]));
+            }
+            "gateway-room" => {
+                self.to_gateway.push(Request::Room(numbers.next().expect("a size") as usize))
             }
             "fatal" => self.die(),
             "lose" => self.proposals.clear(),

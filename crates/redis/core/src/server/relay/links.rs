@@ -9,7 +9,8 @@ use quorate_contracts::{ReadOptions, ServiceOutput, Time, WireFormat};
 use super::Relay;
 use super::backlog::Backlog;
 use crate::Store;
-use crate::frames::{Frames, NO_CLIENT, ToGateway, ToReplica, push_frame};
+use crate::frames::{Frames, NO_CLIENT, Room, ToGateway, ToReplica, push_frame};
+use crate::server::backpressure::WaitingReply;
 use crate::server::connection::{Connection, Wait};
 use crate::server::executor::{Turn, USERS};
 use crate::server::{ConnectionId, Outputs, Reader, Request, Response, Server};
@@ -44,6 +45,17 @@ struct Link {
     clients: BTreeMap<u64, ConnectionId>,
     silent_beats: u32,
     is_greeted: bool,
+    /// The total size of the frames that have been queued.
+    sent_bytes: u64,
+    /// The gateway's room for large replies, if it has reported any.
+    room: Option<ReplyRoom>,
+    /// The replies that wait for that room, oldest first.
+    waiting: Vec<WaitingReply>,
+}
+
+struct ReplyRoom {
+    bytes: usize,
+    needed_max: usize,
 }
 
 impl Gateways {
@@ -65,7 +77,26 @@ impl Gateways {
     fn push(&mut self, id: ConnectionId, client: u64, message: &ToGateway) {
         let Some(link) = self.links.get_mut(&id) else { return };
         self.unflushed.extend(link.output.is_empty().then_some(id));
+        let start = link.output.len();
         push_frame(client, message, &mut link.output);
+        link.sent_bytes += (link.output.len() - start) as u64;
+    }
+
+    /// Takes room at a client's gateway for a large reply. If there is none, returns false, and resumes
+    /// the connection once there is.
+    pub(in crate::server) fn take_room(&mut self, relay: &Relay, reply: WaitingReply) -> bool {
+        let Some(Link { room: Some(room), waiting, .. }) = self.links.get_mut(&relay.link) else {
+            return true;
+        };
+        if reply.bytes.min(room.needed_max) <= room.bytes {
+            room.bytes = room.bytes.saturating_sub(reply.bytes);
+            return true;
+        }
+        waiting.push(reply);
+        if waiting.len() == 1 {
+            self.push(relay.link, NO_CLIENT, &ToGateway::AwaitRoom);
+        }
+        false
     }
 
     /// Forgets a client. Returns false if its link has closed.
@@ -109,11 +140,38 @@ impl Server {
                     link.clients.insert(client, new);
                     self.open_relayed(new, (id, client), *open, store, out);
                 }
+                (Some(Ok(ToReplica::Room(room))), _) => self.set_gateway_room(id, room),
                 (Some(Ok(message)), Some(known)) => self.handle_relayed(known, message, store, out),
                 (Some(Ok(_)), None) => {}
                 (None, _) => self.gateways.push(id, client, &ToGateway::Close),
                 (Some(Err(_)), _) => self.close_link(id, out),
             }
+        }
+    }
+
+    /// Resumes the reads whose replies fit in the room that a gateway has reported.
+    fn set_gateway_room(&mut self, id: ConnectionId, room: Room) {
+        let Some(link) = self.gateways.links.get_mut(&id) else { return };
+        let connections = link.clients.values().filter_map(|id| self.connections.get(id));
+        let held_bytes: usize = connections.map(|it| it.reply.bytes.len()).sum();
+        let mut bytes =
+            (room.until.saturating_sub(link.sent_bytes) as usize).saturating_sub(held_bytes);
+        let needed_max = room.needed_max as usize;
+        link.room = Some(ReplyRoom { bytes, needed_max });
+        let mut resumed = Vec::new();
+        link.waiting.retain(|reply| {
+            let fits = reply.bytes.min(needed_max) <= bytes;
+            if fits {
+                bytes = bytes.saturating_sub(reply.bytes);
+                resumed.push(reply.connection);
+            }
+            !fits && self.connections.contains_key(&reply.connection)
+        });
+        if !link.waiting.is_empty() {
+            self.gateways.push(id, NO_CLIENT, &ToGateway::AwaitRoom);
+        }
+        for connection in resumed {
+            self.update(connection, |connection| connection.resume(Wait::Room));
         }
     }
 
@@ -135,7 +193,7 @@ impl Server {
             ToReplica::Ended => Request::Ended(id),
             ToReplica::Writable => Request::Writable(id),
             ToReplica::Closed | ToReplica::Open(_) => Request::Closed(id),
-            ToReplica::Heartbeat => return,
+            ToReplica::Heartbeat | ToReplica::Room(_) => return,
         };
         self.handle(request, store, out);
     }
