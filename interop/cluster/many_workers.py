@@ -224,7 +224,8 @@ def growth(args: argparse.Namespace) -> str:
             nodes.quorate("bench", "create", service, "--count", str(args.entries), "--servers", nodes.addresses(port))
         create_empty_files(nodes, args.entries)
         after, voter_after = footprints(nodes, nodes.workers), footprints(nodes, VOTERS)
-        assert after[0] < before[0] + 2 * MIB and after[1] <= before[1], (before, after)
+        # The small files with the time and the scrub's position may appear meanwhile.
+        assert after[0] < before[0] + 2 * MIB and after[1] <= before[1] + 512, (before, after)
         return (
             f"{args.entries} of each: a worker has {before[0] / MIB:.1f} and then {after[0] / MIB:.1f} MiB resident, and {before[1]} and then "
             f"{after[1]} bytes on disk; a voter {voter_before[0] / MIB:.0f} and then {voter_after[0] / MIB:.0f} MiB"

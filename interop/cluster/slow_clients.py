@@ -142,7 +142,7 @@ def redis_reads(node: Any) -> None:
 
 
 def redis_reads_at_a_gateway(binary: str, config: str) -> None:
-    with QuorateCluster(binary, nodes=4, config=config) as cluster:
+    with QuorateCluster(binary, config=config, ports_for=4, more=["--workers", "1"]) as cluster:
         redis_reads(cluster.members()[find_gateway(cluster)])
 
 
