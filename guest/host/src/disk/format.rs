@@ -3,7 +3,7 @@
 //!
 //! A checkpoint is a magic number with a version, a frame with its head, and a frame with the state.
 //! A segment of the log has a frame for each batch, and then zeros. A frame is written only after
-//! the one before it is synced, so only the last can be torn. A torn frame has zeros in the sectors
+//! the one before it is synced, so only the last can be torn. A torn frame has zeros in the parts
 //! that were not written, which tells it from a garbled sector.
 
 use std::io;
@@ -16,8 +16,6 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 /// The version also covers the log.
 const MAGIC: &[u8] = b"QUORGCHK\x01";
 const HEADER_BYTES: usize = 24;
-/// The smallest unit that a disk writes whole.
-const SECTOR_BYTES: usize = 512;
 
 pub(super) fn damaged(cause: impl ToString) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, cause.to_string())
@@ -54,14 +52,25 @@ fn read_frame<'a>(file: &'a [u8], at: &mut usize) -> Option<&'a [u8]> {
 
 /// Whether the log can end at this offset, with nothing or with a torn frame.
 fn is_end(file: &[u8], at: usize) -> bool {
-    let is_blank = |from: usize, to: usize| file.iter().take(to).skip(from).all(|byte| *byte == 0);
-    if let Some((length, _)) = read_header(file, at) {
-        return is_blank((at + HEADER_BYTES).saturating_add(length), file.len());
+    match read_header(file, at) {
+        Some((length, _)) => {
+            file.iter().skip(at + HEADER_BYTES).skip(length).all(|byte| *byte == 0)
+        }
+        None => {
+            may_be_torn_header(file, at)
+                && !(at..file.len()).any(|mut later| read_frame(file, &mut later).is_some())
+        }
     }
-    let next_sector = (at + 1).next_multiple_of(SECTOR_BYTES);
-    let lacks_header = is_blank(at, next_sector)
-        || (at + HEADER_BYTES > next_sector && is_blank(next_sector, next_sector + SECTOR_BYTES));
-    lacks_header && !(at..file.len()).any(|mut later| read_frame(file, &mut later).is_some())
+}
+
+/// Whether an invalid header may only lack its end or its start.
+fn may_be_torn_header(file: &[u8], at: usize) -> bool {
+    let Some(found) = file.get(at..at + HEADER_BYTES) else { return true };
+    let [length, checksum] = [0, 1].map(|field| u64::from_be_bytes(found.as_chunks().0[field]));
+    let lacks_end = length <= u64::from(u32::MAX) && found[HEADER_BYTES - 1] == 0;
+    // If only the length's high bytes are missing, the header's checksum fits a longer frame.
+    let mut longer = (length..length.saturating_add(file.len() as u64)).step_by(256);
+    lacks_end || length == 0 || longer.any(|length| header(length, checksum, at)[8..] == found[8..])
 }
 
 /// Returns the parts of the file, without copying the state.
@@ -123,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flipped_bit_is_reported_unless_it_is_in_the_content_of_the_last_frame() {
+    fn a_flipped_bit_is_reported_unless_the_last_frame_could_be_torn() {
         let batches = [0, 1].map(|after| Batch { after, entries: "entry".into() });
         let first = frame(&batches[0].encoded(), 0);
         let whole = [first.clone(), frame(&batches[1].encoded(), first.len())].concat();
@@ -144,33 +153,32 @@ mod tests {
         let at = file.len();
         let last = Batch { after: small_frames, entries: vec![7; bytes].into() };
         file.extend(frame(&last.encoded(), at));
-        file.resize(16 << 10, 0);
+        file.resize(8 << 10, 0);
         (file, at)
     }
 
     #[test]
-    fn a_last_frame_is_dropped_whichever_of_its_sectors_are_missing() {
-        for small_frames in 0..100 {
-            let (whole, at) = segment(small_frames, 1_100);
-            for missing in 1..16 {
+    fn a_last_frame_is_dropped_wherever_it_is_torn() {
+        let (whole, at) = segment(3, 300);
+        let end = whole.iter().rposition(|byte| *byte != 0).unwrap() + 1;
+        for cut in at..end {
+            for missing in [at..cut, cut..end] {
                 let mut file = whole.clone();
-                for nth in (0..4).filter(|nth| missing & (1 << nth) != 0) {
-                    let start = (at / SECTOR_BYTES + nth) * SECTOR_BYTES;
-                    file[start.max(at)..start + SECTOR_BYTES].fill(0);
-                }
-                let kept = small_frames as usize + usize::from(file == whole);
+                file[missing.clone()].fill(0);
+                let kept = 3 + usize::from(file == whole);
                 let found = decode_segment(&file.into()).map(|batches| batches.len());
-                assert_eq!(found.ok(), Some(kept), "{small_frames} frames, sectors {missing:b}");
+                assert_eq!(found.ok(), Some(kept), "without {missing:?}");
             }
         }
     }
 
     #[test]
-    fn a_garbled_last_block_is_reported() {
-        for small_frames in [0, 50, 150, 250] {
-            let (mut file, at) = segment(small_frames, 10);
-            file[at / 4096 * 4096..][..4096].fill(0xa5);
-            assert!(decode_segment(&file.into()).is_err(), "{small_frames} frames");
+    fn a_garbled_last_block_is_reported_wherever_it_begins() {
+        let (whole, at) = segment(3, 10);
+        for start in 0..at + HEADER_BYTES {
+            let mut file = whole.clone();
+            file[start..][..4096].fill(0xa5);
+            assert!(decode_segment(&file.into()).is_err(), "from byte {start}");
         }
     }
 

@@ -111,7 +111,10 @@ impl DiskJob {
     }
 
     /// Runs a read on a volume that may refuse it. After any error, the job can run on another.
-    #[expect(clippy::result_large_err, reason = "it returns the job, which a box would allocate for each read")]
+    #[expect(
+        clippy::result_large_err,
+        reason = "it returns the job, which a box would allocate for each read"
+    )]
     pub fn try_read(self, volume: &mut dyn Volume) -> Result<DiskDone, Self> {
         assert!(self.is_read(), "only a read can be repeated");
         let done = self.run(volume);
