@@ -9,7 +9,7 @@ use quorate_chain::{ChainEnvironment, LogDirectory, Notice, Reason, Transfer};
 use quorate_contracts::{ClusterId, Incarnation, LogIndex, NodeId, Random, Time};
 use quorate_sim::{DiskFaults, Lane, SimDisk};
 use quorate_storage::{Completion, Disk, Identity, Operation};
-use quorate_views::{Nonce, ViewServerRequest};
+use quorate_views::{Epoch, Nonce, ViewServerRequest};
 
 use super::workload::{MessageOf, ReplyOf, RequestOf, Workload};
 
@@ -31,6 +31,8 @@ pub(super) struct Volume {
     pub(super) syncs: u64,
     /// What the replicas here have told the operator.
     pub(super) reasons: Vec<Reason>,
+    /// The epoch that a replica here has last proposed to change.
+    pub(super) proposed_from: Option<Epoch>,
     pub(super) transfers: Vec<Transfer>,
     pub(super) disk_notices: usize,
     /// The number of replicas that have started here.
@@ -50,6 +52,7 @@ impl Volume {
             slower_by: Duration::ZERO,
             syncs: 0,
             reasons: Vec::new(),
+            proposed_from: None,
             transfers: Vec::new(),
             disk_notices: 0,
             starts: 0,
@@ -194,6 +197,9 @@ impl<W: Workload> ChainEnvironment for Machine<W> {
     }
 
     fn ask_views(&mut self, request: ViewServerRequest) {
+        if let ViewServerRequest::Change(change) = &request {
+            self.volume.borrow_mut().proposed_from = Some(change.from);
+        }
         self.effects.push(Effect::Views(request));
     }
 

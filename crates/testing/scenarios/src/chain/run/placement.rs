@@ -146,6 +146,8 @@ impl<W: Workload> Run<W> {
     fn check_move(&self, placing: &mut Placing, node: NodeId) -> Result<(), Failure> {
         let has_proposed = self.volume(node).reasons.drain(..).any(|it| it == Reason::Moved);
         let view = self.view(node).filter(|view| view.serving().any(|it| it.node == node));
+        // A newcomer may leave at any time, and may have begun to serve since it proposed that.
+        let view = view.filter(|view| self.volume(node).proposed_from == Some(view.epoch));
         let Some(view) = view.filter(|it| has_proposed && placing.moves.insert(it.epoch)) else {
             return Ok(());
         };
