@@ -287,8 +287,7 @@ pub(crate) fn free_offset(size: u64) -> u16 {
     };
     let is_free = |port| !taken.contains(&port) && TcpListener::bind(("127.0.0.1", port)).is_ok();
     // The ports stay below 32768, where the range for outgoing connections begins.
-    // A port that is in use moves up by 10, which must not be the range of the next test.
-    let offset = (start..22_000).step_by(20).find(|offset| ports(*offset).all(is_free));
+    let offset = (start..22_000).step_by(10).find(|offset| ports(*offset).all(is_free));
     let offset = offset.unwrap_or_else(|| panic!("no free range of ports from offset {start} on"));
     taken.extend(ports(offset));
     offset
