@@ -226,13 +226,15 @@ fn damage_entry(segment: &std::path::Path, znode: &str) -> Vec<u8> {
 fn status_reports_when_no_majority_has_undamaged_logs() {
     let mut cluster = Cluster::start(3);
     let servers = cluster.servers();
-    for name in ["/a", "/b", "/c"] {
+    for name in ["/a", "/rot", "/c"] {
         let ran = cluster.directory.run(&["zk", "--servers", &servers, "create", name, "data"]);
         assert_eq!(ran.code, 0, "{ran:?}");
     }
+    // An idle log proves that its last batch was durable, so damage there is no torn write.
+    std::thread::sleep(std::time::Duration::from_millis(500));
     assert_eq!(cluster.interrupt(), Some(0));
     for node in 1..=3 {
-        damage_entry(&cluster.directory.path.join(format!("n{node}/log/000001.log")), "/b");
+        damage_entry(&cluster.directory.path.join(format!("n{node}/log/000001.log")), "/rot");
     }
     let _up = cluster.directory.up(3, cluster.offset);
     let directory = cluster.directory.path.display().to_string();
