@@ -21,7 +21,7 @@ use crate::command::{Body, Outcome, Probe, Reply, WriteNumber};
 use crate::{ReceiverId, Refusal, Sequence};
 
 // These limits decide the results of log entries, so they must never change.
-/// The number of consecutive writes whose replies are kept for one receiver.
+/// How many replies are cached for one receiver.
 const WINDOW: u64 = 1 << 16;
 /// The maximum size of a reply that is cached in full.
 const REPLY_BYTES_MAX: usize = 16 << 10;

@@ -149,7 +149,7 @@ impl Server {
         }
     }
 
-    /// Resumes the reads whose replies fit in the room that a gateway has reported.
+    /// Records the free space that a gateway has reported, and resumes the waiting reads that fit.
     fn set_gateway_room(&mut self, id: ConnectionId, room: Room) {
         let Some(link) = self.gateways.links.get_mut(&id) else { return };
         let connections = link.clients.values().filter_map(|id| self.connections.get(id));
