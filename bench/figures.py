@@ -36,7 +36,7 @@ def steps(options: argparse.Namespace, folder: Path) -> dict[str, str]:
     rounds = f"--quorate {quorate} --rounds {options.rounds}"
     timing = f"{rounds} --seconds {options.seconds}"
     compare = f"{python} bench/compare {timing} --entries {options.entries} --file-mib {options.file_mib} --job-mb {options.job_mb} --out {out}"
-    newest = 'rivals=$(bench/rivals target/rivals) && eval "$rivals"'
+    newest = 'rivals=$(bench/newest-rivals target/rivals) && eval "$rivals"'
     restic = "{ [ -d target/rivals/restic ] || micromamba create -qy -p ./target/rivals/restic -c conda-forge restic=0.18 >&2; }"
     servers = "$PWD/target/redis-servers"
     return {
