@@ -1,12 +1,12 @@
-"""Starts the systems of `bench/compare hdfs` on free loopback ports, with three copies of all data."""
+"""Starts the systems of `bench/compare hdfs` on loopback, with three copies of all data."""
 
 import argparse
 import contextlib
 import json
 import os
 import re
-import shutil
 import subprocess
+import sys
 import tempfile
 import time
 import urllib.request
@@ -15,12 +15,13 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+sys.path.append(str(Path(__file__).resolve().parents[1] / "interop/s3"))
 import systems
 from redis_compare import Servers, output, running, wait_for
+from rivals import PROGRAMS, rival
 
 TOOLS = Path(__file__).resolve().parent.parent / "target/rivals"
 HADOOP_LIB = Path(os.environ.get("HADOOP_LIB", TOOLS / "hadoop/lib"))
-WEED = os.environ.get("WEED_BIN") or shutil.which("weed") or str(TOOLS / "seaweedfs/bin/weed")
 LOAD = TOOLS / "webhdfs-load"
 MIB = 1 << 20
 
@@ -43,12 +44,9 @@ def install(options: argparse.Namespace) -> str:
     build_load(options)
     if not HADOOP_LIB.exists():
         run("bash", f"{options.rivals}/hadoop/setup.sh", HADOOP_LIB.parent)
-    if not Path(WEED).exists():
-        if not shutil.which("micromamba"):
-            raise SystemExit("compare: SeaweedFS is missing; name its program in WEED_BIN, or install micromamba")
-        run("micromamba", "create", "-y", "-p", TOOLS / "seaweedfs", "-c", "conda-forge", "seaweedfs")
+    weed = run("env", f"RIVALS_HOME={os.environ.get('RIVALS_HOME', PROGRAMS)}", f"{options.rivals}/s3/seaweedfs.sh", "install", TOOLS).strip()
     hadoop = next(HADOOP_LIB.glob("hadoop-common-*.jar")).stem.removeprefix("hadoop-common-")
-    return f"Apache HDFS {hadoop} and SeaweedFS {run(WEED, 'version').split()[2]}"
+    return f"Apache HDFS {hadoop} and SeaweedFS {run(weed, 'version').split()[2]}"
 
 
 def memory_mib(pid: int, field: str = "VmRSS") -> float:
@@ -109,18 +107,8 @@ def hdfs(options: argparse.Namespace, properties: str = "") -> Iterator[WebHdfs]
 
 @contextlib.contextmanager
 def seaweedfs(options: argparse.Namespace) -> Iterator[str]:
-    """A master, three volume servers and a filer. Yields the filer's URL."""
-    first = systems.free([range(5), range(10_000, 10_005)], 12_000)
-    master, filer = f"127.0.0.1:{first}", f"http://127.0.0.1:{first + 4}"
-    roles = [
-        "master -mdir=. -peers=none -defaultReplication=002 -volumeSizeLimitMB=1024 -telemetry=false",
-        *3 * [f"volume -dir=. -max=32 -mserver={master}"],
-        f"filer -master={master} -defaultReplicaPlacement=002",
-    ]
-    with contextlib.ExitStack() as stack:
-        for port, role in enumerate(roles, first):
-            home = stack.enter_context(tempfile.TemporaryDirectory(dir=options.dir))
-            command = [WEED, f"-logdir={home}", *role.split(), "-ip=127.0.0.1", f"-port={port}"]
-            stack.callback(stack.enter_context(subprocess.Popen(command, cwd=home, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)).kill)
+    """Yields the filer's URL. The S3 gateways stay idle."""
+    with rival(Path(options.rivals, "s3/seaweedfs.sh")) as server:
+        filer = server["FILER_URL"]
         wait_for("SeaweedFS", lambda: "size" in output("curl", "-sfm", "10", "-T", __file__, f"{filer}/first"))
         yield filer
