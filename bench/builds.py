@@ -147,7 +147,7 @@ def main() -> None:
     parser.add_argument("old", type=os.path.abspath)
     parser.add_argument("quorate", metavar="new", type=os.path.abspath)
     parser.add_argument("services", nargs="*", default=list(SERVICES), help=", ".join(SERVICES))
-    parser.add_argument("--rivals", type=os.path.abspath, default=jobs_systems.ROOT / "../shared/rivals", help="the folder of the load generator for files")
+    parser.add_argument("--rivals", type=os.path.abspath, default=jobs_systems.ROOT / "bench/rivals", help="the folder of the load generator for files")
     parser.add_argument("--rows", default="", help="only the rows with titles that match this regular expression")
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--seconds", type=int, default=3)

@@ -13,6 +13,7 @@ from pathlib import Path
 from systems import Running
 
 ROOT = Path(__file__).resolve().parents[1]
+DEBIAN_ZOOKEEPER = "/usr/share/java/zookeeper.jar"
 
 
 @dataclass
@@ -109,7 +110,7 @@ class Failover:
 def stock_writer(service: str) -> list[str]:
     """The command of a writer in bench/outage."""
     if service == "zk":
-        return ["java", "-cp", os.environ.get("ZK_CLASSPATH", "/usr/share/java/zookeeper.jar"), f"{ROOT}/bench/outage/Outage.java"]
+        return ["java", "-cp", os.environ.get("ZK_CLASSPATH", DEBIAN_ZOOKEEPER), f"{ROOT}/bench/outage/Outage.java"]
     clients = subprocess.check_output([ROOT / ".ci/setup-clients", "etcd-go"], text=True).strip()
     return [f"{clients}/etcd-go/outage"]
 

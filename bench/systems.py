@@ -1,7 +1,7 @@
 """Starts, inspects and stops the systems under test. Only processes started here are ended.
 
-A system is compared as one of two services: `zk` (ZooKeeper's protocol) or `kv` (etcd's API). The rivals are started by the scripts in
---rivals; ETCD_BIN and ZK_CLASSPATH in the environment choose other versions of them than Debian's, as those scripts say.
+A system is compared as one of two services: `zk` (ZooKeeper's protocol) or `kv` (etcd's API). The scripts in bench/rivals start
+the rivals. ETCD_BIN and ZK_CLASSPATH choose other versions than Debian's.
 """
 
 import contextlib
@@ -196,6 +196,13 @@ class Scripted(System):
     def ask(self, verb, *words):
         return subprocess.run([self.script, verb, self.folder, *words], capture_output=True, text=True, timeout=120).stdout.strip()
 
+    def create(self, **variables):
+        """Starts a new cluster. If the script fails, its message ends the run."""
+        command = [self.script, "start", self.folder, str(self.base)]
+        ended = subprocess.run(command, env=os.environ | variables, capture_output=True, text=True, timeout=120)
+        if ended.returncode:
+            raise SystemExit("compare: %s does not start: %s" % (self.name, ended.stderr.strip()))
+
     def halt(self):
         self.ask("stop")
 
@@ -222,7 +229,7 @@ class ZooKeeper(Scripted):
             with ThreadPoolExecutor() as pool:
                 list(pool.map(lambda server: self.ask("start-one", server), self.servers()))
         else:
-            self.ask("start", str(self.base))
+            self.create()
 
     def hosts(self):
         return self.ask("hosts")
@@ -263,9 +270,7 @@ class Etcd(Scripted):
             self.ask("restart-dead")
         else:
             # Without START_WAIT=0 it would wait for a leader, and tenths of a second too long.
-            environment = dict(os.environ, START_WAIT="0")
-            subprocess.run([self.script, "start", self.folder, str(self.base)], env=environment,
-                           stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL, timeout=120, check=True)
+            self.create(START_WAIT="0")
 
     def hosts(self):
         return self.ask("endpoints").replace("http://", "")

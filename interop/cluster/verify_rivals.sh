@@ -1,14 +1,15 @@
 #!/usr/bin/env bash
-# verify_rivals.sh BINARY RIVALS
+# verify_rivals.sh BINARY [RIVALS]
 #
-# `quorate verify` against Apache ZooKeeper and etcd, three servers each, undisturbed and while their leaders are killed with -9: the test
-# of the test, since what they promise they keep. RIVALS is the folder with zk-ensemble.sh and etcd-cluster.sh.
+# Tests `quorate verify` on systems that keep their promises: Apache ZooKeeper and etcd, with three servers each. They run undisturbed,
+# and then while their leaders are killed with -9. RIVALS is the folder with zk-ensemble.sh and etcd-cluster.sh (default: bench/rivals).
 # Ends with `N passed, M failed, K skipped`; exit 1 if any failed, 77 if any was skipped.
 set -u
-binary=${1:?} rivals=${2:?}
+binary=${1:?} rivals=${2:-$(dirname "$0")/../../bench/rivals}
 seconds=${VERIFY_SECONDS:-20}
 passed=0 failed=0 skipped=0
-place=$(mktemp -d /tmp/quorate-rivals.XXXXXX)
+# etcd-cluster.sh refuses a folder in memory, which /tmp can be.
+place=$(mktemp -d /var/tmp/quorate-rivals.XXXXXX)
 base=$((21000 + RANDOM % 8000))
 
 finish() {

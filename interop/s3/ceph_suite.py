@@ -1,7 +1,7 @@
 """Runs Ceph's s3-tests from a checkout outside this repository, with a Python that has its requirements.
 
     ceph_suite.py --quorate target/release/quorate --suite ../s3-tests [PYTEST ARGUMENT...]
-    ceph_suite.py --rival ../shared/rivals/s3/minio.sh --suite ../s3-tests
+    ceph_suite.py --rival bench/rivals/s3/minio.sh --suite ../s3-tests
 
 `ceph_suite.txt` lists the features that are left out, and each test that is expected to fail.
 """
