@@ -1,8 +1,7 @@
-# Packages a prebuilt binary:
-#   cargo build --profile dist -p quorate
-#   install -D --strip target/dist/quorate target/image/quorate
-#   cargo build --release --manifest-path guest/Cargo.toml                # these two only for guests
-#   install --strip guest/target/release/quorate-guest target/image
+# Packages the binaries of a release archive:
+#   packaging/release
+#   mkdir -p target/image
+#   tar -xzf target/artifacts/quorate-*.tar.gz -C target/image --strip-components=2 --wildcards '*/bin/*'
 #   docker build -f packaging/Dockerfile -t quorate target/image
 # To create a cluster, and to join it on other hosts:
 #   docker run -v quorate-data:/var/lib/quorate --network host quorate init --dir /var/lib/quorate

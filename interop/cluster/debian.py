@@ -23,6 +23,7 @@ from cluster import Record, require, wait_until
 from systemd_unit import Unit
 
 UNIT = "/usr/lib/systemd/system/quorate.service"
+MASK, LINKS = "/etc/systemd/system/quorate.service", "/etc/systemd/system/*/quorate.service"
 DATA, CONFIG = "/var/lib/quorate", "/etc/quorate/serve.toml"
 ADMIN = "127.0.0.1:8080"
 SCRATCH = "/run/debian"
@@ -43,7 +44,7 @@ def installs(package):
     for path in ("/usr/share/man/man1/quorate-serve.1.gz", "/usr/share/bash-completion/completions/quorate", UNIT, CONFIG):
         assert path in files, "%s is missing" % path
     assert pwd.getpwnam("quorate").pw_dir == DATA
-    assert not glob.glob("/etc/systemd/system/*/quorate.service"), "it would start before anybody has configured it"
+    assert not glob.glob(LINKS), "it would start before anybody has configured it"
     return run("dpkg-query", "-W", "-f", "${Package} ${Version}, ${Installed-Size} KiB, needs ${Depends}", "quorate")
 
 
@@ -89,6 +90,37 @@ def is_allowed():
     return "%d system calls of %d that are allowed" % (len(made), len(allowed))
 
 
+def tells_systemd(package):
+    """Runs the package's scripts as on a host with systemd. A stand-in for `systemctl` records what they ask for."""
+    calls = Path(SCRATCH, "systemctl-calls")
+    run("systemctl", "enable", "quorate")
+    stand_in = Path(SCRATCH, "systemctl")
+    stand_in.write_text('#!/bin/sh\necho "$*" >>%s\ncase "$*" in *is-enabled*) echo enabled ;; esac\n' % calls)
+    stand_in.chmod(0o755)
+    # Container images forbid packages to start and stop services.
+    Path("/usr/sbin/policy-rc.d").unlink(missing_ok=True)
+
+    def verbs(*command):
+        calls.write_text("")
+        run("dpkg", *command, env={**os.environ, "PATH": SCRATCH + ":" + os.environ["PATH"]})
+        return set(calls.read_text().split()) & {"daemon-reload", "enable", "start", "restart", "try-restart", "stop"}
+
+    with open(CONFIG, "a") as config:
+        config.write("# edited\n")
+    os.makedirs("/run/systemd/system")
+    try:
+        assert verbs("-i", package) == {"daemon-reload", "try-restart"}, calls.read_text()
+        assert Path(CONFIG).read_text().endswith("# edited\n"), "an upgrade replaced the configuration"
+        assert verbs("-r", "quorate") == {"stop", "daemon-reload"}, calls.read_text()
+        verbs("-i", package)
+        assert not os.path.lexists(MASK) and glob.glob(LINKS), "installing it again did not bring the enabled unit back"
+        verbs("-P", "quorate")
+        assert not os.path.lexists(MASK) and not glob.glob(LINKS), "purging it left the unit masked or enabled"
+        assert verbs("-i", package) == {"daemon-reload"}, calls.read_text()
+    finally:
+        shutil.rmtree("/run/systemd")
+
+
 def goes():
     run("dpkg", "-r", "quorate")
     assert not shutil.which("quorate") and not os.path.exists(UNIT)
@@ -111,6 +143,7 @@ def main():
     record.case("debian: systemd finds nothing wrong with its unit", unit_is_sound)
     record.case("debian: it runs as its unit says", runs)
     record.case("debian: it does nothing that its unit forbids", is_allowed)
+    record.case("debian: upgrades and removals reach systemd", tells_systemd, package)
     record.case("debian: it is removed", goes)
     return record.close()
 
