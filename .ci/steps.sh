@@ -72,7 +72,7 @@ summarize() {
 
 is_selected() { [[ $1 =~ $step_pattern ]]; }
 
-# run_step live|quiet NAME COMMAND...
+# run_step live|quiet NAME COMMAND...: sets `step_result` to `ok`, `SKIPPED` or `FAILED with STATUS`.
 run_step() {
   local mode=$1 step_name=$2 step_log job status result seconds user system TIMEFORMAT='%0R %0U %0S'
   shift 2
@@ -92,6 +92,7 @@ run_step() {
   elif [ "$status" = 0 ]; then
     result=ok
   fi
+  step_result=$result
   {
     flock 9
     [ "$mode" = live ] || cat "$step_log"

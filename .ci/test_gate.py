@@ -1,5 +1,6 @@
 """test_gate.py BINARY: checks that a check which did not run, or did not decide, turns the gate red."""
 
+import json
 import os
 import re
 import shlex
@@ -11,6 +12,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import build_cache
+import quick
 
 ROOT = Path(__file__).resolve().parent.parent
 sys.path.append(str(ROOT / "interop/harness"))
@@ -105,6 +107,154 @@ def cache_follows_content():
         assert [file for file in files if third[file] > second[file]] == ["changed.rs", "path.rs"]
 
 
+class Checkout:
+    """A repository with a resumable script. Its steps are `good`, and `moody`, which runs the command in MOOD."""
+
+    SCRIPT = f"""set -uo pipefail; . {shlex.quote(str(ROOT))}/.ci/steps.sh "$1"; . {shlex.quote(str(ROOT))}/.ci/resume.sh "$0"
+        step good true; step moody eval "$MOOD"; conclude"""
+
+    def __init__(self, place):
+        self.root = Path(place, "checkout")
+        self.environment = {"PATH": os.environ["PATH"], "TMPDIR": place}
+        self.root.mkdir()
+        self.shell("git init -q -b main; git config user.name test; git config user.email test@localhost; echo /target >.gitignore")
+        self.commit()
+
+    def shell(self, script):
+        subprocess.run(["sh", "-ec", script], cwd=self.root, env=self.environment, check=True)
+
+    def commit(self):
+        self.shell("echo line >>file; git add .; git commit -qm change")
+
+    def long(self, mode="resume", pattern="", mood="true", **variables):
+        """Returns whether the script is green, the steps that ran, and the results in its table."""
+        environment = {**self.environment, "MOOD": mood, **variables}
+        done = subprocess.run(["bash", "-c", self.SCRIPT, mode, pattern], cwd=self.root, env=environment, capture_output=True, text=True, timeout=60, check=False)
+        table = re.findall(r"(?m)^(?:good|moody) +(passed|failed|skipped|partial|not run)", done.stdout)
+        return done.returncode == 0, re.findall(r"(?m)^=== (\w+)$", done.stdout), table
+
+
+def in_checkout(case):
+    with tempfile.TemporaryDirectory() as place:
+        case(Checkout(place))
+
+
+BOTH, PASSED, NOT_RUN = ["good", "moody"], ["passed", "passed"], ["not run", "not run"]
+
+
+def passed_steps_are_left_out(checkout):
+    assert checkout.long("status") == (False, [], NOT_RUN)
+    assert checkout.long(pattern="good") == (True, ["good"], ["passed", "not run"])
+    assert checkout.long("status") == (False, [], ["passed", "not run"])
+    assert checkout.long() == (True, ["moody"], PASSED)
+    assert checkout.long() == checkout.long("status") == (True, [], PASSED)
+    assert checkout.long(pattern="neither") == (False, [], PASSED)
+    assert checkout.long("again") == (True, BOTH, PASSED)
+    checkout.commit()
+    assert checkout.long("status") == (False, [], NOT_RUN)
+    assert checkout.long() == (True, BOTH, PASSED)
+
+
+def failed_and_skipped_steps_run_again(checkout):
+    assert checkout.long(mood="false") == (False, BOTH, ["passed", "failed"])
+    for mood in ("skip tool", "echo 'SKIP  one case [needs tool]'"):
+        assert checkout.long(mood=mood) == (True, ["moody"], ["passed", "skipped"])
+    assert checkout.long("status") == (False, [], ["passed", "skipped"])
+    assert checkout.long() == (True, ["moody"], PASSED)
+    assert checkout.long("again", mood="false") == (False, BOTH, ["passed", "failed"])
+    assert checkout.long() == (True, ["moody"], PASSED)
+
+
+def a_changed_tree_is_not_the_commit(checkout):
+    for change in ("echo edit >>file", "touch new"):
+        checkout.shell(change)
+        assert checkout.long() == (True, BOTH, NOT_RUN)
+        checkout.shell("git checkout -q file; rm -f new")
+    assert checkout.long(mood="touch new") == (True, BOTH, ["passed", "not run"])
+    checkout.shell("rm new")
+    assert checkout.long(mood="git commit -q --allow-empty -m later") == (True, ["moody"], ["passed", "not run"])
+    assert checkout.long() == (True, BOTH, PASSED)
+    checkout.shell("touch new")
+    assert checkout.long()[1] == BOTH and not checkout.long("status")[0]
+
+
+def a_reduced_run_is_not_a_full_one(checkout):
+    partial = ["partial", "partial"]
+    assert checkout.long(SEEDS="3") == (True, BOTH, partial)
+    assert checkout.long(SEEDS="3") == (True, [], partial)
+    assert checkout.long("status") == (False, [], partial)
+    assert checkout.long() == checkout.long(KV_SEEDS="3") == (True, BOTH, PASSED)
+    assert checkout.long(mood="false", SEED="7") == (False, BOTH, ["passed", "failed"])
+    assert checkout.long(SEED="8") == (True, BOTH, ["passed", "failed"])
+    assert checkout.long() == (True, ["moody"], PASSED)
+
+
+def long_steps_can_be_told_apart():
+    """A record names its step, and every variable that could have made the step smaller."""
+    table = subprocess.run([ROOT / ".ci/long", "--status"], capture_output=True, text=True, timeout=60, check=False).stdout
+    names = re.findall(r"(?m)^(.+?) +(?:passed|failed|skipped|partial|not run)(?: +\d+  .*| *)$", table.partition("\nof ")[0])
+    assert f"\nof {len(set(names))} steps" in table, table
+    known = re.search(r"resume_variables='(.*)'", (ROOT / ".ci/resume.sh").read_text())[1]
+    variables = set(re.findall(r"\$\{([A-Z][A-Z0-9_]+):-", (ROOT / ".ci/long").read_text() + (ROOT / ".ci/e2e").read_text()))
+    assert {name for name in variables if not re.search(known, name)} == {"CARGO_TARGET_DIR", "E2E_JOBS"}
+
+
+def quick_finds_changes(checkout):
+    def changed(*base):
+        return subprocess.check_output([sys.executable, ROOT / ".ci/quick.py", "changed", *base], cwd=checkout.root, env=checkout.environment, text=True).split()
+
+    assert changed() == []
+    checkout.shell("git checkout -qb topic; git mv file moved; git commit -qm move; git checkout -q main; touch later; git add later; git commit -qm later")
+    checkout.shell("git checkout -q topic; touch new; echo /other >>.gitignore; mkdir target; touch target/ignored")
+    assert changed() == [".gitignore", "file", "moved", "new"]
+    assert changed("HEAD") == [".gitignore", "new"]
+    checkout.shell("git update-ref refs/remotes/origin/main HEAD")
+    assert changed() == [".gitignore", "new"]
+
+
+def quick_selects_tests():
+    os.chdir(ROOT)
+    packages, tidy = quick.workspace(), quick.Target("quorate", "test", "tidy")
+
+    def selected(*files):
+        targets = quick.select(packages, list(files))
+        assert tidy in targets
+        return {target.package.removeprefix("quorate-") for target in targets if target != tidy}
+
+    assert selected() == selected("interop/redis/faults.py") == set()
+    assert selected("crates/redis/core/src/lib.rs") == {"keyspace", "redis", "redis-service"}
+    assert selected("crates/replication/raft/src/lib.rs", "crates/runtime/http1/src/lib.rs") == {"raft", "http1"}
+    assert quick.select(packages, ["README.md"]) == [quick.Target("quorate", "bin", "quorate"), tidy]
+    assert len(selected("Cargo.lock")) == len(packages)
+
+
+def quick_reports_tests(checkout):
+    """Cargo is a stand-in here. It claims to have built `tidy`, and another test that fails if it runs."""
+
+    def artifact(name, program):
+        target = {"kind": ["test"], "name": name}
+        return json.dumps({"manifest_path": str(ROOT / "crates/quorate/Cargo.toml"), "target": target, "profile": {"test": True}, "executable": program})
+
+    def attempt(tidy, narrow_features, build_status=0):
+        cargo, listing = checkout.root / "cargo", checkout.root / "changed"
+        listing.touch()
+        cargo.write_text(f"""#!/bin/sh
+            case "$*" in
+            tree*--workspace) echo 'dependency a,b' ;;
+            tree*) echo 'dependency {narrow_features}' ;;
+            test*) echo "$*" >&2; echo '{artifact("tidy", tidy)}'; echo '{artifact("suite", "false")}'; exit {build_status} ;;
+            *) exec '{shutil.which("cargo")}' "$@" ;;
+            esac""")
+        cargo.chmod(0o755)
+        environment = {**os.environ, "PATH": f"{checkout.root}:{os.environ['PATH']}"}
+        done = subprocess.run([sys.executable, ".ci/quick.py", "test", listing], cwd=ROOT, env=environment, capture_output=True, text=True, check=False)
+        return done.returncode == 0, "--workspace" in done.stderr
+
+    assert attempt("true", "a,b") == (True, False)
+    assert attempt("true", "a") == (True, True)
+    assert attempt("false", "a,b") == attempt("true", "a,b", build_status=101) == (False, False)
+
+
 VERDICTS = [
     ("a script that passes is green", "step s counted echo '3 passed, 0 failed'", True),
     ("a script without cases is red", "step s counted echo '0 passed, 0 failed'", False),
@@ -125,4 +275,12 @@ record.case("an undecidable history is red", undecided_history)
 for title, script, expected in VERDICTS:
     record.case(title, verdict_of, script, expected)
 record.case("the build cache follows the content of files", cache_follows_content)
+record.case("long: passed steps are left out", in_checkout, passed_steps_are_left_out)
+record.case("long: failed and skipped steps run again", in_checkout, failed_and_skipped_steps_run_again)
+record.case("long: a changed tree is not the commit", in_checkout, a_changed_tree_is_not_the_commit)
+record.case("long: a reduced run is not a full one", in_checkout, a_reduced_run_is_not_a_full_one)
+record.case("long: steps and settings can be told apart", long_steps_can_be_told_apart)
+record.case("quick: finds the changed files", in_checkout, quick_finds_changes)
+record.case("quick: selects the tests", quick_selects_tests)
+record.case("quick: keeps the features, and reports failures", in_checkout, quick_reports_tests)
 sys.exit(record.close())
